@@ -33,7 +33,7 @@ deb:
 
 rpm:
   group: System Environment/Daemons
-  summary: command queue and membership for a cluster of web servers
+  summary: Command queue and membership for a cluster of web servers
   compression: zstd
   buildhost: localhost # the default is the name of the machine, with which no two builds are equal
 
@@ -51,8 +51,8 @@ overrides:
       postremove: scripts/deb/postrm
   rpm:
     depends: [systemd]
-    recommends: [cronie, nfs-utils, policycoreutils]
-    suggests: [haproxy, ipvsadm]
+    recommends: [cronie, nfs-utils]
+    suggests: [haproxy, ipvsadm, selinux-policy-targeted] # the policy comes before the module for it
     scripts:
       preinstall: scripts/rpm/pre
       postinstall: scripts/rpm/post

@@ -13,7 +13,7 @@ import (
 	"iwx/lib/sys/testenv"
 )
 
-// inside has the directory with the repositories in the process that installs from them.
+// inside has the directory with the packages in the process that apart starts.
 const inside = "IWX_TEST_REPOSITORIES"
 
 // repository makes a repository, for which make repo builds the same packages again, with the same
@@ -52,7 +52,14 @@ func repository(t *testing.T, p pkg) {
 
 	testenv.NeedRoot(t)
 	testenv.Need(t, "curl", "dnf", "ip", "rpmbuild", "unshare")
-	cmd := exec.Command("unshare", "--net", "--pid", "--fork", "--mount-proc", os.Args[0], "-test.run=^TestPackages$", "-test.v")
+	apart(t, dir)
+}
+
+// apart runs the same test in a process with its own mounts, and without a network. There, inside is dir.
+func apart(t *testing.T, dir string) {
+	t.Helper()
+	name, _, _ := strings.Cut(t.Name(), "/")
+	cmd := exec.Command("unshare", "--net", "--pid", "--fork", "--mount-proc", os.Args[0], "-test.run=^"+name+"$", "-test.v")
 	cmd.Env = append(os.Environ(), inside+"="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Errorf("%v\n%s", err, out)

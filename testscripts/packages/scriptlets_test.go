@@ -1,0 +1,212 @@
+package packages_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"iwx/lib/sys/testenv"
+)
+
+// released is the newest released version of iwx. Its RPM package has no policy module for SELinux.
+const released = "a5f2250a"
+
+// TestScriptlets has the real dnf install, upgrade and remove the RPM package on a copy of this system. The programs
+// that the scriptlets run only record how they were called, and in one round all of them fail.
+func TestScriptlets(t *testing.T) {
+	if dir := os.Getenv(inside); dir != "" {
+		scriptlets(t, dir)
+		return
+	}
+	testenv.NeedRoot(t)
+	testenv.Need(t, "make", "dnf", "rpmbuild", "rpmlint", "unshare")
+	know(t)
+	if exec.Command("git", "cat-file", "-e", released).Run() != nil {
+		t.Skip(testenv.ErrNoHistory)
+	}
+	dir := t.TempDir()
+	source, bin := filepath.Join(dir, "source"), filepath.Join(dir, "bin")
+	program, err := os.ReadFile("/bin/true") // the programs do not matter, and building them takes long
+	if err := errors.Join(err, os.Mkdir(bin, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names(t, "cmd") {
+		if err := os.WriteFile(filepath.Join(bin, name), append(program, name...), 0o755); err != nil { // rpmlint finds equal files
+			t.Fatal(err)
+		}
+	}
+	run(t, "make", "-s", "-o", "build", "packages", "VERSION=0.1.9999", "BIN="+bin, "DIST="+filepath.Join(dir, "new"))
+	run(t, "sh", "-euc", `mkdir "$0"; git archive "$1" | tar -x -C "$0"`, source, released)
+	run(t, "make", "-s", "-C", source, "-o", "build", "packages", "VERSION=0.1.1", "BIN="+bin, "DIST="+filepath.Join(dir, "old"))
+	apart(t, dir)
+}
+
+// What the scriptlets run, in order.
+var (
+	prepares = []string{
+		"systemd-sysusers iwx.conf", "semodule -X 200 -i /usr/share/selinux/packages/iwx.cil", "systemd-tmpfiles --create iwx.conf iwx-php.conf",
+		"selinuxenabled", "restorecon -Ri /var/lib/iwx /run/iwx-haproxy",
+	}
+	labels = []string{ // of the shares, which exist already
+		"matchpathcon -V /srv/iwx", "restorecon -Ri /srv/iwx/home", "restorecon /srv/iwx",
+		"matchpathcon -V /srv/iwx-mail", "restorecon -Ri /srv/iwx-mail/example.org", "restorecon /srv/iwx-mail",
+	}
+	reloads = []string{"systemctl daemon-reload", "sysctl -eqp /usr/lib/sysctl.d/60-iwx.conf"}
+	asks    = []string{ // on a server without a cluster
+		"systemctl --quiet is-enabled iwx-queued.service", "systemctl --quiet is-enabled iwx-lb.service",
+		"systemctl --quiet is-enabled iwx-metrics.service", "systemctl --quiet is-enabled iwx-backup.timer",
+		"systemctl try-restart iwx-health.service",
+	}
+	restarts = []string{ // on the manager
+		"systemctl --quiet is-enabled iwx-queued.service", "systemctl restart iwx-queued.service",
+		"systemctl --quiet is-enabled iwx-lb.service", "systemctl restart iwx-lb.service",
+		"systemctl --quiet is-enabled iwx-metrics.service", "systemctl restart iwx-metrics.service",
+		"systemctl --quiet is-enabled iwx-backup.timer", "systemctl restart iwx-backup.timer",
+		"systemctl try-restart iwx-health.service",
+		"systemctl daemon-reload", // by the released package, which goes
+	}
+	removes = []string{
+		"systemctl stop iwx-backup.timer iwx-metrics.service iwx-lb.service iwx-queued.service iwx-api.service iwx-haproxy.service iwx-health.service",
+		"semodule -X 200 -r iwx", "systemctl daemon-reload",
+	}
+)
+
+// scriptlets runs in the process that apart starts.
+func scriptlets(t *testing.T, dir string) {
+	s := copied{t, copySystem(t, filepath.Join(dir, "system"))}
+	s.rpmlint(only(t, dir, "new/*.rpm"))
+	run(t, "cp", only(t, dir, "new/*.rpm"), filepath.Join(s.root, "tmp/new.rpm"))
+	run(t, "cp", only(t, dir, "old/*.rpm"), filepath.Join(s.root, "tmp/old.rpm"))
+	policy := s.standIns()
+
+	calls, _ := s.dnf("", "install", "/tmp/new.rpm", policy)
+	s.check("the installation", calls, prepares, reloads, asks)
+
+	s.write("tmp/enabled", "", 0o644)
+	s.write("srv/iwx/home/a.example", "", 0o644)
+	s.write("srv/iwx-mail/example.org/ann", "", 0o644)
+	run(t, "rm", "-f", filepath.Join(s.root, "etc/mtab"))
+	for _, test := range []struct {
+		fails, mounts string
+		labels        []string
+		hints         int
+	}{
+		{"", "", labels, 0},
+		// Without the labels of the shares themselves, the next upgrade tries again.
+		{".", "", slices.Concat(labels[:2], labels[3:5]), 7},
+		// These shares are on another server, which may be down.
+		{"", "192.0.2.1:/srv/iwx /srv/iwx nfs4 rw 0 0\nsystemd-1 /srv/iwx-mail autofs rw 0 0\n", nil, 0},
+	} {
+		s.dnf("", "remove", "iwx")
+		s.dnf("", "install", "/tmp/old.rpm")
+		s.write("etc/mtab", test.mounts, 0o644)
+		const job = "etc/cron.d/iwx-a.example"
+		s.write(job, "", 0o644)
+
+		calls, out := s.dnf(test.fails, "upgrade", "/tmp/new.rpm")
+		s.check("the upgrade", calls, prepares, test.labels, reloads, restarts)
+		if hints := strings.Count(out, "\niwx: "); hints != test.hints {
+			t.Errorf("%d hints, want %d:\n%s", hints, test.hints, out)
+		}
+		calls, _ = s.dnf(test.fails, "remove", "iwx")
+		s.check("the removal", calls, removes)
+		if _, err := os.Stat(filepath.Join(s.root, job)); err == nil {
+			t.Error("the jobs of sites are left")
+		}
+	}
+}
+
+// copied is a copy of this system, by copySystem.
+type copied struct {
+	*testing.T
+	root string
+}
+
+func (s copied) write(path, text string, mode os.FileMode) {
+	s.Helper()
+	path = filepath.Join(s.root, path)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode)); err != nil {
+		s.Fatal(err)
+	}
+}
+
+// standIn stands for the programs that the scriptlets run. It records its call in /tmp/calls, and answers
+// questions. All else fails if /tmp/fails has an expression that matches the call.
+const standIn = `#!/bin/sh
+call="${0##*/}${*:+ $*}"
+echo "$call" >>/tmp/calls
+case "$call" in
+*is-enabled*) [ -e /tmp/enabled ] ;;
+matchpathcon*) false ;;
+selinuxenabled) ;;
+*) ! echo "$call" | grep -qEf /tmp/fails ;;
+esac
+`
+
+// standIns replaces the programs of systemd. It returns a package with those of SELinux, which dnf can install together
+// with iwx, as when a server is set up.
+func (s copied) standIns() (policy string) {
+	s.Helper()
+	for _, name := range []string{"systemctl", "systemd-sysusers", "systemd-tmpfiles", "sysctl"} {
+		run(s.T, "rm", "-f", filepath.Join(s.root, "usr/sbin", name), filepath.Join(s.root, "usr/bin", name))
+		s.write("usr/bin/"+name, standIn, 0o755)
+	}
+	s.write("run/systemd/system/none", "", 0o644) // systemd runs
+	s.write("tmp/standin", standIn, 0o755)
+	s.write("tmp/policy.spec", `Name: selinux-policy-targeted
+Version: 1
+Release: 1
+License: none
+Summary: none
+BuildArch: noarch
+AutoReqProv: no
+%description
+%install
+for name in semodule semanage setsebool selinuxenabled matchpathcon restorecon; do
+	install -D /tmp/standin %{buildroot}/usr/sbin/$name
+done
+%files
+/usr/sbin/*
+`, 0o644)
+	run(s.T, "chroot", s.root, "rpmbuild", "--quiet", "-D", "_rpmdir /tmp", "-D", "_topdir /tmp", "-bb", "/tmp/policy.spec")
+	return "/tmp/noarch/selinux-policy-targeted-1-1.noarch.rpm"
+}
+
+// dnf runs a transaction, which must succeed, and returns the calls of programs and its output. fails is an expression
+// for the calls that fail, "" for none.
+func (s copied) dnf(fails string, words ...string) (calls []string, output string) {
+	s.Helper()
+	s.write("tmp/calls", "", 0o644)
+	s.write("tmp/fails", fails, 0o644) // grep takes an empty file for no expression
+	output = run(s.T, "chroot", append([]string{s.root, "dnf"}, words...)...)
+	data, err := os.ReadFile(filepath.Join(s.root, "tmp/calls"))
+	if err != nil {
+		s.Fatal(err)
+	}
+	return strings.Split(strings.TrimSpace(string(data)), "\n"), output
+}
+
+// check compares the calls with those that are wanted.
+func (s copied) check(what string, calls []string, want ...[]string) {
+	s.Helper()
+	if all := slices.Concat(want...); !slices.Equal(calls, all) {
+		s.Errorf("%s ran\n%s\n\nand not\n%s", what, strings.Join(calls, "\n"), strings.Join(all, "\n"))
+	}
+}
+
+// rpmlint checks the RPM package. It unpacks with cpio, which would write to the directories of the real system, since
+// names in packages by nfpm begin with a slash.
+func (s copied) rpmlint(rpm string) {
+	s.Helper()
+	run(s.T, "cp", rpm, "packaging/rpmlintrc", filepath.Join(s.root, "tmp"))
+	run(s.T, "chroot", s.root, "sh", "-euc", `
+		mv /usr/bin/cpio /usr/bin/cpio.real
+		printf '#!/bin/sh\nexec cpio.real --no-absolute-filenames "$@"\n' >/usr/bin/cpio
+		chmod 755 /usr/bin/cpio
+		rpmlint --strict --ignore-unused-rpmlintrc --rpmlintrc /tmp/rpmlintrc "/tmp/$0"
+		mv /usr/bin/cpio.real /usr/bin/cpio`, filepath.Base(rpm))
+}
