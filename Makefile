@@ -23,7 +23,7 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-all vet staticcheck test race race-all histories bench bench-hostile bench-large bench-lb bench-quick demo lab smoke lab-shell metrics install install-el numbered packages repo dist later clean
+.PHONY: build prepare check check-all vet staticcheck test race race-all histories bench bench-hostile bench-large bench-lb bench-quick demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -104,6 +104,12 @@ CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter packages wordpress,$(CHOSEN)),later)
 	./testscripts/prepare lab
 	$(GO) run ./testscripts/lab -dist $(DIST) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)'
+
+# A cluster is upgraded from Debian 12 to 13. On a quiet machine it takes hours, since packages are
+# installed slowly in user mode.
+lab-upgrade: packages
+	./testscripts/prepare lab
+	$(GO) run ./testscripts/lab -dist $(DIST) -scripts testscripts/lab/upgrade -release 12 -limit 5h -script-limit 5h
 
 # The script of the lab that uses every part once.
 smoke:

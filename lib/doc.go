@@ -25,15 +25,17 @@
 //
 // # The decisions
 //
-// Whether a halted queue tries again is decided by replay.State.Step, in lib/cluster/replay/step.go: a
-// pure function of the state of a queue, an event, and the time.
+// Whether a halted queue tries again is decided by replay.State.due, in lib/cluster/replay/step.go. State.Step calls
+// it: a pure function of the state of a queue, an event, and the time.
 //
-// Which servers get the visitors of a policy is decided by lb.View.Desired, in lib/lb/pool.go: a pure function
-// that returns the configuration of the engine. It decides from what is known about each server: the verdict of its
-// checks, by health.Verdict.Step in lib/lb/health/verdict.go; whether it has applied its profile, by
-// desired.Eligible in lib/desired/eligible.go; whether a service of it is broken although it answers the checks; and
-// whether its sites may be outdated, because its queue does not replay.
+// Whether a server may take traffic is decided by one line, member.takesNew, in lib/lb/pool.go, as long as one may:
+// else the policy's fallback says where visitors go. lb.View.Desired
+// fills in what that line reads: a pure function that returns the configuration of the engine, from what is known
+// about each server: the verdict of its checks, by health.Verdict.Step in lib/lb/health/verdict.go; whether it has
+// applied its profile, by desired.Eligible in lib/desired/eligible.go; whether a service of it is broken although it
+// answers the checks; and whether its sites may be outdated, because its queue does not replay.
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
-// that vhost.Server.Render fills in.
+// that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in
+// sites.Manager.Commit, in lib/sites/commit.go.
 package lib

@@ -120,8 +120,8 @@ func Run(c *cli.Context, s *local.Server) error {
 // giveUp returns err, with which the daemon ends. If another manager has replaced this one, it first
 // empties the engines, which would go on balancing.
 func (b *balancer) giveUp(ctx context.Context, err error) error {
-	fence, unknown := b.Store.Fence(ctx)
-	if unknown != nil || fence == nil || fence.Switching() {
+	successor, unknown := b.Store.Successor(ctx)
+	if unknown != nil || successor == nil || successor.Switching() {
 		return err
 	}
 	for name, engine := range Engines(b.Server) {
@@ -130,7 +130,7 @@ func (b *balancer) giveUp(ctx context.Context, err error) error {
 			continue // it does not exist here
 		}
 		if failed := engine.Apply(ctx, lb.Diff(lb.Table{}, table)); failed != nil {
-			return fault.WithCode(fmt.Errorf("%s; engine %s still balances: %w", fence, name, failed), fault.Failed)
+			return fault.WithCode(fmt.Errorf("%s; engine %s still balances: %w", successor, name, failed), fault.Failed)
 		}
 		b.log.Info("engine emptied: this manager was replaced", "engine", name, "services", len(table))
 	}
@@ -203,18 +203,18 @@ func (b *balancer) Report(ctx context.Context) lb.Report { return b.reconciler.R
 // refresh reads the setup from the state, and gives it to the checker and the reconciler. known has
 // verdicts for new targets.
 func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict) error {
-	fence, err := b.Store.Fence(ctx)
+	successor, err := b.Store.Successor(ctx)
 	if err != nil {
 		return err
 	}
-	if fence != nil && !fence.Switching() {
-		return fence.Err(fault.Unhealthy) // ends the daemon, which is not started again with this exit code
+	if successor != nil && !successor.Switching() {
+		return successor.Err(fault.Unhealthy) // ends the daemon, which is not started again with this exit code
 	}
 	setup, err := b.Store.Balancing(ctx)
 	if err != nil {
 		return err
 	}
-	if fence.Switching() { // the standby balances next, or this server again
+	if successor.Switching() { // the standby balances next, or this server again
 		setup.Policies = nil
 	}
 

@@ -189,7 +189,7 @@ func TestChangesDelayNoServer(t *testing.T) {
 		return setup, nil
 	}))
 	applies(t, s, 0)
-	held := func() (list []string) {
+	excluded := func() (list []string) {
 		t.Helper()
 		servers, err := Servers(t.Context(), s, nil)
 		if err != nil || len(servers) != 3 {
@@ -202,7 +202,7 @@ func TestChangesDelayNoServer(t *testing.T) {
 		}
 		return list
 	}
-	if list := held(); list != nil {
+	if list := excluded(); list != nil {
 		t.Fatalf("all is applied: %q", list)
 	}
 	for _, step := range []struct {
@@ -228,23 +228,23 @@ func TestChangesDelayNoServer(t *testing.T) {
 		if versions(t, s) == before {
 			t.Errorf("%s: the profiles are the same", step.name)
 		}
-		if list := held(); list != nil {
-			t.Errorf("%s: held out are %q", step.name, list)
+		if list := excluded(); list != nil {
+			t.Errorf("%s: excluded are %q", step.name, list)
 		}
 	}
 	must(t, s.Store.ChangeBalancing(t.Context(), func(setup lb.Setup) (lb.Setup, error) {
 		setup.Policies[0].ServerPort = 8080
 		return setup, nil
 	}))
-	if list := held(); len(list) != 2 || list[0] != "web0: its profile is not applied: watch services is pending" {
-		t.Errorf("another port is balanced: held out are %q", list)
+	if list := excluded(); len(list) != 2 || list[0] != "web0: its profile is not applied: watch services is pending" {
+		t.Errorf("another port is balanced: excluded are %q", list)
 	}
 
 	// A restored manager may not know which items they have applied.
 	_, err := s.Store.RaiseEpoch(t.Context(), 0, "restored", 1)
 	must(t, err)
-	if list := held(); list != nil {
-		t.Errorf("after a restore: held out are %q", list)
+	if list := excluded(); list != nil {
+		t.Errorf("after a restore: excluded are %q", list)
 	}
 	// An item that a node reports as failed keeps it out in that case too.
 	nodes, err := s.Store.Statuses(t.Context())
@@ -253,8 +253,8 @@ func TestChangesDelayNoServer(t *testing.T) {
 	at := slices.IndexFunc(status.Profile.Items, func(r converge.Result) bool { return r.Name == "services" })
 	status.Profile.Items[at].State, status.Profile.Items[at].Error = converge.StateFailed, "no sockets"
 	must(t, s.Store.SaveReport(t.Context(), nodes[0].ID, time.Now(), status, nil))
-	if list := held(); len(list) != 1 || list[0] != "web0: its profile is not applied: watch services: no sockets" {
-		t.Errorf("after a failure: held out are %q", list)
+	if list := excluded(); len(list) != 1 || list[0] != "web0: its profile is not applied: watch services: no sockets" {
+		t.Errorf("after a failure: excluded are %q", list)
 	}
 }
 

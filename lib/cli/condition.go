@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Severity is how much something needs attention.
@@ -86,7 +87,7 @@ func (c Condition) Here() Condition {
 func (c Condition) Describe(now time.Time) string {
 	line := strings.TrimSpace(c.Kind+" "+c.Item) + ": " + c.State
 	if c.Severity != OK && !c.Since.IsZero() {
-		line += " for " + Age(now.Sub(c.Since))
+		line += " for " + Age(wait.Since(c.Since, now))
 	}
 	if c.Node != "" {
 		line += " on " + c.Node

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
 
 // The values of a column, besides strings, numbers, bools, lists of strings,
@@ -177,9 +178,11 @@ func encode(v any) ([]byte, error) {
 	return safe.Bytes(), err
 }
 
-// Age returns a duration in its largest unit: "45s", "3m", "5h", "12d".
+// Age returns a duration in its largest unit: "45s", "3m", "5h", "12d". For wait.Long it is "an unknown time".
 func Age(d time.Duration) string {
 	switch {
+	case d == wait.Long:
+		return "an unknown time"
 	case d < time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
 	case d < time.Hour:

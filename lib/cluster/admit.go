@@ -320,7 +320,7 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 		return false, Refuse(RefusedToken, anew, "token %s was used at %s by %s", token.ID, stamp(token.UsedAt), token.UsedBy)
 	case !token.RevokedAt.IsZero():
 		return false, Refuse(RefusedToken, hint, "token %s was revoked at %s", token.ID, stamp(token.RevokedAt))
-	case a.now.After(token.ExpiresAt):
+	case token.State(a.now) == TokenExpired:
 		return false, Refuse(RefusedToken, hint, "token %s expired at %s", token.ID, stamp(token.ExpiresAt))
 	case token.Address.IsValid() && token.Address != a.remote:
 		return false, Refuse(RefusedToken, fmt.Sprintf("on the manager: iwx-node add %s --address %s", token.Name, a.remote),

@@ -5,7 +5,7 @@
 //
 //	admit.go, certificate.go  who may join, and with which certificate
 //	poll.go, view.go          what a node gets: records of the log, orders, its profile
-//	diverged.go, fence.go     nodes and managers whose logs differ after a restore
+//	diverged.go, successor.go nodes and managers whose logs differ after a restore
 //	roll.go                   rolling entries: some nodes at a time
 //	reload.go, jobs.go        which server may reload its web server, or run the jobs of sites
 //	sweep.go                  unreachable nodes, and those that get another address
@@ -313,7 +313,7 @@ func (t *Token) State(now time.Time) string {
 		return TokenUsed
 	case !t.RevokedAt.IsZero():
 		return TokenRevoked
-	case now.After(t.ExpiresAt):
+	case now.After(t.ExpiresAt), wait.Since(t.CreatedAt, now) > t.ExpiresAt.Sub(t.CreatedAt): // the clock was ahead when it was made
 		return TokenExpired
 	}
 	return TokenOpen

@@ -11,8 +11,8 @@ import (
 	"iwx/lib/state"
 )
 
-// lose adds n entries to the log, and returns them in pages of the given size, as a node has
-// received them before the manager lost them.
+// lose returns n entries that the log lacks, in pages of the given size, as a node has received them before
+// the manager lost them.
 func (l *lab) lose(n, page int) []*cluster.PollAnswer {
 	l.t.Helper()
 	was := l.head()

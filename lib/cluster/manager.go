@@ -25,8 +25,8 @@ import (
 type Store interface {
 	View(ctx context.Context, fn func(context.Context) error) error // fn reads in one transaction
 	Identity(ctx context.Context) (*Identity, error)
-	Fence(ctx context.Context) (*Fence, error) // nil: there is none
-	SaveFence(ctx context.Context, f Fence) error
+	Successor(ctx context.Context) (*Successor, error) // nil: there is none
+	SaveSuccessor(ctx context.Context, s Successor) error
 	Head(ctx context.Context) (queue.Position, error)
 	Recovering(ctx context.Context) (bool, error) // nodes may have changes that this manager lost
 	Epochs(ctx context.Context) ([]Epoch, error)

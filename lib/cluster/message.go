@@ -17,6 +17,7 @@ import (
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // The messages below are the bodies of the API, in JSON. Times are integers in unix
@@ -98,7 +99,7 @@ type MirrorStatus struct {
 
 // IsOld reports whether the last runs of the mirror failed, or the first one still goes on.
 func (m *MirrorStatus) IsOld(now time.Time) bool {
-	return standby.IsOld(now.Sub(time.UnixMilli(max(m.Whole, m.Since))), time.Duration(m.Interval)*time.Millisecond)
+	return standby.IsOld(wait.Since(time.UnixMilli(max(m.Whole, m.Since)), now), time.Duration(m.Interval)*time.Millisecond)
 }
 
 // LeaveProgress is the progress of a node that the manager has ordered to leave.

@@ -45,8 +45,8 @@ type Turn struct {
 	Left    []string  // lb.Share.Left if it began before all connections had ended
 }
 
-// open reports whether the node is out of load balancing because of the turn.
-func (t *Turn) open() bool { return t.Drained || t.Stage == Draining || t.Stage == Returning }
+// isOut reports whether the node is out of load balancing because of the turn.
+func (t *Turn) isOut() bool { return t.Drained || t.Stage == Draining || t.Stage == Returning }
 
 // Balancer is the part of load balancing that rolling entries use.
 type Balancer interface {
@@ -210,7 +210,7 @@ func (r *round) past(t Turn, away bool) {
 		r.change(t, Returned)
 	case t.Stage == Returning:
 		r.keep()
-	case t.open() || t.Stage == Begun && len(t.Pools) > 0:
+	case t.isOut() || t.Stage == Begun && len(t.Pools) > 0:
 		r.keep()
 		r.change(t, Returning)
 	}
@@ -268,7 +268,7 @@ func (m *Manager) roll(ctx context.Context, rolls []Roll) (map[string]uint64, er
 		out := map[string]bool{} // nodes that the other entries keep out of load balancing
 		for j := range rolls {
 			for k := range nodes {
-				if t := rolls[j].turn(nodes[k].ID); j != i && t.open() {
+				if t := rolls[j].turn(nodes[k].ID); j != i && t.isOut() {
 					out[t.Node] = true
 				}
 			}

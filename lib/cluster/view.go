@@ -22,7 +22,7 @@ const (
 type view struct {
 	read      uint64 // value of Manager.reads when it was begun
 	id        *Identity
-	fence     *Fence // not nil: another manager has replaced this one
+	successor *Successor // not nil: another manager has replaced this one
 	epoch     uint64
 	epochs    []Epoch // in order; the last is the present one
 	head      queue.Position
@@ -126,7 +126,7 @@ func (m *Manager) readState(ctx context.Context, old, next *view) error {
 	if next.id, err = m.Store.Identity(ctx); err != nil {
 		return err
 	}
-	if next.fence, err = m.Store.Fence(ctx); err != nil {
+	if next.successor, err = m.Store.Successor(ctx); err != nil {
 		return err
 	}
 	if next.epochs, err = m.Store.Epochs(ctx); err != nil {
@@ -188,11 +188,11 @@ func (m *Manager) readState(ctx context.Context, old, next *view) error {
 // member returns a node that the manager serves; the error is the refusal of any other.
 func (v *view) member(id string) (Registration, error) {
 	n, found := v.nodes[id]
-	if v.fence.Switching() && n.Name != v.fence.Node {
-		return n, Refuse(RefusedFailed, "", "%s", v.fence) // it tries again, and reports to the next manager
+	if v.successor.Switching() && n.Name != v.successor.Node {
+		return n, Refuse(RefusedFailed, "", "%s", v.successor) // it tries again, and reports to the next manager
 	}
-	if v.fence != nil && !v.fence.Switching() {
-		return n, Refuse(RefusedFenced, "on that server: iwx-cluster-setup reset --force", "%s", v.fence)
+	if v.successor != nil && !v.successor.Switching() {
+		return n, Refuse(RefusedFenced, "on that server: iwx-cluster-setup reset --force", "%s", v.successor)
 	}
 	if !found {
 		hint := "leave this cluster: iwx-cluster-setup reset"

@@ -225,15 +225,7 @@ func (c *Converger) Converge(ctx context.Context, rev Revision) (Status, error) 
 // converge converges to rev, or with nil to the document that was received last, if there is one.
 func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (Status, error) {
 	if rev != nil {
-		// Without space in its specs, a received item can be compared with a stored one.
-		var doc Document
-		data, err := rev.Document.encode()
-		if err == nil {
-			err = json.Unmarshal(data, &doc)
-		}
-		if err == nil {
-			err = doc.Check()
-		}
+		doc, err := rev.Document.asStored()
 		if err != nil {
 			return Status{}, err
 		}
@@ -269,8 +261,24 @@ func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (S
 		return !slices.ContainsFunc(slices.Concat(p.results, p.removals), func(r Result) bool { return r.item().same(f.item) })
 	})
 	p.mu.Unlock()
+	return p.report(ctx)
+}
 
-	// Put the results together, and report them if they have changed.
+// asStored returns the document without space in its specs, so that its items can be compared with stored ones. It fails
+// for a document that Check refuses.
+func (d Document) asStored() (stored Document, err error) {
+	data, err := d.encode()
+	if err == nil {
+		err = json.Unmarshal(data, &stored)
+	}
+	if err == nil {
+		err = stored.Check()
+	}
+	return stored, err
+}
+
+// report puts the results of a pass together, and saves them if they have changed.
+func (p *pass) report(ctx context.Context) (Status, error) {
 	s := Status{Desired: p.version, Reached: p.old.Reached, Items: append(p.results, p.removals...)}
 	for i := range s.Items {
 		r := &s.Items[i]

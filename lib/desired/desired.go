@@ -46,6 +46,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
 )
 
 // Converger returns the converger of this server. turn may be nil, see ReloadLimiter.
@@ -53,9 +54,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Tur
 	health := &endpoint.Applier{Files: endpoint.Files(s.Health)}
 	list := map[string]converge.Applier{endpoint.Kind: health, standby.Kind: standby.Applier{Key: standby.Key(s.StandbyKey)}}
 	if !s.HasRoot() { // else an administrator starts the health endpoint by hand
-		health.Systemd = func(ctx context.Context, use func(endpoint.Units) error) error {
-			return withUnits(ctx, func(units nfs.Units) error { return use(units) })
-		}
+		health.Systemctl = systemd.Do
 
 		// The shared storage.
 		prober := NewProber(now)
@@ -63,9 +62,9 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Tur
 		for _, service := range lb.Services() {
 			ports = append(ports, service.Port)
 		}
-		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Command: preflight.Command, Systemd: withUnits}
+		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Command: preflight.Command, Systemctl: systemd.Do}
 		list[nfs.KindMount] = &nfs.Mounter{
-			UnitDir: nfs.UnitDir, Mountinfo: nfs.Mountinfo, Systemd: withUnits, SourcePorts: nfs.SourcePortsDir, Services: ports, Client: nfs.LocalClient(),
+			UnitDir: nfs.UnitDir, Mountinfo: nfs.Mountinfo, Systemctl: systemd.Do, SourcePorts: nfs.SourcePortsDir, Services: ports, Client: nfs.LocalClient(),
 			Try: func(ctx context.Context, source string) error {
 				return nfs.Try(ctx, preflight.Command, s.Run, source, false)
 			},
@@ -116,8 +115,11 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Tur
 			}
 			return func() { f.Close() }, nil
 		},
-		Limits: map[string]time.Duration{backup.CopyKind: copyLimit, KindDNS: zonesLimit, nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit},
-		Now:    now, Log: log,
+		Limits: map[string]time.Duration{
+			backup.CopyKind: copyLimit, KindDNS: zonesLimit,
+			nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
+		},
+		Now: now, Log: log,
 	}
 }
 
@@ -132,8 +134,8 @@ const zonesLimit = 10 * time.Minute
 const unitsLimit = 5 * time.Minute
 
 // lockWait limits the wait for a lock. The daemon and a tool may converge at the same time, and
-// some items take a while.
-const lockWait = 2 * time.Minute
+// an overloaded systemd makes that take minutes.
+const lockWait = unitsLimit
 
 // Load reads the cluster from the manager's state and the settings in s.
 func Load(ctx context.Context, s *local.Server) (*Cluster, error) {

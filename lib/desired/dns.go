@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -157,6 +158,11 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 // Primary returns the configuration of the manager's BIND with all zones rendered, nil if BIND is
 // not used.
 func (c *Cluster) Primary(ctx context.Context, s *local.Server) (*bind.Primary, error) {
+	return c.primary(ctx, s, func(*dns.Zone, *dns.Defaults) bool { return false })
+}
+
+// primary is Primary, and leaves the zones as they are for which stays reports true. To render thousands takes a second.
+func (c *Cluster) primary(ctx context.Context, s *local.Server, stays func(*dns.Zone, *dns.Defaults) bool) (*bind.Primary, error) {
 	if c.DNS == nil {
 		return nil, nil
 	}
@@ -174,6 +180,10 @@ func (c *Cluster) Primary(ctx context.Context, s *local.Server) (*bind.Primary, 
 	}
 	p := &bind.Primary{Refused: bind.Refused{}, Others: others, Secondaries: c.secondaries(), Key: c.transferKey(nil)}
 	for i := range zones {
+		if stays(&zones[i], in) {
+			p.Zones = append(p.Zones, bind.Zone{Name: zones[i].Name})
+			continue
+		}
 		text, err := dns.Render(&zones[i], in)
 		if err != nil {
 			p.Refused[zones[i].Name] = fault.Plain(err)
@@ -211,19 +221,25 @@ func NameServer(s *local.Server, now func() time.Time) (*bind.Server, error) {
 	return b, nil
 }
 
-// ServeZones makes the manager's BIND serve the present zones, except those that it returns. The caller
-// holds the lock of the profile, or is its applier.
-func ServeZones(ctx context.Context, s *local.Server, now func() time.Time) (bind.Refused, error) {
-	b, want, err := zones(ctx, s, now)
+// ServeZones makes the manager's BIND serve the present zones, except those that it returns. The files of zones that are
+// equal to one of known stay as they are. The caller holds the lock of the profile, or is its applier.
+func ServeZones(ctx context.Context, s *local.Server, now func() time.Time, known ...dns.Zone) (bind.Refused, error) {
+	former := map[string]*dns.Zone{}
+	for i := range known {
+		former[known[i].Name] = &known[i]
+	}
+	b, want, err := zones(ctx, s, now, func(b *bind.Server, z *dns.Zone, _ *dns.Defaults) bool {
+		return former[z.Name] != nil && reflect.DeepEqual(former[z.Name], z) && b.ZoneStamp(z.Name) != ""
+	})
 	if err != nil || want == nil {
 		return nil, err
 	}
 	return b.Serve(ctx, want)
 }
 
-// zones returns the manager's BIND and its configuration. It reads the settings again: the appliers
-// of a daemon have those from its start.
-func zones(ctx context.Context, s *local.Server, now func() time.Time) (*bind.Server, *bind.Primary, error) {
+// zones returns the manager's BIND and its configuration, see Cluster.primary. It reads the settings again: the
+// appliers of a daemon have those from its start.
+func zones(ctx context.Context, s *local.Server, now func() time.Time, stays func(*bind.Server, *dns.Zone, *dns.Defaults) bool) (*bind.Server, *bind.Primary, error) {
 	config, err := conf.Load(ctx, s.Paths.Config)
 	if err != nil {
 		return nil, nil, err
@@ -238,7 +254,7 @@ func zones(ctx context.Context, s *local.Server, now func() time.Time) (*bind.Se
 	if err != nil {
 		return nil, nil, err
 	}
-	want, err := c.Primary(ctx, s)
+	want, err := c.primary(ctx, s, func(z *dns.Zone, in *dns.Defaults) bool { return stays(b, z, in) })
 	return b, want, err
 }
 
@@ -260,7 +276,37 @@ func (a zoneApplier) Remove(ctx context.Context, _ converge.Item) error {
 // primary is the applier of KindDNS on the manager.
 type primary struct {
 	zoneApplier
-	checked atomic.Pointer[checkedZones] // by the last check; nil if something was to do
+	checked atomic.Pointer[checkedZones]        // by the last check; nil if something was to do
+	files   atomic.Pointer[map[string]zoneFile] // that were as they should be, by zone; nil if BIND did not serve all of them
+}
+
+// zoneFile is the file of a zone with all that it was made from. While none of that changes, it need not be read.
+type zoneFile struct {
+	zone     dns.Zone
+	defaults *dns.Defaults
+	stamp    string // bind.Server.ZoneStamp
+}
+
+// stays returns the function for zones that reports true for files that are known, and collects all files in found.
+func (a *primary) stays(found map[string]zoneFile) func(*bind.Server, *dns.Zone, *dns.Defaults) bool {
+	var known map[string]zoneFile
+	if files := a.files.Load(); files != nil {
+		known = *files
+	}
+	var former, present *dns.Defaults // that were compared last
+	same := false
+	return func(b *bind.Server, z *dns.Zone, in *dns.Defaults) bool {
+		file := zoneFile{*z, in, b.ZoneStamp(z.Name)}
+		found[z.Name] = file
+		old, is := known[z.Name]
+		if !is || file.stamp == "" || file.stamp != old.stamp || !reflect.DeepEqual(file.zone, old.zone) {
+			return false
+		}
+		if former != old.defaults || present != in {
+			former, present, same = old.defaults, in, reflect.DeepEqual(old.defaults, in)
+		}
+		return same
+	}
 }
 
 // checkedZones are zones whose files are as they should be. A check of thousands takes seconds, and there is one every
@@ -283,39 +329,60 @@ func (a *primary) Check(ctx context.Context, item converge.Item) (change string,
 		files = b.Stamp(a.server.Paths.Config, templateFile(a.server))
 	}
 	known := a.checked.Load()
-	if known == nil || known.item != string(item.Spec) || known.files != files || !a.now().Before(known.until) {
-		a.checked.Store(nil)
-		var want *bind.Primary
-		if b, want, err = zones(ctx, a.server, a.now); err != nil || want == nil {
-			return "", err
+	if known != nil && known.item == string(item.Spec) && known.files == files && a.now().Before(known.until) {
+		if b.Answers(ctx, known.want.Key) != nil {
+			return "have BIND answer", nil
 		}
-		if change, err := b.ServeChange(want); change != "" || err != nil {
-			return change, err
-		}
-		for i := range want.Zones {
-			want.Zones[i].Text = nil
-		}
-		known = &checkedZones{string(item.Spec), files, want, a.now().Add(recheckZones)}
-		a.checked.Store(known)
+		return "", a.complete(ctx, b, known.want)
 	}
-	if b.Answers(ctx, known.want.Key) != nil {
+
+	a.checked.Store(nil)
+	found := map[string]zoneFile{}
+	b, want, err := zones(ctx, a.server, a.now, a.stays(found))
+	if err != nil || want == nil {
+		return "", err
+	}
+	if change, err := b.ServeChange(want); change != "" || err != nil {
+		return change, err
+	}
+	changed := changedZones(want)
+	for i := range want.Zones {
+		want.Zones[i].Text = nil
+	}
+	for name := range want.Refused {
+		delete(found, name)
+	}
+	a.checked.Store(&checkedZones{string(item.Spec), files, want, a.now().Add(recheckZones)})
+	a.files.Store(&found)
+	if b.Answers(ctx, want.Key) != nil {
 		return "have BIND answer", nil
 	}
-	return "", a.complete(ctx, b, known.want)
+	return "", a.complete(ctx, b, changed)
 }
 
-// complete fails unless BIND serves all zones, and gives the nodes those that are kept by hand.
+// changedZones returns the configuration with those zones alone that were rendered. After a change of a few, BIND is
+// asked about these. The next check asks about all.
+func changedZones(want *bind.Primary) *bind.Primary {
+	changed := *want
+	changed.Zones = slices.DeleteFunc(slices.Clone(want.Zones), func(z bind.Zone) bool { return z.Text == nil })
+	return &changed
+}
+
+// complete fails unless BIND serves the zones, and gives the nodes those that are kept by hand.
 func (a *primary) complete(ctx context.Context, b *bind.Server, want *bind.Primary) error {
 	refused, err := b.Unserved(ctx, want)
 	if err == nil {
 		err = refused.Err()
 	}
-	return errors.Join(err, b.GivesOthers(ctx, want))
+	if err = errors.Join(err, b.GivesOthers(ctx, want)); err != nil {
+		a.files.Store(nil) // ask about all zones until they are served
+	}
+	return err
 }
 
 // Apply implements converge.Applier.
 func (a *primary) Apply(ctx context.Context, _ converge.Item) error {
-	b, want, err := zones(ctx, a.server, a.now)
+	b, want, err := zones(ctx, a.server, a.now, a.stays(map[string]zoneFile{}))
 	if err != nil || want == nil {
 		return err
 	}
@@ -328,7 +395,7 @@ func (a *primary) Apply(ctx context.Context, _ converge.Item) error {
 	if err := b.Answers(ctx, want.Key); err != nil {
 		return err
 	}
-	return a.complete(ctx, b, want)
+	return a.complete(ctx, b, changedZones(want))
 }
 
 // secondary is the applier of KindDNS on a node.

@@ -12,13 +12,13 @@ import (
 	"iwx/lib/site/realip"
 )
 
-// Eligibility says whether a server may take traffic.
+// Eligibility says whether the profile and the mounts of a server allow it traffic.
 type Eligibility struct {
 	Unready string // why it may not be added, "" if it may
 	Unfit   string // why it may not keep the traffic that it has, "" if it may
 }
 
-// Eligible decides whether a server may take traffic. items is its present profile, and status its
+// Eligible decides whether the profile and the mounts of a server allow it traffic. items is its present profile, and status its
 // last report about it, nil before the first one. baseline is nil if the server has replayed the
 // baseline; with a Total of 0 the number of entries is unknown. The results are compared item by
 // item, so that a change of one does not exclude a server that has applied the others, and kinds that

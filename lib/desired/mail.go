@@ -2,6 +2,7 @@ package desired
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -32,6 +33,11 @@ func (c *Cluster) mail(profile *items, n *cluster.Registration, alerts []string)
 		addresses = []netip.Addr{n.Address}
 	} else {
 		spec.Nodes, spec.SiteHourly = c.senders(), c.Config.Mail.SiteHourly
+	}
+
+	if c.Config.Mail.SendmailOnly {
+		first, last := c.Config.Site.UIDs()
+		spec.SendmailOnly = fmt.Sprintf("%d-%d", first, last)
 	}
 
 	// The address of the balancer is not among those that may relay: behind it is everybody.

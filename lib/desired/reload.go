@@ -95,11 +95,20 @@ const (
 	turnPause = 250 * time.Millisecond // while another server has its turn
 )
 
+// slowReload is longer than a reload takes on a busy server. After that, the user is told what a tool waits for.
+const slowReload = 5 * time.Second
+
 // Wait blocks until the requested reload is done, and returns its error. If patient is false, it
 // waits neither for the interval nor for other servers: the daemon reloads in time. It returns if
 // the reload of another server has failed. Request 0 is none.
 func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint64, patient bool) error {
-	pause := duePause
+	pause, took := duePause, wait.Stopwatch()
+	var ended func()
+	defer func() {
+		if ended != nil {
+			ended()
+		}
+	}()
 	return wait.Until(ctx, func(time.Duration) time.Duration { return pause }, func() (done bool, err error) {
 		r, err := l.Server.Store.Reload(ctx, kind, name)
 		switch {
@@ -115,6 +124,9 @@ func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint
 			return true, err
 		}
 		pause = min(max(left, duePause), maxPause)
+		if ended == nil && took() > slowReload {
+			ended = wait.Slow(ctx, "reload "+name)
+		}
 		if left > 0 || daemon.Alive(l.Server.Reloads) {
 			return false, nil
 		}

@@ -11,7 +11,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/state"
-	"iwx/lib/sys/systemd"
 )
 
 // exports adds the items of a manager that exports the shared storage: one for each share, open
@@ -51,11 +50,6 @@ func (c *Cluster) mounts(profile *items, manager bool) {
 	for _, share := range storage.Shares {
 		profile.add(nfs.MountItem(server, share.Source(), share.Path))
 	}
-}
-
-// withUnits implements nfs.Systemd.
-func withUnits(ctx context.Context, use func(nfs.Units) error) error {
-	return systemd.Use(ctx, func(bus *systemd.Conn) error { return use(bus) })
 }
 
 // NewProber returns a prober of this server's mounts.

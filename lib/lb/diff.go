@@ -120,7 +120,7 @@ func Explain(ops []Operation, reports []ServiceReport) {
 		case m.Verdict.State == health.Starting:
 			op.Why = "slow start"
 		default:
-			op.Why = m.Unready
+			op.Why = m.Reason
 		}
 	}
 }

@@ -2,6 +2,7 @@ package lb
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"time"
@@ -95,6 +96,9 @@ const (
 // keepsVIP reports whether packets reach the server unchanged, to the virtual address and
 // port.
 func (f Forwarding) keepsVIP() bool { return f == Direct || f == Tunnel }
+
+// ErrSystemd is the error of an Engine while systemd starts or stops it. On an overloaded server that takes minutes.
+var ErrSystemd = errors.New("systemd has not done it yet")
 
 // IdleLimit is the time for which an engine keeps a connection without data. RFC 9051 §5.4 lets an IMAP
 // client be silent for 29 minutes. A balancer must not be stricter than the servers, which have

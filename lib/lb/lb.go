@@ -1,4 +1,4 @@
-// Package lb holds the rules of load balancing: what is asked for (Setup), what an
+// Package lb has the rules of load balancing: what is asked for (Setup), what an
 // engine should have (View.Desired), and which operations lead there (Diff).
 // Reconciler has an engine carry them out. The engines are packages of their own, and
 // so is health, which checks the servers.
@@ -17,7 +17,7 @@ import (
 	"iwx/lib/lb/health"
 )
 
-// Setup is all that was asked for: what the state holds.
+// Setup is all that was asked for: what the state has.
 type Setup struct {
 	Engine   string   `json:"engine"`   // "ipvs", "haproxy"; "" until one is chosen
 	External bool     `json:"external"` // an external balancer does it: iwx configures no engine

@@ -21,9 +21,10 @@ type View struct {
 // Desired returns what the engine should have, and the state of every policy. It is a
 // pure function.
 //
-// A server takes traffic while its check passes. A hard failure takes it out. Soft failures
-// take out at most half of a pool, those that fail for longest: that a check is wrong
-// everywhere is more likely than that the whole cluster is. A drained server keeps weight
+// A server takes traffic while its check passes, see takesNew. A hard failure takes it out. Soft
+// failures take out at most half of a pool, those that fail for longest: that a check is wrong
+// everywhere is more likely than that the whole cluster is. A server with a fault that checks do not
+// find gets no new connections while others can take them. A drained server keeps weight
 // 0, and its connections while it can answer them. When no server is left for new
 // connections, the policy's fallback is in force. While balancing is stopped, the manager
 // alone has everything; with an external balancer, the engine has nothing.
@@ -37,18 +38,18 @@ func (v *View) Desired() (Table, []ServiceReport) {
 	table, reports := Table{}, make([]ServiceReport, len(pools))
 	for i, pool := range pools {
 		p := pool.policy
-		servers, standby := pool.servers()
+		servers, fallback := pool.servers()
 		if !v.Setup.External {
 			table[p.Key()] = Virtual{
 				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence,
 				Forwarding: pool.forwarding, Proxy: p.Check.Proxy, HTTP: p.Check.Kind == health.HTTP, Servers: servers,
 			}
 		}
-		reports[i] = ServiceReport{Policy: *p, Members: make([]MemberReport, len(pool.members)), Standby: string(standby)}
+		reports[i] = ServiceReport{Policy: *p, Members: make([]MemberReport, len(pool.members)), InForce: string(fallback)}
 		for j, m := range pool.members {
 			r := MemberReport{
 				Server: m.ID, Name: m.Name, Addr: m.used.addr, Manager: m.Manager, Verdict: m.verdict,
-				Unready: m.unready, Broken: m.Broken[p.Service] != "" || m.outdated != "", Draining: m.draining, Kept: m.kept, Spare: m.spare, In: m.in, Weight: m.had.Weight,
+				Reason: m.reason, Broken: m.fault != faultless, Draining: m.draining, Kept: m.kept, Spare: m.spare, In: m.in, Weight: m.had.Weight,
 			}
 			for _, w := range m.others {
 				r.Others = append(r.Others, w.addr)
@@ -60,7 +61,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 	return table, reports
 }
 
-// pool holds the servers of one policy.
+// pool has the servers of one policy.
 type pool struct {
 	view       *View
 	policy     *Policy
@@ -71,29 +72,63 @@ type pool struct {
 // member is one server in a pool.
 type member struct {
 	*Server
-	used      way // how it is reached
-	others    []way
+	used   way // how it is reached
+	others []way
+	in     bool // the engine has it
+	had    Real // the values that the engine has
+
+	// What is known about it.
 	verdict   health.Verdict
 	condition condition
-	unready   string // Server.Unfit, Broken or Unready
-	outdated  string // Server.Outdated, where that matters
+	fault     faultiness
+	reason    string // why it should get no new connections although its checks pass
+	weight    int    // by the policy
 	draining  bool
-	weight    int  // 0: takes no new connections
-	kept      bool // it fails softly or its service is broken, and it stays
-	spare     bool // it waits until the one server of its policy fails
-	in        bool // the engine has it
-	had       Real // the values that the engine has
+
+	// What follows for it beside the others.
+	kept    bool // it fails softly or has a fault, and gets new connections since too few others can take them
+	avoided bool // it has a fault, and others get its new connections
+	spare   bool // it waits until the one server of its policy fails
 }
 
-// condition is the result of everything that is known about a member.
+// condition says whether a member works, by its checks and its mounts.
 type condition int
 
 const (
 	excluded   condition = iota // it may not be added yet, or cannot be reached
-	failedHard                  // no rule keeps it in
-	failedSoft                  // a rule may keep it in
+	failedHard                  // no rule keeps it
+	failedSoft                  // a rule may keep it
 	healthy
 )
+
+// faultiness orders the faults that checks do not find.
+type faultiness int
+
+const (
+	faultless faultiness = iota
+	outdated             // Server.Outdated: some sites may be missing
+	broken               // Server.Broken: the service fails its clients
+)
+
+// takesNew decides whether the server takes traffic: whether the policy's clients get new connections to it.
+func (m *member) takesNew() bool { return m.wanted() && (m.condition == healthy || m.kept) }
+
+// wanted reports whether the member should get new connections while it works.
+func (m *member) wanted() bool { return m.weight > 0 && !m.draining && !m.avoided && !m.spare }
+
+// stays reports whether the engine should have the member.
+//
+// A server that gets no new connections keeps those that it has, even if it fails: a
+// service that shuts down refuses new connections and finishes the old ones, and a dead one
+// resets them. Only a server that does not answer at all is taken out, so that its
+// connections do not hang.
+func (m *member) stays() bool {
+	answers := m.verdict.Last.Outcome != health.TimedOut && m.verdict.Last.Outcome != health.Unreachable
+	return m.condition == healthy || m.kept || m.in && !m.wanted() && m.condition > excluded && answers
+}
+
+// mayBeIn reports whether the engine has the member already, or may get it.
+func (m *member) mayBeIn() bool { return m.in || m.Unfit == "" && m.Unready == "" }
 
 // pool returns the servers of a policy as they are now, and decides which of them take new connections.
 func (v *View) pool(p *Policy) *pool {
@@ -104,21 +139,22 @@ func (v *View) pool(p *Policy) *pool {
 		}
 	}
 	able := pool.keepHalf()
-	pool.avoidBroken()
-	pool.avoidOutdated(able)
+	pool.avoidFaulty(able)
 	return pool
 }
 
 // member returns a server of a policy with all that is known about it.
 func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
-	m := &member{Server: s, unready: cmp.Or(s.Unfit, s.Broken[p.Service], s.Unready)}
-	if p.Check.Kind.Web() {
-		m.outdated = s.Outdated
-		m.unready = cmp.Or(m.unready, m.outdated)
+	m := &member{Server: s, reason: cmp.Or(s.Unfit, s.Broken[p.Service], s.Unready)}
+	switch {
+	case s.Broken[p.Service] != "":
+		m.fault = broken
+	case s.Outdated != "" && p.Check.Kind.Web():
+		m.fault, m.reason = outdated, cmp.Or(m.reason, s.Outdated)
 	}
 	ways := s.ways(p, f)
 	if len(ways) == 0 {
-		m.unready = "it has no address of the family of " + p.VIP.String()
+		m.reason = "it has no address of the family of " + p.VIP.String()
 		return m
 	}
 	chosen := v.choose(p, s, ways)
@@ -135,10 +171,7 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	default:
 		m.condition = healthy
 	}
-	m.draining = v.Setup.drains(p, s.ID)
-	if !m.draining {
-		m.weight = p.weight(s.ID)
-	}
+	m.weight, m.draining = p.weight(s.ID), v.Setup.drains(p, s.ID)
 	return m
 }
 
@@ -147,9 +180,9 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 // first site, does not count while another one works.
 func (p *pool) keepHalf() (able int) {
 	var failing []*member
-	ready := slices.ContainsFunc(p.members, func(m *member) bool { return m.weight > 0 && m.condition == healthy })
+	ready := slices.ContainsFunc(p.members, func(m *member) bool { return m.wanted() && m.condition == healthy })
 	for _, m := range p.members {
-		if m.weight == 0 || m.condition < failedSoft || ready && m.verdict.New {
+		if !m.wanted() || m.condition < failedSoft || ready && m.verdict.New {
 			continue
 		}
 		able++
@@ -159,54 +192,37 @@ func (p *pool) keepHalf() (able int) {
 	}
 	// Take out those that may not serve anyway, and then those that fail for longest.
 	slices.SortStableFunc(failing, func(a, b *member) int {
-		return cmp.Or(trueFirst(!a.mayServe(), !b.mayServe()), a.verdict.Since.Compare(b.verdict.Since))
+		return cmp.Or(trueFirst(!a.mayBeIn(), !b.mayBeIn()), a.verdict.Since.Compare(b.verdict.Since))
 	})
 	for _, m := range failing[min(able/2, len(failing)):] {
-		m.kept = m.mayServe()
+		m.kept = m.mayBeIn()
 	}
 	return able
 }
 
-// avoidBroken gives a server with a broken service no new connections, if another one can take them.
-func (p *pool) avoidBroken() {
-	var broken []*member
-	works := false
+// avoidFaulty gives members with a fault no new connections while better ones can take them, the worst first.
+// For a broken service, a single better one is enough, if only the manager as the fallback. Outdated servers are
+// avoided only as long as a third of the able ones is left: after a faulty entry, all nodes can be halted.
+func (p *pool) avoidFaulty(able int) {
+	var takers []*member
+	fallback := false // the manager would be better than a broken service
 	for _, m := range p.members {
-		fine := m.condition == healthy && m.Broken[p.policy.Service] == ""
-		switch {
-		case fine && m.Manager && p.policy.Fallback == ToManager:
-			works = true // at least as the fallback
-		case m.weight == 0 || m.condition < healthy && !m.kept: // it takes no new connections anyway
-		case m.Broken[p.policy.Service] != "":
-			broken = append(broken, m)
-		default:
-			works = works || fine
+		if m.takesNew() {
+			takers = append(takers, m)
 		}
+		fallback = fallback || m.Manager && m.condition == healthy && m.fault < broken && p.policy.Fallback == ToManager
 	}
-	for _, m := range broken {
-		if m.kept = !works; works {
-			m.weight = 0
+	slices.SortStableFunc(takers, func(a, b *member) int { return cmp.Compare(b.fault, a.fault) })
+	left := len(takers)
+	for i, m := range takers {
+		if m.fault == faultless {
+			break
 		}
-	}
-}
-
-// avoidOutdated gives servers without the latest sites no new connections, as long as a third of the able
-// ones can take them: after a faulty entry, all nodes can be halted.
-func (p *pool) avoidOutdated(able int) {
-	var outdated []*member
-	left := 0
-	for _, m := range p.members {
-		if m.weight > 0 && (m.condition == healthy || m.kept) {
-			left++
-			if m.outdated != "" {
-				outdated = append(outdated, m)
-			}
-		}
-	}
-	works := len(outdated) < left
-	for _, m := range outdated {
-		if m.kept = !works || 3*(left-1) < able; !m.kept {
-			m.weight = 0
+		isBetter := func(other *member) bool { return other.fault < m.fault && other.condition >= m.condition }
+		better := slices.ContainsFunc(takers[i:], isBetter) || m.fault == broken && fallback
+		m.avoided = better && (m.fault == broken || 3*(left-1) >= able)
+		m.kept = !m.avoided
+		if m.avoided {
 			left--
 		}
 	}
@@ -248,9 +264,6 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// mayServe reports whether the engine has the member already, or may get it.
-func (m *member) mayServe() bool { return m.in || m.Unfit == "" && m.Unready == "" }
-
 // chooseOneServer leaves a single server to the policies that allow one at a time. If it can,
 // it is the same for all of them, because delivery, POP3 and IMAP write to one mailbox: the
 // server that works for most of these services; of several, the server with most of them
@@ -265,7 +278,7 @@ func chooseOneServer(pools []*pool) {
 	able := map[*pool][]*member{}
 	for _, p := range pools {
 		for _, m := range p.members {
-			if !p.policy.OneServer || !m.stays() || m.weight == 0 {
+			if !p.policy.OneServer || !m.takesNew() {
 				continue
 			}
 			able[p] = append(able[p], m)
@@ -286,25 +299,14 @@ func chooseOneServer(pools []*pool) {
 			return cmp.Or(trueFirst(!a.kept, !b.kept), cmp.Compare(y.works, x.works), cmp.Compare(y.has, x.has), cmp.Compare(y.weight, x.weight))
 		})
 		for _, m := range members[1:] {
-			m.weight, m.spare = 0, true
+			m.spare = true
 		}
 	}
 }
 
-// stays reports whether a member should be in the engine.
-//
-// A server that takes no new connections keeps those that it has, even if it fails: a
-// service that shuts down refuses new connections and finishes the old ones, and a dead one
-// resets them. Only a server that does not answer at all is taken out, so that its
-// connections do not hang.
-func (m *member) stays() bool {
-	answers := m.verdict.Last.Outcome != health.TimedOut && m.verdict.Last.Outcome != health.Unreachable
-	return m.condition == healthy || m.kept || m.in && m.weight == 0 && m.condition > excluded && answers
-}
-
 // servers returns what the engine should have for the pool, and the fallback in force, ""
 // for none.
-func (p *pool) servers() (servers map[netip.AddrPort]Real, standby Fallback) {
+func (p *pool) servers() (servers map[netip.AddrPort]Real, fallback Fallback) {
 	servers = map[netip.AddrPort]Real{}
 	if p.view.Setup.Stopped {
 		p.addManager(servers)
@@ -315,13 +317,11 @@ func (p *pool) servers() (servers map[netip.AddrPort]Real, standby Fallback) {
 		if !m.stays() {
 			continue
 		}
-		share := 100
-		if m.verdict.State == health.Starting {
-			// In steps of ten percent, so that a slow start takes ten changes.
-			share = m.verdict.Share(p.policy.Check.Slow, p.view.Now) / 10 * 10
+		weight := 0
+		if m.takesNew() {
+			weight, serving = p.startingWeight(m), true
 		}
-		servers[m.used.addr] = p.real(m, share)
-		serving = serving || m.weight > 0
+		servers[m.used.addr] = m.real(weight)
 	}
 	if serving {
 		return servers, ""
@@ -331,24 +331,35 @@ func (p *pool) servers() (servers map[netip.AddrPort]Real, standby Fallback) {
 		p.addManager(servers)
 	case ToAll: // except those that more than a failed check keeps out
 		for _, m := range p.members {
-			if m.condition > excluded && m.mayServe() && m.weight > 0 {
-				servers[m.used.addr] = p.real(m, 100)
+			if m.wanted() && m.condition > excluded && m.mayBeIn() {
+				servers[m.used.addr] = m.real(p.steps(m.weight))
 			}
 		}
 	}
 	return servers, p.policy.Fallback
 }
 
-// real returns the member with a share of its weight, in percent, but at least 1.
-func (p *pool) real(m *member, share int) Real {
-	weight, step := m.weight*share/100, 1
+// startingWeight returns the weight of a member, reduced during its slow start.
+func (p *pool) startingWeight(m *member) int {
+	share := 100
+	if m.verdict.State == health.Starting {
+		// In steps of ten percent, so that a slow start takes ten changes.
+		share = m.verdict.Share(p.policy.Check.Slow, p.view.Now) / 10 * 10
+	}
+	return p.steps(m.weight * share / 100)
+}
+
+// steps rounds a weight as the scheduler needs it, to at least one step.
+func (p *pool) steps(weight int) int {
+	step := 1
 	if p.policy.Scheduler == "sh" && p.forwarding != Proxy {
 		step = HashStep
-		weight = (weight + step/2) / step * step
 	}
-	if m.weight > 0 {
-		weight = max(step, weight)
-	}
+	return max(step, (weight+step/2)/step*step)
+}
+
+// real returns the member for the engine.
+func (m *member) real(weight int) Real {
 	return Real{Name: m.Name, Weight: weight, Local: m.Manager, Proxy: m.used.proxy}
 }
 

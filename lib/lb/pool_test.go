@@ -94,8 +94,8 @@ func (v *View) outcome() string {
 		words = append(words, fmt.Sprintf("%s=%d", r.Name, r.Weight))
 	}
 	slices.Sort(words)
-	if reports[0].Standby != "" {
-		words = append(words, "|", reports[0].Standby)
+	if reports[0].InForce != "" {
+		words = append(words, "|", reports[0].InForce)
 	}
 	return strings.Join(words, " ")
 }
@@ -155,6 +155,8 @@ func TestDesired(t *testing.T) {
 		{"one works, one has no site yet, one is silent", "UNS", "manager=100"},
 		{"one lacks the latest sites", "UUL", "manager=100 web1=100 web2=0"},
 		{"two lack the latest sites", "ULL", "manager=100 web1=0 web2=0"},
+		{"one lacks the latest sites, and the others fail", "SSL", "web1=100 web2=100"},
+		{"a broken service that works is no worse than one that fails", "SSP", "web1=100 web2=100"},
 		{"all lack the latest sites", "0LL", "manager=0 web1=100 web2=100"},
 		{"drained", "UUD", "manager=100 web1=100 web2=0"},
 		{"all drained: the manager", "DDD", "manager=100 web1=0 web2=0 | manager"},
@@ -279,7 +281,7 @@ func TestDesiredFamilies(t *testing.T) {
 	p.VIP = v6
 	v.Servers[0].Addrs = append(v.Servers[0].Addrs, netip.MustParseAddr("2001:db8::1"))
 	_, reports := v.Desired()
-	if m := reports[0].Members; m[0].Unready != "" || m[1].Unready != "it has no address of the family of 2001:db8::10" {
+	if m := reports[0].Members; m[0].Reason != "" || m[1].Reason != "it has no address of the family of 2001:db8::10" {
 		t.Errorf("%+v", m)
 	}
 	if targets := Targets(v.Setup, v.Servers); len(targets) != 1 || targets[0].Addr.String() != "[2001:db8::1]:80" {
@@ -358,10 +360,10 @@ func (v *View) breach() error {
 	for _, m := range reports[0].Members {
 		_, in := servers[m.Addr]
 		barred := v.barred(m)
-		if m.Verdict.Hard && in && servers[m.Addr].Weight > 0 && reports[0].Standby == "" {
+		if m.Verdict.Hard && in && servers[m.Addr].Weight > 0 && reports[0].InForce == "" {
 			return fmt.Errorf("%s failed hard, and is in", m.Name)
 		}
-		if barred && in && reports[0].Standby != "manager" {
+		if barred && in && reports[0].InForce != "manager" {
 			return fmt.Errorf("%s may not be added, and is", m.Name)
 		}
 		if m.Draining || v.Setup.Policies[0].weight(m.Server) == 0 || m.Verdict.Hard || barred || !m.In && m.Verdict.State == health.Unknown {
@@ -375,7 +377,7 @@ func (v *View) breach() error {
 	if out > able/2 {
 		return fmt.Errorf("%d of %d are out softly: %v", out, able, servers)
 	}
-	if able > 0 && reports[0].Standby != "" {
+	if able > 0 && reports[0].InForce != "" {
 		return fmt.Errorf("%d can serve, and the fallback is in force", able)
 	}
 	v.Actual = table

@@ -189,7 +189,7 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 }
 
 // apply has the engine do the operations. If that fails, it tries each service on its own,
-// so that a service that the engine refuses does not hold up the others. After a failed
+// so that a service that the engine refuses does not block the others. After a failed
 // pass it calls the engine even without operations, to complete what is left over.
 func (r *Reconciler) apply(ctx context.Context, engine Engine, ops []Operation) error {
 	if len(ops) == 0 && r.err == nil {
@@ -198,6 +198,9 @@ func (r *Reconciler) apply(ctx context.Context, engine Engine, ops []Operation) 
 	err := engine.Apply(ctx, ops)
 	if err == nil || len(ops) == 0 {
 		r.done(ops)
+		return err
+	}
+	if errors.Is(err, ErrSystemd) { // no service is the cause
 		return err
 	}
 	var faults []error
@@ -292,7 +295,7 @@ func (r *Reconciler) Report(ctx context.Context) Report {
 		err, report.Blind = cmp.Or(err, failed), failed != nil
 	}
 	if err != nil {
-		report.Error = err.Error()
+		report.Error, report.Waits = err.Error(), errors.Is(err, ErrSystemd)
 	}
 
 	// Compare it with what is desired.

@@ -15,6 +15,7 @@ type Report struct {
 	Stopped  bool            `json:"stopped"`
 	At       time.Time       `json:"at"`
 	Error    string          `json:"error,omitempty"`   // why the engine does not match the configuration
+	Waits    bool            `json:"waits,omitempty"`   // for systemd: Error says for what
 	Blind    bool            `json:"blind,omitempty"`   // the engine cannot be read: In, Weight and connections are unknown
 	Pending  []string        `json:"pending,omitempty"` // operations that the engine still needs
 	Services []ServiceReport `json:"services"`
@@ -24,7 +25,7 @@ type Report struct {
 type ServiceReport struct {
 	Policy  Policy         `json:"policy"`
 	Members []MemberReport `json:"members"`
-	Standby string         `json:"standby,omitempty"` // the fallback in force, if no real server is left
+	InForce string         `json:"standby,omitempty"` // the Fallback, while no real server is left
 }
 
 // MemberReport is one real server of a policy.
@@ -35,10 +36,10 @@ type MemberReport struct {
 	Others   []netip.AddrPort `json:"others,omitempty"` // its other addresses, which may still have connections
 	Manager  bool             `json:"manager,omitempty"`
 	Verdict  health.Verdict   `json:"verdict"`
-	Unready  string           `json:"unready,omitempty"` // why it may not be added, or takes no traffic, whatever the verdict
-	Broken   bool             `json:"broken,omitempty"`  // Server.Broken: it gets new connections only if no other server can take them
+	Reason   string           `json:"unready,omitempty"` // why it should get no new connections, whatever the verdict
+	Broken   bool             `json:"broken,omitempty"`  // Server.Broken or Outdated: it gets new connections only if too few others can take them
 	Draining bool             `json:"draining,omitempty"`
-	Kept     bool             `json:"kept,omitempty"`    // it fails softly, and stays because too many others do
+	Kept     bool             `json:"kept,omitempty"`    // it fails softly or is Broken, and gets new connections since too few others can take them
 	Spare    bool             `json:"spare,omitempty"`   // it takes over when the one server of the policy fails
 	In       bool             `json:"in"`                // the engine has it
 	Pending  bool             `json:"pending,omitempty"` // it should take new connections, but the engine sends it none yet

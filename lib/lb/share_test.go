@@ -22,7 +22,7 @@ func TestShares(t *testing.T) {
 	}{
 		"in":            {want: Share{Current: true, In: pool}},
 		"out":           {member: func(m *MemberReport) { m.In = false }, want: Share{Current: true, Out: pool}},
-		"standby":       {member: func(m *MemberReport) { m.Weight, m.Spare = 0, true }, want: Share{Current: true, In: pool}},
+		"spare":         {member: func(m *MemberReport) { m.Weight, m.Spare = 0, true }, want: Share{Current: true, In: pool}},
 		"in, and empty": {member: func(m *MemberReport) { m.Weight = 0 }, want: Share{Current: true, Out: pool}},
 		"drained by weight": {
 			setup:  func(s *Setup) { s.Policies[0].Weights = map[string]int{"a": 0} },

@@ -92,11 +92,11 @@ func (s *Server) CheckManager(what string) error {
 
 // CheckFence fails, with the exit code, if another manager has replaced this one.
 func (s *Server) CheckFence(ctx context.Context, code fault.Code) error {
-	fence, err := s.Store.Fence(ctx)
+	successor, err := s.Store.Successor(ctx)
 	if err != nil {
 		return err
 	}
-	return fence.Err(code)
+	return successor.Err(code)
 }
 
 // Close closes the state, if it is open.
@@ -275,5 +275,5 @@ func LibexecDir() (string, error) {
 
 // Ago returns the time since t, for messages: "3m ago".
 func Ago(c *cli.Context, t time.Time) string {
-	return strings.TrimSuffix(cli.Age(c.Now().Sub(t)), " ") + " ago"
+	return strings.TrimSuffix(cli.Age(wait.Since(t, c.Now())), " ") + " ago"
 }

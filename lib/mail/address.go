@@ -42,6 +42,9 @@ func Parse(text string) (string, error) {
 	if strings.HasPrefix(local, ".") || strings.HasSuffix(local, ".") || strings.Contains(local, "..") {
 		return bad("before the @, a dot stands between other characters")
 	}
+	if plain[at+1:] == "" {
+		return bad("nothing is after the @")
+	}
 	domain, err := site.ParseDomain(plain[at+1:])
 	if err != nil {
 		return "", err

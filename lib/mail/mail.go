@@ -31,5 +31,13 @@ type Directory struct {
 	Addresses    []Address           `json:"addresses"`              // sorted by name
 	Certificates map[string][]byte   `json:"certificates,omitempty"` // with their keys, in PEM, by the Host that they are for
 	Senders      map[string][]string `json:"senders,omitempty"`      // the names of each site, its domain first, by the user of its programs
+	Sites        []Site              `json:"sites,omitempty"`        // whose programs send mail, by id
 	Keys         map[string]string   `json:"-"`                      // that sign mail, by domain, see NewKey; only the manager has them
+}
+
+// Site has what the mail servers need of a site.
+type Site struct {
+	Domain string `json:"domain"`
+	UID    uint32 `json:"uid"`              // of its programs
+	Hourly int    `json:"hourly,omitempty"` // to how many recipients they can send in an hour; 0: mail.site_hourly, -1: any number
 }

@@ -31,7 +31,7 @@ func TestParse(t *testing.T) {
 		{text: "ann,bob@example.org", fails: "',' may not be before the @"},
 		{text: ".ann@example.org", fails: "a dot stands between"},
 		{text: "a..b@example.org", fails: "a dot stands between"},
-		{text: "ann@", fails: "is not a domain: it is empty"},
+		{text: "ann@", fails: "nothing is after the @"},
 		{text: "ann@localhost", fails: "is not a domain: it has one label only"},
 		{text: "ann@[192.0.2.1]", fails: "is not a domain"},
 		{text: strings.Repeat("a", 65) + "@example.org", fails: "it is longer than"},

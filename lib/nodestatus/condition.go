@@ -15,6 +15,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // The kinds of conditions that every server has.
@@ -78,7 +79,7 @@ func others(n *cluster.Node, now time.Time) (list []cli.Condition) {
 	if back := n.ReportBack(now); back != nil {
 		list = append(list, cli.Condition{
 			Kind: KindJournal, State: "went back", Severity: cli.Warning,
-			Detail: fmt.Sprintf("from entry %d to %d %s ago, and repeats the entries after it", back.From, back.To, cli.Age(now.Sub(cluster.Instant(back.At)))),
+			Detail: fmt.Sprintf("from entry %d to %d %s ago, and repeats the entries after it", back.From, back.To, cli.Age(wait.Since(cluster.Instant(back.At), now))),
 			Hint:   "list the entries that ran twice: iwx-queue history --node {node}; and find the cause: a snapshot of the server, or a copied state?",
 		})
 	}
@@ -112,7 +113,7 @@ func mirror(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 	}
 	c.Severity, c.Hint = cli.Warning, "if it stays so, see why: on {node}: journalctl -u iwx-queued"
 	if m.Whole != 0 {
-		c.State, c.Detail = "old", "the standby has the sites' files as of "+cli.Age(now.Sub(c.Since))+" ago"
+		c.State, c.Detail = "old", "the standby has the sites' files as of "+cli.Age(wait.Since(c.Since, now))+" ago"
 	}
 	if m.Error != "" {
 		c.Detail += ": " + m.Error
@@ -258,8 +259,8 @@ func certificate(node string, manager bool, expires, now time.Time) cli.Conditio
 	return c
 }
 
-// profileItems returns a condition for each item of a server's profile. If no item needs attention,
-// one more is about the whole profile, which may not have the desired version yet.
+// profileItems returns a condition for each item of a server's profile. If no item needs attention, or the profile has
+// an error, one more is about the whole profile, which may not have the desired version yet.
 func profileItems(s converge.Status) (list []cli.Condition) {
 	condition := func(item, word, detail string, since int64) {
 		c := cli.Condition{
@@ -355,10 +356,10 @@ const panicNews = 24 * time.Hour
 // caught returns the condition of a daemon that has caught panics.
 func caught(n panics.Count, now time.Time) cli.Condition {
 	c := cli.Condition{
-		Kind: KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, cli.Age(now.Sub(n.Last))),
+		Kind: KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, cli.Age(wait.Since(n.Last, now))),
 		Hint: fmt.Sprintf("see the stack, and report it as a bug of iwx: journalctl -u %s -g 'a panic was caught'", n.Daemon),
 	}
-	if n.Panics > 0 && now.Sub(n.Last) < panicNews {
+	if n.Panics > 0 && wait.Since(n.Last, now) < panicNews {
 		c.Severity = cli.Warning
 	}
 	return c
@@ -371,7 +372,7 @@ const KindSiteCertificate = "site certificate"
 // that an authority should have issued. Call it on the manager. With a domain, it checks only that
 // site.
 func SiteCertificates(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
-	rows, err := server.Store.Sites(c)
+	rows, err := server.Store.SecureSites(c)
 	if err != nil {
 		return nil, err
 	}
@@ -381,7 +382,7 @@ func SiteCertificates(c *cli.Context, server *local.Server, domain string) (list
 	}
 	for i := range rows {
 		s := &rows[i].Site
-		if rows[i].Gone || s.Certificate == "" && s.Challenges == "" || domain != "" && domain != s.Domain {
+		if rows[i].Gone || domain != "" && domain != s.Domain {
 			continue
 		}
 		var expires time.Time

@@ -53,7 +53,7 @@ func OfManager(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 		return nil, err
 	}
 	certificates, err := SiteCertificates(c, server, "")
-	return slices.Concat(others(n, c.Now()), ownFiles(c, server), certificates), err
+	return slices.Concat(others(n, c.Now()), ownFiles(c, server), certificates, SiteMail(c, server)), err
 }
 
 // ownStatus sets the status of this server's profile and mounts.
@@ -131,20 +131,22 @@ func SetDesired(c *cli.Context, server *local.Server, nodes []cluster.Node) erro
 
 // SetBaselines sets the progress of new nodes with the baseline.
 func SetBaselines(ctx context.Context, server *local.Server, nodes []cluster.Node) error {
+	var joining []*cluster.Node
 	for i := range nodes {
-		n := &nodes[i]
-		if !n.Membership.Belongs() || n.Status.Done+1 >= n.Start {
-			continue
-		}
-		p, err := server.Store.Baseline(ctx, n)
-		if err != nil {
-			return err
-		}
-		if p.Done < p.Total {
-			n.Baseline = &p
+		if n := &nodes[i]; n.Membership.Belongs() && n.Status.Done+1 < n.Start {
+			joining = append(joining, n)
 		}
 	}
-	return nil
+	if joining == nil {
+		return nil
+	}
+	progress, err := server.Store.Baselines(ctx, joining)
+	for i, p := range progress {
+		if p.Done < p.Total {
+			joining[i].Baseline = &p
+		}
+	}
+	return err
 }
 
 // thisNode returns this node as its manager would see it.
@@ -182,7 +184,7 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 		// A command that cannot be killed is not in the journal. Ignore an error: without
 		// permission, or when it has just ended, the journal is enough.
 		hung, err := attempt.HungProcesses(server.Paths.Attempts, attempt.ID{Epoch: open.Epoch, Seq: open.Seq, Attempt: open.Attempt.Attempt})
-		if err == nil && hung != nil && saved.State.Blocked() == "" {
+		if err == nil && hung != nil && saved.State.PresentTrouble() == "" {
 			n.Status.State, n.Status.Blocked = cluster.StateHalted, replay.Hang(saved.Blocked, &open.Attempt, hung)
 		}
 	}
@@ -203,10 +205,10 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 // Show prints the page, for people with a summary first and the next steps last. If a node or this
 // server's daemon needs attention, it returns a silent error with exit code 3.
 func Show(c *cli.Context, server *local.Server, o cli.Output, rows []Row) error {
-	idle := server.WarnIdle(c, "the states below are those when it stopped")
+	daemonOff := server.WarnIdle(c, "the states below are those when it stopped")
 	if o.Human() {
 		text := Verdict(rows)
-		if idle {
+		if daemonOff {
 			text = "last known: " + text
 		}
 		if err := c.Printf("%s\n", text); err != nil {
@@ -218,7 +220,7 @@ func Show(c *cli.Context, server *local.Server, o cli.Output, rows []Row) error 
 			return err
 		}
 	}
-	if err := c.Conclude(o, All(rows)); err != nil || !idle {
+	if err := c.Conclude(o, All(rows)); err != nil || !daemonOff {
 		return err
 	}
 	return cli.Exit(fault.Unhealthy)

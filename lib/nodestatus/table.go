@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/sys/wait"
 )
 
 // Table returns the columns of the page.
@@ -108,7 +109,7 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 	if err != nil {
 		return err
 	}
-	if epoch.After(began) {
+	if wait.Since(epoch, c.Now()) < wait.Since(began, c.Now()) {
 		began = epoch
 	}
 	queued := map[uint64]time.Time{}
@@ -154,13 +155,12 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 // The time counts from the latest of these: the entry was queued, the node joined, it was back
 // after a silence, the manager began to serve this log.
 func fetch(n *cluster.Node, seq uint64, queued, began, now time.Time) *cluster.Fetch {
-	f := &cluster.Fetch{Seq: seq, Since: queued}
+	f := &cluster.Fetch{Seq: seq, Since: queued, For: wait.Since(queued, now)}
 	for _, at := range []time.Time{n.JoinedAt, n.ReachableSince, began} {
-		if at.After(f.Since) {
-			f.Since = at
+		if ago := wait.Since(at, now); ago < f.For {
+			f.Since, f.For = at, ago
 		}
 	}
-	f.For = max(now.Sub(f.Since), 0)
 	return f
 }
 

@@ -57,7 +57,7 @@ type wrapper struct {
 	values   string // short options that take a value
 	longs    string // long options that take a separate argument
 	operands int    // its own arguments before the command
-	feeds    bool   // the command does not get its standard input
+	reads    bool   // it reads the standard input itself
 }
 
 // wrapperOf describes a program that runs the command in its arguments.
@@ -88,10 +88,10 @@ func wrapperOf(program string) (w wrapper, known bool) {
 		"exec":            {values: "a"},
 		"command":         {},
 		"builtin":         {},
-		"systemd-run":     {values: "upMHEC", longs: "--unit --property --description --slice --uid --gid --setenv --working-directory --on-active --on-boot --on-calendar --service-type", feeds: true},
+		"systemd-run":     {values: "upMHEC", longs: "--unit --property --description --slice --uid --gid --setenv --working-directory --on-active --on-boot --on-calendar --service-type", reads: true},
 		"runuser":         {values: "ugGws", longs: "--user --group --supp-group --shell --whitelist-environment"},
 		"systemd-inhibit": {longs: "--what --who --why --mode"},
-		"xargs":           {values: "aEILnPsd", longs: "--arg-file --delimiter --max-args --max-procs --max-lines --replace", feeds: true},
+		"xargs":           {values: "aEILnPsd", longs: "--arg-file --delimiter --max-args --max-procs --max-lines --replace", reads: true},
 	}[program]
 	return w, known
 }
@@ -128,7 +128,7 @@ func (s *simple) wrapped() (simple, bool) {
 		return next, false
 	}
 	next.argv = rest[w.operands:]
-	next.input = s.input || w.feeds
+	next.input = s.input || w.reads
 	return next, true
 }
 

@@ -125,7 +125,7 @@ func DecodeOrder(data []byte) (*Order, error) {
 func CheckClosed(pattern string) error {
 	const most = 500
 	if _, err := regexp.Compile(pattern); err != nil || pattern == "" || len(pattern) > most || strings.ContainsAny(pattern, "\"\x00\r\n") || strings.Contains(pattern, `\\`) || strings.Contains(pattern, "${") || strings.HasSuffix(pattern, `\`) {
-		return fault.New(fault.Usage, "%.50q is not a regular expression without quotes", pattern)
+		return fault.Hint(fault.New(fault.Usage, "%.50q is not a regular expression without quotes", pattern), `for all paths that end with .bak: '\.bak$'`)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 func ParseDomain(text string) (string, error) {
 	bad := func(why string) error {
 		hint := "a domain is written example.org, without http:// and without a path"
-		if strings.Contains(text, ",") {
+		if strings.ContainsAny(strings.TrimSpace(text), ",; ") {
 			hint = "name each domain by itself, each alias with an --alias of its own"
 		}
 		return fault.Hint(fault.New(fault.Usage, "%.300q is not a domain: %s", text, why), "%s", hint)

@@ -119,10 +119,25 @@ func checkPHPSetting(setting string) error {
 	return nil
 }
 
+// PHPSetting returns a setting that people have copied from php.ini, memory_limit = "512M", as SetPHP stores it:
+// memory_limit=512M. It checks nothing.
+func PHPSetting(text string) string {
+	name, value, assigned := strings.Cut(text, "=")
+	if !assigned {
+		return text
+	}
+	value = strings.TrimSpace(value)
+	if inner, quoted := strings.CutPrefix(value, `"`); quoted && strings.HasSuffix(inner, `"`) {
+		value = strings.TrimSuffix(inner, `"`)
+	}
+	return strings.TrimSpace(name) + "=" + value
+}
+
 // SetPHP changes settings of PHP, each NAME=VALUE. An empty value restores the default.
 func (s *Site) SetPHP(settings []string) error {
 	list := slices.Clone(s.PHPSettings)
 	for _, setting := range settings {
+		setting = PHPSetting(setting)
 		name, value, assigned := strings.Cut(setting, "=")
 		unset := assigned && value == "" && phpSettings()[name] != ""
 		if err := checkPHPSetting(setting); err != nil && !unset {

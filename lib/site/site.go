@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"path"
 	"slices"
+	"strconv"
 	"time"
 
 	"iwx/lib/sys/fault"
@@ -36,6 +37,7 @@ type Site struct {
 	Keys        []string  `json:"keys,omitzero"`          // with which its user logs in by SSH, each a Key.Line; nil if it never had one
 	Crontab     string    `json:"crontab,omitempty"`      // crontab(5) of its jobs, which run on one server at a time; "" for none
 	Quota       int64     `json:"quota,omitempty"`        // bytes that its user can have on the shared storage, 0 for no limit
+	MailHourly  int       `json:"mail_hourly,omitempty"`  // to how many recipients its programs can send mail in an hour; 0: mail.site_hourly, -1: any number
 	Database    string    `json:"database,omitempty"`     // name of its database and of the user there, "" for none
 	Suspended   bool      `json:"suspended,omitempty"`
 	CreatedAt   time.Time `json:"created_at"`
@@ -145,5 +147,32 @@ func (s *Site) SetQuota(text string) error {
 		return fault.New(fault.Usage, `quota %.30q is neither a size such as 500M, 5G or 1T, nor "none"`, text)
 	}
 	s.Quota = size
+	return nil
+}
+
+// Domains returns the domains of sites.
+func Domains(sites []*Site) []string {
+	names := make([]string, len(sites))
+	for i, s := range sites {
+		names[i] = s.Domain
+	}
+	return names
+}
+
+// SetMailHourly sets the hourly limit of its mail to a number; "none" ends the limit, "default" has mail.site_hourly count,
+// "" changes nothing.
+func (s *Site) SetMailHourly(text string) error {
+	n, err := strconv.Atoi(text)
+	switch {
+	case text == "":
+	case text == "none":
+		s.MailHourly = -1
+	case text == "default":
+		s.MailHourly = 0
+	case err == nil && n >= 1 && n <= 1e6:
+		s.MailHourly = n
+	default:
+		return fault.New(fault.Usage, `mail-hourly %.30q is neither a number from 1 to 1000000, nor "none" or "default"`, text)
+	}
 	return nil
 }

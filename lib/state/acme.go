@@ -64,7 +64,7 @@ const acmeDue = `SELECT site.domain AS domain, CASE
 		WHEN ` + acmeNext + ` > ?1 THEN 0
 		ELSE ` + acmeNext + ` END AS due
 	FROM site LEFT JOIN acme_certificate a ON a.domain = site.domain
-	WHERE (json_extract(spec, '$.challenges') IS NOT NULL OR site.domain IN (SELECT domain FROM acme_record)) AND ` + notGone
+	WHERE site.domain IN (SELECT domain FROM site WHERE json_extract(spec, '$.challenges') IS NOT NULL UNION ALL SELECT domain FROM acme_record) AND ` + notGone
 
 // ACMENext returns when there is something to do for a certificate that an authority issues;
 // false if there is none.

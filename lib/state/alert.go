@@ -7,7 +7,7 @@ import (
 	"iwx/lib/alert"
 )
 
-// Alerts returns what was told to the administrators, by the name of the way.
+// Alerts returns what was told to the administrators, by how it was sent: "mail" or "command".
 func (s *Store) Alerts(ctx context.Context) (map[string]alert.Memory, error) {
 	all := map[string]alert.Memory{}
 	err := s.view(ctx, func(t *tx) error {

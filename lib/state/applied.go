@@ -15,8 +15,18 @@ type SiteHere struct {
 }
 
 // SitesHere returns the sites that this server has, by domain.
-func (s *Store) SitesHere(ctx context.Context) ([]SiteHere, error) {
-	return getAll(ctx, s, func(here *SiteHere) []any { return []any{&here.WebServer, asSpec(&here.Spec)} }, `SELECT server, spec FROM site_here ORDER BY domain`)
+func (s *Store) SitesHere(ctx context.Context) ([]SiteHere, error) { return s.sitesHere(ctx, `TRUE`) }
+
+// SitesWithJobs returns those of SitesHere that have a crontab.
+func (s *Store) SitesWithJobs(ctx context.Context) ([]SiteHere, error) {
+	return s.sitesHere(ctx, hasCrontab)
+}
+
+// hasCrontab is the condition of the index site_here_crontab.
+const hasCrontab = `json_extract(spec, '$.crontab') IS NOT NULL`
+
+func (s *Store) sitesHere(ctx context.Context, where string) ([]SiteHere, error) {
+	return getAll(ctx, s, func(here *SiteHere) []any { return []any{&here.WebServer, asSpec(&here.Spec)} }, `SELECT server, spec FROM site_here WHERE `+where+` ORDER BY domain`)
 }
 
 // putHere records the specs that this server has applied. It removes sites that are Gone.

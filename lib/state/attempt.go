@@ -186,6 +186,13 @@ func (s *Store) SaveReport(ctx context.Context, node string, seen time.Time, sta
 	return err
 }
 
+// CopyAttempts gives nodes, by id, the attempts of another one. Benchmarks fill a state with it: to report half a
+// million attempts takes a minute.
+func (s *Store) CopyAttempts(ctx context.Context, from string, nodes []string) error {
+	return s.note(ctx, `INSERT INTO attempt (node, epoch, seq, attempt, boot, started, ended, duration, outcome)
+		SELECT value, epoch, seq, attempt, boot, started, ended, duration, outcome FROM json_each(?) JOIN attempt WHERE node = ?`, jsonText{nodes}, from)
+}
+
 // saveReported stores an attempt that a node reported. If an attempt with this
 // number exists and began at another time, the node was restored to an older
 // state: the new attempt gets the next free number of its sign, so that the record

@@ -27,7 +27,7 @@ func (t *tx) mayAppend() error { return t.mayDo("queue") }
 
 // mayDo fails as MayAppend does, and if this manager was replaced. do is the action, for the error.
 func (t *tx) mayDo(do string) error {
-	if err := t.fenced(); err != nil {
+	if err := t.replaced(); err != nil {
 		return err
 	}
 	return t.recovered(do)

@@ -61,7 +61,7 @@ func (t *tx) load(node string) (*replay.Saved, error) {
 		st.Phase = replay.Running
 		saved.Open = &replay.Open{Attempt: last.Attempt, Boot: boot}
 	case last.Outcome == cluster.OutcomeUnknown:
-		st.Phase = replay.InDoubt
+		st.Phase = replay.UnknownOutcome
 	default:
 		st.Phase = replay.Halted
 	}

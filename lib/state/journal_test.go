@@ -82,7 +82,7 @@ func TestJournal(t *testing.T) {
 	unknown := try(1, 2, cluster.OutcomeUnknown, 60)
 	must(t, j.Commit(t.Context(), &replay.Changes{Ended: &unknown}))
 	got := load(t, j)
-	equal(t, "phase", got.State.Phase, replay.InDoubt)
+	equal(t, "phase", got.State.Phase, replay.UnknownOutcome)
 	equal(t, "first failure", got.Blocked.FirstFailure, int64(40))
 
 	must(t, j.Commit(t.Context(), &replay.Changes{Settled: 1, Reported: 2, Begun: begun(2, 1)}))

@@ -61,6 +61,11 @@ func (t *tx) mailSenders() (map[string][]string, error) {
 	return senders, err
 }
 
+// mailSites returns the sites whose programs can run.
+func (t *tx) mailSites() ([]mail.Site, error) {
+	return all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT domain, uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site ORDER BY uid`)
+}
+
 // Mail returns everything that the servers know of the cluster's mail.
 func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 	return get(ctx, s, func(t *tx) (*mail.Directory, error) {
@@ -77,6 +82,9 @@ func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 			return nil, err
 		}
 		if d.Senders, err = t.mailSenders(); err != nil {
+			return nil, err
+		}
+		if d.Sites, err = t.mailSites(); err != nil {
 			return nil, err
 		}
 		if d.Keys, err = pairs[string](t, `SELECT name, dkim FROM mail_domain WHERE dkim <> ''`); err != nil {

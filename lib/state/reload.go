@@ -3,6 +3,8 @@ package state
 import (
 	"context"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // Reload is the state of the reloads of one program on this server. Requests are numbered from
@@ -39,14 +41,12 @@ const retryReload = 30 * time.Second
 // interval; 0 if it may begin at once.
 func (r *Reload) Left(interval time.Duration, now time.Time) time.Duration {
 	switch {
-	case now.Before(r.Last): // the clock was set back
-		return 0
 	case r.Requested == r.Tried:
 		interval = max(interval, retryReload)
 	case r.Urgent:
 		return 0
 	}
-	return max(0, r.Last.Add(interval).Sub(now))
+	return max(0, interval-wait.Since(r.Last, now))
 }
 
 // RequestReload requests a reload of a program, and returns the number of the request.

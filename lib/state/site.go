@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"maps"
+	"slices"
 
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -24,8 +26,21 @@ func (s *Store) Sites(ctx context.Context) ([]SiteRow, error) {
 
 // DeletedSites returns the sites that are being deleted, by domain.
 func (s *Store) DeletedSites(ctx context.Context) ([]SiteRow, error) {
-	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE NOT ` + notGone) })
+	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE domain IN (` + deletedSites + `)`) })
 }
+
+// SecureSites returns the sites that have a certificate, or for which an authority issues one, by domain.
+func (s *Store) SecureSites(ctx context.Context) ([]SiteRow, error) {
+	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE domain IN (` + secureSites + `)`) })
+}
+
+// Queries for the domains of some sites. Each condition is that of an index: a spec is long, and to look into
+// thousands of them takes a while.
+const (
+	deletedSites = `SELECT domain FROM site WHERE json_extract(spec, '$.gone') IS NOT NULL`
+	secureSites  = `SELECT domain FROM site WHERE json_extract(spec, '$.certificate') IS NOT NULL
+		UNION ALL SELECT domain FROM site WHERE json_extract(spec, '$.challenges') IS NOT NULL`
+)
 
 // HasSites reports whether there are sites, also if they are being deleted, and whether one
 // has a certificate.
@@ -46,7 +61,7 @@ const notGone = `(coalesce(json_extract(spec, '$.gone'), 0) = 0)`
 
 // SiteNames returns the names of the sites that are not being deleted, sorted.
 func (s *Store) SiteNames(ctx context.Context) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT name FROM site_name JOIN site USING (domain) WHERE `+notGone+` ORDER BY name`)
+	return getAll(ctx, s, column[string], `SELECT name FROM site_name WHERE domain NOT IN (`+deletedSites+`) ORDER BY name`)
 }
 
 // SiteNamed returns the site that answers to a name, its domain or an alias; nil
@@ -103,6 +118,10 @@ type SiteChange struct {
 // another site has one of the names, the error names that site.
 func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, err error) {
 	err = s.update(ctx, func(t *tx) (err error) {
+		certificates, err := t.certificatesOf(c)
+		if err != nil {
+			return err
+		}
 		if c.Drafts != nil {
 			if op, err = t.appendNew(c.Drafts); err != nil {
 				return err
@@ -137,13 +156,30 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 				return err
 			}
 		}
-		if err := t.exec(`DELETE FROM certificate WHERE digest NOT IN (SELECT coalesce(json_extract(spec, '$.certificate'), '') FROM site)`); err != nil {
+		if err := t.exec(dropCertificates, jsonText{certificates}); err != nil {
 			return err
 		}
 		return t.exec(`DELETE FROM intent`)
 	})
 	return op, err
 }
+
+// certificatesOf returns the digests of the certificates that no site may use after a change: new ones, and
+// those that the sites had.
+func (t *tx) certificatesOf(c *SiteChange) ([]string, error) {
+	domains := slices.Clone(c.Ended)
+	for i := range c.Specs {
+		domains = append(domains, c.Specs[i].Domain)
+	}
+	former, err := all(t, column[string], `SELECT json_extract(spec, '$.certificate') FROM site
+		WHERE domain IN (SELECT value FROM json_each(?)) AND json_extract(spec, '$.certificate') IS NOT NULL`, jsonText{domains})
+	return slices.AppendSeq(former, maps.Keys(c.Certificates)), err
+}
+
+// dropCertificates removes those of the given certificates that no site uses. The plus has SQLite use the index, which
+// has no affinity.
+const dropCertificates = `DELETE FROM certificate WHERE digest IN (SELECT value FROM json_each(?))
+	AND NOT EXISTS (SELECT 1 FROM site WHERE json_extract(spec, '$.certificate') = +digest)`
 
 // putSite saves a site and its names, and records in site_here that the manager's web server has
 // it. For a site that is being deleted, it leaves that record as it is.

@@ -57,6 +57,42 @@ func TestChangeSites(t *testing.T) {
 	}
 }
 
+// TestSelectedSites: queries for a few sites find them, and a certificate goes with the last site that uses it.
+func TestSelectedSites(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	ctx := t.Context()
+	plain, a, b, auto := aSite("plain.org", "plain", 20000), aSite("a.org", "a", 20001), aSite("b.org", "b", 20002), aSite("auto.org", "auto", 20003)
+	a.Certificate, b.Certificate, a.Crontab, auto.Challenges = "cafe", "cafe", "@daily true\n", "/srv/iwx/.acme-challenges"
+	put := func(pems map[string][]byte, specs ...site.Spec) {
+		t.Helper()
+		if _, err := s.ChangeSites(ctx, &state.SiteChange{Specs: specs, Certificates: pems}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	put(map[string][]byte{"cafe": []byte("pem")}, plain, a, b, auto)
+	if rows, err := s.SecureSites(ctx); err != nil || len(rows) != 3 || rows[0].Domain != "a.org" || rows[1].Domain != "auto.org" || rows[2].Domain != "b.org" {
+		t.Errorf("%+v, %v", rows, err)
+	}
+	if here, err := s.SitesWithJobs(ctx); err != nil || len(here) != 1 || here[0].Domain != "a.org" {
+		t.Errorf("%+v, %v", here, err)
+	}
+
+	kept := func(want bool) {
+		t.Helper()
+		if pem, err := s.SiteCertificate(ctx, "cafe"); err != nil || (pem != nil) != want {
+			t.Errorf("the certificate is kept: %v, %v", pem != nil, err)
+		}
+	}
+	a.Certificate = ""
+	put(nil, a)
+	kept(true)
+	if _, err := s.ChangeSites(ctx, &state.SiteChange{Ended: []string{"b.org"}}); err != nil {
+		t.Fatal(err)
+	}
+	kept(false)
+}
+
 func TestSiteNamesClash(t *testing.T) {
 	t.Parallel()
 	s := newManager(t)

@@ -3,6 +3,7 @@ package state
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster"
@@ -69,14 +70,36 @@ func (s *Store) Facts(ctx context.Context, id string) (host.Facts, error) {
 	return nodes[0].Facts, nil
 }
 
-// Baseline returns a node's progress with the baseline: with those of its entries that are
-// before the node's own first one, and are not withdrawn.
-func (s *Store) Baseline(ctx context.Context, n *cluster.Node) (p cluster.Progress, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT count(*), coalesce(sum(seq <= ?), 0) FROM log WHERE `+isBaseline+` AND seq < ?
-			AND seq NOT IN (SELECT seq FROM void WHERE node IN ('', ?))`, []any{n.Status.Done, n.Start, n.ID}, []any{&p.Total, &p.Done})
+// Baselines returns the progress of nodes with the baseline: with those of its entries that are before the node's own
+// first one, and are not withdrawn. It reads the baseline once, however many nodes there are.
+func (s *Store) Baselines(ctx context.Context, nodes []*cluster.Node) ([]cluster.Progress, error) {
+	var ends []uint64 // the numbers up to which entries are counted, in order
+	for _, n := range nodes {
+		ends = append(ends, n.Status.Done, n.Start-1)
+	}
+	slices.Sort(ends)
+	progress, upTo := make([]cluster.Progress, len(nodes)), map[uint64]int{}
+	return progress, s.view(ctx, func(t *tx) error {
+		last, total := uint64(0), 0
+		for _, end := range slices.Compact(ends) {
+			var more int
+			if err := t.row(`SELECT count(*) FROM log WHERE `+isBaseline+` AND seq > ? AND seq <= ?`, []any{last, end}, []any{&more}); err != nil {
+				return err
+			}
+			total += more
+			last, upTo[end] = end, total
+		}
+		for i, n := range nodes {
+			var void cluster.Progress
+			err := t.row(`SELECT count(*), coalesce(sum(seq <= ?), 0) FROM log WHERE `+isBaseline+` AND seq < ? AND seq IN (SELECT seq FROM void WHERE node IN ('', ?))`,
+				[]any{n.Status.Done, n.Start, n.ID}, []any{&void.Total, &void.Done})
+			if err != nil {
+				return err
+			}
+			progress[i] = cluster.Progress{Done: upTo[min(n.Status.Done, n.Start-1)] - void.Done, Total: upTo[n.Start-1] - void.Total}
+		}
+		return nil
 	})
-	return p, err
 }
 
 // forBaseline is SQL for a record with queue.ScopeBaseline: its targets begin with that, encoded.

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -27,9 +28,13 @@ func TestBaseline(t *testing.T) {
 		all, all, all, void(6, queue.Targets{Scope: queue.ScopeBaseline}), void(7, queue.Nodes("n1")), void(8, queue.Nodes("n2")), all)
 	must(t, err)
 	must(t, s.SaveReport(t.Context(), "n1", at(1), cluster.Status{Done: 2}, nil)) // erases the first
-	is, err := s.Baseline(t.Context(), &cluster.Node{ID: "n1", Start: 12, Status: cluster.Status{Done: 2}})
+	is, err := s.Baselines(t.Context(), []*cluster.Node{
+		{ID: "n1", Start: 12, Status: cluster.Status{Done: 2}},
+		{ID: "n2", Start: 13, Status: cluster.Status{Done: 7}},
+		{ID: "n3", Start: 4, Status: cluster.Status{Done: 12}},
+	})
 	must(t, err)
-	equal(t, "progress", is, cluster.Progress{Done: 1, Total: 3})
+	equal(t, "progress", fmt.Sprint(is), "[{1 3} {3 4} {2 2}]")
 }
 
 // TestEpochBegan: restore, recover and accept begin an epoch, at their time.

@@ -91,7 +91,8 @@ func (j *Journal) Before(ctx context.Context, first uint64) (id int64, err error
 	return getOne[int64](ctx, j.store, `SELECT coalesce((SELECT min(id) - 1 FROM attempt WHERE seq >= ?), (SELECT max(id) FROM attempt), 0)`, first)
 }
 
-// Drop implements replay.Journal: it removes the last records, from number first on.
+// Drop implements replay.Journal: it removes the last records, from number first on. While one of them runs, it does
+// nothing, and returns nil.
 func (j *Journal) Drop(ctx context.Context, first uint64) (*replay.Saved, error) {
 	var saved *replay.Saved
 	err := j.store.update(ctx, func(t *tx) error {

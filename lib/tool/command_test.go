@@ -374,6 +374,7 @@ func replacements(ts *testscript.TestScript) []replacement {
 	}
 	for _, r := range [][2]string{
 		{`(?m)^iwx-cluster-setup: warning: clock-sync: .*\n`, ``}, // the machine's own clock
+		{`(?m)^in progress: .*\n`, ``},                            // on a slow machine
 		{`\biwx1-[0-9a-z]{100,}`, `iwx1-TOKEN`},
 		{`AGE-SECRET-KEY-1[0-9A-Z]+`, `AGE-SECRET-KEY-1RECOVERY`},
 		{`\bage1[0-9a-z]{50,}`, `age1RECIPIENT`},

@@ -59,6 +59,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -106,9 +107,14 @@ func TestMain(m *testing.M) {
 	}
 	commands["iwx-api"] = func() { os.Exit(cli.Main(apitool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
 	commands["iwx-acme"] = func() { os.Exit(cli.Main(acmetool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
+	commands["promote-on-one-thread"] = func() { // strace(1) counts by thread
+		runtime.LockOSThread()
+		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	}
 	commands["visit"] = visit
 	commands["ask"] = ask
 	commands["resolve"] = resolve
+	commands["late-systemd"] = lateSystemd
 	if signal.Ignored(os.Interrupt) {
 		// A shell has started this in the background, and testscript ends programs by this
 		// signal: those that are started from here on do not ignore it.
@@ -251,6 +257,7 @@ func setup(env *testscript.Env) error {
 	env.Setenv("WAIT", testenv.Wait().String())
 	env.Setenv("PHP", testenv.PHP())
 	env.Setenv("CERTIFICATES", cmp.Or(os.Getenv("IWX_TEST_CERTIFICATES"), "12"))
+	env.Setenv("LATE", cmp.Or(os.Getenv("IWX_TEST_LATE"), "6s"))
 	env.Setenv("TZ", "UTC")
 	env.Setenv("NO_COLOR", "1")
 	env.Setenv("GORACE", raceOptions)

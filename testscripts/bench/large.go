@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -61,11 +62,11 @@ func (b *bench) large() error {
 			return err
 		}
 	}
-	fmt.Printf("\n%d nodes, %d sites, %d zones with changes, %d entries, %d attempts, and a tenth of that:\n", whole.nodes, whole.sites, whole.zones, whole.entries, whole.nodes*whole.entries/10)
+	fmt.Printf("\n%d nodes, %d sites, %d zones with changes, %d entries, %d attempts, and a tenth of that:\n\n", whole.nodes, whole.sites, whole.zones, whole.entries, whole.nodes*whole.entries/10)
+	fmt.Print("| processor time | a tenth | all | ratio | at most |\n|---|---|---|---|---|\n")
 	for _, op := range order {
-		small, large := costs[0][op.name], costs[1][op.name]
-		ratio := float64(large.cpu) / float64(max(small.cpu, time.Millisecond))
-		b.report(op.name, fmt.Sprintf("%d", op.most), "%.1f  (%s and %s of processor time, %d and %d MiB)", ratio, short(small.cpu), short(large.cpu), small.memory>>20, large.memory>>20)
+		small, large := costs[0][op.name].cpu, costs[1][op.name].cpu
+		fmt.Printf("| %s | %s | %s | %.1f | %d |\n", op.name, figure(small), figure(large), float64(large)/float64(max(small, time.Millisecond)), op.most)
 	}
 	return nil
 }
@@ -210,6 +211,7 @@ func (c *cluster) fill(n size) error {
 	if err != nil {
 		return err
 	}
+	others := []string{} // nodes with the attempts of the first
 	for i := range n.nodes + joining {
 		id, done := fmt.Sprintf("n%d", i), head.Seq
 		if i >= n.nodes {
@@ -226,15 +228,19 @@ func (c *cluster) fill(n size) error {
 			return err
 		}
 		var attempts []domain.Attempt
-		for j := range n.entries / 10 {
-			attempts = append(attempts, domain.Attempt{Epoch: 1, Seq: head.Seq - uint64(j), Attempt: 1, Started: now.UnixMilli(), Ended: now.UnixMilli(), Outcome: domain.OutcomeDone})
-		}
-		if i >= n.nodes {
-			attempts = nil
+		if i == 0 {
+			for j := range n.entries / 10 {
+				attempts = append(attempts, domain.Attempt{Epoch: 1, Seq: head.Seq - uint64(j), Attempt: 1, Started: now.UnixMilli(), Ended: now.UnixMilli(), Outcome: domain.OutcomeDone})
+			}
+		} else if i < n.nodes {
+			others = append(others, id)
 		}
 		if err := store.SaveReport(ctx, id, now, domain.Status{State: domain.StateCurrent, Epoch: 1, Done: done, Head: head.Seq}, attempts); err != nil {
 			return err
 		}
+	}
+	if err := store.CopyAttempts(ctx, "n0", others); err != nil {
+		return err
 	}
 	return fillSites(ctx, store, n)
 }
@@ -263,13 +269,17 @@ func fillSites(ctx context.Context, store *state.Store, n size) error {
 	if _, err := store.ChangeSites(ctx, &change); err != nil {
 		return err
 	}
-	for _, spec := range change.Specs[:n.zones] {
-		set := dns.Set{Name: dns.Apex, Type: "MX", TTL: dns.DefaultTTL, Data: []string{"10 mail.example.net."}}
-		if err := store.PutZone(ctx, &dns.Zone{Name: spec.Domain, Sets: []dns.Set{set}}); err != nil {
-			return err
-		}
+	// The state commits together what is written at the same time.
+	var zones sync.WaitGroup
+	errs := make([]error, n.zones)
+	for i := range errs {
+		zones.Go(func() {
+			set := dns.Set{Name: dns.Apex, Type: "MX", TTL: dns.DefaultTTL, Data: []string{"10 mail.example.net."}}
+			errs[i] = store.PutZone(ctx, &dns.Zone{Name: change.Specs[i].Domain, Sets: []dns.Set{set}})
+		})
 	}
-	return nil
+	zones.Wait()
+	return errors.Join(errs...)
 }
 
 // serviceFiles configure a BIND that runs and an apache2 that does not, as on Debian, below the manager's root.
@@ -313,6 +323,10 @@ func (c *cluster) services() error {
 		if err := os.WriteFile(path, []byte(strings.ReplaceAll(text, "ROOT", root)), 0o644); err != nil {
 			return err
 		}
+	}
+	// named answers only at the addresses of interfaces.
+	if out, err := exec.Command("ip", "address", "replace", "127.0.0.2/8", "dev", "lo").CombinedOutput(); err != nil {
+		return fmt.Errorf("ip: %w: %s", err, out)
 	}
 	named := exec.Command("named", "-4", "-f", "-c", filepath.Join(root, "etc/bind/named.conf"))
 	named.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

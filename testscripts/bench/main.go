@@ -40,14 +40,14 @@ func run(args []string) error {
 	if args[0] == "serve" { // the benchmark runs itself to provide the services that are checked
 		return serveServices(args[1])
 	}
-	if len(args) == 2 && args[1] == "hostile" {
-		return inOwnNetwork(args[0], "hostile-there")
+	if len(args) == 2 && slices.Contains([]string{"hostile", "large"}, args[1]) {
+		return inOwnNetwork(args[0], args[1]+"-there")
 	}
 	if args[0] == "attack" { // and the hostile connections
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -77,7 +77,7 @@ func run(args []string) error {
 		return b.starved()
 	case "hostile-there":
 		return b.hostile()
-	case "large":
+	case "large-there":
 		return b.large()
 	}
 	b.versions()

@@ -22,7 +22,7 @@ func bare() map[string]string {
 		"lib/cluster/preflight/preflight.go: Probe.check": tool,
 		"lib/tool/lbtool/preflight.go: manager.testPaths": tool,
 		"lib/tool/queuetool/run.go: runVerb.perform":      tool,
-		"lib/tool/sitetool/renew.go: manager.renew":       tool,
+		"lib/sites/renewal/renewal.go: Renew":             tool,
 
 		"lib/queue/attempt/child.go: Child.Start":  "started.follow catches",
 		"lib/sys/daemon/daemon.go: Run":            nothing, // the second one; the goroutine of the members catches panics

@@ -43,6 +43,8 @@ func layers() [][]string {
 		{"lib/state"},
 		// the server that a tool runs on, and the desired states
 		{"lib/local", "lib/local/teardown", "lib/local/database", "lib/local/history", "lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
+		// changing the sites of a cluster
+		{"lib/sites/render", "lib/sites/zones", "lib/sites/survey", "lib/sites/needs", "lib/sites", "lib/sites/plan", "lib/sites/renewal", "lib/sites/imports", "lib/sites/recovery"},
 		// the balancer's daemon, and its clients
 		{"lib/balancer/control", "lib/balancer/pathtest", "lib/balancer/client", "lib/balancer"},
 		// the tools

@@ -49,7 +49,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	power-on SERVER         start it again
 //	shut-down SERVER        shut it down cleanly
 //	reboot SERVER           reboot it, and wait until it is up again
-//	load RATE HOST:PORT     send this many requests a second from the client
+//	load RATE HOST:PORT [SITE]  send this many requests a second from the client
 //	load-ends LOST          end that; fail if more requests than this were lost. The
 //	                        results are in the file load
 //	report FILE             print figures below the script's line, even if it passes

@@ -30,14 +30,15 @@ const slow = time.Second
 // needed, so that a request is lost only if its connection broke.
 const patience = 30 * time.Second
 
-// ask starts the client. It is a process of its own, since it has to be in the lab's network
-// namespace.
-func (s *session) ask(rate int, address string) (*asking, error) {
+// ask starts the client for a target, HOST:PORT and perhaps a site. It is a process of its own, since
+// it has to be in the lab's network namespace.
+func (s *session) ask(rate int, target ...string) (*asking, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	a := &asking{cmd: exec.CommandContext(s.ctx, "ip", "netns", "exec", s.lab.net.Name, self, "load", "-rate", strconv.Itoa(rate), "-timeout", patience.String(), address)}
+	args := append([]string{"netns", "exec", s.lab.net.Name, self, "load", "-rate", strconv.Itoa(rate), "-timeout", patience.String()}, target...)
+	a := &asking{cmd: exec.CommandContext(s.ctx, "ip", args...)}
 	a.cmd.Stdout, a.cmd.Stderr = &a.out, os.Stderr
 	return a, a.cmd.Start()
 }
@@ -61,10 +62,10 @@ func (a *asking) kill() {
 
 func (s *session) load(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
-	usage(ts, len(args) == 2 && s.asking == nil, "load RATE HOST:PORT; and load-ends before the next")
+	usage(ts, (len(args) == 2 || len(args) == 3) && s.asking == nil, "load RATE HOST:PORT [SITE]; and load-ends before the next")
 	rate, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	s.asking, err = s.ask(rate, args[1])
+	s.asking, err = s.ask(rate, args[1:]...)
 	ts.Check(err)
 	ts.Defer(s.asking.kill)
 }

@@ -29,17 +29,18 @@ import (
 
 // options has the flags.
 type options struct {
-	name    string
-	run     string
-	logs    string
-	scripts string
-	dist    string
-	debian  string // the number of its release
-	limit   time.Duration
-	jobs    int
-	keep    bool
-	shell   bool
-	verbose bool
+	name        string
+	run         string
+	logs        string
+	scripts     string
+	dist        string
+	debian      string // the number of its release
+	limit       time.Duration
+	scriptLimit time.Duration
+	jobs        int
+	keep        bool
+	shell       bool
+	verbose     bool
 }
 
 func main() {
@@ -62,6 +63,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.dist, "dist", "dist", "`directory` with the Debian packages under test")
 	f.StringVar(&o.debian, "release", "13", "`number` of the release of Debian on the servers")
 	f.DurationVar(&o.limit, "limit", 2*time.Hour, "end the whole run of scripts after this `time`")
+	f.DurationVar(&o.scriptLimit, "script-limit", time.Hour, "end each script after this `time`")
 	f.IntVar(&o.jobs, "jobs", 1, "run this `number` of scripts at a time, each with servers of its own")
 	f.BoolVar(&o.keep, "keep", false, "after a failed script, leave the servers running and wait for an interrupt")
 	f.BoolVar(&o.shell, "shell", false, "set up a cluster of manager, web1 and web2, and run a shell in its network")

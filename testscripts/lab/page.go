@@ -20,9 +20,9 @@ type typed struct {
 // that fails.
 const shell = "set -o pipefail -e; cd \"$(cat /run/typed 2>/dev/null || echo ~)\"; trap 'pwd >/run/typed' EXIT\n"
 
-// follow runs the commands in some sections of a manual page, as a reader would type them. The
-// prompt has the name of the server, "manager# "; "all# " stands for the manager and the nodes web1
-// and web2. A command ends at the next prompt. In the commands, adapt replaces the examples.
+// follow runs the commands in some sections of a manual page, or in items of its lists, as a reader would
+// type them. The prompt has the name of the server, "manager# "; "all# " stands for the manager and the
+// nodes web1 and web2. A command ends at the next prompt. In the commands, adapt replaces the examples.
 func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
 	usage(ts, len(args) > 1, "follow PAGE SECTION...")
@@ -37,12 +37,18 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 				servers = []string{"manager", "web1", "web2"}
 			}
 			ts.Logf("%s# %s", c.server, c.text)
-			ts.Check(s.lab.each(servers, func(v *Server) error {
-				_, err := v.Do(s.ctx, nil, "bash", "-c", shell+adapt(c.text))
-				return err
-			}))
+			ts.Check(s.lab.each(servers, func(v *Server) error { return s.enter(v, c.text) }))
 		}
 	}
+}
+
+// enter runs commands on a server. If the last one is reboot, it waits until the server is up again.
+func (s *session) enter(v *Server, text string) error {
+	text, reboots := strings.CutSuffix(text, "reboot\n")
+	if _, err := v.Do(s.ctx, nil, "bash", "-c", shell+adapt(text)); err != nil || !reboots {
+		return err
+	}
+	return v.Reboot(s.ctx)
 }
 
 // adapt replaces the network for documentation, 192.0.2.0/24, by the lab's, and the word PASSWORD by a
@@ -52,10 +58,14 @@ func adapt(text string) string {
 	return regexp.MustCompile(`\bPASSWORD\b`).ReplaceAllString(text, "0123456789abcdef0123456789abcdef")
 }
 
-// commands returns the commands in a section of a page in mdoc(7). Commands for one server without
-// text between them are combined.
+// commands returns the commands in a section of a page in mdoc(7), or in an item of a list. Commands for
+// one server without text between them are combined.
 func commands(page, section string) (list []typed, err error) {
 	_, text, ok := strings.Cut(page, "\n.Sh "+section+"\n")
+	if !ok {
+		_, text, ok = strings.Cut(page, "\n.It "+section+"\n")
+		text, _, _ = strings.Cut(text, "\n.It ")
+	}
 	if !ok {
 		return nil, fmt.Errorf("the page has no section %s", section)
 	}

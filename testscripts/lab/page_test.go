@@ -31,6 +31,10 @@ db# false
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}
+	got, err = commands("\n.Bl -tag\n.It one\n.Bd -literal\nweb1# true\n.Ed\n.It two\n.Bd -literal\nweb1# false\n.Ed\n.El\n", "one")
+	if want := []typed{{"web1", "true\n"}}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("in an item: got %q, %v", got, err)
+	}
 	if got, err := commands(".Sh ONE\n", "TWO"); err == nil {
 		t.Errorf("without the section: %q", got)
 	}
@@ -45,18 +49,23 @@ func TestAdapt(t *testing.T) {
 
 // TestPages finds commands of pages that the lab cannot run.
 func TestPages(t *testing.T) {
-	page, err := os.ReadFile("../../man/iwx-wordpress.7")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, section := range []string{"THE CLUSTER", "THE DATABASE", "THE SITE", "WORDPRESS", "WHEN A SERVER FAILS", "SESSIONS"} {
-		list, err := commands(string(page), section)
-		if err != nil || len(list) == 0 {
-			t.Errorf("%s: %q, %v", section, list, err)
+	for name, sections := range map[string][]string{
+		"iwx-wordpress.7": {"THE CLUSTER", "THE DATABASE", "THE SITE", "WORDPRESS", "WHEN A SERVER FAILS", "SESSIONS"},
+		"iwx.7":           {"upgrade from Debian 12 to 13"},
+	} {
+		page, err := os.ReadFile("../../man/" + name)
+		if err != nil {
+			t.Fatal(err)
 		}
-		for _, c := range list {
-			if !slices.Contains([]string{"all", "manager", "web1", "web2"}, c.server) {
-				t.Errorf("%s: there is no server %q for %s", section, c.server, c.text)
+		for _, section := range sections {
+			list, err := commands(string(page), section)
+			if err != nil || len(list) == 0 {
+				t.Errorf("%s: %q, %v", section, list, err)
+			}
+			for _, c := range list {
+				if !slices.Contains([]string{"all", "manager", "web1", "web2"}, c.server) {
+					t.Errorf("%s: there is no server %q for %s", section, c.server, c.text)
+				}
 			}
 		}
 	}

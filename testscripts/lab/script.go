@@ -15,10 +15,6 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// scriptLimit is the time limit of a script: several times what any script needs on an idle
-// machine.
-const scriptLimit = time.Hour
-
 // result is the result of a script.
 type result struct {
 	name    string
@@ -149,7 +145,7 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 		r.failed, r.log = true, err.Error()
 		return r
 	}
-	ctx, cancel := context.WithTimeout(ctx, scriptLimit)
+	ctx, cancel := context.WithTimeout(ctx, l.scriptLimit)
 	defer cancel()
 	work := filepath.Join(l.dir, "work")
 	if err := errors.Join(os.RemoveAll(work), os.MkdirAll(work, 0o700)); err != nil {
@@ -162,7 +158,7 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 	log.do(func() {
 		testscript.RunT(log, testscript.Params{
 			Files: []string{file}, Cmds: s.Commands(), Setup: s.setup, WorkdirRoot: work,
-			RequireUniqueNames: true, RequireExplicitExec: true, Deadline: begin.Add(scriptLimit),
+			RequireUniqueNames: true, RequireExplicitExec: true, Deadline: begin.Add(l.scriptLimit),
 		})
 	})
 	r.failed, r.figures, r.log = log.failed, s.figures.String(), log.text.String()
@@ -173,6 +169,7 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 func (s *session) setup(env *testscript.Env) error {
 	env.Setenv("PATH", s.lab.bin()+":"+os.Getenv("PATH"))
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
+	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)
 	env.Setenv("VIP", clusterNet+virtual)
 	env.Setenv("PHP", releases()[s.lab.debian].PHP)

@@ -19,6 +19,8 @@ import (
 // to make new servers: else it would get those of the script before.
 func TestScriptsSayWhatTheyProve(t *testing.T) {
 	scripts, err := filepath.Glob("*.txtar")
+	deeper, _ := filepath.Glob("*/*.txtar")
+	scripts = append(scripts, deeper...)
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}
@@ -64,7 +66,7 @@ func here(ctx context.Context, _ *Server, c Command) error {
 
 // local is a lab without servers, whose "on" and "client" run here.
 func local(t *testing.T) *session {
-	l := &Lab{dir: t.TempDir(), servers: map[string]*Server{}, reach: here, wait: testenv.Wait()}
+	l := &Lab{options: options{scriptLimit: time.Hour}, dir: t.TempDir(), servers: map[string]*Server{}, reach: here, wait: testenv.Wait()}
 	for _, h := range hosts() {
 		l.servers[h.name] = &Server{host: h, lab: l}
 	}

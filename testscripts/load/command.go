@@ -13,7 +13,7 @@ import (
 
 // Command runs the load as a separate program, since a process is in one network namespace. It
 // sends requests until it gets SIGTERM or the time is over, and writes the answers as JSON lines.
-// The arguments are its flags and the address.
+// The arguments are its flags, the address, and the site.
 func Command(ctx context.Context, args []string, stdout io.Writer) error {
 	flags := flag.NewFlagSet("load", flag.ContinueOnError)
 	rate := flags.Int("rate", 300, "requests a `second`")
@@ -22,14 +22,14 @@ func Command(ctx context.Context, args []string, stdout io.Writer) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	if flags.NArg() != 1 || *rate < 1 {
-		return fmt.Errorf("load: usage: load [-rate N] [-timeout D] [-for D] HOST:PORT")
+	if flags.NArg() < 1 || flags.NArg() > 2 || *rate < 1 {
+		return fmt.Errorf("load: usage: load [-rate N] [-timeout D] [-for D] HOST:PORT [SITE]")
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, *length)
 	defer cancel()
-	l := &Load{Address: flags.Arg(0), Rate: *rate, Timeout: *timeout}
+	l := &Load{Address: flags.Arg(0), Site: flags.Arg(1), Rate: *rate, Timeout: *timeout}
 	out := json.NewEncoder(stdout)
 	for _, a := range l.Run(ctx) {
 		if err := out.Encode(a); err != nil {

@@ -20,6 +20,7 @@ import (
 // Load has the address and the rate of the requests.
 type Load struct {
 	Address string        // host:port
+	Site    string        // the Host of the requests; "load" if it is empty
 	Rate    int           // requests a second
 	Timeout time.Duration // for one request with its connection; after that, it is lost
 }
@@ -81,7 +82,7 @@ func (l *Load) get(deadline time.Time) (server string, err error) {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return "", err
 	}
-	if _, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: load\r\nConnection: close\r\n\r\n"); err != nil {
+	if _, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", cmp.Or(l.Site, "load")); err != nil {
 		return "", err
 	}
 	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)

@@ -128,10 +128,17 @@ func (m *Manager) AwaitEngine(c *cli.Context) error {
 		return nil
 	}
 	var last lb.Report
-	err := m.Await(c, settleLimit, func(r *lb.Report) bool {
+	settled := func(r *lb.Report) bool {
+		if r.Waits && !last.Waits {
+			c.Notef("%s", r.Error)
+		}
 		last = *r
 		return m.current(r) && r.Error == "" && len(r.Pending) == 0
-	})
+	}
+	err := m.Await(c, settleLimit, settled)
+	for errors.Is(err, context.DeadlineExceeded) && last.Waits {
+		err = m.Await(c, settleLimit, settled)
+	}
 	switch {
 	case err == nil || c.Err() != nil:
 		return err

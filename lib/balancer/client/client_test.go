@@ -265,8 +265,8 @@ func TestWaitForNobody(t *testing.T) {
 
 // TestLeft checks which connections a drain waits for.
 func TestLeft(t *testing.T) {
-	standby := holding(lb.MemberReport{Manager: true, In: true, Weight: 100, Draining: true, Active: 5})
-	standby.Services[0].Standby = "manager"
+	fallback := holding(lb.MemberReport{Manager: true, In: true, Weight: 100, Draining: true, Active: 5})
+	fallback.Services[0].InForce = "manager"
 	external := holding(lb.MemberReport{In: true, Weight: 100, Draining: true})
 	external.External = true
 	blind := holding(lb.MemberReport{In: true, Draining: true})
@@ -283,7 +283,7 @@ func TestLeft(t *testing.T) {
 		"none":                              {holding(lb.MemberReport{In: true, Draining: true, Other: 4}), nil, "", true},
 		"taken out":                         {holding(lb.MemberReport{Draining: true}), nil, "", true},
 		"another service":                   {holding(lb.MemberReport{In: true, Weight: 100, Active: 1}), []string{"imap"}, "", true},
-		"the manager as the fallback":       {standby, nil, "", true},
+		"the manager as the fallback":       {fallback, nil, "", true},
 		"somebody else's balancer":          {external, nil, "", true},
 		"the engine does not tell":          {blind, nil, "", false},
 		"no service that the server is for": {lb.Report{}, nil, "", true},

@@ -131,7 +131,7 @@ func (d Drain) left(r *lb.Report, id string) (left []string, seen bool) {
 			if m.Server != id {
 				continue
 			}
-			fallback := m.Manager && s.Standby != ""
+			fallback := m.Manager && s.InForce != ""
 			seen = seen && m.Draining && (!m.In || m.Weight == 0 || fallback || r.External)
 			if m.Active > 0 && !fallback {
 				left = append(left, fmt.Sprintf("%s on %s: %d", s.Policy.Name(), s.Policy.VIP, m.Active))

@@ -83,7 +83,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	keepShort(conn)
+	limitUnsent(conn)
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		detectVanished(tcp)
 	}

@@ -465,7 +465,7 @@ func (m *managerAddresses) connectTo(ctx context.Context, network string, addr n
 	if err != nil {
 		return nil, err
 	}
-	keepShort(raw)
+	limitUnsent(raw)
 	conn := tls.Client(raw, m.config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()

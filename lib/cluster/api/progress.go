@@ -101,9 +101,9 @@ func (b *answerBody) Close() error {
 // whether the peer reads anything.
 const lowWater = 16 << 10
 
-// keepShort limits the unsent data of a TCP connection to lowWater. It ignores other
+// limitUnsent limits the unsent data of a TCP connection to lowWater. It ignores other
 // connections.
-func keepShort(conn net.Conn) {
+func limitUnsent(conn net.Conn) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return

@@ -105,39 +105,48 @@ func (r *remote) run(ctx context.Context, apply func(settings, []*os.File) error
 			return fmt.Errorf("connection to iwx-queued: %w", err)
 		}
 
-		if a.Call != 0 { // pass the answer to the call that waits for it
-			if len(files) == 1 {
-				a.file = files[0]
-			}
-			r.mu.Lock()
-			waits := r.calls[a.Call]
-			delete(r.calls, a.Call)
-			r.mu.Unlock()
-			if waits != nil {
-				waits <- a
-			} else if a.file != nil {
-				a.file.Close()
-			}
+		if a.Call != 0 {
+			r.deliver(a, files)
 			continue
 		}
-
 		var s settings
 		if err := json.Unmarshal(a.body, &s); err != nil {
 			return err
 		}
-		members := map[netip.Addr]bool{}
-		for _, addr := range s.Members {
-			members[addr] = true
-		}
-		r.mu.Lock()
-		r.members = members
-		if r.revision != s.Revision {
-			r.revision, r.admitted = s.Revision, map[string]bool{}
-		}
-		r.mu.Unlock()
+		r.useMembers(&s)
 		if err := apply(s, files); err != nil {
 			return err
 		}
+	}
+}
+
+// deliver passes an answer to the call that waits for it, if it still does.
+func (r *remote) deliver(a *answer, files []*os.File) {
+	if len(files) == 1 {
+		a.file = files[0]
+	}
+	r.mu.Lock()
+	waits := r.calls[a.Call]
+	delete(r.calls, a.Call)
+	r.mu.Unlock()
+	if waits != nil {
+		waits <- a
+	} else if a.file != nil {
+		a.file.Close()
+	}
+}
+
+// useMembers takes over who may connect.
+func (r *remote) useMembers(s *settings) {
+	members := map[netip.Addr]bool{}
+	for _, addr := range s.Members {
+		members[addr] = true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.members = members
+	if r.revision != s.Revision {
+		r.revision, r.admitted = s.Revision, map[string]bool{}
 	}
 }
 

@@ -53,7 +53,7 @@ func TestWebServer(t *testing.T) {
 			program(t, s, nginx, "nginx -V", "configure arguments: --with-http_ssl_module --with-http_realip_module", nil)
 		}, Result{OK, "nginx is installed", ""}},
 		{"nginx without it", func(t *testing.T, s *Host) { program(t, s, nginx, "nginx -V", "configure arguments:", nil) },
-			Result{Warn, "nginx lacks http_ssl", "built --with-http_ssl_module"}},
+			Result{Warn, "nginx lacks http_ssl", "apt-get -y install nginx"}},
 		{"a broken configuration", func(t *testing.T, s *Host) {
 			program(t, s, apache, "apache2ctl -M", "Syntax error on line 3\nmore\n", errors.New("exit status 1"))
 		}, Result{Warn, "apache2 cannot list its modules: Syntax error on line 3", "apache2ctl -t"}},

@@ -159,7 +159,7 @@ func (r *Replayer) publish() (changed bool) {
 		stopped.Error, stopped.WillNotHeal, stopped.RetryAt = r.whyStopped(), false, 0
 		s.Blocked = &stopped
 	}
-	if r.hung != nil && r.state.Blocked() == "" {
+	if r.hung != nil && r.state.PresentTrouble() == "" {
 		s.State, s.Blocked = cluster.StateHalted, Hang(r.blocked, &r.open.Attempt, r.hung)
 	}
 	if r.stuck != nil {

@@ -65,7 +65,7 @@ func (j *memory) Load(context.Context) (*replay.Saved, error) {
 			s.Open = &replay.Open{Attempt: a.Attempt, Boot: a.boot}
 			continue
 		case a.Outcome == cluster.OutcomeUnknown:
-			s.State.Phase = replay.InDoubt
+			s.State.Phase = replay.UnknownOutcome
 		default:
 			s.State.Phase = replay.Halted
 		}

@@ -28,18 +28,18 @@ type Pending struct {
 // replays reports whether the record has to run on this node.
 func (p *Pending) replays() bool { return p.Addressed && p.Void == "" && !p.Erased }
 
-// halts reports whether the node has to wait for an upgrade before the record.
-func (p *Pending) halts() bool { return p.Unreadable && p.Void == "" }
+// needsUpgrade reports whether the node has to wait for an upgrade before the record.
+func (p *Pending) needsUpgrade() bool { return p.Unreadable && p.Void == "" }
 
 // Phase is the state of the first pending entry.
 type Phase uint8
 
 // The phases.
 const (
-	Idle    Phase = iota // nothing runs; nothing has been tried
-	Running              // an attempt is running
-	Halted               // the last attempt failed; the next is at RetryAt
-	InDoubt              // the last attempt's outcome is unknown
+	Idle           Phase = iota // nothing runs; nothing has been tried
+	Running                     // an attempt is running
+	Halted                      // the last attempt failed; the next is at RetryAt
+	UnknownOutcome              // the last attempt's outcome is unknown
 )
 
 // State is the state of a node's queue. The zero State is that of a node that has received nothing.
@@ -145,7 +145,7 @@ func (s State) Step(ev Event, now time.Time) (State, []Action) {
 		// repeats it with each answer.
 		if ev.Orders.Retry > s.RetrySeen && !s.More && !s.Paused && s.Trouble == "" {
 			s.RetrySeen = ev.Orders.Retry
-			halted := s.Phase == Halted || s.Phase == InDoubt
+			halted := s.Phase == Halted || s.Phase == UnknownOutcome
 			if halted && len(s.Ahead) > 0 && s.Ahead[0].Seq == ev.Orders.RetrySeq {
 				s.Phase = Idle
 			}
@@ -164,7 +164,7 @@ func (s State) Step(ev Event, now time.Time) (State, []Action) {
 			s.Phase = Idle
 			s.Attempt--
 		case Unknown:
-			s.Phase = InDoubt
+			s.Phase = UnknownOutcome
 		case Failed:
 			s.Phase = Halted
 			s.RetryAt = now.Add(ev.RetryAfter)
@@ -181,7 +181,7 @@ func (s State) Step(ev Event, now time.Time) (State, []Action) {
 	}
 	// Settle the records that this node does not run.
 	n := 0
-	for n < len(s.Ahead) && !s.Ahead[n].halts() && !s.Ahead[n].replays() {
+	for n < len(s.Ahead) && !s.Ahead[n].needsUpgrade() && !s.Ahead[n].replays() {
 		n++
 	}
 	if n > 0 {
@@ -193,14 +193,23 @@ func (s State) Step(ev Event, now time.Time) (State, []Action) {
 		}
 		return s, actions
 	}
-	// Begin the next attempt if it is due.
-	again := s.Phase == Halted && !now.Before(s.RetryAt) || s.Phase == InDoubt && s.Ahead[0].Rerun
-	if s.Phase != Idle && (!again || s.isStopped()) || s.Paused || s.waits() || s.Ahead[0].halts() {
+	if !s.due(now) || s.Paused || s.waits() || s.Ahead[0].needsUpgrade() {
 		return s, actions
 	}
 	s.Phase = Running
 	s.Attempt++
 	return s, append(actions, Begin{OpID: s.Ahead[0].OpID, Attempt: s.Attempt})
+}
+
+// due reports whether the first pending entry is to be tried, for the first time or again.
+func (s *State) due(now time.Time) bool {
+	switch s.Phase {
+	case Halted:
+		return !now.Before(s.RetryAt) && !s.isStopped()
+	case UnknownOutcome:
+		return s.Ahead[0].Rerun && !s.isStopped()
+	}
+	return true
 }
 
 // settle removes the first n pending records.
@@ -225,10 +234,10 @@ func (s *State) WaitsAt() uint64 {
 	return s.Ahead[0].Seq
 }
 
-// Blocked returns the trouble that keeps the node from going on, from the manager or because of a
+// PresentTrouble returns the trouble that keeps the node from going on, from the manager or because of a
 // record that this version cannot read.
-func (s *State) Blocked() string {
-	if s.Trouble == "" && len(s.Ahead) > 0 && s.Ahead[0].halts() {
+func (s *State) PresentTrouble() string {
+	if s.Trouble == "" && len(s.Ahead) > 0 && s.Ahead[0].needsUpgrade() {
 		return cluster.StateNeedsUpgrade
 	}
 	return s.Trouble
@@ -238,9 +247,9 @@ func (s *State) Blocked() string {
 func (s *State) QueueState() string {
 	failing := s.Phase == Running && s.Attempt > 1
 	switch {
-	case s.Blocked() != "":
-		return s.Blocked()
-	case s.Phase == InDoubt:
+	case s.PresentTrouble() != "":
+		return s.PresentTrouble()
+	case s.Phase == UnknownOutcome:
 		return cluster.StateUnknown
 	case s.Phase == Halted || failing:
 		return cluster.StateHalted

@@ -135,7 +135,7 @@ func retryCases() []stepCase {
 	more.More = true
 	return []stepCase{
 		{"retry cuts the wait short", waiting, heard(waiting, order), []Action{Retried{Retry: 4}, begin(1, 2)}, 0, Running, cluster.StateHalted},
-		{"retry runs what was cut short", at(InDoubt, 1, two), heard(at(InDoubt, 1, two), order), []Action{Retried{Retry: 4}, begin(1, 2)}, 0, Running, cluster.StateHalted},
+		{"retry runs what was cut short", at(UnknownOutcome, 1, two), heard(at(UnknownOutcome, 1, two), order), []Action{Retried{Retry: 4}, begin(1, 2)}, 0, Running, cluster.StateHalted},
 		{"retry of another entry is spent", waiting, heard(waiting, cluster.Orders{Retry: 4, RetrySeq: 2}), []Action{Retried{Retry: 4}}, 0, Halted, cluster.StateHalted},
 		{"retry of what runs is spent", at(Running, 1, two), heard(at(Running, 1, two), order), []Action{Retried{Retry: 4}}, 0, Running, cluster.StateReplaying},
 		{"a retry is followed once", waiting.but(func(s *State) { s.RetrySeen = 4 }), heard(waiting, order), nil, 0, Halted, cluster.StateHalted},
@@ -157,7 +157,7 @@ func stopCases() []stepCase {
 		{"stop of another entry ends nothing", at(Running, 1, one), heard(at(Running, 1, one), cluster.Orders{StopSeq: 2}), nil, 0, Running, cluster.StateReplaying},
 		{"what was stopped halts", at(Running, 1, one).but(stopped), Finished{Outcome: Failed}, nil, 0, Halted, cluster.StateHalted},
 		{"and is not tried again", halted, Tick{}, nil, 0, Halted, cluster.StateHalted},
-		{"nor if it may run again", at(InDoubt, 1, with(one, 1, rerun)).but(stopped), Tick{}, nil, 0, InDoubt, cluster.StateUnknown},
+		{"nor if it may run again", at(UnknownOutcome, 1, with(one, 1, rerun)).but(stopped), Tick{}, nil, 0, UnknownOutcome, cluster.StateUnknown},
 		{"stop keeps a failed entry from being tried again", at(Halted, 1, one), heard(halted, order), nil, 0, Halted, cluster.StateHalted},
 		{"retry, which withdraws the order, runs it again", halted, heard(halted, cluster.Orders{Retry: 4, RetrySeq: 1}), []Action{Retried{Retry: 4}, begin(1, 2)}, 0, Running, cluster.StateHalted},
 		{"skip passes it", halted, Answered{Orders: order, Filled: Filled{Head: 1, Ahead: with(one, 1, voided)}}, []Action{Settle{Seq: 1}}, 1, Idle, cluster.StateCurrent},
@@ -171,7 +171,7 @@ func voidCases() []stepCase {
 	skip2 := Answered{Filled: Filled{Head: 3, Ahead: with(three, 2, voided)}}
 	return []stepCase{
 		{"skip ends the wait", at(Halted, 2, three).but(retryAt(time.Hour)), skip1, []Action{Settle{Seq: 1}, begin(2, 1)}, 1, Running, cluster.StateReplaying},
-		{"skip ends an unknown outcome", at(InDoubt, 1, three), skip1, []Action{Settle{Seq: 1}, begin(2, 1)}, 1, Running, cluster.StateReplaying},
+		{"skip ends an unknown outcome", at(UnknownOutcome, 1, three), skip1, []Action{Settle{Seq: 1}, begin(2, 1)}, 1, Running, cluster.StateReplaying},
 		{"skip does not stop what runs", at(Running, 1, three), skip1, nil, 0, Running, cluster.StateReplaying},
 		{"a skipped entry that succeeds is the node's own", at(Running, 1, with(three, 1, voided)), Finished{Outcome: Succeeded}, []Action{Settle{Seq: 1}, begin(2, 1)}, 1, Running, cluster.StateReplaying},
 		{
@@ -189,10 +189,10 @@ func unknownCases() []stepCase {
 	one := own(1, 1)
 	again := with(one, 1, rerun)
 	return []stepCase{
-		{"an unknown outcome halts", at(Running, 1, one), Finished{Outcome: Unknown}, nil, 0, InDoubt, cluster.StateUnknown},
-		{"time does not heal it", at(InDoubt, 1, one).but(retryAt(-time.Hour)), Tick{}, nil, 0, InDoubt, cluster.StateUnknown},
+		{"an unknown outcome halts", at(Running, 1, one), Finished{Outcome: Unknown}, nil, 0, UnknownOutcome, cluster.StateUnknown},
+		{"time does not heal it", at(UnknownOutcome, 1, one).but(retryAt(-time.Hour)), Tick{}, nil, 0, UnknownOutcome, cluster.StateUnknown},
 		{"what may run again does", at(Running, 1, again), Finished{Outcome: Unknown}, []Action{begin(1, 2)}, 0, Running, cluster.StateHalted},
-		{"what may run again does so after a restart", at(InDoubt, 1, again).but(func(s *State) { s.More = true }), heard(at(InDoubt, 1, again), cluster.Orders{}), []Action{begin(1, 2)}, 0, Running, cluster.StateHalted},
+		{"what may run again does so after a restart", at(UnknownOutcome, 1, again).but(func(s *State) { s.More = true }), heard(at(UnknownOutcome, 1, again), cluster.Orders{}), []Action{begin(1, 2)}, 0, Running, cluster.StateHalted},
 	}
 }
 
@@ -394,7 +394,7 @@ func (w *walk) checkBegin(b Begin) error {
 		return fmt.Errorf("began %s, which is not first of %v", b.OpID, s.Ahead)
 	case s.Paused || s.Trouble != "" || s.More:
 		return fmt.Errorf("began %s while held back: %+v", b.OpID, s)
-	case !s.Ahead[0].replays() || s.Ahead[0].halts():
+	case !s.Ahead[0].replays() || s.Ahead[0].needsUpgrade():
 		return fmt.Errorf("began %s, which is not to be replayed", b.OpID)
 	case b.Seq < w.lastBegun:
 		return fmt.Errorf("began %s after entry %d", b.OpID, w.lastBegun)
@@ -446,7 +446,7 @@ func (w *walk) invariants(before State, ev Event, actions []Action) error {
 func (w *walk) notStalled() error {
 	s := w.state
 	held := s.Paused || s.Trouble != "" || s.More
-	if held || len(s.Ahead) == 0 || s.Ahead[0].halts() || s.Phase == Running {
+	if held || len(s.Ahead) == 0 || s.Ahead[0].needsUpgrade() || s.Phase == Running {
 		return nil
 	}
 	if s.Phase == Idle || s.Phase == Halted && !w.now.Before(s.RetryAt) && !s.isStopped() {

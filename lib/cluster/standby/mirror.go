@@ -37,13 +37,17 @@ func ReadState(directory string) (s State, err error) {
 	return s, err
 }
 
-func (s State) write(directory string) error {
+// Write saves the state of the mirror in a directory.
+func (s State) Write(directory string) error {
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
 	return atomicfile.Write(filepath.Join(directory, stateName), text, 0o600)
 }
+
+// Forget forgets the state of the mirror in a directory, and keeps its files.
+func Forget(directory string) error { return atomicfile.Remove(filepath.Join(directory, stateName)) }
 
 // Mirror copies the shares of the manager to the standby.
 type Mirror struct {
@@ -53,7 +57,7 @@ type Mirror struct {
 	Log  *slog.Logger
 }
 
-// Run brings the mirror up to date, and returns its state. The state says that the mirror is whole
+// Run brings the mirror up to date, and returns its state. The caller has its Lock. The state says that the mirror is whole
 // only if everything was copied: a run that was cut short leaves files of two times.
 func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err := atomicfile.MkdirAll(spec.Directory, 0o700); err != nil {
@@ -63,8 +67,8 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err != nil {
 		return state, err
 	}
-	state.Began = m.Now()
-	if err := state.write(spec.Directory); err != nil {
+	state.Began, state.Ended = m.Now(), time.Time{} // the manager has answered
+	if err := state.Write(spec.Directory); err != nil {
 		return state, err
 	}
 	var failed []error
@@ -74,13 +78,13 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 		}
 	}
 	if failed != nil {
-		// The first run may have taken many hours. No later one counts as that slow if it fails.
-		state.Took = min(state.Took, slowRun)
-		return state, errors.Join(append(failed, state.write(spec.Directory))...)
+		// The first run may have taken many hours, or one with many new files. Others count as that slow only if two were.
+		state.Took = min(state.Took, max(state.Before, slowRun))
+		return state, errors.Join(append(failed, state.Write(spec.Directory))...)
 	}
 	whole := state
-	whole.Whole, whole.Took = state.Began, m.Now().Sub(state.Began)
-	if err := whole.write(spec.Directory); err != nil {
+	whole.Whole, whole.Took, whole.Before = state.Began, m.Now().Sub(state.Began), state.Took
+	if err := whole.Write(spec.Directory); err != nil {
 		return state, err
 	}
 	return whole, nil

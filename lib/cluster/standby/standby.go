@@ -12,6 +12,7 @@ package standby
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"iwx/lib/cluster/backup"
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/flock"
 )
 
 // Kind is the kind of the item that makes a node the standby. A profile has at most one.
@@ -103,10 +105,13 @@ type State struct {
 	Began time.Time `json:"began"` // the last run
 	Whole time.Time `json:"whole"` // when the last run began that copied everything; zero: none has
 
-	Took time.Duration `json:"took,omitempty"` // how long that run took
+	Took   time.Duration `json:"took,omitempty"`   // how long that run took
+	Before time.Duration `json:"before,omitempty"` // how long the one before it took
+
+	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not
 }
 
-// slowRun is how long a run may take before a mirror with failed runs counts as old.
+// slowRun is how long a single run may take before a mirror with failed runs counts as old.
 const slowRun = time.Hour
 
 // Interval returns the time from the beginning of a run to that of the next, which begins a time after its end.
@@ -116,6 +121,22 @@ const (
 	stateName = "mirror.json"
 	filesName = "files"
 )
+
+// Lock keeps others from copying to the mirror in a directory until it is closed. Else the error is flock.ErrTaken.
+func Lock(directory string) (io.Closer, error) {
+	if err := atomicfile.MkdirAll(directory, 0o700); err != nil {
+		return nil, err
+	}
+	dir, err := os.Open(directory)
+	if err != nil {
+		return nil, err
+	}
+	if err := flock.TryLock(dir); err != nil {
+		dir.Close()
+		return nil, err
+	}
+	return dir, nil
+}
 
 // Files returns where the mirror in a directory has the files of a share.
 func Files(directory, share string) string { return filepath.Join(directory, filesName, share) }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/testenv"
 )
 
@@ -176,6 +177,48 @@ func TestSlowFirst(t *testing.T) {
 	if !standby.IsOld(s.now.Sub(state.Whole), state.Interval(5*time.Minute)) {
 		t.Errorf("not old at %v: %+v", s.now, state)
 	}
+}
+
+// TestAlwaysSlow: a mirror whose runs always take hours is old after three that failed, and not after one.
+func TestAlwaysSlow(t *testing.T) {
+	s := newShare(t)
+	open, broken := s.Open, false
+	s.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		s.now = s.now.Add(8 * time.Hour)
+		if broken {
+			return nil, io.ErrUnexpectedEOF
+		}
+		return open(ctx, share, full)
+	}
+	for range 2 {
+		_, err := s.Run(t.Context(), s.spec)
+		must(t, err)
+	}
+	broken = true
+	for failed := 1; failed <= 3; failed++ {
+		if _, err := s.Run(t.Context(), s.spec); err == nil {
+			t.Error("no error")
+		}
+		state, err := standby.ReadState(s.spec.Directory)
+		must(t, err)
+		if old := standby.IsOld(s.now.Sub(state.Whole), state.Interval(5*time.Minute)); old != (failed == 3) {
+			t.Errorf("after %d failed runs, old: %v, %+v", failed, old, state)
+		}
+	}
+}
+
+// TestLock: the daemon and a promotion do not copy at the same time.
+func TestLock(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "mirror")
+	copies, err := standby.Lock(dir)
+	must(t, err)
+	if _, err := standby.Lock(dir); !errors.Is(err, flock.ErrTaken) {
+		t.Errorf("a second one: %v", err)
+	}
+	must(t, copies.Close())
+	copies, err = standby.Lock(dir)
+	must(t, err)
+	must(t, copies.Close())
 }
 
 // TestCutShort: a run that did not end leaves the time of the last one that did, and the mode of the share.

@@ -26,33 +26,35 @@ type pid1 struct {
 	calls      []string
 }
 
-func (p *pid1) systemd(_ context.Context, use func(Units) error) error { return use(p) }
-
-func (p *pid1) call(text string) error {
-	p.calls = append(p.calls, text)
+// systemctl implements Systemctl.
+func (p *pid1) systemctl(_ context.Context, verb string, units ...string) error {
+	if verb == "is-active" {
+		if p.state != "active" {
+			return errors.New(p.state)
+		}
+		return nil
+	}
+	p.calls = append(p.calls, strings.Join(append([]string{verb}, units...), " "))
+	wants := filepath.Join(p.dir, "remote-fs.target.wants")
+	switch verb {
+	case "enable":
+		if err := os.MkdirAll(wants, 0o755); err != nil {
+			return err
+		}
+		if err := os.Symlink("x", filepath.Join(wants, units[0])); !errors.Is(err, os.ErrExist) {
+			return err
+		}
+	case "disable":
+		return os.Remove(filepath.Join(wants, units[0]))
+	case "start":
+		return p.start(units[0])
+	case "stop":
+		return p.stop(units[0])
+	}
 	return nil
 }
 
-func (p *pid1) Reload(context.Context) error { return p.call("reload") }
-
-func (p *pid1) Enable(_ context.Context, units ...string) error {
-	dir := filepath.Join(p.dir, "remote-fs.target.wants")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	err := os.Symlink("x", filepath.Join(dir, units[0]))
-	if errors.Is(err, os.ErrExist) {
-		err = nil
-	}
-	return errors.Join(err, p.call("enable "+units[0]))
-}
-
-func (p *pid1) Disable(_ context.Context, units ...string) error {
-	return errors.Join(os.Remove(filepath.Join(p.dir, "remote-fs.target.wants", units[0])), p.call("disable "+units[0]))
-}
-
-func (p *pid1) Start(_ context.Context, unit string) error {
-	p.call("start " + unit)
+func (p *pid1) start(unit string) error {
 	if !strings.HasSuffix(unit, ".mount") {
 		return nil
 	}
@@ -75,8 +77,7 @@ func (p *pid1) Start(_ context.Context, unit string) error {
 	return os.WriteFile(p.info, []byte("9 1 0:1 / "+value("Where")+" rw - nfs4 "+value("What")+" rw\n"), 0o600)
 }
 
-func (p *pid1) Stop(_ context.Context, unit string) error {
-	p.call("stop " + unit)
+func (p *pid1) stop(unit string) error {
 	if text, err := os.ReadFile(filepath.Join(p.dir, unit)); err == nil && strings.Contains(string(text), "LazyUnmount=yes") {
 		p.lazy++
 	}
@@ -96,13 +97,11 @@ func (p *pid1) health() Health {
 	return Health{State: OK}
 }
 
-func (p *pid1) ActiveState(context.Context, string) (string, error) { return p.state, nil }
-
 // mounter returns an applier below a directory, and its systemd.
 func mounter(t *testing.T) (*Mounter, *pid1) {
 	p := &pid1{dir: t.TempDir(), info: write(t, "mountinfo", "")}
 	return &Mounter{
-		UnitDir: p.dir, Mountinfo: p.info, Systemd: p.systemd,
+		UnitDir: p.dir, Mountinfo: p.info, Systemctl: p.systemctl,
 		SourcePorts: sourceRange(t, "", ""), Services: []uint16{80, 587, 993, 995}, Client: testClient(t, "machine", ""),
 		Try: func(context.Context, string) error {
 			if p.dead || p.unexported {
@@ -321,9 +320,9 @@ func TestServerOnAnotherDisk(t *testing.T) {
 func exporter(t *testing.T) (*Exporter, *pid1) {
 	dir := t.TempDir()
 	p := &pid1{dir: t.TempDir()}
-	e := &Exporter{File: filepath.Join(dir, "exports.d", "iwx.exports"), Table: filepath.Join(dir, "etab"), Systemd: p.systemd}
+	e := &Exporter{File: filepath.Join(dir, "exports.d", "iwx.exports"), Table: filepath.Join(dir, "etab"), Systemctl: p.systemctl}
 	e.Command = func(_ context.Context, name string, args ...string) ([]byte, error) {
-		p.call(name + " " + strings.Join(args, " "))
+		p.calls = append(p.calls, name+" "+strings.Join(args, " "))
 		text, err := atomicfile.ReadText(e.File)
 		table := ""
 		for path, line := range parseExports(text).lines {

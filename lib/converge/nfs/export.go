@@ -30,19 +30,8 @@ const (
 // exportLimit is the limit for exportfs(8), which may resolve names in lines of other exports.
 const exportLimit = 20 * time.Second
 
-// Units is the part of systemd that mounts and exports need. Its methods block until systemd
-// has done the work.
-type Units interface {
-	Reload(ctx context.Context) error
-	Enable(ctx context.Context, units ...string) error
-	Disable(ctx context.Context, units ...string) error
-	Start(ctx context.Context, unit string) error
-	Stop(ctx context.Context, unit string) error
-	ActiveState(ctx context.Context, unit string) (string, error)
-}
-
-// Systemd opens a connection to systemd for one use.
-type Systemd func(ctx context.Context, use func(Units) error) error
+// Systemctl runs systemctl(1) with a verb for units, and returns when systemd has done the work, as systemd.Do does.
+type Systemctl func(ctx context.Context, verb string, units ...string) error
 
 // Command runs a program and returns its standard output; if that
 // fails, the error is an *exec.ExitError.
@@ -50,10 +39,10 @@ type Command func(ctx context.Context, name string, args ...string) ([]byte, err
 
 // Exporter is the applier of KindExport: one line of ExportsFile for each path.
 type Exporter struct {
-	File    string // ExportsFile but in tests
-	Table   string // TableFile but in tests
-	Command Command
-	Systemd Systemd
+	File      string // ExportsFile but in tests
+	Table     string // TableFile but in tests
+	Command   Command
+	Systemctl Systemctl
 }
 
 // Check implements converge.Applier. If an administrator has stopped the NFS server, which
@@ -75,14 +64,8 @@ func (e *Exporter) Check(ctx context.Context, item converge.Item) (change string
 	if table, err := atomicfile.ReadText(e.Table); err != nil || ParseTable(table).Serves(item.Name, spec.Clients) {
 		return "", err
 	}
-	running := false
-	err = e.Systemd(ctx, func(units Units) error {
-		state, err := units.ActiveState(ctx, ServerUnit)
-		running = state == "active"
-		return err
-	})
-	if err != nil || !running {
-		return "", err
+	if e.Systemctl(ctx, "is-active", ServerUnit) != nil {
+		return "", ctx.Err()
 	}
 	return describe(item.Name, spec.Clients), nil
 }
@@ -146,15 +129,13 @@ func (e *Exporter) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil || len(spec.Clients) == 0 {
 		return err
 	}
-	return e.Systemd(ctx, func(units Units) error {
-		if state, err := units.ActiveState(ctx, ServerUnit); err != nil || state == "active" {
-			return err
-		}
-		if err := units.Enable(ctx, ServerUnit); err != nil {
-			return err
-		}
-		return units.Start(ctx, ServerUnit)
-	})
+	if e.Systemctl(ctx, "is-active", ServerUnit) == nil {
+		return nil
+	}
+	if err := e.Systemctl(ctx, "enable", ServerUnit); err != nil {
+		return err
+	}
+	return e.Systemctl(ctx, "start", ServerUnit)
 }
 
 // Remove implements converge.Applier. It keeps the content of the directory.

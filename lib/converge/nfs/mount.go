@@ -28,7 +28,7 @@ const Mountinfo = "/proc/self/mountinfo"
 type Mounter struct {
 	UnitDir   string // UnitDir but in tests
 	Mountinfo string // Mountinfo but in tests
-	Systemd   Systemd
+	Systemctl Systemctl
 	// SourcePorts is SourcePortsDir except in tests. Services are the ports that
 	// mounts must not connect from.
 	SourcePorts string
@@ -203,65 +203,63 @@ func (g *mounting) apply(ctx context.Context) error {
 	if err := g.obstacle(); err != nil {
 		return err
 	}
-	return g.Systemd(ctx, func(units Units) error {
-		if len(g.here) > 0 && isNFS(g.here[0]) && (!g.mounted() || g.forgotten(ctx)) {
-			if err := g.unmount(ctx, units, g.here[0].Source); err != nil {
-				return err
-			}
-		}
-		// Write the units, and create the mount point, which is noted first.
-		text := mountUnit(g.Source, g.Path, false)
-		old, err := atomicfile.ReadText(g.file("mount"))
-		if err != nil {
+	if len(g.here) > 0 && isNFS(g.here[0]) && (!g.mounted() || g.forgotten(ctx)) {
+		if err := g.unmount(ctx, g.here[0].Source); err != nil {
 			return err
 		}
-		_, missing := os.Lstat(g.Path)
-		if strings.HasSuffix(old, madeNote) || errors.Is(missing, fs.ErrNotExist) {
-			text += madeNote
-		}
-		if err := atomicfile.Write(g.file("mount"), []byte(text), 0o644); err != nil {
+	}
+	// Write the units, and create the mount point, which is noted first.
+	text := mountUnit(g.Source, g.Path, false)
+	old, err := atomicfile.ReadText(g.file("mount"))
+	if err != nil {
+		return err
+	}
+	_, missing := os.Lstat(g.Path)
+	if strings.HasSuffix(old, madeNote) || errors.Is(missing, fs.ErrNotExist) {
+		text += madeNote
+	}
+	if err := atomicfile.Write(g.file("mount"), []byte(text), 0o644); err != nil {
+		return err
+	}
+	if err := atomicfile.Write(g.file("automount"), []byte(automountUnit(g.Path)), 0o644); err != nil {
+		return err
+	}
+	if errors.Is(missing, fs.ErrNotExist) {
+		if err := atomicfile.MkdirAll(g.Path, 0o755); err != nil {
 			return err
 		}
-		if err := atomicfile.Write(g.file("automount"), []byte(automountUnit(g.Path)), 0o644); err != nil {
-			return err
-		}
-		if errors.Is(missing, fs.ErrNotExist) {
-			if err := atomicfile.MkdirAll(g.Path, 0o755); err != nil {
-				return err
-			}
-		}
-		if err := units.Enable(ctx, UnitName(g.Path, "automount")); err != nil {
-			return err
-		}
+	}
+	if err := g.Systemctl(ctx, "enable", UnitName(g.Path, "automount")); err != nil {
+		return err
+	}
 
-		// Start both units. If the mount fails, the automount stays: it mounts when a process accesses the path, and
-		// keeps that process from writing to this server's own disk.
-		if err := units.Start(ctx, UnitName(g.Path, "automount")); err != nil {
-			return err
-		}
-		if units.Start(ctx, UnitName(g.Path, "mount")) == nil {
-			return nil
-		}
-		if why := g.Try(ctx, g.Source); why != nil {
-			return fmt.Errorf("mount %s: %w", g.Source, why)
-		}
-		// The trial worked: the server has added this client to its exports meanwhile.
-		return units.Start(ctx, UnitName(g.Path, "mount"))
-	})
+	// Start both units. If the mount fails, the automount stays: it mounts when a process accesses the path, and
+	// keeps that process from writing to this server's own disk.
+	if err := g.Systemctl(ctx, "start", UnitName(g.Path, "automount")); err != nil {
+		return err
+	}
+	if g.Systemctl(ctx, "start", UnitName(g.Path, "mount")) == nil {
+		return nil
+	}
+	if why := g.Try(ctx, g.Source); why != nil {
+		return fmt.Errorf("mount %s: %w", g.Source, why)
+	}
+	// The trial worked: the server has added this client to its exports meanwhile.
+	return g.Systemctl(ctx, "start", UnitName(g.Path, "mount"))
 }
 
 // unmount removes the mount. It fails if the mount is in use. If the server is dead or no
 // longer knows the mount, it detaches the mount by force.
-func (g *mounting) unmount(ctx context.Context, units Units, source string) error {
+func (g *mounting) unmount(ctx context.Context, source string) error {
 	if h := g.Health(ctx, Mount{Path: g.Path, Source: source}); h.State == Hung || h.stale() {
 		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path, true)+g.made()), 0o644); err != nil {
 			return err
 		}
-		if err := units.Reload(ctx); err != nil {
+		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {
 			return err
 		}
 	}
-	stop := units.Stop(ctx, UnitName(g.Path, "mount"))
+	stop := g.Systemctl(ctx, "stop", UnitName(g.Path, "mount"))
 	if err := g.readMounts(); err != nil {
 		return err
 	}
@@ -289,35 +287,33 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 		return nil
 	}
 	made := g.made() != ""
-	return m.Systemd(ctx, func(units Units) error {
-		if len(g.here) > 0 && isNFS(g.here[0]) {
-			if err := g.unmount(ctx, units, g.here[0].Source); err != nil {
-				return err
-			}
-		}
-		automount := UnitName(g.Path, "automount")
-		if err := units.Stop(ctx, automount); err != nil {
+	if len(g.here) > 0 && isNFS(g.here[0]) {
+		if err := g.unmount(ctx, g.here[0].Source); err != nil {
 			return err
 		}
-		if err := units.Disable(ctx, automount); err != nil {
+	}
+	automount := UnitName(g.Path, "automount")
+	if err := m.Systemctl(ctx, "stop", automount); err != nil {
+		return err
+	}
+	if err := m.Systemctl(ctx, "disable", automount); err != nil {
+		return err
+	}
+	if made {
+		if err := removeEmpty(g.Path); err != nil {
 			return err
 		}
-		if made {
-			if err := removeEmpty(g.Path); err != nil {
-				return err
-			}
-		}
-		if err := atomicfile.Remove(m.Client.Options); err != nil { // another share makes it again
+	}
+	if err := atomicfile.Remove(m.Client.Options); err != nil { // another share makes it again
+		return err
+	}
+	// The mount unit goes last: it shows that there is something to take back.
+	for _, suffix := range []string{"automount", "mount"} {
+		if err := atomicfile.Remove(g.file(suffix)); err != nil {
 			return err
 		}
-		// The mount unit goes last: it shows that there is something to take back.
-		for _, suffix := range []string{"automount", "mount"} {
-			if err := atomicfile.Remove(g.file(suffix)); err != nil {
-				return err
-			}
-		}
-		return units.Reload(ctx)
-	})
+	}
+	return m.Systemctl(ctx, "daemon-reload")
 }
 
 // SourcePortsDir holds the settings of the kernel's RPC client, once that is loaded.

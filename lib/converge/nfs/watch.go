@@ -45,6 +45,10 @@ type Watcher struct {
 	mounts  func(ctx context.Context) ([]Mount, error)
 	log     *slog.Logger
 	changed wait.Signal
+	look    wait.Signal
+
+	// OnStale is called when a mount has to be replaced, since the server no longer knows it. It must not block.
+	OnStale func()
 
 	tries wait.Backoff // checks that found an unhealthy mount
 
@@ -54,7 +58,7 @@ type Watcher struct {
 
 // NewWatcher returns a watcher. It calls mounts before each check.
 func NewWatcher(prober *Prober, mounts func(ctx context.Context) ([]Mount, error), log *slog.Logger) *Watcher {
-	return &Watcher{prober: prober, mounts: mounts, log: log, changed: wait.NewSignal(), tries: wait.Backoff{First: 2 * time.Second, Max: checkEvery}}
+	return &Watcher{prober: prober, mounts: mounts, log: log, changed: wait.NewSignal(), look: wait.NewSignal(), OnStale: func() {}, tries: wait.Backoff{First: 2 * time.Second, Max: checkEvery}}
 }
 
 // Health returns the health of the mounts, in the order of the profile.
@@ -67,11 +71,16 @@ func (w *Watcher) Health() []Health {
 // Changed receives when Health has changed.
 func (w *Watcher) Changed() <-chan struct{} { return w.changed }
 
+// Look has Run check the mounts now. It does not block.
+func (w *Watcher) Look() { w.look.Set() }
+
 // Run checks the mounts until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
-	for wait.Sleep(ctx, w.Once(ctx)) == nil {
+	for {
+		if _, ended := wait.For(ctx, w.look, w.Once(ctx)); ended != nil {
+			return nil
+		}
 	}
-	return nil
 }
 
 // Once checks once, and returns when to check again. It is not safe for concurrent
@@ -95,6 +104,9 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 	}
 	if w.set(found) {
 		w.tries.Reset() // it may soon change again
+		if slices.ContainsFunc(found, Health.stale) {
+			w.OnStale()
+		}
 	}
 	took := w.prober.Now().Sub(began)
 	if Worst(found) != nil {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"iwx/lib/converge"
@@ -23,6 +25,8 @@ func TestWatcher(t *testing.T) {
 			return nil
 		}}
 	w := NewWatcher(p, func(context.Context) ([]Mount, error) { return MountsOf(doc), nil }, slog.New(slog.DiscardHandler))
+	stale := 0
+	w.OnStale = func() { stale++ }
 	look := func(every time.Duration, word string, changed bool) {
 		t.Helper()
 		if got := w.Once(t.Context()); got < every*4/5 || got > every*6/5 || every == checkEvery && word == OK && got != every {
@@ -49,6 +53,28 @@ func TestWatcher(t *testing.T) {
 	look(checkEvery, OK, true)
 	mounted = false
 	look(2*time.Second, Missing, true)
+	if stale != 2 {
+		t.Errorf("%d times stale, want 2", stale)
+	}
+}
+
+// TestLook: a check that is asked for does not wait for the next regular one.
+func TestLook(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks atomic.Int32
+		w := NewWatcher(&Prober{Now: time.Now}, func(context.Context) ([]Mount, error) { checks.Add(1); return nil, nil }, slog.New(slog.DiscardHandler))
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- w.Run(ctx) }()
+		synctest.Wait()
+		w.Look()
+		synctest.Wait()
+		if n := checks.Load(); n != 2 {
+			t.Errorf("%d checks, want 2", n)
+		}
+		cancel()
+		<-ended
+	})
 }
 
 func TestWorst(t *testing.T) {

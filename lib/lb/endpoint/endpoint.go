@@ -48,8 +48,8 @@ func Item(spec Spec) (converge.Item, error) { return converge.Make(Kind, "http",
 
 // Readiness says whether the server may take traffic.
 type Readiness struct {
-	Unready string `json:"unready"` // why it should get no traffic at all; "" if it may
-	Added   bool   `json:"added"`   // it was ready at least once since it started
+	Reason string `json:"unready"` // why it should get no traffic; "" if it may
+	Added  bool   `json:"added"`   // it was ready at least once since it started
 
 	Broken map[string]string `json:"broken,omitempty"` // why single services may not take it: see health.Pulse
 }
@@ -59,16 +59,16 @@ type Readiness struct {
 // does not take out a server that was added.
 func (s Readiness) Next(unready, unfit string) Readiness {
 	if !s.Added && unready != "" {
-		return Readiness{Unready: unready}
+		return Readiness{Reason: unready}
 	}
-	return Readiness{Unready: unfit, Added: true}
+	return Readiness{Reason: unfit, Added: true}
 }
 
 // Files is the directory of the two files, with mode 0755: /run/iwx-health.
 type Files string
 
 func (d Files) spec() string      { return filepath.Join(string(d), "endpoint.json") }
-func (d Files) readiness() string { return filepath.Join(string(d), "standing.json") }
+func (d Files) readiness() string { return filepath.Join(string(d), "standing.json") } // the name in released versions
 
 // Spec reads the settings. Without the file, the error says that external balancing is off.
 func (d Files) Spec() (spec Spec, err error) {
@@ -89,7 +89,7 @@ func (d Files) Wanted() bool {
 func (d Files) Readiness() (s Readiness, err error) {
 	err = read(d.readiness(), &s)
 	if errors.Is(err, fs.ErrNotExist) {
-		return Readiness{Unready: "it is not known yet whether this server may take traffic"}, nil
+		return Readiness{Reason: "it is not known yet whether this server may take traffic"}, nil
 	}
 	return s, err
 }
@@ -141,18 +141,11 @@ func read(name string, into any) error {
 // Unit is the systemd unit of the endpoint.
 const Unit = "iwx-health.service"
 
-// Units lists the methods of systemd that the applier uses.
-type Units interface {
-	Start(ctx context.Context, unit string) error
-	Stop(ctx context.Context, unit string) error
-	ActiveState(ctx context.Context, unit string) (string, error)
-}
-
 // Applier starts and stops the endpoint, and writes its settings. It is the converge.Applier of
 // Kind.
 type Applier struct {
-	Files   Files
-	Systemd func(ctx context.Context, use func(Units) error) error // nil: the endpoint is started in another way
+	Files     Files
+	Systemctl func(ctx context.Context, verb string, units ...string) error // systemd.Do; nil: the endpoint is started in another way
 }
 
 // Check implements converge.Applier.
@@ -165,16 +158,8 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if have, err := a.Files.Spec(); err != nil || !reflect.DeepEqual(have, want) {
 		return text, nil
 	}
-	active := true
-	if a.Systemd != nil {
-		err = a.Systemd(ctx, func(units Units) error {
-			state, err := units.ActiveState(ctx, Unit)
-			active = state == "active"
-			return err
-		})
-	}
-	if err != nil || !active {
-		return text, err
+	if a.Systemctl != nil && a.Systemctl(ctx, "is-active", Unit) != nil {
+		return text, ctx.Err()
 	}
 	return "", nil
 }
@@ -185,16 +170,16 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := item.Decode(&want); err != nil {
 		return err
 	}
-	if err := a.Files.WriteSpec(want); err != nil || a.Systemd == nil {
+	if err := a.Files.WriteSpec(want); err != nil || a.Systemctl == nil {
 		return err
 	}
-	return a.Systemd(ctx, func(units Units) error { return units.Start(ctx, Unit) })
+	return a.Systemctl(ctx, "start", Unit)
 }
 
 // Remove implements converge.Applier.
 func (a *Applier) Remove(ctx context.Context, _ converge.Item) error {
-	if a.Systemd != nil {
-		if err := a.Systemd(ctx, func(units Units) error { return units.Stop(ctx, Unit) }); err != nil {
+	if a.Systemctl != nil {
+		if err := a.Systemctl(ctx, "stop", Unit); err != nil {
 			return err
 		}
 	}

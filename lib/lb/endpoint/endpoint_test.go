@@ -151,7 +151,7 @@ func TestAnswers(t *testing.T) {
 		t.Errorf("got %s", text)
 	}
 
-	must(t, r.files.WriteReadiness(endpoint.Readiness{Unready: "/srv/iwx is hung"}))
+	must(t, r.files.WriteReadiness(endpoint.Readiness{Reason: "/srv/iwx is hung"}))
 	r.await("/imap", 503, "/srv/iwx is hung")
 	must(t, r.files.WriteReadiness(endpoint.Readiness{Broken: map[string]string{"imap": "no mailboxes"}}))
 	r.await("/imap", 503, "no mailboxes")
@@ -169,7 +169,7 @@ func TestAnswers(t *testing.T) {
 
 // TestReadiness: a reason not to add a server does not remove it if it was added before.
 func TestReadiness(t *testing.T) {
-	s := endpoint.Readiness{Unready: "not known"}
+	s := endpoint.Readiness{Reason: "not known"}
 	for i, step := range []struct{ unready, unfit, want string }{
 		{"profile pending", "", "profile pending"},
 		{"profile pending", "hung", "profile pending"},
@@ -178,8 +178,8 @@ func TestReadiness(t *testing.T) {
 		{"profile pending", "hung", "hung"},
 		{"profile pending", "", ""},
 	} {
-		if s = s.Next(step.unready, step.unfit); s.Unready != step.want {
-			t.Errorf("step %d: %q, want %q", i, s.Unready, step.want)
+		if s = s.Next(step.unready, step.unfit); s.Reason != step.want {
+			t.Errorf("step %d: %q, want %q", i, s.Reason, step.want)
 		}
 	}
 }
@@ -292,23 +292,25 @@ type units struct {
 	calls  []string
 }
 
-func (u *units) Start(_ context.Context, unit string) error {
-	u.calls, u.active = append(u.calls, "start "+unit), u.fails == nil
-	return u.fails
-}
-
-func (u *units) Stop(_ context.Context, unit string) error {
-	u.calls, u.active = append(u.calls, "stop "+unit), false
+func (u *units) do(_ context.Context, verb string, names ...string) error {
+	u.calls = append(u.calls, verb+" "+names[0])
+	switch verb {
+	case "start":
+		u.active = u.fails == nil
+		return u.fails
+	case "stop":
+		u.active = false
+	case "is-active":
+		if !u.active {
+			return errors.New("inactive")
+		}
+	}
 	return nil
-}
-
-func (u *units) ActiveState(context.Context, string) (string, error) {
-	return map[bool]string{true: "active", false: "inactive"}[u.active], nil
 }
 
 func TestApplier(t *testing.T) {
 	u := &units{fails: errors.New("no")}
-	a := &endpoint.Applier{Files: endpoint.Files(t.TempDir() + "/health"), Systemd: func(_ context.Context, use func(endpoint.Units) error) error { return use(u) }}
+	a := &endpoint.Applier{Files: endpoint.Files(t.TempDir() + "/health"), Systemctl: u.do}
 	item, err := endpoint.Item(endpoint.Spec{Listen: netip.MustParseAddrPort("192.0.2.11:2481"), Services: []endpoint.Service{service("http", 80)}})
 	must(t, err)
 	change := func(want string) {

@@ -210,8 +210,8 @@ func (v *view) answers() []Answer {
 		s := &v.spec.Services[i]
 		reason, verdict := "", v.verdicts[target(s).ID]
 		switch {
-		case v.readiness.Unready != "":
-			reason = v.readiness.Unready
+		case v.readiness.Reason != "":
+			reason = v.readiness.Reason
 		case v.readiness.Broken[s.Name] != "":
 			reason = v.readiness.Broken[s.Name]
 		case s.Drained:

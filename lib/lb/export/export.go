@@ -70,10 +70,10 @@ func (p *Plan) Config(format string) ([]byte, error) {
 // service is a policy for the templates.
 type service struct {
 	*lb.Policy
-	Check    health.Check   // with its defaults
-	Members  []member       // those that can be reached
-	Standby  netip.AddrPort // where the manager answers if all members fail; invalid: it does not
-	Endpoint uint16
+	Check     health.Check   // with its defaults
+	Members   []member       // those that can be reached
+	AtManager netip.AddrPort // where the manager answers if all members fail; invalid: it does not
+	Endpoint  uint16
 }
 
 // member is a real server for the templates and in the JSON.
@@ -97,7 +97,7 @@ func (p *Plan) service(report *lb.ServiceReport) service {
 	s.Check.Slow = max(0, s.Check.Slow)
 
 	if i := slices.IndexFunc(p.Managers, func(a netip.Addr) bool { return a.Is4() == policy.VIP.Is4() }); i >= 0 && policy.Fallback == lb.ToManager {
-		s.Standby = netip.AddrPortFrom(p.Managers[i], cmp.Or(policy.ServerPort, policy.Port))
+		s.AtManager = netip.AddrPortFrom(p.Managers[i], cmp.Or(policy.ServerPort, policy.Port))
 	}
 
 	// With one server at a time, that is the server with the connections now, or else the first
@@ -164,8 +164,8 @@ func (s service) Hashed() bool {
 // accept a virtual_server with only a sorry_server.
 func (s service) RealServers() []member {
 	list := slices.DeleteFunc(slices.Clone(s.Members), func(m member) bool { return m.Address.Is4() != s.VIP.Is4() })
-	if len(list) == 0 && s.Standby.IsValid() {
-		list = append(list, member{Name: "the manager", Address: s.Standby.Addr(), Port: s.Standby.Port(), Weight: lb.DefaultWeight})
+	if len(list) == 0 && s.AtManager.IsValid() {
+		list = append(list, member{Name: "the manager", Address: s.AtManager.Addr(), Port: s.AtManager.Port(), Weight: lb.DefaultWeight})
 	}
 	return list
 }
@@ -243,8 +243,8 @@ func (p *Plan) document(services []service) document {
 			},
 			Members: append([]member{}, s.Members...), // never null
 		}
-		if s.Standby.IsValid() {
-			out.Standby = s.Standby.String()
+		if s.AtManager.IsValid() {
+			out.Standby = s.AtManager.String()
 		}
 		if p.Endpoint != 0 {
 			out.Path = s.Path()

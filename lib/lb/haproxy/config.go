@@ -81,8 +81,10 @@ func (l layout) text(table lb.Table) string {
 // Options of a server.
 const (
 	// HAProxy checks a new server, and then only once a day: package health does the checks. But after
-	// three failed connections in a row, a server is down until a connection works.
-	watch = " check inter 24h fastinter 250ms downinter 250ms rise 1 fall 2 observe layer4 error-limit 3 on-error mark-down"
+	// three failed connections in a row, it checks the server at once, and one failure is enough. Failed
+	// connections alone do not take a server out so soon: on an overloaded host, those to all servers are late
+	// together.
+	watch = " check inter 24h fastinter 50ms downinter 250ms rise 1 fall 2 observe layer4 error-limit 3 on-error sudden-death"
 
 	// HAProxy keeps idle connections for later requests. That is the default for servers in the
 	// configuration, but not for those added to a running worker, for which both values are 0.

@@ -7,8 +7,9 @@
 // always matches the running worker, so that a reload, a crash or a boot restores the same.
 //
 // Package health decides whether a server works. Until it does, HAProxy helps itself: it retries a
-// failed connection with another server, and a server that failed three times in a row gets no new
-// connections until one works. Observe does not report that, so nobody tries to undo it.
+// failed connection with another server, and checks a server that failed three times in a row. If that fails
+// too, the server gets no new connections until a check passes. Observe does not report that, so nobody tries to
+// undo it.
 //
 // The instance outlives this process. It is the unit iwx-haproxy.service. Below a root directory, or
 // without systemd, it is a process in the background.
@@ -29,6 +30,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // Engine is HAProxy, as an lb.Engine. It is safe for concurrent use.
@@ -52,7 +54,7 @@ func New(paths host.Paths) *Engine {
 	if paths.HasRoot() || !host.Booted() {
 		e.runner = background{l, e.master}
 	} else {
-		e.runner = unit{e.master}
+		e.runner = unit{e.master, new(wait.Calls)}
 	}
 	return e
 }

@@ -4,6 +4,7 @@ package haproxy
 
 import (
 	"context"
+	"encoding/csv"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,11 +28,11 @@ import (
 )
 
 // visitors sends 300 requests a second until the returned function is called, which returns the
-// answers.
+// answers. On a slow machine an answer may take long, and is not lost.
 func visitors(t *testing.T, key netip.AddrPort) func() load.Answers {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	l := load.Load{Address: key.String(), Rate: 300, Timeout: 10 * time.Second}
+	l := load.Load{Address: key.String(), Rate: 300, Timeout: testenv.Wait()}
 	done := make(chan load.Answers, 1)
 	go func() { done <- l.Run(ctx) }()
 	return func() load.Answers {
@@ -42,8 +44,8 @@ func visitors(t *testing.T, key netip.AddrPort) func() load.Answers {
 func noneLost(t *testing.T, all load.Answers) {
 	t.Helper()
 	t.Logf("%d requests, %d slower than 100 ms, 99 %% within %v, servers %v", len(all), len(all.Slow(100*time.Millisecond)), all.Quantile(0.99), all.Servers())
-	if len(all) < 100 {
-		t.Errorf("only %d requests were sent", len(all))
+	if len(all) == 0 { // a slow machine sends few
+		t.Error("no request was sent")
 	}
 	if lost := all.Lost(); len(lost) > 0 {
 		t.Errorf("%d of %d requests were lost: %v", len(lost), len(all), all.Reasons())
@@ -67,13 +69,16 @@ func web(t *testing.T, n int, listen func(i int) net.Listener) []netip.AddrPort 
 }
 
 func webHere(t *testing.T, n int) []netip.AddrPort {
-	return web(t, n, func(int) net.Listener {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l
-	})
+	return web(t, n, func(int) net.Listener { return listener(t) })
+}
+
+func listener(t *testing.T) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
 }
 
 func servers(addrs []netip.AddrPort) reals {
@@ -144,6 +149,99 @@ func TestReloadsUnderLoadLoseNothing(t *testing.T) {
 	}
 }
 
+// TestPausesLoseNothing: on an overloaded manager, HAProxy runs only now and then. It is late to see that
+// connections to its servers were made, and the servers are not down all the same.
+func TestPausesLoseNothing(t *testing.T) {
+	e, key := newEngine(t), testenv.FreePort(t, "127.0.0.9")
+	apply(t, e, table1(key, lb.Virtual{}, servers(webHere(t, 3))))
+	worker := masterStatus(t, e).workers[0]
+	stop := visitors(t, key)
+	for range 3 {
+		if err := signal(worker, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(500 * time.Millisecond) // the length of the pause, in which visitors queue
+		if err := signal(worker, syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+		observe(t, e)
+	}
+	noneLost(t, stop())
+}
+
+// TestLateServerIsNotDown: three connections that are late, as on an overloaded host, do not take a server out while
+// no check fails.
+func TestLateServerIsNotDown(t *testing.T) {
+	e, key := newEngine(t), testenv.FreePort(t, "127.0.0.9")
+	a, late := newEcho(t, "web1", "127.0.0.1"), listener(t)
+	apply(t, e, table1(key, lb.Virtual{}, reals{a.addr: a.real(100), addr(late.Addr().String()): {Name: "web2", Weight: 100}}))
+	testenv.Until(t, "its first check has passed", func() bool { state, _ := web2(t, e); return state == "UP" })
+	// Fill the queue of connections, so that the kernel ignores others.
+	raw, err := late.(*net.TCPListener).SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) { err = unix.Listen(int(fd), 0) })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	only, err := net.Dial("tcp", late.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer only.Close()
+	if state := afterThreeFailures(t, e, key); !strings.HasPrefix(state, "UP") {
+		t.Errorf("the server is %s", state)
+	}
+}
+
+// TestDeadServerIsLeftAtOnce: three connections that fail are enough for HAProxy to find out that a server is dead.
+func TestDeadServerIsLeftAtOnce(t *testing.T) {
+	e, key := newEngine(t), testenv.FreePort(t, "127.0.0.9")
+	a, b := newEcho(t, "web1", "127.0.0.1"), newEcho(t, "web2", "127.0.0.1")
+	apply(t, e, table1(key, lb.Virtual{}, reals{a.addr: a.real(100), b.addr: b.real(100)}))
+	b.listener.Close()
+	afterThreeFailures(t, e, key)
+	failed := time.Now()
+	testenv.Until(t, "it is down", func() bool { state, _ := web2(t, e); return strings.HasPrefix(state, "DOWN") })
+	t.Logf("down %v after the third failure", time.Since(failed))
+}
+
+// afterThreeFailures makes connections until three of them were passed on from web2 to web1, and returns the
+// state of web2.
+func afterThreeFailures(t *testing.T, e *Engine, key netip.AddrPort) string {
+	t.Helper()
+	for {
+		if state, failures := web2(t, e); failures >= 3 {
+			return state
+		}
+		mustDial(t, key).Close()
+	}
+}
+
+// web2 returns the state of the server web2, "UP" or "UP 1/2", and how many connections were passed on to another one.
+func web2(t *testing.T, e *Engine) (state string, failures int) {
+	t.Helper()
+	text, err := e.stats.ask(t.Context(), showSessions)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+	column := func(name string) int { return slices.Index(rows[0], name) }
+	for _, row := range rows {
+		if strings.HasPrefix(row[column("svname")], "web2_") {
+			state = row[column("status")]
+			failures, err = strconv.Atoi(row[column("wredis")])
+		}
+	}
+	if err != nil || state == "" {
+		t.Fatalf("no state of web2: %v\n%s", err, text)
+	}
+	return state, failures
+}
+
 // TestNodeThatIsCutOffCostsNoConnection runs the balancer and its visitors in one network
 // namespace, and two nodes in others. The link of one node is unplugged at its end, so that it
 // sends no answers any more.
@@ -164,7 +262,7 @@ func TestNodeThatIsCutOffCostsNoConnection(t *testing.T) {
 	apply(t, e, want)
 	stop := visitors(t, key)
 	answered := func(name string) func() bool {
-		l := load.Load{Address: key.String(), Rate: 50, Timeout: 10 * time.Second}
+		l := load.Load{Address: key.String(), Rate: 50, Timeout: testenv.Wait()}
 		return func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer cancel()

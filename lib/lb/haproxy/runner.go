@@ -3,13 +3,17 @@ package haproxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
+	"iwx/lib/lb"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
 )
 
 // runner starts and ends the instance. All methods can be repeated.
@@ -25,18 +29,38 @@ type runner interface {
 const unitName = "iwx-haproxy.service"
 
 // unit runs the instance as a unit of systemd, which makes the directory.
-type unit struct{ master master }
+type unit struct {
+	master master
+	calls  *wait.Calls
+}
+
+// unitLimit is how long a pass of the reconciler waits for systemd, which needs minutes on an overloaded server.
+// The call goes on meanwhile, and later passes look for its end.
+const unitLimit = 5 * time.Second
+
+// do has systemd do something with the unit.
+func (u unit) do(ctx context.Context, what string, call func(ctx context.Context, units ...string) error) error {
+	limited, cancel := context.WithTimeout(ctx, unitLimit)
+	defer cancel()
+	_, err := u.calls.Do(limited, unitName, time.Time{}, 0, func(context.Context) error {
+		return call(context.WithoutCancel(ctx), unitName)
+	})
+	if errors.Is(err, wait.ErrHangs) {
+		return fmt.Errorf("%w: systemctl %s %s", lb.ErrSystemd, what, unitName)
+	}
+	return err
+}
 
 func (unit) prepare() error { return nil }
 
 func (unit) hint() string { return "journalctl -u " + unitName }
 
-func (unit) start(ctx context.Context) error {
-	return systemd.Use(ctx, func(c *systemd.Conn) error { return c.EnableNow(ctx, unitName) })
+func (u unit) start(ctx context.Context) error {
+	return u.do(ctx, "enable --now", systemd.EnableNow)
 }
 
 func (u unit) leave(ctx context.Context) error {
-	err := systemd.Use(ctx, func(c *systemd.Conn) error { return c.Disable(ctx, unitName) })
+	err := u.do(ctx, "disable", func(ctx context.Context, units ...string) error { return systemd.Do(ctx, "disable", units...) })
 	return errors.Join(err, u.master.leave(ctx))
 }
 
@@ -44,7 +68,7 @@ func (u unit) end(ctx context.Context) error {
 	if _, err := u.master.status(ctx); errors.Is(err, errNobody) {
 		return nil
 	}
-	return systemd.Use(ctx, func(c *systemd.Conn) error { return c.DisableNow(ctx, unitName) })
+	return u.do(ctx, "disable --now", systemd.DisableNow)
 }
 
 // background runs the instance as a process in a session of its own.

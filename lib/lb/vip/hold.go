@@ -8,37 +8,102 @@ import (
 	"time"
 )
 
-// holdTable is the table of Hold in nftables, nft(8).
-const holdTable = "inet iwx-hold"
+// Clients wait while another server takes over their addresses: this one drops packets, and TCP repeats them. The kernel
+// ends that after a limit, whatever happens to this program.
+
+// Tables in nftables, nft(8).
+const (
+	holdTable = "inet iwx-hold"
+	fileTable = "inet iwx-files"
+)
+
+// Command runs a program, and returns its output.
+type Command = func(ctx context.Context, name string, args ...string) ([]byte, error)
 
 // Hold drops the first packet of every new TCP connection to the addresses, except at some ports. Clients repeat it
-// after 1, 3 and 7 seconds, so they wait for the server that has the address next, and connections that are open go
-// on. The kernel ends the hold after limit, whatever happens to this program. command runs nft(8).
-func Hold(ctx context.Context, command func(ctx context.Context, name string, args ...string) ([]byte, error), addresses []netip.Addr, limit time.Duration, except ...uint16) error {
-	var text strings.Builder
-	fmt.Fprintf(&text, "add table %[1]s; delete table %[1]s; add table %[1]s; ", holdTable)
-	fmt.Fprintf(&text, "add chain %s new { type filter hook prerouting priority -300; }; ", holdTable)
+// after 1, 3 and 7 seconds. Connections that are open go on.
+func Hold(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
+	return drop(ctx, command, "tcp flags & (syn | ack) == syn", addresses, limit, except)
+}
+
+// DelayClients drops all TCP packets to the addresses, except at some ports. It replaces Hold. Nothing that clients send
+// is refused while the programs that they are connected to end.
+func DelayClients(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
+	return drop(ctx, command, "meta l4proto tcp", addresses, limit, except)
+}
+
+// drop replaces the table for clients by one that drops what matches.
+func drop(ctx context.Context, command Command, match string, addresses []netip.Addr, limit time.Duration, except []uint16) error {
+	text := newTable(holdTable)
 	for _, port := range except {
-		fmt.Fprintf(&text, "add rule %s new tcp dport %d accept; ", holdTable, port)
+		text += fmt.Sprintf("add rule %s in tcp dport %d accept; ", holdTable, port)
 	}
 	for name, family := range map[string]string{"ip": "ipv4", "ip6": "ipv6"} {
-		fmt.Fprintf(&text, "add set %s %s { type %[2]s_addr; flags timeout; }; ", holdTable, family)
-		fmt.Fprintf(&text, "add rule %s new %s daddr @%s tcp flags & (syn | ack) == syn drop; ", holdTable, name, family)
+		text += fmt.Sprintf("add set %s %s { type %[2]s_addr; flags timeout; }; ", holdTable, family)
+		text += fmt.Sprintf("add rule %s in %s daddr @%s %s drop; ", holdTable, name, family, match)
 	}
 	for _, addr := range addresses {
 		name := "ipv4"
 		if addr.Is6() {
 			name = "ipv6"
 		}
-		fmt.Fprintf(&text, "add element %s %s { %s timeout %ds }; ", holdTable, name, addr, int(limit.Seconds()))
+		text += fmt.Sprintf("add element %s %s { %s timeout %ds }; ", holdTable, name, addr, int(limit.Seconds()))
 	}
-	if out, err := command(ctx, "nft", text.String()); err != nil {
-		return fmt.Errorf("hold new connections: nft: %w: %s", err, strings.Join(strings.Fields(string(out)), " "))
+	return nft(ctx, command, text)
+}
+
+// DelayFiles drops what NFS clients send, except one. They wait for as long as it takes, and refuse nothing to the
+// programs that use the files.
+func DelayFiles(ctx context.Context, command Command, limit time.Duration, except netip.Addr) error {
+	const nfsd = 2049
+	family := "ip"
+	if except.Is6() {
+		family = "ip6"
+	}
+	text := newTable(fileTable) +
+		fmt.Sprintf("add set %s ports { type inet_service; flags timeout; }; ", fileTable) +
+		fmt.Sprintf("add rule %s in %s saddr %s accept; ", fileTable, family, except) +
+		fmt.Sprintf("add rule %s in tcp dport @ports drop; ", fileTable) +
+		fmt.Sprintf("add element %s ports { %d timeout %ds }; ", fileTable, nfsd, int(limit.Seconds()))
+	return nft(ctx, command, text)
+}
+
+// newTable returns the commands that replace a table by one with an empty chain, which sees packets before all others.
+func newTable(name string) string {
+	return fmt.Sprintf("add table %[1]s; delete table %[1]s; add table %[1]s; add chain %[1]s in { type filter hook prerouting priority -300; }; ", name)
+}
+
+func nft(ctx context.Context, command Command, text string) error {
+	if out, err := command(ctx, "nft", text); err != nil {
+		return fmt.Errorf("have clients wait: nft: %w: %s", err, oneLine(out))
 	}
 	return nil
 }
 
-// Release ends what Hold has begun. Repeating it is safe.
-func Release(ctx context.Context, command func(ctx context.Context, name string, args ...string) ([]byte, error)) {
-	_, _ = command(ctx, "nft", "delete table "+holdTable) // there is none
+func oneLine(text []byte) string { return strings.Join(strings.Fields(string(text)), " ") }
+
+// Release ends what the functions above have begun. Repeating it is safe.
+func Release(ctx context.Context, command Command) {
+	for _, table := range []string{holdTable, fileTable} {
+		_, _ = command(ctx, "nft", "delete table "+table) // there is none
+	}
+}
+
+// CutClients resets the open TCP connections of this server's programs at the addresses, except at some ports, with ss(8).
+// So clients connect again at once, and not only when they send something. Before it gives up an address, a server has to
+// do that: later it cannot send from there.
+func CutClients(ctx context.Context, command Command, addresses []netip.Addr, except ...uint16) error {
+	for _, addr := range addresses {
+		filter := "src " + addr.String()
+		if addr.Is6() {
+			filter = "src [" + addr.String() + "]"
+		}
+		for _, port := range except {
+			filter += fmt.Sprintf(" and sport != :%d", port)
+		}
+		if out, err := command(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "connected", filter); err != nil {
+			return fmt.Errorf("reset the connections to %s: ss: %w: %s", addr, err, oneLine(out))
+		}
+	}
+	return nil
 }

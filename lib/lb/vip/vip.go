@@ -193,7 +193,11 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		}
 	}
 
-	// The source of this server's own connections to the address.
+	return h.sourceChange(ctx)
+}
+
+// sourceChange returns what is to change of the source of this server's own connections to the address, "" for nothing.
+func (h *heldAddress) sourceChange(ctx context.Context) (change string, err error) {
 	if h.Role != Announced || !h.link.Prefix.IsValid() {
 		return "", nil
 	}
@@ -218,14 +222,8 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
-	if h.Tunnel {
-		// Load the module of the tunnel. It stays loaded.
-		device, module := h.tunnel()
-		if _, err := net.InterfaceByName(device); err != nil {
-			if _, err := h.Command(ctx, "modprobe", module); err != nil {
-				return fmt.Errorf("the tunnel for %s: modprobe %s: %w", h.addr, module, err)
-			}
-		}
+	if err := h.loadTunnel(ctx); err != nil {
+		return err
 	}
 	if err := h.place(); err != nil {
 		return err
@@ -249,29 +247,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	return withKernel(ctx, func(k *kernel) error {
 		missing := !h.isHeld()
 		if missing {
-			// Fail if another host has the address. Do not ask if this server had it a moment ago, and
-			// something here deleted it: asking takes a second, in which nobody would answer.
-			if h.Role == Announced && !h.ours() {
-				other, err := h.Holder(ctx, h.link.Interface, h.addr)
-				if err != nil {
-					return err
-				}
-				if other != nil {
-					return inUse(h.link.Interface, h.addr, other)
-				}
-			}
-
-			// Move it from where this package had it before. Save the change first.
-			if former := h.changes.Addresses[h.addr]; former != "" && former != h.link.Interface {
-				if err := k.deleteAddress(former, h.addr); err != nil {
-					return err
-				}
-			}
-			h.changes.Addresses[h.addr] = h.link.Interface
-			if err := h.changes.write(h.ChangesFile); err != nil {
-				return err
-			}
-			if err := k.addAddress(h.link.Interface, h.addr); err != nil {
+			if err := h.add(ctx, k); err != nil {
 				return err
 			}
 		}
@@ -283,6 +259,48 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		}
 		return h.Announce(ctx, h.link.Interface, h.addr)
 	})
+}
+
+// loadTunnel loads the module of the tunnel, if the address needs that. It stays loaded.
+func (h *heldAddress) loadTunnel(ctx context.Context) error {
+	if !h.Tunnel {
+		return nil
+	}
+	device, module := h.tunnel()
+	if _, err := net.InterfaceByName(device); err == nil {
+		return nil
+	}
+	if _, err := h.Command(ctx, "modprobe", module); err != nil {
+		return fmt.Errorf("the tunnel for %s: modprobe %s: %w", h.addr, module, err)
+	}
+	return nil
+}
+
+// add adds the address where it belongs.
+func (h *heldAddress) add(ctx context.Context, k *kernel) error {
+	// Fail if another host has the address. Do not ask if this server had it a moment ago, and
+	// something here deleted it: asking takes a second, in which nobody would answer.
+	if h.Role == Announced && !h.ours() {
+		other, err := h.Holder(ctx, h.link.Interface, h.addr)
+		if err != nil {
+			return err
+		}
+		if other != nil {
+			return inUse(h.link.Interface, h.addr, other)
+		}
+	}
+
+	// Move it from where this package had it before. Save the change first.
+	if former := h.changes.Addresses[h.addr]; former != "" && former != h.link.Interface {
+		if err := k.deleteAddress(former, h.addr); err != nil {
+			return err
+		}
+	}
+	h.changes.Addresses[h.addr] = h.link.Interface
+	if err := h.changes.write(h.ChangesFile); err != nil {
+		return err
+	}
+	return k.addAddress(h.link.Interface, h.addr)
 }
 
 // Remove implements converge.Applier: it deletes the address first, and then restores the

@@ -13,6 +13,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -195,6 +196,17 @@ func (m *messages) Write(data []byte) (int, error) {
 }
 
 func (m *messages) add(line string) {
+	// With --json, versions since 0.17 write their last error as an object too.
+	var last struct {
+		Type    string `json:"message_type"`
+		Message string `json:"message"`
+	}
+	if json.Unmarshal([]byte(line), &last) == nil && last.Type == "exit_error" {
+		for text := range strings.Lines(last.Message) {
+			m.add(text)
+		}
+		return
+	}
 	text, fatal := strings.CutPrefix(strings.TrimSpace(line), "Fatal: ")
 	vanished := !fatal && strings.Contains(text, "no such file or directory")
 	if text != "" && !vanished && len(m.lines) < maxMessages {

@@ -168,3 +168,13 @@ func TestStages(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestExitError reads the last error of restic 0.18, which is an object, and has several lines.
+func TestExitError(t *testing.T) {
+	m := &messages{}
+	fmt.Fprintln(m, `{"message_type":"exit_error","code":10,"message":"Fatal: repository does not exist: unable to open config file: stat /x/config: no such file or directory\nIs there a repository at the following location?\n/x"}`)
+	err := (&Repository{Location: "/x"}).explain(errors.New("exit status 10"), m)
+	if err == nil || err.Error() != "there is no repository at /x" {
+		t.Errorf("got %v", err)
+	}
+}

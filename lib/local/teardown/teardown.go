@@ -43,12 +43,10 @@ func (s *Setup) EndUnit(ctx context.Context, name string) error {
 	if s.HasRoot() || !host.Booted() {
 		return nil
 	}
-	return systemd.Use(ctx, func(bus *systemd.Conn) error {
-		if name == s.Own {
-			return bus.Disable(ctx, name)
-		}
-		return bus.DisableNow(ctx, name)
-	})
+	if name == s.Own {
+		return systemd.Do(ctx, "disable", name)
+	}
+	return systemd.DisableNow(ctx, name)
 }
 
 // Note records a change that is about to be made. Paths are recorded relative to the root

@@ -40,6 +40,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() {
 		return "give Dovecot and Postfix the present mail addresses", nil
 	}
+	if a.Root == "" && !isClosed(ctx, s.spec.SendmailOnly) {
+		return "open or close SMTP to the programs of sites", nil
+	}
 	if a.Root == "" && s.filter && !s.answers(ctx) {
 		return "start rspamd, which signs mail", nil
 	}
@@ -59,7 +62,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := s.keep(); err != nil {
 		return err
 	}
-	if err := s.endNode(ctx); err != nil {
+	if err := s.endNode(ctx, a.Root); err != nil {
 		return err
 	}
 	_, interrupted := os.Stat(s.applied()) // an earlier run, perhaps before the programs had what it wrote
@@ -88,13 +91,21 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 			return err
 		}
 	}
+	if err := s.resume(ctx); err != nil {
+		return err
+	}
 	if err := atomicfile.Write(s.applied(), []byte(item.Digest()), 0o600); err != nil {
 		return err
 	}
-	if a.Root == "" && (filter || s.filter && !s.answers(ctx)) { // the last: mail passes without it too
-		return startFilter(ctx, filter)
+	if a.Root != "" { // it is the network of another server
+		return nil
 	}
-	return nil
+	// These come last: mail passes without them too.
+	err = closeSMTP(ctx, s.spec.SendmailOnly)
+	if filter || s.filter && !s.answers(ctx) {
+		err = errors.Join(err, startFilter(ctx, filter))
+	}
+	return err
 }
 
 // Former ends the names of the copies of originals.
@@ -126,7 +137,7 @@ func (s *server) keep() error {
 // endNode restores the originals of Postfix on a manager that was a node before. The manager's settings leave
 // alone what an administrator may have chosen there, such as a smart host, and a node's relay all mail to the
 // quorum IP, which is this server's own now. What the administrator has added since to the settings of shared stays.
-func (s *server) endNode(ctx context.Context) error {
+func (s *server) endNode(ctx context.Context, root string) error {
 	if !s.spec.HasMailboxes {
 		return nil
 	}
@@ -134,7 +145,15 @@ func (s *server) endNode(ctx context.Context) error {
 	if err != nil || domains != s.tables+":"+s.Table("domains") {
 		return err
 	}
-	added, err := s.postconf(ctx, "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters")
+	if root == "" { // it would refuse mail until it has all settings; load starts it
+		if err := systemd.Do(ctx, "stop", "postfix.service"); err != nil {
+			return err
+		}
+	}
+	if _, err := s.hold(ctx); err != nil {
+		return err
+	}
+	added, err := s.postconf(ctx, "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters", "smtpd_data_restrictions")
 	if err != nil {
 		return err
 	}
@@ -165,20 +184,16 @@ func (a *Applier) load(ctx context.Context, restart bool) error {
 	if a.Root != "" {
 		return realip.ReloadMail(ctx, a.Root)
 	}
-	err := systemd.Use(ctx, func(units *systemd.Conn) error {
-		for _, unit := range []string{"dovecot.service", "postfix.service"} {
-			err := units.EnableNow(ctx, unit)
-			if err == nil && (restart || unit == "postfix.service") { // a reload of Postfix does not change where it listens
-				err = units.Restart(ctx, unit)
-			}
-			if err != nil {
-				return fault.Hint(err, "journalctl -u %s", unit)
-			}
-		}
-		return nil
-	})
+	units := []string{"postfix.service"} // a reload of Postfix does not change where it listens
+	if restart {
+		units = append(units, "dovecot.service")
+	}
+	err := systemd.EnableNow(ctx, "dovecot.service", "postfix.service")
+	if err == nil {
+		err = systemd.Do(ctx, "restart", units...)
+	}
 	if err != nil || restart {
-		return err
+		return fault.Hint(err, "journalctl -u dovecot -u postfix")
 	}
 	return realip.ReloadMail(ctx, "")
 }
@@ -196,6 +211,11 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	}
 	if err := realip.ReloadMail(ctx, a.Root); err != nil {
 		return err
+	}
+	if a.Root == "" {
+		if err := closeSMTP(ctx, ""); err != nil {
+			return err
+		}
 	}
 	if _, err := exec.LookPath("postsuper"); err == nil && spec.HasMailboxes {
 		// What programs have sent waits for a service that is gone, see MasterCF. Messages on hold stay there.

@@ -15,6 +15,7 @@ type Places struct {
 	Dovecot   string // configuration, "/etc/dovecot"
 	Postfix   string // "/etc/postfix"
 	Rspamd    string // "/etc/rspamd"
+	Counts    string // "/var/lib/rspamd/iwx", see limit.lua
 	Queue     string // "/var/spool/postfix"
 	Mailboxes string
 }

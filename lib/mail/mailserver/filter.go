@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/mail"
@@ -46,29 +48,8 @@ func FilterConf(p Places, s *Spec) map[string]string {
 	for _, node := range s.Nodes {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
-	limit := "" // without any, the module does nothing
-	if s.SiteHourly > 0 {
-		// Postfix's pickup(8) writes the user, and the first such line is that of the server to which the mail was given.
-		// Strangers can write it too, but not as one of the servers. Users below 1000 are the system's. The limit does not
-		// grow with good mail, and counts for any recipient.
-		limit = fmt.Sprintf(`servers = %q;
-rates {
-  site {
-    selector = "user;header('Received').regexp('^by [^ ]+ [(].*, from userid ([1-9][0-9][0-9][0-9]+)[)]').last";
-    bucket {
-      burst = %[2]d;
-      rate = "%[2]d / 1h";
-      message = "the site has sent to %[2]d recipients in an hour, its limit";
-    }
-  }
-}
-max_rate_mult = 1;
-max_bucket_mult = 1;
-whitelisted_rcpts = ["none of them"];
-`, s.loopback(), s.SiteHourly)
-	}
 	return map[string]string{
-		"ratelimit.conf": head + limit,
+		"rspamd.lua": head + "-- Rules in Lua belong into rspamd.local.lua.\n" + fmt.Sprintf("local sites, counts = %q, %q\n", p.sites(), p.Counts) + limitRule, // Lua skips a first line with #
 
 		// The domain of the sender must be that in From. Postfix has checked the sender of people who log in, but not
 		// that of programs on the servers.
@@ -106,6 +87,9 @@ func (s *server) writeFilter() (changed bool, err error) {
 	if !s.filter {
 		return s.removeFilter()
 	}
+	if changed, err = s.restore(formerLimit); err != nil {
+		return changed, err
+	}
 	for path, text := range s.filterFiles() {
 		if is, err := os.ReadFile(path); err == nil && !strings.HasPrefix(string(is), head) {
 			if err := os.Rename(path, path+Former); err != nil {
@@ -123,30 +107,35 @@ func (s *server) writeFilter() (changed bool, err error) {
 	return changed, nil
 }
 
+// formerLimit is a file in local.d that earlier versions made: a limit that takes Redis.
+const formerLimit = "ratelimit.conf"
+
+// restore puts the administrator's file back in the place of one of iwx in local.d, if there is one.
+func (p Places) restore(name string) (found bool, err error) {
+	path := p.local(name)
+	if is, err := os.ReadFile(path); err != nil || !strings.HasPrefix(string(is), head) {
+		return false, nil
+	}
+	err = os.Rename(path+Former, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = atomicfile.Remove(path)
+	}
+	return true, err
+}
+
 // removeFilter restores the former configuration of rspamd, and reports whether there is any of iwx.
 func (p Places) removeFilter() (found bool, err error) {
-	for name := range FilterConf(p, &Spec{}) {
-		path := p.local(name)
-		if is, err := os.ReadFile(path); err != nil || !strings.HasPrefix(string(is), head) {
-			continue
-		}
-		found = true
-		err := os.Rename(path+Former, path)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = atomicfile.Remove(path)
-		}
-		if err != nil {
-			return true, err
+	for _, name := range append(slices.Collect(maps.Keys(FilterConf(p, &Spec{}))), formerLimit) {
+		restored, err := p.restore(name)
+		if found = found || restored; err != nil {
+			return found, err
 		}
 	}
-	return found, os.RemoveAll(filepath.Dir(p.Key("")))
+	return found, errors.Join(os.RemoveAll(filepath.Dir(p.Key(""))), os.RemoveAll(p.Counts))
 }
 
 // writeKeys writes the keys, which rspamd reads when it signs.
 func (s *server) writeKeys(ctx context.Context, keys map[string]string) error {
-	if !s.filter {
-		return nil
-	}
 	_, group, err := host.LookupGroup(ctx, "_rspamd")
 	if err != nil {
 		return err
@@ -160,7 +149,7 @@ func (s *server) writeKeys(ctx context.Context, keys map[string]string) error {
 		return err
 	}
 	for _, file := range present {
-		if domain := strings.TrimSuffix(file.Name(), ".key"); keys[domain] == "" {
+		if domain, found := strings.CutSuffix(file.Name(), ".key"); found && keys[domain] == "" {
 			err = errors.Join(err, atomicfile.Remove(s.Key(domain)))
 		}
 	}
@@ -180,13 +169,10 @@ func startFilter(ctx context.Context, changed bool) error {
 		return nil
 	}
 	const unit = "rspamd.service"
-	err := systemd.Use(ctx, func(units *systemd.Conn) error {
-		err := units.EnableNow(ctx, unit)
-		if err == nil && changed {
-			err = units.Restart(ctx, unit)
-		}
-		return err
-	})
+	err := systemd.EnableNow(ctx, unit)
+	if err == nil && changed {
+		err = systemd.Do(ctx, "restart", unit)
+	}
 	return fault.Hint(err, "journalctl -u %s", unit)
 }
 

@@ -50,10 +50,18 @@ func Import(ctx context.Context, root, account string, from Source) error {
 		return err
 	}
 	_, err = run(ctx, "doveadm", "-c", config, "sync", "-1", "-R", "-u", account, "imapc:")
-	if err != nil && strings.Contains(err.Error(), "AUTHENTICATIONFAILED") { // its message has a trace of the program
+	if err == nil {
+		return nil
+	}
+	if strings.Contains(err.Error(), "AUTHENTICATIONFAILED") {
 		return fault.New(fault.Failed, "%s: Authentication failed for user %s", from.Host, from.User)
 	}
-	return err
+	// The first error is the cause. A trace of the program may follow.
+	if _, reason, found := strings.Cut(err.Error(), "Error: "); found {
+		reason, _, _ = strings.Cut(reason, "\n")
+		err = fault.New(fault.Failed, "cannot copy mail from %s: %s", from.Host, reason)
+	}
+	return fault.Hint(err, "the server is the one that mail programs have for incoming mail")
 }
 
 // quote returns a value for dovecot.conf that can have any character but a line break. Dovecot 2.4 replaces %{user}

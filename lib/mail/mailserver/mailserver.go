@@ -39,4 +39,6 @@ type Spec struct {
 	Alerts []string `json:"alerts,omitempty"` // addresses to which this node reports a silent manager
 
 	SiteHourly int `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
+
+	SendmailOnly string `json:"sendmail_only,omitempty"` // ids of the users that cannot connect to SMTP, "20000-29999"
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -181,8 +182,12 @@ func TestApply(t *testing.T) {
 			if item, err = converge.Make(Kind, "cluster", manager()); err != nil {
 				t.Fatal(err)
 			}
+			queue(t, a.Root, "deferred/4/4B1F2A3C")
 			if err := a.Apply(limited, item); err != nil {
 				t.Fatalf("promoted: %v", err)
+			}
+			if _, err := os.Stat(filepath.Join(a.Root, "spool/maildrop/4B1F2A3C")); err != nil {
+				t.Errorf("promoted: a message waits for the former manager: %v", err)
 			}
 			if change, err := a.Check(t.Context(), item); change != "" || err != nil {
 				t.Errorf("promoted, left to do: %q, %v", change, err)
@@ -195,14 +200,38 @@ func TestApply(t *testing.T) {
 				t.Errorf("promoted: senders of users: %q, %v", is, err)
 			}
 		}
+		queue(t, a.Root, "deferred/5/5B1F2A3C")
+		if count, err := Hold(t.Context(), a.Root); count != 1 || err != nil {
+			t.Errorf("%s: %d on hold, %v", name, count, err)
+		}
 		if err := a.Remove(t.Context(), item); err != nil {
 			t.Fatal(err)
+		}
+		if _, err := os.Stat(filepath.Join(a.Root, "spool/hold/5B1F2A3C")); err != nil {
+			t.Errorf("%s: a message is delivered by other settings: %v", name, err)
 		}
 		for file, text := range before {
 			if is, err := os.ReadFile(filepath.Join(a.Root, file)); err != nil || string(is) != text {
 				t.Errorf("%s, %s after Remove: %v\n%s", name, file, err, is)
 			}
 		}
+	}
+}
+
+// queue puts a file in the place of a message that Postfix is to deliver. postsuper(1) does not read it.
+func queue(t *testing.T, root, name string) {
+	t.Helper()
+	spool := filepath.Join(root, "spool")
+	for _, dir := range []string{"incoming", "active", "hold", "maildrop", filepath.Dir(name)} {
+		if err := os.MkdirAll(filepath.Join(spool, dir), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(spool, name), nil, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("chown", "-R", "postfix", spool).CombinedOutput(); err != nil { // as whom it runs
+		t.Fatalf("%v: %s", err, out)
 	}
 }
 

@@ -223,7 +223,7 @@ func (s *Spec) alike() bool {
 
 // MasterCF returns the entries of master.cf that iwx makes, by name: for mail programs, which log in, and for programs
 // on the manager.
-func MasterCF(s *Spec) map[string]string {
+func MasterCF(p Places, s *Spec) map[string]string {
 	at := []string{""}
 	if s.alike() {
 		at = nil
@@ -231,7 +231,7 @@ func MasterCF(s *Spec) map[string]string {
 			at = append(at, addr.String()+":")
 		}
 	}
-	entries := map[string]string{}
+	entries := map[string]string{userService + "/unix": userService + " unix - n n - 0 spawn user=nobody argv=/bin/sh " + p.userScript()}
 	if !s.HasMailboxes {
 		// If this server may not connect to others, the manager can still send the message.
 		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_fallback_relay=[" + s.Manager.String() + "]:587"
@@ -261,6 +261,16 @@ func MasterCF(s *Spec) map[string]string {
 	}
 	return entries
 }
+
+// userService is the service that names the user whose program sends a message by SMTP.
+const userService = "iwx-user"
+
+// nameUser is the value for smtpd_data_restrictions that has Postfix ask it. Twice, since a milter does not get the
+// first line of a message. If the service fails, mail passes without a limit.
+const (
+	nameUser = askUser + " " + askUser
+	askUser  = "check_policy_service { unix:private/" + userService + ", default_action=DUNNO }"
+)
 
 // direct is the service with which a node sends mail past the manager: the message that this does not answer.
 const direct = "iwx-direct"

@@ -84,7 +84,7 @@ func hasSieve(libexec string) bool {
 
 func (a *Applier) places() Places {
 	at := func(path string) string { return filepath.Join(a.Root, path) }
-	return Places{Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Mailboxes: at(Mailboxes)}
+	return Places{Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Counts: at("/var/lib/rspamd/iwx"), Mailboxes: at(Mailboxes)}
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {
@@ -137,7 +137,7 @@ func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 	if out, err = s.postconf(ctx, "-M"); err != nil {
 		return nil, err
 	}
-	services := MasterCF(s.spec)
+	services := MasterCF(s.Places, s.spec)
 	if others := rivals(out, services); others != nil {
 		list = append(list, append([]string{"-MX"}, others...))
 	}
@@ -161,7 +161,7 @@ const anySender = "static:*"
 func (s *server) shared(ctx context.Context) (list []string, err error) {
 	type setting struct{ name, own string }
 	transport, own := s.tables+":"+s.Table("transport"), s.tables+":"+s.Table(logins)
-	settings := []setting{{"local_login_sender_maps", own}, {"sender_canonical_maps", s.tables + ":" + s.Table("senders")}, {"smtpd_milters", Milter(s.spec)}, {"non_smtpd_milters", Milter(s.spec)}}
+	settings := []setting{{"local_login_sender_maps", own}, {"sender_canonical_maps", s.tables + ":" + s.Table("senders")}, {"smtpd_milters", Milter(s.spec)}, {"non_smtpd_milters", Milter(s.spec)}, {"smtpd_data_restrictions", nameUser}}
 	if s.spec.HasMailboxes {
 		settings = append(settings, setting{"transport_maps", transport}, setting{"alias_maps", s.tables + ":" + s.Table("forwards")})
 	}

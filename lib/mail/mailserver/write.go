@@ -45,6 +45,9 @@ func (s *server) writeCertificates(d *mail.Directory) (changed bool, err error) 
 
 // writeData writes what the programs read again by themselves.
 func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
+	if err := atomicfile.Write(s.userScript(), []byte(userScript), 0o644); err != nil {
+		return err
+	}
 	if s.spec.HasMailboxes {
 		if err := s.makeMailboxes(ctx); err != nil {
 			return err
@@ -53,8 +56,10 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 			return err
 		}
 	}
-	if err := s.writeKeys(ctx, d.Keys); err != nil {
-		return err
+	if s.filter {
+		if err := errors.Join(s.writeKeys(ctx, d.Keys), s.writeLimits(ctx, d.Sites)); err != nil {
+			return err
+		}
 	}
 	names, err := s.names(ctx)
 	if err != nil {

@@ -25,10 +25,10 @@ func Reports(c *cli.Context, server *local.Server, ids []string, timeout time.Du
 		nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(ids, n.ID) })
 		return err
 	}
-	idle := len(ids) > 0 && server.WarnIdle(c, "no node can be asked")
+	daemonOff := len(ids) > 0 && server.WarnIdle(c, "no node can be asked")
 	err = server.Store.Follow(ctx, func() (bool, error) {
 		err := read()
-		return idle || !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return Reporting(&n, number) }), err
+		return daemonOff || !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return Reporting(&n, number) }), err
 	})
 	if err != nil && ctx.Err() != nil && c.Err() == nil {
 		err = read() // the time is over

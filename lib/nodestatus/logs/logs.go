@@ -62,7 +62,7 @@ type source struct {
 	failed      bool // it cannot read its log
 }
 
-// Open returns a reader on the manager. Close it, or the nodes go on for a minute.
+// Open returns a reader on the manager. Close it, or the nodes go on sending lines for a minute.
 func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader, error) {
 	nodes, err := server.Store.Statuses(c)
 	if err != nil {

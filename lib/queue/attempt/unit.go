@@ -128,7 +128,7 @@ func (u *Unit) follow(ctx context.Context, id ID) (Result, error) {
 		return u.end(ctx, id)
 	}
 	// It may have been started all the same: a request that nobody answered
-	// may still be carried out. After this check it is not.
+	// may still be carried out. conclude makes sure that it is not.
 	state, result, err := u.conclude(ctx, id)
 	switch {
 	case err == nil && state == Alive:

@@ -39,7 +39,7 @@ func (h Homes) collect(dir *os.File, s *site.Site, all bool) error {
 			continue
 		}
 		names = append(names, name)
-		if !strings.HasPrefix(name, ".") {
+		if !strings.HasPrefix(name, ".") { // the web server may have to read it
 			gid, mode = h.GID, homeMode|0o010
 		}
 	}

@@ -51,28 +51,7 @@ func (h Homes) MakeParent(s *site.Site) (string, error) {
 // Files that belong to another site's user or group are given to the site's: a site that was deleted and
 // added again has another id.
 func (h Homes) PutBack(from string, s *site.Site, to string, ids site.UIDs) error {
-	other := func(id uint32) bool { return id >= ids.First && id <= ids.Last && id != s.UID }
-	err := filepath.WalkDir(from, func(name string, _ fs.DirEntry, err error) error {
-		var st unix.Stat_t
-		if err == nil {
-			err = unix.Lstat(name, &st)
-		}
-		if err != nil || !other(st.Uid) && !other(st.Gid) {
-			return err
-		}
-		uid, gid := -1, -1
-		if other(st.Uid) {
-			uid = int(s.UID)
-		}
-		if other(st.Gid) {
-			gid = int(s.UID)
-		}
-		if err := os.Lchown(name, uid, gid); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
-			return err
-		}
-		return unix.Chmod(name, st.Mode&0o7777)
-	})
-	if err != nil {
+	if err := giveTo(s, from, ids); err != nil {
 		return err
 	}
 	parents, err := os.Open(filepath.Join("/", h.Root, path.Dir(s.Dir)))
@@ -93,17 +72,50 @@ func (h Homes) PutBack(from string, s *site.Site, to string, ids site.UIDs) erro
 		defer parent.Close()
 		name = path.Base(to)
 	}
-	err = unix.Renameat2(unix.AT_FDCWD, from, int(parent.Fd()), name, unix.RENAME_NOREPLACE)
-	if errors.Is(err, unix.EINVAL) { // NFS
-		var st unix.Stat_t
-		if err = unix.Fstatat(int(parent.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err == nil {
-			err = fs.ErrExist
-		} else if errors.Is(err, fs.ErrNotExist) {
-			err = unix.Renameat(unix.AT_FDCWD, from, int(parent.Fd()), name)
-		}
-	}
-	if err != nil {
+	if err := renameNew(from, int(parent.Fd()), name); err != nil {
 		return &fs.PathError{Op: "rename", Path: filepath.Join(parent.Name(), name), Err: err}
 	}
 	return parent.Sync()
+}
+
+// giveTo gives files that belong to other sites to s.
+func giveTo(s *site.Site, files string, ids site.UIDs) error {
+	other := func(id uint32) bool { return id >= ids.First && id <= ids.Last && id != s.UID }
+	return filepath.WalkDir(files, func(name string, _ fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil {
+			err = unix.Lstat(name, &st)
+		}
+		if err != nil || !other(st.Uid) && !other(st.Gid) {
+			return err
+		}
+		uid, gid := -1, -1
+		if other(st.Uid) {
+			uid = int(s.UID)
+		}
+		if other(st.Gid) {
+			gid = int(s.UID)
+		}
+		if err := os.Lchown(name, uid, gid); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+			return err
+		}
+		return unix.Chmod(name, st.Mode&0o7777) // a change of the owner removes bits such as set-group-id
+	})
+}
+
+// renameNew moves a file to a name in a directory, unless that exists.
+func renameNew(from string, dir int, name string) error {
+	err := unix.Renameat2(unix.AT_FDCWD, from, dir, name, unix.RENAME_NOREPLACE)
+	if !errors.Is(err, unix.EINVAL) { // NFS does not know the flag
+		return err
+	}
+	var st unix.Stat_t
+	err = unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW)
+	if err == nil {
+		return fs.ErrExist
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return unix.Renameat(unix.AT_FDCWD, from, dir, name)
 }

@@ -138,8 +138,8 @@ func (a *Agent) carryOut(ctx context.Context) (*acme.Result, error) {
 	if err := client.Challenge.SetHTTP01Provider(a); err != nil {
 		return nil, err
 	}
-	present := func(context.Context, string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil }
-	if err := client.Challenge.SetDNS01Provider(byDNS{a}, dns01.WrapPreCheck(present)); err != nil { // for wildcards
+	noPreCheck := func(context.Context, string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil }
+	if err := client.Challenge.SetDNS01Provider(byDNS{a}, dns01.WrapPreCheck(noPreCheck)); err != nil { // for wildcards
 		return nil, err
 	}
 	issued, err := client.Certificate.ObtainForCSR(ctx, certificate.ObtainForCSRRequest{CSR: request, Bundle: true, ReplacesCertID: replaces})

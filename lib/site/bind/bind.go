@@ -51,7 +51,7 @@ const Unit = "named.service"
 type Zone struct {
 	Name string // without a final dot
 	// Text renders the zone file, RFC 1035 §5, with a serial. The serial grows when something else
-	// in the text changes.
+	// in the text changes. nil: the file stays as it is.
 	Text func(serial uint32) string
 }
 
@@ -182,6 +182,15 @@ func (s *Server) ServeChange(want *Primary) (change string, err error) {
 		return "", err
 	}
 	return p.String(), nil
+}
+
+// ZoneStamp identifies the state of a zone's file; "" if there is none.
+func (s *Server) ZoneStamp(name string) string {
+	var stat unix.Stat_t
+	if unix.Stat(s.zoneFile(name), &stat) != nil {
+		return ""
+	}
+	return fmt.Sprint(stat.Ino, stat.Size, stat.Mode, stat.Ctim)
 }
 
 // Stamp identifies the state of our files, of those that include them, and of others. It does not read them.

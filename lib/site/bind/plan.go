@@ -177,7 +177,7 @@ func (s *Server) planPrimary(primary *Primary) (*plan, error) {
 		return nil, err
 	}
 	for _, z := range append(want.Zones, want.catalog()) {
-		if refused(z) {
+		if refused(z) || z.Text == nil {
 			continue
 		}
 		path := s.zoneFile(z.Name)
@@ -275,6 +275,9 @@ func (s *Server) apply(ctx context.Context, p *plan) error {
 			if err := s.put(w); err != nil {
 				return err
 			}
+		}
+		if !p.conf && !p.pending {
+			return nil // named reads no configuration
 		}
 		_, err := s.Command(ctx, "named-checkconf", s.config)
 		if it := (*failure)(nil); errors.As(err, &it) {

@@ -99,13 +99,10 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 	if !s.Systemd {
 		return false, fault.Hint(fmt.Errorf("named does not run: %w", err), "named -c %s", s.config)
 	}
-	err = systemd.Use(ctx, func(units *systemd.Conn) error {
-		state, err := units.ActiveState(ctx, Unit)
-		if err == nil && state != "active" {
-			started, err = true, units.EnableNow(ctx, Unit)
-		}
-		return err
-	})
+	active, err := systemd.IsActive(ctx, Unit)
+	if err == nil && !active {
+		started, err = true, systemd.EnableNow(ctx, Unit)
+	}
 	if err != nil {
 		return started, fault.Hint(fmt.Errorf("cannot start named: %w", err), "journalctl -u %s", Unit)
 	}
@@ -153,7 +150,7 @@ func (s *Server) load(ctx context.Context, p *plan) error {
 	if err := s.reloadZone(ctx, Catalog); err != nil {
 		return err
 	}
-	// A node that is refused at the moment of the notify forgets it.
+	// A node whose transfer is refused after a notify does not ask again by itself.
 	_, err = s.ask(ctx, "notify", Catalog)
 	return err
 }

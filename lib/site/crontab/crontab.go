@@ -160,7 +160,7 @@ func parseLine(line string) (any, error) {
 	return j, nil
 }
 
-// Next returns when the job runs next after t, in the time zone of t.
+// Next returns when the job runs next after t, in the time zone of t; the zero time: never.
 func (j Job) Next(t time.Time) time.Time {
 	schedule := j.Schedule
 	if fields := named()[schedule]; fields != "" {

@@ -110,7 +110,7 @@ func find(list []Set, key Key) Set {
 	return Set{Name: key.Name, Type: key.Type, TTL: DefaultTTL}
 }
 
-// put replaces a set by the administrator's, and checks the zone. A ttl of nil keeps that of the set. before has
+// put replaces the records with the name and the type of set, and checks the zone. A ttl of nil keeps that of the set. before has
 // the records of the zone until now.
 func (z *Zone) put(s *Defaults, set Set, ttl *uint32, before []Set) error {
 	if z.delegates(set.Name) && set.Type != "NS" && set.Type != "DS" {

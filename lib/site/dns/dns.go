@@ -67,9 +67,12 @@ type Defaults struct {
 // new one for each name of a site that lies in no other. It leaves out others, which the administrator
 // keeps by hand.
 func Needed(names []string, kept []Zone, others []string) []Zone {
-	zones := map[string]*Zone{}
+	zones, isName := map[string]*Zone{}, map[string]bool{}
+	for _, name := range names {
+		isName[name] = true
+	}
 	for i := range kept {
-		if z := kept[i]; z.Imported || slices.Contains(names, z.Name) {
+		if z := kept[i]; z.Imported || isName[z.Name] {
 			zones[z.Name] = &z
 		}
 	}

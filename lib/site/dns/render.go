@@ -40,7 +40,7 @@ func Render(z *Zone, s *Defaults) (func(serial uint32) string, error) {
 	// The SOA record has the mailbox of the hostmaster as a name.
 	box := "hostmaster." + z.Name + "."
 	if s.Hostmaster == "" && !isHost(z.Name) {
-		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: nobody has a mail address in it", z.Name), "set dns.hostmaster in iwx.toml")
+		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: it can have no mail address, so its hostmaster needs one elsewhere", z.Name), "set dns.hostmaster in iwx.toml")
 	}
 	if local, domain, found := strings.Cut(s.Hostmaster, "@"); found {
 		box = strings.ReplaceAll(local, ".", `\.`) + "." + domain + "." // RFC 1035 §8

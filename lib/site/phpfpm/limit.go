@@ -18,6 +18,7 @@ import (
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // How many requests may wait for the PHP of a site. Each holds a worker of the web server, and all sites share
@@ -248,7 +249,7 @@ func Record(dir, domain string, refused int, now time.Time) error {
 func Refused(dir, domain string, now time.Time) (n int, last time.Time) {
 	file := filepath.Join(dir, domain)
 	info, err := os.Stat(file)
-	if err != nil || now.Sub(info.ModTime()) > newsFor {
+	if err != nil || wait.Since(info.ModTime(), now) > newsFor {
 		return 0, last
 	}
 	text, _ := os.ReadFile(file)

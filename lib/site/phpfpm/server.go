@@ -282,11 +282,13 @@ func (s *Server) restartAfterFailures(ctx context.Context) error {
 	if err := atomicfile.Write(file, []byte(text), 0o644); err != nil || s.Root != "" || !host.Booted() {
 		return err
 	}
-	load := new(systemd.Conn).Reload
+	var err error
 	if host.FamilyOf(s.Root).Idle {
-		load = func(ctx context.Context) error { return new(systemd.Conn).Enable(ctx, s.Service()) }
+		err = systemd.Do(ctx, "enable", s.Service())
+	} else {
+		err = systemd.Do(ctx, "daemon-reload")
 	}
-	if err := load(ctx); err != nil {
+	if err != nil {
 		return errors.Join(err, atomicfile.Remove(file)) // the next run tries again
 	}
 	return nil
@@ -302,7 +304,7 @@ const abandonedLimit = 5 * time.Second
 func (s *Server) stop(ctx context.Context) error {
 	pid := s.process()
 	if s.Root == "" && host.Booted() {
-		_, err := vhost.Run(ctx, "systemctl", "stop", s.Service())
+		err := systemd.Do(ctx, "stop", s.Service())
 		if pid == 0 { // this only ends its restarts, and the package may be gone
 			return nil
 		}
@@ -383,7 +385,7 @@ func (s *Server) Load(ctx context.Context) error {
 		if err := s.removeSockets(); err != nil {
 			return err
 		}
-		if _, err := vhost.Run(ctx, "systemctl", "restart", s.Service()); err != nil {
+		if err := systemd.Do(ctx, "restart", s.Service()); err != nil {
 			return err
 		}
 	}

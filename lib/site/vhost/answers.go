@@ -106,68 +106,12 @@ func (s *Server) Rehearse(ctx context.Context, r *Rehearsal) (answers []Answer, 
 // rehearse is Rehearse within the namespaces: what it mounts, nobody else sees.
 func (s *Server) rehearse(ctx context.Context, scratch string, r *Rehearsal) ([]Answer, error) {
 	mounted := r.Parent != "" && s.mountable(ctx)
-	// Write the virtual hosts beside links to the others.
-	sites := filepath.Join(scratch, "sites")
-	if err := os.Mkdir(sites, 0o755); err != nil {
-		return nil, err
-	}
-	hidden := slices.Clone(r.Hidden) // files that an empty one replaces
-	changed := map[string]bool{}
-	for _, c := range r.Changes {
-		name := filepath.Base(s.File(c.Domain))
-		changed[name] = true
-		text := Place(s.Root, c.Text)
-		if mounted {
-			text = throughMount(text, r.Parent)
-		}
-		if err := os.WriteFile(filepath.Join(sites, name), []byte(text), 0o644); err != nil {
-			return nil, err
-		}
-		for _, file := range c.Replaced {
-			hidden = append(hidden, file.From)
-		}
-	}
-	if err := link(s.at(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
-		return nil, err
-	}
-	config, err := s.copyConfig(scratch, sites)
+	config, err := s.rehearsed(scratch, r, mounted)
 	if err != nil {
 		return nil, err
 	}
-	empty := filepath.Join(scratch, "empty")
-	if err := os.WriteFile(empty, nil, 0o644); err != nil {
+	if err := s.show(r, mounted); err != nil {
 		return nil, err
-	}
-	for _, file := range hidden {
-		if err := bind(empty, file); err != nil {
-			return nil, err
-		}
-	}
-
-	// Its logs and sockets are its own.
-	for _, dir := range []string{"/run", "/var/log"} {
-		if err := emptied(s.at(dir)); err != nil {
-			return nil, err
-		}
-	}
-
-	// Show the files that the caller has changed, and the sites as Apache will read them.
-	for target, source := range r.Shown {
-		if err := bind(source, target); err != nil {
-			return nil, err
-		}
-	}
-	if mounted {
-		mountPoint := mountRoot + r.Parent
-		if err := os.MkdirAll(mountPoint, 0o755); err != nil {
-			return nil, err
-		}
-		if err := bind(r.Parent, mountPoint); err != nil {
-			return nil, err
-		}
-		if err := unix.Mount("", mountPoint, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSYMFOLLOW, ""); err != nil {
-			return nil, fmt.Errorf("mount %s: %w", mountPoint, err)
-		}
 	}
 
 	// Answer in place of PHP-FPM, start the server, and ask.
@@ -179,7 +123,6 @@ func (s *Server) rehearse(ctx context.Context, scratch string, r *Rehearsal) ([]
 		defer l.Close()
 		go panics.Catch(func() error { return fcgi.Serve(l, r) })
 	}
-
 	addr, stop, err := s.serve(ctx, scratch, config)
 	if err != nil {
 		return nil, err
@@ -192,6 +135,77 @@ func (s *Server) rehearse(ctx context.Context, scratch string, r *Rehearsal) ([]
 		}
 	}
 	return answers, nil
+}
+
+// rehearsed returns a copy of the server's configuration with the changed virtual hosts, and hides the files that the
+// server should not read.
+func (s *Server) rehearsed(scratch string, r *Rehearsal, mounted bool) (config string, err error) {
+	// Write the virtual hosts beside links to the others.
+	sites := filepath.Join(scratch, "sites")
+	if err := os.Mkdir(sites, 0o755); err != nil {
+		return "", err
+	}
+	hidden := slices.Clone(r.Hidden) // files that an empty one replaces
+	changed := map[string]bool{}
+	for _, c := range r.Changes {
+		name := filepath.Base(s.File(c.Domain))
+		changed[name] = true
+		text := Place(s.Root, c.Text)
+		if mounted {
+			text = throughMount(text, r.Parent)
+		}
+		if err := os.WriteFile(filepath.Join(sites, name), []byte(text), 0o644); err != nil {
+			return "", err
+		}
+		for _, file := range c.Replaced {
+			hidden = append(hidden, file.From)
+		}
+	}
+	if err := link(s.at(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
+		return "", err
+	}
+	if config, err = s.copyConfig(scratch, sites); err != nil {
+		return "", err
+	}
+	empty := filepath.Join(scratch, "empty")
+	if err := os.WriteFile(empty, nil, 0o644); err != nil {
+		return "", err
+	}
+	for _, file := range hidden {
+		if err := bind(empty, file); err != nil {
+			return "", err
+		}
+	}
+	return config, nil
+}
+
+// show gives the server logs and sockets of its own, the files that the caller has changed, and the sites as Apache
+// will read them.
+func (s *Server) show(r *Rehearsal, mounted bool) error {
+	for _, dir := range []string{"/run", "/var/log"} {
+		if err := emptied(s.at(dir)); err != nil {
+			return err
+		}
+	}
+	for target, source := range r.Shown {
+		if err := bind(source, target); err != nil {
+			return err
+		}
+	}
+	if !mounted {
+		return nil
+	}
+	mountPoint := mountRoot + r.Parent
+	if err := os.MkdirAll(mountPoint, 0o755); err != nil {
+		return err
+	}
+	if err := bind(r.Parent, mountPoint); err != nil {
+		return err
+	}
+	if err := unix.Mount("", mountPoint, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSYMFOLLOW, ""); err != nil {
+		return fmt.Errorf("mount %s: %w", mountPoint, err)
+	}
+	return nil
 }
 
 // bind shows a file or directory at another path.

@@ -58,7 +58,7 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 	if added == nil {
 		return nil
 	}
-	if err := new(systemd.Conn).EnableNow(ctx, automounts...); err != nil {
+	if err := systemd.EnableNow(ctx, automounts...); err != nil {
 		return errors.Join(err, s.removeUnits(ctx, names))
 	}
 	for _, dir := range added {
@@ -195,7 +195,7 @@ func (s *Server) UnmountSites(ctx context.Context) error {
 
 // removeUnits stops and removes units.
 func (s *Server) removeUnits(ctx context.Context, units []string) error {
-	if err := new(systemd.Conn).DisableNow(ctx, units...); err != nil {
+	if err := systemd.DisableNow(ctx, units...); err != nil {
 		return err
 	}
 	for _, name := range units {
@@ -203,7 +203,7 @@ func (s *Server) removeUnits(ctx context.Context, units []string) error {
 			return err
 		}
 	}
-	return new(systemd.Conn).Reload(ctx)
+	return systemd.Do(ctx, "daemon-reload")
 }
 
 // WhyUnmounted returns why Apache does not read the sites in a directory through a mount that follows no links,

@@ -28,9 +28,8 @@ up() {
 	mkdir -p "$where" && mount -o "$(get Options "$1")" "$(get What "$1")" "$where"
 }
 case "$1 $2 $4" in
-"show "*) cat "$(dirname "$0")/pid" ;;
-*" enable "*) mkdir remote-fs.target.wants && ln -s "../$4" remote-fs.target.wants ;;
-*" start "*) up "${4%.automount}.mount" ;;
+*" show "*) cat "$(dirname "$0")/pid" ;;
+*" enable --") mkdir remote-fs.target.wants && ln -s "../$5" remote-fs.target.wants && up "${5%.automount}.mount" ;; # with --now
 *" stop "*.automount) for unit in *.mount; do umount "$(get Where "$unit")" || exit; done ;;
 *" disable "*) rm -r remote-fs.target.wants ;;
 esac

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -80,9 +81,7 @@ func (s *Server) load(ctx context.Context, pid int) error {
 	case s.Root != "":
 		err = syscall.Kill(pid, syscall.SIGUSR1) // apache's graceful restart
 	default:
-		limited, cancel := fault.Within(ctx, s.within(reloadLimit), "systemctl reload "+s.Name)
-		defer cancel()
-		_, err = Run(limited, "systemctl", "reload", s.Name)
+		err = systemd.Do(ctx, "reload", s.Name)
 	}
 	if err != nil {
 		return fmt.Errorf("reload %s, process %d: %w", s.Name, pid, err)
@@ -120,11 +119,9 @@ func (s *Server) mainProcess(ctx context.Context) (pid int, err error) {
 	case s.Root != "":
 		pid, err = host.ReadPID(s.at(s.pid))
 	case host.Booted():
-		limited, cancel := fault.Within(ctx, reloadLimit, "systemctl show "+s.Name)
-		defer cancel()
 		var text string
-		if text, err = Run(limited, "systemctl", "show", "--property=MainPID", "--value", s.Name); err == nil {
-			pid, err = strconv.Atoi(cmp.Or(strings.TrimSpace(text), "0"))
+		if text, err = systemd.Show(ctx, s.Name, "MainPID"); err == nil {
+			pid, err = strconv.Atoi(cmp.Or(text, "0"))
 		}
 	}
 	if err != nil {
@@ -221,6 +218,11 @@ func (s *Server) start(ctx context.Context) error {
 	if pid != 0 {
 		return s.load(ctx, pid)
 	}
+	if s.Root == "" {
+		if err := systemd.Do(ctx, "restart", s.Name); err != nil {
+			return err
+		}
+	}
 	limited, cancel := fault.Within(ctx, s.within(reloadLimit), "starting "+s.Name)
 	defer cancel()
 	if s.Root != "" { // apache does not start if the file names a process, even a zombie
@@ -229,8 +231,7 @@ func (s *Server) start(ctx context.Context) error {
 		}
 	}
 	switch {
-	case s.Root == "":
-		_, err = Run(limited, "systemctl", "restart", s.Name)
+	case s.Root == "": // done above
 	case s.Syntax == "nginx":
 		_, err = Run(limited, "nginx", "-c", s.at(s.config), "-g", "daemon on;")
 	default:
@@ -263,13 +264,14 @@ func (s *Server) WhyStopped(ctx context.Context) (string, error) {
 	case !host.Booted():
 		return "", nil
 	default:
-		// It fails if the server is disabled or has no unit.
-		out, err := Run(ctx, "systemctl", "is-enabled", s.Name)
-		if host.FamilyOf(s.Root).Idle && err != nil && ctx.Err() == nil {
-			return s.Name + " was not started, and no site is served: systemctl enable --now " + s.Name, nil
-		}
-		if err != nil || strings.TrimSpace(out) != "enabled" {
+		state, err := systemd.Show(ctx, s.Name, "UnitFileState") // empty without a unit
+		switch {
+		case err != nil:
 			return "", ctx.Err()
+		case state != "enabled" && host.FamilyOf(s.Root).Idle:
+			return s.Name + " was not started, and no site is served: systemctl enable --now " + s.Name, nil
+		case state != "enabled":
+			return "", nil
 		}
 	}
 	return s.Name + " does not run, and no site is served: see its error log", nil

@@ -179,8 +179,11 @@ func (x *examples) add(in string, list []directive) {
 		case d.name == "redirectmatch" && len(d.args) > 1:
 			pattern(d.args[len(d.args)-2])
 			pattern(last) // with status 403 and the like, there is no target
-		case d.name == "redirect" && strings.HasPrefix(last, "/"):
-			literal(last)
+		case slices.Contains([]string{"redirect", "redirectpermanent", "redirecttemp"}, d.name):
+			// The path comes after the status, and before the target. It begins at the root, also in .htaccess.
+			if i := slices.IndexFunc(d.args, func(arg string) bool { return strings.HasPrefix(arg, "/") }); i >= 0 {
+				x.paths = append(x.paths, path.Clean(d.args[i]))
+			}
 		case d.name == "rewritecond" && len(d.args) > 1 && strings.Contains(d.first(), "REQUEST_URI"):
 			pattern(strings.TrimPrefix(d.args[1], "!"))
 		case d.name == "if" && (strings.Contains(d.first(), "uri") || strings.Contains(d.first(), "request")): // of nginx

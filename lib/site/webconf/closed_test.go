@@ -39,6 +39,22 @@ func TestRules(t *testing.T) {
 	}
 }
 
+// TestRedirectIsAskedFor: what a website redirects is asked for, and not where it leads to.
+func TestRedirectIsAskedFor(t *testing.T) {
+	for text, want := range map[string]string{
+		"Redirect 301 /old /new":             "/old",
+		"Redirect /old/ https://a.example/":  "/old",
+		"RedirectPermanent /old /new":        "/old",
+		"Redirect 403 /closed":               "/closed",
+		"Redirect permanent / https://b.org": "/",
+	} {
+		e := &Served{config: &config{}}
+		if got := strings.Join(e.Examples(&Found{Root: "/x"}, map[string]string{"sub/.htaccess": text}), " "); got != want {
+			t.Errorf("%s: %q, want %q", text, got, want)
+		}
+	}
+}
+
 // TestExamples: each alternative of a rule has a path that is asked for.
 func TestExamples(t *testing.T) {
 	for pattern, want := range map[string]string{

@@ -60,7 +60,13 @@ func Read(from Source) (*Served, error) {
 		return nil, err
 	}
 	e := &Served{syntax: from.Syntax, config: c, extra: map[string][]string{}, all: list}
-	for _, group := range groupByName(walk(e, list)) {
+	blocks := walk(e, list)
+	for _, b := range blocks {
+		if b.root != "" { // with a slash at its end, it is the same directory
+			b.root = filepath.Clean(b.root)
+		}
+	}
+	for _, group := range groupByName(blocks) {
 		e.Found = append(e.Found, group.found())
 	}
 	return e, nil

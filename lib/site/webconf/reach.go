@@ -159,7 +159,7 @@ type settings struct {
 	classes, single []string    // words of AllowOverride and AllowOverrideList, in lower case
 	require, order  *directive  // what restricts clients: a directive of Require, and one of Order, Allow or Deny; nil for none
 	other           []directive // all other directives
-	part            []directive // sections that apply to a part of the directory, or may apply
+	partial         []directive // sections that apply to a part of the directory, or may apply
 }
 
 // settings merges the sections of the server and of a virtual host for a directory: "How the sections are merged" in
@@ -172,7 +172,7 @@ func (e *Served) settings(dir string, hostSections []directive) *settings {
 		case "options":
 			s.takeOptions(d)
 		case "if", "elseif", "else": // the condition may depend on the path
-			s.part = append(s.part, d)
+			s.partial = append(s.partial, d)
 		}
 	}
 	for _, d := range slices.Concat(sections(e.top), hostSections) {
@@ -180,7 +180,7 @@ func (e *Served) settings(dir string, hostSections []directive) *settings {
 		case extent == whole:
 			applied = append(applied, d)
 		case extent == part && len(d.body) > 0:
-			s.part = append(s.part, d)
+			s.partial = append(s.partial, d)
 		}
 	}
 	slices.SortStableFunc(applied, func(a, b directive) int { return len(parts(a.args[0])) - len(parts(b.args[0])) })
@@ -202,13 +202,14 @@ func (s *settings) take(body []directive) {
 		case "allowoverride":
 			s.classes = words
 		case "allowoverridelist":
-			s.single = words
+			// The template of iwx lists RewriteRule, and replaces its effect.
+			s.single = slices.DeleteFunc(words, func(word string) bool { return strings.HasPrefix(word, "rewrite") })
 		case "require", "requireall", "requireany", "requirenone":
 			require = append(require, d)
 		case "order", "allow", "deny", "satisfy":
 			order = append(order, d)
 		case "authmerging": // changes how sections are merged
-			s.part = append(s.part, d)
+			s.partial = append(s.partial, d)
 		case "directoryindex":
 			if !isIndex(d.args) {
 				s.other = append(s.other, d)
@@ -217,7 +218,14 @@ func (s *settings) take(body []directive) {
 			s.other = append(s.other, d)
 		}
 	}
-	certain := func(d directive) bool { return !d.conditional }
+	s.takeRequire(require)
+	s.takeOrder(order)
+}
+
+func certain(d directive) bool { return !d.conditional }
+
+// takeRequire notes what restricts clients by Require.
+func (s *settings) takeRequire(require []directive) {
 	restricts := slices.IndexFunc(require, func(d directive) bool {
 		return d.name != "require" || !strings.EqualFold(strings.Join(d.args, " "), "all granted")
 	})
@@ -226,8 +234,10 @@ func (s *settings) take(body []directive) {
 	} else if slices.ContainsFunc(require, certain) {
 		s.require = nil
 	}
+}
 
-	// Find the directive of mod_access_compat that restricts clients. Satisfy alone restricts none.
+// takeOrder notes what restricts clients by the directives of mod_access_compat. Satisfy alone restricts none.
+func (s *settings) takeOrder(order []directive) {
 	var closed, open *directive
 	last := "deny,allow"
 	for i := range order {
@@ -340,18 +350,21 @@ func (s *settings) differences(successor *settings, by Successor) (list []string
 			}
 		}
 	}
-	for _, d := range slices.Concat(s.part, successor.part) {
+	for _, d := range slices.Concat(s.partial, successor.partial) {
 		if d.file != "" {
 			add(&d)
 		}
 	}
 
-	// The directives in files such as .htaccess that only one of them allows.
+	return append(list, s.onlyOneAllows(successor, by.Access)...)
+}
+
+// onlyOneAllows returns the directives in files such as .htaccess that only one of two virtual hosts allows.
+func (s *settings) onlyOneAllows(successor *settings, files map[string]string) (access []string) {
 	if slices.Equal(s.classes, successor.classes) && slices.Equal(s.single, successor.single) || !s.reads() && !successor.reads() {
-		return list
+		return nil
 	}
-	var access []string
-	for file, text := range by.Access {
+	for file, text := range files {
 		directives, err := parseApache(text)
 		if err != nil {
 			access = append(access, fmt.Sprintf("%s, which cannot be read: %v", file, err))
@@ -367,7 +380,7 @@ func (s *settings) differences(successor *settings, by Successor) (list []string
 		}
 	}
 	slices.Sort(access)
-	return append(list, access...)
+	return access
 }
 
 // flat returns the directives in all sections.

@@ -75,6 +75,7 @@ func TestAllows(t *testing.T) {
 		{"AllowOverride All", "AllowOverride AuthConfig", "<RequireAll>\nRequire all denied\n</RequireAll>", ""},
 		{"AllowOverride All", "AllowOverride AuthConfig", "AuthType Basic\nRewriteEngine on", "RewriteEngine on (.htaccess:2)"},
 		{"AllowOverride All", "AllowOverride None\nAllowOverrideList Redirect", "Redirect /a /b\nDeny from all", "Deny from all (.htaccess:2)"},
+		{"AllowOverride All", "AllowOverride None\nAllowOverrideList Redirect RewriteRule", "Redirect /a /b\nRewriteRule ^x - [F]", "RewriteRule ^x - [F] (.htaccess:2)"},
 		{"AllowOverride All", "AllowOverride None", "# nothing\n", ""},
 		{"AllowOverride All", "AllowOverride None", "Require all denied", "Require all denied (.htaccess:1)"},
 		{"AllowOverride None", "AllowOverride All", "Require all denied", "Require all denied (.htaccess:1), ignored so far"},
@@ -99,5 +100,23 @@ func TestAllows(t *testing.T) {
 	}
 	if names := (&Served{top: []directive{{name: "accessfilename", args: []string{".acl", ".x"}}}}).AccessFiles(); !slices.Equal(names, []string{".acl", ".x"}) {
 		t.Error(names)
+	}
+}
+
+// TestRootWithSlash: a slash at the end of a document root changes nothing.
+func TestRootWithSlash(t *testing.T) {
+	from, root := configured(t, "apache")
+	dir := filepath.Join(root, "www")
+	write(t, filepath.Join(dir, ".htaccess"), "Require all denied\n")
+	host := "ServerName a.example\n<Directory " + dir + ">\nAllowOverride All\nRequire all granted\n</Directory>\n</VirtualHost>\n"
+	write(t, filepath.Join(sites(from), "a.conf"), "<VirtualHost *:80>\nDocumentRoot "+dir+"/\n"+host+"<VirtualHost *:443>\nDocumentRoot "+dir+"\nSSLEngine on\nSSLCertificateFile /etc/a.pem\n"+host)
+	e, err := Read(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &e.Found[0]
+	lost, err := e.Lost(f, Successor{Text: "<Directory /new>\nRequire all granted\nAllowOverride All\n</Directory>", Root: "/new"})
+	if len(f.Obstacles) > 0 || err != nil || slices.Contains(lost, filepath.Join(dir, ".htaccess")) {
+		t.Errorf("%v; %q, %v", f.Obstacles, lost, err)
 	}
 }

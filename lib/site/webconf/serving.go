@@ -20,12 +20,15 @@ import (
 func (e *Served) Serving(name string) *Found {
 	labels := strings.Split(name, ".")
 	elsewhere := strings.Join(append(labels[:max(0, len(labels)-2)], "iwx", "invalid"), ".") // the name in another domain
-	for _, exact := range []bool{true, false} {
+	exactly := func(_ *block, pattern string) bool { return plainName(pattern) == name }
+	byPattern := func(b *block, pattern string) bool {
+		anyDomain := e.covers(pattern, elsewhere)
+		return e.covers(pattern, name) && (!anyDomain || e.syntax != "nginx" && !b.afterSites)
+	}
+	for _, answers := range []func(*block, string) bool{exactly, byPattern} {
 		for i := range e.Found {
 			for _, b := range e.Found[i].blocks {
-				if b.public() && slices.ContainsFunc(b.names, func(pattern string) bool {
-					return plainName(pattern) == name || !exact && e.covers(pattern, name) && (!e.covers(pattern, elsewhere) || e.syntax != "nginx" && !b.afterSites)
-				}) {
+				if b.public() && slices.ContainsFunc(b.names, func(pattern string) bool { return answers(b, pattern) }) {
 					return &e.Found[i]
 				}
 			}

@@ -109,17 +109,22 @@ func Count(ctx context.Context, root, path string, now time.Time) (*Counts, erro
 	if ctx.Err() == nil && failed == nil {
 		c.Since = [2]int64{c.Since[1], began}
 	}
-	old := now.AddDate(0, 0, -TrafficDays).Format(time.DateOnly)
+	c.forgetOld()
+	if err := c.save(path); err != nil {
+		return nil, err
+	}
+	return c, failed
+}
+
+// forgetOld deletes the old days that the manager has.
+func (c *Counts) forgetOld() {
+	old := c.now.AddDate(0, 0, -TrafficDays).Format(time.DateOnly)
 	for day, sites := range c.Days {
 		maps.DeleteFunc(sites, func(_ string, t *tally) bool { return day < old && t.Run <= c.Sent.Run })
 		if len(sites) == 0 {
 			delete(c.Days, day)
 		}
 	}
-	if err := c.save(path); err != nil {
-		return nil, err
-	}
-	return c, failed
 }
 
 // SaveSent notes in the file at path that the manager has these counts, all that Unsent(to) has returned.

@@ -221,7 +221,8 @@ func (l log) each(ctx context.Context, from position, domain string, use func(Li
 	return from, nil
 }
 
-// read is each for one file. on is false if use has returned false.
+// read calls use for each line of a site in one file, from a position on. It returns the next position, and
+// on is false if use has returned false.
 func (l log) read(ctx context.Context, f *os.File, from position, domain string, use func(Line, position) bool) (next position, on bool, err error) {
 	if _, err := f.Seek(from.Offset, io.SeekStart); err != nil {
 		return from, false, err

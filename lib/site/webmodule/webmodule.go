@@ -235,8 +235,8 @@ func Enable(server string, modules ...string) string {
 			}
 		default:
 			step = host.FamilyOf("").Install(host.NginxModule) + strings.ReplaceAll(module, "_", "-")
-			if isBuiltin(module) {
-				step = "install an nginx that was built --with-" + module + "_module, such as the distribution's"
+			if isBuiltin(module) { // the distribution's nginx has it, and one that was built without it is somebody's own
+				step = host.FamilyOf("").InstallPackages("nginx")
 			}
 		}
 		steps = append(steps, step)

@@ -133,6 +133,8 @@ type DNS struct {
 // Mail is the [mail] table.
 type Mail struct {
 	SiteHourly int `toml:"site_hourly" default:"200" min:"0" max:"1000000" doc:"To how many recipients the programs of a site can send mail in an hour. More mail waits. 0 sets no limit."`
+
+	SendmailOnly bool `toml:"sendmail_only" default:"false" doc:"The programs of sites can send mail by sendmail(1) only: the ports for SMTP are closed to them, here and elsewhere."`
 }
 
 // ACME is the [acme] table.

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// InstallPolicy is the command that installs packaging/el/iwx.cil, the module of iwx for the policy of SELinux.
-const InstallPolicy = "semodule -X 200 -i /usr/share/selinux/packages/iwx.cil"
+// InstallPolicy is the command that installs packaging/el/iwx.cil, the module of iwx for the policy of SELinux, and
+// gives existing files their labels.
+const InstallPolicy = "semodule -X 200 -i /usr/share/selinux/packages/iwx.cil && restorecon -Ri /srv/iwx /srv/iwx-mail /var/lib/iwx"
 
 // SELinux reports whether SELinux enforces its policy, and whether that has the module of iwx. sys is "/" except in
 // tests.

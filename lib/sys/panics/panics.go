@@ -39,7 +39,7 @@ func (p *Panic) Unwrap() error {
 }
 
 // Catch runs f and returns its error, or a *Panic if f panics. A *Panic that another
-// goroutine raises again with panic(err) keeps its place.
+// goroutine raises again with panic(err) keeps the place where it first happened.
 func Catch(f func() error) (err error) {
 	defer func() {
 		switch v := recover().(type) {

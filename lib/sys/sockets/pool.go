@@ -134,7 +134,7 @@ func (p *Pool) largest() (most []*Conn) {
 	return most
 }
 
-// remove reports whether c was in the pool. The caller holds p.mu.
+// remove takes c out of the pool, and reports whether it was there. The caller holds p.mu.
 func (p *Pool) remove(c *Conn) bool {
 	group := p.groups[c.group]
 	for i := range group {

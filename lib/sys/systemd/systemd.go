@@ -2,7 +2,7 @@
 // in transient ones through systemd's D-Bus interface, org.freedesktop.systemd1(5), as
 // systemd-run(1) does.
 //
-// It does not abstract from init systems: where systemd is not PID 1, Use fails.
+// It does not abstract from init systems: where systemd is not PID 1 (host.Booted), systemctl says so.
 package systemd
 
 import (
@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
@@ -28,119 +27,67 @@ import (
 // the unit's own time limit, which is 90 s by default (DefaultTimeoutStartSec=, systemd-system.conf(5)).
 const patience = 10 * time.Minute
 
-// Conn gives access to systemd. Its methods may be called by several goroutines; each blocks
-// until systemd has done the work, patience is over or ctx ends, and each is safe to repeat. If ctx is
-// that of a tool (cli.Context), it prints what a slow call waits for.
-type Conn struct{}
-
-// Use calls use if systemd runs here.
-func Use(_ context.Context, use func(*Conn) error) error {
-	if !host.Booted() {
-		err := fault.New(fault.Failed, "systemd is not running here")
-		return fault.Hint(err, "start the daemon by the means of this system: iwx-queued")
+// Do runs systemctl(1) with a verb for units: "start", "stop", "restart", "reload", "enable", "disable",
+// "is-active", or "daemon-reload" without units. "enable" and "disable" also have systemd read all unit files
+// again. To stop a unit that does not exist is success. Options may follow the verb: with "start --no-block", Do does
+// not wait until the units run.
+//
+// Do blocks until systemd has done the work, patience is over or ctx ends. To repeat it is safe. If ctx is that of a
+// tool (cli.Context), the tool prints what a slow call waits for. A caller whose ctx ends earlier gives up on an
+// overloaded server.
+func Do(ctx context.Context, verb string, units ...string) error {
+	_, code, err := systemctl(ctx, verb, units...)
+	if strings.HasPrefix(verb, "stop") && code == notLoaded {
+		return nil
 	}
-	return use(&Conn{})
-}
-
-// Reload makes systemd read the unit files again.
-func (c *Conn) Reload(ctx context.Context) error {
-	return do(ctx, "daemon-reload")
-}
-
-// Enable makes units start at boot, and systemd read all unit files again. It does not start them now.
-func (c *Conn) Enable(ctx context.Context, units ...string) error {
-	return do(ctx, "enable", units...)
-}
-
-// Disable keeps units from starting at boot, and has systemd read all unit files again. It does not stop
-// them now.
-func (c *Conn) Disable(ctx context.Context, units ...string) error {
-	return do(ctx, "disable", units...)
-}
-
-// Start starts a unit.
-func (c *Conn) Start(ctx context.Context, unit string) error {
-	return do(ctx, "start", unit)
-}
-
-// Stop stops a unit. A unit that does not exist counts as stopped.
-func (c *Conn) Stop(ctx context.Context, unit string) error {
-	_, err := c.stop(ctx, unit)
 	return err
 }
 
 // notLoaded is the exit code of systemctl for a unit that does not exist.
 const notLoaded = 5
 
-func (c *Conn) stop(ctx context.Context, unit string) (exists bool, err error) {
-	_, code, err := systemctl(ctx, "stop", unit)
-	if code == notLoaded {
-		return false, nil
-	}
-	return true, err
-}
-
-// EnableNow makes units start at boot and starts them, in order, until one fails.
-func (c *Conn) EnableNow(ctx context.Context, units ...string) error {
-	if err := c.Enable(ctx, units...); err != nil {
-		return err
-	}
-	for _, unit := range units {
-		if err := c.Start(ctx, unit); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+// EnableNow makes units start at boot, and starts them.
+func EnableNow(ctx context.Context, units ...string) error { return Do(ctx, "enable --now", units...) }
 
 // DisableNow stops units and keeps them from starting at boot. It tries all of them, also
 // after a failure, and skips units that do not exist.
-func (c *Conn) DisableNow(ctx context.Context, units ...string) error {
+func DisableNow(ctx context.Context, units ...string) error {
 	var failed []error
 	var present []string
 	for _, unit := range units {
-		exists, err := c.stop(ctx, unit)
-		failed = append(failed, err)
-		if exists {
+		if _, code, err := systemctl(ctx, "stop", unit); code != notLoaded {
+			failed = append(failed, err)
 			present = append(present, unit)
 		}
 	}
 	if present != nil {
-		failed = append(failed, c.Disable(ctx, present...))
+		failed = append(failed, Do(ctx, "disable", present...))
 	}
 	return errors.Join(failed...)
 }
 
-// Restart restarts a unit, or starts it if it does not run.
-func (c *Conn) Restart(ctx context.Context, unit string) error {
-	return do(ctx, "restart", unit)
+// Show returns a property of a unit, such as "MainPID". A unit that does not exist has the defaults.
+func Show(ctx context.Context, unit, property string) (string, error) {
+	value, _, err := systemctl(ctx, "show --value --property="+property, unit)
+	return value, err
 }
 
-// ActiveState returns "active", "reloading", "inactive", "failed", "activating"
-// or "deactivating"; a unit that does not exist is "inactive".
-func (c *Conn) ActiveState(ctx context.Context, unit string) (string, error) {
-	state, _, err := systemctl(ctx, "show --value --property=ActiveState", unit)
-	return state, err
+// IsActive reports whether all of the units run.
+func IsActive(ctx context.Context, units ...string) (bool, error) {
+	states, _, err := systemctl(ctx, "show --value --property=ActiveState", units...)
+	return err == nil && !slices.ContainsFunc(strings.Fields(states), func(state string) bool { return state != "active" }), err
 }
 
 // unanswered matches the messages of systemctl for a systemd that does not answer: one that is overloaded, or
 // is just being upgraded.
 var unanswered = input.Pattern(`(?i)connection timed out|connection reset|connection refused|not connected|disconnected|broken pipe|did not receive a reply`)
 
-// do runs systemctl(1) for its effect.
-func do(ctx context.Context, verb string, units ...string) error {
-	_, _, err := systemctl(ctx, verb, units...)
-	return err
-}
-
 // systemctl runs systemctl(1), again if systemd does not answer, and returns its output and exit code. Options
 // follow the verb, after a space.
 func systemctl(ctx context.Context, verb string, units ...string) (out string, code int, err error) {
 	what := strings.Join(append([]string{"systemctl", verb}, units...), " ")
 	args := slices.Concat([]string{"--no-ask-password"}, strings.Fields(verb), []string{"--"}, units) // there is a unit -.mount
-	if tool, is := ctx.(interface{ Slow(string) func() }); is {
-		defer tool.Slow(what)()
-	}
+	defer wait.Slow(ctx, what)()
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
@@ -151,7 +98,8 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 		stderr.Reset()
 		cmd := exec.CommandContext(limited, "systemctl", args...)
 		// Its messages are read here. By default, it waits 25 s for an answer, and longer only for a few verbs.
-		cmd.Env = append(os.Environ(), "LC_ALL=C", "SYSTEMD_BUS_TIMEOUT=180")
+		end, _ := limited.Deadline()
+		cmd.Env = append(os.Environ(), "LC_ALL=C", fmt.Sprintf("SYSTEMD_BUS_TIMEOUT=%.0f", max(1, time.Until(end).Seconds())))
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
 		failed = cmd.Run()
 		code = cmd.ProcessState.ExitCode()
@@ -168,7 +116,7 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 	case failed == nil:
 		return strings.TrimSpace(stdout.String()), code, nil
 	case strings.HasPrefix(message, "Job for "):
-		return "", code, fault.Hint(fault.New(fault.Failed, "%s: %s", what, message), "journalctl -u %s", hint)
+		return "", code, fault.Hint(fault.New(fault.Failed, "%s: %s", what, message), "journalctl -u %s", strings.Join(units, " -u "))
 	}
 	return "", code, fault.New(fault.Failed, "%s: %s", what, cmp.Or(message, failed.Error()))
 }

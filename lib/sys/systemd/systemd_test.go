@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 )
 
 // fake puts a program in the place of systemctl that notes its arguments, and then runs script with them. It
@@ -35,31 +34,31 @@ func fake(t *testing.T, script string) (calls func() []string) {
 const answers = `case "$1 $*" in
 stop*no-*) echo "Failed to stop: Unit not loaded." >&2; exit 5 ;;
 show*) echo active ;;
-st*bad*) printf 'Job for bad.service failed because of it.\nSee more\n' >&2; exit 1 ;;
+st*bad*|enable*bad*) printf 'Job for bad.service failed because of it.\nSee more\n' >&2; exit 1 ;;
 enable*refused*) echo "Failed to enable unit: Access denied" >&2; exit 1 ;;
 esac`
 
 func TestCalls(t *testing.T) {
-	c := &Conn{}
-	enable := func(units ...string) func() error { return func() error { return c.EnableNow(t.Context(), units...) } }
-	disable := func(units ...string) func() error { return func() error { return c.DisableNow(t.Context(), units...) } }
+	enable := func(units ...string) func() error { return func() error { return EnableNow(t.Context(), units...) } }
+	disable := func(units ...string) func() error { return func() error { return DisableNow(t.Context(), units...) } }
 	for _, tt := range []struct {
 		name  string
 		do    func() error
 		calls string
 		want  string // the error
 	}{
-		{"enable", enable("a.service", "b.service"), "enable a.service b.service, start a.service, start b.service", ""},
-		{"enable, first fails", enable("bad.service", "b.service"), "enable bad.service b.service, start bad.service",
-			"systemctl start bad.service: Job for bad.service failed because of it."},
-		{"enable refused", enable("refused.service"), "enable refused.service", "systemctl enable refused.service: Failed to enable unit: Access denied"},
+		{"enable", enable("a.service", "b.service"), "enable --now a.service b.service", ""},
+		{"enable fails", enable("bad.service"), "enable --now bad.service", "systemctl enable --now bad.service: Job for bad.service failed because of it."},
+		{"enable refused", enable("refused.service"), "enable --now refused.service", "systemctl enable --now refused.service: Failed to enable unit: Access denied"},
 		{"disable", disable("a.service", "no-b.service", "c.service"),
 			"stop a.service, stop no-b.service, stop c.service, disable a.service c.service", ""},
 		{"disable goes on", disable("bad.service", "c.service"), "stop bad.service, stop c.service, disable bad.service c.service",
 			"systemctl stop bad.service: Job for bad.service failed because of it."},
 		{"disable nothing", disable("no-a.service"), "stop no-a.service", ""},
-		{"restart", func() error { return c.Restart(t.Context(), "a.service") }, "restart a.service", ""},
-		{"reload", func() error { return c.Reload(t.Context()) }, "daemon-reload", ""},
+		{"start later", func() error { return Do(t.Context(), "start --no-block", "a.service") }, "start --no-block a.service", ""},
+		{"stop", func() error { return Do(t.Context(), "stop", "a.service", "no-b.service") }, "stop a.service no-b.service", ""},
+		{"restart", func() error { return Do(t.Context(), "restart", "a.service") }, "restart a.service", ""},
+		{"reload", func() error { return Do(t.Context(), "daemon-reload") }, "daemon-reload", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			calls := fake(t, answers)
@@ -79,9 +78,8 @@ func TestCalls(t *testing.T) {
 
 func TestShow(t *testing.T) {
 	fake(t, answers)
-	c := &Conn{}
-	if state, err := c.ActiveState(t.Context(), "a.service"); state != "active" || err != nil {
-		t.Errorf("%q, %v", state, err)
+	if active, err := IsActive(t.Context(), "a.service"); !active || err != nil {
+		t.Errorf("active: %t, %v", active, err)
 	}
 }
 
@@ -103,7 +101,7 @@ func TestSlow(t *testing.T) {
 		calls := fake(t, count+`8 || { echo "Failed to reload daemon: Message recipient disconnected from message bus without replying" >&2; exit 1; }`)
 		synctest.Test(t, func(t *testing.T) {
 			began, ctx := time.Now(), &tool{Context: t.Context()}
-			if err := new(Conn).Reload(ctx); err != nil {
+			if err := Do(ctx, "daemon-reload"); err != nil {
 				t.Error(err)
 			}
 			if took := time.Since(began); len(calls()) != 9 || took < 30*time.Second || took > patience {
@@ -117,27 +115,10 @@ func TestSlow(t *testing.T) {
 	t.Run("it never answers", func(t *testing.T) {
 		fake(t, `echo "Failed to start a.service: Connection timed out" >&2; exit 1`)
 		synctest.Test(t, func(t *testing.T) {
-			err := new(Conn).Start(t.Context(), "a.service")
+			err := Do(t.Context(), "start", "a.service")
 			if fault.CodeOf(err) != fault.TimedOut || !strings.Contains(err.Error(), "goes on") || fault.HintOf(err) != "systemctl status a.service" {
 				t.Errorf("%v; hint %q", err, fault.HintOf(err))
 			}
 		})
 	})
-}
-
-// TestUse: where systemd is not PID 1 the error says so; where it is, a unit
-// that every system has is active.
-func TestUse(t *testing.T) {
-	err := Use(t.Context(), func(c *Conn) error {
-		if state, err := c.ActiveState(t.Context(), "-.mount"); state != "active" {
-			t.Errorf("state of -.mount: %q, %v", state, err)
-		}
-		if state, err := c.ActiveState(t.Context(), "iwx-no-such.service"); state != "inactive" {
-			t.Errorf("state of a unit that is not there: %q, %v", state, err)
-		}
-		return c.DisableNow(t.Context(), "iwx-no-such.service")
-	})
-	if host.Booted() && err != nil || !host.Booted() && (err == nil || err.Error() != "systemd is not running here" || fault.HintOf(err) == "") {
-		t.Errorf("%v", err)
-	}
 }

@@ -123,14 +123,26 @@ func Rest(took time.Duration) time.Duration {
 // Pace returns the wait between two checks: every, or more if the last check took long.
 func Pace(every, took time.Duration) time.Duration { return max(every, Rest(took)) }
 
-// Since returns how long ago a saved moment was. A moment in the future was saved before somebody set the
-// clock back: it counts as infinitely long ago, so that nothing waits for the clock to come back there.
-// A moment that this process took itself has a monotonic clock, and needs no Since.
+// Long is the age of a moment that is infinitely long ago.
+const Long time.Duration = math.MaxInt64
+
+// clockError is how much the clocks of two servers may differ, or NTP may correct one.
+const clockError = time.Minute
+
+// Since returns how long ago a saved moment was. All code that wants to know that calls Since, as somebody may have set
+// the clock meanwhile, or another server has saved the moment by its own clock.
+//
+// An age is never negative. A moment in the next minute counts as now. A later one was saved before the clock was set
+// back: it is infinitely long ago (Long), so that nothing waits for the clock to come back there.
+//
+// A moment that this process took itself has a monotonic clock, and needs no Since. The ends of certificates are
+// compared with the time of day, see Steady.
 func Since(saved, now time.Time) time.Duration {
-	if saved.After(now) {
-		return math.MaxInt64
+	ago := now.Sub(saved)
+	if ago < -clockError {
+		return Long
 	}
-	return now.Sub(saved)
+	return max(ago, 0)
 }
 
 // Steady is a clock for the ends of certificates. It does not follow when somebody sets the clock of this
@@ -152,6 +164,15 @@ func (s *Steady) At(now time.Time) time.Time {
 		return even
 	}
 	return now
+}
+
+// Slow has a tool print a step that takes long, if ctx is that of a tool: see cli.Context.Slow. The caller calls done at
+// the end of the step.
+func Slow(ctx context.Context, step string) (done func()) {
+	if tool, is := ctx.(interface{ Slow(string) func() }); is {
+		return tool.Slow(step)
+	}
+	return func() {}
 }
 
 // Stopwatch returns a function that returns the time since this call.

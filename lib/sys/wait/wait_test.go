@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,9 +216,31 @@ func TestCalls(t *testing.T) {
 	}
 }
 
+// TestSinceGoesOn: what is repeated every hour is repeated an hour after somebody has set the clock, whatever to.
+func TestSinceGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dice := rand.New(rand.NewPCG(1, 0))
+		var clock testenv.Clock
+		saved, last := clock.Now().Round(0), time.Now()
+		for range 20_000 {
+			time.Sleep(time.Minute)
+			if dice.IntN(100) == 0 {
+				clock.Set(time.Duration(dice.Int64N(int64(200*24*time.Hour))) - 100*24*time.Hour)
+				last = time.Now()
+			}
+			if Since(saved, clock.Now()) >= time.Hour {
+				saved, last = clock.Now().Round(0), time.Now()
+			}
+			if late := time.Since(last); late > time.Hour+clockError+time.Minute {
+				t.Fatalf("it was not repeated for %v, and the last time was %v ahead", late, saved.Sub(clock.Now()))
+			}
+		}
+	})
+}
+
 func TestSince(t *testing.T) {
 	now := time.Now()
-	for ago, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 0: 0, -time.Millisecond: math.MaxInt64} {
+	for ago, want := range map[time.Duration]time.Duration{time.Hour: time.Hour, 0: 0, -time.Second: 0, -time.Minute: 0, -time.Hour: Long} {
 		if got := Since(now.Add(-ago).Round(0), now.Round(0)); got != want {
 			t.Errorf("%v ago: %v", ago, got)
 		}

@@ -7,6 +7,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/site/bind"
 	"iwx/lib/site/dns"
+	"iwx/lib/sites/zones"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -90,7 +91,7 @@ type listVerb struct {
 
 // Run lists the zones, or the records of one.
 func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
-	z, err := readZones(c, server)
+	z, err := zones.Read(c, server)
 	if err != nil {
 		return err
 	}
@@ -101,14 +102,14 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 			{Name: "site", Value: func(z dns.Zone) any { return !z.Imported }},
 			{Name: "changed", Value: func(z dns.Zone) any { return len(z.Sets) }},
 			{Name: "hosts", Value: func(z dns.Zone) any { return z.Hosts }, Rare: true, Cut: true},
-		}}.Write(c, v.Output, z.list)
+		}}.Write(c, v.Output, z.List)
 	}
 
-	zone, err := z.named(c, v.Zone)
+	zone, err := z.Named(c, v.Zone)
 	if err != nil {
 		return err
 	}
-	sets, err := zone.Compose(z.defaults)
+	sets, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err
 	}
@@ -137,15 +138,15 @@ type exportVerb struct {
 
 // Run prints the zone file. Its serial is the time, which is above that of the served zone.
 func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
-	z, err := readZones(c, server)
+	z, err := zones.Read(c, server)
 	if err != nil {
 		return err
 	}
-	zone, err := z.named(c, v.Zone)
+	zone, err := z.Named(c, v.Zone)
 	if err != nil {
 		return err
 	}
-	text, err := dns.Render(zone, z.defaults)
+	text, err := dns.Render(zone, z.Defaults)
 	if err != nil {
 		return err
 	}
@@ -205,7 +206,7 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 	if err != nil {
 		return err
 	}
-	if z.cluster.DNS == nil {
+	if z.Cluster.DNS == nil {
 		hint := "set dns.provider = \"bind\" in " + server.Paths.Config
 		if bind.Find(server.Root, nil) == nil {
 			hint = host.FamilyOf("").Install(host.BIND) + ", and " + hint
@@ -216,7 +217,7 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 	if err != nil {
 		return err
 	}
-	want, err := z.cluster.Primary(c, server)
+	want, err := z.Cluster.Primary(c, server)
 	if err != nil {
 		return err
 	}

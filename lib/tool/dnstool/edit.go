@@ -116,7 +116,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if err != nil {
 		return err
 	}
-	zone, err := z.named(c, f.Zone)
+	zone, err := z.Named(c, f.Zone)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if err != nil {
 		return err
 	}
-	before, err := zone.Compose(z.defaults)
+	before, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 			}
 			r.TTL = &ttl
 		}
-		does, err := change(zone, z.defaults, r.Key, r.Data, r.TTL)
+		does, err := change(zone, z.Defaults, r.Key, r.Data, r.TTL)
 		if err != nil {
 			return err
 		}
@@ -150,13 +150,13 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if len(changed) == 0 {
 		return nil
 	}
-	if err := z.put(c, zone, nil); err != nil {
+	if err := put(c, z, zone, nil); err != nil {
 		return err
 	}
 	for _, r := range changed {
 		c.Notef("%s %s", done, r.phrase(zone.Name))
 	}
-	return z.warn(c, zone, before)
+	return warn(c, z, zone, before)
 }
 
 type deleteVerb struct {
@@ -173,7 +173,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	zone, err := z.named(c, v.Zone)
+	zone, err := z.Named(c, v.Zone)
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		if err := c.Confirm(v.Yes.Yes, "delete %s?", what); err != nil {
 			return err
 		}
-		if err := z.commit(c, zone.Name, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {
+		if err := commit(c, z, zone.Name, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {
 			return err
 		}
 		c.Notef("%s %s", done, what)
@@ -205,18 +205,18 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	before, err := zone.Compose(z.defaults)
+	before, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err
 	}
-	former, _ := dns.Render(zone, z.defaults)
-	n, err := zone.Delete(z.defaults, r.Key, r.Data)
+	former, _ := dns.Render(zone, z.Defaults)
+	n, err := zone.Delete(z.Defaults, r.Key, r.Data)
 	if err != nil {
 		return err
 	}
-	if err := z.put(c, zone, former); err != nil {
+	if err := put(c, z, zone, former); err != nil {
 		return err
 	}
 	c.Notef("deleted %s of %s", cli.Count(n, "record", "records"), r.phrase(zone.Name))
-	return z.warn(c, zone, before)
+	return warn(c, z, zone, before)
 }

@@ -32,20 +32,20 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if err := z.checkOurs(c, file.Zone); err != nil {
+	if err := z.CheckOurs(c, file.Zone); err != nil {
 		return err
 	}
-	zone := z.find(file.Zone)
+	zone := z.Find(file.Zone)
 	replaces := zone != nil
 	var before []dns.Set
 	if !replaces {
 		zone = &dns.Zone{Name: file.Zone}
-	} else if before, err = zone.Compose(z.defaults); err != nil {
+	} else if before, err = zone.Compose(z.Defaults); err != nil {
 		return err
 	}
 	former := *zone
 	zone.Imported, zone.Sets = true, file.Sets
-	after, err := zone.Compose(z.defaults)
+	after, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err
 	}
@@ -64,11 +64,11 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Warnf("zone %s loses most of its records: %s", zone.Name, changes)
 		}
 	}
-	if err := z.put(c, zone, nil); err != nil {
+	if err := put(c, z, zone, nil); err != nil {
 		return err
 	}
 	noteImported(c, file)
-	for _, warning := range append(warnings, former.Lost(z.defaults, before, after)...) {
+	for _, warning := range append(warnings, former.Lost(z.Defaults, before, after)...) {
 		c.Warnf("%s", warning)
 	}
 	return nil
@@ -77,7 +77,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 // problems returns everything that is wrong in a zone with the records of the file, each with its line. What
 // need not be mended is a warning.
 func problems(file *dns.File, records []dns.Set) (warnings []string, err error) {
-	var wrong []error
+	var wrong fault.List
 	for _, p := range dns.Problems(file.Zone, records) {
 		err := p.Err
 		if place := file.Places[p.Key]; place != "" {
@@ -87,12 +87,12 @@ func problems(file *dns.File, records []dns.Set) (warnings []string, err error) 
 			}
 		}
 		if p.Severity >= dns.Wrong {
-			wrong = append(wrong, err)
+			wrong.Add(err)
 		} else {
 			warnings = append(warnings, strings.TrimSuffix(err.Error()+"; "+fault.HintOf(err), "; "))
 		}
 	}
-	return warnings, first(wrong)
+	return warnings, wrong.Join()
 }
 
 // noteImported prints what has become of the records of the file.

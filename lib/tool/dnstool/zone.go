@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cli"
@@ -17,8 +16,8 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/bind"
 	"iwx/lib/site/dns"
+	"iwx/lib/sites/zones"
 	"iwx/lib/sys/daemon"
-	"iwx/lib/sys/fault"
 )
 
 const (
@@ -27,109 +26,29 @@ const (
 	askLimit  = 30 * time.Second // for nodes to report what they have
 )
 
-// zones are the zones of the cluster.
-type zones struct {
-	*local.Server
-	cluster  *desired.Cluster
-	defaults *dns.Defaults
-	list     []dns.Zone
-}
-
-// readZones reads the zones of the manager.
-func readZones(ctx context.Context, server *local.Server) (z *zones, err error) {
-	z = &zones{Server: server}
-	if z.cluster, err = desired.Load(ctx, server); err != nil {
-		return nil, err
-	}
-	if z.defaults, err = z.cluster.ZoneDefaults(server); err != nil {
-		return nil, err
-	}
-	z.list, err = z.cluster.Zones(ctx, server)
-	return z, err
-}
-
 // lockZones reads the zones to change them. Until the verb has ended, no other process changes
 // or serves them.
-func lockZones(c *cli.Context, server *local.Server) (*zones, error) {
+func lockZones(c *cli.Context, server *local.Server) (*zones.Zones, error) {
 	lock, err := daemon.WaitLock(c, server.ProfileLock, lockWait, "applying this server's profile")
 	if err != nil {
 		return nil, err
 	}
 	c.Cleanup(func() { lock.Close() })
-	return readZones(c, server)
-}
-
-// find returns the zone of a domain; nil if there is none.
-func (z *zones) find(domain string) *dns.Zone {
-	if i := slices.IndexFunc(z.list, func(o dns.Zone) bool { return o.Name == domain }); i >= 0 {
-		return &z.list[i]
-	}
-	return nil
-}
-
-// named returns the zone that an argument names.
-func (z *zones) named(c *cli.Context, name string) (*dns.Zone, error) {
-	domain, err := dns.ParseZone(name)
-	if err != nil {
-		return nil, err
-	}
-	if zone := z.find(domain); zone != nil {
-		return zone, nil
-	}
-	if err := z.checkOurs(c, domain); err != nil {
-		return nil, err
-	}
-	err = fault.New(fault.Failed, "there is no zone %s", domain)
-	for i := range domain {
-		if domain[i] == '.' && z.find(domain[i+1:]) != nil {
-			return nil, fault.Hint(err, "give the zone, %s, and then the name in it, %s", domain[i+1:], domain[:i])
-		}
-	}
-	return nil, fault.Hint(err, "iwx-dns list; a site's zone is made with the site, and others by iwx-dns import")
-}
-
-// bind returns the BIND that serves the zones here; nil if none does.
-func (z *zones) bind() *bind.Server {
-	if z.cluster.Config.DNS.Provider == "none" {
-		return nil
-	}
-	return bind.Find(z.Root, nil)
-}
-
-// checkOurs fails if the administrator keeps a zone in BIND by hand: BIND would not serve ours.
-func (z *zones) checkOurs(ctx context.Context, zone string) error {
-	byHand := fault.New(fault.Failed, "zone %s is kept in BIND by hand", zone)
-	adopted, err := z.Store.AdoptedZones(ctx)
-	if err != nil {
-		return err
-	}
-	if slices.Contains(adopted, zone) {
-		return fault.Hint(byHand, "change it there, and then: rndc reload %[1]s; to keep it here instead, first: iwx-dns release %[1]s", zone)
-	}
-	if b := z.bind(); b != nil {
-		stated, err := b.ByHand(zone)
-		if err != nil {
-			return err
-		}
-		if stated {
-			return fault.Hint(byHand, "iwx-dns adopt %s has the nodes serve it as it is; to keep it here instead, take its statement out of BIND's configuration", zone)
-		}
-	}
-	return nil
+	return zones.Read(c, server)
 }
 
 // put stores a changed zone, and has it served. On an error, nothing changes. former is the text before
 // records were deleted, nil for other changes.
-func (z *zones) put(c *cli.Context, zone *dns.Zone, former func(serial uint32) string) error {
-	if err := z.checkOurs(c, zone.Name); err != nil {
+func put(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial uint32) string) error {
+	if err := z.CheckOurs(c, zone.Name); err != nil {
 		return err
 	}
-	text, err := dns.Render(zone, z.defaults)
+	text, err := dns.Render(zone, z.Defaults)
 	if err != nil {
 		return err
 	}
 	var warnings []string
-	if b := z.bind(); b != nil {
+	if b := z.BIND(); b != nil {
 		if err := b.CheckZone(c, zone.Name, text(1)); err != nil {
 			if former == nil || b.CheckZone(c, zone.Name, former(1)) == nil {
 				return err
@@ -138,13 +57,13 @@ func (z *zones) put(c *cli.Context, zone *dns.Zone, former func(serial uint32) s
 			c.Warnf("%v", err)
 			return z.Store.PutZone(c, zone)
 		}
-		if z.find(zone.Name) == nil {
+		if z.Find(zone.Name) == nil {
 			if warnings, err = lacking(c, z.Server); err != nil {
 				return err
 			}
 		}
 	}
-	err = z.commit(c, zone.Name, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
+	err = commit(c, z, zone.Name, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
@@ -190,7 +109,7 @@ func lacking(c *cli.Context, server *local.Server) (warnings []string, err error
 
 // commit writes a zone to the state, and has it served. If it cannot be served, commit restores the
 // former zone.
-func (z *zones) commit(c *cli.Context, name string, write func(context.Context) error) error {
+func commit(c *cli.Context, z *zones.Zones, name string, write func(context.Context) error) error {
 	before, err := z.Store.Zones(c)
 	if err != nil {
 		return err
@@ -198,7 +117,8 @@ func (z *zones) commit(c *cli.Context, name string, write func(context.Context) 
 	if err := write(c); err != nil {
 		return err
 	}
-	refused, err := desired.ServeZones(c, z.Server, c.Now)
+	others := slices.DeleteFunc(slices.Clone(z.List), func(o dns.Zone) bool { return o.Name == name })
+	refused, err := desired.ServeZones(c, z.Server, c.Now, others...)
 	if why := refused[name]; err == nil && why != "" {
 		err = bind.Refused{name: why}.Err()
 	}
@@ -211,7 +131,7 @@ func (z *zones) commit(c *cli.Context, name string, write func(context.Context) 
 		return errors.Join(err, z.Store.DeleteZone(ctx, name))
 	}
 	z.Poke()
-	if z.bind() == nil {
+	if z.BIND() == nil {
 		c.Notef("hint: nothing serves zones here; iwx-dns export %s prints this one", name)
 	}
 	return nil
@@ -219,8 +139,8 @@ func (z *zones) commit(c *cli.Context, name string, write func(context.Context) 
 
 // warn warns of records that are served and mostly a mistake. before has the zone's sets before the
 // change.
-func (z *zones) warn(c *cli.Context, zone *dns.Zone, before []dns.Set) error {
-	warnings, err := zone.Warnings(z.defaults, before)
+func warn(c *cli.Context, z *zones.Zones, zone *dns.Zone, before []dns.Set) error {
+	warnings, err := zone.Warnings(z.Defaults, before)
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
@@ -228,67 +148,4 @@ func (z *zones) warn(c *cli.Context, zone *dns.Zone, before []dns.Set) error {
 		c.Notef("hint: iwx-dns list %s", zone.Name)
 	}
 	return err
-}
-
-// CheckOurs fails if the administrator keeps a zone in BIND by hand.
-func CheckOurs(ctx context.Context, server *local.Server, zone string) error {
-	z, err := readZones(ctx, server)
-	if err != nil {
-		return err
-	}
-	return z.checkOurs(ctx, zone)
-}
-
-// CheckNames fails if a change of sites makes a zone that cannot be served, and reports whether BIND gets new
-// zones. names are those of the changed sites, and others those of the other sites.
-func CheckNames(ctx context.Context, server *local.Server, names, others []string) (some bool, err error) {
-	z, err := readZones(ctx, server)
-	if err != nil || z.cluster.Config.DNS.Provider == "none" {
-		return false, err
-	}
-	list, err := z.cluster.ZonesOf(ctx, server, slices.Concat(names, others))
-	if err != nil {
-		return false, err
-	}
-	list = slices.DeleteFunc(list, func(o dns.Zone) bool {
-		return !slices.ContainsFunc(names, func(name string) bool {
-			return name == o.Name || strings.HasSuffix(name, "."+o.Name)
-		})
-	})
-	for i := range list {
-		if _, err := dns.Render(&list[i], z.defaults); err != nil {
-			return false, err
-		}
-	}
-
-	b := z.bind()
-	if b == nil && z.cluster.Config.DNS.Provider == "bind" {
-		return false, bind.Missing()
-	}
-	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return z.find(o.Name) != nil })
-	if b == nil || len(list) == 0 {
-		return false, nil
-	}
-	var wrong []error
-	for i := range list {
-		wrong = append(wrong, z.checkOurs(ctx, list[i].Name))
-	}
-	if err := first(wrong); err != nil {
-		return false, err
-	}
-	text, err := dns.Render(&list[0], z.defaults) // the others are of the same template
-	if err != nil {
-		return false, err
-	}
-	return true, b.CheckZone(ctx, list[0].Name, text(1))
-}
-
-// first joins the first errors, and says how many more there are; nil if there is none.
-func first(list []error) error {
-	const most = 10
-	list = slices.DeleteFunc(list, func(err error) bool { return err == nil })
-	if len(list) > most {
-		list = append(list[:most:most], fault.New(fault.Usage, "and %d more", len(list)-most))
-	}
-	return errors.Join(list...)
 }

@@ -40,7 +40,7 @@ func (v *statusVerb) page(c *cli.Context, m *manager) error {
 	if err := m.Refresh(c); err != nil {
 		return err
 	}
-	report, idle, err := m.report(c)
+	report, daemonOff, err := m.report(c)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (v *statusVerb) page(c *cli.Context, m *manager) error {
 			return err
 		}
 	}
-	if idle && len(m.Setup.Policies) > 0 { // without policies there is nothing to run for
+	if daemonOff && len(m.Setup.Policies) > 0 { // without policies there is nothing to run for
 		m.Balancer().WarnIdle(c, "the states above are those when it ended; the engine keeps its configuration")
 		return cli.Exit(fault.Unhealthy)
 	}
@@ -109,11 +109,11 @@ func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 	if err := m.Refresh(c); err != nil || len(m.Setup.Policies) == 0 || m.Setup.Stopped {
 		return nil, err
 	}
-	report, idle, err := m.report(c)
+	report, daemonOff, err := m.report(c)
 	if err != nil {
 		return nil, err
 	}
-	if idle {
+	if daemonOff {
 		return []cli.Condition{{Kind: "engine", State: "not controlled", Severity: cli.Failed, Detail: "iwx-lb daemon is not running", Hint: m.Balancer().Hint()}}, nil
 	}
 	empty := slices.DeleteFunc(pools(&report), func(p cli.Condition) bool { return p.Severity != cli.Failed })
@@ -140,16 +140,16 @@ func lineTable(now time.Time) cli.Table[line] {
 		{Name: "in", Value: func(l line) any { return l.In }, Detail: true},
 		{Name: "address", Value: func(l line) any { return l.Addr.String() }, Detail: true},
 		{Name: "manager", Value: func(l line) any { return l.Manager }, Detail: true},
-		{Name: "standby", Value: func(l line) any { return l.service.Standby }, Detail: true},
+		{Name: "standby", Value: func(l line) any { return l.service.InForce }, Detail: true},
 		{Name: "conditions", Value: func(l line) any { return cli.Conditions([]cli.Condition{l.condition()}, now) }, Detail: true},
 	}}
 }
 
 // report returns the daemon's report. If the daemon does not run, the report is made
 // from its last verdicts.
-func (m *manager) report(c *cli.Context) (report lb.Report, idle bool, err error) {
+func (m *manager) report(c *cli.Context) (report lb.Report, daemonOff bool, err error) {
 	report, err = m.Ask(c)
-	if fault.CodeOf(err) != fault.Busy {
+	if fault.CodeOf(err) != fault.Busy { // the daemon runs
 		return report, false, err
 	}
 	servers, err := balancer.ReadServers(c, m.Server, c.Now)
@@ -181,7 +181,7 @@ func pools(report *lb.Report) []cli.Condition {
 		switch {
 		case !slices.ContainsFunc(s.Members, seen):
 			c.Severity = cli.Unknown
-		case s.Standby != "" && !report.Stopped, !serves && !report.Blind && !report.External && !report.Stopped:
+		case s.InForce != "" && !report.Stopped, !serves && !report.Blind && !report.External && !report.Stopped:
 			c.Severity = cli.Failed
 		case slices.ContainsFunc(s.Members, bad):
 			c.Severity = cli.Warning
@@ -233,7 +233,7 @@ const (
 	stateStarting = "starting" // it is back, and gets more by and by
 	stateDrained  = "drained"  // no connection is left
 	stateDraining = "draining" // it gets no new ones
-	stateStandby  = "standby"  // it takes over when the one server that has the service fails
+	stateSpare    = "standby"  // it takes over when the one server that has the service fails
 	statePending  = "pending"  // its checks pass, and the engine does not have it yet
 	stateFailing  = "failing"  // its checks fail, and it stays since too many others do
 	stateFallback = "fallback" // no other server is left, so the manager answers even if its checks fail
@@ -269,20 +269,20 @@ func lines(report *lb.Report, drains []lb.Drain) (list []line) {
 // state returns the state of the server.
 func (l line) state() string {
 	switch {
-	case l.Manager && l.In && l.service.Standby == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Unready != ""):
+	case l.Manager && l.In && l.service.InForce == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Reason != ""):
 		return stateFallback
 	case l.Draining && l.Active > 0:
 		return stateDraining
 	case l.Draining:
 		return stateDrained
-	case l.Unready != "" && (!l.In || l.Broken && !l.Kept):
+	case l.Reason != "" && (!l.In || l.Broken && !l.Kept):
 		return stateUnready
 	case l.Kept:
 		return stateFailing
 	case l.Verdict.State == health.Down:
 		return stateDown
 	case l.Spare && l.Verdict.State != health.Unknown:
-		return stateStandby
+		return stateSpare
 	case l.Pending && l.Verdict.State != health.Unknown:
 		return statePending
 	case l.Verdict.State == health.Starting:
@@ -312,7 +312,7 @@ func (l line) condition() cli.Condition {
 		c.Hint = "iwx-cluster-setup status"
 	}
 	switch c.State {
-	case stateUp, stateStandby:
+	case stateUp, stateSpare:
 		c.Severity, c.Hint = cli.OK, ""
 	case stateStarting, stateDraining, stateDrained:
 		c.Severity, c.Temporary, c.Hint = cli.OK, true, ""
@@ -337,8 +337,8 @@ func (l line) since() time.Time {
 
 // trouble returns why the server gets no connections, or may soon get none; "" if all is well.
 func (l line) trouble() string {
-	if state := l.state(); l.Unready != "" && state != stateUp && state != stateStarting {
-		return l.Unready
+	if state := l.state(); l.Reason != "" && state != stateUp && state != stateStarting {
+		return l.Reason
 	}
 	return l.Verdict.Last.Reason
 }

@@ -35,7 +35,7 @@ func TestVerdict(t *testing.T) {
 	pending := member("web2", health.Up)
 	pending.In, pending.Pending, pending.Weight = false, true, 0
 	gone := pool("imap", down)
-	gone.Standby = string(lb.ToNone)
+	gone.InForce = string(lb.ToNone)
 	other := pool("http", up)
 	other.Policy.VIP = netip.MustParseAddr("2001:db8::80")
 	tests := []struct {
@@ -60,7 +60,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestPrelude(t *testing.T) {
+func TestNotInForce(t *testing.T) {
 	tests := []struct {
 		report lb.Report
 		want   string
@@ -87,7 +87,7 @@ func TestLine(t *testing.T) {
 		hint    string
 		bad     bool
 		member  lb.MemberReport
-		standby lb.Fallback
+		inForce lb.Fallback
 	}{
 		{stateUp, began, "", false, lb.MemberReport{In: true, Verdict: health.Verdict{State: health.Up}}, ""},
 		{stateStarting, began, "", false, lb.MemberReport{In: true, Verdict: health.Verdict{State: health.Starting}}, ""},
@@ -97,21 +97,21 @@ func TestLine(t *testing.T) {
 		{stateDown, began, "iwx-lb probe {nodes}", true, lb.MemberReport{Verdict: health.Verdict{State: health.Down}}, ""},
 		{stateDown, began, nodestatus.SilentHint, true, lb.MemberReport{Verdict: health.Verdict{State: health.Down, Last: health.Result{Outcome: health.Unreachable}}}, ""},
 		{stateFailing, began, "iwx-lb probe {nodes}", true, lb.MemberReport{In: true, Kept: true, Verdict: health.Verdict{State: health.Down}}, ""},
-		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{Unready: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateUp, began, "", false, lb.MemberReport{In: true, Unready: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{In: true, Unready: "no PHP", Broken: true, Verdict: health.Verdict{State: health.Up}}, ""},
+		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{Reason: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
+		{stateUp, began, "", false, lb.MemberReport{In: true, Reason: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
+		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{In: true, Reason: "no PHP", Broken: true, Verdict: health.Verdict{State: health.Up}}, ""},
 		{stateDraining, drainedAt, "", false, lb.MemberReport{In: true, Draining: true, Active: 1, Verdict: health.Verdict{State: health.Up}}, ""},
 		{stateDrained, drainedAt, "", false, lb.MemberReport{In: true, Draining: true, Other: 1, Verdict: health.Verdict{State: health.Up}}, ""},
 		{stateFallback, began, "iwx-lb probe {nodes}", true, lb.MemberReport{In: true, Manager: true, Verdict: health.Verdict{State: health.Down}}, lb.ToManager},
 		{stateDown, began, "iwx-lb probe {nodes}", true, lb.MemberReport{Manager: true, Verdict: health.Verdict{State: health.Down}}, lb.ToNone},
-		{stateUnready, time.Time{}, "iwx-cluster-setup status", true, lb.MemberReport{Manager: true, Unready: "mount"}, ""},
-		{stateFailing, began, "iwx-node show {node}", true, lb.MemberReport{In: true, Kept: true, Unready: "mount", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateFallback, began, "iwx-cluster-setup status", true, lb.MemberReport{In: true, Manager: true, Unready: "mount", Verdict: health.Verdict{State: health.Up}}, lb.ToManager},
+		{stateUnready, time.Time{}, "iwx-cluster-setup status", true, lb.MemberReport{Manager: true, Reason: "mount"}, ""},
+		{stateFailing, began, "iwx-node show {node}", true, lb.MemberReport{In: true, Kept: true, Reason: "mount", Verdict: health.Verdict{State: health.Up}}, ""},
+		{stateFallback, began, "iwx-cluster-setup status", true, lb.MemberReport{In: true, Manager: true, Reason: "mount", Verdict: health.Verdict{State: health.Up}}, lb.ToManager},
 	}
 	for _, tt := range tests {
 		tt.member.Server, tt.member.Name, tt.member.Verdict.Since = "web1", "web1", began
 		s := pool("http", tt.member)
-		s.Standby = string(tt.standby)
+		s.InForce = string(tt.inForce)
 		list := lines(&lb.Report{Services: []lb.ServiceReport{s}}, drains)
 		if len(list) != 1 {
 			t.Fatalf("%d lines", len(list))

@@ -13,24 +13,24 @@ type startVerb struct{}
 
 // Run starts load balancing, now and at every boot.
 func (*startVerb) Run(c *cli.Context, m *manager) error {
-	return m.begin(c, func(bus *systemd.Conn) error { return bus.EnableNow(c, local.BalanceUnit) })
+	return m.begin(c, func() error { return systemd.EnableNow(c, local.BalanceUnit) })
 }
 
 type restartVerb struct{}
 
 // Run restarts the daemon. Traffic goes on.
 func (*restartVerb) Run(c *cli.Context, m *manager) error {
-	return m.begin(c, func(bus *systemd.Conn) error {
-		if err := bus.EnableNow(c, local.BalanceUnit); err != nil {
+	return m.begin(c, func() error {
+		if err := systemd.EnableNow(c, local.BalanceUnit); err != nil {
 			return err
 		}
-		return bus.Restart(c, local.BalanceUnit)
+		return systemd.Do(c, "restart", local.BalanceUnit)
 	})
 }
 
 // begin ends a stop, calls systemd for the unit, and waits until the engine matches
 // the setup.
-func (m *manager) begin(c *cli.Context, start func(*systemd.Conn) error) error {
+func (m *manager) begin(c *cli.Context, start func() error) error {
 	if _, err := lb.AbilityOf(m.Setup.Engine); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (*stopVerb) Run(c *cli.Context, m *manager) error {
 	if err != nil {
 		return fault.New(0, "%w; the daemon was not stopped", err)
 	}
-	err = m.withUnit(c, func(bus *systemd.Conn) error { return bus.DisableNow(c, local.BalanceUnit) })
+	err = m.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {
 		c.Notef("stopped: the manager answers alone")
 	}
@@ -87,12 +87,12 @@ func (m *manager) stopped(c *cli.Context, stopped bool) error {
 
 // withUnit has systemd do something with the daemon's unit. Below a root directory
 // of its own there is none: who started the daemon ends it.
-func (m *manager) withUnit(c *cli.Context, do func(*systemd.Conn) error) error {
+func (m *manager) withUnit(c *cli.Context, do func() error) error {
 	if m.HasRoot() {
 		return nil
 	}
 	if !host.Booted() {
 		return fault.Hint(fault.New(fault.Failed, "systemd is not running here"), "start and end the daemon by the means of this system: iwx-lb daemon")
 	}
-	return systemd.Use(c, do)
+	return do()
 }

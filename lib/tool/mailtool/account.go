@@ -55,7 +55,10 @@ func parseQuota(text string) (int64, error) {
 		return 0, nil
 	}
 	size, err := input.Size(text)
-	return size, fault.WithCode(err, fault.Usage)
+	if err != nil {
+		err = fault.New(fault.Usage, `quota %.30q is neither a size such as 500M, 5G or 1T, nor "none"`, text)
+	}
+	return size, err
 }
 
 type addVerb struct {

@@ -24,10 +24,14 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *manager) error {
 	if err != nil {
 		return err
 	}
-	if a := m.find(name); a == nil || !a.IsAlias() {
-		if err := m.checkFree(name); err != nil {
-			return err
-		}
+	switch a := m.find(name); {
+	case a == nil:
+		err = m.checkFree(name)
+	case !a.IsAlias():
+		err = fault.Hint(fault.New(fault.Failed, "%s is an account, and its mail goes to its mailbox", name), "to make an alias instead, first: iwx-mail delete %s", name)
+	}
+	if err != nil {
+		return err
 	}
 	var targets []string
 	for _, text := range v.Targets {

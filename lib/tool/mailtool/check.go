@@ -2,7 +2,9 @@ package mailtool
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -41,7 +43,7 @@ func (v *checkVerb) Run(c *cli.Context, m *manager) error {
 	k := &checker{manager: m, domain: domain, resolver: m.resolver(), defaults: defaults}
 	k.checkNames(c)
 	if !mailserver.Signs() {
-		k.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, and spam arrives as other mail", host.FamilyOf(k.Root).Prepare(host.Rspamd))
+		k.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(k.Root).Prepare(host.Rspamd))
 	}
 	if err := k.checkServers(c, v.Within); err != nil {
 		return err
@@ -94,6 +96,10 @@ func (k *checker) checkNames(ctx context.Context) {
 	host := mail.Host(k.domain)
 	records := fmt.Sprintf("iwx-mail domain add %s adds the records that are missing, or prints all", k.domain)
 	addrs, err := k.resolver.addresses(ctx, host)
+	if missing := (*net.DNSError)(nil); errors.As(err, &missing) {
+		k.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("no name server says what others find of %s: %s", k.domain, missing.Err), "see whether the name server in /etc/resolv.conf answers: getent hosts "+host)
+		return
+	}
 	detail := ""
 	switch {
 	case len(addrs) == 0:

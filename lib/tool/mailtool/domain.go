@@ -2,6 +2,7 @@ package mailtool
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -65,7 +66,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *manager) error {
 	}
 	m.Keys[domain] = key
 	if !mailserver.Signs() {
-		c.Warnf("rspamd is not installed here: mail leaves without a signature, and spam arrives as other mail")
+		c.Warnf("rspamd is not installed here: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail")
 		c.Hint(host.FamilyOf(m.Root).Prepare(host.Rspamd))
 	}
 	m.WarnIdle(c, "the nodes get the change when it runs")
@@ -135,6 +136,10 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *manager) error {
 	if err := m.serve(c); err != nil {
 		return err
 	}
-	c.Notef("its mail is still in %s, and its records for mail in the DNS", filepath.Join(m.Root, mailserver.Mailboxes, domain))
+	mailboxes := filepath.Join(m.Root, mailserver.Mailboxes, domain)
+	if _, err := os.Stat(mailboxes); err == nil {
+		c.Notef("its mail is still in %s", mailboxes)
+	}
+	c.Notef("its records for mail are still in the DNS")
 	return nil
 }

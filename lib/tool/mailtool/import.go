@@ -38,6 +38,9 @@ func (v *importVerb) Run(c *cli.Context, m *manager) error {
 	if from.Password, err = readSecret(c, "password of "+from.User+" at "+from.Host); err != nil {
 		return err
 	}
+	if from.Password == "" {
+		return fault.New(fault.Usage, "the password is empty")
+	}
 	defer c.Slow("copying mail from " + net.JoinHostPort(from.Host, from.Port))()
 	if err := mailserver.Import(c, m.Root, a.Name, from); err != nil {
 		return err

@@ -89,7 +89,7 @@ func (m *manager) account(text string) (*mail.Address, error) {
 	case a == nil:
 		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to make it: iwx-mail add %s", name)
 	case a.IsAlias():
-		return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias, and has no mailbox", name), "iwx-mail show %s", name)
+		return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias, and has no mailbox", name), "iwx-mail show %s; to delete it: iwx-mail alias delete %[1]s", name)
 	}
 	return a, nil
 }

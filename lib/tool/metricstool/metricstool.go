@@ -111,11 +111,11 @@ func (g *grammar) Run(c *cli.Context) error {
 
 // replaced fails if another manager has replaced this one, not while one is about to: this one may go on.
 func replaced(ctx context.Context, server *local.Server) error {
-	fence, err := server.Store.Fence(ctx)
-	if err != nil || fence.Switching() {
+	successor, err := server.Store.Successor(ctx)
+	if err != nil || successor.Switching() {
 		return err
 	}
-	return fence.Err(fault.Unhealthy)
+	return successor.Err(fault.Unhealthy)
 }
 
 // text returns the metrics in Prometheus' text format.

@@ -59,8 +59,8 @@ func TestReplaced(t *testing.T) {
 	}
 	for i, want := range []fault.Code{fault.OK, fault.Unhealthy} {
 		epoch := uint64(i + 1)
-		fence := cluster.Fence{Own: 1, Epoch: epoch, Node: "web1", At: time.Now()}
-		if err := store.SaveFence(t.Context(), fence); err != nil {
+		successor := cluster.Successor{Own: 1, Epoch: epoch, Node: "web1", At: time.Now()}
+		if err := store.SaveSuccessor(t.Context(), successor); err != nil {
 			t.Fatal(err)
 		}
 		if err := replaced(t.Context(), server); fault.CodeOf(err) != want {

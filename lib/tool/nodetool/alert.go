@@ -44,7 +44,15 @@ func (v *alertListVerb) Run(c *cli.Context, server *local.Server) error {
 			}
 		}
 	}
-	return cli.Table[row]{Singular: "problem", Plural: "problems", Columns: []cli.Column[row]{
+	ways, err := waysOf(c, server)
+	if err != nil {
+		return err
+	}
+	empty := ""
+	if len(ways) == 0 { // then nothing looks for problems
+		empty = "problems are not looked for: " + fault.Plain(noWays(server)) + "; see iwx-node alert test"
+	}
+	return cli.Table[row]{Singular: "problem", Plural: "problems", Empty: empty, Columns: []cli.Column[row]{
 		{Name: "server", Value: func(r row) any { return r.Server }},
 		{Name: "problem", Value: func(r row) any {
 			if r.Lasts {
@@ -71,14 +79,19 @@ func (v *alertTestVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if len(ways) == 0 && !server.IsManager() {
-		return fault.Hint(fault.New(fault.Failed, "this node sends no messages; its manager does"), "on the manager, at %s: iwx-node alert test", server.Identity.Manager.Addr())
-	}
 	if len(ways) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "nobody gets messages: neither alert.mail nor alert.command is set"),
-			"set them in %s, see iwx.toml(5); then: iwx-node alert test", server.Paths.Config)
+		return noWays(server)
 	}
 	return send(c, ways, alert.Test(server.Identity.ClusterName, server.Identity.Name))
+}
+
+// noWays returns the error for a server that sends no messages.
+func noWays(server *local.Server) error {
+	if !server.IsManager() {
+		return fault.Hint(fault.New(fault.Failed, "this node sends no messages; its manager does"), "on the manager, at %s: iwx-node alert test", server.Identity.Manager.Addr())
+	}
+	return fault.Hint(fault.New(fault.Failed, "nobody gets messages: neither alert.mail nor alert.command is set"),
+		"set them in %s, see iwx.toml(5); then: iwx-node alert test", server.Paths.Config)
 }
 
 // waysOf returns the ways to send messages from this server.

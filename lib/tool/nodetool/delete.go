@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 type deleteVerb struct {
@@ -97,7 +98,7 @@ func describeSilence(c *cli.Context, node *cluster.Node) string {
 	case node.SilentSince.IsZero():
 		return fmt.Sprintf("it last connected %s and has not reported its state", local.Ago(c, node.LastSeen))
 	}
-	return fmt.Sprintf("it has been silent for %s", cli.Duration(c.Now().Sub(node.SilentSince)))
+	return fmt.Sprintf("it has been silent for %s", cli.Duration(wait.Since(node.SilentSince, c.Now())))
 }
 
 // removeAndWait orders the node to leave the cluster, and waits until it has left.

@@ -95,5 +95,11 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 	if len(v.Names) > 0 {
 		rows = slices.DeleteFunc(rows, func(r nodestatus.Row) bool { return !slices.Contains(v.Names, r.Name) })
 	}
+	if v.Human() && server.IsManager() && len(v.Names) == 0 {
+		for _, site := range nodestatus.SiteMail(c, server) {
+			c.Warnf("%s", site.Describe(c.Now()))
+			c.Hint(site.Hint)
+		}
+	}
 	return nodestatus.Show(c, server, v.Output, rows)
 }

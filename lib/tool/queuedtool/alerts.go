@@ -77,7 +77,7 @@ func (a *alerts) look(ctx context.Context, spec *alert.Spec) (err error) {
 	}
 	present := map[string]alert.Memory{}
 	for _, way := range ways {
-		// That it does not send is over when the message about it arrives.
+		// That a way fails is not told by itself: a message that arrives proves the opposite.
 		others := slices.DeleteFunc(slices.Clone(conditions), func(c cli.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
 		memory := a.memory[way.Name]
 		var news []alert.News

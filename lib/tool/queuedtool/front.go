@@ -152,7 +152,7 @@ func (f *front) run(ctx context.Context) error {
 // unit starts the unit, which systemd restarts when it ends. It returns when iwx-api has not been
 // connected for frontWait.
 func (f *front) unit(ctx context.Context) error {
-	if err := systemd.Use(ctx, func(bus *systemd.Conn) error { return bus.Start(ctx, local.APIUnit) }); err != nil {
+	if err := systemd.Do(ctx, "start", local.APIUnit); err != nil {
 		return err
 	}
 	last := f.c.Now()

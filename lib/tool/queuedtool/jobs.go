@@ -67,7 +67,7 @@ func (j *jobs) run(ctx context.Context) error {
 			}
 			var specs []site.Spec
 			if has {
-				here, err := j.Store.SitesHere(ctx)
+				here, err := j.Store.SitesWithJobs(ctx)
 				if err != nil {
 					return err
 				}

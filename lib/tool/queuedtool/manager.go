@@ -1,6 +1,7 @@
 package queuedtool
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/x509"
@@ -64,8 +65,9 @@ type manager struct {
 
 	sites wait.Signal // set when the certificates of sites may have changed
 
-	switching atomic.Bool // the standby is taking over
-	quiet     atomic.Bool // and this manager serves no clients
+	switching atomic.Bool                              // the standby is taking over
+	released  atomic.Pointer[func(converge.Item) bool] // and this manager has given up these items of its profile
+	ended     atomic.Pointer[cluster.Successor]        // it has taken over
 }
 
 // managerHeapPercent replaces heapPercent on the manager, whose daemon has more work: this costs a
@@ -144,13 +146,13 @@ func (m *manager) serve(ctx context.Context) error {
 	if err := m.rules.Refresh(ctx); err != nil {
 		return err
 	}
-	if fence, err := m.Store.Fence(ctx); err == nil && fence.Switching() {
+	if successor, err := m.Store.Successor(ctx); err == nil && successor.Switching() {
 		m.goOn()
 	}
 	if err := m.checkReplaced(ctx); err != nil {
 		return err
 	}
-	if err := m.rules.Fenced().Err(fault.Unhealthy); err != nil {
+	if err := m.rules.Successor().Err(fault.Unhealthy); err != nil {
 		return err
 	}
 
@@ -221,7 +223,7 @@ func (m *manager) watch(ctx context.Context) error {
 	behind := false // follow has not succeeded since the last change
 	for {
 		m.worker.Alive()
-		if err := m.rules.Fenced().Err(fault.Unhealthy); err != nil && !m.switching.Load() {
+		if err := cmp.Or(m.ended.Load(), m.rules.Successor()).Err(fault.Unhealthy); err != nil && !m.switching.Load() {
 			return err // ends the daemon, which is not started again with this exit code
 		}
 		poked := true
@@ -234,6 +236,12 @@ func (m *manager) watch(ctx context.Context) error {
 		case <-m.waker.C:
 		case <-poll.C:
 			poked = false
+		}
+		if m.switching.Load() {
+			// The rules stay as the switch has set them: nodes are to try again soon, and not in half a minute as with a manager
+			// that was replaced, until they find the next one.
+			poll.Reset(pollEvery)
+			continue
 		}
 		began := m.c.Now()
 		err := m.try(ctx, "cannot read the state", func(ctx context.Context) error {
@@ -336,7 +344,7 @@ func (m *manager) firstBackup(ctx context.Context) error {
 			if err != nil || !lacks || m.config.Load().Backup.Keep == 0 {
 				return err
 			}
-			return systemd.Use(ctx, func(bus *systemd.Conn) error { return bus.Start(ctx, "iwx-backup.service") })
+			return systemd.Do(ctx, "start", "iwx-backup.service")
 		})
 		if err != nil {
 			pause = firstBackupPause
@@ -391,8 +399,8 @@ func (m *manager) keep(context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.quiet.Load() {
-		doc.Items = slices.DeleteFunc(doc.Items, servesClients)
+	if released := m.released.Load(); released != nil {
+		doc.Items = slices.DeleteFunc(doc.Items, *released)
 	}
 	rev := doc.Revision()
 	m.keeper.Receive(&rev)

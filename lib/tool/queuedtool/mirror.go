@@ -2,6 +2,7 @@ package queuedtool
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"iwx/lib/local/history"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/wait"
 )
 
@@ -67,59 +69,72 @@ const mirrorCheck = 2 * time.Second
 
 // mirror copies the manager's shares while this node is the standby.
 func (n *node) mirror(ctx context.Context) error {
-	copier := &standby.Mirror{Now: n.c.Now, Log: n.log}
-	var next time.Time
-	for ; ; next = n.c.Now() {
-		// Wait until this node is the standby, and the next run is due.
-		var spec *standby.Spec
-		var recipient string
-		for {
-			if wait.Sleep(ctx, mirrorCheck) != nil {
-				return nil
-			}
-			var err error
-			if spec = standby.Of(n.keeper.Desired()); spec == nil {
-				n.mirrored.Store(nil)
-				continue
-			}
-			recipient, err = standby.Key(n.StandbyKey).Recipient()
-			if err == nil && n.c.Now().Sub(next) >= spec.Interval {
-				break
-			}
-		}
-
-		// Send the key, copy everything, and report the result.
-		spec.Directory = filepath.Join("/", n.Root, spec.Directory)
-		status := cluster.MirrorStatus{Since: n.c.Now().UnixMilli()}
-		if last := n.mirrored.Load(); last != nil {
-			status.Since = last.Since
-		}
-		describe(&status, spec)
-		n.mirrored.Store(&status) // the first run may take hours
-		copier.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-			return n.client.Mirror(ctx, recipient, share, full)
-		}
-		err := n.try(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
-			if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
-				return err
-			}
-			_, err := copier.Run(ctx, spec)
-			if hint := fault.HintOf(err); hint != "" { // neither the log nor the status has another place for it
-				err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
-			}
-			return err
-		})
-		if ctx.Err() != nil {
+	var last time.Time // the end of the last run
+	for {
+		spec, recipient := n.awaitMirror(ctx, last)
+		if spec == nil {
 			return nil
 		}
-		done := status
-		if err != nil {
-			done.Error = strings.ReplaceAll(fault.Plain(err), "\n", "; ")
-		}
-		describe(&done, spec)
-		n.mirrored.Store(&done)
-		n.replayer.Touch()
+		n.copyShares(ctx, spec, recipient)
+		last = n.c.Now()
 	}
+}
+
+// awaitMirror waits until this node is the standby, and the next run is due. It returns nil when ctx ends.
+func (n *node) awaitMirror(ctx context.Context, last time.Time) (spec *standby.Spec, recipient string) {
+	for wait.Sleep(ctx, mirrorCheck) == nil {
+		if spec = standby.Of(n.keeper.Desired()); spec == nil {
+			n.mirrored.Store(nil)
+			continue
+		}
+		recipient, err := standby.Key(n.StandbyKey).Recipient()
+		if err == nil && n.c.Now().Sub(last) >= spec.Interval {
+			spec.Directory = filepath.Join("/", n.Root, spec.Directory)
+			return spec, recipient
+		}
+	}
+	return nil, ""
+}
+
+// copyShares sends the key, copies everything, and reports the result.
+func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
+	status := cluster.MirrorStatus{Since: n.c.Now().UnixMilli()}
+	if last := n.mirrored.Load(); last != nil {
+		status.Since = last.Since
+	}
+	describe(&status, spec)
+	n.mirrored.Store(&status) // the first run may take hours
+	copier := &standby.Mirror{Now: n.c.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return n.client.Mirror(ctx, recipient, share, full)
+	}}
+	err := n.try(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
+		copies, err := standby.Lock(spec.Directory)
+		if errors.Is(err, flock.ErrTaken) {
+			return nil // a promotion copies
+		}
+		if err != nil {
+			return err
+		}
+		defer copies.Close()
+		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
+			return err
+		}
+		_, err = copier.Run(ctx, spec)
+		if hint := fault.HintOf(err); hint != "" { // neither the log nor the status has another place for it
+			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
+		}
+		return err
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	done := status
+	if err != nil {
+		done.Error = strings.ReplaceAll(fault.Plain(err), "\n", "; ")
+	}
+	describe(&done, spec)
+	n.mirrored.Store(&done)
+	n.replayer.Touch()
 }
 
 // describe adds what the mirror has, which an earlier daemon may have copied.

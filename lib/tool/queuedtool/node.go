@@ -100,6 +100,7 @@ func (d *base) node(c *cli.Context) (*node, error) {
 	}
 	n.facts.read()
 	n.mounts = desired.NewWatcher(d.Store, c.Now, d.log)
+	n.mounts.OnStale = d.keeper.Retry
 	n.pulse = n.newPulse(instance)
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
@@ -235,9 +236,9 @@ func (n *node) settled() bool { return n.replayer.Status().Done+1 >= n.Identity.
 const statusEvery = 2 * time.Second
 
 // showStatus sets the line that systemctl status shows, and causes a report when there was a panic, or a disk
-// is nearly full.
+// is nearly full. When another server is the manager, it has the mounts checked.
 func (n *node) showStatus(ctx context.Context) error {
-	told, caught := "", n.panics.Count().Panics
+	told, caught, epoch := "", n.panics.Count().Panics, n.replayer.Status().Epoch
 	var full []string
 	for {
 		if now := n.FullDisks(); !slices.Equal(now, full) {
@@ -249,6 +250,10 @@ func (n *node) showStatus(ctx context.Context) error {
 			n.replayer.Touch()
 		}
 		s := n.replayer.Status()
+		if s.Epoch != epoch {
+			epoch = s.Epoch
+			n.mounts.Look()
+		}
 		text := fmt.Sprintf("node %s of %s: %s, %d of %d records done", n.Identity.Name, n.Identity.ClusterName, s.State, s.Done, s.Head)
 		if s.Blocked != nil {
 			text += fmt.Sprintf("; entry %d: %s", s.Blocked.Seq, s.Blocked.Error)

@@ -65,8 +65,8 @@ func (d *base) readiness(ctx context.Context, mounts func() []nfs.Health, settle
 		case err != nil && err.Error() != last:
 			last = err.Error()
 			d.log.Error("cannot update the health endpoint", "error", err)
-		case err == nil && is.Unready != last:
-			last = is.Unready
+		case err == nil && is.Reason != last:
+			last = is.Reason
 			d.log.Info("updated the health endpoint", "unready", last)
 		}
 		if wait.Sleep(ctx, wait.Pace(readinessEvery, took)) != nil {

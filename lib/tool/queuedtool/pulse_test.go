@@ -54,7 +54,7 @@ func TestEndpointUsesDesiredProfile(t *testing.T) {
 	is := func(want string) {
 		t.Helper()
 		got, err := d.saveReadiness(func() []nfs.Health { return nil }, func() bool { return settled })
-		if err != nil || got.Unready != want {
+		if err != nil || got.Reason != want {
 			t.Errorf("got %+v, %v, want %q", got, err, want)
 		}
 	}

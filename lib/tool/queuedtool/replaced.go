@@ -11,6 +11,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -66,7 +67,7 @@ func (m *manager) checkReplaced(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = m.Store.SaveFence(ctx, cluster.Fence{
+	err = m.Store.SaveSuccessor(ctx, cluster.Successor{
 		Own: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server answers as the manager at the quorum IP %s", id.Manager.Addr()), At: m.c.Now(),
 	})
 	if err != nil {
@@ -78,17 +79,23 @@ func (m *manager) checkReplaced(ctx context.Context) error {
 // giveUp ends what goes on without this daemon after another manager has replaced this one: exports,
 // virtual IPs, zones and all else in its profile, and the timers. It returns the error with which the daemon ends:
 // systemd starts it again unless everything is given up.
-func (m *manager) giveUp(ctx context.Context, fence *cluster.Fence) error {
+func (m *manager) giveUp(ctx context.Context, successor *cluster.Successor) error {
+	if held, err := mailserver.Hold(ctx, m.Root); err != nil {
+		m.log.Warn("Postfix may return messages to their senders", "error", err)
+	} else if held > 0 {
+		m.log.Warn("messages in the queue of Postfix are on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", "messages", held)
+	}
 	if err := desired.TakeBack(ctx, m.Server, m.c.Now); err != nil {
-		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", fence, err), fault.Failed)
+		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)
 	}
 	// A switch stops Postfix, maybe before the start of this daemon.
-	_ = m.try(ctx, "cannot start Postfix, which may have mail to deliver", func(ctx context.Context) error { return m.mailServers(ctx, (*systemd.Conn).Start) })
+	_ = m.try(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.mailServers(ctx, "start --no-block") })
 	if !m.HasRoot() {
 		vip.Release(ctx, preflight.Command)
-		if err := systemd.Use(ctx, func(units *systemd.Conn) error { return units.DisableNow(ctx, "iwx-backup.timer") }); err != nil {
+		_ = m.clientsWait(ctx, vip.Hold, lastRequests) // who still looks for the addresses here finds the new manager when TCP repeats the packet
+		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {
 			m.log.Warn("cannot end the backups of this server", "error", err)
 		}
 	}
-	return fence.Err(fault.Unhealthy)
+	return successor.Err(fault.Unhealthy)
 }

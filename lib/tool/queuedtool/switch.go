@@ -3,7 +3,6 @@ package queuedtool
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -33,6 +32,7 @@ const (
 	switchLimit  = 10 * time.Minute       // for all of it: visitors wait, and then this manager goes on
 	stopLimit    = time.Minute            // for each thing that it ends
 	lastRequests = 5 * time.Second        // for the connections that are open
+	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
 	stopCheck    = 100 * time.Millisecond // between two looks at what has ended
 )
 
@@ -56,7 +56,7 @@ func (m *manager) yield(ctx context.Context, id string) (*os.File, error) {
 		return nil, err
 	}
 	go func() {
-		_ = panics.Catch(func() error { m.handOver(own, members[i].Name); return nil })
+		_ = panics.Catch(func() error { m.handOver(own, &members[i]); return nil })
 		own.Close()
 		m.switching.Store(false)
 		m.PokeBalance() // if it was replaced, both daemons end
@@ -68,67 +68,61 @@ func (m *manager) yield(ctx context.Context, id string) (*os.File, error) {
 func (m *manager) switchBackup() string { return filepath.Join(m.Lib, "switch.backup") }
 
 // handOver has the standby take over, or this manager go on.
-func (m *manager) handOver(conn *os.File, name string) {
+func (m *manager) handOver(conn *os.File, to *cluster.Registration) {
 	ctx, cancel := context.WithTimeout(m.c, switchLimit)
 	defer cancel()
 	_ = conn.SetDeadline(m.c.Now().Add(switchLimit))
-	m.log.Info("the standby takes over; no site is served until it has", "node", name)
+	m.log.Info("the standby takes over; no site is served until it has", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
 	err := m.try(ctx, "the standby has not taken over; this manager goes on", func(ctx context.Context) error {
-		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, name, file) }, func() error { return m.endRole(ctx, name) })
+		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error { return m.endRole(ctx, to.Name) })
 	})
 	if err != nil {
 		m.goOn()
 		return
 	}
-	_ = conn.SetDeadline(m.c.Now().Add(lastRequests))
-	_, _ = io.Copy(io.Discard, conn) // until the standby has read the end
+
+	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
+	_ = conn.SetDeadline(m.c.Now().Add(serveLimit))
+	_, _ = io.Copy(io.Discard, conn)
+	_ = m.try(ctx, "cannot give up the addresses yet", m.leaveAddresses)
 }
 
-// stopServing ends all by which clients change files, and writes a last backup. New connections wait.
-func (m *manager) stopServing(ctx context.Context, name, file string) error {
-	if err := m.hold(ctx, switchLimit); err != nil {
-		m.log.Warn("clients are refused during the switch", "error", err)
+// stopServing ends all by which clients change files, and writes a last backup. The clients wait.
+func (m *manager) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
+	m.countRequests(ctx) // most of them, before anybody waits
+	refused := m.clientsWait(ctx, vip.Hold, switchLimit)
+	if refused != nil {
+		m.log.Warn("clients are refused during the switch", "error", refused)
 	}
 	if err := m.until(ctx, lastRequests, m.idle); err != nil {
 		m.log.Info("connections are cut off", "error", err)
 	}
-	epoch, err := m.Store.Epoch(ctx)
-	if err != nil {
+	if refused == nil {
+		refused = m.clientsWait(ctx, vip.DelayClients, switchLimit)
+	}
+	if err := m.stopChanges(ctx, to.Name); err != nil {
 		return err
 	}
-	// From here on nothing can be changed, and only the standby is answered.
-	if err := m.Store.SaveFence(ctx, cluster.Fence{Own: epoch, Epoch: epoch, Node: name, At: m.c.Now()}); err != nil {
+
+	// The mail programs end at the same time as the exports.
+	if err := m.mailServers(ctx, "stop --no-block"); err != nil {
 		return err
 	}
-	if err := m.rules.Refresh(ctx); err != nil {
-		return err
-	}
-	m.PokeBalance()
-	if err := m.until(ctx, stopLimit, func(ctx context.Context) error { return balancer.Emptied(ctx, m.Server) }); err != nil {
-		return err
-	}
-	m.quiet.Store(true)
-	if err := m.keep(ctx); err != nil {
-		return err
-	}
-	if err := m.until(ctx, stopLimit, func(ctx context.Context) error {
-		saved, err := m.Store.Profile().Load(ctx)
-		if err != nil {
-			return err
+	if !m.HasRoot() {
+		if err := vip.DelayFiles(ctx, preflight.Command, switchLimit, to.Address); err != nil {
+			m.log.Warn("the nodes' access to files is refused during the switch", "error", err)
 		}
-		if i := slices.IndexFunc(saved.Begun, servesClients); i >= 0 {
-			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s is not taken back yet", saved.Begun[i]))
-		}
-		return nil
-	}); err != nil {
+	}
+	// Clients that cannot wait would go on changing files, by this server's own programs at the virtual IPs.
+	if err := m.release(ctx, func(item converge.Item) bool { return changesFiles(item) || refused != nil && isVirtual(item) }); err != nil {
 		return err
 	}
-	if err := m.mailServers(ctx, (*systemd.Conn).Stop); err != nil {
+	if err := m.mailServers(ctx, "stop"); err != nil {
 		return err
 	}
-	_ = m.try(ctx, "cannot count the last requests for the sites", m.traffic.once)
+	m.countRequests(ctx)
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -139,17 +133,69 @@ func (m *manager) stopServing(ctx context.Context, name, file string) error {
 	return nil
 }
 
-// servesClients reports whether clients change files through an item of the manager's profile. The quorum IP
-// stays to the end: the standby connects to it.
-func servesClients(item converge.Item) bool {
-	var spec vip.Spec
-	switch item.Kind {
-	case nfs.KindExport, endpoint.Kind:
-		return true
-	case vip.Kind:
-		return item.Decode(&spec) == nil && !spec.Quorum
+// countRequests counts the requests for the sites since the last time.
+func (m *manager) countRequests(ctx context.Context) {
+	_ = m.try(ctx, "cannot count the last requests for the sites", m.traffic.once)
+}
+
+// stopChanges has nobody change the state any more, and the engines balance nothing. Only the standby is answered then.
+func (m *manager) stopChanges(ctx context.Context, to string) error {
+	epoch, err := m.Store.Epoch(ctx)
+	if err != nil {
+		return err
 	}
-	return false
+	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{Own: epoch, Epoch: epoch, Node: to, At: m.c.Now()}); err != nil {
+		return err
+	}
+	if err := m.rules.Refresh(ctx); err != nil {
+		return err
+	}
+	m.PokeBalance()
+	return m.until(ctx, stopLimit, func(ctx context.Context) error { return balancer.Emptied(ctx, m.Server) })
+}
+
+// changesFiles reports whether clients change files through an item of the manager's profile.
+func changesFiles(item converge.Item) bool {
+	return item.Kind == nfs.KindExport || item.Kind == endpoint.Kind
+}
+
+// isVirtual reports whether an item is a virtual IP, and not the quorum IP, at which the standby connects.
+func isVirtual(item converge.Item) bool {
+	var spec vip.Spec
+	return item.Kind == vip.Kind && item.Decode(&spec) == nil && !spec.Quorum
+}
+
+// release takes back some items of the manager's profile, and waits until that is done.
+func (m *manager) release(ctx context.Context, which func(converge.Item) bool) error {
+	m.released.Store(&which)
+	if err := m.keep(ctx); err != nil {
+		return err
+	}
+	return m.until(ctx, stopLimit, func(ctx context.Context) error {
+		saved, err := m.Store.Profile().Load(ctx)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(saved.Begun, which); i >= 0 {
+			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s is not taken back yet", saved.Begun[i]))
+		}
+		return nil
+	})
+}
+
+// leaveAddresses gives up all addresses at which clients and nodes look for the manager. The new one gets them within
+// seconds, and until then nothing is refused here.
+func (m *manager) leaveAddresses(ctx context.Context) error {
+	if !m.HasRoot() {
+		addresses, except, err := m.clientAddresses(ctx)
+		if err == nil {
+			err = vip.CutClients(ctx, preflight.Command, addresses, except...)
+		}
+		if err != nil {
+			m.log.Info("clients that are connected have to notice the switch by themselves", "error", err)
+		}
+	}
+	return m.release(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
 }
 
 // until repeats check until it succeeds. After the limit, it returns the last error.
@@ -164,25 +210,33 @@ func (m *manager) until(ctx context.Context, limit time.Duration, check func(con
 	}
 }
 
-// hold has clients wait, at most until the limit. Servers find this manager as before.
-func (m *manager) hold(ctx context.Context, limit time.Duration) error {
+// clientsWait has clients wait, by vip.Hold or vip.DelayClients, at most until the limit. Servers find this manager as before.
+func (m *manager) clientsWait(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration) error {
 	if m.HasRoot() {
 		return nil
 	}
-	setup, err := m.Store.Balancing(ctx)
+	addresses, except, err := m.clientAddresses(ctx)
 	if err != nil {
 		return err
 	}
+	return how(ctx, preflight.Command, addresses, limit, except...)
+}
+
+// clientAddresses returns the addresses at which clients find this manager, and the ports there for servers and administrators.
+func (m *manager) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
+	setup, err := m.Store.Balancing(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	const ssh, nfsd = 22, 2049
-	except := []uint16{ssh, nfsd}
-	var addresses []netip.Addr
+	except = []uint16{ssh, nfsd}
 	for _, at := range m.rules.CurrentIdentity().ManagerAddresses() {
 		addresses, except = append(addresses, at.Addr()), append(except, at.Port())
 	}
 	for _, v := range setup.VIPs {
 		addresses = append(addresses, v.Addr)
 	}
-	return vip.Hold(ctx, preflight.Command, addresses, limit, except...)
+	return addresses, except, nil
 }
 
 // idle fails while clients are connected through the balancer.
@@ -201,15 +255,13 @@ func (m *manager) idle(ctx context.Context) error {
 	return nil
 }
 
-// mailServers starts or stops the mail programs, which write to the mailboxes. If one fails, it still tries the other.
-func (m *manager) mailServers(ctx context.Context, do func(*systemd.Conn, context.Context, string) error) error {
+// mailServers starts or stops the mail programs, which write to the mailboxes, in one call.
+func (m *manager) mailServers(ctx context.Context, verb string) error {
 	revision, _, err := m.Store.MailRevision(ctx)
 	if err != nil || revision == "" || m.HasRoot() || !host.Booted() {
 		return err
 	}
-	return systemd.Use(ctx, func(units *systemd.Conn) error {
-		return errors.Join(do(units, ctx, "postfix.service"), do(units, ctx, "dovecot.service"))
-	})
+	return systemd.Do(ctx, verb, "postfix.service", "dovecot.service")
 }
 
 // endRole makes this manager one that was replaced.
@@ -218,13 +270,18 @@ func (m *manager) endRole(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return m.Store.SaveFence(ctx, cluster.Fence{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-cluster-setup promote", At: m.c.Now()})
+	successor := cluster.Successor{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-cluster-setup promote", At: m.c.Now()}
+	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
+		return err
+	}
+	m.ended.Store(&successor)
+	return nil
 }
 
-// resume has goOn run again while a fence is left of a switch that has not taken place.
+// resume has goOn run again while there is a successor by a switch that has not taken place.
 func (m *manager) resume(ctx context.Context) error {
-	fence, err := m.Store.Fence(ctx)
-	if err != nil || !fence.Switching() || !m.switching.CompareAndSwap(false, true) {
+	successor, err := m.Store.Successor(ctx)
+	if err != nil || !successor.Switching() || !m.switching.CompareAndSwap(false, true) {
 		return err
 	}
 	defer m.switching.Store(false)
@@ -232,17 +289,17 @@ func (m *manager) resume(ctx context.Context) error {
 	return nil
 }
 
-// goOn undoes stopServing after a switch that has not taken place, also one that ended with the last daemon. The fence
-// goes last: while there is one, all of this is to be repeated.
+// goOn undoes stopServing after a switch that has not taken place, also one that ended with the last daemon. The record of
+// the successor goes last: while there is one, all of this is to be repeated.
 func (m *manager) goOn() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c), stopLimit)
 	defer cancel()
 	_ = os.Remove(m.switchBackup()) // the disk may be full
-	m.quiet.Store(false)
+	m.released.Store(nil)
 	_ = m.try(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
-		return m.mailServers(ctx, (*systemd.Conn).Start)
+		return m.mailServers(ctx, "start --no-block")
 	})
 	_ = m.try(ctx, "cannot serve again after a switch that has not taken place", func(ctx context.Context) error {
 		if err := m.Store.EndSwitch(ctx); err != nil {
@@ -254,5 +311,13 @@ func (m *manager) goOn() {
 		m.PokeBalance()
 		return m.keep(ctx)
 	})
-	_ = m.hold(ctx, lastRequests) // until the virtual IPs are served again; stopServing has logged why it cannot
+
+	// Clients wait until the engine balances and the shares are exported again; stopServing has logged why they cannot. This
+	// ends the longer wait, also if there was no time for the rest.
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.c), stopLimit)
+	defer cancel()
+	_ = m.clientsWait(ctx, vip.Hold, lastRequests)
+	if !m.HasRoot() {
+		_ = vip.DelayFiles(ctx, preflight.Command, lastRequests, m.rules.CurrentIdentity().Address)
+	}
 }

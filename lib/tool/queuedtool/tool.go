@@ -77,8 +77,8 @@ func (g *grammar) Run(c *cli.Context) error {
 				return err
 			}
 			err = m.serve(c)
-			if fence, unknown := m.Store.Fence(c); unknown == nil && fence != nil && !fence.Switching() {
-				return m.giveUp(c, fence)
+			if successor, unknown := m.Store.Successor(c); unknown == nil && successor != nil && !successor.Switching() {
+				return m.giveUp(c, successor)
 			}
 			return err
 		}

@@ -153,7 +153,7 @@ func (f *installed) install(c *cli.Context, check string) error {
 	_, notAbsent := os.Lstat(f.absent)
 	if notSaved != nil && notAbsent != nil {
 		err := os.Link(f.path, f.saved)
-		if errors.Is(err, syscall.EXDEV) { // it is mounted there, see atomicfile
+		if errors.Is(err, syscall.EXDEV) { // a file that is mounted there cannot be linked
 			err = copyFile(f.path, f.saved)
 		}
 		if errors.Is(err, fs.ErrNotExist) {

@@ -4,15 +4,18 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/lb"
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 type managerVerb struct {
@@ -48,7 +51,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 			"the nodes know the manager by its port: set [cluster] port to %d again", is.Manager.Port())
 	}
 	steps := []step{
-		h.stateStep(), h.directories(), h.configStep(), h.keysStep(), h.engineStep(), h.managerStep(id), h.unitStep(unit), h.unitStep(backupTimer),
+		h.stateStep(), h.directories(), h.configStep(), h.keysStep(), h.engineStep(), h.managerStep(id), h.unitStep(unit, backupTimer),
 	}
 	if v.DryRun {
 		return h.plan(steps)
@@ -60,6 +63,9 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	}
 	before := h.Identity
 	changed, err := h.take(steps)
+	if err == nil && changed {
+		err = h.awaitNodes(id.Manager)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -79,6 +85,28 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	h.printStart()
 	h.c.Notef("next, for each node: iwx-node add NAME")
 	return nil
+}
+
+// apiLimit is how long awaitNodes waits.
+const apiLimit = 5 * time.Minute
+
+// awaitNodes waits until nodes can connect: the daemon has systemd start iwx-api, which takes minutes on an overloaded
+// server. Without systemd it does nothing.
+func (h *thisServer) awaitNodes(manager netip.AddrPort) error {
+	if !h.systemd() {
+		return nil
+	}
+	defer h.c.Slow("wait until nodes can connect")()
+	ctx, cancel := context.WithTimeout(h.c, apiLimit)
+	defer cancel()
+	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		_, _, err := api.FetchCA(ctx, manager, netip.Addr{}, h.c.Now)
+		return err == nil, nil
+	})
+	if err != nil && h.c.Err() == nil {
+		return fault.Hint(fault.New(fault.TimedOut, "nodes cannot connect to %s yet", manager), "journalctl -u iwx-queued -u iwx-api")
+	}
+	return err
 }
 
 // printStart prints how to start the daemon if systemd does not do it.

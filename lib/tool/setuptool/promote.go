@@ -29,10 +29,12 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
 )
 
 type promoteVerb struct {
@@ -52,14 +54,20 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 	if err := h.lock(); err != nil {
 		return err
 	}
+	free := func() {}
 	if !h.IsManager() {
-		err := v.takeOver(h)
-		os.RemoveAll(h.Work) // it holds keys; the next run removes what is left
+		turn, err := v.takeOver(h)
+		if turn != nil {
+			defer turn.Close()
+			free = func() { turn.Close() }
+		}
 		if err != nil || v.DryRun {
+			os.RemoveAll(h.Work) // it holds keys
 			return err
 		}
 	}
-	return v.complete(h)
+	os.RemoveAll(h.Work) // also that of a run that was killed
+	return v.complete(h, free)
 }
 
 // succession is what the standby takes over.
@@ -73,62 +81,68 @@ type succession struct {
 }
 
 // takeOver makes this node the manager: as of now if the manager answers, else as of the newest backup with this node's
-// own log.
-func (v *promoteVerb) takeOver(h *thisServer) error {
+// own log. A manager that has handed over keeps its addresses until the turn is closed.
+func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
 	s, err := h.succession()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() {
 		if s.unpacked != nil && s.store != nil {
 			s.store.Close()
 		}
-		if s.turn != nil {
+		if err != nil && s.turn != nil {
 			s.turn.Close()
 		}
 	}()
 	planned, err := h.managerAnswers()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if planned {
-		return v.switchOver(h, s)
+		err = v.switchOver(h, s)
+		return s.turn, err
 	}
 	if err := h.openBackup(s); err != nil {
-		return err
+		return nil, err
 	}
 	if err := v.checkMirror(h, s); err != nil {
-		return err
+		return nil, err
 	}
 	if err := h.checkRoom(s.config); err != nil {
-		return err
+		return nil, err
 	}
 	if v.DryRun {
 		h.c.Printf("would become %s, as of %s, and add this node's own log\n", who(s.identity), stamp(s.Manifest.Created))
-		return h.c.Printf("%s\n", s.files())
+		return nil, h.c.Printf("%s\n", s.files())
 	}
-	if err := v.fence(h, s); err != nil {
-		return err
+	if s.mirror.Ended.IsZero() { // else a run that was killed had the manager hand over
+		if err := v.fence(h, s); err != nil {
+			return nil, err
+		}
+		if err := h.checkQuorum(s.identity.Manager.Addr()); err != nil {
+			return nil, err
+		}
 	}
-	if err := h.checkQuorum(s.identity.Manager.Addr()); err != nil {
-		return err
-	}
-
-	return h.withoutDaemon(func() error { return h.succeed(s) })
+	return nil, h.withoutDaemon(func() error { return h.succeed(s) })
 }
 
-// withoutDaemon replaces the state while no daemon runs. If that fails, this server goes on as a node.
+// withoutDaemon replaces the state while no daemon runs. If that fails, this server goes on as a node. The unit stays
+// enabled: if this run is killed, the server has its daemon again after a reboot.
 func (h *thisServer) withoutDaemon(replace func() error) error {
-	release, err := h.stopDaemon()
-	if err != nil {
-		return err
+	if h.systemd() {
+		if err := systemd.Do(h.c, "stop", unit); err != nil {
+			return err
+		}
 	}
-	err = replace()
-	release.Close()
+	release, err := h.lockDaemon()
+	if err == nil {
+		err = replace()
+		release.Close()
+	}
 	if err != nil && h.systemd() {
 		ctx := context.WithoutCancel(h.c) // also after Ctrl-C
-		again := systemd.Use(ctx, func(bus *systemd.Conn) error { return bus.EnableNow(ctx, unit) })
-		return errors.Join(err, again)
+		return errors.Join(err, systemd.EnableNow(ctx, unit))
 	}
 	return err
 }
@@ -136,6 +150,9 @@ func (h *thisServer) withoutDaemon(replace func() error) error {
 // succeed saves what only this node may have, and replaces its state by that of the manager.
 func (h *thisServer) succeed(s *succession) error {
 	saved := filepath.Join(h.Lib, "node-"+h.c.Now().UTC().Format("20060102T150405Z")+".db")
+	if err := atomicfile.Remove(saved); err != nil { // of a run that was killed in this second
+		return err
+	}
 	if err := h.Store.Snapshot(h.c, saved); err != nil {
 		return err
 	}
@@ -157,7 +174,7 @@ func (h *thisServer) succeed(s *succession) error {
 		return err
 	}
 	if s.turn != nil {
-		if err := h.takeTurn(s.turn); err != nil {
+		if err := h.takeTurn(s); err != nil {
 			return err
 		}
 	}
@@ -269,7 +286,7 @@ const longSilent = 24 * time.Hour
 
 // checkMirror fails if the mirror lacks files, unless that is accepted.
 func (v *promoteVerb) checkMirror(h *thisServer, s *succession) error {
-	if silent := h.c.Now().Sub(s.seen); silent > longSilent && !v.Force {
+	if silent := wait.Since(s.seen, h.c.Now()); silent > longSilent && !v.Force {
 		return fault.Hint(fault.New(fault.Failed, "the manager last answered this server %s; if it worked for longer, later files and changes are missing here", local.Ago(h.c, s.seen)),
 			"see on the other nodes when it last answered: iwx-cluster-setup status\nto go on with what there is: iwx-cluster-setup promote --force")
 	}
@@ -414,8 +431,9 @@ func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) err
 	return store.SaveReport(ctx, o.node, now, o.status, o.attempts)
 }
 
-// complete ends a promotion whose state is in place. Repeating it continues.
-func (v *promoteVerb) complete(h *thisServer) error {
+// complete ends a promotion whose state is in place. Repeating it continues. free has the old manager give up its
+// addresses.
+func (v *promoteVerb) complete(h *thisServer, free func()) error {
 	members, err := h.Store.Members(h.c)
 	if err != nil {
 		return err
@@ -423,7 +441,7 @@ func (v *promoteVerb) complete(h *thisServer) error {
 	own := slices.IndexFunc(members, func(n cluster.Node) bool { return n.MachineID == h.Identity.MachineID })
 	if own < 0 {
 		h.c.Notef("already %s", h.who())
-		return nil
+		return atomicfile.Remove(h.StandbyKey) // a run that was killed may have left it
 	}
 	if v.DryRun {
 		return h.c.Printf("would complete the promotion of this server\n")
@@ -431,50 +449,42 @@ func (v *promoteVerb) complete(h *thisServer) error {
 	if err := h.takeShares(); err != nil {
 		return err
 	}
-	if err := h.awaitQuorum(); err != nil {
-		return err
-	}
-	steps := []step{h.unitStep(unit), h.unitStep(backupTimer)}
-	if setup, err := h.Store.Balancing(h.c); err != nil {
-		return err
-	} else if len(setup.Policies) > 0 {
-		balance := h.unitStep(local.BalanceUnit)
-		_, _ = h.take([]step{balance}) // before clients find the virtual IPs here; an error returns below
-		steps = append(steps, balance)
-	}
-	if _, err := h.take(steps); err != nil {
+	if err := h.serve(free); err != nil {
 		return err
 	}
 	if !h.Queued().Runs() {
 		return fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued does not run, and the other nodes cannot connect"),
 			"%s\nthen: iwx-cluster-setup promote", h.Queued().Hint())
 	}
-
-	// The other nodes have the texts of their entries, and maybe later ones than this server.
-	h.c.Notef("the sites are served from here on; waiting for the other nodes")
-	var waits []string
-	late, err := h.Wait(h.c, v.Timeout, func() (bool, error) {
-		nodes, err := h.Store.Statuses(h.c)
-		waits = nil
-		for i := range nodes {
-			if n := &nodes[i]; n.ID != members[own].ID && (n.NotConnected() || n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head)) {
-				waits = append(waits, n.Name)
-			}
-		}
-		return len(waits) == 0, err
-	})
-	if err != nil {
+	if err := v.awaitNodes(h, members[own].ID); err != nil {
 		return err
-	}
-	if late {
-		h.c.Warnf("not connected within %s: %s; entries for these alone may be lost", cli.Duration(v.Timeout), strings.Join(waits, ", "))
-		h.c.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waits, " "))
 	}
 	if err := h.mergeLogs(members[own].ID); err != nil {
 		return err
 	}
 	h.reportDatabases()
 	return nil
+}
+
+// awaitNodes waits for the other nodes, which have the texts of their entries, and maybe later ones than this server.
+func (v *promoteVerb) awaitNodes(h *thisServer, own string) error {
+	h.c.Notef("the sites are served from here on; waiting for the other nodes")
+	var waits []string
+	late, err := h.Wait(h.c, v.Timeout, func() (bool, error) {
+		nodes, err := h.Store.Statuses(h.c)
+		waits = nil
+		for i := range nodes {
+			if n := &nodes[i]; n.ID != own && (n.NotConnected() || n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head)) {
+				waits = append(waits, n.Name)
+			}
+		}
+		return len(waits) == 0, err
+	})
+	if late {
+		h.c.Warnf("not connected within %s: %s; entries for these alone may be lost", cli.Duration(v.Timeout), strings.Join(waits, ", "))
+		h.c.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waits, " "))
+	}
+	return err
 }
 
 // reportDatabases names the sites whose database was on the lost manager.
@@ -513,16 +523,21 @@ func (h *thisServer) mergeLogs(own string) error {
 	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(key, sealed) }
 	by := "the promotion of " + h.Identity.Name
 	at := h.c.Now().UnixMilli()
-	done, err := h.Store.Recover(h.c, at, by, true, unseal)
+	const rehearse, forGood = true, false
+	done, err := h.Store.Recover(h.c, at, by, rehearse, unseal)
 	if err == nil && done != nil {
 		// Put the settings back first: a later run finds nothing to recover.
 		if err := local.PutSettingsBack(h.c, h.Paths.Config, done.Settings); err != nil {
 			return err
 		}
-		done, err = h.Store.Recover(h.c, at, by, false, unseal)
+		done, err = h.Store.Recover(h.c, at, by, forGood, unseal)
 	}
 	if err != nil {
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
+	}
+	// The mirror is the share from here on. If this server becomes the standby again, it has to copy all files once.
+	if err := standby.Forget(filepath.Join("/", h.Root, h.Config.Standby.Directory)); err != nil {
+		return err
 	}
 	if err := h.Store.EndMembership(h.c, own, cluster.Deleted, by, h.c.Now()); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -114,7 +115,11 @@ func (v *resetVerb) reset(h *thisServer) error {
 		return err
 	}
 	defer release.Close()
+	held := 0
 	if h.Identity != nil {
+		if held, err = mailserver.Hold(h.c, h.Root); err != nil {
+			return err
+		}
 		if err := desired.TakeBack(h.c, h.Server, h.c.Now); err != nil {
 			return fault.Hint(err, "nothing else is undone yet; fix the cause and run it again: iwx-cluster-setup reset")
 		}
@@ -159,6 +164,9 @@ func (v *resetVerb) reset(h *thisServer) error {
 	for _, what := range kept {
 		h.c.Notef("left: %s", what)
 	}
+	if held > 0 {
+		h.c.Notef("left: %s in the queue of Postfix, on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
+	}
 	if running != 0 {
 		h.c.Notef("left: the command of entry %d, which may still be running", running)
 	}
@@ -174,6 +182,11 @@ func (h *thisServer) stopDaemon() (release io.Closer, err error) {
 	if err := h.teardown().EndUnit(h.c, unit); err != nil {
 		return nil, err
 	}
+	return h.lockDaemon()
+}
+
+// lockDaemon keeps the daemon from starting until release is closed. It fails if the daemon runs.
+func (h *thisServer) lockDaemon() (release io.Closer, err error) {
 	if err := atomicfile.MkdirAll(h.Run, 0o700); err != nil {
 		return nil, err
 	}

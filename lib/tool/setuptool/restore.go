@@ -83,37 +83,20 @@ type unpacked struct {
 
 // restore verifies a backup, and then makes this server the manager that it is of.
 func (v *restoreVerb) restore(h *thisServer, file io.Reader, key string) error {
-	// Open the backup in the work directory, and verify what is in it.
-	if err := h.makeWorkDir(); err != nil {
-		return err
-	}
-	opened, err := backup.Open(file, key, h.Work)
+	u, err := v.open(h, file, key)
 	if err != nil {
 		return fmt.Errorf("%s: %w", v.File, err)
 	}
-	u := &unpacked{Opened: opened, keys: pki.Store{Dir: opened.Path(backupKeys)}}
 	defer func() {
 		if u.store != nil {
 			u.store.Close()
 		}
 	}()
-	if err := u.verify(h); err != nil {
-		return fmt.Errorf("%s: %w", v.File, err)
-	}
 	again, err := v.fits(h, u)
 	if err != nil {
 		return err
 	}
-
-	// Make the checks of a manager, with the backup's settings.
-	h.Config = u.config
-	quorum := u.identity.Manager
-	if err := h.readFacts(v.Address.Addr, quorum.Addr()); err != nil {
-		return err
-	}
-	s := h.server(preflight.Manager)
-	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
-	if err := h.require(h.c, s, v.Ignore); err != nil {
+	if err := v.check(h, u); err != nil {
 		return err
 	}
 	if v.DryRun {
@@ -130,34 +113,69 @@ func (v *restoreVerb) restore(h *thisServer, file io.Reader, key string) error {
 			return err
 		}
 	}
-
-	// Replace the state while no daemon runs.
-	release, err := h.stopDaemon()
+	epoch, mailLost, err := h.replaceState(u)
 	if err != nil {
 		return err
 	}
-	defer release.Close()
-	epoch, err := h.prepare(u)
-	if err != nil {
-		return err
-	}
-	mailLost, err := h.noteLostMail(u, filepath.Join("/", h.Root, mailserver.Mailboxes))
-	if err != nil {
-		return err
-	}
-	if err := h.putInPlace(u); err != nil {
-		return err
-	}
-	release.Close()
-	if h.Store, err = state.OpenAt(h.c, h.Paths); err != nil {
-		return err
-	}
-	h.Identity = u.identity
 	if _, err := h.take([]step{h.unitStep(unit), h.unitStep(backupTimer)}); err != nil {
 		return err
 	}
 	h.c.Notef("this server is now %s, as of %s: %s in the queue, and from here on epoch %d",
 		h.who(), stamp(u.Manifest.Created), cli.Count(u.head.Seq, "record", "records"), epoch)
+	return h.printNext(mailLost)
+}
+
+// open opens the backup in the work directory, and verifies what is in it.
+func (v *restoreVerb) open(h *thisServer, file io.Reader, key string) (*unpacked, error) {
+	if err := h.makeWorkDir(); err != nil {
+		return nil, err
+	}
+	opened, err := backup.Open(file, key, h.Work)
+	if err != nil {
+		return nil, err
+	}
+	u := &unpacked{Opened: opened, keys: pki.Store{Dir: opened.Path(backupKeys)}}
+	if err = u.verify(h); err != nil && u.store != nil {
+		u.store.Close()
+	}
+	return u, err
+}
+
+// check makes the checks of a manager, with the backup's settings.
+func (v *restoreVerb) check(h *thisServer, u *unpacked) error {
+	h.Config = u.config
+	quorum := u.identity.Manager
+	if err := h.readFacts(v.Address.Addr, quorum.Addr()); err != nil {
+		return err
+	}
+	s := h.server(preflight.Manager)
+	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
+	return h.require(h.c, s, v.Ignore)
+}
+
+// replaceState replaces the state while no daemon runs. It reports whether this server lacks the mailboxes.
+func (h *thisServer) replaceState(u *unpacked) (epoch uint64, mailLost bool, err error) {
+	release, err := h.stopDaemon()
+	if err != nil {
+		return 0, false, err
+	}
+	defer release.Close()
+	if epoch, err = h.prepare(u); err != nil {
+		return 0, false, err
+	}
+	if mailLost, err = h.noteLostMail(u, filepath.Join("/", h.Root, mailserver.Mailboxes)); err != nil {
+		return 0, false, err
+	}
+	if err := h.putInPlace(u); err != nil {
+		return 0, false, err
+	}
+	h.Store, err = state.OpenAt(h.c, h.Paths)
+	h.Identity = u.identity
+	return epoch, mailLost, err
+}
+
+// printNext prints what is to be done after a restore, and has this server serve the sites whose files are here.
+func (h *thisServer) printNext(mailLost bool) error {
 	if name := h.shortName(); name != h.Identity.Name {
 		h.c.Notef("its name in the cluster stays that of the lost manager, %s, which the zones have", h.Identity.Name)
 	}
@@ -294,39 +312,9 @@ func (v *restoreVerb) fits(h *thisServer, u *unpacked) (again bool, err error) {
 // prepare makes the unpacked state that of this server, in a new epoch. For reset, it
 // notes in it what was noted here before, and what a restore makes.
 func (h *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
-	// Copy the notes of the state that is replaced. The new epoch has to be above its epoch.
-	var floor uint64
-	if h.Store != nil {
-		notes, err := h.Store.Undos(h.c)
-		if err != nil {
-			return 0, err
-		}
-		for _, n := range notes {
-			if err := u.store.RecordUndo(h.c, n.Kind, n.Target, n.At); err != nil {
-				return 0, err
-			}
-		}
-		if h.Identity != nil && !h.IsManager() {
-			saved, err := h.Store.Journal(h.Identity).Load(h.c)
-			if err != nil {
-				return 0, err
-			}
-			floor = saved.Epoch
-		} else if h.Identity != nil {
-			if floor, err = h.Store.Epoch(h.c); err != nil {
-				return 0, err
-			}
-			fence, err := h.Store.Fence(h.c)
-			if err != nil {
-				return 0, err
-			}
-			if fence != nil {
-				floor = max(floor, fence.Epoch)
-			}
-		}
-		if err := h.Store.Close(); err != nil {
-			return 0, err
-		}
+	floor, err := h.leaveState(u)
+	if err != nil {
+		return 0, err
 	}
 	h.Store = u.store
 	id := u.identity
@@ -337,22 +325,68 @@ func (h *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
 	if epoch, err = u.store.RaiseEpoch(h.c, floor, u.reason(), h.c.Now().UnixMilli()); err != nil {
 		return 0, err
 	}
+	return epoch, h.noteFiles(u)
+}
 
-	// Note everything that a restore makes: a run that was killed may have made some of it.
+// leaveState closes this server's present state, if there is one, and copies its notes for reset to the unpacked one. The
+// new epoch has to be above the one that it returns.
+func (h *thisServer) leaveState(u *unpacked) (epoch uint64, err error) {
+	if h.Store == nil {
+		return 0, nil
+	}
+	notes, err := h.Store.Undos(h.c)
+	if err != nil {
+		return 0, err
+	}
+	for _, n := range notes {
+		if err := u.store.RecordUndo(h.c, n.Kind, n.Target, n.At); err != nil {
+			return 0, err
+		}
+	}
+	if h.Identity != nil {
+		if epoch, err = h.lastEpoch(); err != nil {
+			return 0, err
+		}
+	}
+	return epoch, h.Store.Close()
+}
+
+// lastEpoch returns the last epoch that this server knows.
+func (h *thisServer) lastEpoch() (uint64, error) {
+	if !h.IsManager() {
+		saved, err := h.Store.Journal(h.Identity).Load(h.c)
+		if err != nil {
+			return 0, err
+		}
+		return saved.Epoch, nil
+	}
+	epoch, err := h.Store.Epoch(h.c)
+	if err != nil {
+		return 0, err
+	}
+	replaced, err := h.Store.Successor(h.c)
+	if replaced != nil {
+		epoch = max(epoch, replaced.Epoch)
+	}
+	return epoch, err
+}
+
+// noteFiles notes everything that a restore makes: a run that was killed may have made some of it.
+func (h *thisServer) noteFiles(u *unpacked) error {
 	dirs := []string{h.PKI, h.Attempts}
 	if h.HasRoot() {
 		dirs = append(dirs, h.Run) // else the package's
 	}
 	for _, dir := range dirs {
 		if err := h.note(teardown.Directory, dir); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	if _, err := h.take([]step{h.directories()}); err != nil {
-		return 0, err
+		return err
 	}
 	if err := h.makeDir(filepath.Dir(h.Paths.Config), 0o755); err != nil {
-		return 0, err
+		return err
 	}
 	files := []string{h.Paths.Config}
 	for _, f := range u.Manifest.Files {
@@ -362,10 +396,10 @@ func (h *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
 	}
 	for _, path := range files {
 		if err := h.note(teardown.File, path); err != nil {
-			return 0, err
+			return err
 		}
 	}
-	return epoch, nil
+	return nil
 }
 
 // putInPlace moves the files to their places, the state last: with the state, this

@@ -40,6 +40,7 @@ func (h *thisServer) takeShares() error {
 	} else if revision != "" {
 		shares = append(shares, mailserver.Mailboxes)
 	}
+	var mounts []string
 	for _, share := range shares {
 		files := standby.Files(directory, share)
 		if err := os.MkdirAll(files, 0o755); err != nil { // it is missing if the mirror never ran; else its mode stays
@@ -50,13 +51,20 @@ func (h *thisServer) takeShares() error {
 				return err
 			}
 		}
-		take := h.mountMirror
+		take := h.writeMount
 		if h.HasRoot() {
 			take = h.moveMirror
 		}
 		if err := take(files, share); err != nil {
 			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-cluster-setup promote")
 		}
+		mounts = append(mounts, nfs.UnitName(share, "mount"))
+	}
+	if h.HasRoot() || mounts == nil {
+		return nil
+	}
+	if err := systemd.EnableNow(h.c, mounts...); err != nil {
+		return fault.Hint(fmt.Errorf("the files of the sites: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	return nil
 }
@@ -104,8 +112,8 @@ WantedBy=local-fs.target
 `
 }
 
-// mountMirror mounts the mirror of a share in its place, now and at boot.
-func (h *thisServer) mountMirror(files, share string) error {
+// writeMount writes the unit that mounts the mirror of a share in its place.
+func (h *thisServer) writeMount(files, share string) error {
 	name := nfs.UnitName(share, "mount")
 	path := filepath.Join(nfs.UnitDir, name)
 	for kind, target := range map[string]string{teardown.File: path, teardown.Unit: name} {
@@ -113,18 +121,10 @@ func (h *thisServer) mountMirror(files, share string) error {
 			return err
 		}
 	}
-	if err := atomicfile.Write(path, []byte(mirrorUnit(files, share)), 0o644); err != nil {
-		return err
-	}
-	return systemd.Use(h.c, func(bus *systemd.Conn) error {
-		if err := bus.Reload(h.c); err != nil {
-			return err
-		}
-		return bus.EnableNow(h.c, name)
-	})
+	return atomicfile.Write(path, []byte(mirrorUnit(files, share)), 0o644)
 }
 
-// moveMirror does the same below a root directory, where nothing is mounted.
+// moveMirror puts the files there below a root directory, where nothing is mounted.
 func (h *thisServer) moveMirror(files, share string) error {
 	to := filepath.Join(h.Root, share)
 	if entries, err := os.ReadDir(to); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {

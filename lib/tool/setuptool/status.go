@@ -25,6 +25,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // Times of status.
@@ -223,9 +224,9 @@ func (h *thisServer) report(r *report) error {
 		r.backup = list[0].At
 	}
 	if err == nil && h.IsManager() && h.Config.Backup.Keep != 0 {
-		since, what := h.c.Now().Sub(r.backup), "the last backup was made %s ago"
+		since, what := wait.Since(r.backup, h.c.Now()), "the last backup was made %s ago"
 		if r.backup.IsZero() {
-			since, what = h.c.Now().Sub(r.id.SetupAt), "no backup was made since the setup, %s ago"
+			since, what = wait.Since(r.id.SetupAt, h.c.Now()), "no backup was made since the setup, %s ago"
 		}
 		hint := "make one now, and every day from cron: iwx-cluster-setup backup"
 		if h.systemd() {
@@ -310,7 +311,7 @@ func (h *thisServer) reportFiles(r *report) error {
 	}
 	since := "there is none yet"
 	if !last.At.IsZero() {
-		since = "the last one was made " + cli.Age(h.c.Now().Sub(last.At)) + " ago"
+		since = "the last one was made " + local.Ago(h.c, last.At)
 	}
 	switch {
 	case err != nil:
@@ -319,26 +320,27 @@ func (h *thisServer) reportFiles(r *report) error {
 		r.add("snapshot", "in part", cli.Warning, last.Error, "iwx-site snapshot")
 	case !last.FailedAt.IsZero():
 		r.add("snapshot", "failed", cli.Failed, since+": "+last.Error, hint)
-	case h.c.Now().Sub(h.snapshotDue(r, last)) > 0:
+	case h.isSnapshotLate(r, last):
 		r.add("snapshot", "overdue", cli.Warning, since, hint)
 	}
 	return nil
 }
 
-// snapshotDue returns the time after which it is a fault that the last snapshot is no newer.
-func (h *thisServer) snapshotDue(r *report, last state.Snapshot) time.Time {
+// isSnapshotLate reports whether it is a fault that the last snapshot is no newer.
+func (h *thisServer) isSnapshotLate(r *report, last state.Snapshot) bool {
+	now := h.c.Now()
 	switch {
 	case !last.At.IsZero():
-		return last.At.Add(filesLate)
+		return wait.Since(last.At, now) > filesLate
 	case !last.Began.IsZero():
-		return last.Began.Add(firstFiles)
+		return wait.Since(last.Began, now) > firstFiles
 	}
 	// None has begun since the repository was named.
-	named := r.id.SetupAt
-	if info, err := os.Stat(h.Paths.Config); err == nil && info.ModTime().After(named) {
-		named = info.ModTime()
+	named := wait.Since(r.id.SetupAt, now)
+	if info, err := os.Stat(h.Paths.Config); err == nil {
+		named = min(named, wait.Since(info.ModTime(), now))
 	}
-	return named.Add(filesLate)
+	return named > filesLate
 }
 
 // lostFiles says whose files are missing.
@@ -364,12 +366,12 @@ func (h *thisServer) reportManager(r *report) {
 		r.add("changes", "large", cli.Warning, fmt.Sprintf("this manager's state is so large that each node stores up to %s of its changes, more than %s", cli.Size(size), cli.Size(state.MaxKept)),
 			"see that /var/lib/iwx has room on all nodes; put some of the sites or zones on another cluster")
 	}
-	if fence, err := h.Store.Fence(h.c); err == nil && fence != nil {
+	if successor, err := h.Store.Successor(h.c); err == nil && successor != nil {
 		state, severity := "replaced", cli.Failed
-		if fence.Switching() {
+		if successor.Switching() {
 			state, severity = "handing over", cli.Warning
 		}
-		r.add(nodestatus.KindManager, state, severity, fence.String(), fault.HintOf(fence.Err(fault.Failed)))
+		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
 	}
 	if h.Identity.Moving() {
 		missing, err := h.unmoved(h.c)

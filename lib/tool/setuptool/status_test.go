@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/state"
@@ -17,12 +18,15 @@ import (
 // and later while the first one runs.
 func TestSnapshotDue(t *testing.T) {
 	at := func(hour int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(hour) * time.Hour) }
-	h := &thisServer{Server: &local.Server{Paths: host.At(t.TempDir())}}
+	var now time.Time
+	h := &thisServer{c: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }}, Server: &local.Server{Paths: host.At(t.TempDir())}}
 	r := &report{id: cluster.Identity{SetupAt: at(0)}}
 	due := func(what string, last state.Snapshot, want time.Time) {
 		t.Helper()
-		if got := h.snapshotDue(r, last); !got.Equal(want) {
-			t.Errorf("%s: due at %v, not %v", what, got, want)
+		for _, now = range []time.Time{want, want.Add(time.Second)} {
+			if late := h.isSnapshotLate(r, last); late != now.After(want) {
+				t.Errorf("%s, at %v: late is %t, and it is due at %v", what, now, late, want)
+			}
 		}
 	}
 	due("no snapshot", state.Snapshot{}, at(4))
@@ -39,6 +43,9 @@ func TestSnapshotDue(t *testing.T) {
 	due("other settings", state.Snapshot{}, at(14))
 	due("the first one runs", state.Snapshot{Began: at(11)}, at(11+7*24))
 	due("a later one runs", state.Snapshot{At: at(12), Began: at(13)}, at(16))
+	if now = at(20); !h.isSnapshotLate(r, state.Snapshot{At: at(1000)}) {
+		t.Error("the last snapshot was made while the clock was ahead, and is not late")
+	}
 }
 
 // TestHandingOver: while the standby takes over, nobody is told to reset the manager, which still is the only one.
@@ -47,7 +54,7 @@ func TestHandingOver(t *testing.T) {
 	s := r.store(r.manager)
 	epoch, err := s.Epoch(t.Context())
 	if err == nil {
-		err = s.SaveFence(t.Context(), cluster.Fence{Own: epoch, Epoch: epoch, Node: "web1", At: time.Now()})
+		err = s.SaveSuccessor(t.Context(), cluster.Successor{Own: epoch, Epoch: epoch, Node: "web1", At: time.Now()})
 	}
 	if err != nil {
 		t.Fatal(err)

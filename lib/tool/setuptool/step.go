@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
@@ -126,28 +127,24 @@ func (h *thisServer) configStep() step {
 	}
 }
 
-// unitStep starts a unit now and at every boot. Without systemd, and with a root directory of its
+// unitStep starts units now and at every boot. Without systemd, and with a root directory of its
 // own, it does nothing.
-func (h *thisServer) unitStep(unit string) step {
+func (h *thisServer) unitStep(units ...string) step {
 	return step{
-		what: "enable and start " + unit,
+		what: "enable and start " + strings.Join(units, " and "),
 		done: func() (bool, error) {
 			if !h.systemd() {
 				return true, nil
 			}
-			active := false
-			err := systemd.Use(h.c, func(bus *systemd.Conn) error {
-				word, err := bus.ActiveState(h.c, unit)
-				active = word == "active"
-				return err
-			})
-			return active, err
+			return systemd.IsActive(h.c, units...)
 		},
 		do: func() error {
-			if err := h.note(teardown.Unit, unit); err != nil {
-				return err
+			for _, unit := range units {
+				if err := h.note(teardown.Unit, unit); err != nil {
+					return err
+				}
 			}
-			err := systemd.Use(h.c, func(bus *systemd.Conn) error { return bus.EnableNow(h.c, unit) })
+			err := systemd.EnableNow(h.c, units...)
 			if err != nil && fault.HintOf(err) == "" {
 				err = fault.Hint(err, "everything else is done; fix the cause and run this again")
 			}

@@ -3,6 +3,7 @@ package setuptool
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,11 +12,13 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/lb/vip"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
@@ -42,84 +45,45 @@ func (h *thisServer) managerAnswers() (bool, error) {
 	return err == nil, nil
 }
 
-// switchOver takes over from a manager that answers. Until takeTurn, that goes on if anything fails here.
+// handover is the standby's side of a planned switch. Until the manager has ended its role, it goes on if anything fails here.
+type handover struct {
+	*thisServer
+	s         *succession
+	client    *api.Client
+	recipient string // the public half of this server's key
+}
+
+// switchOver takes over from a manager that answers.
 func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
-	if v.Fenced {
-		return fault.Hint(fault.New(fault.Failed, "the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", h.Identity.Manager),
-			"to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff")
-	}
-	if len(s.spec.Shares) > 0 && s.mirror.Whole.IsZero() && !v.Force {
-		return fault.Hint(fault.New(fault.Failed, "this server has not copied all files of the sites once, which can take hours"),
-			"see whether it has, on the manager: iwx-node show %s\nto copy them now, while this server gets no commands: iwx-cluster-setup promote --force", h.Identity.Name)
-	}
-	config, err := conf.Load(h.c, h.Paths.Config)
-	if err == nil {
-		err = h.checkRoom(config)
-	}
-	if err == nil {
-		err = h.checkNetwork()
-	}
-	if err != nil {
+	if err := v.maySwitch(h, s); err != nil {
 		return err
 	}
 	if v.DryRun {
 		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files())
 	}
-	return h.withoutDaemon(func() error { // it would copy files too
-		client, err := h.ManagerClient(h.c, nil, h.c.Now)
-		if err != nil {
+	client, err := h.ManagerClient(h.c, nil, h.c.Now)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	recipient, err := standby.Key(h.StandbyKey).Recipient()
+	if err != nil {
+		return err
+	}
+	o := &handover{h, s, client, recipient}
+	copies, err := o.lockMirror()
+	if err != nil {
+		return err
+	}
+	defer copies.Close()
+	if err := o.copyMost(); err != nil {
+		return err
+	}
+	return h.withoutDaemon(func() error {
+		if err := o.stopManager(); err != nil {
 			return err
 		}
-		defer client.Close()
-		recipient, err := standby.Key(h.StandbyKey).Recipient()
-		if err != nil {
-			return err
-		}
-		copier := &standby.Mirror{Now: h.c.Now, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-			return client.Mirror(ctx, recipient, share, full)
-		}}
-		mirror := func(what string) error {
-			defer h.c.Slow(what)()
-			if s.mirror, err = copier.Run(h.c, s.spec); err != nil {
-				err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+s.spec.Directory))
-			}
-			return err
-		}
-
-		// Copy the files while the manager serves them, and again what has changed when it does not. The first run may
-		// have had much to copy; the next one shows how long visitors would wait.
-		var took time.Duration
-		for range 2 {
-			began := h.c.Now()
-			if err := mirror("copy the files of the sites"); err != nil {
-				return err
-			}
-			if took = h.c.Now().Sub(began); took <= longCopy {
-				break
-			}
-		}
-		if took > longCopy {
-			return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: to copy only what has changed took %s, more than %s; the manager goes on", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
-				"when fewer files change and the servers have less to do: iwx-cluster-setup promote")
-		}
-		h.c.Notef("the manager hands over; visitors wait")
-		began := h.c.Now()
-		conn, err := client.Switch(h.c, recipient)
-		if err != nil {
-			return err
-		}
-		name := h.shelf().Path(h.shelf().Name(began)) // if this run is killed later, the next one begins with it
-		if s.turn, err = h.lastBackup(conn, name); err != nil {
-			conn.Close()
-			return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+h.Backups+"\nthen: iwx-cluster-setup promote"))
-		}
-		if err := mirror("copy the last files"); err != nil {
-			return err
-		}
-		if err := h.makeWorkDir(); err != nil {
-			return err
-		}
-		if s.unpacked, err = h.unpack(name, s.key); err != nil {
+		if err := o.copy("copy the last files"); err != nil {
 			return err
 		}
 		if s.config.Storage.Server == "" {
@@ -129,6 +93,88 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 		}
 		return h.succeed(s)
 	})
+}
+
+// maySwitch fails if this server cannot become the manager, or if visitors would wait for hours.
+func (v *promoteVerb) maySwitch(h *thisServer, s *succession) error {
+	if v.Fenced {
+		return fault.Hint(fault.New(fault.Failed, "the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", h.Identity.Manager),
+			"to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff")
+	}
+	if len(s.spec.Shares) > 0 && s.mirror.Whole.IsZero() && !v.Force {
+		return fault.Hint(fault.New(fault.Failed, "this server has not copied all files of the sites once, which can take hours"),
+			"see whether it has, on the manager: iwx-node show %s\nto copy them now, and to go on then: iwx-cluster-setup promote --force", h.Identity.Name)
+	}
+	config, err := conf.Load(h.c, h.Paths.Config)
+	if err != nil {
+		return err
+	}
+	if err := h.checkRoom(config); err != nil {
+		return err
+	}
+	return h.checkNetwork()
+}
+
+// lockMirror waits until the daemon does not copy, and keeps it from that. The daemon does all else: without it, the
+// manager would report this server as unreachable.
+func (o *handover) lockMirror() (copies io.Closer, err error) {
+	defer o.c.Slow("wait until the daemon has copied the files of the sites")()
+	err = wait.Until(o.c, wait.Every(time.Second), func() (bool, error) {
+		copies, err = standby.Lock(o.s.spec.Directory)
+		if errors.Is(err, flock.ErrTaken) {
+			return false, nil
+		}
+		return true, err
+	})
+	return copies, err
+}
+
+// copy brings the mirror up to date.
+func (o *handover) copy(what string) (err error) {
+	defer o.c.Slow(what)()
+	mirror := &standby.Mirror{Now: o.c.Now, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return o.client.Mirror(ctx, o.recipient, share, full)
+	}}
+	if o.s.mirror, err = mirror.Run(o.c, o.s.spec); err != nil {
+		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+o.s.spec.Directory))
+	}
+	return err
+}
+
+// copyMost copies the files while the manager serves them. The first run may have much to copy; the next one shows how
+// long visitors would wait.
+func (o *handover) copyMost() error {
+	var took time.Duration
+	for range 2 {
+		began := o.c.Now()
+		if err := o.copy("copy the files of the sites"); err != nil {
+			return err
+		}
+		if took = o.c.Now().Sub(began); took <= longCopy {
+			return nil
+		}
+	}
+	return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: to copy only what has changed took %s, more than %s; the manager goes on", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
+		"when fewer files change and the servers have less to do: iwx-cluster-setup promote")
+}
+
+// stopManager has the manager serve nothing, and opens its last backup.
+func (o *handover) stopManager() error {
+	o.c.Notef("the manager hands over; visitors wait")
+	name := o.shelf().Path(o.shelf().Name(o.c.Now())) // if this run is killed later, the next one begins with it
+	conn, err := o.client.Switch(o.c, o.recipient)
+	if err != nil {
+		return err
+	}
+	if o.s.turn, err = o.lastBackup(conn, name); err != nil {
+		conn.Close()
+		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+o.Backups+"\nthen: iwx-cluster-setup promote"))
+	}
+	if err := o.makeWorkDir(); err != nil {
+		return err
+	}
+	o.s.unpacked, err = o.unpack(name, o.s.key)
+	return err
 }
 
 // checkNetwork fails if this server cannot have the quorum IP, which the manager still has.
@@ -164,29 +210,13 @@ func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (turn *sta
 	return turn, os.Rename(file.Name(), name)
 }
 
-// takeTurn ends the role of the manager.
-func (h *thisServer) takeTurn(turn *standby.Turn) error {
-	defer turn.Close()
-	if err := turn.Take(); err != nil {
+// takeTurn ends the role of the manager, and notes that for the next run, if this one is killed.
+func (h *thisServer) takeTurn(s *succession) error {
+	if err := s.turn.Take(); err != nil {
 		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", h.Identity.Manager, err),
 			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
 	}
+	s.mirror.Ended = h.c.Now()
+	_ = s.mirror.Write(s.spec.Directory) // without it, the next run asks whether the manager is off
 	return nil
-}
-
-// freeLimit is how long an old manager may take to give up the quorum IP.
-const freeLimit = 30 * time.Second
-
-// awaitQuorum waits until no other host has the quorum IP.
-func (h *thisServer) awaitQuorum() error {
-	defer h.c.Slow("wait until no other server has the quorum IP")()
-	for end := h.c.Now().Add(freeLimit); ; {
-		err := h.checkQuorum(h.Identity.Manager.Addr())
-		if err == nil || h.c.Now().After(end) {
-			return err
-		}
-		if err := wait.Sleep(h.c, time.Second); err != nil {
-			return err
-		}
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
+	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -36,16 +37,16 @@ type siteJob struct {
 
 // Run lists the jobs.
 func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
-	sites, err := server.Store.Sites(c)
+	rows, err := server.Store.Sites(c)
 	if err != nil {
 		return err
 	}
 	if v.Domain != "" {
-		one, err := find(c, server, v.Domain)
+		one, err := sites.Find(c, server, v.Domain)
 		if err != nil {
 			return err
 		}
-		sites = append(sites[:0], *one)
+		rows = append(rows[:0], *one)
 	}
 	members, err := server.Store.Members(c)
 	if err != nil {
@@ -58,8 +59,8 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	runs := names[job.ReadLease(server.JobServer).Server]
 
 	var jobs []siteJob
-	for i := range sites {
-		s := &sites[i]
+	for i := range rows {
+		s := &rows[i]
 		if s.Crontab == "" || s.Gone {
 			continue
 		}
@@ -96,7 +97,7 @@ type cronSetVerb struct {
 
 // Run gives the site the crontab. An invalid crontab changes nothing.
 func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
-	if _, err := find(c, server, v.Domain); err != nil { // before the file: the two may have changed places
+	if _, err := sites.Find(c, server, v.Domain); err != nil { // before the file: the two may have changed places
 		return err
 	}
 	text, name, err := c.ReadInput(v.File, crontab.MaxSize)
@@ -119,7 +120,7 @@ type cronShowVerb struct {
 
 // Run prints the crontab as it was given.
 func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
-	row, err := find(c, server, v.Domain)
+	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
@@ -142,11 +143,11 @@ func (v *cronDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 // setCrontab changes the crontab of a site, and nothing else: its virtual host stays as it is, also
 // if the template has changed.
 func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w await.Flags) error {
-	m, err := lockSites(c, server, name)
+	m, err := sites.Lock(c, server, name)
 	if err != nil {
 		return err
 	}
-	row, err := find(c, server, name)
+	row, err := sites.Find(c, server, name)
 	if err != nil {
 		return err
 	}
@@ -159,7 +160,7 @@ func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w
 	}
 	spec := row.Spec
 	spec.Crontab = text
-	ch := &change{}
+	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	return m.carryOut(c, ch, done+" "+row.Domain, w)
+	return carryOut(c, m, ch, done+" "+row.Domain, w)
 }

@@ -7,7 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/site"
+	"iwx/lib/sites"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
@@ -23,14 +23,14 @@ type deleteVerb struct {
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one
 // finishes it.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
-	m, err := lockSites(c, server, v.Domains...)
+	m, err := sites.Lock(c, server, v.Domains...)
 	if err != nil {
 		return err
 	}
 	var rows []state.SiteRow
 	chosen := map[string]bool{}
 	for _, name := range v.Domains {
-		row, err := find(c, server, name)
+		row, err := sites.Find(c, server, name)
 		if err != nil {
 			return err
 		}
@@ -39,38 +39,21 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		chosen[row.Domain] = true
 	}
-	what, homes := cli.Count(len(rows), "site", "sites"), ", and keep the home"
+	what, homes := cli.Count(len(rows), "site", "sites"), "the homes"
 	if len(rows) == 1 {
-		what = "site " + rows[0].Domain
+		what, homes = "site "+rows[0].Domain, "the home"
 	}
+	keep, kept := ", and keep "+homes, ", and kept "+homes
 	if v.Purge {
-		homes = " and the home"
+		keep, kept = " and "+homes, " and "+homes
 	}
-	if err := c.Confirm(v.Yes.Yes, "delete %s%s?", what, homes); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "delete %s%s?", what, keep); err != nil {
 		return err
 	}
 
-	// Queue the deletion for the nodes, unless it is queued already.
-	ch := state.SiteChange{Purge: v.Purge}
-	last := uint64(0)
-	for i := range rows {
-		row := &rows[i]
-		if !row.Gone || row.Purge != v.Purge {
-			row.Gone, row.Purge = true, v.Purge
-			ch.Specs = append(ch.Specs, row.Spec)
-		}
-		last = max(last, row.Seq)
-	}
-	if len(ch.Specs) > 0 {
-		if ch.Drafts, err = m.drafts(c, site.Order{Specs: ch.Specs}, baseline()); err != nil {
-			return err
-		}
-		op, err := m.Store.ChangeSites(c, &ch)
-		if err != nil {
-			return err
-		}
-		last = op.Seq
-		m.Poke()
+	last, err := m.Delete(c, rows, v.Purge)
+	if err != nil {
+		return err
 	}
 	nodes, err := m.Store.Unsettled(c, last)
 	if err != nil {
@@ -78,14 +61,14 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	if len(nodes) > 0 {
 		m.WarnIdle(c, "no node deletes anything until it does")
-		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, last, baseline()); err != nil {
+		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, last, sites.Baseline()); err != nil {
 			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site is kept here until the nodes have let go; iwx-queued deletes it within an hour after that")
 		}
 	}
 
-	if err := m.remove(c, rows); err != nil {
+	if err := m.Remove(c, rows); err != nil {
 		return err
 	}
-	c.Notef("deleted %s%s", what, homes)
+	c.Notef("deleted %s%s", what, kept)
 	return nil
 }

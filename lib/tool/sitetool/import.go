@@ -10,7 +10,9 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site"
-	"iwx/lib/site/webconf"
+	"iwx/lib/sites"
+	"iwx/lib/sites/imports"
+	"iwx/lib/sites/survey"
 	"iwx/lib/sys/fault"
 )
 
@@ -27,16 +29,6 @@ type importVerb struct {
 	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"What is served under these names; without any, all."`
 }
 
-// importer plans which virtual hosts that iwx has not made become sites.
-type importer struct {
-	m        *manager
-	c        *cli.Context
-	verb     *importVerb
-	existing *webconf.Served
-	all      []*candidate
-	chosen   []*candidate // those that were named, or all
-}
-
 // Run shows the plan, asks, and makes sites of the virtual hosts that can become sites.
 func (v *importVerb) Run(c *cli.Context) error {
 	var domains []string
@@ -51,179 +43,172 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := lockSites(c, server)
+	m, err := sites.Lock(c, server)
 	if err != nil {
 		return err
 	}
-	if err := m.checkShare(c); err != nil {
+	if err := sites.CheckShare(c, server); err != nil {
 		return err
 	}
-	if m.web == nil {
+	if m.Web == nil {
 		return fault.New(fault.Usage, `there are no virtual hosts to take over: site.web_server is "none"`)
 	}
-	existing, err := m.web.Existing()
+	i, err := imports.New(c, m, domains, imports.Options{Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
 	if err != nil {
 		return err
 	}
-
-	i := &importer{m: m, c: c, verb: v, existing: existing}
-	if err := i.choose(domains); err != nil {
-		return err
-	}
-	ch, err := i.plan()
-	if err := cmp.Or(err, i.show(ch)); err != nil || v.DryRun { // an error comes after the plan
+	ch, err := i.Plan()
+	if err := cmp.Or(err, v.show(c, m, i, ch)); err != nil || v.DryRun { // an error comes after the plan
 		return err
 	}
 
 	// Take over everything that was named, or nothing.
-	var wrong errorList
-	for _, o := range i.chosen {
-		if o.stays() && len(v.Domains) > 0 {
-			wrong.add(fault.Hint(fault.New(fault.Failed, "%s stays: %s", o.subject(), o.why()[0]), "%s", strings.Join(o.advice(), "\n")))
+	var wrong fault.List
+	for _, o := range i.Chosen {
+		if o.Stays() && len(v.Domains) > 0 {
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s stays: %s", o.Subject(), o.Why()[0]), "%s", strings.Join(o.Advice(), "\n")))
 		}
 	}
-	if err := wrong.join(); err != nil || ch == nil {
+	if err := wrong.Join(); err != nil || ch == nil {
 		return err
 	}
 	what := cli.Count(len(ch.Specs), "virtual host", "virtual hosts")
-	if slices.ContainsFunc(i.chosen, func(o *candidate) bool { return !o.stays() && len(o.differences) > 0 }) {
+	if slices.ContainsFunc(i.Chosen, func(o *imports.Candidate) bool { return !o.Stays() && len(o.Differences) > 0 }) {
 		what += " with these changes"
 	}
 	if err := c.Confirm(v.Yes.Yes, "take over %s?", what); err != nil {
 		return err
 	}
-	return m.carryOut(c, ch, "took over "+describe(ch.Specs), v.Flags)
-}
-
-// choose makes a candidate of each virtual host, and chooses those that serve the domains; all without domains.
-func (i *importer) choose(domains []string) error {
-	for _, f := range i.existing.Found {
-		i.all = append(i.all, &candidate{Found: f})
-	}
-	if len(domains) == 0 {
-		i.chosen = i.all
-	}
-	for _, domain := range domains {
-		n := slices.IndexFunc(i.all, func(o *candidate) bool {
-			return slices.ContainsFunc(o.Names, func(name string) bool {
-				parsed, err := site.ParseDomain(name)
-				return err == nil && parsed == domain
-			})
-		})
-		if by := i.existing.Serving(domain); n < 0 && by != nil { // by a pattern
-			for found := range i.existing.Found {
-				if &i.existing.Found[found] == by {
-					n = found
-				}
-			}
-		}
-		if n < 0 {
-			return fault.Hint(fault.New(fault.Failed, "no virtual host of %s here is for %s", i.m.webName, domain), "iwx-site import --dry-run shows which there are")
-		}
-		if !slices.Contains(i.chosen, i.all[n]) {
-			i.chosen = append(i.chosen, i.all[n])
-		}
-	}
-	return nil
+	return carryOut(c, m, ch, "took over "+describe(ch.Specs), v.Flags)
 }
 
 // show prints the plan; ch is nil if no virtual host can be taken over.
-func (i *importer) show(ch *change) error {
-	out := i.verb.Output
+func (v *importVerb) show(c *cli.Context, m *sites.Manager, i *imports.Importer, ch *sites.Change) error {
+	out := v.Output
 	people := out.Human() && out.Columns == nil
-	if people && len(i.chosen) == 0 {
-		i.c.Notef("%s has no virtual hosts but those of sites", i.m.webName)
+	if people && len(i.Chosen) == 0 {
+		c.Notef("%s has no virtual hosts but those of sites", m.Web.Name)
 		return nil
 	}
 	if people {
 		stay := 0
-		for _, o := range i.chosen {
-			if o.stays() {
+		for _, o := range i.Chosen {
+			if o.Stays() {
 				stay++
 			}
 		}
-		i.c.Printf("%s: %d to take over, %d to stay\n", cli.Count(len(i.chosen), "virtual host", "virtual hosts"), len(i.chosen)-stay, stay)
+		c.Printf("%s: %d to take over, %d to stay\n", cli.Count(len(i.Chosen), "virtual host", "virtual hosts"), len(i.Chosen)-stay, stay)
 	}
-	if err := i.table().Write(i.c, out, i.chosen); err != nil || !people {
+	if err := importTable(m.Root).Write(c, out, i.Chosen); err != nil || !people {
 		return err
 	}
 
-	if err := i.showDifferences(); err != nil {
+	if err := showDifferences(c, i.Chosen); err != nil {
 		return err
 	}
 
 	// Explain the plan.
 	var lines, hints []string
-	for _, o := range i.chosen {
-		for _, text := range o.why() {
-			lines = append(lines, fmt.Sprintf("%s stays: %s", o.subject(), text))
+	for _, o := range i.Chosen {
+		for _, text := range o.Why() {
+			lines = append(lines, fmt.Sprintf("%s stays: %s", o.Subject(), text))
 		}
-		if !o.stays() && o.from != "" {
+		if !o.Stays() && o.From != "" {
 			const most = 3
 			note := func(format string, args ...any) {
-				lines = append(lines, o.subject()+": "+fmt.Sprintf(format, args...))
+				lines = append(lines, o.Subject()+": "+fmt.Sprintf(format, args...))
 			}
-			if s := o.site; s.PHP != "" {
+			if s := o.Site; s.PHP != "" {
 				note("PHP-FPM %s runs its programs, as user %s and with the settings of new sites", s.PHP, s.User)
 			}
-			if s := o.site; o.formerUser != nil && o.formerUser.Home != s.Home {
-				note("the home of user %s becomes %s; other files in %s stay there", s.User, s.Home, o.formerUser.Home)
+			if s := o.Site; o.FormerUser != nil && o.FormerUser.Home != s.Home {
+				note("the home of user %s becomes %s; other files in %s stay there", s.User, s.Home, o.FormerUser.Home)
 			}
-			if list := o.content.LeftOut; len(list) > 0 {
+			if list := o.Content.LeftOut; len(list) > 0 {
 				note("sockets and devices are left out: %s", cli.Some(list, most))
 			}
-			if list := o.content.Outside; len(list) > 0 {
+			if list := o.Content.Outside; len(list) > 0 {
 				note("links that lead out of the document root stay as they are: %s", cli.Some(list, most))
 			}
-			if rules := ignored(i.specOf(o, ch), o.content.Settings); rules != nil {
-				what, _ := notClosed(o.name(), rules)
+			if rules := survey.Ignored(specOf(ch, o.Site.Domain), o.Content.Settings); rules != nil {
+				what, _ := survey.NotClosed(o.Name(), rules)
 				note("%s", what)
 			}
-			if o.content.Links && o.mounted {
+			if o.Content.Links && o.Mounted {
 				note("there are links in the document root, which the web server will not follow")
 			}
 		}
-		for _, hint := range o.advice() {
+		for _, hint := range o.Advice() {
 			if !slices.Contains(hints, hint) {
 				hints = append(hints, hint)
 			}
 		}
 	}
 	if ch != nil {
-		lines = append(lines, desired.Captured(i.c, i.m.Root, i.m.web, i.existing, ch.Specs)...)
+		lines = append(lines, desired.Captured(c, m.Root, m.Web, i.Existing, ch.Specs)...)
 	}
 	for _, line := range lines {
-		if err := i.c.Printf("%s\n", line); err != nil {
+		if err := c.Printf("%s\n", line); err != nil {
 			return err
 		}
 	}
 	for _, hint := range hints {
-		i.c.Hint(hint)
+		c.Hint(hint)
 	}
 	return nil
 }
 
-// specOf returns the planned site of a virtual host.
-func (i *importer) specOf(o *candidate, ch *change) *site.Spec {
-	n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == o.site.Domain })
+// showDifferences prints the answers that change.
+func showDifferences(c *cli.Context, chosen []*imports.Candidate) error {
+	changed := false
+	for _, o := range chosen {
+		if len(o.Differences) == 0 {
+			continue
+		}
+		if err := c.Printf("\n%s would answer differently:\n", o.Subject()); err != nil {
+			return err
+		}
+		const most = 20
+		shown := o.Differences[:min(most, len(o.Differences))]
+		if err := (cli.Table[imports.Difference]{Singular: "answer", Plural: "answers", Columns: []cli.Column[imports.Difference]{
+			{Name: "path", Value: func(d imports.Difference) any { return d.Path }, Fold: true},
+			{Name: "before", Value: func(d imports.Difference) any { return d.Before }},
+			{Name: "after", Value: func(d imports.Difference) any { return d.After }},
+		}}).Write(c, cli.Output{}, shown); err != nil {
+			return err
+		}
+		if more := len(o.Differences) - len(shown); more > 0 {
+			c.Printf("and %d more: iwx-site import --dry-run --json %s\n", more, o.Name())
+		}
+		changed = true
+	}
+	if changed {
+		return c.Printf("\n")
+	}
+	return nil
+}
+
+// specOf returns the planned site with that domain.
+func specOf(ch *sites.Change, domain string) *site.Spec {
+	n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == domain })
 	return &ch.Specs[n]
 }
 
-// table returns the columns of a virtual host that can become a site.
-func (i *importer) table() cli.Table[*candidate] {
-	type row = *candidate
-	below := func(path string) string { return strings.TrimPrefix(path, i.m.Root) } // as on the server itself
+// importTable returns the columns of a virtual host that can become a site.
+func importTable(root string) cli.Table[*imports.Candidate] {
+	type row = *imports.Candidate
+	below := func(path string) string { return strings.TrimPrefix(path, root) } // as on the server itself
 	mark := func(o row) cli.Mark {
-		if o.stays() {
+		if o.Stays() {
 			return cli.Mark{Text: "stays", Level: cli.Warn}
 		}
 		return cli.Mark{Text: "take over", Level: cli.Good}
 	}
 	future := func(o row) site.Site { // empty if it stays
-		if o.stays() || o.site == nil {
+		if o.Stays() || o.Site == nil {
 			return site.Site{}
 		}
-		return *o.site
+		return *o.Site
 	}
 	uid := func(o row) any {
 		if uid := future(o).UID; uid != 0 {
@@ -232,10 +217,10 @@ func (i *importer) table() cli.Table[*candidate] {
 		return nil
 	}
 	size := func(o row) any {
-		if o.content == nil {
+		if o.Content == nil {
 			return nil
 		}
-		return cli.Bytes(o.content.Bytes)
+		return cli.Bytes(o.Content.Bytes)
 	}
 	files := func(o row) any {
 		list := make([]string, len(o.Files))
@@ -245,9 +230,9 @@ func (i *importer) table() cli.Table[*candidate] {
 		return list
 	}
 	return cli.Table[row]{Singular: "vhost", Plural: "vhosts", Columns: []cli.Column[row]{
-		{Name: "domain", Value: func(o row) any { return o.name() }},
+		{Name: "domain", Value: func(o row) any { return o.Name() }},
 		{Name: "state", Value: func(o row) any { return mark(o) }},
-		{Name: "owner", Value: func(o row) any { return o.owner }},
+		{Name: "owner", Value: func(o row) any { return o.Owner }},
 		{Name: "user", Value: func(o row) any { return future(o).User }},
 		{Name: "uid", Head: "UID", Value: uid, Detail: true},
 		{Name: "aliases", Value: func(o row) any { return o.Names[min(1, len(o.Names)):] }, Rare: true, Cut: true},
@@ -256,7 +241,7 @@ func (i *importer) table() cli.Table[*candidate] {
 		{Name: "certificate", Value: func(o row) any { return below(o.Certificate) }, Rare: true, Cut: true},
 		{Name: "files", Value: files, Cut: true},
 		{Name: "home", Value: func(o row) any { return future(o).Home }, Detail: true},
-		{Name: "changes", Value: func(o row) any { return append(differences{}, o.differences...) }, Detail: true},
-		{Name: "why", Value: func(o row) any { return cli.Block{Text: cli.Text(strings.Join(o.why(), "; ")), Value: o.why()} }, Detail: true},
+		{Name: "changes", Value: func(o row) any { return append(imports.Differences{}, o.Differences...) }, Detail: true},
+		{Name: "why", Value: func(o row) any { return cli.Block{Text: cli.Text(strings.Join(o.Why(), "; ")), Value: o.Why()} }, Detail: true},
 	}}
 }

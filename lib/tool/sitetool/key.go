@@ -11,6 +11,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site"
+	"iwx/lib/sites"
+	"iwx/lib/sites/plan"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -29,7 +31,7 @@ type keyAddVerb struct {
 
 // Run adds the keys to the site.
 func (v *keyAddVerb) Run(c *cli.Context, server *local.Server) error {
-	if _, err := find(c, server, v.Domain); err != nil { // before the file: the two may have changed places
+	if _, err := sites.Find(c, server, v.Domain); err != nil { // before the file: the two may have changed places
 		return err
 	}
 	const most = 1 << 20 // bytes
@@ -51,7 +53,7 @@ func (v *keyAddVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan, s *site.Site) error {
+	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		list := keysOf(s)
 		s.Keys = slices.Clone(s.Keys)
 		for _, key := range keys {
@@ -96,7 +98,7 @@ func readKeys(ctx context.Context, name, text string) (keys []site.Key, err erro
 		goes = true
 	}
 
-	var wrong errorList
+	var wrong fault.List
 	known := map[string]bool{}
 	for _, e := range entries {
 		key, err := site.ParseKey(e.text)
@@ -104,16 +106,16 @@ func readKeys(ctx context.Context, name, text string) (keys []site.Key, err erro
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case err != nil:
-			wrong.add(fault.New(0, "%s:%d: %w", name, e.line, err))
+			wrong.Add(fault.New(0, "%s:%d: %w", name, e.line, err))
 		case !known[key.Fingerprint]:
 			known[key.Fingerprint] = true
 			keys = append(keys, key)
 		}
 	}
 	if len(keys) > site.MaxKeys {
-		wrong.add(fault.New(fault.Usage, "%s has %d keys, and a site can have %d", name, len(keys), site.MaxKeys))
+		wrong.Add(fault.New(fault.Usage, "%s has %d keys, and a site can have %d", name, len(keys), site.MaxKeys))
 	}
-	return keys, wrong.join()
+	return keys, wrong.Join()
 }
 
 // continueKey appends the next line to a key that is broken before or within its data, or before its
@@ -153,7 +155,7 @@ type keyListVerb struct {
 
 // Run lists the keys of a site.
 func (v *keyListVerb) Run(c *cli.Context, server *local.Server) error {
-	row, err := find(c, server, v.Domain)
+	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
@@ -174,7 +176,7 @@ type keyDeleteVerb struct {
 
 // Run deletes keys of the site.
 func (v *keyDeleteVerb) Run(c *cli.Context, server *local.Server) error {
-	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan, s *site.Site) error {
+	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		list := keysOf(s)
 		for _, name := range v.Key {
 			is := func(k site.Key) bool { return k.Fingerprint == name || k.Comment == name }

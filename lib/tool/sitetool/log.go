@@ -8,6 +8,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/site/weblog"
+	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 )
 
@@ -25,7 +26,7 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Lines < 0 || v.Lines > weblog.MaxLines {
 		return fault.New(fault.Usage, "-n %d is out of range 0..%d", v.Lines, weblog.MaxLines)
 	}
-	row, err := find(c, server, v.Domain)
+	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
 		return err
 	}

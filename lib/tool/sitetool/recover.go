@@ -1,28 +1,14 @@
 package sitetool
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/local/history"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/queue"
-	"iwx/lib/site"
-	"iwx/lib/site/account"
+	"iwx/lib/sites"
+	"iwx/lib/sites/recovery"
 	"iwx/lib/state"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
 
@@ -35,18 +21,6 @@ type recoverVerb struct {
 	To       string `placeholder:"DIR" help:"The new name of what is brought back."`
 	DryRun   bool   `help:"Print what would be brought back, and do nothing."`
 	Domain   string `arg:"" optional:"" complete:"site" help:"The site."`
-}
-
-// recovery brings files back from the snapshots.
-type recovery struct {
-	*local.Server
-	c          *cli.Context
-	homes      account.Homes
-	repository *history.Repository
-	snapshots  []history.Snapshot // that can be used, the newest first
-	has        int                // place in snapshots of the one that had the last path
-	before     string             // " before TIME", or ""
-	dryRun     bool
 }
 
 // Run brings back the files of a site, or of all sites that have lost theirs.
@@ -70,7 +44,6 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 	}
-	r := &recovery{Server: server, c: c, homes: account.Homes{Root: server.Root}, dryRun: v.DryRun}
 	var until time.Time
 	switch {
 	case v.At != "":
@@ -82,361 +55,21 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 	}
+	r := recovery.New(c, server, v.DryRun)
 	switch {
 	case v.All:
-		return r.all(until)
+		return r.All(until)
 	case v.Database:
-		return r.database(&row.Site, until)
+		return r.Database(&row.Site, until)
+	case v.Mail:
+		return r.Mail(until)
 	}
-	if err := r.open(until); err != nil {
-		return err
-	}
-	if v.Mail {
-		return r.mail()
-	}
-	what, err := pathIn(server, &row.Site, v.Path)
-	if err != nil {
-		return err
-	}
-	return r.one(&row.Site, what, v.To)
+	return r.Files(&row.Site, v.Path, v.To, until)
 }
 
-// open finds the snapshots, up to a time if that is not zero.
-func (r *recovery) open(until time.Time) (err error) {
-	if r.repository, err = history.Open(r.c, r.Server); err != nil {
-		return err
-	}
-	defer r.c.Slow("read " + r.repository.Location)()
-	if r.snapshots, err = r.repository.Snapshots(r.c); err != nil {
-		return err
-	}
-	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has no snapshots yet", r.repository.Location), "make one: iwx-site snapshot")
-	}
-	if until.IsZero() {
-		return nil
-	}
-	oldest := r.snapshots[len(r.snapshots)-1]
-	r.before = " before " + shown(until)
-	r.snapshots = slices.DeleteFunc(r.snapshots, func(s history.Snapshot) bool { return s.Time.After(until) })
-	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "there is no snapshot%s: the oldest is of %s", r.before, shown(oldest.Time)), "iwx-site recover --at '%s'", shown(oldest.Time))
-	}
-	return nil
-}
-
-// shown returns a time as tables have it, and as --at takes it.
-func shown(t time.Time) string { return t.Local().Format(time.DateTime) }
-
-// newest returns the newest copy of a path, nil if there is none. To list the files of a site takes long, and is quick
-// in a snapshot that lacks it. So newest first asks those that lacked the last path, then the one that had it, and
-// then ever more of the older ones.
-func (r *recovery) newest(path string) (*history.Copy, error) {
-	from, to := 0, r.has
-	for more := 1; from < len(r.snapshots); more *= 2 {
-		copies, err := r.repository.Copies(r.c, path, r.snapshots[from:to]...)
-		if err != nil {
-			return nil, err
-		}
-		if len(copies) > 0 {
-			r.has = slices.IndexFunc(r.snapshots, func(s history.Snapshot) bool { return s.ID == copies[0].ID })
-			return &copies[0], nil
-		}
-		from, to = to, min(to+max(more/2, 1), len(r.snapshots))
-	}
-	return nil, nil
-}
-
-// one brings back a path in the directory of a site. Without another name, it gets its place if nothing is there, and
-// otherwise a place beside.
-func (r *recovery) one(s *site.Site, what, to string) error {
-	from := path.Join(s.Dir, what)
-	found, err := r.newest(from)
-	if err != nil {
-		return err
-	}
-	if found == nil && what == "." {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has %s", r.before, from),
-			"put the files of your own backup there, or begin with none: mkdir %s; then: iwx-site sync --all", path.Join("/", r.Root, s.Dir))
-	}
-	if found == nil {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has %s", r.before, from), "paths begin in %s, such as public_html/index.html; see what there is: iwx-site backups %s", s.Dir, s.Domain)
-	}
-	if to != "" && !host.Within(r.absolute(s, to), path.Join("/", r.Root, s.Dir)) {
-		return r.outside(s, found, from, r.absolute(s, to))
-	}
-
-	// Choose the place, as a path in the directory of the site.
-	place, moved := what, what
-	switch {
-	case to != "":
-		if place, err = filepath.Rel(path.Join("/", r.Root, s.Dir), r.absolute(s, to)); err != nil {
-			return err
-		}
-	case r.exists(path.Join(s.Dir, what)):
-		moved = "."
-		place = "recovered-" + found.Time.Local().Format("20060102-150405")
-		for n := 2; r.exists(path.Join(s.Dir, place)); n++ {
-			place = fmt.Sprintf("recovered-%s.%d", found.Time.Local().Format("20060102-150405"), n)
-		}
-	}
-	at := path.Join("/", r.Root, s.Dir, place)
-	if r.dryRun {
-		return r.plan(found, from, at)
-	}
-	parent, err := r.homes.MakeParent(s)
-	if err != nil {
-		return err
-	}
-	first, last := r.Config.Site.UIDs()
-	err = r.restore(found, from, parent, func(stage string) error {
-		return r.homes.PutBack(filepath.Join(stage, s.Dir, moved), s, place, site.UIDs{First: first, Last: last})
-	})
-	switch {
-	case errors.Is(err, fs.ErrExist):
-		return fault.Hint(fault.New(fault.Failed, "%s is there already", at), "choose a new name: --to NAME; or leave --to out")
-	case errors.Is(err, fs.ErrNotExist) && what != ".":
-		return fault.Hint(fault.New(fault.Failed, "%s is missing, too", path.Dir(at)), "bring that back: iwx-site recover %s --path %s", s.Domain, queue.Quote(path.Dir(place)))
-	case err != nil:
-		return err
-	}
-	r.c.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time))
-	if place != what && to == "" {
-		if what == "." {
-			what = site.RootName
-		}
-		r.c.Hint(fmt.Sprintf("to copy them over the present ones, as the site's user: runuser -u %s -- cp -rT --preserve=timestamps %s %s",
-			s.User, queue.Quote(path.Join(at, what)), queue.Quote(path.Join("/", r.Root, s.Dir, what))))
-	}
-	return nil
-}
-
-// absolute returns the path that --to names.
-func (r *recovery) absolute(s *site.Site, to string) string {
-	if !path.IsAbs(to) {
-		return path.Join("/", r.Root, s.Dir, to)
-	}
-	return path.Clean(to)
-}
-
-func (r *recovery) exists(name string) bool {
-	_, err := os.Lstat(path.Join("/", r.Root, name))
-	return !errors.Is(err, fs.ErrNotExist)
-}
-
-func (r *recovery) plan(found *history.Copy, from, to string) error {
-	return r.c.Printf("would bring back %s of %s, %s, %s, to %s\n", from, shown(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
-}
-
-// outside brings back files of a site to a path elsewhere, where only root can have made links.
-func (r *recovery) outside(s *site.Site, found *history.Copy, from, to string) error {
-	if err := onlyRoot(path.Dir(to)); err != nil {
-		return fault.Hint(err, "choose a directory in /root, or a name in the directory of the site: --to old")
-	}
-	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
-		return fault.Hint(fault.New(fault.Failed, "%s is there already", to), "choose a new name")
-	}
-	if r.dryRun {
-		return r.plan(found, from, to)
-	}
-	err := r.restore(found, from, path.Dir(to), func(stage string) error { return atomicfile.RenameNew(filepath.Join(stage, from), to) })
-	if err == nil {
-		r.c.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time), s.UID)
-	}
-	return err
-}
-
-// onlyRoot fails if another user than root could replace a part of the path by a link.
-func onlyRoot(dir string) error {
-	for at := dir; ; at = path.Dir(at) {
-		info, err := os.Lstat(at)
-		if err != nil {
-			return err
-		}
-		owner := info.Sys().(*syscall.Stat_t).Uid
-		if !info.IsDir() || owner != 0 || info.Mode().Perm()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0 {
-			return fault.New(fault.Failed, "root does not write to %s: others can change %s", dir, at)
-		}
-		if at == "/" {
-			return nil
-		}
-	}
-}
-
-// restore writes files of a snapshot into a stage in the directory near, and has place move them from there.
-func (r *recovery) restore(found *history.Copy, from, near string, place func(stage string) error) error {
-	disk, err := host.FilesystemOf(near)
-	if err != nil {
-		return err
-	}
-	if disk.Free < uint64(found.Size) {
-		return fault.Hint(fault.New(fault.Failed, "no room for %s: it has %s, and the disk that holds %s has %s left", from, cli.Size(found.Size), near, cli.Size(int64(disk.Free))), "make room: df %s", near)
-	}
-	stage, err := history.NewStage(near)
-	if err != nil {
-		return err
-	}
-	defer stage.Remove()
-	defer r.c.Slow("bring back " + from)()
-	files := filepath.Join(stage.Dir, "files") // restic may change the mode of this directory
-	if err := r.repository.Restore(r.c, found.Snapshot, from, files); err != nil {
-		return err
-	}
-	return place(files)
-}
-
-// all brings back the files and databases of all sites that have lost theirs. Where the manager was restored on another server, that
-// gets the users and virtual hosts of the sites first, and each site is served as soon as its files are there.
-func (r *recovery) all(until time.Time) error {
-	lost, err := history.LostSites(r.c, r.Server)
-	if err != nil {
-		return err
-	}
-	if len(lost) == 0 {
-		databases, err := r.lostDatabases()
-		if databases == 0 && err == nil {
-			r.c.Notef("nothing to bring back: all sites have their files")
-		}
-		return err
-	}
-	if err := r.open(until); err != nil {
-		return err
-	}
-	var failed errorList
-	if !r.dryRun {
-		if err := r.repair(false); err != nil {
-			failed.add(fault.Hint(fault.New(0, "this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
-		}
-	}
-	for _, s := range lost {
-		if err := r.one(s, ".", ""); err != nil {
-			if r.c.Err() != nil {
-				return err
-			}
-			failed.add(fault.Hint(fault.New(0, "site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
-		}
-	}
-	if !r.dryRun && len(failed) == 0 {
-		failed.add(r.repair(true))
-	}
-	if _, err := r.lostDatabases(); err != nil {
-		failed.add(err)
-	}
-	return failed.join()
-}
-
-// repair makes the sites on this server what the state says, with their homes or without.
-func (r *recovery) repair(homes bool) error {
-	defer r.c.Slow("make the users and virtual hosts of the sites")()
-	m, err := lockSites(r.c, r.Server)
-	if err != nil {
-		return err
-	}
-	defer m.lock.Close() // others can change sites while files are copied
-	if !homes {
-		m.homes = nil
-	}
-	return m.repair(r.c)
-}
-
-// mail brings back what is missing in the mailboxes. Mail that has arrived since then stays.
-func (r *recovery) mail() error {
-	found, err := r.newest(mailserver.Mailboxes)
-	if err != nil {
-		return err
-	}
-	if found == nil && r.before != "" {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", shown(r.c.Now()))
-	}
-	if found == nil {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot has mailboxes"), "iwx-mail list")
-	}
-	to := path.Join("/", r.Root, mailserver.Mailboxes)
-	if r.dryRun {
-		return r.plan(found, mailserver.Mailboxes, to)
-	}
-	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	moved := 0
-	err = r.restore(found, mailserver.Mailboxes, to, func(stage string) (err error) {
-		moved, err = merge(filepath.Join(stage, mailserver.Mailboxes), to)
-		return err
-	})
-	if err == nil {
-		err = r.Store.MailRecovered(r.c)
-	}
-	if err == nil {
-		r.c.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), shown(found.Time))
-	}
-	return err
-}
-
-// merge moves the content of a directory to another one, and keeps what is there.
-func merge(from, to string) (moved int, err error) {
-	entries, err := os.ReadDir(from)
-	there := messagesIn(to)
-	for _, e := range entries {
-		if there[messageID(e.Name())] {
-			continue
-		}
-		old, is := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
-		switch err := atomicfile.RenameNew(old, is); {
-		case err == nil:
-			moved++
-		case !errors.Is(err, fs.ErrExist):
-			return moved, err
-		case e.IsDir():
-			if info, err := os.Lstat(is); err != nil || !info.IsDir() {
-				continue
-			}
-			more, err := merge(old, is)
-			if moved += more; err != nil {
-				return moved, err
-			}
-		}
-	}
-	return moved, err
-}
-
-// messagesIn returns the messages in a folder of a mailbox, to whose directory cur or new belongs. A message that has been
-// read since, or has another flag, is still the same one: it has moved from new to cur, and has another end of its name.
-func messagesIn(dir string) map[string]bool {
-	there := map[string]bool{}
-	if name := filepath.Base(dir); name == "cur" || name == "new" {
-		for _, other := range []string{"cur", "new"} {
-			files, _ := os.ReadDir(filepath.Join(filepath.Dir(dir), other))
-			for _, f := range files {
-				there[messageID(f.Name())] = true
-			}
-		}
-	}
-	return there
-}
-
-// messageID returns the part of a message's file name that stays.
-func messageID(name string) string {
-	id, _, _ := strings.Cut(name, ":")
-	return id
-}
-
-// pathIn returns a path that was given for a site, relative to its directory.
-func pathIn(server *local.Server, s *site.Site, given string) (string, error) {
-	name := given
-	for _, dir := range []string{path.Join("/", server.Root, s.Dir), s.Dir} {
-		if path.IsAbs(name) && host.Within(path.Clean(name), dir) {
-			name = strings.TrimPrefix(strings.TrimPrefix(path.Clean(name), dir), "/")
-		}
-	}
-	if name = path.Clean(name); path.IsAbs(name) || name == ".." || strings.HasPrefix(name, "../") {
-		return "", fault.Hint(fault.New(fault.Usage, "%s is not in the directory of site %s, %s", given, s.Domain, s.Dir), "--path public_html")
-	}
-	return name, nil
-}
-
-// findFormer is find, and says how to get the files of a deleted site.
+// findFormer is sites.Find, and says how to get the files of a deleted site.
 func findFormer(c *cli.Context, server *local.Server, name string) (*state.SiteRow, error) {
-	row, err := find(c, server, name)
+	row, err := sites.Find(c, server, name)
 	if err != nil && fault.HintOf(err) != "" {
 		err = fault.Hint(err, "iwx-site list\nif it was deleted, add it again with the same user, and then bring its files back: iwx-site add %s", name)
 	}

@@ -10,8 +10,9 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/sites"
+	"iwx/lib/sites/render"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 )
 
 type listVerb struct {
@@ -49,7 +50,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		return cli.Bytes(space.Used)
 	}
 	htaccess := func(s state.SiteRow) any { // what is in force: the virtual host may be of an earlier template
-		if isOpen(s.VHost) {
+		if render.IsOpen(s.VHost) {
 			return site.FullHtaccess
 		}
 		return cmp.Or(s.Htaccess, site.LimitedHtaccess)
@@ -76,6 +77,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "closed", Value: func(s state.SiteRow) any { return s.Closed }, Detail: true},
 		{Name: "used", Value: used, Rare: true},
 		{Name: "quota", Value: quota, Rare: true},
+		{Name: "mail_hourly", Value: func(s state.SiteRow) any { return max(0, cmp.Or(s.MailHourly, server.Config.Mail.SiteHourly)) }, Detail: true},
 		{Name: "database", Value: func(s state.SiteRow) any { return s.Database }, Detail: true},
 		{Name: "home", Value: func(s state.SiteRow) any { return s.Home }, Detail: true},
 		{Name: "root", Value: func(s state.SiteRow) any { return s.Root }, Detail: true},
@@ -94,7 +96,7 @@ type showVerb struct {
 
 // Run shows a site, and the state of its last entry of the queue on each node.
 func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
-	row, err := find(c, server, v.Domain)
+	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
@@ -152,17 +154,4 @@ func (l nodeStates) String() string {
 		words[i] = p.Node + ":" + p.State
 	}
 	return strings.Join(words, ",")
-}
-
-// find returns the site of that domain or alias.
-func find(c *cli.Context, server *local.Server, text string) (*state.SiteRow, error) {
-	name, err := site.ParseDomain(text)
-	if err != nil {
-		return nil, err
-	}
-	row, err := server.Store.SiteNamed(c, name)
-	if err != nil || row != nil {
-		return row, err
-	}
-	return nil, fault.Hint(fault.New(fault.Failed, "no site is called %s", name), "iwx-site list")
 }

@@ -3,13 +3,12 @@
 package sitetool
 
 import (
-	"errors"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sys/fault"
+	"iwx/lib/sites/render"
 	"iwx/lib/tool/dnstool"
 )
 
@@ -126,7 +125,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 			}
 		}
 	case "vhost": // that iwx has not made
-		web := webServer(server)
+		web := render.WebServer(server)
 		if web == nil {
 			return nil
 		}
@@ -143,7 +142,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		return dnstool.Complete(c)
 	case "template": // of the web server that serves the sites
 		templates, _ := vhost.Templates(server.Root)
-		syntax := syntaxOf(server)
+		syntax := render.Syntax(server)
 		for i := range templates {
 			if t := &templates[i]; syntax == "" || t.Syntax == syntax {
 				add(t.Name, origin(t))
@@ -157,18 +156,4 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		}
 	}
 	return list
-}
-
-// errorList collects errors, to report them all at once.
-type errorList []error
-
-func (l *errorList) add(err error) { *l = append(*l, err) }
-
-// join returns the first errors as one, and how many more there are; nil if there is none.
-func (l errorList) join() error {
-	const most = 10
-	if len(l) > most {
-		l = append(l[:most:most], fault.New(fault.Usage, "and %d more", len(l)-most))
-	}
-	return errors.Join(l...)
 }

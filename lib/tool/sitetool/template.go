@@ -9,6 +9,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sites"
+	"iwx/lib/sites/plan"
+	"iwx/lib/sites/render"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
@@ -34,7 +37,7 @@ func (v *templateListVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	syntax := syntaxOf(server)
+	syntax := render.Syntax(server)
 	sites := func(t vhost.Template) any {
 		if t.Syntax != syntax {
 			return 0
@@ -73,7 +76,7 @@ type templateShowVerb struct {
 func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 	syntax := v.Syntax
 	if syntax == "" {
-		syntax = syntaxOf(server)
+		syntax = render.Syntax(server)
 	}
 	if syntax == "" {
 		return fault.Hint(fault.New(fault.Usage, "nothing serves sites here: for which web server?"), "--syntax %s", strings.Join(vhost.Syntaxes(), ", or --syntax "))
@@ -85,7 +88,7 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Site == "" {
 		return c.PrintFile(t.Text)
 	}
-	row, err := find(c, server, v.Site)
+	row, err := sites.Find(c, server, v.Site)
 	if err != nil {
 		return err
 	}
@@ -94,7 +97,7 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	text = vhost.Place(server.Root, text)
-	if web := webServer(server); web != nil && web.Syntax == syntax {
+	if web := render.WebServer(server); web != nil && web.Syntax == syntax {
 		text = web.ThroughMount(text, row.Dir) // with the paths that Apache uses here
 	}
 	return c.PrintFile(text)
@@ -109,37 +112,37 @@ type templateApplyVerb struct {
 // Run renders the virtual hosts of all sites that use the template again, here and on the nodes.
 // If the web server refuses one of them, none changes.
 func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
-	m := &manager{Server: server}
-	prepare := m.hold
+	open := func(c *cli.Context, server *local.Server) (*sites.Manager, error) { return sites.Lock(c, server) }
 	if v.DryRun {
-		prepare = m.prepare
+		open = sites.Look
 	}
-	if err := prepare(c); err != nil {
+	m, err := open(c, server)
+	if err != nil {
 		return err
 	}
-	if m.web == nil {
+	if m.Web == nil {
 		return fault.Hint(fault.New(fault.Failed, "nothing serves sites here, so there are no virtual hosts to make"), "see site.web_server in iwx.toml(5)")
 	}
-	if _, err := vhost.FindTemplate(m.Root, v.Name, m.web.Syntax); err != nil {
+	if _, err := vhost.FindTemplate(m.Root, v.Name, m.Web.Syntax); err != nil {
 		return err
 	}
 	rows, err := m.Store.Sites(c)
 	if err != nil {
 		return err
 	}
-	p, err := m.newPlan(c)
+	p, err := plan.New(c, m)
 	if err != nil {
 		return err
 	}
-	ch := p.change
+	ch := p.Change
 	rows = using(rows, v.Name)
 	kept := 0 // sites that an administrator has to decide about first
 	for i := range rows {
 		last := len(ch.Specs)
-		if err := p.put(rows[i].Site); err != nil {
+		if err := p.Put(rows[i].Site); err != nil {
 			return err
 		}
-		if err := p.checkHtaccess(&rows[i], &ch.Specs[last]); err != nil {
+		if err := p.CheckHtaccess(&rows[i], &ch.Specs[last]); err != nil {
 			c.Warnf("%v", err)
 			c.Hint(fault.HintOf(err))
 			kept++
@@ -166,5 +169,5 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return held
 	}
-	return cmp.Or(m.carryOut(c, ch, "applied template "+v.Name+" to "+cli.Count(len(ch.Specs), "site", "sites"), v.Flags), held)
+	return cmp.Or(carryOut(c, m, ch, "applied template "+v.Name+" to "+cli.Count(len(ch.Specs), "site", "sites"), v.Flags), held)
 }

@@ -10,6 +10,8 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sites"
+	"iwx/lib/sites/render"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
@@ -33,7 +35,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 		if slices.ContainsFunc(list, func(t vhost.Template) bool { return t.Name == name }) {
 			continue
 		}
-		syntax := syntaxOf(server)
+		syntax := render.Syntax(server)
 		if syntax == "" {
 			syntax = vhost.Syntaxes()[0]
 		}
@@ -43,7 +45,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 	if len(v.Names) > 0 {
 		list = slices.DeleteFunc(list, func(t vhost.Template) bool { return !slices.Contains(v.Names, t.Name) })
 	}
-	lock, err := daemon.WaitLock(c, server.SiteLock, lockWait, "changing sites")
+	lock, err := daemon.WaitLock(c, server.SiteLock, sites.LockWait, "changing sites")
 	if err != nil {
 		return err
 	}
@@ -55,7 +57,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 
 	// A web server whose own configuration is broken cannot test anything.
 	webs := vhost.Find(server.Root)
-	if configured := webServer(server); configured != nil {
+	if configured := render.WebServer(server); configured != nil {
 		webs = slices.Insert(webs, 0, configured)
 	}
 	for _, web := range webs {
@@ -167,7 +169,7 @@ func (k *checker) check(t *vhost.Template) ([]result, error) {
 
 	// Test it with all sites that use it.
 	rows := using(k.rows, t.Name)
-	if t.Syntax != syntaxOf(k.Server) || len(rows) == 0 {
+	if t.Syntax != render.Syntax(k.Server) || len(rows) == 0 {
 		return results, k.c.Err()
 	}
 	var changes []vhost.Change

@@ -1,0 +1,118 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"iwx/lib/cluster/pki"
+	"iwx/lib/queue"
+	"iwx/lib/sys/fault"
+)
+
+// Successor is the manager that has replaced this one, as after a restore on another machine. The proof
+// is a record of a later epoch that a node has, signed with the cluster's log key. A manager with a
+// successor serves nothing, neither nodes nor clients, and queues nothing.
+type Successor struct {
+	Own    uint64 // the epoch of this manager
+	Epoch  uint64 // the epoch that the node follows
+	Node   string // its name; "": another server answered as the manager at the quorum IP
+	Reason string // why that epoch began: "restored from the backup of ..."; "" if the node did not send it
+	At     time.Time
+}
+
+// Switching reports whether the other manager is only about to replace this one: the standby asked for that, and copies
+// what it lacks. Only the standby is answered then. The record of it goes if the standby gives up.
+func (f *Successor) Switching() bool { return f != nil && f.Epoch == f.Own }
+
+// String returns the reason as a sentence.
+func (f *Successor) String() string {
+	if f.Switching() {
+		return fmt.Sprintf("node %s is taking over from this manager", f.Node)
+	}
+	if f.Node == "" {
+		return "this manager was replaced: " + f.Reason
+	}
+	text := fmt.Sprintf("this manager was replaced: it is in epoch %d of the queue, and node %s follows a restored one in epoch %d", f.Own, f.Node, f.Epoch)
+	if f.Reason != "" {
+		text += " (" + f.Reason + ")"
+	}
+	return text
+}
+
+// ReplacedHint has the commands for a manager that was replaced.
+const ReplacedHint = "undo its setup: iwx-cluster-setup reset --force\nor, if there is no other manager, since this one was put back to an older state: iwx-cluster-setup restore BACKUP --force"
+
+// Err returns that as an error with the exit code and ReplacedHint, nil if there is none.
+func (f *Successor) Err(code fault.Code) error {
+	if f == nil {
+		return nil
+	}
+	if f.Switching() {
+		return fault.Hint(fault.New(code, "%s", f), "when that has ended, on the manager, which is then %s or still this server: iwx-cluster-setup status", f.Node)
+	}
+	return fault.Hint(fault.New(code, "%s", f), ReplacedHint)
+}
+
+// Fence verifies and saves a node's proof that it follows a manager of a later epoch. It refuses
+// records that the log key has not signed. Repeating it is safe.
+//
+// If this manager was restored after that epoch began, it has replaced the other one: the backup
+// is older than an earlier restore. It then begins an epoch above that of the node.
+func (m *Manager) Fence(ctx context.Context, id string, req *TailRequest) error {
+	m.fencing.Lock() // the proofs of several nodes begin one new epoch
+	defer m.fencing.Unlock()
+	v := m.view.Load()
+	n, err := v.member(id)
+	if err == nil {
+		err = req.check()
+	}
+	if err != nil {
+		return err
+	}
+	page := queuePage(req.Page, req.Sig)
+	if len(page.Records) == 0 {
+		return Refuse(RefusedMalformed, "", "the proof of a later epoch holds no record")
+	}
+	last := page.Records[len(page.Records)-1].Position()
+	if last.Epoch <= v.epoch {
+		return Refuse(RefusedMalformed, "", "epoch %d is not later than this manager's, %d", last.Epoch, v.epoch)
+	}
+	if err := pki.VerifyHead(v.id.LogKey, Head(v.id.ClusterID, last), page.Sig); err != nil {
+		return Refuse(RefusedMalformed, "", "the proof of epoch %d: %v", last.Epoch, err)
+	}
+	// Did this manager's epoch begin after that of the node? Its record is the first of the page.
+	// Nodes of earlier versions send their last record alone, which does not have the time.
+	later, reason := false, ""
+	if first := &page.Records[0]; first.Kind == queue.KindEpoch {
+		if theirs, err := queue.DecodeEpoch(first.Body); err == nil && page.Verify(theirs.Parent) == nil {
+			began, err := m.Store.EpochBegan(ctx)
+			if err != nil {
+				return err
+			}
+			later, reason = began.UnixMilli() > theirs.At, theirs.Reason
+		}
+	}
+	if later {
+		epoch, err := m.Store.BeginEpoch(ctx, last.Epoch, fmt.Sprintf("nodes had followed epoch %d", last.Epoch), m.Now().UnixMilli())
+		if err != nil {
+			return err
+		}
+		m.Log.Warn("nodes have followed a later epoch than the restored backup has", "theirs", last.Epoch, "new", epoch)
+		return m.Refresh(ctx)
+	}
+	successor := Successor{Own: v.epoch, Epoch: last.Epoch, Node: n.Name, Reason: reason, At: m.Now()}
+	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
+		return err
+	}
+	m.Log.Error(successor.String(), "remedy", ReplacedHint)
+	return m.Refresh(ctx)
+}
+
+// Successor returns the manager that has replaced this one, nil if none has.
+func (m *Manager) Successor() *Successor {
+	if successor := m.view.Load().successor; !successor.Switching() {
+		return successor
+	}
+	return nil
+}

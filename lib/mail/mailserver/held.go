@@ -1,0 +1,90 @@
+package mailserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"iwx/lib/sys/atomicfile"
+)
+
+// A server that changes its role may have messages in its queue that its next settings would return to their senders:
+// a former manager does not know the mailboxes any more, and a standby sends mail to the manager that it is now itself.
+// So they are put on hold, and go on when this server has a role again.
+
+// held returns the file that lists the messages which Hold has put on hold. Others there are an administrator's.
+func (p Places) held() string { return filepath.Join(p.Postfix, "iwx-held") }
+
+// Hold puts the messages in Postfix's queue on hold until this server gets the settings of a manager or a node again, and
+// returns how many there are. Repeating it adds those that came since. Without such settings, it adds none.
+func Hold(ctx context.Context, root string) (count int, err error) {
+	return (&Applier{Root: root}).places().hold(ctx)
+}
+
+func (p Places) hold(ctx context.Context) (count int, err error) {
+	list, err := atomicfile.ReadText(p.held())
+	if err != nil {
+		return 0, err
+	}
+	_, ours := os.Stat(p.Table("domains"))
+	_, installed := exec.LookPath("postsuper")
+	if ours != nil || installed != nil { // its settings are not those of a cluster, or Postfix was removed
+		return strings.Count(list, "\n"), nil
+	}
+	waiting, err := p.waiting(ctx)
+	if err != nil || waiting == "" {
+		return strings.Count(list, "\n"), err
+	}
+	list += waiting
+	if err := atomicfile.Write(p.held(), []byte(list), 0o600); err != nil { // first: after a crash, all of them go on
+		return 0, err
+	}
+	return strings.Count(list, "\n"), p.postsuper(ctx, waiting, "-h", "-")
+}
+
+// waiting returns the numbers of the messages that Postfix is to deliver, a line each. They are the names of their files.
+func (p Places) waiting(ctx context.Context) (list string, err error) {
+	queue, err := p.postconf(ctx, "-h", "queue_directory")
+	for _, name := range []string{"incoming", "active", "deferred"} {
+		if err != nil {
+			return "", err
+		}
+		err = filepath.WalkDir(filepath.Join(queue, name), func(path string, entry fs.DirEntry, err error) error {
+			if errors.Is(err, fs.ErrNotExist) { // it was delivered
+				return nil
+			}
+			if err == nil && entry.Type().IsRegular() {
+				list += entry.Name() + "\n"
+			}
+			return err
+		})
+	}
+	return list, err
+}
+
+// resume has Postfix deliver what Hold has put on hold, by the present settings.
+func (p Places) resume(ctx context.Context) error {
+	list, err := atomicfile.ReadText(p.held())
+	if err != nil || list == "" {
+		return err
+	}
+	if err := p.postsuper(ctx, list, "-r", "-"); err != nil {
+		return err
+	}
+	return atomicfile.Remove(p.held())
+}
+
+// postsuper runs postsuper(1) for a list of messages. It skips those that are gone.
+func (p Places) postsuper(ctx context.Context, list string, args ...string) error {
+	cmd := exec.CommandContext(ctx, "postsuper", append([]string{"-c", p.Postfix}, args...)...)
+	cmd.Stdin = strings.NewReader(list)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("postsuper %s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}

@@ -1,0 +1,343 @@
+package sites
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/sftp"
+	"iwx/lib/site/vhost"
+	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+)
+
+// applier brings the sites of this server to what specs say. On the manager and on a node it
+// does the same, but only the manager makes homes: the nodes share them.
+type applier struct {
+	accounts     account.Accounts
+	web          *vhost.Server                                            // nil where nothing serves sites
+	reloads      desired.ReloadLimiter                                    // of it, and of PHP-FPM
+	request      uint64                                                   // the last one for a reload; 0 before the first
+	urgent       bool                                                     // reloads do not wait for the interval
+	certificates string                                                   // their directory
+	fetch        func(ctx context.Context, digest string) ([]byte, error) // returns a certificate that is not here
+	homes        func(ctx context.Context, specs []site.Spec) error       // makes them after the accounts; nil on a node
+	begun        map[string]site.Begun                                    // what sites take over, by domain; nil on a node
+	here         func(ctx context.Context) ([]state.SiteHere, error)      // returns the sites of this server
+	warnf        func(format string, args ...any)
+
+	newCertificate bool // a file of a certificate was written, which the web server has to load
+}
+
+// newApplier returns the applier of this server. web names its web server, "" where
+// nothing serves sites. If this process is killed, the programs that it runs hold the lock
+// until they have ended, so that no other process undoes what they still do.
+func newApplier(c *cli.Context, server *local.Server, web string, lock *os.File) (a *applier, err error) {
+	first, last := server.Config.Site.UIDs()
+	a = &applier{
+		accounts:     account.Accounts{Root: server.Root, Lock: lock, UIDs: site.UIDs{First: first, Last: last}},
+		certificates: server.Certificates, here: server.Store.SitesHere, warnf: c.Warnf,
+		reloads: desired.ReloadLimiter{Server: server, Now: c.Now},
+	}
+	if web == "" {
+		return a, nil
+	}
+	a.web, err = vhost.Named(server.Root, web)
+	return a, err
+}
+
+// apply brings users, homes, certificates and virtual hosts to what the specs say, and removes
+// the virtual hosts of leftovers: domains of no site. It is idempotent. On an error it may have
+// done a part, but no virtual host.
+func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...string) error {
+	stay := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Gone })
+	if err := a.accounts.Ensure(ctx, stay...); err != nil {
+		return err
+	}
+	if a.homes != nil {
+		if err := a.homes(ctx, specs); err != nil {
+			return err
+		}
+	}
+	sites, err := a.allWith(ctx, specs)
+	if err != nil {
+		return err
+	}
+	warning, err := sftp.Put(ctx, a.accounts.Root, sites)
+	if err != nil {
+		return err
+	}
+	if warning != "" {
+		a.warnf("%s", warning)
+	}
+	if err := a.writeCertificates(ctx, specs); err != nil {
+		return err
+	}
+
+	// A virtual host needs its pool of PHP-FPM, so new pools come first.
+	if err := phpfpm.Put(ctx, a.accounts.Root, specs, a.reloads.LoadPools); err != nil {
+		return err
+	}
+	pools := phpfpm.Leftovers(a.accounts.Root, specs, leftovers)
+	gone := slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Gone })
+	if err := a.serve(ctx, specs, sites, leftovers, a.urgent || gone || len(pools) > 0); err != nil {
+		return err
+	}
+
+	// Pools, mounts and users can go once the web server uses them no longer.
+	if gone || len(pools) > 0 {
+		if err := a.reload(ctx, true); err != nil {
+			return err
+		}
+		if err := phpfpm.Remove(ctx, a.accounts.Root, pools, a.reloads.LoadPools); err != nil {
+			return err
+		}
+	}
+	if gone && a.web != nil {
+		if err := a.web.UnmountSites(ctx); err != nil {
+			return err
+		}
+	}
+	if err := a.lockOut(ctx, specs); err != nil || !gone {
+		return err
+	}
+	// Users who are gone cannot log in by SFTP either.
+	changed := domainsOf(specs)
+	sites = slices.DeleteFunc(sites, func(s site.Spec) bool { return s.Gone && changed[s.Domain] })
+	_, err = sftp.Put(ctx, a.accounts.Root, sites)
+	return err
+}
+
+// serve has the web server serve the specs, and none of the leftovers. sites are all those of this server. An urgent reload
+// does not wait for the interval.
+func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers []string, urgent bool) error {
+	if a.web == nil || len(specs)+len(leftovers) == 0 {
+		return nil
+	}
+	if err := a.web.MountSites(ctx, site.Parents(specs)...); err != nil {
+		return err
+	}
+	log, err := a.web.Log(slices.ContainsFunc(sites, func(s site.Spec) bool { return !s.Gone }))
+	if err != nil {
+		return err
+	}
+	names, err := a.web.OtherNames(sites)
+	if err != nil {
+		return err
+	}
+	changes := append(a.changes(specs, leftovers), log, names)
+
+	// A change of keys, say, concerns only others than the web server.
+	last, err := a.reloads.Server.Store.Reload(ctx, desired.KindWeb, a.web.Name)
+	if err != nil || !last.Pending() && !a.newCertificate && len(a.web.Missing(changes)) == 0 {
+		return err
+	}
+	a.request, err = a.reloads.Change(ctx, desired.KindWeb, a.web.Name, urgent, func() error { return a.web.Put(ctx, changes) })
+	return err
+}
+
+// allWith returns all sites of this server, as they are with the specs applied.
+func (a *applier) allWith(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
+	here, err := a.here(ctx)
+	changed := domainsOf(specs)
+	others := slices.DeleteFunc(specsOf(here), func(s site.Spec) bool { return changed[s.Domain] })
+	return append(others, specs...), err
+}
+
+// lockOut removes the users of deleted sites, and ends their processes and those of suspended
+// users. If another site has the same user, the user stays, and the processes go on if that site
+// is active: a node may not yet know that the former site is deleted.
+func (a *applier) lockOut(ctx context.Context, specs []site.Spec) error {
+	sites, err := a.allWith(ctx, specs)
+	if err != nil {
+		return err
+	}
+	stays, active := map[uint32]bool{}, map[uint32]bool{} // users, by id
+	for i := range sites {
+		if !sites[i].Gone {
+			stays[sites[i].UID] = true
+			active[sites[i].UID] = active[sites[i].UID] || !sites[i].Suspended
+		}
+	}
+	for i := range specs {
+		spec := specs[i]
+		kept := a.begun[spec.Domain].FormerUser
+		switch {
+		case active[spec.UID]:
+			continue
+		case stays[spec.UID]:
+		case kept != nil: // the user was there before the site
+			spec.Gone, spec.Suspended, spec.Home, spec.Shell = false, false, kept.Home, kept.Shell
+			if err := a.accounts.Ensure(ctx, spec); err != nil {
+				return err
+			}
+			continue
+		default:
+			if err := a.accounts.Remove(ctx, spec); err != nil {
+				return err
+			}
+		}
+		if spared := a.accounts.End(ctx, &spec); spared != "" {
+			a.warnf("processes of user %s go on: %s", spec.User, spared)
+		}
+	}
+	return nil
+}
+
+// specsOf returns the specs of a server's sites.
+func specsOf(here []state.SiteHere) []site.Spec {
+	specs := make([]site.Spec, len(here))
+	for i := range here {
+		specs[i] = here[i].Spec
+	}
+	return specs
+}
+
+// domainsOf returns the domains of specs.
+func domainsOf(specs []site.Spec) map[string]bool {
+	domains := make(map[string]bool, len(specs))
+	for i := range specs {
+		domains[specs[i].Domain] = true
+	}
+	return domains
+}
+
+// checkModules fails if the web server lacks a module that the virtual hosts of the specs need.
+func (a *applier) checkModules(ctx context.Context, specs []site.Spec) error {
+	if a.web == nil {
+		return nil
+	}
+	return a.web.CheckModules(ctx, a.changes(specs, nil))
+}
+
+// changes returns the changes of the virtual hosts of sites, and of leftovers.
+func (a *applier) changes(specs []site.Spec, leftovers []string) []vhost.Change {
+	list := make([]vhost.Change, len(specs))
+	for i := range specs {
+		list[i] = vhost.Change{Domain: specs[i].Domain, Text: a.web.ThroughMount(specs[i].VHost, specs[i].Dir), Replaced: a.begun[specs[i].Domain].Replaced}
+		if specs[i].Gone {
+			list[i].Text = ""
+		}
+	}
+	for _, domain := range leftovers {
+		list = append(list, vhost.Change{Domain: domain})
+	}
+	return list
+}
+
+// reload blocks until the web server has loaded what was applied. Unless patient, it leaves that to
+// the daemon where it would be the second reload in an interval.
+func (a *applier) reload(ctx context.Context, patient bool) error {
+	if a.web == nil {
+		return nil
+	}
+	return a.reloads.Wait(ctx, desired.KindWeb, a.web.Name, a.request, patient)
+}
+
+// leftovers returns the domains that are not known, and have a virtual host or a pool of iwx here.
+func (a *applier) leftovers(known func(domain string) bool) ([]string, error) {
+	pools := phpfpm.UnknownSites(a.accounts.Root, known)
+	if a.web == nil {
+		return pools, nil
+	}
+	hosts, err := a.web.UnknownSites(known)
+	list := slices.Sorted(slices.Values(append(hosts, pools...)))
+	return slices.Compact(list), err
+}
+
+// writeCertificates writes the certificates of the specs that are missing here, or differ.
+func (a *applier) writeCertificates(ctx context.Context, specs []site.Spec) error {
+	for i := range specs {
+		has, err := a.writeCertificate(ctx, &specs[i])
+		if err == nil && !has {
+			err = fault.Hint(fault.New(fault.Failed, "certificate %s of %s is lost", specs[i].Certificate, specs[i].Domain),
+				"iwx-site edit %s --tls-cert FILE --tls-key FILE", specs[i].Domain)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeCertificate writes the certificate of a site, if it is missing here or differs. It reports
+// false if the manager does not have that certificate any more.
+func (a *applier) writeCertificate(ctx context.Context, spec *site.Spec) (has bool, err error) {
+	if spec.Certificate == "" || spec.Gone {
+		return true, nil
+	}
+	path := desired.CertificatePath(a.certificates, spec.Certificate)
+	if desired.CertificateDifference(path, spec.Certificate) == "" {
+		return true, nil
+	}
+	pem, err := a.fetch(ctx, spec.Certificate)
+	if err != nil {
+		return false, fault.New(0, "certificate of %s: %w", spec.Domain, err)
+	}
+	if pem == nil {
+		return false, nil
+	}
+	if site.PairDigest(pem) != spec.Certificate {
+		return false, fault.New(0, "certificate of %s: what the manager sent is not certificate %s", spec.Domain, spec.Certificate)
+	}
+	if err := atomicfile.MkdirAll(a.certificates, 0o700); err != nil {
+		return false, err
+	}
+	a.newCertificate = true
+	return true, atomicfile.Write(path, pem, 0o600)
+}
+
+// checkCertificate fails if the web server would not load the certificate of a site.
+func (a *applier) checkCertificate(spec *site.Spec) error {
+	if spec.Certificate == "" || spec.Gone || a.web == nil {
+		return nil
+	}
+	if why := desired.CertificateRefused(desired.CertificatePath(a.certificates, spec.Certificate)); why != "" {
+		return fault.Hint(fault.New(fault.Failed, "site %s: %s", spec.Domain, why),
+			"on the manager: iwx-site edit %s with --tls-cert FILE --tls-key FILE, or --no-tls", spec.Domain)
+	}
+	return nil
+}
+
+// prune removes the certificates that neither a site of this server uses, nor a virtual host that
+// was put back. Repeating it is safe.
+func (a *applier) prune(ctx context.Context) error {
+	here, err := a.here(ctx)
+	if err != nil {
+		return err
+	}
+	used := map[string]bool{}
+	for i := range here {
+		used[here[i].Certificate] = true
+	}
+	entries, err := os.ReadDir(a.certificates)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		// Other files are unfinished: the process that wrote them was killed.
+		digest, whole := strings.CutSuffix(e.Name(), ".pem")
+		if whole && used[digest] {
+			continue
+		}
+		if whole && a.web != nil {
+			if uses, failed := a.web.Uses(digest); uses || failed != nil {
+				err = errors.Join(err, failed)
+				continue
+			}
+		}
+		err = errors.Join(err, os.Remove(filepath.Join(a.certificates, e.Name())))
+	}
+	return err
+}

@@ -1,0 +1,144 @@
+package sites
+
+import (
+	"context"
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/local/database"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// checkDatabases finds the sites of a change that get a database, and fails if they cannot have it. before has the sites as
+// they are. It changes nothing.
+func (m *Manager) checkDatabases(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (err error) {
+	for i := range ch.Specs {
+		s := &ch.Specs[i].Site
+		if row := before[s.Domain]; s.Database != "" && (row == nil || row.Database == "") {
+			ch.NewDatabases = append(ch.NewDatabases, s)
+		}
+	}
+	if len(ch.NewDatabases) == 0 {
+		return nil
+	}
+	if ch.databases, err = database.Open(c, m.Server); err != nil {
+		return err
+	}
+	content, err := ch.databases.Read(c)
+	if err != nil {
+		return err
+	}
+	var wrong fault.List
+	for _, s := range ch.NewDatabases {
+		if err := content.CheckFree(s.Database); err != nil {
+			wrong.Add(fault.New(0, "site %s: %w", s.Domain, err))
+		}
+	}
+	return wrong.Join()
+}
+
+// makeDatabases makes the databases that checkDatabases has found possible.
+func (ch *Change) makeDatabases(ctx context.Context) error {
+	for _, s := range ch.NewDatabases {
+		former, err := ch.databases.Keep(s)
+		var stay []string
+		if err == nil {
+			stay, err = ch.databases.Create(ctx, s)
+		}
+		if err != nil {
+			return fault.New(0, "site %s: %w", s.Domain, err)
+		}
+		if former != "" {
+			ch.Warnings = append(ch.Warnings, former+" is the last dump of a former database; bring it back: iwx-site recover "+s.Domain+" --database")
+		}
+		ch.Warnings = append(ch.Warnings, Staying(stay)...)
+	}
+	return nil
+}
+
+// Staying returns a warning for each file of the user's own that was not replaced by the login.
+func Staying(files []string) (warnings []string) {
+	for _, name := range files {
+		warnings = append(warnings, name+" was there already, and has not got the login for the database")
+	}
+	return warnings
+}
+
+// undoDatabases drops the databases that a run has made for sites which do not get them. They are empty. If the
+// server does not answer, that keeps nobody from changing sites.
+func (m *Manager) undoDatabases(ctx context.Context, sites []*site.Site) {
+	if len(sites) == 0 {
+		return
+	}
+	server, err := database.Open(ctx, m.Server)
+	var content *database.Content
+	if err == nil {
+		content, err = server.Read(ctx)
+	}
+	for _, s := range sites {
+		if err == nil && content.Has(s.Database) { // somebody else's
+			continue
+		}
+		if err == nil {
+			err = server.Drop(ctx, s, content)
+		}
+		if err != nil {
+			m.warnf("database %s may be left over: %s", s.Database, fault.Plain(err))
+			continue
+		}
+		if err := server.RemoveLogin(s); err != nil {
+			m.warnf("the login for a database that is gone may be left over: %s", fault.Plain(err))
+		}
+	}
+}
+
+// endDatabases drops the databases of deleted sites, each after a last dump, unless the home goes too. It returns the
+// domains of those where that has failed.
+func (m *Manager) endDatabases(ctx context.Context, rows []state.SiteRow) (kept []string) {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return r.Database == "" })
+	if len(rows) == 0 {
+		return nil
+	}
+	if m.Config.Database.Server == "" {
+		for i := range rows {
+			m.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, m.Paths.Config)
+		}
+		return nil
+	}
+	var content *database.Content
+	server, unanswered := database.Open(ctx, m.Server)
+	if unanswered == nil {
+		content, unanswered = server.Read(ctx)
+	}
+	for i := range rows {
+		row := &rows[i]
+		err := unanswered
+		if err == nil && !row.Purge {
+			done := m.slow("dump database " + row.Database)
+			var broken []string
+			broken, err = server.Dump(ctx, &row.Site, content)
+			done()
+			WarnBroken(m.warnf, row.Database, broken)
+		}
+		if err == nil {
+			err = server.Drop(ctx, &row.Site, content)
+		}
+		if err == nil && !row.Purge {
+			err = server.RemoveLogin(&row.Site)
+		}
+		if err != nil {
+			m.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Plain(err))
+			kept = append(kept, row.Domain)
+		}
+	}
+	return kept
+}
+
+// WarnBroken names the views that the dump of a database lacks.
+func WarnBroken(warnf func(format string, args ...any), name string, views []string) {
+	if len(views) > 0 {
+		warnf("the dump of database %s lacks views that cannot be read, as something they name is gone: %s", name, cli.Some(views, 10))
+	}
+}

@@ -1,0 +1,430 @@
+package imports
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"iwx/lib/cli"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites"
+	"iwx/lib/sites/plan"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Candidate is a virtual host that could become a site.
+type Candidate struct {
+	webconf.Found
+	sites.Takeover
+	Content     *account.Content // of its document root; nil if that cannot be read
+	Owner       string           // of the document root, by name or else id
+	Site        *site.Site       // that it would become; nil: unknown
+	Mounted     bool             // the web server will follow no link in it
+	Differences Differences      // of its answers before and after
+
+	request plan.Request
+	reasons []reason // why it stays as it is; none: it can be taken over
+}
+
+// reason is why a virtual host stays as it is. Either flags of import solve it, or the hint of its error, or nothing.
+type reason struct {
+	err   error
+	flags []string
+}
+
+// Name returns the first name, "" for none.
+func (o *Candidate) Name() string {
+	if len(o.Names) == 0 {
+		return ""
+	}
+	return o.Names[0]
+}
+
+// Subject returns the virtual host as it stands in a sentence.
+func (o *Candidate) Subject() string {
+	if o.Name() == "" {
+		return "the one in " + o.Files[0]
+	}
+	return o.Name()
+}
+
+// Stays reports whether it stays as it is.
+func (o *Candidate) Stays() bool { return len(o.reasons) > 0 }
+
+// stay adds a reason to stay, unless it is nil, with the flags of import that solve it.
+func (o *Candidate) stay(err error, flags ...string) {
+	if err != nil {
+		o.reasons = append(o.reasons, reason{err, flags})
+	}
+}
+
+// Why returns the reasons to stay, as they stand after the name.
+func (o *Candidate) Why() []string {
+	texts := []string{}
+	for _, reason := range o.reasons {
+		texts = append(texts, strings.TrimPrefix(reason.err.Error(), "site "+strings.ToLower(o.Name())+": "))
+	}
+	return texts
+}
+
+// Advice returns how to solve the reasons; nothing if one of them would be left.
+func (o *Candidate) Advice() (hints []string) {
+	var flags []string
+	unsolved := false
+	for _, reason := range o.reasons {
+		hint := fault.HintOf(reason.err)
+		switch {
+		case hint == keepClosed:
+			return []string{hint} // the other reasons do not matter with a template of one's own
+		case reason.flags != nil:
+			flags = append(flags, reason.flags...)
+		case hint != "":
+			hints = append(hints, hint)
+		default:
+			unsolved = true
+		}
+	}
+	if unsolved {
+		return nil
+	}
+	if flags != nil {
+		hints = append(hints, strings.Join(slices.Concat([]string{"iwx-site import"}, flags, []string{o.Name()}), " "))
+	}
+	return hints
+}
+
+// Plan finds out which of the chosen virtual hosts can be taken over, and plans the change; nil if
+// none can. It changes nothing.
+func (i *Importer) Plan() (*sites.Change, error) {
+	p, err := plan.New(i.c, i.m)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range i.Chosen {
+		if err := i.examine(p, o); err != nil {
+			return nil, err
+		}
+	}
+
+	// The web server must not find the files of the old virtual hosts any more.
+	for _, o := range i.Chosen {
+		for _, file := range o.Files {
+			a, err := i.Existing.HideFile(file)
+			o.stay(err)
+			o.Replaced = append(o.Replaced, a)
+		}
+	}
+	possible := slices.DeleteFunc(slices.Clone(i.Chosen), func(o *Candidate) bool {
+		return o.Site == nil || o.Content == nil || o.Stays() && o.Advice() == nil
+	})
+	const together = 20 // each takes about a second
+	for list := range slices.Chunk(possible, together) {
+		if err := i.compare(p, list); err != nil {
+			return nil, err
+		}
+	}
+	for _, o := range i.Chosen {
+		if o.SendsTo == "" {
+			i.checkDirectives(o)
+		}
+		i.checkDifferences(o)
+	}
+	i.checkSharedFiles()
+
+	var requests []plan.Request
+	for _, o := range i.Chosen {
+		if !o.Stays() {
+			requests = append(requests, o.request)
+		}
+	}
+	if requests == nil {
+		return nil, nil
+	}
+	ch, err := plan.NewSites(i.c, i.m, requests)
+	if err != nil {
+		return nil, err
+	}
+
+	// The change knows what its sites take over.
+	ch.Taken = map[string]sites.Takeover{}
+	var need int64
+	for _, o := range i.Chosen {
+		if o.Stays() {
+			continue
+		}
+		n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == o.Site.Domain })
+		o.Site = &ch.Specs[n].Site
+		ch.Taken[o.Site.Domain] = o.Takeover
+		if o.From != "" {
+			need += o.Content.Bytes
+		}
+	}
+	return ch, i.checkRoom(need)
+}
+
+// checkSharedFiles has a virtual host stay if another one in the same file of the configuration stays. Each that stays
+// can have others stay, so it repeats until none is added.
+func (i *Importer) checkSharedFiles() {
+	for again := true; again; {
+		again = false
+		for _, o := range i.Chosen {
+			if !o.Stays() {
+				o.stay(i.checkNeighbours(o))
+				again = again || o.Stays()
+			}
+		}
+	}
+}
+
+// checkNeighbours fails if a virtual host in the same file of the configuration stays.
+func (i *Importer) checkNeighbours(o *Candidate) error {
+	for _, other := range i.all {
+		if other == o || slices.Contains(i.Chosen, other) && !other.Stays() {
+			continue
+		}
+		for _, file := range other.Files {
+			if slices.Contains(o.Files, file) {
+				return fault.Hint(fault.New(fault.Failed, "shares %s with %s, which stays", file, other.Subject()), "move it to a file of its own")
+			}
+		}
+	}
+	return nil
+}
+
+// checkRoom fails if the share has no room for so many bytes of files.
+func (i *Importer) checkRoom(need int64) error {
+	homes := i.m.Config.Homes()
+	disk, err := host.FilesystemOf(filepath.Join(i.m.Root, homes))
+	if err == nil && need > 0 && uint64(need) > disk.Free {
+		err = fault.Hint(fault.New(fault.Failed, "%s has room for %s, and the files are %s", homes, cli.Size(int64(disk.Free)), cli.Size(need)),
+			"take over some of them: iwx-site import DOMAIN...")
+	}
+	return err
+}
+
+// examine finds out why a virtual host stays as it is, or which site it would become. Its error
+// makes every takeover impossible.
+func (i *Importer) examine(p *plan.Plan, o *Candidate) error {
+	for _, obstacle := range o.Obstacles {
+		o.stay(obstacle)
+	}
+	if o.SendsTo != "" {
+		o.stay(i.checkRedirect(o))
+		return nil
+	}
+
+	// Another virtual host may serve the same files.
+	var same, inside []string
+	for _, other := range i.all {
+		switch {
+		case other == o || o.Root == "" || other.Root == "":
+		case filepath.Clean(other.Root) == filepath.Clean(o.Root):
+			same = append(same, other.Subject())
+		case host.Within(other.Root, o.Root):
+			inside = append(inside, other.Subject())
+		}
+	}
+	if len(same) > 0 {
+		o.stay(fault.New(fault.Failed, "shares its document root with %s", cli.Some(same, 5)))
+	} else if len(inside) > 0 {
+		o.stay(fault.New(fault.Failed, "has the document root of %s in its own", cli.Some(inside, 5)))
+	}
+	if err := i.readContent(o); err != nil {
+		return err
+	}
+
+	if _, err := site.ParseAliases("", o.Names); err != nil || len(o.Names) == 0 {
+		if len(o.Obstacles) == 0 { // else these say so
+			o.stay(errors.New(fault.Plain(err))) // its hint is for people who type a name
+		}
+		return nil
+	}
+	if by := i.Existing.Hides(&o.Found); by != nil {
+		o.stay(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.Some(by.Names, 5)), "give that file a name that comes after iwx-"))
+	}
+
+	// Plan the site as if it were the only reason.
+	r := &o.request
+	r.Replace = true
+	r.Domain, r.Alias, r.Template, r.TLSCert, r.Chain, r.TLSKey = o.Names[0], o.Names[1:], i.options.Template, o.Certificate, o.Chain, o.Key
+	if o.Content != nil && o.Content.PHP {
+		r.PHP = o.PHP
+	}
+	r.Parse(i.c)
+	for _, err := range r.Wrong {
+		o.stay(err)
+	}
+	if r.Owner != nil {
+		if err := p.CheckUser(r.Owner); err != nil {
+			o.stay(err, "--new-user")
+			r.Owner, o.FormerUser = nil, nil
+		}
+	}
+	if len(r.Wrong) == 0 {
+		before := len(p.Change.Specs)
+		o.stay(p.Add(r))
+		if len(p.Change.Specs) > before {
+			spec := &p.Change.Specs[before]
+			o.Site = &spec.Site
+			if o.From != "" {
+				o.stay(i.checkPlace(p, o))
+
+				i.findLost(o, spec, nil)
+			}
+		}
+	}
+	return nil
+}
+
+// findLost adds the directives that apply to the virtual host by the path of its files, and would not apply to the site.
+// access has the texts of .htaccess if the web server cannot be asked what they do.
+func (i *Importer) findLost(o *Candidate, spec *site.Spec, access map[string]string) {
+	root := filepath.Join(i.m.Root, spec.Root)
+	by := webconf.Successor{Links: o.Content != nil && o.Content.Links, Access: access}
+	by.Text, by.Root = i.m.Web.WillMount(i.c, vhost.Place(i.m.Root, spec.VHost), spec.Dir, root)
+	o.Mounted = by.Root != root
+	lost, err := i.Existing.Lost(&o.Found, by)
+	o.stay(err)
+	for _, text := range lost {
+		if !slices.Contains(o.Left, text) {
+			o.Left = append(slices.Clip(o.Left), text)
+		}
+	}
+}
+
+// readContent reads what is in the document root, and who owns it.
+func (i *Importer) readContent(o *Candidate) error {
+	if o.Root == "" || !filepath.IsAbs(o.Root) || strings.Contains(o.Root, "$") {
+		return nil
+	}
+	o.From = filepath.Clean(o.Root)
+	dir, err := account.OpenContent(o.From)
+	if err != nil {
+		o.stay(fmt.Errorf("has a document root that cannot be copied: %w", err))
+		return nil
+	}
+	defer dir.Close()
+	info, err := dir.Stat()
+	if err != nil {
+		return err
+	}
+
+	// The site can keep the owner, unless that is a user of the system.
+	uid := info.Sys().(*syscall.Stat_t).Uid
+	o.Owner = fmt.Sprint(uid)
+	if u := (account.Accounts{Root: i.m.Root}).Database().ByID(uid); u != nil {
+		o.Owner = u.Name
+		if uid >= host.FirstUID && uid <= host.LastUID && !i.options.NewUser {
+			o.request.Owner, o.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}
+		}
+	}
+	if o.From == "/" {
+		o.stay(fault.New(fault.Failed, "has the whole server as its document root"))
+		return nil
+	}
+	o.Content, err = account.Survey(i.c, dir, i.Existing.AccessFiles()...)
+	if err != nil && i.c.Err() == nil {
+		o.stay(err)
+		return nil
+	}
+	return err
+}
+
+// checkRedirect returns that a virtual host only redirects to another name. Its hint is how a site
+// of that name answers to this one too.
+func (i *Importer) checkRedirect(o *Candidate) error {
+	err := fault.New(fault.Failed, "only sends to %s", o.SendsTo)
+	to, failed := sites.Find(i.c, i.m.Server, o.SendsTo)
+	if failed != nil || len(o.Left) > 0 {
+		return err
+	}
+	var steps []string // the names are free once no other virtual host serves them
+	for _, file := range o.Files {
+		a, failed := i.Existing.HideFile(file)
+		others := func(other *Candidate) bool { return other != o && slices.Contains(other.Files, file) }
+		if failed != nil || slices.ContainsFunc(i.all, others) {
+			return err
+		}
+		step := "mv " + queue.Quote(a.From) + " " + queue.Quote(a.To)
+		if a.Link != "" {
+			step = "rm " + queue.Quote(a.From)
+		}
+		steps = append(steps, step)
+	}
+	edit := "iwx-site edit " + to.Domain
+	for _, name := range o.Names {
+		edit += " --alias " + queue.Quote(name)
+	}
+	return fault.Hint(err, "to have site %s answer to it: %s", to.Domain, strings.Join(append(steps, edit), " && "))
+}
+
+// checkPlace fails if the files cannot be copied to the share, and are not in their place there.
+func (i *Importer) checkPlace(p *plan.Plan, o *Candidate) error {
+	homes := filepath.Join(i.m.Root, i.m.Config.Homes())
+	switch {
+	case o.From == filepath.Join(i.m.Root, o.Site.Root) && o.FormerUser != nil:
+		o.From = ""
+	case host.Within(o.From, homes) || host.Within(homes, o.From):
+		return fault.New(fault.Failed, "has a document root among the homes of sites, which are in %s", homes)
+	case !p.Change.NewHomes[o.Site.Domain]:
+		return fault.Hint(fault.New(fault.Failed, "would be in %s, which is there already", o.Site.Dir), "move it away")
+	}
+	return nil
+}
+
+// needed returns the directives that would be lost, and that --drop does not name.
+func (i *Importer) needed(o *Candidate) []string {
+	return slices.DeleteFunc(slices.Clone(o.Left), func(text string) bool {
+		name, _, _ := strings.Cut(text, " ")
+		return slices.ContainsFunc(i.options.Drop, func(d string) bool { return strings.EqualFold(d, name) })
+	})
+}
+
+// checkDirectives has a virtual host stay if directives would be lost that --drop does not name.
+func (i *Importer) checkDirectives(o *Candidate) {
+	lost := i.needed(o)
+	if len(lost) == 0 {
+		return
+	}
+	var flags []string
+	for _, text := range lost {
+		name, _, _ := strings.Cut(text, " ")
+		if flag := "--drop " + queue.Quote(name); !slices.Contains(flags, flag) {
+			flags = append(flags, flag)
+		}
+	}
+	const most = 8
+	o.stay(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.Some(lost, most)), flags...)
+}
+
+// checkDifferences has a virtual host stay if the site would show what was closed, unless its path is named, or if other
+// answers change and nobody is asked.
+func (i *Importer) checkDifferences(o *Candidate) {
+	var opens, changes []string
+	for _, d := range o.Differences {
+		switch {
+		case !d.Opens:
+			changes = append(changes, d.Path)
+		case !accepted(i.options.Open, d.Path):
+			opens = append(opens, d.Path)
+		}
+	}
+	const most = 5
+	if opens != nil {
+		o.stay(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.Some(opens, most)), "%s", keepClosed))
+	}
+	if changes != nil && i.options.Unasked && !i.options.Changed {
+		o.stay(fault.New(fault.Failed, "would answer differently: %s", cli.Some(changes, most)), "--changed")
+	}
+}
+
+// keepClosed is how a site can keep rules that the template does not have.
+const keepClosed = "to keep it closed, copy the rules to a template of your own, iwx-site template show default, and use --template"

@@ -1,0 +1,470 @@
+package imports
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites"
+	"iwx/lib/sites/plan"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+)
+
+// Before anything is taken over, two web servers beside the running one answer the same questions: one with the old
+// virtual hosts, and one with the new, in which the old document roots are gone, as on a node. Both show a model of
+// the site, with a file of each kind, and files that the rules of the old virtual host concern.
+
+// page is a path of a virtual host that both servers are asked for.
+type page struct {
+	path string
+	kind pageKind
+	user bool // with a password
+}
+
+type pageKind int
+
+const (
+	real     pageKind = iota // a file or directory of the site
+	possible                 // the site has no such file, and could get one
+	missing                  // there is no such file, in the model either
+)
+
+// Difference is a page whose answer changes.
+type Difference struct {
+	Path   string `json:"path"`
+	Before string `json:"before"`
+	After  string `json:"after"`
+	Opens  bool   `json:"opens"` // it was forbidden, or had a password
+}
+
+// Differences lists the answers that change, in one column.
+type Differences []Difference
+
+// String returns "/:/index.html:/index.php,/x:403:/x".
+func (l Differences) String() string {
+	words := make([]string, len(l))
+	for i, d := range l {
+		words[i] = d.Path + ":" + d.Before + ":" + d.After
+	}
+	return strings.Join(words, ",")
+}
+
+// compare finds out which answers change if the candidates become sites. It sets what keeps answers as they are. If the
+// servers cannot be asked about all candidates together, they are asked about each.
+func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
+	if len(list) == 0 {
+		return nil
+	}
+	err := i.rehearse(p, list)
+	switch {
+	case err == nil || i.c.Err() != nil:
+		return i.c.Err()
+	case len(list) > 1:
+		for _, o := range list {
+			if err := i.compare(p, []*Candidate{o}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	o := list[0]
+	if file := marked(o.Content.Access); file != "" && errors.Is(err, errNoPage) {
+		o.stay(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.m.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(o.Root, file)))
+		return nil
+	}
+
+	// Without answers, the site needs all directives of the old virtual host.
+	if len(o.Left) > 0 && len(i.needed(o)) == 0 { // --drop names them all
+		o.stay(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
+		return nil
+	}
+	i.c.Warnf("%s: cannot compare its answers before and after: %s", o.Subject(), oneLine(err))
+	i.findLost(o, specOf(p, o.Site.Domain), o.Content.Access)
+	return nil
+}
+
+// marked returns a file such as .htaccess of the document root that begins with a byte order mark, as editors on Windows
+// write it; "" if there is none. access has the texts of such files.
+func marked(access map[string]string) string {
+	for file, text := range access {
+		begins := func(mark string) bool { return strings.HasPrefix(text, mark) }
+		if filepath.Dir(file) == "." && slices.ContainsFunc([]string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"}, begins) {
+			return file
+		}
+	}
+	return ""
+}
+
+// rehearse asks both web servers about the candidates, and compares the answers.
+func (i *Importer) rehearse(p *plan.Plan, list []*Candidate) error {
+	defer i.c.Slow("compare the answers before and after")()
+	scratch, err := os.MkdirTemp("", "iwx-import-*")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(scratch)
+	if err := os.Chmod(scratch, 0o711); err != nil {
+		return err
+	}
+	models, before, err := i.askOld(list, scratch)
+	if err != nil {
+		return err
+	}
+	if err := i.askNew(p, models, before, scratch); err != nil {
+		return err
+	}
+	for _, m := range models {
+		i.compareAnswers(m)
+	}
+	return nil
+}
+
+// askOld makes a model of each candidate, and asks a web server with the old virtual hosts for its pages. The answers
+// also tell which file stands for a directory if there are several. It returns the rehearsal too.
+func (i *Importer) askOld(list []*Candidate, scratch string) ([]*model, *vhost.Rehearsal, error) {
+	var chosen []*webconf.Found
+	before := &vhost.Rehearsal{Shown: map[string]string{}, Sockets: i.Existing.Sockets()}
+	models := make([]*model, len(list))
+	for n, o := range list {
+		m := &model{Candidate: o, old: filepath.Clean(o.Root), root: filepath.Join(scratch, fmt.Sprint("before-", n)), files: map[string]bool{}}
+		if err := m.build(i.Existing); err != nil {
+			return nil, nil, err
+		}
+		models[n], chosen = m, append(chosen, &o.Found)
+		before.Shown[m.old] = m.root
+		before.Questions = append(before.Questions, m.questions()...)
+	}
+	before.Hidden = i.Existing.Others(chosen)
+	passwords := filepath.Join(scratch, "passwords")
+	if err := os.WriteFile(passwords, []byte(vhost.Passwords()), 0o644); err != nil {
+		return nil, nil, err
+	}
+	for _, file := range i.passwordFiles(list) {
+		before.Shown[file] = passwords
+	}
+	answers, err := i.m.Web.Rehearse(i.c, before)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, m := range models {
+		m.oldAnswers, answers = answers[:len(m.pages)], answers[len(m.pages):]
+	}
+	return models, before, nil
+}
+
+// askNew asks a web server with the new virtual hosts for the same pages. It sees copies of the models, made as the
+// import makes its copies.
+func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal, scratch string) error {
+	uid, err := i.m.Web.User()
+	if err != nil {
+		return err
+	}
+	_, gid, err := i.m.Web.Group()
+	if err != nil {
+		return err
+	}
+	share := filepath.Join(i.m.Root, sites.Share(i.m.Server))
+	homes := account.Homes{Root: filepath.Join(scratch, "after"), GID: gid}
+	after := &vhost.Rehearsal{
+		Hidden: before.Hidden, Questions: before.Questions, Sockets: before.Sockets, Shown: maps.Clone(before.Shown), Parent: i.m.Config.Homes(),
+	}
+	empty := filepath.Join(scratch, "empty")
+	if err := os.Mkdir(empty, 0o755); err != nil {
+		return err
+	}
+	for _, m := range models {
+		spec, err := i.planModel(p, m)
+		if err != nil {
+			return err
+		}
+		if err := m.copy(i.c, homes, account.WebUser{UID: uid, GID: gid}, &spec.Site, i.m.Root); err != nil {
+			return err
+		}
+		// The old document root is gone, as on a node.
+		after.Shown[m.old] = empty
+		if host.Within(m.old, share) {
+			delete(after.Shown, m.old) // with the whole share, which has only the copies
+		}
+		change, err := i.change(p, spec, m.Candidate, scratch)
+		if err != nil {
+			return err
+		}
+		after.Changes = append(after.Changes, change)
+		if spec.PHP != "" {
+			after.Sockets = append(after.Sockets, filepath.Join(i.m.Root, spec.PHPSocket()))
+		}
+	}
+	after.Shown[share] = filepath.Join(homes.Root, sites.Share(i.m.Server))
+	answers, err := i.m.Web.Rehearse(i.c, after)
+	if err != nil {
+		return err
+	}
+	for _, m := range models {
+		m.newAnswers, answers = answers[:len(m.pages)], answers[len(m.pages):]
+	}
+	return nil
+}
+
+var errNoPage = errors.New("shows no page")
+
+// planModel returns the planned site of a model, with what keeps the answers of the old virtual host as they are. It
+// fails if the old virtual host shows no page.
+func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
+	if !slices.ContainsFunc(m.oldAnswers, func(a vhost.Answer) bool {
+		return a.Status == 401 || a.Status == 403 || m.describe(a)[0] > '9' || m.describe(a)[0] == '/'
+	}) {
+		return nil, fault.New(fault.Failed, "%s %w of %s", i.m.Web.Name, errNoPage, m.old)
+	}
+	spec := specOf(p, m.Site.Domain)
+	m.keep(i.Existing.Index(&m.Found), spec.VHost)
+	spec.Index, spec.NotFound, spec.Closed = m.request.Site.Index, m.request.Site.NotFound, m.request.Site.Closed
+	var err error
+	if spec.VHost, err = i.m.Web.Render(spec.Template, vhost.FieldsOf(i.m.Root, &spec.Site)); err != nil {
+		return nil, err
+	}
+	// A template of one's own may not know the rules that close paths.
+	spec.Closed = slices.DeleteFunc(spec.Closed, func(pattern string) bool { return !strings.Contains(spec.VHost, pattern) })
+	m.request.Site.Closed = spec.Closed
+	return spec, nil
+}
+
+// compareAnswers notes which answers of a candidate change. If nothing opens that was closed, the site does not need the
+// directives whose effect the answers would show.
+func (i *Importer) compareAnswers(m *model) {
+	m.Differences = append(m.differ(), m.outside()...)
+	opens := slices.ContainsFunc(m.Differences, func(d Difference) bool { return d.Opens && !accepted(i.options.Open, d.Path) })
+	if !opens {
+		m.Left = slices.DeleteFunc(slices.Clone(m.Left), func(text string) bool { return slices.Contains(m.Observable, text) })
+	}
+}
+
+// passwordFiles returns the files of passwords outside of the document roots.
+func (i *Importer) passwordFiles(list []*Candidate) []string {
+	files := i.Existing.PasswordFiles()
+	for _, o := range list {
+		for _, text := range o.Content.Settings {
+			for line := range strings.Lines(text) {
+				if found := namedFile().FindStringSubmatch(line); found != nil && !strings.HasSuffix(found[1], ".php") {
+					files = append(files, found[1])
+				}
+			}
+		}
+	}
+	slices.Sort(files)
+	return slices.DeleteFunc(slices.Compact(files), func(file string) bool {
+		info, err := os.Stat(file)
+		return err != nil || !info.Mode().IsRegular() || slices.ContainsFunc(list, func(o *Candidate) bool { return host.Within(file, filepath.Clean(o.Root)) })
+	})
+}
+
+// specOf returns the planned site with that domain.
+func specOf(p *plan.Plan, domain string) *site.Spec {
+	n := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.Domain == domain })
+	return &p.Change.Specs[n]
+}
+
+// change returns the new virtual host for a rehearsal. Its certificate is not in its place yet.
+func (i *Importer) change(p *plan.Plan, spec *site.Spec, o *Candidate, scratch string) (vhost.Change, error) {
+	text := vhost.Place(i.m.Root, spec.VHost)
+	if pem := p.Change.Certificates[spec.Certificate]; pem != nil {
+		file := filepath.Join(scratch, spec.Certificate+".pem")
+		if err := os.WriteFile(file, pem, 0o600); err != nil {
+			return vhost.Change{}, err
+		}
+		text = strings.ReplaceAll(text, filepath.Join(i.m.Certificates, spec.Certificate+".pem"), file)
+	}
+	return vhost.Change{Domain: spec.Domain, Text: text, Replaced: o.Replaced}, nil
+}
+
+// questions returns the requests for all pages.
+func (m *model) questions() []vhost.Question {
+	list := make([]vhost.Question, len(m.pages))
+	for n, one := range m.pages {
+		list[n] = vhost.Question{Host: m.Site.Domain, Path: (&url.URL{Path: one.path}).EscapedPath(), TLS: m.Certificate != "", User: one.user}
+	}
+	return list
+}
+
+// keep sets what keeps the start pages and missing pages as they are.
+func (m *model) keep(names []string, virtualHost string) {
+	shown := func(path string) string {
+		n := slices.IndexFunc(m.pages, func(p page) bool { return p.path == path })
+		text := m.describe(m.oldAnswers[n])
+		if text == programText {
+			return "index.php" // which runs only in the document root
+		}
+		return text[strings.LastIndex(text, "/")+1:]
+	}
+	var order []int
+	for n := range names {
+		if shown("/"+pairName(n, n)+"/") == names[n] {
+			order = append(order, n)
+		}
+	}
+	slices.SortStableFunc(order, func(a, b int) int {
+		if a == b {
+			return 0
+		}
+		if shown("/"+pairName(min(a, b), max(a, b))+"/") == names[a] {
+			return -1
+		}
+		return 1
+	})
+	m.request.Site.Index = nil
+	for _, n := range order {
+		m.request.Site.Index = append(m.request.Site.Index, names[n])
+	}
+	m.request.Site.Closed = m.closed(virtualHost)
+	m.request.Site.NotFound = m.files["index.php"] && m.Site.PHP != "" && shown("/"+absentInside) == "404"
+}
+
+// closed returns the patterns of rules that have closed everything that they match. The template can have them.
+func (m *model) closed(virtualHost string) (patterns []string) {
+	possible := slices.Clone(m.Closed)
+	for _, r := range webconf.Rules(m.Content.Settings) {
+		if !r.InForce(virtualHost) {
+			possible = append(possible, r.Pattern)
+		}
+	}
+	for _, pattern := range possible {
+		re, err := regexp.Compile(pattern)
+		if err != nil || site.CheckClosed(pattern) != nil || slices.Contains(patterns, pattern) {
+			continue
+		}
+		matched, open := false, false
+		for n, one := range m.pages {
+			if re.MatchString(one.path) {
+				status, text := m.oldAnswers[n].Status, m.describe(m.oldAnswers[n])
+				matched = true
+				open = open || status != 0 && status != 403 && status != 404 && status != 410 && text != runs+"index.php" // which can answer for it
+			}
+		}
+		if matched && !open {
+			patterns = append(patterns, pattern)
+		}
+	}
+	return patterns
+}
+
+// The answers of programs, for people.
+const (
+	runs        = "runs /"
+	programText = "text of a program"
+)
+
+// describe returns an answer for people.
+func (m *model) describe(a vhost.Answer) string {
+	text := strings.TrimSpace(a.Text)
+	name, is := strings.CutPrefix(text, fileText)
+	switch {
+	case a.Status == 0:
+		return "closed"
+	case a.Location != "":
+		to, err := url.Parse(a.Location)
+		if err == nil && strings.EqualFold(to.Hostname(), m.Site.Domain) {
+			a.Location = to.RequestURI()
+		}
+		return fmt.Sprintf("%d to %s", a.Status, a.Location)
+	case a.Status == 200 && strings.HasPrefix(text, "<?php echo "):
+		return programText
+	case a.Status == 200 && is:
+		return "/" + name
+	case a.Status == 200 && m.files[text]:
+		return runs + text
+	}
+	return fmt.Sprint(a.Status)
+}
+
+// differ returns the pages whose answers differ. Of pages that the site does not have, only those count that were closed.
+func (m *model) differ() (list Differences) {
+	listed := map[[2]string]bool{} // answers for paths that do not exist, which are the same for many
+	const program, front = "/x.php", runs + "index.php"
+	named := slices.ContainsFunc(m.pages, func(one page) bool { // the old server runs only some programs, by their names
+		return one.path == program && m.describe(m.oldAnswers[slices.Index(m.pages, one)]) == programText
+	})
+	for n, one := range m.pages {
+		old, now := m.oldAnswers[n], m.newAnswers[n]
+		d := Difference{Path: one.path, Before: m.describe(old), After: m.describe(now)}
+		closed := func(a vhost.Answer) bool {
+			return a.Status == 0 || a.Status == 401 || a.Status == 403 || a.Status == 410 || a.Status == 404 && one.kind != missing
+		}
+		gone := one.kind == missing && (old.Status == 401 || old.Status == 403) && now.Status == 404 // the rule, as there is no file
+		hidden := one.kind == real && strings.HasPrefix(d.Before, runs) && d.After == one.path       // a program answered for the file
+		started := d.Before == programText && strings.HasPrefix(d.After, runs)                       // php_flag engine off
+		d.Opens = closed(old) && now.Status == 200 || gone || hidden || started && !named
+		same := d.Before == d.After || closed(old) && closed(now) && old.Status != 401 // with a password, it was open
+		counts := (one.kind == real || one.kind == missing && old.Status != 404 && !closed(old)) && old.Status < 500
+		counts = counts && !started || started && one.path == program
+		if strings.HasSuffix(one.path, "/") && closed(old) && old.Status != 401 && d.After == front {
+			continue // index.php answers for a directory without a start page, as for what is missing
+		}
+		both := [2]string{d.Before, d.After}
+		if d.Opens || counts && !same && !listed[both] {
+			list = append(list, d)
+			listed[both] = one.kind == missing
+		}
+	}
+	return list
+}
+
+// namedFile matches a setting that names a file, which the web server or PHP reads for each page.
+var namedFile = input.Pattern(`(?i)^\s*(?:Auth(?:User|Group)File|(?:php_(?:admin_)?value\s+)?auto_(?:prepend|append)_file)[\s=]+["']?(/[^"'\s]+)`)
+
+// besideProgram matches a path in a program that begins at the program or its directory: dirname(__DIR__).'/vendor/autoload.php'.
+var besideProgram = input.Pattern(`(?i)((?:dirname\s*\(\s*)*)__(DIR|FILE)__(?:\s*,\s*(\d))?[\s)]*\.\s*["'](/[^"'$]+)["']`)
+
+// outside returns the files that settings and programs of the site name, and that do not move with it. Nodes do not have
+// them, and PHP must not read them.
+func (m *model) outside() (list Differences) {
+	note := func(name string, line int, file string) {
+		if file = filepath.Clean(file); host.Within(file, m.old) || host.Within(file, "/usr/share/php") {
+			return
+		}
+		if _, err := os.Stat(file); err == nil {
+			list = append(list, Difference{Path: fmt.Sprintf("%s:%d", name, line), Before: file, After: "not with the site"})
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Content.Settings)) {
+		for n, line := range strings.Split(m.Content.Settings[name], "\n") {
+			if found := namedFile().FindStringSubmatch(line); found != nil {
+				note(name, n+1, found[1])
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Content.Programs)) {
+		for n, line := range strings.Split(m.Content.Programs[name], "\n") {
+			for _, found := range besideProgram().FindAllStringSubmatch(line, -1) {
+				levels, _ := strconv.Atoi(found[3]) // of the innermost dirname()
+				levels = max(levels, 1) - 1 + strings.Count(strings.ToLower(found[1]), "dirname")
+				if strings.EqualFold(found[2], "DIR") {
+					levels++
+				}
+				note(name, n+1, filepath.Join(m.old, name, strings.Repeat("../", levels), found[4]))
+			}
+		}
+	}
+	return list
+}
+
+// accepted reports whether a path is named in a list, by itself or with a directory above, which ends with a slash.
+func accepted(named []string, path string) bool {
+	return slices.ContainsFunc(named, func(name string) bool {
+		return name == path || strings.HasSuffix(name, "/") && strings.HasPrefix(path, name)
+	})
+}
+
+// oneLine returns the text of an error on one line.
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }

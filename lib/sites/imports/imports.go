@@ -1,0 +1,78 @@
+// Package imports makes sites of the virtual hosts that an administrator has made, and decides which of them can become
+// sites. Before anything is taken over, it has the old and the new virtual host answer the same requests, and compares the
+// answers.
+package imports
+
+import (
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/site"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites"
+	"iwx/lib/sys/fault"
+)
+
+// Options say what virtual hosts may lose when they become sites, as the flags of iwx-site import have it.
+type Options struct {
+	Template string   // of the sites
+	Drop     []string // directives
+	Open     []string // paths that are closed, and may be open; with a slash at the end, also all below
+	Changed  bool     // answers may change although nobody is asked
+	NewUser  bool     // regardless of the owner of the files
+	Unasked  bool     // nobody sees the plan before it is carried out
+}
+
+// Importer plans which virtual hosts that iwx has not made become sites.
+type Importer struct {
+	Existing *webconf.Served
+	Chosen   []*Candidate // those that were named, or all
+
+	m       *sites.Manager
+	c       *cli.Context
+	options Options
+	all     []*Candidate
+}
+
+// New reads the virtual hosts of the web server, and chooses those that serve the domains; all without domains. It fails if
+// none serves one of them. The manager has to have a web server.
+func New(c *cli.Context, m *sites.Manager, domains []string, o Options) (*Importer, error) {
+	existing, err := m.Web.Existing()
+	if err != nil {
+		return nil, err
+	}
+	i := &Importer{Existing: existing, m: m, c: c, options: o}
+	return i, i.choose(domains)
+}
+
+// choose makes a candidate of each virtual host, and chooses those that serve the domains; all without domains.
+func (i *Importer) choose(domains []string) error {
+	for _, f := range i.Existing.Found {
+		i.all = append(i.all, &Candidate{Found: f})
+	}
+	if len(domains) == 0 {
+		i.Chosen = i.all
+	}
+	for _, domain := range domains {
+		n := slices.IndexFunc(i.all, func(o *Candidate) bool {
+			return slices.ContainsFunc(o.Names, func(name string) bool {
+				parsed, err := site.ParseDomain(name)
+				return err == nil && parsed == domain
+			})
+		})
+		if by := i.Existing.Serving(domain); n < 0 && by != nil { // by a pattern
+			for found := range i.Existing.Found {
+				if &i.Existing.Found[found] == by {
+					n = found
+				}
+			}
+		}
+		if n < 0 {
+			return fault.Hint(fault.New(fault.Failed, "no virtual host of %s here is for %s", i.m.Web.Name, domain), "iwx-site import --dry-run shows which there are")
+		}
+		if !slices.Contains(i.Chosen, i.all[n]) {
+			i.Chosen = append(i.Chosen, i.all[n])
+		}
+	}
+	return nil
+}

@@ -1,0 +1,453 @@
+// Package sites changes the sites of a cluster: on the manager and on all nodes, or nowhere.
+//
+// Manager.Commit makes a change on this server first. Then one transaction writes it to the state, and queues an
+// Order for the nodes, which each of them carries out with Apply. An intent in the state lets the next process that locks
+// the sites finish or undo what a killed one has begun.
+//
+// Package plan makes such changes of what an administrator asks for.
+package sites
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sites/render"
+	"iwx/lib/state"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// LockWait is how long a process waits for another that changes sites: to add hundreds of them takes a
+// while.
+const LockWait = 5 * time.Minute
+
+// undoLimit limits how long a change is undone, also after an interrupt.
+const undoLimit = 5 * time.Minute
+
+// Manager changes the sites of the cluster manager, while no other process does.
+type Manager struct {
+	*local.Server
+	Web *vhost.Server // serves the sites; nil where nothing does
+
+	*applier
+	webName string // of Web, "" for none
+	lock    *os.File
+	slow    func(step string) (done func())
+}
+
+// Lock waits until no other process changes sites, and finishes or undoes what a killed one has left half done. The sites
+// named must exist: a wrong name is reported before what the server lacks. The lock is released by Unlock, or when the tool
+// ends.
+func Lock(c *cli.Context, server *local.Server, names ...string) (*Manager, error) {
+	for _, name := range names {
+		if _, err := Find(c, server, name); err != nil {
+			return nil, err
+		}
+	}
+	lock, err := daemon.WaitLock(c, server.SiteLock, LockWait, "changing sites")
+	if err != nil {
+		return nil, err
+	}
+	c.Cleanup(func() { lock.Close() })
+	m, err := open(c, server, lock)
+	if err == nil {
+		err = m.settle(c)
+	}
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return m, nil
+}
+
+// Unlock lets other processes change sites. Repeating it is safe.
+func (m *Manager) Unlock() { m.lock.Close() }
+
+// Look returns the manager without a lock, for plans that are not carried out.
+func Look(c *cli.Context, server *local.Server) (*Manager, error) { return open(c, server, nil) }
+
+// open finds the web server, and makes the applier.
+func open(c *cli.Context, server *local.Server, lock *os.File) (*Manager, error) {
+	name, err := render.WebServerName(server)
+	if err != nil {
+		return nil, err
+	}
+	m := &Manager{Server: server, webName: name, lock: lock, slow: c.Slow}
+	if m.applier, err = newApplier(c, server, name, lock); err != nil {
+		return nil, err
+	}
+	m.Web, m.fetch, m.homes = m.web, server.Store.SiteCertificate, m.makeHomes
+	return m, nil
+}
+
+// Find returns the site of that domain or alias.
+func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRow, error) {
+	name, err := site.ParseDomain(text)
+	if err != nil {
+		return nil, err
+	}
+	row, err := server.Store.SiteNamed(ctx, name)
+	if err != nil || row != nil {
+		return row, err
+	}
+	return nil, fault.Hint(fault.New(fault.Failed, "no site is called %s", name), "iwx-site list")
+}
+
+// applierFor returns an applier that knows what the sites of an intent take over.
+func (m *Manager) applierFor(intent *site.Intent) applier {
+	own := *m.applier
+	own.begun = map[string]site.Begun{}
+	for _, begun := range intent.Begun {
+		own.begun[begun.Spec.Domain] = begun
+	}
+	return own
+}
+
+// AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
+func (m *Manager) AwaitReload(ctx context.Context) error { return m.reload(ctx, true) }
+
+// Baseline returns every node, present and future.
+func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
+
+// Queue queues an order for nodes, and returns the last entry.
+func (m *Manager) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
+	drafts, err := m.drafts(c, *order, nodes)
+	if err != nil {
+		return op, err
+	}
+	if op, err = m.Store.Append(c, drafts...); err != nil {
+		return op, err
+	}
+	op.Seq += uint64(len(drafts)) - 1
+	m.Poke()
+	return op, nil
+}
+
+// drafts returns the entries of the queue with an order. An entry has room for some 1,500 virtual hosts: a
+// larger order becomes several. Nodes may run them again after a crash: to repeat them is safe.
+func (m *Manager) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
+	order.WebServer, order.UIDs = m.webName, m.accounts.UIDs
+	text, err := json.Marshal(order)
+	if err != nil {
+		return nil, err
+	}
+	const most = queue.MaxBody - 4<<10 // bytes, beside the rest of the entry
+	if half := len(order.Specs) / 2; len(text) > most && half > 0 {
+		first := site.Order{Specs: order.Specs[:half]}
+		if order.All { // the last one removes the sites that none of them has
+			order.All, order.Only = false, slices.Sorted(maps.Keys(domainsOf(order.Specs)))
+		}
+		order.Specs = order.Specs[half:]
+		drafts, err := m.drafts(c, first, targets)
+		if err != nil {
+			return nil, err
+		}
+		more, err := m.drafts(c, order, targets)
+		return append(drafts, more...), err
+	}
+	command := &queue.Command{
+		Argv: []string{"iwx-site", "apply"}, Dir: "/", Umask: 0o022, Stdin: text, Rerun: true,
+		Timeout: m.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+	}
+	body, err := command.Encode()
+	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
+}
+
+// settle finishes what a killed process has begun, if the state has it, and undoes it otherwise. Then
+// it removes the deleted sites that the nodes have removed meanwhile. Repeating it is safe.
+func (m *Manager) settle(ctx context.Context) error {
+	intent, err := m.Store.SiteIntent(ctx)
+	if err != nil {
+		return err
+	}
+	if intent != nil {
+		if err := m.resolve(ctx, intent); err != nil {
+			return err
+		}
+	}
+	rows, err := m.Store.DeletedSites(ctx)
+	if err != nil {
+		return err
+	}
+	var left []state.SiteRow
+	for i := range rows {
+		nodes, err := m.Store.Unsettled(ctx, rows[i].Seq)
+		if err != nil {
+			return err
+		}
+		if len(nodes) == 0 {
+			left = append(left, rows[i])
+		}
+	}
+	return m.Remove(ctx, left)
+}
+
+// resolve makes the sites of an intent what the state says, and ends the intent. Those that the state does not know go,
+// with the homes and databases that were made for them. Repeating it is safe.
+func (m *Manager) resolve(ctx context.Context, intent *site.Intent) error {
+	var specs []site.Spec
+	var homes, databases []*site.Site // to remove
+	for _, begun := range intent.Begun {
+		row, err := m.Store.SiteNamed(ctx, begun.Spec.Domain)
+		if err != nil {
+			return err
+		}
+		spec := begun.Spec
+		known := row != nil && row.Domain == spec.Domain
+		if known {
+			spec = row.Spec
+			spec.Gone = false    // until the nodes have removed it
+			spec.Place(spec.Dir) // the change may have converted it
+		} else {
+			spec.Gone = true
+			if begun.NewHome {
+				homes = append(homes, &spec.Site)
+			}
+		}
+		specs = append(specs, spec)
+		if begun.Spec.Database != "" && (!known || row.Database == "") {
+			databases = append(databases, &begun.Spec.Site)
+		}
+	}
+	m.undoDatabases(ctx, databases)
+	own := m.applierFor(intent)
+	if err := own.apply(ctx, specs); err != nil {
+		return err
+	}
+	for _, s := range homes {
+		if err := (account.Homes{Root: m.Root}).Remove(ctx, s); err != nil {
+			return err
+		}
+	}
+	if err := own.reload(ctx, false); err != nil {
+		return err
+	}
+	if err := m.Store.DeleteSiteIntent(ctx); err != nil {
+		return err
+	}
+	return m.prune(ctx)
+}
+
+// Delete queues the deletion of sites for the nodes, unless it is queued already. It returns the last entry about them. With
+// purge, their homes go too. Remove does the rest, once the nodes are done.
+func (m *Manager) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
+	ch := state.SiteChange{Purge: purge}
+	for i := range rows {
+		row := &rows[i]
+		if !row.Gone || row.Purge != purge {
+			row.Gone, row.Purge = true, purge
+			ch.Specs = append(ch.Specs, row.Spec)
+		}
+		last = max(last, row.Seq)
+	}
+	if len(ch.Specs) == 0 {
+		return last, nil
+	}
+	if ch.Drafts, err = m.drafts(c, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
+		return last, err
+	}
+	op, err := m.Store.ChangeSites(c, &ch)
+	if err != nil {
+		return last, err
+	}
+	m.Poke()
+	return op.Seq, nil
+}
+
+// Remove removes deleted sites from this server, the last that has them, and from the state. Repeating it is safe.
+func (m *Manager) Remove(ctx context.Context, rows []state.SiteRow) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	var specs []site.Spec
+	var domains []string
+	for i := range rows {
+		specs, domains = append(specs, rows[i].Spec), append(domains, rows[i].Domain)
+	}
+	if err := m.apply(ctx, specs); err != nil {
+		return err
+	}
+	if kept := m.endDatabases(ctx, rows); len(kept) > 0 {
+		isKept := func(domain string) bool { return slices.Contains(kept, domain) }
+		rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return isKept(r.Domain) })
+		domains = slices.DeleteFunc(domains, isKept)
+	}
+	for i := range rows {
+		if !rows[i].Purge {
+			continue
+		}
+		if err := (account.Homes{Root: m.Root}).Remove(ctx, &rows[i].Site); err != nil {
+			return err
+		}
+	}
+	if err := m.setRedisUsers(ctx, specs, nil); err != nil {
+		m.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
+		return m.prune(ctx)
+	}
+	if _, err := m.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
+		return err
+	}
+	return m.prune(ctx)
+}
+
+// setRedisUsers is phpfpm.Redis.SetUsers. Without Redis it does nothing.
+func (m *Manager) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(domain string) bool) error {
+	if len(specs) == 0 {
+		return nil
+	}
+	redis, err := render.Redis(ctx, m.Server)
+	if redis == nil || err != nil {
+		return err
+	}
+	return redis.SetUsers(ctx, specs, keeps)
+}
+
+// CheckShare fails if the share with the homes is not there: what is written below a share that is
+// not mounted would be on this server alone, and hidden once it is mounted.
+func CheckShare(c *cli.Context, server *local.Server) error {
+	homes, share := server.Config.Homes(), Share(server)
+	if homes == "" {
+		return fault.Hint(fault.New(fault.Failed, "no storage is shared, so no home would be the same on all servers"), "set site.home in iwx.toml(5), or storage.enabled")
+	}
+	if share == "" {
+		return fault.Hint(fault.New(fault.Usage, "site.home %s lies on no share", homes), "name a directory below one of storage.share in iwx.toml(5)")
+	}
+	if !server.HasRoot() { // first, as everything else hangs while the NFS server is down
+		wanted, err := desired.Desired(c, server)
+		if err != nil {
+			return err
+		}
+		for _, health := range desired.Health(c, wanted.Document, c.Now) {
+			if health.Path == share && health.State != nfs.OK {
+				return fault.Hint(fault.New(fault.Failed, "share %s is %s: %s", share, health.State, health.Error), "iwx-cluster-setup status")
+			}
+		}
+	}
+	if info, err := os.Stat(filepath.Join(server.Root, share)); err != nil || !info.IsDir() {
+		return fault.Hint(fault.New(fault.Failed, "share %s is not there", share), "iwx-cluster-setup status")
+	}
+	return nil
+}
+
+// ChallengesName is the name of the directory on the share for the answers to the challenges of certificate authorities. No
+// user can have it.
+const ChallengesName = ".acme-challenges"
+
+// Share returns the share with the homes, "" for none.
+func Share(server *local.Server) (share string) {
+	for _, path := range server.Config.Storage.Paths() {
+		if host.Within(server.Config.Homes(), path) {
+			share = path
+		}
+	}
+	return share
+}
+
+// makeHomes makes the homes of the sites, for the web server's group to read. It makes none for a site that had
+// one: its files are lost, and an empty home would hide this.
+func (m *Manager) makeHomes(ctx context.Context, specs []site.Spec) error {
+	specs, err := m.withoutLost(ctx, specs)
+	if err != nil {
+		return err
+	}
+	homes := account.Homes{Root: m.Root}
+	if m.Web != nil {
+		_, gid, err := m.Web.Group()
+		if err != nil {
+			return err
+		}
+		homes.GID = gid
+	}
+	for i := range specs {
+		err := homes.Make(ctx, &specs[i].Site)
+		if errors.Is(err, fs.ErrPermission) && m.Config.Storage.Server != "" {
+			err = fault.Hint(err, "have %s export the share to this server with rw,no_root_squash, exports(5)", m.Config.Storage.Server)
+		}
+		if err != nil {
+			return fmt.Errorf("site %s: %w", specs[i].Domain, err)
+		}
+	}
+
+	// Limit the space of their users, if this server has the files.
+	for i := range specs {
+		if m.Config.Storage.Server != "" {
+			break
+		}
+		if err := homes.Limit(&specs[i].Site); err != nil {
+			m.warnf("quotas do not count: %s", fault.Plain(err))
+			break // the others are on the same file system
+		}
+	}
+	return nil
+}
+
+// fillHomes copies the directories that sites take over into their homes.
+func (m *Manager) fillHomes(ctx context.Context, ch *Change) error {
+	for i := range ch.Specs {
+		s := &ch.Specs[i].Site
+		from := ch.Taken[s.Domain].From
+		if from == "" {
+			continue
+		}
+		uid, err := m.Web.User()
+		if err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+		_, gid, err := m.Web.Group()
+		if err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+		homes := account.Homes{Root: m.Root, GID: gid}
+		if err := homes.Fill(ctx, from, account.WebUser{UID: uid, GID: gid}, s); err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+	}
+	return nil
+}
+
+// withoutLost returns the specs without those of deleted sites, and of sites in the state whose directory is missing.
+func (m *Manager) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
+	specs = slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Gone })
+	sites := make([]*site.Site, len(specs))
+	for i := range specs {
+		sites[i] = &specs[i].Site
+	}
+	lost, err := account.Homes{Root: m.Root}.Lost(ctx, sites)
+	if err != nil {
+		return nil, err
+	}
+	var had []*site.Site
+	for _, s := range lost {
+		row, err := m.Store.SiteNamed(ctx, s.Domain)
+		if err != nil {
+			return nil, err
+		}
+		if row != nil && row.Dir == s.Dir && !row.Gone {
+			had = append(had, s)
+		}
+	}
+	if len(had) > 0 {
+		m.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
+			cli.Some(site.Domains(had), 3), filepath.Join("/", m.Root, had[0].Dir))
+	}
+	return slices.DeleteFunc(specs, func(s site.Spec) bool {
+		return slices.ContainsFunc(had, func(l *site.Site) bool { return l.Domain == s.Domain })
+	}), nil
+}

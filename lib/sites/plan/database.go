@@ -1,0 +1,62 @@
+package plan
+
+import (
+	"iwx/lib/local/database"
+	"iwx/lib/site"
+	"iwx/lib/sites"
+	"iwx/lib/sys/fault"
+)
+
+// setDatabase gives a site a database with the name of its user, or another name if the user existed before and its name
+// has other characters.
+func (p *Plan) setDatabase(s *site.Site) {
+	s.Database = s.User
+	if site.CheckUser(s.User) != nil {
+		s.Database = site.UserFor(s.Domain, func(name string) bool { return p.users[name] })
+	}
+}
+
+// login is how a site logs in to its database, which exists or has to be made again.
+type login struct {
+	server  *database.Server
+	content *database.Content
+}
+
+// checkLogin fails if the login for a site's database cannot be repaired. It changes nothing.
+func (p *Plan) checkLogin(s *site.Site) error {
+	server, err := database.Open(p.c, p.m.Server)
+	if err != nil {
+		return err
+	}
+	content, err := server.Read(p.c)
+	if err != nil {
+		return err
+	}
+	if !content.Exists(s.Database) && len(database.Lost(p.m.Root, []*site.Site{s}, content)) > 0 {
+		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "bring back its last dump: iwx-site recover %s --database", s.Domain)
+	}
+	p.login = &login{server, content}
+	return nil
+}
+
+// RepairsLogin reports whether the site that was edited keeps its database, and is to get a new login for it.
+func (p *Plan) RepairsLogin() bool { return p.login != nil }
+
+// RepairLogin makes the accounts of a site's database, and the files with the login, what they should be. Since a program
+// that runs may have to log in again, it comes after everything else about the site. Repeating it is safe.
+func (p *Plan) RepairLogin(s *site.Site) (err error) {
+	server, content := p.login.server, p.login.content
+	if content.Exists(s.Database) {
+		err = server.LetIn(p.c, s, content, true)
+	} else { // it never had tables
+		_, err = server.Create(p.c, s)
+	}
+	if err != nil {
+		return err
+	}
+	stay, err := server.PutLogin(s)
+	for _, warning := range sites.Staying(stay) {
+		p.c.Warnf("%s", warning)
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sys/fault"
+)
+
+// Edit is a change of a site, as the flags of iwx-site edit have it. What is empty stays.
+type Edit struct {
+	Alias      []string
+	NoAlias    []string
+	Template   string
+	TLS        string
+	TLSCert    string
+	TLSKey     string
+	NoTLS      bool
+	Htaccess   string
+	PHP        string
+	PHPSet     []string
+	Index      []string
+	Missing    string
+	Close      []string
+	NoClose    []string
+	Quota      string
+	MailHourly string
+	Database   bool
+	Shell      bool
+	NoShell    bool
+}
+
+// Edit changes what the flags of iwx-site edit name, in s alone. Put then adds the site to the change.
+func (p *Plan) Edit(s *site.Site, v *Edit) error {
+	more, err := site.ParseAliases(s.Domain, v.Alias)
+	if err != nil {
+		return err
+	}
+	less, err := site.ParseAliases(s.Domain, v.NoAlias)
+	if err != nil {
+		return err
+	}
+	for _, name := range less {
+		if !slices.Contains(s.Aliases, name) {
+			return fault.New(fault.Usage, "%s is no alias of site %s", name, s.Domain)
+		}
+	}
+	before := s.Aliases
+	s.Aliases = slices.DeleteFunc(slices.Concat(before, more), func(name string) bool { return slices.Contains(less, name) })
+	slices.Sort(s.Aliases)
+	s.Aliases = slices.Compact(s.Aliases)
+	if err := p.checkFree(s); err != nil {
+		return err
+	}
+	added := slices.DeleteFunc(slices.Clone(s.Aliases), func(name string) bool { return slices.Contains(before, name) })
+	if err := p.checkUnserved(added); err != nil {
+		return err
+	}
+
+	if v.Template != "" {
+		s.Template = v.Template
+	}
+	switch {
+	case v.Shell:
+		s.Shell = loginShell
+	case v.NoShell:
+		s.Shell = noShell
+	}
+	p.htaccess = v.Htaccess != ""
+	if err := cmp.Or(setPages(s, v.Index, v.Missing), setClosed(s, v.Close, v.NoClose)); err != nil {
+		return err
+	}
+	if err := cmp.Or(setHtaccess(s, v.Htaccess), p.setPHP(s, v.PHP), s.SetPHP(v.PHPSet), p.setQuota(s, v.Quota), s.SetMailHourly(v.MailHourly)); err != nil {
+		return err
+	}
+
+	if err := p.checkPHPSettings(s, v.PHPSet); err != nil {
+		return err
+	}
+	if v.Database && s.Database != "" {
+		if err := p.checkLogin(s); err != nil {
+			return err
+		}
+	} else if v.Database {
+		p.setDatabase(s)
+	}
+
+	if err := checkTLS(v.TLS, v.TLSCert, v.TLSKey, v.NoTLS); err != nil {
+		return err
+	}
+	switch {
+	case v.NoTLS:
+		s.Certificate, s.Challenges = "", ""
+	case v.TLS != "":
+		return p.setAuthority(s)
+	case v.TLSCert != "":
+		pair, err := readCertificate(p.c, s.Names(), v.TLSCert, "", v.TLSKey)
+		if err != nil {
+			return err
+		}
+		p.setCertificate(s, pair)
+	case len(v.Alias) > 0 && s.Challenges != "":
+		return p.checkWildcards(s)
+	case len(v.Alias) > 0 && s.Certificate != "": // the certificate stays
+		pem, err := p.m.Store.SiteCertificate(p.c, s.Certificate)
+		if err != nil {
+			return err
+		}
+		return site.Covers(pem, s.Names())
+	}
+	return nil
+}
+
+// setPages sets which files stand for a directory, and what is shown for paths that do not exist; "" changes nothing.
+func setPages(s *site.Site, index []string, missing string) error {
+	switch {
+	case len(index) == 1 && index[0] == "default":
+		s.Index = nil
+	case len(index) > 0:
+		names := make([]string, len(index))
+		for i, name := range index {
+			if names[i] = strings.TrimSpace(name); !webconf.IsIndex(names[i]) { // after a comma, people write a space
+				return fault.New(fault.Usage, "--index: %.100q is not the name of a file", name)
+			}
+		}
+		s.Index = names
+	}
+	if missing != "" {
+		s.NotFound = missing == "404"
+	}
+	return nil
+}
+
+// setClosed adds and removes regular expressions of paths that nobody can request.
+func setClosed(s *site.Site, more, less []string) error {
+	for _, pattern := range more {
+		if err := site.CheckClosed(pattern); err != nil {
+			return err
+		}
+	}
+	for _, pattern := range less {
+		if !slices.Contains(s.Closed, pattern) {
+			return fault.Hint(fault.New(fault.Usage, "site %s does not close %q", s.Domain, pattern), "iwx-site show %s", s.Domain)
+		}
+	}
+	s.Closed = slices.DeleteFunc(slices.Concat(s.Closed, more), func(pattern string) bool { return slices.Contains(less, pattern) })
+	slices.Sort(s.Closed)
+	s.Closed = slices.Compact(s.Closed)
+	return nil
+}

@@ -1,0 +1,90 @@
+package plan
+
+import (
+	"fmt"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites/needs"
+	"iwx/lib/sys/fault"
+)
+
+// The values of --php that are no version.
+const (
+	newestPHP = webconf.NewestPHP // the newest version that all servers have; also without a value
+	none      = "none"            // also a value of site.web_server
+)
+
+// checkPHP checks the value of --php.
+func checkPHP(version string) error {
+	if version == "" || version == none || version == newestPHP {
+		return nil
+	}
+	return site.CheckPHP(version)
+}
+
+// setPHP sets the version of PHP; "" changes nothing.
+func (p *Plan) setPHP(s *site.Site, version string) error {
+	if err := checkPHP(version); err != nil {
+		return err
+	}
+	switch version {
+	case "":
+		return nil
+	case none:
+		s.PHP = ""
+		return nil
+	}
+	if p.m.Web == nil {
+		return fault.New(fault.Usage, `--php: no web server serves the sites, site.web_server is "none"`)
+	}
+	if version == newestPHP {
+		if p.newestPHP == "" {
+			var err error
+			if p.newestPHP, err = needs.NewestPHP(p.c, p.m.Server); err != nil {
+				return err
+			}
+		}
+		if s.PHP, version = p.newestPHP, ""; s.PHP != "" {
+			return nil
+		}
+	}
+	fpm, err := phpfpm.Named(p.m.Root, version)
+	if err != nil {
+		hint := "on every server: iwx-queue run --baseline -- " + fault.HintOf(err)
+		if newest, missing := phpfpm.Named(p.m.Root, ""); missing == nil { // the distribution may not have the other
+			hint += "\nor take what is installed: --php " + newest.Version
+		}
+		return fault.Hint(err, "%s", hint)
+	}
+	s.PHP = fpm.Version
+	return nil
+}
+
+// checkPHPSettings fails if the PHP of a site ignores one of the new settings, and warns of those that have no effect.
+func (p *Plan) checkPHPSettings(s *site.Site, settings []string) error {
+	if len(settings) == 0 {
+		return nil
+	}
+	if s.PHP == "" {
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("site %[1]s runs no PHP, so its settings have no effect before: iwx-site edit %[1]s --php", s.Domain))
+	}
+	fpm, err := phpfpm.Named(p.m.Root, s.PHP)
+	if err != nil {
+		return nil // it runs no PHP, or a version that only other servers have
+	}
+	for _, setting := range settings {
+		if setting = site.PHPSetting(setting); strings.HasSuffix(setting, "=") {
+			continue
+		}
+		if err := fpm.CheckSetting(p.c, setting); err != nil {
+			return err
+		}
+	}
+	if limited := s.Uploads(); limited != "" {
+		p.Change.Warnings = append(p.Change.Warnings, limited)
+	}
+	return nil
+}

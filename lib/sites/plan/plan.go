@@ -1,0 +1,309 @@
+// Package plan makes a change of what an administrator asks of a site: names, a user, an id, a home and a certificate that
+// nothing else has, and the virtual host. It finds out everything that is wrong before anything changes.
+package plan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites"
+	"iwx/lib/sites/render"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Plan plans a change of sites. It knows the names, users and ids that a new site cannot have.
+type Plan struct {
+	m          *sites.Manager
+	uids       site.UIDs // those of sites
+	c          *cli.Context
+	names      map[string]string // names of sites, and the domain of each
+	users      map[string]bool   // of sites, of this server and of the nodes
+	ids        map[uint32]bool   // likewise
+	homeOwners map[uint32]bool   // of the owners of homes
+	former     map[uint32]bool   // of deleted sites
+	added      map[string]bool   // domains of the sites that the change makes
+	last       uint32            // the id that was given last
+	Change     *sites.Change
+
+	existing *webconf.Served // the virtual hosts that iwx has not made; nil before checkUnserved
+	htaccess bool            // a flag sets what .htaccess may set
+	searched bool            // newUser has searched the shares
+
+	login     *login // of the database of a site that is edited, nil for none to repair
+	newestPHP string // the newest version of PHP-FPM that all servers have; "" if unknown
+}
+
+// NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
+func NewSites(c *cli.Context, m *sites.Manager, requests []Request) (*sites.Change, error) {
+	p, err := New(c, m)
+	if err != nil {
+		return nil, err
+	}
+	var wrong fault.List
+	for i := range requests {
+		r := &requests[i]
+		if len(r.Wrong) > 0 {
+			wrong = append(wrong, r.Wrong...)
+		} else if err := p.Add(r); err != nil {
+			wrong.Add(fault.New(0, "%s%w", r.Where, err))
+		}
+	}
+	p.Change.LastUID = p.last
+	return p.Change, wrong.Join()
+}
+
+// New returns a plan without sites, which knows the names, users and ids that are taken.
+func New(c *cli.Context, m *sites.Manager) (*Plan, error) {
+	first, last := m.Config.Site.UIDs()
+	p := &Plan{m: m, c: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, homeOwners: map[uint32]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p.Change.Certificates = map[string][]byte{}
+
+	// Users and ids of this server, and those that the nodes had when they joined.
+	here, err := host.ReadAccounts(m.Paths)
+	if err != nil {
+		return nil, err
+	}
+	p.users, p.ids = here.Names, here.IDs
+	nodes, err := m.Store.Members(c)
+	if err != nil {
+		return nil, err
+	}
+	for i := range nodes {
+		for _, u := range nodes[i].Facts.Users {
+			p.users[u.Name], p.ids[u.UID], p.ids[u.GID] = true, true, true
+		}
+	}
+
+	// Names, users and ids of the sites, and the ids of deleted ones.
+	rows, err := m.Store.Sites(c)
+	if err != nil {
+		return nil, err
+	}
+	for i := range rows {
+		p.claim(&rows[i].Site)
+	}
+	if p.last, err = m.Store.LastUID(c); err != nil {
+		return nil, err
+	}
+	if p.former, err = m.Store.FormerUIDs(c); err != nil {
+		return nil, err
+	}
+
+	// The homes that were kept of deleted sites.
+	homes := m.Config.Homes()
+	if homes == "" {
+		return p, nil
+	}
+	entries, err := os.ReadDir(filepath.Join(m.Root, homes))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, e := range entries {
+		uid, found, err := ownerOf(m.Root, path.Join(homes, e.Name()))
+		if err != nil {
+			return nil, err
+		}
+		p.homeOwners[uid] = found
+	}
+	return p, nil
+}
+
+// claim notes the names, the user and the id of a site as taken.
+func (p *Plan) claim(s *site.Site) {
+	for _, name := range s.Names() {
+		p.names[name] = s.Domain
+	}
+	p.users[s.User], p.ids[s.UID] = true, true
+}
+
+// Add plans a new site. The request has been parsed, and nothing is wrong with it.
+func (p *Plan) Add(r *Request) error {
+	s := r.Site
+	switch {
+	case p.added[s.Domain]:
+		return fault.New(fault.Usage, "site %s is named twice", s.Domain)
+	case p.names[s.Domain] == s.Domain:
+		return fault.Hint(fault.New(fault.Failed, "site %s is there already", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
+	}
+	if err := p.checkFree(&s); err != nil {
+		return err
+	}
+	if !r.Replace {
+		if err := p.checkUnserved(s.Names()); err != nil {
+			return err
+		}
+	}
+	err := cmp.Or(p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
+	switch {
+	case err != nil:
+	case r.Owner != nil:
+		// The user stays, with its id. The home is a new one on the share, unless it exists already.
+		p.setHome(&s, r.Owner.Name)
+		s.UID, s.Shell = r.Owner.UID, r.Owner.Shell
+		var found bool
+		_, found, err = ownerOf(p.m.Root, s.Dir)
+		p.Change.NewHomes[s.Domain] = !found
+	default:
+		err = p.newUser(&s, r.User)
+	}
+	if err == nil && r.TLS != "" {
+		err = p.setAuthority(&s)
+	}
+	if err == nil {
+		err = p.setQuota(&s, r.Quota)
+	}
+	if r.Database {
+		p.setDatabase(&s)
+	}
+	if err != nil {
+		return fault.New(0, "site %s: %w", s.Domain, err)
+	}
+	if r.pair != nil {
+		p.setCertificate(&s, r.pair)
+	}
+	p.claim(&s)
+	p.added[s.Domain] = true
+	return p.Put(s)
+}
+
+// Put adds a site to the change, with its virtual host. A site that is still in the user's own
+// directory gets the home that new sites have.
+func (p *Plan) Put(s site.Site) error {
+	s.Place(s.Dir)
+	if err := cmp.Or(s.Check(), p.CheckStored(&s)); err != nil {
+		return err
+	}
+	text, err := render.VHost(p.m.Server, p.m.Web, &s)
+	if err != nil && s.Suspended { // a broken template keeps no site from being suspended
+		text, err = p.m.Web.RenderBuiltin(vhost.FieldsOf(p.m.Root, &s))
+	}
+	if err != nil {
+		return fault.New(0, "site %s: %w", s.Domain, err)
+	}
+	pool, err := render.Pool(p.c, p.m.Server, p.m.Web, &s)
+	if err != nil {
+		return err
+	}
+	p.Change.Specs = append(p.Change.Specs, site.Spec{Site: s, VHost: text, Pool: pool})
+	return nil
+}
+
+// checkFree fails if another site has one of the site's names.
+func (p *Plan) checkFree(s *site.Site) error {
+	taken := func(name string) bool { return p.names[name] != "" && p.names[name] != s.Domain }
+	clash := func(with, format string, args ...any) error {
+		err := fault.New(fault.Failed, format, args...)
+		if p.added[with] { // there is nothing to show yet
+			return err
+		}
+		return fault.Hint(err, "iwx-site show %s", with)
+	}
+	for _, name := range s.Names() {
+		if taken(name) {
+			return clash(p.names[name], "%s is a name of site %s already", name, p.names[name])
+		}
+		// Of two web servers, one takes a wildcard before the names that it stands for, and one after them.
+		wildcard := site.Covering(name, taken)
+		if wildcard != "" {
+			return clash(p.names[wildcard], "%s stands for %s, and is a name of site %s", wildcard, name, p.names[wildcard])
+		}
+		if above, wild := strings.CutPrefix(name, site.Wildcard); wild {
+			for other := range p.names {
+				if taken(other) && strings.HasSuffix(other, "."+above) {
+					return clash(p.names[other], "%s stands for %s, which is a name of site %s", name, other, p.names[other])
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// checkUnserved fails if a virtual host that iwx has not made serves one of the names: only one
+// of the two would answer.
+func (p *Plan) checkUnserved(names []string) error {
+	if p.m.Web == nil {
+		return nil
+	}
+	if p.existing == nil {
+		var err error
+		if p.existing, err = p.m.Web.Existing(); err != nil {
+			p.c.Warnf("cannot read whether %s serves the names already: %v", p.m.Web.Name, err)
+			p.existing = &webconf.Served{}
+		}
+	}
+	for _, name := range names {
+		by := p.existing.Serving(name)
+		if by == nil {
+			continue
+		}
+		of := ""
+		if len(by.Names) > 0 && !strings.EqualFold(by.Names[0], name) {
+			of = " of " + by.Names[0]
+		}
+		return fault.Hint(fault.New(fault.Failed, "%s is served already, by the virtual host%s in %s", name, of, by.Files[0]), "iwx-site import %s", name)
+	}
+	return nil
+}
+
+// setQuota sets the quota of a site; "" changes nothing. It fails if this server cannot limit the space of
+// users.
+func (p *Plan) setQuota(s *site.Site, size string) error {
+	if err := s.SetQuota(size); err != nil || size == "" || s.Quota == 0 {
+		return err
+	}
+	if server := p.m.Config.Storage.Server; server != "" {
+		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota has to be set there", server),
+			"without --quota here, run there: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
+	}
+	if err := account.CheckQuotas(filepath.Join("/", p.m.Root, sites.Share(p.m.Server))); err != nil {
+		return err
+	}
+	if space, err := (account.Homes{Root: p.m.Root}).Space(s); err == nil && space.Used > s.Quota {
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s has %s already, more than the quota, and cannot write any more", s.User, cli.Size(space.Used)))
+	}
+	return nil
+}
+
+// CheckHtaccess fails if .htaccess of a site could set everything so far, and only a part with the
+// new virtual host: what the other directives have closed would be open. It accepts that with
+// --htaccess. Such a site can be suspended, and is refused when it is resumed.
+func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
+	open := render.IsOpen(row.VHost) || strings.HasSuffix(row.VHost, render.WasOpen)
+	if row.Suspended && !strings.Contains(row.VHost, "AllowOverride") && strings.Contains(row.VHost, "<VirtualHost") {
+		// An earlier template made it, unless the present one makes the same.
+		text, err := render.VHost(p.m.Server, p.m.Web, &row.Site)
+		open = open || err != nil || text != row.VHost
+	}
+	if p.htaccess || !open || render.IsOpen(spec.VHost) {
+		return nil
+	}
+	if spec.Suspended {
+		spec.VHost += render.WasOpen
+		return nil
+	}
+	root := filepath.Join(p.m.Root, row.Root)
+	for _, pattern := range []string{".htaccess", "*/.htaccess"} {
+		found, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			return fault.Hint(fault.New(fault.Failed, "site %s: %s could set everything so far, and would count in part: what it closes might be open", row.Domain, found[0]),
+				"see iwx-isolation(7); then: iwx-site edit %[1]s --htaccess limited\nor, where all sites are of people who trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
+		}
+	}
+	return nil
+}

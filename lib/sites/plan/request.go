@@ -1,0 +1,97 @@
+package plan
+
+import (
+	"cmp"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/sys/fault"
+)
+
+// Settings are what can be set of a new site, as the flags of iwx-site add have it.
+type Settings struct {
+	User       string
+	Alias      []string
+	Template   string
+	TLS        string
+	TLSCert    string
+	TLSKey     string
+	Htaccess   string
+	PHP        string
+	PHPSet     []string
+	Quota      string
+	MailHourly string
+	Database   bool
+	Shell      bool
+}
+
+// Request asks for a new site.
+type Request struct {
+	Settings
+	Domain  string
+	Where   string           // put in front of errors: "line 3: ", or ""
+	Chain   string           // file with the certificates that signed the site's, "" for none
+	Owner   *account.Account // the user that it has already, nil for a new one
+	Replace bool             // the site replaces the virtual hosts that serve its names
+
+	// What Parse has read.
+	Site  site.Site  // without user and id
+	Wrong fault.List // everything that is wrong with the settings
+	pair  *site.Pair // nil for no certificate from a file
+}
+
+// Parse reads the settings, and notes everything that is wrong with them. It does not check
+// the server, so that wrong settings are reported also where sites cannot be made yet.
+func (r *Request) Parse(c *cli.Context) {
+	s := &r.Site
+	*s = site.Site{Template: r.Template, Shell: noShell, CreatedAt: c.Now().UTC(), CreatedBy: local.Operator(c)}
+	if r.Shell {
+		s.Shell = loginShell
+	}
+	var err error
+	if s.Domain, err = site.ParseDomain(r.Domain); err != nil {
+		if above, wild := strings.CutPrefix(r.Domain, site.Wildcard); wild {
+			err = fault.Hint(err, "a wildcard is an alias: iwx-site add %s --alias '%s'", above, r.Domain)
+		}
+		r.Wrong.Add(fault.New(0, "%s%w", r.Where, err))
+	} else if s.Aliases, err = site.ParseAliases(s.Domain, r.Alias); err != nil {
+		r.Wrong.Add(fault.New(0, "%salias of %s: %w", r.Where, s.Domain, err))
+	}
+	named := err == nil
+	check := func(err error) {
+		if err != nil {
+			r.Wrong.Add(fault.New(0, "%ssite %s: %w", r.Where, cmp.Or(s.Domain, r.Domain), err))
+		}
+	}
+	if r.User != "" {
+		check(site.CheckUser(r.User))
+	}
+	check(site.CheckTemplate(r.Template))
+	check(setHtaccess(s, r.Htaccess))
+	check(checkPHP(r.PHP))
+	check(s.SetPHP(r.PHPSet))
+	check(s.SetQuota(r.Quota))
+	check(s.SetMailHourly(r.MailHourly))
+	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
+	if err == nil && named && r.TLSCert != "" {
+		r.pair, err = readCertificate(c, s.Names(), r.TLSCert, r.Chain, r.TLSKey)
+	}
+	check(err)
+}
+
+// setHtaccess sets what .htaccess may set; "" changes nothing.
+func setHtaccess(s *site.Site, scope string) error {
+	switch scope {
+	case "":
+	case site.LimitedHtaccess:
+		s.Htaccess = ""
+	case site.FullHtaccess:
+		s.Htaccess = scope
+	default:
+		return fault.New(fault.Usage, "htaccess=%s is neither %s nor %s", scope, site.LimitedHtaccess, site.FullHtaccess)
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/sys/fault"
+)
+
+// The shells of users who may log in, and of those who may not.
+const (
+	loginShell = "/bin/bash"
+	noShell    = "/usr/sbin/nologin"
+)
+
+// newUser gives the site a new user, its id and its home.
+func (p *Plan) newUser(s *site.Site, name string) error {
+	if name == "" {
+		name = site.UserFor(s.Domain, func(name string) bool { return p.users[name] })
+	}
+	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
+		return fault.New(fault.Usage, "user %s is that of %s already, and a site has a user of its own", name, p.Change.Specs[i].Domain)
+	}
+	if p.users[name] {
+		return fault.Hint(fault.New(fault.Failed, "user %s exists already, on this server or a node", name), "choose another name: --user NAME")
+	}
+	p.setHome(s, name)
+
+	// A home that was kept of a deleted site keeps its owner.
+	owner, found, err := ownerOf(p.m.Root, s.Dir)
+	switch {
+	case err != nil:
+		return err
+	case found && (owner < p.uids.First || owner > p.uids.Last || p.ids[owner]):
+		return fault.Hint(fault.New(fault.Failed, "%s is there already, and belongs to id %d", s.Dir, owner),
+			"move it away, or choose another user: --user NAME")
+	case found:
+		s.UID = owner
+		return nil
+	}
+	p.Change.NewHomes[s.Domain] = true
+
+	s.UID, err = p.newID()
+	return err
+}
+
+// newID returns an id that no site has had. If there is none left, it first frees those of deleted sites that no file on the
+// shares has any more.
+func (p *Plan) newID() (uint32, error) {
+	used := func(id uint32) bool { return p.ids[id] || p.homeOwners[id] || p.former[id] }
+	id, err := p.uids.Next(p.last, used)
+	if err != nil && len(p.former) > 0 && !p.searched {
+		p.searched = true
+		if err := p.freeIDs(); err != nil {
+			return 0, err
+		}
+		id, err = p.uids.Next(p.last, used)
+	}
+	p.last = id
+	return id, err
+}
+
+// freeIDs frees the ids of deleted sites that no file on the shares has any more.
+func (p *Plan) freeIDs() error {
+	defer p.c.Slow("search the shares for files of deleted sites")()
+	shares := p.m.Config.Storage.Paths()
+	for i := range shares {
+		shares[i] = filepath.Join(p.m.Root, shares[i])
+	}
+	owners, err := account.Owners(p.c, shares, p.uids)
+	if err != nil {
+		return err
+	}
+	var free []uint32
+	for id := range p.former {
+		if !owners[id] {
+			free = append(free, id)
+		}
+	}
+	if err := p.m.Store.FreeUIDs(p.c, free); err != nil {
+		return err
+	}
+	for _, id := range free {
+		delete(p.former, id)
+	}
+	return nil
+}
+
+// setHome gives the site a user and the directory of that name.
+func (p *Plan) setHome(s *site.Site, user string) {
+	s.User = user
+	s.Place(path.Join(p.m.Config.Homes(), user))
+}
+
+// ownerOf returns the owner of a site's files: of the home or the document root, as the
+// directory itself is root's.
+func ownerOf(root, dir string) (uid uint32, found bool, err error) {
+	for _, name := range []string{"", site.HomeName, site.RootName} {
+		info, err := os.Lstat(filepath.Join(root, dir, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return 0, false, err
+		}
+		if uid, found = info.Sys().(*syscall.Stat_t).Uid, true; uid != 0 {
+			break
+		}
+	}
+	return uid, found, nil
+}
+
+// CheckUser fails if a site cannot keep a user.
+func (p *Plan) CheckUser(u *account.Account) error {
+	cannot := func(format string, args ...any) error {
+		return fault.New(fault.Failed, "its document root belongs to user %s, %w", u.Name, fmt.Errorf(format, args...))
+	}
+	wrong := site.CheckUser(u.Name)
+	switch {
+	case wrong != nil:
+		return cannot("and %w", wrong)
+	case u.UID < p.uids.First || u.UID > p.uids.Last:
+		return cannot("whose id %d is not in site.uid_range %d-%d", u.UID, p.uids.First, p.uids.Last)
+	case !u.Alone:
+		return cannot("who has no group of the same name and id alone")
+	case u.Expires:
+		return cannot("whose account expires")
+	}
+	rows, err := p.m.Store.Sites(p.c)
+	if err != nil {
+		return err
+	}
+	for i := range rows {
+		if rows[i].User == u.Name || rows[i].UID == u.UID {
+			return cannot("who is that of site %s", rows[i].Domain)
+		}
+	}
+	for i := range p.Change.Specs {
+		if p.Change.Specs[i].User == u.Name {
+			return cannot("as that of %s does, and a site has a user of its own", p.Change.Specs[i].Domain)
+		}
+	}
+
+	// Every node has to have the same user, or none of that name or id.
+	nodes, err := p.m.Store.Members(p.c)
+	for i := range nodes {
+		for _, other := range nodes[i].Facts.Users {
+			if other.Name != u.Name && other.UID != u.UID && other.GID != u.UID || other.Name == u.Name && other.UID == u.UID && other.GID == u.UID {
+				continue
+			}
+			ids := fmt.Sprint(other.UID)
+			if other.UID != other.GID {
+				ids += fmt.Sprintf(":%d", other.GID)
+			}
+			return cannot("and node %s has %s with id %s", nodes[i].Name, other.Name, ids)
+		}
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+// Package render makes what the configuration of a site consists of: its virtual host, and its pool of PHP-FPM. It knows
+// which web server serves the sites of the manager, and writes nothing.
+package render
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+)
+
+// WebServer returns the web server that serves the sites of the manager; nil where nothing does.
+func WebServer(server *local.Server) *vhost.Server {
+	name, err := WebServerName(server)
+	if err != nil || name == "" {
+		return nil
+	}
+	web, err := vhost.Named(server.Root, name)
+	if err != nil {
+		return nil
+	}
+	return web
+}
+
+// WebServerName returns the web server that iwx.toml(5) names, or else an installed one; "" for
+// none.
+func WebServerName(server *local.Server) (string, error) {
+	switch name := server.Config.Site.WebServer; name {
+	case "":
+	case "none":
+		return "", nil
+	default:
+		return name, nil
+	}
+	found := vhost.Find(server.Root)
+	if len(found) == 0 {
+		return "", fault.Hint(fault.New(fault.Failed, "no web server is installed here, neither apache2, httpd nor nginx"),
+			"install one on every server: iwx-queue run --baseline -- %s\nor have none: site.web_server = \"none\" in iwx.toml(5)", host.FamilyOf("").Install(host.Apache))
+	}
+	return found[0].Name, nil
+}
+
+// Syntax returns the syntax of the web server that serves the sites, "" where nothing does.
+func Syntax(server *local.Server) string {
+	if web := WebServer(server); web != nil {
+		return web.Syntax
+	}
+	return ""
+}
+
+// VHost renders the virtual host of a site for a web server; "" where nothing serves sites.
+func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error) {
+	if err := site.CheckTemplate(s.Template); err != nil || web == nil {
+		return "", err
+	}
+	text, err := web.Render(s.Template, vhost.FieldsOf(server.Root, s))
+	for _, pattern := range s.Closed {
+		if err == nil && !s.Suspended && !strings.Contains(text, pattern) {
+			return "", fault.Hint(fault.New(fault.Failed, "template %s has no .Closed, and would open %s", s.Template, pattern), "iwx-site edit %s --no-close %s", s.Domain, queue.Quote(pattern))
+		}
+	}
+	return text, err
+}
+
+// WasOpen ends the virtual host of a suspended site whose .htaccess could set everything before.
+const WasOpen = "# Until it was suspended, .htaccess could set everything.\n"
+
+// IsOpen reports whether .htaccess of a site can set everything, by its virtual host.
+func IsOpen(vhost string) bool { return strings.Contains(vhost, "AllowOverride All") }
+
+// Pool renders the pool of a site in PHP-FPM; "" if it runs no PHP.
+func Pool(ctx context.Context, server *local.Server, web *vhost.Server, s *site.Site) (string, error) {
+	if s.PHP == "" || web == nil {
+		return "", nil
+	}
+	group, _, err := web.Group()
+	if err != nil {
+		return "", err
+	}
+	redis, err := Redis(ctx, server)
+	if err != nil {
+		return "", err
+	}
+	return phpfpm.Pool{Site: s, WebServer: group, PHP: server.Config.PHP, Redis: redis}.Render(server.Root)
+}
+
+// Redis returns the Redis that keeps the sessions of sites, nil for none.
+func Redis(ctx context.Context, server *local.Server) (*phpfpm.Redis, error) {
+	settings := server.Config.PHP
+	if settings.Sessions != "redis" {
+		return nil, nil
+	}
+	r := &phpfpm.Redis{Address: settings.SessionServer}
+	text, err := input.ReadFile(ctx, filepath.Join("/", server.Root, settings.RedisLogin), 1<<20)
+	if err == nil {
+		err = r.ParseLogin(input.Text(text))
+	}
+	if err != nil {
+		return nil, fault.New(0, "php.redis_login: %w", err)
+	}
+	return r, nil
+}

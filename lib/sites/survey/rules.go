@@ -1,0 +1,81 @@
+package survey
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"iwx/lib/cli"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/webconf"
+	"iwx/lib/sites/render"
+)
+
+// Ignored returns what files such as .htaccess close, and the web server of the site shows. settings has their texts.
+func Ignored(spec *site.Spec, settings map[string]string) (list []webconf.Rule) {
+	if spec.VHost == "" || spec.Suspended {
+		return nil
+	}
+	for _, r := range webconf.Rules(settings) {
+		if !r.InForce(spec.VHost) {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
+// NotClosed returns a sentence about rules that the web server ignores, and how to put the first one in force.
+func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
+	const most = 3
+	names := make([]string, len(rules))
+	for i := range rules {
+		names[i] = rules[i].String()
+	}
+	hint = "close them with --close of iwx-site edit"
+	for _, r := range rules {
+		if site.CheckClosed(r.Pattern) == nil {
+			hint = fmt.Sprintf("iwx-site edit %s --close %s", domain, queue.Quote(r.Pattern))
+			break
+		}
+	}
+	return "the web server ignores what closes files of the site: " + cli.Some(names, most), hint
+}
+
+// checkRules returns a condition for each site whose .htaccess closes something that the web server shows. With a domain,
+// it checks only that site.
+func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
+	rows, err := server.Store.Sites(c)
+	if err != nil || len(rows) == 0 || render.WebServer(server) == nil {
+		return nil, err
+	}
+	wanted, err := desired.Desired(c, server)
+	if err != nil {
+		return nil, err
+	}
+	for _, share := range desired.Health(c, wanted.Document, c.Now) {
+		if share.State != nfs.OK {
+			return nil, nil // it may not answer, and is reported itself
+		}
+	}
+	for i := range rows {
+		row := &rows[i]
+		if row.Gone || domain != "" && row.Domain != domain || c.Err() != nil {
+			continue
+		}
+		settings, err := account.FindSettings(filepath.Join("/", server.Root, row.Root))
+		if err != nil {
+			continue // a fault of the home, which is reported itself
+		}
+		if rules := Ignored(&row.Spec, settings); rules != nil {
+			one := cli.Condition{Kind: nodestatus.KindSites, Item: row.Domain, State: "open", Severity: cli.Warning}
+			one.Detail, one.Hint = NotClosed(row.Domain, rules)
+			list = append(list, one)
+		}
+	}
+	return list, c.Err()
+}

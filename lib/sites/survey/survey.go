@@ -1,0 +1,190 @@
+// Package survey asks the servers of the cluster about their sites, and compares the answers with what they should have.
+// It finds what `iwx-site check` reports, and changes nothing.
+package survey
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// Answer is a server's report about its sites.
+type Answer struct {
+	Server string
+	Node   *cluster.Node  // nil for this server
+	Report *site.Report   // nil if there is no present one
+	Whole  *cli.Condition // of the whole server; nil if that is ok
+
+	settings []cli.Condition // of what only the manager knows, see AddSettings
+}
+
+// stateBehind is the state of a node that has not yet run the last entry about sites.
+const stateBehind = "behind"
+
+// Conditions returns the conditions of the server's sites. Of a node that is behind, all are: its
+// faults may go away by themselves.
+func (a *Answer) Conditions(onManager bool) []cli.Condition {
+	list := nodestatus.Sites(a.Report, onManager)
+	if a.Whole != nil {
+		list = slices.DeleteFunc(list, func(c cli.Condition) bool { return c.Severity == cli.OK })
+		for i := range list {
+			if a.Whole.State == stateBehind {
+				list[i].State, list[i].Severity, list[i].Hint = stateBehind, a.Whole.Severity, a.Whole.Hint
+			}
+		}
+		list = slices.Insert(list, 0, *a.Whole)
+	}
+	list = append(list, a.settings...)
+	if list == nil {
+		list = []cli.Condition{{Kind: nodestatus.KindSites, State: "ok"}}
+	}
+	for i := range list {
+		list[i].Node = a.Server
+	}
+	return list
+}
+
+// Servers are servers to ask: nodes, and the manager itself.
+type Servers struct {
+	Manager bool
+	Nodes   []cluster.Node
+}
+
+// IDs returns the ids of the nodes.
+func (s *Servers) IDs() []string {
+	ids := make([]string, len(s.Nodes))
+	for i := range s.Nodes {
+		ids[i] = s.Nodes[i].ID
+	}
+	return ids
+}
+
+// Named returns the servers of those names; without names, all.
+func Named(c *cli.Context, m *local.Server, names []string) (*Servers, error) {
+	nodes, err := m.Store.Statuses(c)
+	if err != nil || len(names) == 0 {
+		return &Servers{Manager: true, Nodes: nodes}, err
+	}
+	known := []string{m.Identity.Name}
+	for i := range nodes {
+		known = append(known, nodes[i].Name)
+	}
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			const most = 12
+			return nil, fault.Hint(fault.New(fault.Usage, "no server is called %q", name), "servers: %s", cli.Some(known, most))
+		}
+	}
+	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(names, n.Name) })
+	return &Servers{Manager: slices.Contains(names, m.Identity.Name), Nodes: nodes}, nil
+}
+
+// survey has the values with which the reports of nodes are compared.
+type survey struct {
+	number  uint64 // of the request to check
+	last    uint64 // the last entry of the queue about sites
+	digest  string // of the sites that a node should have; "" while they are being changed
+	timeout time.Duration
+	now     time.Time
+}
+
+// expected returns the last entry of the queue about the sites, and the digest of what nodes that
+// have run it should have.
+func expected(rows []state.SiteRow) (last uint64, digest string) {
+	specs := make([]site.Spec, len(rows))
+	for i := range rows {
+		specs[i], last = rows[i].Spec, max(last, rows[i].Seq)
+	}
+	return last, site.Digest(specs)
+}
+
+// Ask has servers check their sites, all at once, and returns their answers, the manager's first.
+// It waits no longer than the timeout for nodes that do not answer.
+func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Duration) (list []Answer, err error) {
+	s := survey{timeout: timeout}
+	before, err := server.Store.Sites(c)
+	if err != nil {
+		return nil, err
+	}
+	var nodes []cluster.Node
+	nodes, s.number, err = await.Reports(c, server, targets.IDs(), timeout, func() {
+		if targets.Manager {
+			inspector := &desired.Inspector{Server: server, Now: c.Now, Wait: timeout}
+			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(c)})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// If the sites have changed meanwhile, the digests cannot be compared.
+	after, err := server.Store.Sites(c)
+	if err != nil {
+		return nil, err
+	}
+	_, digest := expected(before)
+	if s.last, s.digest = expected(after); s.digest != digest {
+		s.digest = ""
+	}
+	s.now = c.Now()
+	for i := range nodes {
+		list = append(list, s.judge(&nodes[i]))
+	}
+	return list, nil
+}
+
+// judge compares the sites of a node with those that it should have.
+func (s *survey) judge(n *cluster.Node) Answer {
+	a := Answer{Server: n.Name, Node: n}
+	whole := func(state string, severity cli.Severity, hint, detail string, args ...any) {
+		a.Whole = &cli.Condition{Kind: nodestatus.KindSites, State: state, Severity: severity, Detail: fmt.Sprintf(detail, args...), Hint: hint}
+	}
+	switch r := n.Status.Sites; {
+	case n.QueueState() == cluster.StateUnreachable:
+		whole(cluster.StateUnreachable, cli.Unknown, "iwx-node status", "")
+		if !n.SilentSince.IsZero() {
+			a.Whole.Detail = "it has been silent for " + cli.Duration(s.now.Sub(n.SilentSince))
+		}
+	case r == nil:
+		whole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot look at its sites", n.Status.Version)
+	case r.Seen < s.number:
+		whole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it has not answered within %s", cli.Duration(s.timeout))
+	default:
+		a.Report = r
+		switch {
+		case r.Error != "":
+		case r.Done < s.last:
+			whole(stateBehind, cli.Warning, "iwx-node status", "it is %s, and done with entry %d of %d", n.QueueState(), r.Done, s.last)
+		case s.digest != "" && r.Digest != s.digest:
+			whole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped, or marked as done")
+		}
+	}
+	return a
+}
+
+// Summarize returns the state of all servers in a line, "3 servers: 1 drifted (web2), 2 ok", and
+// the conditions of the site of that domain, or of all sites for "".
+func Summarize(answers []Answer, domain string, onManager bool) (verdict string, conditions []cli.Condition) {
+	servers := make([]cli.Condition, len(answers))
+	for i := range answers {
+		list := slices.DeleteFunc(answers[i].Conditions(onManager), func(c cli.Condition) bool {
+			return domain != "" && c.Item != "" && c.Item != domain
+		})
+		servers[i] = cli.Condition{Node: answers[i].Server, State: "ok"}
+		if worst := cli.Worst(list); len(worst) > 0 {
+			servers[i] = worst[0]
+		}
+		conditions = append(conditions, list...)
+	}
+	return cli.Tally(cli.Count(len(answers), "server", "servers"), servers), conditions
+}

@@ -1,0 +1,139 @@
+// Package zones knows the DNS zones that the manager serves: those of the sites, and others that the administrator has
+// made. It changes nothing.
+package zones
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/site/bind"
+	"iwx/lib/site/dns"
+	"iwx/lib/sys/fault"
+)
+
+// Zones are the zones of the cluster.
+type Zones struct {
+	*local.Server
+	Cluster  *desired.Cluster
+	Defaults *dns.Defaults
+	List     []dns.Zone
+}
+
+// Read returns the zones of the manager.
+func Read(ctx context.Context, server *local.Server) (z *Zones, err error) {
+	z = &Zones{Server: server}
+	if z.Cluster, err = desired.Load(ctx, server); err != nil {
+		return nil, err
+	}
+	if z.Defaults, err = z.Cluster.ZoneDefaults(server); err != nil {
+		return nil, err
+	}
+	z.List, err = z.Cluster.Zones(ctx, server)
+	return z, err
+}
+
+// Find returns the zone of a domain; nil if there is none.
+func (z *Zones) Find(domain string) *dns.Zone {
+	if i := slices.IndexFunc(z.List, func(o dns.Zone) bool { return o.Name == domain }); i >= 0 {
+		return &z.List[i]
+	}
+	return nil
+}
+
+// Named returns the zone that an argument names. Without it, the error says how to get or name it.
+func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
+	domain, err := dns.ParseZone(name)
+	if err != nil {
+		return nil, err
+	}
+	if zone := z.Find(domain); zone != nil {
+		return zone, nil
+	}
+	if err := z.CheckOurs(ctx, domain); err != nil {
+		return nil, err
+	}
+	err = fault.New(fault.Failed, "there is no zone %s", domain)
+	for i := range domain {
+		if domain[i] == '.' && z.Find(domain[i+1:]) != nil {
+			return nil, fault.Hint(err, "give the zone, %s, and then the name in it, %s", domain[i+1:], domain[:i])
+		}
+	}
+	return nil, fault.Hint(err, "iwx-dns list; a site's zone is made with the site, and others by iwx-dns import")
+}
+
+// BIND returns the BIND that serves the zones here; nil if none does.
+func (z *Zones) BIND() *bind.Server {
+	if z.Cluster.Config.DNS.Provider == "none" {
+		return nil
+	}
+	return bind.Find(z.Root, nil)
+}
+
+// CheckOurs fails if the administrator keeps a zone in BIND by hand: BIND would not serve ours.
+func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
+	byHand := fault.New(fault.Failed, "zone %s is kept in BIND by hand", zone)
+	adopted, err := z.Store.AdoptedZones(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(adopted, zone) {
+		return fault.Hint(byHand, "change it there, and then: rndc reload %[1]s; to keep it here instead, first: iwx-dns release %[1]s", zone)
+	}
+	if b := z.BIND(); b != nil {
+		stated, err := b.ByHand(zone)
+		if err != nil {
+			return err
+		}
+		if stated {
+			return fault.Hint(byHand, "iwx-dns adopt %s has the nodes serve it as it is; to keep it here instead, take its statement out of BIND's configuration", zone)
+		}
+	}
+	return nil
+}
+
+// CheckNames fails if a change of sites makes a zone that cannot be served, and reports whether BIND gets new
+// zones. names are those of the changed sites, and others those of the other sites.
+func CheckNames(ctx context.Context, server *local.Server, names, others []string) (some bool, err error) {
+	z, err := Read(ctx, server)
+	if err != nil || z.Cluster.Config.DNS.Provider == "none" {
+		return false, err
+	}
+	list, err := z.Cluster.ZonesOf(ctx, server, slices.Concat(names, others))
+	if err != nil {
+		return false, err
+	}
+	list = slices.DeleteFunc(list, func(o dns.Zone) bool {
+		return !slices.ContainsFunc(names, func(name string) bool {
+			return name == o.Name || strings.HasSuffix(name, "."+o.Name)
+		})
+	})
+	for i := range list {
+		if _, err := dns.Render(&list[i], z.Defaults); err != nil {
+			return false, err
+		}
+	}
+
+	b := z.BIND()
+	if b == nil && z.Cluster.Config.DNS.Provider == "bind" {
+		return false, bind.Missing()
+	}
+	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return z.Find(o.Name) != nil })
+	if b == nil || len(list) == 0 {
+		return false, nil
+	}
+	var wrong fault.List
+	for i := range list {
+		wrong.Add(z.CheckOurs(ctx, list[i].Name))
+	}
+	if err := wrong.Join(); err != nil {
+		return false, err
+	}
+	text, err := dns.Render(&list[0], z.Defaults) // the others are of the same template
+	if err != nil {
+		return false, err
+	}
+	return true, b.CheckZone(ctx, list[0].Name, text(1))
+}

@@ -1,0 +1,10 @@
+-- The mail servers learn of a site's own limit.
+CREATE TRIGGER IF NOT EXISTS site_limited_mail AFTER UPDATE OF spec ON site
+WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
+
+-- Where thousands of sites have long specs, these find the few that a query is about.
+CREATE INDEX IF NOT EXISTS site_deleted ON site (domain) WHERE json_extract(spec, '$.gone') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS site_seq ON site (seq);
+CREATE INDEX IF NOT EXISTS site_here_crontab ON site_here (domain) WHERE json_extract(spec, '$.crontab') IS NOT NULL;

@@ -1,0 +1,154 @@
+package setuptool
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"iwx/lib/balancer"
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/converge"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/lb"
+	"iwx/lib/lb/vip"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// Times in which a new manager begins to serve.
+const (
+	engineLimit = 20 * time.Second // for the engine; clients wait
+	freeLimit   = 30 * time.Second // for an old manager to give up its addresses
+)
+
+// serve has this server do what clients see of a manager. They wait until it has the addresses, so all that they need
+// there comes first: the exports for the nodes, and the engine. free has the old manager give up the addresses.
+func (h *thisServer) serve(free func()) error {
+	setup, err := h.Store.Balancing(h.c)
+	if err != nil {
+		return err
+	}
+	var balance []step
+	if len(setup.Policies) > 0 {
+		balance = []step{h.unitStep(local.BalanceUnit)}
+	}
+	if h.systemd() && !h.Queued().Runs() { // else the daemon has done it
+		profile, err := h.managerProfile()
+		if err != nil {
+			return err
+		}
+		_ = profile.apply(nfs.KindExport) // an error returns below, or the daemon reports it
+		_, _ = h.take(balance)
+		if balance != nil && !setup.Stopped && !setup.External {
+			defer h.holdClients(&setup)()
+		}
+		free()
+		if err := profile.takeAddresses(); err != nil {
+			return err
+		}
+	}
+	free()
+	_, err = h.take(slices.Concat([]step{h.unitStep(unit), h.unitStep(backupTimer)}, balance))
+	return err
+}
+
+// holdClients has clients wait until the engine has a server for them, unless it has one now. If this one is the only one, that
+// is after iwx-queued has applied the profile. The function that it returns waits for that.
+func (h *thisServer) holdClients(setup *lb.Setup) (release func()) {
+	if h.balances() {
+		return func() {}
+	}
+	var addresses []netip.Addr
+	for _, v := range setup.VIPs {
+		addresses = append(addresses, v.Addr)
+	}
+	const ssh = 22
+	_ = vip.Hold(h.c, preflight.Command, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
+	return func() {
+		defer h.c.Slow("wait until the engine balances")()
+		ctx, cancel := context.WithTimeout(h.c, engineLimit)
+		defer cancel()
+		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return h.balances(), nil })
+		vip.Release(context.WithoutCancel(h.c), preflight.Command)
+	}
+}
+
+// balances reports whether an engine has a server for new connections.
+func (h *thisServer) balances() bool {
+	for _, engine := range balancer.Engines(h.Server) {
+		table, err := engine.Observe(h.c)
+		if err != nil {
+			continue // it does not exist here
+		}
+		for _, service := range table {
+			for _, server := range service.Servers {
+				if server.Weight > 0 {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// managerProfile is the profile of this server as the manager. The daemon applies all of it.
+type managerProfile struct {
+	*thisServer
+	converge.Document
+	*converge.Converger
+}
+
+// managerProfile returns the profile, with the settings that takeShares has read.
+func (h *thisServer) managerProfile() (*managerProfile, error) {
+	rev, err := desired.Desired(h.c, h.Server)
+	return &managerProfile{h, rev.Document, desired.Converger(h.Server, h.c.Now, slog.New(slog.DiscardHandler), nil)}, err
+}
+
+// begin returns the items of a kind, and notes that they are applied, for reset.
+func (p *managerProfile) begin(kind string) (list []converge.Item, err error) {
+	for _, item := range p.Items {
+		if item.Kind == kind {
+			if err := p.Journal.Begin(p.c, item); err != nil {
+				return nil, err
+			}
+			list = append(list, item)
+		}
+	}
+	return list, nil
+}
+
+// apply applies the items of a kind.
+func (p *managerProfile) apply(kind string) error {
+	items, err := p.begin(kind)
+	for _, item := range items {
+		if err == nil {
+			err = p.Appliers[kind].Apply(p.c, item)
+		}
+	}
+	return err
+}
+
+// takeAddresses takes the quorum IP and the virtual IPs over. It fails if another server still has the quorum IP.
+func (p *managerProfile) takeAddresses() error {
+	defer p.c.Slow("wait until no other server has the quorum IP")()
+	items, err := p.begin(vip.Kind)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(p.c, freeLimit)
+	defer cancel()
+	taken := p.Appliers[vip.Kind].(*vip.Applier).Take(ctx, items)
+	if taken == nil {
+		return nil
+	}
+	if err := p.checkQuorum(p.Identity.Manager.Addr()); err != nil {
+		return err
+	}
+	p.c.Notef("%s; iwx-queued tries again", fault.Plain(fmt.Errorf("not all addresses are here: %w", taken)))
+	return nil
+}
