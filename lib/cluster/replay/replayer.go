@@ -251,6 +251,7 @@ func (r *Replayer) load(ctx context.Context) error {
 	r.blocked, r.open = saved.Blocked, saved.Open
 	r.reported.Store(saved.Reported)
 	now := r.Now()
+	r.state.RetryAt = wait.Monotonic(r.state.RetryAt, now)
 	if limit := now.Add(2 * r.Interval()); r.state.RetryAt.After(limit) {
 		r.state.RetryAt = limit // the clock was set back meanwhile
 		if r.blocked != nil && r.blocked.RetryAt != 0 {

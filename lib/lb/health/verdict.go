@@ -3,6 +3,8 @@ package health
 import (
 	"cmp"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // State is a verdict in a word.
@@ -124,9 +126,10 @@ func (v Verdict) Step(c Check, r Result, now time.Time) Verdict {
 	return v
 }
 
-// restored returns a verdict that was saved, without times that are too far ahead: somebody has set the clock
-// back since.
+// restored returns a verdict that was saved, with the monotonic clock, and without times that are too far ahead:
+// somebody has set the clock back since.
 func (v Verdict) restored(now time.Time) Verdict {
+	v.Since, v.Until = wait.Monotonic(v.Since, now), wait.Monotonic(v.Until, now)
 	if v.Since.After(now) {
 		v.Since = now
 	}

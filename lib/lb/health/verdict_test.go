@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/sys/testenv"
 )
 
 // epoch returns the time at which tests begin.
@@ -262,5 +264,13 @@ func TestClockSetBack(t *testing.T) {
 	v = Verdict{State: Starting, Since: ahead}.restored(epoch())
 	if share := v.Share(check.Slow, epoch().Add(check.Slow/2)); share != 55 {
 		t.Errorf("a share of %d", share)
+	}
+
+	// It is set back after the start.
+	var clock testenv.Clock
+	v = Verdict{State: Down, Until: clock.Now().Add(minWait).Round(0)}.restored(clock.Now())
+	clock.Set(-time.Hour)
+	if left := v.Until.Sub(clock.Now()); left > minWait {
+		t.Errorf("it may come back in %v", left)
 	}
 }

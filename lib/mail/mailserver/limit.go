@@ -16,6 +16,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // limitRule limits the mail of sites on the manager, which all mail passes.
@@ -70,7 +71,7 @@ func Limited(root string, now time.Time) (map[uint32]time.Time, error) {
 			return nil, err
 		}
 		var began, count, first, last int64
-		if n, _ := fmt.Sscan(string(text), &began, &count, &first, &last); n == 4 && now.Before(time.Unix(last, 0).Add(time.Hour)) {
+		if n, _ := fmt.Sscan(string(text), &began, &count, &first, &last); n == 4 && wait.Since(time.Unix(last, 0), now) < time.Hour {
 			since[uint32(uid)] = time.Unix(first, 0)
 		}
 	}

@@ -42,7 +42,7 @@ local function take(id, limit, recipients)
   if fits then
     count = count + recipients
   else
-    if now >= last + hour then
+    if now < last or now >= last + hour then
       since = now
     end
     last = now

@@ -101,7 +101,11 @@ func TestPut(t *testing.T) {
 	list := specs(t, root, 3)
 	listens := func(spec *site.Spec) bool { _, err := os.Stat(s.at(spec.PHPSocket())); return err == nil }
 
-	// A run was killed between writing and loading.
+	// A run was killed between writing and loading, and the clock was two hours ahead when the server started.
+	ahead := time.Now().Add(2 * time.Hour)
+	if err := os.Chtimes(s.pidFile(), ahead, ahead); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(s.File(list[0].Domain), []byte(strings.ReplaceAll(list[0].Pool, "@IWX_ROOT@", root)), 0o644); err != nil {
 		t.Fatal(err)
 	}

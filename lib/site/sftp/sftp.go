@@ -287,7 +287,7 @@ func (s server) load(ctx context.Context, settings string) error {
 		return nil // it does not run, or starts now
 	}
 	changed, err := os.Stat(filepath.Dir(s.included())) // the file may be gone
-	if err != nil || changed.ModTime().Before(started.ModTime()) {
+	if err != nil || wait.Between(changed.ModTime(), started.ModTime(), time.Now()) > 0 {
 		return err
 	}
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
@@ -298,6 +298,6 @@ func (s server) load(ctx context.Context, settings string) error {
 	defer cancel()
 	return fault.Late(ctx, wait.Until(ctx, wait.Every(10*time.Millisecond), func() (bool, error) {
 		now, err := os.Stat(pidFile)
-		return err == nil && now.ModTime().After(started.ModTime()), nil
+		return err == nil && !now.ModTime().Equal(started.ModTime()), nil
 	}))
 }

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // forwarded is the name of the file of Forwarded. It is no domain: it has no dot.
@@ -203,7 +204,7 @@ func (s *Server) ChangedSinceCovered() bool {
 		return true
 	}
 	newest, err := s.newest()
-	return err != nil || newest.After(info.ModTime())
+	return err != nil || !newest.Equal(info.ModTime())
 }
 
 // newest returns when a virtual host was last written, added or removed.
@@ -221,7 +222,7 @@ func (s *Server) newest() (last time.Time, err error) {
 			if err != nil {
 				return last, err
 			}
-			if info.ModTime().After(last) && name != s.File(proxied) {
+			if name != s.File(proxied) && (last.IsZero() || wait.Between(last, info.ModTime(), time.Now()) > 0) {
 				last = info.ModTime()
 			}
 		}

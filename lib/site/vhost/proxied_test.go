@@ -3,10 +3,12 @@ package vhost
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"iwx/lib/site"
 )
@@ -51,6 +53,10 @@ func TestProxied(t *testing.T) {
 			}
 			if some, err := s.Covered(t.Context(), 10443); !some || err != nil {
 				t.Fatalf("a site of iwx: %v, %v", some, err)
+			}
+			ahead := time.Now().Add(2 * time.Hour) // as the clock was then
+			if err := os.Chtimes(s.File(one.Domain), ahead, ahead); err != nil {
+				t.Fatal(err)
 			}
 			if err := s.RecordCovered(); err != nil || s.ChangedSinceCovered() {
 				t.Errorf("looked at, and it does not know: %v", err)

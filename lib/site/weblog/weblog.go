@@ -26,6 +26,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
 
 // The limits of a page, and of what is read for it.
@@ -73,7 +74,7 @@ func (l log) former() (path string) {
 	names, _ := filepath.Glob(l.path + `[.\-]*`)
 	for _, name := range names {
 		compressed := strings.Trim(name[len(l.path):], ".-0123456789") != ""
-		if info, err := os.Stat(name); err == nil && !compressed && info.ModTime().After(last) {
+		if info, err := os.Stat(name); err == nil && !compressed && (path == "" || wait.Between(last, info.ModTime(), time.Now()) > 0) {
 			path, last = name, info.ModTime()
 		}
 	}

@@ -105,7 +105,7 @@ func Renew(c *cli.Context, server *local.Server, domains []string, urgency Urgen
 		files, err := os.ReadDir(dir)
 		for _, file := range files {
 			const old = time.Hour // longer than an order takes
-			if info, err := file.Info(); err == nil && c.Now().Sub(info.ModTime()) > old {
+			if info, err := file.Info(); err == nil && wait.Since(info.ModTime(), c.Now()) > old {
 				_ = os.Remove(filepath.Join(dir, file.Name()))
 			}
 		}

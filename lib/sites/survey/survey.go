@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Answer is a server's report about its sites.
@@ -152,8 +153,8 @@ func (s *survey) judge(n *cluster.Node) Answer {
 	switch r := n.Status.Sites; {
 	case n.QueueState() == cluster.StateUnreachable:
 		whole(cluster.StateUnreachable, cli.Unknown, "iwx-node status", "")
-		if !n.SilentSince.IsZero() {
-			a.Whole.Detail = "it has been silent for " + cli.Duration(s.now.Sub(n.SilentSince))
+		if silent := wait.Since(n.SilentSince, s.now); silent != wait.Long {
+			a.Whole.Detail = "it has been silent for " + cli.Duration(silent)
 		}
 	case r == nil:
 		whole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot look at its sites", n.Status.Version)

@@ -145,6 +145,19 @@ func Since(saved, now time.Time) time.Duration {
 	return max(ago, 0)
 }
 
+// Between returns how much later the saved moment b was than a, by their ages, and 0 if it was not later. The times of
+// two files say nothing about their order if the clock was set back between them; their ages do.
+func Between(a, b, now time.Time) time.Duration { return max(Since(a, now)-Since(b, now), 0) }
+
+// Monotonic returns a saved moment with the monotonic clock of now, so that the time since or until it no longer depends
+// on whether somebody sets the clock. The zero time stays what it is.
+func Monotonic(saved, now time.Time) time.Time {
+	if saved.IsZero() {
+		return saved
+	}
+	return now.Add(saved.Round(0).Sub(now))
+}
+
 // Steady is a clock for the ends of certificates. It does not follow when somebody sets the clock of this
 // server ahead, until the process ends. The zero value is ready to use, by several goroutines.
 type Steady struct {

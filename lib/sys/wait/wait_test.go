@@ -246,3 +246,30 @@ func TestSince(t *testing.T) {
 		}
 	}
 }
+
+func TestBetween(t *testing.T) {
+	now := time.Now().Round(0)
+	for _, test := range []struct{ a, b, want time.Duration }{ // a and b: after now
+		{-3 * time.Hour, -time.Hour, 2 * time.Hour},
+		{-time.Hour, -3 * time.Hour, 0},
+		{2 * time.Hour, 0, Long}, // the clock was set back between them
+		{0, 2 * time.Hour, 0},
+		{time.Hour, 2 * time.Hour, 0}, // after both
+	} {
+		if got := Between(now.Add(test.a), now.Add(test.b), now); got != test.want {
+			t.Errorf("%+v: %v", test, got)
+		}
+	}
+}
+
+func TestMonotonic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var clock testenv.Clock
+		due := Monotonic(clock.Now().Add(5*time.Minute).Round(0), clock.Now())
+		clock.Set(-time.Hour)
+		time.Sleep(time.Minute)
+		if left := due.Sub(clock.Now()); left != 4*time.Minute {
+			t.Errorf("due in %v", left)
+		}
+	})
+}

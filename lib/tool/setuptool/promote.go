@@ -114,7 +114,7 @@ func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
 	}
 	if v.DryRun {
 		h.c.Printf("would become %s, as of %s, and add this node's own log\n", who(s.identity), stamp(s.Manifest.Created))
-		return nil, h.c.Printf("%s\n", s.files())
+		return nil, h.c.Printf("%s\n", s.files(h.c.Now()))
 	}
 	if s.mirror.Ended.IsZero() { // else a run that was killed had the manager hand over
 		if err := v.fence(h, s); err != nil {
@@ -186,7 +186,7 @@ func (h *thisServer) succeed(s *succession) error {
 	}
 	h.Identity = s.identity
 	h.c.Notef("this server is now %s; its former state is in %s", h.who(), saved)
-	h.c.Notef("%s", s.files())
+	h.c.Notef("%s", s.files(h.c.Now()))
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (h *thisServer) unpack(path, key string) (*unpacked, error) {
 }
 
 // files says which files of sites this server has.
-func (s *succession) files() string {
+func (s *succession) files(now time.Time) string {
 	switch {
 	case len(s.spec.Shares) == 0:
 		return "the files of the sites are on the external server"
@@ -274,10 +274,18 @@ func (s *succession) files() string {
 	if slices.Equal(s.spec.Shares, []string{mailserver.Mailboxes}) {
 		text = "mailboxes as of " + stamp(s.mirror.Whole)
 	}
-	if before := s.seen.Sub(s.mirror.Whole); before > 0 {
+	switch before := s.behind(now); {
+	case before > wait.Long/2:
+		text += ", by a clock that was ahead"
+	case before > 0:
 		text += ", " + strings.TrimSpace(cli.Age(before)) + " before the manager last answered"
 	}
 	return text
+}
+
+// behind returns for how long the manager went on after the last whole run of the mirror had begun.
+func (s *succession) behind(now time.Time) time.Duration {
+	return wait.Between(s.mirror.Whole, s.seen, now)
 }
 
 // longSilent is how long a manager can have been lost before somebody acts. After that, it may have gone on without the
@@ -290,15 +298,15 @@ func (v *promoteVerb) checkMirror(h *thisServer, s *succession) error {
 		return fault.Hint(fault.New(fault.Failed, "the manager last answered this server %s; if it worked for longer, later files and changes are missing here", local.Ago(h.c, s.seen)),
 			"see on the other nodes when it last answered: iwx-cluster-setup status\nto go on with what there is: iwx-cluster-setup promote --force")
 	}
-	old := standby.IsOld(s.seen.Sub(s.mirror.Whole), s.mirror.Interval(s.spec.Interval))
+	old := standby.IsOld(s.behind(h.c.Now()), s.mirror.Interval(s.spec.Interval))
 	if len(s.spec.Shares) == 0 || !s.mirror.Whole.IsZero() && !old {
 		return nil
 	}
 	if v.Force {
-		h.c.Warnf("%s", s.files())
+		h.c.Warnf("%s", s.files(h.c.Now()))
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s", s.files()), "see whether the file system of the mirror is mounted: df %s\nto go on with what there is: iwx-cluster-setup promote --force", s.spec.Directory)
+	return fault.Hint(fault.New(fault.Failed, "%s", s.files(h.c.Now())), "see whether the file system of the mirror is mounted: df %s\nto go on with what there is: iwx-cluster-setup promote --force", s.spec.Directory)
 }
 
 // checkRoom fails if this server has no room for the state.

@@ -19,6 +19,7 @@ func TestCheckMirror(t *testing.T) {
 		{seen: time.Hour, whole: time.Hour + time.Minute},
 		{seen: time.Hour, whole: 2 * time.Hour, want: "1h before the manager last answered"},
 		{seen: -80 * 24 * time.Hour, whole: time.Hour, want: "the manager last answered this server an unknown time ago"}, // the clock was ahead
+		{seen: time.Hour, whole: -80 * 24 * time.Hour, want: "by a clock that was ahead"},
 		{seen: 26 * time.Hour, whole: 26 * time.Hour, want: "the manager last answered this server 26h ago"},
 	} {
 		s := &succession{

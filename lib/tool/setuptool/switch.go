@@ -59,7 +59,7 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 		return err
 	}
 	if v.DryRun {
-		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files())
+		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files(h.c.Now()))
 	}
 	client, err := h.ManagerClient(h.c, nil, h.c.Now)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/site/weblog"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 type trafficVerb struct {
@@ -133,7 +134,7 @@ func lateServers(c *cli.Context, server *local.Server, end time.Time, tolerated 
 	}
 	check := func(name, id string, joined time.Time) {
 		since := time.UnixMilli(max(sent[id], joined.UnixMilli()))
-		if since.Before(end) && c.Now().Sub(since) > tolerated {
+		if since.Before(end) && wait.Since(since, c.Now()) > tolerated {
 			late = append(late, fmt.Sprintf("of %s since %s", name, since.Local().Format("2006-01-02 15:04")))
 		}
 	}
