@@ -51,8 +51,8 @@ func (v *View) Desired() (Table, []ServiceReport) {
 				Server: m.ID, Name: m.Name, Addr: m.used.addr, Manager: m.Manager, Verdict: m.verdict,
 				Reason: m.reason, Broken: m.fault != faultless, Draining: m.draining, Kept: m.kept, Spare: m.spare, In: m.in, Weight: m.had.Weight,
 			}
-			for _, w := range m.others {
-				r.Others = append(r.Others, w.addr)
+			for _, d := range m.others {
+				r.Others = append(r.Others, d.addr)
 			}
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
@@ -72,8 +72,8 @@ type pool struct {
 // member is one server in a pool.
 type member struct {
 	*Server
-	used   way // how it is reached
-	others []way
+	used   destination
+	others []destination
 	in     bool // the engine has it
 	had    Real // the values that the engine has
 
@@ -152,13 +152,13 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	case s.Outdated != "" && p.Check.Kind.Web():
 		m.fault, m.reason = outdated, cmp.Or(m.reason, s.Outdated)
 	}
-	ways := s.ways(p, f)
-	if len(ways) == 0 {
+	destinations := s.destinations(p, f)
+	if len(destinations) == 0 {
 		m.reason = "it has no address of the family of " + p.VIP.String()
 		return m
 	}
-	chosen := v.choose(p, s, ways)
-	m.used, m.others = ways[chosen], slices.Delete(slices.Clone(ways), chosen, chosen+1)
+	chosen := v.choose(p, s, destinations)
+	m.used, m.others = destinations[chosen], slices.Delete(slices.Clone(destinations), chosen, chosen+1)
 	m.verdict = v.verdict(p, s, m.used)
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	switch {
@@ -228,27 +228,27 @@ func (p *pool) avoidFaulty(able int) {
 	}
 }
 
-// choose returns the index of the way to reach a server: the first that works; before
+// choose returns the index of the destination of a server: the first that works; before
 // anything is known, the engine's present one; else the last.
-func (v *View) choose(p *Policy, s *Server, ways []way) int {
-	works := func(w way) bool {
-		state := v.verdict(p, s, w).State
+func (v *View) choose(p *Policy, s *Server, destinations []destination) int {
+	works := func(d destination) bool {
+		state := v.verdict(p, s, d).State
 		return state == health.Up || state == health.Starting
 	}
-	inUse := func(w way) bool {
-		_, in := v.Actual[p.Key()].Servers[w.addr]
-		return in && v.verdict(p, s, w).State == health.Unknown
+	inUse := func(d destination) bool {
+		_, in := v.Actual[p.Key()].Servers[d.addr]
+		return in && v.verdict(p, s, d).State == health.Unknown
 	}
-	for _, suits := range []func(way) bool{works, inUse} {
-		if i := slices.IndexFunc(ways, suits); i >= 0 {
+	for _, suits := range []func(destination) bool{works, inUse} {
+		if i := slices.IndexFunc(destinations, suits); i >= 0 {
 			return i
 		}
 	}
-	return len(ways) - 1
+	return len(destinations) - 1
 }
 
-func (v *View) verdict(p *Policy, s *Server, w way) health.Verdict {
-	verdict := v.Verdicts[TargetID(p.Key(), s.ID, w.addr)]
+func (v *View) verdict(p *Policy, s *Server, d destination) health.Verdict {
+	verdict := v.Verdicts[TargetID(p.Key(), s.ID, d.addr)]
 	verdict.State = cmp.Or(verdict.State, health.Unknown)
 	return verdict
 }
@@ -367,11 +367,11 @@ func (m *member) real(weight int) Real {
 func (p *pool) addManager(servers map[netip.AddrPort]Real) {
 	for i := range p.view.Servers {
 		s := &p.view.Servers[i]
-		ways := s.ways(p.policy, p.forwarding)
-		if s.Manager && len(ways) > 0 {
-			w := ways[p.view.choose(p.policy, s, ways)]
+		destinations := s.destinations(p.policy, p.forwarding)
+		if s.Manager && len(destinations) > 0 {
+			d := destinations[p.view.choose(p.policy, s, destinations)]
 			weight := cmp.Or(p.policy.weight(s.ID), DefaultWeight)
-			servers[w.addr] = Real{Name: s.Name, Weight: weight, Local: true, Proxy: w.proxy}
+			servers[d.addr] = Real{Name: s.Name, Weight: weight, Local: true, Proxy: d.proxy}
 		}
 	}
 }

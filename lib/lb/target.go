@@ -27,11 +27,11 @@ func Targets(setup Setup, servers []Server) []health.Target {
 			if !p.hasMember(s.ID) {
 				continue
 			}
-			for _, w := range s.ways(p, setup.forwarding(p)) {
+			for _, d := range s.destinations(p, setup.forwarding(p)) {
 				check := p.Check
-				check.Proxy = check.Proxy || w.proxy
+				check.Proxy = check.Proxy || d.proxy
 				list = append(list, health.Target{
-					ID: TargetID(p.Key(), s.ID, w.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: w.addr, Check: check,
+					ID: TargetID(p.Key(), s.ID, d.addr), Host: s.ID, Name: s.Name + " " + p.Name(), Addr: d.addr, Check: check,
 					Service: p.Key().String() + " " + s.ID,
 				})
 			}
@@ -40,15 +40,15 @@ func Targets(setup Setup, servers []Server) []health.Target {
 	return list
 }
 
-// way is an address at which a policy can reach a server.
-type way struct {
+// destination is an address at which a policy can reach a server.
+type destination struct {
 	addr  netip.AddrPort
 	proxy bool // at the service's ProxyPort
 }
 
-// ways returns how the policy can reach the server, the preferred way first; none if the
+// destinations returns where the policy can reach the server, the preferred one first; none if the
 // server has no address that the policy can use.
-func (s *Server) ways(p *Policy, f Forwarding) []way {
+func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 	// Use the address of the same family as the virtual one. Only a proxy can reach the other family.
 	i := slices.IndexFunc(s.Addrs, func(a netip.Addr) bool { return a.Is4() == p.VIP.Is4() })
 	if i < 0 && f == Proxy && len(s.Addrs) > 0 {
@@ -57,16 +57,16 @@ func (s *Server) ways(p *Policy, f Forwarding) []way {
 	if i < 0 {
 		return nil
 	}
-	plain := way{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
+	plain := destination{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
 	if f != Proxy || p.Check.Proxy || !slices.Contains(s.Proxied, p.Service) {
-		return []way{plain}
+		return []destination{plain}
 	}
 	service, _ := Lookup(p.Service)
 	if p.ServerPort != service.Port || service.ProxyPort() == 0 {
-		return []way{plain}
+		return []destination{plain}
 	}
 	// The server also has a port that expects the PROXY protocol, by which it learns the client's address.
-	return []way{{netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), true}, plain}
+	return []destination{{netip.AddrPortFrom(s.Addrs[i], service.ProxyPort()), true}, plain}
 }
 
 // Watched returns what the server with this id watches for its pulse: the ports of its
@@ -111,8 +111,8 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 		if !p.hasMember(s.ID) {
 			continue
 		}
-		for _, w := range s.ways(p, setup.forwarding(p)) {
-			target, listener := TargetID(p.Key(), s.ID, w.addr), w.addr
+		for _, d := range s.destinations(p, setup.forwarding(p)) {
+			target, listener := TargetID(p.Key(), s.ID, d.addr), d.addr
 			if setup.KeepsVIP(p) {
 				listener = netip.AddrPortFrom(p.VIP, p.ServerPort)
 			}

@@ -53,8 +53,8 @@ func TestWays(t *testing.T) {
 	}
 }
 
-// TestWaysOf: only some services have a second way, and both ways are checked correctly.
-func TestWaysOf(t *testing.T) {
+// TestDestinations: only some services have a second one, and both are checked correctly.
+func TestDestinations(t *testing.T) {
 	https, _ := Lookup("https")
 	http, _ := Lookup("http")
 	for _, tt := range []struct {
