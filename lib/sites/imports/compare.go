@@ -223,9 +223,7 @@ var errNoPage = errors.New("shows no page")
 // planModel returns the planned site of a model, with what keeps the answers of the old virtual host as they are. It
 // fails if the old virtual host shows no page.
 func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
-	if !slices.ContainsFunc(m.oldAnswers, func(a vhost.Answer) bool {
-		return a.Status == 401 || a.Status == 403 || m.describe(a)[0] > '9' || m.describe(a)[0] == '/'
-	}) {
+	if !slices.ContainsFunc(m.oldAnswers, m.isOfSite) {
 		return nil, fault.New(fault.Failed, "%s %w of %s", i.m.Web.Name, errNoPage, m.old)
 	}
 	spec := specOf(p, m.Site.Domain)
@@ -364,6 +362,12 @@ const (
 	runs        = "runs /"
 	programText = "text of a program"
 )
+
+// isOfSite reports whether an answer comes from the site: it has one of its files, or its rules have refused the request.
+func (m *model) isOfSite(a vhost.Answer) bool {
+	refused := a.Status == 0 || a.Status == 401 || a.Status == 403
+	return refused || a.Status == 200 && a.Location == "" && m.describe(a) != "200"
+}
 
 // describe returns an answer for people.
 func (m *model) describe(a vhost.Answer) string {
