@@ -79,76 +79,80 @@ func isGeneric(words []word) bool { return len(words) > 0 && words[0].text == `\
 // all fields, as in zone files, quotes and parentheses included. The words of a TXT record are one text, which
 // is split if it is longer than a string in DNS. ParseData refuses data that the record would change.
 func ParseData(zone, kind string, words []string) (string, error) {
-	given := strings.Join(words, " ")
-	bad := func(err error) error {
-		err = fault.New(fault.Usage, "%.300q is not valid in a record of type %s: %w", given, kind, err)
-		if fault.HintOf(err) != "" {
-			return err
-		}
-		example, found := map[string]string{
-			"A": "192.0.2.10", "AAAA": "2001:db8::10", "CAA": `0 issue "ca.example"`, "MX": "10 mail.example.org",
-			"TXT": "v=spf1 mx -all", "SRV": "0 5 5060 sip.example.org",
-		}[kind]
-		if !found {
-			example = "www.example.org, or as a zone file has it"
-		}
-		return fault.Hint(err, "as in: %s", example)
+	data, err := parseTyped(zone, kind, words)
+	if err == nil {
+		return data, nil
 	}
-	values := pasted(kind, given)
-	if values == nil && strings.ContainsFunc(given, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return "", bad(fault.New(0, "it has a control character in it"))
+	err = fault.New(fault.Usage, "%.300q is not valid in a record of type %s: %w", strings.Join(words, " "), kind, err)
+	if fault.HintOf(err) != "" {
+		return "", err
 	}
-	if strings.TrimSpace(given) == "" {
-		return "", bad(fault.New(0, "it is empty"))
+	example, found := map[string]string{
+		"A": "192.0.2.10", "AAAA": "2001:db8::10", "CAA": `0 issue "ca.example"`, "MX": "10 mail.example.org",
+		"TXT": "v=spf1 mx -all", "SRV": "0 5 5060 sip.example.org",
+	}[kind]
+	if !found {
+		example = "www.example.org, or as a zone file has it"
 	}
+	return "", fault.Hint(err, "as in: %s", example)
+}
 
-	if strings.HasPrefix(given, `\# `) && !strings.ContainsAny(given, `;()"`) {
+// parseTyped is ParseData, with an error that only says what is wrong.
+func parseTyped(zone, kind string, words []string) (string, error) {
+	given := strings.Join(words, " ")
+	values := pasted(kind, given)
+	switch {
+	case values == nil && strings.ContainsFunc(given, func(r rune) bool { return r < ' ' || r == 0x7f }):
+		return "", fault.New(0, "it has a control character in it")
+	case strings.TrimSpace(given) == "":
+		return "", fault.New(0, "it is empty")
+	case strings.HasPrefix(given, `\# `) && !strings.ContainsAny(given, `;()"`):
 		var generic []word
 		for _, w := range strings.Fields(given) {
 			generic = append(generic, word{text: w})
 		}
-		data, err := parseData(kind, generic, zone)
-		if err != nil {
-			return "", bad(err)
-		}
-		return data, nil
+		return parseData(kind, generic, zone)
 	}
 
 	// Read the value of each field.
-	fields := fieldsOf(kind)
 	var err error
 	if kind != "TXT" && values != nil {
 		words, values = values, nil
 	}
 	if values == nil {
-		values, err = valuesOf(kind, fields, words)
+		values, err = valuesOf(kind, fieldsOf(kind), words)
 	}
 	if err == nil {
 		err = checkForm(kind, strings.Join(values, " "))
 	}
 	if err != nil {
-		return "", bad(err)
+		return "", err
 	}
+	return dataOf(zone, kind, values)
+}
 
+// dataOf returns the data of a record whose fields have these values. It fails if the texts in it would be other ones.
+func dataOf(zone, kind string, values []string) (string, error) {
 	// Write them as a zone file has them: nothing in a field can end it.
+	fields := fieldsOf(kind)
 	var line []word
 	for i, value := range values {
 		written, err := fields[min(i, len(fields)-1)].write(value)
 		if err != nil {
-			return "", bad(err)
+			return "", err
 		}
 		line = append(line, written...)
 	}
 	data, err := parseData(kind, line, zone)
 	if err != nil {
-		return "", bad(err)
+		return "", err
 	}
 
-	// Read that again: the texts have to be the given ones.
+	// Read that again.
 	l := lexer{text: []byte(data)}
 	stored, err := l.next()
 	if err != nil {
-		return "", bad(err)
+		return "", err
 	}
 	var has []string
 	for _, w := range stored.words {
@@ -156,7 +160,7 @@ func ParseData(zone, kind string, words []string) (string, error) {
 		has = append(has, value)
 	}
 	if !slices.Equal(texts(fields, has), texts(fields, values)) {
-		return "", bad(fault.New(0, "it would be changed to %s", data))
+		return "", fault.New(0, "it would be changed to %s", data)
 	}
 	return data, nil
 }
