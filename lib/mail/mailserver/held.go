@@ -9,8 +9,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/wait"
 )
 
 // A server that changes its role may have messages in its queue that its next settings would return to their senders:
@@ -19,6 +21,31 @@ import (
 
 // held returns the file that lists the messages which Hold has put on hold. Others there are an administrator's.
 func (p Places) held() string { return filepath.Join(p.Postfix, "iwx-held") }
+
+// Flush has Postfix try all messages in its queue now, and waits until they are delivered or ctx ends. Without the settings
+// of a cluster, it does nothing.
+func Flush(ctx context.Context, root string) error {
+	p := (&Applier{Root: root}).places()
+	if !p.isOurs() {
+		return nil
+	}
+	flushed := false
+	return wait.Until(ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
+		waiting, err := p.waiting(ctx)
+		if err == nil && waiting != "" && !flushed {
+			flushed = true
+			_, err = run(ctx, "postqueue", "-c", p.Postfix, "-f")
+		}
+		return waiting == "", err
+	})
+}
+
+// isOurs reports whether Postfix is installed, and has the settings of a cluster.
+func (p Places) isOurs() bool {
+	_, missing := os.Stat(p.Table("domains"))
+	_, removed := exec.LookPath("postsuper")
+	return missing == nil && removed == nil
+}
 
 // Hold puts the messages in Postfix's queue on hold until this server gets the settings of a manager or a node again, and
 // returns how many there are. Repeating it adds those that came since. Without such settings, it adds none.
@@ -31,9 +58,7 @@ func (p Places) hold(ctx context.Context) (count int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	_, ours := os.Stat(p.Table("domains"))
-	_, installed := exec.LookPath("postsuper")
-	if ours != nil || installed != nil { // its settings are not those of a cluster, or Postfix was removed
+	if !p.isOurs() {
 		return strings.Count(list, "\n"), nil
 	}
 	waiting, err := p.waiting(ctx)

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/wait"
 )
 
@@ -20,6 +21,7 @@ import (
 const (
 	commandWait  = 10 * time.Minute // for a running command
 	commandCheck = 100 * time.Millisecond
+	mailWait     = time.Minute // for the manager to take the mail that waits here
 )
 
 // leaveTries returns the pauses between failed tries of a step.
@@ -95,6 +97,8 @@ func (d *leaving) leave(ctx context.Context) error {
 		d.log.Warn("a command keeps running without the daemon", "entry", running)
 	}
 
+	d.passMailOn(ctx)
+
 	// Converge to an empty profile. An item that cannot be removed, such as a mount in use, is
 	// reported and tried again.
 	none := converge.Document{}.Revision()
@@ -129,6 +133,24 @@ func (d *leaving) leave(ctx context.Context) error {
 		}
 		return knows, nil
 	})
+}
+
+// passMailOn gives the manager the mail that waits here. What it does not take is put on hold: without the settings of the
+// cluster, Postfix would return it to its senders.
+func (d *leaving) passMailOn(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, mailWait)
+	defer cancel()
+	_ = mailserver.Flush(limited, d.Root) // what is left is counted next
+	d.holdMail(ctx)
+}
+
+// holdMail puts the messages in the queue of Postfix on hold, before this server loses its role.
+func (d *base) holdMail(ctx context.Context) {
+	if held, err := mailserver.Hold(ctx, d.Root); err != nil {
+		d.log.Warn("Postfix may return messages to their senders", "error", err)
+	} else if held > 0 {
+		d.log.Warn("messages in the queue of Postfix are on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", "messages", held)
+	}
 }
 
 // undoSetup makes this an independent server again. It tries until it succeeds or the daemon has to

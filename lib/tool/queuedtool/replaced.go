@@ -11,7 +11,6 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -80,11 +79,7 @@ func (m *manager) checkReplaced(ctx context.Context) error {
 // virtual IPs, zones and all else in its profile, and the timers. It returns the error with which the daemon ends:
 // systemd starts it again unless everything is given up.
 func (m *manager) giveUp(ctx context.Context, successor *cluster.Successor) error {
-	if held, err := mailserver.Hold(ctx, m.Root); err != nil {
-		m.log.Warn("Postfix may return messages to their senders", "error", err)
-	} else if held > 0 {
-		m.log.Warn("messages in the queue of Postfix are on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", "messages", held)
-	}
+	m.holdMail(ctx)
 	if err := desired.TakeBack(ctx, m.Server, m.c.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)
 	}
