@@ -15,6 +15,9 @@ type Address struct {
 	Suspended bool   `json:"suspended,omitempty"` // nobody can log in; mail still arrives
 }
 
+// MaxAddresses limits the accounts and aliases of a cluster: a node gets all of them in one answer of 16 MB at most.
+const MaxAddresses = 50_000
+
 // IsAlias reports whether the address is an alias.
 func (a *Address) IsAlias() bool { return len(a.To) > 0 }
 

@@ -149,14 +149,42 @@ func (s *Store) ChangeMailAddress(ctx context.Context, name string, change func(
 		if next == nil {
 			return t.exec(`DELETE FROM mail_address WHERE name = ?`, name)
 		}
-		var known bool
-		domain := mail.Domain(name)
-		if err := t.row(`SELECT EXISTS (SELECT 1 FROM mail_domain WHERE name = ?)`, []any{domain}, []any{&known}); err != nil {
+		return t.putMailAddress(name, next)
+	})
+}
+
+// AddMailAccounts makes accounts, all or none. It fails if one of the addresses exists.
+func (s *Store) AddMailAccounts(ctx context.Context, accounts []mail.Address) error {
+	return s.changeMail(ctx, func(t *tx) error {
+		names, err := pairs[string](t, `SELECT name, name FROM mail_address`)
+		if err != nil {
 			return err
 		}
-		if !known {
-			return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
+		if total := len(names) + len(accounts); total > mail.MaxAddresses {
+			return fault.New(fault.Failed, "the cluster would have %d mail addresses; %d are the most", total, mail.MaxAddresses)
 		}
-		return t.exec(`INSERT INTO mail_address (name, address) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET address = ?2`, name, jsonText{next})
+		for i := range accounts {
+			a := &accounts[i]
+			if names[a.Name] != "" {
+				return fault.New(fault.Busy, "%s was made meanwhile", a.Name)
+			}
+			if err := t.putMailAddress(a.Name, a); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
+}
+
+// putMailAddress saves an address. It fails if its domain has no mailboxes.
+func (t *tx) putMailAddress(name string, a *mail.Address) error {
+	var known bool
+	domain := mail.Domain(name)
+	if err := t.row(`SELECT EXISTS (SELECT 1 FROM mail_domain WHERE name = ?)`, []any{domain}, []any{&known}); err != nil {
+		return err
+	}
+	if !known {
+		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
+	}
+	return t.exec(`INSERT INTO mail_address (name, address) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET address = ?2`, name, jsonText{a})
 }

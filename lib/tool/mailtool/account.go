@@ -61,43 +61,6 @@ func parseQuota(text string) (int64, error) {
 	return size, err
 }
 
-type addVerb struct {
-	password
-	Quota   string `placeholder:"SIZE" help:"The space that the mailbox can have, such as 5G."`
-	Address string `arg:"" help:"Its address, such as ann@example.org."`
-}
-
-// Run makes an account, and prints what to enter in a mail program.
-func (v *addVerb) Run(c *cli.Context, m *manager) error {
-	name, err := mail.ParseOwn(v.Address)
-	if err != nil {
-		return err
-	}
-	if err := m.checkFree(name); err != nil {
-		return err
-	}
-	a := &mail.Address{Name: name}
-	if a.Quota, err = parseQuota(v.Quota); err != nil {
-		return err
-	}
-	if a.Hash, err = v.read(c, name); err != nil {
-		return err
-	}
-	err = m.Store.ChangeMailAddress(c, name, func(is *mail.Address) (*mail.Address, error) {
-		if is != nil {
-			return nil, fault.New(fault.Busy, "%s was made meanwhile", name)
-		}
-		return a, nil
-	})
-	if err != nil {
-		return err
-	}
-	if err := m.serve(c); err != nil {
-		return err
-	}
-	return printSettings(c, a)
-}
-
 // checkFree fails if an address exists, or cannot.
 func (m *manager) checkFree(name string) error {
 	domain := mail.Domain(name)

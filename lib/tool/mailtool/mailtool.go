@@ -8,6 +8,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"slices"
+	"strings"
 )
 
 // Tool returns iwx-mail.
@@ -21,7 +23,8 @@ func Tool() cli.Tool {
 			"domain add": `iwx-mail domain add example.org`,
 			"add": `iwx-mail add ann@example.org
 				iwx-mail add bob@example.org --quota 5G <password
-				echo '{BLF-CRYPT}$2y$05$…' | iwx-mail add eve@example.org --hash`,
+				echo '{BLF-CRYPT}$2y$05$…' | iwx-mail add eve@example.org --hash
+				iwx-mail add --from /etc/dovecot/users`,
 			"import": `iwx-mail import ann@example.org imap.former.example <password
 				iwx-mail import ann@example.org imap.former.example --user ann1`,
 			"vacation": `echo 'I am back on Monday.' | iwx-mail vacation ann@example.org
@@ -70,12 +73,11 @@ type manager struct {
 
 // find returns an address, nil if there is none of that name.
 func (m *manager) find(name string) *mail.Address {
-	for i := range m.Addresses {
-		if m.Addresses[i].Name == name {
-			return &m.Addresses[i]
-		}
+	i, found := slices.BinarySearchFunc(m.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
+	if !found {
+		return nil
 	}
-	return nil
+	return &m.Addresses[i]
 }
 
 // account returns the account that an argument names.
