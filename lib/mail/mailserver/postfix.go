@@ -167,6 +167,9 @@ func MainCF(p Places, s *Spec, kind string) []string {
 		// All mail goes through the manager, and waits here while that is down. It gets signed there if it arrives at
 		// the port for users, so mail from others goes to the port for servers: the table of domains says so.
 		fmt.Sprintf("relayhost = [%s]:587", s.Manager),
+		"queue_run_delay = 30s", // by default, it would arrive up to 70 minutes after the manager is back
+		"minimal_backoff_time = 30s",
+		"maximal_backoff_time = 30s",
 		"smtp_tls_security_level = encrypt",
 		"relay_transport = relay",
 		"default_transport = smtp",
