@@ -85,7 +85,7 @@ bench-hostile: build
 bench-lb: packages
 	./testscripts/prepare lab
 	$(GO) run ./testscripts/benchlb $(BIN)
-	$(GO) run ./testscripts/lab -dist $(DIST) -name bench -scripts testscripts/lab/bench -jobs 1
+	$(LAB) -name bench -scripts testscripts/lab/bench -jobs 1
 
 # All benchmarks once, with few of each: they work, and their figures mean nothing.
 bench-quick: export QUICK := 1
@@ -100,16 +100,18 @@ demo: build
 # packages of the next version.
 SCRIPTS ?= testscripts/lab
 RELEASE ?= 13# of Debian
+KERNEL ?= installed# or testing: see testscripts/lab/kernel
+LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PATH=$$kernel:$$PATH )$(GO) run ./testscripts/lab -dist $(DIST)
 CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
-lab: packages $(if $(filter packages wordpress,$(CHOSEN)),later)
+lab: packages $(if $(filter mail packages wordpress,$(CHOSEN)),later)
 	./testscripts/prepare lab
-	$(GO) run ./testscripts/lab -dist $(DIST) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)'
+	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)'
 
 # A cluster is upgraded from Debian 12 to 13. On a quiet machine it takes hours, since packages are
 # installed slowly in user mode.
 lab-upgrade: packages
 	./testscripts/prepare lab
-	$(GO) run ./testscripts/lab -dist $(DIST) -scripts testscripts/lab/upgrade -release 12 -limit 5h -script-limit 5h
+	$(LAB) -scripts testscripts/lab/upgrade -release 12 -limit 5h -script-limit 5h
 
 # The script of the lab that uses every part once.
 smoke:
@@ -121,7 +123,7 @@ metrics:
 
 lab-shell: packages
 	./testscripts/prepare lab
-	$(GO) run ./testscripts/lab -dist $(DIST) -release '$(RELEASE)' -shell
+	$(LAB) -release '$(RELEASE)' -shell
 
 # The same packages, with the next version number.
 LATER = $(shell echo $(VERSION) | awk -F. -v OFS=. '{ $$NF = $$NF + 1; print }')

@@ -80,7 +80,7 @@ func cacheDir() string {
 // that releases it. If there is no such image yet, it builds one. If two labs need the
 // same image, the second one waits for the first. A directory gets its final name after
 // the build, so it is always complete. Unused images of
-// other recipes for the same suite are removed.
+// other recipes for the same suite and major version of the kernel are removed.
 func Image(ctx context.Context, r Recipe) (dir string, release func(), err error) {
 	key, err := r.Key()
 	if err != nil {
@@ -95,8 +95,9 @@ func Image(ctx context.Context, r Recipe) (dir string, release func(), err error
 		return "", nil, err
 	}
 	defer unlock()
-	dir = filepath.Join(cache, r.Suite+"-"+key)
-	if err := discard(cache, r.Suite, dir); err != nil {
+	major, _, _ := strings.Cut(r.Kernel, ".")
+	dir = filepath.Join(cache, r.Suite+major+"-"+key)
+	if err := discard(cache, r.Suite+major, dir); err != nil {
 		return "", nil, err
 	}
 	if !whole(dir) {

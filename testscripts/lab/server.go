@@ -135,8 +135,8 @@ func (s *Server) kernelArgs() []string {
 	return []string{
 		"mem=512M", "root=/dev/ubda", "rw", "quiet", "con=null", "con0=null,fd:1",
 		"ubd0=" + s.file("cow") + "," + filepath.Join(s.lab.image, "disk.img"),
-		fmt.Sprintf("vec0:transport=tap,ifname=%s,mac=02:00:00:00:00:%02x", s.name, s.last),
-		fmt.Sprintf("vec1:transport=tap,ifname=%s-s,mac=02:00:00:00:01:%02x", s.name, s.last),
+		fmt.Sprintf("vec0:transport=tap,gro=1,ifname=%s,mac=02:00:00:00:00:%02x", s.name, s.last),
+		fmt.Sprintf("vec1:transport=tap,gro=1,ifname=%s-s,mac=02:00:00:00:01:%02x", s.name, s.last),
 		"hostfs=" + s.lab.share(),
 		fmt.Sprintf("systemd.machine_id=%x", id), "systemd.hostname=" + s.name,
 		"labip=" + s.addresses(), "labseat=" + s.seat() + "/24",
