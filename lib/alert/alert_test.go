@@ -141,7 +141,7 @@ func TestWrite(t *testing.T) {
 entry 102: kein Gerät Bcc: all@example.org [2J
 next: iwx-queue show 102; then fix the cause, or iwx-queue retry web1
 
-From mgr, cluster prod.
+Sent by mgr, cluster prod.
 All that is wrong now: iwx-cluster-setup status
 `
 	if m.Text != want || m.Subject != "[prod] web1: halted" || m.Server != "web1" || m.Verdict != "halted" {

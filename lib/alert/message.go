@@ -59,7 +59,7 @@ func Write(cluster, from string, news []News, now time.Time) Message {
 		news[i].write(&b, now)
 		b.WriteString("\n")
 	}
-	fmt.Fprintf(&b, "From %s, cluster %s.\nAll that is wrong now: iwx-cluster-setup status\n", oneLine(from), oneLine(cluster))
+	fmt.Fprintf(&b, "Sent by %s, cluster %s.\nAll that is wrong now: iwx-cluster-setup status\n", oneLine(from), oneLine(cluster))
 	m.Text = b.String()
 	return m
 }
@@ -121,6 +121,15 @@ func Failed(is *cluster.Identity, unit, log string, now time.Time) Message {
 		Told:    Told{Server: is.Name, Verdict: unit + " has ended", Since: now},
 		Say:     unit,
 		Problem: &Problem{Text: strings.Split(strings.TrimSpace(log), "\n"), Hints: []string{"on " + is.Name + ": systemctl status " + unit}},
+	}}, now)
+}
+
+// Replaced returns the message of a manager that another one has replaced.
+func Replaced(is *cluster.Identity, by *cluster.Successor, now time.Time) Message {
+	return Write(is.ClusterName, is.Name, []News{{
+		Told:    Told{Server: is.Name, Verdict: "replaced", Since: by.At},
+		Say:     "replaced",
+		Problem: &Problem{Text: []string{by.String()}, Hints: []string{"on " + is.Name + ": iwx-cluster-setup status"}},
 	}}, now)
 }
 

@@ -2,13 +2,19 @@ package nodetool
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"maps"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"iwx/lib/alert"
 	"iwx/lib/cli"
+	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
@@ -132,7 +138,7 @@ type alertFailedVerb struct {
 // journalLimit limits the time for reading the journal.
 const journalLimit = 10 * time.Second
 
-// Run reports that a unit has failed, with the last lines of its log. Wrong settings may be the cause, so
+// Run reports that a unit has failed, with the last lines that its program wrote. Wrong settings may be the cause, so
 // it uses the last valid ones then.
 func (v *alertFailedVerb) Run(c *cli.Context) error {
 	server := &local.Server{Paths: host.At(c.Root)}
@@ -157,8 +163,25 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 	if err != nil || len(ways) == 0 {
 		return err
 	}
+	if by, err := server.Store.Successor(c); err == nil && by != nil && !by.Switching() {
+		return reportReplaced(c, server, ways, by)
+	}
 	ctx, cancel := context.WithTimeout(c, journalLimit)
 	defer cancel()
-	output, _ := exec.CommandContext(ctx, "journalctl", "--unit="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
+	output, _ := exec.CommandContext(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
 	return send(c, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
+}
+
+// reportReplaced reports that another server is the manager. All daemons end then, some twice, so it notes until the next
+// boot that it has.
+func reportReplaced(c *cli.Context, server *local.Server, ways []alert.Way, by *cluster.Successor) error {
+	note := filepath.Join(server.Run, fmt.Sprint("replaced-", by.Epoch))
+	if err := os.Mkdir(note, 0o700); errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	err := send(c, ways, alert.Replaced(server.Identity, by, c.Now()))
+	if err != nil {
+		_ = os.Remove(note) // the next daemon that ends tries again
+	}
+	return err
 }
