@@ -170,7 +170,7 @@ func (e *Exporter) change(ctx context.Context, edit func(*exports) error) error 
 		if late := fault.Late(ctx, err); late != err {
 			return late
 		}
-		return fmt.Errorf("exportfs -ra: %w", withStderr(err))
+		return fmt.Errorf("exportfs -ra: %w", fault.WithStderr(err))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
@@ -124,20 +125,7 @@ func Statfs(ctx context.Context, path string) error {
 	cmd := exec.CommandContext(ctx, "stat", "--file-system", "--format=%T", "--", path)
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "LC_ALL=C"}
 	_, err := cmd.Output()
-	return withStderr(err)
-}
-
-// withStderr replaces the error of a program by the last line that it printed.
-func withStderr(err error) error {
-	exit := (*exec.ExitError)(nil)
-	if !errors.As(err, &exit) {
-		return err
-	}
-	lines := strings.Split(strings.TrimSpace(string(exit.Stderr)), "\n")
-	if text := strings.TrimSpace(lines[len(lines)-1]); text != "" {
-		return errors.New(text)
-	}
-	return err
+	return fault.WithStderr(err)
 }
 
 // TryLimit is the time limit for a test mount.
@@ -184,14 +172,14 @@ func tryAt(ctx context.Context, command Command, source, mountPoint string, writ
 	}
 	_, err := command(ctx, "mount", "-t", "nfs", "-o", tryOptions+access, source, mountPoint)
 	if err != nil {
-		return errors.Join(withStderr(err), os.Remove(mountPoint))
+		return errors.Join(fault.WithStderr(err), os.Remove(mountPoint))
 	}
 	if write {
 		// Other programs make and remove the directory: a dead server would hang this one.
 		const user = "64999" // any except root
 		path := filepath.Join(mountPoint, filepath.Base(mountPoint))
 		if _, err = command(ctx, "install", "--directory", "--owner="+user, "--group="+user, path); err != nil {
-			err = fmt.Errorf("%w: %w", ErrSquashed, withStderr(err))
+			err = fmt.Errorf("%w: %w", ErrSquashed, fault.WithStderr(err))
 		}
 		_, _ = command(ctx, "rmdir", path) // install may have made it, and failed to change its owner
 	}

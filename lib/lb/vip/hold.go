@@ -1,11 +1,15 @@
 package vip
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
+	"os/exec"
 	"time"
+
+	"iwx/lib/sys/fault"
 )
 
 // Clients wait while another server takes over their addresses: this one drops packets, and TCP repeats them. The kernel
@@ -74,13 +78,15 @@ func newTable(name string) string {
 }
 
 func nft(ctx context.Context, command Command, text string) error {
-	if out, err := command(ctx, "nft", text); err != nil {
-		return fmt.Errorf("have clients wait: nft: %w: %s", err, oneLine(out))
+	_, err := command(ctx, "nft", text)
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		exit.Stderr, _, _ = bytes.Cut(exit.Stderr, []byte("\n")) // the other lines repeat the command
+	}
+	if err != nil {
+		return fmt.Errorf("have clients wait: nft: %w", fault.WithStderr(err))
 	}
 	return nil
 }
-
-func oneLine(text []byte) string { return strings.Join(strings.Fields(string(text)), " ") }
 
 // Release ends what the functions above have begun. Repeating it is safe.
 func Release(ctx context.Context, command Command) {
@@ -101,8 +107,8 @@ func CutClients(ctx context.Context, command Command, addresses []netip.Addr, ex
 		for _, port := range except {
 			filter += fmt.Sprintf(" and sport != :%d", port)
 		}
-		if out, err := command(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "connected", filter); err != nil {
-			return fmt.Errorf("reset the connections to %s: ss: %w: %s", addr, err, oneLine(out))
+		if _, err := command(ctx, "ss", "--kill", "--tcp", "--numeric", "state", "connected", filter); err != nil {
+			return fmt.Errorf("reset the connections to %s: ss: %w", addr, fault.WithStderr(err))
 		}
 	}
 	return nil
