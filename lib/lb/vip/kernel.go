@@ -166,7 +166,7 @@ func (h *heldAddress) route(ctx context.Context, k *kernel, added bool) error {
 		return nil
 	case h.wantsRoute():
 		return k.addRoute(ctx, h.link.Interface, h.addr, h.link.Addr())
-	case source == h.addr || !h.ours():
+	case source == h.addr || !h.ours() || h.Quorum:
 		return nil
 	}
 

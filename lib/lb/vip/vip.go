@@ -208,7 +208,7 @@ func (h *heldAddress) sourceChange(ctx context.Context) (change string, err erro
 			return err
 		case h.wantsRoute() && source != h.link.Addr():
 			change = fmt.Sprintf("connect to %s from %s", h.addr, h.link.Addr())
-		case !h.wantsRoute() && source != h.addr && h.ours():
+		case !h.wantsRoute() && source != h.addr && h.ours() && !h.Quorum: // which was added as a second address of its network
 			change = fmt.Sprintf("connect to %s from itself", h.addr)
 		}
 		return nil
