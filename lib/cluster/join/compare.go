@@ -98,6 +98,11 @@ func compareSegment(m Manager, n host.Facts) preflight.Check {
 		return fail(name, "on the manager: ip -brief address", "the quorum IP %s is on no interface of the manager", m.QuorumIP)
 	}
 	network := quorum.Prefix.Masked()
+	for _, a := range m.Facts.Addresses { // a standby that takes over holds the quorum IP without a network
+		if network.IsSingleIP() && a.Prefix.Contains(m.QuorumIP) {
+			network = a.Prefix.Masked()
+		}
+	}
 	var prefixes []string
 	for _, a := range n.Addresses {
 		if network.Contains(a.Addr()) && a.Loopback == quorum.Loopback {

@@ -79,6 +79,9 @@ func TestCompare(t *testing.T) {
 		{"arch", func(_ *Manager, c *Candidate) { c.Facts.Arch = "arm64" }, "arch", preflight.Fail, "amd64, the node arm64", "architecture"},
 		{"other segment", func(_ *Manager, c *Candidate) { c.Facts.Addresses[1] = address("203.0.113.7/24") }, "segment", preflight.Fail, "192.0.2.0/24, the node has 127.0.0.1/8 203.0.113.7/24", "ADDRESS/24"},
 		{"segment of another address of the manager", func(_ *Manager, c *Candidate) { c.Facts.Addresses[1] = address("198.51.100.7/24") }, "segment", preflight.Fail, "198.51.100.7/24", "192.0.2.0/24"},
+		{"quorum IP without a network", func(m *Manager, _ *Candidate) {
+			m.Facts.Addresses = []host.Address{address("192.0.2.1/24"), address(m.QuorumIP.String() + "/32")}
+		}, "segment", preflight.OK, "is in 192.0.2.0/24", ""},
 		{"quorum IP gone", func(m *Manager, _ *Candidate) { m.QuorumIP = netip.MustParseAddr("192.0.2.99") }, "segment", preflight.Fail, "192.0.2.99", "ip -brief"},
 		{"all on loopback", func(m *Manager, c *Candidate) {
 			m.QuorumIP = netip.MustParseAddr("127.0.0.1")

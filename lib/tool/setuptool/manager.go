@@ -140,13 +140,12 @@ func (h *thisServer) ownAddress(quorum netip.Addr) netip.Addr {
 	if h.Address.IsValid() {
 		return h.Address
 	}
-	network, _ := h.Facts.Find(quorum)
 	var found netip.Addr
 	for _, a := range h.Facts.Addresses {
 		if a.Loopback || a.Addr() == quorum || a.Addr().IsLinkLocalUnicast() {
 			continue
 		}
-		if network.Prefix.Masked().Contains(a.Addr()) {
+		if a.Prefix.Contains(quorum) {
 			return a.Addr()
 		}
 		if !found.IsValid() {
