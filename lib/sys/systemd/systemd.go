@@ -82,6 +82,9 @@ func IsActive(ctx context.Context, units ...string) (bool, error) {
 // is just being upgraded.
 var unanswered = input.Pattern(`(?i)connection timed out|connection reset|connection refused|not connected|disconnected|broken pipe|did not receive a reply`)
 
+// progress matches the lines in which systemctl says what enable and disable have done.
+var progress = input.Pattern(`(?m)^(Synchronizing state of |Executing: |Created symlink |Removed ).*\n`)
+
 // systemctl runs systemctl(1), again if systemd does not answer, and returns its output and exit code. Options
 // follow the verb, after a space.
 func systemctl(ctx context.Context, verb string, units ...string) (out string, code int, err error) {
@@ -106,7 +109,7 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 		return failed == nil || !unanswered().MatchString(stderr.String()), nil
 	})
 	hint := strings.Join(units, " ")
-	message, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")
+	message, _, _ := strings.Cut(strings.TrimSpace(progress().ReplaceAllString(stderr.String(), "")), "\n")
 	switch {
 	case ctx.Err() != nil:
 		return "", code, fmt.Errorf("%s: %w", what, ctx.Err())

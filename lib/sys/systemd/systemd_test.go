@@ -34,7 +34,7 @@ func fake(t *testing.T, script string) (calls func() []string) {
 const answers = `case "$1 $*" in
 stop*no-*) echo "Failed to stop: Unit not loaded." >&2; exit 5 ;;
 show*) echo active ;;
-st*bad*|enable*bad*) printf 'Job for bad.service failed because of it.\nSee more\n' >&2; exit 1 ;;
+st*bad*|enable*bad*) printf 'Created symlink a → b.\nJob for bad.service failed because of it.\nSee more\n' >&2; exit 1 ;;
 enable*refused*) echo "Failed to enable unit: Access denied" >&2; exit 1 ;;
 esac`
 
