@@ -196,18 +196,34 @@ func (f *field) checkingHAProxy(ctx context.Context) (c cost, err error) {
 		return c, err
 	}
 	defer p.stop()
-	pause(ctx, mailInterval) // until all services have been checked
+	if err := awaitChecked(ctx, stats); err != nil {
+		return c, errors.Join(err, p.fate())
+	}
 	began, before := time.Now(), p.processor()
 	pause(ctx, load.Pause(checkedFor))
 	c.core = 100 * float64(p.processor()-before) / float64(time.Since(began))
 	c.memory = p.memory()
-	list, err := haproxyServers(stats)
-	for _, s := range list {
-		if s.status != "UP" {
-			err = errors.Join(err, fmt.Errorf("%s of %s is %s", s.name, s.backend, s.status))
+	return c, p.fate()
+}
+
+// awaitChecked waits until each server of HAProxy has passed its checks, which takes long on a busy machine.
+func awaitChecked(ctx context.Context, stats string) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	passed := map[string]bool{}
+	for {
+		list, err := haproxyServers(stats)
+		for _, s := range list {
+			name := s.name + " of " + s.backend
+			if passed[name] = passed[name] || s.status == "UP"; !passed[name] {
+				err = fmt.Errorf("%s is %s", name, s.status)
+			}
 		}
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		pause(ctx, 200*time.Millisecond)
 	}
-	return c, errors.Join(err, p.fate())
 }
 
 // services starts the services that iwx's benchmark checks, and returns their ports,
