@@ -44,7 +44,7 @@ func (p *pid1) systemctl(_ context.Context, verb string, units ...string) error 
 		if err := os.Symlink("x", filepath.Join(wants, units[0])); !errors.Is(err, os.ErrExist) {
 			return err
 		}
-	case "disable":
+	case "disable --no-reload":
 		return os.Remove(filepath.Join(wants, units[0]))
 	case "start":
 		return p.start(units[0])

@@ -296,7 +296,7 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 	if err := m.Systemctl(ctx, "stop", automount); err != nil {
 		return err
 	}
-	if err := m.Systemctl(ctx, "disable", automount); err != nil {
+	if err := m.Systemctl(ctx, "disable --no-reload", automount); err != nil { // that comes last
 		return err
 	}
 	if made {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"time"
 
 	"iwx/lib/balancer"
@@ -17,6 +16,7 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -33,28 +33,40 @@ func (h *thisServer) serve(free func()) error {
 	if err != nil {
 		return err
 	}
-	var balance []step
+	units := []string{unit, backupTimer}
 	if len(setup.Policies) > 0 {
-		balance = []step{h.unitStep(local.BalanceUnit)}
+		units = append(units, local.BalanceUnit)
 	}
 	if h.systemd() && !h.Queued().Runs() { // else the daemon has done it
-		profile, err := h.managerProfile()
-		if err != nil {
-			return err
-		}
-		_ = profile.apply(nfs.KindExport) // an error returns below, or the daemon reports it
-		_, _ = h.take(balance)
-		if balance != nil && !setup.Stopped && !setup.External {
-			defer h.holdClients(&setup)()
-		}
-		free()
-		if err := profile.takeAddresses(); err != nil {
+		if err := h.beginServing(&setup, free); err != nil {
 			return err
 		}
 	}
 	free()
-	_, err = h.take(slices.Concat([]step{h.unitStep(unit), h.unitStep(backupTimer)}, balance))
+	_, err = h.take([]step{h.unitStep(units...)}) // last: systemd reads all units again, and nobody should wait for that
 	return err
+}
+
+// beginServing exports the shares, starts the engine, takes the addresses, and starts the daemon. Errors of units return
+// when serve enables them, and the daemon reports those of items.
+func (h *thisServer) beginServing(setup *lb.Setup, free func()) error {
+	profile, err := h.managerProfile()
+	if err != nil {
+		return err
+	}
+	_ = profile.apply(nfs.KindExport)
+	if len(setup.Policies) > 0 {
+		_ = systemd.Do(h.c, "start", local.BalanceUnit)
+		if !setup.Stopped && !setup.External {
+			defer h.holdClients(setup)()
+		}
+	}
+	free()
+	if err := profile.takeAddresses(); err != nil {
+		return err
+	}
+	_ = systemd.Do(h.c, "start", unit)
+	return nil
 }
 
 // holdClients has clients wait until the engine has a server for them, unless it has one now. If this one is the only one, that
