@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"iwx/lib/cluster/pki"
@@ -24,6 +25,12 @@ type Successor struct {
 // Switching reports whether the other manager is only about to replace this one: the standby asked for that, and copies
 // what it lacks. Only the standby is answered then. The record of it goes if the standby gives up.
 func (f *Successor) Switching() bool { return f != nil && f.Epoch == f.Own }
+
+// ByHandover ends the Reason of a successor to which this manager has handed over.
+const ByHandover = " has taken over, by iwx-cluster-setup promote"
+
+// HasEverything reports whether this manager has handed over to the other one, so that nothing is only here.
+func (f *Successor) HasEverything() bool { return f != nil && strings.HasSuffix(f.Reason, ByHandover) }
 
 // String returns the reason as a sentence.
 func (f *Successor) String() string {

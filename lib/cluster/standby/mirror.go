@@ -55,6 +55,8 @@ type Mirror struct {
 	Open func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error)
 	Now  func() time.Time
 	Log  *slog.Logger
+
+	Priority Priority
 }
 
 // Run brings the mirror up to date, and returns its state. The caller has its Lock. The state says that the mirror is whole
@@ -73,7 +75,11 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	}
 	var failed []error
 	for _, share := range spec.Shares { // one that fails does not keep back the others
-		if err := m.copy(ctx, share, Files(spec.Directory, share)); err != nil {
+		var options []string
+		if state.Whole.IsZero() { // a former manager begins with its own files, and nobody else has the last ones
+			options = []string{"--backup", "--backup-dir=" + filepath.Join(spec.Directory, "replaced", state.Began.UTC().Format("20060102T150405Z"), share)}
+		}
+		if err := m.copy(ctx, share, Files(spec.Directory, share), options); err != nil {
 			failed = append(failed, fmt.Errorf("mirror of %s: %w", share, err))
 		}
 	}
@@ -101,8 +107,8 @@ const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
 // vanished is rsync's exit code if files were deleted while it ran.
 const vanished = 24
 
-// copy copies one share. It compares the times of files to the nanosecond.
-func (m *Mirror) copy(ctx context.Context, share, to string) error {
+// copy copies one share, with further options for rsync. It compares the times of files to the nanosecond.
+func (m *Mirror) copy(ctx context.Context, share, to string, options []string) error {
 	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
@@ -121,13 +127,14 @@ func (m *Mirror) copy(ctx context.Context, share, to string) error {
 	}
 	defer own.Close()
 	defer other.Close()
-	cmd := exec.CommandContext(ctx, "rsync", "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--blocking-io", fmt.Sprintf("--timeout=%d", idle), "-e", bridge, "manager::"+module+"/", to+"/")
+	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--blocking-io", fmt.Sprintf("--timeout=%d", idle), "-e", bridge)
+	cmd := exec.CommandContext(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
 	output := &tail{}
 	cmd.Stderr, cmd.ExtraFiles = output, []*os.File{other}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
-	if err := start(cmd); err != nil {
+	if err := start(cmd, m.Priority); err != nil {
 		return err
 	}
 	other.Close()
@@ -145,16 +152,24 @@ func (m *Mirror) copy(ctx context.Context, share, to string) error {
 	return nil
 }
 
-// start starts a program with low priority.
-func start(cmd *exec.Cmd) error {
+// Priority is that of rsync.
+type Priority int // as in nice(1); with it goes that of its reads and writes
+
+// The priorities.
+const (
+	Background Priority = 19 // visitors come first
+	Urgent     Priority = 0  // visitors wait for it
+)
+
+// start starts a program.
+func start(cmd *exec.Cmd, priority Priority) error {
 	if err := cmd.Start(); err != nil {
 		if _, missing := exec.LookPath("rsync"); missing != nil {
 			err = fault.Hint(err, "install it on the manager and the standby: %s", host.FamilyOf("").Install(host.Rsync))
 		}
 		return err
 	}
-	const lowest = 19
-	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, lowest) // with it goes that of its reads and writes
+	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, int(priority))
 	return nil
 }
 
@@ -182,7 +197,7 @@ func mark(share string, full bool) error {
 // Serve starts rsync on the manager for one connection, which can read the files of a share and
 // nothing else, and returns that. dir is for a file with settings. The program ends with the connection.
 // It fails if the mirror has files, and would lose them.
-func Serve(ctx context.Context, dir, share string, full bool, log *slog.Logger) (*os.File, error) {
+func Serve(ctx context.Context, dir, share string, full bool, priority Priority, log *slog.Logger) (*os.File, error) {
 	if err := mark(share, full); err != nil {
 		return nil, err
 	}
@@ -204,7 +219,7 @@ func Serve(ctx context.Context, dir, share string, full bool, log *slog.Logger) 
 	cmd := exec.CommandContext(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
 	output := &tail{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = other, other, output
-	if err := start(cmd); err != nil {
+	if err := start(cmd, priority); err != nil {
 		own.Close()
 		return nil, err
 	}

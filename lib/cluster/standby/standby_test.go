@@ -19,7 +19,7 @@ import (
 	"iwx/lib/sys/testenv"
 )
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -62,14 +62,14 @@ type share struct {
 	now time.Time
 }
 
-func newShare(t *testing.T) *share {
+func newShare(t testing.TB) *share {
 	testenv.Need(t, "rsync")
 	s := &share{path: filepath.Join(t.TempDir(), "share"), now: time.Unix(1e9, 0).UTC()}
 	s.spec = &standby.Spec{Directory: filepath.Join(t.TempDir(), "mirror"), Shares: []string{"/srv/iwx"}}
 	must(t, os.MkdirAll(s.path, 0o755))
 	s.Mirror = standby.Mirror{Now: func() time.Time { return s.now }, Log: slog.New(slog.DiscardHandler)}
 	s.Open = func(ctx context.Context, _ string, full bool) (io.ReadWriteCloser, error) {
-		return standby.Serve(ctx, t.TempDir(), s.path, full, s.Log)
+		return standby.Serve(ctx, t.TempDir(), s.path, full, s.Priority, s.Log)
 	}
 	return s
 }

@@ -57,7 +57,11 @@ func (m *manager) mirror(ctx context.Context, id string, req *cluster.MirrorRequ
 		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
 			"the manager lacks the files of %s, which the mirror may have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
 	}
-	file, err := standby.Serve(m.c, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, m.log) // it outlives the request
+	priority := standby.Background
+	if m.switching.Load() {
+		priority = standby.Urgent
+	}
+	file, err := standby.Serve(m.c, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, priority, m.log) // it outlives the request
 	if err != nil {
 		return nil, cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "%s", fault.Plain(err))
 	}
@@ -104,7 +108,7 @@ func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient str
 	}
 	describe(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
-	copier := &standby.Mirror{Now: n.c.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	copier := &standby.Mirror{Priority: standby.Background, Now: n.c.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return n.client.Mirror(ctx, recipient, share, full)
 	}}
 	err := n.try(ctx, "cannot copy the manager's files", func(ctx context.Context) error {

@@ -31,6 +31,7 @@ import (
 const (
 	switchLimit  = 10 * time.Minute       // for all of it: visitors wait, and then this manager goes on
 	stopLimit    = time.Minute            // for each thing that it ends
+	backupLimit  = 5 * time.Minute        // for its last backup, and another one that runs
 	lastRequests = 5 * time.Second        // for the connections that are open
 	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
 	stopCheck    = 100 * time.Millisecond // between two looks at what has ended
@@ -127,7 +128,17 @@ func (m *manager) stopServing(ctx context.Context, to *cluster.Registration, fil
 	if err != nil {
 		return err
 	}
-	if err := m.command(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file).Run(); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, backupLimit)
+	defer cancel()
+	err = wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		backup := m.command(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file)
+		err := backup.Run()
+		if backup.ProcessState.ExitCode() == int(fault.Busy) { // the daily backup runs, or that after a change
+			return false, nil
+		}
+		return true, err
+	})
+	if err != nil {
 		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "see why, there: journalctl -u iwx-queued")
 	}
 	return nil
@@ -270,7 +281,7 @@ func (m *manager) endRole(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	successor := cluster.Successor{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-cluster-setup promote", At: m.c.Now()}
+	successor := cluster.Successor{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + cluster.ByHandover, At: m.c.Now()}
 	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
 		return err
 	}

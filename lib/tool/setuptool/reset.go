@@ -115,6 +115,9 @@ func (v *resetVerb) reset(h *thisServer) error {
 		return err
 	}
 	defer release.Close()
+	if err := h.listLastFiles(); err != nil {
+		return err
+	}
 	held := 0
 	if h.Identity != nil {
 		if held, err = mailserver.Hold(h.c, h.Root); err != nil {

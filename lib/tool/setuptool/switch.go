@@ -132,7 +132,7 @@ func (o *handover) lockMirror() (copies io.Closer, err error) {
 // copy brings the mirror up to date.
 func (o *handover) copy(what string) (err error) {
 	defer o.c.Slow(what)()
-	mirror := &standby.Mirror{Now: o.c.Now, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	mirror := &standby.Mirror{Now: o.c.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return o.client.Mirror(ctx, o.recipient, share, full)
 	}}
 	if o.s.mirror, err = mirror.Run(o.c, o.s.spec); err != nil {
