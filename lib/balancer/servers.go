@@ -73,6 +73,9 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 	for i := range nodes {
 		if n := &nodes[i]; n.Membership == cluster.Member {
 			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: []netip.Addr{n.Address}, Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
+			if n.NotConnected() && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {
+				list[len(list)-1].Unready = "it has not connected since the manager was restored, and may have the former one's files mounted"
+			}
 		}
 	}
 	return list, nil

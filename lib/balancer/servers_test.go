@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -297,5 +298,25 @@ func BenchmarkServers(b *testing.B) {
 		if err != nil || len(servers) != 9 || servers[1].Unready != "" {
 			b.Fatal(servers, err)
 		}
+	}
+}
+
+// TestAfterTakeover: what a node reported to the former manager says nothing about its mount.
+func TestAfterTakeover(t *testing.T) {
+	ctx := t.Context()
+	s := newManager(t)
+	joinNodes(t, s, 1)
+	applies(t, s, 0)
+	nodes, err := s.Store.Statuses(ctx)
+	must(t, err)
+	nodes[0].Status.Mounts = []nfs.Health{{Path: "/srv/iwx", State: nfs.OK}}
+	must(t, s.Store.SaveReport(ctx, nodes[0].ID, time.Now(), nodes[0].Status, nil))
+	if got, err := Servers(ctx, s, nil); err != nil || got[1].Unready != "" {
+		t.Errorf("before: %+v, %v", got, err)
+	}
+	_, err = s.Store.RaiseEpoch(ctx, 0, "promoted", 1)
+	must(t, err)
+	if got, err := Servers(ctx, s, nil); err != nil || !strings.HasPrefix(got[1].Unready, "it has not connected since") {
+		t.Errorf("after: %+v, %v", got, err)
 	}
 }
