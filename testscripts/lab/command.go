@@ -49,6 +49,8 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	power-on SERVER         start it again
 //	shut-down SERVER        shut it down cleanly
 //	reboot SERVER           reboot it, and wait until it is up again
+//	takeovers N A B SCRIPT  N times: run "bash SCRIPT ready A B", cut the power of A, run it with "lost",
+//	                        start A, run it with "back", and exchange A and B
 //	load RATE HOST:PORT [SITE]  send this many requests a second from the client
 //	load-ends LOST          end that; fail if more requests than this were lost. The
 //	                        results are in the file load
@@ -77,6 +79,7 @@ func (s *session) Commands() map[string]scriptCommand {
 		"power-on":  s.forServer(func(v *Server) error { return v.On(s.ctx) }),
 		"shut-down": s.forServer(func(v *Server) error { return v.ShutDown(s.ctx) }),
 		"reboot":    s.forServer(func(v *Server) error { return v.Reboot(s.ctx) }),
+		"takeovers": s.takeovers,
 		"load":      s.load,
 		"load-ends": s.loadEnds,
 		"report":    s.report,
@@ -98,6 +101,23 @@ func (s *session) servers(ts *testscript.TestScript, neg bool, names []string) {
 	never(ts, neg)
 	usage(ts, len(names) > 0, "servers NAME...")
 	ts.Check(s.lab.Fresh(s.ctx, names))
+}
+
+func (s *session) takeovers(ts *testscript.TestScript, neg bool, args []string) {
+	never(ts, neg)
+	usage(ts, len(args) == 4, "takeovers N MANAGER STANDBY SCRIPT")
+	rounds, err := strconv.Atoi(args[0])
+	ts.Check(err)
+	manager, standby := s.server(ts, args[1]), s.server(ts, args[2])
+	step := func(name string) { ts.Check(ts.Exec("bash", "-e", args[3], name, manager.name, standby.name)) }
+	for range rounds {
+		step("ready")
+		manager.Cut()
+		step("lost")
+		ts.Check(manager.On(s.ctx))
+		step("back")
+		manager, standby = standby, manager
+	}
 }
 
 // remote returns the command "on" or "client".
