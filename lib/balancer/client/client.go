@@ -114,12 +114,15 @@ func (m *Manager) Await(c *cli.Context, limit time.Duration, done func(*lb.Repor
 	defer cancel()
 	return wait.Until(ctx, wait.Every(askEvery), func() (bool, error) {
 		report, err := m.Ask(c)
+		if fault.CodeOf(err) == fault.TimedOut {
+			return false, nil // the server is overloaded
+		}
 		return err == nil && done(&report), err
 	})
 }
 
 // settleLimit is the time in which the engine has to match the setup: more than one pass.
-const settleLimit = 20 * time.Second
+const settleLimit = time.Minute
 
 // AwaitEngine waits until the engine has the setup in the state. Without iwx-lb daemon it returns
 // at once. The error names what the engine lacks.
