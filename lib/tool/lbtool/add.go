@@ -57,7 +57,11 @@ func (v *addVerb) Run(c *cli.Context) error {
 	}
 	c.Notef("added %s", phrase(added))
 
-	// Print how sessions and mailboxes limit the use of several servers.
+	// Print how sessions and mailboxes limit the use of several servers. Those of iwx-mail do not.
+	domains, err := m.Store.MailDomains(c)
+	if err != nil {
+		return err
+	}
 	for _, advice := range []struct {
 		group string
 		kinds []health.Kind
@@ -76,7 +80,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 				names = append(names, p.Name())
 			}
 		}
-		if names == nil || v.hasSessionFlag() {
+		if names == nil || v.hasSessionFlag() || advice.group == "mail" && len(domains) > 0 {
 			continue
 		}
 		if slices.Contains(v.Services, advice.group) {
