@@ -383,13 +383,16 @@ func (i *Inspector) byHand(ctx context.Context, r *site.Report, web *vhost.Serve
 			}
 		}
 	}
+	if what := web.AddressesDiffer(); what != "" {
+		r.Add(site.Drift{What: what})
+	}
 	for _, what := range Captured(ctx, i.Server.Root, web, existing, specs) {
 		r.Add(site.Drift{What: what, Stays: true})
 	}
 }
 
 // Captured returns a sentence for each virtual host made by hand that is bound to an address of
-// this server. It gets all requests to that address, and the sites get none.
+// this server which the sites cannot share. It gets all requests to that address, and the sites get none.
 func Captured(ctx context.Context, root string, web *vhost.Server, existing *webconf.Served, specs []site.Spec) (list []string) {
 	bound := existing.Bound()
 	if len(bound) == 0 {
@@ -408,7 +411,9 @@ func Captured(ctx context.Context, root string, web *vhost.Server, existing *web
 	}
 	for _, b := range bound {
 		taken := func(s site.Spec) bool {
-			return !s.Gone && (b.Port != "443" || s.Certificate != "") && !strings.Contains(s.VHost, b.Host) // the site's template may name the address too
+			named := strings.Contains(s.VHost, b.Host) || // the site's template may name the address too
+				strings.Contains(web.WithAddresses(s.VHost, existing.Shared()), net.JoinHostPort(b.Host, b.Port))
+			return !s.Gone && (b.Port != "443" || s.Certificate != "") && !named
 		}
 		if !slices.ContainsFunc(specs, taken) {
 			continue

@@ -140,7 +140,7 @@ func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers
 
 	// A change of keys, say, concerns only others than the web server.
 	last, err := a.reloads.Server.Store.Reload(ctx, desired.KindWeb, a.web.Name)
-	if err != nil || !last.Pending() && !a.newCertificate && len(a.web.Missing(changes)) == 0 {
+	if err != nil || !last.Pending() && !a.newCertificate && len(a.web.Missing(changes)) == 0 && a.web.AddressesDiffer() == "" {
 		return err
 	}
 	a.request, err = a.reloads.Change(ctx, desired.KindWeb, a.web.Name, urgent, func() error { return a.web.Put(ctx, changes) })

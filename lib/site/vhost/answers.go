@@ -35,11 +35,13 @@ type Rehearsal struct {
 	Shown     map[string]string // files and directories that it finds at other paths: the source of each path
 	Parent    string            // directory of the sites, if Apache reads them through a mount where that is possible
 	Sockets   []string          // of PHP-FPM, as UNIX sockets or HOST:PORT; the rehearsal answers there itself
+	Shared    []netip.AddrPort  // addresses that the virtual hosts of the changes name too
 	Questions []Question
 }
 
 // Question is a request of a visitor, who has a public address.
 type Question struct {
+	At   netip.Addr // where it is sent; if it is not valid, to any address of the server
 	Host string
 	Path string // escaped
 	TLS  bool
@@ -150,7 +152,7 @@ func (s *Server) rehearsed(scratch string, r *Rehearsal, mounted bool) (config s
 	for _, c := range r.Changes {
 		name := filepath.Base(s.File(c.Domain))
 		changed[name] = true
-		text := Place(s.Root, c.Text)
+		text := s.WithAddresses(Place(s.Root, c.Text), r.Shared)
 		if mounted {
 			text = throughMount(text, r.Parent)
 		}
@@ -299,6 +301,9 @@ func (q *Question) ask(ctx context.Context, addr netip.AddrPort) (a Answer, err 
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(visitor + ":0"))}
+	if q.At.IsValid() {
+		addr = netip.AddrPortFrom(q.At, addr.Port())
+	}
 	if q.TLS {
 		addr = netip.AddrPortFrom(addr.Addr(), 443)
 	}

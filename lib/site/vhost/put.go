@@ -38,7 +38,7 @@ func (s *Server) Put(ctx context.Context, changes []Change) error {
 		}
 	}
 	list := s.Missing(changes)
-	if len(list) == 0 {
+	if len(list) == 0 && s.AddressesDiffer() == "" {
 		return nil
 	}
 	if err := s.save(list); err != nil {
@@ -65,7 +65,7 @@ func (s *Server) Missing(changes []Change) (list []Change) {
 	return list
 }
 
-// Difference returns how the virtual host of a domain differs from text, or "".
+// Difference returns how the virtual host of a domain differs from text, or "". AddressesDiffer compares the shared addresses.
 func (s *Server) Difference(domain, text string) string {
 	content, err := os.ReadFile(s.File(domain))
 	switch {
@@ -77,7 +77,7 @@ func (s *Server) Difference(domain, text string) string {
 		return err.Error()
 	case text == "":
 		return "its virtual host should be gone: " + s.File(domain)
-	case string(content) != Place(s.Root, text):
+	case withoutAddresses(string(content)) != withoutAddresses(Place(s.Root, text)):
 		return "its virtual host was changed: " + s.File(domain)
 	}
 	return ""
@@ -149,7 +149,7 @@ func (s *Server) save(changes []Change) error {
 	return nil
 }
 
-// write writes the files of the changes, unless they are in place.
+// write writes the files of the changes, unless they are in place, and gives all files the shared addresses.
 func (s *Server) write(changes []Change) error {
 	var files []atomicfile.New
 	for _, c := range changes {
@@ -172,7 +172,7 @@ func (s *Server) write(changes []Change) error {
 			return err
 		}
 	}
-	return nil
+	return s.shareAddresses()
 }
 
 // restore undoes a Put that failed or was killed. It does nothing if there is none.

@@ -43,6 +43,7 @@ func (s *Server) within(limit time.Duration) time.Duration {
 // worker serves. It first undoes a Put that was killed, and has the server test the configuration. If the
 // server ends or starts no worker, which its own test cannot foresee, Reload restores the virtual hosts
 // of the last reload, starts the server again, and fails. It does nothing if the server does not run.
+// It restarts an nginx that cannot open its new sockets otherwise, see needsRestart.
 // Repeating it is safe. The caller keeps others from calling Put and Reload meanwhile.
 func (s *Server) Reload(ctx context.Context) error {
 	if err := s.restore(); err != nil {
@@ -70,6 +71,11 @@ func (s *Server) Reload(ctx context.Context) error {
 
 // load has a running server load its configuration, and waits until it has a new worker.
 func (s *Server) load(ctx context.Context, pid int) error {
+	if restart, err := s.needsRestart(pid); err != nil {
+		return err
+	} else if restart {
+		return s.restart(ctx, pid)
+	}
 	old, err := process.Children(pid)
 	if err != nil {
 		return err
@@ -218,6 +224,11 @@ func (s *Server) start(ctx context.Context) error {
 	if pid != 0 {
 		return s.load(ctx, pid)
 	}
+	return s.restart(ctx, 0)
+}
+
+// restart ends the server's main process, 0 if there is none, starts the server, and waits until it has a worker.
+func (s *Server) restart(ctx context.Context, pid int) (err error) {
 	if s.Root == "" {
 		if err := systemd.Do(ctx, "restart", s.Name); err != nil {
 			return err
@@ -225,6 +236,18 @@ func (s *Server) start(ctx context.Context) error {
 	}
 	limited, cancel := fault.Within(ctx, s.within(reloadLimit), "starting "+s.Name)
 	defer cancel()
+	if s.Root != "" && pid != 0 {
+		if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+			return fmt.Errorf("end %s, process %d: %w", s.Name, pid, err)
+		}
+		err := wait.Until(limited, wait.Every(50*time.Millisecond), func() (bool, error) {
+			main, gone := process.Get(pid)
+			return gone != nil || main.State == 'Z', nil
+		})
+		if err != nil {
+			return fault.Late(limited, err)
+		}
+	}
 	if s.Root != "" { // apache does not start if the file names a process, even a zombie
 		if err := atomicfile.Remove(s.at(s.pid)); err != nil {
 			return err

@@ -35,6 +35,7 @@ type Server struct {
 	group  string // of its workers
 	undo   string // file with the virtual hosts that a Put replaces, while it runs
 	loaded string // file with the virtual hosts of the last reload
+	shared string // file with the addresses that the virtual hosts share with others
 	family host.WebServer
 
 	workerWait time.Duration // how long a reload may take to start a worker
@@ -48,6 +49,7 @@ func Find(root string) (list []*Server) {
 		s.workerWait = workerLimit
 		s.undo = filepath.Join(host.At(root).Lib, "vhosts.undo."+s.Name)
 		s.loaded = filepath.Join(host.At(root).Lib, "vhosts.loaded."+s.Name)
+		s.shared = filepath.Join(host.At(root).Lib, "vhosts.shared."+s.Name)
 		if _, err := os.Stat(s.at(s.config)); err == nil {
 			list = append(list, &s)
 		}
@@ -196,11 +198,16 @@ func (s *Server) Modules(ctx context.Context) []string {
 
 // Existing reads the virtual hosts of the server that are not iwx's.
 func (s *Server) Existing() (*webconf.Served, error) {
-	ours := func(file string) bool {
-		begins := strings.TrimSuffix(s.File(""), fileSuffix)
-		return file == s.File(proxied) || file == s.File(otherNames) || filepath.Dir(file) == filepath.Dir(begins) && strings.HasPrefix(file, begins)
+	return webconf.Read(webconf.Source{Syntax: s.Syntax, File: s.at(s.config), Base: s.at(s.family.Base), Ours: s.ours(), Site: s.File("")})
+}
+
+// ours returns a function that reports whether a file is iwx's.
+func (s *Server) ours() func(file string) bool {
+	begins, last := strings.TrimSuffix(s.File(""), fileSuffix), []string{s.File(proxied), s.File(otherNames)}
+	return func(file string) bool {
+		name, found := strings.CutPrefix(file, begins)
+		return found && !strings.Contains(name, "/") || slices.Contains(last, file)
 	}
-	return webconf.Read(webconf.Source{Syntax: s.Syntax, File: s.at(s.config), Base: s.at(s.family.Base), Ours: ours, Site: s.File("")})
 }
 
 // ask runs the server's program with arguments that only read a configuration, and returns the output.

@@ -1,6 +1,7 @@
 package webconf
 
 import (
+	"fmt"
 	"path/filepath"
 	"testing"
 )
@@ -34,6 +35,31 @@ func TestBound(t *testing.T) {
 			if got[i] != tt.want[i] {
 				t.Errorf("%s: %v, want %v", tt.text, got[i], tt.want[i])
 			}
+		}
+	}
+}
+
+// TestShared: sites share an address unless they would take the requests of a virtual host there.
+func TestShared(t *testing.T) {
+	apache := func(addrs, body string) string { return "<VirtualHost " + addrs + ">\n" + body + "\n</VirtualHost>\n" }
+	const name = "ServerName a.example"
+	for _, tt := range []struct{ server, text, want string }{
+		{"apache2", apache("[2001:db8::1]:80 192.0.2.1:80 192.0.2.1:8080 *:80", name), "[192.0.2.1:80 [2001:db8::1]:80]"},
+		{"apache2", apache("192.0.2.1:443", name+"\nSSLEngine on") + apache("192.0.2.2:443", name), "[192.0.2.1:443]"},
+		{"apache2", apache("192.0.2.1:80 192.0.2.2:80", name) + apache("192.0.2.1", name) + apache("192.0.2.2:*", name), "[]"},
+		{"apache2", apache("192.0.2.1:80", name) + apache("192.0.2.1:80", ""), "[]"},
+		{"apache2", apache("127.0.0.1:80 [::1]:80 www.example.org:80", name), "[]"},
+		{"nginx", "server { listen 192.0.2.1; server_name a.example; }", "[192.0.2.1:80]"},
+		{"nginx", "server { listen 192.0.2.1:80 default_server; listen 192.0.2.2:80; server_name _; }", "[192.0.2.1:80]"},
+	} {
+		from, _ := configured(t, tt.server)
+		write(t, filepath.Join(sites(from), "x.conf"), tt.text)
+		served, err := Read(from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(served.Shared()); got != tt.want {
+			t.Errorf("%s: %s, want %s", tt.text, got, tt.want)
 		}
 	}
 }

@@ -181,7 +181,10 @@ func (c *config) matches(pattern string) (list []string) {
 	c.globs = append(c.globs, pattern)
 	found, _ := filepath.Glob(pattern)
 	for _, path := range found {
-		if info, err := os.Stat(path); err != nil || info.IsDir() || !visible(pattern, path) || c.ours(path) {
+		if c.ours(path) || !visible(pattern, path) {
+			continue
+		}
+		if info, err := os.Stat(path); err != nil || info.IsDir() {
 			continue
 		}
 		list = append(list, path)

@@ -37,6 +37,7 @@ type Served struct {
 	all    []directive // of the whole configuration
 	top    []directive // of the whole server: outside of virtual hosts in apache, in http in nginx
 	config *config
+	shared []netip.AddrPort
 	extra  map[string][]string // directives outside of virtual hosts, by file
 }
 
@@ -61,10 +62,12 @@ func Read(from Source) (*Served, error) {
 	}
 	e := &Served{syntax: from.Syntax, config: c, extra: map[string][]string{}, all: list}
 	blocks := walk(e, list)
+	e.shared = shared(e.syntax, blocks)
 	for _, b := range blocks {
 		if b.root != "" { // with a slash at its end, it is the same directory
 			b.root = filepath.Clean(b.root)
 		}
+		b.findObstacles(e.shared)
 	}
 	for _, group := range groupByName(blocks) {
 		e.Found = append(e.Found, group.found())
@@ -78,6 +81,7 @@ type block struct {
 	afterSites             bool // it comes after the virtual hosts of sites
 	names                  []string
 	listens                []string // addresses, as written
+	defaults               []string // those at which it is nginx's default_server
 	tls                    bool
 	root, cert, chain, key string
 	redirect               string     // host to which it redirects all requests, or sameHost
@@ -176,8 +180,9 @@ func isIndex(names []string) bool {
 // plainName returns a name in the form for comparisons.
 func plainName(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
-// findObstacles finds the obstacles of a virtual host when all its directives have been read.
-func (b *block) findObstacles() {
+// findObstacles finds the obstacles of a virtual host when all its directives have been read. Sites are also
+// served at the shared addresses.
+func (b *block) findObstacles(shared []netip.AddrPort) {
 	if b.tls && (b.someNames != nil || b.plainHTTP) {
 		b.redirect = "" // it redirects to its own content
 	}
@@ -209,10 +214,9 @@ func (b *block) findObstacles() {
 		b.obstacle("has a document root that is not absolute, %s", b.root)
 	}
 	for _, listen := range b.listens { // sites are at all addresses, at port 80 and with TLS at 443
-		host, port := splitListen(listen)
-		addr, err := netip.ParseAddr(strings.Trim(host, "[]"))
-		switch {
-		case host == "unix:" || !slices.Contains([]string{"", "*", "_default_"}, host) && (err != nil || !addr.IsUnspecified()):
+		_, port := splitListen(listen)
+		switch at := ParseListen(listen); {
+		case !at.Addr().IsUnspecified() && !(isPublic(at.Addr()) && slices.Contains(shared, at)):
 			b.obstacle("is bound to the address %s, and templates are to all", listen)
 		case port != "80" && port != "443":
 			b.obstacle("is at port %s, and templates are at 80 and 443", port)
@@ -244,7 +248,6 @@ type group []*block
 // groupByName groups virtual hosts that have names in common, in their order in the configuration.
 func groupByName(blocks []*block) (groups []group) {
 	for _, b := range blocks {
-		b.findObstacles()
 		sharesName := func(other *block) bool {
 			return slices.ContainsFunc(b.names, func(name string) bool {
 				return name != "" && name != "_" && slices.ContainsFunc(other.names, func(n string) bool { return plainName(n) == plainName(name) })

@@ -143,7 +143,7 @@ Define base /data/www
 	DocumentRoot ${none}/a
 </VirtualHost>`, "a.example: /data/www/a at x.conf\nb.example: /etc/apache2/${none}/a at x.conf; has a variable without a value, in /etc/apache2/${none}/a\n"},
 		{"names and places that no site has", "apache2", `
-<VirtualHost 192.0.2.1:80>
+<VirtualHost 10.0.0.1:80>
 	ServerName a.example
 	DocumentRoot /a
 </VirtualHost>
@@ -162,7 +162,7 @@ Define base /data/www
 <VirtualHost *:80>
 	ServerName e.example
 	Redirect / https://e.example/
-</VirtualHost>`, `a.example: /a at x.conf; is bound to the address 192.0.2.1:80, and templates are to all
+</VirtualHost>`, `a.example: /a at x.conf; is bound to the address 10.0.0.1:80, and templates are to all
 b.example *.b.example: /b at x.conf; answers to *.b.example, which is more than one name; is at port 8080, and templates are at 80 and 443
 : /c at x.conf; has no name of its own
 d.example:  at x.conf; only sends to elsewhere.example

@@ -237,6 +237,7 @@ func (b *block) nginxDirective(d directive) {
 			case "ssl":
 				b.tls = true
 			case "default_server", "default":
+				b.defaults = append(b.defaults, one)
 				b.obstacle("is the one for names that no other has, %s", parameter)
 			case "http2", "reuseport", "deferred", "bind", "ipv6only", "backlog", "rcvbuf", "sndbuf", "fastopen", "so_keepalive", "setfib", "accept_filter":
 				// of the socket alone: a site does not need them

@@ -99,31 +99,6 @@ func matches(pattern, name string) bool {
 	return err == nil && re.MatchString(name)
 }
 
-// Bound is a virtual host for a single address. Apache and nginx give it all requests to that address and port, for
-// any name. Virtual hosts for all addresses, such as those of sites, get none of them.
-type Bound struct {
-	Host string // an IP address or a name, as written, without brackets
-	Port string // "*" for any
-	File string
-}
-
-// Bound returns the virtual hosts for a single address at a port of sites, each address once for each file.
-func (e *Served) Bound() (list []Bound) {
-	for i := range e.Found {
-		for _, b := range e.Found[i].blocks {
-			for _, listen := range b.listens {
-				host, port := splitListen(listen)
-				host = strings.Trim(host, "[]")
-				if host == "" || host == "*" || host == "_default_" || host == "unix:" || port != "80" && port != "443" && port != "*" {
-					continue
-				}
-				list = append(list, Bound{host, port, b.file})
-			}
-		}
-	}
-	return distinct(list, func(b Bound) string { return b.Host + " " + b.Port + " " + b.File })
-}
-
 // HideFile returns how to hide a file of the configuration from the server: remove it if it is a link, like a2dissite(8),
 // or else rename it. It fails if that is not possible.
 func (e *Served) HideFile(file string) (site.HiddenFile, error) {

@@ -180,6 +180,7 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 	homes := account.Homes{Root: filepath.Join(scratch, "after"), GID: gid}
 	after := &vhost.Rehearsal{
 		Hidden: before.Hidden, Questions: before.Questions, Sockets: before.Sockets, Shown: maps.Clone(before.Shown), Parent: i.m.Config.Homes(),
+		Shared: i.Existing.Shared(),
 	}
 	empty := filepath.Join(scratch, "empty")
 	if err := os.Mkdir(empty, 0o755); err != nil {
@@ -291,7 +292,7 @@ func (i *Importer) change(p *plan.Plan, spec *site.Spec, o *Candidate, scratch s
 func (m *model) questions() []vhost.Question {
 	list := make([]vhost.Question, len(m.pages))
 	for n, one := range m.pages {
-		list[n] = vhost.Question{Host: m.Site.Domain, Path: (&url.URL{Path: one.path}).EscapedPath(), TLS: m.Certificate != "", User: one.user}
+		list[n] = vhost.Question{At: m.Address(), Host: m.Site.Domain, Path: (&url.URL{Path: one.path}).EscapedPath(), TLS: m.Certificate != "", User: one.user}
 	}
 	return list
 }

@@ -1,0 +1,188 @@
+package vhost
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/site/webconf"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/sockets"
+)
+
+// If a virtual host is bound to an address, only those that name this address get requests to it. So the virtual hosts
+// of iwx name the addresses of the others too (webconf.Served.Shared). These differ between servers, and are not in the
+// rendered text: Put adds them to the files.
+
+// addedNotice begins the comment above a line with added addresses. The line without them follows in the comment.
+const addedNotice = "# With the addresses of other virtual hosts: "
+
+var (
+	added = input.Pattern(`(?m)^([ \t]*)` + addedNotice + `(.*)\n.*`)
+
+	// listenLine matches a line with the addresses of a virtual host: its indentation, the directive, and the arguments.
+	listenLine = input.Pattern(`(?im)^([ \t]*)(listen|<VirtualHost)[ \t]+([^;>\n]+)[;>].*`)
+)
+
+// withoutAddresses undoes WithAddresses.
+func withoutAddresses(text string) string {
+	if !strings.Contains(text, addedNotice) {
+		return text
+	}
+	return added().ReplaceAllString(text, "$1$2")
+}
+
+// WithAddresses returns virtual hosts that also name each of the addresses wherever they are at all addresses of its
+// port, unless they name it already.
+func (s *Server) WithAddresses(text string, shared []netip.AddrPort) string {
+	if len(shared) == 0 {
+		return text
+	}
+	has := map[netip.AddrPort]bool{}
+	for _, found := range listenLine().FindAllStringSubmatch(text, -1) {
+		for _, word := range strings.Fields(found[3]) {
+			has[webconf.ParseListen(word)] = true
+		}
+	}
+	return listenLine().ReplaceAllStringFunc(text, func(line string) string {
+		found := listenLine().FindStringSubmatch(line)
+		indent, plain, words := found[1], line[len(found[1]):], strings.Fields(found[3])
+		more := ""
+		for _, at := range shared {
+			isAll := func(word string) bool {
+				return webconf.ParseListen(word) == netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port())
+			}
+			switch {
+			case has[at] || !slices.ContainsFunc(words, isAll):
+			case s.Syntax != "nginx":
+				more += " " + at.String()
+			case slices.Contains(words, "ssl"):
+				more += "listen " + at.String() + " ssl; "
+			default:
+				more += "listen " + at.String() + "; "
+			}
+		}
+		if more == "" {
+			return line
+		}
+		changed := more + plain
+		if s.Syntax != "nginx" {
+			changed = strings.Replace(plain, ">", more+">", 1)
+		}
+		return indent + addedNotice + plain + "\n" + indent + changed
+	})
+}
+
+// addresses returns the addresses that the virtual hosts should share, and as text those that they do. If the configuration
+// cannot be read, which the server's own test reports, both are empty.
+func (s *Server) addresses() (want []netip.AddrPort, have string) {
+	existing, err := s.Existing()
+	if err != nil {
+		return nil, ""
+	}
+	have, _ = atomicfile.ReadText(s.shared) // without it, they are added again
+	return existing.Shared(), have
+}
+
+// listed returns addresses as text.
+func listed(addrs []netip.AddrPort) string {
+	text := fmt.Sprint(addrs)
+	return text[1 : len(text)-1]
+}
+
+// AddressesDiffer returns a message if other virtual hosts have got or lost an address since the last Put, else "".
+func (s *Server) AddressesDiffer() string {
+	want, have := s.addresses()
+	if listed(want) == have {
+		return ""
+	}
+	const none = "no single address"
+	return fmt.Sprintf("other virtual hosts are bound to %s now, and the sites to %s", cmp.Or(listed(want), none), cmp.Or(have, none))
+}
+
+// shareAddresses gives all virtual hosts of iwx the addresses of the others, and no former ones: a site that still named
+// one would get the requests for all other sites. Repeating it is safe.
+func (s *Server) shareAddresses() error {
+	want, have := s.addresses()
+	if len(want) == 0 && have == "" {
+		return nil
+	}
+	paths, _ := filepath.Glob(s.File("*")) // the pattern is valid
+	var files []atomicfile.New
+	for _, path := range append(paths, s.File(otherNames)) {
+		text, err := atomicfile.ReadText(path)
+		if err != nil {
+			return err
+		}
+		if changed := s.WithAddresses(withoutAddresses(text), want); changed != text {
+			files = append(files, atomicfile.New{Path: path, Data: []byte(changed), Mode: 0o644, UID: -1, GID: -1})
+		}
+	}
+	if err := atomicfile.WriteAll(files); err != nil {
+		return err
+	}
+	return atomicfile.Write(s.shared, []byte(listed(want)), 0o600)
+}
+
+// needsRestart reports whether nginx changes between single addresses and all addresses of a port. At a reload, it opens
+// the new sockets before it closes the old ones, and Linux refuses that. needsRestart fails if nginx would not start either.
+func (s *Server) needsRestart(pid int) (bool, error) {
+	if s.Syntax != "nginx" {
+		return false, nil
+	}
+	own, others := listeners(pid)
+	single := func(at netip.AddrPort) bool {
+		return at != webconf.Everywhere(at) && (at.Port() == 80 || at.Port() == 443)
+	}
+	if existing, err := s.Existing(); err != nil || len(existing.Bound()) == 0 && !slices.ContainsFunc(own, single) {
+		return false, nil // there is no need to read all sites
+	}
+	wanted, err := webconf.Listens(webconf.Source{Syntax: s.Syntax, File: s.at(s.config), Base: s.at(s.family.Base), Ours: func(string) bool { return false }})
+	if err != nil {
+		return false, nil // the reload shows whether it works
+	}
+	restart := false
+	for _, at := range wanted {
+		overlaps := func(o netip.AddrPort) bool {
+			return o != at && (o == webconf.Everywhere(at) || at == webconf.Everywhere(o))
+		}
+		if slices.Contains(own, at) || !slices.ContainsFunc(own, overlaps) {
+			continue
+		}
+		restart = true
+		if i := slices.IndexFunc(wanted, overlaps); i >= 0 {
+			return false, fault.New(fault.Failed, "nginx cannot listen at both %s and %s: remove the options of the socket from listen for the single address", at, wanted[i])
+		}
+		for _, o := range others {
+			balancer := func(p sockets.Program) bool { return p.Name == "haproxy" } // it has SO_REUSEPORT, see OtherNames
+			if overlaps(o) && !slices.ContainsFunc(sockets.Owners("/", "tcp", o), balancer) {
+				return false, fault.New(fault.Failed, "nginx cannot listen at %s: another program listens at %s", at, o)
+			}
+		}
+	}
+	return restart, nil
+}
+
+// listeners returns where a process listens, and where others in its network do.
+func listeners(pid int) (own, others []netip.AddrPort) {
+	fds, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
+	links := map[string]bool{}
+	for _, fd := range fds {
+		link, _ := os.Readlink(fd) // it may be closed by now
+		links[link] = true
+	}
+	for _, l := range sockets.Listeners(fmt.Sprintf("/proc/%d/net", pid), "tcp") {
+		if links[l.Link] {
+			own = append(own, l.At)
+		} else {
+			others = append(others, l.At)
+		}
+	}
+	return own, others
+}
