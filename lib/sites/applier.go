@@ -34,7 +34,7 @@ type applier struct {
 	fetch        func(ctx context.Context, digest string) ([]byte, error) // returns a certificate that is not here
 	homes        func(ctx context.Context, specs []site.Spec) error       // makes them after the accounts; nil on a node
 	begun        map[string]site.Begun                                    // what sites take over, by domain; nil on a node
-	here         func(ctx context.Context) ([]state.SiteHere, error)      // returns the sites of this server
+	store        *state.Store                                             // has the sites of this server
 	warnf        func(format string, args ...any)
 
 	newCertificate bool // a file of a certificate was written, which the web server has to load
@@ -47,7 +47,7 @@ func newApplier(c *cli.Context, server *local.Server, web string, lock *os.File)
 	first, last := server.Config.Site.UIDs()
 	a = &applier{
 		accounts:     account.Accounts{Root: server.Root, Lock: lock, UIDs: site.UIDs{First: first, Last: last}},
-		certificates: server.Certificates, here: server.Store.SitesHere, warnf: c.Warnf,
+		certificates: server.Certificates, store: server.Store, warnf: c.Warnf,
 		reloads: desired.ReloadLimiter{Server: server, Now: c.Now},
 	}
 	if web == "" {
@@ -70,11 +70,16 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 			return err
 		}
 	}
-	sites, err := a.allWith(ctx, specs)
+	outlines, err := a.store.SiteOutlines(ctx)
 	if err != nil {
 		return err
 	}
-	warning, err := sftp.Put(ctx, a.accounts.Root, sites)
+	withKeys, err := a.store.SitesWithKeys(ctx)
+	if err != nil {
+		return err
+	}
+	sites, logins := with(outlines, specs), with(specsOf(withKeys), specs)
+	warning, err := sftp.Put(ctx, a.accounts.Root, logins)
 	if err != nil {
 		return err
 	}
@@ -109,18 +114,16 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 			return err
 		}
 	}
-	if err := a.lockOut(ctx, specs); err != nil || !gone {
+	if err := a.lockOut(ctx, specs, sites); err != nil || !gone {
 		return err
 	}
 	// Users who are gone cannot log in by SFTP either.
-	changed := domainsOf(specs)
-	sites = slices.DeleteFunc(sites, func(s site.Spec) bool { return s.Gone && changed[s.Domain] })
-	_, err = sftp.Put(ctx, a.accounts.Root, sites)
+	_, err = sftp.Put(ctx, a.accounts.Root, slices.DeleteFunc(logins, func(s site.Spec) bool { return s.Gone }))
 	return err
 }
 
-// serve has the web server serve the specs, and none of the leftovers. sites are all those of this server. An urgent reload
-// does not wait for the interval.
+// serve has the web server serve the specs, and none of the leftovers. sites are all those of this server, at least in
+// outline. An urgent reload does not wait for the interval.
 func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers []string, urgent bool) error {
 	if a.web == nil || len(specs)+len(leftovers) == 0 {
 		return nil
@@ -139,7 +142,7 @@ func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers
 	changes := append(a.changes(specs, leftovers), log, names)
 
 	// A change of keys, say, concerns only others than the web server.
-	last, err := a.reloads.Server.Store.Reload(ctx, desired.KindWeb, a.web.Name)
+	last, err := a.store.Reload(ctx, desired.KindWeb, a.web.Name)
 	if err != nil || !last.Pending() && !a.newCertificate && len(a.web.Missing(changes)) == 0 && a.web.AddressesDiffer() == "" {
 		return err
 	}
@@ -147,22 +150,16 @@ func (a *applier) serve(ctx context.Context, specs, sites []site.Spec, leftovers
 	return err
 }
 
-// allWith returns all sites of this server, as they are with the specs applied.
-func (a *applier) allWith(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
-	here, err := a.here(ctx)
+// with returns sites as they are with the specs applied. It changes the list.
+func with(sites, specs []site.Spec) []site.Spec {
 	changed := domainsOf(specs)
-	others := slices.DeleteFunc(specsOf(here), func(s site.Spec) bool { return changed[s.Domain] })
-	return append(others, specs...), err
+	return append(slices.DeleteFunc(sites, func(s site.Spec) bool { return changed[s.Domain] }), specs...)
 }
 
 // lockOut removes the users of deleted sites, and ends their processes and those of suspended
 // users. If another site has the same user, the user stays, and the processes go on if that site
-// is active: a node may not yet know that the former site is deleted.
-func (a *applier) lockOut(ctx context.Context, specs []site.Spec) error {
-	sites, err := a.allWith(ctx, specs)
-	if err != nil {
-		return err
-	}
+// is active: a node may not yet know that the former site is deleted. sites are as for serve.
+func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 	stays, active := map[uint32]bool{}, map[uint32]bool{} // users, by id
 	for i := range sites {
 		if !sites[i].Gone {
@@ -313,17 +310,20 @@ func (a *applier) checkCertificate(spec *site.Spec) error {
 // prune removes the certificates that neither a site of this server uses, nor a virtual host that
 // was put back. Repeating it is safe.
 func (a *applier) prune(ctx context.Context) error {
-	here, err := a.here(ctx)
+	entries, err := os.ReadDir(a.certificates)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	sites, err := a.store.SiteOutlines(ctx)
 	if err != nil {
 		return err
 	}
 	used := map[string]bool{}
-	for i := range here {
-		used[here[i].Certificate] = true
-	}
-	entries, err := os.ReadDir(a.certificates)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	for i := range sites {
+		used[sites[i].Certificate] = true
 	}
 	for _, e := range entries {
 		// Other files are unfinished: the process that wrote them was killed.

@@ -42,11 +42,11 @@ func (m *Manager) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpI
 	if ch.Drafts, err = m.drafts(c, site.Order{Specs: ch.Specs, Awaited: awaited}, Baseline()); err != nil {
 		return op, err
 	}
-	warnings, err := m.check(c, ch)
+	before, err := m.present(c, ch.Specs)
 	if err != nil {
 		return op, err
 	}
-	before, err := m.present(c, ch.Specs)
+	warnings, err := m.check(c, ch, before)
 	if err != nil {
 		return op, err
 	}
@@ -75,9 +75,9 @@ func (m *Manager) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpI
 }
 
 // check fails if a server of the cluster cannot have the sites of a change, or a zone of them. It returns warnings as
-// needs.Check does.
-func (m *Manager) check(c *cli.Context, ch *Change) (warnings []string, err error) {
-	newZones, err := m.checkZones(c, ch.Specs)
+// needs.Check does. before has the sites as they are.
+func (m *Manager) check(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	newZones, err := m.checkZones(c, ch.Specs, before)
 	if err != nil {
 		return nil, err
 	}
@@ -92,24 +92,17 @@ func (m *Manager) check(c *cli.Context, ch *Change) (warnings []string, err erro
 
 // checkZones fails if a change of sites makes a zone that cannot be served, and reports whether BIND gets
 // new zones.
-func (m *Manager) checkZones(ctx context.Context, specs []site.Spec) (some bool, err error) {
-	rows, err := m.Store.Sites(ctx)
-	if err != nil {
-		return false, err
-	}
-	changed := domainsOf(specs)
-	var names, others []string
+func (m *Manager) checkZones(ctx context.Context, specs []site.Spec, before map[string]*state.SiteRow) (some bool, err error) {
+	var names, former []string
 	for i := range specs {
 		if !specs[i].Gone {
 			names = append(names, specs[i].Names()...)
 		}
-	}
-	for i := range rows {
-		if !rows[i].Gone && !changed[rows[i].Domain] {
-			others = append(others, rows[i].Names()...)
+		if row := before[specs[i].Domain]; row != nil {
+			former = append(former, row.Names()...)
 		}
 	}
-	return zones.CheckNames(ctx, m.Server, names, others)
+	return zones.CheckNames(ctx, m.Server, names, former)
 }
 
 // present returns what the state has of the sites in specs, by domain; nothing of a new one.

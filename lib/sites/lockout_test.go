@@ -2,7 +2,6 @@ package sites
 
 import (
 	"bufio"
-	"context"
 	"os"
 	"os/exec"
 	"strings"
@@ -11,7 +10,6 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/account"
-	"iwx/lib/state"
 	"iwx/lib/sys/testenv"
 )
 
@@ -44,13 +42,9 @@ func TestLockOut(t *testing.T) {
 		return site.Spec{Site: site.Site{Domain: domain, User: "ann", UID: 20000, Suspended: suspended}}
 	}
 	for _, other := range []site.Spec{spec("other.example", false), spec("other.example", true)} {
-		a := &applier{
-			accounts: account.Accounts{UIDs: site.UIDs{First: 20000, Last: 20009}}, warnf: t.Errorf,
-			here: func(context.Context) ([]state.SiteHere, error) {
-				return []state.SiteHere{{Spec: spec("ann.example", false)}, {Spec: other}}, nil
-			},
-		}
-		if err := a.lockOut(t.Context(), []site.Spec{spec("ann.example", true)}); err != nil {
+		a := &applier{accounts: account.Accounts{UIDs: site.UIDs{First: 20000, Last: 20009}}, warnf: t.Errorf}
+		specs := []site.Spec{spec("ann.example", true)}
+		if err := a.lockOut(t.Context(), specs, with([]site.Spec{spec("ann.example", false), other}, specs)); err != nil {
 			t.Fatal(err)
 		}
 		pid, err := syscall.Wait4(cmd.Process.Pid, nil, syscall.WNOHANG, nil)

@@ -22,8 +22,26 @@ func (s *Store) SitesWithJobs(ctx context.Context) ([]SiteHere, error) {
 	return s.sitesHere(ctx, hasCrontab)
 }
 
-// hasCrontab is the condition of the index site_here_crontab.
-const hasCrontab = `json_extract(spec, '$.crontab') IS NOT NULL`
+// SitesWithKeys returns those of SitesHere that have or had SSH keys.
+func (s *Store) SitesWithKeys(ctx context.Context) ([]SiteHere, error) {
+	return s.sitesHere(ctx, hasKeys)
+}
+
+// The conditions of the indexes site_here_crontab and site_here_keys.
+const (
+	hasCrontab = `json_extract(spec, '$.crontab') IS NOT NULL`
+	hasKeys    = `json_extract(spec, '$.keys') IS NOT NULL`
+)
+
+// SiteOutlines is SitesHere with only Domain, Aliases, UID, Certificate and Suspended, which an index has.
+func (s *Store) SiteOutlines(ctx context.Context) ([]site.Spec, error) {
+	return getAll(ctx, s, func(o *site.Spec) []any {
+		return []any{&o.Domain, asJSON(&o.Aliases), &o.UID, &o.Certificate, &o.Suspended}
+	}, siteOutlines)
+}
+
+const siteOutlines = `SELECT domain, json_extract(spec, '$.aliases'), json_extract(spec, '$.uid'), coalesce(json_extract(spec, '$.certificate'), ''), coalesce(json_extract(spec, '$.suspended'), 0)
+	FROM site_here INDEXED BY site_here_outline ORDER BY domain`
 
 func (s *Store) sitesHere(ctx context.Context, where string) ([]SiteHere, error) {
 	return getAll(ctx, s, func(here *SiteHere) []any { return []any{&here.WebServer, asSpec(&here.Spec)} }, `SELECT server, spec FROM site_here WHERE `+where+` ORDER BY domain`)

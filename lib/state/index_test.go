@@ -14,12 +14,16 @@ func TestIndexes(t *testing.T) {
 		`SELECT count(*) FROM log WHERE ` + isBaseline + ` AND seq < 9`: "log_baseline",
 		`SELECT seq FROM log WHERE ` + isChange:                         "log_change",
 		`DELETE FROM site_name WHERE domain = 'example.org'`:            "site_name_domain",
-		acmeDue:          "site_challenges",
-		deletedSites:     "site_deleted",
-		secureSites:      "site_certificate",
-		dropCertificates: "SEARCH site USING COVERING INDEX site_certificate",
-		`SELECT domain FROM site_here WHERE ` + hasCrontab: "site_here_crontab",
-		`SELECT max(seq) FROM site`:                        "site_seq",
+		`SELECT domain FROM site_here WHERE ` + hasKeys:                 "site_here_keys",
+		`SELECT user FROM site`:                                         "COVERING INDEX",
+		`SELECT uid FROM site`:                                          "COVERING INDEX",
+		siteOutlines:                                                    "COVERING INDEX site_here_outline",
+		acmeDue:                                                         "site_challenges",
+		deletedSites:                                                    "site_deleted",
+		secureSites:                                                     "site_certificate",
+		dropCertificates:                                                "SEARCH site USING COVERING INDEX site_certificate",
+		`SELECT domain FROM site_here WHERE ` + hasCrontab:              "site_here_crontab",
+		`SELECT max(seq) FROM site`:                                     "site_seq",
 	} {
 		var plan strings.Builder
 		err := s.view(t.Context(), func(tx *tx) error {

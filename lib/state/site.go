@@ -64,6 +64,28 @@ func (s *Store) SiteNames(ctx context.Context) ([]string, error) {
 	return getAll(ctx, s, column[string], `SELECT name FROM site_name WHERE domain NOT IN (`+deletedSites+`) ORDER BY name`)
 }
 
+// SiteDomains returns the domain of the site for each name, also of sites that are being deleted.
+func (s *Store) SiteDomains(ctx context.Context) (map[string]string, error) {
+	return get(ctx, s, func(t *tx) (map[string]string, error) { return pairs[string](t, `SELECT name, domain FROM site_name`) })
+}
+
+// SiteUsers returns the users of the sites and their ids, also of sites that are being deleted. The lists are in no
+// common order: each is an index.
+func (s *Store) SiteUsers(ctx context.Context) (users []string, uids []uint32, err error) {
+	err = s.view(ctx, func(t *tx) (err error) {
+		if users, err = all(t, column[string], `SELECT user FROM site`); err == nil {
+			uids, err = all(t, column[uint32], `SELECT uid FROM site`)
+		}
+		return err
+	})
+	return users, uids, err
+}
+
+// SiteOfUser returns a site whose user has the name or the id; nil if there is none.
+func (s *Store) SiteOfUser(ctx context.Context, user string, uid uint32) (*SiteRow, error) {
+	return first(get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE user = ? OR uid = ?`, user, uid) }))
+}
+
 // SiteNamed returns the site that answers to a name, its domain or an alias; nil
 // if none does.
 func (s *Store) SiteNamed(ctx context.Context, name string) (*SiteRow, error) {

@@ -4,11 +4,7 @@ package plan
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path"
 	"path/filepath"
 	"strings"
 
@@ -32,7 +28,8 @@ type Plan struct {
 	names      map[string]string // names of sites, and the domain of each
 	users      map[string]bool   // of sites, of this server and of the nodes
 	ids        map[uint32]bool   // likewise
-	homeOwners map[uint32]bool   // of the owners of homes
+	siteUsers  map[string]bool   // of the sites in the state
+	homeOwners map[uint32]bool   // of the owners of homes; nil before newID
 	former     map[uint32]bool   // of deleted sites
 	added      map[string]bool   // domains of the sites that the change makes
 	last       uint32            // the id that was given last
@@ -68,7 +65,7 @@ func NewSites(c *cli.Context, m *sites.Manager, requests []Request) (*sites.Chan
 // New returns a plan without sites, which knows the names, users and ids that are taken.
 func New(c *cli.Context, m *sites.Manager) (*Plan, error) {
 	first, last := m.Config.Site.UIDs()
-	p := &Plan{m: m, c: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, homeOwners: map[uint32]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p := &Plan{m: m, c: c, uids: site.UIDs{First: first, Last: last}, siteUsers: map[string]bool{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
 
 	// Users and ids of this server, and those that the nodes had when they joined.
@@ -88,37 +85,21 @@ func New(c *cli.Context, m *sites.Manager) (*Plan, error) {
 	}
 
 	// Names, users and ids of the sites, and the ids of deleted ones.
-	rows, err := m.Store.Sites(c)
+	if p.names, err = m.Store.SiteDomains(c); err != nil {
+		return nil, err
+	}
+	users, uids, err := m.Store.SiteUsers(c)
 	if err != nil {
 		return nil, err
 	}
-	for i := range rows {
-		p.claim(&rows[i].Site)
+	for i := range users {
+		p.siteUsers[users[i]], p.users[users[i]], p.ids[uids[i]] = true, true, true
 	}
 	if p.last, err = m.Store.LastUID(c); err != nil {
 		return nil, err
 	}
-	if p.former, err = m.Store.FormerUIDs(c); err != nil {
-		return nil, err
-	}
-
-	// The homes that were kept of deleted sites.
-	homes := m.Config.Homes()
-	if homes == "" {
-		return p, nil
-	}
-	entries, err := os.ReadDir(filepath.Join(m.Root, homes))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	for _, e := range entries {
-		uid, found, err := ownerOf(m.Root, path.Join(homes, e.Name()))
-		if err != nil {
-			return nil, err
-		}
-		p.homeOwners[uid] = found
-	}
-	return p, nil
+	p.former, err = m.Store.FormerUIDs(c)
+	return p, err
 }
 
 // claim notes the names, the user and the id of a site as taken.

@@ -55,6 +55,11 @@ func (p *Plan) newUser(s *site.Site, name string) error {
 // newID returns an id that no site has had. If there is none left, it first frees those of deleted sites that no file on the
 // shares has any more.
 func (p *Plan) newID() (uint32, error) {
+	if p.homeOwners == nil {
+		if err := p.readHomeOwners(); err != nil {
+			return 0, err
+		}
+	}
 	used := func(id uint32) bool { return p.ids[id] || p.homeOwners[id] || p.former[id] }
 	id, err := p.uids.Next(p.last, used)
 	if err != nil && len(p.former) > 0 && !p.searched {
@@ -66,6 +71,30 @@ func (p *Plan) newID() (uint32, error) {
 	}
 	p.last = id
 	return id, err
+}
+
+// readHomeOwners finds the owners of the homes that no site has, such as those that were kept of deleted sites.
+func (p *Plan) readHomeOwners() error {
+	p.homeOwners = map[uint32]bool{}
+	homes := p.m.Config.Homes()
+	if homes == "" {
+		return nil
+	}
+	entries, err := os.ReadDir(filepath.Join(p.m.Root, homes))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, e := range entries {
+		if p.siteUsers[e.Name()] {
+			continue
+		}
+		uid, found, err := ownerOf(p.m.Root, path.Join(homes, e.Name()))
+		if err != nil {
+			return err
+		}
+		p.homeOwners[uid] = found
+	}
+	return nil
 }
 
 // freeIDs frees the ids of deleted sites that no file on the shares has any more.
@@ -134,14 +163,12 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	case u.Expires:
 		return cannot("whose account expires")
 	}
-	rows, err := p.m.Store.Sites(p.c)
+	row, err := p.m.Store.SiteOfUser(p.c, u.Name, u.UID)
 	if err != nil {
 		return err
 	}
-	for i := range rows {
-		if rows[i].User == u.Name || rows[i].UID == u.UID {
-			return cannot("who is that of site %s", rows[i].Domain)
-		}
+	if row != nil {
+		return cannot("who is that of site %s", row.Domain)
 	}
 	for i := range p.Change.Specs {
 		if p.Change.Specs[i].User == u.Name {

@@ -23,7 +23,16 @@ type Zones struct {
 }
 
 // Read returns the zones of the manager.
-func Read(ctx context.Context, server *local.Server) (z *Zones, err error) {
+func Read(ctx context.Context, server *local.Server) (*Zones, error) {
+	names, err := server.Store.SiteNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return read(ctx, server, names)
+}
+
+// read is Read for known names of sites.
+func read(ctx context.Context, server *local.Server, names []string) (z *Zones, err error) {
 	z = &Zones{Server: server}
 	if z.Cluster, err = desired.Load(ctx, server); err != nil {
 		return nil, err
@@ -31,7 +40,7 @@ func Read(ctx context.Context, server *local.Server) (z *Zones, err error) {
 	if z.Defaults, err = z.Cluster.ZoneDefaults(server); err != nil {
 		return nil, err
 	}
-	z.List, err = z.Cluster.Zones(ctx, server)
+	z.List, err = z.Cluster.ZonesOf(ctx, server, names)
 	return z, err
 }
 
@@ -95,21 +104,35 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 }
 
 // CheckNames fails if a change of sites makes a zone that cannot be served, and reports whether BIND gets new
-// zones. names are those of the changed sites, and others those of the other sites.
-func CheckNames(ctx context.Context, server *local.Server, names, others []string) (some bool, err error) {
-	z, err := Read(ctx, server)
-	if err != nil || z.Cluster.Config.DNS.Provider == "none" {
+// zones. names are those of the changed sites, and former those that they have so far.
+func CheckNames(ctx context.Context, server *local.Server, names, former []string) (some bool, err error) {
+	if server.Config.DNS.Provider == "none" {
+		return false, nil
+	}
+	present, err := server.Store.SiteNames(ctx)
+	if err != nil {
 		return false, err
 	}
+	z, err := read(ctx, server, present)
+	if err != nil {
+		return false, err
+	}
+	changed := map[string]bool{}
+	for _, name := range former {
+		changed[name] = true
+	}
+	others := slices.DeleteFunc(present, func(name string) bool { return changed[name] })
 	list, err := z.Cluster.ZonesOf(ctx, server, slices.Concat(names, others))
 	if err != nil {
 		return false, err
 	}
-	list = slices.DeleteFunc(list, func(o dns.Zone) bool {
-		return !slices.ContainsFunc(names, func(name string) bool {
-			return name == o.Name || strings.HasSuffix(name, "."+o.Name)
-		})
-	})
+	within := map[string]bool{} // the names, and all above them
+	for _, name := range names {
+		for ; name != ""; _, name, _ = strings.Cut(name, ".") {
+			within[name] = true
+		}
+	}
+	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return !within[o.Name] })
 	for i := range list {
 		if _, err := dns.Render(&list[i], z.Defaults); err != nil {
 			return false, err

@@ -8,3 +8,7 @@ CREATE INDEX IF NOT EXISTS site_deleted ON site (domain) WHERE json_extract(spec
 CREATE INDEX IF NOT EXISTS site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
 CREATE INDEX IF NOT EXISTS site_seq ON site (seq);
 CREATE INDEX IF NOT EXISTS site_here_crontab ON site_here (domain) WHERE json_extract(spec, '$.crontab') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS site_here_keys ON site_here (domain) WHERE json_extract(spec, '$.keys') IS NOT NULL;
+
+-- What a change of one site has to know of all others, without reading their specs.
+CREATE INDEX IF NOT EXISTS site_here_outline ON site_here (domain, json_extract(spec, '$.aliases'), json_extract(spec, '$.uid'), json_extract(spec, '$.certificate'), json_extract(spec, '$.suspended'));
