@@ -232,6 +232,10 @@ func (b *bounds) status(s *Status) {
 		b.times("the mirror", m.Whole, m.Since)
 		b.sizes("interval of the mirror", m.Interval)
 		b.texts(&m.Error)
+		if r := m.Replica; r != nil {
+			b.times("the replica", r.Current)
+			b.texts(&r.Error, &r.Hint)
+		}
 	}
 	if p := s.Panics; p != nil {
 		b.sizes("panics", int64(p.Panics))

@@ -95,6 +95,15 @@ type MirrorStatus struct {
 	Since    int64  `json:"since"`           // since when this node has made the mirror, or tried to
 	Interval int64  `json:"interval_ms"`     // from the beginning of a run to that of the next
 	Error    string `json:"error,omitempty"` // of the last run, one line
+
+	Replica *ReplicaStatus `json:"replica,omitempty"` // nil unless the databases of the sites are on the manager
+}
+
+// ReplicaStatus describes the standby's replica of the manager's MariaDB. The zero value is one whose first copy goes on.
+type ReplicaStatus struct {
+	Current int64  `json:"current"`         // when it last had everything; 0: never
+	Error   string `json:"error,omitempty"` // why it cannot take over, one line
+	Hint    string `json:"hint,omitempty"`
 }
 
 // IsOld reports whether the last runs of the mirror failed, or the first one still goes on.

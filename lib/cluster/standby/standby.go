@@ -109,6 +109,8 @@ type State struct {
 	Before time.Duration `json:"before,omitempty"` // how long the one before it took
 
 	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not
+
+	Replica time.Time `json:"replica,omitzero"` // when this server's MariaDB last had all that the manager's had; zero: never
 }
 
 // slowRun is how long a single run may take before a mirror with failed runs counts as old.

@@ -43,6 +43,8 @@ func (s *Server) options() []string {
 		return []string{"--defaults-extra-file=" + s.login, "--host=" + s.Name, "--port=" + s.Port}
 	case s.socket != "":
 		return []string{"--socket=" + s.socket}
+	case s.own:
+		return []string{"--protocol=socket"}
 	}
 	return nil
 }
@@ -107,6 +109,9 @@ func (s *Server) run(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) er
 		}
 	}
 	if err := cmd.Start(); err != nil {
+		if errors.Is(err, exec.ErrNotFound) && s.own {
+			return s.absent()
+		}
 		if errors.Is(err, exec.ErrNotFound) {
 			return fault.Hint(fault.New(fault.Failed, "%s(1), which talks to %s, is not installed here", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
 		}
@@ -145,6 +150,12 @@ func (s *Server) explain(err error, messages string) error {
 	switch {
 	case full || number == "1021" || number == "1114":
 		return fault.Hint(fault.New(fault.Failed, "the disk of %s is full: %s", s, text), "make room there: df -h; du -sh /var/lib/mysql/*")
+	case s.own && number == "2002":
+		return s.absent()
+	case s.own && (number == "1045" || number == "1698"):
+		return fault.Hint(fault.New(fault.Failed, "%s refuses root at its socket: %s", s, text), "there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
+	case number == "1290" && strings.Contains(text, "read-only"):
+		return fault.Hint(fault.New(fault.Failed, "%s is read only: %s", s, text), "if it is a replica: iwx-cluster-setup promote; else there: SET GLOBAL read_only = 0")
 	case number == "1045" || number == "1130" || number == "1698":
 		return fault.Hint(fault.New(fault.Failed, "%s refuses the login: %s", s, text), "correct it in database.login of iwx.toml(5); to try it: %s", try)
 	case number == "1044" || number == "1142" || number == "1227":

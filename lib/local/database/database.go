@@ -1,5 +1,6 @@
 // Package database makes databases for sites on the MariaDB or MySQL server of the cluster, dumps them, and brings them
-// back. The server's own client does it, mariadb(1) and mariadb-dump(1); no other package runs that.
+// back. If that server is the manager's MariaDB, it keeps a Replica on the standby. The server's own client does it,
+// mariadb(1) and mariadb-dump(1); no other package runs that.
 //
 // A site has one database, and a user who can do everything in it. Both have the name of the site's system user, which
 // has only lower-case letters, digits, - and _. Passwords have no other characters than these and capitals, so no
@@ -34,6 +35,7 @@ type Server struct {
 	Port   string
 	login  string   // option file of the administrator, "" for root at the socket
 	socket string   // "" for the client's default
+	own    bool     // see atSocket; Name is that of this server
 	from   []string // hosts from which the sites connect, as accounts have them
 	key    []byte   // makes the passwords
 	homes  account.Homes
@@ -42,7 +44,12 @@ type Server struct {
 }
 
 // String returns what to call the server in a message.
-func (s *Server) String() string { return "database server " + s.Name }
+func (s *Server) String() string {
+	if s.own {
+		return "MariaDB on " + s.Name
+	}
+	return "database server " + s.Name
+}
 
 // Open returns the server that the settings name. It does not connect to it.
 func Open(ctx context.Context, here *local.Server) (*Server, error) {

@@ -27,10 +27,13 @@ const DumpName = "database.sql"
 // DumpOf returns the path of the last dump of a site's database, on the shared storage.
 func DumpOf(of *site.Site) string { return path.Join(of.Dir, DumpName) }
 
-// Keep gives the last dump of a site's former database a second name, as the next dump replaces the first. It returns
+// Keep is KeepDump below this server's root directory.
+func (s *Server) Keep(of *site.Site) (name string, err error) { return KeepDump(s.homes.Root, of) }
+
+// KeepDump gives the last dump of a site's former database a second name, as the next dump replaces the first. It returns
 // that name, "" if there is no dump.
-func (s *Server) Keep(of *site.Site) (name string, err error) {
-	last := filepath.Join("/", s.homes.Root, DumpOf(of))
+func KeepDump(root string, of *site.Site) (name string, err error) {
+	last := filepath.Join("/", root, DumpOf(of))
 	info, err := os.Stat(last)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -55,7 +58,7 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (broken []
 	if broken, err = s.brokenViews(ctx, of.Database); err != nil {
 		return nil, err
 	}
-	args := []string{"--single-transaction", "--routines", "--triggers", "--events", "--hex-blob", "--no-tablespaces", "--skip-dump-date", largest}
+	args := dumpOptions()
 	for _, view := range broken {
 		args = append(args, "--ignore-table="+of.Database+"."+view)
 	}
@@ -85,15 +88,20 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (broken []
 	return broken, f.Commit()
 }
 
+// dumpOptions returns the arguments for a dump of everything in a database, as it is at one moment.
+func dumpOptions() []string {
+	return []string{"--single-transaction", "--routines", "--triggers", "--events", "--hex-blob", "--no-tablespaces", "--skip-dump-date", largest}
+}
+
 // brokenViews returns the views of a database that cannot be read. The client would end at the first one.
 func (s *Server) brokenViews(ctx context.Context, name string) (broken []string, err error) {
-	views, err := s.ask(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+name+"' AND table_type = 'VIEW'")
+	views, err := s.ask(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+strings.NewReplacer(`\`, `\\`, "'", "''").Replace(name)+"' AND table_type = 'VIEW'")
 	if err != nil || len(views) == 0 {
 		return nil, err
 	}
 	var checks []string
 	for _, view := range views {
-		checks = append(checks, "CHECK TABLE `"+name+"`.`"+strings.ReplaceAll(view, "`", "``")+"`")
+		checks = append(checks, "CHECK TABLE "+quoted(name)+"."+quoted(view))
 	}
 	rows, err := s.ask(ctx, checks...)
 	for _, row := range rows {

@@ -1,0 +1,243 @@
+package database
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/netip"
+	"regexp"
+	"slices"
+
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// The standby asks for the manager's MariaDB on a connection of the mirror. Messages are lines of JSON:
+//
+//	manager  an offer
+//	standby  closes the connection; or a line, if it wants a first copy
+//	manager  parts: the names of the databases, their dump, and last the password for replication or an error
+//
+// From then on, the standby's MariaDB connects to the manager's by itself.
+
+// Share is the name under which the standby asks for that. No share has it: their names are paths.
+const Share = "databases"
+
+// replicaUser is the account with which the replica connects. No site can have that name.
+const replicaUser = "iwx.replica"
+
+// problem is an error on the manager.
+type problem struct {
+	Error string `json:"error,omitempty"`
+	Hint  string `json:"hint,omitempty"`
+}
+
+func problemOf(err error) problem {
+	if err == nil {
+		return problem{}
+	}
+	return problem{fault.Plain(err), fault.HintOf(err)}
+}
+
+func (p problem) err() error {
+	if p.Error == "" {
+		return nil
+	}
+	return fault.Hint(fault.New(fault.Failed, "%s", p.Error), "%s", p.Hint)
+}
+
+// place says where the database server of the sites runs.
+type place string
+
+const (
+	elsewhere  place = ""        // on another machine, or there is none
+	atQuorum   place = "quorum"  // on the manager, at the address that moves with the role
+	atOwnPlace place = "manager" // on the manager, at an address that stays there
+)
+
+// offer describes the manager's MariaDB.
+type offer struct {
+	problem
+	Place    place    `json:"place,omitempty"`
+	Address  string   `json:"address,omitempty"`
+	Port     string   `json:"port,omitempty"`
+	Settings settings `json:"settings,omitempty"`
+}
+
+// part is a part of a first copy.
+type part struct {
+	problem
+	Databases []schema `json:"databases,omitempty"`
+	SQL       []byte   `json:"sql,omitempty"`
+	Password  string   `json:"password,omitempty"`
+}
+
+// locate returns where the server of the settings runs, as a manager sees it, and its address.
+func locate(ctx context.Context, here *local.Server) (place, netip.Addr, error) {
+	if here.Config.Database.Server == "" {
+		return elsewhere, netip.Addr{}, nil
+	}
+	s := &Server{}
+	s.Name, s.Port = here.Config.Database.Endpoint()
+	_, at, err := s.route(ctx)
+	if err != nil {
+		return elsewhere, at, err
+	}
+	if slices.ContainsFunc(here.Identity.ManagerAddresses(), func(a netip.AddrPort) bool { return a.Addr() == at }) {
+		return atQuorum, at, nil
+	}
+	own := at == here.Identity.Address
+	if !here.HasRoot() {
+		addresses, err := host.Addresses()
+		if err != nil {
+			return elsewhere, at, err
+		}
+		own = at.IsLoopback() || slices.ContainsFunc(addresses, func(a host.Address) bool { return a.Addr() == at })
+	}
+	if own {
+		return atOwnPlace, at, nil
+	}
+	return elsewhere, at, nil
+}
+
+// SetReadOnly has the MariaDB of a manager refuse the writes of sites, or take them again, until it is restarted. It waits
+// for writes that have begun. It reports whether it did: not if the sites use another server, or none runs.
+func SetReadOnly(ctx context.Context, here *local.Server, on bool) (done bool, err error) {
+	if where, _, err := locate(ctx, here); where != atQuorum {
+		return false, err
+	}
+	statement := "SET GLOBAL read_only = 0"
+	if on {
+		statement = "SET GLOBAL read_only = 1"
+	}
+	if err = atSocket(here).change(ctx, statement); errors.Is(err, errAbsent) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Serve is the manager's side of a connection of the standby. It blocks until the standby has what it wants, and closes the
+// connection. The standby reports the errors.
+func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
+	ctx, cancel := fault.Within(ctx, dumpLimit, "the copy of the databases")
+	defer cancel()
+	context.AfterFunc(ctx, func() { conn.Close() })
+	out := json.NewEncoder(conn)
+	o, err := describe(ctx, here)
+	o.problem = problemOf(err)
+	if out.Encode(o) != nil || err != nil || o.Place != atQuorum {
+		return
+	}
+	if _, err := bufio.NewReader(conn).ReadString('\n'); err != nil {
+		return
+	}
+	password, err := sendCopy(ctx, here, out)
+	_ = out.Encode(part{problem: problemOf(err), Password: password})
+}
+
+// describe returns the offer, and why there can be no replica.
+func describe(ctx context.Context, here *local.Server) (o offer, err error) {
+	var at netip.Addr
+	if o.Place, at, err = locate(ctx, here); o.Place == elsewhere {
+		return o, err
+	}
+	if o.Place == atOwnPlace {
+		return o, fault.Hint(fault.New(fault.Failed, "the sites reach their databases at %s, which stays with %s if the standby takes over", at, here.Identity.Name),
+			"set database.server in %s to the quorum IP, %s; then: systemctl reload iwx-queued, and for each site: iwx-site edit DOMAIN --database", here.Paths.Config, here.Identity.Manager.Addr())
+	}
+	o.Address = at.String()
+	_, o.Port = here.Config.Database.Endpoint()
+	s := atSocket(here)
+	if o.Settings, err = s.settings(ctx); err != nil {
+		return o, err
+	}
+	return o, s.needs(o.Settings.lacks(o.Port))
+}
+
+// sendCopy sends all accounts, and all databases as they are at one moment, with that position in the binary log. It
+// returns the password of a new account for the replica. An account is made for one copy, and is in no dump or log: so no
+// replica follows a server that was set up anew, and whose log has other transactions with the same numbers.
+func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (password string, err error) {
+	sites, err := Open(ctx, here)
+	if err != nil {
+		return "", err
+	}
+	s := atSocket(here)
+	list, system, err := s.schemas(ctx)
+	if err != nil {
+		return "", err
+	}
+	args := append(dumpOptions(), "--all-databases", "--master-data", "--gtid")
+	for _, name := range system {
+		args = append(args, "--ignore-database="+name)
+	}
+	for _, d := range list {
+		if !d.views {
+			continue
+		}
+		broken, err := s.brokenViews(ctx, d.Name)
+		if err != nil {
+			return "", err
+		}
+		for _, view := range broken {
+			args = append(args, "--ignore-table="+d.Name+"."+view)
+		}
+	}
+	if err := s.dropReplicaUser(ctx); err != nil {
+		return "", err
+	}
+	accounts, err := s.dumpAccounts(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := out.Encode(part{Databases: list, SQL: accounts}); err != nil {
+		return "", err
+	}
+	cmd := s.asAdmin(ctx, dumper, args...)
+	cmd.Stdout = parts{out}
+	if err := s.run(ctx, cmd, nil); err != nil {
+		return "", err
+	}
+	password = "Iwx-" + rand.Text()
+	var statements []string
+	for _, from := range sites.from {
+		user := "'" + replicaUser + "'@'" + from + "'"
+		statements = append(statements, "CREATE USER "+user+" IDENTIFIED BY '"+password+"'", "GRANT REPLICATION SLAVE ON *.* TO "+user)
+	}
+	return password, s.change(ctx, statements...)
+}
+
+// dropReplicaUser removes the account of a former replica.
+func (s *Server) dropReplicaUser(ctx context.Context) error {
+	drops, err := s.ask(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+replicaUser+"'")
+	if err != nil || drops == nil {
+		return err
+	}
+	return s.change(ctx, drops...)
+}
+
+// dumpAccounts returns the statements that make the accounts, without those by which each machine runs its own MariaDB.
+func (s *Server) dumpAccounts(ctx context.Context) ([]byte, error) {
+	var dump bytes.Buffer
+	cmd := s.asAdmin(ctx, dumper, "--system=users", "--insert-ignore")
+	cmd.Stdout = &dump
+	err := s.run(ctx, cmd, nil)
+	machines := regexp.MustCompile("(?m)^.*[`'](root|mysql|mariadb\\.sys|debian-sys-maint)[`']@[`']localhost[`'].*\n")
+	return machines.ReplaceAll(dump.Bytes(), nil), err
+}
+
+// parts sends a dump.
+type parts struct{ out *json.Encoder }
+
+// Write implements io.Writer.
+func (p parts) Write(data []byte) (int, error) {
+	if err := p.out.Encode(part{SQL: data}); err != nil {
+		return 0, err
+	}
+	return len(data), nil
+}

@@ -1,0 +1,68 @@
+package database
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"iwx/lib/cluster"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// TestLacks: the standby names each setting without which the sites could not use its MariaDB.
+func TestLacks(t *testing.T) {
+	primary := &offer{Address: "192.0.2.10", Port: "3306", Settings: settings{"server_id": "1"}}
+	for _, tt := range []struct{ name, value, want string }{
+		{"bind_address", "", ""},
+		{"bind_address", "*", ""},
+		{"bind_address", "127.0.0.1,192.0.2.10", ""},
+		{"bind_address", "127.0.0.1", "bind-address = *"},
+		{"bind_address", "192.0.2.101", "bind-address = *"},
+		{"port", "3307", "port = 3306"},
+		{"binlog_format", "MIXED", "binlog_format = ROW"},
+		{"log_bin_trust_function_creators", "OFF", "log_bin_trust_function_creators = 1"},
+	} {
+		own := settings{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON"}
+		own[tt.name] = tt.value
+		if got := strings.Join((&Replica{}).lacks(own, primary), ", "); got != tt.want {
+			t.Errorf("%s = %s: %q, want %q", tt.name, tt.value, got, tt.want)
+		}
+	}
+}
+
+// TestAskPrimary: there is a primary only if the sites use the manager's MariaDB, and it can move only at the quorum IP.
+func TestAskPrimary(t *testing.T) {
+	for server, want := range map[string]string{
+		"":           "",
+		"127.0.0.30": "",
+		"127.0.0.11": "the sites reach their databases at 127.0.0.11, which stays with old",
+		"127.0.0.10": "MariaDB does not run on old",
+	} {
+		here := &local.Server{Paths: host.At(t.TempDir()), Identity: &cluster.Identity{
+			Name: "old", Address: netip.MustParseAddr("127.0.0.11"), Manager: netip.MustParseAddrPort("127.0.0.10:1"),
+		}}
+		here.Config.Database.Server = server
+		p, err := AskPrimary(func(string) (io.ReadWriteCloser, error) {
+			standby, manager := net.Pipe()
+			go Serve(context.Background(), here, manager)
+			return standby, nil
+		})
+		switch {
+		case err != nil || (p == nil) != (want == ""):
+			t.Errorf("%q: %v, %v", server, p, err)
+		case p != nil && (!strings.HasPrefix(p.Error, want) || fault.HintOf(p.err()) == "" || p.Stays() != (server == "127.0.0.11")):
+			t.Errorf("%q: %+v, want %q", server, p.offer, want)
+		}
+	}
+	p, err := AskPrimary(func(string) (io.ReadWriteCloser, error) {
+		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %q for the standby", Share)
+	})
+	if p != nil || err != nil {
+		t.Errorf("a manager of an earlier version: %v, %v", p, err)
+	}
+}
