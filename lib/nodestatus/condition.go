@@ -31,6 +31,7 @@ const (
 	KindPanics      = "panics"
 	KindReload      = "reload"
 	KindMirror      = "mirror"
+	KindReplica     = "replica"
 	KindDisk        = "disk"
 )
 
@@ -91,6 +92,9 @@ func others(n *cluster.Node, now time.Time) (list []cli.Condition) {
 	}
 	if n.Status.Mirror != nil {
 		list = append(list, mirror(n.Status.Mirror, now))
+		if r := n.Status.Mirror.Replica; r != nil {
+			list = append(list, replica(r))
+		}
 	}
 	for _, path := range n.Status.Full {
 		list = append(list, cli.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: cli.Warning, Hint: "make room on {node}: df -h " + path})
@@ -117,6 +121,18 @@ func mirror(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 	}
 	if m.Error != "" {
 		c.Detail += ": " + m.Error
+	}
+	return c
+}
+
+// replica returns the condition of the standby's replica of the databases.
+func replica(r *cluster.ReplicaStatus) cli.Condition {
+	c := cli.Condition{Kind: KindReplica, State: "ok", Since: cluster.Instant(r.Current)}
+	switch {
+	case r.Error != "":
+		c.State, c.Severity, c.Detail, c.Hint = "not ready", cli.Warning, r.Error, r.Hint
+	case r.Current == 0:
+		c.State, c.Temporary, c.Detail = "incomplete", true, "the first copy of the databases has not ended"
 	}
 	return c
 }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/local/database"
 	"iwx/lib/local/history"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
@@ -45,6 +46,9 @@ func (m *manager) mirror(ctx context.Context, id string, req *cluster.MirrorRequ
 	}
 	if req.Share == "" {
 		return nil, nil
+	}
+	if req.Share == database.Share {
+		return m.primary(ctx)
 	}
 	if source := m.read.Load(); source == nil || !slices.Contains(source.Mirrored(), req.Share) {
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %.120q for the standby", req.Share)
@@ -104,13 +108,14 @@ func (n *node) awaitMirror(ctx context.Context, last time.Time) (spec *standby.S
 func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
 	status := cluster.MirrorStatus{Since: n.c.Now().UnixMilli()}
 	if last := n.mirrored.Load(); last != nil {
-		status.Since = last.Since
+		status.Since, status.Replica = last.Since, last.Replica
 	}
 	describe(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
 	copier := &standby.Mirror{Priority: standby.Background, Now: n.c.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return n.client.Mirror(ctx, recipient, share, full)
 	}}
+	done := status
 	err := n.try(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
 		copies, err := standby.Lock(spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
@@ -124,6 +129,7 @@ func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient str
 			return err
 		}
 		_, err = copier.Run(ctx, spec)
+		_ = n.try(ctx, "cannot check the replica of the databases", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &done) })
 		if hint := fault.HintOf(err); hint != "" { // neither the log nor the status has another place for it
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
 		}
@@ -132,7 +138,6 @@ func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient str
 	if ctx.Err() != nil {
 		return
 	}
-	done := status
 	if err != nil {
 		done.Error = strings.ReplaceAll(fault.Plain(err), "\n", "; ")
 	}

@@ -79,6 +79,7 @@ func (m *manager) checkReplaced(ctx context.Context) error {
 // virtual IPs, zones and all else in its profile, and the timers. It returns the error with which the daemon ends:
 // systemd starts it again unless everything is given up.
 func (m *manager) giveUp(ctx context.Context, successor *cluster.Successor) error {
+	m.stopWrites(ctx)
 	m.holdMail(ctx)
 	if err := desired.TakeBack(ctx, m.Server, m.c.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)

@@ -123,6 +123,7 @@ func (m *manager) stopServing(ctx context.Context, to *cluster.Registration, fil
 	if err := m.mailServers(ctx, "stop"); err != nil {
 		return err
 	}
+	m.stopWrites(ctx)
 	m.countRequests(ctx)
 	self, err := os.Executable()
 	if err != nil {
@@ -307,6 +308,7 @@ func (m *manager) goOn() {
 	defer cancel()
 	_ = os.Remove(m.switchBackup()) // the disk may be full
 	m.released.Store(nil)
+	m.allowWrites(ctx)
 	_ = m.try(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
