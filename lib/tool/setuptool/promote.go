@@ -39,7 +39,7 @@ import (
 
 type promoteVerb struct {
 	Fenced  bool          `help:"The manager is off for certain: do not ask."`
-	Force   bool          `help:"Go on although the mirror of the sites' files is incomplete or old."`
+	Force   bool          `help:"Go on although the mirror of the sites' files is incomplete or old, or the replica of the databases."`
 	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have later entries."`
 	DryRun  bool          `help:"Make the checks, print what would be done, and do nothing."`
 }
@@ -114,7 +114,7 @@ func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
 	}
 	if v.DryRun {
 		h.c.Printf("would become %s, as of %s, and add this node's own log\n", who(s.identity), stamp(s.Manifest.Created))
-		return nil, h.c.Printf("%s\n", s.files(h.c.Now()))
+		return nil, h.c.Printf("%s\n", s.files(h.c.Now())+s.databases())
 	}
 	if s.mirror.Ended.IsZero() { // else a run that was killed had the manager hand over
 		if err := v.fence(h, s); err != nil {
@@ -449,6 +449,11 @@ func (v *promoteVerb) complete(h *thisServer, free func()) error {
 	own := slices.IndexFunc(members, func(n cluster.Node) bool { return n.MachineID == h.Identity.MachineID })
 	if own < 0 {
 		h.c.Notef("already %s", h.who())
+		if !v.DryRun {
+			if err := h.promoteLateReplica(v.Force); err != nil {
+				return err
+			}
+		}
 		return atomicfile.Remove(h.StandbyKey) // a run that was killed may have left it
 	}
 	if v.DryRun {
@@ -457,6 +462,8 @@ func (v *promoteVerb) complete(h *thisServer, free func()) error {
 	if err := h.takeShares(); err != nil {
 		return err
 	}
+	databases := h.promoteReplica(v.Force)
+	databases.keepLaterDumps()
 	if err := h.serve(free); err != nil {
 		return err
 	}
@@ -470,7 +477,7 @@ func (v *promoteVerb) complete(h *thisServer, free func()) error {
 	if err := h.mergeLogs(members[own].ID); err != nil {
 		return err
 	}
-	h.reportDatabases()
+	databases.report()
 	return nil
 }
 

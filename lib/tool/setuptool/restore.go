@@ -117,6 +117,7 @@ func (v *restoreVerb) restore(h *thisServer, file io.Reader, key string) error {
 	if err != nil {
 		return err
 	}
+	h.allowWrites(u)
 	if _, err := h.take([]step{h.unitStep(unit), h.unitStep(backupTimer)}); err != nil {
 		return err
 	}

@@ -51,6 +51,7 @@ type handover struct {
 	s         *succession
 	client    *api.Client
 	recipient string // the public half of this server's key
+	replica   bool   // the databases come along
 }
 
 // switchOver takes over from a manager that answers.
@@ -59,7 +60,7 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 		return err
 	}
 	if v.DryRun {
-		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files(h.c.Now()))
+		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files(h.c.Now())+s.databases())
 	}
 	client, err := h.ManagerClient(h.c, nil, h.c.Now)
 	if err != nil {
@@ -70,7 +71,7 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 	if err != nil {
 		return err
 	}
-	o := &handover{h, s, client, recipient}
+	o := &handover{thisServer: h, s: s, client: client, recipient: recipient}
 	copies, err := o.lockMirror()
 	if err != nil {
 		return err
@@ -79,11 +80,17 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 	if err := o.copyMost(); err != nil {
 		return err
 	}
+	if err := o.checkReplica(v.Force); err != nil {
+		return err
+	}
 	return h.withoutDaemon(func() error {
 		if err := o.stopManager(); err != nil {
 			return err
 		}
 		if err := o.copy("copy the last files"); err != nil {
+			return err
+		}
+		if err := o.lastWrites(); err != nil {
 			return err
 		}
 		if s.config.Storage.Server == "" {
