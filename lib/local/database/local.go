@@ -47,7 +47,7 @@ type settings map[string]string
 
 func (s *Server) settings(ctx context.Context) (settings, error) {
 	rows, err := s.ask(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
-		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'gtid_binlog_pos')`)
+		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos')`)
 	is := settings{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")

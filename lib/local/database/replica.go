@@ -184,6 +184,9 @@ func (r *Replica) lacks(own settings, o *offer) []string {
 	if !r.rooted && !own.listens(o.Address) {
 		lines = append(lines, "bind-address = *")
 	}
+	if own["slave_ddl_exec_mode"] != "STRICT" { // else a new database of the primary replaces one of that name here
+		lines = append(lines, "slave_ddl_exec_mode = STRICT")
+	}
 	if id := o.Settings["server_id"]; own["server_id"] == id {
 		lines = append(lines, "another server_id than "+id)
 	}

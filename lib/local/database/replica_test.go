@@ -23,11 +23,12 @@ func TestLacks(t *testing.T) {
 		{"bind_address", "127.0.0.1,192.0.2.10", ""},
 		{"bind_address", "127.0.0.1", "bind-address = *"},
 		{"bind_address", "192.0.2.101", "bind-address = *"},
+		{"slave_ddl_exec_mode", "IDEMPOTENT", "slave_ddl_exec_mode = STRICT"},
 		{"port", "3307", "port = 3306"},
 		{"binlog_format", "MIXED", "binlog_format = ROW"},
 		{"log_bin_trust_function_creators", "OFF", "log_bin_trust_function_creators = 1"},
 	} {
-		own := settings{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON"}
+		own := settings{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON", "slave_ddl_exec_mode": "STRICT"}
 		own[tt.name] = tt.value
 		if got := strings.Join((&Replica{}).lacks(own, primary), ", "); got != tt.want {
 			t.Errorf("%s = %s: %q, want %q", tt.name, tt.value, got, tt.want)
