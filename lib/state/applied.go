@@ -41,7 +41,7 @@ func (s *Store) SiteOutlines(ctx context.Context) ([]site.Spec, error) {
 }
 
 const siteOutlines = `SELECT domain, json_extract(spec, '$.aliases'), json_extract(spec, '$.uid'), coalesce(json_extract(spec, '$.certificate'), ''), coalesce(json_extract(spec, '$.suspended'), 0)
-	FROM site_here INDEXED BY site_here_outline ORDER BY domain`
+	FROM site_here ORDER BY domain`
 
 func (s *Store) sitesHere(ctx context.Context, where string) ([]SiteHere, error) {
 	return getAll(ctx, s, func(here *SiteHere) []any { return []any{&here.WebServer, asSpec(&here.Spec)} }, `SELECT server, spec FROM site_here WHERE `+where+` ORDER BY domain`)

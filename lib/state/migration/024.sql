@@ -3,6 +3,16 @@ CREATE TRIGGER IF NOT EXISTS site_limited_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 
+-- Without rowids, SQLite looks up each row of an index on expressions, also if the index has all that is asked for.
+ALTER TABLE site_here RENAME TO former_site_here;
+CREATE TABLE site_here (
+    domain TEXT PRIMARY KEY,
+    server TEXT NOT NULL, -- the web server, as in site.Order
+    spec   TEXT NOT NULL  -- site.Spec
+) STRICT;
+INSERT INTO site_here SELECT domain, server, spec FROM former_site_here;
+DROP TABLE former_site_here;
+
 -- Where thousands of sites have long specs, these find the few that a query is about.
 CREATE INDEX IF NOT EXISTS site_deleted ON site (domain) WHERE json_extract(spec, '$.gone') IS NOT NULL;
 CREATE INDEX IF NOT EXISTS site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
