@@ -83,17 +83,14 @@ func (s *Server) Difference(domain, text string) string {
 	return ""
 }
 
-// UnknownSites returns the domains that have a virtual host of iwx on this server, and are not known. It ignores
-// files that belong to no site: their names have no dot, see forwarded.
+// UnknownSites returns the domains that have a virtual host of iwx on this server, and are not known.
 func (s *Server) UnknownSites(known func(domain string) bool) (domains []string, err error) {
 	entries, err := os.ReadDir(s.at(s.sites))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		name, ours := strings.CutPrefix(e.Name(), filePrefix)
-		domain, whole := strings.CutSuffix(name, fileSuffix)
-		if ours && whole && strings.Contains(domain, ".") && !e.IsDir() && !known(domain) {
+		if domain := domainOf(e.Name()); domain != "" && !e.IsDir() && !known(domain) {
 			domains = append(domains, domain)
 		}
 	}

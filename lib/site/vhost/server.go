@@ -95,6 +95,17 @@ func (s *Server) File(domain string) string {
 	return filepath.Join(s.at(s.sites), name)
 }
 
+// domainOf returns the domain whose virtual host is in the file with that name, "" for none. The names of the files
+// that belong to no site have no dot, see forwarded.
+func domainOf(file string) string {
+	name, ours := strings.CutPrefix(file, filePrefix)
+	domain, whole := strings.CutSuffix(name, fileSuffix)
+	if !ours || !whole || !strings.Contains(domain, ".") {
+		return ""
+	}
+	return domain
+}
+
 // Group returns the group of the server's workers.
 func (s *Server) Group() (name string, gid int, err error) {
 	for _, candidate := range []string{s.group, s.Name} {
@@ -167,7 +178,7 @@ func (s *Server) CheckModules(ctx context.Context, changes []Change) error {
 		for _, need := range webmodule.Needs(s.Syntax, c.Text) {
 			if listing == "" {
 				var err error
-				if listing, err = s.ask(ctx, "", webmodule.Listing(s.Syntax)); err != nil || listing == "" {
+				if listing, err = s.listModules(ctx); err != nil || listing == "" {
 					return ctx.Err()
 				}
 			}
@@ -189,11 +200,39 @@ func (s *Server) CheckModules(ctx context.Context, changes []Change) error {
 // Modules returns the modules that the server has, as package webmodule calls them; none if
 // it cannot list them because its configuration is broken.
 func (s *Server) Modules(ctx context.Context) []string {
-	listing, err := s.ask(ctx, "", webmodule.Listing(s.Syntax))
+	listing, err := s.listModules(ctx)
 	if err != nil {
 		return nil
 	}
 	return webmodule.Names(s.Syntax, listing)
+}
+
+// listModules returns the server's list of its modules. Apache reads its whole configuration for that, so it gets a copy
+// without the sites, if that works.
+func (s *Server) listModules(ctx context.Context) (string, error) {
+	flag := webmodule.Listing(s.Syntax)
+	if s.Syntax == "nginx" {
+		return s.ask(ctx, "", flag)
+	}
+	scratch, err := os.MkdirTemp("", "iwx-modules-*")
+	if err != nil {
+		return s.ask(ctx, "", flag)
+	}
+	defer os.RemoveAll(scratch)
+	sites, config, listing := filepath.Join(scratch, "sites"), "", ""
+	if err = os.Mkdir(sites, 0o755); err == nil {
+		err = link(s.at(s.sites), sites, func(name string) bool { return domainOf(name) == "" })
+	}
+	if err == nil {
+		config, err = s.copyConfig(scratch, sites)
+	}
+	if err == nil {
+		listing, err = s.ask(ctx, config, flag)
+	}
+	if err != nil {
+		return s.ask(ctx, "", flag)
+	}
+	return listing, nil
 }
 
 // Existing reads the virtual hosts of the server that are not iwx's.
