@@ -112,7 +112,11 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 	if wait.Since(epoch, c.Now()) < wait.Since(began, c.Now()) {
 		began = epoch
 	}
-	queued := map[uint64]time.Time{}
+	type entry struct {
+		seq    uint64
+		queued time.Time
+	}
+	after := map[uint64]entry{} // the next one after a number: thousands of changes may lie between them
 	for i := range nodes {
 		n := &nodes[i]
 		if !n.Membership.Belongs() {
@@ -120,18 +124,17 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 		}
 		n.LastSeen = local.LastContact(started, n.LastSeen, n.SilentSince, c.Now())
 		if has := max(n.Status.Head, n.Fetched); has < last {
-			seq, err := server.Store.NextEntry(c, has)
-			if err != nil {
-				return err
-			}
-			if _, known := queued[seq]; !known {
-				at, err := server.Store.QueuedAt(c, seq)
-				if err != nil {
+			next, known := after[has]
+			if !known {
+				if next.seq, err = server.Store.NextEntry(c, has); err != nil {
 					return err
 				}
-				queued[seq] = at
+				if next.queued, err = server.Store.QueuedAt(c, next.seq); err != nil {
+					return err
+				}
+				after[has] = next
 			}
-			n.Fetch = fetch(n, seq, queued[seq], began, c.Now())
+			n.Fetch = fetch(n, next.seq, next.queued, began, c.Now())
 		}
 		if n.Connects.IsValid() && n.Connects != n.Address {
 			// A node that still has its own address, and mounts nothing from this manager, works:
