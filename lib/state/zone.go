@@ -11,6 +11,11 @@ func (s *Store) Zones(ctx context.Context) ([]dns.Zone, error) {
 	return getAll(ctx, s, object[dns.Zone], `SELECT zone FROM zone ORDER BY name`)
 }
 
+// Zone returns the one of Zones with a name; nil if there is none.
+func (s *Store) Zone(ctx context.Context, name string) (*dns.Zone, error) {
+	return first(getAll(ctx, s, object[dns.Zone], `SELECT zone FROM zone WHERE name = ?`, name))
+}
+
 // PutZone saves a zone, in place of the one with that name. Repeating it changes nothing.
 func (s *Store) PutZone(ctx context.Context, z *dns.Zone) error {
 	return s.set(ctx, `INSERT INTO zone (name, zone) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET zone = ?2`, z.Name, jsonText{z})

@@ -16,6 +16,7 @@ package bind
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -137,10 +138,21 @@ func (s *Server) pending() string { return filepath.Join(s.dir, "iwx.pending") }
 
 // zoneFile returns the file of a zone. The names of RFC 2317 have a slash, and none has a %.
 func (s *Server) zoneFile(name string) string {
-	return filepath.Join(s.zones, strings.ReplaceAll(name, "/", "%")+zoneSuffix)
+	return s.zones + "/" + strings.ReplaceAll(name, "/", "%") + zoneSuffix
 }
 
 const zoneSuffix = ".zone"
+
+// zoneFiles returns the files of all zones, sorted; none if their directory cannot be read.
+func (s *Server) zoneFiles() (paths []string) {
+	entries, _ := os.ReadDir(s.zones)
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), zoneSuffix) {
+			paths = append(paths, s.zones+"/"+e.Name())
+		}
+	}
+	return paths
+}
 
 // Serve has BIND serve what the primary describes, and no other zones of ours. Zones that are refused stay
 // as they were, and new ones are left out. On an error, the configuration stays as it was, unless named could
@@ -175,6 +187,18 @@ func (s *Server) Serve(ctx context.Context, want *Primary) (Refused, error) {
 	return want.Refused, s.apply(ctx, p)
 }
 
+// ServeZone has BIND serve another text of one zone, which the caller has checked (CheckZone), and looks at no other.
+// It reports false if that does not do: Serve then does the rest, or returns the reason.
+func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
+	path := s.zoneFile(z.Name)
+	old, err := atomicfile.ReadText(path)
+	if err != nil || old == "" || exists(s.pending()) {
+		return false
+	}
+	changed := write{path: path, text: z.next(old, s.Now()), mode: 0o644, zone: z.Name}
+	return s.apply(ctx, &plan{write: []write{changed}, changed: []string{z.Name}}) == nil
+}
+
 // ServeChange returns what Serve would change, "" for nothing.
 func (s *Server) ServeChange(want *Primary) (change string, err error) {
 	p, err := s.planPrimary(want)
@@ -185,22 +209,25 @@ func (s *Server) ServeChange(want *Primary) (change string, err error) {
 }
 
 // ZoneStamp identifies the state of a zone's file; "" if there is none.
-func (s *Server) ZoneStamp(name string) string {
+func (s *Server) ZoneStamp(name string) string { return string(stamp(s.zoneFile(name))) }
+
+// stamp identifies the state of a file; nil if there is none. The time of the inode changes with content, mode and owner.
+func stamp(path string) (id []byte) {
 	var stat unix.Stat_t
-	if unix.Stat(s.zoneFile(name), &stat) != nil {
-		return ""
+	if unix.Stat(path, &stat) != nil {
+		return nil
 	}
-	return fmt.Sprint(stat.Ino, stat.Size, stat.Mode, stat.Ctim)
+	for _, n := range []uint64{stat.Ino, uint64(stat.Size), uint64(stat.Mode), uint64(stat.Ctim.Nano())} {
+		id = binary.BigEndian.AppendUint64(id, n)
+	}
+	return id
 }
 
 // Stamp identifies the state of our files, of those that include them, and of others. It does not read them.
 func (s *Server) Stamp(others ...string) string {
-	zones, _ := filepath.Glob(filepath.Join(s.zones, "*"+zoneSuffix)) // the pattern is valid
 	sum := sha256.New()
-	for _, path := range slices.Concat([]string{s.config, s.include, s.ours(), s.options(), s.pending()}, others, zones) {
-		var stat unix.Stat_t
-		err := unix.Stat(path, &stat)
-		fmt.Fprintln(sum, path, err, stat.Ino, stat.Size, stat.Mode, stat.Mtim, stat.Ctim)
+	for _, path := range slices.Concat([]string{s.config, s.include, s.ours(), s.options(), s.pending()}, others, s.zoneFiles()) {
+		sum.Write(append([]byte(path), stamp(path)...))
 	}
 	return string(sum.Sum(nil))
 }
@@ -262,8 +289,8 @@ func (s *Server) Leave(ctx context.Context) error {
 			p.conf = true
 		}
 	}
-	if err := s.planRemoval(p, nil); err != nil || p.empty() {
-		return err
+	if s.planRemoval(p, nil); p.empty() {
+		return nil
 	}
 	if err := s.apply(ctx, p); err != nil {
 		return err

@@ -202,23 +202,22 @@ func (s *Server) planPrimary(primary *Primary) (*plan, error) {
 		}
 		p.write[len(p.write)-1].zone = z.Name
 	}
-	return p, s.planRemoval(p, want.Zones)
+	s.planRemoval(p, want.Zones)
+	return p, nil
 }
 
 // planRemoval plans to remove the files of all zones but those, and the catalog.
-func (s *Server) planRemoval(p *plan, but []Zone) error {
+func (s *Server) planRemoval(p *plan, but []Zone) {
 	keep := map[string]bool{s.zoneFile(Catalog): true}
 	for _, z := range but {
 		keep[s.zoneFile(z.Name)] = true
 	}
-	files, err := filepath.Glob(filepath.Join(s.zones, "*"+zoneSuffix))
-	for _, path := range files {
+	for _, path := range s.zoneFiles() {
 		if !keep[path] {
 			p.gone = append(p.gone, strings.TrimSuffix(filepath.Base(path), zoneSuffix))
 			p.remove(path)
 		}
 	}
-	return err
 }
 
 // planSecondary plans what a secondary needs.

@@ -15,8 +15,7 @@ import (
 // heading begins each file that is made here.
 const heading = "// Made by iwx, and again with each change: see iwx(7).\n"
 
-// primaryConf is the manager's configuration. It notifies nodes of changes at once (notify-delay is
-// 5 seconds by default), and gives zones only to servers with a key.
+// primaryConf begins the manager's configuration, with the keys of the servers that get zones.
 const primaryConf = heading + `{{range .Keys -}}
 key "{{.Name}}" {
 	algorithm hmac-sha256;
@@ -25,26 +24,30 @@ key "{{.Name}}" {
 {{end -}}
 acl "{{.Nodes}}" { {{- range .Keys}} key "{{.Name}}";{{end}} };
 primaries "{{.Nodes}}" { {{- range .Secondaries}} {{.Addr}} key "{{.Key.Name}}";{{end}} };
-{{range .Zones -}}
-zone "{{.Name}}" {
+`
+
+// primaryConf renders the manager's configuration. It notifies nodes of changes at once (notify-delay is 5 seconds by
+// default). The zones are not in the template, which is slow for thousands.
+func (s *Server) primaryConf(p *Primary) string {
+	var b strings.Builder
+	b.WriteString(render(primaryConf, map[string]any{"Keys": p.keys(), "Nodes": NodesName, "Secondaries": p.Secondaries}))
+	zone := func(name, clients string) {
+		fmt.Fprintf(&b, `zone "%s" {
 	type primary;
-	file "{{.File}}";
-	allow-query { {{.Clients}}; };
-	allow-transfer { "{{$.Nodes}}"; };
+	file "%s";
+	allow-query { %s; };
+	allow-transfer { "`+NodesName+`"; };
 	notify explicit;
-	also-notify { "{{$.Nodes}}"; };
+	also-notify { "`+NodesName+`"; };
 	notify-delay 0;
 };
-{{end}}`
-
-// primaryConf renders the manager's configuration.
-func (s *Server) primaryConf(p *Primary) string {
-	type zone struct{ Name, File, Clients string }
-	zones := []zone{{Catalog, s.zoneFile(Catalog), fmt.Sprintf("localhost; %q", NodesName)}} // it lists everybody's domains
-	for _, z := range p.Zones {
-		zones = append(zones, zone{z.Name, s.zoneFile(z.Name), "any"})
+`, name, s.zoneFile(name), clients)
 	}
-	return render(primaryConf, map[string]any{"Keys": p.keys(), "Nodes": NodesName, "Secondaries": p.Secondaries, "Zones": zones})
+	zone(Catalog, fmt.Sprintf("localhost; %q", NodesName)) // it lists everybody's domains
+	for _, z := range p.Zones {
+		zone(z.Name, "any")
+	}
+	return b.String()
 }
 
 // keys returns the keys that zones are given to: the manager's own first, then the nodes'. Nodes of an

@@ -8,6 +8,7 @@ package dns
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -67,7 +68,7 @@ type Defaults struct {
 // new one for each name of a site that lies in no other. It leaves out others, which the administrator
 // keeps by hand.
 func Needed(names []string, kept []Zone, others []string) []Zone {
-	zones, isName := map[string]*Zone{}, map[string]bool{}
+	zones, isName := make(map[string]*Zone, len(names)), make(map[string]bool, len(names))
 	for _, name := range names {
 		isName[name] = true
 	}
@@ -76,8 +77,8 @@ func Needed(names []string, kept []Zone, others []string) []Zone {
 			zones[z.Name] = &z
 		}
 	}
-	sorted := slices.Clone(names)
-	slices.SortFunc(sorted, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	sorted := slices.Clone(names) // each after those above it
+	slices.SortFunc(sorted, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
 	for _, name := range sorted {
 		if parent := closest(name, zones); parent == "" {
 			zones[name] = &Zone{Name: name}
@@ -92,15 +93,15 @@ func Needed(names []string, kept []Zone, others []string) []Zone {
 			zones[parent].Cuts = append(zones[parent].Cuts, strings.TrimSuffix(name, "."+parent))
 		}
 	}
-	var list []Zone
-	for _, z := range zones {
+	list := slices.Grow([]Zone(nil), len(zones))
+	for _, name := range slices.Sorted(maps.Keys(zones)) {
+		z := zones[name]
 		slices.Sort(z.Hosts)
 		slices.Sort(z.Cuts)
-		if !slices.Contains(others, z.Name) {
+		if !slices.Contains(others, name) {
 			list = append(list, *z)
 		}
 	}
-	slices.SortFunc(list, func(a, b Zone) int { return cmp.Compare(a.Name, b.Name) })
 	return list
 }
 
@@ -122,6 +123,9 @@ func above(name string) string {
 
 // AddTexts adds TXT records to the zones that they lie in, for a while: texts by name, without a final dot.
 func AddTexts(zones []Zone, texts map[string][]string) {
+	if len(texts) == 0 {
+		return
+	}
 	index := map[string]*Zone{}
 	for i := range zones {
 		index[zones[i].Name] = &zones[i]

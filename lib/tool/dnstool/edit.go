@@ -190,7 +190,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		if err := c.Confirm(v.Yes.Yes, "delete %s?", what); err != nil {
 			return err
 		}
-		if err := commit(c, z, zone.Name, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {
+		if err := commit(c, z, zone.Name, nil, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {
 			return err
 		}
 		c.Notef("%s %s", done, what)

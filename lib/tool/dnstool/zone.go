@@ -63,7 +63,11 @@ func put(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial uint
 			}
 		}
 	}
-	err = commit(c, z, zone.Name, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
+	var alone *bind.Zone
+	if zone == z.Find(zone.Name) { // only its records have changed
+		alone = &bind.Zone{Name: zone.Name, Text: text}
+	}
+	err = commit(c, z, zone.Name, alone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
@@ -108,14 +112,18 @@ func lacking(c *cli.Context, server *local.Server) (warnings []string, err error
 }
 
 // commit writes a zone to the state, and has it served. If it cannot be served, commit restores the
-// former zone.
-func commit(c *cli.Context, z *zones.Zones, name string, write func(context.Context) error) error {
-	before, err := z.Store.Zones(c)
+// former zone. alone is the changed zone if the change concerns no other, else nil.
+func commit(c *cli.Context, z *zones.Zones, name string, alone *bind.Zone, write func(context.Context) error) error {
+	before, err := z.Store.Zone(c, name)
 	if err != nil {
 		return err
 	}
 	if err := write(c); err != nil {
 		return err
+	}
+	if b, err := desired.NameServer(z.Server, c.Now); err == nil && alone != nil && z.Cluster.DNS != nil && b.ServeZone(c, *alone) {
+		z.Poke()
+		return nil
 	}
 	others := slices.DeleteFunc(slices.Clone(z.List), func(o dns.Zone) bool { return o.Name == name })
 	refused, err := desired.ServeZones(c, z.Server, c.Now, others...)
@@ -125,8 +133,8 @@ func commit(c *cli.Context, z *zones.Zones, name string, write func(context.Cont
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
 		defer cancel()
-		if i := slices.IndexFunc(before, func(o dns.Zone) bool { return o.Name == name }); i >= 0 {
-			return errors.Join(err, z.Store.PutZone(ctx, &before[i]))
+		if before != nil {
+			return errors.Join(err, z.Store.PutZone(ctx, before))
 		}
 		return errors.Join(err, z.Store.DeleteZone(ctx, name))
 	}
