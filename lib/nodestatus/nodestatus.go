@@ -36,7 +36,10 @@ func Collect(c *cli.Context, server *local.Server) ([]Row, error) {
 		if n.Diverged() {
 			rows[i].Last = max(last, n.Status.Head)
 		}
-		if err == nil {
+		same := func(r Row) bool { return r.Status.Done == n.Status.Done && r.Last == rows[i].Last }
+		if other := slices.IndexFunc(rows[:i], same); other >= 0 {
+			rows[i].Lag = rows[other].Lag
+		} else if err == nil {
 			rows[i].Lag, err = server.Store.CountBetween(c, n.Status.Done, rows[i].Last)
 		}
 		if err == nil {
