@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -25,12 +29,12 @@ import (
 
 // size is that of a cluster with its history. The nodes are in the state only: none runs.
 type size struct {
-	nodes, sites, zones, entries int // zones have records of the administrator; each node has entries/10 attempts
+	nodes, sites, zones, entries, attempts int // zones have records of the administrator
 }
 
 // largeSize is ten times the usual size.
 func largeSize() size {
-	return size{nodes: load.Count(50), sites: load.Count(3000), zones: load.Count(1000), entries: load.Count(100_000)}
+	return size{nodes: load.Count(50), sites: load.Count(3000), zones: load.Count(1000), entries: load.Count(100_000), attempts: load.Count(50) * load.Count(10_000)}
 }
 
 // joining is the number of nodes that replay the baseline.
@@ -53,7 +57,7 @@ type cost struct {
 // less on what else the machine does than the time that passes.
 func (b *bench) large() error {
 	whole := largeSize()
-	tenth := size{nodes: whole.nodes/10 + 1, sites: whole.sites/10 + 1, zones: whole.zones/10 + 1, entries: whole.entries/10 + 1}
+	tenth := size{nodes: whole.nodes/10 + 1, sites: whole.sites/10 + 1, zones: whole.zones/10 + 1, entries: whole.entries/10 + 1, attempts: whole.attempts / 10}
 	var costs [2]map[string]cost
 	var order []operation
 	for i, n := range []size{tenth, whole} {
@@ -62,7 +66,7 @@ func (b *bench) large() error {
 			return err
 		}
 	}
-	fmt.Printf("\n%d nodes, %d sites, %d zones with changes, %d entries, %d attempts, and a tenth of that:\n\n", whole.nodes, whole.sites, whole.zones, whole.entries, whole.nodes*whole.entries/10)
+	fmt.Printf("\n%d nodes, %d sites, %d zones with changes, %d entries, %d attempts, and a tenth of that:\n\n", whole.nodes, whole.sites, whole.zones, whole.entries, whole.attempts)
 	fmt.Print("| processor time | a tenth | all | ratio | at most |\n|---|---|---|---|---|\n")
 	for _, op := range order {
 		small, large := costs[0][op.name].cpu, costs[1][op.name].cpu
@@ -75,8 +79,9 @@ func (b *bench) large() error {
 type operation struct {
 	name  string
 	most  int // of the ratio
+	runs  int // the median counts
 	stdin string
-	args  []string // nil: the daemon starts
+	args  []string // nil: the daemon starts. A # stands for the number of the run
 }
 
 // operations returns what is measured, in order. The state has the sites, and the first ones make what belongs to them.
@@ -86,19 +91,19 @@ func operations() []operation {
 		fmt.Fprintf(&more, "more%d.example alias=www.more%[1]d.example\n", i)
 	}
 	return []operation{
-		{"start of iwx-queued, all zones are new", forAll, "", nil},
-		{"iwx-site sync --all, all sites are new", forAll, "", []string{"iwx-site", "sync", "--all"}},
-		{"iwx-site sync --all", forAll, "", []string{"iwx-site", "sync", "--all"}},
-		{"iwx-site list", forAll, "", []string{"iwx-site", "list", "-H"}},
-		{"iwx-queue list --all", forAll, "", []string{"iwx-queue", "list", "--all"}},
-		{"iwx-queue history --all", forAll, "", []string{"iwx-queue", "history", "--all"}},
-		{"start of iwx-queued", forAll, "", nil},
-		{"iwx-site add --from, 100 more", forOne, more.String(), []string{"iwx-site", "add", "--from", "-"}},
-		{"iwx-site add, one more", forOne, "", []string{"iwx-site", "add", "one.example"}},
-		{"iwx-site edit", forOne, "", []string{"iwx-site", "edit", "site0.example", "--alias", "more.example"}},
-		{"iwx-dns add", forOne, "", []string{"iwx-dns", "add", "site0.example", "@", "TXT", "one more"}},
-		{"iwx-queue add", forOne, "", []string{"iwx-queue", "add", "--", "/bin/true"}},
-		{fmt.Sprintf("iwx-node status, %d nodes join", joining), forOne, "", []string{"iwx-node", "status"}},
+		{"start of iwx-queued, all zones are new", forAll, 1, "", nil},
+		{"iwx-site sync --all, all sites are new", forAll, 1, "", []string{"iwx-site", "sync", "--all"}},
+		{"iwx-site sync --all", forAll, 1, "", []string{"iwx-site", "sync", "--all"}},
+		{"iwx-site list", forAll, 1, "", []string{"iwx-site", "list", "-H"}},
+		{"iwx-queue list --all", forAll, 1, "", []string{"iwx-queue", "list", "--all"}},
+		{"iwx-queue history --all", forAll, 1, "", []string{"iwx-queue", "history", "--all"}},
+		{"start of iwx-queued", forAll, 1, "", nil},
+		{"iwx-site add --from, 100 more", forOne, 1, more.String(), []string{"iwx-site", "add", "--from", "-"}},
+		{"iwx-site add, one more", forOne, 3, "", []string{"iwx-site", "add", "one#.example"}},
+		{"iwx-site edit", forOne, 3, "", []string{"iwx-site", "edit", "site0.example", "--alias", "alias#.example"}},
+		{"iwx-dns add", forOne, 3, "", []string{"iwx-dns", "add", "site0.example", "@", "TXT", "record #"}},
+		{"iwx-queue add", forOne, 3, "", []string{"iwx-queue", "add", "--", "/bin/true", "#"}},
+		{fmt.Sprintf("iwx-node status, %d nodes join", joining), forOne, 3, "", []string{"iwx-node", "status"}},
 	}
 }
 
@@ -125,7 +130,7 @@ func (b *bench) largeCosts(name string, n size) (map[string]cost, []operation, e
 	}
 	costs, list := map[string]cost{}, operations()
 	for _, op := range list {
-		if costs[op.name], err = c.cost(&op); err != nil {
+		if costs[op.name], err = c.medianCost(op); err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", op.name, err)
 		}
 		b.report(fmt.Sprintf("%s, %d sites", op.name, n.sites), "", "%s, %s of it for the daemon, %d MiB", short(costs[op.name].cpu), short(costs[op.name].daemon), costs[op.name].memory>>20)
@@ -146,6 +151,23 @@ func (c *cluster) endManager() error {
 	return nil
 }
 
+// medianCost returns the cost of the middle one of an operation's runs.
+func (c *cluster) medianCost(op operation) (cost, error) {
+	costs, args := make([]cost, load.Count(op.runs)), op.args
+	for run := range costs {
+		op.args = nil
+		for _, arg := range args {
+			op.args = append(op.args, strings.ReplaceAll(arg, "#", strconv.Itoa(run)))
+		}
+		var err error
+		if costs[run], err = c.cost(&op); err != nil {
+			return cost{}, err
+		}
+	}
+	slices.SortFunc(costs, func(a, b cost) int { return cmp.Compare(a.cpu, b.cpu) })
+	return costs[len(costs)/2], nil
+}
+
 // cost runs a command, or starts the daemon again, and waits until the daemon is idle.
 func (c *cluster) cost(op *operation) (is cost, err error) {
 	if op.args == nil {
@@ -163,6 +185,11 @@ func (c *cluster) cost(op *operation) (is cost, err error) {
 	before := 0
 	if op.args != nil {
 		if before, err = ticks([]int{pid}); err != nil {
+			return is, err
+		}
+		// A command inherits the peak of this process's memory: reset that, proc_pid_clear_refs(5).
+		debug.FreeOSMemory()
+		if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
 			return is, err
 		}
 		cmd := c.command("manager", op.args...)
@@ -229,7 +256,7 @@ func (c *cluster) fill(n size) error {
 		}
 		var attempts []domain.Attempt
 		if i == 0 {
-			for j := range n.entries / 10 {
+			for j := range n.attempts / n.nodes {
 				attempts = append(attempts, domain.Attempt{Epoch: 1, Seq: head.Seq - uint64(j), Attempt: 1, Started: now.UnixMilli(), Ended: now.UnixMilli(), Outcome: domain.OutcomeDone})
 			}
 		} else if i < n.nodes {
