@@ -44,6 +44,9 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 			return err
 		}
 		if !missing {
+			if err := s.dropFormer(ctx, dir); err != nil {
+				return err
+			}
 			continue
 		}
 		for _, u := range units(dir) {
@@ -67,6 +70,31 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 		}
 	}
 	return nil
+}
+
+// dropFormer unmounts a directory's mounts if they show what was there before, as on a former manager that has become a
+// node. The automount makes them again.
+func (s *Server) dropFormer(ctx context.Context, dir string) error {
+	if !s.mounts(dir) {
+		return nil
+	}
+	if former, _ := s.showsFormer(ctx, dir); !former { // WhyUnmounted reports an error
+		return nil
+	}
+	_, err := Run(ctx, "umount", "--lazy", mountRoot+dir, sourceRoot+dir)
+	return err
+}
+
+// showsFormer has the automount mount a directory, with a process that can be killed, and reports whether the mount shows
+// another directory.
+func (s *Server) showsFormer(ctx context.Context, dir string) (bool, error) {
+	namespace, err := s.namespace(ctx)
+	if err != nil {
+		return false, err
+	}
+	identity, err := Run(ctx, "stat", "--format=%d:%i", namespace+"/root"+mountRoot+dir+"/.", dir+"/.")
+	both := strings.Fields(identity)
+	return err == nil && len(both) == 2 && both[0] != both[1], err
 }
 
 // mountOptions returns the options of a directory's mount, as a running server sees it in its own mount
@@ -219,20 +247,14 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 	case !s.mounts(dir):
 		return "", false, nil
 	}
-	// Have the automount mount it, with a process that can be killed, and compare the file systems.
-	namespace, err := s.namespace(ctx)
-	if err != nil {
-		return "", false, err
-	}
-	identity, failed := Run(ctx, "stat", "--format=%d:%i", namespace+"/root"+mountRoot+dir+"/.", dir+"/.")
+	former, failed := s.showsFormer(ctx, dir)
 	options, _, err := s.mountOptions(ctx, dir)
 	if err != nil || ctx.Err() != nil {
 		return "", false, errors.Join(err, ctx.Err())
 	}
 	if failed == nil && strings.Contains(options, "nosymfollow") {
-		if both := strings.Fields(identity); len(both) == 2 && both[0] != both[1] {
-			return fmt.Sprintf("%s reads the sites in %s from the file system that was mounted there before; to switch to the current one: umount --lazy %s %s",
-				s.Name, dir, mountRoot+dir, sourceRoot+dir), true, nil
+		if former {
+			return fmt.Sprintf("%s reads the sites in %s from the file system that was mounted there before", s.Name, dir), false, nil
 		}
 		return "", false, nil
 	}

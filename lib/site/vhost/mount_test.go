@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
 )
@@ -31,6 +32,7 @@ case "$1 $2 $4" in
 *" show "*) cat "$(dirname "$0")/pid" ;;
 *" enable --") mkdir remote-fs.target.wants && ln -s "../$5" remote-fs.target.wants && up "${5%.automount}.mount" ;; # with --now
 *" stop "*.automount) for unit in *.mount; do umount "$(get Where "$unit")" || exit; done ;;
+*" start "*) up "$4" ;;
 *" disable "*) rm -r remote-fs.target.wants ;;
 esac
 `
@@ -123,10 +125,19 @@ func mountSites(t *testing.T, homes string) {
 	if err := errors.Join(unix.Unmount(share, unix.MNT_DETACH), unix.Mount("test", share, "tmpfs", 0, ""), os.Mkdir(homes, 0o755)); err != nil {
 		t.Error(err)
 	}
-	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "that was mounted there before") || !stays || err != nil {
+	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "that was mounted there before") || stays || err != nil {
 		t.Errorf("another file system: %q, %t, %v", what, stays, err)
 	}
+	if err := s.MountSites(ctx, homes); err != nil {
+		t.Error(err)
+	}
+	if _, err := os.Stat(path); err == nil {
+		t.Error("Apache still reads the former files")
+	}
 	if err := unix.Unmount(share, 0); err != nil {
+		t.Error(err)
+	}
+	if _, err := Run(ctx, "systemctl", "--no-ask-password", "start", "--", nfs.UnitName(mountRoot+homes, "mount")); err != nil { // as the automount does
 		t.Error(err)
 	}
 
