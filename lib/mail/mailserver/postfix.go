@@ -236,6 +236,9 @@ func MasterCF(p Places, s *Spec) map[string]string {
 	}
 	entries := map[string]string{userService + "/unix": userService + " unix - n n - 0 spawn user=nobody argv=/bin/sh " + p.userScript()}
 	if !s.HasMailboxes {
+		// Postfix returns mail to its sender if the server at port 25 has its own name. Often all servers have the same.
+		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay -o myhostname=node.iwx.invalid"
+
 		// If this server may not connect to others, the manager can still send the message.
 		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_fallback_relay=[" + s.Manager.String() + "]:587"
 	}
