@@ -48,7 +48,7 @@ func (p *pid1) systemctl(_ context.Context, verb string, units ...string) error 
 		return os.Remove(filepath.Join(wants, units[0]))
 	case "start":
 		return p.start(units[0])
-	case "stop":
+	case "stop", "stop --no-block":
 		return p.stop(units[0])
 	}
 	return nil
@@ -78,6 +78,9 @@ func (p *pid1) start(unit string) error {
 }
 
 func (p *pid1) stop(unit string) error {
+	if info, err := os.ReadFile(p.info); len(info) == 0 {
+		return err
+	}
 	if text, err := os.ReadFile(filepath.Join(p.dir, unit)); err == nil && strings.Contains(string(text), "LazyUnmount=yes") {
 		p.lazy++
 	}
@@ -308,7 +311,7 @@ func TestServerOnAnotherDisk(t *testing.T) {
 	if err := m.Apply(t.Context(), i); err != nil {
 		t.Fatal(err)
 	}
-	stop := slices.Index(p.calls, "stop "+UnitName(at, "mount"))
+	stop := slices.Index(p.calls, "kill "+UnitName(at, "mount"))
 	start := slices.Index(p.calls, "start "+UnitName(at, "mount"))
 	if stop < 0 || start < stop || p.lazy != 1 {
 		t.Errorf("%v, detached %d times", p.calls, p.lazy)

@@ -11,11 +11,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // UnitDir is the directory of an administrator's units, systemd.unit(5).
@@ -258,6 +260,9 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {
 			return err
 		}
+		if err := g.detach(ctx); err != nil {
+			return err
+		}
 	}
 	stop := g.Systemctl(ctx, "stop", UnitName(g.Path, "mount"))
 	if err := g.readMounts(); err != nil {
@@ -267,6 +272,28 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		return errors.Join(fmt.Errorf("%s is in use, and %s stays mounted: fuser -vm %s", g.Path, source, g.Path), stop)
 	}
 	return nil
+}
+
+// detachLimit is the time in which systemd has detached a mount, and those that depend on it.
+const detachLimit = 30 * time.Second
+
+// detach stops the mount's unit, and ends umount(8) as soon as the mount is gone: it would go on to take leave of a dead
+// server until the unit's time is over, while visitors wait for the standby.
+func (g *mounting) detach(ctx context.Context) error {
+	unit := UnitName(g.Path, "mount")
+	if err := g.Systemctl(ctx, "stop --no-block", unit); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, detachLimit)
+	defer cancel()
+	err := wait.Until(limited, wait.Every(100*time.Millisecond), func() (bool, error) {
+		err := g.readMounts()
+		return len(g.here) == 0 || !isNFS(g.here[0]), err
+	})
+	if err == nil {
+		_ = g.Systemctl(ctx, "kill", unit) // it may have ended
+	}
+	return ctx.Err()
 }
 
 // made returns the note in the unit that iwx made the mount point, or "".
