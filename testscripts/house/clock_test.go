@@ -9,7 +9,7 @@ import (
 )
 
 // TestSavedTimesAreNotCompared finds code that computes with the time of a file, or with one that was saved as a number.
-// Somebody may have set the clock since: only wait.Since and wait.Between know what to do then.
+// Somebody may have set the clock since: only package wait knows what to do then.
 func TestSavedTimesAreNotCompared(t *testing.T) {
 	for _, s := range tree(t) {
 		ast.Inspect(s.file, func(n ast.Node) bool {

@@ -74,7 +74,11 @@ func (c Cron) Put(specs []site.Spec) error {
 	if changed && before != nil {
 		// cron reads the directory again if its time has changed, which it compares in seconds. It may
 		// have read it in this second already.
-		later := time.Unix(max(before.ModTime().Unix(), time.Now().Unix())+1, 0)
+		second := before.ModTime().Unix()
+		if after, err := os.Stat(c.dir()); err == nil {
+			second = max(second, after.ModTime().Unix())
+		}
+		later := time.Unix(second+1, 0)
 		errs = append(errs, os.Chtimes(c.dir(), later, later))
 	}
 	return errors.Join(errs...)

@@ -173,7 +173,7 @@ func WhyStopped(root string) string {
 			if files, _ := filepath.Glob(s.File("*")); files == nil {
 				break
 			}
-			if info, err := os.Stat(s.dropIn()); err == nil && wait.Since(info.ModTime(), time.Now()) < loadLimit {
+			if info, err := os.Stat(s.dropIn()); err == nil && wait.FileAge(info.ModTime()) < loadLimit {
 				break // it may not have started yet with its first pools
 			}
 			if tries == 10 {
@@ -336,7 +336,7 @@ func (s *Server) isLoaded() bool {
 		return s.Root != "" || !host.Booted()
 	}
 	changed, err := os.Stat(s.pools())
-	return err != nil || wait.Between(changed.ModTime(), loaded.ModTime(), time.Now()) > 0 // both can be in one tick of the clock
+	return err != nil || wait.FileOlder(changed.ModTime(), loaded.ModTime()) // both can be in one tick of the clock
 }
 
 // process returns the process id of the server, 0 if it does not run.

@@ -287,7 +287,7 @@ func (s server) load(ctx context.Context, settings string) error {
 		return nil // it does not run, or starts now
 	}
 	changed, err := os.Stat(filepath.Dir(s.included())) // the file may be gone
-	if err != nil || wait.Between(changed.ModTime(), started.ModTime(), time.Now()) > 0 {
+	if err != nil || wait.FileOlder(changed.ModTime(), started.ModTime()) {
 		return err
 	}
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {

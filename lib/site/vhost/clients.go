@@ -222,7 +222,7 @@ func (s *Server) newest() (last time.Time, err error) {
 			if err != nil {
 				return last, err
 			}
-			if name != s.File(proxied) && (last.IsZero() || wait.Between(last, info.ModTime(), time.Now()) > 0) {
+			if name != s.File(proxied) && (last.IsZero() || wait.FileOlder(last, info.ModTime())) {
 				last = info.ModTime()
 			}
 		}

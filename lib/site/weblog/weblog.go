@@ -74,7 +74,7 @@ func (l log) former() (path string) {
 	names, _ := filepath.Glob(l.path + `[.\-]*`)
 	for _, name := range names {
 		compressed := strings.Trim(name[len(l.path):], ".-0123456789") != ""
-		if info, err := os.Stat(name); err == nil && !compressed && (path == "" || wait.Between(last, info.ModTime(), time.Now()) > 0) {
+		if info, err := os.Stat(name); err == nil && !compressed && (path == "" || wait.FileOlder(last, info.ModTime())) {
 			path, last = name, info.ModTime()
 		}
 	}

@@ -149,6 +149,12 @@ func Since(saved, now time.Time) time.Duration {
 // two files say nothing about their order if the clock was set back between them; their ages do.
 func Between(a, b, now time.Time) time.Duration { return max(Since(a, now)-Since(b, now), 0) }
 
+// FileAge returns Since for the time of a file, by the clock of the kernel that has set it.
+func FileAge(changed time.Time) time.Duration { return Since(changed, time.Now()) }
+
+// FileOlder reports whether the first of two times of files is the earlier one, see Between.
+func FileOlder(a, b time.Time) bool { return Between(a, b, time.Now()) > 0 }
+
 // Monotonic returns a saved moment with the monotonic clock of now, so that the time since or until it no longer depends
 // on whether somebody sets the clock. The zero time stays what it is.
 func Monotonic(saved, now time.Time) time.Time {

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // awaitReplica waits until this server's MariaDB has all that the manager's has now. With last, the manager has stopped, and
@@ -111,7 +112,7 @@ func (d *databases) keepLaterDumps() {
 	sites = slices.DeleteFunc(sites, func(s *site.Site) bool {
 		_, seen := d.later[s.Domain]
 		dump, err := os.Stat(filepath.Join("/", d.Root, database.DumpOf(s)))
-		return seen || err != nil || !dump.ModTime().After(d.current)
+		return seen || err != nil || !wait.FileOlder(d.current, dump.ModTime())
 	})
 	if len(sites) == 0 {
 		return
