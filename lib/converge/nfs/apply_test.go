@@ -201,6 +201,9 @@ func TestUnitsOfAnotherVersion(t *testing.T) {
 func TestMountPointThatWasThereStays(t *testing.T) {
 	m, _ := mounter(t)
 	at := t.TempDir()
+	if err := os.Mkdir(filepath.Join(at, "home"), 0o755); err != nil { // it hides no file
+		t.Fatal(err)
+	}
 	i := item(t, "192.0.2.10", at)
 	if err := m.Apply(t.Context(), i); err != nil {
 		t.Fatal(err)

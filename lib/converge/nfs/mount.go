@@ -160,11 +160,23 @@ func CheckMountPoint(sys string, mounted host.Mounts, m Mount) error {
 		return nil
 	case err != nil:
 		return err
-	case len(entries) > 0:
+	case len(entries) > 0 && hasFiles(filepath.Join(sys, m.Path)):
 		err := fmt.Errorf("%s is not empty, and a mount would hide its content, such as %s", m.Path, entries[0].Name())
 		return fault.Hint(err, "move away the content of %s", m.Path)
 	}
 	return nil
+}
+
+// hasFiles reports whether there is more than directories below dir. systemd makes the directory of the sites, for Apache's
+// mount of it, whenever somebody asks for a page while the share is not there.
+func hasFiles(dir string) (found bool) {
+	_ = fs.WalkDir(os.DirFS(dir), ".", func(_ string, entry fs.DirEntry, err error) error {
+		if found = err != nil || !entry.IsDir(); found {
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
 }
 
 // Apply implements converge.Applier. It mounts also if it cannot set the source ports, which
