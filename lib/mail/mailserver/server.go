@@ -9,10 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // server is the mail server that Applier finds.
@@ -228,6 +230,10 @@ func Kick(ctx context.Context, root, address string) error {
 	}
 	_, dir, _ := strings.Cut(base, " = ")
 	if pid, err := host.ReadPID(filepath.Join(dir, "master.pid")); err != nil || pid == 0 {
+		return err
+	}
+	// Dovecot looks at the file of accounts once a second. Until then, a program that was kicked could log in again.
+	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
 	_, err = run(ctx, "doveadm", "-c", p.config(), "kick", address)
