@@ -280,7 +280,7 @@ func claimBlock(env *testscript.Env) (string, error) {
 			if err != nil {
 				continue
 			}
-			const tables = "/proc/self/net"
+			const tables = "/proc/thread-self/net" // a test may have given the first thread another network
 			if slices.ContainsFunc(append(sockets.Listeners(tables, "tcp"), sockets.Listeners(tables, "udp")...), func(other sockets.Listener) bool {
 				return strings.HasPrefix(other.At.String(), block) && other.At.String() != l.Addr().String()
 			}) {

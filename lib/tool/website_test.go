@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -121,17 +122,19 @@ func fpm(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// endServers ends the web servers below a directory that no command of the script has started. If
+// endServers ends the servers below a directory that are left: they would answer for the next script with these addresses. If
 // the script has ended a server, a tool's reload fails, and the tool starts the server again.
 func endServers(dir string) {
 	for found := true; found; time.Sleep(time.Millisecond) {
 		found = false
 		list, _ := process.List()
 		for _, p := range list {
-			if p.Name != "apache2" && p.Name != "nginx" || p.State == 'Z' {
+			if !slices.Contains([]string{"apache2", "nginx", "haproxy", "master"}, p.Name) || p.State == 'Z' {
 				continue
 			}
-			if args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID)); strings.Contains(string(args), dir+"/") {
+			args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
+			cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", p.PID)) // Postfix's master has no path in its arguments
+			if strings.Contains(string(args)+" "+cwd, dir+"/") {
 				found = true
 				_ = syscall.Kill(-p.PID, syscall.SIGKILL) // with its workers, if it leads them
 				_ = syscall.Kill(p.PID, syscall.SIGKILL)
