@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Message is what a way sends. Its fields but Text have no line breaks.
@@ -87,9 +88,9 @@ func (n *News) write(b *strings.Builder, now time.Time) {
 	since := n.Since.UTC().Format("2006-01-02 15:04 MST")
 	line := strings.Replace(n.what(), "{}", n.Server, 1)
 	if n.Say == "" {
-		line += fmt.Sprintf(", from %s on, for %s", since, cli.Age(max(n.Changed.Sub(n.Since), 0)))
+		line += fmt.Sprintf(", from %s on, for %s", since, cli.Age(wait.Ago(n.Since, n.Changed)))
 	} else {
-		line += fmt.Sprintf(", since %s (%s)", since, cli.Age(max(now.Sub(n.Since), 0)))
+		line += fmt.Sprintf(", since %s (%s)", since, cli.Age(wait.Ago(n.Since, now)))
 	}
 	fmt.Fprintln(b, oneLine(line))
 	if n.Say == flapping {

@@ -313,7 +313,7 @@ func (t *Token) State(now time.Time) string {
 		return TokenUsed
 	case !t.RevokedAt.IsZero():
 		return TokenRevoked
-	case now.After(t.ExpiresAt), wait.Since(t.CreatedAt, now) > t.ExpiresAt.Sub(t.CreatedAt): // the clock was ahead when it was made
+	case wait.Since(t.CreatedAt, now) > t.ExpiresAt.Sub(t.CreatedAt):
 		return TokenExpired
 	}
 	return TokenOpen

@@ -40,8 +40,8 @@ func TestTokenWord(t *testing.T) {
 	now := time.Unix(1000, 0)
 	later, earlier := now.Add(time.Second), now.Add(-time.Second)
 	for want, token := range map[string]cluster.Token{
-		"open":    {ExpiresAt: now},
-		"expired": {ExpiresAt: earlier},
+		"open":    {CreatedAt: earlier, ExpiresAt: now},
+		"expired": {CreatedAt: earlier.Add(-time.Hour), ExpiresAt: earlier},
 		"revoked": {ExpiresAt: earlier, RevokedAt: earlier},
 		"used":    {ExpiresAt: later, RevokedAt: earlier, UsedAt: earlier},
 	} {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/nacl/box"
 
 	"iwx/lib/site/weblog"
+	"iwx/lib/sys/wait"
 )
 
 // LogRequest orders a node to report lines of the logs of a site, or of its mail server. The node encrypts them, so that
@@ -18,7 +19,7 @@ import (
 type LogRequest struct {
 	weblog.Request
 	ID     string    `json:"id"`               // of the LogReport
-	Until  int64     `json:"until"`            // in unix milliseconds, when nobody waits any more
+	Until  int64     `json:"until"`            // when nobody waits any more, in unix milliseconds by the manager's clock
 	Follow bool      `json:"follow,omitempty"` // report only when there are lines
 	Key    *[32]byte `json:"key"`              // public, for the lines
 }
@@ -41,15 +42,25 @@ const (
 	maxSealed = 128 << 10 // bytes of all; a page has 50 KB at most
 )
 
-// ParseLogRequests reads Orders.Logs. It leaves out the requests that are over.
-func ParseLogRequests(text string, now time.Time) (list []LogRequest, err error) {
+// OrderLasts is the longest time for which a tool asks for logs or a path test at once, so that the order ends soon
+// after a tool that is killed. The manager withdraws it then: a node, whose clock may differ, does not look at its end.
+const OrderLasts = time.Minute
+
+// OpenLogRequests returns the requests in Orders.Logs that are not over, on the manager. Nobody waits for unreadable ones.
+func OpenLogRequests(text string, now time.Time) []LogRequest {
+	list, _ := ParseLogRequests(text)
+	return slices.DeleteFunc(list, func(r LogRequest) bool { return wait.Left(Instant(r.Until), OrderLasts, now) == 0 })
+}
+
+// ParseLogRequests reads Orders.Logs.
+func ParseLogRequests(text string) (list []LogRequest, err error) {
 	if text == "" {
 		return nil, nil
 	}
 	if err := json.Unmarshal([]byte(text), &list); err != nil {
 		return nil, fmt.Errorf("requests for logs: %w", err)
 	}
-	return slices.DeleteFunc(list, func(r LogRequest) bool { return r.Key == nil || now.UnixMilli() >= r.Until }), nil
+	return slices.DeleteFunc(list, func(r LogRequest) bool { return r.Key == nil }), nil
 }
 
 // FormatLogRequests returns the requests as Orders.Logs, "" for none.

@@ -153,7 +153,7 @@ func (b *Blocked) Reason(now time.Time) string {
 	if b.Hung == nil {
 		return b.Error
 	}
-	past := max(0, now.Sub(Instant(b.Hung.Since))).Round(time.Second)
+	past := wait.Ago(Instant(b.Hung.Since), now).Round(time.Second)
 	if b.Hung.TimedOut {
 		return fmt.Sprintf("over its time for %s; %s", past, b.Error)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/wait"
 )
 
 // presence is the state of a node's connection, kept in memory.
@@ -263,10 +264,10 @@ func (m *Manager) answer(ctx context.Context, v *view, id string, req *PollReque
 	if !req.Rekeys {
 		a.Orders.Rekey = ""
 	}
-	if t, err := ParsePathTest(a.Orders.PathTest); err != nil || !req.PathTests || !m.Now().Before(t.Until) {
+	if t, err := ParsePathTest(a.Orders.PathTest); err != nil || !req.PathTests || wait.Left(t.Until, OrderLasts, m.Now()) == 0 {
 		a.Orders.PathTest = ""
 	}
-	logs, _ := ParseLogRequests(a.Orders.Logs, m.Now())
+	logs := OpenLogRequests(a.Orders.Logs, m.Now())
 	if !req.Logs {
 		logs = nil
 	}

@@ -208,7 +208,8 @@ func TestPollPathTest(t *testing.T) {
 		if got := ask(true, cluster.Orders{PathTest: pathTest}); got != "" {
 			t.Errorf("the order is %q after the end", got)
 		}
-		for order, what := range map[string]string{"": "withdrawn", "from a later version": "not readable"} {
+		ahead := (&cluster.PathTest{Until: time.Now().Add(time.Hour), Nonce: "abc"}).String()
+		for order, what := range map[string]string{"": "withdrawn", "from a later version": "not readable", ahead: "by a clock that was ahead"} {
 			must(t, l.store.AskPathTest(t.Context(), map[string]string{s.id: order}))
 			l.refresh()
 			if got := ask(true, cluster.Orders{PathTest: pathTest}); got != "" {

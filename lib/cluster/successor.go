@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Successor is the manager that has replaced this one, as after a restore on another machine. The proof
@@ -97,7 +98,7 @@ func (m *Manager) Fence(ctx context.Context, id string, req *TailRequest) error 
 			if err != nil {
 				return err
 			}
-			later, reason = began.UnixMilli() > theirs.At, theirs.Reason
+			later, reason = wait.SurelyLater(began, Instant(theirs.At), m.Now()), theirs.Reason
 		}
 	}
 	if later {

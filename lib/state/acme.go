@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // ACMEAccount returns the account with the authority of that directory: its key in PKCS #8,
@@ -47,7 +49,7 @@ const ACMELongest = 7 * 24 * time.Hour
 
 // Waits reports whether it is not yet time to ask the authority again for a site with these aliases.
 func (c *ACMECertificate) Waits(aliases []string, now time.Time) bool {
-	return slices.Equal(c.Aliases, aliases) && now.Before(c.Next) && !c.Next.After(now.Add(ACMELongest))
+	return slices.Equal(c.Aliases, aliases) && wait.Left(c.Next, ACMELongest, now) > 0
 }
 
 // acmeNext is SQL for ACMECertificate.Next.

@@ -3,6 +3,8 @@ package state
 import (
 	"context"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // Backup is the daily backup that the manager made last.
@@ -25,9 +27,16 @@ func (s *Store) SetBackup(ctx context.Context, b Backup) error {
 // BackupLacks reports whether there are nodes, and the last backup has none of them: a manager
 // that is restored from it has nobody to ask for what it lacks. It also does if the standby cannot
 // open that backup.
-func (s *Store) BackupLacks(ctx context.Context) (bool, error) {
-	return getOne[bool](ctx, s, `SELECT count(*) > 0 AND min(joined_at) > (SELECT coalesce(max(at), 0) FROM backup)
-		OR EXISTS (SELECT 1 FROM standby WHERE recipient <> '' AND recipient <> (SELECT coalesce(max(standby), '') FROM backup)) FROM node WHERE membership = 'member'`)
+func (s *Store) BackupLacks(ctx context.Context, now time.Time) (lacks bool, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		var joined, made int64
+		err := t.row(`SELECT coalesce(min(joined_at), 0), (SELECT coalesce(max(at), 0) FROM backup),
+			EXISTS (SELECT 1 FROM standby WHERE recipient <> '' AND recipient <> (SELECT coalesce(max(standby), '') FROM backup))
+			FROM node WHERE membership = 'member'`, nil, []any{&joined, &made, &lacks})
+		lacks = joined != 0 && (lacks || made == 0 || wait.NewestFirst(time.UnixMilli(joined), time.UnixMilli(made), now) < 0)
+		return err
+	})
+	return lacks, err
 }
 
 // LastBackup returns the backup that was noted last, nil if there is none. The

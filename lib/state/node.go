@@ -268,7 +268,7 @@ func (s *Store) AskLogs(ctx context.Context, run string, requests map[string]clu
 			if !has && requests != nil {
 				continue
 			}
-			list, _ := cluster.ParseLogRequests(text, now) // nobody waits for an unreadable request
+			list := cluster.OpenLogRequests(text, now)
 			list = slices.DeleteFunc(list, func(r cluster.LogRequest) bool { return strings.HasPrefix(r.ID, run) })
 			if has && len(list) >= cluster.MaxLogs {
 				return fault.New(fault.Busy, "%d others read logs at the moment", len(list))

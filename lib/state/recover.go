@@ -2,7 +2,6 @@ package state
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -193,27 +192,15 @@ func (r *recovery) check() error {
 	return nil
 }
 
-// readEnded reads which tokens are revoked, and which nodes were deleted, or have left, since
-// the restore: the lost changes still have them as open and as members.
+// readEnded reads which tokens are revoked, and which nodes were deleted or have left. If that was since
+// the restore, the lost changes still have them as open and as members.
 func (r *recovery) readEnded() error {
 	var err error
 	if r.revoked, err = pairs[int64](r.tx, `SELECT id, revoked_at FROM token WHERE revoked_at > 0`); err != nil {
 		return err
 	}
-	var body []byte
-	err = r.row(`SELECT body FROM log WHERE seq = ?`, []any{r.first}, []any{&body})
-	if errors.Is(err, sql.ErrNoRows) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	restore, err := queue.DecodeEpoch(body)
-	if err != nil {
-		return err
-	}
 	r.ended, err = all(r.tx, func(e *ended) []any { return []any{&e.node, &e.how, &e.by, &e.at} },
-		`SELECT id, membership, ended_by, ended_at FROM node WHERE membership <> 'member' AND ended_at >= ?`, restore.At)
+		`SELECT id, membership, ended_by, ended_at FROM node WHERE membership <> 'member'`)
 	return err
 }
 

@@ -165,7 +165,7 @@ func TestRecoverKeepsDeleted(t *testing.T) {
 	tail, err := h.s.Records(ctx, head.Seq, 100, 1<<30)
 	must(err)
 
-	_, err = restored.RaiseEpoch(ctx, 0, "restored", h.tick().UnixMilli())
+	_, err = restored.RaiseEpoch(ctx, 0, "restored", h.tick().Add(time.Hour).UnixMilli()) // the new server's clock is corrected later
 	must(err)
 	must(restored.RevokeToken(ctx, "again", h.tick())) // as iwx-node delete does
 	must(restored.EndMembership(ctx, "goes", cluster.Deleted, "ann", h.tick()))
@@ -443,12 +443,14 @@ func TestBackupLacks(t *testing.T) {
 		{`UPDATE node SET joined_at = 1000`, true},
 		{`INSERT INTO backup (id, name, size, sha256, at) VALUES (1, '', 0, '', 999)`, true},
 		{`UPDATE backup SET at = 1001`, false},
+		{`UPDATE node SET joined_at = 9e9`, false}, // by a clock that was ahead: no backup would ever be later
+		{`DELETE FROM backup`, true},
 		{`UPDATE node SET membership = 'left'`, false},
 	} {
 		if err := s.set(t.Context(), tt.change); err != nil {
 			t.Fatal(err)
 		}
-		if lacks, err := s.BackupLacks(t.Context()); err != nil || lacks != tt.lacks {
+		if lacks, err := s.BackupLacks(t.Context(), time.UnixMilli(2000)); err != nil || lacks != tt.lacks {
 			t.Errorf("%d, %s: %v, %v", i, tt.change, lacks, err)
 		}
 	}

@@ -7,12 +7,13 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/queue"
+	"iwx/lib/sys/wait"
 )
 
 // forgetAtOnce limits the texts that one call of Forget erases.
 const forgetAtOnce = 10000
 
-// Forget erases the texts of entries that were queued before the given time and
+// Forget erases the texts of entries that are older than keep and
 // that everyone is done with: every member on the manager, this server on a
 // node. It returns how many.
 //
@@ -20,14 +21,14 @@ const forgetAtOnce = 10000
 // were away for long, can verify the chain of hashes from the first one on. The baseline is
 // kept whole: nodes that join later replay it. Changes of the state are erased once a whole state
 // is recorded after them.
-func (s *Store) Forget(ctx context.Context, before time.Time) (n int64, err error) {
+func (s *Store) Forget(ctx context.Context, keep time.Duration, now time.Time) (n int64, err error) {
 	// Mostly there are none, and others need not wait while the log is read.
-	old, err := get(ctx, s, func(t *tx) ([]uint64, error) { return t.forgettable(before) })
+	old, err := get(ctx, s, func(t *tx) ([]uint64, error) { return t.forgettable(keep, now) })
 	if err != nil || len(old) == 0 {
 		return 0, err
 	}
 	err = s.update(ctx, func(t *tx) error {
-		old, err := t.forgettable(before)
+		old, err := t.forgettable(keep, now)
 		for _, seq := range old {
 			if err == nil {
 				err = t.erase(seq)
@@ -40,7 +41,7 @@ func (s *Store) Forget(ctx context.Context, before time.Time) (n int64, err erro
 }
 
 // forgettable returns the first entries whose texts Forget erases.
-func (t *tx) forgettable(before time.Time) (old []uint64, err error) {
+func (t *tx) forgettable(keep time.Duration, now time.Time) (old []uint64, err error) {
 	id, err := t.identity()
 	if err != nil {
 		return nil, err
@@ -60,10 +61,16 @@ func (t *tx) forgettable(before time.Time) (old []uint64, err error) {
 			return nil // what a newer iwx wrote stays
 		}
 		c, err := queue.DecodeCommand(body)
-		if err != nil || !c.QueuedAt.Before(before) || len(old) == forgetAtOnce {
+		if err != nil || len(old) == forgetAtOnce {
 			return errStop
 		}
-		old = append(old, seq)
+		switch age := wait.Since(c.QueuedAt, now); {
+		case age == wait.Long: // one of the two clocks is wrong; the entry stays, and holds up no later one
+		case age > keep:
+			old = append(old, seq)
+		default:
+			return errStop
+		}
 		return nil
 	})
 	return old, err

@@ -31,7 +31,7 @@ func TestForget(t *testing.T) {
 		must(t, s.SaveReport(t.Context(), node, now, cluster.Status{State: "current", Done: done}, nil))
 	}
 	for _, want := range []int64{2, 0} {
-		if n, err := s.Forget(t.Context(), now.Add(-30*day)); err != nil || n != want {
+		if n, err := s.Forget(t.Context(), 30*day, now); err != nil || n != want {
 			t.Errorf("%d erased, %v; want %d", n, err, want)
 		}
 	}
@@ -51,7 +51,17 @@ func TestForget(t *testing.T) {
 
 	// web2 has done the others too, but they are not old enough.
 	must(t, s.SaveReport(t.Context(), "web2", now, cluster.Status{State: "current", Done: 5}, nil))
-	if n, err := s.Forget(t.Context(), now.Add(-30*day)); err != nil || n != 1 {
+	if n, err := s.Forget(t.Context(), 30*day, now); err != nil || n != 1 {
 		t.Errorf("%d erased, %v", n, err)
+	}
+
+	// An entry by a clock that was a year ahead stays, and keeps no later one.
+	_, err = s.Append(t.Context(), draft(queue.Members(), -365*day), draft(queue.Members(), 0))
+	must(t, err)
+	for _, node := range []string{"web1", "web2"} {
+		must(t, s.SaveReport(t.Context(), node, now, cluster.Status{State: "current", Done: 7}, nil))
+	}
+	if n, err := s.Forget(t.Context(), 30*day, now.Add(40*day)); err != nil || n != 2 {
+		t.Errorf("%d erased, %v; want entries 5 and 7", n, err)
 	}
 }

@@ -92,8 +92,9 @@ func process() map[string][]string {
 // mayUse returns the exceptions to process, as "file name".
 func mayUse() []string {
 	return []string{
-		"lib/cli/cli.go time.Now",       // cli.Main passes it on
-		"lib/sys/wait/wait.go time.Now", // a clock that only measures
+		"lib/cli/cli.go time.Now",        // cli.Main passes it on
+		"lib/sys/wait/wait.go time.Now",  // a clock that only measures
+		"lib/sys/wait/clock.go time.Now", // that of files
 		"lib/sys/testenv/clock.go time.Now",
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // Shelf is the directory where a server keeps the daily backups of a cluster: on
@@ -73,15 +75,7 @@ func (s Shelf) List(now time.Time) ([]Kept, error) {
 		}
 		list = append(list, Kept{Name: e.Name(), At: at, Size: info.Size()})
 	}
-	slices.SortStableFunc(list, func(a, b Kept) int {
-		if wrong := a.At.After(now); wrong != b.At.After(now) {
-			if wrong {
-				return 1
-			}
-			return -1
-		}
-		return b.At.Compare(a.At)
-	})
+	slices.SortStableFunc(list, func(a, b Kept) int { return wait.NewestFirst(a.At, b.At, now) })
 	return list, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -72,7 +73,7 @@ func TestRestore(t *testing.T) {
 	if err != nil || saved.Unread != "" || saved.Files < 1003 {
 		t.Fatalf("saved %+v, %v", saved, err)
 	}
-	snapshots, err := r.Snapshots(t.Context())
+	snapshots, err := r.Snapshots(t.Context(), time.Now())
 	if err != nil || len(snapshots) != 1 {
 		t.Fatalf("%d snapshots, %v", len(snapshots), err)
 	}
@@ -128,10 +129,10 @@ func TestErrors(t *testing.T) {
 		t.Error(err)
 	}
 	write(t, filepath.Join(server.PKI, "ca.key"), "another")
-	_, err = r.Snapshots(t.Context())
+	_, err = r.Snapshots(t.Context(), time.Now())
 	fails(err, "has another password than this cluster's", "it is of another cluster")
 	t.Setenv("PATH", t.TempDir())
-	_, err = r.Snapshots(t.Context())
+	_, err = r.Snapshots(t.Context(), time.Now())
 	fails(err, "restic(1), which stores the files, is not installed here", "apt-get install restic")
 }
 

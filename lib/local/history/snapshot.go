@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Saved describes a new snapshot.
@@ -76,11 +77,11 @@ type Snapshot struct {
 const askLimit = 2 * time.Minute
 
 // Snapshots returns all snapshots, the newest first.
-func (r *Repository) Snapshots(ctx context.Context) (list []Snapshot, err error) {
+func (r *Repository) Snapshots(ctx context.Context, now time.Time) (list []Snapshot, err error) {
 	ctx, cancel := fault.Within(ctx, askLimit, "repository "+r.Location)
 	defer cancel()
 	_, err = r.run(ctx, "", func(out io.Reader) error { return json.NewDecoder(out).Decode(&list) }, "snapshots", "--json", "--host", r.cluster)
-	slices.SortFunc(list, func(a, b Snapshot) int { return b.Time.Compare(a.Time) })
+	slices.SortFunc(list, func(a, b Snapshot) int { return wait.NewestFirst(a.Time, b.Time, now) })
 	return list, err
 }
 
@@ -91,7 +92,7 @@ type Copy struct {
 	Size  int64 // bytes
 }
 
-// Copies returns what the snapshots have of a path, and leaves out those that do not have it.
+// Copies returns what the snapshots have of a path, in their order, and leaves out those that do not have it.
 func (r *Repository) Copies(ctx context.Context, path string, in ...Snapshot) (list []Copy, err error) {
 	args := []string{"find", "--json"}
 	for _, s := range in {
@@ -119,7 +120,7 @@ func (r *Repository) Copies(ctx context.Context, path string, in ...Snapshot) (l
 		return nil
 	}
 	_, err = r.run(ctx, "", read, append(args, "--", pattern(path))...)
-	slices.SortFunc(list, func(a, b Copy) int { return b.Time.Compare(a.Time) })
+	slices.SortFunc(list, func(a, b Copy) int { return slices.Index(in, a.Snapshot) - slices.Index(in, b.Snapshot) })
 	return list, err
 }
 

@@ -163,14 +163,13 @@ func (r *Reader) round() (lines []Line, err error) {
 			request.Lines, request.After = 0, s.after
 		}
 
-		// A request ends soon if this process is killed, so that it has to be repeated.
-		const lasts = time.Minute
+		// Repeat a request before the manager withdraws it.
 		now := r.c.Now()
-		if s.id == "" || s.failed || s.complete && !r.follow || s.asked != "" && now.Before(s.until.Add(-lasts/2)) {
+		if s.id == "" || s.failed || s.complete && !r.follow || s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
 			continue
 		}
 		r.requests++
-		s.asked, s.until = fmt.Sprint(r.run, ".", r.requests), now.Add(lasts)
+		s.asked, s.until = fmt.Sprint(r.run, ".", r.requests), now.Add(cluster.OrderLasts)
 		requests[s.id] = cluster.LogRequest{Request: request, ID: s.asked, Until: s.until.UnixMilli(), Follow: s.complete, Key: r.public}
 	}
 	if len(requests) == 0 {

@@ -23,6 +23,7 @@ import (
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // Traffic is the number of requests for a site on one day, and the bytes of the answers without their
@@ -87,18 +88,15 @@ func Count(ctx context.Context, root, path string, now time.Time) (*Counts, erro
 		c.Logs, c.Days = map[string]int64{}, map[string]map[string]*tally{}
 	}
 	c.Run++
-	began := now.UnixMilli()
-	since := min(c.Since[0], c.Since[1])
-	if began < c.Since[1] {
-		since = 0 // somebody has set the clock
-	}
+	// Files of a greater age are counted already.
+	counted := max(wait.Since(time.UnixMilli(c.Since[0]), now), wait.Since(time.UnixMilli(c.Since[1]), now))
 	r := bufio.NewReaderSize(nil, 1<<20) // longer than any line
 	var failed error
 	for _, web := range host.FamilyOf(root).Web {
 		names, _ := filepath.Glob(filepath.Join("/", root, filepath.Dir(web.ErrorLog), Name+"*"))
 		for _, name := range names {
 			info, err := os.Stat(name)
-			if err == nil && info.ModTime().UnixMilli() >= since {
+			if err == nil && wait.Ago(info.ModTime(), now) <= counted {
 				err = c.file(ctx, r, name, first)
 			}
 			if err != nil && !errors.Is(err, fs.ErrNotExist) { // renamed: the next run finds it
@@ -107,7 +105,7 @@ func Count(ctx context.Context, root, path string, now time.Time) (*Counts, erro
 		}
 	}
 	if ctx.Err() == nil && failed == nil {
-		c.Since = [2]int64{c.Since[1], began}
+		c.Since = [2]int64{c.Since[1], now.UnixMilli()}
 	}
 	c.forgetOld()
 	if err := c.save(path); err != nil {

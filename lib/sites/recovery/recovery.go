@@ -62,7 +62,7 @@ func (r *Recovery) open(until time.Time) (err error) {
 		return err
 	}
 	defer r.c.Slow("read " + r.repository.Location)()
-	if r.snapshots, err = r.repository.Snapshots(r.c); err != nil {
+	if r.snapshots, err = r.repository.Snapshots(r.c, r.c.Now()); err != nil {
 		return err
 	}
 	if len(r.snapshots) == 0 {

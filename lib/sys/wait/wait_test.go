@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -272,4 +273,27 @@ func TestMonotonic(t *testing.T) {
 			t.Errorf("due in %v", left)
 		}
 	})
+}
+
+func TestLeft(t *testing.T) {
+	now := time.Now().Round(0)
+	for after, want := range map[time.Duration]time.Duration{-time.Hour: 0, 0: 0, time.Second: time.Second, time.Hour: time.Hour, 2 * time.Hour: 0} {
+		if got := Left(now.Add(after), time.Hour, now); got != want {
+			t.Errorf("an end in %v: %v left", after, got)
+		}
+	}
+}
+
+func TestOrderOfMoments(t *testing.T) {
+	now := time.Now().Round(0)
+	want := []time.Duration{time.Second, 0, -time.Minute, -time.Hour, 3 * time.Hour, 2 * time.Hour}
+	got := slices.Sorted(slices.Values(want))
+	slices.SortFunc(got, func(a, b time.Duration) int { return NewestFirst(now.Add(a), now.Add(b), now) })
+	if !slices.Equal(got, want) {
+		t.Errorf("the order is %v", got)
+	}
+	old, ahead := now.Add(-time.Hour), now.Add(time.Hour)
+	if !SurelyLater(now, old, now) || SurelyLater(old, now, now) || SurelyLater(ahead, now, now) || SurelyLater(now, ahead, now) {
+		t.Error("only now is surely later than an hour ago")
+	}
 }

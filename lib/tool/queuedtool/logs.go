@@ -39,7 +39,7 @@ func (l *logs) run(ctx context.Context) error {
 		pause := time.Hour
 		err := panics.Try(l.log, "read logs of sites", func() error {
 			order, _ := l.order.Load().(string)
-			requests, err := cluster.ParseLogRequests(order, l.c.Now())
+			requests, err := cluster.ParseLogRequests(order)
 			if err != nil {
 				return err
 			}

@@ -340,7 +340,7 @@ func (m *manager) firstBackup(ctx context.Context) error {
 	for !m.HasRoot() && host.Booted() && wait.Sleep(ctx, pause) == nil {
 		pause = firstBackupCheck
 		err := m.try(ctx, "cannot make a backup for the first nodes or the standby", func(ctx context.Context) error {
-			lacks, err := m.Store.BackupLacks(ctx)
+			lacks, err := m.Store.BackupLacks(ctx, m.c.Now())
 			if err != nil || !lacks || m.config.Load().Backup.Keep == 0 {
 				return err
 			}

@@ -273,11 +273,12 @@ func (d *base) command(ctx context.Context, path string, args ...string) *exec.C
 // pruneEvery is the interval in which old history is removed.
 const pruneEvery = time.Hour
 
-// prune removes history beyond the age and number in the settings.
+// prune removes history beyond the age and number in the settings. A clock that is set ahead removes nothing.
 func (d *base) prune(ctx context.Context) error {
+	var clock wait.Steady
 	for {
-		q := d.config.Load().Queue
-		before := d.c.Now().AddDate(0, 0, -q.HistoryDays)
+		q, now := d.config.Load().Queue, clock.At(d.c.Now())
+		before := now.AddDate(0, 0, -q.HistoryDays)
 		d.try(ctx, "cannot remove old history", func(ctx context.Context) error {
 			n, err := d.Store.Prune(ctx, before, q.HistoryMax)
 			if err == nil && n > 0 {
@@ -286,13 +287,13 @@ func (d *base) prune(ctx context.Context) error {
 			return err
 		})
 		d.try(ctx, "cannot remove the texts of old entries", func(ctx context.Context) error {
-			n, err := d.Store.Forget(ctx, before)
+			n, err := d.Store.Forget(ctx, now.Sub(before), now)
 			if err == nil && n > 0 {
 				d.log.Info("removed the texts of old entries", "entries", n)
 			}
 			return err
 		})
-		d.try(ctx, "cannot sum up old requests for sites", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, d.c.Now()) })
+		d.try(ctx, "cannot sum up old requests for sites", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, now) })
 		if wait.Sleep(ctx, pruneEvery) != nil {
 			return nil
 		}

@@ -30,7 +30,7 @@ func (v *backupsVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	defer c.Slow("read " + repository.Location)()
-	snapshots, err := repository.Snapshots(c)
+	snapshots, err := repository.Snapshots(c, c.Now())
 	if err != nil {
 		return err
 	}
