@@ -25,7 +25,6 @@ func bare() map[string]string {
 		"lib/sites/renewal/renewal.go: Renew":             tool,
 
 		"lib/queue/attempt/child.go: Child.Start":  "started.follow catches",
-		"lib/sys/daemon/daemon.go: Run":            nothing, // the second one; the goroutine of the members catches panics
 		"lib/sys/daemon/log.go: patientWriter.try": nothing,
 		"lib/sys/daemon/wake.go: Listen":           nothing,
 		"lib/state/writerqueue.go: lock":           nothing,

@@ -16,12 +16,16 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // Member is a part of a daemon that runs beside the others.
@@ -41,34 +45,49 @@ type Member struct {
 // starts from scratch. No failure has the exit code of wrong usage or configuration: the
 // daemon had started with its configuration, and needs a restart.
 func Run(ctx context.Context, log *slog.Logger, members ...Member) error {
+	return RunWithin(ctx, log, wait.Long, members...)
+}
+
+// RunWithin is Run for a daemon that can be killed at any moment, and whose members may hang in the kernel. Once ctx has
+// ended, it waits for them for grace at most.
+func RunWithin(ctx context.Context, log *slog.Logger, grace time.Duration, members ...Member) error {
+	stopped := ctx.Done()
 	ctx, cancel := context.WithCancel(ctx)
+	notifyStop := sync.OnceFunc(func() { notify("STOPPING=1") })
+	defer notifyStop()
 	defer cancel()
-	var (
-		all  sync.WaitGroup
-		mu   sync.Mutex
-		errs []error
-	)
-	for _, m := range members {
-		all.Go(func() {
-			err := panics.Try(log, "member "+m.Name+" of the daemon", func() error { return m.Run(ctx) })
-			if err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			errs = append(errs, restartable(fmt.Errorf("%s: %w", m.Name, err)))
-			cancel()
-		})
+	type end struct {
+		name string
+		err  error
 	}
-	notified := make(chan struct{})
-	go func() {
-		defer close(notified)
-		<-ctx.Done()
-		notify("STOPPING=1")
-	}()
-	all.Wait()
-	cancel()
-	<-notified
+	ends := make(chan end, len(members))
+	var running []string
+	for _, m := range members {
+		running = append(running, m.Name)
+		go func() {
+			ends <- end{m.Name, panics.Try(log, "member "+m.Name+" of the daemon", func() error { return m.Run(ctx) })}
+		}()
+	}
+	var errs []error
+	var late <-chan time.Time
+	for len(running) > 0 {
+		select {
+		case e := <-ends:
+			i := slices.Index(running, e.name)
+			running = slices.Delete(running, i, i+1)
+			if e.err != nil && (ctx.Err() == nil || !errors.Is(e.err, ctx.Err())) {
+				errs = append(errs, restartable(fmt.Errorf("%s: %w", e.name, e.err)))
+				cancel()
+				notifyStop()
+			}
+		case <-stopped:
+			notifyStop()
+			stopped, late = nil, time.After(grace)
+		case <-late:
+			log.Warn("the daemon ends without parts that hang, as on storage that does not answer", "parts", strings.Join(running, ", "))
+			running = nil
+		}
+	}
 	return errors.Join(errs...)
 }
 

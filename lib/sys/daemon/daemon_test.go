@@ -432,3 +432,21 @@ func TestHungLog(t *testing.T) {
 		}
 	})
 }
+
+// TestRunWithin: a member that hangs keeps the daemon from ending only for a while, and is named.
+func TestRunWithin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		share := make(chan struct{})
+		defer close(share)
+		var said strings.Builder
+		began := time.Now()
+		err := RunWithin(ctx, slog.New(slog.NewTextHandler(&said, nil)), time.Second,
+			Member{Name: "sites", Run: func(context.Context) error { <-share; return nil }},
+			Member{Name: "fetch", Run: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }})
+		if took := time.Since(began); err != nil || took != time.Hour+time.Second || !strings.HasSuffix(said.String(), " parts=sites\n") {
+			t.Errorf("ended after %v with %v, and said %q", took, err, &said)
+		}
+	})
+}

@@ -246,8 +246,15 @@ func (d *base) run(members ...daemon.Member) error {
 		}}
 		members = append(members, daemon.Member{Name: "addresses", Run: vips.Run})
 	}
-	return daemon.Run(d.c, d.log, members...)
+	if d.IsManager() {
+		return daemon.Run(d.c, d.log, members...)
+	}
+	return daemon.RunWithin(d.c, d.log, nodeGrace, members...)
 }
+
+// nodeGrace is the time that the members of a node's daemon have to end. One that reads the share of a lost manager never
+// does, and visitors wait for the standby's daemon to end.
+const nodeGrace = 3 * time.Second
 
 // try logs an error or a panic; the next time may succeed.
 func (d *base) try(ctx context.Context, what string, do func(context.Context) error) error {
