@@ -11,6 +11,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/host"
 )
 
 // pid1 is a systemd that mounts by writing a line into a mountinfo file.
@@ -403,5 +404,18 @@ func TestExportOfNothing(t *testing.T) {
 	_, err := e.Check(t.Context(), i)
 	if err2 := e.Apply(t.Context(), i); err == nil || err2 == nil || !strings.HasSuffix(err.Error(), "does not exist") || p.calls != nil {
 		t.Errorf("%v, %v, %v", err, err2, p.calls)
+	}
+}
+
+// TestViews: Apache's view of a dead share is detached with it, but no mount that would not come back by itself.
+func TestViews(t *testing.T) {
+	all := host.ParseMounts(`32 27 0:26 / /run/iwx-sites/srv/iwx/home rw - autofs systemd-1 rw
+50 32 0:35 / /run/iwx-sites/srv/iwx/home rw - nfs4 10.0.0.1:/srv/iwx/home rw
+51 20 0:35 / /mnt/by-hand rw - nfs4 10.0.0.1:/srv/iwx/home rw
+52 20 0:27 / /srv/iwx-2 rw - autofs systemd-1 rw
+53 52 0:36 / /srv/iwx-2 rw - nfs4 10.0.0.1:/srv/iwx-2 rw
+`)
+	if got := views(all, "10.0.0.1:/srv/iwx"); !slices.Equal(got, []string{"/run/iwx-sites/srv/iwx/home"}) {
+		t.Errorf("the views are %q", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -272,7 +273,7 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {
 			return err
 		}
-		if err := g.detach(ctx); err != nil {
+		if err := g.detach(ctx, source); err != nil {
 			return err
 		}
 	}
@@ -291,7 +292,7 @@ const detachLimit = 30 * time.Second
 
 // detach stops the mount's unit, and ends umount(8) as soon as the mount is gone: it would go on to take leave of a dead
 // server until the unit's time is over, while visitors wait for the standby.
-func (g *mounting) detach(ctx context.Context) error {
+func (g *mounting) detach(ctx context.Context, source string) error {
 	unit := UnitName(g.Path, "mount")
 	if err := g.Systemctl(ctx, "stop --no-block", unit); err != nil {
 		return err
@@ -305,7 +306,37 @@ func (g *mounting) detach(ctx context.Context) error {
 	if err == nil {
 		_ = g.Systemctl(ctx, "kill", unit) // it may have ended
 	}
+	g.detachViews(limited, source)
 	return ctx.Err()
+}
+
+// detachViews detaches the views of a share, and ends umount(8) likewise.
+func (g *mounting) detachViews(ctx context.Context, source string) {
+	left := func() []string {
+		info, _ := os.ReadFile(g.Mountinfo)
+		return views(host.ParseMounts(string(info)), source)
+	}
+	for _, path := range left() {
+		umount := exec.Command("umount", "--lazy", "--no-canonicalize", "--internal-only", path)
+		if umount.Start() != nil {
+			continue // iwx-site check reports the view
+		}
+		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return !slices.Contains(left(), path), nil })
+		_ = umount.Process.Kill()
+		_ = umount.Wait()
+	}
+}
+
+// views returns the automounts that show a part of a share, such as those for Apache. systemd does not unmount one in which a
+// request hangs, and it would go on showing the dead share. The next request mounts it again.
+func views(all host.Mounts, source string) (paths []string) {
+	for _, m := range all {
+		automounted := slices.ContainsFunc(all.At(m.Path), func(below host.Mount) bool { return below.Type == "autofs" })
+		if isNFS(m) && strings.HasPrefix(m.Source, source+"/") && automounted {
+			paths = append(paths, m.Path)
+		}
+	}
+	return paths
 }
 
 // made returns the note in the unit that iwx made the mount point, or "".
