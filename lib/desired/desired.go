@@ -50,7 +50,7 @@ import (
 )
 
 // Converger returns the converger of this server. turn may be nil, see ReloadLimiter.
-func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Turn) *converge.Converger {
+func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn AskTurn) *converge.Converger {
 	health := &endpoint.Applier{Files: endpoint.Files(s.Health)}
 	list := map[string]converge.Applier{endpoint.Kind: health, standby.Kind: standbyApplier{standby.Applier{Key: standby.Key(s.StandbyKey)}, s}}
 	if !s.HasRoot() { // else an administrator starts the health endpoint by hand

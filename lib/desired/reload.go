@@ -31,13 +31,13 @@ type ReloadLimiter struct {
 	Server *local.Server // with the settings in force
 	Now    func() time.Time
 
-	Turn Turn
+	Turn AskTurn
 }
 
-// Turn asks for this server's turn to reload, or reports the result: one server of the cluster
+// AskTurn asks for this server's turn to reload, or reports the result: one server of the cluster
 // reloads at a time. If it is nil, the server does not wait for others, as in a tool without a
 // daemon.
-type Turn func(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait
+type AskTurn func(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait
 
 // Change requests a reload of a program, makes the change, and returns the number of the
 // request. Nothing reloads meanwhile. An urgent request does not wait for the interval.

@@ -86,7 +86,7 @@ func (t *turns) unreported() *cluster.ReloadRequest {
 // noTurns is the answer of a manager of an earlier version, which does not know cluster.PathReload.
 const noTurns = cluster.RefusedMalformed
 
-// turn implements desired.Turn.
+// turn implements desired.AskTurn.
 func (d *base) turn(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait {
 	t := &d.turns
 	t.mu.Lock()
