@@ -56,16 +56,16 @@ func Yield(conn io.ReadWriter, stop func() (backup string, err error), end func(
 	return nil
 }
 
-// Turn is the standby's side, after the manager has stopped.
-type Turn struct {
+// Handover is the standby's side, after the manager has stopped.
+type Handover struct {
 	conn io.ReadWriteCloser
 	in   *bufio.Reader
 }
 
 // Ask waits until the manager has stopped, and writes its last backup.
-func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Turn, error) {
-	t := &Turn{conn, bufio.NewReader(conn)}
-	line, err := t.in.ReadBytes('\n')
+func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Handover, error) {
+	h := &Handover{conn, bufio.NewReader(conn)}
+	line, err := h.in.ReadBytes('\n')
 	var is offer
 	if err == nil {
 		err = json.Unmarshal(line, &is)
@@ -74,22 +74,22 @@ func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Turn, error) {
 		return nil, fault.Hint(fault.New(fault.Failed, "the manager goes on, since it cannot stop: %s", is.Error), "%s", is.Hint)
 	}
 	if err == nil {
-		_, err = io.CopyN(backup, t.in, is.Size)
+		_, err = io.CopyN(backup, h.in, is.Size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the manager has broken off the switch, and goes on: %w", err)
 	}
-	return t, nil
+	return h, nil
 }
 
 // Take makes the manager end for good. After an error, only the manager knows whether it has.
-func (t *Turn) Take() error {
-	_, err := io.WriteString(t.conn, "take\n")
+func (h *Handover) Take() error {
+	_, err := io.WriteString(h.conn, "take\n")
 	if err == nil {
-		_, err = t.in.ReadString('\n')
+		_, err = h.in.ReadString('\n')
 	}
 	return err
 }
 
 // Close ends the connection. Before Take, the manager then goes on.
-func (t *Turn) Close() error { return t.conn.Close() }
+func (h *Handover) Close() error { return h.conn.Close() }

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -72,6 +73,33 @@ func (f files) Stop(id ID, reason string) error {
 	order := record.Stop{Reason: reason}
 	_, err = file.WriteAt(order.Encode(), record.StopOffset)
 	return err
+}
+
+// StopProgram stops the attempts under dir that run a program, for a process that is not their runner, and waits until
+// they have ended.
+func StopProgram(ctx context.Context, dir, program, reason string) error {
+	f := files(dir)
+	ids, err := f.List()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, id := range ids {
+		text, _ := os.ReadFile(f.specPath(id)) // an attempt without a whole spec has not begun
+		if spec, err := record.DecodeSpec(text[min(record.PageSize, len(text)):]); err != nil || filepath.Base(spec.Argv[0]) != program {
+			continue
+		}
+		if err := f.Stop(id, reason); err != nil {
+			return err
+		}
+		err := awaitEnd(ctx, func() (bool, error) {
+			runs, err := f.locked(id)
+			return !runs, err
+		})
+		if err != nil {
+			return fmt.Errorf("entry %d, %s: %w", id.Seq, program, err)
+		}
+	}
+	return nil
 }
 
 // List implements Runner.

@@ -232,3 +232,26 @@ func TestOutputString(t *testing.T) {
 		}
 	}
 }
+
+// TestStopProgram: another process than the runner stops the attempts of one program, and returns when they have ended.
+func TestStopProgram(t *testing.T) {
+	dir := t.TempDir()
+	c := newChild(t, dir)
+	file := filepath.Join(t.TempDir(), "pids")
+	running, err := c.Start(t.Context(), testID, sh("echo $$ >"+file+"; while :; do sleep 0.05; done"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	testenv.Until(t, "it runs", func() bool { b, _ := os.ReadFile(file); return strings.HasSuffix(string(b), "\n") })
+	for _, program := range []string{"iwx-site", "sh"} {
+		if err := StopProgram(t.Context(), dir, program, "stopped for "+program); err != nil {
+			t.Fatal(err)
+		}
+		if runs := alive(pids(t, file, 1)[0]); runs != (program != "sh") {
+			t.Errorf("after %s was stopped, sh runs: %t", program, runs)
+		}
+	}
+	if r := await(t, running); r.Outcome != Stopped || r.Error != "stopped for sh" {
+		t.Errorf("got %v, %q", r.Outcome, r.Error)
+	}
+}

@@ -1,7 +1,6 @@
 package setuptool
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,20 +13,17 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/alert"
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/converge"
-	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/local/database"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/queue"
+	"iwx/lib/queue/attempt"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -56,10 +52,10 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 	}
 	free := func() {}
 	if !h.IsManager() {
-		turn, err := v.takeOver(h)
-		if turn != nil {
-			defer turn.Close()
-			free = func() { turn.Close() }
+		handover, err := v.takeOver(h)
+		if handover != nil {
+			defer handover.Close()
+			free = func() { handover.Close() }
 		}
 		if err != nil || v.DryRun {
 			os.RemoveAll(h.Work) // it holds keys
@@ -73,16 +69,16 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 // succession is what the standby takes over.
 type succession struct {
 	*unpacked
-	key    string // the standby's, an age identity
-	spec   *standby.Spec
-	mirror standby.State
-	seen   time.Time     // the manager's last answer
-	turn   *standby.Turn // nil: the manager is lost
+	key      string // the standby's, an age identity
+	spec     *standby.Spec
+	mirror   standby.State
+	seen     time.Time         // the manager's last answer
+	handover *standby.Handover // nil: the manager is lost
 }
 
 // takeOver makes this node the manager: as of now if the manager answers, else as of the newest backup with this node's
-// own log. A manager that has handed over keeps its addresses until the turn is closed.
-func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
+// own log. A manager that has handed over keeps its addresses until the handover is closed.
+func (v *promoteVerb) takeOver(h *thisServer) (handover *standby.Handover, err error) {
 	s, err := h.succession()
 	if err != nil {
 		return nil, err
@@ -91,8 +87,8 @@ func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
 		if s.unpacked != nil && s.store != nil {
 			s.store.Close()
 		}
-		if err != nil && s.turn != nil {
-			s.turn.Close()
+		if err != nil && s.handover != nil {
+			s.handover.Close()
 		}
 	}()
 	planned, err := h.managerAnswers()
@@ -101,7 +97,7 @@ func (v *promoteVerb) takeOver(h *thisServer) (turn *standby.Turn, err error) {
 	}
 	if planned {
 		err = v.switchOver(h, s)
-		return s.turn, err
+		return s.handover, err
 	}
 	if err := h.openBackup(s); err != nil {
 		return nil, err
@@ -137,7 +133,9 @@ func (h *thisServer) withoutDaemon(replace func() error) error {
 	}
 	release, err := h.lockDaemon()
 	if err == nil {
-		err = replace()
+		if err = h.stopSiteChange(); err == nil {
+			err = replace()
+		}
 		release.Close()
 	}
 	if err != nil && h.systemd() {
@@ -145,6 +143,16 @@ func (h *thisServer) withoutDaemon(replace func() error) error {
 		return errors.Join(err, systemd.EnableNow(ctx, unit))
 	}
 	return err
+}
+
+// stopSiteChange ends a change of sites that this node is replaying. It has the node's state open, and may wait for the
+// share of the lost manager for ever. serveSites makes up for it. Other commands go on.
+func (h *thisServer) stopSiteChange() error {
+	const step = "stop the change of sites that runs here"
+	defer h.c.Slow(step)()
+	ctx, cancel := fault.Within(h.c, attempt.KillAfter+time.Minute, step)
+	defer cancel()
+	return attempt.StopProgram(ctx, h.Attempts, "iwx-site", "stopped by iwx-cluster-setup promote")
 }
 
 // succeed saves what only this node may have, and replaces its state by that of the manager.
@@ -173,7 +181,7 @@ func (h *thisServer) succeed(s *succession) error {
 	if err := log.add(h.c, s.store, h.c.Now()); err != nil {
 		return err
 	}
-	if s.turn != nil {
+	if s.handover != nil {
 		if err := h.takeTurn(s); err != nil {
 			return err
 		}
@@ -364,81 +372,6 @@ func (v *promoteVerb) fence(h *thisServer, s *succession) error {
 	return nil
 }
 
-// ownLog is what this node has of the log beyond a backup, and what it has done.
-type ownLog struct {
-	node     string
-	records  []queue.Record
-	status   cluster.Status
-	attempts []cluster.Attempt
-	items    []converge.Item // applied to this server
-}
-
-// ownLog reads the records after a position, if this node's log has that.
-func (h *thisServer) ownLog(after queue.Position) (*ownLog, error) {
-	journal := h.Store.Journal(h.Identity)
-	saved, err := journal.Load(h.c)
-	if err != nil {
-		return nil, err
-	}
-	own := &ownLog{node: h.Identity.NodeID, status: cluster.Status{State: cluster.TroubleDiverged, Epoch: saved.Epoch, Done: saved.State.Done, Head: saved.Position.Seq}}
-	profile, err := h.Store.Profile().Load(h.c)
-	if err != nil {
-		return nil, err
-	}
-	for _, item := range profile.Begun {
-		switch item.Kind {
-		case standby.Kind, backup.CopyKind: // the manager would remove the key and the backups
-		case desired.KindManager, desired.KindWatch, alert.Kind: // only nodes know them, and they leave nothing
-		default:
-			own.items = append(own.items, item)
-		}
-	}
-	if at, err := h.Store.PositionAt(h.c, after.Seq); err != nil || at != after {
-		return own, err // an epoch began since the backup: the other nodes have the rest
-	}
-	for last := after.Seq; ; last = own.records[len(own.records)-1].Seq {
-		records, err := h.Store.Records(h.c, last, pageOfLog, queue.MaxPage)
-		if err != nil {
-			return nil, err
-		}
-		if len(records) == 0 {
-			break
-		}
-		own.records = append(own.records, records...)
-	}
-	if len(own.records) == 0 {
-		return own, nil
-	}
-	own.status.Disown(own.records[0].Seq)
-	id, err := journal.Before(h.c, own.records[0].Seq)
-	for err == nil {
-		var attempts []cluster.Attempt
-		if attempts, id, err = journal.Unreported(h.c, id, pageOfLog); len(attempts) == 0 {
-			break
-		}
-		own.attempts = append(own.attempts, attempts...)
-	}
-	return own, err
-}
-
-const pageOfLog = 1000 // records or attempts
-
-// add adds the log to the state of the manager as if the node had sent it, and notes what was applied
-// to this server.
-func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) error {
-	if err := store.Profile().Replace(ctx, o.items); err != nil {
-		return err
-	}
-	if len(o.records) == 0 {
-		return nil
-	}
-	last := cluster.WirePosition(o.records[len(o.records)-1].Position())
-	if err := store.SaveTail(ctx, o.node, cluster.Tail{First: o.records[0].Seq, Last: last}, o.records); err != nil {
-		return err
-	}
-	return store.SaveReport(ctx, o.node, now, o.status, o.attempts)
-}
-
 // complete ends a promotion whose state is in place. Repeating it continues. free has the old manager give up its
 // addresses.
 func (v *promoteVerb) complete(h *thisServer, free func()) error {
@@ -527,59 +460,4 @@ func (h *thisServer) reportDatabases() {
 		h.c.Hint(fault.HintOf(err))
 	}
 	h.c.Notef("hint: to bring back the last dumps: iwx-site recover --all")
-}
-
-// mergeLogs takes back what came after the backup, and ends this server's membership as a node.
-func (h *thisServer) mergeLogs(own string) error {
-	key, err := standby.Key(h.StandbyKey).Read()
-	if err != nil {
-		return err
-	}
-	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(key, sealed) }
-	by := "the promotion of " + h.Identity.Name
-	at := h.c.Now().UnixMilli()
-	const rehearse, forGood = true, false
-	done, err := h.Store.Recover(h.c, at, by, rehearse, unseal)
-	if err == nil && done != nil {
-		// Put the settings back first: a later run finds nothing to recover.
-		if err := local.PutSettingsBack(h.c, h.Paths.Config, done.Settings); err != nil {
-			return err
-		}
-		done, err = h.Store.Recover(h.c, at, by, forGood, unseal)
-	}
-	if err != nil {
-		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
-	}
-	// The mirror is the share from here on. If this server becomes the standby again, it has to copy all files once.
-	if err := standby.Forget(filepath.Join("/", h.Root, h.Config.Standby.Directory)); err != nil {
-		return err
-	}
-	if err := h.Store.EndMembership(h.c, own, cluster.Deleted, by, h.c.Now()); err != nil {
-		return err
-	}
-	if err := os.Remove(h.StandbyKey); err != nil {
-		return err
-	}
-	h.Poke()
-	switch {
-	case done == nil:
-		h.c.Notef("no change of the cluster was lost")
-	case done.Without > 0 || len(done.Lost) > 0:
-		h.c.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.Some(lostRecords(done), 10))
-	default:
-		h.c.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(done.Records), "record", "records"))
-	}
-	h.c.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	h.c.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-takeover(7) has the commands that make it the next standby")
-	return nil
-}
-
-func lostRecords(done *state.Recovery) (list []string) {
-	if done.Without > 0 {
-		list = append(list, fmt.Sprintf("%d and all changes after it", done.Without))
-	}
-	for _, seq := range done.Lost {
-		list = append(list, fmt.Sprint(seq))
-	}
-	return list
 }

@@ -173,7 +173,7 @@ func (o *handover) stopManager() error {
 	if err != nil {
 		return err
 	}
-	if o.s.turn, err = o.lastBackup(conn, name); err != nil {
+	if o.s.handover, err = o.lastBackup(conn, name); err != nil {
 		conn.Close()
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+o.Backups+"\nthen: iwx-cluster-setup promote"))
 	}
@@ -197,7 +197,7 @@ func (h *thisServer) checkNetwork() error {
 }
 
 // lastBackup has the manager stop, and keeps its last backup with the others.
-func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (turn *standby.Turn, err error) {
+func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
 	defer h.c.Slow("wait until the manager has stopped")()
 	if err := atomicfile.MkdirAll(h.Backups, 0o700); err != nil {
 		return nil, err
@@ -208,18 +208,18 @@ func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (turn *sta
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	if turn, err = standby.Ask(conn, file); err != nil {
+	if handover, err = standby.Ask(conn, file); err != nil {
 		return nil, err
 	}
 	if err := file.Sync(); err != nil {
 		return nil, err
 	}
-	return turn, os.Rename(file.Name(), name)
+	return handover, os.Rename(file.Name(), name)
 }
 
 // takeTurn ends the role of the manager, and notes that for the next run, if this one is killed.
 func (h *thisServer) takeTurn(s *succession) error {
-	if err := s.turn.Take(); err != nil {
+	if err := s.handover.Take(); err != nil {
 		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", h.Identity.Manager, err),
 			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
 	}
