@@ -190,7 +190,7 @@ func (a *Applier) load(ctx context.Context, restart bool) error {
 	}
 	err := systemd.Do(ctx, "start", "postfix.service") // its first start makes the directory for Dovecot's sockets
 	if err == nil {
-		err = systemd.EnableNow(ctx, "dovecot.service", "postfix.service")
+		err = systemd.KeepRunning(ctx, "dovecot.service", "postfix.service")
 	}
 	if err == nil {
 		err = systemd.Do(ctx, "restart", units...)

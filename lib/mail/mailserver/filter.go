@@ -169,7 +169,7 @@ func startFilter(ctx context.Context, changed bool) error {
 		return nil
 	}
 	const unit = "rspamd.service"
-	err := systemd.EnableNow(ctx, unit)
+	err := systemd.KeepRunning(ctx, unit)
 	if err == nil && changed {
 		err = systemd.Do(ctx, "restart", unit)
 	}

@@ -49,6 +49,15 @@ const notLoaded = 5
 // EnableNow makes units start at boot, and starts them.
 func EnableNow(ctx context.Context, units ...string) error { return Do(ctx, "enable --now", units...) }
 
+// KeepRunning is EnableNow for units whose files iwx does not write. It only starts them if they are enabled: to enable
+// a service that also has a script in /etc/init.d, systemd reads all unit files three times.
+func KeepRunning(ctx context.Context, units ...string) error {
+	if enabled, err := allAre(ctx, "UnitFileState", "enabled", units); err == nil && enabled {
+		return Do(ctx, "start", units...)
+	}
+	return EnableNow(ctx, units...)
+}
+
 // DisableNow stops units and keeps them from starting at boot. It tries all of them, also
 // after a failure, and skips units that do not exist.
 func DisableNow(ctx context.Context, units ...string) error {
@@ -74,8 +83,13 @@ func Show(ctx context.Context, unit, property string) (string, error) {
 
 // IsActive reports whether all of the units run.
 func IsActive(ctx context.Context, units ...string) (bool, error) {
-	states, _, err := systemctl(ctx, "show --value --property=ActiveState", units...)
-	return err == nil && !slices.ContainsFunc(strings.Fields(states), func(state string) bool { return state != "active" }), err
+	return allAre(ctx, "ActiveState", "active", units)
+}
+
+// allAre reports whether a property of all units has a value.
+func allAre(ctx context.Context, property, value string, units []string) (bool, error) {
+	values, _, err := systemctl(ctx, "show --value --property="+property, units...)
+	return err == nil && slices.Equal(strings.Fields(values), slices.Repeat([]string{value}, len(units))), err
 }
 
 // unanswered matches the messages of systemctl for a systemd that does not answer: one that is overloaded, or

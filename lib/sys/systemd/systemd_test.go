@@ -33,6 +33,7 @@ func fake(t *testing.T, script string) (calls func() []string) {
 // answers behaves like systemctl for units by their names.
 const answers = `case "$1 $*" in
 stop*no-*) echo "Failed to stop: Unit not loaded." >&2; exit 5 ;;
+show*UnitFileState*on.service) echo enabled ;;
 show*) echo active ;;
 st*bad*|enable*bad*) printf 'Created symlink a → b.\nJob for bad.service failed because of it.\nSee more\n' >&2; exit 1 ;;
 enable*refused*) echo "Failed to enable unit: Access denied" >&2; exit 1 ;;
@@ -50,6 +51,8 @@ func TestCalls(t *testing.T) {
 		{"enable", enable("a.service", "b.service"), "enable --now a.service b.service", ""},
 		{"enable fails", enable("bad.service"), "enable --now bad.service", "systemctl enable --now bad.service: Job for bad.service failed because of it."},
 		{"enable refused", enable("refused.service"), "enable --now refused.service", "systemctl enable --now refused.service: Failed to enable unit: Access denied"},
+		{"enabled already", func() error { return KeepRunning(t.Context(), "on.service") }, "show --value --property=UnitFileState on.service, start on.service", ""},
+		{"not enabled yet", func() error { return KeepRunning(t.Context(), "a.service") }, "show --value --property=UnitFileState a.service, enable --now a.service", ""},
 		{"disable", disable("a.service", "no-b.service", "c.service"),
 			"stop a.service, stop no-b.service, stop c.service, disable a.service c.service", ""},
 		{"disable goes on", disable("bad.service", "c.service"), "stop bad.service, stop c.service, disable bad.service c.service",
