@@ -141,6 +141,8 @@ func MainCF(p Places, s *Spec, kind string) []string {
 		"smtpd_sasl_path = private/iwx-auth",
 		"smtpd_sender_login_maps = " + table("addresses"),
 		"smtpd_tls_chain_files = " + p.Certificate(""),
+		"smtpd_tls_cert_file =", // beside the chain, each smtpd would warn of the distribution's own
+		"smtpd_tls_key_file =",
 		"tls_server_sni_maps = " + table(certificates),
 		"smtpd_tls_security_level = may",
 		"virtual_alias_domains =",

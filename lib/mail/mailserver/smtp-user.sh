@@ -1,7 +1,8 @@
 #!/bin/sh
 # Made by iwx-mail(8): says in a line of each message which user's program has sent it by SMTP, as sendmail(1) does.
-# Postfix asks, see its SMTPD_POLICY_README. An empty line ends the question.
-while read -r line; do
+# Postfix asks, see its SMTPD_POLICY_README. An empty line ends the question. The shell reads byte by byte, so it gets
+# only the lines that it needs.
+grep --line-buffered -aE '^((client|server)_(address|port)=|$)' | while read -r line; do
   value=${line#*=}
   case $line in
   client_address=*) client=$value user= ;;
