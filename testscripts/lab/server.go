@@ -125,8 +125,9 @@ func (s *Server) start(ctx context.Context) error {
 }
 
 // cpu returns the processor of the server. Its kernel and its processes never run at the same time;
-// on two processors, each system call would wake the other one.
-func (s *Server) cpu() string { return strconv.Itoa(s.last % runtime.NumCPU()) }
+// on two processors, each system call would wake the other one. Of two processors, the manager and web1 get
+// different ones, and so do web1 and web2.
+func (s *Server) cpu() string { return strconv.Itoa((s.last + s.last/10) % runtime.NumCPU()) }
 
 // kernelArgs returns the kernel's command line. The machine-id is derived from the name, since
 // copies of one image would all get the same.
