@@ -141,8 +141,7 @@ func (s *server) endNode(ctx context.Context, root string) error {
 	if !s.spec.HasMailboxes {
 		return nil
 	}
-	domains, err := s.postconf(ctx, "-h", "relay_domains")
-	if err != nil || domains != s.tables+":"+s.Table("domains") {
+	if relays, err := s.relays(ctx); err != nil || !relays {
 		return err
 	}
 	if root == "" { // it would refuse mail until it has all settings; load starts it

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -38,6 +39,26 @@ func Flush(ctx context.Context, root string) error {
 		}
 		return waiting == "", err
 	})
+}
+
+// StopRelay stops Postfix if it has the settings of a node, before this server takes the quorum IP: it would return all mail
+// to its senders then, as mail that loops. The settings of a manager start it again.
+func StopRelay(ctx context.Context) error {
+	p := (&Applier{}).places()
+	if !p.isOurs() {
+		return nil
+	}
+	if relays, err := p.relays(ctx); err != nil || !relays {
+		return err
+	}
+	return systemd.Do(ctx, "stop", "postfix.service")
+}
+
+// relays reports whether Postfix has the settings of a node.
+func (p Places) relays(ctx context.Context) (bool, error) {
+	domains, err := p.postconf(ctx, "-h", "relay_domains")
+	_, table, _ := strings.Cut(domains, ":")
+	return table == p.Table("domains"), err
 }
 
 // isOurs reports whether Postfix is installed, and has the settings of a cluster.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -53,6 +54,9 @@ func (h *thisServer) beginServing(setup *lb.Setup, free func()) error {
 	profile, err := h.managerProfile()
 	if err != nil {
 		return err
+	}
+	if err := mailserver.StopRelay(h.c); err != nil {
+		return fault.Hint(err, "systemctl stop postfix; then: iwx-cluster-setup promote")
 	}
 	_ = profile.apply(nfs.KindExport)
 	if len(setup.Policies) > 0 {
