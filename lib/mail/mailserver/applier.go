@@ -59,6 +59,14 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
+	// The next change of an account must not interrupt this one: after that, the programs are restarted, on all servers.
+	end, limited := ctx.Deadline()
+	ctx = context.WithoutCancel(ctx)
+	if limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, end)
+		defer cancel()
+	}
 	if err := s.keep(); err != nil {
 		return err
 	}

@@ -148,7 +148,13 @@ func TestApply(t *testing.T) {
 		}
 		limited, cancel := context.WithTimeout(t.Context(), testenv.Wait())
 		defer cancel()
-		if err := a.Apply(limited, item); err != nil {
+		superseded, nextChange := context.WithCancel(limited)
+		defer nextChange()
+		a.Directory = func(context.Context) (*mail.Directory, error) {
+			nextChange()
+			return directory(), nil
+		}
+		if err := a.Apply(superseded, item); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if change, err := a.Check(t.Context(), item); change != "" || err != nil {
