@@ -86,7 +86,7 @@ func scriptlets(t *testing.T, dir string) {
 	calls, _ := s.dnf("", "install", "/tmp/new.rpm", policy)
 	s.check("the installation", calls, prepares, reloads, asks)
 
-	s.write("tmp/enabled", "", 0o644)
+	s.write("opt/enabled", "", 0o644)
 	s.write("srv/iwx/home/a.example", "", 0o644)
 	s.write("srv/iwx-mail/example.org/ann", "", 0o644)
 	run(t, "rm", "-f", filepath.Join(s.root, "etc/mtab"))
@@ -134,16 +134,17 @@ func (s copied) write(path, text string, mode os.FileMode) {
 	}
 }
 
-// standIn stands for the programs that the scriptlets run. It records its call in /tmp/calls, and answers
-// questions. All else fails if /tmp/fails has an expression that matches the call.
+// standIn stands for the programs that the scriptlets run. It records its call in /opt/calls, and answers
+// questions. All else fails if /opt/fails has an expression that matches the call. From version 4.20 on, rpm
+// gives scriptlets a /tmp of their own.
 const standIn = `#!/bin/sh
 call="${0##*/}${*:+ $*}"
-echo "$call" >>/tmp/calls
+echo "$call" >>/opt/calls
 case "$call" in
-*is-enabled*) [ -e /tmp/enabled ] ;;
+*is-enabled*) [ -e /opt/enabled ] ;;
 matchpathcon*) false ;;
 selinuxenabled) ;;
-*) ! echo "$call" | grep -qEf /tmp/fails ;;
+*) ! echo "$call" | grep -qEf /opt/fails ;;
 esac
 `
 
@@ -180,10 +181,10 @@ done
 // for the calls that fail, "" for none.
 func (s copied) dnf(fails string, words ...string) (calls []string, output string) {
 	s.Helper()
-	s.write("tmp/calls", "", 0o644)
-	s.write("tmp/fails", fails, 0o644) // grep takes an empty file for no expression
+	s.write("opt/calls", "", 0o644)
+	s.write("opt/fails", fails, 0o644) // grep takes an empty file for no expression
 	output = run(s.T, "chroot", append([]string{s.root, "dnf"}, words...)...)
-	data, err := os.ReadFile(filepath.Join(s.root, "tmp/calls"))
+	data, err := os.ReadFile(filepath.Join(s.root, "opt/calls"))
 	if err != nil {
 		s.Fatal(err)
 	}
