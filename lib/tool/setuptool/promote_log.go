@@ -22,7 +22,7 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// ownLog is what this node has of the log beyond a backup, and what it has done.
+// ownLog has the records of this node beyond a backup, and its attempts at them.
 type ownLog struct {
 	node     string
 	records  []queue.Record
@@ -140,6 +140,7 @@ func (h *thisServer) mergeLogs(own string) error {
 	}
 	if lost, err := history.LostSites(h.c, h.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
 		h.c.Warnf("%s", lostFiles(lost))
+		h.c.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
 	}
 	h.c.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
 	h.c.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-takeover(7) has the commands that make it the next standby")
