@@ -313,7 +313,7 @@ func (t *Token) State(now time.Time) string {
 		return TokenUsed
 	case !t.RevokedAt.IsZero():
 		return TokenRevoked
-	case wait.Since(t.CreatedAt, now) > t.ExpiresAt.Sub(t.CreatedAt):
+	case wait.Since(t.CreatedAt, now) > t.ExpiresAt.Sub(t.CreatedAt): // also if the clock was ahead when it was made
 		return TokenExpired
 	}
 	return TokenOpen

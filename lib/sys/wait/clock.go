@@ -29,7 +29,8 @@ func Since(saved, now time.Time) time.Duration {
 	return max(ago, 0)
 }
 
-// Ago is Since for cases in which it is safer to take a moment that is yet to come for just now, and for texts.
+// Ago is like Since, but every moment in the future counts as now. It is for ages that people read, and for files that
+// must not be taken for old.
 func Ago(saved, now time.Time) time.Duration { return max(now.Sub(saved), 0) }
 
 // Between returns how much later the saved moment b was than a, by their ages, and 0 if it was not later. The times of

@@ -280,7 +280,8 @@ func (d *base) command(ctx context.Context, path string, args ...string) *exec.C
 // pruneEvery is the interval in which old history is removed.
 const pruneEvery = time.Hour
 
-// prune removes history beyond the age and number in the settings. A clock that is set ahead removes nothing.
+// prune removes history beyond the age and number in the settings. It does not follow a clock that is set
+// ahead while the daemon runs.
 func (d *base) prune(ctx context.Context) error {
 	var clock wait.Steady
 	for {
