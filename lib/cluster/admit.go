@@ -228,7 +228,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 			members = append(members, join.Member{Name: n.Name, MachineID: n.MachineID})
 		}
 	}
-	manager := join.Manager{Facts: a.facts, QuorumIP: a.m.CurrentIdentity().Manager.Addr(), Version: a.m.Version}
+	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.m.CurrentIdentity().Manager.Addr(), Version: a.m.Version}
 	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {

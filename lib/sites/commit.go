@@ -38,61 +38,61 @@ type Takeover struct {
 // Commit makes a change on this server, and then, in one transaction, in the state and in the queue. It returns the last
 // entry. On an error it undoes all of it; what it cannot undo, the next Lock does. awaited says that somebody waits for
 // the nodes, so that they reload their web servers at once.
-func (m *Manager) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
-	if ch.Drafts, err = m.drafts(c, site.Order{Specs: ch.Specs, Awaited: awaited}, Baseline()); err != nil {
+func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
+	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs, Awaited: awaited}, Baseline()); err != nil {
 		return op, err
 	}
-	before, err := m.present(c, ch.Specs)
+	before, err := e.present(c, ch.Specs)
 	if err != nil {
 		return op, err
 	}
-	warnings, err := m.check(c, ch, before)
+	warnings, err := e.check(c, ch, before)
 	if err != nil {
 		return op, err
 	}
-	if err := m.checkDatabases(c, ch, before); err != nil {
+	if err := e.checkDatabases(c, ch, before); err != nil {
 		return op, err
 	}
-	more, err := m.openSessions(c, ch, before)
+	more, err := e.openSessions(c, ch, before)
 	if err != nil {
 		return op, err
 	}
-	intent, err := m.begin(c, ch)
+	intent, err := e.begin(c, ch)
 	if err != nil {
 		return op, err
 	}
-	if err = m.applyHere(c, ch, intent); err == nil {
-		op, err = m.Store.ChangeSites(c, &ch.SiteChange)
+	if err = e.applyHere(c, ch, intent); err == nil {
+		op, err = e.Store.ChangeSites(c, &ch.SiteChange)
 	}
 	if err != nil {
-		return op, m.undo(c, err)
+		return op, e.undo(c, err)
 	}
-	m.Poke()
+	e.Poke()
 	for _, warning := range slices.Concat(ch.Warnings, warnings, more) {
 		c.Warnf("%s", warning)
 	}
-	return op, m.prune(c)
+	return op, e.prune(c)
 }
 
 // check fails if a server of the cluster cannot have the sites of a change, or a zone of them. It returns warnings as
 // needs.Check does. before has the sites as they are.
-func (m *Manager) check(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
-	newZones, err := m.checkZones(c, ch.Specs, before)
+func (e *Editor) check(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	newZones, err := e.checkZones(c, ch.Specs, before)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.checkModules(c, ch.Specs); err != nil {
+	if err := e.checkModules(c, ch.Specs); err != nil {
 		if command := fault.HintOf(err); command != "" { // the nodes probably lack them too
 			err = fault.Hint(err, "on every server: iwx-queue run --baseline -- sh -c '%s'", command)
 		}
 		return nil, err
 	}
-	return needs.Check(c, m.Server, m.Web, ch.Specs, newZones)
+	return needs.Check(c, e.Server, e.Web, ch.Specs, newZones)
 }
 
 // checkZones fails if a change of sites makes a zone that cannot be served, and reports whether BIND gets
 // new zones.
-func (m *Manager) checkZones(ctx context.Context, specs []site.Spec, before map[string]*state.SiteRow) (some bool, err error) {
+func (e *Editor) checkZones(ctx context.Context, specs []site.Spec, before map[string]*state.SiteRow) (some bool, err error) {
 	var names, former []string
 	for i := range specs {
 		if !specs[i].Gone {
@@ -102,14 +102,14 @@ func (m *Manager) checkZones(ctx context.Context, specs []site.Spec, before map[
 			former = append(former, row.Names()...)
 		}
 	}
-	return zones.CheckNames(ctx, m.Server, names, former)
+	return zones.CheckNames(ctx, e.Server, names, former)
 }
 
 // present returns what the state has of the sites in specs, by domain; nothing of a new one.
-func (m *Manager) present(ctx context.Context, specs []site.Spec) (map[string]*state.SiteRow, error) {
+func (e *Editor) present(ctx context.Context, specs []site.Spec) (map[string]*state.SiteRow, error) {
 	rows := map[string]*state.SiteRow{}
 	for i := range specs {
-		row, err := m.Store.SiteNamed(ctx, specs[i].Domain)
+		row, err := e.Store.SiteNamed(ctx, specs[i].Domain)
 		if err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func (m *Manager) present(ctx context.Context, specs []site.Spec) (map[string]*s
 
 // openSessions gives the sites with new pools access to their sessions in Redis. It returns a warning for each policy that
 // sends visitors to servers which do not have their sessions. before has the sites as they are.
-func (m *Manager) openSessions(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	var pools []site.Spec // other changes do not need Redis
 	for _, spec := range ch.Specs {
 		if row := before[spec.Domain]; !spec.Suspended && (row == nil || row.Suspended || row.Pool != spec.Pool) {
@@ -130,13 +130,13 @@ func (m *Manager) openSessions(c *cli.Context, ch *Change, before map[string]*st
 		}
 	}
 	hasFormer := func(domain string) bool { return before[domain] != nil } // nodes have the former pool until they run the entry
-	if err := m.setRedisUsers(c, pools, hasFormer); err != nil {
+	if err := e.setRedisUsers(c, pools, hasFormer); err != nil {
 		return nil, err
 	}
-	if m.Config.PHP.Sessions != "sticky" || !slices.ContainsFunc(pools, func(s site.Spec) bool { return s.PHP != "" }) {
+	if e.Config.PHP.Sessions != "sticky" || !slices.ContainsFunc(pools, func(s site.Spec) bool { return s.PHP != "" }) {
 		return nil, nil
 	}
-	setup, err := m.Store.Balancing(c)
+	setup, err := e.Store.Balancing(c)
 	if err != nil {
 		return nil, err
 	}
@@ -149,21 +149,21 @@ func (m *Manager) openSessions(c *cli.Context, ch *Change, before map[string]*st
 }
 
 // begin writes down what a change is about to do, so that settle can undo it.
-func (m *Manager) begin(c *cli.Context, ch *Change) (*site.Intent, error) {
+func (e *Editor) begin(c *cli.Context, ch *Change) (*site.Intent, error) {
 	intent := &site.Intent{At: c.Now(), By: local.Operator(c)}
 	for _, spec := range ch.Specs {
 		taken := ch.Taken[spec.Domain]
 		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})
 	}
-	ch.WebServer = m.webName
-	return intent, m.Store.SaveSiteIntent(c, intent)
+	ch.WebServer = e.webName
+	return intent, e.Store.SaveSiteIntent(c, intent)
 }
 
 // undo undoes a change that has failed, also after an interrupt. It returns why, and what it cannot undo.
-func (m *Manager) undo(c *cli.Context, why error) error {
+func (e *Editor) undo(c *cli.Context, why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
 	defer cancel()
-	if left := m.settle(ctx); left != nil {
+	if left := e.settle(ctx); left != nil {
 		return fault.Hint(fault.New(fault.CodeOf(why), "%w; and cannot undo all of it: %w", why, left),
 			"fix that; the next run of iwx-site that changes sites undoes the rest")
 	}
@@ -171,13 +171,13 @@ func (m *Manager) undo(c *cli.Context, why error) error {
 }
 
 // applyHere makes a change on this server.
-func (m *Manager) applyHere(ctx context.Context, ch *Change, intent *site.Intent) error {
-	own := m.applierFor(intent)
+func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent) error {
+	own := e.applierFor(intent)
 	own.homes = func(ctx context.Context, specs []site.Spec) error {
-		if err := m.makeHomes(ctx, specs); err != nil {
+		if err := e.makeHomes(ctx, specs); err != nil {
 			return err
 		}
-		if err := m.fillHomes(ctx, ch); err != nil {
+		if err := e.fillHomes(ctx, ch); err != nil {
 			return err
 		}
 		return ch.makeDatabases(ctx)
@@ -186,11 +186,11 @@ func (m *Manager) applyHere(ctx context.Context, ch *Change, intent *site.Intent
 		if pem := ch.Certificates[digest]; pem != nil {
 			return pem, nil
 		}
-		return m.fetch(ctx, digest)
+		return e.fetch(ctx, digest)
 	}
 	if err := own.apply(ctx, ch.Specs); err != nil {
 		return err
 	}
-	m.request = own.request
+	e.request = own.request
 	return own.reload(ctx, false)
 }

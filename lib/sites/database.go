@@ -13,7 +13,7 @@ import (
 
 // checkDatabases finds the sites of a change that get a database, and fails if they cannot have it. before has the sites as
 // they are. It changes nothing.
-func (m *Manager) checkDatabases(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (err error) {
+func (e *Editor) checkDatabases(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (err error) {
 	for i := range ch.Specs {
 		s := &ch.Specs[i].Site
 		if row := before[s.Domain]; s.Database != "" && (row == nil || row.Database == "") {
@@ -23,7 +23,7 @@ func (m *Manager) checkDatabases(c *cli.Context, ch *Change, before map[string]*
 	if len(ch.NewDatabases) == 0 {
 		return nil
 	}
-	if ch.databases, err = database.Open(c, m.Server); err != nil {
+	if ch.databases, err = database.Open(c, e.Server); err != nil {
 		return err
 	}
 	content, err := ch.databases.Read(c)
@@ -68,11 +68,11 @@ func Staying(files []string) (warnings []string) {
 
 // undoDatabases drops the databases that a run has made for sites which do not get them. They are empty. If the
 // server does not answer, that keeps nobody from changing sites.
-func (m *Manager) undoDatabases(ctx context.Context, sites []*site.Site) {
+func (e *Editor) undoDatabases(ctx context.Context, sites []*site.Site) {
 	if len(sites) == 0 {
 		return
 	}
-	server, err := database.Open(ctx, m.Server)
+	server, err := database.Open(ctx, e.Server)
 	var content *database.Content
 	if err == nil {
 		content, err = server.Read(ctx)
@@ -85,30 +85,30 @@ func (m *Manager) undoDatabases(ctx context.Context, sites []*site.Site) {
 			err = server.Drop(ctx, s, content)
 		}
 		if err != nil {
-			m.warnf("database %s may be left over: %s", s.Database, fault.Plain(err))
+			e.warnf("database %s may be left over: %s", s.Database, fault.Plain(err))
 			continue
 		}
 		if err := server.RemoveLogin(s); err != nil {
-			m.warnf("the login for a database that is gone may be left over: %s", fault.Plain(err))
+			e.warnf("the login for a database that is gone may be left over: %s", fault.Plain(err))
 		}
 	}
 }
 
 // endDatabases drops the databases of deleted sites, each after a last dump, unless the home goes too. It returns the
 // domains of those where that has failed.
-func (m *Manager) endDatabases(ctx context.Context, rows []state.SiteRow) (kept []string) {
+func (e *Editor) endDatabases(ctx context.Context, rows []state.SiteRow) (kept []string) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return r.Database == "" })
 	if len(rows) == 0 {
 		return nil
 	}
-	if m.Config.Database.Server == "" {
+	if e.Config.Database.Server == "" {
 		for i := range rows {
-			m.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, m.Paths.Config)
+			e.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
 		}
 		return nil
 	}
 	var content *database.Content
-	server, unanswered := database.Open(ctx, m.Server)
+	server, unanswered := database.Open(ctx, e.Server)
 	if unanswered == nil {
 		content, unanswered = server.Read(ctx)
 	}
@@ -116,11 +116,11 @@ func (m *Manager) endDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 		row := &rows[i]
 		err := unanswered
 		if err == nil && !row.Purge {
-			done := m.slow("dump database " + row.Database)
+			done := e.slow("dump database " + row.Database)
 			var broken []string
 			broken, err = server.Dump(ctx, &row.Site, content)
 			done()
-			WarnBroken(m.warnf, row.Database, broken)
+			WarnBroken(e.warnf, row.Database, broken)
 		}
 		if err == nil {
 			err = server.Drop(ctx, &row.Site, content)
@@ -129,7 +129,7 @@ func (m *Manager) endDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 			err = server.RemoveLogin(&row.Site)
 		}
 		if err != nil {
-			m.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Plain(err))
+			e.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Plain(err))
 			kept = append(kept, row.Domain)
 		}
 	}

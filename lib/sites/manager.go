@@ -1,6 +1,6 @@
 // Package sites changes the sites of a cluster: on the manager and on all nodes, or nowhere.
 //
-// Manager.Commit makes a change on this server first. Then one transaction writes it to the state, and queues an
+// Editor.Commit makes a change on this server first. Then one transaction writes it to the state, and queues an
 // Order for the nodes, which each of them carries out with Apply. An intent in the state lets the next process that locks
 // the sites finish or undo what a killed one has begun.
 //
@@ -41,8 +41,8 @@ const LockWait = 5 * time.Minute
 // undoLimit limits how long a change is undone, also after an interrupt.
 const undoLimit = 5 * time.Minute
 
-// Manager changes the sites of the cluster manager, while no other process does.
-type Manager struct {
+// Editor changes the sites of the cluster manager, while no other process does.
+type Editor struct {
 	*local.Server
 	Web *vhost.Server // serves the sites; nil where nothing does
 
@@ -55,7 +55,7 @@ type Manager struct {
 // Lock waits until no other process changes sites, and finishes or undoes what a killed one has left half done. The sites
 // named must exist: a wrong name is reported before what the server lacks. The lock is released by Unlock, or when the tool
 // ends.
-func Lock(c *cli.Context, server *local.Server, names ...string) (*Manager, error) {
+func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error) {
 	for _, name := range names {
 		if _, err := Find(c, server, name); err != nil {
 			return nil, err
@@ -66,35 +66,35 @@ func Lock(c *cli.Context, server *local.Server, names ...string) (*Manager, erro
 		return nil, err
 	}
 	c.Cleanup(func() { lock.Close() })
-	m, err := open(c, server, lock)
+	editor, err := open(c, server, lock)
 	if err == nil {
-		err = m.settle(c)
+		err = editor.settle(c)
 	}
 	if err != nil {
 		lock.Close()
 		return nil, err
 	}
-	return m, nil
+	return editor, nil
 }
 
 // Unlock lets other processes change sites. Repeating it is safe.
-func (m *Manager) Unlock() { m.lock.Close() }
+func (e *Editor) Unlock() { e.lock.Close() }
 
 // Look returns the manager without a lock, for plans that are not carried out.
-func Look(c *cli.Context, server *local.Server) (*Manager, error) { return open(c, server, nil) }
+func Look(c *cli.Context, server *local.Server) (*Editor, error) { return open(c, server, nil) }
 
 // open finds the web server, and makes the applier.
-func open(c *cli.Context, server *local.Server, lock *os.File) (*Manager, error) {
+func open(c *cli.Context, server *local.Server, lock *os.File) (*Editor, error) {
 	name, err := render.WebServerName(server)
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{Server: server, webName: name, lock: lock, slow: c.Slow}
-	if m.applier, err = newApplier(c, server, name, lock); err != nil {
+	editor := &Editor{Server: server, webName: name, lock: lock, slow: c.Slow}
+	if editor.applier, err = newApplier(c, server, name, lock); err != nil {
 		return nil, err
 	}
-	m.Web, m.fetch, m.homes = m.web, server.Store.SiteCertificate, m.makeHomes
-	return m, nil
+	editor.Web, editor.fetch, editor.homes = editor.web, server.Store.SiteCertificate, editor.makeHomes
+	return editor, nil
 }
 
 // Find returns the site of that domain or alias.
@@ -111,8 +111,8 @@ func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRo
 }
 
 // applierFor returns an applier that knows what the sites of an intent take over.
-func (m *Manager) applierFor(intent *site.Intent) applier {
-	own := *m.applier
+func (e *Editor) applierFor(intent *site.Intent) applier {
+	own := *e.applier
 	own.begun = map[string]site.Begun{}
 	for _, begun := range intent.Begun {
 		own.begun[begun.Spec.Domain] = begun
@@ -121,29 +121,29 @@ func (m *Manager) applierFor(intent *site.Intent) applier {
 }
 
 // AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
-func (m *Manager) AwaitReload(ctx context.Context) error { return m.reload(ctx, true) }
+func (e *Editor) AwaitReload(ctx context.Context) error { return e.reload(ctx, true) }
 
 // Baseline returns every node, present and future.
 func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
 
 // Queue queues an order for nodes, and returns the last entry.
-func (m *Manager) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
-	drafts, err := m.drafts(c, *order, nodes)
+func (e *Editor) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
+	drafts, err := e.drafts(c, *order, nodes)
 	if err != nil {
 		return op, err
 	}
-	if op, err = m.Store.Append(c, drafts...); err != nil {
+	if op, err = e.Store.Append(c, drafts...); err != nil {
 		return op, err
 	}
 	op.Seq += uint64(len(drafts)) - 1
-	m.Poke()
+	e.Poke()
 	return op, nil
 }
 
 // drafts returns the entries of the queue with an order. An entry has room for some 1,500 virtual hosts: a
 // larger order becomes several. Nodes may run them again after a crash: to repeat them is safe.
-func (m *Manager) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
-	order.WebServer, order.UIDs = m.webName, m.accounts.UIDs
+func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
+	order.WebServer, order.UIDs = e.webName, e.accounts.UIDs
 	text, err := json.Marshal(order)
 	if err != nil {
 		return nil, err
@@ -155,16 +155,16 @@ func (m *Manager) drafts(c *cli.Context, order site.Order, targets queue.Targets
 			order.All, order.Only = false, slices.Sorted(maps.Keys(domainsOf(order.Specs)))
 		}
 		order.Specs = order.Specs[half:]
-		drafts, err := m.drafts(c, first, targets)
+		drafts, err := e.drafts(c, first, targets)
 		if err != nil {
 			return nil, err
 		}
-		more, err := m.drafts(c, order, targets)
+		more, err := e.drafts(c, order, targets)
 		return append(drafts, more...), err
 	}
 	command := &queue.Command{
 		Argv: []string{"iwx-site", "apply"}, Dir: "/", Umask: 0o022, Stdin: text, Rerun: true,
-		Timeout: m.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+		Timeout: e.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
 	}
 	body, err := command.Encode()
 	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
@@ -172,23 +172,23 @@ func (m *Manager) drafts(c *cli.Context, order site.Order, targets queue.Targets
 
 // settle finishes what a killed process has begun, if the state has it, and undoes it otherwise. Then
 // it removes the deleted sites that the nodes have removed meanwhile. Repeating it is safe.
-func (m *Manager) settle(ctx context.Context) error {
-	intent, err := m.Store.SiteIntent(ctx)
+func (e *Editor) settle(ctx context.Context) error {
+	intent, err := e.Store.SiteIntent(ctx)
 	if err != nil {
 		return err
 	}
 	if intent != nil {
-		if err := m.resolve(ctx, intent); err != nil {
+		if err := e.resolve(ctx, intent); err != nil {
 			return err
 		}
 	}
-	rows, err := m.Store.DeletedSites(ctx)
+	rows, err := e.Store.DeletedSites(ctx)
 	if err != nil {
 		return err
 	}
 	var left []state.SiteRow
 	for i := range rows {
-		nodes, err := m.Store.Unsettled(ctx, rows[i].Seq)
+		nodes, err := e.Store.Unsettled(ctx, rows[i].Seq)
 		if err != nil {
 			return err
 		}
@@ -196,16 +196,16 @@ func (m *Manager) settle(ctx context.Context) error {
 			left = append(left, rows[i])
 		}
 	}
-	return m.Remove(ctx, left)
+	return e.Remove(ctx, left)
 }
 
 // resolve makes the sites of an intent what the state says, and ends the intent. Those that the state does not know go,
 // with the homes and databases that were made for them. Repeating it is safe.
-func (m *Manager) resolve(ctx context.Context, intent *site.Intent) error {
+func (e *Editor) resolve(ctx context.Context, intent *site.Intent) error {
 	var specs []site.Spec
 	var homes, databases []*site.Site // to remove
 	for _, begun := range intent.Begun {
-		row, err := m.Store.SiteNamed(ctx, begun.Spec.Domain)
+		row, err := e.Store.SiteNamed(ctx, begun.Spec.Domain)
 		if err != nil {
 			return err
 		}
@@ -226,28 +226,28 @@ func (m *Manager) resolve(ctx context.Context, intent *site.Intent) error {
 			databases = append(databases, &begun.Spec.Site)
 		}
 	}
-	m.undoDatabases(ctx, databases)
-	own := m.applierFor(intent)
+	e.undoDatabases(ctx, databases)
+	own := e.applierFor(intent)
 	if err := own.apply(ctx, specs); err != nil {
 		return err
 	}
 	for _, s := range homes {
-		if err := (account.Homes{Root: m.Root}).Remove(ctx, s); err != nil {
+		if err := (account.Homes{Root: e.Root}).Remove(ctx, s); err != nil {
 			return err
 		}
 	}
 	if err := own.reload(ctx, false); err != nil {
 		return err
 	}
-	if err := m.Store.DeleteSiteIntent(ctx); err != nil {
+	if err := e.Store.DeleteSiteIntent(ctx); err != nil {
 		return err
 	}
-	return m.prune(ctx)
+	return e.prune(ctx)
 }
 
 // Delete queues the deletion of sites for the nodes, unless it is queued already. It returns the last entry about them. With
 // purge, their homes go too. Remove does the rest, once the nodes are done.
-func (m *Manager) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
+func (e *Editor) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
 	ch := state.SiteChange{Purge: purge}
 	for i := range rows {
 		row := &rows[i]
@@ -260,19 +260,19 @@ func (m *Manager) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last
 	if len(ch.Specs) == 0 {
 		return last, nil
 	}
-	if ch.Drafts, err = m.drafts(c, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
+	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
 		return last, err
 	}
-	op, err := m.Store.ChangeSites(c, &ch)
+	op, err := e.Store.ChangeSites(c, &ch)
 	if err != nil {
 		return last, err
 	}
-	m.Poke()
+	e.Poke()
 	return op.Seq, nil
 }
 
 // Remove removes deleted sites from this server, the last that has them, and from the state. Repeating it is safe.
-func (m *Manager) Remove(ctx context.Context, rows []state.SiteRow) error {
+func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	if len(rows) == 0 {
 		return nil
 	}
@@ -281,10 +281,10 @@ func (m *Manager) Remove(ctx context.Context, rows []state.SiteRow) error {
 	for i := range rows {
 		specs, domains = append(specs, rows[i].Spec), append(domains, rows[i].Domain)
 	}
-	if err := m.apply(ctx, specs); err != nil {
+	if err := e.apply(ctx, specs); err != nil {
 		return err
 	}
-	if kept := m.endDatabases(ctx, rows); len(kept) > 0 {
+	if kept := e.endDatabases(ctx, rows); len(kept) > 0 {
 		isKept := func(domain string) bool { return slices.Contains(kept, domain) }
 		rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return isKept(r.Domain) })
 		domains = slices.DeleteFunc(domains, isKept)
@@ -293,26 +293,26 @@ func (m *Manager) Remove(ctx context.Context, rows []state.SiteRow) error {
 		if !rows[i].Purge {
 			continue
 		}
-		if err := (account.Homes{Root: m.Root}).Remove(ctx, &rows[i].Site); err != nil {
+		if err := (account.Homes{Root: e.Root}).Remove(ctx, &rows[i].Site); err != nil {
 			return err
 		}
 	}
-	if err := m.setRedisUsers(ctx, specs, nil); err != nil {
-		m.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
-		return m.prune(ctx)
+	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
+		e.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
+		return e.prune(ctx)
 	}
-	if _, err := m.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
+	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
 		return err
 	}
-	return m.prune(ctx)
+	return e.prune(ctx)
 }
 
 // setRedisUsers is phpfpm.Redis.SetUsers. Without Redis it does nothing.
-func (m *Manager) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(domain string) bool) error {
+func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(domain string) bool) error {
 	if len(specs) == 0 {
 		return nil
 	}
-	redis, err := render.Redis(ctx, m.Server)
+	redis, err := render.Redis(ctx, e.Server)
 	if redis == nil || err != nil {
 		return err
 	}
@@ -362,14 +362,14 @@ func Share(server *local.Server) (share string) {
 
 // makeHomes makes the homes of the sites, for the web server's group to read. It makes none for a site that had
 // one: its files are lost, and an empty home would hide this.
-func (m *Manager) makeHomes(ctx context.Context, specs []site.Spec) error {
-	specs, err := m.withoutLost(ctx, specs)
+func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
+	specs, err := e.withoutLost(ctx, specs)
 	if err != nil {
 		return err
 	}
-	homes := account.Homes{Root: m.Root}
-	if m.Web != nil {
-		_, gid, err := m.Web.Group()
+	homes := account.Homes{Root: e.Root}
+	if e.Web != nil {
+		_, gid, err := e.Web.Group()
 		if err != nil {
 			return err
 		}
@@ -377,8 +377,8 @@ func (m *Manager) makeHomes(ctx context.Context, specs []site.Spec) error {
 	}
 	for i := range specs {
 		err := homes.Make(ctx, &specs[i].Site)
-		if errors.Is(err, fs.ErrPermission) && m.Config.Storage.Server != "" {
-			err = fault.Hint(err, "have %s export the share to this server with rw,no_root_squash, exports(5)", m.Config.Storage.Server)
+		if errors.Is(err, fs.ErrPermission) && e.Config.Storage.Server != "" {
+			err = fault.Hint(err, "have %s export the share to this server with rw,no_root_squash, exports(5)", e.Config.Storage.Server)
 		}
 		if err != nil {
 			return fmt.Errorf("site %s: %w", specs[i].Domain, err)
@@ -387,11 +387,11 @@ func (m *Manager) makeHomes(ctx context.Context, specs []site.Spec) error {
 
 	// Limit the space of their users, if this server has the files.
 	for i := range specs {
-		if m.Config.Storage.Server != "" {
+		if e.Config.Storage.Server != "" {
 			break
 		}
 		if err := homes.Limit(&specs[i].Site); err != nil {
-			m.warnf("quotas do not count: %s", fault.Plain(err))
+			e.warnf("quotas do not count: %s", fault.Plain(err))
 			break // the others are on the same file system
 		}
 	}
@@ -399,22 +399,22 @@ func (m *Manager) makeHomes(ctx context.Context, specs []site.Spec) error {
 }
 
 // fillHomes copies the directories that sites take over into their homes.
-func (m *Manager) fillHomes(ctx context.Context, ch *Change) error {
+func (e *Editor) fillHomes(ctx context.Context, ch *Change) error {
 	for i := range ch.Specs {
 		s := &ch.Specs[i].Site
 		from := ch.Taken[s.Domain].From
 		if from == "" {
 			continue
 		}
-		uid, err := m.Web.User()
+		uid, err := e.Web.User()
 		if err != nil {
 			return fmt.Errorf("site %s: %w", s.Domain, err)
 		}
-		_, gid, err := m.Web.Group()
+		_, gid, err := e.Web.Group()
 		if err != nil {
 			return fmt.Errorf("site %s: %w", s.Domain, err)
 		}
-		homes := account.Homes{Root: m.Root, GID: gid}
+		homes := account.Homes{Root: e.Root, GID: gid}
 		if err := homes.Fill(ctx, from, account.WebUser{UID: uid, GID: gid}, s); err != nil {
 			return fmt.Errorf("site %s: %w", s.Domain, err)
 		}
@@ -423,19 +423,19 @@ func (m *Manager) fillHomes(ctx context.Context, ch *Change) error {
 }
 
 // withoutLost returns the specs without those of deleted sites, and of sites in the state whose directory is missing.
-func (m *Manager) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
+func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
 	specs = slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Gone })
 	sites := make([]*site.Site, len(specs))
 	for i := range specs {
 		sites[i] = &specs[i].Site
 	}
-	lost, err := account.Homes{Root: m.Root}.Lost(ctx, sites)
+	lost, err := account.Homes{Root: e.Root}.Lost(ctx, sites)
 	if err != nil {
 		return nil, err
 	}
 	var had []*site.Site
 	for _, s := range lost {
-		row, err := m.Store.SiteNamed(ctx, s.Domain)
+		row, err := e.Store.SiteNamed(ctx, s.Domain)
 		if err != nil {
 			return nil, err
 		}
@@ -444,8 +444,8 @@ func (m *Manager) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Sp
 		}
 	}
 	if len(had) > 0 {
-		m.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
-			cli.Some(site.Domains(had), 3), filepath.Join("/", m.Root, had[0].Dir))
+		e.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
+			cli.Some(site.Domains(had), 3), filepath.Join("/", e.Root, had[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {
 		return slices.ContainsFunc(had, func(l *site.Site) bool { return l.Domain == s.Domain })

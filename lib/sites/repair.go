@@ -10,18 +10,18 @@ import (
 )
 
 // OrderAll returns the order that gives a node exactly the present sites.
-func (m *Manager) OrderAll(c *cli.Context) (*site.Order, error) {
-	here, err := m.Store.SitesHere(c)
+func (e *Editor) OrderAll(c *cli.Context) (*site.Order, error) {
+	here, err := e.Store.SitesHere(c)
 	if err != nil {
 		return nil, err
 	}
 	for i := range here {
-		if former := here[i].WebServer; former != m.webName {
-			return nil, fault.Hint(fault.New(fault.Failed, "site %s was made for web server %q, and this server has %q now", here[i].Domain, former, m.webName),
+		if former := here[i].WebServer; former != e.webName {
+			return nil, fault.Hint(fault.New(fault.Failed, "site %s was made for web server %q, and this server has %q now", here[i].Domain, former, e.webName),
 				"site.web_server in iwx.toml(5)")
 		}
 	}
-	rows, err := m.Store.Sites(c)
+	rows, err := e.Store.Sites(c)
 	order := &site.Order{Specs: []site.Spec{}, All: true}
 	for i := range rows {
 		if !rows[i].Gone {
@@ -33,40 +33,40 @@ func (m *Manager) OrderAll(c *cli.Context) (*site.Order, error) {
 
 // Repair gives this server the sites that it should have, with their homes or without. Deleted sites are among them until the
 // nodes have removed them.
-func (m *Manager) Repair(c *cli.Context, homes bool) error {
-	here, err := m.Store.SitesHere(c)
+func (e *Editor) Repair(c *cli.Context, homes bool) error {
+	here, err := e.Store.SitesHere(c)
 	if err != nil {
 		return err
 	}
 	specs := specsOf(here)
 	known := domainsOf(specs)
-	leftovers, err := m.leftovers(func(domain string) bool { return known[domain] })
+	leftovers, err := e.leftovers(func(domain string) bool { return known[domain] })
 	if err != nil {
 		return err
 	}
-	if err := m.writeCertificates(c, specs); err != nil {
+	if err := e.writeCertificates(c, specs); err != nil {
 		return err
 	}
 	var refused error
 	specs = slices.DeleteFunc(specs, func(s site.Spec) bool {
-		why := m.checkCertificate(&s)
+		why := e.checkCertificate(&s)
 		refused = errors.Join(refused, why)
 		return why != nil
 	})
-	m.urgent = true
+	e.urgent = true
 	if !homes {
-		m.homes = nil
+		e.homes = nil
 	}
-	if err := m.apply(c, specs, leftovers...); err != nil {
+	if err := e.apply(c, specs, leftovers...); err != nil {
 		return err
 	}
-	if err := m.reload(c, true); err != nil {
+	if err := e.reload(c, true); err != nil {
 		return err
 	}
 
 	// Make the users of all sites in Redis again, and take their former passwords from them unless a
 	// node may still use these.
-	rows, err := m.Store.Sites(c)
+	rows, err := e.Store.Sites(c)
 	if err != nil {
 		return errors.Join(refused, err)
 	}
@@ -74,7 +74,7 @@ func (m *Manager) Repair(c *cli.Context, homes bool) error {
 	for i := range rows {
 		last = max(last, rows[i].Seq)
 	}
-	behind, err := m.Store.Unsettled(c, last)
+	behind, err := e.Store.Unsettled(c, last)
 	if err != nil {
 		return errors.Join(refused, err)
 	}
@@ -84,6 +84,6 @@ func (m *Manager) Repair(c *cli.Context, homes bool) error {
 			specs = append(specs, rows[i].Spec)
 		}
 	}
-	err = m.setRedisUsers(c, specs, func(string) bool { return len(behind) > 0 })
-	return errors.Join(refused, err, m.prune(c))
+	err = e.setRedisUsers(c, specs, func(string) bool { return len(behind) > 0 })
+	return errors.Join(refused, err, e.prune(c))
 }

@@ -18,57 +18,57 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Manager is this server, with the setup of load balancing.
-type Manager struct {
+// Balancing is the setup of load balancing, on the manager that stores it.
+type Balancing struct {
 	*local.Server
 	Setup   lb.Setup
 	Servers []lb.Server // the manager, then the nodes; only with ID, Name and Manager
 }
 
 // Open opens this server, which has to be the manager, and closes it when the verb has ended.
-func Open(c *cli.Context) (*Manager, error) {
+func Open(c *cli.Context) (*Balancing, error) {
 	s, err := local.OpenManager(c, "the load is balanced by the manager")
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{Server: s}
-	return m, m.Refresh(c)
+	b := &Balancing{Server: s}
+	return b, b.Refresh(c)
 }
 
 // Refresh reads the state again.
-func (m *Manager) Refresh(c *cli.Context) (err error) {
-	if m.Setup, err = m.Store.Balancing(c); err != nil {
+func (b *Balancing) Refresh(c *cli.Context) (err error) {
+	if b.Setup, err = b.Store.Balancing(c); err != nil {
 		return err
 	}
-	members, err := m.Store.Members(c)
-	m.Servers = []lb.Server{{ID: lb.ManagerID, Name: m.Identity.Name, Manager: true}}
+	members, err := b.Store.Members(c)
+	b.Servers = []lb.Server{{ID: lb.ManagerID, Name: b.Identity.Name, Manager: true}}
 	for i := range members {
 		if members[i].Membership == cluster.Member {
-			m.Servers = append(m.Servers, lb.Server{ID: members[i].ID, Name: members[i].Name})
+			b.Servers = append(b.Servers, lb.Server{ID: members[i].ID, Name: members[i].Name})
 		}
 	}
 	return err
 }
 
 // Change has fn change the present setup, and wakes the daemons. If fn fails, nothing changes.
-func (m *Manager) Change(c *cli.Context, fn func(*lb.Setup) error) error {
-	err := m.Store.ChangeBalancing(c, func(setup lb.Setup) (lb.Setup, error) {
+func (b *Balancing) Change(c *cli.Context, fn func(*lb.Setup) error) error {
+	err := b.Store.ChangeBalancing(c, func(setup lb.Setup) (lb.Setup, error) {
 		err := fn(&setup)
 		if err == nil {
-			m.Setup = setup
+			b.Setup = setup
 		}
 		return setup, err
 	})
 	if err == nil {
-		m.PokeBalance()
+		b.PokeBalance()
 	}
 	return err
 }
 
 // Find returns the id of the server with a name.
-func (m *Manager) Find(name string) (id string, err error) {
+func (b *Balancing) Find(name string) (id string, err error) {
 	var names []string
-	for _, s := range m.Servers {
+	for _, s := range b.Servers {
 		if s.Name == name {
 			return s.ID, nil
 		}
@@ -78,13 +78,13 @@ func (m *Manager) Find(name string) (id string, err error) {
 }
 
 // Has reports whether a server with the id belongs to the cluster.
-func (m *Manager) Has(id string) bool {
-	return slices.ContainsFunc(m.Servers, func(s lb.Server) bool { return s.ID == id })
+func (b *Balancing) Has(id string) bool {
+	return slices.ContainsFunc(b.Servers, func(s lb.Server) bool { return s.ID == id })
 }
 
 // Name returns the name of the server with an id; the id itself if the server is gone.
-func (m *Manager) Name(id string) string {
-	for _, s := range m.Servers {
+func (b *Balancing) Name(id string) string {
+	for _, s := range b.Servers {
 		if s.ID == id {
 			return s.Name
 		}
@@ -93,10 +93,10 @@ func (m *Manager) Name(id string) string {
 }
 
 // Ask returns the daemon's report. If the daemon does not run, the error has exit code 4.
-func (m *Manager) Ask(c *cli.Context) (lb.Report, error) {
-	report, err := control.Status(c, m.Balance)
+func (b *Balancing) Ask(c *cli.Context) (lb.Report, error) {
+	report, err := control.Status(c, b.Balance)
 	if fault.CodeOf(err) == fault.Busy {
-		err = fault.Hint(fault.New(fault.Busy, "iwx-lb daemon is not running here"), "%s", m.Balancer().Hint())
+		err = fault.Hint(fault.New(fault.Busy, "iwx-lb daemon is not running here"), "%s", b.Balancer().Hint())
 	}
 	return report, err
 }
@@ -106,14 +106,14 @@ const askEvery = 50 * time.Millisecond
 
 // Await asks the daemon again and again until done returns true. After limit, it returns
 // context.DeadlineExceeded; with 0 there is no limit.
-func (m *Manager) Await(c *cli.Context, limit time.Duration, done func(*lb.Report) bool) error {
+func (b *Balancing) Await(c *cli.Context, limit time.Duration, done func(*lb.Report) bool) error {
 	ctx, cancel := context.WithCancel(c.Context)
 	if limit > 0 {
 		ctx, cancel = context.WithTimeout(c.Context, limit)
 	}
 	defer cancel()
 	return wait.Until(ctx, wait.Every(askEvery), func() (bool, error) {
-		report, err := m.Ask(c)
+		report, err := b.Ask(c)
 		if fault.CodeOf(err) == fault.TimedOut {
 			return false, nil // the server is overloaded
 		}
@@ -126,8 +126,8 @@ const settleLimit = time.Minute
 
 // AwaitEngine waits until the engine has the setup in the state. Without iwx-lb daemon it returns
 // at once. The error names what the engine lacks.
-func (m *Manager) AwaitEngine(c *cli.Context) error {
-	if !m.Balancer().Runs() {
+func (b *Balancing) AwaitEngine(c *cli.Context) error {
+	if !b.Balancer().Runs() {
 		return nil
 	}
 	var last lb.Report
@@ -136,11 +136,11 @@ func (m *Manager) AwaitEngine(c *cli.Context) error {
 			c.Notef("%s", r.Error)
 		}
 		last = *r
-		return m.current(r) && r.Error == "" && len(r.Pending) == 0
+		return b.current(r) && r.Error == "" && len(r.Pending) == 0
 	}
-	err := m.Await(c, settleLimit, settled)
+	err := b.Await(c, settleLimit, settled)
 	for errors.Is(err, context.DeadlineExceeded) && last.Waits {
-		err = m.Await(c, settleLimit, settled)
+		err = b.Await(c, settleLimit, settled)
 	}
 	switch {
 	case err == nil || c.Err() != nil:
@@ -159,6 +159,6 @@ func (m *Manager) AwaitEngine(c *cli.Context) error {
 }
 
 // current reports whether the daemon has read the present setup.
-func (m *Manager) current(r *lb.Report) bool {
-	return r.Engine == m.Setup.Engine && r.External == m.Setup.External && r.Stopped == m.Setup.Stopped && len(r.Services) == len(m.Setup.Policies)
+func (b *Balancing) current(r *lb.Report) bool {
+	return r.Engine == b.Setup.Engine && r.External == b.Setup.External && r.Stopped == b.Setup.Stopped && len(r.Services) == len(b.Setup.Policies)
 }

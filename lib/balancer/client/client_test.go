@@ -29,7 +29,7 @@ import (
 // and "id-web2", and a daemon that returns the test's reports.
 type rig struct {
 	*testing.T
-	*Manager
+	*Balancing
 	c      *cli.Context
 	stderr bytes.Buffer
 }
@@ -58,7 +58,7 @@ func newRig(t *testing.T) *rig {
 	store.Close()
 	r := &rig{T: t}
 	r.c = &cli.Context{Context: t.Context(), Tool: "iwx-lb", Root: paths.Root, Stderr: &r.stderr, Stdout: &r.stderr, Now: time.Now, Getenv: os.Getenv}
-	if r.Manager, err = Open(r.c); err != nil {
+	if r.Balancing, err = Open(r.c); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { r.Close() })
@@ -133,13 +133,13 @@ func TestDrain(t *testing.T) {
 		said   string
 		drains string
 	}{
-		{func() error { return some.Begin(r.c, r.Manager) }, "http, imap on web1: gets no new connections", "id-web1 http, id-web1 imap"},
-		{func() error { return some.Begin(r.c, r.Manager) }, "http, imap on web1: drained already; nothing changed", "id-web1 http, id-web1 imap"},
-		{func() error { return all.Begin(r.c, r.Manager) }, "web1: gets no new connections", "id-web1, id-web1 http, id-web1 imap"},
-		{func() error { return all.End(r.c, r.Manager) }, "web1: gets new connections again", ""},
-		{func() error { return all.End(r.c, r.Manager) }, "web1: not drained; nothing changed", ""},
-		{func() error { return some.Begin(r.c, r.Manager) }, "http, imap on web1: gets no new connections", "id-web1 http, id-web1 imap"},
-		{func() error { return Drain{Node: "web1", Services: []string{"imap"}}.End(r.c, r.Manager) }, "imap on web1: gets new connections again", "id-web1 http"},
+		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: gets no new connections", "id-web1 http, id-web1 imap"},
+		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: drained already; nothing changed", "id-web1 http, id-web1 imap"},
+		{func() error { return all.Begin(r.c, r.Balancing) }, "web1: gets no new connections", "id-web1, id-web1 http, id-web1 imap"},
+		{func() error { return all.End(r.c, r.Balancing) }, "web1: gets new connections again", ""},
+		{func() error { return all.End(r.c, r.Balancing) }, "web1: not drained; nothing changed", ""},
+		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: gets no new connections", "id-web1 http, id-web1 imap"},
+		{func() error { return Drain{Node: "web1", Services: []string{"imap"}}.End(r.c, r.Balancing) }, "imap on web1: gets new connections again", "id-web1 http"},
 	}
 	for i, s := range steps {
 		if err := s.do(); err != nil {
@@ -149,7 +149,7 @@ func TestDrain(t *testing.T) {
 			t.Errorf("step %d: output %q; drains %q", i, said, drains)
 		}
 	}
-	err := Drain{Node: "web9"}.Begin(r.c, r.Manager)
+	err := Drain{Node: "web9"}.Begin(r.c, r.Balancing)
 	if err == nil || fault.HintOf(err) != "the servers are mgr, web1, web2" {
 		t.Errorf("a server that is none: %v; %s", err, fault.HintOf(err))
 	}
@@ -161,16 +161,16 @@ func TestDrainBesideTurn(t *testing.T) {
 	r := newRig(t)
 	r.rolls("id-web1")
 	all, http := Drain{Node: "web1"}, Drain{Node: "web1", Services: []string{"http"}}
-	if err := http.End(r.c, r.Manager); err == nil || fault.HintOf(err) != "iwx-lb undrain web1" {
+	if err := http.End(r.c, r.Balancing); err == nil || fault.HintOf(err) != "iwx-lb undrain web1" {
 		t.Errorf("a part of it: %v; %s", err, fault.HintOf(err))
 	}
-	if err := all.Begin(r.c, r.Manager); err != nil || !strings.HasSuffix(r.said(), "web1: gets no new connections") {
+	if err := all.Begin(r.c, r.Balancing); err != nil || !strings.HasSuffix(r.said(), "web1: gets no new connections") {
 		t.Error(err)
 	}
 	if got := r.drains(); !slices.Equal(got, []string{"id-web1", "id-web1*"}) {
 		t.Errorf("drained are %q", got)
 	}
-	if err := all.End(r.c, r.Manager); err != nil || r.drains() != nil {
+	if err := all.End(r.c, r.Balancing); err != nil || r.drains() != nil {
 		t.Errorf("%v; drained are %q", err, r.drains())
 	}
 }
@@ -231,7 +231,7 @@ func TestWait(t *testing.T) {
 		holding(lb.MemberReport{In: true, Draining: true, Active: 2}),
 		holding(lb.MemberReport{In: true, Draining: true}),
 	)
-	if err := (Drain{Node: "web1"}).Wait(r.c, r.Manager, 20*time.Second); err != nil {
+	if err := (Drain{Node: "web1"}).Wait(r.c, r.Balancing, 20*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	if said := r.said(); !strings.HasSuffix(said, "web1: no connection is left") {
@@ -245,7 +245,7 @@ func TestWaitInVain(t *testing.T) {
 	want := "http on web1 still has connections: http on 192.0.2.80: 2; it stays drained"
 	var err error
 	for limit := 100 * time.Millisecond; limit < testenv.Wait(); limit *= 2 { // for the daemon's answer
-		err = Drain{Node: "web1", Services: []string{"http"}}.Wait(r.c, r.Manager, limit)
+		err = Drain{Node: "web1", Services: []string{"http"}}.Wait(r.c, r.Balancing, limit)
 		if err == nil || strings.HasSuffix(err.Error(), want) {
 			break
 		}
@@ -257,7 +257,7 @@ func TestWaitInVain(t *testing.T) {
 
 func TestWaitForNobody(t *testing.T) {
 	r := newRig(t)
-	err := Drain{Node: "web1"}.Wait(r.c, r.Manager, time.Second)
+	err := Drain{Node: "web1"}.Wait(r.c, r.Balancing, time.Second)
 	if fault.CodeOf(err) != fault.Busy || !strings.HasPrefix(fault.HintOf(err), "start it: iwx-lb --root ") {
 		t.Errorf("got %v; %s", err, fault.HintOf(err))
 	}
@@ -335,7 +335,7 @@ func TestLacks(t *testing.T) {
 
 // TestCurrent: the tools use a report only if it is about the last settings.
 func TestCurrent(t *testing.T) {
-	m := &Manager{Setup: lb.Setup{Engine: "haproxy", Policies: make([]lb.Policy, 1)}}
+	m := &Balancing{Setup: lb.Setup{Engine: "haproxy", Policies: make([]lb.Policy, 1)}}
 	report := lb.Report{Engine: "haproxy", Services: make([]lb.ServiceReport, 1)}
 	if !m.current(&report) {
 		t.Error("a report by this very setup is not current")

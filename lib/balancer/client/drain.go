@@ -34,8 +34,8 @@ func (d Drain) String() string {
 }
 
 // Begin drains the server. Repeating it changes nothing.
-func (d Drain) Begin(c *cli.Context, m *Manager) error {
-	return d.change(c, m, "gets no new connections", "drained already", func(setup *lb.Setup, id string) error {
+func (d Drain) Begin(c *cli.Context, b *Balancing) error {
+	return d.change(c, b, "gets no new connections", "drained already", func(setup *lb.Setup, id string) error {
 		services := d.Services
 		if len(services) == 0 {
 			services = []string{""} // all of them
@@ -53,8 +53,8 @@ func (d Drain) Begin(c *cli.Context, m *Manager) error {
 }
 
 // End ends the drain. For all services, it also ends the drains of single services.
-func (d Drain) End(c *cli.Context, m *Manager) error {
-	return d.change(c, m, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
+func (d Drain) End(c *cli.Context, b *Balancing) error {
+	return d.change(c, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
 		if len(d.Services) > 0 && slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool { return e.Server == id && e.Service == "" }) {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained of all services", d.Node), "iwx-lb undrain %s", d.Node)
 		}
@@ -67,13 +67,13 @@ func (d Drain) End(c *cli.Context, m *Manager) error {
 
 // change has edit add or delete drains of the server, whose id it gets, and prints the result: done, or already
 // if nothing has changed.
-func (d Drain) change(c *cli.Context, m *Manager, done, already string, edit func(setup *lb.Setup, id string) error) error {
-	id, err := m.Find(d.Node)
+func (d Drain) change(c *cli.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
+	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
 	}
 	changed := false
-	err = m.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(c, func(setup *lb.Setup) error {
 		before := len(setup.Drains)
 		err := edit(setup, id)
 		changed = len(setup.Drains) != before
@@ -91,15 +91,15 @@ func (d Drain) change(c *cli.Context, m *Manager, done, already string, edit fun
 
 // Wait waits until no connection is left. After limit, it fails with exit code 124, and names the
 // services that still have connections; with 0 there is no limit.
-func (d Drain) Wait(c *cli.Context, m *Manager, limit time.Duration) error {
-	id, err := m.Find(d.Node)
+func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
+	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
 	}
 	progress := c.Progress()
 	defer progress.Clear()
 	var left []string
-	err = m.Await(c, limit, func(r *lb.Report) bool {
+	err = b.Await(c, limit, func(r *lb.Report) bool {
 		var seen bool
 		left, seen = d.left(r, id)
 		progress.Show(append([]string{d.String() + ": waiting for the connections to end"}, left...)...)
@@ -147,29 +147,29 @@ const holdLimit = 20 * time.Second
 // AwaitVIPs waits until the manager, and every node that can be reached, has its virtual IPs and
 // its health endpoint. Without iwx-queued on the manager it returns at once. After holdLimit it
 // fails with exit code 124, and names what is missing; the daemons go on.
-func (m *Manager) AwaitVIPs(c *cli.Context) error {
-	if !m.Queued().Runs() {
+func (b *Balancing) AwaitVIPs(c *cli.Context) error {
+	if !b.Queued().Runs() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.Context, holdLimit)
 	defer cancel()
 	var left []string
-	err := m.Store.Follow(ctx, func() (bool, error) {
-		nodes, err := m.Store.Present(ctx)
+	err := b.Store.Follow(ctx, func() (bool, error) {
+		nodes, err := b.Store.Present(ctx)
 		if err != nil {
 			return false, err
 		}
-		known, err := desired.LoadTraffic(ctx, m.Server, nodes)
+		known, err := desired.LoadTraffic(ctx, b.Server, nodes)
 		if err != nil {
 			return false, err
 		}
 		managerDoc, err1 := known.Manager()
 		documents, err2 := known.Documents()
-		saved, err3 := m.Store.Profile().Load(ctx)
+		saved, err3 := b.Store.Profile().Load(ctx)
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return false, err
 		}
-		left = lacks(m.Identity.Name, managerDoc.Items, saved.Status)
+		left = lacks(b.Identity.Name, managerDoc.Items, saved.Status)
 		for i := range nodes {
 			if n := &nodes[i]; n.Membership == cluster.Member && n.QueueState() != cluster.StateUnreachable {
 				left = append(left, lacks(n.Name, documents[n.ID].Items, n.Profile())...)

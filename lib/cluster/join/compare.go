@@ -17,8 +17,8 @@ import (
 // histories and logs can be compared. An HTTP date is precise to a second only.
 const MaxSkew = 5 * time.Second
 
-// Manager describes the manager.
-type Manager struct {
+// ManagerInfo describes the manager.
+type ManagerInfo struct {
 	Facts    host.Facts
 	QuorumIP netip.Addr
 	Version  string // of iwx, "0.1.0"
@@ -41,7 +41,7 @@ type Member struct {
 // Compare checks whether a candidate can join its manager and the members. It makes all checks;
 // apply preflight.Ignore to the result. A candidate that is already a member with the same name
 // joins again, and passes.
-func Compare(m Manager, c Candidate, members []Member) []preflight.Check {
+func Compare(m ManagerInfo, c Candidate, members []Member) []preflight.Check {
 	return []preflight.Check{
 		compareOS(m.Facts.OS, c.Facts.OS),
 		compareArch(m.Facts.Arch, c.Facts.Arch),
@@ -91,7 +91,7 @@ func compareArch(m, n string) preflight.Check {
 
 // compareSegment looks for an address of the node in the quorum IP's network:
 // direct routing works within one segment only.
-func compareSegment(m Manager, n host.Facts) preflight.Check {
+func compareSegment(m ManagerInfo, n host.Facts) preflight.Check {
 	const name = preflight.NameSegment
 	quorum, found := m.Facts.Find(m.QuorumIP)
 	if !found {
@@ -130,7 +130,7 @@ func compareClock(skew time.Duration) preflight.Check {
 
 // compareMachineID refuses a copy of a server: two servers with one machine-id look like one that has
 // moved.
-func compareMachineID(m Manager, c Candidate, members []Member) preflight.Check {
+func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Check {
 	const name = preflight.NameMachineID
 	const remedy = "on a copied server: rm /etc/machine-id && systemd-machine-id-setup && reboot"
 	id := c.Facts.MachineID

@@ -14,9 +14,9 @@ import (
 	"iwx/lib/queue"
 )
 
-// manager is a cluster manager without a network: it implements
-// replay.Manager for each of its nodes through reach.
-type manager struct {
+// fakeManager is a cluster manager without a network: it implements
+// replay.ManagerClient for each of its nodes through reach.
+type fakeManager struct {
 	mu       sync.Mutex
 	log      chain
 	limit    int // records in a page
@@ -29,15 +29,15 @@ type manager struct {
 	changed  chan struct{}                // closed and replaced with every change
 }
 
-func newManager(limit int) *manager {
-	return &manager{
+func newManager(limit int) *fakeManager {
+	return &fakeManager{
 		limit: limit, orders: map[string]cluster.Orders{}, status: map[string]cluster.Status{},
 		reports: map[string]map[string]string{}, changed: make(chan struct{}),
 	}
 }
 
 // change makes a change of which nodes get notice.
-func (m *manager) change(fn func()) {
+func (m *fakeManager) change(fn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn()
@@ -46,7 +46,7 @@ func (m *manager) change(fn func()) {
 }
 
 // look reads the manager's data.
-func (m *manager) look(fn func()) {
+func (m *fakeManager) look(fn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn()
@@ -63,7 +63,7 @@ func checkSign(p queue.Position, sig []byte) error {
 }
 
 // answer returns the answer to a poll, and whether that has news.
-func (m *manager) answer(node string, req *cluster.PollRequest) (a *cluster.PollAnswer, news bool, changed <-chan struct{}) {
+func (m *fakeManager) answer(node string, req *cluster.PollRequest) (a *cluster.PollAnswer, news bool, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	page := m.log.page(req.Position.Seq, m.limit)
@@ -80,7 +80,7 @@ func (m *manager) answer(node string, req *cluster.PollRequest) (a *cluster.Poll
 
 // reach is a node's connection to the manager, which can lose messages.
 type reach struct {
-	*manager
+	*fakeManager
 	node   string
 	loses  func() bool                 // asked for each request and each answer; may be nil
 	tamper func(a *cluster.PollAnswer) // may be nil
@@ -116,12 +116,12 @@ func (r *reach) Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.Po
 	}
 }
 
-// Tail implements replay.Manager: this manager needs no records.
+// Tail implements replay.ManagerClient: this manager needs no records.
 func (r *reach) Tail(_ context.Context, req *cluster.TailRequest) (*cluster.TailAnswer, error) {
 	return &cluster.TailAnswer{Next: req.Page[len(req.Page)-1].Seq + 1}, nil
 }
 
-// Fence implements replay.Manager: this manager ignores the record.
+// Fence implements replay.ManagerClient: this manager ignores the record.
 func (r *reach) Fence(context.Context, *cluster.TailRequest) error { return nil }
 
 func (r *reach) Report(ctx context.Context, report *cluster.Report) error {

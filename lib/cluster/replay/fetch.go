@@ -14,9 +14,9 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Manager sends requests to the manager. An error that wraps a *cluster.Refusal is an answer; any
+// ManagerClient sends requests to the manager. An error that wraps a *cluster.Refusal is an answer; any
 // other means that there was none.
-type Manager interface {
+type ManagerClient interface {
 	Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.PollAnswer, error)
 	Report(ctx context.Context, report *cluster.Report) error
 	Tail(ctx context.Context, req *cluster.TailRequest) (*cluster.TailAnswer, error)
@@ -69,7 +69,7 @@ func newTries() wait.Backoff {
 // Fetcher polls the manager, and passes the answers to a Replayer. The manager keeps each poll open
 // until there is something new.
 type Fetcher struct {
-	Manager  Manager
+	Manager  ManagerClient
 	Replayer *Replayer
 	Contacts Contacts
 	Profile  Profile                                  // nil: the node has none

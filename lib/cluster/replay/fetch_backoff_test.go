@@ -14,7 +14,7 @@ import (
 
 // overloaded is a manager that fails, and records the times of requests.
 type overloaded struct {
-	replay.Manager
+	replay.ManagerClient
 	mu      sync.Mutex
 	fail    func(context.Context) error // nil: it answers
 	polls   []time.Time
@@ -36,14 +36,14 @@ func (o *overloaded) Poll(ctx context.Context, req *cluster.PollRequest) (*clust
 	if err := o.failure(ctx, &o.polls); err != nil {
 		return nil, err
 	}
-	return o.Manager.Poll(ctx, req)
+	return o.ManagerClient.Poll(ctx, req)
 }
 
 func (o *overloaded) Report(ctx context.Context, report *cluster.Report) error {
 	if err := o.failure(ctx, &o.reports); err != nil {
 		return err
 	}
-	return o.Manager.Report(ctx, report)
+	return o.ManagerClient.Report(ctx, report)
 }
 
 // asked returns the number of requests since the last call.
@@ -91,7 +91,7 @@ func TestOverloadedManager(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			onNode(t, func(t *testing.T, j *journal, m *machine) {
-				o := &overloaded{Manager: &reach{manager: newManager(3), node: "n1"}}
+				o := &overloaded{ManagerClient: &reach{fakeManager: newManager(3), node: "n1"}}
 				d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 				defer d.stop()
 				ctx, cancel := context.WithCancel(t.Context())
@@ -131,7 +131,7 @@ func TestOverloadedManager(t *testing.T) {
 // since the manager has not failed.
 func TestInterruptedPollIsRepeated(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
-		o := &overloaded{Manager: &reach{manager: newManager(3), node: "n1"}}
+		o := &overloaded{ManagerClient: &reach{fakeManager: newManager(3), node: "n1"}}
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 		defer d.stop()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -45,7 +45,7 @@ func TestLeaseBeginsWithRequest(t *testing.T) {
 			onNode(t, func(t *testing.T, j *journal, m *machine) {
 				d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 				defer func() { d.stop() }()
-				f, _ := parts(d.Replayer, &slow{&reach{manager: newManager(3), node: "n1"}, 20 * time.Second, 45 * time.Second}, &notes{})
+				f, _ := parts(d.Replayer, &slow{&reach{fakeManager: newManager(3), node: "n1"}, 20 * time.Second, 45 * time.Second}, &notes{})
 				held := &jobs{begun: time.Now(), ready: ready}
 				held.end.Store(-1)
 				f.Jobs = held

@@ -72,7 +72,7 @@ func TestProfilePassesThrough(t *testing.T) {
 		m.command = func(attempt.ID, attempt.Spec) (attempt.Result, time.Duration) { return exit(1), 0 }
 		manager := newManager(3)
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
-		k := follow(t, d, &reach{manager: manager, node: "n1"})
+		k := follow(t, d, &reach{fakeManager: manager, node: "n1"})
 		defer func() { d.stop() }()
 		manager.change(func() { manager.log.add(queue.Command{}) })
 		synctest.Wait()
@@ -102,7 +102,7 @@ func TestProfileOfAnOldManager(t *testing.T) {
 		manager.profile = &rev
 		manager.log.add(queue.Command{})
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
-		k := follow(t, d, &reach{manager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
+		k := follow(t, d, &reach{fakeManager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
 			if len(a.Page) == 0 {
 				a.Epoch = 0
 			} else {

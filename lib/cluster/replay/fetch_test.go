@@ -42,7 +42,7 @@ func connect(t *testing.T, j *journal, m *machine, r *reach) *connected {
 }
 
 // parts returns the fetcher and the reporter of a replayer.
-func parts(r *replay.Replayer, m replay.Manager, n replay.Contacts) (*replay.Fetcher, *replay.Reporter) {
+func parts(r *replay.Replayer, m replay.ManagerClient, n replay.Contacts) (*replay.Fetcher, *replay.Reporter) {
 	return &replay.Fetcher{
 			Manager: m, Replayer: r, Contacts: n, Verify: checkSign, Instance: "i",
 			PollWait: func() time.Duration { return time.Minute }, Now: time.Now, Log: silent(),
@@ -54,7 +54,7 @@ func parts(r *replay.Replayer, m replay.Manager, n replay.Contacts) (*replay.Fet
 func TestFetchAndReport(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
 		manager := newManager(3)
-		c := connect(t, j, m, &reach{manager: manager, node: "n1"})
+		c := connect(t, j, m, &reach{fakeManager: manager, node: "n1"})
 		defer c.stop()
 		synctest.Wait()
 		manager.change(func() {
@@ -79,7 +79,7 @@ func TestCaughtUp(t *testing.T) {
 				var away atomic.Bool
 				manager := newManager(3)
 				manager.log.add(queue.Command{})
-				c := connect(t, j, m, &reach{manager: manager, node: "n1", loses: away.Load})
+				c := connect(t, j, m, &reach{fakeManager: manager, node: "n1", loses: away.Load})
 				defer c.stop()
 				synctest.Wait()
 				away.Store(true)
@@ -125,7 +125,7 @@ func TestRefusesWhatDoesNotVerify(t *testing.T) {
 				manager := newManager(10)
 				manager.log.add(queue.Command{})
 				manager.log.add(queue.Command{Argv: []string{"false"}})
-				c := connect(t, j, m, &reach{manager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
+				c := connect(t, j, m, &reach{fakeManager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
 					if bad.Load() && len(a.Page) == 2 {
 						fault(a)
 					}
@@ -158,7 +158,7 @@ func TestPollThatPanics(t *testing.T) {
 		bad.Store(true)
 		manager := newManager(10)
 		manager.log.add(queue.Command{})
-		c := connect(t, j, m, &reach{manager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
+		c := connect(t, j, m, &reach{fakeManager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
 			if bad.Load() {
 				panic("no such answer")
 			}
@@ -184,7 +184,7 @@ func TestOldManager(t *testing.T) {
 		manager := newManager(10)
 		manager.log.add(queue.Command{})
 		var old atomic.Bool
-		c := connect(t, j, m, &reach{manager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
+		c := connect(t, j, m, &reach{fakeManager: manager, node: "n1", tamper: func(a *cluster.PollAnswer) {
 			if old.Load() {
 				a.Epoch = 0
 			}
@@ -211,7 +211,7 @@ func TestReportsAgain(t *testing.T) {
 		for range 40 { // more than one report holds
 			manager.log.add(queue.Command{})
 		}
-		r := &reach{manager: manager, node: "n1", loses: down.Load}
+		r := &reach{fakeManager: manager, node: "n1", loses: down.Load}
 		m.command = func(attempt.ID, attempt.Spec) (attempt.Result, time.Duration) {
 			down.Store(true) // once the log has arrived
 			return exit(0), time.Second
@@ -238,7 +238,7 @@ func TestReportsAgain(t *testing.T) {
 func TestReportedIsRemembered(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
 		manager := newManager(100)
-		r := &reach{manager: manager, node: "n1"}
+		r := &reach{fakeManager: manager, node: "n1"}
 		c := connect(t, j, m, r)
 		for range 20 {
 			manager.change(func() { manager.log.add(queue.Command{}) })
@@ -267,7 +267,7 @@ func TestFirstPollDoesNotWait(t *testing.T) {
 		manager := newManager(10)
 		manager.log.add(queue.Command{})
 		manager.log.add(queue.Command{})
-		c := connect(t, j, m, &reach{manager: manager, node: "n1"})
+		c := connect(t, j, m, &reach{fakeManager: manager, node: "n1"})
 		defer c.stop()
 		synctest.Wait() // without time passing
 		want(t, "runs", m.ran(), "1-1-1 1-2-1")
@@ -298,7 +298,7 @@ func TestReportedAnew(t *testing.T) {
 		}
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 		defer d.stop()
-		to := &during{reach: &reach{manager: manager, node: "n1"}}
+		to := &during{reach: &reach{fakeManager: manager, node: "n1"}}
 		f, p := parts(d.Replayer, to, &notes{})
 		if err := f.Once(t.Context()); err != nil {
 			t.Fatal(err)
@@ -322,7 +322,7 @@ func TestOnce(t *testing.T) {
 		}
 		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
 		defer d.stop()
-		f, p := parts(d.Replayer, &reach{manager: manager, node: "n1"}, &notes{})
+		f, p := parts(d.Replayer, &reach{fakeManager: manager, node: "n1"}, &notes{})
 		if err := f.Once(t.Context()); err != nil {
 			t.Fatal(err)
 		}

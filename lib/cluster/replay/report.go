@@ -14,7 +14,7 @@ import (
 // Reporter sends the results of attempts to the manager as soon as they are in the journal. What
 // fails is sent again, in order.
 type Reporter struct {
-	Manager  Manager
+	Manager  ManagerClient
 	Replayer *Replayer
 	Profile  Profile      // nil: the node has none
 	Mounts   *nfs.Watcher // of the shared storage; nil: not reported

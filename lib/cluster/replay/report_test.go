@@ -37,7 +37,7 @@ func TestFacts(t *testing.T) {
 		defer d.stop()
 		s := &changing{changed: make(chan struct{}, 1)}
 		s.become("one")
-		f, p := parts(d.Replayer, &reach{manager: manager, node: "n1", loses: away.Load}, &notes{})
+		f, p := parts(d.Replayer, &reach{fakeManager: manager, node: "n1", loses: away.Load}, &notes{})
 		p.Facts = s
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -86,7 +86,7 @@ func TestFacts(t *testing.T) {
 func TestHeld(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
 		manager := newManager(3)
-		c := connect(t, j, m, &reach{manager: manager, node: "n1"})
+		c := connect(t, j, m, &reach{fakeManager: manager, node: "n1"})
 		defer c.stop()
 		held := func(what string, hold, seq, done uint64) {
 			t.Helper()

@@ -66,7 +66,7 @@ type server struct {
 	name    string
 	disk    *memory
 	machine *machine
-	manager *manager
+	manager *fakeManager
 	dice    *dice
 	calm    *atomic.Bool // no more faults
 	clock   testenv.Clock
@@ -192,7 +192,7 @@ func (s *server) live(t *testing.T, ctx context.Context) {
 	}
 	r := newReplayer(mortalJournal{s.disk, l}, mortalRunner{s.machine, l}, fmt.Sprint("boot ", s.boot), silent())
 	r.Node, r.Now = s.name, s.clock.Now
-	f, p := parts(r, &reach{manager: s.manager, node: s.name, loses: l.loses}, l)
+	f, p := parts(r, &reach{fakeManager: s.manager, node: s.name, loses: l.loses}, l)
 	f.Now = s.clock.Now
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = f.Run(ctx) }) // it returns nil when ctx is done
@@ -208,7 +208,7 @@ func (s *server) live(t *testing.T, ctx context.Context) {
 type simulation struct {
 	t       *testing.T
 	dice    *dice
-	manager *manager
+	manager *fakeManager
 	servers []*server
 	calm    atomic.Bool
 	total   *tally

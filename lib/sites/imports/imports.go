@@ -28,7 +28,7 @@ type Importer struct {
 	Existing *webconf.Served
 	Chosen   []*Candidate // those that were named, or all
 
-	m       *sites.Manager
+	m       *sites.Editor
 	c       *cli.Context
 	options Options
 	all     []*Candidate
@@ -36,12 +36,12 @@ type Importer struct {
 
 // New reads the virtual hosts of the web server, and chooses those that serve the domains; all without domains. It fails if
 // none serves one of them. The manager has to have a web server.
-func New(c *cli.Context, m *sites.Manager, domains []string, o Options) (*Importer, error) {
-	existing, err := m.Web.Existing()
+func New(c *cli.Context, editor *sites.Editor, domains []string, o Options) (*Importer, error) {
+	existing, err := editor.Web.Existing()
 	if err != nil {
 		return nil, err
 	}
-	i := &Importer{Existing: existing, m: m, c: c, options: o}
+	i := &Importer{Existing: existing, m: editor, c: c, options: o}
 	return i, i.choose(domains)
 }
 

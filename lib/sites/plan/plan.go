@@ -22,7 +22,7 @@ import (
 
 // Plan plans a change of sites. It knows the names, users and ids that a new site cannot have.
 type Plan struct {
-	m          *sites.Manager
+	m          *sites.Editor
 	uids       site.UIDs // those of sites
 	c          *cli.Context
 	names      map[string]string // names of sites, and the domain of each
@@ -44,8 +44,8 @@ type Plan struct {
 }
 
 // NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
-func NewSites(c *cli.Context, m *sites.Manager, requests []Request) (*sites.Change, error) {
-	p, err := New(c, m)
+func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
+	p, err := New(c, editor)
 	if err != nil {
 		return nil, err
 	}
@@ -63,18 +63,18 @@ func NewSites(c *cli.Context, m *sites.Manager, requests []Request) (*sites.Chan
 }
 
 // New returns a plan without sites, which knows the names, users and ids that are taken.
-func New(c *cli.Context, m *sites.Manager) (*Plan, error) {
-	first, last := m.Config.Site.UIDs()
-	p := &Plan{m: m, c: c, uids: site.UIDs{First: first, Last: last}, siteUsers: map[string]bool{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+func New(c *cli.Context, editor *sites.Editor) (*Plan, error) {
+	first, last := editor.Config.Site.UIDs()
+	p := &Plan{m: editor, c: c, uids: site.UIDs{First: first, Last: last}, siteUsers: map[string]bool{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
 
 	// Users and ids of this server, and those that the nodes had when they joined.
-	here, err := host.ReadAccounts(m.Paths)
+	here, err := host.ReadAccounts(editor.Paths)
 	if err != nil {
 		return nil, err
 	}
 	p.users, p.ids = here.Names, here.IDs
-	nodes, err := m.Store.Members(c)
+	nodes, err := editor.Store.Members(c)
 	if err != nil {
 		return nil, err
 	}
@@ -85,20 +85,20 @@ func New(c *cli.Context, m *sites.Manager) (*Plan, error) {
 	}
 
 	// Names, users and ids of the sites, and the ids of deleted ones.
-	if p.names, err = m.Store.SiteDomains(c); err != nil {
+	if p.names, err = editor.Store.SiteDomains(c); err != nil {
 		return nil, err
 	}
-	users, uids, err := m.Store.SiteUsers(c)
+	users, uids, err := editor.Store.SiteUsers(c)
 	if err != nil {
 		return nil, err
 	}
 	for i := range users {
 		p.siteUsers[users[i]], p.users[users[i]], p.ids[uids[i]] = true, true, true
 	}
-	if p.last, err = m.Store.LastUID(c); err != nil {
+	if p.last, err = editor.Store.LastUID(c); err != nil {
 		return nil, err
 	}
-	p.former, err = m.Store.FormerUIDs(c)
+	p.former, err = editor.Store.FormerUIDs(c)
 	return p, err
 }
 

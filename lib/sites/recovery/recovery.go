@@ -287,12 +287,12 @@ func (r *Recovery) All(until time.Time) error {
 // repair makes the sites on this server what the state says, with their homes or without.
 func (r *Recovery) repair(homes bool) error {
 	defer r.c.Slow("make the users and virtual hosts of the sites")()
-	m, err := sites.Lock(r.c, r.Server)
+	editor, err := sites.Lock(r.c, r.Server)
 	if err != nil {
 		return err
 	}
-	defer m.Unlock() // others can change sites while files are copied
-	return m.Repair(r.c, homes)
+	defer editor.Unlock() // others can change sites while files are copied
+	return editor.Repair(r.c, homes)
 }
 
 // Mail brings back what is missing in the mailboxes. Mail that has arrived since then stays.

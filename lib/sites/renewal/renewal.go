@@ -58,9 +58,9 @@ func Due(c *cli.Context, server *local.Server) error {
 		if err := sites.CheckShare(c, server); err != nil { // renew needs it too, and others would wait while it hangs
 			return err
 		}
-		var m *sites.Manager
-		if m, err = sites.Lock(c, server); err == nil { // which removes them
-			m.Unlock()
+		var editor *sites.Editor
+		if editor, err = sites.Lock(c, server); err == nil { // which removes them
+			editor.Unlock()
 		}
 	}
 	return errors.Join(err, Renew(c, server, due, WhenDue))
@@ -395,12 +395,12 @@ func (r *renewal) change(list []*certificate) error {
 	if err := sites.CheckShare(r.c, r.Server); err != nil { // it may hang since, and then nobody could change sites
 		return err
 	}
-	m, err := sites.Lock(r.c, r.Server)
+	editor, err := sites.Lock(r.c, r.Server)
 	if err != nil {
 		return err
 	}
-	defer m.Unlock()
-	p, err := plan.New(r.c, m)
+	defer editor.Unlock()
+	p, err := plan.New(r.c, editor)
 	if err != nil {
 		return err
 	}
@@ -433,7 +433,7 @@ func (r *renewal) change(list []*certificate) error {
 	if len(domains) == 0 {
 		return nil
 	}
-	op, err := m.Commit(r.c, ch, false)
+	op, err := editor.Commit(r.c, ch, false)
 	if err == nil {
 		r.c.Notef("new certificate for %s; queued as %d", cli.Some(domains, 5), op.Seq)
 	}

@@ -22,19 +22,19 @@ type addVerb struct {
 // Run adds a policy for each service at each virtual IP, or none at all. One
 // that is there and equal is no error.
 func (v *addVerb) Run(c *cli.Context) error {
-	m, err := open(c)
+	b, err := open(c)
 	if err != nil {
 		return err
 	}
-	policies, err := v.policies(c, m)
+	policies, err := v.policies(c, b)
 	if err != nil {
 		return err
 	}
 	var added, same []lb.Policy
-	if err := m.Change(c, func(setup *lb.Setup) error {
+	if err := b.Change(c, func(setup *lb.Setup) error {
 		added, same = nil, nil
 		for _, p := range policies {
-			next, changed, err := setup.Add(p, m.Servers)
+			next, changed, err := setup.Add(p, b.Servers)
 			if err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	c.Notef("added %s", phrase(added))
 
 	// Print how sessions and mailboxes limit the use of several servers. Those of iwx-mail do not.
-	domains, err := m.Store.MailDomains(c)
+	domains, err := b.Store.MailDomains(c)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		c.Notef("%s", advice.text)
 		c.Hint(advice.hint + ": iwx-lb edit " + strings.Join(names, " ") + " " + advice.flag)
 	}
-	m.warnIdle(c)
+	b.warnIdle(c)
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (v *addVerb) hasSessionFlag() bool {
 }
 
 // policies returns a policy for each service at each virtual IP.
-func (v *addVerb) policies(c *cli.Context, m *manager) ([]lb.Policy, error) {
+func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 	services, err := servicesOf(v.Services)
 	if err != nil {
 		return nil, err
@@ -118,12 +118,12 @@ func (v *addVerb) policies(c *cli.Context, m *manager) ([]lb.Policy, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !m.Setup.HasVIP(addr) {
+		if !b.Setup.HasVIP(addr) {
 			return nil, fault.Hint(fault.New(fault.Failed, "there is no virtual IP %s", addr), "iwx-lb vip add %[1]s", addr)
 		}
 		vips = []netip.Addr{addr}
 	} else {
-		for _, vip := range m.Setup.VIPs {
+		for _, vip := range b.Setup.VIPs {
 			vips = append(vips, vip.Addr)
 		}
 		if vips == nil {
@@ -136,24 +136,24 @@ func (v *addVerb) policies(c *cli.Context, m *manager) ([]lb.Policy, error) {
 
 	// All servers have the sessions of visitors if those of PHP are shared. Without a site that runs
 	// PHP it is unknown.
-	sites, err := m.Store.Sites(c)
+	sites, err := b.Store.Sites(c)
 	if err != nil {
 		return nil, err
 	}
-	shared := m.Config.PHP.Sessions != "sticky" && slices.ContainsFunc(sites, func(s state.SiteRow) bool { return s.PHP != "" && !s.Gone })
+	shared := b.Config.PHP.Sessions != "sticky" && slices.ContainsFunc(sites, func(s state.SiteRow) bool { return s.PHP != "" && !s.Gone })
 	var list []lb.Policy
 	for _, vip := range vips {
 		for _, s := range services {
 			p := lb.Policy{Service: s.Name, VIP: vip, Port: s.Port, Persistence: s.Persistence}
 			p.Check.Kind = s.Kind // what else there is of a check has its default by what is given
-			if err := v.apply(m, &p); err != nil {
+			if err := v.apply(b, &p); err != nil {
 				return nil, err
 			}
 
 			// Otherwise the visitors of a website stay with one server. A policy that is there keeps
 			// what it has, so that adding it again is no change.
 			if isWeb := s.Kind == health.HTTP || s.Kind == health.HTTPS; isWeb && !v.hasSessionFlag() {
-				if existing := m.Setup.Policy(p.Key()); existing != nil {
+				if existing := b.Setup.Policy(p.Key()); existing != nil {
 					p.Persistence = existing.Persistence
 				} else if !shared {
 					p.Persistence = visit

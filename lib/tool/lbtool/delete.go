@@ -12,12 +12,12 @@ type deleteVerb struct {
 }
 
 // Run deletes policies. Those that are not there are no error.
-func (v *deleteVerb) Run(c *cli.Context, m *manager) error {
+func (v *deleteVerb) Run(c *cli.Context, b *balancing) error {
 	services, err := servicesOf(v.Services)
 	if err != nil {
 		return err
 	}
-	policies, err := m.policiesFor(services, v.VIP)
+	policies, err := b.policiesFor(services, v.VIP)
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *manager) error {
 	if err := c.Confirm(v.Yes.Yes, "delete %s?", phrase(policies)); err != nil {
 		return err
 	}
-	err = m.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(c, func(setup *lb.Setup) error {
 		for i := range policies {
 			*setup = setup.Delete(policies[i].Key())
 		}

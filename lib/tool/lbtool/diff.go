@@ -13,8 +13,8 @@ type diffVerb struct {
 
 // Run prints the operations that the engine needs to match the setup. The exit
 // code is 3 if there are any.
-func (v *diffVerb) Run(c *cli.Context, m *manager) error {
-	ops, err := m.converge(c, false)
+func (v *diffVerb) Run(c *cli.Context, b *balancing) error {
+	ops, err := b.converge(c, false)
 	if err != nil {
 		return err
 	}
@@ -47,8 +47,8 @@ type applyVerb struct {
 }
 
 // Run makes the engine match the setup, as the daemon does by itself.
-func (v *applyVerb) Run(c *cli.Context, m *manager) error {
-	ops, err := m.converge(c, !v.DryRun)
+func (v *applyVerb) Run(c *cli.Context, b *balancing) error {
+	ops, err := b.converge(c, !v.DryRun)
 	if err != nil {
 		return err
 	}
@@ -56,28 +56,28 @@ func (v *applyVerb) Run(c *cli.Context, m *manager) error {
 		c.Printf("%s\n", ops[i].String())
 	}
 	if len(ops) == 0 {
-		c.Notef("%s matches the configuration; nothing changed", m.Setup.Engine)
+		c.Notef("%s matches the configuration; nothing changed", b.Setup.Engine)
 	}
 	return nil
 }
 
 // converge returns the operations that the engine needs to match the setup, by the
 // verdicts that the daemon has saved. If apply is set, it also applies them.
-func (m *manager) converge(c *cli.Context, apply bool) ([]lb.Operation, error) {
-	engine := balancer.Engines(m.Server)[m.Setup.Engine]
+func (b *balancing) converge(c *cli.Context, apply bool) ([]lb.Operation, error) {
+	engine := balancer.Engines(b.Server)[b.Setup.Engine]
 	if engine == nil {
-		_, err := lb.AbilityOf(m.Setup.Engine)
+		_, err := lb.AbilityOf(b.Setup.Engine)
 		if err == nil {
-			err = fault.New(fault.Failed, "engine %s cannot be used on this server", m.Setup.Engine)
+			err = fault.New(fault.Failed, "engine %s cannot be used on this server", b.Setup.Engine)
 		}
 		return nil, err
 	}
-	view := lb.View{Setup: m.Setup, Now: c.Now()}
+	view := lb.View{Setup: b.Setup, Now: c.Now()}
 	var err error
-	if view.Servers, err = balancer.ReadServers(c, m.Server, c.Now); err != nil {
+	if view.Servers, err = balancer.ReadServers(c, b.Server, c.Now); err != nil {
 		return nil, err
 	}
-	if view.Verdicts, err = m.Store.Verdicts(c); err != nil {
+	if view.Verdicts, err = b.Store.Verdicts(c); err != nil {
 		return nil, err
 	}
 	if view.Actual, err = engine.Observe(c); err != nil {

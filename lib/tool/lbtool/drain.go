@@ -17,25 +17,25 @@ type drainVerb struct {
 }
 
 // Run drains a server; draining it twice is no error.
-func (v *drainVerb) Run(c *cli.Context, m *manager) error {
-	drain, err := m.drain(v.Node, v.Services)
+func (v *drainVerb) Run(c *cli.Context, b *balancing) error {
+	drain, err := b.drain(v.Node, v.Services)
 	if err != nil {
 		return err
 	}
-	if err := drain.Begin(c, m.Manager); err != nil {
+	if err := drain.Begin(c, b.Balancing); err != nil {
 		return err
 	}
 	if v.Wait || v.Timeout > 0 {
-		return drain.Wait(c, m.Manager, v.Timeout)
+		return drain.Wait(c, b.Balancing, v.Timeout)
 	}
-	m.warnIdle(c)
+	b.warnIdle(c)
 	return nil
 }
 
 // drain returns the drain for the arguments. It fails for a service without a policy.
-func (m *manager) drain(node string, words []string) (client.Drain, error) {
+func (b *balancing) drain(node string, words []string) (client.Drain, error) {
 	drain := client.Drain{Node: node}
-	if _, err := m.Find(node); err != nil { // before the services: the two may have changed places
+	if _, err := b.Find(node); err != nil { // before the services: the two may have changed places
 		return drain, err
 	}
 	for _, word := range words {
@@ -44,8 +44,8 @@ func (m *manager) drain(node string, words []string) (client.Drain, error) {
 			return drain, err
 		}
 		var names []string
-		for i := range m.Setup.Policies {
-			p := &m.Setup.Policies[i]
+		for i := range b.Setup.Policies {
+			p := &b.Setup.Policies[i]
 			if slices.ContainsFunc(services, func(s lb.Service) bool { return s.Port == p.Port }) && !slices.Contains(names, p.Name()) {
 				names = append(names, p.Name())
 			}
@@ -64,14 +64,14 @@ type undrainVerb struct {
 }
 
 // Run lets a server have new connections again; it is no error if it has them.
-func (v *undrainVerb) Run(c *cli.Context, m *manager) error {
-	drain, err := m.drain(v.Node, v.Services)
+func (v *undrainVerb) Run(c *cli.Context, b *balancing) error {
+	drain, err := b.drain(v.Node, v.Services)
 	if err != nil {
 		return err
 	}
-	if err := drain.End(c, m.Manager); err != nil {
+	if err := drain.End(c, b.Balancing); err != nil {
 		return err
 	}
-	m.warnIdle(c)
+	b.warnIdle(c)
 	return nil
 }

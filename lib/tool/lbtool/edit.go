@@ -17,25 +17,25 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if !v.any() {
 		return fault.Hint(fault.New(fault.Usage, "nothing to change was given"), "iwx-lb edit --help")
 	}
-	m, err := open(c)
+	b, err := open(c)
 	if err != nil {
 		return err
 	}
-	policies, err := m.chosen(v.Services, v.VIP)
+	policies, err := b.chosen(v.Services, v.VIP)
 	if err != nil {
 		return err
 	}
 	var edited []lb.Policy
-	err = m.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(c, func(setup *lb.Setup) error {
 		edited = nil
 		for _, p := range policies {
 			if now := setup.Policy(p.Key()); now != nil {
 				p = *now // what somebody else has changed meanwhile stays
 			}
-			if err := v.apply(m, &p); err != nil {
+			if err := v.apply(b, &p); err != nil {
 				return err
 			}
-			next, changed, err := setup.Edit(p, m.Servers)
+			next, changed, err := setup.Edit(p, b.Servers)
 			if err != nil {
 				return err
 			}
@@ -53,7 +53,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 		c.Notef("%s: so already; nothing changed", phrase(policies))
 	default:
 		c.Notef("changed %s", phrase(edited))
-		m.warnIdle(c)
+		b.warnIdle(c)
 	}
 	return nil
 }

@@ -13,24 +13,24 @@ type engineVerb struct {
 
 // Run shows the engines. Or it chooses one, if it can be used and can have every policy, and waits
 // until it has them.
-func (v *engineVerb) Run(c *cli.Context, m *manager) error {
+func (v *engineVerb) Run(c *cli.Context, b *balancing) error {
 	if v.Name == "" {
 		return cli.Table[lb.Ability]{Singular: "engine", Plural: "engines", Columns: []cli.Column[lb.Ability]{
 			{Name: "engine", Value: func(a lb.Ability) any { return a.Engine }},
-			{Name: "chosen", Value: func(a lb.Ability) any { return a.Engine == m.Setup.Engine }},
+			{Name: "chosen", Value: func(a lb.Ability) any { return a.Engine == b.Setup.Engine }},
 			{Name: "schedulers", Value: func(a lb.Ability) any { return a.Schedulers }, Fold: true},
 			{Name: "forwarding", Value: func(a lb.Ability) any { return forwardings(a) }},
 		}}.Write(c, v.Output, lb.Abilities())
 	}
-	former := m.Setup.Engine
-	_, changed, err := m.Setup.UseEngine(v.Name)
+	former := b.Setup.Engine
+	_, changed, err := b.Setup.UseEngine(v.Name)
 	if err == nil && changed {
-		err = balancer.Usable(c, m.Server, v.Name)
+		err = balancer.Usable(c, b.Server, v.Name)
 	}
 	if err != nil {
 		return err
 	}
-	err = m.Change(c, func(setup *lb.Setup) (err error) {
+	err = b.Change(c, func(setup *lb.Setup) (err error) {
 		*setup, changed, err = setup.UseEngine(v.Name)
 		return err
 	})
@@ -45,5 +45,5 @@ func (v *engineVerb) Run(c *cli.Context, m *manager) error {
 	default:
 		c.Notef("%s balances from now on, and %s no longer", v.Name, former)
 	}
-	return m.AwaitEngine(c)
+	return b.AwaitEngine(c)
 }

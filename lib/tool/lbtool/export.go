@@ -14,26 +14,26 @@ type exportVerb struct {
 }
 
 // Run writes the configuration, and changes nothing.
-func (v *exportVerb) Run(c *cli.Context, m *manager) error {
-	if len(m.Setup.Policies) == 0 {
+func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
+	if len(b.Setup.Policies) == 0 {
 		return fault.Hint(fault.New(fault.Failed, "there is nothing to export: no service is balanced"), "iwx-lb add web")
 	}
-	if v.Endpoint && !m.Setup.External {
+	if v.Endpoint && !b.Setup.External {
 		c.Notef("hint: the health endpoints do not answer yet: iwx-lb external on")
 	}
-	servers, err := balancer.ReadServers(c, m.Server, c.Now)
+	servers, err := balancer.ReadServers(c, b.Server, c.Now)
 	if err != nil {
 		return err
 	}
-	view := lb.View{Setup: m.Setup, Servers: servers, Now: c.Now()}
-	plan := &export.Plan{Cluster: m.Identity.ClusterName, Managers: servers[0].Addrs}
+	view := lb.View{Setup: b.Setup, Servers: servers, Now: c.Now()}
+	plan := &export.Plan{Cluster: b.Identity.ClusterName, Managers: servers[0].Addrs}
 	_, plan.Services = view.Desired()
 	for i := range plan.Services {
 		p := &plan.Services[i].Policy
-		p.Forwarding = lb.Forwarding(m.forwarding(p))
+		p.Forwarding = lb.Forwarding(b.forwarding(p))
 	}
 	if v.Endpoint {
-		plan.Endpoint = uint16(m.Config.LB.EndpointPort)
+		plan.Endpoint = uint16(b.Config.LB.EndpointPort)
 	}
 	data, err := plan.Config(v.Format)
 	if err != nil {

@@ -12,13 +12,13 @@ type externalVerb struct {
 }
 
 // Run sets who balances, and waits until the daemons have applied that. Repeating it is no error.
-func (v *externalVerb) Run(c *cli.Context, m *manager) error {
+func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 	on := v.Switch == "on"
-	if m.Setup.External == on {
+	if b.Setup.External == on {
 		c.Notef("external balancing is %s already; nothing changed", v.Switch)
 		return nil
 	}
-	err := m.Change(c, func(setup *lb.Setup) error {
+	err := b.Change(c, func(setup *lb.Setup) error {
 		setup.External = on
 		return nil
 	})
@@ -26,19 +26,19 @@ func (v *externalVerb) Run(c *cli.Context, m *manager) error {
 		return err
 	}
 	if on {
-		port := m.Config.LB.EndpointPort
+		port := b.Config.LB.EndpointPort
 		c.Notef("external balancing is on: iwx programs nothing and holds no virtual IP; the manager and %s report their services at port %d",
-			cli.Count(len(m.Servers)-1, "node", "nodes"), port)
-		if len(m.Config.LB.Allowed()) == 0 {
-			c.Notef("hint: only the manager may connect there: set [lb] endpoint_allow in %s, then systemctl reload iwx-queued", m.Paths.Config)
+			cli.Count(len(b.Servers)-1, "node", "nodes"), port)
+		if len(b.Config.LB.Allowed()) == 0 {
+			c.Notef("hint: only the manager may connect there: set [lb] endpoint_allow in %s, then systemctl reload iwx-queued", b.Paths.Config)
 		}
 		c.Notef("hint: its configuration: iwx-lb export --endpoint --format haproxy")
 	} else {
 		c.Notef("external balancing is off: iwx balances %s again, and the health endpoints are closed",
-			cli.Count(len(m.Setup.Policies), "service", "services"))
+			cli.Count(len(b.Setup.Policies), "service", "services"))
 	}
-	if m.Balancer().WarnIdle(c, "the change takes effect once it does") {
-		return m.AwaitVIPs(c)
+	if b.Balancer().WarnIdle(c, "the change takes effect once it does") {
+		return b.AwaitVIPs(c)
 	}
-	return errors.Join(m.AwaitEngine(c), m.AwaitVIPs(c))
+	return errors.Join(b.AwaitEngine(c), b.AwaitVIPs(c))
 }

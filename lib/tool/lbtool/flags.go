@@ -38,7 +38,7 @@ type policyFlags struct {
 }
 
 // apply gives a policy what the flags say. The setup decides whether the policy can have that.
-func (t *policyFlags) apply(m *manager, p *lb.Policy) error {
+func (t *policyFlags) apply(b *balancing, p *lb.Policy) error {
 	set(&p.Scheduler, t.Scheduler)
 	set(&p.Forwarding, lb.Forwarding(t.Forwarding))
 	set(&p.Fallback, lb.Fallback(t.Fallback))
@@ -49,15 +49,15 @@ func (t *policyFlags) apply(m *manager, p *lb.Policy) error {
 	// nobody else.
 	weights := map[string]int{}
 	for id, weight := range p.Weights {
-		if m.Has(id) {
+		if b.Has(id) {
 			weights[id] = weight
 		}
 	}
-	if slices.ContainsFunc(p.Only, m.Has) {
-		p.Only = slices.DeleteFunc(slices.Clone(p.Only), func(id string) bool { return !m.Has(id) })
+	if slices.ContainsFunc(p.Only, b.Has) {
+		p.Only = slices.DeleteFunc(slices.Clone(p.Only), func(id string) bool { return !b.Has(id) })
 	}
 	for name, weight := range t.Weight {
-		id, err := m.Find(name)
+		id, err := b.Find(name)
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (t *policyFlags) apply(m *manager, p *lb.Policy) error {
 		if name == everyServer && len(t.Only) == 1 {
 			break
 		}
-		id, err := m.Find(name)
+		id, err := b.Find(name)
 		if err != nil {
 			return err
 		}
@@ -170,14 +170,14 @@ func oneOfEach(addrs []netip.Addr, what string) error {
 
 // chosen returns the policies that the arguments and --vip select. A group selects the
 // policies that exist. For a single service without a policy, it fails with exit code 1.
-func (m *manager) chosen(words []string, vip string) ([]lb.Policy, error) {
+func (b *balancing) chosen(words []string, vip string) ([]lb.Policy, error) {
 	var list []lb.Policy
 	for _, word := range words {
 		services, err := servicesOf([]string{word})
 		if err != nil {
 			return nil, err
 		}
-		found, err := m.policiesFor(services, vip)
+		found, err := b.policiesFor(services, vip)
 		if err != nil {
 			return nil, err
 		}
@@ -198,7 +198,7 @@ func noPolicy(word, vip string) error {
 
 // policiesFor returns the policies of the services at a virtual IP, or without one at the only one of each
 // family.
-func (m *manager) policiesFor(services []lb.Service, vip string) ([]lb.Policy, error) {
+func (b *balancing) policiesFor(services []lb.Service, vip string) ([]lb.Policy, error) {
 	only, err := parseOnly(vip)
 	if err != nil {
 		return nil, err
@@ -206,7 +206,7 @@ func (m *manager) policiesFor(services []lb.Service, vip string) ([]lb.Policy, e
 	var list []lb.Policy
 	for _, s := range services {
 		var vips []netip.Addr
-		for _, p := range m.Setup.Policies {
+		for _, p := range b.Setup.Policies {
 			if p.Port == s.Port && (vip == "" || p.VIP == only) {
 				list, vips = append(list, p), append(vips, p.VIP)
 			}

@@ -76,33 +76,33 @@ type grammar struct {
 	Endpoint endpointVerb `cmd:"" help:"Report the services of this server to an external balancer; for systemd."`
 }
 
-// ProvideManager opens this server for verbs that take it, see cli.Tool.
-func (*grammar) ProvideManager(c *cli.Context) (*manager, error) { return open(c) }
+// ProvideBalancing opens this server for verbs that take it, see cli.Tool.
+func (*grammar) ProvideBalancing(c *cli.Context) (*balancing, error) { return open(c) }
 
-// manager is this server, with what the verbs here do on it.
-type manager struct{ *client.Manager }
+// balancing adds to client.Balancing what only the verbs of iwx-lb do.
+type balancing struct{ *client.Balancing }
 
 // open opens this server, which has to be the manager.
-func open(c *cli.Context) (*manager, error) {
-	m, err := client.Open(c)
-	return &manager{m}, err
+func open(c *cli.Context) (*balancing, error) {
+	b, err := client.Open(c)
+	return &balancing{b}, err
 }
 
 // warnIdle warns if a change has no effect yet.
-func (m *manager) warnIdle(c *cli.Context) {
-	m.Balancer().WarnIdle(c, "nothing changes until it does")
+func (b *balancing) warnIdle(c *cli.Context) {
+	b.Balancer().WarnIdle(c, "nothing changes until it does")
 }
 
 // complete offers the servers, virtual IPs and policies there are, and the words that a flag takes.
 func complete(c *cli.Context, kind string) (list []cli.Candidate) {
-	m, err := open(c)
+	b, err := open(c)
 	if err != nil {
 		return nil
 	}
 	offer := func(value, help string) { list = append(list, cli.Candidate{Value: value, Help: help}) }
-	ability, _ := lb.AbilityOf(m.Setup.Engine)
+	ability, _ := lb.AbilityOf(b.Setup.Engine)
 	if kind == "node" || kind == "probe" {
-		for _, s := range m.Servers {
+		for _, s := range b.Servers {
 			help := "node"
 			if s.Manager {
 				help = "the manager"
@@ -111,14 +111,14 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		}
 	}
 	if kind == "policy" || kind == "probe" {
-		for i := range m.Setup.Policies {
-			offer(m.Setup.Policies[i].Name(), "on "+m.Setup.Policies[i].VIP.String())
+		for i := range b.Setup.Policies {
+			offer(b.Setup.Policies[i].Name(), "on "+b.Setup.Policies[i].VIP.String())
 		}
 	}
 	switch kind {
 	case "vip":
-		for _, v := range m.Setup.VIPs {
-			offer(v.Addr.String(), strings.Join(servicesAt(&m.Setup, v.Addr), ", "))
+		for _, v := range b.Setup.VIPs {
+			offer(v.Addr.String(), strings.Join(servicesAt(&b.Setup, v.Addr), ", "))
 		}
 	case "service":
 		for _, name := range lb.Groups() {

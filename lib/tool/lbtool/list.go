@@ -14,8 +14,8 @@ type listVerb struct {
 }
 
 // Run lists the policies.
-func (v *listVerb) Run(c *cli.Context, m *manager) error {
-	return m.table().Write(c, v.Output, m.Setup.Policies)
+func (v *listVerb) Run(c *cli.Context, b *balancing) error {
+	return b.table().Write(c, v.Output, b.Setup.Policies)
 }
 
 type showVerb struct {
@@ -25,8 +25,8 @@ type showVerb struct {
 }
 
 // Run shows policies one by one: a service may have one for each family.
-func (v *showVerb) Run(c *cli.Context, m *manager) error {
-	policies, err := m.chosen([]string{v.Service}, v.VIP)
+func (v *showVerb) Run(c *cli.Context, b *balancing) error {
+	policies, err := b.chosen([]string{v.Service}, v.VIP)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (v *showVerb) Run(c *cli.Context, m *manager) error {
 		if i > 0 && v.Human() {
 			c.Printf("\n")
 		}
-		if err := m.table().Show(c, v.Output, p); err != nil {
+		if err := b.table().Show(c, v.Output, p); err != nil {
 			return err
 		}
 	}
@@ -42,14 +42,14 @@ func (v *showVerb) Run(c *cli.Context, m *manager) error {
 }
 
 // table returns the columns of a policy.
-func (m *manager) table() cli.Table[lb.Policy] {
+func (b *balancing) table() cli.Table[lb.Policy] {
 	return cli.Table[lb.Policy]{Singular: "policy", Plural: "policies", Empty: "no policies yet: iwx-lb add web", Columns: []cli.Column[lb.Policy]{
 		{Name: "service", Value: func(p lb.Policy) any { return p.Name() }},
 		{Name: "vip", Value: func(p lb.Policy) any { return p.VIP.String() }},
 		{Name: "port", Value: func(p lb.Policy) any { return p.Port }},
 		{Name: "scheduler", Value: func(p lb.Policy) any { return p.Scheduler }},
 		{Name: "persistence", Value: func(p lb.Policy) any { return p.Persistence }},
-		{Name: "forwarding", Value: func(p lb.Policy) any { return m.forwarding(&p) }},
+		{Name: "forwarding", Value: func(p lb.Policy) any { return b.forwarding(&p) }},
 		{Name: "server_port", Value: func(p lb.Policy) any {
 			if p.ServerPort == p.Port {
 				return nil
@@ -59,7 +59,7 @@ func (m *manager) table() cli.Table[lb.Policy] {
 		{Name: "weights", Value: func(p lb.Policy) any { // only those that were given
 			var list []string
 			for id, weight := range p.Weights {
-				list = append(list, fmt.Sprintf("%s=%d", m.Name(id), weight))
+				list = append(list, fmt.Sprintf("%s=%d", b.Name(id), weight))
 			}
 			slices.Sort(list)
 			return list
@@ -67,7 +67,7 @@ func (m *manager) table() cli.Table[lb.Policy] {
 		{Name: "only", Value: func(p lb.Policy) any {
 			var list []string
 			for _, id := range p.Only {
-				list = append(list, m.Name(id))
+				list = append(list, b.Name(id))
 			}
 			slices.Sort(list)
 			return list
@@ -76,7 +76,7 @@ func (m *manager) table() cli.Table[lb.Policy] {
 		{Name: "one_server", Value: func(p lb.Policy) any { return p.OneServer }, Detail: true},
 		{Name: "servers", Value: func(p lb.Policy) any { // all of them, each with its weight
 			var list []string
-			for _, s := range m.Servers {
+			for _, s := range b.Servers {
 				weight, given := p.Weights[s.ID]
 				if !given {
 					weight = lb.DefaultWeight
@@ -102,7 +102,7 @@ func (m *manager) table() cli.Table[lb.Policy] {
 }
 
 // forwarding returns the forwarding in force: that of the policy, or else the engine's default.
-func (m *manager) forwarding(p *lb.Policy) string {
-	ability, _ := lb.AbilityOf(m.Setup.Engine)
+func (b *balancing) forwarding(p *lb.Policy) string {
+	ability, _ := lb.AbilityOf(b.Setup.Engine)
 	return cmp.Or(append([]string{string(p.Forwarding)}, forwardings(ability)...)...)
 }

@@ -24,24 +24,24 @@ type preflightVerb struct {
 
 // Run reports whether the engine that was chosen can balance here, and changes
 // nothing. The exit code is 3 when a check fails.
-func (v *preflightVerb) Run(c *cli.Context, m *manager) error {
-	facts, err := host.Read(m.Root)
+func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
+	facts, err := host.Read(b.Root)
 	if err != nil {
 		return err
 	}
 	var nodes []string
-	for _, s := range m.Servers {
+	for _, s := range b.Servers {
 		if !s.Manager {
 			nodes = append(nodes, s.Name)
 		}
 	}
 	checks := preflight.Run(c, preflight.Balance{
 		Host: preflight.Host{
-			Paths: m.Paths, Facts: facts, Role: preflight.Manager, QuorumIP: m.Identity.Manager.Addr(), Port: m.Identity.Manager.Port(),
+			Paths: b.Paths, Facts: facts, Role: preflight.Manager, QuorumIP: b.Identity.Manager.Addr(), Port: b.Identity.Manager.Port(),
 			Sys: "/", Command: preflight.Command, Holder: host.Holder,
 		},
-		Setup: m.Setup, IPVS: ipvs.Available, Nodes: nodes,
-		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return m.testPaths(ctx, facts, c.Now) },
+		Setup: b.Setup, IPVS: ipvs.Available, Nodes: nodes,
+		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return b.testPaths(ctx, facts, c.Now) },
 	}.Probes(), checkLimit)
 	return preflight.Show(c, v.Output, checks, "services can be balanced here", "services cannot be balanced here")
 }
@@ -51,16 +51,16 @@ const pathTestLimit = 7 * time.Second
 
 // testPaths has the manager and the nodes that answer send each other packets, and returns what the
 // network lets through.
-func (m *manager) testPaths(ctx context.Context, facts host.Facts, now func() time.Time) ([]preflight.PathResult, error) {
+func (b *balancing) testPaths(ctx context.Context, facts host.Facts, now func() time.Time) ([]preflight.PathResult, error) {
 	var vips []netip.Addr
-	for _, v := range m.Setup.VIPs {
+	for _, v := range b.Setup.VIPs {
 		vips = append(vips, v.Addr)
 	}
 	paths, err := pathtest.Paths(facts.Addresses, vips)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := m.Store.Statuses(ctx)
+	nodes, err := b.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -77,11 +77,11 @@ func (m *manager) testPaths(ctx context.Context, facts host.Facts, now func() ti
 		orders[n.ID], texts[n.ID] = pathTest, pathTest.String()
 		peers = append(peers, pathtest.Peer{Addr: n.Address, PathTest: pathTest})
 	}
-	defer m.Store.AskPathTest(context.WithoutCancel(ctx), nil)
-	if err := m.Store.AskPathTest(ctx, texts); err != nil {
+	defer b.Store.AskPathTest(context.WithoutCancel(ctx), nil)
+	if err := b.Store.AskPathTest(ctx, texts); err != nil {
 		return nil, err
 	}
-	m.Poke()
+	b.Poke()
 
 	// Send until all nodes with an order have reported. What is missing after the limit is
 	// unknown, whatever the reason.
@@ -89,8 +89,8 @@ func (m *manager) testPaths(ctx context.Context, facts host.Facts, now func() ti
 	defer done()
 	go func() {
 		defer done()
-		_ = m.Store.Follow(trying, func() (bool, error) {
-			nodes, err := m.Store.Statuses(trying)
+		_ = b.Store.Follow(trying, func() (bool, error) {
+			nodes, err := b.Store.Statuses(trying)
 			return err == nil && !slices.ContainsFunc(nodes, func(n cluster.Node) bool {
 				order := orders[n.ID]
 				return order != nil && (n.Status.PathTest == nil || n.Status.PathTest.Nonce != order.Nonce)
@@ -103,7 +103,7 @@ func (m *manager) testPaths(ctx context.Context, facts host.Facts, now func() ti
 	}
 
 	// Put together what came here, and what the nodes report.
-	if nodes, err = m.Store.Statuses(context.WithoutCancel(ctx)); err != nil {
+	if nodes, err = b.Store.Statuses(context.WithoutCancel(ctx)); err != nil {
 		return nil, err
 	}
 	var list []preflight.PathResult

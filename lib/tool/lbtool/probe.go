@@ -28,11 +28,11 @@ type probed struct {
 
 // Run probes every service on every server once, at the same time, and changes
 // nothing. The exit code is 3 when one does not answer as it should.
-func (v *probeVerb) Run(c *cli.Context, m *manager) error {
+func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 	var ids []string
 	var ports []uint16
 	for _, word := range v.What {
-		if id, err := m.Find(word); err == nil {
+		if id, err := b.Find(word); err == nil {
 			ids = append(ids, id)
 			continue
 		}
@@ -44,23 +44,23 @@ func (v *probeVerb) Run(c *cli.Context, m *manager) error {
 			ports = append(ports, s.Port)
 		}
 	}
-	servers, err := balancer.ReadServers(c, m.Server, c.Now)
+	servers, err := balancer.ReadServers(c, b.Server, c.Now)
 	if err != nil {
 		return err
 	}
 
 	// Probe the services on the servers that were named, or all.
 	var list []probed
-	for i := range m.Setup.Policies {
-		p := &m.Setup.Policies[i]
+	for i := range b.Setup.Policies {
+		p := &b.Setup.Policies[i]
 		if ports != nil && !slices.Contains(ports, p.Port) {
 			continue
 		}
-		one := m.Setup
-		one.Policies = m.Setup.Policies[i : i+1]
+		one := b.Setup
+		one.Policies = b.Setup.Policies[i : i+1]
 		for _, target := range lb.Targets(one, servers) {
 			if ids == nil || slices.Contains(ids, target.Host) {
-				list = append(list, probed{Target: target, policy: p, server: m.Name(target.Host)})
+				list = append(list, probed{Target: target, policy: p, server: b.Name(target.Host)})
 			}
 		}
 	}

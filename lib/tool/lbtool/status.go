@@ -27,20 +27,20 @@ const watchEvery = time.Second
 
 // Run shows the state of load balancing. The exit code is 3 if a pool lacks servers,
 // or if the daemon does not run.
-func (v *statusVerb) Run(c *cli.Context, m *manager) error {
+func (v *statusVerb) Run(c *cli.Context, b *balancing) error {
 	if v.Watch {
-		return c.Redraw(watchEvery, func() error { return v.page(c, m) })
+		return c.Redraw(watchEvery, func() error { return v.page(c, b) })
 	}
-	return v.page(c, m)
+	return v.page(c, b)
 }
 
 // page prints the page once: a summary first, and a next step last. If something needs
 // attention, it returns a silent error with exit code 3.
-func (v *statusVerb) page(c *cli.Context, m *manager) error {
-	if err := m.Refresh(c); err != nil {
+func (v *statusVerb) page(c *cli.Context, b *balancing) error {
+	if err := b.Refresh(c); err != nil {
 		return err
 	}
-	report, daemonOff, err := m.report(c)
+	report, daemonOff, err := b.report(c)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (v *statusVerb) page(c *cli.Context, m *manager) error {
 		return fault.Hint(fault.New(fault.Failed, "there is no such policy"), "see those there are: iwx-lb list")
 	}
 
-	list := lines(&report, m.Setup.Drains)
+	list := lines(&report, b.Setup.Drains)
 	pools := pools(&report)
 	if v.Human() {
 		if text := notInForce(&report); text != "" {
@@ -79,8 +79,8 @@ func (v *statusVerb) page(c *cli.Context, m *manager) error {
 			return err
 		}
 	}
-	if daemonOff && len(m.Setup.Policies) > 0 { // without policies there is nothing to run for
-		m.Balancer().WarnIdle(c, "the states above are those when it ended; the engine keeps its configuration")
+	if daemonOff && len(b.Setup.Policies) > 0 { // without policies there is nothing to run for
+		b.Balancer().WarnIdle(c, "the states above are those when it ended; the engine keeps its configuration")
 		return cli.Exit(fault.Unhealthy)
 	}
 	return c.Conclude(v.Output, slices.Concat(engine(&report), pools, servers(list)))
@@ -105,22 +105,22 @@ func servers(list []line) (conditions []cli.Condition) {
 // Conditions returns the conditions of load balancing on this manager, for messages: those of a policy
 // only if no server is left for it, since the others follow from its servers.
 func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
-	m := &manager{&client.Manager{Server: server}}
-	if err := m.Refresh(c); err != nil || len(m.Setup.Policies) == 0 || m.Setup.Stopped {
+	b := &balancing{&client.Balancing{Server: server}}
+	if err := b.Refresh(c); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
 		return nil, err
 	}
-	report, daemonOff, err := m.report(c)
+	report, daemonOff, err := b.report(c)
 	if err != nil {
 		return nil, err
 	}
 	if daemonOff {
-		return []cli.Condition{{Kind: "engine", State: "not controlled", Severity: cli.Failed, Detail: "iwx-lb daemon is not running", Hint: m.Balancer().Hint()}}, nil
+		return []cli.Condition{{Kind: "engine", State: "not controlled", Severity: cli.Failed, Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint()}}, nil
 	}
 	empty := slices.DeleteFunc(pools(&report), func(p cli.Condition) bool { return p.Severity != cli.Failed })
 	for i := range empty {
 		empty[i].Detail, empty[i].Hint = "no server is left for it", "iwx-lb status"
 	}
-	return slices.Concat(engine(&report), empty, servers(lines(&report, m.Setup.Drains))), nil
+	return slices.Concat(engine(&report), empty, servers(lines(&report, b.Setup.Drains))), nil
 }
 
 // lineTable returns the columns of a server in a pool.
@@ -147,18 +147,18 @@ func lineTable(now time.Time) cli.Table[line] {
 
 // report returns the daemon's report. If the daemon does not run, the report is made
 // from its last verdicts.
-func (m *manager) report(c *cli.Context) (report lb.Report, daemonOff bool, err error) {
-	report, err = m.Ask(c)
+func (b *balancing) report(c *cli.Context) (report lb.Report, daemonOff bool, err error) {
+	report, err = b.Ask(c)
 	if fault.CodeOf(err) != fault.Busy { // the daemon runs
 		return report, false, err
 	}
-	servers, err := balancer.ReadServers(c, m.Server, c.Now)
+	servers, err := balancer.ReadServers(c, b.Server, c.Now)
 	if err != nil {
 		return report, true, err
 	}
-	verdicts, err := m.Store.Verdicts(c)
-	view := lb.View{Setup: m.Setup, Servers: servers, Verdicts: verdicts, Now: c.Now()}
-	report = lb.Report{Engine: m.Setup.Engine, External: m.Setup.External, Stopped: m.Setup.Stopped, At: c.Now(), Blind: true}
+	verdicts, err := b.Store.Verdicts(c)
+	view := lb.View{Setup: b.Setup, Servers: servers, Verdicts: verdicts, Now: c.Now()}
+	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: c.Now(), Blind: true}
 	_, report.Services = view.Desired()
 	return report, true, err
 }

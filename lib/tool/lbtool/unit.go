@@ -12,15 +12,15 @@ import (
 type startVerb struct{}
 
 // Run starts load balancing, now and at every boot.
-func (*startVerb) Run(c *cli.Context, m *manager) error {
-	return m.begin(c, func() error { return systemd.EnableNow(c, local.BalanceUnit) })
+func (*startVerb) Run(c *cli.Context, b *balancing) error {
+	return b.begin(c, func() error { return systemd.EnableNow(c, local.BalanceUnit) })
 }
 
 type restartVerb struct{}
 
 // Run restarts the daemon. Traffic goes on.
-func (*restartVerb) Run(c *cli.Context, m *manager) error {
-	return m.begin(c, func() error {
+func (*restartVerb) Run(c *cli.Context, b *balancing) error {
+	return b.begin(c, func() error {
 		if err := systemd.EnableNow(c, local.BalanceUnit); err != nil {
 			return err
 		}
@@ -30,23 +30,23 @@ func (*restartVerb) Run(c *cli.Context, m *manager) error {
 
 // begin ends a stop, calls systemd for the unit, and waits until the engine matches
 // the setup.
-func (m *manager) begin(c *cli.Context, start func() error) error {
-	if _, err := lb.AbilityOf(m.Setup.Engine); err != nil {
+func (b *balancing) begin(c *cli.Context, start func() error) error {
+	if _, err := lb.AbilityOf(b.Setup.Engine); err != nil {
 		return err
 	}
-	if err := m.stopped(c, false); err != nil {
+	if err := b.stopped(c, false); err != nil {
 		return err
 	}
-	if err := m.withUnit(c, start); err != nil {
+	if err := b.withUnit(c, start); err != nil {
 		return err
 	}
-	if !m.Balancer().Runs() {
-		return fault.Hint(fault.New(fault.Failed, "iwx-lb daemon is not running here"), "%s", m.Balancer().Hint())
+	if !b.Balancer().Runs() {
+		return fault.Hint(fault.New(fault.Failed, "iwx-lb daemon is not running here"), "%s", b.Balancer().Hint())
 	}
-	if err := m.AwaitEngine(c); err != nil {
+	if err := b.AwaitEngine(c); err != nil {
 		return err
 	}
-	c.Notef("started: %s over %s, by %s", cli.Count(len(m.Setup.Policies), "policy", "policies"), cli.Count(len(m.Servers), "server", "servers"), m.Setup.Engine)
+	c.Notef("started: %s over %s, by %s", cli.Count(len(b.Setup.Policies), "policy", "policies"), cli.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
 	return nil
 }
 
@@ -54,20 +54,20 @@ type stopVerb struct{}
 
 // Run stops load balancing: the manager alone answers until start. Run waits until
 // the engine has no other server, and then ends the daemon.
-func (*stopVerb) Run(c *cli.Context, m *manager) error {
-	if err := m.stopped(c, true); err != nil {
+func (*stopVerb) Run(c *cli.Context, b *balancing) error {
+	if err := b.stopped(c, true); err != nil {
 		return err
 	}
 	var err error
-	if m.Balancer().Runs() {
-		err = m.AwaitEngine(c)
+	if b.Balancer().Runs() {
+		err = b.AwaitEngine(c)
 	} else {
-		_, err = m.converge(c, true)
+		_, err = b.converge(c, true)
 	}
 	if err != nil {
 		return fault.New(0, "%w; the daemon was not stopped", err)
 	}
-	err = m.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
+	err = b.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {
 		c.Notef("stopped: the manager answers alone")
 	}
@@ -75,11 +75,11 @@ func (*stopVerb) Run(c *cli.Context, m *manager) error {
 }
 
 // stopped saves whether balancing is stopped.
-func (m *manager) stopped(c *cli.Context, stopped bool) error {
-	if m.Setup.Stopped == stopped {
+func (b *balancing) stopped(c *cli.Context, stopped bool) error {
+	if b.Setup.Stopped == stopped {
 		return nil
 	}
-	return m.Change(c, func(setup *lb.Setup) error {
+	return b.Change(c, func(setup *lb.Setup) error {
 		setup.Stopped = stopped
 		return nil
 	})
@@ -87,8 +87,8 @@ func (m *manager) stopped(c *cli.Context, stopped bool) error {
 
 // withUnit has systemd do something with the daemon's unit. Below a root directory
 // of its own there is none: who started the daemon ends it.
-func (m *manager) withUnit(c *cli.Context, do func() error) error {
-	if m.HasRoot() {
+func (b *balancing) withUnit(c *cli.Context, do func() error) error {
+	if b.HasRoot() {
 		return nil
 	}
 	if !host.Booted() {

@@ -23,27 +23,27 @@ type vipAddVerb struct {
 }
 
 // Run adds the address, and waits until the manager holds it. Repeating it is no error.
-func (v *vipAddVerb) Run(c *cli.Context, m *manager) error {
+func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	addr, err := parseVIP(v.IP)
 	if err != nil {
 		return err
 	}
-	if m.Setup.HasVIP(addr) {
+	if b.Setup.HasVIP(addr) {
 		c.Notef("virtual IP %s is there already; nothing changed", addr)
 		return nil
 	}
 
 	// No server of the cluster may have the address, and no other host in its network.
 	whose := ""
-	for _, api := range m.Identity.ManagerAddresses() {
+	for _, api := range b.Identity.ManagerAddresses() {
 		if api.Addr() == addr {
 			whose = "the quorum IP, where the nodes find the manager"
 		}
 	}
-	if addr == m.Identity.Address {
+	if addr == b.Identity.Address {
 		whose = "the manager's own address"
 	}
-	members, err := m.Store.Members(c)
+	members, err := b.Store.Members(c)
 	if err != nil {
 		return err
 	}
@@ -55,11 +55,11 @@ func (v *vipAddVerb) Run(c *cli.Context, m *manager) error {
 	if whose != "" {
 		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is %s", addr, whose), "choose an address that no server has: iwx-lb vip add IP")
 	}
-	facts, err := host.Read(m.Root)
+	facts, err := host.Read(b.Root)
 	if err != nil {
 		return err
 	}
-	if !m.HasRoot() {
+	if !b.HasRoot() {
 		if err := vip.Usable(c, facts.Addresses, addr, host.Holder); err != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (v *vipAddVerb) Run(c *cli.Context, m *manager) error {
 		}
 		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is in none of this server's networks", addr), "they are %s", strings.Join(networks, ", "))
 	}
-	err = m.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(c, func(setup *lb.Setup) error {
 		if !slices.ContainsFunc(setup.VIPs, func(v lb.VIP) bool { return v.Addr == addr }) {
 			setup.VIPs = append(setup.VIPs, lb.VIP{Addr: addr, AddedAt: c.Now()})
 		}
@@ -83,10 +83,10 @@ func (v *vipAddVerb) Run(c *cli.Context, m *manager) error {
 		return err
 	}
 	c.Notef("added virtual IP %s", addr)
-	if !m.WarnIdle(c, "no server holds the address until it does") && len(m.Setup.Policies) == 0 {
+	if !b.WarnIdle(c, "no server holds the address until it does") && len(b.Setup.Policies) == 0 {
 		c.Notef("hint: iwx-lb add web")
 	}
-	return m.AwaitVIPs(c)
+	return b.AwaitVIPs(c)
 }
 
 // parseVIP reads an address that can be a virtual IP.
@@ -107,22 +107,22 @@ type vipDeleteVerb struct {
 }
 
 // Run deletes a virtual IP. It refuses to delete one with policies.
-func (v *vipDeleteVerb) Run(c *cli.Context, m *manager) error {
+func (v *vipDeleteVerb) Run(c *cli.Context, b *balancing) error {
 	addr, err := parseVIP(v.IP)
 	if err != nil {
 		return err
 	}
-	if !m.Setup.HasVIP(addr) {
+	if !b.Setup.HasVIP(addr) {
 		c.Notef("there is no virtual IP %s; nothing changed", addr)
 		return nil
 	}
-	if err := inUse(&m.Setup, addr); err != nil {
+	if err := inUse(&b.Setup, addr); err != nil {
 		return err
 	}
 	if err := c.Confirm(v.Yes.Yes, "give up virtual IP %s?", addr); err != nil {
 		return err
 	}
-	err = m.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(c, func(setup *lb.Setup) error {
 		setup.VIPs = slices.DeleteFunc(setup.VIPs, func(v lb.VIP) bool { return v.Addr == addr })
 		return inUse(setup, addr)
 	})
@@ -157,10 +157,10 @@ type vipListVerb struct {
 }
 
 // Run lists the virtual IPs.
-func (v *vipListVerb) Run(c *cli.Context, m *manager) error {
+func (v *vipListVerb) Run(c *cli.Context, b *balancing) error {
 	return cli.Table[lb.VIP]{Singular: "vip", Plural: "vips", Empty: "no virtual IPs yet: iwx-lb vip add IP", Columns: []cli.Column[lb.VIP]{
 		{Name: "vip", Value: func(v lb.VIP) any { return v.Addr.String() }},
-		{Name: "services", Value: func(v lb.VIP) any { return servicesAt(&m.Setup, v.Addr) }},
+		{Name: "services", Value: func(v lb.VIP) any { return servicesAt(&b.Setup, v.Addr) }},
 		{Name: "added", Value: func(v lb.VIP) any { return v.AddedAt }},
-	}}.Write(c, v.Output, m.Setup.VIPs)
+	}}.Write(c, v.Output, b.Setup.VIPs)
 }

@@ -62,7 +62,7 @@ func parseQuota(text string) (int64, error) {
 }
 
 // checkFree fails if an address exists, or cannot.
-func (m *manager) checkFree(name string) error {
+func (m *mailboxes) checkFree(name string) error {
 	domain := mail.Domain(name)
 	if !slices.Contains(m.Domains, domain) {
 		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
@@ -88,7 +88,7 @@ type editVerb struct {
 }
 
 // Run changes the quota of an account.
-func (v *editVerb) Run(c *cli.Context, m *manager) error {
+func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	quota, err := parseQuota(v.Quota)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ type passwdVerb struct {
 }
 
 // Run gives an account another password, and ends its connections.
-func (v *passwdVerb) Run(c *cli.Context, m *manager) error {
+func (v *passwdVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ type suspendVerb struct {
 }
 
 // Run lets nobody log in to an account, and ends its connections.
-func (v *suspendVerb) Run(c *cli.Context, m *manager) error {
+func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ type resumeVerb struct {
 }
 
 // Run takes suspend back.
-func (v *resumeVerb) Run(c *cli.Context, m *manager) error {
+func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ type deleteVerb struct {
 }
 
 // Run deletes an account.
-func (v *deleteVerb) Run(c *cli.Context, m *manager) error {
+func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err

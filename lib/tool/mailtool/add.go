@@ -16,7 +16,7 @@ type addVerb struct {
 }
 
 // Run makes an account, and prints what to enter in a mail program. Or it makes those of a file, all or none.
-func (v *addVerb) Run(c *cli.Context, m *manager) error {
+func (v *addVerb) Run(c *cli.Context, m *mailboxes) error {
 	quota, err := parseQuota(v.Quota)
 	switch {
 	case err != nil:
@@ -48,7 +48,7 @@ func (v *addVerb) Run(c *cli.Context, m *manager) error {
 }
 
 // addFile makes the accounts of a password file. It skips those that exist with the same password, so it can be repeated.
-func (m *manager) addFile(c *cli.Context, file string, quota int64) error {
+func (m *mailboxes) addFile(c *cli.Context, file string, quota int64) error {
 	const most = 16 << 20 // bytes
 	text, source, err := c.ReadInput(file, most)
 	if err != nil {

@@ -19,7 +19,7 @@ type aliasAddVerb struct {
 }
 
 // Run makes an alias, or adds targets to it.
-func (v *aliasAddVerb) Run(c *cli.Context, m *manager) error {
+func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	name, err := mail.ParseAlias(v.Alias)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *manager) error {
 }
 
 // checkTarget fails if mail for a target would come back, or is for nobody.
-func (m *manager) checkTarget(alias, target string) error {
+func (m *mailboxes) checkTarget(alias, target string) error {
 	if target == alias {
 		return fault.New(fault.Usage, "%s cannot be an alias for itself", alias)
 	}
@@ -75,7 +75,7 @@ func (m *manager) checkTarget(alias, target string) error {
 }
 
 // checkUnused fails if an alias has the address as a target: without the address, its mail would bounce.
-func (m *manager) checkUnused(name string) error {
+func (m *mailboxes) checkUnused(name string) error {
 	for i := range m.Addresses {
 		if alias := &m.Addresses[i]; slices.Contains(alias.To, name) {
 			return fault.Hint(fault.New(fault.Failed, "%s gets the mail of %s", name, alias.Name), "first: iwx-mail alias delete %s %s", alias.Name, name)
@@ -85,7 +85,7 @@ func (m *manager) checkUnused(name string) error {
 }
 
 // changeAlias changes the targets of an alias. Without any, it is deleted.
-func (m *manager) changeAlias(c *cli.Context, name string, change func(to []string) []string) error {
+func (m *mailboxes) changeAlias(c *cli.Context, name string, change func(to []string) []string) error {
 	err := m.Store.ChangeMailAddress(c, name, func(is *mail.Address) (*mail.Address, error) {
 		if is == nil {
 			is = &mail.Address{Name: name}
@@ -111,7 +111,7 @@ type aliasDeleteVerb struct {
 }
 
 // Run deletes an alias, or some of its targets.
-func (v *aliasDeleteVerb) Run(c *cli.Context, m *manager) error {
+func (v *aliasDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	name, err := mail.ParseAlias(v.Alias)
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type checkVerb struct {
 
 // Run checks the mail of a domain: what others find of it in the DNS, and that messages which any server
 // accepts can be read through any other.
-func (v *checkVerb) Run(c *cli.Context, m *manager) error {
+func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	domain, err := m.domain(v.Domain)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func (v *checkVerb) Run(c *cli.Context, m *manager) error {
 	if err != nil {
 		return err
 	}
-	k := &checker{manager: m, domain: domain, resolver: m.resolver(), defaults: defaults}
+	k := &checker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
 	k.checkNames(c)
 	if !mailserver.Signs() {
 		k.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(k.Root).Prepare(host.Rspamd))
@@ -69,7 +69,7 @@ func (v *checkVerb) Run(c *cli.Context, m *manager) error {
 
 // checker collects what it finds about a domain.
 type checker struct {
-	*manager
+	*mailboxes
 	domain   string
 	resolver resolver
 	defaults *dns.Defaults

@@ -27,7 +27,7 @@ type domainAddVerb struct {
 }
 
 // Run lets a domain have mailboxes. The first one changes the mail server of every server, so it asks.
-func (v *domainAddVerb) Run(c *cli.Context, m *manager) error {
+func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	domain, err := site.ParseDomain(v.Domain)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ type domainRow struct {
 }
 
 // Run lists the domains.
-func (v *domainListVerb) Run(c *cli.Context, m *manager) error {
+func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 	var rows []domainRow
 	for _, domain := range m.Domains {
 		row := domainRow{name: domain}
@@ -112,7 +112,7 @@ type domainDeleteVerb struct {
 }
 
 // Run deletes a domain with its addresses. The mail stays on the disk.
-func (v *domainDeleteVerb) Run(c *cli.Context, m *manager) error {
+func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	domain, err := m.domain(v.Domain)
 	if err != nil {
 		return err

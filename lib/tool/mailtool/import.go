@@ -18,7 +18,7 @@ type importVerb struct {
 }
 
 // Run copies the mail of an account on another server. It can be repeated until others send the mail here.
-func (v *importVerb) Run(c *cli.Context, m *manager) error {
+func (v *importVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err

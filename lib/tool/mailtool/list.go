@@ -16,7 +16,7 @@ type listVerb struct {
 }
 
 // Run lists the addresses.
-func (v *listVerb) Run(c *cli.Context, m *manager) error {
+func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
 	rows := m.Addresses
 	if v.Domain != "" {
 		domain, err := m.domain(v.Domain)
@@ -33,7 +33,7 @@ func (v *listVerb) Run(c *cli.Context, m *manager) error {
 }
 
 // domain returns the domain with mailboxes that an argument names.
-func (m *manager) domain(text string) (string, error) {
+func (m *mailboxes) domain(text string) (string, error) {
 	domain, err := site.ParseDomain(text)
 	if err == nil && !slices.Contains(m.Domains, domain) {
 		err = fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain list; to give it some: iwx-mail domain add %s", domain)
@@ -72,7 +72,7 @@ type showVerb struct {
 }
 
 // Run shows an address, and for people what to enter in a mail program.
-func (v *showVerb) Run(c *cli.Context, m *manager) error {
+func (v *showVerb) Run(c *cli.Context, m *mailboxes) error {
 	name, err := mail.Parse(v.Address)
 	if strings.HasPrefix(v.Address, "@") {
 		name, err = mail.ParseAlias(v.Address)

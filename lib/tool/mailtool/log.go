@@ -27,7 +27,7 @@ type logVerb struct {
 }
 
 // Run shows what became of messages.
-func (v *logVerb) Run(c *cli.Context, m *manager) error {
+func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Lines < 0 {
 		return fault.New(fault.Usage, "-n %d is negative", v.Lines)
 	}
@@ -72,7 +72,7 @@ type found[T any] struct {
 
 // ask returns the records of all servers for a request, in the order of their time. The error missing names the
 // servers that do not answer; it has warned of those that cannot read their log.
-func ask[T any](c *cli.Context, m *manager, request weblog.Request, limit time.Duration) (list []found[T], missing, err error) {
+func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time.Duration) (list []found[T], missing, err error) {
 	// Without any domain, the mail server may not be installed, or is the administrator's own.
 	if len(m.Domains) == 0 {
 		return nil, nil, fault.Hint(fault.New(fault.Failed, "no domain has mailboxes in this cluster"), "iwx-mail domain add example.org")
@@ -114,7 +114,7 @@ type queueVerb struct {
 }
 
 // Run shows the messages that wait.
-func (v *queueVerb) Run(c *cli.Context, m *manager) error {
+func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 	list, missing, err := ask[mailserver.Waiting](c, m, weblog.Request{Mail: mailserver.Queued}, v.Within)
 	if err != nil {
 		return err

@@ -55,24 +55,24 @@ type grammar struct {
 	Queue    queueVerb    `cmd:"" help:"Show the messages that wait, and why."`
 }
 
-// ProvideManager opens the manager for verbs that take it, see cli.Tool.
-func (*grammar) ProvideManager(c *cli.Context) (*manager, error) {
+// ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.
+func (*grammar) ProvideMailboxes(c *cli.Context) (*mailboxes, error) {
 	server, err := local.OpenManager(c, "mailboxes are made on its manager")
 	if err != nil {
 		return nil, err
 	}
 	d, err := server.Store.Mail(c)
-	return &manager{server, d}, err
+	return &mailboxes{server, d}, err
 }
 
-// manager is the manager, with the mail addresses as they are before the change.
-type manager struct {
+// mailboxes has the mail addresses as they are before the change, and the manager that stores them.
+type mailboxes struct {
 	*local.Server
 	*mail.Directory
 }
 
 // find returns an address, nil if there is none of that name.
-func (m *manager) find(name string) *mail.Address {
+func (m *mailboxes) find(name string) *mail.Address {
 	i, found := slices.BinarySearchFunc(m.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
 	if !found {
 		return nil
@@ -81,7 +81,7 @@ func (m *manager) find(name string) *mail.Address {
 }
 
 // account returns the account that an argument names.
-func (m *manager) account(text string) (*mail.Address, error) {
+func (m *mailboxes) account(text string) (*mail.Address, error) {
 	name, err := mail.Parse(text)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (m *manager) account(text string) (*mail.Address, error) {
 }
 
 // change saves a changed account, and has it served.
-func (m *manager) change(c *cli.Context, name string, change func(*mail.Address)) error {
+func (m *mailboxes) change(c *cli.Context, name string, change func(*mail.Address)) error {
 	err := m.Store.ChangeMailAddress(c, name, func(is *mail.Address) (*mail.Address, error) {
 		if is == nil || is.IsAlias() {
 			return nil, fault.New(fault.Busy, "%s was deleted meanwhile", name)
@@ -112,7 +112,7 @@ func (m *manager) change(c *cli.Context, name string, change func(*mail.Address)
 }
 
 // serve has the mail servers use what is saved.
-func (m *manager) serve(c *cli.Context) error {
+func (m *mailboxes) serve(c *cli.Context) error {
 	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
 		return fault.New(0, "the change is saved, but the mail server of the manager does not have it yet: %w", err)
 	}
@@ -122,7 +122,7 @@ func (m *manager) serve(c *cli.Context) error {
 
 // complete lists domains or addresses for the shell.
 func complete(c *cli.Context, kind string) (list []cli.Candidate) {
-	m, err := (*grammar)(nil).ProvideManager(c)
+	m, err := (*grammar)(nil).ProvideMailboxes(c)
 	if err != nil {
 		return nil
 	}

@@ -50,7 +50,7 @@ func records(domain, key string, in, out []netip.Addr) ([]record, error) {
 }
 
 // addRecords adds the records of a domain to its zone, or prints them if iwx does not serve it.
-func (m *manager) addRecords(c *cli.Context, domain string) error {
+func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
 	cluster, err := desired.Load(c, m.Server)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (m *manager) addRecords(c *cli.Context, domain string) error {
 
 // changeRecord has iwx-dns add a record, or replace those of its name and type by edit. That checks and serves
 // the zone, and says what it has done.
-func (m *manager) changeRecord(c *cli.Context, verb, zone, name string, r record) error {
+func (m *mailboxes) changeRecord(c *cli.Context, verb, zone, name string, r record) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ type resolver struct{ *net.Resolver }
 
 // resolver returns the resolver of the server, which resolv.conf(5) names. With a root directory of its own,
 // that is the file below it.
-func (m *manager) resolver() resolver {
+func (m *mailboxes) resolver() resolver {
 	if !m.HasRoot() {
 		return resolver{net.DefaultResolver}
 	}

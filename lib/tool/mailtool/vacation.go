@@ -16,7 +16,7 @@ type vacationVerb struct {
 }
 
 // Run has an account answer mail with the text on standard input.
-func (v *vacationVerb) Run(c *cli.Context, m *manager) error {
+func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err

@@ -14,16 +14,16 @@ type drainVerb struct {
 }
 
 // Run drains the whole node; iwx-lb can drain a single service.
-func (v *drainVerb) Run(c *cli.Context, m *client.Manager) error {
+func (v *drainVerb) Run(c *cli.Context, b *client.Balancing) error {
 	drain := client.Drain{Node: v.Name}
-	if err := drain.Begin(c, m); err != nil {
+	if err := drain.Begin(c, b); err != nil {
 		return err
 	}
 	if v.Wait || v.Timeout > 0 {
-		return drain.Wait(c, m, v.Timeout)
+		return drain.Wait(c, b, v.Timeout)
 	}
-	if len(m.Setup.Policies) > 0 {
-		m.Balancer().WarnIdle(c, "nothing changes until it does")
+	if len(b.Setup.Policies) > 0 {
+		b.Balancer().WarnIdle(c, "nothing changes until it does")
 	}
 	return nil
 }
@@ -33,6 +33,6 @@ type undrainVerb struct {
 }
 
 // Run ends the drain.
-func (v *undrainVerb) Run(c *cli.Context, m *client.Manager) error {
-	return client.Drain{Node: v.Name}.End(c, m)
+func (v *undrainVerb) Run(c *cli.Context, b *client.Balancing) error {
+	return client.Drain{Node: v.Name}.End(c, b)
 }

@@ -52,8 +52,8 @@ type grammar struct {
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
 func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) { return local.Open(c) }
 
-// ProvideManager does so for verbs that change load balancing.
-func (*grammar) ProvideManager(c *cli.Context) (*client.Manager, error) { return client.Open(c) }
+// ProvideBalancing does so for verbs that change load balancing.
+func (*grammar) ProvideBalancing(c *cli.Context) (*client.Balancing, error) { return client.Open(c) }
 
 // onlyItself returns the error for a question about another node on a node.
 func onlyItself(server *local.Server, name string) error {

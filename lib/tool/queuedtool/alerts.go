@@ -20,7 +20,7 @@ import (
 
 // alerts tells the administrators what is wrong, in each way that is set.
 type alerts struct {
-	*base
+	*daemonBase
 	pause *atomic.Bool // true while the manager hands over: what ends then is no fault
 	spec  func() alert.Spec
 	find  func(context.Context) (conditions []cli.Condition, drained func(node string) bool, err error)
@@ -123,12 +123,12 @@ func (a *alerts) send(ctx context.Context, way alert.Way, memory *alert.Memory, 
 }
 
 // alerts returns the part of the manager's daemon that tells what the status pages show.
-func (m *manager) alerts() *alerts {
-	return &alerts{base: m.base, pause: &m.switching, find: m.conditions, spec: func() alert.Spec { return alert.Spec(m.config.Load().Alert) }}
+func (m *managerDaemon) alerts() *alerts {
+	return &alerts{daemonBase: m.daemonBase, pause: &m.switching, find: m.conditions, spec: func() alert.Spec { return alert.Spec(m.config.Load().Alert) }}
 }
 
 // conditions returns what the status pages show, and which nodes get no new connections of any service.
-func (m *manager) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
 	c, server := *m.c, *m.Server
 	c.Context, server.Config = ctx, *m.config.Load()
 	list, err = setuptool.Conditions(&c, &server)
@@ -152,13 +152,13 @@ const silence = 3
 
 // alerts returns the part of a node's daemon that tells when the manager is silent, if the manager has chosen
 // this node for it.
-func (n *node) alerts() *alerts {
+func (n *nodeDaemon) alerts() *alerts {
 	spec := func() alert.Spec {
 		spec := alert.Of(n.keeper.Desired())
 		spec.Delay *= silence
 		return spec
 	}
-	return &alerts{base: n.base, pause: &atomic.Bool{}, spec: spec, find: func(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, find: func(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
 		contact, err := n.Store.Contact(ctx)
 		if err != nil || contact.SilentAt.IsZero() {
 			return nil, nil, err

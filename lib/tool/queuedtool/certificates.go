@@ -24,7 +24,7 @@ const renewPause = 10 * time.Second
 // certificates runs iwx-site renew whenever a certificate that an authority issues is due. That
 // saves and prints the failures of single sites. There is no pipe between them: if this daemon
 // ends, iwx-site goes on, and loses no certificate that the authority is about to issue.
-func (m *manager) certificates(ctx context.Context) error {
+func (m *managerDaemon) certificates(ctx context.Context) error {
 	tries := wait.Backoff{First: time.Minute, Max: 15 * time.Minute}
 	for {
 		var pause time.Duration
@@ -52,7 +52,7 @@ func (m *manager) certificates(ctx context.Context) error {
 }
 
 // renewSites runs iwx-site renew.
-func (m *manager) renewSites(ctx context.Context) error {
+func (m *managerDaemon) renewSites(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (m *manager) renewSites(ctx context.Context) error {
 }
 
 // tidySites rotates the logs of PHP, which are on the share, and has deletions of sites finished.
-func (m *manager) tidySites(ctx context.Context) error {
+func (m *managerDaemon) tidySites(ctx context.Context) error {
 	const every = time.Hour
 	for wait.Sleep(ctx, wait.Jitter(every)) == nil {
 		deleted := false
@@ -95,7 +95,7 @@ func (m *manager) tidySites(ctx context.Context) error {
 
 // untilRenewal returns the time until a certificate is due, but a minute at most, as somebody may set
 // the clock; 0 if one is due.
-func (m *manager) untilRenewal(ctx context.Context) (time.Duration, error) {
+func (m *managerDaemon) untilRenewal(ctx context.Context) (time.Duration, error) {
 	now := m.c.Now()
 	next, some, err := m.Store.ACMENext(ctx, now)
 	if err != nil || !some {

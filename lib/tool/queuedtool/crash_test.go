@@ -88,16 +88,16 @@ func (r deadlyRunner) Remove(id attempt.ID) error {
 }
 
 type deadlyManager struct {
-	replay.Manager
+	replay.ManagerClient
 	*edges
 }
 
 func (m deadlyManager) Poll(ctx context.Context, req *cluster.PollRequest) (*cluster.PollAnswer, error) {
-	return around(m.edges, func() (*cluster.PollAnswer, error) { return m.Manager.Poll(ctx, req) })
+	return around(m.edges, func() (*cluster.PollAnswer, error) { return m.ManagerClient.Poll(ctx, req) })
 }
 
 func (m deadlyManager) Report(ctx context.Context, r *cluster.Report) error {
-	return aroundErr(m.edges, func() error { return m.Manager.Report(ctx, r) })
+	return aroundErr(m.edges, func() error { return m.ManagerClient.Report(ctx, r) })
 }
 
 type deadlyStore struct {
@@ -137,14 +137,14 @@ func (g *deadly) Run(c *cli.Context) error {
 	defer d.end()
 	e := newEdges()
 	if s.IsManager() {
-		m, err := d.manager(c)
+		m, err := d.asManager(c)
 		if err != nil {
 			return err
 		}
 		m.rules.Store = deadlyStore{d.Store, e}
 		return m.serve(c)
 	}
-	n, err := d.node(c)
+	n, err := d.asNode(c)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ import (
 
 // front runs iwx-api, opens its listening sockets, and answers the requests that it forwards.
 type front struct {
-	*manager
+	*managerDaemon
 	backend *api.Backend
 	user    *host.Account // of iwx-api; nil: the user of this process
 

@@ -22,14 +22,14 @@ const jobsEvery = 5 * time.Second
 // jobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
 // replay.Jobs.
 type jobs struct {
-	*base
+	*daemonBase
 	cron crontab.Cron
 	able func() bool // whether the server can run them, apart from cron
 }
 
-func (d *base) newJobs(able func() bool) (*jobs, error) {
+func (d *daemonBase) newJobs(able func() bool) (*jobs, error) {
 	libexec, err := local.LibexecDir()
-	return &jobs{base: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
+	return &jobs{daemonBase: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
 }
 
 func (j *jobs) Ready() bool          { return j.cron.Runs() && j.able() }

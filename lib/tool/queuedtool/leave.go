@@ -35,7 +35,7 @@ var errLeft = errors.New("this node has left its cluster")
 // leaving makes this node leave the cluster when the manager orders it. The order is in the state, so the next
 // daemon goes on if this one is killed.
 type leaving struct {
-	*node
+	*nodeDaemon
 	once    sync.Once
 	ordered chan struct{} // closed by the order
 	status  atomic.Pointer[cluster.LeaveProgress]
@@ -145,7 +145,7 @@ func (d *leaving) passMailOn(ctx context.Context) {
 }
 
 // holdMail puts the messages in the queue of Postfix on hold, before this server loses its role.
-func (d *base) holdMail(ctx context.Context) {
+func (d *daemonBase) holdMail(ctx context.Context) {
 	if held, err := mailserver.Hold(ctx, d.Root); err != nil {
 		d.log.Warn("Postfix may return messages to their senders", "error", err)
 	} else if held > 0 {

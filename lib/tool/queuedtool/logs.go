@@ -17,7 +17,7 @@ const newLines = 250 * time.Millisecond
 
 // logs reports lines of the logs of sites to the manager.
 type logs struct {
-	*node
+	*nodeDaemon
 	order   atomic.Value // string: the last one received
 	wake    wait.Signal
 	reports atomic.Value // []cluster.LogReport: for the requests in the order

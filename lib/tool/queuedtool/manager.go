@@ -45,9 +45,9 @@ const (
 // retryWaits are the waits after a failed read of the state.
 func retryWaits() wait.Backoff { return wait.Backoff{First: pollEvery, Max: 20 * time.Second} }
 
-// manager is the daemon of the cluster manager.
-type manager struct {
-	*base
+// managerDaemon is the daemon of the cluster manager.
+type managerDaemon struct {
+	*daemonBase
 	ca     *x509.Certificate
 	rules  *cluster.Manager
 	pools  *pools
@@ -77,10 +77,10 @@ const managerHeapPercent = 200
 // compareLimit is the time limit for comparing all accounts of a joining node.
 const compareLimit = 10 * time.Second
 
-// manager returns the daemon of the manager.
-func (d *base) manager(c *cli.Context) (*manager, error) {
+// asManager returns the daemon of the manager.
+func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	debug.SetGCPercent(managerHeapPercent)
-	m := &manager{base: d, sites: wait.NewSignal()}
+	m := &managerDaemon{daemonBase: d, sites: wait.NewSignal()}
 	ca, err := m.keys.CA()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (d *base) manager(c *cli.Context) (*manager, error) {
 	d.turns.ask = func(ctx context.Context, req *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) {
 		return m.rules.Reload(ctx, "", req)
 	}
-	m.pools = &pools{manager: m}
+	m.pools = &pools{managerDaemon: m}
 	m.rules.Balancer = m.pools
 	if m.jobs, err = d.newJobs(func() bool { return !m.switching.Load() }); err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (d *base) manager(c *cli.Context) (*manager, error) {
 }
 
 // serve answers the nodes until ctx ends.
-func (m *manager) serve(ctx context.Context) error {
+func (m *managerDaemon) serve(ctx context.Context) error {
 	if err := m.rules.Refresh(ctx); err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (m *manager) serve(ctx context.Context) error {
 	}
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
-	m.front = &front{manager: m, open: map[netip.AddrPort]*net.TCPListener{}}
+	m.front = &front{managerDaemon: m, open: map[netip.AddrPort]*net.TCPListener{}}
 	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.c.Now, Log: m.log}
 	if !m.HasRoot() {
 		user, err := host.LookupUser(ctx, frontUser)
@@ -186,7 +186,7 @@ func (m *manager) serve(ctx context.Context) error {
 	daemon.Ready()
 	mounts := desired.NewWatcher(m.Store, m.c.Now, m.log)
 	began := uint64(m.c.Now().UnixMilli())
-	m.traffic = &traffic{base: m.base, to: func() uint64 { return began }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
+	m.traffic = &traffic{daemonBase: m.daemonBase, to: func() uint64 { return began }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		return m.Store.SaveTraffic(ctx, "", m.c.Now(), req)
 	}}
 	return m.run(
@@ -209,7 +209,7 @@ func (m *manager) serve(ctx context.Context) error {
 }
 
 // watch refreshes the rules when a tool has written to the state, and finds unreachable nodes.
-func (m *manager) watch(ctx context.Context) error {
+func (m *managerDaemon) watch(ctx context.Context) error {
 	version, err := m.Store.Watch(ctx)
 	if err != nil {
 		return err
@@ -276,14 +276,14 @@ func (m *manager) watch(ctx context.Context) error {
 }
 
 // follow acts on a change of the state.
-func (m *manager) follow(ctx context.Context) error {
+func (m *managerDaemon) follow(ctx context.Context) error {
 	m.showStatus(ctx)
 	m.sites.Set()
 	return errors.Join(m.served.Write(m.rules.Head()), m.move(ctx), m.keep(ctx), m.readCertificate(ctx))
 }
 
 // recordChanges has changes of the state recorded in the log, and records the settings.
-func (m *manager) recordChanges(ctx context.Context) error {
+func (m *managerDaemon) recordChanges(ctx context.Context) error {
 	config := m.config.Load()
 	standby, err := m.Store.Standby(ctx)
 	if err != nil {
@@ -335,7 +335,7 @@ const (
 
 // firstBackup has the daily backup made early if the last one has none of the nodes, or the standby
 // cannot open it.
-func (m *manager) firstBackup(ctx context.Context) error {
+func (m *managerDaemon) firstBackup(ctx context.Context) error {
 	pause := firstBackupCheck
 	for !m.HasRoot() && host.Booted() && wait.Sleep(ctx, pause) == nil {
 		pause = firstBackupCheck
@@ -354,7 +354,7 @@ func (m *manager) firstBackup(ctx context.Context) error {
 }
 
 // showStatus sets the line that systemctl status shows.
-func (m *manager) showStatus(ctx context.Context) {
+func (m *managerDaemon) showStatus(ctx context.Context) {
 	text := fmt.Sprintf("manager of %s: %s, %s", m.Identity.ClusterName,
 		cli.Count(len(m.rules.Members()), "node", "nodes"), cli.Count(m.rules.Head().Seq, "record", "records"))
 	if text != m.status {
@@ -364,14 +364,14 @@ func (m *manager) showStatus(ctx context.Context) {
 }
 
 // cluster returns the source of the profiles, with the present settings.
-func (m *manager) cluster(is *cluster.Identity, members []cluster.Registration) (*desired.Cluster, error) {
+func (m *managerDaemon) cluster(is *cluster.Identity, members []cluster.Registration) (*desired.Cluster, error) {
 	server := *m.Server
 	server.Config, server.Identity = *m.config.Load(), is
 	return desired.LoadFor(m.c, &server, members)
 }
 
 // profiles implements cluster.Manager's Profiles. keep and move use the same source.
-func (m *manager) profiles(is *cluster.Identity, members []cluster.Registration) (map[string]converge.Document, error) {
+func (m *managerDaemon) profiles(is *cluster.Identity, members []cluster.Registration) (map[string]converge.Document, error) {
 	c, err := m.cluster(is, members)
 	if err != nil {
 		m.read.Store(nil)
@@ -382,7 +382,7 @@ func (m *manager) profiles(is *cluster.Identity, members []cluster.Registration)
 }
 
 // present returns the source of the last profiles. After an error, it reads that again.
-func (m *manager) present() (*desired.Cluster, error) {
+func (m *managerDaemon) present() (*desired.Cluster, error) {
 	if c := m.read.Load(); c != nil {
 		return c, nil
 	}
@@ -390,7 +390,7 @@ func (m *manager) present() (*desired.Cluster, error) {
 }
 
 // keep makes the manager converge to its own profile.
-func (m *manager) keep(context.Context) error {
+func (m *managerDaemon) keep(context.Context) error {
 	c, err := m.present()
 	if err != nil {
 		return err
@@ -408,7 +408,7 @@ func (m *manager) keep(context.Context) error {
 }
 
 // move ends a move of the quorum IP when every node knows the new address.
-func (m *manager) move(ctx context.Context) error {
+func (m *managerDaemon) move(ctx context.Context) error {
 	is := m.rules.CurrentIdentity()
 	if err := m.front.publish(ctx); err != nil || !is.Moving() {
 		return err // the old address is served until the new one is

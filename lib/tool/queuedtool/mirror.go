@@ -24,7 +24,7 @@ import (
 )
 
 // mirror implements cluster.Manager's Mirror. The proof of the request was verified.
-func (m *manager) mirror(ctx context.Context, id string, req *cluster.MirrorRequest) (*os.File, error) {
+func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.MirrorRequest) (*os.File, error) {
 	is, err := m.Store.Standby(ctx)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (m *manager) mirror(ctx context.Context, id string, req *cluster.MirrorRequ
 const mirrorCheck = 2 * time.Second
 
 // mirror copies the manager's shares while this node is the standby.
-func (n *node) mirror(ctx context.Context) error {
+func (n *nodeDaemon) mirror(ctx context.Context) error {
 	var last time.Time // the end of the last run
 	for {
 		spec, recipient := n.awaitMirror(ctx, last)
@@ -89,7 +89,7 @@ func (n *node) mirror(ctx context.Context) error {
 }
 
 // awaitMirror waits until this node is the standby, and the next run is due. It returns nil when ctx ends.
-func (n *node) awaitMirror(ctx context.Context, last time.Time) (spec *standby.Spec, recipient string) {
+func (n *nodeDaemon) awaitMirror(ctx context.Context, last time.Time) (spec *standby.Spec, recipient string) {
 	for wait.Sleep(ctx, mirrorCheck) == nil {
 		if spec = standby.Of(n.keeper.Desired()); spec == nil {
 			n.mirrored.Store(nil)
@@ -105,7 +105,7 @@ func (n *node) awaitMirror(ctx context.Context, last time.Time) (spec *standby.S
 }
 
 // copyShares sends the key, copies everything, and reports the result.
-func (n *node) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
+func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
 	status := cluster.MirrorStatus{Since: n.c.Now().UnixMilli()}
 	if last := n.mirrored.Load(); last != nil {
 		status.Since, status.Replica = last.Since, last.Replica

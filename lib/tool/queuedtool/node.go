@@ -33,9 +33,9 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// node is the daemon of a node.
-type node struct {
-	*base
+// nodeDaemon is the daemon of a node.
+type nodeDaemon struct {
+	*daemonBase
 	client    *api.Client
 	runner    runner
 	replayer  *replay.Replayer
@@ -59,9 +59,9 @@ type runner interface {
 	io.Closer
 }
 
-// node returns the daemon of a node. The caller closes its runner.
-func (d *base) node(c *cli.Context) (*node, error) {
-	n := &node{base: d}
+// asNode returns the daemon of a node. The caller closes its runner.
+func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
+	n := &nodeDaemon{daemonBase: d}
 	var err error
 	if n.client, err = d.ManagerClient(c, d.creds, c.Now); err != nil {
 		return nil, err
@@ -105,14 +105,14 @@ func (d *base) node(c *cli.Context) (*node, error) {
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
 	}
-	n.sites = &inspection{node: n, wake: wait.NewSignal(), inspector: &desired.Inspector{
+	n.sites = &inspection{nodeDaemon: n, wake: wait.NewSignal(), inspector: &desired.Inspector{
 		Server: d.Server, Now: c.Now, Done: func() uint64 { return n.replayer.Status().Done },
 	}}
 	n.sites.report.Store(&site.Report{})
-	n.exit = &leaving{node: n, ordered: make(chan struct{})}
-	n.pathTests = &pathTests{node: n, wake: wait.NewSignal()}
-	n.logs = &logs{node: n, wake: wait.NewSignal()}
-	n.traffic = &traffic{base: d, to: func() uint64 { return n.replayer.Status().Epoch }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
+	n.exit = &leaving{nodeDaemon: n, ordered: make(chan struct{})}
+	n.pathTests = &pathTests{nodeDaemon: n, wake: wait.NewSignal()}
+	n.logs = &logs{nodeDaemon: n, wake: wait.NewSignal()}
+	n.traffic = &traffic{daemonBase: d, to: func() uint64 { return n.replayer.Status().Epoch }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
 	}}
@@ -136,7 +136,7 @@ func (d *base) node(c *cli.Context) (*node, error) {
 }
 
 // handle follows the manager's orders that are not about the queue.
-func (n *node) handle(orders cluster.Orders) {
+func (n *nodeDaemon) handle(orders cluster.Orders) {
 	n.exit.handle(orders)
 	n.sites.handle(orders)
 
@@ -148,7 +148,7 @@ func (n *node) handle(orders cluster.Orders) {
 }
 
 // extend implements replay.Reporter's Extend.
-func (n *node) extend(s *cluster.Status) {
+func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.exit.extend(s)
 	n.sites.extend(s)
 	n.pathTests.extend(s)
@@ -162,7 +162,7 @@ func (n *node) extend(s *cluster.Status) {
 // newRunner returns the runner of commands: as units if systemd is PID 1, else as children of this
 // process. A server with a root directory of its own uses children too, since other servers on the
 // machine have entries with the same numbers.
-func (d *base) newRunner() (runner, error) {
+func (d *daemonBase) newRunner() (runner, error) {
 	libexec, err := local.LibexecDir()
 	if err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (d *base) newRunner() (runner, error) {
 }
 
 // serve replays until the context ends, or the node has left its cluster.
-func (n *node) serve() error {
+func (n *nodeDaemon) serve() error {
 	// The steps of a command follow each other. With more threads, waking them takes a fifth of the processor time.
 	runtime.GOMAXPROCS(1)
 	n.log.Info("replaying the queue", "version", cli.Version, "cluster", n.Identity.ClusterName, "node", n.Identity.Name,
@@ -214,7 +214,7 @@ func (n *node) serve() error {
 
 // wake reacts to changes by a tool or the profile: a new certificate, another address of the
 // manager, or a change that the profile has to correct.
-func (n *node) wake(ctx context.Context) error {
+func (n *nodeDaemon) wake(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -230,14 +230,14 @@ func (n *node) wake(ctx context.Context) error {
 }
 
 // settled reports whether the node has replayed the baseline.
-func (n *node) settled() bool { return n.replayer.Status().Done+1 >= n.Identity.Start }
+func (n *nodeDaemon) settled() bool { return n.replayer.Status().Done+1 >= n.Identity.Start }
 
 // statusEvery is the interval in which showStatus checks for changes.
 const statusEvery = 2 * time.Second
 
 // showStatus sets the line that systemctl status shows, and causes a report when there was a panic, or a disk
 // is nearly full. When another server is the manager, it has the mounts checked.
-func (n *node) showStatus(ctx context.Context) error {
+func (n *nodeDaemon) showStatus(ctx context.Context) error {
 	told, caught, epoch := "", n.panics.Count().Panics, n.replayer.Status().Epoch
 	var full []string
 	for {
@@ -269,7 +269,7 @@ func (n *node) showStatus(ctx context.Context) error {
 }
 
 // once fetches all entries, applies the profile, replays what is due, and reports the results.
-func (n *node) once(c context.Context) error {
+func (n *nodeDaemon) once(c context.Context) error {
 	ctx, cancel := context.WithCancel(c)
 	defer cancel()
 	replayed := make(chan error, 1)

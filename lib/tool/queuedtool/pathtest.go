@@ -19,7 +19,7 @@ const pathTestWait = 3 * time.Second
 
 // pathTests takes part in the manager's path tests, one after the other.
 type pathTests struct {
-	*node
+	*nodeDaemon
 	order  atomic.Pointer[string] // the last one received
 	wake   wait.Signal
 	report atomic.Pointer[cluster.PathTestReport]

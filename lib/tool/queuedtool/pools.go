@@ -21,7 +21,7 @@ const (
 // pools implements cluster.Balancer for rolling entries. It has the last report of iwx-lb daemon,
 // and asks that only while there is a rolling entry.
 type pools struct {
-	*manager
+	*managerDaemon
 	mu         sync.Mutex
 	report     lb.Report
 	reportedAt time.Time // of the report; zero: none since asking began

@@ -21,7 +21,7 @@ import (
 
 // newPulse returns the watcher that sends the state of this node's listening sockets to the
 // manager.
-func (n *node) newPulse(instance string) *pulse.Watcher {
+func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 	var version string
 	var watch pulse.Watch // the sockets in the profile of that version
 	return &pulse.Watcher{
@@ -54,7 +54,7 @@ const readinessEvery = time.Second
 
 // readiness keeps the health endpoint informed, if there is one, whether this server may take traffic.
 // settled returns whether the baseline was replayed; nil on the manager.
-func (d *base) readiness(ctx context.Context, mounts func() []nfs.Health, settled func() bool) error {
+func (d *daemonBase) readiness(ctx context.Context, mounts func() []nfs.Health, settled func() bool) error {
 	last := ""
 	for {
 		began := d.c.Now()
@@ -76,7 +76,7 @@ func (d *base) readiness(ctx context.Context, mounts func() []nfs.Health, settle
 }
 
 // saveReadiness saves whether this server may take traffic, if there is an endpoint.
-func (d *base) saveReadiness(mounts func() []nfs.Health, settled func() bool) (readiness endpoint.Readiness, err error) {
+func (d *daemonBase) saveReadiness(mounts func() []nfs.Health, settled func() bool) (readiness endpoint.Readiness, err error) {
 	files := endpoint.Files(d.Health)
 	if !files.Wanted() {
 		return readiness, nil

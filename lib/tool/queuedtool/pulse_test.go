@@ -38,7 +38,7 @@ func TestEndpointUsesDesiredProfile(t *testing.T) {
 		Appliers: map[string]converge.Applier{"mount": works, "backup": works}, Journal: store.Profile(), Now: time.Now, Log: slog.New(slog.DiscardHandler),
 	})
 	must(t, err)
-	d := &base{Server: &local.Server{Paths: paths, Store: store}, keeper: keeper}
+	d := &daemonBase{Server: &local.Server{Paths: paths, Store: store}, keeper: keeper}
 	receive := func(specs ...string) {
 		t.Helper()
 		var doc converge.Document

@@ -16,7 +16,7 @@ import (
 
 // reloads reloads the programs of this server when tools request it. The profile reports failed
 // reloads.
-func (d *base) reloads(ctx context.Context) error {
+func (d *daemonBase) reloads(ctx context.Context) error {
 	if err := atomicfile.MkdirAll(d.Reloads, 0o700); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (d *base) reloads(ctx context.Context) error {
 }
 
 // limiter returns the limiter of reloads, with the present settings.
-func (d *base) limiter() desired.ReloadLimiter {
+func (d *daemonBase) limiter() desired.ReloadLimiter {
 	here := *d.Server
 	here.Config = *d.config.Load()
 	return desired.ReloadLimiter{Server: &here, Now: d.c.Now, Turn: d.turn}
@@ -87,7 +87,7 @@ func (t *turns) unreported() *cluster.ReloadRequest {
 const noTurns = cluster.RefusedMalformed
 
 // turn implements desired.AskTurn.
-func (d *base) turn(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait {
+func (d *daemonBase) turn(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait {
 	t := &d.turns
 	t.mu.Lock()
 	defer t.mu.Unlock()

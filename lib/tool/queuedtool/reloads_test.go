@@ -51,7 +51,7 @@ func TestEndReported(t *testing.T) {
 		{cluster.Refuse(cluster.RefusedFailed, "", "the state is locked"), true},
 		{cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing"), false},
 	} {
-		var d base
+		var d daemonBase
 		d.turns.ask = func(context.Context, *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) { return nil, c.err }
 		d.turn(t.Context(), cluster.ReloadRequest{Done: true})
 		if again := d.turns.unreported() != nil; again != c.again {

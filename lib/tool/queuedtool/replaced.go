@@ -24,7 +24,7 @@ const (
 )
 
 // replaced has checkReplaced and resume run now and then.
-func (m *manager) replaced(ctx context.Context) error {
+func (m *managerDaemon) replaced(ctx context.Context) error {
 	for wait.Sleep(ctx, replacedCheck) == nil {
 		_ = m.try(ctx, "cannot check whether another manager has the quorum IP", m.checkReplaced)
 		_ = m.try(ctx, "cannot check whether a switch has failed", m.resume)
@@ -35,7 +35,7 @@ func (m *manager) replaced(ctx context.Context) error {
 // checkReplaced finds out whether the standby has taken over while this server was off. Then the quorum
 // IP is not here, so no node connects and says so. Whoever answers there with the certificate of a
 // manager has replaced this one. It is for clusters in which iwx holds the quorum IP.
-func (m *manager) checkReplaced(ctx context.Context) error {
+func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 	is, err := m.Store.Standby(ctx)
 	if err != nil || !is.Quorum || m.HasRoot() {
 		return err
@@ -78,7 +78,7 @@ func (m *manager) checkReplaced(ctx context.Context) error {
 // giveUp ends what goes on without this daemon after another manager has replaced this one: exports,
 // virtual IPs, zones and all else in its profile, and the timers. It returns the error with which the daemon ends:
 // systemd starts it again unless everything is given up.
-func (m *manager) giveUp(ctx context.Context, successor *cluster.Successor) error {
+func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor) error {
 	m.stopWrites(ctx)
 	m.holdMail(ctx)
 	if err := desired.TakeBack(ctx, m.Server, m.c.Now); err != nil {

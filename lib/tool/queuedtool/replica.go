@@ -15,7 +15,7 @@ import (
 )
 
 // asNow returns this server with the settings and addresses that it has now.
-func (m *manager) asNow(ctx context.Context) (*local.Server, error) {
+func (m *managerDaemon) asNow(ctx context.Context) (*local.Server, error) {
 	here := *m.Server
 	id, err := m.Store.Identity(ctx)
 	here.Config, here.Identity = *m.config.Load(), id
@@ -23,7 +23,7 @@ func (m *manager) asNow(ctx context.Context) (*local.Server, error) {
 }
 
 // primary connects the standby to database.Serve.
-func (m *manager) primary(ctx context.Context) (*os.File, error) {
+func (m *managerDaemon) primary(ctx context.Context) (*os.File, error) {
 	here, err := m.asNow(ctx)
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func (m *manager) primary(ctx context.Context) (*os.File, error) {
 }
 
 // stopWrites has this manager's MariaDB refuse the writes of sites. In a switch, the standby checks that it does.
-func (m *manager) stopWrites(ctx context.Context) {
+func (m *managerDaemon) stopWrites(ctx context.Context) {
 	_ = m.try(ctx, "cannot make MariaDB read only", func(ctx context.Context) error {
 		here, err := m.asNow(ctx)
 		if err != nil {
@@ -55,7 +55,7 @@ func (m *manager) stopWrites(ctx context.Context) {
 }
 
 // allowWrites undoes stopWrites. If that fails, the standby reports it.
-func (m *manager) allowWrites(ctx context.Context) {
+func (m *managerDaemon) allowWrites(ctx context.Context) {
 	_ = m.try(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // sites without a database do not wait for it
 		defer cancel()
@@ -69,7 +69,7 @@ func (m *manager) allowWrites(ctx context.Context) {
 
 // keepReplica has this node's MariaDB follow the manager's, and puts the result into status. The caller has the lock of the
 // mirror.
-func (n *node) keepReplica(ctx context.Context, spec *standby.Spec, recipient string, status *cluster.MirrorStatus) error {
+func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipient string, status *cluster.MirrorStatus) error {
 	asked := n.c.Now()
 	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return n.client.Mirror(ctx, recipient, share, false) })
 	if err != nil {

@@ -22,7 +22,7 @@ const (
 
 // inspection checks the sites on a node, when the manager orders it and now and then.
 type inspection struct {
-	*node
+	*nodeDaemon
 	inspector *desired.Inspector
 	wake      wait.Signal
 	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck

@@ -39,7 +39,7 @@ const (
 
 // yield connects the standby to this manager's side of a planned switch, see package standby. Until the standby
 // has everything, this manager can go on, and does when the connection ends.
-func (m *manager) yield(ctx context.Context, id string) (*os.File, error) {
+func (m *managerDaemon) yield(ctx context.Context, id string) (*os.File, error) {
 	members := m.rules.Members()
 	i := slices.IndexFunc(members, func(n cluster.Registration) bool { return n.ID == id })
 	if err := m.Store.MayAppend(ctx); err != nil || i < 0 {
@@ -66,10 +66,10 @@ func (m *manager) yield(ctx context.Context, id string) (*os.File, error) {
 }
 
 // switchBackup returns the path of the last backup, while the standby takes over.
-func (m *manager) switchBackup() string { return filepath.Join(m.Lib, "switch.backup") }
+func (m *managerDaemon) switchBackup() string { return filepath.Join(m.Lib, "switch.backup") }
 
 // handOver has the standby take over, or this manager go on.
-func (m *manager) handOver(conn *os.File, to *cluster.Registration) {
+func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	ctx, cancel := context.WithTimeout(m.c, switchLimit)
 	defer cancel()
 	_ = conn.SetDeadline(m.c.Now().Add(switchLimit))
@@ -91,7 +91,7 @@ func (m *manager) handOver(conn *os.File, to *cluster.Registration) {
 }
 
 // stopServing ends all by which clients change files, and writes a last backup. The clients wait.
-func (m *manager) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
+func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
 	m.countRequests(ctx) // most of them, before anybody waits
 	refused := m.clientsWait(ctx, vip.Hold, switchLimit)
 	if refused != nil {
@@ -146,12 +146,12 @@ func (m *manager) stopServing(ctx context.Context, to *cluster.Registration, fil
 }
 
 // countRequests counts the requests for the sites since the last time.
-func (m *manager) countRequests(ctx context.Context) {
+func (m *managerDaemon) countRequests(ctx context.Context) {
 	_ = m.try(ctx, "cannot count the last requests for the sites", m.traffic.once)
 }
 
 // stopChanges has nobody change the state any more, and the engines balance nothing. Only the standby is answered then.
-func (m *manager) stopChanges(ctx context.Context, to string) error {
+func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 	epoch, err := m.Store.Epoch(ctx)
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func isVirtual(item converge.Item) bool {
 }
 
 // release takes back some items of the manager's profile, and waits until that is done.
-func (m *manager) release(ctx context.Context, which func(converge.Item) bool) error {
+func (m *managerDaemon) release(ctx context.Context, which func(converge.Item) bool) error {
 	m.released.Store(&which)
 	if err := m.keep(ctx); err != nil {
 		return err
@@ -197,7 +197,7 @@ func (m *manager) release(ctx context.Context, which func(converge.Item) bool) e
 
 // leaveAddresses gives up all addresses at which clients and nodes look for the manager. The new one gets them within
 // seconds, and until then nothing is refused here.
-func (m *manager) leaveAddresses(ctx context.Context) error {
+func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
 	if !m.HasRoot() {
 		addresses, except, err := m.clientAddresses(ctx)
 		if err == nil {
@@ -211,7 +211,7 @@ func (m *manager) leaveAddresses(ctx context.Context) error {
 }
 
 // until repeats check until it succeeds. After the limit, it returns the last error.
-func (m *manager) until(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
+func (m *managerDaemon) until(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
@@ -223,7 +223,7 @@ func (m *manager) until(ctx context.Context, limit time.Duration, check func(con
 }
 
 // clientsWait has clients wait, by vip.Hold or vip.DelayClients, at most until the limit. Servers find this manager as before.
-func (m *manager) clientsWait(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration) error {
+func (m *managerDaemon) clientsWait(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration) error {
 	if m.HasRoot() {
 		return nil
 	}
@@ -235,7 +235,7 @@ func (m *manager) clientsWait(ctx context.Context, how func(context.Context, vip
 }
 
 // clientAddresses returns the addresses at which clients find this manager, and the ports there for servers and administrators.
-func (m *manager) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
+func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
 	setup, err := m.Store.Balancing(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -252,7 +252,7 @@ func (m *manager) clientAddresses(ctx context.Context) (addresses []netip.Addr, 
 }
 
 // idle fails while clients are connected through the balancer.
-func (m *manager) idle(ctx context.Context) error {
+func (m *managerDaemon) idle(ctx context.Context) error {
 	for _, engine := range balancer.Engines(m.Server) {
 		sessions, err := engine.Sessions(ctx)
 		if err != nil {
@@ -268,7 +268,7 @@ func (m *manager) idle(ctx context.Context) error {
 }
 
 // mailServers starts or stops the mail programs, which write to the mailboxes, in one call.
-func (m *manager) mailServers(ctx context.Context, verb string) error {
+func (m *managerDaemon) mailServers(ctx context.Context, verb string) error {
 	revision, _, err := m.Store.MailRevision(ctx)
 	if err != nil || revision == "" || m.HasRoot() || !host.Booted() {
 		return err
@@ -277,7 +277,7 @@ func (m *manager) mailServers(ctx context.Context, verb string) error {
 }
 
 // endRole makes this manager one that was replaced.
-func (m *manager) endRole(ctx context.Context, name string) error {
+func (m *managerDaemon) endRole(ctx context.Context, name string) error {
 	epoch, err := m.Store.Epoch(ctx)
 	if err != nil {
 		return err
@@ -291,7 +291,7 @@ func (m *manager) endRole(ctx context.Context, name string) error {
 }
 
 // resume has goOn run again while there is a successor by a switch that has not taken place.
-func (m *manager) resume(ctx context.Context) error {
+func (m *managerDaemon) resume(ctx context.Context) error {
 	successor, err := m.Store.Successor(ctx)
 	if err != nil || !successor.Switching() || !m.switching.CompareAndSwap(false, true) {
 		return err
@@ -303,7 +303,7 @@ func (m *manager) resume(ctx context.Context) error {
 
 // goOn undoes stopServing after a switch that has not taken place, also one that ended with the last daemon. The record of
 // the successor goes last: while there is one, all of this is to be repeated.
-func (m *manager) goOn() {
+func (m *managerDaemon) goOn() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c), stopLimit)
 	defer cancel()
 	_ = os.Remove(m.switchBackup()) // the disk may be full

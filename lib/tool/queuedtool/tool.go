@@ -72,7 +72,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	defer d.end()
 	return panics.Try(d.log, "the daemon itself", func() error {
 		if s.IsManager() {
-			m, err := d.manager(c)
+			m, err := d.asManager(c)
 			if err != nil {
 				return err
 			}
@@ -82,7 +82,7 @@ func (g *grammar) Run(c *cli.Context) error {
 			}
 			return err
 		}
-		n, err := d.node(c)
+		n, err := d.asNode(c)
 		if err != nil {
 			return err
 		}
@@ -94,8 +94,8 @@ func (g *grammar) Run(c *cli.Context) error {
 	})
 }
 
-// base is the part of the daemon that managers and nodes have in common.
-type base struct {
+// daemonBase is the part of the daemon that managers and nodes have in common.
+type daemonBase struct {
 	*local.Server
 	c        *cli.Context
 	log      *slog.Logger
@@ -130,10 +130,10 @@ const heapPercent = 25
 const softMemory = 256 << 20
 
 // begin makes this process the server's only daemon.
-func begin(c *cli.Context, s *local.Server) (*base, error) {
+func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 	debug.SetGCPercent(heapPercent)
 	debug.SetMemoryLimit(softMemory)
-	d := &base{Server: s, c: c, level: &slog.LevelVar{}, keys: pki.Store{Dir: s.PKI}, renewal: wait.NewSignal(), certified: wait.NewSignal()}
+	d := &daemonBase{Server: s, c: c, level: &slog.LevelVar{}, keys: pki.Store{Dir: s.PKI}, renewal: wait.NewSignal(), certified: wait.NewSignal()}
 	d.panics = panics.NewCounter(s.Panics, daemonName, c.Now)
 	d.log = d.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), d.level, c.Getenv))
 	d.watchdog = daemon.NewWatchdog(d.log, c.Now)
@@ -162,7 +162,7 @@ func begin(c *cli.Context, s *local.Server) (*base, error) {
 }
 
 // end lets another daemon start.
-func (d *base) end() {
+func (d *daemonBase) end() {
 	if err := d.panics.Close(); err != nil {
 		d.log.Error("cannot count the panics", "error", err)
 	}
@@ -171,7 +171,7 @@ func (d *base) end() {
 }
 
 // configure takes new settings.
-func (d *base) configure(config conf.Config) error {
+func (d *daemonBase) configure(config conf.Config) error {
 	level, err := daemon.ParseLevel(config.Log.Level)
 	if err != nil {
 		return err
@@ -183,7 +183,7 @@ func (d *base) configure(config conf.Config) error {
 
 // readCertificate starts to use the stored certificate. A node shows a new one to the manager at
 // once, which ends the former one.
-func (d *base) readCertificate(ctx context.Context) error {
+func (d *daemonBase) readCertificate(ctx context.Context) error {
 	info, missing := d.keys.Stat()
 	last := d.certificate.Load()
 	if missing == nil && last != nil && os.SameFile(*last, info) && info.ModTime().Equal((*last).ModTime()) {
@@ -212,7 +212,7 @@ func (d *base) readCertificate(ctx context.Context) error {
 }
 
 // run is daemon.Run with the members that both kinds of server have.
-func (d *base) run(members ...daemon.Member) error {
+func (d *daemonBase) run(members ...daemon.Member) error {
 	members = append(members,
 		d.watchdog.Member(),
 		daemon.Member{Name: "state", Run: func(ctx context.Context) error { return d.KeepState(ctx, d.log, d.c.Now, true) }},
@@ -257,7 +257,7 @@ func (d *base) run(members ...daemon.Member) error {
 const nodeGrace = 3 * time.Second
 
 // try logs an error or a panic; the next time may succeed.
-func (d *base) try(ctx context.Context, what string, do func(context.Context) error) error {
+func (d *daemonBase) try(ctx context.Context, what string, do func(context.Context) error) error {
 	err := panics.Try(d.log, what, func() error { return do(ctx) })
 	if err != nil && ctx.Err() == nil {
 		d.log.Error(what, "error", err)
@@ -267,7 +267,7 @@ func (d *base) try(ctx context.Context, what string, do func(context.Context) er
 
 // command returns the command to run another program of iwx, which logs to this daemon's log. When
 // ctx ends, it gets SIGTERM, and SIGKILL ten seconds later.
-func (d *base) command(ctx context.Context, path string, args ...string) *exec.Cmd {
+func (d *daemonBase) command(ctx context.Context, path string, args ...string) *exec.Cmd {
 	if d.HasRoot() {
 		args = append(args, "--root", d.Root)
 	}
@@ -282,7 +282,7 @@ const pruneEvery = time.Hour
 
 // prune removes history beyond the age and number in the settings. It does not follow a clock that is set
 // ahead while the daemon runs.
-func (d *base) prune(ctx context.Context) error {
+func (d *daemonBase) prune(ctx context.Context) error {
 	var clock wait.Steady
 	for {
 		q, now := d.config.Load().Queue, clock.At(d.c.Now())
@@ -318,7 +318,7 @@ const (
 // renew renews this server's certificate at a random moment between 50 and 80 % of its life, so
 // that nodes which joined together do not ask together. If the manager orders a new key, it does so
 // at once.
-func (d *base) renew(ctx context.Context) error {
+func (d *daemonBase) renew(ctx context.Context) error {
 	var current *x509.Certificate
 	var at time.Time
 	for {
@@ -357,7 +357,7 @@ func renewAt(leaf *x509.Certificate, renewed bool, now time.Time) time.Time {
 }
 
 // renewNow gets a new certificate, and begins to use it.
-func (d *base) renewNow(ctx context.Context) error {
+func (d *daemonBase) renewNow(ctx context.Context) error {
 	old := ""
 	if order := d.oldKey.Load(); order != nil {
 		old = *order
@@ -371,7 +371,7 @@ func (d *base) renewNow(ctx context.Context) error {
 }
 
 // isOld reports whether the certificate is for the key that has to be replaced.
-func (d *base) isOld(leaf *x509.Certificate) bool {
+func (d *daemonBase) isOld(leaf *x509.Certificate) bool {
 	order := d.oldKey.Load()
 	return order != nil && *order != "" && *order == pki.PinOf(leaf).String()
 }

@@ -16,7 +16,7 @@ const trafficEvery = 5 * time.Minute
 
 // traffic counts the requests for the sites on this server, and sends the counts to the manager.
 type traffic struct {
-	*base
+	*daemonBase
 	send func(context.Context, *cluster.TrafficRequest) error
 	to   func() uint64 // weblog.Sent.To
 

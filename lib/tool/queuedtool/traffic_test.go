@@ -33,9 +33,9 @@ func TestTrafficIsSentOnce(t *testing.T) {
 		}
 		sent := 0
 		one := &traffic{
-			base: &base{Server: &local.Server{Paths: paths}, c: &cli.Context{Context: t.Context(), Now: time.Now}},
-			to:   func() uint64 { return 1 },
-			send: func(_ context.Context, req *cluster.TrafficRequest) error { sent += len(req.Traffic); return nil },
+			daemonBase: &daemonBase{Server: &local.Server{Paths: paths}, c: &cli.Context{Context: t.Context(), Now: time.Now}},
+			to:         func() uint64 { return 1 },
+			send:       func(_ context.Context, req *cluster.TrafficRequest) error { sent += len(req.Traffic); return nil },
 		}
 		if err := one.once(t.Context()); err != nil || sent != want {
 			t.Errorf("run %d has sent %d (%v), want %d", i, sent, err, want)

@@ -14,7 +14,7 @@ import (
 const phpEvery = 5 * time.Second
 
 // php has a newer PHP-FPM run the sites whose version was removed.
-func (d *base) php(ctx context.Context) error {
+func (d *daemonBase) php(ctx context.Context) error {
 	for {
 		pause := phpEvery
 		err := d.try(ctx, "cannot run the sites whose version of PHP was removed", func(ctx context.Context) error {
@@ -39,7 +39,7 @@ const pipesPause = time.Second
 
 // pipes keeps a customer from stopping the sites of all others: a request for a named pipe in his site
 // blocks a worker of Apache for ever, and some hundred requests block them all. It frees such workers.
-func (d *base) pipes(ctx context.Context) error {
+func (d *daemonBase) pipes(ctx context.Context) error {
 	_ = wait.Until(ctx, wait.Every(pipesPause), func() (bool, error) {
 		_ = d.try(ctx, "cannot free the workers of the web server", func(context.Context) (err error) {
 			for _, web := range vhost.Find(d.Root) {
@@ -57,7 +57,7 @@ func (d *base) pipes(ctx context.Context) error {
 }
 
 // limitBusySites refuses requests to sites whose PHP is too slow for them, until ctx ends.
-func (d *base) limitBusySites(ctx context.Context) error {
+func (d *daemonBase) limitBusySites(ctx context.Context) error {
 	limiter := phpfpm.Limiter{Root: d.Root}
 	logged := map[string]time.Time{}
 	mayLog := func(about string) bool { // once a minute

@@ -62,32 +62,32 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return cmp.Or(wrong.Join(), err)
 	}
-	m, err := sites.Lock(c, server)
+	editor, err := sites.Lock(c, server)
 	if err == nil {
 		err = sites.CheckShare(c, server)
 	}
 	if err != nil {
 		return cmp.Or(wrong.Join(), err) // wrong flags before what the server lacks
 	}
-	ch, err := plan.NewSites(c, m, requests)
+	ch, err := plan.NewSites(c, editor, requests)
 	if err != nil {
 		return err
 	}
-	if m.Config.DNS.Provider == "" && bind.Find(m.Root, nil) == nil {
+	if editor.Config.DNS.Provider == "" && bind.Find(editor.Root, nil) == nil {
 		what := ch.Specs[0].Domain
 		if len(ch.Specs) > 1 {
 			what = describe(ch.Specs)
 		}
-		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server answers DNS for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), m.Paths.Config))
+		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server answers DNS for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
 	}
-	if m.Web != nil {
-		if existing, err := m.Web.Existing(); err == nil { // else NewSites has warned
-			ch.Warnings = append(ch.Warnings, desired.Captured(c, m.Root, m.Web, existing, ch.Specs)...)
+	if editor.Web != nil {
+		if existing, err := editor.Web.Existing(); err == nil { // else NewSites has warned
+			ch.Warnings = append(ch.Warnings, desired.Captured(c, editor.Root, editor.Web, existing, ch.Specs)...)
 		}
 	}
 	ch.Warnings = append(ch.Warnings, exposed(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
-	if err := carryOut(c, m, ch, "added "+describe(ch.Specs), v.Flags); err != nil {
+	if err := carryOut(c, editor, ch, "added "+describe(ch.Specs), v.Flags); err != nil {
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)

@@ -17,21 +17,21 @@ import (
 
 // carryOut makes a change of sites here, queues it for the nodes, and reports both. It waits for
 // the servers if the flags say so.
-func carryOut(c *cli.Context, m *sites.Manager, ch *sites.Change, done string, w await.Flags) error {
-	seq, err := commit(c, m, ch, done, w)
+func carryOut(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) error {
+	seq, err := commit(c, editor, ch, done, w)
 	if err != nil {
 		return err
 	}
-	return awaitServers(c, m, seq, w)
+	return awaitServers(c, editor, seq, w)
 }
 
 // commit makes a change of sites here, queues it for the nodes, and reports both. It returns the number of the last entry.
-func commit(c *cli.Context, m *sites.Manager, ch *sites.Change, done string, w await.Flags) (seq uint64, err error) {
-	op, err := m.Commit(c, ch, w.Wanted())
+func commit(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) (seq uint64, err error) {
+	op, err := editor.Commit(c, ch, w.Wanted())
 	if err != nil {
 		return 0, err
 	}
-	nodes, err := m.Store.Unsettled(c, op.Seq)
+	nodes, err := editor.Store.Unsettled(c, op.Seq)
 	if err != nil {
 		return 0, err
 	}
@@ -39,29 +39,29 @@ func commit(c *cli.Context, m *sites.Manager, ch *sites.Change, done string, w a
 		c.Notef("%s", done)
 	} else {
 		c.Notef("%s; queued as %d for %s", done, op.Seq, cli.Count(len(nodes), "node", "nodes"))
-		m.WarnIdle(c, "no node applies the change until it does")
+		editor.WarnIdle(c, "no node applies the change until it does")
 	}
 	if len(ch.NewDatabases) == 1 {
-		noteLogin(c, m.Server, ch.NewDatabases[0])
+		noteLogin(c, editor.Server, ch.NewDatabases[0])
 	}
 	return op.Seq, nil
 }
 
 // awaitServers blocks until all servers have done an entry about sites, if the flags say so. Other processes may change
 // sites meanwhile.
-func awaitServers(c *cli.Context, m *sites.Manager, seq uint64, w await.Flags) error {
+func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flags) error {
 	if !w.Wanted() {
 		return nil
 	}
-	m.Unlock()
-	if err := w.Wait(c, m.Server, seq, sites.Baseline()); err != nil {
+	editor.Unlock()
+	if err := w.Wait(c, editor.Server, seq, sites.Baseline()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c, cmp.Or(w.Timeout, local.Forever))
 	defer cancel()
-	err := m.AwaitReload(ctx)
+	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "after %s %s has not been reloaded here; it is when site.reload_interval is over", cli.Duration(w.Timeout), m.Web.Name)
+		return fault.New(fault.TimedOut, "after %s %s has not been reloaded here; it is when site.reload_interval is over", cli.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }

@@ -143,7 +143,7 @@ func (v *cronDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 // setCrontab changes the crontab of a site, and nothing else: its virtual host stays as it is, also
 // if the template has changed.
 func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w await.Flags) error {
-	m, err := sites.Lock(c, server, name)
+	editor, err := sites.Lock(c, server, name)
 	if err != nil {
 		return err
 	}
@@ -162,5 +162,5 @@ func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w
 	spec.Crontab = text
 	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	return carryOut(c, m, ch, done+" "+row.Domain, w)
+	return carryOut(c, editor, ch, done+" "+row.Domain, w)
 }

@@ -23,7 +23,7 @@ type deleteVerb struct {
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one
 // finishes it.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
-	m, err := sites.Lock(c, server, v.Domains...)
+	editor, err := sites.Lock(c, server, v.Domains...)
 	if err != nil {
 		return err
 	}
@@ -51,22 +51,22 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 
-	last, err := m.Delete(c, rows, v.Purge)
+	last, err := editor.Delete(c, rows, v.Purge)
 	if err != nil {
 		return err
 	}
-	nodes, err := m.Store.Unsettled(c, last)
+	nodes, err := editor.Store.Unsettled(c, last)
 	if err != nil {
 		return err
 	}
 	if len(nodes) > 0 {
-		m.WarnIdle(c, "no node deletes anything until it does")
+		editor.WarnIdle(c, "no node deletes anything until it does")
 		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, last, sites.Baseline()); err != nil {
 			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site is kept here until the nodes have let go; iwx-queued deletes it within an hour after that")
 		}
 	}
 
-	if err := m.Remove(c, rows); err != nil {
+	if err := editor.Remove(c, rows); err != nil {
 		return err
 	}
 	c.Notef("deleted %s%s", what, kept)

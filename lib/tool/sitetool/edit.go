@@ -84,7 +84,7 @@ func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 // changeOne changes one site with the function edit, here and on the nodes. If that changes
 // nothing, it queues nothing.
 func changeOne(c *cli.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
-	m, err := sites.Lock(c, server, name)
+	editor, err := sites.Lock(c, server, name)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	if row.Gone {
 		return fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
 	}
-	p, err := plan.New(c, m)
+	p, err := plan.New(c, editor)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	seq := uint64(0)
 	if changes {
 		ch.Warnings = append(ch.Warnings, exposed(ch.Specs)...)
-		if seq, err = commit(c, m, ch, done+" "+row.Domain, w); err != nil {
+		if seq, err = commit(c, editor, ch, done+" "+row.Domain, w); err != nil {
 			return err
 		}
 	}
@@ -132,7 +132,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	if !changes {
 		return nil
 	}
-	if err := awaitServers(c, m, seq, w); err != nil {
+	if err := awaitServers(c, editor, seq, w); err != nil {
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, w)

@@ -43,22 +43,22 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := sites.Lock(c, server)
+	editor, err := sites.Lock(c, server)
 	if err != nil {
 		return err
 	}
 	if err := sites.CheckShare(c, server); err != nil {
 		return err
 	}
-	if m.Web == nil {
+	if editor.Web == nil {
 		return fault.New(fault.Usage, `there are no virtual hosts to take over: site.web_server is "none"`)
 	}
-	i, err := imports.New(c, m, domains, imports.Options{Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
+	i, err := imports.New(c, editor, domains, imports.Options{Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
 	if err != nil {
 		return err
 	}
 	ch, err := i.Plan()
-	if err := cmp.Or(err, v.show(c, m, i, ch)); err != nil || v.DryRun { // an error comes after the plan
+	if err := cmp.Or(err, v.show(c, editor, i, ch)); err != nil || v.DryRun { // an error comes after the plan
 		return err
 	}
 
@@ -79,15 +79,15 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "take over %s?", what); err != nil {
 		return err
 	}
-	return carryOut(c, m, ch, "took over "+describe(ch.Specs), v.Flags)
+	return carryOut(c, editor, ch, "took over "+describe(ch.Specs), v.Flags)
 }
 
 // show prints the plan; ch is nil if no virtual host can be taken over.
-func (v *importVerb) show(c *cli.Context, m *sites.Manager, i *imports.Importer, ch *sites.Change) error {
+func (v *importVerb) show(c *cli.Context, editor *sites.Editor, i *imports.Importer, ch *sites.Change) error {
 	out := v.Output
 	people := out.Human() && out.Columns == nil
 	if people && len(i.Chosen) == 0 {
-		c.Notef("%s has no virtual hosts but those of sites", m.Web.Name)
+		c.Notef("%s has no virtual hosts but those of sites", editor.Web.Name)
 		return nil
 	}
 	if people {
@@ -99,7 +99,7 @@ func (v *importVerb) show(c *cli.Context, m *sites.Manager, i *imports.Importer,
 		}
 		c.Printf("%s: %d to take over, %d to stay\n", cli.Count(len(i.Chosen), "virtual host", "virtual hosts"), len(i.Chosen)-stay, stay)
 	}
-	if err := importTable(m.Root).Write(c, out, i.Chosen); err != nil || !people {
+	if err := importTable(editor.Root).Write(c, out, i.Chosen); err != nil || !people {
 		return err
 	}
 
@@ -145,7 +145,7 @@ func (v *importVerb) show(c *cli.Context, m *sites.Manager, i *imports.Importer,
 		}
 	}
 	if ch != nil {
-		lines = append(lines, desired.Captured(c, m.Root, m.Web, i.Existing, ch.Specs)...)
+		lines = append(lines, desired.Captured(c, editor.Root, editor.Web, i.Existing, ch.Specs)...)
 	}
 	for _, line := range lines {
 		if err := c.Printf("%s\n", line); err != nil {

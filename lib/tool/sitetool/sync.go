@@ -62,38 +62,38 @@ func (v *syncVerb) Run(c *cli.Context) error {
 		return fault.Hint(err, "nothing was changed; rename the account there, or give it another id, if it is not needed as it is")
 	}
 
-	m, err := sites.Lock(c, server)
+	editor, err := sites.Lock(c, server)
 	if err != nil {
 		return err
 	}
 	if targets.Manager {
-		if err := convertHomes(c, m); err != nil {
+		if err := convertHomes(c, editor); err != nil {
 			return err
 		}
 	}
-	order, err := m.OrderAll(c)
+	order, err := editor.OrderAll(c)
 	if err != nil {
 		return err
 	}
 	if targets.Manager {
-		if err := m.Repair(c, true); err != nil {
+		if err := editor.Repair(c, true); err != nil {
 			return err
 		}
-		c.Notef("repaired %s", m.Identity.Name)
+		c.Notef("repaired %s", editor.Identity.Name)
 	}
 	if len(targets.Nodes) == 0 {
 		return nil
 	}
-	return v.queue(c, m, order, targets, answers)
+	return v.queue(c, editor, order, targets, answers)
 }
 
 // convertHomes gives the homes of new sites to those whose directory is still their user's, as earlier versions made it,
 // here and on the nodes. Virtual hosts stay as they are.
-func convertHomes(c *cli.Context, m *sites.Manager) error {
-	if err := sites.CheckShare(c, m.Server); err != nil {
+func convertHomes(c *cli.Context, editor *sites.Editor) error {
+	if err := sites.CheckShare(c, editor.Server); err != nil {
 		return err
 	}
-	rows, err := m.Store.Sites(c)
+	rows, err := editor.Store.Sites(c)
 	if err != nil {
 		return err
 	}
@@ -107,19 +107,19 @@ func convertHomes(c *cli.Context, m *sites.Manager) error {
 	if ch.Specs == nil {
 		return nil
 	}
-	return carryOut(c, m, ch, "converted the homes of "+describe(ch.Specs), await.Flags{})
+	return carryOut(c, editor, ch, "converted the homes of "+describe(ch.Specs), await.Flags{})
 }
 
 // queue queues an order for nodes, reports which of them run it only later, and with --wait asks
 // the servers again: sync does not repair all faults.
-func (v *syncVerb) queue(c *cli.Context, m *sites.Manager, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
+func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
 	order.Awaited = v.Wanted()
 	nodes := queue.Nodes(targets.IDs()...)
-	op, err := m.Queue(c, order, nodes)
+	op, err := editor.Queue(c, order, nodes)
 	if err != nil {
 		return err
 	}
-	m.Unlock() // others may change sites meanwhile, and ask checks those of this server
+	editor.Unlock() // others may change sites meanwhile, and ask checks those of this server
 	var names []string
 	for i := range answers {
 		if answers[i].Node != nil {
@@ -140,11 +140,11 @@ func (v *syncVerb) queue(c *cli.Context, m *sites.Manager, order *site.Order, ta
 			c.Notef("%s is %s, and does it once that is resolved: iwx-node status", n.Name, n.QueueState())
 		}
 	}
-	m.WarnIdle(c, "no node applies the change until it does")
-	if err := v.Wait(c, m.Server, op.Seq, nodes); err != nil || !v.Wanted() {
+	editor.WarnIdle(c, "no node applies the change until it does")
+	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
 		return err
 	}
-	answers, err = survey.Ask(c, m.Server, targets, v.Within)
+	answers, err = survey.Ask(c, editor.Server, targets, v.Within)
 	if err != nil {
 		return err
 	}

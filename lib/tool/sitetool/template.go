@@ -112,25 +112,25 @@ type templateApplyVerb struct {
 // Run renders the virtual hosts of all sites that use the template again, here and on the nodes.
 // If the web server refuses one of them, none changes.
 func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
-	open := func(c *cli.Context, server *local.Server) (*sites.Manager, error) { return sites.Lock(c, server) }
+	open := func(c *cli.Context, server *local.Server) (*sites.Editor, error) { return sites.Lock(c, server) }
 	if v.DryRun {
 		open = sites.Look
 	}
-	m, err := open(c, server)
+	editor, err := open(c, server)
 	if err != nil {
 		return err
 	}
-	if m.Web == nil {
+	if editor.Web == nil {
 		return fault.Hint(fault.New(fault.Failed, "nothing serves sites here, so there are no virtual hosts to make"), "see site.web_server in iwx.toml(5)")
 	}
-	if _, err := vhost.FindTemplate(m.Root, v.Name, m.Web.Syntax); err != nil {
+	if _, err := vhost.FindTemplate(editor.Root, v.Name, editor.Web.Syntax); err != nil {
 		return err
 	}
-	rows, err := m.Store.Sites(c)
+	rows, err := editor.Store.Sites(c)
 	if err != nil {
 		return err
 	}
-	p, err := plan.New(c, m)
+	p, err := plan.New(c, editor)
 	if err != nil {
 		return err
 	}
@@ -169,5 +169,5 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return held
 	}
-	return cmp.Or(carryOut(c, m, ch, "applied template "+v.Name+" to "+cli.Count(len(ch.Specs), "site", "sites"), v.Flags), held)
+	return cmp.Or(carryOut(c, editor, ch, "applied template "+v.Name+" to "+cli.Count(len(ch.Specs), "site", "sites"), v.Flags), held)
 }
