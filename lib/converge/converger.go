@@ -185,7 +185,7 @@ type Converger struct {
 
 	calls    wait.Calls // of appliers, by item
 	mu       sync.Mutex
-	failures map[string]*failure // by item
+	failures map[string]*failedItem // by item
 }
 
 // Plan returns what Converge would do, and does nothing.
@@ -257,7 +257,7 @@ func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (S
 	}
 	// Drop the failures of items that are no longer desired nor to be removed.
 	p.mu.Lock()
-	maps.DeleteFunc(p.failures, func(_ string, f *failure) bool {
+	maps.DeleteFunc(p.failures, func(_ string, f *failedItem) bool {
 		return !slices.ContainsFunc(slices.Concat(p.results, p.removals), func(r Result) bool { return r.item().same(f.item) })
 	})
 	p.mu.Unlock()

@@ -173,8 +173,8 @@ func retryWaits() wait.Backoff {
 	return wait.Backoff{First: 10 * time.Second, Max: 40 * time.Second}
 }
 
-// failure is an item that failed the last time.
-type failure struct {
+// failedItem is an item that failed the last time.
+type failedItem struct {
 	wait.Backoff
 	item    Item
 	removal bool
@@ -241,11 +241,11 @@ func (p *pass) note(item Item, removal bool, state string, took time.Duration) {
 	}
 	f := p.failures[key]
 	if f == nil || f.removal != removal || !f.item.equal(item) {
-		f = &failure{Backoff: retryWaits(), item: item, removal: removal}
+		f = &failedItem{Backoff: retryWaits(), item: item, removal: removal}
 	}
 	f.retry = p.Now().Add(f.Failed(took))
 	if p.failures == nil {
-		p.failures = map[string]*failure{}
+		p.failures = map[string]*failedItem{}
 	}
 	p.failures[key] = f
 }

@@ -37,19 +37,19 @@ func Watched(doc converge.Document) (w pulse.Watch, err error) {
 	return w, nil
 }
 
-// reader is the applier of items with a T that the daemon reads itself. It has nothing to apply.
-type reader[T any] struct{}
+// passiveApplier is the applier of items with a T that the daemon reads itself. It has nothing to apply.
+type passiveApplier[T any] struct{}
 
 // Check implements converge.Applier.
-func (reader[T]) Check(_ context.Context, item converge.Item) (string, error) {
+func (passiveApplier[T]) Check(_ context.Context, item converge.Item) (string, error) {
 	return "", item.Decode(new(T))
 }
 
 // Apply implements converge.Applier.
-func (reader[T]) Apply(context.Context, converge.Item) error { return nil }
+func (passiveApplier[T]) Apply(context.Context, converge.Item) error { return nil }
 
 // Remove implements converge.Applier.
-func (reader[T]) Remove(context.Context, converge.Item) error { return nil }
+func (passiveApplier[T]) Remove(context.Context, converge.Item) error { return nil }
 
 // endpoint adds the item for a server's health endpoint, which an external balancer asks about
 // the server's services.

@@ -92,11 +92,11 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 	}}
 
 	list[mailserver.Kind] = mailApplier(s, now)
-	list[KindDNS] = &primary{zoneApplier: zoneApplier{s, now}}
+	list[KindDNS] = &primaryApplier{zoneApplier: zoneApplier{s, now}}
 	if !s.IsManager() {
-		list[KindDNS] = secondary{zoneApplier{s, now}}
+		list[KindDNS] = secondaryApplier{zoneApplier{s, now}}
 		list[KindManager] = &managerApplier{server: s, now: now}
-		list[KindWatch], list[alert.Kind] = reader[pulse.Watch]{}, reader[alert.Spec]{}
+		list[KindWatch], list[alert.Kind] = passiveApplier[pulse.Watch]{}, passiveApplier[alert.Spec]{}
 		list[backup.CopyKind] = backup.Copier{Shelf: Shelf(s), Now: now, Fetch: func(ctx context.Context, name string, w io.Writer) error {
 			client, err := s.ManagerClient(ctx, nil, now)
 			if err != nil {

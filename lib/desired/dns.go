@@ -273,8 +273,8 @@ func (a zoneApplier) Remove(ctx context.Context, _ converge.Item) error {
 	return b.Leave(ctx)
 }
 
-// primary is the applier of KindDNS on the manager.
-type primary struct {
+// primaryApplier is the applier of KindDNS on the manager.
+type primaryApplier struct {
 	zoneApplier
 	checked atomic.Pointer[checkedZones]        // by the last check; nil if something was to do
 	files   atomic.Pointer[map[string]zoneFile] // that were as they should be, by zone; nil if BIND did not serve all of them
@@ -288,7 +288,7 @@ type zoneFile struct {
 }
 
 // stays returns the function for zones that reports true for files that are known, and collects all files in found.
-func (a *primary) stays(found map[string]zoneFile) func(*bind.Server, *dns.Zone, *dns.Defaults) bool {
+func (a *primaryApplier) stays(found map[string]zoneFile) func(*bind.Server, *dns.Zone, *dns.Defaults) bool {
 	var known map[string]zoneFile
 	if files := a.files.Load(); files != nil {
 		known = *files
@@ -322,7 +322,7 @@ type checkedZones struct {
 const recheckZones = 10 * time.Minute
 
 // Check implements converge.Applier.
-func (a *primary) Check(ctx context.Context, item converge.Item) (change string, err error) {
+func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change string, err error) {
 	b, _ := NameServer(a.server, a.now)
 	files := ""
 	if b != nil {
@@ -369,7 +369,7 @@ func changedZones(want *bind.Primary) *bind.Primary {
 }
 
 // complete fails unless BIND serves the zones, and gives the nodes those that are kept by hand.
-func (a *primary) complete(ctx context.Context, b *bind.Server, want *bind.Primary) error {
+func (a *primaryApplier) complete(ctx context.Context, b *bind.Server, want *bind.Primary) error {
 	refused, err := b.Unserved(ctx, want)
 	if err == nil {
 		err = refused.Err()
@@ -381,7 +381,7 @@ func (a *primary) complete(ctx context.Context, b *bind.Server, want *bind.Prima
 }
 
 // Apply implements converge.Applier.
-func (a *primary) Apply(ctx context.Context, _ converge.Item) error {
+func (a *primaryApplier) Apply(ctx context.Context, _ converge.Item) error {
 	b, want, err := zones(ctx, a.server, a.now, a.stays(map[string]zoneFile{}))
 	if err != nil || want == nil {
 		return err
@@ -398,11 +398,11 @@ func (a *primary) Apply(ctx context.Context, _ converge.Item) error {
 	return a.complete(ctx, b, changedZones(want))
 }
 
-// secondary is the applier of KindDNS on a node.
-type secondary struct{ zoneApplier }
+// secondaryApplier is the applier of KindDNS on a node.
+type secondaryApplier struct{ zoneApplier }
 
 // begin returns the BIND of this server and the configuration in the item.
-func (a secondary) begin(item converge.Item) (*bind.Server, *bind.Secondary, error) {
+func (a secondaryApplier) begin(item converge.Item) (*bind.Server, *bind.Secondary, error) {
 	var want bind.Secondary
 	if err := item.Decode(&want); err != nil {
 		return nil, nil, err
@@ -415,7 +415,7 @@ func (a secondary) begin(item converge.Item) (*bind.Server, *bind.Secondary, err
 }
 
 // Check implements converge.Applier.
-func (a secondary) Check(ctx context.Context, item converge.Item) (change string, err error) {
+func (a secondaryApplier) Check(ctx context.Context, item converge.Item) (change string, err error) {
 	b, want, err := a.begin(item)
 	if err != nil {
 		return "", err
@@ -434,7 +434,7 @@ func (a secondary) Check(ctx context.Context, item converge.Item) (change string
 }
 
 // Apply implements converge.Applier.
-func (a secondary) Apply(ctx context.Context, item converge.Item) error {
+func (a secondaryApplier) Apply(ctx context.Context, item converge.Item) error {
 	b, want, err := a.begin(item)
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ func TestZoneStays(t *testing.T) {
 	write(file, "as it should be")
 	b := bind.Find(root, nil)
 
-	a, found := &primary{}, map[string]zoneFile{}
+	a, found := &primaryApplier{}, map[string]zoneFile{}
 	look := func(found map[string]zoneFile, change func(*dns.Zone, *dns.Defaults)) bool {
 		zone, in := dns.Zone{Name: "a.example", Hosts: []string{"www"}}, dns.Defaults{Hostmaster: "root@example.net"}
 		change(&zone, &in)

@@ -70,15 +70,15 @@ func detectVanished(conn *net.TCPConn) {
 
 const vanishedAfter = 25 * time.Second
 
-// listener gives each connection its place, until ctx is done. It reads nothing.
-type listener struct {
+// pooledListener gives each connection its place, until ctx is done. It reads nothing.
+type pooledListener struct {
 	net.Listener
 	server *Server
 	ctx    context.Context
 }
 
 // Accept implements net.Listener. The connection is a *peer.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *pooledListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		detectVanished(tcp)
 	}
 	from := sockets.Peer(conn)
-	p := &peer{server: l.server}
+	p := &rawConn{server: l.server}
 	at := func(who string) sockets.Group {
 		return sockets.Group{Name: who + " at " + from.String(), Limit: maxAddress}
 	}
@@ -110,8 +110,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	return p, nil
 }
 
-// peer is a connection below TLS.
-type peer struct {
+// rawConn is a connection below TLS.
+type rawConn struct {
 	*sockets.Conn
 	server *Server
 	life   *time.Timer            // closes the connection of a stranger
@@ -129,7 +129,7 @@ type peer struct {
 
 // Read implements net.Conn. What a handshake does between two reads needs the processor.
 // Some of it is left for members, and a silent peer takes nobody's place.
-func (p *peer) Read(b []byte) (int, error) {
+func (p *rawConn) Read(b []byte) (int, error) {
 	p.endStep()
 	if !p.member {
 		p.Idle.Store(true)
@@ -159,19 +159,19 @@ func handshakes() int { return max(1, runtime.GOMAXPROCS(0)/2) }
 var errOpening = fmt.Errorf("no request within %d bytes", maxOpening)
 
 // Write implements net.Conn.
-func (p *peer) Write(b []byte) (int, error) {
+func (p *rawConn) Write(b []byte) (int, error) {
 	p.endStep()
 	return p.Conn.Write(b)
 }
 
-func (p *peer) endStep() {
+func (p *rawConn) endStep() {
 	if done := p.step.Swap(nil); done != nil {
 		(*done)()
 	}
 }
 
 // Close implements net.Conn.
-func (p *peer) Close() error {
+func (p *rawConn) Close() error {
 	p.life.Stop()
 	p.served()
 	return p.Conn.Close()
@@ -212,4 +212,4 @@ func (s *Server) follow(ctx context.Context, conn net.Conn, state http.ConnState
 	}
 }
 
-func peerOf(conn net.Conn) *peer { return conn.(*tls.Conn).NetConn().(*peer) }
+func peerOf(conn net.Conn) *rawConn { return conn.(*tls.Conn).NetConn().(*rawConn) }

@@ -57,8 +57,8 @@ type Backend struct {
 	limits   semaphores
 
 	mu       sync.Mutex
-	offer    offer
-	revision uint64        // of offer
+	offer    wireOffer
+	revision uint64        // of wireOffer
 	changed  chan struct{} // closed by the next Offer
 
 	served atomic.Int32 // open connections
@@ -72,18 +72,18 @@ type Offer struct {
 	Level     string // of the log
 }
 
-// offer is an Offer in the form that is sent.
-type offer struct {
+// wireOffer is an Offer in the form that is sent.
+type wireOffer struct {
 	settings  []byte
 	listeners []*net.TCPListener
-	members   []member
+	members   []memberKeys
 	listen    []netip.AddrPort
 	leaf      *x509.Certificate
 	level     string
 }
 
-// member holds what iwx-api needs of a node. A change of any field gives a new revision.
-type member struct {
+// memberKeys holds what iwx-api needs of a node. A change of any field gives a new revision.
+type memberKeys struct {
 	id                          string
 	membership                  cluster.Membership
 	serial, former, rekey       string
@@ -91,16 +91,16 @@ type member struct {
 }
 
 // is reports whether two offers are the same. It is called at every change of the state.
-func (o *offer) is(other *offer) bool {
+func (o *wireOffer) is(other *wireOffer) bool {
 	return o.leaf == other.leaf && o.level == other.level && slices.Equal(o.listen, other.listen) && slices.Equal(o.members, other.members)
 }
 
 // Offer sends iwx-api new settings. The caller keeps the listeners open until it has called Offer
 // without them.
 func (b *Backend) Offer(o Offer) error {
-	next := offer{leaf: o.Creds.Leaf(), level: o.Level, listen: slices.SortedFunc(maps.Keys(o.Listeners), netip.AddrPort.Compare)}
+	next := wireOffer{leaf: o.Creds.Leaf(), level: o.Level, listen: slices.SortedFunc(maps.Keys(o.Listeners), netip.AddrPort.Compare)}
 	for _, n := range o.Members {
-		next.members = append(next.members, member{
+		next.members = append(next.members, memberKeys{
 			n.ID, n.Membership, n.Certificate.Serial, n.FormerSerial, n.Orders.Rekey, n.Address, n.Connects, n.Former,
 		})
 	}
@@ -110,7 +110,7 @@ func (b *Backend) Offer(o Offer) error {
 		return nil
 	}
 	b.revision++
-	s := settings{CA: b.CA.Raw, Level: o.Level, Listen: next.listen, Revision: b.revision}
+	s := apiSettings{CA: b.CA.Raw, Level: o.Level, Listen: next.listen, Revision: b.revision}
 	for _, m := range next.members {
 		for _, addr := range []netip.Addr{m.address, m.connects, m.formerly} {
 			if addr.IsValid() {
@@ -271,7 +271,7 @@ func (s *session) offers(ctx context.Context) {
 			list = append(list, l)
 		}
 		if err == nil {
-			if err = s.link.send(&answer{Files: len(list)}, now.settings, list...); err != nil {
+			if err = s.link.send(&answerHead{Files: len(list)}, now.settings, list...); err != nil {
 				s.link.conn.Close()
 				return
 			}
@@ -397,7 +397,7 @@ func (s *session) done(q *question, length int) {
 
 // answer answers a call, unless nobody waits for it any more.
 func (s *session) answer(ctx context.Context, q *question, body []byte) error {
-	var a *answer
+	var a *answerHead
 	err := panics.Try(s.Log, fmt.Sprintf("request %q", q.Path), func() (err error) { a, err = s.do(ctx, q, body); return err })
 	if a != nil && a.file != nil {
 		defer a.file.Close()
@@ -420,9 +420,9 @@ func (s *session) answer(ctx context.Context, q *question, body []byte) error {
 }
 
 // send sends the answer to a call, or the refusal that err stands for.
-func (s *session) send(q *question, a *answer, err error) error {
+func (s *session) send(q *question, a *answerHead, err error) error {
 	if err != nil {
-		a = &answer{Refusal: refusalOf(err, s.Log, q.Path)}
+		a = &answerHead{Refusal: refusalOf(err, s.Log, q.Path)}
 	}
 	a.Call = q.Call
 	if a.file != nil {
@@ -433,7 +433,7 @@ func (s *session) send(q *question, a *answer, err error) error {
 }
 
 // do checks a request, and answers it by the rules.
-func (s *session) do(ctx context.Context, q *question, body []byte) (*answer, error) {
+func (s *session) do(ctx context.Context, q *question, body []byte) (*answerHead, error) {
 	if q.Remote = q.Remote.Unmap(); q.Remote.IsValid() && !isSource(q.Remote) {
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "no server connects from %.60q", q.Remote)
 	}
@@ -441,12 +441,12 @@ func (s *session) do(ctx context.Context, q *question, body []byte) (*answer, er
 	switch q.Path {
 	case pathMayJoin:
 		invited, err := s.Rules.MayJoin(ctx, q.Remote, q.Name, q.Secret)
-		return &answer{body: strconv.AppendBool(nil, invited)}, err
+		return &answerHead{body: strconv.AppendBool(nil, invited)}, err
 	case cluster.PathJoin:
 		most = maxParsed
 	default:
 		if err := s.Rules.Admits(ctx, q.from.ID, q.from.Certificate); err != nil || q.Path == pathAdmits {
-			return &answer{}, err
+			return &answerHead{}, err
 		}
 	}
 	if q.Path != cluster.PathPoll {

@@ -103,7 +103,7 @@ func capture(t *testing.T, test func(t *testing.T, rules *witness, ca *pki.CA, c
 		l, err := dial(t.Context(), dir, time.Now)
 		must(t, err)
 		t.Cleanup(func() { l.conn.Close() })
-		var a answer
+		var a answerHead
 		length, err := l.head(&a) // the settings
 		must(t, err)
 		_, err = l.body(length)
@@ -113,11 +113,11 @@ func capture(t *testing.T, test func(t *testing.T, rules *witness, ca *pki.CA, c
 }
 
 // ask makes a call and returns the answer.
-func (c *captured) ask(q question, body string) (*answer, error) {
+func (c *captured) ask(q question, body string) (*answerHead, error) {
 	if err := c.send(&q, []byte(body)); err != nil {
 		return nil, err
 	}
-	a := &answer{}
+	a := &answerHead{}
 	length, err := c.head(a)
 	if err == nil {
 		a.body, err = c.body(length)
@@ -226,7 +226,7 @@ func TestCapturedCrowd(t *testing.T) {
 		}()
 		refused := 0
 		for range 1000 - maxCalls {
-			a := &answer{}
+			a := &answerHead{}
 			length, err := c.head(a)
 			must(t, err)
 			_, err = c.body(length)

@@ -37,7 +37,7 @@ func (f *Front) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("connect to iwx-queued: %w", err)
 	}
-	f.remote = &remote{link: l, calls: map[uint64]chan *answer{}, admitted: map[string]bool{}}
+	f.remote = &remote{link: l, calls: map[uint64]chan *answerHead{}, admitted: map[string]bool{}}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	failed := make(chan error, 1)
@@ -49,7 +49,7 @@ func (f *Front) Run(ctx context.Context) error {
 		cancel()
 	}
 	f.open = map[netip.AddrPort]context.CancelFunc{}
-	err = f.remote.run(ctx, func(s settings, sockets []*os.File) error { return f.apply(s, sockets, fail) })
+	err = f.remote.run(ctx, func(s apiSettings, sockets []*os.File) error { return f.apply(s, sockets, fail) })
 	if err == nil && ctx.Err() == nil {
 		f.Log.Info("stopping: iwx-queued has ended")
 	}
@@ -66,7 +66,7 @@ func (f *Front) Run(ctx context.Context) error {
 
 // apply opens and closes listeners so that those of the settings are open. Closing a listener
 // closes its connections too, and the nodes connect to another address.
-func (f *Front) apply(s settings, sockets []*os.File, fail func(error)) error {
+func (f *Front) apply(s apiSettings, sockets []*os.File, fail func(error)) error {
 	defer func() {
 		for _, socket := range sockets {
 			socket.Close()

@@ -16,7 +16,7 @@ func (s *Server) mirror(w http.ResponseWriter, r *http.Request, node string) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody(r.URL.Path))
 	c := &call{Request: r, server: s, node: node, limit: w}
 	body, err := c.text()
-	var a *answer
+	var a *answerHead
 	if err == nil {
 		a, err = s.backend().ask(r.Context(), c.question(), body)
 	}
@@ -36,7 +36,7 @@ func (s *Server) mirror(w http.ResponseWriter, r *http.Request, node string) {
 	}
 	defer program.Close()
 	a.file.Close()
-	r.Context().Value(peerKey{}).(*peer).Move(sockets.Group{Name: r.URL.Path + " of " + node, Limit: 1}) // it takes none of the node's places
+	r.Context().Value(peerKey{}).(*rawConn).Move(sockets.Group{Name: r.URL.Path + " of " + node, Limit: 1}) // it takes none of the node's places
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		panic(http.ErrAbortHandler)

@@ -38,8 +38,8 @@ const (
 	pathProgress = "heard"   // Rules.NoteProgress
 )
 
-// answer is the head of a message to iwx-api. Its body is the answer as JSON, or settings.
-type answer struct {
+// answerHead is the head of a message to iwx-api. Its body is the answer as JSON, or settings.
+type answerHead struct {
 	Call     uint64           `json:"call,omitempty"` // 0: settings
 	Refusal  *cluster.Refusal `json:"refusal,omitempty"`
 	NeedsEnd bool             `json:"held,omitempty"` // iwx-queued waits for pathEnd
@@ -52,12 +52,12 @@ type answer struct {
 
 // needsEnd reports whether the next answer of this kind has to wait until the node has received
 // this one, which may be a large page of the log.
-func (q *question) needsEnd(a *answer) bool {
+func (q *question) needsEnd(a *answerHead) bool {
 	return q.Path == cluster.PathPoll && len(a.body) >= minBytes
 }
 
-// settings tell iwx-api what to serve.
-type settings struct {
+// apiSettings tell iwx-api what to serve.
+type apiSettings struct {
 	CA       []byte           `json:"ca"` // DER
 	Serve    pki.Pair         `json:"serve"`
 	Listen   []netip.AddrPort `json:"listen"`
@@ -72,7 +72,7 @@ type remote struct {
 
 	mu      sync.Mutex
 	last    uint64
-	calls   map[uint64]chan *answer
+	calls   map[uint64]chan *answerHead
 	members map[netip.Addr]bool
 
 	revision uint64          // of the members
@@ -82,11 +82,11 @@ type remote struct {
 // run receives the answers until ctx ends, or iwx-queued closes the connection. It calls apply with
 // the first settings and whenever they have changed, with a listening socket for each address.
 // apply has to close the sockets.
-func (r *remote) run(ctx context.Context, apply func(settings, []*os.File) error) error {
+func (r *remote) run(ctx context.Context, apply func(apiSettings, []*os.File) error) error {
 	defer context.AfterFunc(ctx, func() { r.link.conn.Close() })()
 	defer r.link.conn.Close()
 	for {
-		a := &answer{}
+		a := &answerHead{}
 		length, err := r.link.head(a)
 		if err == io.EOF { // between two messages
 			return nil
@@ -109,7 +109,7 @@ func (r *remote) run(ctx context.Context, apply func(settings, []*os.File) error
 			r.deliver(a, files)
 			continue
 		}
-		var s settings
+		var s apiSettings
 		if err := json.Unmarshal(a.body, &s); err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func (r *remote) run(ctx context.Context, apply func(settings, []*os.File) error
 }
 
 // deliver passes an answer to the call that waits for it, if it still does.
-func (r *remote) deliver(a *answer, files []*os.File) {
+func (r *remote) deliver(a *answerHead, files []*os.File) {
 	if len(files) == 1 {
 		a.file = files[0]
 	}
@@ -137,7 +137,7 @@ func (r *remote) deliver(a *answer, files []*os.File) {
 }
 
 // useMembers takes over who may connect.
-func (r *remote) useMembers(s *settings) {
+func (r *remote) useMembers(s *apiSettings) {
 	members := map[netip.Addr]bool{}
 	for _, addr := range s.Members {
 		members[addr] = true
@@ -152,11 +152,11 @@ func (r *remote) useMembers(s *settings) {
 
 // ask makes a call. If the connection ends, it waits for the end of ctx: iwx-api ends too, and
 // the nodes repeat their requests.
-func (r *remote) ask(ctx context.Context, q *question, body []byte) (*answer, error) {
+func (r *remote) ask(ctx context.Context, q *question, body []byte) (*answerHead, error) {
 	if q.from.Certificate != nil {
 		q.Certificate = q.from.Certificate.Raw
 	}
-	waits := make(chan *answer, 1)
+	waits := make(chan *answerHead, 1)
 	r.mu.Lock()
 	r.last++
 	q.Call = r.last
@@ -228,10 +228,10 @@ func (r *remote) NoteProgress(id string, remote netip.Addr) {
 type direct struct{ Rules }
 
 // ask implements backend. Bodies and answers are the messages of package cluster in JSON.
-func (d direct) ask(ctx context.Context, q *question, body []byte) (*answer, error) {
+func (d direct) ask(ctx context.Context, q *question, body []byte) (*answerHead, error) {
 	if q.Path == cluster.PathBackup {
 		f, size, err := d.Backup(ctx, q.from.ID, q.Name)
-		return &answer{file: f, Size: size}, err
+		return &answerHead{file: f, Size: size}, err
 	}
 	if q.Path == cluster.PathMirror || q.Path == cluster.PathSwitch {
 		req := cluster.MirrorRequest{Switch: q.Path == cluster.PathSwitch}
@@ -239,14 +239,14 @@ func (d direct) ask(ctx context.Context, q *question, body []byte) (*answer, err
 			return nil, err
 		}
 		f, err := d.OpenMirror(ctx, q.from.ID, q.from.Certificate, &req)
-		return &answer{file: f}, err
+		return &answerHead{file: f}, err
 	}
 	result, err := d.answer(ctx, q, body)
 	if err != nil {
 		return nil, err
 	}
 	text, err := json.Marshal(result)
-	return &answer{body: text}, err
+	return &answerHead{body: text}, err
 }
 
 // answer passes a request to the rule for its path.

@@ -97,7 +97,7 @@ type Server struct {
 // backend answers requests: the rules in this process, or iwx-queued.
 type backend interface {
 	peerRules
-	ask(ctx context.Context, q *question, body []byte) (*answer, error)
+	ask(ctx context.Context, q *question, body []byte) (*answerHead, error)
 }
 
 func (s *Server) backend() backend {
@@ -130,7 +130,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){}, // no HTTP/2
 		ErrorLog:     panics.ErrorLog(s.Log),
 	}
-	err := sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&listener{l, s, ctx}, "", "") })
+	err := sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&pooledListener{l, s, ctx}, "", "") })
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -179,7 +179,7 @@ func (s *Server) handler() http.Handler {
 			s.write(w, http.StatusNotFound, cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing at %.80q", r.URL.Path))
 			return
 		}
-		p := r.Context().Value(peerKey{}).(*peer)
+		p := r.Context().Value(peerKey{}).(*rawConn)
 		if p.refused != nil {
 			s.refuseError(w, r, p.refused)
 			return
@@ -293,7 +293,7 @@ func (s *Server) join(c *call) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := c.Context().Value(peerKey{}).(*peer)
+	p := c.Context().Value(peerKey{}).(*rawConn)
 	if invited { // strangers do not take its place
 		p.Move(sockets.Group{Name: "token " + id, Limit: maxNode})
 	} else {
@@ -354,7 +354,7 @@ func (s *Server) relay(c *call) (json.RawMessage, error) {
 
 // question returns the member's request for the backend.
 func (c *call) question() *question {
-	p := c.Context().Value(peerKey{}).(*peer)
+	p := c.Context().Value(peerKey{}).(*rawConn)
 	q := &question{Path: c.URL.Path, Remote: c.remote, from: pki.Member{ID: c.node, Certificate: p.shown}}
 	if path := c.PathValue("path"); path != "" {
 		q.Path, q.Name = path, c.PathValue("name")

@@ -108,7 +108,7 @@ func (r *Replayer) start(ctx context.Context, open *Open) {
 	if ctx.Err() != nil {
 		return // the daemon ends; the next one finds that the command was never started
 	}
-	r.results <- result{found: attempt.Finished, Result: attempt.Result{
+	r.results <- attemptEnd{found: attempt.Finished, Result: attempt.Result{
 		Outcome: attempt.NotStarted, Code: 126, Error: err.Error(), Ended: r.Now(),
 	}}
 }

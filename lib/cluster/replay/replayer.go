@@ -68,7 +68,7 @@ type Replayer struct {
 	tries       wait.Backoff   // failed tries to use it
 	again       time.Duration  // until the next try
 	stuckAt     time.Time
-	results     chan result
+	results     chan attemptEnd
 	inbox       chan delivery
 	ready       chan struct{}
 	changed     wait.Signal
@@ -92,8 +92,8 @@ type absence struct {
 	silence time.Duration
 }
 
-// result is the end of an attempt.
-type result struct {
+// attemptEnd is the end of an attempt.
+type attemptEnd struct {
 	attempt.Result
 	found attempt.State // Finished, or the state of an attempt from an earlier run
 }
@@ -115,7 +115,7 @@ type taken struct {
 // method.
 func (r *Replayer) Init() *Replayer {
 	r.tries = journalWaits()
-	r.results = make(chan result, 1)
+	r.results = make(chan attemptEnd, 1)
 	r.inbox = make(chan delivery)
 	r.ready = make(chan struct{})
 	r.changed = wait.NewSignal()
@@ -195,7 +195,7 @@ func (r *Replayer) run(ctx context.Context, enough func() bool) error {
 	}
 	timer := time.NewTimer(aliveEvery)
 	defer timer.Stop()
-	var unsettled *result // could not be saved yet
+	var unsettled *attemptEnd // could not be saved yet
 	for !enough() {
 		r.Alive()
 		// Wake for the next retry of the command or of the journal.
@@ -289,7 +289,7 @@ func (r *Replayer) load(ctx context.Context) error {
 			if r.open.Boot != r.Boot && !succeeded {
 				found.State = attempt.CutShort
 			}
-			r.results <- result{Result: found.Result, found: found.State}
+			r.results <- attemptEnd{Result: found.Result, found: found.State}
 		}
 	}
 	ahead, err := r.Journal.Ahead(ctx, window)
@@ -314,7 +314,7 @@ func (r *Replayer) wait(ctx context.Context, id attempt.ID, running attempt.Runn
 	go func() {
 		tries := journalWaits()
 		for {
-			var res result
+			var res attemptEnd
 			err := panics.Try(r.Log, "wait for a command", func() error {
 				if running == nil { // look for the command first
 					found, err := r.Runner.Find(ctx, id)
@@ -326,13 +326,13 @@ func (r *Replayer) wait(ctx context.Context, id attempt.ID, running attempt.Runn
 						found.State, found.Result = attempt.CutShort, attempt.Result{Code: -1}
 					}
 					if found.State != attempt.Alive {
-						res = result{Result: found.Result, found: found.State}
+						res = attemptEnd{Result: found.Result, found: found.State}
 						return nil
 					}
 					running = found.Running
 				}
 				ended, err := running.Wait(ctx)
-				res = result{Result: ended, found: attempt.Finished}
+				res = attemptEnd{Result: ended, found: attempt.Finished}
 				return err
 			})
 			if ctx.Err() != nil {
@@ -434,7 +434,7 @@ func (r *Replayer) applyVoid(ahead []Pending, rec *queue.Record) {
 
 // finish handles the result of the running attempt. It returns res if that could not be saved, so
 // that Run tries again.
-func (r *Replayer) finish(ctx context.Context, res *result) *result {
+func (r *Replayer) finish(ctx context.Context, res *attemptEnd) *attemptEnd {
 	now := r.Now()
 	if res.found == attempt.NeverStarted {
 		// The same attempt begins again, and the runner refuses an attempt that has files.

@@ -16,8 +16,8 @@ import (
 //	standby  a line, once it has the last files too, and only has to replace its state
 //	manager  a line: it is the manager no more
 
-// offer is how the manager begins.
-type offer struct {
+// switchHeader is how the manager begins.
+type switchHeader struct {
 	Size  int64  `json:"size"`            // of the backup, in bytes
 	Error string `json:"error,omitempty"` // why it cannot stop; it goes on serving
 	Hint  string `json:"hint,omitempty"`
@@ -28,7 +28,7 @@ type offer struct {
 func Yield(conn io.ReadWriter, stop func() (backup string, err error), end func() error) error {
 	path, err := stop()
 	if err != nil {
-		_ = json.NewEncoder(conn).Encode(offer{Error: fault.Plain(err), Hint: fault.HintOf(err)})
+		_ = json.NewEncoder(conn).Encode(switchHeader{Error: fault.Plain(err), Hint: fault.HintOf(err)})
 		return err
 	}
 	file, err := os.Open(path)
@@ -40,7 +40,7 @@ func Yield(conn io.ReadWriter, stop func() (backup string, err error), end func(
 	if err != nil {
 		return err
 	}
-	if err := json.NewEncoder(conn).Encode(offer{Size: info.Size()}); err != nil {
+	if err := json.NewEncoder(conn).Encode(switchHeader{Size: info.Size()}); err != nil {
 		return err
 	}
 	if _, err := io.Copy(conn, file); err != nil {
@@ -66,7 +66,7 @@ type Handover struct {
 func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Handover, error) {
 	h := &Handover{conn, bufio.NewReader(conn)}
 	line, err := h.in.ReadBytes('\n')
-	var is offer
+	var is switchHeader
 	if err == nil {
 		err = json.Unmarshal(line, &is)
 	}

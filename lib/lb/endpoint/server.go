@@ -95,7 +95,7 @@ func (s *Server) serve(ctx context.Context) error {
 	served := make(chan error, 1)
 	go func() {
 		served <- panics.Catch(func() error {
-			return server.Serve(&listener{Listener: l, allows: allows})
+			return server.Serve(&allowListener{Listener: l, allows: allows})
 		})
 	}()
 	s.Log.Info("answering health checks", "address", addr)
@@ -148,16 +148,16 @@ func (s *Server) read() error {
 	return nil
 }
 
-// listener closes connections from addresses that may not connect before it reads anything, and
+// allowListener closes connections from addresses that may not connect before it reads anything, and
 // the oldest ones when there are too many.
-type listener struct {
+type allowListener struct {
 	net.Listener
 	allows func(from netip.Addr) bool
 	pool   sockets.Pool
 }
 
 // Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *allowListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {
@@ -171,10 +171,10 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 // view returns the present state.
-func (s *Server) view() *view {
+func (s *Server) view() *snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &view{spec: s.spec, readiness: s.readiness, verdicts: s.checker.Verdicts()}
+	return &snapshot{spec: s.spec, readiness: s.readiness, verdicts: s.checker.Verdicts()}
 }
 
 // Answer is the state of one service.
@@ -184,14 +184,14 @@ type Answer struct {
 	Reason  string `json:"reason,omitempty"` // why not
 }
 
-// page is the JSON of GET /, version 1. A field is only ever added.
-type page struct {
+// statusJSON is the JSON of GET /, version 1. A field is only ever added.
+type statusJSON struct {
 	Version  int      `json:"version"`
 	Services []Answer `json:"services"`
 }
 
-// view holds everything that answers depend on, at one moment.
-type view struct {
+// snapshot holds everything that answers depend on, at one moment.
+type snapshot struct {
 	spec      Spec
 	readiness Readiness
 	verdicts  map[string]health.Verdict
@@ -204,7 +204,7 @@ func target(s *Service) health.Target {
 
 // answers returns the answer for every service, by name. A service that is checked in several ways
 // is up if all checks pass.
-func (v *view) answers() []Answer {
+func (v *snapshot) answers() []Answer {
 	var list []Answer
 	for i := range v.spec.Services {
 		s := &v.spec.Services[i]
@@ -235,7 +235,7 @@ func (v *view) answers() []Answer {
 
 // ServeHTTP answers from the view. It checks the address again, which may have been removed from
 // the list since the connection was accepted.
-func (v *view) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (v *snapshot) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from, err := netip.ParseAddrPort(r.RemoteAddr)
 	switch {
 	case err != nil || !v.spec.allows(from.Addr().Unmap()):
@@ -246,7 +246,7 @@ func (v *view) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "only GET and HEAD", http.StatusMethodNotAllowed)
 	case r.URL.Path == "/":
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(page{1, append([]Answer{}, v.answers()...)}) // the client may be gone
+		_ = json.NewEncoder(w).Encode(statusJSON{1, append([]Answer{}, v.answers()...)}) // the client may be gone
 	default:
 		// One service: the status is for programs, and the line for people.
 		list := v.answers()

@@ -36,7 +36,7 @@ type Plan struct {
 // Config returns the whole configuration in a format: "haproxy" (2.6 and later), "keepalived" (2.2
 // and later), "nginx" or "json".
 func (p *Plan) Config(format string) ([]byte, error) {
-	services := make([]service, len(p.Services))
+	services := make([]virtualService, len(p.Services))
 	for i := range p.Services {
 		services[i] = p.service(&p.Services[i])
 	}
@@ -54,7 +54,7 @@ func (p *Plan) Config(format string) ([]byte, error) {
 	}
 	data := struct {
 		Cluster                 string
-		Services, HTTP, Streams []service // Streams: those that nginx passes through
+		Services, HTTP, Streams []virtualService // Streams: those that nginx passes through
 	}{Cluster: p.Cluster, Services: services}
 	for _, s := range services {
 		if s.Check.Kind == health.HTTP {
@@ -67,17 +67,17 @@ func (p *Plan) Config(format string) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// service is a policy for the templates.
-type service struct {
+// virtualService is a policy for the templates.
+type virtualService struct {
 	*lb.Policy
 	Check     health.Check   // with its defaults
-	Members   []member       // those that can be reached
+	Members   []realServer   // those that can be reached
 	AtManager netip.AddrPort // where the manager answers if all members fail; invalid: it does not
 	Endpoint  uint16
 }
 
-// member is a real server for the templates and in the JSON.
-type member struct {
+// realServer is a real server for the templates and in the JSON.
+type realServer struct {
 	Name     string     `json:"name"`
 	Address  netip.Addr `json:"address"`
 	Port     uint16     `json:"port"`
@@ -87,12 +87,12 @@ type member struct {
 }
 
 // Addr returns the address with the port.
-func (m member) Addr() netip.AddrPort { return netip.AddrPortFrom(m.Address, m.Port) }
+func (m realServer) Addr() netip.AddrPort { return netip.AddrPortFrom(m.Address, m.Port) }
 
 // service returns a service with its real servers, for the templates and for JSON.
-func (p *Plan) service(report *lb.ServiceReport) service {
+func (p *Plan) service(report *lb.ServiceReport) virtualService {
 	policy := &report.Policy
-	s := service{Policy: policy, Check: policy.Check.Filled(), Endpoint: p.Endpoint}
+	s := virtualService{Policy: policy, Check: policy.Check.Filled(), Endpoint: p.Endpoint}
 	s.Check.Status = strings.Join(strings.Fields(s.Check.Status), "") // no program allows spaces in it
 	s.Check.Slow = max(0, s.Check.Slow)
 
@@ -123,22 +123,22 @@ func (p *Plan) service(report *lb.ServiceReport) service {
 		if m.Draining {
 			weight = 0
 		}
-		s.Members = append(s.Members, member{m.Name, m.Addr.Addr(), m.Addr.Port(), weight, m.Draining, policy.OneServer && i != first})
+		s.Members = append(s.Members, realServer{m.Name, m.Addr.Addr(), m.Addr.Port(), weight, m.Draining, policy.OneServer && i != first})
 	}
 	return s
 }
 
 // Upstream returns the name of the service's pool.
-func (s service) Upstream() string {
+func (s virtualService) Upstream() string {
 	return "iwx_" + s.Name() + "_" + strings.NewReplacer(".", "_", ":", "_").Replace(s.VIP.String())
 }
 
 // Path returns the path of the service at the health endpoint: "/http", or "/8080" for a port
 // without a name.
-func (s service) Path() string { return "/" + s.Name() }
+func (s virtualService) Path() string { return "/" + s.Name() }
 
 // SNI returns the host name for TLS. An address is not allowed there (RFC 6066 §3).
-func (s service) SNI() string {
+func (s virtualService) SNI() string {
 	if net.ParseIP(s.Check.Host) != nil {
 		return ""
 	}
@@ -146,7 +146,7 @@ func (s service) SNI() string {
 }
 
 // CheckTimeout returns the limit for a check, in programs that have only one.
-func (s service) CheckTimeout() time.Duration {
+func (s virtualService) CheckTimeout() time.Duration {
 	limit := max(s.Check.Timeout, s.Check.Connect)
 	if s.Check.Kind == health.SMTP && s.Check.Level != health.Connect {
 		limit = max(limit, health.Screened)
@@ -155,23 +155,23 @@ func (s service) CheckTimeout() time.Duration {
 }
 
 // Hashed reports whether nginx selects a member by the client's address.
-func (s service) Hashed() bool {
+func (s virtualService) Hashed() bool {
 	return !s.OneServer && (s.Persistence > 0 || s.Scheduler == "sh" || s.Scheduler == "mh")
 }
 
 // RealServers returns the members that keepalived can reach: those of the virtual address's
 // family. If there are none, it is the manager, if that is the fallback: keepalived does not
 // accept a virtual_server with only a sorry_server.
-func (s service) RealServers() []member {
-	list := slices.DeleteFunc(slices.Clone(s.Members), func(m member) bool { return m.Address.Is4() != s.VIP.Is4() })
+func (s virtualService) RealServers() []realServer {
+	list := slices.DeleteFunc(slices.Clone(s.Members), func(m realServer) bool { return m.Address.Is4() != s.VIP.Is4() })
 	if len(list) == 0 && s.AtManager.IsValid() {
-		list = append(list, member{Name: "the manager", Address: s.AtManager.Addr(), Port: s.AtManager.Port(), Weight: lb.DefaultWeight})
+		list = append(list, realServer{Name: "the manager", Address: s.AtManager.Addr(), Port: s.AtManager.Port(), Weight: lb.DefaultWeight})
 	}
 	return list
 }
 
 // KernelWeight returns the weight of a member for the kernel, see lb.HashStep.
-func (s service) KernelWeight(m member) int {
+func (s virtualService) KernelWeight(m realServer) int {
 	if s.Scheduler == "sh" && m.Weight > 0 {
 		return max(1, m.Weight/lb.HashStep)
 	}
@@ -179,13 +179,13 @@ func (s service) KernelWeight(m member) int {
 }
 
 // StatusCodes returns the accepted statuses as keepalived lists them.
-func (s service) StatusCodes() string { return strings.ReplaceAll(s.Check.Status, ",", " ") }
+func (s virtualService) StatusCodes() string { return strings.ReplaceAll(s.Check.Status, ",", " ") }
 
 // Retries returns how often keepalived repeats a failed check before the member is out.
-func (s service) Retries() int { return max(0, s.Check.Fall-1) }
+func (s virtualService) Retries() int { return max(0, s.Check.Fall-1) }
 
 // RetryDelay returns the seconds between those checks.
-func (s service) RetryDelay() float64 { return min(s.Check.Interval.Seconds(), 1) }
+func (s virtualService) RetryDelay() float64 { return min(s.Check.Interval.Seconds(), 1) }
 
 // document is the exported JSON, version 1. New versions of iwx may add fields, and remove none.
 type document struct {
@@ -206,7 +206,7 @@ type serviceDocument struct {
 	Standby     string        `json:"standby,omitempty"` // with fallback manager: where it answers
 	Path        string        `json:"path,omitempty"`    // at the members' endpoint
 	Check       checkDocument `json:"check"`
-	Members     []member      `json:"members"`
+	Members     []realServer  `json:"members"`
 }
 
 // checkDocument is a health.Check with its times in milliseconds.
@@ -226,7 +226,7 @@ type checkDocument struct {
 }
 
 // document returns the plan for JSON.
-func (p *Plan) document(services []service) document {
+func (p *Plan) document(services []virtualService) document {
 	d := document{Version: 1, Cluster: p.Cluster, Services: []serviceDocument{}}
 	if p.Endpoint != 0 {
 		d.Endpoint = map[string]uint16{"port": p.Endpoint}
@@ -241,7 +241,7 @@ func (p *Plan) document(services []service) document {
 				Timeout: c.Timeout.Milliseconds(), Fall: c.Fall, Rise: c.Rise, Slow: c.Slow.Milliseconds(),
 				Host: c.Host, Path: c.Path, Status: c.Status, Proxy: c.Proxy,
 			},
-			Members: append([]member{}, s.Members...), // never null
+			Members: append([]realServer{}, s.Members...), // never null
 		}
 		if s.AtManager.IsValid() {
 			out.Standby = s.AtManager.String()

@@ -51,7 +51,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 		for batch := range slices.Chunk(ops, together) {
 			var commands []string
 			for _, op := range batch {
-				s := server{key: op.Key, name: serverName(op.Addr, op.Real)}
+				s := realServer{key: op.Key, name: serverName(op.Addr, op.Real)}
 				commands = append(commands, s.retired())
 			}
 			_, _ = e.stats.ask(ctx, strings.Join(commands, "; "))
@@ -100,8 +100,8 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 
 // change adds, edits or deletes a server of the service v in the worker. Repeating it is safe.
 func (e *Engine) change(ctx context.Context, running *worker, op lb.Operation, v lb.Virtual) error {
-	var s server
-	i := slices.IndexFunc(running.servers, func(s server) bool { return s.key == op.Key && s.addr == op.Addr })
+	var s realServer
+	i := slices.IndexFunc(running.servers, func(s realServer) bool { return s.key == op.Key && s.addr == op.Addr })
 	if i >= 0 {
 		s = running.servers[i]
 	}
@@ -116,7 +116,7 @@ func (e *Engine) change(ctx context.Context, running *worker, op lb.Operation, v
 		return nil
 	case i < 0:
 		// A new server is in maintenance until it gets its weight.
-		s = server{key: op.Key, addr: op.Addr, name: serverName(op.Addr, op.Real), weight: op.Real.Weight, maint: true}
+		s = realServer{key: op.Key, addr: op.Addr, name: serverName(op.Addr, op.Real), weight: op.Real.Weight, maint: true}
 		values := serverValues(op.Addr, v, op.Real)
 		if running.unchecked {
 			values = strings.Replace(values, watch, "", 1)
@@ -144,7 +144,7 @@ const experimental = "experimental-mode on; "
 
 // drop removes a server in maintenance, unless it has connections. HAProxy 2.4 keeps those of its configuration until
 // the next reload.
-func (e *Engine) drop(ctx context.Context, s server) error {
+func (e *Engine) drop(ctx context.Context, s realServer) error {
 	return e.stats.do(ctx, experimental+"del server "+s.path(), "Server deleted", "Server still has connections", "Only servers added at runtime")
 }
 
@@ -338,7 +338,7 @@ func (e *Engine) reloadAndWait(ctx context.Context, mark string) error {
 
 // await waits until the worker with a mark answers, and then the master. If before is the status of the
 // master before a reload, await fails as soon as the master reports that the reload has failed.
-func (e *Engine) await(ctx context.Context, mark string, before *status) error {
+func (e *Engine) await(ctx context.Context, mark string, before *masterInfo) error {
 	return pollUntil(ctx, loadLimit, "haproxy does not start", e.runner.hint(), func(ctx context.Context) (bool, error) {
 		info, err := e.stats.ask(ctx, "show info")
 		now, err2 := e.master.status(ctx)

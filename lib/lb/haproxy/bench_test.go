@@ -39,7 +39,7 @@ func (w *watched) Apply(ctx context.Context, ops []lb.Operation) error {
 // relay forwards an engine's commands to HAProxy, and records when HAProxy has answered a command
 // that adds or removes a server.
 type relay struct {
-	to  socket
+	to  commandSocket
 	set chan time.Time
 }
 
@@ -52,7 +52,7 @@ func newRelay(b *testing.B, e *Engine) *relay {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { l.Close() })
-	e.stats = socket(path)
+	e.stats = commandSocket(path)
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			go r.pass(b.Context(), conn)

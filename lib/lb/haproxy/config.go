@@ -46,7 +46,7 @@ func (l layout) text(table lb.Table) string {
 	for _, key := range slices.SortedFunc(maps.Keys(table), netip.AddrPort.Compare) {
 		v := table[key]
 		// Nothing in it can fail.
-		line, _ := json.Marshal(service{key, v})
+		line, _ := json.Marshal(serviceComment{key, v})
 		s := virtual{Virtual: v, Key: key, Section: proxyName(key), JSON: string(line)}
 		for _, addr := range slices.SortedFunc(maps.Keys(v.Servers), netip.AddrPort.Compare) {
 			real := v.Servers[addr]
@@ -103,8 +103,8 @@ func serverValues(addr netip.AddrPort, v lb.Virtual, real lb.Real) string {
 	return text
 }
 
-// service is a virtual service in a comment of the configuration.
-type service struct {
+// serviceComment is a virtual service in a comment of the configuration.
+type serviceComment struct {
 	Key netip.AddrPort `json:"key"`
 	lb.Virtual
 }
@@ -113,7 +113,7 @@ type service struct {
 func parse(text string) lb.Table {
 	table := lb.Table{}
 	for line := range strings.Lines(text) {
-		var s service
+		var s serviceComment
 		rest, found := strings.CutPrefix(line, serviceWord)
 		if found && json.Unmarshal([]byte(rest), &s) == nil {
 			table[s.Key] = s.Virtual

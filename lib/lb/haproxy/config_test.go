@@ -151,7 +151,7 @@ func TestServersAreRead(t *testing.T) {
 		"2 192.0.2.10:80 1 web1_192.0.2.11:80 192.0.2.11 2 0 100 100\n" +
 		"2 192.0.2.10:80 2 web2_192.0.2.12:80 192.0.2.12 0 5 0 1\n" +
 		"3 stats 1 other 192.0.2.13 2 0 1 1\n"
-	for text, want := range map[string][]server{
+	for text, want := range map[string][]realServer{
 		states:                                 {{key: key, addr: web1, name: "web1_192.0.2.11:80", weight: 100}, {key: key, addr: web2, name: "web2_192.0.2.12:80", maint: true}},
 		"1\n# be_id be_name srv_id srv_name\n": nil,
 	} {
@@ -165,7 +165,7 @@ func TestServersAreRead(t *testing.T) {
 		}
 	}
 	got, err := parseSessions("# pxname,svname,qcur,scur,stot,\n192.0.2.10:80,web1_192.0.2.11:80,0,3,17,\nstats,other,0,1,1,\n\n")
-	if want := []server{{key: key, addr: web1, name: "web1_192.0.2.11:80", sessions: 3, total: 17}}; err != nil || !slices.Equal(got, want) {
+	if want := []realServer{{key: key, addr: web1, name: "web1_192.0.2.11:80", sessions: 3, total: 17}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -176,7 +176,7 @@ func FuzzParseServers(f *testing.F) {
 	f.Add("1\n# be_id be_name srv_name srv_admin_state srv_uweight\n2 192.0.2.10:80 web1_192.0.2.11:80 0 1\n")
 	f.Add("Can't find the target PID matching the prefix '@!1'\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, parse := range []func(string) ([]server, error){parseSessions, parseStates} {
+		for _, parse := range []func(string) ([]realServer, error){parseSessions, parseStates} {
 			list, err := parse(text)
 			for _, s := range list {
 				if err != nil || !s.key.IsValid() || !s.addr.IsValid() || !strings.Contains(text, s.name) {
@@ -202,14 +202,14 @@ func TestStatusOfTheMaster(t *testing.T) {
 		"1162            master          5 [failed: 2]   0d00h02m07s     2.6.12-1\n# workers\n" +
 		"1271            worker          1               0d00h00m00s     2.6.12-1\n# old workers\n" +
 		"1233            worker          3               0d00h00m43s     2.6.12-1\n# programs\n\n"
-	want := status{pid: 1162, reloads: 5, failed: true, workers: []int{1271, 1233}}
+	want := masterInfo{pid: 1162, reloads: 5, failed: true, workers: []int{1271, 1233}}
 	if got, err := parseStatus(text); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 	old := "#<PID>          <type>          <relative PID>  <reloads>       <uptime>        <version>\n" +
 		"15942           master          0               7               0d00h00m04s     2.4.0-6cbbecf09\n# workers\n" +
 		"15956           worker          1               0               0d00h00m04s     2.4.0-6cbbecf09\n# programs\n"
-	if got, err := parseStatus(old); err != nil || !reflect.DeepEqual(got, status{pid: 15942, reloads: 7, workers: []int{15956}}) {
+	if got, err := parseStatus(old); err != nil || !reflect.DeepEqual(got, masterInfo{pid: 15942, reloads: 7, workers: []int{15956}}) {
 		t.Errorf("of HAProxy 2.4: %+v, %v", got, err)
 	}
 	if _, err := parseStatus("Unknown command\n"); err == nil {

@@ -36,9 +36,9 @@ import (
 // Engine is HAProxy, as an lb.Engine. It is safe for concurrent use.
 type Engine struct {
 	layout
-	stats  socket
+	stats  commandSocket
 	master master
-	runner runner
+	runner launcher
 
 	changing sync.Mutex // held by Apply
 	unsaved  bool       // the worker has changes that the configuration lacks
@@ -50,11 +50,11 @@ var _ lb.Engine = (*Engine)(nil)
 // virtual service.
 func New(paths host.Paths) *Engine {
 	l := layoutAt(paths)
-	e := &Engine{layout: l, stats: socket(l.stats), master: master{socket(l.master)}}
+	e := &Engine{layout: l, stats: commandSocket(l.stats), master: master{commandSocket(l.master)}}
 	if paths.HasRoot() || !host.Booted() {
-		e.runner = background{l, e.master}
+		e.runner = backgroundLauncher{l, e.master}
 	} else {
-		e.runner = unit{e.master, new(wait.Calls)}
+		e.runner = unitLauncher{e.master, new(wait.Calls)}
 	}
 	return e
 }
@@ -106,10 +106,10 @@ func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 // worker has the configuration of the running worker.
 type worker struct {
 	running   bool
-	mark      string   // identifies its configuration, see layout.text
-	unchecked bool     // it can add only servers without checks: HAProxy 2.4
-	services  lb.Table // without servers
-	servers   []server // also deleted ones that still have connections
+	mark      string       // identifies its configuration, see layout.text
+	unchecked bool         // it can add only servers without checks: HAProxy 2.4
+	services  lb.Table     // without servers
+	servers   []realServer // also deleted ones that still have connections
 }
 
 // table returns the services with their servers.
@@ -155,7 +155,7 @@ func (e *Engine) observe(ctx context.Context) (worker, error) {
 // workers from before a reload. Total is that of the present worker: a sum would fall when a worker ends.
 func (e *Engine) Sessions(ctx context.Context) ([]lb.Sessions, error) {
 	counts := map[[2]netip.AddrPort]lb.Sessions{}
-	err := e.everyWorker(ctx, func(_ int, servers []server) error {
+	err := e.everyWorker(ctx, func(_ int, servers []realServer) error {
 		for _, s := range servers {
 			pair := [2]netip.AddrPort{s.key, s.addr}
 			count, known := counts[pair]
@@ -177,7 +177,7 @@ func (e *Engine) Sessions(ctx context.Context) ([]lb.Sessions, error) {
 // End implements lb.Engine. It closes the connections to a server in every service and every worker. A
 // worker from before a reload would keep those to a dead server for as long as the clients wait.
 func (e *Engine) End(ctx context.Context, dead netip.AddrPort) error {
-	return e.everyWorker(ctx, func(pid int, servers []server) error {
+	return e.everyWorker(ctx, func(pid int, servers []realServer) error {
 		for _, s := range servers {
 			if s.addr != dead || s.sessions == 0 {
 				continue
@@ -192,7 +192,7 @@ func (e *Engine) End(ctx context.Context, dead netip.AddrPort) error {
 
 // everyWorker calls f with the servers of each worker, also of those from before a reload. It skips
 // workers that end meanwhile.
-func (e *Engine) everyWorker(ctx context.Context, f func(pid int, servers []server) error) error {
+func (e *Engine) everyWorker(ctx context.Context, f func(pid int, servers []realServer) error) error {
 	status, err := e.master.status(ctx)
 	if errors.Is(err, errNobody) {
 		return nil

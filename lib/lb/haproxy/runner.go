@@ -16,8 +16,8 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// runner starts and ends the instance. All methods can be repeated.
-type runner interface {
+// launcher starts and ends the instance. All methods can be repeated.
+type launcher interface {
 	prepare() error                  // makes the directory of the sockets
 	start(ctx context.Context) error // starts it, also at boot
 	leave(ctx context.Context) error // has it end after its last connection, and not start at boot
@@ -28,8 +28,8 @@ type runner interface {
 // unitName is packaging/systemd/iwx-haproxy.service.
 const unitName = "iwx-haproxy.service"
 
-// unit runs the instance as a unit of systemd, which makes the directory.
-type unit struct {
+// unitLauncher runs the instance as a unit of systemd, which makes the directory.
+type unitLauncher struct {
 	master master
 	calls  *wait.Calls
 }
@@ -39,7 +39,7 @@ type unit struct {
 const unitLimit = 5 * time.Second
 
 // do has systemd do something with the unit.
-func (u unit) do(ctx context.Context, what string, call func(ctx context.Context, units ...string) error) error {
+func (u unitLauncher) do(ctx context.Context, what string, call func(ctx context.Context, units ...string) error) error {
 	limited, cancel := context.WithTimeout(ctx, unitLimit)
 	defer cancel()
 	_, err := u.calls.Do(limited, unitName, time.Time{}, 0, func(context.Context) error {
@@ -51,38 +51,38 @@ func (u unit) do(ctx context.Context, what string, call func(ctx context.Context
 	return err
 }
 
-func (unit) prepare() error { return nil }
+func (unitLauncher) prepare() error { return nil }
 
-func (unit) hint() string { return "journalctl -u " + unitName }
+func (unitLauncher) hint() string { return "journalctl -u " + unitName }
 
-func (u unit) start(ctx context.Context) error {
+func (u unitLauncher) start(ctx context.Context) error {
 	return u.do(ctx, "enable --now", systemd.EnableNow)
 }
 
-func (u unit) leave(ctx context.Context) error {
+func (u unitLauncher) leave(ctx context.Context) error {
 	err := u.do(ctx, "disable", func(ctx context.Context, units ...string) error { return systemd.Do(ctx, "disable", units...) })
 	return errors.Join(err, u.master.leave(ctx))
 }
 
-func (u unit) end(ctx context.Context) error {
+func (u unitLauncher) end(ctx context.Context) error {
 	if _, err := u.master.status(ctx); errors.Is(err, errNobody) {
 		return nil
 	}
 	return u.do(ctx, "disable --now", systemd.DisableNow)
 }
 
-// background runs the instance as a process in a session of its own.
-type background struct {
+// backgroundLauncher runs the instance as a process in a session of its own.
+type backgroundLauncher struct {
 	layout layout
 	master master
 }
 
-func (b background) prepare() error { return atomicfile.MkdirAll(b.layout.run, 0o700) }
+func (b backgroundLauncher) prepare() error { return atomicfile.MkdirAll(b.layout.run, 0o700) }
 
-func (b background) hint() string { return "haproxy -c -f " + b.layout.config }
+func (b backgroundLauncher) hint() string { return "haproxy -c -f " + b.layout.config }
 
 // start returns when the worker listens: with -D, HAProxy detaches itself then. The benchmarks read its pid file.
-func (b background) start(ctx context.Context) error {
+func (b backgroundLauncher) start(ctx context.Context) error {
 	program, err := b.layout.program()
 	if err != nil {
 		return err
@@ -92,10 +92,10 @@ func (b background) start(ctx context.Context) error {
 	return runProgram(ctx, program, "-W", "-D", "-f", b.layout.config, "-S", b.layout.master+",mode,600", "-p", filepath.Join(b.layout.run, "pid"))
 }
 
-func (b background) leave(ctx context.Context) error { return b.master.leave(ctx) }
+func (b backgroundLauncher) leave(ctx context.Context) error { return b.master.leave(ctx) }
 
 // end waits until the instance does not answer any more.
-func (b background) end(ctx context.Context) error {
+func (b backgroundLauncher) end(ctx context.Context) error {
 	s, err := b.master.status(ctx)
 	if errors.Is(err, errNobody) {
 		return nil

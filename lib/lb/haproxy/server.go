@@ -19,8 +19,8 @@ const (
 	showSessions = "show stat -1 4 -1"
 )
 
-// server is a real server in a worker.
-type server struct {
+// realServer is a real server in a worker.
+type realServer struct {
 	key, addr netip.AddrPort
 	name      string // of the server in HAProxy
 	weight    int    // with showStates
@@ -35,15 +35,15 @@ type server struct {
 const gone = 1
 
 // leaving reports whether the server was deleted.
-func (s *server) leaving() bool { return s.maint && s.weight != 0 }
+func (s *realServer) leaving() bool { return s.maint && s.weight != 0 }
 
 // retired returns the commands that mark the server as deleted.
-func (s *server) retired() string {
+func (s *realServer) retired() string {
 	return fmt.Sprintf("set server %s state maint; set server %s weight %d", s.path(), s.path(), gone)
 }
 
 // real returns the server as an engine reports it.
-func (s *server) real() lb.Real {
+func (s *realServer) real() lb.Real {
 	name, proxy := strings.CutSuffix(s.name, proxyMark)
 	name, local := strings.CutSuffix(name, localMark)
 	if cut := strings.LastIndex(name, "_"); cut >= 0 {
@@ -57,7 +57,7 @@ func (s *server) real() lb.Real {
 }
 
 // path returns the name of the server in commands.
-func (s *server) path() string { return proxyName(s.key) + "/" + s.name }
+func (s *realServer) path() string { return proxyName(s.key) + "/" + s.name }
 
 // Ends of the names of servers: of the manager itself, and of those that expect the PROXY protocol.
 const (
@@ -102,14 +102,14 @@ func parsePlain(text string) (netip.AddrPort, error) {
 // parseStates reads the answer to showStates: the version of the format, a line with the names of the
 // columns, "# be_id be_name srv_id srv_name …", and a line for each server. It skips servers whose names
 // are not ours.
-func parseStates(text string) ([]server, error) {
+func parseStates(text string) ([]realServer, error) {
 	version, text, _ := strings.Cut(strings.TrimSpace(text), "\n")
 	head, text, _ := strings.Cut(text, "\n")
 	if version != "1" || !strings.HasPrefix(head, "# be_id ") {
 		return nil, fmt.Errorf("haproxy's servers: %.80q", version+"\n"+head)
 	}
 	names := strings.Fields(head)[1:]
-	var list []server
+	var list []realServer
 	for line := range strings.Lines(text) {
 		row := strings.Fields(line)
 		value := func(column string) string { return valueOf(names, row, column) }
@@ -131,7 +131,7 @@ const adminMaint = 0x01 | 0x02 | 0x20
 
 // parseSessions reads the answer to showSessions: comma-separated values below the names of the columns,
 // "# pxname,svname,…". It skips servers whose names are not ours.
-func parseSessions(text string) ([]server, error) {
+func parseSessions(text string) ([]realServer, error) {
 	r := csv.NewReader(strings.NewReader(strings.TrimPrefix(strings.TrimSpace(text), "# ")))
 	r.FieldsPerRecord, r.ReuseRecord = -1, true
 	names, err := r.Read()
@@ -139,7 +139,7 @@ func parseSessions(text string) ([]server, error) {
 		return nil, fmt.Errorf("haproxy's statistics: %.80q", text)
 	}
 	names = slices.Clone(names)
-	var list []server
+	var list []realServer
 	for {
 		row, err := r.Read()
 		if err == io.EOF {
@@ -165,7 +165,7 @@ func valueOf(names, row []string, column string) string {
 }
 
 // parseName reads the names of a proxy and of its server. ours is false if serverName did not make them.
-func parseName(proxy, name string) (s server, ours bool) {
+func parseName(proxy, name string) (s realServer, ours bool) {
 	s.name = name
 	name = strings.TrimSuffix(strings.TrimSuffix(name, proxyMark), localMark)
 	var err, err2 error

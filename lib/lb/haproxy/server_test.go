@@ -15,7 +15,7 @@ func TestServerNames(t *testing.T) {
 		{Name: "web1", Weight: 7}, {Name: "web1.example", Weight: 7, Local: true},
 		{Name: "web1", Weight: 7, Proxy: true}, {Name: "web1", Weight: 7, Local: true, Proxy: true},
 	} {
-		s := server{name: serverName(at, want), weight: want.Weight}
+		s := realServer{name: serverName(at, want), weight: want.Weight}
 		is, ours := parseName("192.0.2.10:443", s.name)
 		is.weight = s.weight
 		if !ours || is.addr != at || is.real() != want {

@@ -25,12 +25,12 @@ const (
 // errNobody means that no HAProxy listens on the socket.
 var errNobody = errors.New("haproxy does not run")
 
-// socket is the path of a socket for commands (management guide, "Unix Socket commands").
-type socket string
+// commandSocket is the path of a socket for commands (management guide, "Unix Socket commands").
+type commandSocket string
 
 // ask sends a command and returns the answer, which may be empty. It takes some tenths of a
 // millisecond. The error is errNobody if HAProxy does not listen, or ends before it has answered.
-func (s socket) ask(ctx context.Context, command string) (string, error) {
+func (s commandSocket) ask(ctx context.Context, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", string(s))
@@ -67,7 +67,7 @@ func trouble(command string, err error) error {
 
 // do sends a command that changes something. It fails if HAProxy answers, unless the answer begins with
 // one of good.
-func (s socket) do(ctx context.Context, command string, good ...string) error {
+func (s commandSocket) do(ctx context.Context, command string, good ...string) error {
 	answer, err := s.ask(ctx, command)
 	if err != nil {
 		return err
@@ -95,10 +95,10 @@ func field(text, name string) string {
 }
 
 // master is the socket of the master process, management guide, "Master CLI".
-type master struct{ socket }
+type master struct{ commandSocket }
 
-// status describes the master and its workers.
-type status struct {
+// masterInfo describes the master and its workers.
+type masterInfo struct {
 	pid     int
 	reloads int
 	failed  bool  // the last reload has failed, and the former worker still serves
@@ -106,10 +106,10 @@ type status struct {
 }
 
 // status asks the master. The error is errNobody if there is none.
-func (m master) status(ctx context.Context) (status, error) {
+func (m master) status(ctx context.Context) (masterInfo, error) {
 	answer, err := m.ask(ctx, "show proc")
 	if err != nil {
-		return status{}, err
+		return masterInfo{}, err
 	}
 	return parseStatus(answer)
 }
@@ -120,8 +120,8 @@ func (m master) status(ctx context.Context) (status, error) {
 //	1162    master  5 [failed: 0]  0d00h02m07s  2.6.12
 //
 // HAProxy 2.4 has another column before the reloads.
-func parseStatus(text string) (status, error) {
-	var s status
+func parseStatus(text string) (masterInfo, error) {
+	var s masterInfo
 	reloads := 2
 	if strings.Contains(text, "<relative PID>") {
 		reloads = 3
@@ -145,7 +145,7 @@ func parseStatus(text string) (status, error) {
 		}
 	}
 	if s.pid <= 0 {
-		return status{}, fmt.Errorf("haproxy's master answers %q", text)
+		return masterInfo{}, fmt.Errorf("haproxy's master answers %q", text)
 	}
 	return s, nil
 }
@@ -157,7 +157,7 @@ func (m master) askWorker(ctx context.Context, pid int, command string) (string,
 
 // endSessions has a worker close the connections to a server. A worker from before a reload has no
 // proxies any more, so its sessions have to be ended one by one.
-func (m master) endSessions(ctx context.Context, pid int, s server) error {
+func (m master) endSessions(ctx context.Context, pid int, s realServer) error {
 	command := "shutdown sessions server " + s.path()
 	answer, err := m.askWorker(ctx, pid, command)
 	if err != nil || !strings.HasPrefix(strings.TrimSpace(answer), "Proxy is disabled") {

@@ -176,7 +176,7 @@ func table1(key netip.AddrPort, v lb.Virtual, servers map[netip.AddrPort]lb.Real
 
 type reals = map[netip.AddrPort]lb.Real
 
-func masterStatus(t *testing.T, e *Engine) status {
+func masterStatus(t *testing.T, e *Engine) masterInfo {
 	t.Helper()
 	s, err := e.master.status(t.Context())
 	if err != nil {

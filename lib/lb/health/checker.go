@@ -52,13 +52,13 @@ type Checker struct {
 	mu         sync.Mutex
 	began      time.Time // the beginning of the intervals
 	news       wait.Signal
-	watches    map[string]*watch
-	hosts      map[string]*host
+	watches    map[string]*watchedTarget
+	hosts      map[string]*hostSpread
 	complained time.Time // when it was last logged that probes could not be made
 }
 
-// host counts the targets that a host was given, to spread their probes.
-type host struct{ number, targets int }
+// hostSpread counts the targets that a host was given, to spread their probes.
+type hostSpread struct{ number, targets int }
 
 // Set replaces the targets. A target that exists already, by its ID, keeps its verdict. A new
 // one is probed at once, and begins with its verdict in known, or as Unknown.
@@ -66,8 +66,8 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.begin()
-	kept := make(map[string]*watch, len(targets))
-	services := map[string][]*watch{}
+	kept := make(map[string]*watchedTarget, len(targets))
+	services := map[string][]*watchedTarget{}
 	for _, t := range targets {
 		t.Check = t.Check.Filled()
 		w := c.watches[t.ID]
@@ -78,11 +78,11 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 			// there are.
 			h := c.hosts[t.Host]
 			if h == nil {
-				h = &host{number: len(c.hosts)}
+				h = &hostSpread{number: len(c.hosts)}
 				c.hosts[t.Host] = h
 			}
 			_, phase := math.Modf(float64(h.targets)/math.Phi + float64(h.number)*math.Sqrt2)
-			w = &watch{target: t, verdict: known[t.ID].restored(c.Now()), turn: h.targets + h.number, phase: phase, began: c.began, wake: wait.NewSignal()}
+			w = &watchedTarget{target: t, verdict: known[t.ID].restored(c.Now()), turn: h.targets + h.number, phase: phase, began: c.began, wake: wait.NewSignal()}
 			w.verdict.State = cmp.Or(w.verdict.State, Unknown)
 			w.notBefore = c.Now().Add(time.Duration(phase * float64(firstSpread)))
 			w.probeSoon()
@@ -108,7 +108,7 @@ func (c *Checker) Set(targets []Target, known map[string]Verdict) {
 func (c *Checker) begin() {
 	if c.news == nil {
 		c.news = wait.NewSignal()
-		c.hosts = map[string]*host{}
+		c.hosts = map[string]*hostSpread{}
 		c.began = c.Now()
 	}
 }
@@ -147,7 +147,7 @@ func (c *Checker) Submit(id string, r Result) {
 		return
 	}
 	if !r.Outcome.Up() {
-		c.take(w, outcome{&probe{level: Connect}, r})
+		c.take(w, finishedProbe{&probe{level: Connect}, r})
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,11 +183,11 @@ func (c *Checker) Run(ctx context.Context) error {
 	defer group.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	running := map[*watch]context.CancelFunc{}
+	running := map[*watchedTarget]context.CancelFunc{}
 	for {
 		c.mu.Lock()
 		c.begin()
-		wanted := make(map[*watch]string, len(c.watches))
+		wanted := make(map[*watchedTarget]string, len(c.watches))
 		for id, w := range c.watches {
 			wanted[w] = id
 		}
@@ -239,7 +239,7 @@ func (c *Checker) locked(f func()) {
 const watchAgain = time.Second
 
 // watch probes one target until ctx is done, and returns after its probes have ended.
-func (c *Checker) watch(ctx context.Context, w *watch) {
+func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	timer := time.NewTimer(time.Hour)
@@ -263,12 +263,12 @@ func (c *Checker) watch(ctx context.Context, w *watch) {
 		}
 
 		// The oldest probe fails before its timeout if the service accepts no connections.
-		var failed *outcome
+		var failed *finishedProbe
 		c.locked(func() {
 			now, hurry := c.Now(), w.latency.hurry(w.target.Check)
 			if len(w.probes) > 0 && w.isStalled(now) && !now.Before(w.probes[0].began.Add(hurry)) {
 				reason := "no answer within " + span(hurry) + ", and it accepts no connections"
-				failed = &outcome{w.probes[0], Result{Outcome: TimedOut, Reason: reason, At: now, Took: now.Sub(w.probes[0].began)}}
+				failed = &finishedProbe{w.probes[0], Result{Outcome: TimedOut, Reason: reason, At: now, Took: now.Sub(w.probes[0].began)}}
 			}
 		})
 		if failed != nil {
@@ -293,19 +293,19 @@ func (c *Checker) watch(ctx context.Context, w *watch) {
 
 // probe probes a target once and takes the result. It ignores the result of a probe that was
 // cancelled: the cancellation may be all that it shows.
-func (c *Checker) probe(ctx context.Context, w *watch, p *probe, target Target) {
+func (c *Checker) probe(ctx context.Context, w *watchedTarget, p *probe, target Target) {
 	var result Result
 	err := panics.Try(c.Log, "probe of "+target.Name, func() error { result = c.Probe(ctx, target); return nil })
 	if err != nil {
 		result = Result{Outcome: Unprobed, Reason: err.Error(), At: c.Now()}
 	}
 	if ctx.Err() == nil {
-		c.take(w, outcome{p, result})
+		c.take(w, finishedProbe{p, result})
 	}
 }
 
 // take applies an outcome to the verdict of its target, and reports a change.
-func (c *Checker) take(w *watch, o outcome) {
+func (c *Checker) take(w *watchedTarget, o finishedProbe) {
 	w.order.Lock()
 	defer w.order.Unlock()
 	t, before, after := c.step(w, o)
@@ -323,7 +323,7 @@ func (c *Checker) take(w *watch, o outcome) {
 // step updates the verdict of a target with the outcome of a probe, and returns the verdict before
 // and after. It also sets the pause until the target's next probe, and wakes the targets that the
 // outcome affects. Outcomes that show nothing new change nothing.
-func (c *Checker) step(w *watch, o outcome) (t Target, before, after Verdict) {
+func (c *Checker) step(w *watchedTarget, o finishedProbe) (t Target, before, after Verdict) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t, before = w.target, w.verdict
@@ -366,7 +366,7 @@ func (c *Checker) step(w *watch, o outcome) (t Target, before, after Verdict) {
 
 // rest sets how long the target of a watch rests after its own probe: longer each time while it is down and
 // silent. The caller holds c.mu.
-func (c *Checker) rest(w *watch, o outcome, now time.Time) {
+func (c *Checker) rest(w *watchedTarget, o finishedProbe, now time.Time) {
 	took := now.Sub(o.began)
 	if w.verdict.State != Down || o.Outcome.Up() || wait.Rest(took) <= downInterval && !w.isStalled(now) {
 		w.silences.Reset()
@@ -385,7 +385,7 @@ func (c *Checker) rest(w *watch, o outcome, now time.Time) {
 
 // probeOthers probes other targets at once after an outcome that has changed the verdict of a watch from before:
 // theirs may change too. The caller holds c.mu.
-func (c *Checker) probeOthers(w *watch, o outcome, before Verdict) {
+func (c *Checker) probeOthers(w *watchedTarget, o finishedProbe, before Verdict) {
 	after := w.verdict
 
 	// The other ways to the service: one of them may be in use from now on.

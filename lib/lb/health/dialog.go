@@ -142,7 +142,7 @@ func (d *dialog) handshake() error {
 	if err := conn.Handshake(); err != nil {
 		var record tls.RecordHeaderError
 		if errors.As(err, &record) {
-			return &failure{Failed, "does not speak TLS: it began with " + quote(string(record.RecordHeader[:]))}
+			return &probeError{Failed, "does not speak TLS: it began with " + quote(string(record.RecordHeader[:]))}
 		}
 		alert, isAlert := strings.CutPrefix(err.Error(), "remote error: tls: ")
 		switch {
@@ -151,7 +151,7 @@ func (d *dialog) handshake() error {
 		case d.check.Kind == HTTPS && alert == "no application protocol":
 			return d.onlyHTTP2()
 		}
-		return &failure{Failed, "refused the TLS handshake: " + alert}
+		return &probeError{Failed, "refused the TLS handshake: " + alert}
 	}
 	if d.check.Level == Certificate {
 		d.warning = d.certificateWarning(conn.ConnectionState().PeerCertificates)
@@ -208,9 +208,9 @@ func days(d time.Duration) string {
 // wrong returns the failure for a wrong answer.
 func (d *dialog) wrong(answer string) error {
 	if command, isAnswer := strings.CutPrefix(d.expected, "answer to "); isAnswer {
-		return &failure{Failed, "answered " + command + " with " + quote(answer)}
+		return &probeError{Failed, "answered " + command + " with " + quote(answer)}
 	}
-	return &failure{Failed, "greeted with " + quote(answer)}
+	return &probeError{Failed, "greeted with " + quote(answer)}
 }
 
 // failed returns the failure for an answer that did not come, or not as a whole.
@@ -225,17 +225,17 @@ func (d *dialog) failed(err error) error {
 	}
 	switch {
 	case d.input.N <= 0:
-		return &failure{Failed, fmt.Sprintf("%s of more than %d KiB", noun, maxRead>>10)}
+		return &probeError{Failed, fmt.Sprintf("%s of more than %d KiB", noun, maxRead>>10)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &failure{TimedOut, fmt.Sprintf("connected, %s within %s", got, span(d.check.Timeout))}
+		return &probeError{TimedOut, fmt.Sprintf("connected, %s within %s", got, span(d.check.Timeout))}
 	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
-		return &failure{Failed, "connected, then reset: no " + d.expected}
+		return &probeError{Failed, "connected, then reset: no " + d.expected}
 	case errors.Is(err, os.ErrClosed), errors.Is(err, net.ErrClosed):
-		return &failure{Unprobed, "the probe was cut short: no " + d.expected}
+		return &probeError{Unprobed, "the probe was cut short: no " + d.expected}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return &failure{Failed, "connected, then closed: " + got}
+		return &probeError{Failed, "connected, then closed: " + got}
 	}
-	return &failure{Failed, d.expected + ": " + err.Error()}
+	return &probeError{Failed, d.expected + ": " + err.Error()}
 }
 
 // quote returns text of a service for a sentence: quoted, and not too long.

@@ -51,7 +51,7 @@ func reset(t *testing.T, d *dialog, there *net.TCPConn) {
 	t.Helper()
 	there.SetLinger(0)
 	there.Close()
-	raw, err := d.conn.(socket).SyscallConn()
+	raw, err := d.conn.(rawSocket).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestFailsAtOnce(t *testing.T) {
 				d, there := begun(t, Check{Kind: kind, Proxy: true}, time.Now().Add(30*time.Second))
 				tt.happen(t, d, there)
 				err := d.open()
-				var found *failure
+				var found *probeError
 				if !errors.As(err, &found) || found.word != tt.word || !strings.HasPrefix(found.reason, tt.reason) || strings.TrimPrefix(found.reason, tt.reason) == "" {
 					t.Errorf("%#v", err)
 				}

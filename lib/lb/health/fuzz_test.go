@@ -57,7 +57,7 @@ func fuzz(f *testing.F, kind Kind, good *regexp.Regexp, seeds ...string) {
 
 func checkTrouble(t *testing.T, warning string, err error) {
 	t.Helper()
-	var found *failure
+	var found *probeError
 	if err != nil && (!errors.As(err, &found) || found.word != Failed && found.word != TimedOut) {
 		t.Errorf("%#v", err)
 	}

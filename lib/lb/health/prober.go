@@ -31,7 +31,7 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	warning, err := p.probe(ctx, t)
 	ended := p.Now()
 	result := Result{Outcome: OK, At: ended, Took: ended.Sub(began)}
-	var failed *failure
+	var failed *probeError
 	switch {
 	case errors.As(err, &failed):
 		result.Outcome, result.Reason = failed.word, failed.reason
@@ -43,13 +43,13 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	return result
 }
 
-// failure is the error of a probe, with the word for its result.
-type failure struct {
+// probeError is the error of a probe, with the word for its result.
+type probeError struct {
 	word   Outcome
 	reason string
 }
 
-func (f *failure) Error() string { return f.reason }
+func (f *probeError) Error() string { return f.reason }
 
 // probe has the conversation, and returns a warning if the service works but may not for long.
 func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error) {
@@ -70,13 +70,13 @@ func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error
 	return d.warning, err
 }
 
-// socket is a connection that was made without package net. With hundreds of connections a
+// rawSocket is a connection that was made without package net. With hundreds of connections a
 // second, that saves a third of the work. And net reports a timeout for an answer that came
 // while this server was too busy to notice.
-type socket struct{ *os.File }
+type rawSocket struct{ *os.File }
 
-func (socket) LocalAddr() net.Addr  { return nil }
-func (socket) RemoteAddr() net.Addr { return nil }
+func (rawSocket) LocalAddr() net.Addr  { return nil }
+func (rawSocket) RemoteAddr() net.Addr { return nil }
 
 // connect connects to a target. It gives up at the time until.
 func connect(ctx context.Context, t Target, until time.Time) (net.Conn, error) {
@@ -108,7 +108,7 @@ func connect(ctx context.Context, t Target, until time.Time) (net.Conn, error) {
 		file.Close()
 		return nil, err
 	}
-	return socket{file}, nil
+	return rawSocket{file}, nil
 }
 
 // await calls connect, and again after each event on the socket, which reports the progress
@@ -151,21 +151,21 @@ func (r Result) Silent() bool {
 
 // notConnected returns what an error of connect shows about the service: nothing, if this
 // server is at fault.
-func notConnected(err error, within time.Duration) *failure {
+func notConnected(err error, within time.Duration) *probeError {
 	var no syscall.Errno
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.ETIMEDOUT):
-		return &failure{TimedOut, noConnection + span(within)}
+		return &probeError{TimedOut, noConnection + span(within)}
 	case !errors.As(err, &no):
-		return &failure{Unprobed, err.Error()}
+		return &probeError{Unprobed, err.Error()}
 	}
 	switch no {
 	case syscall.ECONNREFUSED:
-		return &failure{Refused, "connection refused"}
+		return &probeError{Refused, "connection refused"}
 	case syscall.EHOSTUNREACH, syscall.EHOSTDOWN, syscall.ENETUNREACH, syscall.ENETDOWN:
-		return &failure{Unreachable, no.Error()}
+		return &probeError{Unreachable, no.Error()}
 	case syscall.ECONNRESET:
-		return &failure{Failed, "the connection was reset at once"}
+		return &probeError{Failed, "the connection was reset at once"}
 	}
-	return &failure{Unprobed, no.Error()}
+	return &probeError{Unprobed, no.Error()}
 }

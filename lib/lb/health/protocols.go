@@ -80,7 +80,7 @@ func (d *dialog) http() error {
 		code, reason, _ := strings.Cut(rest, " ")
 		status, err := strconv.Atoi(code)
 		if !strings.HasPrefix(version, "HTTP/1.") || len(code) != 3 || err != nil || status < 100 {
-			return &failure{Failed, "answered with " + quote(line) + ", which is not HTTP"}
+			return &probeError{Failed, "answered with " + quote(line) + ", which is not HTTP"}
 		}
 		if _, err := d.lines(""); err != nil { // the header's fields
 			return err
@@ -89,20 +89,20 @@ func (d *dialog) http() error {
 			continue
 		}
 		if !d.check.accepts(status) {
-			return &failure{Failed, strings.TrimSpace("answered " + strconv.Itoa(status) + " " + plain(reason))}
+			return &probeError{Failed, strings.TrimSpace("answered " + strconv.Itoa(status) + " " + plain(reason))}
 		}
 		return nil
 	}
-	return &failure{Failed, "answered 1xx again and again"}
+	return &probeError{Failed, "answered 1xx again and again"}
 }
 
 // onlyHTTP2 returns the result for a server that does not speak HTTP/1.1. Over TLS it works for
 // browsers. Without TLS it works neither for them nor for proxies.
 func (d *dialog) onlyHTTP2() error {
 	if d.check.Kind == HTTPS {
-		return &failure{Warning, "speaks HTTP/2 only: no page was requested"}
+		return &probeError{Warning, "speaks HTTP/2 only: no page was requested"}
 	}
-	return &failure{Failed, "speaks HTTP/2 only, not HTTP/1.1"}
+	return &probeError{Failed, "speaks HTTP/2 only, not HTTP/1.1"}
 }
 
 // goodbyeWait limits the wait for the answer to QUIT or LOGOUT.

@@ -23,17 +23,17 @@ const (
 	spareInterval       = time.Minute            // but at least this often
 )
 
-// watch is a target and the state of its checks. The lock of its Checker guards everything
+// watchedTarget is a target and the state of its checks. The lock of its Checker guards everything
 // but order.
-type watch struct {
+type watchedTarget struct {
 	target  Target
 	verdict Verdict
 	wake    wait.Signal // something is to be done now
 
-	began time.Time // the beginning of its intervals
-	phase float64   // 0..1: the place of its probes in an interval
-	turn  int       // which of its connect probes is a full probe instead
-	ways  []*watch  // to its service, itself included, in order of preference
+	began time.Time        // the beginning of its intervals
+	phase float64          // 0..1: the place of its probes in an interval
+	turn  int              // which of its connect probes is a full probe instead
+	ways  []*watchedTarget // to its service, itself included, in order of preference
 
 	probes   []*probe // under way, the oldest first
 	number   uint64   // of the probe that began last
@@ -59,28 +59,28 @@ type probe struct {
 	cancel context.CancelFunc
 }
 
-// outcome is a probe with its result.
-type outcome struct {
+// finishedProbe is a probe with its result.
+type finishedProbe struct {
 	*probe
 	Result
 }
 
 // probeSoon has the target probed as soon as its rest allows.
-func (w *watch) probeSoon() {
+func (w *watchedTarget) probeSoon() {
 	w.doubted = true
 	w.wake.Set()
 }
 
 // probeNow has the target probed at once, because there is news of it: it ends the rest of a
 // slow target.
-func (w *watch) probeNow() {
+func (w *watchedTarget) probeNow() {
 	w.rested = time.Time{}
 	w.silences.Reset()
 	w.probeSoon()
 }
 
 // isSpare reports whether another way to the service is in use, and not in doubt.
-func (w *watch) isSpare() bool {
+func (w *watchedTarget) isSpare() bool {
 	for _, other := range w.ways {
 		if other.verdict.State == Up || other.verdict.State == Starting {
 			return other != w && other.verdict.Fails == 0
@@ -89,11 +89,11 @@ func (w *watch) isSpare() bool {
 	return false
 }
 
-func (w *watch) isStalled(now time.Time) bool { return now.Before(w.stalled) }
+func (w *watchedTarget) isStalled(now time.Time) bool { return now.Before(w.stalled) }
 
 // plan returns when something is to be done for the target next, and the level of the probe
 // that is due then; "" if it only has to be planned again.
-func (w *watch) plan(now time.Time) (time.Time, Level) {
+func (w *watchedTarget) plan(now time.Time) (time.Time, Level) {
 	c := w.target.Check
 	if len(w.probes) > 0 {
 		// Another probe begins when the first is late, or sooner if the target is in doubt for other
@@ -156,7 +156,7 @@ func later(a, b time.Time) time.Time {
 
 // tick returns the target's next turn after now if it has one in each interval, and the
 // number of that turn.
-func (w *watch) tick(now time.Time, interval time.Duration) (time.Time, int) {
+func (w *watchedTarget) tick(now time.Time, interval time.Duration) (time.Time, int) {
 	phase := time.Duration(w.phase * float64(interval)).Truncate(together)
 	n := (now.Sub(w.began) - phase + interval) / interval
 	return w.began.Add(phase + n*interval), int(n)
@@ -164,7 +164,7 @@ func (w *watch) tick(now time.Time, interval time.Duration) (time.Time, int) {
 
 // level returns the level of a full probe: the target's own, but the certificate is checked
 // only once a minute.
-func (w *watch) level(at time.Time) Level {
+func (w *watchedTarget) level(at time.Time) Level {
 	level := w.target.Check.Level
 	if level == Certificate && at.Sub(w.certificateAt) < certificateInterval {
 		return Speak
@@ -173,7 +173,7 @@ func (w *watch) level(at time.Time) Level {
 }
 
 // begin records a new probe, and returns it with its target.
-func (w *watch) begin(level Level, now time.Time, cancel context.CancelFunc) (*probe, Target) {
+func (w *watchedTarget) begin(level Level, now time.Time, cancel context.CancelFunc) (*probe, Target) {
 	t := w.target
 	if level != Connect || t.Check.Level == Connect {
 		w.doubted, w.notBefore = false, now.Add(doubtInterval)
@@ -190,7 +190,7 @@ func (w *watch) begin(level Level, now time.Time, cancel context.CancelFunc) (*p
 
 // end stops waiting for a probe, and reports whether it was waited for. A result from
 // elsewhere always counts.
-func (w *watch) end(p *probe) bool {
+func (w *watchedTarget) end(p *probe) bool {
 	if p.number == 0 {
 		return true
 	}

@@ -44,7 +44,7 @@ func Equal(a, b *health.Pulse) bool {
 // Reader is ready for use, by one goroutine. Close it after use.
 type Reader struct {
 	sockets *sockets
-	queues  queues
+	queues  acceptQueues
 }
 
 // Close closes the connection to the kernel. The Reader can be used again.

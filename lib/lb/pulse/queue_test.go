@@ -23,7 +23,7 @@ func TestQueues(t *testing.T) {
 		{"another each time", "a b c d", "----"},
 		{"the connections that wait are unknown", "? ? ? ?", "----"},
 	} {
-		var q queues
+		var q acceptQueues
 		got := ""
 		for _, look := range strings.Fields(tt.looks) {
 			var cookies []uint64

@@ -35,8 +35,8 @@ type sockets struct {
 	queued map[byte]bool // the families in which connections waited at the last call of listening
 }
 
-// socket is a struct inet_diag_msg, decoded.
-type socket struct {
+// diagMessage is a struct inet_diag_msg, decoded.
+type diagMessage struct {
 	family byte
 	at     netip.AddrPort // its own end
 	both   bool           // at is [::], and takes connections over IPv4 too
@@ -49,7 +49,7 @@ type socket struct {
 // connections that wait there. It calls found twice for a socket of both families.
 func (s *sockets) listening(found func(at netip.AddrPort, queue uint32)) error {
 	s.queued = map[byte]bool{}
-	return s.each(1<<tcpListen, families(), func(k socket) {
+	return s.each(1<<tcpListen, families(), func(k diagMessage) {
 		s.queued[k.family] = s.queued[k.family] || k.queue > 0
 		found(k.at, k.queue)
 		if k.both {
@@ -62,7 +62,7 @@ func (s *sockets) listening(found func(at netip.AddrPort, queue uint32)) error {
 // and no process has it. It reads only the families in which listening found any.
 func (s *sockets) waiting(found func(port uint16, cookie uint64)) error {
 	queued := slices.DeleteFunc(families(), func(f byte) bool { return !s.queued[f] })
-	return s.each(1<<tcpEstablished|1<<tcpCloseWait, queued, func(k socket) {
+	return s.each(1<<tcpEstablished|1<<tcpCloseWait, queued, func(k diagMessage) {
 		if k.inode == 0 {
 			found(k.at.Port(), k.cookie)
 		}
@@ -72,7 +72,7 @@ func (s *sockets) waiting(found func(port uint16, cookie uint64)) error {
 func families() []byte { return []byte{unix.AF_INET, unix.AF_INET6} }
 
 // each calls found for every socket of the families in one of the states, a bit for each.
-func (s *sockets) each(states uint32, families []byte, found func(socket)) error {
+func (s *sockets) each(states uint32, families []byte, found func(diagMessage)) error {
 	for _, family := range families {
 		list, err := s.dump(family, states)
 		for n := 1; n < dumpTries && errors.Is(err, errInterrupted); n++ {
@@ -105,7 +105,7 @@ func (s *sockets) dump(family byte, states uint32) ([]netlink.Message, error) {
 }
 
 // parse reads a struct inet_diag_msg. Ports and addresses are in network order.
-func parse(body []byte) (k socket, ok bool) {
+func parse(body []byte) (k diagMessage, ok bool) {
 	if len(body) < answerSize {
 		return k, false
 	}
@@ -140,12 +140,12 @@ const (
 	restReads   = 4
 )
 
-// queues holds the queues of connections that wait to be accepted, by port, without the empty
+// acceptQueues holds the queues of connections that wait to be accepted, by port, without the empty
 // ones.
-type queues map[uint16]*queue
+type acceptQueues map[uint16]*acceptQueue
 
-// queue is the queue of a port, by the reads so far.
-type queue struct {
+// acceptQueue is the queue of a port, by the reads so far.
+type acceptQueue struct {
 	reads   int      // in a row at which it was not empty
 	waiting []uint64 // the connections at the last read, sorted; nil: they were not listed
 	stalled bool     // nothing was accepted between the last two reads
@@ -154,13 +154,13 @@ type queue struct {
 
 // update adds one more read. queued says at which ports connections wait. waiting lists those
 // connections; update calls it only when it needs them.
-func (q *queues) update(queued map[uint16]bool, waiting func(found func(port uint16, cookie uint64)) error) error {
-	next, listed := queues{}, map[uint16][]uint64{}
+func (q *acceptQueues) update(queued map[uint16]bool, waiting func(found func(port uint16, cookie uint64)) error) error {
+	next, listed := acceptQueues{}, map[uint16][]uint64{}
 	for port, any := range queued {
 		if !any {
 			continue
 		}
-		one := cmp.Or((*q)[port], &queue{})
+		one := cmp.Or((*q)[port], &acceptQueue{})
 		next[port] = one
 		one.reads++
 		if one.rest > 0 {
@@ -200,7 +200,7 @@ func (q *queues) update(queued map[uint16]bool, waiting func(found func(port uin
 }
 
 // stalled returns the ports whose services are stalled.
-func (q queues) stalled() (ports []uint16) {
+func (q acceptQueues) stalled() (ports []uint16) {
 	for port, one := range q {
 		if one.stalled {
 			ports = append(ports, port)

@@ -16,9 +16,9 @@ import (
 	"iwx/lib/sys/atomicfile"
 )
 
-// setting is something in the kernel that a virtual address needs: a value in a file below
+// kernelSetting is something in the kernel that a virtual address needs: a value in a file below
 // Sys, or an interface that is up.
-type setting struct {
+type kernelSetting struct {
 	name  string   // "net/ipv4/conf/all/arp_ignore", or linkPrefix and an interface
 	value string   // to write
 	fine  []string // other values that are good enough
@@ -28,20 +28,20 @@ type setting struct {
 const linkPrefix = "link/"
 
 // String returns the change for sentences.
-func (s setting) String() string {
+func (s kernelSetting) String() string {
 	if link, is := strings.CutPrefix(s.name, linkPrefix); is {
 		return fmt.Sprintf("set %s %s", link, s.value)
 	}
 	return fmt.Sprintf("set %s to %s", strings.ReplaceAll(s.name, "/", "."), s.value)
 }
 
-func (s setting) accepts(value string) bool {
+func (s kernelSetting) accepts(value string) bool {
 	return value == s.value || slices.Contains(s.fine, value)
 }
 
 // requiredSettings returns the settings that the address needs.
-func (h *heldAddress) requiredSettings() (list []setting, err error) {
-	add := func(name, value string, fine ...string) { list = append(list, setting{name, value, fine}) }
+func (h *heldAddress) requiredSettings() (list []kernelSetting, err error) {
+	add := func(name, value string, fine ...string) { list = append(list, kernelSetting{name, value, fine}) }
 	device := h.link.Interface
 
 	// Do not answer ARP for an address on lo, nor use it as the sender in requests. Besides 1,
@@ -124,12 +124,12 @@ func (a *Applier) set(ctx context.Context, name, value string) error {
 
 // needs reports whether the address needs a setting.
 func (h *heldAddress) needs(name string) bool {
-	return slices.ContainsFunc(h.settings, func(s setting) bool { return s.name == name })
+	return slices.ContainsFunc(h.settings, func(s kernelSetting) bool { return s.name == name })
 }
 
 // apply makes one setting, and saves the former value first. It saves none if the setting is right
 // already.
-func (h *heldAddress) apply(ctx context.Context, s setting) error {
+func (h *heldAddress) apply(ctx context.Context, s kernelSetting) error {
 	value, err := h.read(s.name)
 	if err != nil {
 		return err
@@ -176,9 +176,9 @@ func (h *heldAddress) release(ctx context.Context) error {
 	return nil
 }
 
-// changes lists the changes in the kernel since the boot, which are undone in the end. Each is saved
+// changedSettings lists the changes in the kernel since the boot, which are undone in the end. Each is saved
 // before it is made.
-type changes struct {
+type changedSettings struct {
 	Addresses map[netip.Addr]string      `json:"addresses,omitempty"` // with the interface that has them
 	Settings  map[string]*changedSetting `json:"settings,omitempty"`
 }
@@ -194,7 +194,7 @@ type changedSetting struct {
 func (n *changedSetting) uses(addr netip.Addr) bool { return slices.Contains(n.Users, addr) }
 
 // write saves the list of changes at path, or removes the file if the list is empty.
-func (n *changes) write(path string) error {
+func (n *changedSettings) write(path string) error {
 	if len(n.Addresses)+len(n.Settings) == 0 {
 		return atomicfile.Remove(path)
 	}

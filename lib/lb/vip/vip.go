@@ -84,16 +84,16 @@ type heldAddress struct {
 	*Applier
 	Spec
 	addr     netip.Addr
-	changes  *changes
+	changes  *changedSettings
 	here     []host.Address
-	link     host.Address // where the address belongs; of an announced one, this server's own address there
-	settings []setting    // that the address needs
+	link     host.Address    // where the address belongs; of an announced one, this server's own address there
+	settings []kernelSetting // that the address needs
 }
 
 // begin returns the address of an item, with what the applier has changed for all of them so far, and the
 // addresses that this server has now.
 func (a *Applier) begin(item converge.Item) (*heldAddress, error) {
-	h := &heldAddress{Applier: a, changes: &changes{Addresses: map[netip.Addr]string{}, Settings: map[string]*changedSetting{}}}
+	h := &heldAddress{Applier: a, changes: &changedSettings{Addresses: map[netip.Addr]string{}, Settings: map[string]*changedSetting{}}}
 	err := item.Decode(&h.Spec)
 	if err != nil {
 		return nil, err

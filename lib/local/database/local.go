@@ -42,13 +42,13 @@ func (s *Server) change(ctx context.Context, statements ...string) error {
 	return err
 }
 
-// settings are the global variables of a MariaDB that matter for replication, by name.
-type settings map[string]string
+// variables are the global variables of a MariaDB that matter for replication, by name.
+type variables map[string]string
 
-func (s *Server) settings(ctx context.Context) (settings, error) {
+func (s *Server) settings(ctx context.Context) (variables, error) {
 	rows, err := s.ask(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos')`)
-	is := settings{}
+	is := variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")
 		is[name] = value
@@ -60,7 +60,7 @@ func (s *Server) settings(ctx context.Context) (settings, error) {
 }
 
 // lacks returns the lines that an option file needs for a server to be the primary at a port.
-func (is settings) lacks(port string) (lines []string) {
+func (is variables) lacks(port string) (lines []string) {
 	if is["port"] != port {
 		lines = append(lines, "port = "+port)
 	}
@@ -77,7 +77,7 @@ func (is settings) lacks(port string) (lines []string) {
 }
 
 // listens reports whether a server answers at an address, once the machine has that.
-func (is settings) listens(address string) bool {
+func (is variables) listens(address string) bool {
 	return slices.ContainsFunc(strings.Split(is["bind_address"], ","), func(bound string) bool {
 		return slices.Contains([]string{"", "*", "0.0.0.0", "::", address}, bound)
 	})

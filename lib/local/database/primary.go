@@ -31,20 +31,20 @@ const Share = "databases"
 // replicaUser is the account with which the replica connects. No site can have that name.
 const replicaUser = "iwx.replica"
 
-// problem is an error on the manager.
-type problem struct {
+// wireError is an error on the manager.
+type wireError struct {
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`
 }
 
-func problemOf(err error) problem {
+func problemOf(err error) wireError {
 	if err == nil {
-		return problem{}
+		return wireError{}
 	}
-	return problem{fault.Plain(err), fault.HintOf(err)}
+	return wireError{fault.Plain(err), fault.HintOf(err)}
 }
 
-func (p problem) err() error {
+func (p wireError) err() error {
 	if p.Error == "" {
 		return nil
 	}
@@ -60,18 +60,18 @@ const (
 	atOwnPlace place = "manager" // on the manager, at an address that stays there
 )
 
-// offer describes the manager's MariaDB.
-type offer struct {
-	problem
-	Place    place    `json:"place,omitempty"`
-	Address  string   `json:"address,omitempty"`
-	Port     string   `json:"port,omitempty"`
-	Settings settings `json:"settings,omitempty"`
+// primaryInfo describes the manager's MariaDB.
+type primaryInfo struct {
+	wireError
+	Place    place     `json:"place,omitempty"`
+	Address  string    `json:"address,omitempty"`
+	Port     string    `json:"port,omitempty"`
+	Settings variables `json:"settings,omitempty"`
 }
 
 // part is a part of a first copy.
 type part struct {
-	problem
+	wireError
 	Databases []schema `json:"databases,omitempty"`
 	SQL       []byte   `json:"sql,omitempty"`
 	Password  string   `json:"password,omitempty"`
@@ -129,7 +129,7 @@ func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
 	context.AfterFunc(ctx, func() { conn.Close() })
 	out := json.NewEncoder(conn)
 	o, err := describe(ctx, here)
-	o.problem = problemOf(err)
+	o.wireError = problemOf(err)
 	if out.Encode(o) != nil || err != nil || o.Place != atQuorum {
 		return
 	}
@@ -137,11 +137,11 @@ func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
 		return
 	}
 	password, err := sendCopy(ctx, here, out)
-	_ = out.Encode(part{problem: problemOf(err), Password: password})
+	_ = out.Encode(part{wireError: problemOf(err), Password: password})
 }
 
 // describe returns the offer, and why there can be no replica.
-func describe(ctx context.Context, here *local.Server) (o offer, err error) {
+func describe(ctx context.Context, here *local.Server) (o primaryInfo, err error) {
 	var at netip.Addr
 	if o.Place, at, err = locate(ctx, here); o.Place == elsewhere {
 		return o, err

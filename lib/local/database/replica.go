@@ -39,7 +39,7 @@ const (
 
 // Primary is the manager's MariaDB, as it was when the standby asked.
 type Primary struct {
-	offer
+	primaryInfo
 	conn io.ReadWriteCloser
 	in   *json.Decoder
 }
@@ -55,7 +55,7 @@ func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, 
 		return nil, err
 	}
 	p := &Primary{conn: conn, in: json.NewDecoder(conn)}
-	if err := p.in.Decode(&p.offer); err != nil {
+	if err := p.in.Decode(&p.primaryInfo); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("ask the manager for its MariaDB: %w", err)
 	}
@@ -175,11 +175,11 @@ func (r *Replica) inspect(ctx context.Context, p *Primary) (is map[string]string
 		return nil, nil, err
 	}
 	is, err = r.server.replication(ctx)
-	return is, r.server.needs(r.lacks(own, &p.offer)), err
+	return is, r.server.needs(r.lacks(own, &p.primaryInfo)), err
 }
 
 // lacks returns the lines that this server's option files need.
-func (r *Replica) lacks(own settings, o *offer) []string {
+func (r *Replica) lacks(own variables, o *primaryInfo) []string {
 	lines := own.lacks(o.Port)
 	if !r.rooted && !own.listens(o.Address) {
 		lines = append(lines, "bind-address = *")

@@ -16,7 +16,7 @@ import (
 
 // TestLacks: the standby names each setting without which the sites could not use its MariaDB.
 func TestLacks(t *testing.T) {
-	primary := &offer{Address: "192.0.2.10", Port: "3306", Settings: settings{"server_id": "1"}}
+	primary := &primaryInfo{Address: "192.0.2.10", Port: "3306", Settings: variables{"server_id": "1"}}
 	for _, tt := range []struct{ name, value, want string }{
 		{"bind_address", "", ""},
 		{"bind_address", "*", ""},
@@ -28,7 +28,7 @@ func TestLacks(t *testing.T) {
 		{"binlog_format", "MIXED", "binlog_format = ROW"},
 		{"log_bin_trust_function_creators", "OFF", "log_bin_trust_function_creators = 1"},
 	} {
-		own := settings{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON", "slave_ddl_exec_mode": "STRICT"}
+		own := variables{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON", "slave_ddl_exec_mode": "STRICT"}
 		own[tt.name] = tt.value
 		if got := strings.Join((&Replica{}).lacks(own, primary), ", "); got != tt.want {
 			t.Errorf("%s = %s: %q, want %q", tt.name, tt.value, got, tt.want)
@@ -57,7 +57,7 @@ func TestAskPrimary(t *testing.T) {
 		case err != nil || (p == nil) != (want == ""):
 			t.Errorf("%q: %v, %v", server, p, err)
 		case p != nil && (!strings.HasPrefix(p.Error, want) || fault.HintOf(p.err()) == "" || p.Stays() != (server == "127.0.0.11")):
-			t.Errorf("%q: %+v, want %q", server, p.offer, want)
+			t.Errorf("%q: %+v, want %q", server, p.primaryInfo, want)
 		}
 	}
 	p, err := AskPrimary(func(string) (io.ReadWriteCloser, error) {

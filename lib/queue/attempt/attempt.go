@@ -121,7 +121,7 @@ type Hung struct {
 
 // HungProcesses is Runner.Hung for an attempt whose runner is another process and has its
 // files under dir.
-func HungProcesses(dir string, id ID) (*Hung, error) { return files(dir).Hung(id) }
+func HungProcesses(dir string, id ID) (*Hung, error) { return attemptDirs(dir).Hung(id) }
 
 // Running is a command that was started.
 type Running interface {

@@ -17,7 +17,7 @@ const shimLock = "3"
 // Child is the runner whose shims are children of this process. They continue after it ends,
 // and the next process finds them.
 type Child struct {
-	files
+	attemptDirs
 	shim string
 	null *os.File
 }
@@ -38,7 +38,7 @@ func NewChild(dir, shim string) (*Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Child{files: f, shim: shim, null: null}, nil
+	return &Child{attemptDirs: f, shim: shim, null: null}, nil
 }
 
 // Close releases what the runner holds. Commands that it started go on.

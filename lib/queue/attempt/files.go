@@ -16,25 +16,25 @@ import (
 	"iwx/lib/sys/flock"
 )
 
-// files is the directory of all attempts. All runners share its methods.
-type files string
+// attemptDirs is the directory of all attempts. All runners share its methods.
+type attemptDirs string
 
-func openFiles(dir string) (files, error) {
+func openFiles(dir string) (attemptDirs, error) {
 	// The shim changes its working directory.
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
 	}
-	return files(dir), os.MkdirAll(dir, 0o700)
+	return attemptDirs(dir), os.MkdirAll(dir, 0o700)
 }
 
-func (f files) dir(id ID) string { return filepath.Join(string(f), id.String()) }
+func (f attemptDirs) dir(id ID) string { return filepath.Join(string(f), id.String()) }
 
-func (f files) specPath(id ID) string { return filepath.Join(f.dir(id), shim.SpecFile) }
+func (f attemptDirs) specPath(id ID) string { return filepath.Join(f.dir(id), shim.SpecFile) }
 
 // create makes the directory and the spec file of a new attempt and returns the
 // file, locked. A directory that exists is an error.
-func (f files) create(id ID, spec *Spec) (*os.File, error) {
+func (f attemptDirs) create(id ID, spec *Spec) (*os.File, error) {
 	if err := os.Mkdir(f.dir(id), 0o700); err != nil {
 		return nil, fmt.Errorf("attempt %s: %w", id, err)
 	}
@@ -58,10 +58,10 @@ func (f files) create(id ID, spec *Spec) (*os.File, error) {
 }
 
 // Remove implements Runner.
-func (f files) Remove(id ID) error { return os.RemoveAll(f.dir(id)) }
+func (f attemptDirs) Remove(id ID) error { return os.RemoveAll(f.dir(id)) }
 
 // Stop implements Runner. The shim finds the order in its file.
-func (f files) Stop(id ID, reason string) error {
+func (f attemptDirs) Stop(id ID, reason string) error {
 	file, err := os.OpenFile(f.specPath(id), os.O_WRONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // its result has been taken
@@ -78,7 +78,7 @@ func (f files) Stop(id ID, reason string) error {
 // StopProgram stops the attempts under dir that run a program, for a process that is not their runner, and waits until
 // they have ended.
 func StopProgram(ctx context.Context, dir, program, reason string) error {
-	f := files(dir)
+	f := attemptDirs(dir)
 	ids, err := f.List()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -103,7 +103,7 @@ func StopProgram(ctx context.Context, dir, program, reason string) error {
 }
 
 // List implements Runner.
-func (f files) List() ([]ID, error) {
+func (f attemptDirs) List() ([]ID, error) {
 	entries, err := os.ReadDir(string(f))
 	if err != nil {
 		return nil, err
@@ -118,11 +118,11 @@ func (f files) List() ([]ID, error) {
 }
 
 // locked reports whether the shim of an attempt runs.
-func (f files) locked(id ID) (bool, error) { return flock.IsLocked(f.specPath(id)) }
+func (f attemptDirs) locked(id ID) (bool, error) { return flock.IsLocked(f.specPath(id)) }
 
 // settled returns the state of an attempt and, if its shim has ended, its outputs. An attempt
 // that has not begun by now never will, see claim.
-func (f files) settled(id ID) (State, record.Page, Result, error) {
+func (f attemptDirs) settled(id ID) (State, record.Page, Result, error) {
 	page, held, err := f.claim(id)
 	if err != nil {
 		return 0, record.Page{}, Result{}, fmt.Errorf("attempt %s: %w", id, err)
@@ -156,7 +156,7 @@ func (f files) settled(id ID) (State, record.Page, Result, error) {
 
 // notBegun returns the result of an attempt whose shim was started and did not begin.
 // If its files were removed meanwhile, that is unknown: it may have run, or run yet.
-func (f files) notBegun(id ID, why string) Result {
+func (f attemptDirs) notBegun(id ID, why string) Result {
 	if _, err := os.Lstat(f.specPath(id)); errors.Is(err, fs.ErrNotExist) {
 		return Result{Outcome: Unknown, Code: -1, Error: "the files of the attempt were removed while it ran"}
 	}
@@ -166,7 +166,7 @@ func (f files) notBegun(id ID, why string) Result {
 // claim reads the first page of an attempt's file, unless its shim has the lock. It withdraws an
 // attempt that has not begun: the service manager may still start the shim, which must then
 // find an empty file. The shim reads it under the same lock.
-func (f files) claim(id ID) (page record.Page, held bool, err error) {
+func (f attemptDirs) claim(id ID) (page record.Page, held bool, err error) {
 	file, err := os.OpenFile(f.specPath(id), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return record.Page{}, false, nil
@@ -190,7 +190,7 @@ func (f files) claim(id ID) (page record.Page, held bool, err error) {
 
 // page reads the first page of an attempt's file, without the lock. It is empty for an attempt
 // without files.
-func (f files) page(id ID) (record.Page, error) {
+func (f attemptDirs) page(id ID) (record.Page, error) {
 	file, err := os.Open(f.specPath(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return record.Page{}, nil
@@ -204,7 +204,7 @@ func (f files) page(id ID) (record.Page, error) {
 
 // Hung returns the processes of the attempt's command that should have ended
 // and cannot be killed, or nil if there are none or nothing runs.
-func (f files) Hung(id ID) (*Hung, error) {
+func (f attemptDirs) Hung(id ID) (*Hung, error) {
 	page, err := f.page(id)
 	if err != nil || page.Hung == nil || page.Result != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 
 // created returns the files of one attempt whose daemon was killed before it
 // forked.
-func created(t *testing.T, spec Spec) files {
+func created(t *testing.T, spec Spec) attemptDirs {
 	t.Helper()
 	f, err := openFiles(t.TempDir())
 	if err != nil {
@@ -38,7 +38,7 @@ func created(t *testing.T, spec Spec) files {
 	return f
 }
 
-func state(t *testing.T, f files) (State, Result) {
+func state(t *testing.T, f attemptDirs) (State, Result) {
 	t.Helper()
 	if held, err := f.locked(testID); held || err != nil {
 		t.Fatalf("locked: %v, %v", held, err)
@@ -87,7 +87,7 @@ func TestKilledBeforeFork(t *testing.T) {
 
 // runShim runs the shim as a service manager does: without a descriptor. The
 // wrapper is a command line to start it through, or nil.
-func runShim(t *testing.T, f files, wrapper ...string) (code int, stderr string) {
+func runShim(t *testing.T, f attemptDirs, wrapper ...string) (code int, stderr string) {
 	t.Helper()
 	var text strings.Builder
 	argv := append(wrapper, shimPath, f.dir(testID))

@@ -50,7 +50,7 @@ const unitCheck = 50 * time.Millisecond
 // attempt that is given up, whatever was asked of the service manager, is
 // withdrawn under the same lock.
 type Unit struct {
-	files
+	attemptDirs
 	shim  string
 	units Units
 }
@@ -67,7 +67,7 @@ func NewUnit(dir, shim string, units Units) (*Unit, error) {
 	if err := checkShim(shim); err != nil {
 		return nil, err
 	}
-	return &Unit{files: f, shim: shim, units: units}, nil
+	return &Unit{attemptDirs: f, shim: shim, units: units}, nil
 }
 
 // Close releases what the runner holds. Commands that it started go on.

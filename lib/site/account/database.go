@@ -37,9 +37,9 @@ func (a Accounts) Database() *Database {
 	return db
 }
 
-// entry is the account with the name of a site's user: the fields of passwd(5), and the expiry
+// passwdEntry is the account with the name of a site's user: the fields of passwd(5), and the expiry
 // in shadow(5).
-type entry struct {
+type passwdEntry struct {
 	found           bool
 	uid, gid        string
 	home, shell     string
@@ -67,7 +67,7 @@ func (db *Database) Differences(spec *site.Spec) (what []string, err error) {
 
 // find returns the account of a site's user. It fails if the name or the id belongs to somebody
 // else.
-func (db *Database) find(spec *site.Spec) (entry, error) {
+func (db *Database) find(spec *site.Spec) (passwdEntry, error) {
 	e, id := db.read(spec.User), fmt.Sprint(spec.UID)
 	switch other := db.other(spec.User, id); {
 	case e.found && (e.uid != id || e.gid != id):
@@ -85,9 +85,9 @@ func foreign(format string, args ...any) error {
 }
 
 // read returns the account with a name, and the group with that name, without checking their ids: find does that.
-func (db *Database) read(user string) (e entry) {
+func (db *Database) read(user string) (e passwdEntry) {
 	if f := db.users[user]; len(f) >= 7 {
-		e = entry{found: true, uid: f[2], gid: f[3], home: f[5], shell: f[6]}
+		e = passwdEntry{found: true, uid: f[2], gid: f[3], home: f[5], shell: f[6]}
 	}
 	if f := db.shadows[user]; len(f) >= 8 {
 		e.expires = f[7]
@@ -132,7 +132,7 @@ func (db *Database) other(name, id string) string {
 type difference struct{ flag, value, what string }
 
 // differences returns what differs from the account of the site's user.
-func (e *entry) differences(spec *site.Spec) (list []difference) {
+func (e *passwdEntry) differences(spec *site.Spec) (list []difference) {
 	if e.home != spec.Home {
 		list = append(list, difference{"--home", spec.Home, fmt.Sprintf("has home %s instead of %s", e.home, spec.Home)})
 	}

@@ -25,7 +25,7 @@ func TestPutFile(t *testing.T) {
 			t.Fatal(stays, err)
 		}
 		found, err := stat(t.Context(), []string{file})
-		if got, _ := os.ReadFile(file); string(got) != text || err != nil || found[file] != (status{0o100600, "20000"}) {
+		if got, _ := os.ReadFile(file); string(got) != text || err != nil || found[file] != (modeAndOwner{0o100600, "20000"}) {
 			t.Errorf("%q, %+v, %v", got, found, err)
 		}
 	}

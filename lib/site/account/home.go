@@ -342,24 +342,24 @@ const maxStat = 200
 
 // stat returns the status of the files that exist. It runs stat(1), which can be killed when the storage does not
 // answer, follows no links, and does not print missing files.
-func stat(ctx context.Context, paths []string) (map[string]status, error) {
+func stat(ctx context.Context, paths []string) (map[string]modeAndOwner, error) {
 	out, err := exec.CommandContext(ctx, "stat", append([]string{"--format=%f %u %n", "--"}, paths...)...).Output()
 	const missing = 1 // exit code
 	if exit := (*exec.ExitError)(nil); ctx.Err() != nil || err != nil && (!errors.As(err, &exit) || exit.ExitCode() != missing) {
 		return nil, fault.New(fault.Failed, "cannot check the homes: %w", errors.Join(ctx.Err(), err))
 	}
-	found := map[string]status{}
+	found := map[string]modeAndOwner{}
 	for line := range strings.Lines(string(out)) {
 		f := strings.SplitN(strings.TrimSuffix(line, "\n"), " ", 3)
 		if mode, err := strconv.ParseUint(f[0], 16, 32); err == nil && len(f) == 3 {
-			found[f[2]] = status{mode, f[1]}
+			found[f[2]] = modeAndOwner{mode, f[1]}
 		}
 	}
 	return found, nil
 }
 
 // differs compares the directories of one site with those found.
-func (h Homes) differs(ctx context.Context, found map[string]status, s *site.Site) (d site.Drift, err error) {
+func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *site.Site) (d site.Drift, err error) {
 	for _, p := range directories(s) {
 		switch present, exists := found[filepath.Join(h.Root, p.path)]; {
 		case !exists && p.path == s.Dir:
@@ -385,8 +385,8 @@ func (h Homes) differs(ctx context.Context, found map[string]status, s *site.Sit
 	return d, nil
 }
 
-// status is the mode of a file, inode(7), and the id of its owner.
-type status struct {
+// modeAndOwner is the mode of a file, inode(7), and the id of its owner.
+type modeAndOwner struct {
 	mode  uint64
 	owner string
 }

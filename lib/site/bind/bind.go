@@ -196,7 +196,7 @@ func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 		return false
 	}
 	changed := write{path: path, text: z.next(old, s.Now()), mode: 0o644, zone: z.Name}
-	return s.apply(ctx, &plan{write: []write{changed}, changed: []string{z.Name}}) == nil
+	return s.apply(ctx, &fileChanges{write: []write{changed}, changed: []string{z.Name}}) == nil
 }
 
 // ServeChange returns what Serve would change, "" for nothing.
@@ -267,7 +267,7 @@ func (s *Server) FollowChange(want *Secondary) (change string, err error) {
 
 // Leave removes all that is ours from BIND. It goes on with the administrator's zones.
 func (s *Server) Leave(ctx context.Context) error {
-	p := &plan{pending: exists(s.pending())}
+	p := &fileChanges{pending: exists(s.pending())}
 	o, err := s.readOptions()
 	if err != nil {
 		return err

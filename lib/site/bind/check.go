@@ -90,7 +90,7 @@ func (s *Server) check(ctx context.Context, texts map[string]string) (Refused, e
 		return nil, err
 	}
 	_, err = s.Command(ctx, "named-checkconf", "-z", file)
-	var it *failure
+	var it *programError
 	if !errors.As(err, &it) || ctx.Err() != nil {
 		return refused, err
 	}

@@ -19,8 +19,8 @@ import (
 // askLimit limits how long an answer takes: the servers are in one network.
 const askLimit = 2 * time.Second
 
-// client queries a name server.
-type client struct {
+// dnsConn queries a name server.
+type dnsConn struct {
 	net.Conn
 	keys map[string]string // the key that signs, or none
 	at   netip.AddrPort
@@ -28,7 +28,7 @@ type client struct {
 }
 
 // dial connects to a name server over TCP, which loses nothing.
-func (s *Server) dial(ctx context.Context, addr netip.Addr, key Key) (*client, error) {
+func (s *Server) dial(ctx context.Context, addr netip.Addr, key Key) (*dnsConn, error) {
 	o, err := s.readOptions()
 	if err != nil {
 		return nil, err
@@ -43,14 +43,14 @@ func (s *Server) dial(ctx context.Context, addr netip.Addr, key Key) (*client, e
 	if err != nil {
 		return nil, err
 	}
-	c := &client{Conn: conn, at: target, now: s.Now}
+	c := &dnsConn{Conn: conn, at: target, now: s.Now}
 	if key.Name != "" {
 		c.keys = map[string]string{dns.Fqdn(key.Name): key.Secret}
 	}
 	return c, nil
 }
 
-func (c *client) sign(m *dns.Msg) {
+func (c *dnsConn) sign(m *dns.Msg) {
 	const fudge = 300 // seconds between the clocks, RFC 8945 §5.2.3
 	for name := range c.keys {
 		m.SetTsig(name, dns.HmacSHA256, fudge, c.now().Unix())
@@ -68,7 +68,7 @@ func (e *unserved) Error() string {
 }
 
 // query queries the records of a name and type that the server is an authority for.
-func (c *client) query(ctx context.Context, name string, kind uint16) (*dns.Msg, error) {
+func (c *dnsConn) query(ctx context.Context, name string, kind uint16) (*dns.Msg, error) {
 	ask := new(dns.Msg)
 	ask.SetQuestion(dns.Fqdn(name), kind)
 	ask.RecursionDesired = false
@@ -82,7 +82,7 @@ func (c *client) query(ctx context.Context, name string, kind uint16) (*dns.Msg,
 }
 
 // serial queries the serial of a zone that the server is an authority for.
-func (c *client) serial(ctx context.Context, zone string) (uint32, error) {
+func (c *dnsConn) serial(ctx context.Context, zone string) (uint32, error) {
 	answer, err := c.query(ctx, zone, dns.TypeSOA)
 	if err != nil {
 		return 0, err
@@ -114,7 +114,7 @@ func (s *Server) HasText(ctx context.Context, addr netip.Addr, name, text string
 }
 
 // transfer fetches a zone over a connection of its own, RFC 5936.
-func (c *client) transfer(zone string) (list []dns.RR, err error) {
+func (c *dnsConn) transfer(zone string) (list []dns.RR, err error) {
 	ask := new(dns.Msg)
 	ask.SetAxfr(dns.Fqdn(zone))
 	c.sign(ask)
@@ -230,7 +230,7 @@ func (s *Server) Behind(ctx context.Context, want *Secondary) (zones []string, e
 }
 
 // upstream connects to the first address of the manager that answers; nil if none does.
-func (s *Server) upstream(ctx context.Context, want *Secondary) (*client, error) {
+func (s *Server) upstream(ctx context.Context, want *Secondary) (*dnsConn, error) {
 	for _, addr := range want.Primaries {
 		c, err := s.dial(ctx, addr, want.Key)
 		if err != nil {

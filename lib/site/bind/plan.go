@@ -15,8 +15,8 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// plan is a change of the files that named reads.
-type plan struct {
+// fileChanges is a change of the files that named reads.
+type fileChanges struct {
 	write   []write
 	conf    bool     // the configuration changes
 	fresh   []string // zones that named does not know yet
@@ -36,10 +36,10 @@ type write struct {
 }
 
 // empty reports whether there is nothing to do.
-func (p *plan) empty() bool { return len(p.write) == 0 && !p.pending }
+func (p *fileChanges) empty() bool { return len(p.write) == 0 && !p.pending }
 
 // String describes the plan in a few words; "" if it is empty.
-func (p *plan) String() string {
+func (p *fileChanges) String() string {
 	if p.empty() {
 		return ""
 	}
@@ -73,7 +73,7 @@ func exists(path string) bool {
 }
 
 // file plans a file, unless it is there with that text and mode. It reports whether it changes.
-func (p *plan) file(path, text string, mode fs.FileMode) (bool, error) {
+func (p *fileChanges) file(path, text string, mode fs.FileMode) (bool, error) {
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Perm() == mode {
 		if content, err := atomicfile.ReadText(path); err != nil || content == text {
@@ -85,10 +85,10 @@ func (p *plan) file(path, text string, mode fs.FileMode) (bool, error) {
 }
 
 // remove plans to remove a file.
-func (p *plan) remove(path string) { p.write = append(p.write, write{path: path, remove: true}) }
+func (p *fileChanges) remove(path string) { p.write = append(p.write, write{path: path, remove: true}) }
 
 // text returns the text that a file has with the plan.
-func (p *plan) text(path string) (string, error) {
+func (p *fileChanges) text(path string) (string, error) {
 	for _, w := range p.write {
 		if w.path == path {
 			return w.text, nil
@@ -98,7 +98,7 @@ func (p *plan) text(path string) (string, error) {
 }
 
 // edit plans a change of a file of the administrator's, whose mode stays.
-func (p *plan) edit(path string, change func(text string) string) error {
+func (p *fileChanges) edit(path string, change func(text string) string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (p *plan) edit(path string, change func(text string) string) error {
 }
 
 // configure plans our two files, and the lines that include them.
-func (s *Server) configure(p *plan, conf string, render func(options) string) error {
+func (s *Server) configure(p *fileChanges, conf string, render func(options) string) error {
 	o, err := s.readOptions()
 	if err != nil {
 		return err
@@ -150,8 +150,8 @@ func (s *Server) configure(p *plan, conf string, render func(options) string) er
 
 // planPrimary plans what a primary needs. A zone with a statement of the administrator's stays his:
 // BIND accepts no second one.
-func (s *Server) planPrimary(primary *Primary) (*plan, error) {
-	p := &plan{pending: exists(s.pending())}
+func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
+	p := &fileChanges{pending: exists(s.pending())}
 	list, err := s.statements()
 	if err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func (s *Server) planPrimary(primary *Primary) (*plan, error) {
 }
 
 // planRemoval plans to remove the files of all zones but those, and the catalog.
-func (s *Server) planRemoval(p *plan, but []Zone) {
+func (s *Server) planRemoval(p *fileChanges, but []Zone) {
 	keep := map[string]bool{s.zoneFile(Catalog): true}
 	for _, z := range but {
 		keep[s.zoneFile(z.Name)] = true
@@ -221,8 +221,8 @@ func (s *Server) planRemoval(p *plan, but []Zone) {
 }
 
 // planSecondary plans what a secondary needs.
-func (s *Server) planSecondary(want *Secondary) (*plan, error) {
-	p := &plan{pending: exists(s.pending())}
+func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
+	p := &fileChanges{pending: exists(s.pending())}
 	return p, s.configure(p, s.renderSecondary(secondaryConf, want), func(o options) string {
 		// A node fetches a batch of zones in seconds: by default, named asks for 20 a second and
 		// fetches 2 at a time.
@@ -233,7 +233,7 @@ func (s *Server) planSecondary(want *Secondary) (*plan, error) {
 
 // apply writes the files, has named-checkconf check the whole configuration, and has named load it. If
 // it ends too soon, the file pending has the next call notify named.
-func (s *Server) apply(ctx context.Context, p *plan) error {
+func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 	if err := atomicfile.Write(s.pending(), nil, 0o600); err != nil {
 		return err
 	}
@@ -279,7 +279,7 @@ func (s *Server) apply(ctx context.Context, p *plan) error {
 			return nil // named reads no configuration
 		}
 		_, err := s.Command(ctx, "named-checkconf", s.config)
-		if it := (*failure)(nil); errors.As(err, &it) {
+		if it := (*programError)(nil); errors.As(err, &it) {
 			return fault.Hint(fault.New(fault.Failed, "BIND's configuration is not valid, and was left as it was: named-checkconf: %s", it),
 				"named-checkconf %s", s.config)
 		}

@@ -21,20 +21,20 @@ const (
 	fetchLimit = 10 * time.Second // to fetch the catalog for the first time
 )
 
-// failure is the error of a program, with its output.
-type failure struct {
+// programError is the error of a program, with its output.
+type programError struct {
 	output string
 	err    error
 }
 
-func (e *failure) Error() string {
+func (e *programError) Error() string {
 	if e.output == "" {
 		return e.err.Error()
 	}
 	return e.output
 }
 
-func (e *failure) Unwrap() error { return e.err }
+func (e *programError) Unwrap() error { return e.err }
 
 // Command runs a program for Server.Command, with an empty standard input and in the C locale. It
 // kills the program when ctx ends. Its error has the output of the program.
@@ -52,7 +52,7 @@ func Command(ctx context.Context, name string, args ...string) ([]byte, error) {
 		return nil, late
 	}
 	if err != nil {
-		return nil, &failure{strings.TrimSpace(stdout.String() + stderr.String()), fmt.Errorf("%s: %w", name, err)}
+		return nil, &programError{strings.TrimSpace(stdout.String() + stderr.String()), fmt.Errorf("%s: %w", name, err)}
 	}
 	return stdout.Bytes(), nil
 }
@@ -113,7 +113,7 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 }
 
 // load makes named load the files that a plan has written, and waits until it serves them.
-func (s *Server) load(ctx context.Context, p *plan) error {
+func (s *Server) load(ctx context.Context, p *fileChanges) error {
 	started, err := s.Start(ctx)
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func (s *Server) load(ctx context.Context, p *plan) error {
 
 // awaitZones waits until named serves the zones as they are in their files: rndc returns before that. It queries them by
 // DNS, since a process for each of thousands would take minutes. Where named does not answer this server, rndc knows.
-func (s *Server) awaitZones(ctx context.Context, p *plan) error {
+func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 	const (
 		each     = 10 * time.Millisecond // to load one of many zones
 		patience = time.Second           // until rndc is asked about a zone

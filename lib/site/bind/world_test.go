@@ -258,7 +258,7 @@ func (b *named) texts() map[string]string {
 func failing(program string) func(context.Context, string, ...string) ([]byte, error) {
 	return func(ctx context.Context, name string, args ...string) ([]byte, error) {
 		if name == program {
-			return nil, &failure{"it does not want to", errors.New("exit status 1")}
+			return nil, &programError{"it does not want to", errors.New("exit status 1")}
 		}
 		return Command(ctx, name, args...)
 	}

@@ -22,7 +22,7 @@ var (
 // Check is Parse for a new crontab. It fails also for jobs that cron(8) starts and that cannot work on
 // this server. It returns warnings about programs that are missing here.
 func Check(ctx context.Context, name, text string) (warnings []string, err error) {
-	c := checker{ctx: ctx, shell: "/bin/sh", path: "/usr/bin:/bin", found: map[string]bool{}} // as cron(8) sets them
+	c := cronEnv{ctx: ctx, shell: "/bin/sh", path: "/usr/bin:/bin", found: map[string]bool{}} // as cron(8) sets them
 	_, err = parse(name, text, func(line string, parsed any) error {
 		if err := errors.Join(ctx.Err(), input.CheckTyped(line)); err != nil {
 			return err
@@ -38,8 +38,8 @@ func Check(ctx context.Context, name, text string) (warnings []string, err error
 	return warnings, err
 }
 
-// checker has the variables of cron(8) at a line.
-type checker struct {
+// cronEnv has the variables of cron(8) at a line.
+type cronEnv struct {
 	ctx         context.Context
 	shell, path string
 	missing     []string        // programs
@@ -47,7 +47,7 @@ type checker struct {
 }
 
 // setting fails for a line NAME=VALUE that cron(8) does not take as it is meant.
-func (c *checker) setting(s setting) error {
+func (c *cronEnv) setting(s setting) error {
 	if !slices.Contains([]string{"SHELL", "PATH", "HOME", "MAILTO"}, s.name) {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (c *checker) setting(s setting) error {
 }
 
 // job fails for a job that cron(8) would not run as it is meant.
-func (c *checker) job(j Job) error {
+func (c *cronEnv) job(j Job) error {
 	// cron(8) ends the command at the first % without a backslash, and the rest is standard input.
 	whole := strings.ReplaceAll(j.Command, `\%`, "%")
 	command, _, cut := strings.Cut(strings.ReplaceAll(j.Command, `\%`, "\x00"), "%")
@@ -104,7 +104,7 @@ func (c *checker) job(j Job) error {
 }
 
 // has reports whether the shell finds a program, or has it built in.
-func (c *checker) has(name string) bool {
+func (c *cronEnv) has(name string) bool {
 	key := c.path + " " + name
 	if c.found[key] {
 		return true
@@ -117,7 +117,7 @@ func (c *checker) has(name string) bool {
 
 // syntax returns what the shell has against a command, which it does not run; "" for nothing. It takes the
 // shell of this name in /bin: another one may belong to the user of the site.
-func (c *checker) syntax(command string) string {
+func (c *cronEnv) syntax(command string) string {
 	shells := []string{"sh", "dash", "bash"}
 	if !strings.ContainsAny(command, "'\"`()&|;<>{}\\") || !slices.Contains(shells, filepath.Base(c.shell)) {
 		return ""

@@ -50,7 +50,7 @@ const outside = "not in the zone"
 // Read reads the records of a zone file that BIND would serve. Its error joins all errors, each with file and
 // line.
 func Read(src Source) (*File, error) {
-	r := &reader{include: src.Include, origin: src.Zone, hasOrigin: src.Zone != "", cloudflare: ofCloudflare(src.Text)}
+	r := &zoneReader{include: src.Include, origin: src.Zone, hasOrigin: src.Zone != "", cloudflare: ofCloudflare(src.Text)}
 	r.file(src.Name, src.Text)
 	f := &File{Zone: src.Zone, Notes: r.notes, Places: map[Key]string{}}
 	if len(r.faults) > 0 {

@@ -18,7 +18,7 @@ var (
 
 // generate makes the records of a $GENERATE: RANGE NAME [TTL] [CLASS] TYPE DATA, with the
 // data in one word.
-func (r *reader) generate(args []word, place string) error {
+func (r *zoneReader) generate(args []word, place string) error {
 	bounds := generateRange().FindStringSubmatch(args[0].text)
 	if bounds == nil || len(args) < 4 {
 		return fault.New(0, "$GENERATE takes a range such as 1-254, a name, a type, and data in one word")

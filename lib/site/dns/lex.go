@@ -10,8 +10,8 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// entry is a line of a zone file, or several within parentheses (RFC 1035 §5.1).
-type entry struct {
+// zoneLine is a line of a zone file, or several within parentheses (RFC 1035 §5.1).
+type zoneLine struct {
 	line     int    // where it begins
 	indented bool   // it begins with a blank, and so has no owner name
 	words    []word // at least one
@@ -48,9 +48,9 @@ type lexer struct {
 }
 
 // next returns the next entry, nil at the end. After an error, it continues with the next line.
-func (l *lexer) next() (*entry, error) {
+func (l *lexer) next() (*zoneLine, error) {
 	for len(l.text) > 0 {
-		e := &entry{line: l.line, indented: l.text[0] == ' ' || l.text[0] == '\t' || blankSize(l.text) > 0}
+		e := &zoneLine{line: l.line, indented: l.text[0] == ' ' || l.text[0] == '\t' || blankSize(l.text) > 0}
 		err := l.entry(e)
 		if err != nil || len(e.words) > 0 {
 			return e, err
@@ -63,7 +63,7 @@ func (l *lexer) next() (*entry, error) {
 const maxEntry = 4 * 64 << 10
 
 // entry reads one entry up to the end of its line.
-func (l *lexer) entry(e *entry) error {
+func (l *lexer) entry(e *zoneLine) error {
 	size := len(l.text)
 	depth, opened := 0, 0 // of parentheses
 	blank := true

@@ -36,7 +36,7 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 			}
 			words = words[1:]
 		}
-		ttl, words, err := (&reader{}).head(words)
+		ttl, words, err := (&zoneReader{}).head(words)
 		if err != nil {
 			return bad(err)
 		}

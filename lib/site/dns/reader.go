@@ -28,8 +28,8 @@ type resource struct {
 	data  string
 }
 
-// reader reads zone files as BIND does (lib/dns/master.c), so that they have the same records.
-type reader struct {
+// zoneReader reads zone files as BIND does (lib/dns/master.c), so that they have the same records.
+type zoneReader struct {
 	include func(name string) ([]byte, error) // nil if $INCLUDE is not allowed
 	records []resource
 	unread  []resource // without data: of types that only BIND knows
@@ -51,7 +51,7 @@ type reader struct {
 }
 
 // file reads a zone file. It collects errors in faults.
-func (r *reader) file(name string, text []byte) {
+func (r *zoneReader) file(name string, text []byte) {
 	text, example := western(text)
 	if example != "" {
 		r.notes = append(r.notes, fmt.Sprintf("%s is not UTF-8, and was read as Windows-1252: %s; if that is wrong, convert it first: iconv -t UTF-8 -f ENCODING", name, example))
@@ -96,10 +96,10 @@ func (r *reader) file(name string, text []byte) {
 }
 
 // full reports whether there are too many records.
-func (r *reader) full() bool { return len(r.records)+len(r.unread) > maxRecords }
+func (r *zoneReader) full() bool { return len(r.records)+len(r.unread) > maxRecords }
 
 // entry reads a directive or a record.
-func (r *reader) entry(e *entry, place string) error {
+func (r *zoneReader) entry(e *zoneLine, place string) error {
 	words := e.words
 	if !e.indented {
 		if strings.HasPrefix(words[0].text, "$") {
@@ -130,7 +130,7 @@ func (r *reader) entry(e *entry, place string) error {
 
 // isSOA reports whether the words after a name are of a SOA record.
 func isSOA(words []word) bool {
-	_, rest, err := (&reader{}).head(words)
+	_, rest, err := (&zoneReader{}).head(words)
 	return err == nil && strings.EqualFold(rest[0].text, "SOA")
 }
 
@@ -139,14 +139,14 @@ func isSOA(words []word) bool {
 var errNoOrigin = errors.New("a name is relative, and neither $ORIGIN nor a SOA record says to which zone")
 
 // begin begins the records of a name.
-func (r *reader) begin(owner string) {
+func (r *zoneReader) begin(owner string) {
 	if !r.hasOwner || owner != r.owner {
 		r.owner, r.hasOwner, r.group = owner, true, map[string]uint32{}
 	}
 }
 
 // head reads TTL and class, in any order, each at most once.
-func (r *reader) head(words []word) (ttl *uint32, rest []word, err error) {
+func (r *zoneReader) head(words []word) (ttl *uint32, rest []word, err error) {
 	class := false
 	for len(words) > 0 && !words[0].quoted {
 		text := words[0].text
@@ -171,7 +171,7 @@ func (r *reader) head(words []word) (ttl *uint32, rest []word, err error) {
 }
 
 // automaticTTL returns the TTL of $TTL, or the default.
-func (r *reader) automaticTTL() *uint32 {
+func (r *zoneReader) automaticTTL() *uint32 {
 	if r.defaultTTL != nil {
 		return r.defaultTTL
 	}
@@ -220,7 +220,7 @@ func zoneTTL(text string) (uint32, bool) {
 
 // record reads a type and the data, and adds the record. Records of one name and type in a row have the TTL
 // of the first.
-func (r *reader) record(owner string, ttl *uint32, words []word, place string) error {
+func (r *zoneReader) record(owner string, ttl *uint32, words []word, place string) error {
 	kind, inZones := typeOf(words[0].text)
 	switch {
 	case kind == "ALIAS", kind == "ANAME":
@@ -273,7 +273,7 @@ func (r *reader) record(owner string, ttl *uint32, words []word, place string) e
 }
 
 // directive reads a line that begins with $.
-func (r *reader) directive(words []word, place string) error {
+func (r *zoneReader) directive(words []word, place string) error {
 	name, args := strings.ToUpper(words[0].text), words[1:]
 	most := map[string]int{"$ORIGIN": 1, "$TTL": 1, "$DATE": 1, "$INCLUDE": 2, "$GENERATE": 6}[name]
 	switch {
@@ -306,7 +306,7 @@ func (r *reader) directive(words []word, place string) error {
 }
 
 // nameOf reads a name in a directive.
-func (r *reader) nameOf(text string) (string, error) {
+func (r *zoneReader) nameOf(text string) (string, error) {
 	if !r.hasOrigin && !strings.HasSuffix(text, ".") {
 		return "", errNoOrigin
 	}
@@ -322,7 +322,7 @@ func (r *reader) nameOf(text string) (string, error) {
 
 // included reads another file, with an origin of its own. Its TTLs apply to the lines after it, and its last
 // name and its origin do not.
-func (r *reader) included(args []word) error {
+func (r *zoneReader) included(args []word) error {
 	if r.include == nil {
 		return fault.Hint(fault.New(0, "$INCLUDE %s is not read", args[0].text), "--include reads it, if it is in the directory of the zone file or below")
 	}

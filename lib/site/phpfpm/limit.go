@@ -28,7 +28,7 @@ const (
 
 	mayWait = 20 // as many may wait, however slow the sites are: they share this number
 	longest = 3  // seconds: more may wait if PHP comes to them within this time
-	enough  = 6  // queue.calls after almost a second: before that, a burst could be taken for a slow site
+	enough  = 6  // backlog.calls after almost a second: before that, a burst could be taken for a slow site
 )
 
 // Limiter refuses requests to sites whose PHP is too slow for them, with the status 503, so that they do not
@@ -41,12 +41,12 @@ const (
 type Limiter struct {
 	Root string
 
-	queues  map[string]*queue // by socket, those where requests wait
-	surplus connections       // nil until there are some
+	queues  map[string]*backlog // by socket, those where requests wait
+	surplus connections         // nil until there are some
 }
 
-// queue has the requests for a pool, as its socket shows them.
-type queue struct {
+// backlog has the requests for a pool, as its socket shows them.
+type backlog struct {
 	listener string          // inode of the listening socket
 	running  map[string]bool // inodes of the connections that a process has accepted
 	waiting  int             // connections that none has accepted
@@ -71,7 +71,7 @@ func (l *Limiter) Limit() (refused map[string]int, err error) {
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(now, func(_ string, q *queue) bool { return q.waiting == 0 })
+	maps.DeleteFunc(now, func(_ string, q *backlog) bool { return q.waiting == 0 })
 	for socket, q := range now {
 		surplus := q.surplus(l.queues[socket], max(1, mayWait/len(now)))
 		if surplus <= 0 {
@@ -98,7 +98,7 @@ func (l *Limiter) Limit() (refused map[string]int, err error) {
 
 // surplus returns how many of the waiting requests are too many. before is the queue a moment ago, nil if
 // nothing waited. share is how many may wait if the site is slow.
-func (q *queue) surplus(before *queue, share int) int {
+func (q *backlog) surplus(before *backlog, share int) int {
 	if before == nil {
 		return 0
 	}
@@ -117,10 +117,10 @@ func (q *queue) surplus(before *queue, share int) int {
 }
 
 // readQueues reads the queues of the sockets whose paths have a prefix from a table of Unix sockets, proc(5).
-func readQueues(table io.Reader, prefix string) (map[string]*queue, error) {
+func readQueues(table io.Reader, prefix string) (map[string]*backlog, error) {
 	const listens, flags, inode, path = "00010000", 3, 6, 7 // __SO_ACCEPTCON of the kernel, and the columns
 	text, err := io.ReadAll(table)
-	queues := map[string]*queue{}
+	queues := map[string]*backlog{}
 	for line := range strings.Lines(string(text)) {
 		if !strings.Contains(line, prefix) {
 			continue
@@ -131,7 +131,7 @@ func readQueues(table io.Reader, prefix string) (map[string]*queue, error) {
 		}
 		q := queues[columns[path]]
 		if q == nil {
-			q = &queue{running: map[string]bool{}}
+			q = &backlog{running: map[string]bool{}}
 			queues[columns[path]] = q
 		}
 		switch {
@@ -157,7 +157,7 @@ func (l *Limiter) pool(socket string) (s *Server, domain string) {
 }
 
 // refuse answers the requests that have waited longest, and returns their number.
-func (l *Limiter) refuse(s *Server, q *queue, most int) (n int, err error) {
+func (l *Limiter) refuse(s *Server, q *backlog, most int) (n int, err error) {
 	listener, err := s.copyOf(q.listener)
 	if err != nil {
 		return 0, err

@@ -10,10 +10,10 @@ import (
 func TestSurplus(t *testing.T) {
 	const processes = 10
 	for _, test := range []struct{ endInSecond, mayWait int }{{0, 20}, {5, 20}, {20, 60}, {100, 300}} {
-		var before *queue
+		var before *backlog
 		for call := range 10 * LimitsPerSecond {
 			const waiting = 1000
-			q := &queue{running: map[string]bool{}, waiting: waiting}
+			q := &backlog{running: map[string]bool{}, waiting: waiting}
 			for i := range processes {
 				q.running[fmt.Sprint(call*test.endInSecond/LimitsPerSecond+i)] = true
 			}

@@ -31,20 +31,20 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// server is the sshd whose files are below a directory, "" for that of this server.
-type server string
+// sshd is the SSH server whose files are below a directory, "" for that of this server.
+type sshd string
 
-func (s server) at(path string) string { return filepath.Join("/", string(s), path) }
-func (s server) config() string        { return s.at("etc/ssh/sshd_config") }
-func (s server) included() string      { return s.at("etc/ssh/sshd_config.d/iwx.conf") }
-func (s server) keys() string          { return s.at("etc/ssh/iwx-keys") }
+func (s sshd) at(path string) string { return filepath.Join("/", string(s), path) }
+func (s sshd) config() string        { return s.at("etc/ssh/sshd_config") }
+func (s sshd) included() string      { return s.at("etc/ssh/sshd_config.d/iwx.conf") }
+func (s sshd) keys() string          { return s.at("etc/ssh/iwx-keys") }
 
 // Put lets the users of these sites log in with the keys of their sites, and has sshd load that. specs has
 // all sites of the server: Put takes the keys of others away. The users of sites that are Gone have no keys,
 // but stay confined: call Put without these sites once the users are gone. If sshd does not do what Put
 // wrote, Put returns the reason as a warning. Repeating it is safe, also after it was killed.
 func Put(ctx context.Context, root string, specs []site.Spec) (warning string, err error) {
-	s := server(root)
+	s := sshd(root)
 	has := map[string]bool{}
 	for i := range specs {
 		spec := &specs[i]
@@ -114,12 +114,12 @@ func Warning(err error) string {
 func isUser(spec *site.Spec) bool { return spec.Keys != nil }
 
 // RemoveKeys has sshd admit no user of a site. The users that are left here stay confined.
-func RemoveKeys(root string) error { return os.RemoveAll(server(root).keys()) }
+func RemoveKeys(root string) error { return os.RemoveAll(sshd(root).keys()) }
 
 // Differences returns how sshd's settings and keys for these sites differ from what Put writes. specs has
 // all sites of the server.
 func Differences(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
-	s := server(root)
+	s := sshd(root)
 	want, user := s.render(specs)
 	if want == "" {
 		return nil
@@ -140,7 +140,7 @@ func Differences(ctx context.Context, root string, specs []site.Spec) (list []si
 }
 
 // differs compares the file with the keys of a site. Only the user can read it, apart from root.
-func (s server) differs(spec *site.Spec) string {
+func (s sshd) differs(spec *site.Spec) string {
 	file := filepath.Join(s.keys(), spec.User)
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -164,7 +164,7 @@ func textOf(spec *site.Spec) string { return strings.Join(append(slices.Clone(sp
 
 // render returns the settings of the users, sshd_config(5), and one of the users; "" without any. They
 // count before those of the administrator, who has named other users with AllowUsers, say.
-func (s server) render(specs []site.Spec) (text, user string) {
+func (s sshd) render(specs []site.Spec) (text, user string) {
 	users := map[string][]string{} // by the directory that contains those of their sites; "" for users with a shell
 	for i := range specs {
 		if spec := &specs[i]; isUser(spec) {
@@ -194,7 +194,7 @@ func (s server) render(specs []site.Spec) (text, user string) {
 }
 
 // write writes the included file; "" removes it.
-func (s server) write(text string) error {
+func (s sshd) write(text string) error {
 	if text == "" {
 		return atomicfile.Remove(s.included())
 	}
@@ -204,17 +204,17 @@ func (s server) write(text string) error {
 	return atomicfile.Write(s.included(), []byte(text), 0o600)
 }
 
-func (s server) installed() bool {
+func (s sshd) installed() bool {
 	_, missing := exec.LookPath("sshd")
 	_, err := os.Stat(s.config())
 	return missing == nil && err == nil
 }
 
 // Check fails if users of sites could not log in by SFTP. The hint is a command that repairs it.
-func Check(ctx context.Context, root string) error { return server(root).check(ctx, "") }
+func Check(ctx context.Context, root string) error { return sshd(root).check(ctx, "") }
 
 // check is Check, with a user of a site if there is one.
-func (s server) check(ctx context.Context, user string) error {
+func (s sshd) check(ctx context.Context, user string) error {
 	if !s.installed() {
 		return fault.New(fault.Failed, "sshd is not installed, so users of sites cannot log in by SFTP")
 	}
@@ -226,7 +226,7 @@ func (s server) check(ctx context.Context, user string) error {
 }
 
 // settings has sshd test its configuration, and returns the settings for a user, one a line.
-func (s server) settings(ctx context.Context, user string) (string, error) {
+func (s sshd) settings(ctx context.Context, user string) (string, error) {
 	// Debian's sshd needs this directory also for a test, and has it only while it runs.
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 		return "", err
@@ -244,7 +244,7 @@ func (s server) settings(ctx context.Context, user string) (string, error) {
 
 // lacks fails if sshd does not read the included file, or has no SFTP. user is one of those in the file,
 // "" for none.
-func (s server) lacks(settings, user string) error {
+func (s sshd) lacks(settings, user string) error {
 	missing := func(line, format string, args ...any) error {
 		// Further down, the line can be part of a Match block, or too late to count.
 		return fault.Hint(fault.New(fault.Failed, format, args...), "sed -i '1i %s' %s && systemctl reload sshd", line, s.config())
@@ -278,7 +278,7 @@ var include = input.Pattern(`(?mi)^\s*include\s.*sshd_config\.d/`)
 
 // load has a running sshd load its configuration, if that is newer, and waits until it has. Connections
 // stay open.
-func (s server) load(ctx context.Context, settings string) error {
+func (s sshd) load(ctx context.Context, settings string) error {
 	_, rest, _ := strings.Cut(settings, "\npidfile ")
 	pidFile, _, _ := strings.Cut(rest, "\n")
 	started, err := os.Stat(pidFile) // sshd writes it when it has loaded its configuration

@@ -151,13 +151,13 @@ func canMount(ctx context.Context) bool {
 	return err == nil
 }
 
-// unit is a unit of systemd.
-type unit struct{ name, text string }
+// unitFile is a unit of systemd.
+type unitFile struct{ name, text string }
 
 // units returns the units for a directory. The automount has Apache mount the directory when it first reads
 // a site, so that nothing else waits for the storage.
-func units(dir string) []unit {
-	return []unit{
+func units(dir string) []unitFile {
+	return []unitFile{
 		{nfs.UnitName(sourceRoot+dir, "mount"), mountUnit(dir, sourceRoot+dir, "bind,nosymfollow,nosuid,nodev")},
 		{nfs.UnitName(mountRoot+dir, "mount"), mountUnit(sourceRoot+dir, mountRoot+dir, "bind")},
 		{nfs.UnitName(mountRoot+dir, "automount"), fmt.Sprintf(`# Written by iwx-site(8).

@@ -152,8 +152,8 @@ func anywhere(pattern, dir string) bool {
 	return true
 }
 
-// settings are the merged settings of a directory.
-type settings struct {
+// dirSettings are the merged settings of a directory.
+type dirSettings struct {
 	options         map[string]bool
 	optionsAt       *directive  // the last Options directive
 	classes, single []string    // words of AllowOverride and AllowOverrideList, in lower case
@@ -164,8 +164,8 @@ type settings struct {
 
 // settings merges the sections of the server and of a virtual host for a directory: "How the sections are merged" in
 // httpd's manual. Shorter paths come first, and for the same path the server's.
-func (e *Served) settings(dir string, hostSections []directive) *settings {
-	s := &settings{options: map[string]bool{"followsymlinks": true}}
+func (e *Served) settings(dir string, hostSections []directive) *dirSettings {
+	s := &dirSettings{options: map[string]bool{"followsymlinks": true}}
 	var applied []directive
 	for _, d := range e.top {
 		switch d.name {
@@ -192,7 +192,7 @@ func (e *Served) settings(dir string, hostSections []directive) *settings {
 
 // take merges a section into the settings. A directive that depends on a module or version counts only if it restricts
 // clients.
-func (s *settings) take(body []directive) {
+func (s *dirSettings) take(body []directive) {
 	var require, order []directive
 	for _, d := range body {
 		words := strings.Fields(strings.ToLower(strings.Join(d.args, " ")))
@@ -225,7 +225,7 @@ func (s *settings) take(body []directive) {
 func certain(d directive) bool { return !d.conditional }
 
 // takeRequire notes what restricts clients by Require.
-func (s *settings) takeRequire(require []directive) {
+func (s *dirSettings) takeRequire(require []directive) {
 	restricts := slices.IndexFunc(require, func(d directive) bool {
 		return d.name != "require" || !strings.EqualFold(strings.Join(d.args, " "), "all granted")
 	})
@@ -237,7 +237,7 @@ func (s *settings) takeRequire(require []directive) {
 }
 
 // takeOrder notes what restricts clients by the directives of mod_access_compat. Satisfy alone restricts none.
-func (s *settings) takeOrder(order []directive) {
+func (s *dirSettings) takeOrder(order []directive) {
 	var closed, open *directive
 	last := "deny,allow"
 	for i := range order {
@@ -264,7 +264,7 @@ func (s *settings) takeOrder(order []directive) {
 }
 
 // takeOptions merges an Options directive. Words with a sign change the former options, others replace them.
-func (s *settings) takeOptions(d directive) {
+func (s *dirSettings) takeOptions(d directive) {
 	s.optionsAt = &d
 	for i, word := range d.args {
 		name := strings.ToLower(strings.TrimLeft(word, "+-"))
@@ -284,7 +284,7 @@ func (s *settings) takeOptions(d directive) {
 }
 
 // links returns how freely Apache follows symbolic links.
-func (s *settings) links() int {
+func (s *dirSettings) links() int {
 	switch {
 	case s.options["followsymlinks"]:
 		return 2
@@ -295,13 +295,13 @@ func (s *settings) links() int {
 }
 
 // reads reports whether Apache reads files such as .htaccess.
-func (s *settings) reads() bool {
+func (s *dirSettings) reads() bool {
 	none := func(words []string) bool { return len(words) == 0 || slices.Equal(words, []string{"none"}) }
 	return !none(s.classes) || !none(s.single)
 }
 
 // allows reports whether .htaccess may contain a directive.
-func (s *settings) allows(name string) bool {
+func (s *dirSettings) allows(name string) bool {
 	directives := map[string]string{ // by class: "Override" in httpd's manual
 		"authconfig": "authtype authname authuserfile authgroupfile authbasicprovider require requireall requireany requirenone satisfy",
 		"limit":      "order allow deny",
@@ -314,7 +314,7 @@ func (s *settings) allows(name string) bool {
 }
 
 // differences returns the directives that make the settings of a virtual host and of its successor differ.
-func (s *settings) differences(successor *settings, by Successor) (list []string) {
+func (s *dirSettings) differences(successor *dirSettings, by Successor) (list []string) {
 	add := func(d *directive) {
 		if d != nil {
 			list = append(list, d.place())
@@ -360,7 +360,7 @@ func (s *settings) differences(successor *settings, by Successor) (list []string
 }
 
 // onlyOneAllows returns the directives in files such as .htaccess that only one of two virtual hosts allows.
-func (s *settings) onlyOneAllows(successor *settings, files map[string]string) (access []string) {
+func (s *dirSettings) onlyOneAllows(successor *dirSettings, files map[string]string) (access []string) {
 	if slices.Equal(s.classes, successor.classes) && slices.Equal(s.single, successor.single) || !s.reads() && !successor.reads() {
 		return nil
 	}

@@ -118,15 +118,15 @@ func parseError(text, domain string) (l Line, ours bool) {
 	return l, true
 }
 
-// position is a place in a log: a file, which may have been renamed since, and an offset.
-type position struct {
+// cursor is a place in a log: a file, which may have been renamed since, and an offset.
+type cursor struct {
 	Inode  uint64 `json:"i"`
 	Offset int64  `json:"o"`
 }
 
 // Read returns lines of a site. For large logs, it takes up to a second.
 func Read(ctx context.Context, root string, r Request) (*Page, error) {
-	positions := map[string]position{}
+	positions := map[string]cursor{}
 	if r.After != "" {
 		if err := json.Unmarshal([]byte(r.After), &positions); err != nil {
 			return nil, fmt.Errorf("position %.80q in the logs: %w", r.After, err)
@@ -146,7 +146,7 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 			from, err = l.last(ctx, r.Domain, min(r.Lines, MaxLines))
 		}
 		if err == nil && size < PageSize {
-			from, err = l.each(ctx, from, r.Domain, func(line Line, _ position) bool {
+			from, err = l.each(ctx, from, r.Domain, func(line Line, _ cursor) bool {
 				line.Text = fault.Shorten(line.Text, longest)
 				text, _ := json.Marshal(line) // a number and a text
 				page.Lines, size = append(page.Lines, line), size+len(text)
@@ -164,18 +164,18 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 }
 
 // last returns the position of the last lines of a site, at most n.
-func (l log) last(ctx context.Context, domain string, n int) (position, error) {
+func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
 	// Begin in the former file if the present one is short.
-	var from position
+	var from cursor
 	left := int64(searched)
 	for _, path := range []string{l.path, l.former()} {
 		if info, err := os.Stat(path); err == nil && left > 0 {
-			from = position{info.Sys().(*syscall.Stat_t).Ino, max(0, info.Size()-left)}
+			from = cursor{info.Sys().(*syscall.Stat_t).Ino, max(0, info.Size()-left)}
 			left -= info.Size()
 		}
 	}
-	var found []position
-	end, err := l.each(ctx, from, domain, func(_ Line, place position) bool {
+	var found []cursor
+	end, err := l.each(ctx, from, domain, func(_ Line, place cursor) bool {
 		if place == from && place.Offset > 0 { // perhaps the end of a line
 			return true
 		}
@@ -194,7 +194,7 @@ func (l log) last(ctx context.Context, domain string, n int) (position, error) {
 // each calls use for every line of a site from a position on, with the position of the line, until
 // use returns false. It returns the position after the last line that it has read. It leaves out an
 // incomplete line at the end.
-func (l log) each(ctx context.Context, from position, domain string, use func(Line, position) bool) (position, error) {
+func (l log) each(ctx context.Context, from cursor, domain string, use func(Line, cursor) bool) (cursor, error) {
 	for _, path := range []string{l.former(), l.path} {
 		f, err := os.Open(path)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -209,7 +209,7 @@ func (l log) each(ctx context.Context, from position, domain string, use func(Li
 		}
 		inode := info.Sys().(*syscall.Stat_t).Ino
 		if path == l.path && (inode != from.Inode || info.Size() < from.Offset) {
-			from = position{Inode: inode} // the log was rotated, or cut
+			from = cursor{Inode: inode} // the log was rotated, or cut
 		}
 		proceed := true
 		if inode == from.Inode {
@@ -224,7 +224,7 @@ func (l log) each(ctx context.Context, from position, domain string, use func(Li
 
 // read calls use for each line of a site in one file, from a position on. It returns the next position, and
 // on is false if use has returned false.
-func (l log) read(ctx context.Context, f *os.File, from position, domain string, use func(Line, position) bool) (next position, on bool, err error) {
+func (l log) read(ctx context.Context, f *os.File, from cursor, domain string, use func(Line, cursor) bool) (next cursor, on bool, err error) {
 	if _, err := f.Seek(from.Offset, io.SeekStart); err != nil {
 		return from, false, err
 	}

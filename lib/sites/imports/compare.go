@@ -27,8 +27,8 @@ import (
 // virtual hosts, and one with the new, in which the old document roots are gone, as on a node. Both show a model of
 // the site, with a file of each kind, and files that the rules of the old virtual host concern.
 
-// page is a path of a virtual host that both servers are asked for.
-type page struct {
+// probedPath is a path of a virtual host that both servers are asked for.
+type probedPath struct {
 	path string
 	kind pageKind
 	user bool // with a password
@@ -300,7 +300,7 @@ func (m *model) questions() []vhost.Question {
 // keep sets what keeps the start pages and missing pages as they are.
 func (m *model) keep(names []string, virtualHost string) {
 	shown := func(path string) string {
-		n := slices.IndexFunc(m.pages, func(p page) bool { return p.path == path })
+		n := slices.IndexFunc(m.pages, func(p probedPath) bool { return p.path == path })
 		text := m.describe(m.oldAnswers[n])
 		if text == programText {
 			return "index.php" // which runs only in the document root
@@ -397,7 +397,7 @@ func (m *model) describe(a vhost.Answer) string {
 func (m *model) differ() (list Differences) {
 	listed := map[[2]string]bool{} // answers for paths that do not exist, which are the same for many
 	const program, front = "/x.php", runs + "index.php"
-	named := slices.ContainsFunc(m.pages, func(one page) bool { // the old server runs only some programs, by their names
+	named := slices.ContainsFunc(m.pages, func(one probedPath) bool { // the old server runs only some programs, by their names
 		return one.path == program && m.describe(m.oldAnswers[slices.Index(m.pages, one)]) == programText
 	})
 	for n, one := range m.pages {

@@ -25,7 +25,7 @@ type model struct {
 	old   string   // document root so far
 	root  string   // directory with the model
 	dir   *os.Root // the same: through it, no link of the site leads to real files
-	pages []page
+	pages []probedPath
 	files map[string]bool
 
 	oldAnswers, newAnswers []vhost.Answer // of the old and the new virtual host, for each page
@@ -62,13 +62,13 @@ func (m *model) build(existing *webconf.Served) error {
 	if err := m.addPairs(indexes); err != nil {
 		return err
 	}
-	m.pages = append(m.pages, page{"/" + absentInside, missing, true})
+	m.pages = append(m.pages, probedPath{"/" + absentInside, missing, true})
 	return nil
 }
 
 // ask adds a path to the pages to ask for.
 func (m *model) ask(name string, kind pageKind) {
-	one := page{path: path.Join("/", name), kind: kind}
+	one := probedPath{path: path.Join("/", name), kind: kind}
 	if strings.HasSuffix(name, "/") && one.path != "/" {
 		one.path += "/"
 	}
@@ -203,7 +203,7 @@ func (m *model) addPairs(names []string) error {
 					return err
 				}
 			}
-			m.pages = append(m.pages, page{"/" + dir + "/", possible, true})
+			m.pages = append(m.pages, probedPath{"/" + dir + "/", possible, true})
 		}
 	}
 	return nil

@@ -39,7 +39,7 @@ func TestModelLeavesFiles(t *testing.T) {
 	if err := m.build(&webconf.Served{}); err != nil {
 		t.Error(err)
 	}
-	if !slices.Contains(m.pages, page{path: "/uploads/x.php", kind: missing}) {
+	if !slices.Contains(m.pages, probedPath{path: "/uploads/x.php", kind: missing}) {
 		t.Errorf("the rule is not asked about: %v", m.pages)
 	}
 	if text, err := os.ReadFile(file); string(text) != "real" {

@@ -95,7 +95,7 @@ func engine(report *lb.Report) []cli.Condition {
 }
 
 // servers returns the conditions of the servers of policies.
-func servers(list []line) (conditions []cli.Condition) {
+func servers(list []memberRow) (conditions []cli.Condition) {
 	for _, l := range list {
 		conditions = append(conditions, l.condition())
 	}
@@ -124,24 +124,24 @@ func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 }
 
 // lineTable returns the columns of a server in a pool.
-func lineTable(now time.Time) cli.Table[line] {
-	return cli.Table[line]{Singular: "server", Plural: "servers", Columns: []cli.Column[line]{
-		{Name: "service", Value: func(l line) any { return l.service.Policy.Name() }},
-		{Name: "vip", Value: func(l line) any { return l.service.Policy.VIP.String() }},
-		{Name: "server", Value: func(l line) any { return l.Name }},
-		{Name: "state", Value: func(l line) any { return l.condition().Mark() }},
-		{Name: "since", Value: func(l line) any { return l.since() }},
-		{Name: "weight", Value: func(l line) any { return l.Weight }, Spare: true},
-		{Name: "active", Value: func(l line) any { return l.Active }},
-		{Name: "checked", Value: func(l line) any { return l.Verdict.Last.At }, Spare: true},
-		{Name: "took", Value: func(l line) any { return l.Verdict.Last.Took }, Detail: true},
-		{Name: "error", Value: func(l line) any { return l.trouble() }, Fold: true, Rare: true},
-		{Name: "closing", Value: func(l line) any { return l.Other }, Detail: true},
-		{Name: "in", Value: func(l line) any { return l.In }, Detail: true},
-		{Name: "address", Value: func(l line) any { return l.Addr.String() }, Detail: true},
-		{Name: "manager", Value: func(l line) any { return l.Manager }, Detail: true},
-		{Name: "standby", Value: func(l line) any { return l.service.InForce }, Detail: true},
-		{Name: "conditions", Value: func(l line) any { return cli.Conditions([]cli.Condition{l.condition()}, now) }, Detail: true},
+func lineTable(now time.Time) cli.Table[memberRow] {
+	return cli.Table[memberRow]{Singular: "server", Plural: "servers", Columns: []cli.Column[memberRow]{
+		{Name: "service", Value: func(l memberRow) any { return l.service.Policy.Name() }},
+		{Name: "vip", Value: func(l memberRow) any { return l.service.Policy.VIP.String() }},
+		{Name: "server", Value: func(l memberRow) any { return l.Name }},
+		{Name: "state", Value: func(l memberRow) any { return l.condition().Mark() }},
+		{Name: "since", Value: func(l memberRow) any { return l.since() }},
+		{Name: "weight", Value: func(l memberRow) any { return l.Weight }, Spare: true},
+		{Name: "active", Value: func(l memberRow) any { return l.Active }},
+		{Name: "checked", Value: func(l memberRow) any { return l.Verdict.Last.At }, Spare: true},
+		{Name: "took", Value: func(l memberRow) any { return l.Verdict.Last.Took }, Detail: true},
+		{Name: "error", Value: func(l memberRow) any { return l.trouble() }, Fold: true, Rare: true},
+		{Name: "closing", Value: func(l memberRow) any { return l.Other }, Detail: true},
+		{Name: "in", Value: func(l memberRow) any { return l.In }, Detail: true},
+		{Name: "address", Value: func(l memberRow) any { return l.Addr.String() }, Detail: true},
+		{Name: "manager", Value: func(l memberRow) any { return l.Manager }, Detail: true},
+		{Name: "standby", Value: func(l memberRow) any { return l.service.InForce }, Detail: true},
+		{Name: "conditions", Value: func(l memberRow) any { return cli.Conditions([]cli.Condition{l.condition()}, now) }, Detail: true},
 	}}
 }
 
@@ -176,7 +176,9 @@ func pools(report *lb.Report) []cli.Condition {
 			c.Item += " on " + s.Policy.VIP.String()
 		}
 		seen := func(m lb.MemberReport) bool { return m.Verdict.State != health.Unknown }
-		bad := func(m lb.MemberReport) bool { return line{MemberReport: m, service: s}.condition().Severity != cli.OK }
+		bad := func(m lb.MemberReport) bool {
+			return memberRow{MemberReport: m, service: s}.condition().Severity != cli.OK
+		}
 		serves := slices.ContainsFunc(s.Members, func(m lb.MemberReport) bool { return m.Weight > 0 })
 		switch {
 		case !slices.ContainsFunc(s.Members, seen):
@@ -242,19 +244,19 @@ const (
 	stateUnknown  = "unknown" // not checked yet
 )
 
-// line is a server of a policy, as status shows it.
-type line struct {
+// memberRow is a server of a policy, as status shows it.
+type memberRow struct {
 	lb.MemberReport
 	service *lb.ServiceReport
 	drained time.Time // since when it gets no new connections; zero: it does
 }
 
 // lines returns those of all policies, in their order.
-func lines(report *lb.Report, drains []lb.Drain) (list []line) {
+func lines(report *lb.Report, drains []lb.Drain) (list []memberRow) {
 	for i := range report.Services {
 		s := &report.Services[i]
 		for _, m := range s.Members {
-			l := line{MemberReport: m, service: s}
+			l := memberRow{MemberReport: m, service: s}
 			for _, d := range drains { // of two drains the earlier one counts
 				if d.Server == m.Server && (d.Service == "" || d.Service == s.Policy.Name()) && (l.drained.IsZero() || d.Since.Before(l.drained)) {
 					l.drained = d.Since
@@ -267,7 +269,7 @@ func lines(report *lb.Report, drains []lb.Drain) (list []line) {
 }
 
 // state returns the state of the server.
-func (l line) state() string {
+func (l memberRow) state() string {
 	switch {
 	case l.Manager && l.In && l.service.InForce == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Reason != ""):
 		return stateFallback
@@ -298,7 +300,7 @@ const kindPool = "pool"
 
 // condition returns the condition of one server in one policy. A server that an operator has drained is ok. If the
 // server is not ready, its checks do not matter, and the hint is not about them.
-func (l line) condition() cli.Condition {
+func (l memberRow) condition() cli.Condition {
 	c := cli.Condition{
 		Kind: kindPool, Item: l.service.Policy.Name(), Node: l.Name, State: l.state(), Severity: cli.Failed,
 		Since: l.since(), Detail: l.trouble(), Hint: "iwx-node show {node}",
@@ -325,7 +327,7 @@ func (l line) condition() cli.Condition {
 }
 
 // since returns when the server got its state, zero if that is unknown.
-func (l line) since() time.Time {
+func (l memberRow) since() time.Time {
 	switch l.state() {
 	case stateDraining, stateDrained:
 		return l.drained
@@ -336,7 +338,7 @@ func (l line) since() time.Time {
 }
 
 // trouble returns why the server gets no connections, or may soon get none; "" if all is well.
-func (l line) trouble() string {
+func (l memberRow) trouble() string {
 	if state := l.state(); l.Reason != "" && state != stateUp && state != stateStarting {
 		return l.Reason
 	}

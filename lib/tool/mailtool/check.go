@@ -40,7 +40,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	k := &checker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
+	k := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
 	k.checkNames(c)
 	if !mailserver.Signs() {
 		k.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(k.Root).Prepare(host.Rspamd))
@@ -67,8 +67,8 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	return c.Conclude(v.Output, worst)
 }
 
-// checker collects what it finds about a domain.
-type checker struct {
+// domainChecker collects what it finds about a domain.
+type domainChecker struct {
 	*mailboxes
 	domain   string
 	resolver resolver
@@ -76,12 +76,12 @@ type checker struct {
 	list     []cli.Condition
 }
 
-func (k *checker) add(item, state string, severity cli.Severity, detail, hint string) {
+func (k *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
 	k.list = append(k.list, cli.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
 // found adds the result of a check of the DNS, which is fine without a detail. Without an answer, nothing is known.
-func (k *checker) found(item string, err error, severity cli.Severity, detail, hint string) {
+func (k *domainChecker) found(item string, err error, severity cli.Severity, detail, hint string) {
 	if err != nil {
 		severity, detail, hint = cli.Unknown, fault.Plain(err), ""
 	}
@@ -92,7 +92,7 @@ func (k *checker) found(item string, err error, severity cli.Severity, detail, h
 }
 
 // checkNames checks the records of the domain, and the name of the address from which its mail leaves.
-func (k *checker) checkNames(ctx context.Context) {
+func (k *domainChecker) checkNames(ctx context.Context) {
 	host := mail.Host(k.domain)
 	records := fmt.Sprintf("iwx-mail domain add %s adds the records that are missing, or prints all", k.domain)
 	addrs, err := k.resolver.addresses(ctx, host)
@@ -173,7 +173,7 @@ func sameKey(is, want string) bool {
 
 // checkReverse checks the name of an address from which mail leaves. Large providers refuse mail from an
 // address whose name does not lead back to it.
-func (k *checker) checkReverse(ctx context.Context, addr netip.Addr) {
+func (k *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
 	names, err := k.resolver.names(ctx, addr)
 	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
 	for _, name := range names {

@@ -45,7 +45,7 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Lines > 0 {
 		list = list[max(0, len(list)-v.Lines):]
 	}
-	type row = found[mailserver.Delivery]
+	type row = messageTrace[mailserver.Delivery]
 	state := func(r row) any {
 		level, known := map[string]cli.Level{"sent": cli.Good, "deferred": cli.Warn}[r.is.State]
 		if !known {
@@ -64,15 +64,15 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	}}.Write(c, v.Output, list), missing)
 }
 
-// found is what a server knows of a message.
-type found[T any] struct {
+// messageTrace is what a server knows of a message.
+type messageTrace[T any] struct {
 	server string
 	is     T
 }
 
 // ask returns the records of all servers for a request, in the order of their time. The error missing names the
 // servers that do not answer; it has warned of those that cannot read their log.
-func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time.Duration) (list []found[T], missing, err error) {
+func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time.Duration) (list []messageTrace[T], missing, err error) {
 	// Without any domain, the mail server may not be installed, or is the administrator's own.
 	if len(m.Domains) == 0 {
 		return nil, nil, fault.Hint(fault.New(fault.Failed, "no domain has mailboxes in this cluster"), "iwx-mail domain add example.org")
@@ -96,7 +96,7 @@ func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time
 		missing = fault.Hint(fault.New(fault.Unhealthy, "%s: no answer, so its messages are missing", strings.Join(without, ", ")), "iwx-node status")
 	}
 	for _, line := range lines {
-		r := found[T]{server: line.Server}
+		r := messageTrace[T]{server: line.Server}
 		if err := json.Unmarshal([]byte(line.Text), &r.is); err != nil {
 			return nil, nil, fault.New(0, "log of %s: %w", line.Server, err)
 		}
@@ -119,7 +119,7 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	type row = found[mailserver.Waiting]
+	type row = messageTrace[mailserver.Waiting]
 	return cmp.Or(cli.Table[row]{Singular: "message", Plural: "messages", Empty: "no messages wait", Columns: []cli.Column[row]{
 		{Name: "since", Head: "AGE", Value: func(r row) any { return r.is.Since }},
 		{Name: "server", Value: func(r row) any { return r.server }},

@@ -15,15 +15,15 @@ import (
 	"iwx/lib/site/dns"
 )
 
-// record is a DNS record that a domain needs for mail.
-type record struct {
+// dnsRecord is a DNS record that a domain needs for mail.
+type dnsRecord struct {
 	name string // relative to the domain, "@" for itself
 	kind string
 	data string
 }
 
 // records returns the records of a domain. Mail arrives at the addresses in, and leaves from out, signed with a key.
-func records(domain, key string, in, out []netip.Addr) ([]record, error) {
+func records(domain, key string, in, out []netip.Addr) ([]dnsRecord, error) {
 	signature, err := mail.KeyRecord(key)
 	if err != nil {
 		return nil, err
@@ -35,17 +35,17 @@ func records(domain, key string, in, out []netip.Addr) ([]record, error) {
 			spf += map[bool]string{true: " ip4:", false: " ip6:"}[addr.Is4()] + addr.String()
 		}
 	}
-	var list []record
+	var list []dnsRecord
 	for _, addr := range in { // first, since an MX record needs it
-		list = append(list, record{"mail", map[bool]string{true: "A", false: "AAAA"}[addr.Is4()], addr.String()})
+		list = append(list, dnsRecord{"mail", map[bool]string{true: "A", false: "AAAA"}[addr.Is4()], addr.String()})
 	}
 	return append(list,
-		record{dns.Apex, "MX", "10 " + host},
-		record{dns.Apex, "TXT", spf + " ~all"},
-		record{mail.Selector + "._domainkey", "TXT", signature},
-		record{"_dmarc", "TXT", "v=DMARC1; p=none"},           // RFC 7489 §6.3; Google and Yahoo want any
-		record{"_imaps._tcp", "SRV", "0 1 993 " + host},       // RFC 6186
-		record{"_submissions._tcp", "SRV", "0 1 465 " + host}, // RFC 8314
+		dnsRecord{dns.Apex, "MX", "10 " + host},
+		dnsRecord{dns.Apex, "TXT", spf + " ~all"},
+		dnsRecord{mail.Selector + "._domainkey", "TXT", signature},
+		dnsRecord{"_dmarc", "TXT", "v=DMARC1; p=none"},           // RFC 7489 §6.3; Google and Yahoo want any
+		dnsRecord{"_imaps._tcp", "SRV", "0 1 993 " + host},       // RFC 6186
+		dnsRecord{"_submissions._tcp", "SRV", "0 1 465 " + host}, // RFC 8314
 	), nil
 }
 
@@ -117,7 +117,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
 
 // changeRecord has iwx-dns add a record, or replace those of its name and type by edit. That checks and serves
 // the zone, and says what it has done.
-func (m *mailboxes) changeRecord(c *cli.Context, verb, zone, name string, r record) error {
+func (m *mailboxes) changeRecord(c *cli.Context, verb, zone, name string, r dnsRecord) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ const prober = "iwx-check"
 
 // checkServers sends messages through each server, as another mail server and as a mail program, and looks for
 // them through each other one.
-func (k *checker) checkServers(c *cli.Context, limit time.Duration) (err error) {
+func (k *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err error) {
 	defer c.Slow("sending messages through all servers")()
 	t := &trip{now: c.Now, name: prober + "@" + k.domain, host: mail.Host(k.domain), password: rand.Text()}
 	hash, err := mail.Hash(c, t.password)
@@ -59,7 +59,7 @@ func (k *checker) checkServers(c *cli.Context, limit time.Duration) (err error) 
 	// Nodes know the account as soon as they have the next profile.
 	var lock sync.Mutex
 	sent := map[string]string{} // Message-ID of each message, and the server that has accepted it
-	err = k.eachServer(c, limit, func(limited context.Context, found *checker, server dns.Host) {
+	err = k.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		for _, way := range []struct {
 			item string
@@ -82,7 +82,7 @@ func (k *checker) checkServers(c *cli.Context, limit time.Duration) (err error) 
 	if err != nil {
 		return err
 	}
-	err = k.eachServer(c, limit, func(limited context.Context, found *checker, server dns.Host) {
+	err = k.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		err := t.until(limited, func() error { return t.find(limited, server.Addrs[0], sent) })
 		found.serverCheck("IMAP", server.Name, "does not show a message", err)
@@ -92,8 +92,8 @@ func (k *checker) checkServers(c *cli.Context, limit time.Duration) (err error) 
 
 // eachServer runs a check of every server, all at the same time, and adds what it has found. Each has the limit for
 // itself: one that is down takes no time from the others.
-func (k *checker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *checker, server dns.Host)) error {
-	found, failed := make([]checker, len(k.defaults.Servers)), make([]error, len(k.defaults.Servers))
+func (k *domainChecker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *domainChecker, server dns.Host)) error {
+	found, failed := make([]domainChecker, len(k.defaults.Servers)), make([]error, len(k.defaults.Servers))
 	var all sync.WaitGroup
 	for i, server := range k.defaults.Servers {
 		if len(server.Addrs) == 0 {
@@ -116,7 +116,7 @@ func (k *checker) eachServer(ctx context.Context, limit time.Duration, check fun
 }
 
 // serverCheck adds the result of a check of a server.
-func (k *checker) serverCheck(item, server, what string, err error) {
+func (k *domainChecker) serverCheck(item, server, what string, err error) {
 	if err != nil {
 		k.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Plain(err)), "iwx-node status")
 		return

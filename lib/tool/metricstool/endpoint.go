@@ -111,7 +111,7 @@ func (e *endpoint) run(ctx context.Context) error {
 	}
 	e.log.Info("answering Prometheus", "address", l.Addr())
 	daemon.Ready()
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&listener{Listener: l}, "", "") })
+	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&limitListener{Listener: l}, "", "") })
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -134,14 +134,14 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// listener closes the oldest connections when there are too many.
-type listener struct {
+// limitListener closes the oldest connections when there are too many.
+type limitListener struct {
 	net.Listener
 	pool sockets.Pool
 }
 
 // Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err

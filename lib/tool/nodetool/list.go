@@ -24,7 +24,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	var rows []record
+	var rows []nodeRow
 	for _, n := range nodes {
 		if v.All || n.Membership.Belongs() {
 			r, err := newRecord(c, server, head, &n)
@@ -66,55 +66,55 @@ func load(c *cli.Context, server *local.Server) (nodes []cluster.Node, head uint
 	return nodes, head, nil
 }
 
-// record is a node in the output of list and show.
-type record struct {
+// nodeRow is a node in the output of list and show.
+type nodeRow struct {
 	cluster.Node
 	last       uint64 // the number of the manager's last record
 	now        time.Time
 	conditions []cli.Condition
 }
 
-func newRecord(c *cli.Context, server *local.Server, last uint64, n *cluster.Node) (*record, error) {
+func newRecord(c *cli.Context, server *local.Server, last uint64, n *cluster.Node) (*nodeRow, error) {
 	conditions, err := nodestatus.Conditions(c, server, n)
 	for i := range conditions {
 		conditions[i] = conditions[i].Here() // the record has the name
 	}
-	return &record{Node: *n, last: last, now: c.Now(), conditions: conditions}, err
+	return &nodeRow{Node: *n, last: last, now: c.Now(), conditions: conditions}, err
 }
 
 // recordTable returns the columns of a node. The list has the membership only if it has former
 // nodes.
-func recordTable(former bool) cli.Table[record] {
-	of := func(kind string) func(record) any {
-		return func(r record) any { return cli.StateOf(r.conditions, kind) }
+func recordTable(former bool) cli.Table[nodeRow] {
+	of := func(kind string) func(nodeRow) any {
+		return func(r nodeRow) any { return cli.StateOf(r.conditions, kind) }
 	}
-	blocked := func(get func(*cluster.Blocked) any) func(record) any {
-		return func(r record) any {
+	blocked := func(get func(*cluster.Blocked) any) func(nodeRow) any {
+		return func(r nodeRow) any {
 			if r.Status.Blocked == nil {
 				return nil
 			}
 			return get(r.Status.Blocked)
 		}
 	}
-	return cli.Table[record]{Singular: "node", Plural: "nodes", Columns: []cli.Column[record]{
-		{Name: "node", Value: func(r record) any { return r.Name }},
-		{Name: "membership", Value: func(r record) any { return string(r.Membership) }, Detail: !former},
-		{Name: "state", Value: func(r record) any { return nodestatus.Queue(&r.Node).Mark() }},
-		{Name: "address", Value: func(r record) any { return nodestatus.Address(r.Address) }},
-		{Name: "os", Value: func(r record) any { return r.Facts.OS.String() }, Spare: true},
-		{Name: "version", Value: func(r record) any { return r.Status.Version }, Spare: true},
-		{Name: "joined", Value: func(r record) any { return r.JoinedAt }, Spare: true},
-		{Name: "last_seen", Value: func(r record) any { return r.LastSeen }},
+	return cli.Table[nodeRow]{Singular: "node", Plural: "nodes", Columns: []cli.Column[nodeRow]{
+		{Name: "node", Value: func(r nodeRow) any { return r.Name }},
+		{Name: "membership", Value: func(r nodeRow) any { return string(r.Membership) }, Detail: !former},
+		{Name: "state", Value: func(r nodeRow) any { return nodestatus.Queue(&r.Node).Mark() }},
+		{Name: "address", Value: func(r nodeRow) any { return nodestatus.Address(r.Address) }},
+		{Name: "os", Value: func(r nodeRow) any { return r.Facts.OS.String() }, Spare: true},
+		{Name: "version", Value: func(r nodeRow) any { return r.Status.Version }, Spare: true},
+		{Name: "joined", Value: func(r nodeRow) any { return r.JoinedAt }, Spare: true},
+		{Name: "last_seen", Value: func(r nodeRow) any { return r.LastSeen }},
 
 		// Its queue.
-		{Name: "connects_from", Value: func(r record) any { return nodestatus.Address(r.Connects) }, Detail: true},
-		{Name: "former_address", Value: func(r record) any { return nodestatus.Address(r.Former) }, Detail: true},
-		{Name: "not_fetched", Value: func(r record) any { return nodestatus.NotFetched(&r.Node) }, Detail: true},
-		{Name: "silent_since", Value: func(r record) any { return r.SilentSince }, Detail: true},
-		{Name: "done", Value: func(r record) any { return cli.ID(min(r.Status.Done, r.last)) }, Detail: true},
-		{Name: "head", Value: func(r record) any { return cli.ID(r.last) }, Detail: true},
-		{Name: "baseline", Value: func(r record) any { return nodestatus.Baseline(&r.Node) }, Detail: true},
-		{Name: "caught_up", Value: func(r record) any {
+		{Name: "connects_from", Value: func(r nodeRow) any { return nodestatus.Address(r.Connects) }, Detail: true},
+		{Name: "former_address", Value: func(r nodeRow) any { return nodestatus.Address(r.Former) }, Detail: true},
+		{Name: "not_fetched", Value: func(r nodeRow) any { return nodestatus.NotFetched(&r.Node) }, Detail: true},
+		{Name: "silent_since", Value: func(r nodeRow) any { return r.SilentSince }, Detail: true},
+		{Name: "done", Value: func(r nodeRow) any { return cli.ID(min(r.Status.Done, r.last)) }, Detail: true},
+		{Name: "head", Value: func(r nodeRow) any { return cli.ID(r.last) }, Detail: true},
+		{Name: "baseline", Value: func(r nodeRow) any { return nodestatus.Baseline(&r.Node) }, Detail: true},
+		{Name: "caught_up", Value: func(r nodeRow) any {
 			u := r.Status.CaughtUp
 			if u == nil {
 				return nil
@@ -122,9 +122,9 @@ func recordTable(former bool) cli.Table[record] {
 			return fmt.Sprintf("%s after %s of silence, at %s", cli.Count(u.Entries, "record", "records"),
 				cli.Duration(time.Duration(u.Silence)*time.Millisecond), cluster.Instant(u.At).Local().Format(time.DateTime))
 		}, Detail: true},
-		{Name: "paused", Value: func(r record) any { return r.Paused }, Detail: true},
-		{Name: "running", Value: func(r record) any { return nodestatus.Entry(r.Status.Running) }, Detail: true},
-		{Name: "running_since", Value: func(r record) any { return cluster.Instant(r.Status.RunningSince) }, Detail: true},
+		{Name: "paused", Value: func(r nodeRow) any { return r.Paused }, Detail: true},
+		{Name: "running", Value: func(r nodeRow) any { return nodestatus.Entry(r.Status.Running) }, Detail: true},
+		{Name: "running_since", Value: func(r nodeRow) any { return cluster.Instant(r.Status.RunningSince) }, Detail: true},
 		{Name: "blocked_at", Value: blocked(func(b *cluster.Blocked) any { return cli.ID(b.Seq) }), Detail: true},
 		{Name: "error", Value: blocked(func(b *cluster.Blocked) any { return b.Error }), Detail: true},
 		{Name: "exit_code", Value: blocked(func(b *cluster.Blocked) any { return b.Code }), Detail: true},
@@ -135,39 +135,39 @@ func recordTable(former bool) cli.Table[record] {
 
 		// Its other conditions.
 		{Name: "profile", Value: of(nodestatus.KindProfile), Detail: true},
-		{Name: "profile_desired", Value: func(r record) any { return r.Profile().Desired }, Detail: true},
-		{Name: "profile_reached", Value: func(r record) any { return r.Profile().Reached }, Detail: true},
+		{Name: "profile_desired", Value: func(r nodeRow) any { return r.Profile().Desired }, Detail: true},
+		{Name: "profile_reached", Value: func(r nodeRow) any { return r.Profile().Reached }, Detail: true},
 		{Name: "storage", Value: of(nodestatus.KindStorage), Detail: true},
 		{Name: "sites", Value: of(nodestatus.KindSites), Detail: true},
-		{Name: "conditions", Value: func(r record) any { return cli.Conditions(r.conditions, r.now) }, Detail: true},
+		{Name: "conditions", Value: func(r nodeRow) any { return cli.Conditions(r.conditions, r.now) }, Detail: true},
 
 		// The server.
-		{Name: "hostname", Value: func(r record) any { return r.Facts.Hostname }, Detail: true},
-		{Name: "machine_id", Value: func(r record) any { return r.MachineID }, Detail: true},
-		{Name: "arch", Value: func(r record) any { return r.Facts.Arch }, Detail: true},
-		{Name: "kernel", Value: func(r record) any { return r.Facts.Kernel }, Detail: true},
-		{Name: "container", Value: func(r record) any { return r.Facts.Container }, Detail: true},
-		{Name: "addresses", Value: func(r record) any {
+		{Name: "hostname", Value: func(r nodeRow) any { return r.Facts.Hostname }, Detail: true},
+		{Name: "machine_id", Value: func(r nodeRow) any { return r.MachineID }, Detail: true},
+		{Name: "arch", Value: func(r nodeRow) any { return r.Facts.Arch }, Detail: true},
+		{Name: "kernel", Value: func(r nodeRow) any { return r.Facts.Kernel }, Detail: true},
+		{Name: "container", Value: func(r nodeRow) any { return r.Facts.Container }, Detail: true},
+		{Name: "addresses", Value: func(r nodeRow) any {
 			var list []string
 			for _, a := range r.Facts.Addresses {
 				list = append(list, fmt.Sprintf("%s on %s", a.Prefix, a.Interface))
 			}
 			return list
 		}, Detail: true},
-		{Name: "containment", Value: func(r record) any { return r.Status.Mode }, Detail: true},
+		{Name: "containment", Value: func(r nodeRow) any { return r.Status.Mode }, Detail: true},
 
 		// Its membership.
-		{Name: "id", Value: func(r record) any { return r.ID }, Detail: true},
-		{Name: "start", Value: func(r record) any { return cli.ID(r.Start) }, Detail: true},
-		{Name: "certificate", Value: func(r record) any { return r.Certificate.Serial }, Detail: true},
-		{Name: "certificate_expires", Value: func(r record) any { return cli.Date(r.Certificate.Expires) }, Detail: true},
-		{Name: "refused", Value: func(r record) any { return r.Refused }, Detail: true},
-		{Name: "ended", Value: func(r record) any { return r.EndedAt }, Detail: true},
-		{Name: "ended_by", Value: func(r record) any { return r.EndedBy }, Detail: true},
+		{Name: "id", Value: func(r nodeRow) any { return r.ID }, Detail: true},
+		{Name: "start", Value: func(r nodeRow) any { return cli.ID(r.Start) }, Detail: true},
+		{Name: "certificate", Value: func(r nodeRow) any { return r.Certificate.Serial }, Detail: true},
+		{Name: "certificate_expires", Value: func(r nodeRow) any { return cli.Date(r.Certificate.Expires) }, Detail: true},
+		{Name: "refused", Value: func(r nodeRow) any { return r.Refused }, Detail: true},
+		{Name: "ended", Value: func(r nodeRow) any { return r.EndedAt }, Detail: true},
+		{Name: "ended_by", Value: func(r nodeRow) any { return r.EndedBy }, Detail: true},
 
 		// What conditions has replaced.
-		{Name: "profile_items", Value: func(r record) any { return nodestatus.ProfileItems(r.conditions, r.Profile(), r.now) }, Former: true},
-		{Name: "mounts", Value: func(r record) any { return nodestatus.Mounts(r.conditions, r.Status.Mounts, r.now) }, Former: true},
-		{Name: "site_faults", Value: func(r record) any { return nodestatus.SiteFaults(r.conditions, r.Status.Sites, r.now) }, Former: true},
+		{Name: "profile_items", Value: func(r nodeRow) any { return nodestatus.ProfileItems(r.conditions, r.Profile(), r.now) }, Former: true},
+		{Name: "mounts", Value: func(r nodeRow) any { return nodestatus.Mounts(r.conditions, r.Status.Mounts, r.now) }, Former: true},
+		{Name: "site_faults", Value: func(r nodeRow) any { return nodestatus.SiteFaults(r.conditions, r.Status.Sites, r.now) }, Former: true},
 	}}
 }

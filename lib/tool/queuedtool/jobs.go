@@ -19,24 +19,24 @@ import (
 // jobsEvery is the interval in which the crontabs of sites are compared with the state.
 const jobsEvery = 5 * time.Second
 
-// jobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
+// cronJobs has cron(8) run the jobs of sites while this server has the manager's lease. It implements
 // replay.Jobs.
-type jobs struct {
+type cronJobs struct {
 	*daemonBase
 	cron crontab.Cron
 	able func() bool // whether the server can run them, apart from cron
 }
 
-func (d *daemonBase) newJobs(able func() bool) (*jobs, error) {
+func (d *daemonBase) newJobs(able func() bool) (*cronJobs, error) {
 	libexec, err := local.LibexecDir()
-	return &jobs{daemonBase: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
+	return &cronJobs{daemonBase: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
 }
 
-func (j *jobs) Ready() bool          { return j.cron.Runs() && j.able() }
-func (j *jobs) Clock() time.Duration { return job.Clock() }
+func (j *cronJobs) Ready() bool          { return j.cron.Runs() && j.able() }
+func (j *cronJobs) Clock() time.Duration { return job.Clock() }
 
 // Lease saves the lease for iwx-job(8). If the daemon ends, the lease ends by itself.
-func (j *jobs) Lease(end time.Duration) {
+func (j *cronJobs) Lease(end time.Duration) {
 	var err error
 	if end > 0 {
 		err = job.Lease{Until: end}.Write(j.JobLease)
@@ -49,7 +49,7 @@ func (j *jobs) Lease(end time.Duration) {
 }
 
 // run keeps the crontabs as the state says, none without a lease.
-func (j *jobs) run(ctx context.Context) error {
+func (j *cronJobs) run(ctx context.Context) error {
 	version, err := j.Store.Watch(ctx)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (j *jobs) run(ctx context.Context) error {
 }
 
 // renew renews the manager's own lease until ctx is done.
-func (j *jobs) renew(ctx context.Context, rules *cluster.Manager) error {
+func (j *cronJobs) renew(ctx context.Context, rules *cluster.Manager) error {
 	for wait.Sleep(ctx, jobsEvery) == nil {
 		asked, end := job.Clock(), time.Duration(0)
 		if lease := rules.LeaseJobs(); lease > 0 {

@@ -51,7 +51,7 @@ type managerDaemon struct {
 	ca     *x509.Certificate
 	rules  *cluster.Manager
 	pools  *pools
-	jobs   *jobs
+	jobs   *cronJobs
 	worker *daemon.Worker
 	front  *front
 	read   atomic.Pointer[desired.Cluster] // the source of the last profiles; nil after an error

@@ -37,7 +37,7 @@ import (
 type nodeDaemon struct {
 	*daemonBase
 	client    *api.Client
-	runner    runner
+	runner    closingRunner
 	replayer  *replay.Replayer
 	fetcher   *replay.Fetcher
 	reporter  *replay.Reporter
@@ -46,15 +46,15 @@ type nodeDaemon struct {
 	sites     *inspection
 	exit      *leaving
 	pathTests *pathTests
-	jobs      *jobs
+	jobs      *cronJobs
 	logs      *logs
 	traffic   *traffic
 	facts     *changingFacts
 	mirrored  atomic.Pointer[cluster.MirrorStatus] // nil unless this node is the standby
 }
 
-// runner runs commands, and has to be closed.
-type runner interface {
+// closingRunner runs commands, and has to be closed.
+type closingRunner interface {
 	attempt.Runner
 	io.Closer
 }
@@ -162,7 +162,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 // newRunner returns the runner of commands: as units if systemd is PID 1, else as children of this
 // process. A server with a root directory of its own uses children too, since other servers on the
 // machine have entries with the same numbers.
-func (d *daemonBase) newRunner() (runner, error) {
+func (d *daemonBase) newRunner() (closingRunner, error) {
 	libexec, err := local.LibexecDir()
 	if err != nil {
 		return nil, err

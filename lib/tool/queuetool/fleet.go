@@ -73,8 +73,8 @@ func (f *fleet) isFor(t queue.Targets, seq uint64) bool {
 	return false
 }
 
-// progress counts the nodes that an entry is for, by their progress with it.
-type progress struct {
+// nodeCounts counts the nodes that an entry is for, by their progress with it.
+type nodeCounts struct {
 	total, done int
 	running     int
 	halted      []string // names of nodes that halt at it
@@ -85,8 +85,8 @@ type progress struct {
 
 // progress returns the progress of the nodes with an entry. voids are the void records for it.
 // attempts are the last ones at it, and may be nil if there are no voids.
-func (f *fleet) progress(t queue.Targets, seq uint64, voids []state.Void, attempts []state.Attempt) progress {
-	var p progress
+func (f *fleet) progress(t queue.Targets, seq uint64, voids []state.Void, attempts []state.Attempt) nodeCounts {
+	var p nodeCounts
 	for _, v := range voids {
 		p.cancelled = p.cancelled || v.Disposition == queue.Cancelled
 	}
@@ -123,7 +123,7 @@ func did(n *cluster.Node, void *state.Void, last *state.Attempt) bool {
 }
 
 // mark returns the state of the entry in a word, for people with the nodes.
-func (p *progress) mark(people bool) cli.Mark {
+func (p *nodeCounts) mark(people bool) cli.Mark {
 	on := func(word string, names []string) cli.Mark {
 		if people {
 			word += " on " + cli.Some(names, 4)

@@ -42,8 +42,8 @@ type statusVerb struct {
 	cli.Output
 }
 
-// report is the content of the page.
-type report struct {
+// statusPage is the content of the page.
+type statusPage struct {
 	id         cluster.Identity // empty if this server is not set up
 	role       string           // "manager", "node", "none" or "unfinished"
 	heard      time.Time
@@ -66,7 +66,7 @@ func (v *statusVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	r := &report{role: "none"}
+	r := &statusPage{role: "none"}
 	switch {
 	case h.Identity != nil:
 		err = h.report(r)
@@ -105,18 +105,18 @@ func (v *statusVerb) Run(c *cli.Context) error {
 // a node are its own.
 func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 	own := *server // report reads the settings again
-	h, r := &thisServer{Server: &own, c: c, Keys: pki.Store{Dir: server.PKI}}, &report{}
+	h, r := &thisServer{Server: &own, c: c, Keys: pki.Store{Dir: server.PKI}}, &statusPage{}
 	err := h.report(r)
 	return slices.Concat(r.conditions, r.members), err
 }
 
 // add adds a condition of this server.
-func (r *report) add(kind, state string, severity cli.Severity, detail, hint string) {
+func (r *statusPage) add(kind, state string, severity cli.Severity, detail, hint string) {
 	r.conditions = append(r.conditions, cli.Condition{Kind: kind, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
 // addHere adds conditions that have the name of this server, without it.
-func (r *report) addHere(list []cli.Condition) {
+func (r *statusPage) addHere(list []cli.Condition) {
 	for _, c := range list {
 		r.conditions = append(r.conditions, c.Here())
 	}
@@ -124,38 +124,38 @@ func (r *report) addHere(list []cli.Condition) {
 
 // reportTable returns the columns of the page. It leaves out the conditions for people, who have
 // them in the summary.
-func reportTable(o cli.Output, now time.Time) cli.Table[*report] {
-	number := func(r *report, n uint64) any {
+func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
+	number := func(r *statusPage, n uint64) any {
 		if r.id.Role == "" {
 			return nil
 		}
 		return cli.ID(n)
 	}
-	of := func(kind string) func(r *report) any {
-		return func(r *report) any { return cli.StateOf(r.conditions, kind) }
+	of := func(kind string) func(r *statusPage) any {
+		return func(r *statusPage) any { return cli.StateOf(r.conditions, kind) }
 	}
-	table := cli.Table[*report]{Singular: "server", Plural: "servers", Columns: []cli.Column[*report]{
-		{Name: "role", Value: func(r *report) any { return r.role }},
-		{Name: "name", Value: func(r *report) any { return r.id.Name }},
-		{Name: "cluster", Value: func(r *report) any { return r.id.ClusterName }},
-		{Name: "cluster_id", Value: func(r *report) any { return r.id.ClusterID }},
-		{Name: "quorum_ip", Head: "quorum ip", Value: func(r *report) any { return nodestatus.Address(r.id.Manager.Addr()) }},
-		{Name: "port", Value: func(r *report) any {
+	table := cli.Table[*statusPage]{Singular: "server", Plural: "servers", Columns: []cli.Column[*statusPage]{
+		{Name: "role", Value: func(r *statusPage) any { return r.role }},
+		{Name: "name", Value: func(r *statusPage) any { return r.id.Name }},
+		{Name: "cluster", Value: func(r *statusPage) any { return r.id.ClusterName }},
+		{Name: "cluster_id", Value: func(r *statusPage) any { return r.id.ClusterID }},
+		{Name: "quorum_ip", Head: "quorum ip", Value: func(r *statusPage) any { return nodestatus.Address(r.id.Manager.Addr()) }},
+		{Name: "port", Value: func(r *statusPage) any {
 			if r.id.Manager.Port() == 0 {
 				return nil
 			}
 			return int(r.id.Manager.Port())
 		}},
-		{Name: "address", Value: func(r *report) any { return nodestatus.Address(r.id.Address) }},
+		{Name: "address", Value: func(r *statusPage) any { return nodestatus.Address(r.id.Address) }},
 		{Name: "daemon", Value: of("daemon")},
 		{Name: "manager", Value: of(nodestatus.KindManager)},
-		{Name: "last_heard", Value: func(r *report) any { return r.heard }},
+		{Name: "last_heard", Value: func(r *statusPage) any { return r.heard }},
 		{Name: "queue", Value: of(nodestatus.KindQueue)},
-		{Name: "position", Value: func(r *report) any { return number(r, r.position) }},
-		{Name: "head", Value: func(r *report) any { return number(r, r.head) }},
-		{Name: "nodes", Value: func(r *report) any { return r.nodes }},
-		{Name: "last_backup", Head: "last backup", Value: func(r *report) any { return r.backup }},
-		{Name: "storage", Value: func(r *report) any {
+		{Name: "position", Value: func(r *statusPage) any { return number(r, r.position) }},
+		{Name: "head", Value: func(r *statusPage) any { return number(r, r.head) }},
+		{Name: "nodes", Value: func(r *statusPage) any { return r.nodes }},
+		{Name: "last_backup", Head: "last backup", Value: func(r *statusPage) any { return r.backup }},
+		{Name: "storage", Value: func(r *statusPage) any {
 			// The exports of a manager if they work, else the state of the storage.
 			state := cli.StateOf(r.conditions, nodestatus.KindStorage)
 			if mark, is := state.(cli.Mark); r.exports != nil && (!is || mark.Level == cli.Good) {
@@ -164,28 +164,28 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*report] {
 			return state
 		}},
 		{Name: "profile", Value: of(nodestatus.KindProfile)},
-		{Name: "profile_desired", Value: func(r *report) any { return r.profile.Desired }},
-		{Name: "profile_reached", Value: func(r *report) any { return r.profile.Reached }},
-		{Name: "certificate_expires", Value: func(r *report) any { return cli.Date(r.expires) }},
-		{Name: "set_up", Value: func(r *report) any { return cli.Date(r.id.SetupAt) }},
-		{Name: "problems", Former: true, Value: func(r *report) any {
+		{Name: "profile_desired", Value: func(r *statusPage) any { return r.profile.Desired }},
+		{Name: "profile_reached", Value: func(r *statusPage) any { return r.profile.Reached }},
+		{Name: "certificate_expires", Value: func(r *statusPage) any { return cli.Date(r.expires) }},
+		{Name: "set_up", Value: func(r *statusPage) any { return cli.Date(r.id.SetupAt) }},
+		{Name: "problems", Former: true, Value: func(r *statusPage) any {
 			var list []string
 			for _, line := range cli.Problems(slices.Concat(r.conditions, r.members), now) {
 				list = append(list, strings.TrimSpace(line.Text))
 			}
 			return list
 		}},
-		{Name: "conditions", Value: func(r *report) any { return cli.Conditions(slices.Concat(r.conditions, r.members), now) }},
-		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *report) any { return r.snapshot }},
+		{Name: "conditions", Value: func(r *statusPage) any { return cli.Conditions(slices.Concat(r.conditions, r.members), now) }},
+		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *statusPage) any { return r.snapshot }},
 	}}
 	if o.Human() && o.Columns == nil {
-		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*report]) bool { return c.Name == "conditions" })
+		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return c.Name == "conditions" })
 	}
 	return table
 }
 
 // report fills in the report of a server that is set up.
-func (h *thisServer) report(r *report) error {
+func (h *thisServer) report(r *statusPage) error {
 	r.id, r.role = *h.Identity, string(h.Identity.Role)
 
 	// The daemon, and the settings that it would start with.
@@ -282,7 +282,7 @@ func (h *thisServer) report(r *report) error {
 }
 
 // reportFiles reports sites that have lost their files, and snapshots that fail or are late.
-func (h *thisServer) reportFiles(r *report) error {
+func (h *thisServer) reportFiles(r *statusPage) error {
 	ctx, cancel := context.WithTimeout(h.c, askLimit)
 	defer cancel()
 	if lost, err := history.LostSites(ctx, h.Server); err != nil {
@@ -327,7 +327,7 @@ func (h *thisServer) reportFiles(r *report) error {
 }
 
 // isSnapshotLate reports whether it is a fault that the last snapshot is no newer.
-func (h *thisServer) isSnapshotLate(r *report, last state.Snapshot) bool {
+func (h *thisServer) isSnapshotLate(r *statusPage, last state.Snapshot) bool {
 	now := h.c.Now()
 	switch {
 	case !last.At.IsZero():
@@ -354,7 +354,7 @@ func lostFiles(lost []*site.Site) string {
 
 // reportManager reports whether this manager answers, whether nodes store too many of its changes, whether another
 // manager has replaced it, and whether the quorum IP is moving.
-func (h *thisServer) reportManager(r *report) {
+func (h *thisServer) reportManager(r *statusPage) {
 	ctx, cancel := context.WithTimeout(h.c, askLimit)
 	defer cancel()
 	if _, _, err := api.FetchCA(ctx, h.Identity.Manager, h.Identity.Address, h.c.Now); err == nil {
@@ -386,7 +386,7 @@ func (h *thisServer) reportManager(r *report) {
 // askManager asks the manager whether it accepts this node, and adds the node's own conditions. If
 // it does, and the daemon was refused, the daemon's condition stays: the manager accepts a copied
 // server until the other one connects.
-func (h *thisServer) askManager(r *report, own []cli.Condition) {
+func (h *thisServer) askManager(r *statusPage, own []cli.Condition) {
 	ctx, cancel := context.WithTimeout(h.c, askLimit)
 	defer cancel()
 	contact, err := h.Store.Contact(h.c)
@@ -430,7 +430,7 @@ func (h *thisServer) askManager(r *report, own []cli.Condition) {
 
 // reportClock reports the difference between this node's clock and the manager's, if a node could
 // not join with it.
-func (h *thisServer) reportClock(r *report, manager time.Time) {
+func (h *thisServer) reportClock(r *statusPage, manager time.Time) {
 	if off := clockResult(manager.Sub(h.c.Now())); off.Status == preflight.Fail {
 		r.add("clock", "failed", cli.Failed, off.Detail, off.Remedy)
 	}
@@ -438,7 +438,7 @@ func (h *thisServer) reportClock(r *report, manager time.Time) {
 
 // reportExports reports the shares that a manager exports, and whether the NFS server has them. It
 // also works if the NFS server is down.
-func (h *thisServer) reportExports(r *report, doc converge.Document) {
+func (h *thisServer) reportExports(r *statusPage, doc converge.Document) {
 	exports := nfs.ExportsOf(doc)
 	if len(exports) == 0 {
 		return

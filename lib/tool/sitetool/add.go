@@ -23,8 +23,8 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// settings are the settings of a new site.
-type settings struct {
+// siteFlags are the settings of a new site.
+type siteFlags struct {
 	User       string   `placeholder:"NAME" empty:"" help:"The name of its user and group; without it, one is made of the domain."`
 	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"A further name that it answers to. May be repeated."`
 	Template   string   `default:"default" placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
@@ -41,7 +41,7 @@ type settings struct {
 }
 
 type addVerb struct {
-	settings
+	siteFlags
 	From string `placeholder:"FILE" complete:"file" help:"Add a site for each line of a file, or - for standard input: DOMAIN [user=NAME] [alias=DOMAIN]... [template=NAME] [tls=auto] [tls-cert=FILE tls-key=FILE] [htaccess=full] [php=VERSION] [php-set=NAME=VALUE]... [quota=SIZE] [mail-hourly=N] [database] [shell]."`
 	await.Flags
 	Domain string `arg:"" optional:"" help:"The domain, in any script."`
@@ -133,7 +133,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 	case v.From != "" && v.Domain != "":
 		return nil, fault.New(fault.Usage, "domain %q and --from %s: one of them", v.Domain, v.From)
 	case v.Domain != "":
-		return []plan.Request{{Settings: plan.Settings(v.settings), Domain: v.Domain}}, nil
+		return []plan.Request{{Settings: plan.Settings(v.siteFlags), Domain: v.Domain}}, nil
 	case v.From == "":
 		return nil, fault.Hint(fault.New(fault.Usage, "a domain is missing"), "iwx-site add example.org; or many: iwx-site add --from FILE")
 	case v.User != "" || v.Alias != nil || v.TLSCert != "" || v.TLSKey != "":
@@ -155,7 +155,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		if err == nil && len(words) == 0 {
 			continue
 		}
-		one := plan.Request{Settings: plan.Settings(v.settings), Where: fmt.Sprintf("%s:%d: ", name, number)}
+		one := plan.Request{Settings: plan.Settings(v.siteFlags), Where: fmt.Sprintf("%s:%d: ", name, number)}
 		if err == nil {
 			one.Domain = words[0]
 			err = readWords(&one.Settings, words[1:])

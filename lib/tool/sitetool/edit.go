@@ -14,8 +14,8 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// changes are what can be changed of a site. What is empty stays.
-type changes struct {
+// editFlags are what can be changed of a site. What is empty stays.
+type editFlags struct {
 	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name too. May be repeated."`
 	NoAlias    []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name no longer. May be repeated."`
 	Template   string   `placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
@@ -38,7 +38,7 @@ type changes struct {
 }
 
 type editVerb struct {
-	changes
+	editFlags
 	await.Flags
 	Domain string `arg:"" complete:"site" help:"The site."`
 }
@@ -46,7 +46,7 @@ type editVerb struct {
 // Run changes the site. What no flag names stays, but its template is applied again.
 func (v *editVerb) Run(c *cli.Context, server *local.Server) error {
 	return changeOne(c, server, v.Domain, "changed site", v.Flags, func(p *plan.Plan, s *site.Site) error {
-		return p.Edit(s, (*plan.Edit)(&v.changes))
+		return p.Edit(s, (*plan.Edit)(&v.editFlags))
 	})
 }
 

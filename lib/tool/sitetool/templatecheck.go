@@ -50,7 +50,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	defer lock.Close()
-	k := &checker{Server: server, c: c, webs: map[string]*vhost.Server{}}
+	k := &templateChecker{Server: server, c: c, webs: map[string]*vhost.Server{}}
 	if k.rows, err = server.Store.Sites(c); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 			return fault.Hint(fmt.Errorf("cannot test templates: %s fails its own configuration test: %w", web.Name, err), "fix that first")
 		}
 	}
-	var results []result
+	var results []templateTest
 	for i := range list {
 		more, err := k.check(&list[i])
 		if err != nil {
@@ -80,8 +80,8 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 	return showResults(c, v.Output, results)
 }
 
-// result is a test of a template with one kind of site.
-type result struct {
+// templateTest is a test of a template with one kind of site.
+type templateTest struct {
 	template *vhost.Template
 	of       string       // what it was rendered for
 	state    cli.Severity // Warning: it does not protect the site or its neighbours; Unknown: there is no web server to test it
@@ -89,7 +89,7 @@ type result struct {
 }
 
 // ended returns the result with its outcome.
-func (t result) ended(err error, tested bool) result {
+func (t templateTest) ended(err error, tested bool) templateTest {
 	switch {
 	case err != nil:
 		t.state, t.message = cli.Failed, oneLine(err)
@@ -104,8 +104,8 @@ func (t result) ended(err error, tested bool) result {
 // oneLine returns the text of an error on one line.
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
-// checker tests templates.
-type checker struct {
+// templateChecker tests templates.
+type templateChecker struct {
 	*local.Server
 	c    *cli.Context
 	rows []state.SiteRow
@@ -113,7 +113,7 @@ type checker struct {
 }
 
 // check tests a template with a sample site of each kind, and with all sites that use it.
-func (k *checker) check(t *vhost.Template) ([]result, error) {
+func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	web := k.webs[t.Syntax]
 	if err := atomicfile.MkdirAll(k.Run, 0o700); err != nil {
 		return nil, err
@@ -141,23 +141,23 @@ func (k *checker) check(t *vhost.Template) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	var results []result
+	var results []templateTest
 	for _, s := range samples {
 		text, err := t.Render(s.Fields)
 		if err == nil && web != nil {
 			err = try(s.Name, []vhost.Change{{Domain: s.Domain, Text: text}})
 		}
-		results = append(results, result{template: t, of: s.Name}.ended(err, web != nil))
+		results = append(results, templateTest{template: t, of: s.Name}.ended(err, web != nil))
 	}
 	first := results[0]
-	if first.state == cli.Failed && !slices.ContainsFunc(results, func(t result) bool { return t.state != first.state || t.message != first.message }) {
+	if first.state == cli.Failed && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state != first.state || t.message != first.message }) {
 		first.of = "any site"
-		return []result{first}, k.c.Err()
+		return []templateTest{first}, k.c.Err()
 	}
 
 	// Attack a sample site, to find out what the template leaves open.
-	if web != nil && !slices.ContainsFunc(results, func(t result) bool { return t.state == cli.Failed }) {
-		one := result{template: t, of: "attacks", state: cli.OK}
+	if web != nil && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state == cli.Failed }) {
+		one := templateTest{template: t, of: "attacks", state: cli.OK}
 		open, err := web.Exposures(k.c, t)
 		if err != nil {
 			one.state, one.message = cli.Unknown, oneLine(err)
@@ -184,7 +184,7 @@ func (k *checker) check(t *vhost.Template) ([]result, error) {
 	if err == nil {
 		err = try("sites", changes)
 	}
-	sites := result{template: t, of: cli.Count(len(rows), "site", "sites")}
+	sites := templateTest{template: t, of: cli.Count(len(rows), "site", "sites")}
 	return append(results, sites.ended(err, true)), k.c.Err()
 }
 
@@ -198,7 +198,7 @@ type trial struct {
 }
 
 // trials returns the results that the earlier version had, with its words.
-func trials(results []result) []trial {
+func trials(results []templateTest) []trial {
 	words := map[cli.Severity]string{cli.OK: "fine", cli.Failed: "fails", cli.Unknown: "untested"}
 	var list []trial
 	for _, t := range results {
@@ -210,7 +210,7 @@ func trials(results []result) []trial {
 }
 
 // showResults prints the results under their verdict.
-func showResults(c *cli.Context, o cli.Output, results []result) error {
+func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 	with := func(state cli.Severity) (names []string) {
 		for _, t := range results {
 			if name := t.template.String(); t.state == state && !slices.Contains(names, name) {
@@ -233,12 +233,12 @@ func showResults(c *cli.Context, o cli.Output, results []result) error {
 		c.Printf("%s\n", verdict)
 	}
 	levels := map[cli.Severity]cli.Level{cli.OK: cli.Good, cli.Failed: cli.Bad, cli.Unknown: cli.Warn, cli.Warning: cli.Warn}
-	table := cli.Table[result]{Singular: "result", Plural: "results", Former: map[string]any{"trials": trials(results)}, Columns: []cli.Column[result]{
-		{Name: "template", Value: func(t result) any { return t.template.Name }},
-		{Name: "syntax", Value: func(t result) any { return t.template.Syntax }},
-		{Name: "with", Value: func(t result) any { return t.of }},
-		{Name: "state", Value: func(t result) any { return cli.Mark{Text: t.state.String(), Level: levels[t.state]} }},
-		{Name: "error", Value: func(t result) any { return t.message }, Rare: true, Fold: true},
+	table := cli.Table[templateTest]{Singular: "result", Plural: "results", Former: map[string]any{"trials": trials(results)}, Columns: []cli.Column[templateTest]{
+		{Name: "template", Value: func(t templateTest) any { return t.template.Name }},
+		{Name: "syntax", Value: func(t templateTest) any { return t.template.Syntax }},
+		{Name: "with", Value: func(t templateTest) any { return t.of }},
+		{Name: "state", Value: func(t templateTest) any { return cli.Mark{Text: t.state.String(), Level: levels[t.state]} }},
+		{Name: "error", Value: func(t templateTest) any { return t.message }, Rare: true, Fold: true},
 	}}
 	if err := table.Write(c, o, results); err != nil || len(failing) == 0 {
 		return err

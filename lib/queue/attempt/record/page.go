@@ -105,16 +105,16 @@ func (o Outcome) String() string {
 // are absent or torn are left out; ErrVersion is the only error.
 func DecodePage(b []byte) (Page, error) {
 	newer := false
-	pipes := slot(b, &newer, kindPipes, PipesOffset, HungOffset, func(r *reader) Pipes { return Pipes{uint64(r.int64()), uint64(r.int64())} })
+	pipes := slot(b, &newer, kindPipes, PipesOffset, HungOffset, func(r *decoder) Pipes { return Pipes{uint64(r.int64()), uint64(r.int64())} })
 	p := Page{
-		Stop: slot(b, &newer, kindStop, StopOffset, MarkOffset, func(r *reader) Stop { return Stop{Reason: string(r.bytes())} }),
-		Mark: slot(b, &newer, kindMark, MarkOffset, PipesOffset, func(r *reader) Mark {
+		Stop: slot(b, &newer, kindStop, StopOffset, MarkOffset, func(r *decoder) Stop { return Stop{Reason: string(r.bytes())} }),
+		Mark: slot(b, &newer, kindMark, MarkOffset, PipesOffset, func(r *decoder) Mark {
 			return Mark{PID: int(r.int64()), StartTicks: uint64(r.int64())}
 		}),
-		Hung: slot(b, &newer, kindHung, HungOffset, ResultOffset, func(r *reader) Hung {
+		Hung: slot(b, &newer, kindHung, HungOffset, ResultOffset, func(r *decoder) Hung {
 			return Hung{Since: r.int64(), TimedOut: r.byte() == 1, Text: string(r.bytes())}
 		}),
-		Result: slot(b, &newer, kindResult, ResultOffset, NoteOffset, func(r *reader) Result {
+		Result: slot(b, &newer, kindResult, ResultOffset, NoteOffset, func(r *decoder) Result {
 			result := Result{Outcome: Outcome(r.byte()), Code: int(r.int64()), Signal: int(r.int64())}
 			r.int64() // unused, as in Encode
 			result.Ended, result.Duration = r.int64(), time.Duration(r.int64())
@@ -124,7 +124,7 @@ func DecodePage(b []byte) (Page, error) {
 			r.bad = r.bad || int(result.Outcome) >= len(outcomeNames)
 			return result
 		}),
-		Note: slot(b, &newer, kindNote, NoteOffset, PageSize, func(r *reader) Note {
+		Note: slot(b, &newer, kindNote, NoteOffset, PageSize, func(r *decoder) Note {
 			return Note{Sizes: [2]int64{r.int64(), r.int64()}, Text: string(r.bytes())}
 		}),
 	}
@@ -139,10 +139,10 @@ func DecodePage(b []byte) (Page, error) {
 
 // slot returns the record in a slot of the page, nil if it is absent or torn. It sets newer if the
 // record has another version.
-func slot[T any](page []byte, newer *bool, kind byte, from, to int, read func(r *reader) T) *T {
+func slot[T any](page []byte, newer *bool, kind byte, from, to int, read func(r *decoder) T) *T {
 	payload, err := unframe(kind, page[min(from, len(page)):min(to, len(page))])
 	*newer = *newer || err == ErrVersion
-	r := reader{rest: payload, bad: err != nil}
+	r := decoder{rest: payload, bad: err != nil}
 	if record := read(&r); r.done() == nil {
 		return &record
 	}

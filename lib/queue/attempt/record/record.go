@@ -106,14 +106,14 @@ func ints(list ...int64) (b []byte) {
 	return b
 }
 
-// reader takes fields off the front of a payload. After the first field that
+// decoder takes fields off the front of a payload. After the first field that
 // is not there it returns zero values, and done reports the fault.
-type reader struct {
+type decoder struct {
 	rest []byte
 	bad  bool
 }
 
-func (r *reader) take(n uint64) []byte {
+func (r *decoder) take(n uint64) []byte {
 	if r.bad || n > uint64(len(r.rest)) {
 		r.bad = true
 		return nil
@@ -123,32 +123,32 @@ func (r *reader) take(n uint64) []byte {
 	return field
 }
 
-func (r *reader) byte() byte {
+func (r *decoder) byte() byte {
 	if b := r.take(1); b != nil {
 		return b[0]
 	}
 	return 0
 }
 
-func (r *reader) uint32() uint32 {
+func (r *decoder) uint32() uint32 {
 	if b := r.take(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
-func (r *reader) int64() int64 {
+func (r *decoder) int64() int64 {
 	if b := r.take(8); b != nil {
 		return int64(binary.BigEndian.Uint64(b))
 	}
 	return 0
 }
 
-func (r *reader) bytes() []byte { return r.take(uint64(r.uint32())) }
+func (r *decoder) bytes() []byte { return r.take(uint64(r.uint32())) }
 
 // count returns the number of elements that follow, each of which takes at
 // least four bytes: a damaged count must not become a huge allocation.
-func (r *reader) count() int {
+func (r *decoder) count() int {
 	n := r.uint32()
 	if uint64(n)*4 > uint64(len(r.rest)) {
 		r.bad = true
@@ -158,7 +158,7 @@ func (r *reader) count() int {
 }
 
 // strings reads a list of texts.
-func (r *reader) strings() []string {
+func (r *decoder) strings() []string {
 	n := r.count()
 	if n == 0 {
 		return nil
@@ -171,7 +171,7 @@ func (r *reader) strings() []string {
 }
 
 // done reports ErrTorn unless the payload was taken exactly to its end.
-func (r *reader) done() error {
+func (r *decoder) done() error {
 	if r.bad || len(r.rest) != 0 {
 		return ErrTorn
 	}

@@ -50,7 +50,7 @@ func DecodeSpec(b []byte) (*Spec, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := reader{rest: payload}
+	r := decoder{rest: payload}
 	s := &Spec{Argv: r.strings(), Env: r.strings(), Dir: string(r.bytes())}
 	flags := r.byte()
 	s.SetUser = flags == flagSetUser

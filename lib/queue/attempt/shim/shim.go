@@ -193,7 +193,7 @@ func (a *attempt) run() error {
 		}
 		return a.finish(&record.Result{Outcome: record.NotStarted, Code: code, Error: err.Error(), Ended: a.now().UnixMilli()}, "")
 	}
-	w := &watch{attempt: a, child: child, started: started, checkPause: checkInterval, round: killInterval}
+	w := &supervisor{attempt: a, child: child, started: started, checkPause: checkInterval, round: killInterval}
 	if a.spec.Timeout > 0 {
 		w.alarm = started.Add(a.spec.Timeout)
 	}

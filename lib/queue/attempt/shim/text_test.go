@@ -98,7 +98,7 @@ func TestReportStays(t *testing.T) {
 	if err := file.Truncate(record.PageSize); err != nil {
 		t.Fatal(err)
 	}
-	w := &watch{attempt: &attempt{file: int(file.Fd()), spec: &record.Spec{}}}
+	w := &supervisor{attempt: &attempt{file: int(file.Fd()), spec: &record.Spec{}}}
 	for _, tt := range []struct {
 		found []process.Process
 		want  string

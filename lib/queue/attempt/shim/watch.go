@@ -26,25 +26,25 @@ const (
 	maxFailedRounds  = 5                     // of SIGKILL that reach nobody before giving up
 )
 
-// stage is how far the command is from its end.
-type stage int
+// endPhase is how far the command is from its end.
+type endPhase int
 
 const (
-	running  stage = iota // the command runs
-	settling              // the command has ended by itself, others may be left
-	ending                // everything has been sent SIGTERM
-	killing               // everything is being sent SIGKILL
+	running  endPhase = iota // the command runs
+	settling                 // the command has ended by itself, others may be left
+	ending                   // everything has been sent SIGTERM
+	killing                  // everything is being sent SIGKILL
 )
 
-// watch follows the command and all its descendants to their end, and keeps their
+// supervisor follows the command and all its descendants to their end, and keeps their
 // output. It needs one thread: the pidfd of the command becomes readable when the
 // command ends, usually the first event; everything else is polled.
-type watch struct {
+type supervisor struct {
 	*attempt
 	child
 	started      time.Time
 	alarm        time.Time // when to take the next step; zero is never
-	stage        stage
+	stage        endPhase
 	ended        bool // the command; its descendants may not have
 	checkPause   time.Duration
 	round        time.Duration
@@ -58,7 +58,7 @@ type watch struct {
 
 // run blocks until no child is left, or until those left proved to be beyond
 // the reach of signals. The result is then complete.
-func (w *watch) run() {
+func (w *supervisor) run() {
 	for w.reap() {
 		if w.stage == running && w.isStopped() {
 			w.alarm = w.now()
@@ -101,7 +101,7 @@ func (w *watch) run() {
 
 // reap waits for the children that have ended, adopted ones included, and records how the
 // command ended. It reports whether any child is left.
-func (w *watch) reap() bool {
+func (w *supervisor) reap() bool {
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
@@ -136,7 +136,7 @@ func (w *watch) reap() bool {
 }
 
 // isStopped looks for an order to end the command, and prepares the result for one.
-func (w *watch) isStopped() bool {
+func (w *supervisor) isStopped() bool {
 	var first [1]byte // nearly always there is none: do not read and decode the rest each time
 	if n, err := unix.Pread(w.file, first[:], record.StopOffset); n < 1 || err != nil || first[0] == 0 {
 		return false
@@ -155,7 +155,7 @@ func (w *watch) isStopped() bool {
 }
 
 // end records when the command ended.
-func (w *watch) end() {
+func (w *supervisor) end() {
 	now := w.now()
 	w.ended = true
 	w.result.Ended, w.result.Duration = now.UnixMilli(), now.Sub(w.started)
@@ -163,7 +163,7 @@ func (w *watch) end() {
 
 // pull waits for the descriptor end, unless it is -1, or for output, which it then
 // reads.
-func (w *watch) pull(end int, pause time.Duration) {
+func (w *supervisor) pull(end int, pause time.Duration) {
 	// poll(2) ignores a negative descriptor.
 	fds := [...]unix.PollFd{
 		{Fd: int32(w.outputs[0].read), Events: unix.POLLIN},
@@ -189,7 +189,7 @@ func (w *watch) pull(end int, pause time.Duration) {
 
 // advance takes the next step towards the end, and returns the time to the one
 // after.
-func (w *watch) advance() time.Duration {
+func (w *supervisor) advance() time.Duration {
 	switch w.stage {
 	case running, settling:
 		grace := w.spec.KillAfter
@@ -239,7 +239,7 @@ func leftText(found []process.Process) string {
 // report records the processes that survive SIGKILL, if there are any and they are
 // others than before. The file is open and long enough; if writing fails, the next
 // round tries again.
-func (w *watch) report(found []process.Process) {
+func (w *supervisor) report(found []process.Process) {
 	h := record.Hung{TimedOut: w.result.Outcome == record.TimedOut, Text: hungText(found)}
 	if h.Text == w.hung || h.Text == "" {
 		return
@@ -261,7 +261,7 @@ func (w *watch) report(found []process.Process) {
 // some, and this user may not signal any of them. A process that forks meanwhile gets the signal
 // in the next round. If the process table cannot be read, signalAll signals the process group of
 // the command, but not after the command was reaped: its number may then be another group's.
-func (w *watch) signalAll(sig syscall.Signal) (found []process.Process, reached bool) {
+func (w *supervisor) signalAll(sig syscall.Signal) (found []process.Process, reached bool) {
 	table, err := process.List()
 	if err != nil {
 		if !w.ended {
