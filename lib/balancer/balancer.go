@@ -47,7 +47,7 @@ func retryWaits() wait.Backoff { return wait.Backoff{First: pollEvery, Max: 20 *
 // balancer is the daemon.
 type balancer struct {
 	*local.Server
-	c          *cli.Context
+	ctx        *cli.Context
 	log        *slog.Logger
 	level      *slog.LevelVar
 	lock       io.Closer
@@ -151,7 +151,7 @@ func Emptied(ctx context.Context, s *local.Server) error {
 
 // begin prepares the daemon, and locks out a second one.
 func begin(c *cli.Context, s *local.Server) (*balancer, error) {
-	b := &balancer{Server: s, c: c, level: &slog.LevelVar{}, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
+	b := &balancer{Server: s, ctx: c, level: &slog.LevelVar{}, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
 	b.panics = panics.NewCounter(s.Panics, "iwx-lb", c.Now) // the name of the unit
 	b.log = b.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), b.level, c.Getenv))
 	b.watchdog = daemon.NewWatchdog(b.log, c.Now)
@@ -275,12 +275,12 @@ func (b *balancer) watch(ctx context.Context) error {
 		case <-poll.C:
 			asked = false
 		}
-		began := b.c.Now()
+		began := b.ctx.Now()
 		now, err := version.Read(ctx)
 		if err == nil && (asked || now != seen) {
 			err = panics.Try(b.log, "reading of the state", func() error { return b.refresh(ctx, nil) })
 		}
-		took := b.c.Now().Sub(began)
+		took := b.ctx.Now().Sub(began)
 		worker.Alive()
 		switch {
 		case ctx.Err() != nil:
@@ -313,9 +313,9 @@ func (b *balancer) save(ctx context.Context) error {
 		default:
 			continue
 		}
-		began := b.c.Now()
+		began := b.ctx.Now()
 		err := panics.Try(b.log, "saving of the verdicts", func() error { return b.write(ctx) })
-		took := b.c.Now().Sub(began)
+		took := b.ctx.Now().Sub(began)
 		worker.Alive()
 		pause = wait.Pace(saveAfter, took)
 		if err == nil {

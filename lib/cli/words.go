@@ -61,7 +61,7 @@ func CommandWords(line string) ([]string, error) {
 type splitter struct {
 	line      string
 	command   bool // the line is for a shell: what a shell would expand is an error
-	i         int
+	pos       int
 	words     []string
 	word      strings.Builder
 	inWord    bool        // also for "", which is a word
@@ -69,8 +69,8 @@ type splitter struct {
 }
 
 func (s *splitter) split() ([]string, error) {
-	for s.i < len(s.line) {
-		if err := s.step(s.line[s.i]); err != nil {
+	for s.pos < len(s.line) {
+		if err := s.step(s.line[s.pos]); err != nil {
 			return nil, err
 		}
 	}
@@ -83,35 +83,35 @@ func (s *splitter) step(c byte) error {
 	switch {
 	case c == ' ' || c == '\t' || c == '\n' || c == '\r':
 		s.end()
-		s.i++
+		s.pos++
 	case c == '#' && !s.inWord:
-		s.i = len(s.line)
+		s.pos = len(s.line)
 	case c == '\'':
-		text, _, closed := strings.Cut(s.line[s.i+1:], "'")
+		text, _, closed := strings.Cut(s.line[s.pos+1:], "'")
 		if !closed {
-			return &QuoteError{'\'', s.i + 1}
+			return &QuoteError{'\'', s.pos + 1}
 		}
 		s.word.WriteString(text)
 		s.inWord = true
-		s.i += len(text) + 2
+		s.pos += len(text) + 2
 		return nil
 	case c == '"':
 		return s.double()
 	case c == '\\':
-		if s.i+1 == len(s.line) {
-			return &QuoteError{c, s.i + 1}
+		if s.pos+1 == len(s.line) {
+			return &QuoteError{c, s.pos + 1}
 		}
-		s.add(s.line[s.i+1])
-		s.i += 2
+		s.add(s.line[s.pos+1])
+		s.pos += 2
 	default:
 		if token := s.operator(c, "|&;<>()"); token != "" {
-			return &ShellError{Token: token, Column: s.i + 1}
+			return &ShellError{Token: token, Column: s.pos + 1}
 		}
 		if token := s.expands(c); token != "" && s.command {
-			return &ShellError{Token: token, Column: s.i + 1, Quotable: token != "$'" && token != `$"`}
+			return &ShellError{Token: token, Column: s.pos + 1, Quotable: token != "$'" && token != `$"`}
 		}
 		s.add(c)
-		s.i++
+		s.pos++
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (s *splitter) step(c byte) error {
 // Substitutions do in quotes too, the others are given.
 func (s *splitter) operator(c byte, others string) string {
 	switch {
-	case c == '$' && strings.HasPrefix(s.line[s.i:], "$("):
+	case c == '$' && strings.HasPrefix(s.line[s.pos:], "$("):
 		return "$("
 	case c == '`', strings.IndexByte(others, c) >= 0:
 		return string(c)
@@ -132,7 +132,7 @@ func (s *splitter) operator(c byte, others string) string {
 // an unquoted word, or "". It skips what every shell leaves as it is: {} and [
 // as words, ~ within a word, and a $ without a name after it.
 func (s *splitter) expands(c byte) string {
-	rest := s.line[s.i:]
+	rest := s.line[s.pos:]
 	switch c {
 	case '*', '?':
 		return string(c)
@@ -145,7 +145,7 @@ func (s *splitter) expands(c byte) string {
 			return "{"
 		}
 	case '}':
-		if !s.inWord || !strings.HasSuffix(s.line[:s.i], "{") {
+		if !s.inWord || !strings.HasSuffix(s.line[:s.pos], "{") {
 			return "}"
 		}
 	case '~':
@@ -182,22 +182,22 @@ func parameter(text string, unquoted bool) string {
 
 // double reads "…", in which a backslash quotes only $ ` " \ and newline.
 func (s *splitter) double() error {
-	start := s.i
+	start := s.pos
 	s.inWord = true
-	for s.i++; s.i < len(s.line); s.i++ {
-		c := s.line[s.i]
+	for s.pos++; s.pos < len(s.line); s.pos++ {
+		c := s.line[s.pos]
 		if c == '"' {
-			s.i++
+			s.pos++
 			return nil
 		}
-		if c == '\\' && s.i+1 < len(s.line) && strings.IndexByte("$`\"\\\n", s.line[s.i+1]) >= 0 {
-			s.i++
-			c = s.line[s.i]
+		if c == '\\' && s.pos+1 < len(s.line) && strings.IndexByte("$`\"\\\n", s.line[s.pos+1]) >= 0 {
+			s.pos++
+			c = s.line[s.pos]
 		} else if token := s.operator(c, ""); token != "" {
-			return &ShellError{Token: token, Column: s.i + 1}
+			return &ShellError{Token: token, Column: s.pos + 1}
 		} else if c == '$' && s.command && s.expansion == nil {
-			if token := parameter(s.line[s.i:], false); token != "" {
-				s.expansion = &ShellError{Token: token, Column: s.i + 1, Quotable: true}
+			if token := parameter(s.line[s.pos:], false); token != "" {
+				s.expansion = &ShellError{Token: token, Column: s.pos + 1, Quotable: true}
 			}
 		}
 		s.add(c)

@@ -116,7 +116,7 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 	if err != nil {
 		return nil, Refuse(RefusedMalformed, "", "the certificate request: %v", err)
 	}
-	a := &admission{m: m, req: req, remote: remote, csr: block.Bytes, keyHash: sha256.Sum256(public), now: m.Now()}
+	a := &admission{manager: m, req: req, remote: remote, csr: block.Bytes, keyHash: sha256.Sum256(public), now: m.Now()}
 	begun := req.Begun
 	if begun.IsZero() {
 		begun = a.now
@@ -170,7 +170,7 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 
 // admission decides about a server's request to join.
 type admission struct {
-	m          *Manager
+	manager    *Manager
 	facts      host.Facts // the manager's
 	unanswered error      // why the manager could not look up all users of the node
 	req        *JoinRequest
@@ -228,7 +228,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 			members = append(members, join.Member{Name: n.Name, MachineID: n.MachineID})
 		}
 	}
-	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.m.CurrentIdentity().Manager.Addr(), Version: a.m.Version}
+	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version}
 	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
@@ -331,11 +331,11 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 
 // admit signs the node's certificate, and completes the node, the token and the answer.
 func (a *admission) admit(ctx context.Context, token *Token, n Node, head uint64) ([]Node, error) {
-	cert, err := a.m.Signer.SignNode(a.csr, n.ID)
+	cert, err := a.manager.Signer.SignNode(a.csr, n.ID)
 	if err != nil {
 		return nil, err
 	}
-	left, err := a.m.Store.CountBetween(ctx, 0, min(n.Start-1, head))
+	left, err := a.manager.Store.CountBetween(ctx, 0, min(n.Start-1, head))
 	if err != nil {
 		return nil, err
 	}
@@ -344,7 +344,7 @@ func (a *admission) admit(ctx context.Context, token *Token, n Node, head uint64
 	n.SilentSince, n.ReachableSince, n.FactsAt = time.Time{}, time.Time{}, time.Time{}
 	n.Connects, n.Former = netip.Addr{}, netip.Addr{}
 	token.UsedAt, token.UsedBy, token.KeyHash, token.NodeID = a.now, a.remote.String(), a.keyHash[:], n.ID
-	id := a.m.CurrentIdentity()
+	id := a.manager.CurrentIdentity()
 	a.node = n
 	a.answer = JoinAnswer{
 		NodeID: n.ID, Name: n.Name, ClusterID: id.ClusterID, ClusterName: id.ClusterName,

@@ -25,25 +25,25 @@ type Successor struct {
 
 // Switching reports whether the other manager is only about to replace this one: the standby asked for that, and copies
 // what it lacks. Only the standby is answered then. The record of it goes if the standby gives up.
-func (f *Successor) Switching() bool { return f != nil && f.Epoch == f.Own }
+func (s *Successor) Switching() bool { return s != nil && s.Epoch == s.Own }
 
 // ByHandover ends the Reason of a successor to which this manager has handed over.
 const ByHandover = " has taken over, by iwx-cluster-setup promote"
 
 // HasEverything reports whether this manager has handed over to the other one, so that nothing is only here.
-func (f *Successor) HasEverything() bool { return f != nil && strings.HasSuffix(f.Reason, ByHandover) }
+func (s *Successor) HasEverything() bool { return s != nil && strings.HasSuffix(s.Reason, ByHandover) }
 
 // String returns the reason as a sentence.
-func (f *Successor) String() string {
-	if f.Switching() {
-		return fmt.Sprintf("node %s is taking over from this manager", f.Node)
+func (s *Successor) String() string {
+	if s.Switching() {
+		return fmt.Sprintf("node %s is taking over from this manager", s.Node)
 	}
-	if f.Node == "" {
-		return "this manager was replaced: " + f.Reason
+	if s.Node == "" {
+		return "this manager was replaced: " + s.Reason
 	}
-	text := fmt.Sprintf("this manager was replaced: it is in epoch %d of the queue, and node %s follows a restored one in epoch %d", f.Own, f.Node, f.Epoch)
-	if f.Reason != "" {
-		text += " (" + f.Reason + ")"
+	text := fmt.Sprintf("this manager was replaced: it is in epoch %d of the queue, and node %s follows a restored one in epoch %d", s.Own, s.Node, s.Epoch)
+	if s.Reason != "" {
+		text += " (" + s.Reason + ")"
 	}
 	return text
 }
@@ -52,14 +52,14 @@ func (f *Successor) String() string {
 const ReplacedHint = "undo its setup: iwx-cluster-setup reset --force\nor, if there is no other manager, since this one was put back to an older state: iwx-cluster-setup restore BACKUP --force"
 
 // Err returns that as an error with the exit code and ReplacedHint, nil if there is none.
-func (f *Successor) Err(code fault.Code) error {
-	if f == nil {
+func (s *Successor) Err(code fault.Code) error {
+	if s == nil {
 		return nil
 	}
-	if f.Switching() {
-		return fault.Hint(fault.New(code, "%s", f), "when that has ended, on the manager, which is then %s or still this server: iwx-cluster-setup status", f.Node)
+	if s.Switching() {
+		return fault.Hint(fault.New(code, "%s", s), "when that has ended, on the manager, which is then %s or still this server: iwx-cluster-setup status", s.Node)
 	}
-	return fault.Hint(fault.New(code, "%s", f), ReplacedHint)
+	return fault.Hint(fault.New(code, "%s", s), ReplacedHint)
 }
 
 // Fence verifies and saves a node's proof that it follows a manager of a later epoch. It refuses

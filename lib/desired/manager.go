@@ -49,7 +49,7 @@ type managerApplier struct {
 }
 
 // spec returns the addresses in an item.
-func (f *managerApplier) spec(item converge.Item) (list []netip.AddrPort, err error) {
+func (a *managerApplier) spec(item converge.Item) (list []netip.AddrPort, err error) {
 	var spec managerSpec
 	if err := json.Unmarshal(item.Spec, &spec); err != nil {
 		return nil, err
@@ -61,12 +61,12 @@ func (f *managerApplier) spec(item converge.Item) (list []netip.AddrPort, err er
 }
 
 // Check implements converge.Applier.
-func (f *managerApplier) Check(ctx context.Context, item converge.Item) (change string, err error) {
-	list, err := f.spec(item)
+func (a *managerApplier) Check(ctx context.Context, item converge.Item) (change string, err error) {
+	list, err := a.spec(item)
 	if err != nil {
 		return "", err
 	}
-	identity, err := f.server.Store.Identity(ctx)
+	identity, err := a.server.Store.Identity(ctx)
 	if err != nil || slices.Equal(identity.ManagerAddresses(), list) {
 		return "", err
 	}
@@ -79,30 +79,30 @@ func (f *managerApplier) Check(ctx context.Context, item converge.Item) (change 
 
 // Apply implements converge.Applier. It saves a new address only if the manager answers there: with
 // a wrong one, the node would not receive a correction.
-func (f *managerApplier) Apply(ctx context.Context, item converge.Item) error {
-	list, err := f.spec(item)
+func (a *managerApplier) Apply(ctx context.Context, item converge.Item) error {
+	list, err := a.spec(item)
 	if err != nil {
 		return err
 	}
-	identity, err := f.server.Store.Identity(ctx)
+	identity, err := a.server.Store.Identity(ctx)
 	if err != nil {
 		return err
 	}
 	if list[0] != identity.Manager {
-		if err := CheckManager(ctx, f.server, list[0], f.now); err != nil {
+		if err := CheckManager(ctx, a.server, list[0], a.now); err != nil {
 			return err
 		}
 	}
-	if err := f.server.Store.SetManager(ctx, list[0], list[1:]...); err != nil {
+	if err := a.server.Store.SetManager(ctx, list[0], list[1:]...); err != nil {
 		return err
 	}
-	f.server.Poke()
+	a.server.Poke()
 	return nil
 }
 
 // Remove implements converge.Applier. It keeps the addresses: a node that leaves has to notify the
 // manager.
-func (f *managerApplier) Remove(context.Context, converge.Item) error { return nil }
+func (a *managerApplier) Remove(context.Context, converge.Item) error { return nil }
 
 // CheckManager connects to the manager at one address, and fails unless that accepts this node.
 func CheckManager(ctx context.Context, s *local.Server, addr netip.AddrPort, now func() time.Time) error {

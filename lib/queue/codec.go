@@ -239,12 +239,12 @@ func DecodeVoid(body []byte) (*Void, error) {
 	return v, nil
 }
 
-func (p *Epoch) fields() []field {
-	return []field{{1, &p.Parent.Epoch}, {2, &p.Parent.Seq}, {3, &p.Parent.Hash}, {4, &p.Reason}, {5, &p.At}}
+func (e *Epoch) fields() []field {
+	return []field{{1, &e.Parent.Epoch}, {2, &e.Parent.Seq}, {3, &e.Parent.Hash}, {4, &e.Reason}, {5, &e.At}}
 }
 
 // Encode returns the body of an epoch record.
-func (p *Epoch) Encode() []byte { return encode(p.fields()) }
+func (e *Epoch) Encode() []byte { return encode(e.fields()) }
 
 // DecodeEpoch reads what Epoch.Encode wrote.
 func DecodeEpoch(body []byte) (*Epoch, error) {

@@ -129,23 +129,23 @@ type semaphore struct {
 
 // acquire waits until fewer than most others have a place under that name. The caller calls done
 // to leave its own. ok is false if gone was closed first.
-func (t *semaphores) acquire(gone <-chan struct{}, name string, most int) (done func(), ok bool) {
-	t.mu.Lock()
-	if t.byName == nil {
-		t.byName = map[string]*semaphore{}
+func (s *semaphores) acquire(gone <-chan struct{}, name string, most int) (done func(), ok bool) {
+	s.mu.Lock()
+	if s.byName == nil {
+		s.byName = map[string]*semaphore{}
 	}
-	entry := t.byName[name]
+	entry := s.byName[name]
 	if entry == nil {
 		entry = &semaphore{places: make(chan struct{}, most)}
-		t.byName[name] = entry
+		s.byName[name] = entry
 	}
 	entry.peers++
-	t.mu.Unlock()
+	s.mu.Unlock()
 	leave := func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		if entry.peers--; entry.peers == 0 {
-			delete(t.byName, name) // there are as many names as addresses
+			delete(s.byName, name) // there are as many names as addresses
 		}
 	}
 	select {

@@ -13,15 +13,15 @@ import (
 // bans looks for fail2ban and crowdsec, which ban addresses that misbehave, and warns if
 // they may ban the manager. A health check looks like a client that gives up, and with
 // HAProxy the mistakes of all clients come from the manager's address.
-func (s Host) bans(ctx context.Context) Result {
+func (h Host) bans(ctx context.Context) Result {
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case len(s.Checkers) == 0:
+	case len(h.Checkers) == 0:
 		return skip("no services are checked here yet")
 	}
-	found := s.fail2ban(ctx)
-	if crowdsec := s.crowdsec(); found.Status == Skip || crowdsec.Status == Warn && found.Status != Warn {
+	found := h.fail2ban(ctx)
+	if crowdsec := h.crowdsec(); found.Status == Skip || crowdsec.Status == Warn && found.Status != Warn {
 		found = crowdsec
 	}
 	return found
@@ -31,11 +31,11 @@ func (s Host) bans(ctx context.Context) Result {
 var quoted = input.Pattern(`'([^']*)'`)
 
 // fail2ban asks which addresses each jail ignores. Health checks do not connect to ssh.
-func (s Host) fail2ban(ctx context.Context) Result {
-	if !s.exists("usr/bin/fail2ban-client") {
+func (h Host) fail2ban(ctx context.Context) Result {
+	if !h.exists("usr/bin/fail2ban-client") {
 		return skip("neither fail2ban nor crowdsec is installed")
 	}
-	out, err := s.Command(ctx, "fail2ban-client", "-d")
+	out, err := h.Command(ctx, "fail2ban-client", "-d")
 	if err != nil {
 		return warn("fail2ban-client -d", "cannot read the settings of fail2ban: %v", err)
 	}
@@ -54,8 +54,8 @@ func (s Host) fail2ban(ctx context.Context) Result {
 		}
 	}
 	for _, jail := range jails {
-		if missing := s.banned(ignored[jail]); missing != nil {
-			return warn("in [DEFAULT] of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(s.Checkers, " ")+"; then: fail2ban-client reload",
+		if missing := h.banned(ignored[jail]); missing != nil {
+			return warn("in [DEFAULT] of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers, " ")+"; then: fail2ban-client reload",
 				"fail2ban may ban the manager (%s): jail %s does not ignore it", join(missing, " "), jail)
 		}
 	}
@@ -63,19 +63,19 @@ func (s Host) fail2ban(ctx context.Context) Result {
 }
 
 // crowdsec looks for the addresses in the whitelists among its parsers.
-func (s Host) crowdsec() Result {
-	if !s.exists("usr/bin/crowdsec") {
+func (h Host) crowdsec() Result {
+	if !h.exists("usr/bin/crowdsec") {
 		return skip("neither fail2ban nor crowdsec is installed")
 	}
 	var words []string
-	files, _ := filepath.Glob(filepath.Join(s.Sys, "etc/crowdsec/parsers/s02-enrich/*.yaml"))
+	files, _ := filepath.Glob(filepath.Join(h.Sys, "etc/crowdsec/parsers/s02-enrich/*.yaml"))
 	for _, file := range files {
-		text := s.read(strings.TrimPrefix(file, s.Sys))
+		text := h.read(strings.TrimPrefix(file, h.Sys))
 		if strings.Contains(text, "whitelist:") {
 			words = append(words, strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\n\"'-[],", r) })...)
 		}
 	}
-	if missing := s.banned(words); missing != nil {
+	if missing := h.banned(words); missing != nil {
 		return warn("add it below whitelist, ip in a file of /etc/crowdsec/parsers/s02-enrich; then: systemctl reload crowdsec",
 			"crowdsec may ban the manager: no whitelist has %s", join(missing, " "))
 	}
@@ -84,8 +84,8 @@ func (s Host) crowdsec() Result {
 
 // banned returns the manager's addresses that are not among the words, which may be addresses,
 // networks and anything else.
-func (s Host) banned(ignored []string) (missing []netip.Addr) {
-	for _, addr := range s.Checkers {
+func (h Host) banned(ignored []string) (missing []netip.Addr) {
+	for _, addr := range h.Checkers {
 		if !slices.ContainsFunc(ignored, func(word string) bool {
 			network, err := netip.ParsePrefix(word)
 			return err == nil && network.Masked().Contains(addr) || word == addr.String()

@@ -18,15 +18,15 @@ const dnsPort = 53
 
 // dns looks for BIND, and for another program on its port. The manager's settings decide
 // which servers serve zones. A node that does not know them yet assumes that it does.
-func (s Host) dns(context.Context) Result {
+func (h Host) dns(context.Context) Result {
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case s.DNS.Provider == "none":
-		return skip("[dns] provider is none in %s", s.Paths.Config)
+	case h.DNS.Provider == "none":
+		return skip("[dns] provider is none in %s", h.Paths.Config)
 	}
-	r := s.present(host.BIND, s.Facts.OS.Family().DNS.Config)
-	leave := fmt.Sprintf("; or leave DNS alone: [dns] provider = \"none\" in %s", s.Paths.Config)
+	r := h.present(host.BIND, h.Facts.OS.Family().DNS.Config)
+	leave := fmt.Sprintf("; or leave DNS alone: [dns] provider = \"none\" in %s", h.Paths.Config)
 	if r.Status != OK {
 		r.Detail += ": this server cannot serve zones"
 		r.Remedy += leave
@@ -34,14 +34,14 @@ func (s Host) dns(context.Context) Result {
 	}
 	// Does a program have port 53 of an address at which named has to listen? The stub of
 	// systemd-resolved(8) does not conflict: no interface has 127.0.0.53.
-	for _, a := range s.Facts.Addresses {
+	for _, a := range h.Facts.Addresses {
 		if a.Addr().IsLinkLocalUnicast() {
 			continue
 		}
 		at := netip.AddrPortFrom(a.Addr(), dnsPort)
 		for _, transport := range []string{"udp", "tcp"} {
-			for _, p := range sockets.Owners(s.Sys, transport, at) {
-				proc := filepath.Join(s.Sys, fmt.Sprintf("proc/%d", p.PID))
+			for _, p := range sockets.Owners(h.Sys, transport, at) {
+				proc := filepath.Join(h.Sys, fmt.Sprintf("proc/%d", p.PID))
 				exe, _ := os.Readlink(filepath.Join(proc, "exe"))
 				if p.Name == "named" || filepath.Base(exe) == "named" { // its threads have other names
 					continue

@@ -19,17 +19,17 @@ const SyncClocks = "synchronise both clocks: iwx-cluster-setup preflight on each
 
 // clockSync asks the kernel whether the clock is synchronised: every time daemon
 // reports that to it, adjtimex(2).
-func (s Host) clockSync(context.Context) Result {
+func (h Host) clockSync(context.Context) Result {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {
-		return warn(s.syncClock(), "the kernel does not say whether the clock is synchronised: adjtimex: %v", err)
+		return warn(h.syncClock(), "the kernel does not say whether the clock is synchronised: adjtimex: %v", err)
 	}
-	return s.clockResult(t.Status)
+	return h.clockResult(t.Status)
 }
 
-func (s Host) clockResult(status int32) Result {
+func (h Host) clockResult(status int32) Result {
 	if status&unix.STA_UNSYNC != 0 {
-		return warn(s.syncClock(), "the clock is not synchronised")
+		return warn(h.syncClock(), "the clock is not synchronised")
 	}
 	return ok("the clock is synchronised")
 }
@@ -37,8 +37,8 @@ func (s Host) clockResult(status int32) Result {
 // syncClock returns the command that synchronises the clock. timedatectl
 // set-ntp needs D-Bus and an installed service that it can enable; a minimal
 // Debian has neither.
-func (s Host) syncClock() string {
-	if s.Facts.Container != "" {
+func (h Host) syncClock() string {
+	if h.Facts.Container != "" {
 		return "synchronise the clock of the machine that runs this container"
 	}
 	bin := func(program string) []string { return []string{"usr/sbin/" + program, "sbin/" + program} }
@@ -51,12 +51,12 @@ func (s Host) syncClock() string {
 		{bin("ntpd"), host.NTPD, "ntpq -p"},
 		{[]string{"usr/lib/systemd/systemd-timesyncd", "lib/systemd/systemd-timesyncd"}, host.Timesyncd, "journalctl -u systemd-timesyncd"},
 	} {
-		if !s.exists(d.files...) {
+		if !h.exists(d.files...) {
 			continue
 		}
-		return "systemctl enable --now " + s.Facts.OS.Family().Unit(d.program) + "; where that runs already: " + d.look
+		return "systemctl enable --now " + h.Facts.OS.Family().Unit(d.program) + "; where that runs already: " + d.look
 	}
-	family := s.Facts.OS.Family()
+	family := h.Facts.OS.Family()
 	return family.Prepare(family.Clock)
 }
 
@@ -71,11 +71,11 @@ const (
 // cluster listens: the listener could then not start while the connection lasts. The
 // kernel's default range begins at 32768, above all of them. Busy servers often widen
 // it down to 1024.
-func (s Host) sourcePorts(context.Context) Result {
-	if s.Paths.HasRoot() {
+func (h Host) sourcePorts(context.Context) Result {
+	if h.Paths.HasRoot() {
 		return ownRoot()
 	}
-	bounds := strings.Fields(s.read(sourceRangeFile))
+	bounds := strings.Fields(h.read(sourceRangeFile))
 	if len(bounds) != 2 {
 		return skip("the kernel has no %s", "/"+sourceRangeFile)
 	}
@@ -87,11 +87,11 @@ func (s Host) sourcePorts(context.Context) Result {
 
 	// From 1024 up, iwx and its services listen on these ports. The kernel assigns none below that.
 	var ports []int
-	if s.Role == Manager {
-		ports = append(ports, int(s.Port))
+	if h.Role == Manager {
+		ports = append(ports, int(h.Port))
 	}
-	if s.EndpointPort != 0 {
-		ports = append(ports, int(s.EndpointPort))
+	if h.EndpointPort != 0 {
+		ports = append(ports, int(h.EndpointPort))
 	}
 	for _, service := range lb.Services() {
 		if port := service.ProxyPort(); port != 0 {
@@ -99,7 +99,7 @@ func (s Host) sourcePorts(context.Context) Result {
 		}
 	}
 	slices.Sort(ports)
-	reserved := strings.TrimSpace(s.read(reservedFile))
+	reserved := strings.TrimSpace(h.read(reservedFile))
 	var open []string
 	for _, port := range slices.Compact(ports) {
 		if port >= low && port <= high && !isReserved(reserved, port) {

@@ -91,13 +91,13 @@ func join(addrs []netip.Addr, separator string) string {
 // firewall names the firewall that drops packets here, and the ports that it must
 // accept. Whether it does, only a connection from another server shows: a node's
 // --manager tries the API, and load balancing checks the services.
-func (s Host) firewall(ctx context.Context) Result {
-	if s.Paths.HasRoot() {
+func (h Host) firewall(ctx context.Context) Result {
+	if h.Paths.HasRoot() {
 		return ownRoot()
 	}
-	ports := s.openPorts()
-	if state, err := s.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
-		return s.firewalld(ctx, ports)
+	ports := h.openPorts()
+	if state, err := h.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
+		return h.firewalld(ctx, ports)
 	}
 	// ufw writes rules of iptables, and iptables those of nftables, so each comes before what it is built on.
 	for _, f := range []struct{ name, status, active, open string }{
@@ -107,7 +107,7 @@ func (s Host) firewall(ctx context.Context) Result {
 		{"nftables", "nft list ruleset", `hook input.*policy drop|hook input.*(\n\t\t.*)*\n\t\t(counter packets \d+ bytes \d+ )?(drop|reject.*)\n\t}`, ""},
 	} {
 		command := strings.Fields(f.status)
-		out, err := s.Command(ctx, command[0], command[1:]...)
+		out, err := h.Command(ctx, command[0], command[1:]...)
 		if err == nil && regexp.MustCompile(f.active).Match(out) {
 			return warn("see that it does: "+cmp.Or(f.open, f.status), "%s is active, and must accept %s", f.name, strings.Join(ports, " "))
 		}
@@ -117,8 +117,8 @@ func (s Host) firewall(ctx context.Context) Result {
 
 // firewalld returns the result of the firewall that Enterprise Linux has on from the start. Its service http opens a
 // port too, but does not list it; to open that twice does no harm.
-func (s Host) firewalld(ctx context.Context, ports []string) Result {
-	list, err := s.Command(ctx, "firewall-cmd", "--list-ports")
+func (h Host) firewalld(ctx context.Context, ports []string) Result {
+	list, err := h.Command(ctx, "firewall-cmd", "--list-ports")
 	if err != nil {
 		return warn("firewall-cmd --list-ports", "cannot list the ports that firewalld opens: %v", err)
 	}
@@ -133,20 +133,20 @@ func (s Host) firewalld(ctx context.Context, ports []string) Result {
 
 // openPorts returns the ports that others connect to, such as 53/udp: on every
 // server those of the services and DNS, on the manager also its API and NFS.
-func (s Host) openPorts() (ports []string) {
-	services := s.Services
+func (h Host) openPorts() (ports []string) {
+	services := h.Services
 	if services == nil {
 		for _, service := range lb.Services() {
 			services = append(services, service.Port)
-			if port := service.ProxyPort(); port != 0 && s.Role == Node { // where HAProxy connects to it
+			if port := service.ProxyPort(); port != 0 && h.Role == Node { // where HAProxy connects to it
 				services = append(services, port)
 			}
 		}
-		if s.DNS.Provider != "none" {
+		if h.DNS.Provider != "none" {
 			ports = []string{"53/tcp", "53/udp"}
 		}
-		if s.Role == Manager {
-			services = append(services, 2049, cmp.Or(s.Port, 2480))
+		if h.Role == Manager {
+			services = append(services, 2049, cmp.Or(h.Port, 2480))
 		}
 	}
 	for _, port := range slices.Compact(slices.Sorted(slices.Values(services))) {
@@ -160,22 +160,22 @@ const daemonProgram = "iwx-queued"
 
 // ports binds the API's port for a moment, as the daemon will. An address that is not up
 // yet does not look like a port that is taken.
-func (s Host) ports(ctx context.Context) Result {
-	addr := netip.AddrPortFrom(s.QuorumIP, s.Port)
+func (h Host) ports(ctx context.Context) Result {
+	addr := netip.AddrPortFrom(h.QuorumIP, h.Port)
 	err := sockets.TryBind(ctx, addr)
 	if err == nil {
-		return ok("port %d is free on %s", s.Port, s.QuorumIP)
+		return ok("port %d is free on %s", h.Port, h.QuorumIP)
 	}
-	owners := sockets.Owners(s.Sys, "tcp", addr)
+	owners := sockets.Owners(h.Sys, "tcp", addr)
 	switch {
 	case !errors.Is(err, unix.EADDRINUSE):
 		return fail("", "cannot listen on %s: %v", addr, err)
 	case len(owners) == 0:
 		return fail(fmt.Sprintf("ss -ltnp 'sport = :%d'", addr.Port()),
 			"port %d on %s is taken by another program", addr.Port(), addr.Addr())
-	case owners[0].Name == daemonProgram && s.Existing.Same:
+	case owners[0].Name == daemonProgram && h.Existing.Same:
 		return ok("%s is listening on %s", daemonProgram, addr)
 	}
-	return fail(fmt.Sprintf("stop it, or set [cluster] port in %s", s.Paths.Config),
+	return fail(fmt.Sprintf("stop it, or set [cluster] port in %s", h.Paths.Config),
 		"port %d on %s is taken by %s (pid %d)", addr.Port(), addr.Addr(), owners[0].Name, owners[0].PID)
 }

@@ -65,76 +65,76 @@ type Existing struct {
 }
 
 // Probes returns all probes for the role, in the order in which to show them.
-func (s Host) Probes() []Probe {
+func (h Host) Probes() []Probe {
 	probes := []Probe{
-		{NameRoot, s.root}, {NameSystemd, s.systemd}, {NameOS, s.os}, {NameState, s.state},
+		{NameRoot, h.root}, {NameSystemd, h.systemd}, {NameOS, h.os}, {NameState, h.state},
 	}
-	if s.Role == Manager {
-		probes = append(probes, Probe{NameAddresses, s.addresses}, Probe{NameQuorumIP, s.quorumIP}, Probe{NamePorts, s.ports})
+	if h.Role == Manager {
+		probes = append(probes, Probe{NameAddresses, h.addresses}, Probe{NameQuorumIP, h.quorumIP}, Probe{NamePorts, h.ports})
 	}
-	probes = append(probes, Probe{NameDisk, s.disk}, Probe{NameClockSync, s.clockSync}, Probe{NameSourcePorts, s.sourcePorts},
-		Probe{NameContainer, s.container}, Probe{NameFirewall, s.firewall}, Probe{NameSELinux, s.selinux}, Probe{NameBans, s.bans})
+	probes = append(probes, Probe{NameDisk, h.disk}, Probe{NameClockSync, h.clockSync}, Probe{NameSourcePorts, h.sourcePorts},
+		Probe{NameContainer, h.container}, Probe{NameFirewall, h.firewall}, Probe{NameSELinux, h.selinux}, Probe{NameBans, h.bans})
 	// A manager exports the shared storage. If an external server does, it mounts that like the
 	// nodes.
-	if s.Role == Manager && s.Storage.Server == "" {
-		probes = append(probes, Probe{NameNFSServer, s.nfsServer}, Probe{NameStorage, s.shares})
+	if h.Role == Manager && h.Storage.Server == "" {
+		probes = append(probes, Probe{NameNFSServer, h.nfsServer}, Probe{NameStorage, h.shares})
 	} else {
-		probes = append(probes, Probe{NameNFSClient, s.nfsClient}, Probe{NameStorage, s.mounts})
+		probes = append(probes, Probe{NameNFSClient, h.nfsClient}, Probe{NameStorage, h.mounts})
 	}
-	probes = append(probes, Probe{NameWebServer, s.webServer}, Probe{NamePHP, s.php}, Probe{NameSFTP, s.sftp}, Probe{NameDNS, s.dns})
-	if s.Role == Manager {
-		probes = append(probes, Probe{NameIPVS, s.ipvs})
+	probes = append(probes, Probe{NameWebServer, h.webServer}, Probe{NamePHP, h.php}, Probe{NameSFTP, h.sftp}, Probe{NameDNS, h.dns})
+	if h.Role == Manager {
+		probes = append(probes, Probe{NameIPVS, h.ipvs})
 	}
 	return probes
 }
 
 // Lacking returns warnings if PHP-FPM is missing, sshd(8) does not serve users of sites, or BIND cannot
 // serve zones on port 53.
-func (s Host) Lacking(ctx context.Context, limit time.Duration) []Check {
-	checks := Run(ctx, []Probe{{NamePHP, s.php}, {NameSFTP, s.sftp}, {NameDNS, s.dns}}, limit)
+func (h Host) Lacking(ctx context.Context, limit time.Duration) []Check {
+	checks := Run(ctx, []Probe{{NamePHP, h.php}, {NameSFTP, h.sftp}, {NameDNS, h.dns}}, limit)
 	return slices.DeleteFunc(checks, func(c Check) bool { return c.Status != Warn || c.Remedy == "" }) // no remedy: the check did not end in time
 }
 
 // ownRoot is the result of probes that do not apply with a root directory of its own.
 func ownRoot() Result { return skip("a root directory of its own is used") }
 
-func (s Host) root(context.Context) Result {
+func (h Host) root(context.Context) Result {
 	switch {
-	case s.Paths.HasRoot():
-		return ok("a root directory of its own is used: %s", s.Paths.Root)
-	case s.Facts.UID != 0:
-		return fail("run it as root: sudo iwx-cluster-setup …", "the effective user id is %d", s.Facts.UID)
+	case h.Paths.HasRoot():
+		return ok("a root directory of its own is used: %s", h.Paths.Root)
+	case h.Facts.UID != 0:
+		return fail("run it as root: sudo iwx-cluster-setup …", "the effective user id is %d", h.Facts.UID)
 	}
 	return ok("running as root")
 }
 
-func (s Host) systemd(context.Context) Result {
+func (h Host) systemd(context.Context) Result {
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case !s.Facts.Systemd:
+	case !h.Facts.Systemd:
 		return warn("start iwx-queued by the means of this system", "systemd is not PID 1 here")
 	}
 	return ok("systemd is PID 1")
 }
 
 // os warns of a distribution that iwx does not know, and refuses one that is too old.
-func (s Host) os(context.Context) Result {
-	family := s.Facts.OS.Family()
+func (h Host) os(context.Context) Result {
+	family := h.Facts.OS.Family()
 	switch {
-	case s.Facts.OS.ID == "" || s.Facts.OS.ID == "linux":
+	case h.Facts.OS.ID == "" || h.Facts.OS.ID == "linux":
 		return warn("", "no os-release says which system this is")
-	case !s.Facts.OS.Known():
-		return warn("", "%s is unknown to iwx, which looks for files and packages as on %s", s.Facts.OS, family.Name)
-	case s.Facts.OS.Old():
-		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its programs lack what iwx needs", s.Facts.OS)
+	case !h.Facts.OS.Known():
+		return warn("", "%s is unknown to iwx, which looks for files and packages as on %s", h.Facts.OS, family.Name)
+	case h.Facts.OS.Old():
+		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its programs lack what iwx needs", h.Facts.OS)
 	}
-	return ok("%s, %s, Linux %s", s.Facts.OS, s.Facts.Arch, s.Facts.Kernel)
+	return ok("%s, %s, Linux %s", h.Facts.OS, h.Facts.Arch, h.Facts.Kernel)
 }
 
 // state checks that the server belongs to no other cluster.
-func (s Host) state(context.Context) Result {
-	e := s.Existing
+func (h Host) state(context.Context) Result {
+	e := h.Existing
 	switch {
 	case e.Role == "":
 		return ok("not part of a cluster yet")
@@ -146,15 +146,15 @@ func (s Host) state(context.Context) Result {
 
 // addresses requires two, since the quorum IP cannot also be a virtual IP. Services cannot
 // use link-local addresses, and loopback ones only with a root directory of its own.
-func (s Host) addresses(context.Context) Result {
+func (h Host) addresses(context.Context) Result {
 	var usable []string
 	here := false
-	for _, a := range s.Facts.Addresses {
-		if a.Addr().IsLinkLocalUnicast() || a.Loopback && !s.Paths.HasRoot() {
+	for _, a := range h.Facts.Addresses {
+		if a.Addr().IsLinkLocalUnicast() || a.Loopback && !h.Paths.HasRoot() {
 			continue
 		}
 		usable = append(usable, a.Prefix.String())
-		here = here || a.Addr() == s.QuorumIP
+		here = here || a.Addr() == h.QuorumIP
 	}
 	list := strings.Join(usable, " ")
 	switch {
@@ -162,28 +162,28 @@ func (s Host) addresses(context.Context) Result {
 		return fail("ip address add ADDRESS/BITS dev DEVICE",
 			"a manager needs two addresses, the quorum IP and one for services; found: %s", cmp.Or(list, "none"))
 	case !here:
-		return fail("iwx-cluster-setup manager --quorum-ip one of these", "%s is not among %s", s.QuorumIP, list)
+		return fail("iwx-cluster-setup manager --quorum-ip one of these", "%s is not among %s", h.QuorumIP, list)
 	}
 	return ok("%s", list)
 }
 
 // quorumIP checks that this server has the quorum IP, and no other host on the link.
-func (s Host) quorumIP(ctx context.Context) Result {
-	if !s.QuorumIP.IsValid() {
+func (h Host) quorumIP(ctx context.Context) Result {
+	if !h.QuorumIP.IsValid() {
 		return fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP is given")
 	}
-	a, found := s.Facts.Find(s.QuorumIP)
+	a, found := h.Facts.Find(h.QuorumIP)
 	switch {
 	case !found:
-		return fail("ip -brief address", "%s is not on any interface here", s.QuorumIP)
-	case a.Loopback && !s.Paths.HasRoot():
-		return fail("choose an address that the nodes can reach", "%s is a loopback address", s.QuorumIP)
-	case s.Paths.HasRoot():
+		return fail("ip -brief address", "%s is not on any interface here", h.QuorumIP)
+	case a.Loopback && !h.Paths.HasRoot():
+		return fail("choose an address that the nodes can reach", "%s is a loopback address", h.QuorumIP)
+	case h.Paths.HasRoot():
 		return ok("%s on %s", a.Prefix, a.Interface)
 	}
 	// A second manager, or an old one after its return, may have the address too. The nodes
 	// would talk to either.
-	other, err := s.Holder(ctx, a.Interface, a.Addr())
+	other, err := h.Holder(ctx, a.Interface, a.Addr())
 	switch {
 	case err != nil:
 		return warn("run it as root: sudo iwx-cluster-setup …", "%v", err)
@@ -195,8 +195,8 @@ func (s Host) quorumIP(ctx context.Context) Result {
 }
 
 // disk checks that the state will be on a local file system with enough space.
-func (s Host) disk(context.Context) Result {
-	dir := s.Paths.Lib
+func (h Host) disk(context.Context) Result {
+	dir := h.Paths.Lib
 	f, err := host.FilesystemOf(dir)
 	switch {
 	case err != nil:
@@ -210,34 +210,34 @@ func (s Host) disk(context.Context) Result {
 }
 
 // container reports a container, in which the kernel's load balancer and NFS mostly fail.
-func (s Host) container(context.Context) Result {
+func (h Host) container(context.Context) Result {
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case s.Facts.Container == "":
+	case h.Facts.Container == "":
 		return ok("not a container")
-	case s.Role == Manager:
+	case h.Role == Manager:
 		return warn("use a machine or VM for the manager",
-			"this is a container (%s), where the kernel's load balancer and NFS server mostly do not work", s.Facts.Container)
+			"this is a container (%s), where the kernel's load balancer and NFS server mostly do not work", h.Facts.Container)
 	}
-	return warn("use a machine or VM if mounts fail", "this is a container (%s), where NFS mounts are mostly refused", s.Facts.Container)
+	return warn("use a machine or VM if mounts fail", "this is a container (%s), where NFS mounts are mostly refused", h.Facts.Container)
 }
 
 // selinux looks for what iwx needs of the policy: its module, the types of the shared directories, and the booleans
 // for the PHP of sites.
-func (s Host) selinux(ctx context.Context) Result {
-	if s.Paths.HasRoot() {
+func (h Host) selinux(ctx context.Context) Result {
+	if h.Paths.HasRoot() {
 		return ownRoot()
 	}
-	switch enforces, module := host.SELinux(s.Sys); {
+	switch enforces, module := host.SELinux(h.Sys); {
 	case !enforces:
 		return ok("SELinux does not enforce here")
 	case !module:
 		return warn(host.InstallPolicy, "SELinux enforces without the policy module of iwx, and keeps web servers from the homes of sites")
 	}
-	if s.Role == Manager && s.Storage.Server == "" {
-		for _, path := range s.Storage.Paths() {
-			out, err := s.Command(ctx, "matchpathcon", "-n", path)
+	if h.Role == Manager && h.Storage.Server == "" {
+		for _, path := range h.Storage.Paths() {
+			out, err := h.Command(ctx, "matchpathcon", "-n", path)
 			if err == nil && !strings.Contains(string(out), ":httpd_sys_") {
 				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", nfs.DefaultShare, path), "SELinux keeps web servers from %s", path)
 			}
@@ -246,8 +246,8 @@ func (s Host) selinux(ctx context.Context) Result {
 	var off []string
 	for _, boolean := range []string{"httpd_can_sendmail", "httpd_can_network_connect"} {
 		// "current pending"; a policy without the boolean has no file.
-		current, _, _ := strings.Cut(s.read("sys/fs/selinux/booleans/"+boolean), " ")
-		if current == "0" && s.WebServer != "none" {
+		current, _, _ := strings.Cut(h.read("sys/fs/selinux/booleans/"+boolean), " ")
+		if current == "0" && h.WebServer != "none" {
 			off = append(off, boolean)
 		}
 	}
@@ -259,8 +259,8 @@ func (s Host) selinux(ctx context.Context) Result {
 
 // read returns a small file below Sys without surrounding space, "" if it
 // cannot be read.
-func (s Host) read(name string) string {
-	data, err := os.ReadFile(filepath.Join(s.Sys, name))
+func (h Host) read(name string) string {
+	data, err := os.ReadFile(filepath.Join(h.Sys, name))
 	if err != nil {
 		return ""
 	}

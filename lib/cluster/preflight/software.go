@@ -14,34 +14,34 @@ import (
 )
 
 // ipvs looks for the kernel's load balancer, as a module or built in, and then for its tool.
-func (s Host) ipvs(context.Context) Result {
-	if s.Paths.HasRoot() {
+func (h Host) ipvs(context.Context) Result {
+	if h.Paths.HasRoot() {
 		return ownRoot()
 	}
-	modules := "lib/modules/" + s.Facts.Kernel
-	builtin := strings.Contains(s.read(modules+"/modules.builtin"), "/ip_vs.ko")
-	if !builtin && !s.exists("proc/net/ip_vs", modules+"/kernel/net/netfilter/ipvs/ip_vs.ko*") {
+	modules := "lib/modules/" + h.Facts.Kernel
+	builtin := strings.Contains(h.read(modules+"/modules.builtin"), "/ip_vs.ko")
+	if !builtin && !h.exists("proc/net/ip_vs", modules+"/kernel/net/netfilter/ipvs/ip_vs.ko*") {
 		return warn("use a kernel with CONFIG_IP_VS, or another engine", "the kernel has no load balancer (ip_vs)")
 	}
-	return s.present(host.IPVSAdm, "sbin/ipvsadm", "usr/sbin/ipvsadm")
+	return h.present(host.IPVSAdm, "sbin/ipvsadm", "usr/sbin/ipvsadm")
 }
 
 // present checks that a program is installed: that a file below Sys matches one of the patterns. If not, the
 // remedy is the package manager's command.
-func (s Host) present(p host.Program, files ...string) Result {
+func (h Host) present(p host.Program, files ...string) Result {
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case s.exists(files...):
+	case h.exists(files...):
 		return ok("%s is installed", p)
 	}
-	return warn(s.Facts.OS.Family().Prepare(p), "%s is not installed", p)
+	return warn(h.Facts.OS.Family().Prepare(p), "%s is not installed", p)
 }
 
 // exists reports whether a file matches one of the patterns below Sys.
-func (s Host) exists(patterns ...string) bool {
+func (h Host) exists(patterns ...string) bool {
 	for _, p := range patterns {
-		p = filepath.Join(s.Sys, p)
+		p = filepath.Join(h.Sys, p)
 		if _, err := os.Lstat(p); err == nil {
 			return true
 		}
@@ -53,13 +53,13 @@ func (s Host) exists(patterns ...string) bool {
 }
 
 // php looks for PHP-FPM, which runs the PHP of sites.
-func (s Host) php(context.Context) Result {
-	if s.WebServer == "none" {
-		return skip("[site] web_server is none in %s", s.Paths.Config)
+func (h Host) php(context.Context) Result {
+	if h.WebServer == "none" {
+		return skip("[site] web_server is none in %s", h.Paths.Config)
 	}
 	// The socket finds a PHP-FPM that was built by hand or runs in a container.
-	places := append(s.Facts.OS.Family().PHPFiles(), "usr/local/sbin/php-fpm*", "run/php/*.sock", "run/php-fpm/*.sock")
-	r := s.present(host.PHPFPM, places...)
+	places := append(h.Facts.OS.Family().PHPFiles(), "usr/local/sbin/php-fpm*", "run/php/*.sock", "run/php-fpm/*.sock")
+	r := h.present(host.PHPFPM, places...)
 	if r.Status == Warn {
 		r.Detail += ": sites cannot run PHP"
 	}
@@ -67,12 +67,12 @@ func (s Host) php(context.Context) Result {
 }
 
 // sftp has sshd(8) test whether the users of sites can log in.
-func (s Host) sftp(ctx context.Context) Result {
-	root := filepath.Join(s.Sys, s.Paths.Root)
+func (h Host) sftp(ctx context.Context) Result {
+	root := filepath.Join(h.Sys, h.Paths.Root)
 	if _, err := os.Stat(filepath.Join(root, "etc/ssh/sshd_config")); err != nil {
-		return s.present(host.SSHD, "usr/sbin/sshd")
+		return h.present(host.SSHD, "usr/sbin/sshd")
 	}
-	if s.Facts.UID != 0 {
+	if h.Facts.UID != 0 {
 		return skip("sshd tests its configuration for root only")
 	}
 	if err := sftp.Check(ctx, root); err != nil {
@@ -83,30 +83,30 @@ func (s Host) sftp(ctx context.Context) Result {
 
 // webServer looks for a web server, and for the modules that sites need for more than static files.
 // Debian enables none of them in apache2.
-func (s Host) webServer(ctx context.Context) Result {
+func (h Host) webServer(ctx context.Context) Result {
 	const certificates, clients = "sites cannot have certificates", "logs cannot have the addresses of clients behind a proxy"
 	needed := map[string][][2]string{ // each with what sites cannot have without it
 		"apache": {{"ssl", certificates}, {"proxy_fcgi", "sites cannot run PHP"}, {"remoteip", clients}},
 		"nginx":  {{"http_ssl", certificates}, {"http_realip", clients}},
 	}
 	switch {
-	case s.Paths.HasRoot():
+	case h.Paths.HasRoot():
 		return ownRoot()
-	case s.WebServer == "none":
-		return skip("[site] web_server is none in %s", s.Paths.Config)
+	case h.WebServer == "none":
+		return skip("[site] web_server is none in %s", h.Paths.Config)
 	}
-	for _, web := range s.Facts.OS.Family().Web {
-		if s.WebServer != "" && s.WebServer != web.Name || !s.exists(web.Config) {
+	for _, web := range h.Facts.OS.Family().Web {
+		if h.WebServer != "" && h.WebServer != web.Name || !h.exists(web.Config) {
 			continue
 		}
-		if s.Facts.OS.Family().Idle { // before its first start, its configuration may lack a certificate
-			if _, err := s.Command(ctx, "systemctl", "is-enabled", web.Name); err != nil {
+		if h.Facts.OS.Family().Idle { // before its first start, its configuration may lack a certificate
+			if _, err := h.Command(ctx, "systemctl", "is-enabled", web.Name); err != nil {
 				return warn("systemctl enable --now "+web.Name, "%s is installed, and does not start: this server cannot serve sites", web.Name)
 			}
 		}
 		program := cmp.Or(web.Control, web.Name)
 		// nginx lists its modules on standard error.
-		listing, err := s.Command(ctx, "sh", "-c", program+" "+webmodule.Listing(web.Syntax)+" 2>&1")
+		listing, err := h.Command(ctx, "sh", "-c", program+" "+webmodule.Listing(web.Syntax)+" 2>&1")
 		if err != nil {
 			why, _, _ := strings.Cut(strings.TrimSpace(string(listing)), "\n")
 			return warn(program+" -t", "%s cannot list its modules: %s", web.Name, cmp.Or(why, err.Error()))
@@ -124,9 +124,9 @@ func (s Host) webServer(ctx context.Context) Result {
 		return ok("%s is installed, with %s", web.Name, strings.Join(modules, ", "))
 	}
 	p := host.Apache
-	if s.WebServer == "nginx" {
+	if h.WebServer == "nginx" {
 		p = host.Nginx
 	}
-	return warn(s.Facts.OS.Family().Prepare(p)+`; or, for no web server: [site] web_server = "none" in `+s.Paths.Config,
-		"%s is not installed: this server cannot serve sites", cmp.Or(s.WebServer, "a web server"))
+	return warn(h.Facts.OS.Family().Prepare(p)+`; or, for no web server: [site] web_server = "none" in `+h.Paths.Config,
+		"%s is not installed: this server cannot serve sites", cmp.Or(h.WebServer, "a web server"))
 }

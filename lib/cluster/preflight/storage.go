@@ -13,20 +13,20 @@ import (
 )
 
 // unshared returns the result where there is no shared storage to check.
-func (s Host) unshared() (r Result, yes bool) {
-	if s.Paths.HasRoot() {
+func (h Host) unshared() (r Result, yes bool) {
+	if h.Paths.HasRoot() {
 		return ownRoot(), true
 	}
-	return skip("[storage] enabled is false in %s", s.Paths.Config), !s.Storage.Enabled
+	return skip("[storage] enabled is false in %s", h.Paths.Config), !h.Storage.Enabled
 }
 
 // nfsClient checks that the server can mount the shares.
-func (s Host) nfsClient(context.Context) Result {
-	if r, yes := s.unshared(); yes {
+func (h Host) nfsClient(context.Context) Result {
+	if r, yes := h.unshared(); yes {
 		return r
 	}
-	r := s.required(host.NFSClient, "sbin/mount.nfs", "usr/sbin/mount.nfs")
-	if r.Status == OK && !s.kernelHas("nfs4", "fs/nfs/nfsv4") {
+	r := h.required(host.NFSClient, "sbin/mount.nfs", "usr/sbin/mount.nfs")
+	if r.Status == OK && !h.kernelHas("nfs4", "fs/nfs/nfsv4") {
 		return fail("use a kernel with CONFIG_NFS_V4_2", "the kernel has no NFS 4 client")
 	}
 	return r
@@ -34,15 +34,15 @@ func (s Host) nfsClient(context.Context) Result {
 
 // nfsServer also checks that version 4.2 is not disabled, nfs.conf(5). The kernel only
 // lists the versions while the server runs.
-func (s Host) nfsServer(context.Context) Result {
-	if r, yes := s.unshared(); yes {
+func (h Host) nfsServer(context.Context) Result {
+	if r, yes := h.unshared(); yes {
 		return r
 	}
-	r := s.required(host.NFSServer, "sbin/rpc.nfsd", "usr/sbin/rpc.nfsd")
-	switch versions := s.read("proc/fs/nfsd/versions"); {
+	r := h.required(host.NFSServer, "sbin/rpc.nfsd", "usr/sbin/rpc.nfsd")
+	switch versions := h.read("proc/fs/nfsd/versions"); {
 	case r.Status != OK:
 		return r
-	case !s.kernelHas("nfsd", "fs/nfsd/nfsd"):
+	case !h.kernelHas("nfsd", "fs/nfsd/nfsd"):
 		return fail("use a kernel with CONFIG_NFSD_V4", "the kernel has no NFS server")
 	case versions != "" && !strings.Contains(versions, "+4.2"):
 		return fail("set vers4=y and vers4.2=y under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server",
@@ -52,36 +52,36 @@ func (s Host) nfsServer(context.Context) Result {
 }
 
 // required is like present, but fails if the program is missing.
-func (s Host) required(p host.Program, files ...string) Result {
-	r := s.present(p, files...)
+func (h Host) required(p host.Program, files ...string) Result {
+	r := h.present(p, files...)
 	if r.Status == Warn {
 		r.Status = Fail
-		r.Remedy += "; or share nothing: [storage] enabled = false in " + s.Paths.Config
+		r.Remedy += "; or share nothing: [storage] enabled = false in " + h.Paths.Config
 	}
 	return r
 }
 
 // kernelHas reports whether the kernel knows a file system, or can load its module. Where
 // the directory of modules is missing, as in a container, it assumes so.
-func (s Host) kernelHas(filesystem, module string) bool {
-	dir := "lib/modules/" + s.Facts.Kernel
-	known := strings.Contains(s.read("proc/filesystems")+"\n", "\t"+filesystem+"\n")
-	builtin := strings.Contains(s.read(dir+"/modules.builtin"), "/"+module+".ko")
-	return known || builtin || !s.exists(dir) || s.exists(dir+"/kernel/"+module+".ko*")
+func (h Host) kernelHas(filesystem, module string) bool {
+	dir := "lib/modules/" + h.Facts.Kernel
+	known := strings.Contains(h.read("proc/filesystems")+"\n", "\t"+filesystem+"\n")
+	builtin := strings.Contains(h.read(dir+"/modules.builtin"), "/"+module+".ko")
+	return known || builtin || !h.exists(dir) || h.exists(dir+"/kernel/"+module+".ko*")
 }
 
 // shares checks the directories that the manager exports.
-func (s Host) shares(context.Context) Result {
-	if r, yes := s.unshared(); yes {
+func (h Host) shares(context.Context) Result {
+	if r, yes := h.unshared(); yes {
 		return r
 	}
-	mounted, err := os.ReadFile(filepath.Join(s.Sys, nfs.Mountinfo))
+	mounted, err := os.ReadFile(filepath.Join(h.Sys, nfs.Mountinfo))
 	if err != nil {
 		return fail("", "%v", err)
 	}
 	var parts []string
-	for _, path := range s.Storage.Paths() {
-		if err := nfs.CheckShare(s.Sys, path); err != nil {
+	for _, path := range h.Storage.Paths() {
+		if err := nfs.CheckShare(h.Sys, path); err != nil {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		// A client that invents file handles reaches the whole file system, exports(5).
@@ -93,34 +93,34 @@ func (s Host) shares(context.Context) Result {
 		return warn("mount a file system of its own there; see SECURITY in iwx(7)",
 			"%s is part of a larger file system: a node that was taken over can read and change the rest of it, except what only root may", strings.Join(parts, " "))
 	}
-	return ok("%s can be exported", strings.Join(s.Storage.Paths(), " "))
+	return ok("%s can be exported", strings.Join(h.Storage.Paths(), " "))
 }
 
 // mounts checks the mount points. It mounts each share of an external server once, to see
 // that this works, and that a manager can make homes there. The manager's own shares cannot
 // be tried before it knows this server: setup reports on those at its end.
-func (s Host) mounts(ctx context.Context) Result {
-	if r, yes := s.unshared(); yes {
+func (h Host) mounts(ctx context.Context) Result {
+	if r, yes := h.unshared(); yes {
 		return r
 	}
-	info, err := os.ReadFile(filepath.Join(s.Sys, "proc/self/mountinfo"))
+	info, err := os.ReadFile(filepath.Join(h.Sys, "proc/self/mountinfo"))
 	if err != nil {
 		return warn("", "cannot list the mounts: %v", err)
 	}
 	mounted := host.ParseMounts(string(info))
-	for _, share := range s.Storage.Shares {
+	for _, share := range h.Storage.Shares {
 		m := nfs.Mount{Path: share.Path}
-		if s.Storage.Server != "" {
-			m.Source = nfs.Source(s.Storage.Server, share.Source())
+		if h.Storage.Server != "" {
+			m.Source = nfs.Source(h.Storage.Server, share.Source())
 		}
-		if err := nfs.CheckMountPoint(s.Sys, mounted, m); err != nil {
+		if err := nfs.CheckMountPoint(h.Sys, mounted, m); err != nil {
 			return fail(fault.HintOf(err), "%v", err)
 		}
 		if m.Source == "" {
 			continue
 		}
-		hasHomes := s.Role == Manager && host.Within(s.Homes, share.Path)
-		err := nfs.Try(ctx, s.Command, filepath.Join(s.Sys, "run"), m.Source, hasHomes)
+		hasHomes := h.Role == Manager && host.Within(h.Homes, share.Path)
+		err := nfs.Try(ctx, h.Command, filepath.Join(h.Sys, "run"), m.Source, hasHomes)
 		if errors.Is(err, nfs.ErrSquashed) {
 			return fail("export it to this server with the options rw,no_root_squash, exports(5)", "%s is for the homes of sites, and %v", m.Source, err)
 		}
@@ -128,8 +128,8 @@ func (s Host) mounts(ctx context.Context) Result {
 			return fail("see that the server exports it to this address, and that port 2049 is open", "%s cannot be mounted: %v", m.Source, err)
 		}
 	}
-	if s.Storage.Server != "" {
-		return ok("%s can be mounted from %s", strings.Join(s.Storage.Paths(), " "), s.Storage.Server)
+	if h.Storage.Server != "" {
+		return ok("%s can be mounted from %s", strings.Join(h.Storage.Paths(), " "), h.Storage.Server)
 	}
-	return ok("no other mounts or files are at %s", strings.Join(s.Storage.Paths(), " "))
+	return ok("no other mounts or files are at %s", strings.Join(h.Storage.Paths(), " "))
 }

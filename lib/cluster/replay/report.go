@@ -34,25 +34,25 @@ type Facts interface {
 }
 
 // Run reports until ctx is done.
-func (p *Reporter) Run(ctx context.Context) error {
-	if err := p.Replayer.WaitLoaded(ctx); err != nil {
+func (r *Reporter) Run(ctx context.Context) error {
+	if err := r.Replayer.WaitLoaded(ctx); err != nil {
 		return nil // the daemon ends
 	}
 	// The channel of a part that the node does not have is nil, and never receives.
 	var profile, mounts, facts <-chan struct{}
-	if p.Profile != nil {
-		profile = p.Profile.Changed()
+	if r.Profile != nil {
+		profile = r.Profile.Changed()
 	}
-	if p.Mounts != nil {
-		mounts = p.Mounts.Changed()
+	if r.Mounts != nil {
+		mounts = r.Mounts.Changed()
 	}
-	if p.Facts != nil {
-		facts = p.Facts.Changed()
+	if r.Facts != nil {
+		facts = r.Facts.Changed()
 	}
 	tries := newTries()
 	for {
-		began := p.Replayer.Now()
-		err := panics.Try(p.Log, "report to the manager", func() error { return p.Once(ctx) })
+		began := r.Replayer.Now()
+		err := panics.Try(r.Log, "report to the manager", func() error { return r.Once(ctx) })
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -60,11 +60,11 @@ func (p *Reporter) Run(ctx context.Context) error {
 			// Fetcher logs why the manager does not answer, but not what is wrong with the
 			// report.
 			failing := tries.Failing()
-			pause := tries.Failed(min(p.Replayer.Now().Sub(began), maxCost))
+			pause := tries.Failed(min(r.Replayer.Now().Sub(began), maxCost))
 			if reason := cluster.ReasonOf(err); lasts(reason) {
 				pause = wait.Jitter(refusedWait)
 				if reason == cluster.RefusedMalformed && !failing {
-					p.Log.Error("the manager refuses this node's report", "error", err)
+					r.Log.Error("the manager refuses this node's report", "error", err)
 				}
 			}
 			_ = wait.Sleep(ctx, pause)
@@ -74,7 +74,7 @@ func (p *Reporter) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-p.Replayer.Changed():
+		case <-r.Replayer.Changed():
 		case <-profile:
 		case <-mounts:
 		case <-facts:
@@ -83,39 +83,39 @@ func (p *Reporter) Run(ctx context.Context) error {
 }
 
 // Once reports the status and all attempts that the manager does not have.
-func (p *Reporter) Once(ctx context.Context) error {
+func (r *Reporter) Once(ctx context.Context) error {
 	for first := true; ; first = false {
-		if after := p.Replayer.anew.Swap(nil); after != nil {
-			p.Replayer.reported.Store(min(*after, p.Replayer.reported.Load()))
+		if after := r.Replayer.anew.Swap(nil); after != nil {
+			r.Replayer.reported.Store(min(*after, r.Replayer.reported.Load()))
 		}
-		attempts, last, err := p.Replayer.Journal.Unreported(ctx, p.Replayer.reported.Load(), cluster.MaxAttempts)
+		attempts, last, err := r.Replayer.Journal.Unreported(ctx, r.Replayer.reported.Load(), cluster.MaxAttempts)
 		if err != nil || len(attempts) == 0 && !first {
 			return err
 		}
-		report := &cluster.Report{Instance: p.Instance, Attempts: attempts}
-		by := p.Replayer.managerReturns.Load()
+		report := &cluster.Report{Instance: r.Instance, Attempts: attempts}
+		by := r.Replayer.managerReturns.Load()
 		var facts *host.Facts
-		if p.Facts != nil {
-			facts = p.Facts.Facts()
+		if r.Facts != nil {
+			facts = r.Facts.Facts()
 		}
-		if facts != p.known || by != p.knownBy { // else the manager has them
+		if facts != r.known || by != r.knownBy { // else the manager has them
 			report.Facts = facts
 		}
-		report.Status = p.Replayer.Status()
-		if p.Profile != nil {
-			profile := p.Profile.Status()
+		report.Status = r.Replayer.Status()
+		if r.Profile != nil {
+			profile := r.Profile.Status()
 			report.Status.Profile = &profile
 		}
-		if p.Mounts != nil {
-			report.Status.Mounts = p.Mounts.Health()
+		if r.Mounts != nil {
+			report.Status.Mounts = r.Mounts.Health()
 		}
-		if p.Extend != nil {
-			p.Extend(&report.Status)
+		if r.Extend != nil {
+			r.Extend(&report.Status)
 		}
-		if err := p.Manager.Report(ctx, report); err != nil {
+		if err := r.Manager.Report(ctx, report); err != nil {
 			return err
 		}
-		p.known, p.knownBy = facts, by
-		p.Replayer.reported.Store(last)
+		r.known, r.knownBy = facts, by
+		r.Replayer.reported.Store(last)
 	}
 }

@@ -67,12 +67,12 @@ func (s Readiness) Next(unready, unfit string) Readiness {
 // Files is the directory of the two files, with mode 0755: /run/iwx-health.
 type Files string
 
-func (d Files) spec() string      { return filepath.Join(string(d), "endpoint.json") }
-func (d Files) readiness() string { return filepath.Join(string(d), "standing.json") } // the name in released versions
+func (f Files) spec() string      { return filepath.Join(string(f), "endpoint.json") }
+func (f Files) readiness() string { return filepath.Join(string(f), "standing.json") } // the name in released versions
 
 // Spec reads the settings. Without the file, the error says that external balancing is off.
-func (d Files) Spec() (spec Spec, err error) {
-	err = read(d.spec(), &spec)
+func (f Files) Spec() (spec Spec, err error) {
+	err = read(f.spec(), &spec)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fault.Hint(fault.New(fault.Failed, "this server has no health endpoint: external balancing is off"), "on the manager: iwx-lb external on")
 	}
@@ -80,14 +80,14 @@ func (d Files) Spec() (spec Spec, err error) {
 }
 
 // Wanted reports whether the server should have an endpoint.
-func (d Files) Wanted() bool {
-	_, err := os.Stat(d.spec())
+func (f Files) Wanted() bool {
+	_, err := os.Stat(f.spec())
 	return err == nil
 }
 
 // Readiness reads the server's readiness. Until it is written, the server gets no traffic.
-func (d Files) Readiness() (s Readiness, err error) {
-	err = read(d.readiness(), &s)
+func (f Files) Readiness() (s Readiness, err error) {
+	err = read(f.readiness(), &s)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Readiness{Reason: "it is not known yet whether this server may take traffic"}, nil
 	}
@@ -95,15 +95,15 @@ func (d Files) Readiness() (s Readiness, err error) {
 }
 
 // WriteReadiness writes the server's readiness, if it has changed.
-func (d Files) WriteReadiness(s Readiness) error { return d.write(d.readiness(), s) }
+func (f Files) WriteReadiness(s Readiness) error { return f.write(f.readiness(), s) }
 
 // WriteSpec writes the settings, if they have changed.
-func (d Files) WriteSpec(s Spec) error { return d.write(d.spec(), s) }
+func (f Files) WriteSpec(s Spec) error { return f.write(f.spec(), s) }
 
 // Remove removes both files.
-func (d Files) Remove() error {
+func (f Files) Remove() error {
 	var faults []error
-	for _, name := range []string{d.spec(), d.readiness()} {
+	for _, name := range []string{f.spec(), f.readiness()} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			faults = append(faults, err)
 		}
@@ -112,7 +112,7 @@ func (d Files) Remove() error {
 }
 
 // write writes a value as JSON, unless the file has it already.
-func (d Files) write(name string, value any) error {
+func (f Files) write(name string, value any) error {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return err
@@ -120,7 +120,7 @@ func (d Files) write(name string, value any) error {
 	if old, err := os.ReadFile(name); err == nil && string(old) == string(data) {
 		return nil
 	}
-	if err := atomicfile.MkdirAll(string(d), 0o755); err != nil {
+	if err := atomicfile.MkdirAll(string(f), 0o755); err != nil {
 		return err
 	}
 	return atomicfile.Write(name, data, 0o644)

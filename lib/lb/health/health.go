@@ -83,17 +83,17 @@ const (
 
 // UnmarshalText implements encoding.TextUnmarshaler. Verdicts that an earlier version has saved
 // have other words.
-func (w *Outcome) UnmarshalText(text []byte) error {
+func (o *Outcome) UnmarshalText(text []byte) error {
 	former := map[Outcome]Outcome{"silent": TimedOut, "wrong": Failed, "warned": Warning, "unasked": Unprobed}
-	*w = cmp.Or(former[Outcome(text)], Outcome(text))
+	*o = cmp.Or(former[Outcome(text)], Outcome(text))
 	return nil
 }
 
 // Hard reports whether one such result is enough to take a service out.
-func (w Outcome) Hard() bool { return w == Refused || w == Unreachable }
+func (o Outcome) Hard() bool { return o == Refused || o == Unreachable }
 
 // Up reports whether the service answered as it should.
-func (w Outcome) Up() bool { return w == OK || w == Warning }
+func (o Outcome) Up() bool { return o == OK || o == Warning }
 
 // Result is the result of one probe.
 type Result struct {

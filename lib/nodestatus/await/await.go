@@ -26,20 +26,20 @@ type Flags struct {
 }
 
 // Wanted reports whether one of the flags was given.
-func (w Flags) Wanted() bool { return w.Asked || w.Timeout > 0 }
+func (f Flags) Wanted() bool { return f.Asked || f.Timeout > 0 }
 
 // Wait blocks until the targets are done with entry seq, if a flag was given. It fails at once if a
 // node halts at the entry or before it (code Unhealthy), and when the time is over (TimedOut). The
 // nodes go on.
-func (w Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets queue.Targets) error {
-	if !w.Wanted() {
+func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+	if !f.Wanted() {
 		return nil
 	}
 	p := &waiter{c: c, server: server, store: server.Store, seq: seq, targets: targets, progress: c.Progress(), name: nameOf(c, server.Store, seq)}
 	defer p.progress.Clear()
-	late, err := server.Wait(c, cmp.Or(w.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
+	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
 	if late {
-		return p.late(w.Timeout)
+		return p.late(f.Timeout)
 	}
 	if errors.Is(err, context.Canceled) && c.Err() != nil {
 		p.progress.Clear()

@@ -42,7 +42,7 @@ type Reader struct {
 	Failed func(error) error // gets the error of nodes whose logs cannot be read, and returns nil if the others suffice
 
 	*local.Server
-	c               *cli.Context
+	ctx             *cli.Context
 	run             string // begins the ids of its requests
 	first           weblog.Request
 	public, private *[32]byte // with which the nodes encrypt lines
@@ -68,7 +68,7 @@ func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{c: c, Server: server, run: pki.NewID(), first: request, Failed: func(err error) error { return err }}
+	r := &Reader{ctx: c, Server: server, run: pki.NewID(), first: request, Failed: func(err error) error { return err }}
 	r.sources = []*source{{name: server.Identity.Name}}
 	for i := range nodes {
 		r.sources = append(r.sources, &source{name: nodes[i].Name, id: nodes[i].ID})
@@ -79,7 +79,7 @@ func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader
 
 // Close takes back the requests.
 func (r *Reader) Close() {
-	_ = r.Store.AskLogs(context.WithoutCancel(r.c), r.run, nil, r.c.Now()) // they end by themselves too
+	_ = r.Store.AskLogs(context.WithoutCancel(r.ctx), r.run, nil, r.ctx.Now()) // they end by themselves too
 }
 
 // Servers returns the names of all servers.
@@ -94,7 +94,7 @@ func (r *Reader) Servers() (names []string) {
 // or limit, and returns the names of those that have not answered then.
 func (r *Reader) Begin(limit time.Duration) (lines []Line, missing []string, err error) {
 	progress := wait.Stopwatch()
-	err = wait.Until(r.c, wait.Every(20*time.Millisecond), func() (bool, error) {
+	err = wait.Until(r.ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
 		more, err := r.round()
 		if len(more) > 0 {
 			lines, progress = append(lines, more...), wait.Stopwatch()
@@ -116,7 +116,7 @@ func (r *Reader) Begin(limit time.Duration) (lines []Line, missing []string, err
 // Follow calls use with the lines that come after Begin, until ctx ends.
 func (r *Reader) Follow(use func([]Line) error) error {
 	r.follow = true
-	return wait.Until(r.c, wait.Every(200*time.Millisecond), func() (bool, error) {
+	return wait.Until(r.ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
 		lines, err := r.round()
 		if err == nil {
 			err = use(inOrder(lines))
@@ -133,7 +133,7 @@ func inOrder(lines []Line) []Line {
 
 // round returns the lines that have come, and asks for the next ones.
 func (r *Reader) round() (lines []Line, err error) {
-	nodes, err := r.Store.Statuses(r.c)
+	nodes, err := r.Store.Statuses(r.ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (r *Reader) round() (lines []Line, err error) {
 		var page *weblog.Page
 		if s.id == "" {
 			request.Whole = true
-			if page, err = Read(r.c, r.Server, request, r.c.Now()); err != nil {
+			if page, err = Read(r.ctx, r.Server, request, r.ctx.Now()); err != nil {
 				return nil, err
 			}
 		} else if page, err = r.answer(s, nodes); err != nil {
@@ -164,7 +164,7 @@ func (r *Reader) round() (lines []Line, err error) {
 		}
 
 		// Repeat a request before the manager withdraws it.
-		now := r.c.Now()
+		now := r.ctx.Now()
 		if s.id == "" || s.failed || s.complete && !r.follow || s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
 			continue
 		}
@@ -176,7 +176,7 @@ func (r *Reader) round() (lines []Line, err error) {
 		return lines, nil
 	}
 	defer r.Poke()
-	err = r.Store.AskLogs(r.c, r.run, requests, r.c.Now())
+	err = r.Store.AskLogs(r.ctx, r.run, requests, r.ctx.Now())
 	if fault.CodeOf(err) == fault.Busy {
 		var names []string
 		for _, s := range r.sources {

@@ -14,8 +14,8 @@ import (
 // are case-insensitive.
 func parseApache(text string) ([]directive, error) {
 	type open struct {
-		d    directive
-		list []directive // before it, in the enclosing section
+		section directive
+		list    []directive // before it, in the enclosing section
 	}
 	var stack []open
 	var list []directive
@@ -34,12 +34,12 @@ func parseApache(text string) ([]directive, error) {
 			continue
 		case closing:
 			name = strings.ToLower(strings.TrimRight(name, "> \t"))
-			if len(stack) == 0 || stack[len(stack)-1].d.name != name {
+			if len(stack) == 0 || stack[len(stack)-1].section.name != name {
 				return nil, &syntaxError{number, "unexpected " + shown("</"+name+">", nil)}
 			}
 			top := stack[len(stack)-1]
-			top.d.body = list
-			list, stack = append(top.list, top.d), stack[:len(stack)-1]
+			top.section.body = list
+			list, stack = append(top.list, top.section), stack[:len(stack)-1]
 		case isMacro(line):
 			d := apacheDirective(strings.TrimSuffix(line[1:], ">"), number)
 			// Find the line that closes it. Macros can be in macros.
@@ -71,7 +71,7 @@ func parseApache(text string) ([]directive, error) {
 		}
 	}
 	if len(stack) > 0 {
-		top := stack[len(stack)-1].d
+		top := stack[len(stack)-1].section
 		return nil, &syntaxError{top.line, "section <" + top.text + "> is not closed"}
 	}
 	return list, nil
@@ -203,13 +203,13 @@ const apacheQuiet = `serveradmin serversignature errorlog customlog transferlog 
 	sslstaplingreturnrespondererrors sslstaplingrespondertimeout sslcompression ssloptions`
 
 // apache returns the virtual hosts of a configuration, and records the other directives in their files.
-func (e *Served) apache(list []directive) (blocks []*block) {
+func (s *Served) apache(list []directive) (blocks []*block) {
 	var base block
-	e.top = slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name == "virtualhost" })
+	s.top = slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name == "virtualhost" })
 	base.readApache(slices.DeleteFunc(slices.Clone(list), func(d directive) bool { // virtual hosts also inherit directives that come later
 		return !slices.Contains([]string{"documentroot", "sslengine", "sslcertificatefile", "sslcertificatekeyfile", "sslcertificatechainfile"}, d.name)
 	}))
-	for _, d := range e.top {
+	for _, d := range s.top {
 		base.apachePHP(d)
 	}
 	for _, d := range list {
@@ -221,12 +221,12 @@ func (e *Served) apache(list []directive) (blocks []*block) {
 			blocks = append(blocks, &b)
 		case "namevirtualhost": // has no effect since 2.4
 		default:
-			e.extra[d.file] = append(e.extra[d.file], d.text)
+			s.extra[d.file] = append(s.extra[d.file], d.text)
 		}
 	}
 	for _, b := range blocks {
 		for _, name := range []*string{&b.root, &b.cert, &b.chain, &b.key} {
-			*name = e.config.absolute(*name)
+			*name = s.config.absolute(*name)
 		}
 	}
 	return blocks

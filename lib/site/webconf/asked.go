@@ -16,7 +16,7 @@ import (
 var unixSocket = input.Pattern(`unix:(/[^|:;"'\s]+)`)
 
 // Sockets returns where the configuration passes programs to PHP-FPM: paths of sockets, and HOST:PORT.
-func (e *Served) Sockets() (list []string) {
+func (s *Served) Sockets() (list []string) {
 	add := func(addr string) {
 		addr = strings.Replace(addr, "localhost:", "127.0.0.1:", 1)
 		if host, _, err := net.SplitHostPort(addr); err == nil && net.ParseIP(host) != nil && !slices.Contains(list, addr) {
@@ -24,12 +24,12 @@ func (e *Served) Sockets() (list []string) {
 		}
 	}
 	upstreams := map[string][]directive{}
-	for _, d := range e.top {
+	for _, d := range s.top {
 		if d.name == "upstream" {
 			upstreams[d.first()] = named(d.body, "server")
 		}
 	}
-	every(e.all, func(d *directive) {
+	every(s.all, func(d *directive) {
 		for _, arg := range d.args {
 			if found := unixSocket().FindStringSubmatch(arg); found != nil && !slices.Contains(list, found[1]) {
 				list = append(list, found[1])
@@ -50,10 +50,10 @@ func (e *Served) Sockets() (list []string) {
 }
 
 // PasswordFiles returns the files of passwords that the configuration names.
-func (e *Served) PasswordFiles() (files []string) {
-	every(e.all, func(d *directive) {
+func (s *Served) PasswordFiles() (files []string) {
+	every(s.all, func(d *directive) {
 		if (d.name == "authuserfile" || d.name == "auth_basic_user_file") && d.first() != "" {
-			files = append(files, e.config.absolute(d.first()))
+			files = append(files, s.config.absolute(d.first()))
 		}
 	})
 	return distinct(files, strings.Clone)
@@ -68,16 +68,16 @@ func every(list []directive, do func(*directive)) {
 }
 
 // Sets reports whether a directive, with its arguments, matches a regular expression.
-func (e *Served) Sets(pattern string) (found bool) {
+func (s *Served) Sets(pattern string) (found bool) {
 	re := regexp.MustCompile(pattern)
-	every(e.all, func(d *directive) {
+	every(s.all, func(d *directive) {
 		found = found || re.MatchString(strings.Join(append([]string{d.name}, d.args...), " "))
 	})
 	return found
 }
 
 // Index returns the names of files that may stand for a directory of a website, in no order that counts.
-func (e *Served) Index(f *Found) []string {
+func (s *Served) Index(f *Found) []string {
 	const most = 8
 	names := []string{"index.php", "index.html", "index.htm"}
 	add := func(d *directive) {
@@ -88,22 +88,22 @@ func (e *Served) Index(f *Found) []string {
 	for _, b := range f.blocks {
 		every(b.body, add)
 	}
-	every(e.top, add)
+	every(s.top, add)
 	names = distinct(names, strings.Clone)
 	return names[:min(most, len(names))]
 }
 
 // Others returns the files that have virtual hosts of other websites than the chosen ones, and nothing else.
-func (e *Served) Others(chosen []*Found) (files []string) {
+func (s *Served) Others(chosen []*Found) (files []string) {
 	used := map[string]bool{}
 	for _, f := range chosen {
 		for _, file := range f.Files {
 			used[file] = true
 		}
 	}
-	for i := range e.Found {
-		for _, file := range e.Found[i].Files {
-			if !used[file] && len(e.extra[file]) == 0 && !slices.Contains(files, file) {
+	for i := range s.Found {
+		for _, file := range s.Found[i].Files {
+			if !used[file] && len(s.extra[file]) == 0 && !slices.Contains(files, file) {
 				files = append(files, file)
 			}
 		}
@@ -113,9 +113,9 @@ func (e *Served) Others(chosen []*Found) (files []string) {
 
 // Examples returns paths of URLs for which a website has rules: at least one for each location, Files or RewriteRule,
 // for example, also if the site has no such file. settings has the texts of .htaccess in its document root, by name.
-func (e *Served) Examples(f *Found, settings map[string]string) (paths []string) {
+func (s *Served) Examples(f *Found, settings map[string]string) (paths []string) {
 	x := &examples{root: f.Root}
-	x.add("/", e.top)
+	x.add("/", s.top)
 	for _, b := range f.blocks {
 		x.add("/", b.body)
 	}

@@ -18,9 +18,9 @@ type Bound struct {
 }
 
 // Bound returns the virtual hosts for a single address at a port of sites, each address once for each file.
-func (e *Served) Bound() (list []Bound) {
-	for i := range e.Found {
-		for _, b := range e.Found[i].blocks {
+func (s *Served) Bound() (list []Bound) {
+	for i := range s.Found {
+		for _, b := range s.Found[i].blocks {
 			for _, listen := range b.listens {
 				host, port := splitListen(listen)
 				host = strings.Trim(host, "[]")
@@ -35,7 +35,7 @@ func (e *Served) Bound() (list []Bound) {
 }
 
 // Shared returns the addresses of Bound at which sites can be served beside the virtual hosts there, sorted.
-func (e *Served) Shared() []netip.AddrPort { return e.shared }
+func (s *Served) Shared() []netip.AddrPort { return s.shared }
 
 // shared finds the addresses of Shared. It leaves out those at which sites would take the requests of a virtual host:
 // of one without a name, and of one that apache has at any port. It also leaves out loopback, which is for status pages.

@@ -13,7 +13,7 @@ import (
 func parseNginx(text string) ([]directive, error) {
 	p := &nginxParser{text: text, line: 1}
 	list, err := p.block(0)
-	if err == nil && p.i < len(text) {
+	if err == nil && p.pos < len(text) {
 		err = p.bad("unexpected }")
 	}
 	return list, err
@@ -21,7 +21,7 @@ func parseNginx(text string) ([]directive, error) {
 
 type nginxParser struct {
 	text string
-	i    int
+	pos  int
 	line int
 }
 
@@ -61,10 +61,10 @@ func (p *nginxParser) block(depth int) (list []directive, err error) {
 			} else if d.body, err = p.block(depth + 1); err != nil {
 				return nil, err
 			}
-			if p.i == len(p.text) {
+			if p.pos == len(p.text) {
 				return nil, &syntaxError{line, "block of " + d.name + " is not closed"}
 			}
-			p.i++
+			p.pos++
 		}
 		list, words = append(list, d), nil
 	}
@@ -76,42 +76,42 @@ const end = 1
 // next returns the next word, or else the next mark: ; { } or end. It does not consume a closing brace.
 func (p *nginxParser) next() (word string, mark byte, err error) {
 	// Skip white space and comments.
-	for p.i < len(p.text) && strings.IndexByte(" \t\r\n#", p.text[p.i]) >= 0 {
+	for p.pos < len(p.text) && strings.IndexByte(" \t\r\n#", p.text[p.pos]) >= 0 {
 		size := 1
-		switch p.text[p.i] {
+		switch p.text[p.pos] {
 		case '\n':
 			p.line++
 		case '#':
-			comment, _, _ := strings.Cut(p.text[p.i:], "\n")
+			comment, _, _ := strings.Cut(p.text[p.pos:], "\n")
 			size = len(comment)
 		}
-		p.i += size
+		p.pos += size
 	}
-	if p.i == len(p.text) {
+	if p.pos == len(p.text) {
 		return "", end, nil
 	}
 
-	first := p.text[p.i]
+	first := p.text[p.pos]
 	switch first {
 	case ';', '{':
-		p.i++
+		p.pos++
 		return "", first, nil
 	case '}':
 		return "", first, nil
 	case '"', '\'': // a backslash escapes the quote and itself
 		var b strings.Builder
 		start := p.line
-		for p.i++; p.i < len(p.text); p.i++ {
-			c := p.text[p.i]
+		for p.pos++; p.pos < len(p.text); p.pos++ {
+			c := p.text[p.pos]
 			switch {
 			case c == first:
-				p.i++
+				p.pos++
 				return b.String(), 0, nil
 			case c == '\n':
 				p.line++
-			case c == '\\' && p.i+1 < len(p.text) && (p.text[p.i+1] == first || p.text[p.i+1] == '\\'):
-				p.i++
-				c = p.text[p.i]
+			case c == '\\' && p.pos+1 < len(p.text) && (p.text[p.pos+1] == first || p.text[p.pos+1] == '\\'):
+				p.pos++
+				c = p.text[p.pos]
 			}
 			b.WriteByte(c)
 		}
@@ -119,19 +119,19 @@ func (p *nginxParser) next() (word string, mark byte, err error) {
 	}
 
 	// A word without quotes, in which ${ does not begin a block.
-	start := p.i
-	for ; p.i < len(p.text); p.i++ {
-		switch c := p.text[p.i]; {
-		case c == '\\' && p.i+1 < len(p.text):
-			p.i++
-		case c == '{' && p.text[p.i-1] == '$' && p.i > start:
-			n := strings.IndexByte(p.text[p.i:], '}')
+	start := p.pos
+	for ; p.pos < len(p.text); p.pos++ {
+		switch c := p.text[p.pos]; {
+		case c == '\\' && p.pos+1 < len(p.text):
+			p.pos++
+		case c == '{' && p.text[p.pos-1] == '$' && p.pos > start:
+			n := strings.IndexByte(p.text[p.pos:], '}')
 			if n < 0 {
 				return "", 0, p.bad("${ is not closed")
 			}
-			p.i += n
+			p.pos += n
 		case strings.IndexByte(" \t\r\n;{", c) >= 0:
-			return p.text[start:p.i], 0, nil
+			return p.text[start:p.pos], 0, nil
 		}
 	}
 	return p.text[start:], 0, nil
@@ -144,30 +144,30 @@ var luaToken = input.Pattern(`^(?:(?:--)?(\[=*\[)|--[^\n]*|"(?:[^"\\]|\\(?s:.))*
 // skipLua skips a program of lua-nginx-module, up to the brace that closes its block. Braces in comments and strings
 // do not count.
 func (p *nginxParser) skipLua() {
-	start := p.i
-	for depth := 0; p.i < len(p.text); p.i++ {
-		switch p.text[p.i] {
+	start := p.pos
+	for depth := 0; p.pos < len(p.text); p.pos++ {
+		switch p.text[p.pos] {
 		case '{':
 			depth++
 		case '}':
 			depth--
 		case '-', '[', '"', '\'':
-			found := luaToken().FindStringSubmatch(p.text[p.i:])
+			found := luaToken().FindStringSubmatch(p.text[p.pos:])
 			if found == nil {
 				continue
 			}
 			size := len(found[0])
 			if found[1] != "" { // the string or comment ends at the closing long bracket
-				_, after, _ := strings.Cut(p.text[p.i:], strings.ReplaceAll(found[1], "[", "]"))
-				size = len(p.text) - p.i - len(after)
+				_, after, _ := strings.Cut(p.text[p.pos:], strings.ReplaceAll(found[1], "[", "]"))
+				size = len(p.text) - p.pos - len(after)
 			}
-			p.i += size - 1
+			p.pos += size - 1
 		}
 		if depth < 0 {
 			break
 		}
 	}
-	p.line += strings.Count(p.text[start:p.i], "\n")
+	p.line += strings.Count(p.text[start:p.pos], "\n")
 }
 
 // nginxQuiet has the directives that a site does not need, like apacheQuiet.
@@ -179,11 +179,11 @@ const nginxQuiet = `access_log error_log http2 ssl_protocols ssl_ciphers ssl_pre
 	fastcgi_max_temp_file_size fastcgi_request_buffering fastcgi_send_timeout`
 
 // nginx returns the servers of a configuration, and records the other directives in their files.
-func (e *Served) nginx(list []directive) (blocks []*block) {
+func (s *Served) nginx(list []directive) (blocks []*block) {
 	var base block
 	for _, d := range list {
 		if d.name != "http" {
-			e.extra[d.file] = append(e.extra[d.file], d.text)
+			s.extra[d.file] = append(s.extra[d.file], d.text)
 			continue
 		}
 		for _, inner := range d.body { // servers also inherit directives that come later
@@ -191,10 +191,10 @@ func (e *Served) nginx(list []directive) (blocks []*block) {
 		}
 		base.left, base.observable, base.own, base.withPHP = nil, nil, nil, nil
 		base.setCertificates(named(d.body, "ssl_certificate"), named(d.body, "ssl_certificate_key"))
-		e.top = slices.DeleteFunc(slices.Clone(d.body), func(d directive) bool { return d.name == "server" })
+		s.top = slices.DeleteFunc(slices.Clone(d.body), func(d directive) bool { return d.name == "server" })
 		for _, inner := range d.body {
 			if inner.name != "server" {
-				e.extra[inner.file] = append(e.extra[inner.file], inner.text)
+				s.extra[inner.file] = append(s.extra[inner.file], inner.text)
 				continue
 			}
 			b := base
@@ -219,7 +219,7 @@ func (e *Served) nginx(list []directive) (blocks []*block) {
 		}
 	}
 	for _, b := range blocks {
-		b.cert, b.key = e.config.absolute(b.cert), e.config.absolute(b.key)
+		b.cert, b.key = s.config.absolute(b.cert), s.config.absolute(b.key)
 	}
 	return blocks
 }
@@ -345,11 +345,11 @@ func (b *block) nginxReturn(d directive) bool {
 
 // lostNginx returns the settings of http that apply to a server and not to its successor, because that has its
 // own, or because they depend on the path of the files.
-func (e *Served) lostNginx(f *Found, successor []directive) (list []string) {
+func (s *Served) lostNginx(f *Found, successor []directive) (list []string) {
 	paths := func(arg string) bool {
 		return strings.Contains(arg, "$request_filename") || strings.Contains(arg, "$document_root") || strings.Contains(arg, "$realpath_root")
 	}
-	for _, d := range e.top {
+	for _, d := range s.top {
 		if d.name != "log_format" && d.name != "access_log" && slices.ContainsFunc(d.args, paths) {
 			list = append(list, d.place())
 		}

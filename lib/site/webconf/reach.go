@@ -23,12 +23,12 @@ type Successor struct {
 }
 
 // AccessFiles returns the names of files with settings for their directory, such as .htaccess. nginx has none.
-func (e *Served) AccessFiles() []string {
-	if e.syntax == "nginx" {
+func (s *Served) AccessFiles() []string {
+	if s.syntax == "nginx" {
 		return nil
 	}
 	names := []string{".htaccess"}
-	for _, d := range e.top {
+	for _, d := range s.top {
 		if d.name == "accessfilename" {
 			names = d.args
 		}
@@ -39,31 +39,31 @@ func (e *Served) AccessFiles() []string {
 // Lost returns the directives that apply to a website and not to its successor, or only to the successor, each with
 // its file and line. If there are none, the server will answer all requests as before. Lost fails if the
 // successor's text is invalid.
-func (e *Served) Lost(f *Found, by Successor) (list []string, err error) {
-	now, err := e.config.parse(by.Text)
+func (s *Served) Lost(f *Found, by Successor) (list []string, err error) {
+	now, err := s.config.parse(by.Text)
 	if err != nil {
 		return nil, err
 	}
-	if e.syntax == "nginx" {
-		return distinct(e.lostNginx(f, now), strings.Clone), nil
+	if s.syntax == "nginx" {
+		return distinct(s.lostNginx(f, now), strings.Clone), nil
 	}
 	newSections := sections(now)
 	for _, d := range now {
 		newSections = append(newSections, sections(d.body)...)
 	}
-	successor := e.settings(by.Root, newSections)
+	successor := s.settings(by.Root, newSections)
 	for _, b := range f.blocks {
 		if b.redirect != "" {
 			continue
 		}
-		former := e.settings(f.Root, b.sections)
+		former := s.settings(f.Root, b.sections)
 		list = append(list, former.differences(successor, by)...)
 		// Files such as .htaccess in the directories above the document root do not apply to a copy.
 		for dir := f.Root; dir != filepath.Dir(dir); {
 			dir = filepath.Dir(dir)
-			for _, name := range e.AccessFiles() {
+			for _, name := range s.AccessFiles() {
 				file := filepath.Join(dir, name)
-				if _, err := os.Lstat(file); err == nil && e.settings(dir, b.sections).reads() {
+				if _, err := os.Lstat(file); err == nil && s.settings(dir, b.sections).reads() {
 					list = append(list, file)
 				}
 			}
@@ -164,30 +164,30 @@ type dirSettings struct {
 
 // settings merges the sections of the server and of a virtual host for a directory: "How the sections are merged" in
 // httpd's manual. Shorter paths come first, and for the same path the server's.
-func (e *Served) settings(dir string, hostSections []directive) *dirSettings {
-	s := &dirSettings{options: map[string]bool{"followsymlinks": true}}
+func (s *Served) settings(dir string, hostSections []directive) *dirSettings {
+	merged := &dirSettings{options: map[string]bool{"followsymlinks": true}}
 	var applied []directive
-	for _, d := range e.top {
+	for _, d := range s.top {
 		switch d.name {
 		case "options":
-			s.takeOptions(d)
+			merged.takeOptions(d)
 		case "if", "elseif", "else": // the condition may depend on the path
-			s.partial = append(s.partial, d)
+			merged.partial = append(merged.partial, d)
 		}
 	}
-	for _, d := range slices.Concat(sections(e.top), hostSections) {
+	for _, d := range slices.Concat(sections(s.top), hostSections) {
 		switch extent := reaches(&d, dir); {
 		case extent == whole:
 			applied = append(applied, d)
 		case extent == part && len(d.body) > 0:
-			s.partial = append(s.partial, d)
+			merged.partial = append(merged.partial, d)
 		}
 	}
 	slices.SortStableFunc(applied, func(a, b directive) int { return len(parts(a.args[0])) - len(parts(b.args[0])) })
 	for _, d := range applied {
-		s.take(d.body)
+		merged.take(d.body)
 	}
-	return s
+	return merged
 }
 
 // take merges a section into the settings. A directive that depends on a module or version counts only if it restricts

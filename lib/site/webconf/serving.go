@@ -17,19 +17,19 @@ import (
 // *.example.org. Patterns that match any domain, such as _, *, or www.* of nginx, do not count: a site with the name
 // takes precedence. But apache uses the first virtual host that matches, so that they count if they come before
 // those of sites.
-func (e *Served) Serving(name string) *Found {
+func (s *Served) Serving(name string) *Found {
 	labels := strings.Split(name, ".")
 	elsewhere := strings.Join(append(labels[:max(0, len(labels)-2)], "iwx", "invalid"), ".") // the name in another domain
 	exactly := func(_ *block, pattern string) bool { return plainName(pattern) == name }
 	byPattern := func(b *block, pattern string) bool {
-		anyDomain := e.covers(pattern, elsewhere)
-		return e.covers(pattern, name) && (!anyDomain || e.syntax != "nginx" && !b.afterSites)
+		anyDomain := s.covers(pattern, elsewhere)
+		return s.covers(pattern, name) && (!anyDomain || s.syntax != "nginx" && !b.afterSites)
 	}
 	for _, answers := range []func(*block, string) bool{exactly, byPattern} {
-		for i := range e.Found {
-			for _, b := range e.Found[i].blocks {
+		for i := range s.Found {
+			for _, b := range s.Found[i].blocks {
 				if b.public() && slices.ContainsFunc(b.names, func(pattern string) bool { return answers(b, pattern) }) {
-					return &e.Found[i]
+					return &s.Found[i]
 				}
 			}
 		}
@@ -39,18 +39,18 @@ func (e *Served) Serving(name string) *Found {
 
 // Hides returns the other website that would answer to a name of f if f became a site, or nil. In apache, that is a
 // website with a pattern, in a file before those of sites.
-func (e *Served) Hides(f *Found) *Found {
-	if e.syntax == "nginx" {
+func (s *Served) Hides(f *Found) *Found {
+	if s.syntax == "nginx" {
 		return nil // names take precedence over patterns
 	}
-	for i := range e.Found {
-		for _, b := range e.Found[i].blocks {
+	for i := range s.Found {
+		for _, b := range s.Found[i].blocks {
 			if b.afterSites || !b.public() || slices.Contains(f.blocks, b) {
 				continue
 			}
 			for _, name := range f.Names {
-				if slices.ContainsFunc(b.names, func(pattern string) bool { return e.covers(pattern, plainName(name)) }) {
-					return &e.Found[i]
+				if slices.ContainsFunc(b.names, func(pattern string) bool { return s.covers(pattern, plainName(name)) }) {
+					return &s.Found[i]
 				}
 			}
 		}
@@ -69,12 +69,12 @@ func (b *block) public() bool {
 // covers reports whether a pattern matches a name. In apache, * matches any text and ? a character (ServerAlias). In
 // nginx, * matches one or more labels at either end, a name that begins with a dot also matches all names below it,
 // and ~ begins a regular expression (server_name).
-func (e *Served) covers(pattern, name string) bool {
+func (s *Served) covers(pattern, name string) bool {
 	if !strings.HasPrefix(pattern, "~") {
 		pattern = plainName(pattern)
 	}
 	switch {
-	case e.syntax != "nginx":
+	case s.syntax != "nginx":
 		if !strings.ContainsAny(pattern, "*?") {
 			return false
 		}
@@ -101,15 +101,15 @@ func matches(pattern, name string) bool {
 
 // HideFile returns how to hide a file of the configuration from the server: remove it if it is a link, like a2dissite(8),
 // or else rename it. It fails if that is not possible.
-func (e *Served) HideFile(file string) (site.HiddenFile, error) {
+func (s *Served) HideFile(file string) (site.HiddenFile, error) {
 	a := site.HiddenFile{From: file}
 	const most = 3
-	extra, more := e.extra[file], ""
+	extra, more := s.extra[file], ""
 	if len(extra) > most {
 		more = " and more"
 	}
 	switch {
-	case !e.config.listed[file]:
+	case !s.config.listed[file]:
 		return a, fault.Hint(fault.New(fault.Failed, "stands in %s, which the configuration names", file),
 			"move it to a file of its own, in the directory where the server looks for virtual hosts")
 	case len(extra) > 0:
@@ -126,7 +126,7 @@ func (e *Served) HideFile(file string) (site.HiddenFile, error) {
 	// Use the directory above if the server would also include the new name, with a pattern such as *.
 	for _, dir := range []string{filepath.Dir(file), filepath.Dir(filepath.Dir(file))} {
 		a.To = filepath.Join(dir, filepath.Base(file)+".iwx-imported")
-		if !slices.ContainsFunc(e.config.globs, func(pattern string) bool {
+		if !slices.ContainsFunc(s.config.globs, func(pattern string) bool {
 			match, err := filepath.Match(pattern, a.To)
 			return err == nil && match && visible(pattern, a.To)
 		}) {

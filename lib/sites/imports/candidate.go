@@ -41,45 +41,45 @@ type reason struct {
 }
 
 // Name returns the first name, "" for none.
-func (o *Candidate) Name() string {
-	if len(o.Names) == 0 {
+func (cand *Candidate) Name() string {
+	if len(cand.Names) == 0 {
 		return ""
 	}
-	return o.Names[0]
+	return cand.Names[0]
 }
 
 // Subject returns the virtual host as it stands in a sentence.
-func (o *Candidate) Subject() string {
-	if o.Name() == "" {
-		return "the one in " + o.Files[0]
+func (cand *Candidate) Subject() string {
+	if cand.Name() == "" {
+		return "the one in " + cand.Files[0]
 	}
-	return o.Name()
+	return cand.Name()
 }
 
 // Stays reports whether it stays as it is.
-func (o *Candidate) Stays() bool { return len(o.reasons) > 0 }
+func (cand *Candidate) Stays() bool { return len(cand.reasons) > 0 }
 
 // stay adds a reason to stay, unless it is nil, with the flags of import that solve it.
-func (o *Candidate) stay(err error, flags ...string) {
+func (cand *Candidate) stay(err error, flags ...string) {
 	if err != nil {
-		o.reasons = append(o.reasons, reason{err, flags})
+		cand.reasons = append(cand.reasons, reason{err, flags})
 	}
 }
 
 // Why returns the reasons to stay, as they stand after the name.
-func (o *Candidate) Why() []string {
+func (cand *Candidate) Why() []string {
 	texts := []string{}
-	for _, reason := range o.reasons {
-		texts = append(texts, strings.TrimPrefix(reason.err.Error(), "site "+strings.ToLower(o.Name())+": "))
+	for _, reason := range cand.reasons {
+		texts = append(texts, strings.TrimPrefix(reason.err.Error(), "site "+strings.ToLower(cand.Name())+": "))
 	}
 	return texts
 }
 
 // Advice returns how to solve the reasons; nothing if one of them would be left.
-func (o *Candidate) Advice() (hints []string) {
+func (cand *Candidate) Advice() (hints []string) {
 	var flags []string
 	unsolved := false
-	for _, reason := range o.reasons {
+	for _, reason := range cand.reasons {
 		hint := fault.HintOf(reason.err)
 		switch {
 		case hint == keepClosed:
@@ -96,7 +96,7 @@ func (o *Candidate) Advice() (hints []string) {
 		return nil
 	}
 	if flags != nil {
-		hints = append(hints, strings.Join(slices.Concat([]string{"iwx-site import"}, flags, []string{o.Name()}), " "))
+		hints = append(hints, strings.Join(slices.Concat([]string{"iwx-site import"}, flags, []string{cand.Name()}), " "))
 	}
 	return hints
 }
@@ -104,26 +104,26 @@ func (o *Candidate) Advice() (hints []string) {
 // Plan finds out which of the chosen virtual hosts can be taken over, and plans the change; nil if
 // none can. It changes nothing.
 func (i *Importer) Plan() (*sites.Change, error) {
-	p, err := plan.New(i.c, i.m)
+	p, err := plan.New(i.ctx, i.editor)
 	if err != nil {
 		return nil, err
 	}
-	for _, o := range i.Chosen {
-		if err := i.examine(p, o); err != nil {
+	for _, cand := range i.Chosen {
+		if err := i.examine(p, cand); err != nil {
 			return nil, err
 		}
 	}
 
 	// The web server must not find the files of the old virtual hosts any more.
-	for _, o := range i.Chosen {
-		for _, file := range o.Files {
+	for _, cand := range i.Chosen {
+		for _, file := range cand.Files {
 			a, err := i.Existing.HideFile(file)
-			o.stay(err)
-			o.Replaced = append(o.Replaced, a)
+			cand.stay(err)
+			cand.Replaced = append(cand.Replaced, a)
 		}
 	}
-	possible := slices.DeleteFunc(slices.Clone(i.Chosen), func(o *Candidate) bool {
-		return o.Site == nil || o.Content == nil || o.Stays() && o.Advice() == nil
+	possible := slices.DeleteFunc(slices.Clone(i.Chosen), func(cand *Candidate) bool {
+		return cand.Site == nil || cand.Content == nil || cand.Stays() && cand.Advice() == nil
 	})
 	const together = 20 // each takes about a second
 	for list := range slices.Chunk(possible, together) {
@@ -131,24 +131,24 @@ func (i *Importer) Plan() (*sites.Change, error) {
 			return nil, err
 		}
 	}
-	for _, o := range i.Chosen {
-		if o.SendsTo == "" {
-			i.checkDirectives(o)
+	for _, cand := range i.Chosen {
+		if cand.SendsTo == "" {
+			i.checkDirectives(cand)
 		}
-		i.checkDifferences(o)
+		i.checkDifferences(cand)
 	}
 	i.checkSharedFiles()
 
 	var requests []plan.Request
-	for _, o := range i.Chosen {
-		if !o.Stays() {
-			requests = append(requests, o.request)
+	for _, cand := range i.Chosen {
+		if !cand.Stays() {
+			requests = append(requests, cand.request)
 		}
 	}
 	if requests == nil {
 		return nil, nil
 	}
-	ch, err := plan.NewSites(i.c, i.m, requests)
+	ch, err := plan.NewSites(i.ctx, i.editor, requests)
 	if err != nil {
 		return nil, err
 	}
@@ -156,15 +156,15 @@ func (i *Importer) Plan() (*sites.Change, error) {
 	// The change knows what its sites take over.
 	ch.Taken = map[string]sites.Takeover{}
 	var need int64
-	for _, o := range i.Chosen {
-		if o.Stays() {
+	for _, cand := range i.Chosen {
+		if cand.Stays() {
 			continue
 		}
-		n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == o.Site.Domain })
-		o.Site = &ch.Specs[n].Site
-		ch.Taken[o.Site.Domain] = o.Takeover
-		if o.From != "" {
-			need += o.Content.Bytes
+		n := slices.IndexFunc(ch.Specs, func(s site.Spec) bool { return s.Domain == cand.Site.Domain })
+		cand.Site = &ch.Specs[n].Site
+		ch.Taken[cand.Site.Domain] = cand.Takeover
+		if cand.From != "" {
+			need += cand.Content.Bytes
 		}
 	}
 	return ch, i.checkRoom(need)
@@ -175,23 +175,23 @@ func (i *Importer) Plan() (*sites.Change, error) {
 func (i *Importer) checkSharedFiles() {
 	for again := true; again; {
 		again = false
-		for _, o := range i.Chosen {
-			if !o.Stays() {
-				o.stay(i.checkNeighbours(o))
-				again = again || o.Stays()
+		for _, cand := range i.Chosen {
+			if !cand.Stays() {
+				cand.stay(i.checkNeighbours(cand))
+				again = again || cand.Stays()
 			}
 		}
 	}
 }
 
 // checkNeighbours fails if a virtual host in the same file of the configuration stays.
-func (i *Importer) checkNeighbours(o *Candidate) error {
+func (i *Importer) checkNeighbours(cand *Candidate) error {
 	for _, other := range i.all {
-		if other == o || slices.Contains(i.Chosen, other) && !other.Stays() {
+		if other == cand || slices.Contains(i.Chosen, other) && !other.Stays() {
 			continue
 		}
 		for _, file := range other.Files {
-			if slices.Contains(o.Files, file) {
+			if slices.Contains(cand.Files, file) {
 				return fault.Hint(fault.New(fault.Failed, "shares %s with %s, which stays", file, other.Subject()), "move it to a file of its own")
 			}
 		}
@@ -201,8 +201,8 @@ func (i *Importer) checkNeighbours(o *Candidate) error {
 
 // checkRoom fails if the share has no room for so many bytes of files.
 func (i *Importer) checkRoom(need int64) error {
-	homes := i.m.Config.Homes()
-	disk, err := host.FilesystemOf(filepath.Join(i.m.Root, homes))
+	homes := i.editor.Config.Homes()
+	disk, err := host.FilesystemOf(filepath.Join(i.editor.Root, homes))
 	if err == nil && need > 0 && uint64(need) > disk.Free {
 		err = fault.Hint(fault.New(fault.Failed, "%s has room for %s, and the files are %s", homes, cli.Size(int64(disk.Free)), cli.Size(need)),
 			"take over some of them: iwx-site import DOMAIN...")
@@ -212,12 +212,12 @@ func (i *Importer) checkRoom(need int64) error {
 
 // examine finds out why a virtual host stays as it is, or which site it would become. Its error
 // makes every takeover impossible.
-func (i *Importer) examine(p *plan.Plan, o *Candidate) error {
-	for _, obstacle := range o.Obstacles {
-		o.stay(obstacle)
+func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
+	for _, obstacle := range cand.Obstacles {
+		cand.stay(obstacle)
 	}
-	if o.SendsTo != "" {
-		o.stay(i.checkRedirect(o))
+	if cand.SendsTo != "" {
+		cand.stay(i.checkRedirect(cand))
 		return nil
 	}
 
@@ -225,59 +225,59 @@ func (i *Importer) examine(p *plan.Plan, o *Candidate) error {
 	var same, inside []string
 	for _, other := range i.all {
 		switch {
-		case other == o || o.Root == "" || other.Root == "":
-		case filepath.Clean(other.Root) == filepath.Clean(o.Root):
+		case other == cand || cand.Root == "" || other.Root == "":
+		case filepath.Clean(other.Root) == filepath.Clean(cand.Root):
 			same = append(same, other.Subject())
-		case host.Within(other.Root, o.Root):
+		case host.Within(other.Root, cand.Root):
 			inside = append(inside, other.Subject())
 		}
 	}
 	if len(same) > 0 {
-		o.stay(fault.New(fault.Failed, "shares its document root with %s", cli.Some(same, 5)))
+		cand.stay(fault.New(fault.Failed, "shares its document root with %s", cli.Some(same, 5)))
 	} else if len(inside) > 0 {
-		o.stay(fault.New(fault.Failed, "has the document root of %s in its own", cli.Some(inside, 5)))
+		cand.stay(fault.New(fault.Failed, "has the document root of %s in its own", cli.Some(inside, 5)))
 	}
-	if err := i.readContent(o); err != nil {
+	if err := i.readContent(cand); err != nil {
 		return err
 	}
 
-	if _, err := site.ParseAliases("", o.Names); err != nil || len(o.Names) == 0 {
-		if len(o.Obstacles) == 0 { // else these say so
-			o.stay(errors.New(fault.Plain(err))) // its hint is for people who type a name
+	if _, err := site.ParseAliases("", cand.Names); err != nil || len(cand.Names) == 0 {
+		if len(cand.Obstacles) == 0 { // else these say so
+			cand.stay(errors.New(fault.Plain(err))) // its hint is for people who type a name
 		}
 		return nil
 	}
-	if by := i.Existing.Hides(&o.Found); by != nil {
-		o.stay(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.Some(by.Names, 5)), "give that file a name that comes after iwx-"))
+	if by := i.Existing.Hides(&cand.Found); by != nil {
+		cand.stay(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.Some(by.Names, 5)), "give that file a name that comes after iwx-"))
 	}
 
 	// Plan the site as if it were the only reason.
-	r := &o.request
+	r := &cand.request
 	r.Replace = true
-	r.Domain, r.Alias, r.Template, r.TLSCert, r.Chain, r.TLSKey = o.Names[0], o.Names[1:], i.options.Template, o.Certificate, o.Chain, o.Key
-	if o.Content != nil && o.Content.PHP {
-		r.PHP = o.PHP
+	r.Domain, r.Alias, r.Template, r.TLSCert, r.Chain, r.TLSKey = cand.Names[0], cand.Names[1:], i.options.Template, cand.Certificate, cand.Chain, cand.Key
+	if cand.Content != nil && cand.Content.PHP {
+		r.PHP = cand.PHP
 	}
-	r.Parse(i.c)
+	r.Parse(i.ctx)
 	for _, err := range r.Wrong {
-		o.stay(err)
+		cand.stay(err)
 	}
 	if r.Owner != nil {
 		if err := p.CheckUser(r.Owner); err != nil {
-			o.stay(err, "--new-user")
-			r.Owner, o.FormerUser = nil, nil
+			cand.stay(err, "--new-user")
+			r.Owner, cand.FormerUser = nil, nil
 		}
 	}
 	if len(r.Wrong) == 0 {
 		before := len(p.Change.Specs)
-		o.stay(p.Add(r))
+		cand.stay(p.Add(r))
 		if len(p.Change.Specs) > before {
 			spec := &p.Change.Specs[before]
-			o.Site = &spec.Site
-			if o.From != "" {
-				o.stay(i.checkPlace(p, o))
+			cand.Site = &spec.Site
+			if cand.From != "" {
+				cand.stay(i.checkPlace(p, cand))
 
-				i.findLost(o, spec, nil)
+				i.findLost(cand, spec, nil)
 			}
 		}
 	}
@@ -286,29 +286,29 @@ func (i *Importer) examine(p *plan.Plan, o *Candidate) error {
 
 // findLost adds the directives that apply to the virtual host by the path of its files, and would not apply to the site.
 // access has the texts of .htaccess if the web server cannot be asked what they do.
-func (i *Importer) findLost(o *Candidate, spec *site.Spec, access map[string]string) {
-	root := filepath.Join(i.m.Root, spec.Root)
-	by := webconf.Successor{Links: o.Content != nil && o.Content.Links, Access: access}
-	by.Text, by.Root = i.m.Web.WillMount(i.c, vhost.Place(i.m.Root, spec.VHost), spec.Dir, root)
-	o.Mounted = by.Root != root
-	lost, err := i.Existing.Lost(&o.Found, by)
-	o.stay(err)
+func (i *Importer) findLost(cand *Candidate, spec *site.Spec, access map[string]string) {
+	root := filepath.Join(i.editor.Root, spec.Root)
+	by := webconf.Successor{Links: cand.Content != nil && cand.Content.Links, Access: access}
+	by.Text, by.Root = i.editor.Web.WillMount(i.ctx, vhost.Place(i.editor.Root, spec.VHost), spec.Dir, root)
+	cand.Mounted = by.Root != root
+	lost, err := i.Existing.Lost(&cand.Found, by)
+	cand.stay(err)
 	for _, text := range lost {
-		if !slices.Contains(o.Left, text) {
-			o.Left = append(slices.Clip(o.Left), text)
+		if !slices.Contains(cand.Left, text) {
+			cand.Left = append(slices.Clip(cand.Left), text)
 		}
 	}
 }
 
 // readContent reads what is in the document root, and who owns it.
-func (i *Importer) readContent(o *Candidate) error {
-	if o.Root == "" || !filepath.IsAbs(o.Root) || strings.Contains(o.Root, "$") {
+func (i *Importer) readContent(cand *Candidate) error {
+	if cand.Root == "" || !filepath.IsAbs(cand.Root) || strings.Contains(cand.Root, "$") {
 		return nil
 	}
-	o.From = filepath.Clean(o.Root)
-	dir, err := account.OpenContent(o.From)
+	cand.From = filepath.Clean(cand.Root)
+	dir, err := account.OpenContent(cand.From)
 	if err != nil {
-		o.stay(fmt.Errorf("has a document root that cannot be copied: %w", err))
+		cand.stay(fmt.Errorf("has a document root that cannot be copied: %w", err))
 		return nil
 	}
 	defer dir.Close()
@@ -319,20 +319,20 @@ func (i *Importer) readContent(o *Candidate) error {
 
 	// The site can keep the owner, unless that is a user of the system.
 	uid := info.Sys().(*syscall.Stat_t).Uid
-	o.Owner = fmt.Sprint(uid)
-	if u := (account.Accounts{Root: i.m.Root}).Database().ByID(uid); u != nil {
-		o.Owner = u.Name
+	cand.Owner = fmt.Sprint(uid)
+	if u := (account.Accounts{Root: i.editor.Root}).Database().ByID(uid); u != nil {
+		cand.Owner = u.Name
 		if uid >= host.FirstUID && uid <= host.LastUID && !i.options.NewUser {
-			o.request.Owner, o.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}
+			cand.request.Owner, cand.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}
 		}
 	}
-	if o.From == "/" {
-		o.stay(fault.New(fault.Failed, "has the whole server as its document root"))
+	if cand.From == "/" {
+		cand.stay(fault.New(fault.Failed, "has the whole server as its document root"))
 		return nil
 	}
-	o.Content, err = account.Survey(i.c, dir, i.Existing.AccessFiles()...)
-	if err != nil && i.c.Err() == nil {
-		o.stay(err)
+	cand.Content, err = account.Survey(i.ctx, dir, i.Existing.AccessFiles()...)
+	if err != nil && i.ctx.Err() == nil {
+		cand.stay(err)
 		return nil
 	}
 	return err
@@ -340,16 +340,16 @@ func (i *Importer) readContent(o *Candidate) error {
 
 // checkRedirect returns that a virtual host only redirects to another name. Its hint is how a site
 // of that name answers to this one too.
-func (i *Importer) checkRedirect(o *Candidate) error {
-	err := fault.New(fault.Failed, "only sends to %s", o.SendsTo)
-	to, failed := sites.Find(i.c, i.m.Server, o.SendsTo)
-	if failed != nil || len(o.Left) > 0 {
+func (i *Importer) checkRedirect(cand *Candidate) error {
+	err := fault.New(fault.Failed, "only sends to %s", cand.SendsTo)
+	to, failed := sites.Find(i.ctx, i.editor.Server, cand.SendsTo)
+	if failed != nil || len(cand.Left) > 0 {
 		return err
 	}
 	var steps []string // the names are free once no other virtual host serves them
-	for _, file := range o.Files {
+	for _, file := range cand.Files {
 		a, failed := i.Existing.HideFile(file)
-		others := func(other *Candidate) bool { return other != o && slices.Contains(other.Files, file) }
+		others := func(other *Candidate) bool { return other != cand && slices.Contains(other.Files, file) }
 		if failed != nil || slices.ContainsFunc(i.all, others) {
 			return err
 		}
@@ -360,37 +360,37 @@ func (i *Importer) checkRedirect(o *Candidate) error {
 		steps = append(steps, step)
 	}
 	edit := "iwx-site edit " + to.Domain
-	for _, name := range o.Names {
+	for _, name := range cand.Names {
 		edit += " --alias " + queue.Quote(name)
 	}
 	return fault.Hint(err, "to have site %s answer to it: %s", to.Domain, strings.Join(append(steps, edit), " && "))
 }
 
 // checkPlace fails if the files cannot be copied to the share, and are not in their place there.
-func (i *Importer) checkPlace(p *plan.Plan, o *Candidate) error {
-	homes := filepath.Join(i.m.Root, i.m.Config.Homes())
+func (i *Importer) checkPlace(p *plan.Plan, cand *Candidate) error {
+	homes := filepath.Join(i.editor.Root, i.editor.Config.Homes())
 	switch {
-	case o.From == filepath.Join(i.m.Root, o.Site.Root) && o.FormerUser != nil:
-		o.From = ""
-	case host.Within(o.From, homes) || host.Within(homes, o.From):
+	case cand.From == filepath.Join(i.editor.Root, cand.Site.Root) && cand.FormerUser != nil:
+		cand.From = ""
+	case host.Within(cand.From, homes) || host.Within(homes, cand.From):
 		return fault.New(fault.Failed, "has a document root among the homes of sites, which are in %s", homes)
-	case !p.Change.NewHomes[o.Site.Domain]:
-		return fault.Hint(fault.New(fault.Failed, "would be in %s, which is there already", o.Site.Dir), "move it away")
+	case !p.Change.NewHomes[cand.Site.Domain]:
+		return fault.Hint(fault.New(fault.Failed, "would be in %s, which is there already", cand.Site.Dir), "move it away")
 	}
 	return nil
 }
 
 // needed returns the directives that would be lost, and that --drop does not name.
-func (i *Importer) needed(o *Candidate) []string {
-	return slices.DeleteFunc(slices.Clone(o.Left), func(text string) bool {
+func (i *Importer) needed(cand *Candidate) []string {
+	return slices.DeleteFunc(slices.Clone(cand.Left), func(text string) bool {
 		name, _, _ := strings.Cut(text, " ")
 		return slices.ContainsFunc(i.options.Drop, func(d string) bool { return strings.EqualFold(d, name) })
 	})
 }
 
 // checkDirectives has a virtual host stay if directives would be lost that --drop does not name.
-func (i *Importer) checkDirectives(o *Candidate) {
-	lost := i.needed(o)
+func (i *Importer) checkDirectives(cand *Candidate) {
+	lost := i.needed(cand)
 	if len(lost) == 0 {
 		return
 	}
@@ -402,14 +402,14 @@ func (i *Importer) checkDirectives(o *Candidate) {
 		}
 	}
 	const most = 8
-	o.stay(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.Some(lost, most)), flags...)
+	cand.stay(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.Some(lost, most)), flags...)
 }
 
 // checkDifferences has a virtual host stay if the site would show what was closed, unless its path is named, or if other
 // answers change and nobody is asked.
-func (i *Importer) checkDifferences(o *Candidate) {
+func (i *Importer) checkDifferences(cand *Candidate) {
 	var opens, changes []string
-	for _, d := range o.Differences {
+	for _, d := range cand.Differences {
 		switch {
 		case !d.Opens:
 			changes = append(changes, d.Path)
@@ -419,10 +419,10 @@ func (i *Importer) checkDifferences(o *Candidate) {
 	}
 	const most = 5
 	if opens != nil {
-		o.stay(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.Some(opens, most)), "%s", keepClosed))
+		cand.stay(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.Some(opens, most)), "%s", keepClosed))
 	}
 	if changes != nil && i.options.Unasked && !i.options.Changed {
-		o.stay(fault.New(fault.Failed, "would answer differently: %s", cli.Some(changes, most)), "--changed")
+		cand.stay(fault.New(fault.Failed, "would answer differently: %s", cli.Some(changes, most)), "--changed")
 	}
 }
 

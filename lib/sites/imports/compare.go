@@ -70,29 +70,29 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 	}
 	err := i.rehearse(p, list)
 	switch {
-	case err == nil || i.c.Err() != nil:
-		return i.c.Err()
+	case err == nil || i.ctx.Err() != nil:
+		return i.ctx.Err()
 	case len(list) > 1:
-		for _, o := range list {
-			if err := i.compare(p, []*Candidate{o}); err != nil {
+		for _, cand := range list {
+			if err := i.compare(p, []*Candidate{cand}); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	o := list[0]
-	if file := marked(o.Content.Access); file != "" && errors.Is(err, errNoPage) {
-		o.stay(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.m.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(o.Root, file)))
+	cand := list[0]
+	if file := marked(cand.Content.Access); file != "" && errors.Is(err, errNoPage) {
+		cand.stay(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.editor.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(cand.Root, file)))
 		return nil
 	}
 
 	// Without answers, the site needs all directives of the old virtual host.
-	if len(o.Left) > 0 && len(i.needed(o)) == 0 { // --drop names them all
-		o.stay(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
+	if len(cand.Left) > 0 && len(i.needed(cand)) == 0 { // --drop names them all
+		cand.stay(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
 		return nil
 	}
-	i.c.Warnf("%s: cannot compare its answers before and after: %s", o.Subject(), oneLine(err))
-	i.findLost(o, specOf(p, o.Site.Domain), o.Content.Access)
+	i.ctx.Warnf("%s: cannot compare its answers before and after: %s", cand.Subject(), oneLine(err))
+	i.findLost(cand, specOf(p, cand.Site.Domain), cand.Content.Access)
 	return nil
 }
 
@@ -110,7 +110,7 @@ func marked(access map[string]string) string {
 
 // rehearse asks both web servers about the candidates, and compares the answers.
 func (i *Importer) rehearse(p *plan.Plan, list []*Candidate) error {
-	defer i.c.Slow("compare the answers before and after")()
+	defer i.ctx.Slow("compare the answers before and after")()
 	scratch, err := os.MkdirTemp("", "iwx-import-*")
 	if err != nil {
 		return err
@@ -138,12 +138,12 @@ func (i *Importer) askOld(list []*Candidate, scratch string) ([]*model, *vhost.R
 	var chosen []*webconf.Found
 	before := &vhost.Rehearsal{Shown: map[string]string{}, Sockets: i.Existing.Sockets()}
 	models := make([]*model, len(list))
-	for n, o := range list {
-		m := &model{Candidate: o, old: filepath.Clean(o.Root), root: filepath.Join(scratch, fmt.Sprint("before-", n)), files: map[string]bool{}}
+	for n, cand := range list {
+		m := &model{Candidate: cand, old: filepath.Clean(cand.Root), root: filepath.Join(scratch, fmt.Sprint("before-", n)), files: map[string]bool{}}
 		if err := m.build(i.Existing); err != nil {
 			return nil, nil, err
 		}
-		models[n], chosen = m, append(chosen, &o.Found)
+		models[n], chosen = m, append(chosen, &cand.Found)
 		before.Shown[m.old] = m.root
 		before.Questions = append(before.Questions, m.questions()...)
 	}
@@ -155,7 +155,7 @@ func (i *Importer) askOld(list []*Candidate, scratch string) ([]*model, *vhost.R
 	for _, file := range i.passwordFiles(list) {
 		before.Shown[file] = passwords
 	}
-	answers, err := i.m.Web.Rehearse(i.c, before)
+	answers, err := i.editor.Web.Rehearse(i.ctx, before)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,18 +168,18 @@ func (i *Importer) askOld(list []*Candidate, scratch string) ([]*model, *vhost.R
 // askNew asks a web server with the new virtual hosts for the same pages. It sees copies of the models, made as the
 // import makes its copies.
 func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal, scratch string) error {
-	uid, err := i.m.Web.User()
+	uid, err := i.editor.Web.User()
 	if err != nil {
 		return err
 	}
-	_, gid, err := i.m.Web.Group()
+	_, gid, err := i.editor.Web.Group()
 	if err != nil {
 		return err
 	}
-	share := filepath.Join(i.m.Root, sites.Share(i.m.Server))
+	share := filepath.Join(i.editor.Root, sites.Share(i.editor.Server))
 	homes := account.Homes{Root: filepath.Join(scratch, "after"), GID: gid}
 	after := &vhost.Rehearsal{
-		Hidden: before.Hidden, Questions: before.Questions, Sockets: before.Sockets, Shown: maps.Clone(before.Shown), Parent: i.m.Config.Homes(),
+		Hidden: before.Hidden, Questions: before.Questions, Sockets: before.Sockets, Shown: maps.Clone(before.Shown), Parent: i.editor.Config.Homes(),
 		Shared: i.Existing.Shared(),
 	}
 	empty := filepath.Join(scratch, "empty")
@@ -191,7 +191,7 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 		if err != nil {
 			return err
 		}
-		if err := m.copy(i.c, homes, account.WebUser{UID: uid, GID: gid}, &spec.Site, i.m.Root); err != nil {
+		if err := m.copy(i.ctx, homes, account.WebUser{UID: uid, GID: gid}, &spec.Site, i.editor.Root); err != nil {
 			return err
 		}
 		// The old document root is gone, as on a node.
@@ -205,11 +205,11 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 		}
 		after.Changes = append(after.Changes, change)
 		if spec.PHP != "" {
-			after.Sockets = append(after.Sockets, filepath.Join(i.m.Root, spec.PHPSocket()))
+			after.Sockets = append(after.Sockets, filepath.Join(i.editor.Root, spec.PHPSocket()))
 		}
 	}
-	after.Shown[share] = filepath.Join(homes.Root, sites.Share(i.m.Server))
-	answers, err := i.m.Web.Rehearse(i.c, after)
+	after.Shown[share] = filepath.Join(homes.Root, sites.Share(i.editor.Server))
+	answers, err := i.editor.Web.Rehearse(i.ctx, after)
 	if err != nil {
 		return err
 	}
@@ -225,13 +225,13 @@ var errNoPage = errors.New("shows no page")
 // fails if the old virtual host shows no page.
 func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 	if !slices.ContainsFunc(m.oldAnswers, m.isOfSite) {
-		return nil, fault.New(fault.Failed, "%s %w of %s", i.m.Web.Name, errNoPage, m.old)
+		return nil, fault.New(fault.Failed, "%s %w of %s", i.editor.Web.Name, errNoPage, m.old)
 	}
 	spec := specOf(p, m.Site.Domain)
 	m.keep(i.Existing.Index(&m.Found), spec.VHost)
 	spec.Index, spec.NotFound, spec.Closed = m.request.Site.Index, m.request.Site.NotFound, m.request.Site.Closed
 	var err error
-	if spec.VHost, err = i.m.Web.Render(spec.Template, vhost.FieldsOf(i.m.Root, &spec.Site)); err != nil {
+	if spec.VHost, err = i.editor.Web.Render(spec.Template, vhost.FieldsOf(i.editor.Root, &spec.Site)); err != nil {
 		return nil, err
 	}
 	// A template of one's own may not know the rules that close paths.
@@ -253,8 +253,8 @@ func (i *Importer) compareAnswers(m *model) {
 // passwordFiles returns the files of passwords outside of the document roots.
 func (i *Importer) passwordFiles(list []*Candidate) []string {
 	files := i.Existing.PasswordFiles()
-	for _, o := range list {
-		for _, text := range o.Content.Settings {
+	for _, cand := range list {
+		for _, text := range cand.Content.Settings {
 			for line := range strings.Lines(text) {
 				if found := namedFile().FindStringSubmatch(line); found != nil && !strings.HasSuffix(found[1], ".php") {
 					files = append(files, found[1])
@@ -265,7 +265,7 @@ func (i *Importer) passwordFiles(list []*Candidate) []string {
 	slices.Sort(files)
 	return slices.DeleteFunc(slices.Compact(files), func(file string) bool {
 		info, err := os.Stat(file)
-		return err != nil || !info.Mode().IsRegular() || slices.ContainsFunc(list, func(o *Candidate) bool { return host.Within(file, filepath.Clean(o.Root)) })
+		return err != nil || !info.Mode().IsRegular() || slices.ContainsFunc(list, func(cand *Candidate) bool { return host.Within(file, filepath.Clean(cand.Root)) })
 	})
 }
 
@@ -276,16 +276,16 @@ func specOf(p *plan.Plan, domain string) *site.Spec {
 }
 
 // change returns the new virtual host for a rehearsal. Its certificate is not in its place yet.
-func (i *Importer) change(p *plan.Plan, spec *site.Spec, o *Candidate, scratch string) (vhost.Change, error) {
-	text := vhost.Place(i.m.Root, spec.VHost)
+func (i *Importer) change(p *plan.Plan, spec *site.Spec, cand *Candidate, scratch string) (vhost.Change, error) {
+	text := vhost.Place(i.editor.Root, spec.VHost)
 	if pem := p.Change.Certificates[spec.Certificate]; pem != nil {
 		file := filepath.Join(scratch, spec.Certificate+".pem")
 		if err := os.WriteFile(file, pem, 0o600); err != nil {
 			return vhost.Change{}, err
 		}
-		text = strings.ReplaceAll(text, filepath.Join(i.m.Certificates, spec.Certificate+".pem"), file)
+		text = strings.ReplaceAll(text, filepath.Join(i.editor.Certificates, spec.Certificate+".pem"), file)
 	}
-	return vhost.Change{Domain: spec.Domain, Text: text, Replaced: o.Replaced}, nil
+	return vhost.Change{Domain: spec.Domain, Text: text, Replaced: cand.Replaced}, nil
 }
 
 // questions returns the requests for all pages.

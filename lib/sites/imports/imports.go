@@ -28,8 +28,8 @@ type Importer struct {
 	Existing *webconf.Served
 	Chosen   []*Candidate // those that were named, or all
 
-	m       *sites.Editor
-	c       *cli.Context
+	editor  *sites.Editor
+	ctx     *cli.Context
 	options Options
 	all     []*Candidate
 }
@@ -41,7 +41,7 @@ func New(c *cli.Context, editor *sites.Editor, domains []string, o Options) (*Im
 	if err != nil {
 		return nil, err
 	}
-	i := &Importer{Existing: existing, m: editor, c: c, options: o}
+	i := &Importer{Existing: existing, editor: editor, ctx: c, options: o}
 	return i, i.choose(domains)
 }
 
@@ -54,8 +54,8 @@ func (i *Importer) choose(domains []string) error {
 		i.Chosen = i.all
 	}
 	for _, domain := range domains {
-		n := slices.IndexFunc(i.all, func(o *Candidate) bool {
-			return slices.ContainsFunc(o.Names, func(name string) bool {
+		n := slices.IndexFunc(i.all, func(cand *Candidate) bool {
+			return slices.ContainsFunc(cand.Names, func(name string) bool {
 				parsed, err := site.ParseDomain(name)
 				return err == nil && parsed == domain
 			})
@@ -68,7 +68,7 @@ func (i *Importer) choose(domains []string) error {
 			}
 		}
 		if n < 0 {
-			return fault.Hint(fault.New(fault.Failed, "no virtual host of %s here is for %s", i.m.Web.Name, domain), "iwx-site import --dry-run shows which there are")
+			return fault.Hint(fault.New(fault.Failed, "no virtual host of %s here is for %s", i.editor.Web.Name, domain), "iwx-site import --dry-run shows which there are")
 		}
 		if !slices.Contains(i.Chosen, i.all[n]) {
 			i.Chosen = append(i.Chosen, i.all[n])

@@ -70,14 +70,14 @@ func (p *Plan) setCertificate(s *site.Site, pair *site.Pair) {
 
 // setAuthority has a certificate authority issue the certificate of the site.
 func (p *Plan) setAuthority(s *site.Site) error {
-	if p.m.Web == nil {
+	if p.editor.Web == nil {
 		return fault.New(fault.Failed, "no web server serves the sites, so the certificate authority cannot check them")
 	}
-	if !p.m.Config.ACME.Terms {
-		return fault.Hint(fault.New(fault.Failed, "acme.terms in %s is not true: no certificate is issued before you agree to the terms of %s", p.m.Paths.Config, p.m.Config.ACME.Directory),
+	if !p.editor.Config.ACME.Terms {
+		return fault.Hint(fault.New(fault.Failed, "acme.terms in %s is not true: no certificate is issued before you agree to the terms of %s", p.editor.Paths.Config, p.editor.Config.ACME.Directory),
 			"read them; then set terms = true below [acme] there")
 	}
-	s.Challenges = path.Join(sites.Share(p.m.Server), sites.ChallengesName)
+	s.Challenges = path.Join(sites.Share(p.editor.Server), sites.ChallengesName)
 	return p.checkWildcards(s)
 }
 
@@ -88,15 +88,15 @@ func (p *Plan) checkWildcards(s *site.Site) error {
 	if i < 0 {
 		return nil
 	}
-	if p.m.Config.DNS.Provider == "none" || bind.Find(p.m.Root, nil) == nil {
+	if p.editor.Config.DNS.Provider == "none" || bind.Find(p.editor.Root, nil) == nil {
 		return fault.Hint(fault.New(fault.Failed, "site %s: a certificate authority checks %s by a record in DNS, and iwx serves no zones here", s.Domain, s.Aliases[i]),
 			"install BIND on the manager (%s); or give the certificate in files: --tls-cert FILE --tls-key FILE", host.FamilyOf("").Install(host.BIND))
 	}
-	z, err := zones.Read(p.c, p.m.Server)
+	z, err := zones.Read(p.ctx, p.editor.Server)
 	if err != nil {
 		return err
 	}
-	return z.CheckOurs(p.c, strings.TrimPrefix(s.Aliases[i], site.Wildcard))
+	return z.CheckOurs(p.ctx, strings.TrimPrefix(s.Aliases[i], site.Wildcard))
 }
 
 // CheckStored fails if web servers would not load the certificate that a site has already:
@@ -105,7 +105,7 @@ func (p *Plan) CheckStored(s *site.Site) error {
 	if s.Certificate == "" || p.Change.Certificates[s.Certificate] != nil {
 		return nil
 	}
-	pem, err := p.m.Store.SiteCertificate(p.c, s.Certificate)
+	pem, err := p.editor.Store.SiteCertificate(p.ctx, s.Certificate)
 	if err != nil || pem == nil {
 		return err
 	}

@@ -24,15 +24,15 @@ type login struct {
 
 // checkLogin fails if the login for a site's database cannot be repaired. It changes nothing.
 func (p *Plan) checkLogin(s *site.Site) error {
-	server, err := database.Open(p.c, p.m.Server)
+	server, err := database.Open(p.ctx, p.editor.Server)
 	if err != nil {
 		return err
 	}
-	content, err := server.Read(p.c)
+	content, err := server.Read(p.ctx)
 	if err != nil {
 		return err
 	}
-	if !content.Exists(s.Database) && len(database.Lost(p.m.Root, []*site.Site{s}, content)) > 0 {
+	if !content.Exists(s.Database) && len(database.Lost(p.editor.Root, []*site.Site{s}, content)) > 0 {
 		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "bring back its last dump: iwx-site recover %s --database", s.Domain)
 	}
 	p.login = &login{server, content}
@@ -47,16 +47,16 @@ func (p *Plan) RepairsLogin() bool { return p.login != nil }
 func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	server, content := p.login.server, p.login.content
 	if content.Exists(s.Database) {
-		err = server.LetIn(p.c, s, content, true)
+		err = server.LetIn(p.ctx, s, content, true)
 	} else { // it never had tables
-		_, err = server.Create(p.c, s)
+		_, err = server.Create(p.ctx, s)
 	}
 	if err != nil {
 		return err
 	}
 	stay, err := server.PutLogin(s)
 	for _, warning := range sites.Staying(stay) {
-		p.c.Warnf("%s", warning)
+		p.ctx.Warnf("%s", warning)
 	}
 	return err
 }

@@ -97,7 +97,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	case v.TLS != "":
 		return p.setAuthority(s)
 	case v.TLSCert != "":
-		pair, err := readCertificate(p.c, s.Names(), v.TLSCert, "", v.TLSKey)
+		pair, err := readCertificate(p.ctx, s.Names(), v.TLSCert, "", v.TLSKey)
 		if err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	case len(v.Alias) > 0 && s.Challenges != "":
 		return p.checkWildcards(s)
 	case len(v.Alias) > 0 && s.Certificate != "": // the certificate stays
-		pem, err := p.m.Store.SiteCertificate(p.c, s.Certificate)
+		pem, err := p.editor.Store.SiteCertificate(p.ctx, s.Certificate)
 		if err != nil {
 			return err
 		}

@@ -37,13 +37,13 @@ func (p *Plan) setPHP(s *site.Site, version string) error {
 		s.PHP = ""
 		return nil
 	}
-	if p.m.Web == nil {
+	if p.editor.Web == nil {
 		return fault.New(fault.Usage, `--php: no web server serves the sites, site.web_server is "none"`)
 	}
 	if version == newestPHP {
 		if p.newestPHP == "" {
 			var err error
-			if p.newestPHP, err = needs.NewestPHP(p.c, p.m.Server); err != nil {
+			if p.newestPHP, err = needs.NewestPHP(p.ctx, p.editor.Server); err != nil {
 				return err
 			}
 		}
@@ -51,10 +51,10 @@ func (p *Plan) setPHP(s *site.Site, version string) error {
 			return nil
 		}
 	}
-	fpm, err := phpfpm.Named(p.m.Root, version)
+	fpm, err := phpfpm.Named(p.editor.Root, version)
 	if err != nil {
 		hint := "on every server: iwx-queue run --baseline -- " + fault.HintOf(err)
-		if newest, missing := phpfpm.Named(p.m.Root, ""); missing == nil { // the distribution may not have the other
+		if newest, missing := phpfpm.Named(p.editor.Root, ""); missing == nil { // the distribution may not have the other
 			hint += "\nor take what is installed: --php " + newest.Version
 		}
 		return fault.Hint(err, "%s", hint)
@@ -71,7 +71,7 @@ func (p *Plan) checkPHPSettings(s *site.Site, settings []string) error {
 	if s.PHP == "" {
 		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("site %[1]s runs no PHP, so its settings have no effect before: iwx-site edit %[1]s --php", s.Domain))
 	}
-	fpm, err := phpfpm.Named(p.m.Root, s.PHP)
+	fpm, err := phpfpm.Named(p.editor.Root, s.PHP)
 	if err != nil {
 		return nil // it runs no PHP, or a version that only other servers have
 	}
@@ -79,7 +79,7 @@ func (p *Plan) checkPHPSettings(s *site.Site, settings []string) error {
 		if setting = site.PHPSetting(setting); strings.HasSuffix(setting, "=") {
 			continue
 		}
-		if err := fpm.CheckSetting(p.c, setting); err != nil {
+		if err := fpm.CheckSetting(p.ctx, setting); err != nil {
 			return err
 		}
 	}

@@ -22,9 +22,9 @@ import (
 
 // Plan plans a change of sites. It knows the names, users and ids that a new site cannot have.
 type Plan struct {
-	m          *sites.Editor
+	editor     *sites.Editor
 	uids       site.UIDs // those of sites
-	c          *cli.Context
+	ctx        *cli.Context
 	names      map[string]string // names of sites, and the domain of each
 	users      map[string]bool   // of sites, of this server and of the nodes
 	ids        map[uint32]bool   // likewise
@@ -65,7 +65,7 @@ func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.
 // New returns a plan without sites, which knows the names, users and ids that are taken.
 func New(c *cli.Context, editor *sites.Editor) (*Plan, error) {
 	first, last := editor.Config.Site.UIDs()
-	p := &Plan{m: editor, c: c, uids: site.UIDs{First: first, Last: last}, siteUsers: map[string]bool{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p := &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, siteUsers: map[string]bool{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
 
 	// Users and ids of this server, and those that the nodes had when they joined.
@@ -135,7 +135,7 @@ func (p *Plan) Add(r *Request) error {
 		p.setHome(&s, r.Owner.Name)
 		s.UID, s.Shell = r.Owner.UID, r.Owner.Shell
 		var found bool
-		_, found, err = ownerOf(p.m.Root, s.Dir)
+		_, found, err = ownerOf(p.editor.Root, s.Dir)
 		p.Change.NewHomes[s.Domain] = !found
 	default:
 		err = p.newUser(&s, r.User)
@@ -167,14 +167,14 @@ func (p *Plan) Put(s site.Site) error {
 	if err := cmp.Or(s.Check(), p.CheckStored(&s)); err != nil {
 		return err
 	}
-	text, err := render.VHost(p.m.Server, p.m.Web, &s)
+	text, err := render.VHost(p.editor.Server, p.editor.Web, &s)
 	if err != nil && s.Suspended { // a broken template keeps no site from being suspended
-		text, err = p.m.Web.RenderBuiltin(vhost.FieldsOf(p.m.Root, &s))
+		text, err = p.editor.Web.RenderBuiltin(vhost.FieldsOf(p.editor.Root, &s))
 	}
 	if err != nil {
 		return fault.New(0, "site %s: %w", s.Domain, err)
 	}
-	pool, err := render.Pool(p.c, p.m.Server, p.m.Web, &s)
+	pool, err := render.Pool(p.ctx, p.editor.Server, p.editor.Web, &s)
 	if err != nil {
 		return err
 	}
@@ -215,13 +215,13 @@ func (p *Plan) checkFree(s *site.Site) error {
 // checkUnserved fails if a virtual host that iwx has not made serves one of the names: only one
 // of the two would answer.
 func (p *Plan) checkUnserved(names []string) error {
-	if p.m.Web == nil {
+	if p.editor.Web == nil {
 		return nil
 	}
 	if p.existing == nil {
 		var err error
-		if p.existing, err = p.m.Web.Existing(); err != nil {
-			p.c.Warnf("cannot read whether %s serves the names already: %v", p.m.Web.Name, err)
+		if p.existing, err = p.editor.Web.Existing(); err != nil {
+			p.ctx.Warnf("cannot read whether %s serves the names already: %v", p.editor.Web.Name, err)
 			p.existing = &webconf.Served{}
 		}
 	}
@@ -245,14 +245,14 @@ func (p *Plan) setQuota(s *site.Site, size string) error {
 	if err := s.SetQuota(size); err != nil || size == "" || s.Quota == 0 {
 		return err
 	}
-	if server := p.m.Config.Storage.Server; server != "" {
+	if server := p.editor.Config.Storage.Server; server != "" {
 		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota has to be set there", server),
 			"without --quota here, run there: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
 	}
-	if err := account.CheckQuotas(filepath.Join("/", p.m.Root, sites.Share(p.m.Server))); err != nil {
+	if err := account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))); err != nil {
 		return err
 	}
-	if space, err := (account.Homes{Root: p.m.Root}).Space(s); err == nil && space.Used > s.Quota {
+	if space, err := (account.Homes{Root: p.editor.Root}).Space(s); err == nil && space.Used > s.Quota {
 		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s has %s already, more than the quota, and cannot write any more", s.User, cli.Size(space.Used)))
 	}
 	return nil
@@ -265,7 +265,7 @@ func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
 	open := render.IsOpen(row.VHost) || strings.HasSuffix(row.VHost, render.WasOpen)
 	if row.Suspended && !strings.Contains(row.VHost, "AllowOverride") && strings.Contains(row.VHost, "<VirtualHost") {
 		// An earlier template made it, unless the present one makes the same.
-		text, err := render.VHost(p.m.Server, p.m.Web, &row.Site)
+		text, err := render.VHost(p.editor.Server, p.editor.Web, &row.Site)
 		open = open || err != nil || text != row.VHost
 	}
 	if p.htaccess || !open || render.IsOpen(spec.VHost) {
@@ -275,7 +275,7 @@ func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
 		spec.VHost += render.WasOpen
 		return nil
 	}
-	root := filepath.Join(p.m.Root, row.Root)
+	root := filepath.Join(p.editor.Root, row.Root)
 	for _, pattern := range []string{".htaccess", "*/.htaccess"} {
 		found, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil {

@@ -35,7 +35,7 @@ func (p *Plan) newUser(s *site.Site, name string) error {
 	p.setHome(s, name)
 
 	// A home that was kept of a deleted site keeps its owner.
-	owner, found, err := ownerOf(p.m.Root, s.Dir)
+	owner, found, err := ownerOf(p.editor.Root, s.Dir)
 	switch {
 	case err != nil:
 		return err
@@ -76,11 +76,11 @@ func (p *Plan) newID() (uint32, error) {
 // readHomeOwners finds the owners of the homes that no site has, such as those that were kept of deleted sites.
 func (p *Plan) readHomeOwners() error {
 	p.homeOwners = map[uint32]bool{}
-	homes := p.m.Config.Homes()
+	homes := p.editor.Config.Homes()
 	if homes == "" {
 		return nil
 	}
-	entries, err := os.ReadDir(filepath.Join(p.m.Root, homes))
+	entries, err := os.ReadDir(filepath.Join(p.editor.Root, homes))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -88,7 +88,7 @@ func (p *Plan) readHomeOwners() error {
 		if p.siteUsers[e.Name()] {
 			continue
 		}
-		uid, found, err := ownerOf(p.m.Root, path.Join(homes, e.Name()))
+		uid, found, err := ownerOf(p.editor.Root, path.Join(homes, e.Name()))
 		if err != nil {
 			return err
 		}
@@ -99,12 +99,12 @@ func (p *Plan) readHomeOwners() error {
 
 // freeIDs frees the ids of deleted sites that no file on the shares has any more.
 func (p *Plan) freeIDs() error {
-	defer p.c.Slow("search the shares for files of deleted sites")()
-	shares := p.m.Config.Storage.Paths()
+	defer p.ctx.Slow("search the shares for files of deleted sites")()
+	shares := p.editor.Config.Storage.Paths()
 	for i := range shares {
-		shares[i] = filepath.Join(p.m.Root, shares[i])
+		shares[i] = filepath.Join(p.editor.Root, shares[i])
 	}
-	owners, err := account.Owners(p.c, shares, p.uids)
+	owners, err := account.Owners(p.ctx, shares, p.uids)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (p *Plan) freeIDs() error {
 			free = append(free, id)
 		}
 	}
-	if err := p.m.Store.FreeUIDs(p.c, free); err != nil {
+	if err := p.editor.Store.FreeUIDs(p.ctx, free); err != nil {
 		return err
 	}
 	for _, id := range free {
@@ -126,7 +126,7 @@ func (p *Plan) freeIDs() error {
 // setHome gives the site a user and the directory of that name.
 func (p *Plan) setHome(s *site.Site, user string) {
 	s.User = user
-	s.Place(path.Join(p.m.Config.Homes(), user))
+	s.Place(path.Join(p.editor.Config.Homes(), user))
 }
 
 // ownerOf returns the owner of a site's files: of the home or the document root, as the
@@ -163,7 +163,7 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	case u.Expires:
 		return cannot("whose account expires")
 	}
-	row, err := p.m.Store.SiteOfUser(p.c, u.Name, u.UID)
+	row, err := p.editor.Store.SiteOfUser(p.ctx, u.Name, u.UID)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	}
 
 	// Every node has to have the same user, or none of that name or id.
-	nodes, err := p.m.Store.Members(p.c)
+	nodes, err := p.editor.Store.Members(p.ctx)
 	for i := range nodes {
 		for _, other := range nodes[i].Facts.Users {
 			if other.Name != u.Name && other.UID != u.UID && other.GID != u.UID || other.Name == u.Name && other.UID == u.UID && other.GID == u.UID {

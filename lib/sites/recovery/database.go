@@ -89,11 +89,11 @@ func (r *Recovery) Database(s *site.Site, until time.Time) error {
 
 // databases returns the server for databases, and what it has.
 func (r *Recovery) databases() (*database.Server, *database.Content, error) {
-	server, err := database.Open(r.c, r.Server)
+	server, err := database.Open(r.ctx, r.Server)
 	if err != nil {
 		return nil, nil, err
 	}
-	content, err := server.Read(r.c)
+	content, err := server.Read(r.ctx)
 	return server, content, err
 }
 
@@ -110,22 +110,22 @@ func (r *Recovery) load(server *database.Server, content *database.Content, s *s
 	}
 	what := fmt.Sprintf("database %s of %s, %s", server.Place(s, content, info.ModTime()), shown(info.ModTime()), cli.Size(info.Size()))
 	if r.dryRun {
-		return r.c.Printf("would bring back %s\n", what)
+		return r.ctx.Printf("would bring back %s\n", what)
 	}
-	ended := r.c.Slow("bring back " + what)
-	name, err := server.Recover(r.c, s, content, f, info.ModTime())
+	ended := r.ctx.Slow("bring back " + what)
+	name, err := server.Recover(r.ctx, s, content, f, info.ModTime())
 	ended()
 	if err != nil {
 		return err
 	}
-	r.c.Notef("brought back %s", what)
+	r.ctx.Notef("brought back %s", what)
 	if name != s.Database {
-		r.c.Hint("the user of the site can read it; to copy it over the present one: " + server.ByHand("mariadb-dump", "--routines", "--events", name) + " | " + server.ByHand("mariadb", s.Database))
+		r.ctx.Hint("the user of the site can read it; to copy it over the present one: " + server.ByHand("mariadb-dump", "--routines", "--events", name) + " | " + server.ByHand("mariadb", s.Database))
 		return nil
 	}
 	stay, err := server.PutLogin(s) // the server can be another one
 	for _, warning := range sites.Staying(stay) {
-		r.c.Warnf("%s", warning)
+		r.ctx.Warnf("%s", warning)
 	}
 	return err
 }
@@ -133,7 +133,7 @@ func (r *Recovery) load(server *database.Server, content *database.Content, s *s
 // lostDatabases brings back the databases that the server has not, of the sites of which there is a dump. It returns
 // their number.
 func (r *Recovery) lostDatabases() (int, error) {
-	list, err := database.Sites(r.c, r.Store)
+	list, err := database.Sites(r.ctx, r.Store)
 	if err != nil || len(list) == 0 {
 		return 0, err
 	}

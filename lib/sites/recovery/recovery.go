@@ -30,7 +30,7 @@ import (
 // Recovery brings files and databases back from the snapshots.
 type Recovery struct {
 	*local.Server
-	c          *cli.Context
+	ctx        *cli.Context
 	homes      account.Homes
 	repository *history.Repository
 	snapshots  []history.Snapshot // that can be used, the newest first
@@ -41,7 +41,7 @@ type Recovery struct {
 
 // New returns a recovery. A dry run prints what would be brought back.
 func New(c *cli.Context, server *local.Server, dryRun bool) *Recovery {
-	return &Recovery{Server: server, c: c, homes: account.Homes{Root: server.Root}, dryRun: dryRun}
+	return &Recovery{Server: server, ctx: c, homes: account.Homes{Root: server.Root}, dryRun: dryRun}
 }
 
 // Files brings back a path in the directory of a site, as it was at a time; zero means the newest. See one.
@@ -58,11 +58,11 @@ func (r *Recovery) Files(s *site.Site, given, to string, until time.Time) error 
 
 // open finds the snapshots, up to a time if that is not zero.
 func (r *Recovery) open(until time.Time) (err error) {
-	if r.repository, err = history.Open(r.c, r.Server); err != nil {
+	if r.repository, err = history.Open(r.ctx, r.Server); err != nil {
 		return err
 	}
-	defer r.c.Slow("read " + r.repository.Location)()
-	if r.snapshots, err = r.repository.Snapshots(r.c, r.c.Now()); err != nil {
+	defer r.ctx.Slow("read " + r.repository.Location)()
+	if r.snapshots, err = r.repository.Snapshots(r.ctx, r.ctx.Now()); err != nil {
 		return err
 	}
 	if len(r.snapshots) == 0 {
@@ -89,7 +89,7 @@ func shown(t time.Time) string { return t.Local().Format(time.DateTime) }
 func (r *Recovery) newest(path string) (*history.Copy, error) {
 	from, to := 0, r.has
 	for more := 1; from < len(r.snapshots); more *= 2 {
-		copies, err := r.repository.Copies(r.c, path, r.snapshots[from:to]...)
+		copies, err := r.repository.Copies(r.ctx, path, r.snapshots[from:to]...)
 		if err != nil {
 			return nil, err
 		}
@@ -159,12 +159,12 @@ func (r *Recovery) one(s *site.Site, what, to string) error {
 	case err != nil:
 		return err
 	}
-	r.c.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time))
+	r.ctx.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time))
 	if place != what && to == "" {
 		if what == "." {
 			what = site.RootName
 		}
-		r.c.Hint(fmt.Sprintf("to copy them over the present ones, as the site's user: runuser -u %s -- cp -rT --preserve=timestamps %s %s",
+		r.ctx.Hint(fmt.Sprintf("to copy them over the present ones, as the site's user: runuser -u %s -- cp -rT --preserve=timestamps %s %s",
 			s.User, queue.Quote(path.Join(at, what)), queue.Quote(path.Join("/", r.Root, s.Dir, what))))
 	}
 	return nil
@@ -184,7 +184,7 @@ func (r *Recovery) exists(name string) bool {
 }
 
 func (r *Recovery) plan(found *history.Copy, from, to string) error {
-	return r.c.Printf("would bring back %s of %s, %s, %s, to %s\n", from, shown(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
+	return r.ctx.Printf("would bring back %s of %s, %s, %s, to %s\n", from, shown(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
 }
 
 // outside brings back files of a site to a path elsewhere, where only root can have made links.
@@ -200,7 +200,7 @@ func (r *Recovery) outside(s *site.Site, found *history.Copy, from, to string) e
 	}
 	err := r.restore(found, from, path.Dir(to), func(stage string) error { return atomicfile.RenameNew(filepath.Join(stage, from), to) })
 	if err == nil {
-		r.c.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time), s.UID)
+		r.ctx.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time), s.UID)
 	}
 	return err
 }
@@ -236,9 +236,9 @@ func (r *Recovery) restore(found *history.Copy, from, near string, place func(st
 		return err
 	}
 	defer stage.Remove()
-	defer r.c.Slow("bring back " + from)()
+	defer r.ctx.Slow("bring back " + from)()
 	files := filepath.Join(stage.Dir, "files") // restic may change the mode of this directory
-	if err := r.repository.Restore(r.c, found.Snapshot, from, files); err != nil {
+	if err := r.repository.Restore(r.ctx, found.Snapshot, from, files); err != nil {
 		return err
 	}
 	return place(files)
@@ -247,14 +247,14 @@ func (r *Recovery) restore(found *history.Copy, from, near string, place func(st
 // All brings back the files and databases of all sites that have lost theirs. Where the manager was restored on another server, that
 // gets the users and virtual hosts of the sites first, and each site is served as soon as its files are there.
 func (r *Recovery) All(until time.Time) error {
-	lost, err := history.LostSites(r.c, r.Server)
+	lost, err := history.LostSites(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	if len(lost) == 0 {
 		databases, err := r.lostDatabases()
 		if databases == 0 && err == nil {
-			r.c.Notef("nothing to bring back: all sites have their files")
+			r.ctx.Notef("nothing to bring back: all sites have their files")
 		}
 		return err
 	}
@@ -269,7 +269,7 @@ func (r *Recovery) All(until time.Time) error {
 	}
 	for _, s := range lost {
 		if err := r.one(s, ".", ""); err != nil {
-			if r.c.Err() != nil {
+			if r.ctx.Err() != nil {
 				return err
 			}
 			failed.Add(fault.Hint(fault.New(0, "site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
@@ -286,13 +286,13 @@ func (r *Recovery) All(until time.Time) error {
 
 // repair makes the sites on this server what the state says, with their homes or without.
 func (r *Recovery) repair(homes bool) error {
-	defer r.c.Slow("make the users and virtual hosts of the sites")()
-	editor, err := sites.Lock(r.c, r.Server)
+	defer r.ctx.Slow("make the users and virtual hosts of the sites")()
+	editor, err := sites.Lock(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	defer editor.Unlock() // others can change sites while files are copied
-	return editor.Repair(r.c, homes)
+	return editor.Repair(r.ctx, homes)
 }
 
 // Mail brings back what is missing in the mailboxes. Mail that has arrived since then stays.
@@ -305,7 +305,7 @@ func (r *Recovery) Mail(until time.Time) error {
 		return err
 	}
 	if found == nil && r.before != "" {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", shown(r.c.Now()))
+		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", shown(r.ctx.Now()))
 	}
 	if found == nil {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot has mailboxes"), "iwx-mail list")
@@ -323,10 +323,10 @@ func (r *Recovery) Mail(until time.Time) error {
 		return err
 	})
 	if err == nil {
-		err = r.Store.MailRecovered(r.c)
+		err = r.Store.MailRecovered(r.ctx)
 	}
 	if err == nil {
-		r.c.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), shown(found.Time))
+		r.ctx.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), shown(found.Time))
 	}
 	return err
 }

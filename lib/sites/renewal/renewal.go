@@ -69,7 +69,7 @@ func Due(c *cli.Context, server *local.Server) error {
 // renewal renews certificates.
 type renewal struct {
 	*local.Server
-	c       *cli.Context
+	ctx     *cli.Context
 	urgency Urgency
 	refused atomic.Int32                // how many certificates in a row have got a general error
 	refusal atomic.Pointer[acme.Result] // the last one
@@ -113,7 +113,7 @@ func Renew(c *cli.Context, server *local.Server, domains []string, urgency Urgen
 	})
 
 	// Ask for several at the same time.
-	r := &renewal{Server: server, c: c, urgency: urgency}
+	r := &renewal{Server: server, ctx: c, urgency: urgency}
 	todo, done := make(chan string, len(domains)), make(chan *certificate, len(domains))
 	for _, domain := range domains {
 		todo <- domain
@@ -162,21 +162,21 @@ func onShare(ctx context.Context, f func() error) error {
 // one asks the authority for the certificate of a site, if that is due.
 func (r *renewal) one(domain string) *certificate {
 	one := &certificate{ACMECertificate: state.ACMECertificate{Domain: domain}}
-	if one.lock, one.err = daemon.WaitLock(r.c, filepath.Join(r.Run, "acme", domain), sites.LockWait, "renewing the certificate"); one.err != nil {
+	if one.lock, one.err = daemon.WaitLock(r.ctx, filepath.Join(r.Run, "acme", domain), sites.LockWait, "renewing the certificate"); one.err != nil {
 		return one
 	}
-	if one.err = r.withdraw(r.c, domain, r.c.Now); one.err != nil { // a run was killed
+	if one.err = r.withdraw(r.ctx, domain, r.ctx.Now); one.err != nil { // a run was killed
 		return one
 	}
-	row, err := r.Store.SiteNamed(r.c, domain)
+	row, err := r.Store.SiteNamed(r.ctx, domain)
 	if err != nil || row == nil || row.Gone || row.Challenges == "" {
 		one.err = err
 		return one
 	}
-	if one.ACMECertificate, one.err = r.Store.ACMECertificate(r.c, domain); one.err != nil {
+	if one.ACMECertificate, one.err = r.Store.ACMECertificate(r.ctx, domain); one.err != nil {
 		return one
 	}
-	now := r.c.Now()
+	now := r.ctx.Now()
 	waits := one.Waits(row.Aliases, now)
 	one.Aliases = row.Aliases
 	if one.PEM != nil {
@@ -194,11 +194,11 @@ func (r *renewal) one(domain string) *certificate {
 	// Ask a while longer than r.c lasts: a certificate that the authority is about to issue would be
 	// lost, and asked for again.
 	const grace = 8 * time.Second // less than iwx-queued waits
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.c))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.ctx))
 	defer cancel()
-	defer context.AfterFunc(r.c, func() { time.AfterFunc(grace, cancel) })()
+	defer context.AfterFunc(r.ctx, func() { time.AfterFunc(grace, cancel) })()
 	result, err := r.ask(ctx, row, one.pair)
-	now = r.c.Now()
+	now = r.ctx.Now()
 	if err == nil {
 		err = one.take(result, row.Names(), now)
 	}
@@ -320,11 +320,11 @@ func (r *renewal) place(ctx context.Context, row *state.SiteRow, order *acme.Ord
 	if order.Current == nil {
 		// The authority looks up the names of a new site, whose zone iwx-queued may not have served yet.
 		// If BIND fails here, the names can still be in DNS elsewhere.
-		if err := r.serveZones(ctx, r.c.Now); err != nil {
-			r.c.Warnf("the zone of %s may not be served yet: %v", row.Domain, err)
+		if err := r.serveZones(ctx, r.ctx.Now); err != nil {
+			r.ctx.Warnf("the zone of %s may not be served yet: %v", row.Domain, err)
 		}
 	}
-	agent, err := startAgent(ctx, r.Server, r.c.Stderr)
+	agent, err := startAgent(ctx, r.Server, r.ctx.Stderr)
 	if err != nil {
 		return nil, err
 	}
@@ -340,8 +340,8 @@ func (r *renewal) place(ctx context.Context, row *state.SiteRow, order *acme.Ord
 			}
 			return nil
 		})
-		if err := r.withdraw(ctx, row.Domain, r.c.Now); err != nil {
-			r.c.Warnf("records of %s for the authority stay in DNS for a while: %v", row.Domain, err)
+		if err := r.withdraw(ctx, row.Domain, r.ctx.Now); err != nil {
+			r.ctx.Warnf("records of %s for the authority stay in DNS for a while: %v", row.Domain, err)
 		}
 	}()
 	result, err := order.Place(ctx, agent, func(ctx context.Context, ch *acme.Challenge) error {
@@ -386,28 +386,28 @@ func (r *renewal) install(batch []*certificate) {
 		}
 		return
 	}
-	batch[0].fail(err, r.c.Now())
-	batch[0].err = errors.Join(err, r.Store.SaveACMECertificate(r.c, &batch[0].ACMECertificate))
+	batch[0].fail(err, r.ctx.Now())
+	batch[0].err = errors.Join(err, r.Store.SaveACMECertificate(r.ctx, &batch[0].ACMECertificate))
 }
 
 // change changes the certificates of sites as iwx-site edit does, all or none.
 func (r *renewal) change(list []*certificate) error {
-	if err := sites.CheckShare(r.c, r.Server); err != nil { // it may hang since, and then nobody could change sites
+	if err := sites.CheckShare(r.ctx, r.Server); err != nil { // it may hang since, and then nobody could change sites
 		return err
 	}
-	editor, err := sites.Lock(r.c, r.Server)
+	editor, err := sites.Lock(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	defer editor.Unlock()
-	p, err := plan.New(r.c, editor)
+	p, err := plan.New(r.ctx, editor)
 	if err != nil {
 		return err
 	}
 	ch := p.Change
 	var domains []string
 	for _, one := range list {
-		row, err := r.Store.SiteNamed(r.c, one.Domain)
+		row, err := r.Store.SiteNamed(r.ctx, one.Domain)
 		if err != nil {
 			return err
 		}
@@ -433,9 +433,9 @@ func (r *renewal) change(list []*certificate) error {
 	if len(domains) == 0 {
 		return nil
 	}
-	op, err := editor.Commit(r.c, ch, false)
+	op, err := editor.Commit(r.ctx, ch, false)
 	if err == nil {
-		r.c.Notef("new certificate for %s; queued as %d", cli.Some(domains, 5), op.Seq)
+		r.ctx.Notef("new certificate for %s; queued as %d", cli.Some(domains, 5), op.Seq)
 	}
 	return err
 }

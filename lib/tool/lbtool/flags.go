@@ -38,12 +38,12 @@ type policyFlags struct {
 }
 
 // apply gives a policy what the flags say. The setup decides whether the policy can have that.
-func (t *policyFlags) apply(b *balancing, p *lb.Policy) error {
-	set(&p.Scheduler, t.Scheduler)
-	set(&p.Forwarding, lb.Forwarding(t.Forwarding))
-	set(&p.Fallback, lb.Fallback(t.Fallback))
-	set(&p.ServerPort, t.ServerPort)
-	given(&p.Persistence, t.Persistence)
+func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
+	set(&p.Scheduler, f.Scheduler)
+	set(&p.Forwarding, lb.Forwarding(f.Forwarding))
+	set(&p.Fallback, lb.Fallback(f.Fallback))
+	set(&p.ServerPort, f.ServerPort)
+	given(&p.Persistence, f.Persistence)
 
 	// Forget the servers that are gone. A policy for those alone is refused as long as it names
 	// nobody else.
@@ -56,7 +56,7 @@ func (t *policyFlags) apply(b *balancing, p *lb.Policy) error {
 	if slices.ContainsFunc(p.Only, b.Has) {
 		p.Only = slices.DeleteFunc(slices.Clone(p.Only), func(id string) bool { return !b.Has(id) })
 	}
-	for name, weight := range t.Weight {
+	for name, weight := range f.Weight {
 		id, err := b.Find(name)
 		if err != nil {
 			return err
@@ -64,11 +64,11 @@ func (t *policyFlags) apply(b *balancing, p *lb.Policy) error {
 		weights[id] = weight
 	}
 	p.Weights = weights
-	if t.Only != nil {
+	if f.Only != nil {
 		p.Only = nil
 	}
-	for _, name := range t.Only {
-		if name == everyServer && len(t.Only) == 1 {
+	for _, name := range f.Only {
+		if name == everyServer && len(f.Only) == 1 {
 			break
 		}
 		id, err := b.Find(name)
@@ -77,25 +77,25 @@ func (t *policyFlags) apply(b *balancing, p *lb.Policy) error {
 		}
 		p.Only = append(p.Only, id)
 	}
-	if err := setSwitch(&p.OneServer, "one server", t.OneServer); err != nil {
+	if err := setSwitch(&p.OneServer, "one server", f.OneServer); err != nil {
 		return err
 	}
 
 	check := &p.Check
-	set(&check.Level, health.Level(t.CheckLevel))
-	set(&check.Host, t.CheckHost)
-	set(&check.Path, t.CheckPath)
-	set(&check.Status, t.CheckStatus)
-	given(&check.Interval, t.Interval)
-	given(&check.Connect, t.ConnectTimeout)
-	given(&check.Timeout, t.Timeout)
-	given(&check.Fall, t.Fall)
-	given(&check.Rise, t.Rise)
-	given(&check.Slow, t.SlowStart)
-	if t.SlowStart != nil && *t.SlowStart == 0 {
+	set(&check.Level, health.Level(f.CheckLevel))
+	set(&check.Host, f.CheckHost)
+	set(&check.Path, f.CheckPath)
+	set(&check.Status, f.CheckStatus)
+	given(&check.Interval, f.Interval)
+	given(&check.Connect, f.ConnectTimeout)
+	given(&check.Timeout, f.Timeout)
+	given(&check.Fall, f.Fall)
+	given(&check.Rise, f.Rise)
+	given(&check.Slow, f.SlowStart)
+	if f.SlowStart != nil && *f.SlowStart == 0 {
 		check.Slow = noSlowStart
 	}
-	return setSwitch(&check.Proxy, "proxy protocol", t.ProxyProtocol)
+	return setSwitch(&check.Proxy, "proxy protocol", f.ProxyProtocol)
 }
 
 // everyServer is the value of --only that selects all servers again.
@@ -130,7 +130,7 @@ func given[T any](target, value *T) {
 }
 
 // any reports whether a flag was given.
-func (t *policyFlags) any() bool { return !reflect.ValueOf(*t).IsZero() }
+func (f *policyFlags) any() bool { return !reflect.ValueOf(*f).IsZero() }
 
 // servicesOf returns the services that words name: "http", "8080", or a group,
 // each once.

@@ -40,17 +40,17 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	k := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
-	k.checkNames(c)
+	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
+	d.checkNames(c)
 	if !mailserver.Signs() {
-		k.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(k.Root).Prepare(host.Rspamd))
+		d.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(d.Root).Prepare(host.Rspamd))
 	}
-	if err := k.checkServers(c, v.Within); err != nil {
+	if err := d.checkServers(c, v.Within); err != nil {
 		return err
 	}
-	worst := cli.Worst(k.list)
+	worst := cli.Worst(d.list)
 	if v.Human() {
-		c.Printf("%s\n", cli.Tally(cli.Count(len(k.list), "check", "checks")+" of "+domain, k.list))
+		c.Printf("%s\n", cli.Tally(cli.Count(len(d.list), "check", "checks")+" of "+domain, d.list))
 	}
 	if len(worst) > 0 || !v.Human() {
 		now := c.Now()
@@ -76,66 +76,66 @@ type domainChecker struct {
 	list     []cli.Condition
 }
 
-func (k *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
-	k.list = append(k.list, cli.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
+func (d *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
+	d.list = append(d.list, cli.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
 // found adds the result of a check of the DNS, which is fine without a detail. Without an answer, nothing is known.
-func (k *domainChecker) found(item string, err error, severity cli.Severity, detail, hint string) {
+func (d *domainChecker) found(item string, err error, severity cli.Severity, detail, hint string) {
 	if err != nil {
 		severity, detail, hint = cli.Unknown, fault.Plain(err), ""
 	}
 	if detail == "" {
 		severity = cli.OK
 	}
-	k.add(item, severity.String(), severity, detail, hint)
+	d.add(item, severity.String(), severity, detail, hint)
 }
 
 // checkNames checks the records of the domain, and the name of the address from which its mail leaves.
-func (k *domainChecker) checkNames(ctx context.Context) {
-	host := mail.Host(k.domain)
-	records := fmt.Sprintf("iwx-mail domain add %s adds the records that are missing, or prints all", k.domain)
-	addrs, err := k.resolver.addresses(ctx, host)
+func (d *domainChecker) checkNames(ctx context.Context) {
+	host := mail.Host(d.domain)
+	records := fmt.Sprintf("iwx-mail domain add %s adds the records that are missing, or prints all", d.domain)
+	addrs, err := d.resolver.addresses(ctx, host)
 	if missing := (*net.DNSError)(nil); errors.As(err, &missing) {
-		k.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("no name server says what others find of %s: %s", k.domain, missing.Err), "see whether the name server in /etc/resolv.conf answers: getent hosts "+host)
+		d.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("no name server says what others find of %s: %s", d.domain, missing.Err), "see whether the name server in /etc/resolv.conf answers: getent hosts "+host)
 		return
 	}
 	detail := ""
 	switch {
 	case len(addrs) == 0:
 		detail = "mail programs and other servers do not find " + host + ": it has no address"
-	case !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(k.defaults.Mail, a) }) && !slices.ContainsFunc(k.defaults.Mail, netip.Addr.IsPrivate):
+	case !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(d.defaults.Mail, a) }) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate):
 		detail = fmt.Sprintf("%s leads to %s, which is not this cluster", host, addrs[0])
 	}
-	k.found("address", err, cli.Failed, detail, records)
+	d.found("address", err, cli.Failed, detail, records)
 
-	servers, err := k.resolver.mx(ctx, k.domain)
+	servers, err := d.resolver.mx(ctx, d.domain)
 	detail = ""
 	if len(servers) == 0 {
-		detail = "others do not know where to send mail for " + k.domain + ": it has no MX record"
+		detail = "others do not know where to send mail for " + d.domain + ": it has no MX record"
 	} else if !slices.Contains(servers, host) {
-		detail = "mail for " + k.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
+		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
 	}
-	k.found("MX", err, cli.Failed, detail, records)
+	d.found("MX", err, cli.Failed, detail, records)
 
 	// The addresses that others see, if a router has them, are most likely those at which they reach the cluster.
-	out := slices.DeleteFunc(slices.Clone(k.defaults.Servers[0].Addrs), func(a netip.Addr) bool { return a.IsPrivate() })
+	out := slices.DeleteFunc(slices.Clone(d.defaults.Servers[0].Addrs), func(a netip.Addr) bool { return a.IsPrivate() })
 	if len(out) == 0 {
 		out = addrs
 	}
-	policy, err := k.resolver.text(ctx, k.domain, "v=spf1")
+	policy, err := d.resolver.text(ctx, d.domain, "v=spf1")
 	detail = ""
 	for _, addr := range out {
 		lookups := 0
 		if err == nil && detail == "" {
-			detail = k.resolver.spf(ctx, k.domain, addr, &lookups).fault(addr, len(policy))
+			detail = d.resolver.spf(ctx, d.domain, addr, &lookups).fault(addr, len(policy))
 		}
 	}
-	k.found("SPF", err, cli.Failed, detail, records)
+	d.found("SPF", err, cli.Failed, detail, records)
 
-	name := mail.Selector + "._domainkey." + k.domain
-	keys, err := k.resolver.text(ctx, name, "")
-	want, failed := mail.KeyRecord(k.Keys[k.domain])
+	name := mail.Selector + "._domainkey." + d.domain
+	keys, err := d.resolver.text(ctx, name, "")
+	want, failed := mail.KeyRecord(d.Keys[d.domain])
 	detail = ""
 	switch {
 	case failed != nil:
@@ -145,16 +145,16 @@ func (k *domainChecker) checkNames(ctx context.Context) {
 	case len(keys) > 1 || !sameKey(keys[0], want):
 		detail = "others find the signature of mail wrong: the record " + name + " has another key"
 	}
-	k.found("DKIM", err, cli.Failed, detail, records)
+	d.found("DKIM", err, cli.Failed, detail, records)
 
-	policy, err = k.resolver.text(ctx, "_dmarc."+k.domain, "v=DMARC1")
+	policy, err = d.resolver.text(ctx, "_dmarc."+d.domain, "v=DMARC1")
 	detail = ""
 	if len(policy) != 1 {
-		detail = fmt.Sprintf("Google and Yahoo want one DMARC record of a sender, and _dmarc.%s has %d", k.domain, len(policy))
+		detail = fmt.Sprintf("Google and Yahoo want one DMARC record of a sender, and _dmarc.%s has %d", d.domain, len(policy))
 	}
-	k.found("DMARC", err, cli.Warning, detail, records)
+	d.found("DMARC", err, cli.Warning, detail, records)
 	for _, addr := range out {
-		k.checkReverse(ctx, addr)
+		d.checkReverse(ctx, addr)
 	}
 }
 
@@ -173,16 +173,16 @@ func sameKey(is, want string) bool {
 
 // checkReverse checks the name of an address from which mail leaves. Large providers refuse mail from an
 // address whose name does not lead back to it.
-func (k *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
-	names, err := k.resolver.names(ctx, addr)
+func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
+	names, err := d.resolver.names(ctx, addr)
 	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
 	for _, name := range names {
-		back, _ := k.resolver.addresses(ctx, name)
+		back, _ := d.resolver.addresses(ctx, name)
 		if slices.Contains(back, addr) {
 			detail = ""
 			break
 		}
 		detail = fmt.Sprintf("large providers refuse mail from %s: its reverse name %s does not lead back to it", addr, name)
 	}
-	k.found("reverse name", err, cli.Failed, detail, fmt.Sprintf("where you rent the server, set the reverse name of %s to %s", addr, mail.Host(k.domain)))
+	d.found("reverse name", err, cli.Failed, detail, fmt.Sprintf("where you rent the server, set the reverse name of %s to %s", addr, mail.Host(d.domain)))
 }

@@ -33,14 +33,14 @@ const prober = "iwx-check"
 
 // checkServers sends messages through each server, as another mail server and as a mail program, and looks for
 // them through each other one.
-func (k *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err error) {
+func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err error) {
 	defer c.Slow("sending messages through all servers")()
-	t := &trip{now: c.Now, name: prober + "@" + k.domain, host: mail.Host(k.domain), password: rand.Text()}
+	t := &trip{now: c.Now, name: prober + "@" + d.domain, host: mail.Host(d.domain), password: rand.Text()}
 	hash, err := mail.Hash(c, t.password)
 	if err != nil {
 		return err
 	}
-	err = k.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
+	err = d.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
 		return &mail.Address{Name: t.name, Hash: hash}, nil
 	})
 	if err != nil {
@@ -49,17 +49,17 @@ func (k *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 	defer func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(c), 30*time.Second)
 		defer cancel()
-		err = errors.Join(err, k.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
-			desired.ServeMail(end, k.Server, c.Now), os.RemoveAll(filepath.Join(k.Root, mailserver.Mailbox(t.name))))
+		err = errors.Join(err, d.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
+			desired.ServeMail(end, d.Server, c.Now), os.RemoveAll(filepath.Join(d.Root, mailserver.Mailbox(t.name))))
 	}()
-	if err := k.serve(c); err != nil {
+	if err := d.serve(c); err != nil {
 		return err
 	}
 
 	// Nodes know the account as soon as they have the next profile.
 	var lock sync.Mutex
 	sent := map[string]string{} // Message-ID of each message, and the server that has accepted it
-	err = k.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
+	err = d.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		for _, way := range []struct {
 			item string
@@ -76,13 +76,13 @@ func (k *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 		}
 		if t.untrusted != nil {
 			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail programs warn at %s: %v", server.Name, t.untrusted),
-				fmt.Sprintf("iwx-site edit %s --alias %s --tls auto, if that is a site", k.domain, t.host))
+				fmt.Sprintf("iwx-site edit %s --alias %s --tls auto, if that is a site", d.domain, t.host))
 		}
 	})
 	if err != nil {
 		return err
 	}
-	err = k.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
+	err = d.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		err := t.until(limited, func() error { return t.find(limited, server.Addrs[0], sent) })
 		found.serverCheck("IMAP", server.Name, "does not show a message", err)
@@ -92,10 +92,10 @@ func (k *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 
 // eachServer runs a check of every server, all at the same time, and adds what it has found. Each has the limit for
 // itself: one that is down takes no time from the others.
-func (k *domainChecker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *domainChecker, server dns.Host)) error {
-	found, failed := make([]domainChecker, len(k.defaults.Servers)), make([]error, len(k.defaults.Servers))
+func (d *domainChecker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *domainChecker, server dns.Host)) error {
+	found, failed := make([]domainChecker, len(d.defaults.Servers)), make([]error, len(d.defaults.Servers))
 	var all sync.WaitGroup
-	for i, server := range k.defaults.Servers {
+	for i, server := range d.defaults.Servers {
 		if len(server.Addrs) == 0 {
 			continue
 		}
@@ -110,18 +110,18 @@ func (k *domainChecker) eachServer(ctx context.Context, limit time.Duration, che
 	}
 	all.Wait()
 	for i := range found {
-		k.list = append(k.list, found[i].list...)
+		d.list = append(d.list, found[i].list...)
 	}
 	return errors.Join(failed...)
 }
 
 // serverCheck adds the result of a check of a server.
-func (k *domainChecker) serverCheck(item, server, what string, err error) {
+func (d *domainChecker) serverCheck(item, server, what string, err error) {
 	if err != nil {
-		k.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Plain(err)), "iwx-node status")
+		d.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Plain(err)), "iwx-node status")
 		return
 	}
-	k.add(item+" "+server, "ok", cli.OK, "", "")
+	d.add(item+" "+server, "ok", cli.OK, "", "")
 }
 
 // trip sends messages to an account, and finds them there.

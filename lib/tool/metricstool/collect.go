@@ -72,7 +72,7 @@ func newMetrics() metrics {
 // iwx-lb daemon if there is a virtual service.
 type collector struct {
 	metrics
-	c      *cli.Context
+	ctx    *cli.Context
 	server *local.Server
 }
 
@@ -96,19 +96,19 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 			send(m, float64(t.UnixMilli())/1000, labels...)
 		}
 	}
-	is, err := c.server.Store.Identity(c.c)
+	is, err := c.server.Store.Identity(c.ctx)
 	if err != nil {
 		return err
 	}
-	if err := replaced(c.c, c.server); err != nil {
+	if err := replaced(c.ctx, c.server); err != nil {
 		return err
 	}
 	send(c.info, 1, is.ClusterName, cli.Version)
-	last, err := c.server.Store.LastEntry(c.c)
+	last, err := c.server.Store.LastEntry(c.ctx)
 	if err != nil {
 		return err
 	}
-	attempts, err := c.server.Store.Attempted(c.c)
+	attempts, err := c.server.Store.Attempted(c.ctx)
 	if err != nil {
 		return err
 	}
@@ -116,11 +116,11 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	send(c.attempts, float64(attempts))
 
 	// The nodes and the manager.
-	nodes, err := nodestatus.Collect(c.c, c.server)
+	nodes, err := nodestatus.Collect(c.ctx, c.server)
 	if err != nil {
 		return err
 	}
-	conditions, err := nodestatus.OfManager(c.c, c.server)
+	conditions, err := nodestatus.OfManager(c.ctx, c.server)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	for labels, n := range number {
 		send(c.conditions, float64(n), labels[:]...)
 	}
-	members, err := c.server.Store.Members(c.c)
+	members, err := c.server.Store.Members(c.ctx)
 	if err != nil {
 		return err
 	}
@@ -156,27 +156,27 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	if own, err := (pki.Store{Dir: c.server.PKI}).Certificate(); err == nil { // else a condition says so
 		at(c.certificate, own.Leaf.NotAfter, is.Name)
 	}
-	if backup, err := c.server.Store.LastBackup(c.c); err != nil {
+	if backup, err := c.server.Store.LastBackup(c.ctx); err != nil {
 		return err
 	} else if backup != nil {
 		at(c.backup, backup.At)
 	}
-	settings, err := conf.Load(c.c, c.server.Paths.Config) // the repository may have changed
+	settings, err := conf.Load(c.ctx, c.server.Paths.Config) // the repository may have changed
 	if err != nil {
 		return err
 	}
-	snapshot, err := c.server.Store.LastSnapshot(c.c, settings.Backup.Repository)
+	snapshot, err := c.server.Store.LastSnapshot(c.ctx, settings.Backup.Repository)
 	if err != nil {
 		return err
 	}
 	at(c.snapshot, snapshot.At)
 
 	// The virtual services.
-	setup, err := c.server.Store.Balancing(c.c)
+	setup, err := c.server.Store.Balancing(c.ctx)
 	if err != nil || len(setup.Policies) == 0 {
 		return err
 	}
-	report, err := control.Status(c.c, c.server.Balance)
+	report, err := control.Status(c.ctx, c.server.Balance)
 	works := 0.0
 	if err == nil && report.Error == "" {
 		works = 1

@@ -56,7 +56,7 @@ func (g *grammar) Run(c *cli.Context) error {
 		return fault.WithCode(err, fault.Config) // a restart does not help
 	}
 	registry := prometheus.NewRegistry()
-	if err := registry.Register(&collector{metrics: newMetrics(), c: c, server: server}); err != nil {
+	if err := registry.Register(&collector{metrics: newMetrics(), ctx: c, server: server}); err != nil {
 		return err
 	}
 	switch {

@@ -81,8 +81,8 @@ func (a *alerts) look(ctx context.Context, spec *alert.Spec) (err error) {
 		others := slices.DeleteFunc(slices.Clone(conditions), func(c cli.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
 		memory := a.memory[way.Name]
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat}, a.c.Now())
-		if len(news) > 0 && !a.c.Now().Before(a.next[way.Name]) {
+		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat}, a.ctx.Now())
+		if len(news) > 0 && !a.ctx.Now().Before(a.next[way.Name]) {
 			a.send(ctx, way, &memory, news)
 		}
 		present[way.Name] = memory
@@ -99,27 +99,27 @@ func (a *alerts) look(ctx context.Context, spec *alert.Spec) (err error) {
 
 // send sends a message, and notes what became of it.
 func (a *alerts) send(ctx context.Context, way alert.Way, memory *alert.Memory, news []alert.News) {
-	m := alert.Write(a.Identity.ClusterName, a.Identity.Name, news, a.c.Now())
+	m := alert.Write(a.Identity.ClusterName, a.Identity.Name, news, a.ctx.Now())
 	err := way.Send(ctx, &m)
 	if err != nil && ctx.Err() != nil {
 		return // the next daemon sends it
 	}
 	if err == nil {
 		a.log.Info("told the administrators", "way", way.Name, "subject", m.Subject)
-		alert.Say(memory.Told, news, a.c.Now())
+		alert.Say(memory.Told, news, a.ctx.Now())
 		memory.Error, memory.Hint, memory.FailedAt = "", "", time.Time{}
 		delete(a.tries, way.Name)
 		return
 	}
 	a.log.Error("cannot tell the administrators", "way", way.Name, "subject", m.Subject, "error", err)
 	if memory.Error == "" {
-		memory.FailedAt = a.c.Now()
+		memory.FailedAt = a.ctx.Now()
 	}
 	memory.Error, memory.Hint = fault.Plain(err), fault.HintOf(err)
 	if a.tries[way.Name] == nil {
 		a.tries[way.Name] = &wait.Backoff{First: alertAgain, Max: alertSeldom}
 	}
-	a.next[way.Name] = a.c.Now().Add(a.tries[way.Name].Failed(0))
+	a.next[way.Name] = a.ctx.Now().Add(a.tries[way.Name].Failed(0))
 }
 
 // alerts returns the part of the manager's daemon that tells what the status pages show.
@@ -129,7 +129,7 @@ func (m *managerDaemon) alerts() *alerts {
 
 // conditions returns what the status pages show, and which nodes get no new connections of any service.
 func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
-	c, server := *m.c, *m.Server
+	c, server := *m.ctx, *m.Server
 	c.Context, server.Config = ctx, *m.config.Load()
 	list, err = setuptool.Conditions(&c, &server)
 	if err != nil {

@@ -96,7 +96,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 // untilRenewal returns the time until a certificate is due, but a minute at most, as somebody may set
 // the clock; 0 if one is due.
 func (m *managerDaemon) untilRenewal(ctx context.Context) (time.Duration, error) {
-	now := m.c.Now()
+	now := m.ctx.Now()
 	next, some, err := m.Store.ACMENext(ctx, now)
 	if err != nil || !some {
 		return clockCheckEvery, err

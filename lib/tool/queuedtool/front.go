@@ -133,9 +133,9 @@ func (f *front) run(ctx context.Context) error {
 	}
 	tries := retryWaits()
 	for {
-		began := f.c.Now()
+		began := f.ctx.Now()
 		err := f.try(ctx, "iwx-api does not run, so nodes cannot connect", begin)
-		took := f.c.Now().Sub(began)
+		took := f.ctx.Now().Sub(began)
 		if took > frontWait {
 			tries.Reset()
 		}
@@ -155,10 +155,10 @@ func (f *front) unit(ctx context.Context) error {
 	if err := systemd.Do(ctx, "start", local.APIUnit); err != nil {
 		return err
 	}
-	last := f.c.Now()
-	for f.c.Now().Sub(last) < frontWait {
+	last := f.ctx.Now()
+	for f.ctx.Now().Sub(last) < frontWait {
 		if f.backend.Served() {
-			last = f.c.Now()
+			last = f.ctx.Now()
 		}
 		if err := wait.Sleep(ctx, time.Second); err != nil {
 			return err

@@ -42,51 +42,51 @@ type leaving struct {
 }
 
 // handle notes the order to leave.
-func (d *leaving) handle(orders cluster.Orders) {
+func (l *leaving) handle(orders cluster.Orders) {
 	if orders.Leave() {
-		d.once.Do(func() { close(d.ordered) })
+		l.once.Do(func() { close(l.ordered) })
 	}
 }
 
 // extend adds the progress to the node's status.
-func (d *leaving) extend(s *cluster.Status) { s.Leaving = d.status.Load() }
+func (l *leaving) extend(s *cluster.Status) { s.Leaving = l.status.Load() }
 
 // wait reports what the node waits for.
-func (d *leaving) wait(failed bool, format string, args ...any) {
+func (l *leaving) wait(failed bool, format string, args ...any) {
 	now := &cluster.LeaveProgress{Waits: fmt.Sprintf(format, args...), Failed: failed}
-	if old := d.status.Swap(now); old == nil || *old != *now {
-		d.log.Info("leaving the cluster", "waits", now.Waits)
-		d.replayer.Touch()
+	if old := l.status.Swap(now); old == nil || *old != *now {
+		l.log.Info("leaving the cluster", "waits", now.Waits)
+		l.replayer.Touch()
 	}
 }
 
 // run waits for the order and follows it. It returns errLeft when the manager knows that this node
 // has left.
-func (d *leaving) run(ctx context.Context) error {
+func (l *leaving) run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-d.ordered:
+	case <-l.ordered:
 	}
-	if err := d.leave(ctx); err != nil {
+	if err := l.leave(ctx); err != nil {
 		return nil // the daemon ends; the next one goes on
 	}
 	return errLeft
 }
 
 // leave leaves the cluster, but does not undo the setup. It only fails if ctx has ended.
-func (d *leaving) leave(ctx context.Context) error {
+func (l *leaving) leave(ctx context.Context) error {
 	// Wait for the end of a running command, which may be of an earlier run of the daemon: a
 	// half-finished one may do more harm. After commandWait, the command goes on alone.
-	if err := d.replayer.WaitLoaded(ctx); err != nil {
+	if err := l.replayer.WaitLoaded(ctx); err != nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, commandWait)
 	defer cancel()
 	var running uint64
 	err := wait.Until(limited, wait.Every(commandCheck), func() (bool, error) {
-		if running = d.replayer.Status().Running; running != 0 {
-			d.wait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
+		if running = l.replayer.Status().Running; running != 0 {
+			l.wait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
 		}
 		return running == 0, nil
 	})
@@ -94,18 +94,18 @@ func (d *leaving) leave(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		d.log.Warn("a command keeps running without the daemon", "entry", running)
+		l.log.Warn("a command keeps running without the daemon", "entry", running)
 	}
 
-	d.passMailOn(ctx)
+	l.passMailOn(ctx)
 
 	// Converge to an empty profile. An item that cannot be removed, such as a mount in use, is
 	// reported and tried again.
 	none := converge.Document{}.Revision()
 	err = wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
-		d.keeper.Receive(&none)
-		d.keeper.Once(ctx)
-		status := d.keeper.Status()
+		l.keeper.Receive(&none)
+		l.keeper.Once(ctx)
+		status := l.keeper.Status()
 		if ctx.Err() != nil || status.Desired == none.Version && status.Current() {
 			return true, ctx.Err()
 		}
@@ -113,7 +113,7 @@ func (d *leaving) leave(ctx context.Context) error {
 		if item := status.Trouble(); item != nil {
 			reason = fmt.Sprintf("%s cannot be taken back: %s", item, item.Error)
 		}
-		d.wait(true, "%s", reason)
+		l.wait(true, "%s", reason)
 		return false, nil
 	})
 	if err != nil {
@@ -122,14 +122,14 @@ func (d *leaving) leave(ctx context.Context) error {
 
 	// Send the last report and the last requests for the sites, and notify the manager that this node leaves.
 	return wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
-		err := d.reporter.Once(ctx)
+		err := l.reporter.Once(ctx)
 		if err == nil {
-			_ = d.try(ctx, "cannot count the last requests for the sites", d.traffic.once)
-			err = d.client.Leave(ctx)
+			_ = l.try(ctx, "cannot count the last requests for the sites", l.traffic.once)
+			err = l.client.Leave(ctx)
 		}
 		knows := err == nil || cluster.ReasonOf(err) == cluster.RefusedDeleted
 		if !knows && ctx.Err() == nil {
-			d.log.Warn("cannot notify the manager that this node leaves", "error", err)
+			l.log.Warn("cannot notify the manager that this node leaves", "error", err)
 		}
 		return knows, nil
 	})
@@ -137,11 +137,11 @@ func (d *leaving) leave(ctx context.Context) error {
 
 // passMailOn gives the manager the mail that waits here. What it does not take is put on hold: without the settings of the
 // cluster, Postfix would return it to its senders.
-func (d *leaving) passMailOn(ctx context.Context) {
+func (l *leaving) passMailOn(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, mailWait)
 	defer cancel()
-	_ = mailserver.Flush(limited, d.Root) // what is left is counted next
-	d.holdMail(ctx)
+	_ = mailserver.Flush(limited, l.Root) // what is left is counted next
+	l.holdMail(ctx)
 }
 
 // holdMail puts the messages in the queue of Postfix on hold, before this server loses its role.
@@ -155,15 +155,15 @@ func (d *daemonBase) holdMail(ctx context.Context) {
 
 // undoSetup makes this an independent server again. It tries until it succeeds or the daemon has to
 // end: nobody would notice a failure.
-func (d *leaving) undoSetup() (err error) {
-	server := &teardown.Setup{Paths: d.Paths, Store: d.Store, Own: local.DaemonUnit}
-	_ = wait.Until(d.c, leaveTries().Failed, func() (bool, error) {
+func (l *leaving) undoSetup() (err error) {
+	server := &teardown.Setup{Paths: l.Paths, Store: l.Store, Own: local.DaemonUnit}
+	_ = wait.Until(l.ctx, leaveTries().Failed, func() (bool, error) {
 		var kept []string
-		if kept, err = server.All(context.WithoutCancel(d.c)); err != nil {
-			d.log.Error("cannot undo the setup of this server", "error", err)
+		if kept, err = server.All(context.WithoutCancel(l.ctx)); err != nil {
+			l.log.Error("cannot undo the setup of this server", "error", err)
 			return false, nil
 		}
-		d.log.Info("this node has left its cluster, and its setup is undone", "cluster", d.Identity.ClusterName, "kept", kept)
+		l.log.Info("this node has left its cluster, and its setup is undone", "cluster", l.Identity.ClusterName, "kept", kept)
 		return true, nil
 	})
 	return err

@@ -53,7 +53,7 @@ func (l *logs) run(ctx context.Context) error {
 					reports = append(reports, was[i])
 					continue
 				}
-				page, err := serverlogs.Read(ctx, l.Server, r.Request, l.c.Now())
+				page, err := serverlogs.Read(ctx, l.Server, r.Request, l.ctx.Now())
 				answer := cluster.LogPage{Page: page}
 				if err != nil {
 					answer.Error = err.Error()

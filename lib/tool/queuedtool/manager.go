@@ -158,7 +158,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
 	m.front = &front{managerDaemon: m, open: map[netip.AddrPort]*net.TCPListener{}}
-	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.c.Now, Log: m.log}
+	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.ctx.Now, Log: m.log}
 	if !m.HasRoot() {
 		user, err := host.LookupUser(ctx, frontUser)
 		if err != nil {
@@ -184,10 +184,10 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 	_ = m.try(ctx, "cannot make the manager's own profile", m.keep) // the next poll tries again
 	daemon.Ready()
-	mounts := desired.NewWatcher(m.Store, m.c.Now, m.log)
-	began := uint64(m.c.Now().UnixMilli())
+	mounts := desired.NewWatcher(m.Store, m.ctx.Now, m.log)
+	began := uint64(m.ctx.Now().UnixMilli())
 	m.traffic = &traffic{daemonBase: m.daemonBase, to: func() uint64 { return began }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
-		return m.Store.SaveTraffic(ctx, "", m.c.Now(), req)
+		return m.Store.SaveTraffic(ctx, "", m.ctx.Now(), req)
 	}}
 	return m.run(
 		daemon.Member{Name: "api", Run: m.front.serve},
@@ -243,7 +243,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			poll.Reset(pollEvery)
 			continue
 		}
-		began := m.c.Now()
+		began := m.ctx.Now()
 		err := m.try(ctx, "cannot read the state", func(ctx context.Context) error {
 			now := int64(0) // unknown: the next poll reads the state again
 			if !poked {
@@ -266,7 +266,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 		if errors.Is(err, cluster.ErrWentBack) {
 			return err // the data in memory belongs to another state
 		}
-		if took := m.c.Now().Sub(began); err != nil {
+		if took := m.ctx.Now().Sub(began); err != nil {
 			poll.Reset(tries.Failed(took))
 		} else {
 			tries.Reset()
@@ -340,7 +340,7 @@ func (m *managerDaemon) firstBackup(ctx context.Context) error {
 	for !m.HasRoot() && host.Booted() && wait.Sleep(ctx, pause) == nil {
 		pause = firstBackupCheck
 		err := m.try(ctx, "cannot make a backup for the first nodes or the standby", func(ctx context.Context) error {
-			lacks, err := m.Store.BackupLacks(ctx, m.c.Now())
+			lacks, err := m.Store.BackupLacks(ctx, m.ctx.Now())
 			if err != nil || !lacks || m.config.Load().Backup.Keep == 0 {
 				return err
 			}
@@ -367,7 +367,7 @@ func (m *managerDaemon) showStatus(ctx context.Context) {
 func (m *managerDaemon) cluster(is *cluster.Identity, members []cluster.Registration) (*desired.Cluster, error) {
 	server := *m.Server
 	server.Config, server.Identity = *m.config.Load(), is
-	return desired.LoadFor(m.c, &server, members)
+	return desired.LoadFor(m.ctx, &server, members)
 }
 
 // profiles implements cluster.Manager's Profiles. keep and move use the same source.

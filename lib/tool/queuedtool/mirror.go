@@ -65,7 +65,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	if m.switching.Load() {
 		priority = standby.Urgent
 	}
-	file, err := standby.Serve(m.c, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, priority, m.log) // it outlives the request
+	file, err := standby.Serve(m.ctx, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, priority, m.log) // it outlives the request
 	if err != nil {
 		return nil, cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "%s", fault.Plain(err))
 	}
@@ -84,7 +84,7 @@ func (n *nodeDaemon) mirror(ctx context.Context) error {
 			return nil
 		}
 		n.copyShares(ctx, spec, recipient)
-		last = n.c.Now()
+		last = n.ctx.Now()
 	}
 }
 
@@ -96,7 +96,7 @@ func (n *nodeDaemon) awaitMirror(ctx context.Context, last time.Time) (spec *sta
 			continue
 		}
 		recipient, err := standby.Key(n.StandbyKey).Recipient()
-		if err == nil && n.c.Now().Sub(last) >= spec.Interval {
+		if err == nil && n.ctx.Now().Sub(last) >= spec.Interval {
 			spec.Directory = filepath.Join("/", n.Root, spec.Directory)
 			return spec, recipient
 		}
@@ -106,13 +106,13 @@ func (n *nodeDaemon) awaitMirror(ctx context.Context, last time.Time) (spec *sta
 
 // copyShares sends the key, copies everything, and reports the result.
 func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
-	status := cluster.MirrorStatus{Since: n.c.Now().UnixMilli()}
+	status := cluster.MirrorStatus{Since: n.ctx.Now().UnixMilli()}
 	if last := n.mirrored.Load(); last != nil {
 		status.Since, status.Replica = last.Since, last.Replica
 	}
 	describe(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
-	copier := &standby.Mirror{Priority: standby.Background, Now: n.c.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	copier := &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return n.client.Mirror(ctx, recipient, share, full)
 	}}
 	done := status

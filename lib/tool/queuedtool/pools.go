@@ -44,7 +44,7 @@ func (p *pools) Shares(ctx context.Context) (map[string]lb.Share, bool, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := p.c.Now()
+	now := p.ctx.Now()
 	if !p.reportedAt.IsZero() && now.Sub(p.reportedAt) < staleAt {
 		p.warned = false
 		return setup.Shares(&p.report), true, nil
@@ -71,7 +71,7 @@ func (p *pools) run(ctx context.Context) error {
 		}
 		// Refresh now and then without a change too: a time limit may be over.
 		_ = p.try(ctx, "cannot continue the rolling entry", func(ctx context.Context) error {
-			if now := p.c.Now(); p.ask(ctx, now) || now.Sub(looked) >= pollEvery {
+			if now := p.ctx.Now(); p.ask(ctx, now) || now.Sub(looked) >= pollEvery {
 				looked = now
 				return p.rules.Refresh(ctx)
 			}

@@ -25,7 +25,7 @@ func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 	var version string
 	var watch pulse.Watch // the sockets in the profile of that version
 	return &pulse.Watcher{
-		Now: n.c.Now, Log: n.log, Alive: n.watchdog.Worker("pulse", stuckAfter).Alive,
+		Now: n.ctx.Now, Log: n.log, Alive: n.watchdog.Worker("pulse", stuckAfter).Alive,
 		Watch: func(ctx context.Context) (pulse.Watch, error) {
 			if version != "" && version == n.keeper.Version() {
 				return watch, nil
@@ -57,10 +57,10 @@ const readinessEvery = time.Second
 func (d *daemonBase) readiness(ctx context.Context, mounts func() []nfs.Health, settled func() bool) error {
 	last := ""
 	for {
-		began := d.c.Now()
+		began := d.ctx.Now()
 		var is endpoint.Readiness
 		err := panics.Try(d.log, "readiness of this server", func() (err error) { is, err = d.saveReadiness(mounts, settled); return err })
-		took := d.c.Now().Sub(began)
+		took := d.ctx.Now().Sub(began)
 		switch {
 		case err != nil && err.Error() != last:
 			last = err.Error()

@@ -64,7 +64,7 @@ func (d *daemonBase) reloads(ctx context.Context) error {
 func (d *daemonBase) limiter() desired.ReloadLimiter {
 	here := *d.Server
 	here.Config = *d.config.Load()
-	return desired.ReloadLimiter{Server: &here, Now: d.c.Now, Turn: d.turn}
+	return desired.ReloadLimiter{Server: &here, Now: d.ctx.Now, Turn: d.turn}
 }
 
 // turns asks the manager for this server's turn to reload.
@@ -102,7 +102,7 @@ func (d *daemonBase) turn(ctx context.Context, req cluster.ReloadRequest) state.
 		return state.WaitTurn
 	}
 	answer, err := t.ask(ctx, &req)
-	held := t.waits(answer, err, d.c.Now(), d.Identity.NodeID)
+	held := t.waits(answer, err, d.ctx.Now(), d.Identity.NodeID)
 	t.has = held == state.NoWait
 	return held
 }

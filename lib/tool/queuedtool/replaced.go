@@ -51,7 +51,7 @@ func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 	if _, here := (host.Facts{Addresses: addresses}).Find(id.Manager.Addr()); here {
 		return nil
 	}
-	config, err := pki.ClientConfig(m.ca, m.creds, m.c.Now)
+	config, err := pki.ClientConfig(m.ca, m.creds, m.ctx.Now)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 		return err
 	}
 	err = m.Store.SaveSuccessor(ctx, cluster.Successor{
-		Own: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server answers as the manager at the quorum IP %s", id.Manager.Addr()), At: m.c.Now(),
+		Own: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server answers as the manager at the quorum IP %s", id.Manager.Addr()), At: m.ctx.Now(),
 	})
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor) error {
 	m.stopWrites(ctx)
 	m.holdMail(ctx)
-	if err := desired.TakeBack(ctx, m.Server, m.c.Now); err != nil {
+	if err := desired.TakeBack(ctx, m.Server, m.ctx.Now); err != nil {
 		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)
 	}
 	// A switch stops Postfix, maybe before the start of this daemon.

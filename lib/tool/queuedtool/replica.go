@@ -34,7 +34,7 @@ func (m *managerDaemon) primary(ctx context.Context) (*os.File, error) {
 	}
 	go func() {
 		defer own.Close()
-		_ = panics.Try(m.log, "answer the standby about the databases", func() error { database.Serve(m.c, here, own); return nil }) // it outlives the request
+		_ = panics.Try(m.log, "answer the standby about the databases", func() error { database.Serve(m.ctx, here, own); return nil }) // it outlives the request
 	}()
 	return other, nil
 }
@@ -70,7 +70,7 @@ func (m *managerDaemon) allowWrites(ctx context.Context) {
 // keepReplica has this node's MariaDB follow the manager's, and puts the result into status. The caller has the lock of the
 // mirror.
 func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipient string, status *cluster.MirrorStatus) error {
-	asked := n.c.Now()
+	asked := n.ctx.Now()
 	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return n.client.Mirror(ctx, recipient, share, false) })
 	if err != nil {
 		return err

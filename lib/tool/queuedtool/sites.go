@@ -47,7 +47,7 @@ func (i *inspection) run(ctx context.Context) error {
 		return nil // the daemon ends
 	}
 	for {
-		overloaded := phpfpm.Overloaded(i.Refused, i.c.Now())
+		overloaded := phpfpm.Overloaded(i.Refused, i.ctx.Now())
 		i.once(ctx)
 		if !i.wait(ctx, overloaded) {
 			return nil
@@ -88,7 +88,7 @@ func (i *inspection) once(ctx context.Context) {
 // wait returns when the next check is due, or with false when ctx is done. overloaded is the number of overloaded
 // sites before the last check.
 func (i *inspection) wait(ctx context.Context, overloaded int) bool {
-	looked := i.c.Now()
+	looked := i.ctx.Now()
 	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
 	defer due.Stop()
 	defer again.Stop()
@@ -102,7 +102,7 @@ func (i *inspection) wait(ctx context.Context, overloaded int) bool {
 			return true
 		case <-again.C:
 			report := i.report.Load()
-			if isCheckDue(report, i.replayer.Status().Done, i.c.Now().Sub(looked)) || phpfpm.Overloaded(i.Refused, i.c.Now()) != overloaded {
+			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(looked)) || phpfpm.Overloaded(i.Refused, i.ctx.Now()) != overloaded {
 				return true
 			}
 		}

@@ -70,9 +70,9 @@ func (m *managerDaemon) switchBackup() string { return filepath.Join(m.Lib, "swi
 
 // handOver has the standby take over, or this manager go on.
 func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
-	ctx, cancel := context.WithTimeout(m.c, switchLimit)
+	ctx, cancel := context.WithTimeout(m.ctx, switchLimit)
 	defer cancel()
-	_ = conn.SetDeadline(m.c.Now().Add(switchLimit))
+	_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
 	m.log.Info("the standby takes over; no site is served until it has", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
@@ -85,7 +85,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	}
 
 	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
-	_ = conn.SetDeadline(m.c.Now().Add(serveLimit))
+	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
 	_, _ = io.Copy(io.Discard, conn)
 	_ = m.try(ctx, "cannot give up the addresses yet", m.leaveAddresses)
 }
@@ -156,7 +156,7 @@ func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{Own: epoch, Epoch: epoch, Node: to, At: m.c.Now()}); err != nil {
+	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{Own: epoch, Epoch: epoch, Node: to, At: m.ctx.Now()}); err != nil {
 		return err
 	}
 	if err := m.rules.Refresh(ctx); err != nil {
@@ -282,7 +282,7 @@ func (m *managerDaemon) endRole(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	successor := cluster.Successor{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + cluster.ByHandover, At: m.c.Now()}
+	successor := cluster.Successor{Own: epoch, Epoch: epoch + 1, Reason: "node " + name + cluster.ByHandover, At: m.ctx.Now()}
 	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
 		return err
 	}
@@ -304,7 +304,7 @@ func (m *managerDaemon) resume(ctx context.Context) error {
 // goOn undoes stopServing after a switch that has not taken place, also one that ended with the last daemon. The record of
 // the successor goes last: while there is one, all of this is to be repeated.
 func (m *managerDaemon) goOn() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c), stopLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
 	defer cancel()
 	_ = os.Remove(m.switchBackup()) // the disk may be full
 	m.released.Store(nil)
@@ -327,7 +327,7 @@ func (m *managerDaemon) goOn() {
 
 	// Clients wait until the engine balances and the shares are exported again; stopServing has logged why they cannot. This
 	// ends the longer wait, also if there was no time for the rest.
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.c), stopLimit)
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
 	defer cancel()
 	_ = m.clientsWait(ctx, vip.Hold, lastRequests)
 	if !m.HasRoot() {

@@ -97,7 +97,7 @@ func (g *grammar) Run(c *cli.Context) error {
 // daemonBase is the part of the daemon that managers and nodes have in common.
 type daemonBase struct {
 	*local.Server
-	c        *cli.Context
+	ctx      *cli.Context
 	log      *slog.Logger
 	level    *slog.LevelVar
 	config   atomic.Pointer[conf.Config]
@@ -133,7 +133,7 @@ const softMemory = 256 << 20
 func begin(c *cli.Context, s *local.Server) (*daemonBase, error) {
 	debug.SetGCPercent(heapPercent)
 	debug.SetMemoryLimit(softMemory)
-	d := &daemonBase{Server: s, c: c, level: &slog.LevelVar{}, keys: pki.Store{Dir: s.PKI}, renewal: wait.NewSignal(), certified: wait.NewSignal()}
+	d := &daemonBase{Server: s, ctx: c, level: &slog.LevelVar{}, keys: pki.Store{Dir: s.PKI}, renewal: wait.NewSignal(), certified: wait.NewSignal()}
 	d.panics = panics.NewCounter(s.Panics, daemonName, c.Now)
 	d.log = d.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), d.level, c.Getenv))
 	d.watchdog = daemon.NewWatchdog(d.log, c.Now)
@@ -202,7 +202,7 @@ func (d *daemonBase) readCertificate(ctx context.Context) error {
 	if former == nil || former.Equal(cert.Leaf) || d.IsManager() {
 		return nil
 	}
-	client, err := d.ManagerClient(ctx, d.creds, d.c.Now)
+	client, err := d.ManagerClient(ctx, d.creds, d.ctx.Now)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (d *daemonBase) readCertificate(ctx context.Context) error {
 func (d *daemonBase) run(members ...daemon.Member) error {
 	members = append(members,
 		d.watchdog.Member(),
-		daemon.Member{Name: "state", Run: func(ctx context.Context) error { return d.KeepState(ctx, d.log, d.c.Now, true) }},
+		daemon.Member{Name: "state", Run: func(ctx context.Context) error { return d.KeepState(ctx, d.log, d.ctx.Now, true) }},
 		daemon.Reloader(d.log, func(ctx context.Context) error {
 			config, err := conf.Load(ctx, d.Paths.Config)
 			if err == nil {
@@ -247,9 +247,9 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 		members = append(members, daemon.Member{Name: "addresses", Run: vips.Run})
 	}
 	if d.IsManager() {
-		return daemon.Run(d.c, d.log, members...)
+		return daemon.Run(d.ctx, d.log, members...)
 	}
-	return daemon.RunWithin(d.c, d.log, nodeGrace, members...)
+	return daemon.RunWithin(d.ctx, d.log, nodeGrace, members...)
 }
 
 // nodeGrace is the time that the members of a node's daemon have to end. One that reads the share of a lost manager never
@@ -272,7 +272,7 @@ func (d *daemonBase) command(ctx context.Context, path string, args ...string) *
 		args = append(args, "--root", d.Root)
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Stdout, cmd.Stderr = d.c.LogStream(), d.c.LogStream()
+	cmd.Stdout, cmd.Stderr = d.ctx.LogStream(), d.ctx.LogStream()
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second
 	return cmd
 }
@@ -285,7 +285,7 @@ const pruneEvery = time.Hour
 func (d *daemonBase) prune(ctx context.Context) error {
 	var clock wait.Steady
 	for {
-		q, now := d.config.Load().Queue, clock.At(d.c.Now())
+		q, now := d.config.Load().Queue, clock.At(d.ctx.Now())
 		before := now.AddDate(0, 0, -q.HistoryDays)
 		d.try(ctx, "cannot remove old history", func(ctx context.Context) error {
 			n, err := d.Store.Prune(ctx, before, q.HistoryMax)
@@ -322,7 +322,7 @@ func (d *daemonBase) renew(ctx context.Context) error {
 	var current *x509.Certificate
 	var at time.Time
 	for {
-		now := d.c.Now()
+		now := d.ctx.Now()
 		if leaf := d.creds.Leaf(); current == nil || !leaf.Equal(current) {
 			at = renewAt(leaf, current != nil, now)
 			current = leaf
@@ -362,7 +362,7 @@ func (d *daemonBase) renewNow(ctx context.Context) error {
 	if order := d.oldKey.Load(); order != nil {
 		old = *order
 	}
-	cert, err := d.Renew(ctx, d.c.Now, old)
+	cert, err := d.Renew(ctx, d.ctx.Now, old)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (t *traffic) run(ctx context.Context) error {
 func (t *traffic) once(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	counts, failed := weblog.Count(ctx, t.Root, t.Traffic, t.c.Now())
+	counts, failed := weblog.Count(ctx, t.Root, t.Traffic, t.ctx.Now())
 	if counts == nil {
 		return failed
 	}

@@ -33,7 +33,7 @@ func TestTrafficIsSentOnce(t *testing.T) {
 		}
 		sent := 0
 		one := &traffic{
-			daemonBase: &daemonBase{Server: &local.Server{Paths: paths}, c: &cli.Context{Context: t.Context(), Now: time.Now}},
+			daemonBase: &daemonBase{Server: &local.Server{Paths: paths}, ctx: &cli.Context{Context: t.Context(), Now: time.Now}},
 			to:         func() uint64 { return 1 },
 			send:       func(_ context.Context, req *cluster.TrafficRequest) error { sent += len(req.Traffic); return nil },
 		}

@@ -61,7 +61,7 @@ func (d *daemonBase) limitBusySites(ctx context.Context) error {
 	limiter := phpfpm.Limiter{Root: d.Root}
 	logged := map[string]time.Time{}
 	mayLog := func(about string) bool { // once a minute
-		now := d.c.Now()
+		now := d.ctx.Now()
 		if now.Sub(logged[about]) < time.Minute {
 			return false
 		}
@@ -81,7 +81,7 @@ func (d *daemonBase) limitBusySites(ctx context.Context) error {
 				if mayLog(domain) {
 					d.log.Warn("the PHP of a site is too slow for its visitors: others get the status 503", "site", domain)
 				}
-				err = errors.Join(err, phpfpm.Record(d.Refused, domain, n, d.c.Now()))
+				err = errors.Join(err, phpfpm.Record(d.Refused, domain, n, d.ctx.Now()))
 			}
 			if err != nil && !mayLog("") {
 				return nil

@@ -218,7 +218,7 @@ func explainWords(err error, line string) error {
 
 // batch is a list of entries for the same nodes, which are queued together or not at all.
 type batch struct {
-	c       *cli.Context
+	ctx     *cli.Context
 	server  *local.Server
 	targets queue.Targets
 	nodes   []cluster.Node // the members among the targets
@@ -230,7 +230,7 @@ func newBatch(c *cli.Context, server *local.Server, r *targetFlags) (*batch, err
 	if err != nil {
 		return nil, err
 	}
-	b := &batch{c: c, server: server}
+	b := &batch{ctx: c, server: server}
 	b.targets, b.nodes, err = r.targets(members)
 	return b, err
 }
@@ -244,7 +244,7 @@ func (b *batch) add(command *queue.Command) error {
 // queue appends the entries to the log in one transaction, prints their numbers, and waits for the
 // nodes if w says so.
 func (b *batch) queue(w await.Flags, asJSON bool) error {
-	first, err := b.server.Store.Append(b.c, b.drafts...)
+	first, err := b.server.Store.Append(b.ctx, b.drafts...)
 	if err != nil {
 		return err
 	}
@@ -272,15 +272,15 @@ func (b *batch) queue(w await.Flags, asJSON bool) error {
 			}},
 			{Name: "baseline", Value: func(q queued) any { return q.targets.Scope == queue.ScopeBaseline }},
 		}}
-		err = table.Show(b.c, cli.Output{JSON: true}, queued{first.Seq, last, first.Epoch, b.nodes, b.targets})
-	case !b.c.IsTerminal(b.c.Stdout): // the note is enough for people
-		err = b.c.Printf("%s\n", numbers)
+		err = table.Show(b.ctx, cli.Output{JSON: true}, queued{first.Seq, last, first.Epoch, b.nodes, b.targets})
+	case !b.ctx.IsTerminal(b.ctx.Stdout): // the note is enough for people
+		err = b.ctx.Printf("%s\n", numbers)
 	}
 	if err != nil { // not wrapped: a closed pipe otherwise counts as success
 		return fault.Hint(fault.New(fault.Failed, "queued as %s, but cannot print the number: standard output: %v", numbers, reason(err)),
 			"do not queue it again; iwx-queue show %d", first.Seq)
 	}
-	return w.Wait(b.c, b.server, last, b.targets)
+	return w.Wait(b.ctx, b.server, last, b.targets)
 }
 
 // queued describes entries that were queued together.
@@ -294,17 +294,17 @@ type queued struct {
 func (b *batch) announce(what string) {
 	switch {
 	case b.targets.Scope == queue.ScopeBaseline && len(b.nodes) == 0:
-		b.c.Notef("%s for the nodes that join later", what)
+		b.ctx.Notef("%s for the nodes that join later", what)
 	case b.targets.Scope == queue.ScopeBaseline:
-		b.c.Notef("%s for %s%s, and those that join later", what, countNodes(len(b.nodes)), atATime(b.targets))
+		b.ctx.Notef("%s for %s%s, and those that join later", what, countNodes(len(b.nodes)), atATime(b.targets))
 	case len(b.nodes) > 0:
-		b.c.Notef("%s for %s%s", what, countNodes(len(b.nodes)), atATime(b.targets))
+		b.ctx.Notef("%s for %s%s", what, countNodes(len(b.nodes)), atATime(b.targets))
 	default:
-		b.c.Notef("%s", what)
-		b.c.Warnf("there are no nodes yet, and no node that joins later replays it")
-		b.c.Notef("hint: to keep it for them, queue it again with --baseline")
+		b.ctx.Notef("%s", what)
+		b.ctx.Warnf("there are no nodes yet, and no node that joins later replays it")
+		b.ctx.Notef("hint: to keep it for them, queue it again with --baseline")
 	}
 	if len(b.nodes) > 0 {
-		b.server.WarnIdle(b.c, idle)
+		b.server.WarnIdle(b.ctx, idle)
 	}
 }

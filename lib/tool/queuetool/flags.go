@@ -30,16 +30,16 @@ type targetFlags struct {
 }
 
 // targets returns the targets, and the members among them. nodes has all members.
-func (r *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, found []cluster.Node, err error) {
+func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, found []cluster.Node, err error) {
 	switch {
-	case len(r.Node) > 0 && r.Baseline:
+	case len(f.Node) > 0 && f.Baseline:
 		return targets, nil, fault.New(fault.Usage, "--baseline is for every node, and --node names only some")
-	case r.Baseline:
+	case f.Baseline:
 		targets, found = queue.Targets{Scope: queue.ScopeBaseline}, nodes
-	case len(r.Node) == 0:
+	case len(f.Node) == 0:
 		targets, found = queue.Members(), nodes
 	default:
-		if found, err = named(nodes, r.Node); err != nil {
+		if found, err = named(nodes, f.Node); err != nil {
 			return targets, nil, err
 		}
 		ids := make([]string, len(found))
@@ -48,7 +48,7 @@ func (r *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, foun
 		}
 		targets = queue.Nodes(ids...)
 	}
-	targets.Rolling = r.Rolling
+	targets.Rolling = f.Rolling
 	return targets, found, nil
 }
 

@@ -55,7 +55,7 @@ func (v *listVerb) Run(c *cli.Context) error {
 		return err
 	}
 	l := &lister{
-		c: c, server: server, fleet: f, people: v.Output.Human(),
+		ctx: c, server: server, fleet: f, people: v.Output.Human(),
 		all: server.IsManager() && v.Node == "", voids: map[uint64][]state.Void{},
 	}
 	table := cli.Table[listed]{Singular: "entry", Plural: "entries", Columns: []cli.Column[listed]{
@@ -96,7 +96,7 @@ func (v *listVerb) Run(c *cli.Context) error {
 // lister prints the rows of the list.
 type lister struct {
 	print  func(listed) error
-	c      *cli.Context
+	ctx    *cli.Context
 	server *local.Server
 	fleet  *fleet
 	people bool
@@ -112,7 +112,7 @@ type lister struct {
 // fill prints the rows for the flags of the verb. There can be hundreds of thousands, so it keeps none of them
 // without a limit.
 func (l *lister) fill(v *listVerb) error {
-	voids, err := l.server.Store.Voids(l.c, 1, l.fleet.head)
+	voids, err := l.server.Store.Voids(l.ctx, 1, l.fleet.head)
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (l *lister) fill(v *listVerb) error {
 		var late []listed
 		first := uint64(0)
 		filter := state.EntryFilter{Kind: queue.KindCommand, Newest: true, Limit: limit, Matches: l.matches(l.isFor)}
-		err = l.server.Store.Entries(l.c, filter, func(r *queue.Record) error {
+		err = l.server.Store.Entries(l.ctx, filter, func(r *queue.Record) error {
 			row, err := l.row(r)
 			late, first = append(late, row), r.Seq
 			return err
@@ -173,7 +173,7 @@ func (l *lister) fill(v *listVerb) error {
 	}
 
 	// The held commands, which have no number yet.
-	helds, err := l.server.Store.HeldCommands(l.c)
+	helds, err := l.server.Store.HeldCommands(l.ctx)
 	for i := range helds {
 		h := &helds[i]
 		if !l.isFor(h.Targets, unnumbered) {
@@ -203,7 +203,7 @@ func (l *lister) each(filter state.EntryFilter) error {
 			filter.Limit = min(page, limit-l.rows)
 		}
 		var rows []listed
-		err := l.server.Store.Entries(l.c, filter, func(r *queue.Record) error {
+		err := l.server.Store.Entries(l.ctx, filter, func(r *queue.Record) error {
 			row, err := l.row(r)
 			rows, filter.After = append(rows, row), r.Seq
 			return err
@@ -223,7 +223,7 @@ func (l *lister) each(filter state.EntryFilter) error {
 func (l *lister) addNumbers(seqs []uint64) error {
 	slices.Sort(seqs)
 	for _, seq := range slices.Compact(seqs) {
-		r, err := l.server.Store.Record(l.c, seq)
+		r, err := l.server.Store.Record(l.ctx, seq)
 		if err != nil {
 			return err
 		}
@@ -240,7 +240,7 @@ func (l *lister) addNumbers(seqs []uint64) error {
 
 // countLeft counts the entries that match the filter and are not listed.
 func (l *lister) countLeft(filter state.EntryFilter) error {
-	n, err := l.server.Store.CountEntries(l.c, filter)
+	n, err := l.server.Store.CountEntries(l.ctx, filter)
 	l.left = n - l.rows
 	return err
 }
@@ -268,7 +268,7 @@ func (l *lister) row(r *queue.Record) (row listed, err error) {
 	voids := l.voids[r.Seq]
 	var attempts []state.Attempt
 	if len(voids) > 0 {
-		if attempts, err = l.server.Store.LastAttempts(l.c, r.OpID); err != nil {
+		if attempts, err = l.server.Store.LastAttempts(l.ctx, r.OpID); err != nil {
 			return row, err
 		}
 	}

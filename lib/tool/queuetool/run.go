@@ -83,17 +83,17 @@ func (v *runVerb) Run(c *cli.Context) error {
 	// Save the outcome also if a signal has ended the command.
 	detached := *c
 	detached.Context = context.WithoutCancel(c.Context)
-	b.c = &detached
+	b.ctx = &detached
 
 	// Whoever has stopped it has forgotten the held command too.
-	if _, gone := findHeld(b.c, server, id); fault.CodeOf(gone) == fault.Failed && err == nil {
+	if _, gone := findHeld(b.ctx, server, id); fault.CodeOf(gone) == fault.Failed && err == nil {
 		c.Notef("%s: the command was stopped here: nothing was queued", c.Tool)
 		return cli.Exit(cmp.Or(status, 128+fault.Code(syscall.SIGTERM)))
 	}
 
 	// After a failure, forget the held command.
 	if err != nil || status != 0 {
-		if err := server.Store.Cancel(b.c, id); err != nil {
+		if err := server.Store.Cancel(b.ctx, id); err != nil {
 			c.Warnf("cannot cancel %s: %v", heldName(id), err)
 		}
 		if err != nil {
@@ -104,7 +104,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 	}
 
 	// After a success, it gets its number in the queue.
-	op, err := server.Store.Release(b.c, id, v.Sensitive)
+	op, err := server.Store.Release(b.ctx, id, v.Sensitive)
 	if err != nil {
 		return fault.Hint(fault.New(fault.Internal, "the command succeeded here, but cannot be queued for the nodes: %w", err),
 			"once that is fixed: iwx-queue release %s", heldName(id))

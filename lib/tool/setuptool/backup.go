@@ -38,18 +38,18 @@ const (
 
 // pathOf returns the path of a file that the settings name, or of a template, by its name in a backup; ""
 // for other names.
-func (h *thisServer) pathOf(name string) string {
+func (here *thisServer) pathOf(name string) string {
 	switch dir, base := path.Split(name); {
 	case name == backupRedis:
-		return filepath.Join("/", h.Root, h.Config.PHP.RedisLogin)
+		return filepath.Join("/", here.Root, here.Config.PHP.RedisLogin)
 	case name == backupEAB:
-		return filepath.Join("/", h.Root, h.Config.ACME.EAB)
+		return filepath.Join("/", here.Root, here.Config.ACME.EAB)
 	case name == backupLogin:
-		return filepath.Join("/", h.Root, h.Config.Backup.Environment)
+		return filepath.Join("/", here.Root, here.Config.Backup.Environment)
 	case name == backupDatabase:
-		return filepath.Join("/", h.Root, h.Config.Database.Login)
+		return filepath.Join("/", here.Root, here.Config.Database.Login)
 	case dir == backupTemplates+"/":
-		return filepath.Join(h.Templates, base)
+		return filepath.Join(here.Templates, base)
 	}
 	return ""
 }
@@ -65,29 +65,29 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	if err := checkArgument(v.File); err != nil {
 		return err
 	}
-	h, err := setUp(c)
+	here, err := setUp(c)
 	if err != nil {
 		return err
 	}
-	if h.Identity.Role != cluster.RoleManager {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", h.who()),
-			"do it on the manager, at %s", h.Identity.Manager.Addr())
+	if here.Identity.Role != cluster.RoleManager {
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", here.who()),
+			"do it on the manager, at %s", here.Identity.Manager.Addr())
 	}
-	if h.standby, err = h.Store.Standby(c); err != nil {
+	if here.standby, err = here.Store.Standby(c); err != nil {
 		return err
 	}
 	if v.File == "" {
-		return h.backUpDaily()
+		return here.backUpDaily()
 	}
 	if v.File == "-" {
 		if c.IsTerminal(c.Stdout) {
 			return fault.Hint(fault.New(fault.Usage, "a backup is not for a terminal"), "iwx-cluster-setup backup FILE")
 		}
-		return h.backUp(func(manifest backup.Manifest, files []backup.File) error {
+		return here.backUp(func(manifest backup.Manifest, files []backup.File) error {
 			_, stdout, _ := c.Streams()
-			err := backup.Write(stdout, h.recipients(), manifest, files)
+			err := backup.Write(stdout, here.recipients(), manifest, files)
 			if err == nil {
-				h.printBackup(manifest, "standard output")
+				here.printBackup(manifest, "standard output")
 			}
 			return err
 		})
@@ -120,80 +120,82 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	case !v.Force:
 		return fault.Hint(fault.New(fault.Failed, "%s is there already", v.File), "choose another name, or replace it with --force")
 	}
-	return h.backUp(func(manifest backup.Manifest, files []backup.File) error {
-		err := backup.WriteFile(path, h.recipients(), manifest, files)
+	return here.backUp(func(manifest backup.Manifest, files []backup.File) error {
+		err := backup.WriteFile(path, here.recipients(), manifest, files)
 		if err == nil {
-			h.printBackup(manifest, v.File)
+			here.printBackup(manifest, v.File)
 		}
 		return err
 	})
 }
 
 // recipients returns the keys that open a backup: the recovery key, and the standby's.
-func (h *thisServer) recipients() string { return h.Identity.Recovery + " " + h.standby.Recipient }
+func (here *thisServer) recipients() string {
+	return here.Identity.Recovery + " " + here.standby.Recipient
+}
 
 // backUpDaily adds a backup to the daily ones, tells the daemon, which offers it to the
 // nodes, and removes the oldest one once the new one is on the disk.
-func (h *thisServer) backUpDaily() error {
-	config, err := conf.Load(h.c, h.Paths.Config)
+func (here *thisServer) backUpDaily() error {
+	config, err := conf.Load(here.ctx, here.Paths.Config)
 	if err != nil {
 		return err
 	}
 	if config.Backup.Keep == 0 {
-		h.c.Notef("no backup is made: backup.keep is 0 in %s", h.Paths.Config)
+		here.ctx.Notef("no backup is made: backup.keep is 0 in %s", here.Paths.Config)
 		return nil
 	}
 
 	// Before the first backup, note that there are backups. The state in it then says so,
 	// and the nodes of a manager restored from it keep the copies that they have.
-	last, err := h.Store.LastBackup(h.c)
+	last, err := here.Store.LastBackup(here.ctx)
 	if last == nil && err == nil {
-		err = h.Store.SetBackup(h.c, state.Backup{})
+		err = here.Store.SetBackup(here.ctx, state.Backup{})
 	}
 	if err != nil {
 		return err
 	}
-	return h.backUp(func(manifest backup.Manifest, files []backup.File) error {
-		if err := h.makeDir(h.Backups, 0o700); err != nil {
+	return here.backUp(func(manifest backup.Manifest, files []backup.File) error {
+		if err := here.makeDir(here.Backups, 0o700); err != nil {
 			return err
 		}
-		shelf := h.shelf()
+		shelf := here.shelf()
 		name := shelf.Name(manifest.Created)
 		path := shelf.Path(name)
-		if err := backup.WriteFile(path, h.recipients(), manifest, files); err != nil {
+		if err := backup.WriteFile(path, here.recipients(), manifest, files); err != nil {
 			return err
 		}
 		size, sum, err := backup.Sum(path)
 		if err != nil {
 			return err
 		}
-		if err := h.Store.SetBackup(h.c, state.Backup{Name: name, Size: size, SHA256: sum, At: manifest.Created, Standby: h.standby.Recipient}); err != nil {
+		if err := here.Store.SetBackup(here.ctx, state.Backup{Name: name, Size: size, SHA256: sum, At: manifest.Created, Standby: here.standby.Recipient}); err != nil {
 			return err
 		}
-		h.Poke()
-		h.printBackup(manifest, path)
-		_, err = shelf.Rotate(config.Backup.Keep, name, h.c.Now())
+		here.Poke()
+		here.printBackup(manifest, path)
+		_, err = shelf.Rotate(config.Backup.Keep, name, here.ctx.Now())
 		return err
 	})
 }
 
 // shelf is where this server keeps daily backups.
-func (h *thisServer) shelf() backup.Shelf {
-	return backup.Shelf{Dir: h.Backups, Cluster: h.Identity.ClusterName}
+func (here *thisServer) shelf() backup.Shelf {
+	return backup.Shelf{Dir: here.Backups, Cluster: here.Identity.ClusterName}
 }
 
 // backUp copies the state as of one moment, and has write store that with the keys, the
 // settings and the files that they name. It locks out other runs of iwx-cluster-setup.
-func (h *thisServer) backUp(write func(backup.Manifest, []backup.File) error) error {
-	if err := h.lock(); err != nil {
+func (here *thisServer) backUp(write func(backup.Manifest, []backup.File) error) error {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	if err := h.makeWorkDir(); err != nil {
+	if err := here.makeWorkDir(); err != nil {
 		return err
 	}
-	defer os.RemoveAll(h.Work)
-	path := filepath.Join(h.Work, backupState)
-	manifest, err := h.copyState(path)
+	defer os.RemoveAll(here.Work)
+	path := filepath.Join(here.Work, backupState)
+	manifest, err := here.copyState(path)
 	if err != nil {
 		return err
 	}
@@ -201,7 +203,7 @@ func (h *thisServer) backUp(write func(backup.Manifest, []backup.File) error) er
 	if err != nil {
 		return err
 	}
-	keys, err := os.ReadDir(h.PKI)
+	keys, err := os.ReadDir(here.PKI)
 	if err != nil {
 		return err
 	}
@@ -209,25 +211,25 @@ func (h *thisServer) backUp(write func(backup.Manifest, []backup.File) error) er
 		if filepath.Ext(key.Name()) == ".tmp" {
 			continue // of a write that was killed
 		}
-		if files, err = addFile(files, backupKeys+"/"+key.Name(), filepath.Join(h.PKI, key.Name())); err != nil {
+		if files, err = addFile(files, backupKeys+"/"+key.Name(), filepath.Join(here.PKI, key.Name())); err != nil {
 			return err
 		}
 	}
 
 	// The files that the settings name, and the templates.
-	if settings, err := conf.Load(h.c, h.Paths.Config); err == nil {
-		h.Config = settings
+	if settings, err := conf.Load(here.ctx, here.Paths.Config); err == nil {
+		here.Config = settings
 	}
 	others := []string{backupRedis, backupEAB, backupLogin, backupDatabase}
-	templates, _ := os.ReadDir(h.Templates)
+	templates, _ := os.ReadDir(here.Templates)
 	for _, template := range templates {
 		others = append(others, backupTemplates+"/"+template.Name())
 	}
 	for _, name := range others {
 		const longest = 100 // bytes of a name, which is ASCII, see backup.File
-		path, why := h.pathOf(name), ""
+		path, why := here.pathOf(name), ""
 		switch info, err := os.Stat(path); {
-		case path == filepath.Join("/", h.Root): // of an empty setting
+		case path == filepath.Join("/", here.Root): // of an empty setting
 			continue
 		case errors.Is(err, fs.ErrNotExist):
 			why = "it is missing"
@@ -239,32 +241,32 @@ func (h *thisServer) backUp(write func(backup.Manifest, []backup.File) error) er
 			why = "its name is too long, or not ASCII"
 		}
 		if why != "" {
-			h.c.Warnf("the backup lacks %s: %s", path, why)
+			here.ctx.Warnf("the backup lacks %s: %s", path, why)
 			continue
 		}
 		if files, err = addFile(files, name, path); err != nil {
 			return err
 		}
 	}
-	if !isMissing(h.Paths.Config) {
-		if files, err = addFile(files, backupConfig, h.Paths.Config); err != nil {
+	if !isMissing(here.Paths.Config) {
+		if files, err = addFile(files, backupConfig, here.Paths.Config); err != nil {
 			return err
 		}
 	}
 	return write(manifest, files)
 }
 
-func (h *thisServer) printBackup(m backup.Manifest, where string) {
-	h.c.Notef("backup of cluster %s up to entry %d: %s", m.ClusterName, m.HeadSeq, where)
+func (here *thisServer) printBackup(m backup.Manifest, where string) {
+	here.ctx.Notef("backup of cluster %s up to entry %d: %s", m.ClusterName, m.HeadSeq, where)
 }
 
 // makeWorkDir makes the work directory anew. It is on the file system of the
 // state, so that files can be renamed into place. The setup's lock is held.
-func (h *thisServer) makeWorkDir() error {
-	if err := os.RemoveAll(h.Work); err != nil {
+func (here *thisServer) makeWorkDir() error {
+	if err := os.RemoveAll(here.Work); err != nil {
 		return err
 	}
-	return atomicfile.MkdirAll(h.Work, 0o700)
+	return atomicfile.MkdirAll(here.Work, 0o700)
 }
 
 func addFile(files []backup.File, name, path string) ([]backup.File, error) {
@@ -285,29 +287,29 @@ const (
 // copyState copies the state to path, and describes the copy. It fails if the log ends before the
 // last record that the daemon has served: then somebody has replaced the state by an older one, and
 // its backup must not replace a good one.
-func (h *thisServer) copyState(path string) (m backup.Manifest, err error) {
-	for end := h.c.Now().Add(serveWait); ; {
-		served, err := h.ServedTo()
+func (here *thisServer) copyState(path string) (m backup.Manifest, err error) {
+	for end := here.ctx.Now().Add(serveWait); ; {
+		served, err := here.ServedTo()
 		if err != nil {
 			return m, err
 		}
-		if err := h.Store.Snapshot(h.c, path); err != nil {
+		if err := here.Store.Snapshot(here.ctx, path); err != nil {
 			return m, err
 		}
-		m, complete, err := h.manifest(path, served)
+		m, complete, err := here.manifest(path, served)
 		switch {
 		case err != nil, complete:
 			return m, err
-		case h.c.Now().After(end):
+		case here.ctx.Now().After(end):
 			return m, fault.Hint(fault.New(fault.Failed, "no backup is made: the log in %s ends at entry %d and lacks entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older one",
-				h.State, m.HeadSeq, served.Seq, served.Epoch),
+				here.State, m.HeadSeq, served.Seq, served.Epoch),
 				"check the queue: iwx-queue status; journalctl -u iwx-queued\nif this state is the right one: systemctl restart iwx-queued")
 		}
 		// Try again: after iwx-queue recover, the daemon needs a moment to record what it serves.
 		if err := os.Remove(path); err != nil {
 			return m, err
 		}
-		if err := wait.Sleep(h.c, serveEvery); err != nil {
+		if err := wait.Sleep(here.ctx, serveEvery); err != nil {
 			return m, err
 		}
 	}
@@ -315,28 +317,28 @@ func (h *thisServer) copyState(path string) (m backup.Manifest, err error) {
 
 // manifest describes the state file at path, and reports whether its log has the
 // position.
-func (h *thisServer) manifest(path string, served queue.Position) (m backup.Manifest, has bool, err error) {
-	copied, err := state.Open(h.c, path)
+func (here *thisServer) manifest(path string, served queue.Position) (m backup.Manifest, has bool, err error) {
+	copied, err := state.Open(here.ctx, path)
 	if err != nil {
 		return m, false, err
 	}
 	defer copied.Close()
-	id, err := copied.Identity(h.c)
+	id, err := copied.Identity(here.ctx)
 	if err != nil {
 		return m, false, err
 	}
-	head, err := copied.Head(h.c)
+	head, err := copied.Head(here.ctx)
 	if err != nil {
 		return m, false, err
 	}
-	at, err := copied.PositionAt(h.c, served.Seq)
+	at, err := copied.PositionAt(here.ctx, served.Seq)
 	if err != nil {
 		return m, false, err
 	}
-	epoch, err := copied.Epoch(h.c)
+	epoch, err := copied.Epoch(here.ctx)
 	return backup.Manifest{
 		ClusterID: id.ClusterID, ClusterName: id.ClusterName, QuorumIP: id.Manager.Addr().String(),
 		Epoch: epoch, HeadSeq: head.Seq, HeadHash: hex.EncodeToString(head.Hash[:]),
-		Created: h.c.Now(), Version: cli.Version, Host: id.Name,
+		Created: here.ctx.Now(), Version: cli.Version, Host: id.Name,
 	}, at == served, err
 }

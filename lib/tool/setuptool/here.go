@@ -31,7 +31,7 @@ const (
 // Identity is nil until the setup has finished.
 type thisServer struct {
 	*local.Server
-	c       *cli.Context
+	ctx     *cli.Context
 	Facts   host.Facts
 	Begun   bool // there is a state file
 	Keys    pki.Store
@@ -43,26 +43,26 @@ type thisServer struct {
 // server below --root, which cannot have addresses of its own: they stand in for those of its
 // interfaces. quorum may be invalid.
 func openWithFacts(c *cli.Context, address, quorum netip.Addr) (*thisServer, error) {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return nil, err
 	}
-	if h.Config, err = conf.Load(c, h.Paths.Config); err != nil {
+	if here.Config, err = conf.Load(c, here.Paths.Config); err != nil {
 		return nil, err
 	}
-	return h, h.readFacts(address, quorum)
+	return here, here.readFacts(address, quorum)
 }
 
 // setUp opens a server that is set up, and fails for any other.
 func setUp(c *cli.Context) (*thisServer, error) {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return nil, err
 	}
-	if h.Identity != nil {
-		return h, nil
+	if here.Identity != nil {
+		return here, nil
 	}
-	if h.Begun {
+	if here.Begun {
 		return nil, fault.Hint(fault.New(fault.Failed, "the setup of this server has not finished"),
 			"run the iwx-cluster-setup command again; it goes on where it stopped")
 	}
@@ -71,25 +71,25 @@ func setUp(c *cli.Context) (*thisServer, error) {
 }
 
 // readFacts reads the facts of the server; see openWithFacts for the addresses.
-func (h *thisServer) readFacts(address, quorum netip.Addr) (err error) {
-	if !h.HasRoot() {
+func (here *thisServer) readFacts(address, quorum netip.Addr) (err error) {
+	if !here.HasRoot() {
 		if address.IsValid() {
 			return fault.New(fault.Usage, "--address %s is for servers below a root directory; this one has its own", address)
 		}
-		h.Facts, err = host.Read(h.Root)
+		here.Facts, err = host.Read(here.Root)
 		return err
 	}
 
 	// Below a root directory, the server has the addresses that it was given.
-	if !address.IsValid() && h.Identity != nil {
-		address = h.Identity.Address
+	if !address.IsValid() && here.Identity != nil {
+		address = here.Identity.Address
 	}
 	if !address.IsValid() {
 		return fault.Hint(fault.New(fault.Usage, "a server below a root directory has no address of its own"), "give it one: --address IP")
 	}
-	h.Address = address
-	if !quorum.IsValid() && h.Identity != nil && h.IsManager() {
-		quorum = h.Identity.Manager.Addr()
+	here.Address = address
+	if !quorum.IsValid() && here.Identity != nil && here.IsManager() {
+		quorum = here.Identity.Manager.Addr()
 	}
 	given := []netip.Addr{address}
 	if quorum.IsValid() && quorum != address {
@@ -97,51 +97,51 @@ func (h *thisServer) readFacts(address, quorum netip.Addr) (err error) {
 	}
 
 	// Make a machine-id and a host name, as a real server has them.
-	if _, err := host.EnsureMachineID(h.Root); err != nil {
+	if _, err := host.EnsureMachineID(here.Root); err != nil {
 		return err
 	}
-	if isMissing(h.Hostname) {
-		name := strings.ToLower(filepath.Base(h.Root))
+	if isMissing(here.Hostname) {
+		name := strings.ToLower(filepath.Base(here.Root))
 		if cluster.CheckName(name) != nil {
 			name = "localhost"
 		}
-		if err := host.SetHostname(h.Root, name); err != nil {
+		if err := host.SetHostname(here.Root, name); err != nil {
 			return err
 		}
 	}
-	h.Facts, err = host.Read(h.Root, given...)
+	here.Facts, err = host.Read(here.Root, given...)
 	return err
 }
 
 // openServer opens this server without its settings and facts, until the verb has ended.
 func openServer(c *cli.Context) (*thisServer, error) {
 	paths := host.At(c.Root)
-	h := &thisServer{Server: &local.Server{Paths: paths}, c: c, Keys: pki.Store{Dir: paths.PKI}}
-	c.Cleanup(func() { h.Close() })
-	if _, err := os.Lstat(h.State); errors.Is(err, fs.ErrNotExist) {
-		return h, nil
+	here := &thisServer{Server: &local.Server{Paths: paths}, ctx: c, Keys: pki.Store{Dir: paths.PKI}}
+	c.Cleanup(func() { here.Close() })
+	if _, err := os.Lstat(here.State); errors.Is(err, fs.ErrNotExist) {
+		return here, nil
 	}
-	h.Begun = true
+	here.Begun = true
 	local.Attribute(c)
 	var err error
-	if h.Store, err = state.OpenAt(c, h.Paths); err != nil {
+	if here.Store, err = state.OpenAt(c, here.Paths); err != nil {
 		return nil, err
 	}
-	h.Identity, err = h.Store.Identity(c)
+	here.Identity, err = here.Store.Identity(c)
 	if errors.Is(err, state.ErrNotSetUp) {
 		err = nil
 	}
-	return h, err
+	return here, err
 }
 
 // shortName returns the first label of the host name.
-func (h *thisServer) shortName() string {
-	name, _, _ := strings.Cut(strings.ToLower(h.Facts.Hostname), ".")
+func (here *thisServer) shortName() string {
+	name, _, _ := strings.Cut(strings.ToLower(here.Facts.Hostname), ".")
 	return name
 }
 
 // who describes this server in messages: "node web1 of cluster example".
-func (h *thisServer) who() string { return who(h.Identity) }
+func (here *thisServer) who() string { return who(here.Identity) }
 
 func who(id *cluster.Identity) string {
 	if id.Role == cluster.RoleManager {
@@ -151,21 +151,21 @@ func who(id *cluster.Identity) string {
 }
 
 // systemd reports whether setup enables units on this server.
-func (h *thisServer) systemd() bool { return !h.HasRoot() && host.Booted() }
+func (here *thisServer) systemd() bool { return !here.HasRoot() && host.Booted() }
 
 // lock keeps other runs of iwx-cluster-setup from changing this server, until the verb has ended. It
 // locks the directory of the state itself, so that no file is left.
-func (h *thisServer) lock() error {
-	if !h.Begun { // else another run has just removed the directory, and this one has to end
-		if err := atomicfile.MkdirAll(h.Lib, 0o700); err != nil {
+func (here *thisServer) lock() error {
+	if !here.Begun { // else another run has just removed the directory, and this one has to end
+		if err := atomicfile.MkdirAll(here.Lib, 0o700); err != nil {
 			return err
 		}
 	}
-	dir, err := os.Open(h.Lib)
+	dir, err := os.Open(here.Lib)
 	if err != nil {
 		return err
 	}
-	h.c.Cleanup(func() { dir.Close() })
+	here.ctx.Cleanup(func() { dir.Close() })
 	err = flock.TryLock(dir)
 	if errors.Is(err, flock.ErrTaken) {
 		err = fault.Hint(fault.New(fault.Busy, "another iwx-cluster-setup is at work on this server"), "wait for it, then try again")

@@ -29,61 +29,61 @@ type managerVerb struct {
 // Run makes this server the manager of a new cluster. Only the recovery key goes to standard
 // output.
 func (v *managerVerb) Run(c *cli.Context) error {
-	h, err := openWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
+	here, err := openWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
 	}
-	id, err := v.identity(h)
+	id, err := v.identity(here)
 	if err != nil {
 		return err
 	}
-	if is := h.Identity; is == nil {
-		s := h.server(preflight.Manager)
+	if is := here.Identity; is == nil {
+		s := here.server(preflight.Manager)
 		s.QuorumIP = v.QuorumIP.Addr
-		if err := h.require(c, s, v.Ignore); err != nil {
+		if err := here.require(c, s, v.Ignore); err != nil {
 			return err
 		}
 	} else if is.Role != id.Role || is.ClusterName != id.ClusterName || is.Manager.Addr() != id.Manager.Addr() {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become %s", h.who(), who(id)),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become %s", here.who(), who(id)),
 			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
 	} else if is.Manager != id.Manager {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s, and %s says port %d", h.who(), h.Paths.Config, id.Manager.Port()),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s, and %s says port %d", here.who(), here.Paths.Config, id.Manager.Port()),
 			"the nodes know the manager by its port: set [cluster] port to %d again", is.Manager.Port())
 	}
 	steps := []step{
-		h.stateStep(), h.directories(), h.configStep(), h.keysStep(), h.engineStep(), h.managerStep(id), h.unitStep(unit, backupTimer),
+		here.stateStep(), here.directories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.unitStep(unit, backupTimer),
 	}
 	if v.DryRun {
-		return h.plan(steps)
+		return here.plan(steps)
 	}
 
 	// Take the steps, and print the result.
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	before := h.Identity
-	changed, err := h.take(steps)
+	before := here.Identity
+	changed, err := here.take(steps)
 	if err == nil && changed {
-		err = h.awaitNodes(id.Manager)
+		err = here.awaitNodes(id.Manager)
 	}
 	switch {
 	case err != nil:
 		return err
 	case !changed:
-		h.c.Notef("already %s", h.who())
+		here.ctx.Notef("already %s", here.who())
 		return nil
 	case before != nil:
-		h.c.Notef("the setup was not complete; it is now")
+		here.ctx.Notef("the setup was not complete; it is now")
 		return nil
 	}
-	h.c.Notef("this server is now %s", h.who())
-	if name, why := h.engine(h.c); why != nil {
-		h.c.Notef("%s balances services: %v", name, why)
+	here.ctx.Notef("this server is now %s", here.who())
+	if name, why := here.engine(here.ctx); why != nil {
+		here.ctx.Notef("%s balances services: %v", name, why)
 	} else {
-		h.c.Notef("%s balances services", name)
+		here.ctx.Notef("%s balances services", name)
 	}
-	h.printStart()
-	h.c.Notef("next, for each node: iwx-node add NAME")
+	here.printStart()
+	here.ctx.Notef("next, for each node: iwx-node add NAME")
 	return nil
 }
 
@@ -92,56 +92,56 @@ const apiLimit = 5 * time.Minute
 
 // awaitNodes waits until nodes can connect: the daemon has systemd start iwx-api, which takes minutes on an overloaded
 // server. Without systemd it does nothing.
-func (h *thisServer) awaitNodes(manager netip.AddrPort) error {
-	if !h.systemd() {
+func (here *thisServer) awaitNodes(manager netip.AddrPort) error {
+	if !here.systemd() {
 		return nil
 	}
-	defer h.c.Slow("wait until nodes can connect")()
-	ctx, cancel := context.WithTimeout(h.c, apiLimit)
+	defer here.ctx.Slow("wait until nodes can connect")()
+	ctx, cancel := context.WithTimeout(here.ctx, apiLimit)
 	defer cancel()
 	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
-		_, _, err := api.FetchCA(ctx, manager, netip.Addr{}, h.c.Now)
+		_, _, err := api.FetchCA(ctx, manager, netip.Addr{}, here.ctx.Now)
 		return err == nil, nil
 	})
-	if err != nil && h.c.Err() == nil {
+	if err != nil && here.ctx.Err() == nil {
 		return fault.Hint(fault.New(fault.TimedOut, "nodes cannot connect to %s yet", manager), "journalctl -u iwx-queued -u iwx-api")
 	}
 	return err
 }
 
 // printStart prints how to start the daemon if systemd does not do it.
-func (h *thisServer) printStart() {
-	if !h.systemd() {
-		h.c.Notef("the daemon is not started here: %s", local.Queued(h.Paths).Start)
+func (here *thisServer) printStart() {
+	if !here.systemd() {
+		here.ctx.Notef("the daemon is not started here: %s", local.Queued(here.Paths).Start)
 	}
 }
 
 // identity returns the future identity of this server.
-func (v *managerVerb) identity(h *thisServer) (*cluster.Identity, error) {
+func (v *managerVerb) identity(here *thisServer) (*cluster.Identity, error) {
 	name := v.Name
 	if name == "" {
-		name = h.shortName()
-		if h.Identity != nil {
-			name = h.Identity.ClusterName
+		name = here.shortName()
+		if here.Identity != nil {
+			name = here.Identity.ClusterName
 		}
 	}
 	if err := cluster.CheckName(name); err != nil {
 		return nil, fault.Hint(err, "name the cluster: --name NAME")
 	}
 	return &cluster.Identity{
-		Role: cluster.RoleManager, ClusterName: name, Name: h.shortName(), MachineID: h.Facts.MachineID,
-		Manager: netip.AddrPortFrom(v.QuorumIP.Addr, uint16(h.Config.Cluster.Port)),
-		Address: h.ownAddress(v.QuorumIP.Addr),
+		Role: cluster.RoleManager, ClusterName: name, Name: here.shortName(), MachineID: here.Facts.MachineID,
+		Manager: netip.AddrPortFrom(v.QuorumIP.Addr, uint16(here.Config.Cluster.Port)),
+		Address: here.ownAddress(v.QuorumIP.Addr),
 	}, nil
 }
 
 // ownAddress returns the manager's own address, in the quorum IP's network if it has one there.
-func (h *thisServer) ownAddress(quorum netip.Addr) netip.Addr {
-	if h.Address.IsValid() {
-		return h.Address
+func (here *thisServer) ownAddress(quorum netip.Addr) netip.Addr {
+	if here.Address.IsValid() {
+		return here.Address
 	}
 	var found netip.Addr
-	for _, a := range h.Facts.Addresses {
+	for _, a := range here.Facts.Addresses {
 		if a.Loopback || a.Addr() == quorum || a.Addr().IsLinkLocalUnicast() {
 			continue
 		}
@@ -157,16 +157,16 @@ func (h *thisServer) ownAddress(quorum netip.Addr) netip.Addr {
 
 // managerStep makes the recovery key, and the server the manager. It prints the key before it
 // stores the public half: after a run that was killed in between, the next one prints another key.
-func (h *thisServer) managerStep(id *cluster.Identity) step {
+func (here *thisServer) managerStep(id *cluster.Identity) step {
 	return step{
 		what: fmt.Sprintf("become %s, and show the recovery key", who(id)),
-		done: func() (bool, error) { return h.Identity != nil, nil },
+		done: func() (bool, error) { return here.Identity != nil, nil },
 		do: func() error {
-			ca, err := h.Keys.CA()
+			ca, err := here.Keys.CA()
 			if err != nil {
 				return err
 			}
-			logKey, err := h.Keys.LogPublic()
+			logKey, err := here.Keys.LogPublic()
 			if err != nil {
 				return err
 			}
@@ -175,11 +175,11 @@ func (h *thisServer) managerStep(id *cluster.Identity) step {
 				return err
 			}
 			again := ""
-			if h.Begun {
+			if here.Begun {
 				again = "# A key that an earlier, unfinished setup showed is void.\n"
 			}
 			// The output has the form of a key file.
-			if err := h.c.Printf(`# The recovery key of cluster %s. It opens the cluster's backups, and nothing
+			if err := here.ctx.Printf(`# The recovery key of cluster %s. It opens the cluster's backups, and nothing
 # else does. It is shown this once and stored nowhere: keep it away from this
 # server, in a password manager or on paper, with a copy of iwx-takeover(7), which
 # says what to do when this server is lost.
@@ -187,11 +187,11 @@ func (h *thisServer) managerStep(id *cluster.Identity) step {
 `, id.ClusterName, cli.Text(again), secret); err != nil {
 				return err
 			}
-			id.ClusterID, id.LogKey, id.Recovery, id.SetupAt = ca.ClusterID(), logKey, recipient, h.c.Now()
-			if err := h.Store.SetIdentity(h.c, id); err != nil {
+			id.ClusterID, id.LogKey, id.Recovery, id.SetupAt = ca.ClusterID(), logKey, recipient, here.ctx.Now()
+			if err := here.Store.SetIdentity(here.ctx, id); err != nil {
 				return err
 			}
-			h.Identity = id
+			here.Identity = id
 			return nil
 		},
 	}
@@ -205,19 +205,19 @@ const (
 
 // engineStep chooses the engine of load balancing: the kernel if it can, else HAProxy. It keeps an
 // earlier choice.
-func (h *thisServer) engineStep() step {
-	name, _ := h.engine(h.c)
+func (here *thisServer) engineStep() step {
+	name, _ := here.engine(here.ctx)
 	return step{
 		what: "have " + name + " balance services",
 		done: func() (bool, error) {
-			if h.Store == nil {
+			if here.Store == nil {
 				return false, nil
 			}
-			setup, err := h.Store.Balancing(h.c)
+			setup, err := here.Store.Balancing(here.ctx)
 			return setup.Engine != "", err
 		},
 		do: func() error {
-			return h.Store.ChangeBalancing(h.c, func(setup lb.Setup) (lb.Setup, error) {
+			return here.Store.ChangeBalancing(here.ctx, func(setup lb.Setup) (lb.Setup, error) {
 				is, _, err := setup.UseEngine(name)
 				return is, err
 			})
@@ -227,8 +227,8 @@ func (h *thisServer) engineStep() step {
 
 // engine returns the engine that works on this server, and why the kernel does not. With a root
 // directory of its own, it leaves the kernel alone.
-func (h *thisServer) engine(ctx context.Context) (name string, why error) {
-	if h.HasRoot() {
+func (here *thisServer) engine(ctx context.Context) (name string, why error) {
+	if here.HasRoot() {
 		return inProxy, nil
 	}
 	if why = ipvs.Available(ctx); why != nil {

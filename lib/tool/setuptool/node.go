@@ -34,12 +34,12 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	if err := checkArgument(v.File); err != nil {
 		return err
 	}
-	h, err := openWithFacts(c, v.Address.Addr, netip.Addr{})
+	here, err := openWithFacts(c, v.Address.Addr, netip.Addr{})
 	if err != nil {
 		return err
 	}
-	if h.Identity != nil && h.Identity.Role != cluster.RoleNode {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", h.who()),
+	if here.Identity != nil && here.Identity.Role != cluster.RoleNode {
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", here.who()),
 			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
 	}
 	var token *join.Token // nil: ask for it later
@@ -56,32 +56,32 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	}
 
 	// A member joins again only if its certificate has expired, is gone or was replaced.
-	if h.Identity != nil {
-		root, err := h.Keys.Root()
+	if here.Identity != nil {
+		root, err := here.Keys.Root()
 		if err != nil {
 			return err
 		}
 		if token != nil && token.Pin != pki.PinOf(root) {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, and the token is for another cluster, at %s", h.who(), token.Manager),
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, and the token is for another cluster, at %s", here.who(), token.Manager),
 				"leave the one before joining the other: iwx-cluster-setup reset")
 		}
-		contact, err := h.Store.Contact(c)
+		contact, err := here.Store.Contact(c)
 		if err != nil {
 			return err
 		}
 		if contact.Reason == cluster.RefusedDeleted || contact.Reason == cluster.RefusedClone {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, which the manager refuses: %s", h.who(), contact.Error), "%s", contact.Hint)
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, which the manager refuses: %s", here.who(), contact.Error), "%s", contact.Hint)
 		}
-		cert, err := h.Keys.Certificate()
+		cert, err := here.Keys.Certificate()
 		if err == nil && !c.Now().After(cert.Leaf.NotAfter) && contact.Reason != cluster.RefusedReplaced {
-			return v.again(h)
+			return v.again(here)
 		}
 	}
-	if err := h.require(c, h.server(preflight.Node), v.Ignore); err != nil {
+	if err := here.require(c, here.server(preflight.Node), v.Ignore); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return h.plan(h.nodeSteps(&joining{thisServer: h, token: token}))
+		return here.plan(here.nodeSteps(&joining{thisServer: here, token: token}))
 	}
 	if token == nil {
 		text, err := c.Secret("token")
@@ -98,33 +98,33 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 		}
 		token = &read
 	}
-	return v.join(h, token)
+	return v.join(here, token)
 }
 
 // again completes the setup of a member.
-func (v *nodeVerb) again(h *thisServer) error {
-	steps := h.nodeSteps(nil)
+func (v *nodeVerb) again(here *thisServer) error {
+	steps := here.nodeSteps(nil)
 	if v.DryRun {
-		return h.plan(steps)
+		return here.plan(steps)
 	}
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	changed, err := h.take(steps)
+	changed, err := here.take(steps)
 	if err == nil && changed {
-		h.c.Notef("the setup was not complete; it is now")
+		here.ctx.Notef("the setup was not complete; it is now")
 	} else if err == nil {
-		h.c.Notef("already a member: %s", h.who())
+		here.ctx.Notef("already a member: %s", here.who())
 	}
 	return err
 }
 
 // join joins the cluster with the token, and waits until the daemon has applied the profile.
-func (v *nodeVerb) join(h *thisServer, token *join.Token) error {
+func (v *nodeVerb) join(here *thisServer, token *join.Token) error {
 	// Connect to the manager, and check that it is the one which made the token. This sends no
 	// secret, and changes nothing here.
-	connected := h.c.Slow("ask the manager at " + token.Manager.String())
-	ca, ahead, err := api.FetchCA(h.c, token.Manager, h.Address, h.c.Now)
+	connected := here.ctx.Slow("ask the manager at " + token.Manager.String())
+	ca, ahead, err := api.FetchCA(here.ctx, token.Manager, here.Address, here.ctx.Now)
 	connected()
 	if err != nil {
 		return err
@@ -134,44 +134,44 @@ func (v *nodeVerb) join(h *thisServer, token *join.Token) error {
 	}
 	// Check the manager's certificate by the manager's clock. If this one is wrong, the manager's
 	// refusal then says by how many seconds.
-	config, err := pki.ClientConfig(ca, new(pki.Credentials), func() time.Time { return h.c.Now().Add(ahead) })
+	config, err := pki.ClientConfig(ca, new(pki.Credentials), func() time.Time { return here.ctx.Now().Add(ahead) })
 	if err != nil {
 		return err
 	}
 	j := &joining{
-		thisServer: h, token: token, ignore: v.Ignore, fresh: !h.Begun, ca: ca,
-		client: api.NewClient([]netip.AddrPort{token.Manager}, h.Address, config),
+		thisServer: here, token: token, ignore: v.Ignore, fresh: !here.Begun, ca: ca,
+		client: api.NewClient([]netip.AddrPort{token.Manager}, here.Address, config),
 	}
 
 	// Take the steps.
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	if _, err := h.take(h.nodeSteps(j)); err != nil {
+	if _, err := here.take(here.nodeSteps(j)); err != nil {
 		return err
 	}
-	h.warn(j.answer.Checks)
-	h.c.Notef("this server is now %s", h.who())
+	here.warn(j.answer.Checks)
+	here.ctx.Notef("this server is now %s", here.who())
 	if j.answer.Left > 0 {
-		h.c.Notef("it does not replay the entries from before it joined: %s of the log up to %d, but for the baseline", cli.Count(j.answer.Left, "record", "records"), j.answer.Start-1)
+		here.ctx.Notef("it does not replay the entries from before it joined: %s of the log up to %d, but for the baseline", cli.Count(j.answer.Left, "record", "records"), j.answer.Start-1)
 	}
 	if missed := j.answer.Missed; len(missed) > 0 {
 		list := make([]string, len(missed))
 		for i, seq := range missed {
 			list[i] = fmt.Sprint(seq)
 		}
-		h.c.Warnf("the node whose place it takes had %s that it does not replay: %s", cli.Count(len(missed), "entry", "entries"), cli.Some(list, 10))
-		h.c.Notef("hint: on the manager, queue again what it needs: iwx-queue show %d", missed[0])
+		here.ctx.Warnf("the node whose place it takes had %s that it does not replay: %s", cli.Count(len(missed), "entry", "entries"), cli.Some(list, 10))
+		here.ctx.Notef("hint: on the manager, queue again what it needs: iwx-queue show %d", missed[0])
 	}
-	h.printStart()
+	here.printStart()
 
 	// Wait for the daemon to apply the profile, with the mounts of the shared storage. It repeats
 	// failed items within half a minute, such as a mount that the NFS server does not allow yet.
-	if h.systemd() {
-		ended := h.c.Slow("wait until this server has applied its profile")
+	if here.systemd() {
+		ended := here.ctx.Slow("wait until this server has applied its profile")
 		var status converge.Status
-		late, err := h.Wait(h.c, 40*time.Second, func() (bool, error) {
-			saved, err := h.Store.Profile().Load(h.c)
+		late, err := here.Wait(here.ctx, 40*time.Second, func() (bool, error) {
+			saved, err := here.Store.Profile().Load(here.ctx)
 			if err != nil {
 				return false, err
 			}
@@ -180,19 +180,19 @@ func (v *nodeVerb) join(h *thisServer, token *join.Token) error {
 		})
 		ended()
 		if faults := desired.Faults(status); late && faults != nil {
-			h.c.Warnf("the profile is not applied yet: %v", faults)
-			h.c.Notef("hint: fix the cause, then: iwx-cluster-setup profile")
+			here.ctx.Warnf("the profile is not applied yet: %v", faults)
+			here.ctx.Notef("hint: fix the cause, then: iwx-cluster-setup profile")
 		}
 		if err != nil {
 			return err
 		}
 	}
-	h.c.Notef("next: iwx-cluster-setup status")
+	here.ctx.Notef("next: iwx-cluster-setup status")
 	return nil
 }
 
 // nodeSteps returns the steps of a node's setup. j is nil on a member.
-func (h *thisServer) nodeSteps(j *joining) []step {
+func (here *thisServer) nodeSteps(j *joining) []step {
 	joinStep := step{what: "join the cluster", done: func() (bool, error) { return j == nil, nil }}
 	if j != nil {
 		joinStep.do = j.join
@@ -200,7 +200,7 @@ func (h *thisServer) nodeSteps(j *joining) []step {
 			joinStep.what += " of the manager at " + j.token.Manager.String()
 		}
 	}
-	return []step{h.stateStep(), h.directories(), joinStep, h.configStep(), h.unitStep(unit)}
+	return []step{here.stateStep(), here.directories(), joinStep, here.configStep(), here.unitStep(unit)}
 }
 
 // joining has the data of a request to join.
@@ -234,16 +234,16 @@ func (j *joining) join() error {
 	request := &cluster.JoinRequest{
 		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
 		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		Facts: j.Facts, Version: cli.Version, Time: j.c.Now().UnixMilli(), Ignore: j.ignore,
+		Facts: j.Facts, Version: cli.Version, Time: j.ctx.Now().UnixMilli(), Ignore: j.ignore,
 	}
 	if j.Identity != nil {
 		request.NodeID = j.Identity.NodeID
 	}
-	if j.answer, err = j.client.Join(j.c, request); err != nil {
+	if j.answer, err = j.client.Join(j.ctx, request); err != nil {
 		// After other errors, the manager may have admitted this server.
 		if reason := cluster.ReasonOf(err); j.fresh && (reason == cluster.RefusedToken || reason == cluster.RefusedChecks) {
 			if _, undo := j.undoAll(); undo != nil {
-				j.c.Warnf("%v", undo)
+				j.ctx.Warnf("%v", undo)
 			}
 		}
 
@@ -273,7 +273,7 @@ func (j *joining) save() error {
 	id := &cluster.Identity{
 		Role: cluster.RoleNode, ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeID: a.NodeID, Name: a.Name,
 		MachineID: j.Facts.MachineID, Manager: j.token.Manager, Address: j.Address,
-		LogKey: a.LogKey, Signs: a.Signature != nil, Start: a.Start, SetupAt: j.c.Now(),
+		LogKey: a.LogKey, Signs: a.Signature != nil, Start: a.Start, SetupAt: j.ctx.Now(),
 	}
 	if manager, err := netip.ParseAddrPort(a.Manager); err == nil {
 		id.Manager = manager
@@ -282,7 +282,7 @@ func (j *joining) save() error {
 		func() error { return j.Keys.SaveRoot(j.ca) },
 		func() error { return j.Keys.SaveLogPublic(a.LogKey) },
 		func() error { return j.Keys.SaveCertificate(cert) },
-		func() error { return j.Store.SetIdentity(j.c, id) },
+		func() error { return j.Store.SetIdentity(j.ctx, id) },
 	} {
 		if err := save(); err != nil {
 			return err
@@ -291,11 +291,11 @@ func (j *joining) save() error {
 	j.Identity = id
 	// If this server was a member, the manager may have refused it until now, and its daemon
 	// has the old certificate.
-	contact, err := j.Store.Contact(j.c)
+	contact, err := j.Store.Contact(j.ctx)
 	if err != nil {
 		return err
 	}
-	if err := j.Store.SaveAnswer(j.c, j.c.Now(), 0, contact.Head, contact.Orders); err != nil {
+	if err := j.Store.SaveAnswer(j.ctx, j.ctx.Now(), 0, contact.Head, contact.Orders); err != nil {
 		return err
 	}
 	daemon.Poke(j.Run)

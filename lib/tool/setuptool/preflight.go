@@ -35,7 +35,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	if v.Role != "" && v.Role != string(preflight.Manager) && v.Role != string(preflight.Node) {
 		return fault.New(fault.Usage, "--role %q is neither manager nor node", v.Role)
 	}
-	h, err := openWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
+	here, err := openWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
 	}
@@ -47,22 +47,22 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 		role = preflight.Role(v.Role)
 	case v.QuorumIP.IsValid():
 		role = preflight.Manager
-	case h.Identity != nil:
-		role = preflight.Role(h.Identity.Role)
+	case here.Identity != nil:
+		role = preflight.Role(here.Identity.Role)
 	}
-	s := h.server(role)
+	s := here.server(role)
 	s.QuorumIP = v.QuorumIP.Addr
-	if h.Identity != nil && !s.QuorumIP.IsValid() {
-		s.QuorumIP = h.Identity.Manager.Addr()
+	if here.Identity != nil && !s.QuorumIP.IsValid() {
+		s.QuorumIP = here.Identity.Manager.Addr()
 	}
-	if h.Identity != nil && h.Identity.Role == cluster.RoleNode {
+	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
 		// The profile says whether the cluster uses BIND, and from which addresses the manager
 		// may check this node's services.
-		saved, err := h.Store.Profile().Load(c)
+		saved, err := here.Store.Profile().Load(c)
 		if err != nil {
 			return err
 		}
-		s.DNS.Provider, s.Checkers = "", []netip.Addr{h.Identity.Manager.Addr()}
+		s.DNS.Provider, s.Checkers = "", []netip.Addr{here.Identity.Manager.Addr()}
 		for _, item := range saved.Desired.Document.Items {
 			switch item.Kind {
 			case desired.KindDNS:
@@ -89,9 +89,9 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 			if err != nil {
 				return fault.New(fault.Usage, "--manager %q is not an IP address, with or without a port", v.Manager)
 			}
-			at = netip.AddrPortFrom(addr, uint16(h.Config.Cluster.Port))
+			at = netip.AddrPortFrom(addr, uint16(here.Config.Cluster.Port))
 		}
-		probes = append(probes, h.managerProbes(at)...)
+		probes = append(probes, here.managerProbes(at)...)
 	}
 	return preflight.Show(c, v.Output, preflight.Run(c, probes, checkLimit),
 		"this server meets the requirements of a "+string(role), "this server does not meet the requirements of a "+string(role))
@@ -100,7 +100,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 // managerProbes returns the probes of a manager that this server has not joined yet: whether it
 // answers, whether the clocks agree, and whether it is in a network of this server. They share one
 // request, which anybody may send.
-func (h *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
+func (here *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 	type answer struct {
 		ahead time.Duration
 		err   error
@@ -110,7 +110,7 @@ func (h *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 	ask := func(ctx context.Context) answer {
 		once.Do(func() {
 			var ca *x509.Certificate
-			ca, a.ahead, a.err = api.FetchCA(ctx, at, h.Address, h.c.Now)
+			ca, a.ahead, a.err = api.FetchCA(ctx, at, here.Address, here.ctx.Now)
 			if a.err == nil && ca == nil {
 				a.err = fault.New(fault.Failed, "%s has no CA", at)
 			}
@@ -132,7 +132,7 @@ func (h *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 			return clockResult(a.ahead)
 		}},
 		{Name: preflight.NameSegment, Run: func(context.Context) preflight.Result {
-			for _, a := range h.Facts.Addresses {
+			for _, a := range here.Facts.Addresses {
 				if a.Prefix.Masked().Contains(at.Addr()) {
 					return preflight.Result{Status: preflight.OK, Detail: fmt.Sprintf("%s is in %s", at.Addr(), a.Prefix.Masked())}
 				}
@@ -164,32 +164,32 @@ func clockResult(ahead time.Duration) preflight.Result {
 const checkLimit = 10 * time.Second
 
 // server returns the description of this server for the checks.
-func (h *thisServer) server(role preflight.Role) preflight.Host {
+func (here *thisServer) server(role preflight.Role) preflight.Host {
 	s := preflight.Host{
-		Paths: h.Paths, Facts: h.Facts, Role: role, Port: uint16(h.Config.Cluster.Port),
-		EndpointPort: uint16(h.Config.LB.EndpointPort), Storage: h.Config.Storage, Homes: h.Config.Homes(), DNS: h.Config.DNS, WebServer: h.Config.Site.WebServer,
+		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
+		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
 		Sys: "/", Command: preflight.Command, Holder: host.Holder,
 	}
-	if id := h.Identity; id != nil {
+	if id := here.Identity; id != nil {
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
 	}
 	return s
 }
 
 // require makes the checks and prints the warnings. It fails if a check fails that is not ignored.
-func (h *thisServer) require(ctx context.Context, s preflight.Host, ignore []string) error {
+func (here *thisServer) require(ctx context.Context, s preflight.Host, ignore []string) error {
 	if err := preflight.CheckNames(ignore); err != nil {
 		return err
 	}
-	ended := h.c.Slow("check what iwx requires of this server")
+	ended := here.ctx.Slow("check what iwx requires of this server")
 	checks := preflight.Ignore(preflight.Run(ctx, s.Probes(), checkLimit), ignore)
 	ended()
-	h.warn(checks)
+	here.warn(checks)
 	return preflight.Err(checks)
 }
 
 // warn prints the checks that are warnings.
-func (h *thisServer) warn(checks []preflight.Check) {
+func (here *thisServer) warn(checks []preflight.Check) {
 	for _, c := range checks {
 		if c.Status != preflight.Warn {
 			continue
@@ -198,6 +198,6 @@ func (h *thisServer) warn(checks []preflight.Check) {
 		if c.Remedy != "" {
 			text += "; " + c.Remedy
 		}
-		h.c.Warnf("%s", text)
+		here.ctx.Warnf("%s", text)
 	}
 }

@@ -17,25 +17,25 @@ type profileVerb struct {
 
 // Run converges this server to its profile, as its daemon does all the time.
 func (v *profileVerb) Run(c *cli.Context) error {
-	h, err := setUp(c)
+	here, err := setUp(c)
 	if err != nil {
 		return err
 	}
-	if h.Config, err = conf.Load(c, h.Paths.Config); err != nil {
+	if here.Config, err = conf.Load(c, here.Paths.Config); err != nil {
 		return err
 	}
-	wanted, err := desired.Desired(c, h.Server)
+	wanted, err := desired.Desired(c, here.Server)
 	if err != nil {
 		return err
 	}
 	if wanted.Version == "" {
 		c.Notef("this node has not received a profile from its manager yet")
-		h.WarnIdle(c, "it receives none")
+		here.WarnIdle(c, "it receives none")
 		return nil
 	}
 
 	// Apply the profile, and print the changes.
-	converger := desired.Converger(h.Server, c.Now, slog.New(slog.DiscardHandler), nil)
+	converger := desired.Converger(here.Server, c.Now, slog.New(slog.DiscardHandler), nil)
 	changes, err := converger.Plan(c, wanted.Document)
 	if err != nil {
 		return err
@@ -47,7 +47,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	h.Poke() // the daemon reports the result to the manager
+	here.Poke() // the daemon reports the result to the manager
 	for _, change := range changes {
 		left := func(r converge.Result) bool {
 			return r.Kind == change.Item.Kind && r.Name == change.Item.Name && r.State != converge.StateOK

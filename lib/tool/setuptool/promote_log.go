@@ -32,14 +32,14 @@ type ownLog struct {
 }
 
 // ownLog reads the records after a position, if this node's log has that.
-func (h *thisServer) ownLog(after queue.Position) (*ownLog, error) {
-	journal := h.Store.Journal(h.Identity)
-	saved, err := journal.Load(h.c)
+func (here *thisServer) ownLog(after queue.Position) (*ownLog, error) {
+	journal := here.Store.Journal(here.Identity)
+	saved, err := journal.Load(here.ctx)
 	if err != nil {
 		return nil, err
 	}
-	own := &ownLog{node: h.Identity.NodeID, status: cluster.Status{State: cluster.TroubleDiverged, Epoch: saved.Epoch, Done: saved.State.Done, Head: saved.Position.Seq}}
-	profile, err := h.Store.Profile().Load(h.c)
+	own := &ownLog{node: here.Identity.NodeID, status: cluster.Status{State: cluster.TroubleDiverged, Epoch: saved.Epoch, Done: saved.State.Done, Head: saved.Position.Seq}}
+	profile, err := here.Store.Profile().Load(here.ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -51,11 +51,11 @@ func (h *thisServer) ownLog(after queue.Position) (*ownLog, error) {
 			own.items = append(own.items, item)
 		}
 	}
-	if at, err := h.Store.PositionAt(h.c, after.Seq); err != nil || at != after {
+	if at, err := here.Store.PositionAt(here.ctx, after.Seq); err != nil || at != after {
 		return own, err // an epoch began since the backup: the other nodes have the rest
 	}
 	for last := after.Seq; ; last = own.records[len(own.records)-1].Seq {
-		records, err := h.Store.Records(h.c, last, pageOfLog, queue.MaxPage)
+		records, err := here.Store.Records(here.ctx, last, pageOfLog, queue.MaxPage)
 		if err != nil {
 			return nil, err
 		}
@@ -68,10 +68,10 @@ func (h *thisServer) ownLog(after queue.Position) (*ownLog, error) {
 		return own, nil
 	}
 	own.status.Disown(own.records[0].Seq)
-	id, err := journal.Before(h.c, own.records[0].Seq)
+	id, err := journal.Before(here.ctx, own.records[0].Seq)
 	for err == nil {
 		var attempts []cluster.Attempt
-		if attempts, id, err = journal.Unreported(h.c, id, pageOfLog); len(attempts) == 0 {
+		if attempts, id, err = journal.Unreported(here.ctx, id, pageOfLog); len(attempts) == 0 {
 			break
 		}
 		own.attempts = append(own.attempts, attempts...)
@@ -98,52 +98,52 @@ func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) err
 }
 
 // mergeLogs takes back what came after the backup, and ends this server's membership as a node.
-func (h *thisServer) mergeLogs(own string) error {
-	key, err := standby.Key(h.StandbyKey).Read()
+func (here *thisServer) mergeLogs(own string) error {
+	key, err := standby.Key(here.StandbyKey).Read()
 	if err != nil {
 		return err
 	}
 	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(key, sealed) }
-	by := "the promotion of " + h.Identity.Name
-	at := h.c.Now().UnixMilli()
+	by := "the promotion of " + here.Identity.Name
+	at := here.ctx.Now().UnixMilli()
 	const rehearse, forGood = true, false
-	done, err := h.Store.Recover(h.c, at, by, rehearse, unseal)
+	done, err := here.Store.Recover(here.ctx, at, by, rehearse, unseal)
 	if err == nil && done != nil {
 		// Put the settings back first: a later run finds nothing to recover.
-		if err := local.PutSettingsBack(h.c, h.Paths.Config, done.Settings); err != nil {
+		if err := local.PutSettingsBack(here.ctx, here.Paths.Config, done.Settings); err != nil {
 			return err
 		}
-		done, err = h.Store.Recover(h.c, at, by, forGood, unseal)
+		done, err = here.Store.Recover(here.ctx, at, by, forGood, unseal)
 	}
 	if err != nil {
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
 	}
 	// The mirror is the share from here on. If this server becomes the standby again, it has to copy all files once.
-	if err := standby.Forget(filepath.Join("/", h.Root, h.Config.Standby.Directory)); err != nil {
+	if err := standby.Forget(filepath.Join("/", here.Root, here.Config.Standby.Directory)); err != nil {
 		return err
 	}
-	if err := h.Store.EndMembership(h.c, own, cluster.Deleted, by, h.c.Now()); err != nil {
+	if err := here.Store.EndMembership(here.ctx, own, cluster.Deleted, by, here.ctx.Now()); err != nil {
 		return err
 	}
-	if err := os.Remove(h.StandbyKey); err != nil {
+	if err := os.Remove(here.StandbyKey); err != nil {
 		return err
 	}
-	h.Poke()
-	h.serveSites() // this node may not have replayed the last changes
+	here.Poke()
+	here.serveSites() // this node may not have replayed the last changes
 	switch {
 	case done == nil:
-		h.c.Notef("no change of the cluster was lost")
+		here.ctx.Notef("no change of the cluster was lost")
 	case done.Without > 0 || len(done.Lost) > 0:
-		h.c.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.Some(lostRecords(done), 10))
+		here.ctx.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.Some(lostRecords(done), 10))
 	default:
-		h.c.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(done.Records), "record", "records"))
+		here.ctx.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(done.Records), "record", "records"))
 	}
-	if lost, err := history.LostSites(h.c, h.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
-		h.c.Warnf("%s", lostFiles(lost))
-		h.c.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
+	if lost, err := history.LostSites(here.ctx, here.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
+		here.ctx.Warnf("%s", lostFiles(lost))
+		here.ctx.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
 	}
-	h.c.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	h.c.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-takeover(7) has the commands that make it the next standby")
+	here.ctx.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
+	here.ctx.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-takeover(7) has the commands that make it the next standby")
 	return nil
 }
 

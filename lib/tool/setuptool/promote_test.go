@@ -11,7 +11,7 @@ import (
 // TestCheckMirror: a standby that lacks files, or may lack them, takes over only if it is told to.
 func TestCheckMirror(t *testing.T) {
 	now := time.Now()
-	h := &thisServer{c: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }, Stderr: t.Output()}}
+	h := &thisServer{ctx: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }, Stderr: t.Output()}}
 	for _, test := range []struct {
 		seen, whole time.Duration // before now
 		want        string

@@ -29,100 +29,100 @@ type quorumVerb struct {
 // Run moves the cluster to another address of its manager. On a node it only changes the address at
 // which that node looks for the manager.
 func (v *quorumVerb) Run(c *cli.Context) error {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return err
 	}
-	if h.Identity == nil {
+	if here.Identity == nil {
 		return fault.Hint(fault.New(fault.Failed, notInState), "iwx-cluster-setup status")
 	}
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
 	to := netip.AddrPortFrom(v.New.Unmap(), v.Port)
 	if v.Port == 0 {
-		to = netip.AddrPortFrom(to.Addr(), h.Identity.Manager.Port())
+		to = netip.AddrPortFrom(to.Addr(), here.Identity.Manager.Port())
 	}
-	is := h.Identity
+	is := here.Identity
 	if is.Role == cluster.RoleManager {
-		return v.move(h, to)
+		return v.move(here, to)
 	}
 
 	// On a node that has lost the manager, save its new address. The manager has to answer there,
 	// and accept this node.
 	if v.DropOld {
-		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", h.who())
+		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.who())
 	}
 	if to == is.Manager && !is.Moving() {
-		h.c.Notef("the manager is looked for at %s already", to)
+		here.ctx.Notef("the manager is looked for at %s already", to)
 		return nil
 	}
-	if err := desired.CheckManager(c, h.Server, to, c.Now); err != nil {
+	if err := desired.CheckManager(c, here.Server, to, c.Now); err != nil {
 		return err
 	}
-	if err := h.Store.SetManager(c, to); err != nil {
+	if err := here.Store.SetManager(c, to); err != nil {
 		return err
 	}
-	h.Poke()
-	h.c.Notef("the manager is looked for at %s from now on", to)
+	here.Poke()
+	here.ctx.Notef("the manager is looked for at %s from now on", to)
 	return nil
 }
 
 // move begins the move unless it has begun, and waits for its end.
-func (v *quorumVerb) move(h *thisServer, to netip.AddrPort) error {
-	is := h.Identity
+func (v *quorumVerb) move(here *thisServer, to netip.AddrPort) error {
+	is := here.Identity
 	switch {
 	case v.DropOld:
-		return v.dropOld(h, to)
+		return v.dropOld(here, to)
 	case to == is.Manager && !is.Moving():
-		h.c.Notef("the quorum IP is %s already", to)
+		here.ctx.Notef("the quorum IP is %s already", to)
 		return nil
 	case to != is.Manager:
-		if err := h.mayMove(to); err != nil {
+		if err := here.mayMove(to); err != nil {
 			return err
 		}
 
 		// Answer at both addresses. The daemon then sends the new one to the nodes.
 		others := slices.DeleteFunc(is.ManagerAddresses(), func(at netip.AddrPort) bool { return at == to })
-		if err := h.Store.SetManager(h.c, to, others...); err != nil {
+		if err := here.Store.SetManager(here.ctx, to, others...); err != nil {
 			return err
 		}
 		is.Manager, is.Others = to, others
-		h.Poke()
-		h.c.Notef("the quorum IP is now %s; the manager goes on answering at %s until every node knows", to, addressNames(others))
+		here.Poke()
+		here.ctx.Notef("the quorum IP is now %s; the manager goes on answering at %s until every node knows", to, addressNames(others))
 
 		// Open tokens have the old address.
-		tokens, err := h.Store.Tokens(h.c)
+		tokens, err := here.Store.Tokens(here.ctx)
 		if err != nil {
 			return err
 		}
 		for i := range tokens {
-			if t := &tokens[i]; t.State(h.c.Now()) == cluster.TokenOpen {
-				h.c.Notef("the token for %s names the old address, and is good while that is served; a new one: iwx-node add %s", t.Name, t.Name)
+			if t := &tokens[i]; t.State(here.ctx.Now()) == cluster.TokenOpen {
+				here.ctx.Notef("the token for %s names the old address, and is good while that is served; a new one: iwx-node add %s", t.Name, t.Name)
 			}
 		}
 	}
 
 	// Wait until every node knows the new address, and the daemon has ended the move.
 	missing := ""
-	late, err := h.Wait(h.c, v.Timeout, func() (bool, error) {
-		is, err := h.Store.Identity(h.c)
+	late, err := here.Wait(here.ctx, v.Timeout, func() (bool, error) {
+		is, err := here.Store.Identity(here.ctx)
 		if err != nil {
 			return false, err
 		}
 		if !is.Moving() {
-			h.c.Notef("every node knows the quorum IP %s, and the old one is answered no longer", is.Manager)
+			here.ctx.Notef("every node knows the quorum IP %s, and the old one is answered no longer", is.Manager)
 			return true, nil
 		}
-		now, err := h.unmoved(h.c)
+		now, err := here.unmoved(here.ctx)
 		if err == nil && now != missing && now != "" {
-			h.c.Notef("not there yet: %s", now)
+			here.ctx.Notef("not there yet: %s", now)
 			missing = now
 		}
 		return false, err
 	})
-	if errors.Is(h.c.Err(), context.Canceled) && err != nil {
-		h.c.Notef("the move goes on; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
+	if errors.Is(here.ctx.Err(), context.Canceled) && err != nil {
+		here.ctx.Notef("the move goes on; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
 	}
 	if !late {
 		return err
@@ -133,43 +133,43 @@ func (v *quorumVerb) move(h *thisServer, to netip.AddrPort) error {
 }
 
 // dropOld ends a move without waiting for the nodes.
-func (v *quorumVerb) dropOld(h *thisServer, to netip.AddrPort) error {
-	is := h.Identity
+func (v *quorumVerb) dropOld(here *thisServer, to netip.AddrPort) error {
+	is := here.Identity
 	switch {
 	case to != is.Manager:
 		return fault.Hint(fault.New(fault.Failed, "the quorum IP is %s, not %s", is.Manager, to), "move it first: iwx-cluster-setup quorum-ip %s", v.New)
 	case !is.Moving():
-		h.c.Notef("the manager answers at %s alone already", to)
+		here.ctx.Notef("the manager answers at %s alone already", to)
 		return nil
 	}
-	missing, err := h.unmoved(h.c)
+	missing, err := here.unmoved(here.ctx)
 	if err != nil {
 		return err
 	}
-	if err := h.Store.EndMove(h.c, to); err != nil {
+	if err := here.Store.EndMove(here.ctx, to); err != nil {
 		return err
 	}
-	h.Poke()
-	h.c.Notef("the manager answers at %s alone", to)
+	here.Poke()
+	here.ctx.Notef("the manager answers at %s alone", to)
 	if missing != "" {
-		h.c.Notef("these may not use the new address yet: %s; on them, if needed: iwx-cluster-setup quorum-ip %s", missing, v.New)
+		here.ctx.Notef("these may not use the new address yet: %s; on them, if needed: iwx-cluster-setup quorum-ip %s", missing, v.New)
 	}
 	return nil
 }
 
 // mayMove fails if the address cannot be the quorum IP.
-func (h *thisServer) mayMove(to netip.AddrPort) error {
-	is, addr := h.Identity, to.Addr()
+func (here *thisServer) mayMove(to netip.AddrPort) error {
+	is, addr := here.Identity, to.Addr()
 	switch {
 	case addr.Is4() != is.Manager.Addr().Is4():
 		return fault.New(fault.Usage, "%s is not of the same IP version as the present quorum IP, %s", addr, is.Manager.Addr())
 	case addr == is.Address:
 		return fault.Hint(fault.New(fault.Usage, "%s is this server's own address; the quorum IP has to move to another machine, should this one fail", addr),
 			"add another address first: ip address add IP/24 dev INTERFACE")
-	case !local.Queued(h.Paths).Runs():
-		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here: the manager would not answer at %s", addr), "%s", local.Queued(h.Paths).Hint())
+	case !local.Queued(here.Paths).Runs():
+		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here: the manager would not answer at %s", addr), "%s", local.Queued(here.Paths).Hint())
 	}
-	members, err := h.Store.Members(h.c)
+	members, err := here.Store.Members(here.ctx)
 	if err != nil {
 		return err
 	}
@@ -179,10 +179,10 @@ func (h *thisServer) mayMove(to netip.AddrPort) error {
 
 	// This server has to have the address, and its port has to be free or already the manager's.
 	var given []netip.Addr
-	if h.HasRoot() {
+	if here.HasRoot() {
 		given = []netip.Addr{to.Addr()}
 	}
-	facts, err := host.Read(h.Root, given...)
+	facts, err := host.Read(here.Root, given...)
 	if err != nil {
 		return err
 	}
@@ -191,11 +191,11 @@ func (h *thisServer) mayMove(to netip.AddrPort) error {
 		return fault.Hint(fault.New(fault.Usage, "address %s is not on any interface here", to.Addr()),
 			"ip -brief address; add it: ip address add %s/24 dev INTERFACE", to.Addr())
 	}
-	if other, err := host.Holder(h.c, a.Interface, to.Addr()); err == nil && other != nil && !h.HasRoot() {
+	if other, err := host.Holder(here.ctx, a.Interface, to.Addr()); err == nil && other != nil && !here.HasRoot() {
 		return fault.Hint(fault.New(fault.Failed, "another host on %s, %s, has %s too", a.Interface, other, to.Addr()),
 			"take the address from it, or choose another one")
 	}
-	if slices.Contains(h.Identity.Others, to) {
+	if slices.Contains(here.Identity.Others, to) {
 		return nil
 	}
 	l, err := net.Listen("tcp", to.String())
@@ -214,13 +214,13 @@ func addressNames(addresses []netip.AddrPort) string {
 }
 
 // unmoved returns the names of the nodes that may not know the new address, with the reason.
-func (h *thisServer) unmoved(ctx context.Context) (string, error) {
-	nodes, err := h.Store.Present(ctx)
+func (here *thisServer) unmoved(ctx context.Context) (string, error) {
+	nodes, err := here.Store.Present(ctx)
 	if err != nil {
 		return "", err
 	}
-	server := *h.Server
-	if server.Config, err = conf.Load(ctx, h.Paths.Config); err != nil {
+	server := *here.Server
+	if server.Config, err = conf.Load(ctx, here.Paths.Config); err != nil {
 		return "", err
 	}
 	known, err := desired.Load(ctx, &server)

@@ -10,18 +10,18 @@ type renewVerb struct{}
 
 // Run renews this server's certificate: the manager signs its own, a node asks the manager.
 func (*renewVerb) Run(c *cli.Context) error {
-	h, err := setUp(c)
+	here, err := setUp(c)
 	if err != nil {
 		return err
 	}
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	cert, err := h.Renew(c, c.Now, "")
+	cert, err := here.Renew(c, c.Now, "")
 	if err != nil {
 		return err
 	}
-	h.Poke()
+	here.Poke()
 	c.Notef("the certificate of this server is renewed, until %s", cert.NotAfter.UTC().Format(time.RFC3339))
 	return nil
 }

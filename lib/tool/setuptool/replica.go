@@ -19,10 +19,12 @@ import (
 
 // awaitReplica waits until this server's MariaDB has all that the manager's has now. With last, the manager has stopped, and
 // must take no more writes. It reports whether there is a replica to wait for.
-func (o *handover) awaitReplica(last bool) (is bool, err error) {
-	defer o.c.Slow("wait until the replica has all writes of the sites")()
-	asked := o.c.Now()
-	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return o.client.Mirror(o.c, o.recipient, share, false) })
+func (h *handover) awaitReplica(last bool) (is bool, err error) {
+	defer h.ctx.Slow("wait until the replica has all writes of the sites")()
+	asked := h.ctx.Now()
+	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
+		return h.client.Mirror(h.ctx, h.recipient, share, false)
+	})
 	if primary == nil {
 		return false, err
 	}
@@ -30,24 +32,24 @@ func (o *handover) awaitReplica(last bool) (is bool, err error) {
 	if primary.Stays() {
 		return false, nil
 	}
-	current, err := database.ReplicaOf(o.Server).Check(o.c, primary, database.CatchUp)
+	current, err := database.ReplicaOf(h.Server).Check(h.ctx, primary, database.CatchUp)
 	if !current || err != nil && !last { // a setting that it lacks was accepted before the manager stopped
 		return current, err
 	}
 	if last && !primary.ReadOnly() {
 		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still takes writes"), "see why, there: journalctl -u iwx-queued")
 	}
-	o.s.mirror.Replica = asked
-	return true, o.s.mirror.Write(o.s.spec.Directory)
+	h.succession.mirror.Replica = asked
+	return true, h.succession.mirror.Write(h.succession.spec.Directory)
 }
 
 // checkReplica fails if the switch would lose writes to the databases, unless that is accepted.
-func (o *handover) checkReplica(force bool) (err error) {
-	if o.replica, err = o.awaitReplica(false); err == nil {
+func (h *handover) checkReplica(force bool) (err error) {
+	if h.replica, err = h.awaitReplica(false); err == nil {
 		return nil
 	}
-	if force && o.c.Err() == nil {
-		o.c.Warnf("the databases may not come along: %s", fault.Plain(err))
+	if force && h.ctx.Err() == nil {
+		h.ctx.Warnf("the databases may not come along: %s", fault.Plain(err))
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "the manager goes on, since the databases would not come along: %s", fault.Plain(err)),
@@ -55,20 +57,20 @@ func (o *handover) checkReplica(force bool) (err error) {
 }
 
 // lastWrites waits until the replica has the last writes of a manager that has stopped.
-func (o *handover) lastWrites() error {
-	if !o.replica {
+func (h *handover) lastWrites() error {
+	if !h.replica {
 		return nil
 	}
-	if _, err := o.awaitReplica(true); err != nil {
+	if _, err := h.awaitReplica(true); err != nil {
 		return fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", fault.HintOf(err))
 	}
 	return nil
 }
 
 // allowWrites has the MariaDB of a restored manager take writes: it is read only if this server was replaced before.
-func (h *thisServer) allowWrites(u *unpacked) {
-	if _, err := database.SetReadOnly(h.c, &local.Server{Paths: h.Paths, Config: u.config, Identity: u.identity}, false); err != nil {
-		h.c.Warnf("cannot check that the sites can write to their databases: %s", fault.Plain(err))
+func (here *thisServer) allowWrites(u *unpacked) {
+	if _, err := database.SetReadOnly(here.ctx, &local.Server{Paths: here.Paths, Config: u.config, Identity: u.identity}, false); err != nil {
+		here.ctx.Warnf("cannot check that the sites can write to their databases: %s", fault.Plain(err))
 	}
 }
 
@@ -82,14 +84,14 @@ type databases struct {
 }
 
 // promoteReplica makes this server's MariaDB the primary, before the sites reach it.
-func (h *thisServer) promoteReplica(force bool) *databases {
-	defer h.c.Slow("wait until the replica has applied what it has received")()
-	mirror, _ := standby.ReadState(filepath.Join("/", h.Root, h.Config.Standby.Directory)) // without it, all dumps count as later
-	d := &databases{thisServer: h, current: mirror.Replica, later: map[string]bool{}}
-	was, err := database.ReplicaOf(h.Server).Promote(h.c, force)
+func (here *thisServer) promoteReplica(force bool) *databases {
+	defer here.ctx.Slow("wait until the replica has applied what it has received")()
+	mirror, _ := standby.ReadState(filepath.Join("/", here.Root, here.Config.Standby.Directory)) // without it, all dumps count as later
+	d := &databases{thisServer: here, current: mirror.Replica, later: map[string]bool{}}
+	was, err := database.ReplicaOf(here.Server).Promote(here.ctx, force)
 	switch {
 	case was && err == nil:
-		h.c.Notef("the replica of the databases is the primary now")
+		here.ctx.Notef("the replica of the databases is the primary now")
 	case was:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto go on without what it has not applied: iwx-cluster-setup promote --force")
 	case err != nil && !d.current.IsZero():
@@ -99,16 +101,16 @@ func (h *thisServer) promoteReplica(force bool) *databases {
 }
 
 // promoteLateReplica promotes a replica that could not be promoted with this server.
-func (h *thisServer) promoteLateReplica(force bool) error {
-	if is, _ := database.ReplicaOf(h.Server).Exists(h.c); !is { // most managers have none, or no MariaDB
+func (here *thisServer) promoteLateReplica(force bool) error {
+	if is, _ := database.ReplicaOf(here.Server).Exists(here.ctx); !is { // most managers have none, or no MariaDB
 		return nil
 	}
-	return h.promoteReplica(force).failed
+	return here.promoteReplica(force).failed
 }
 
 // keepLaterDumps gives a second name to dumps that may have more than this server's MariaDB, before the next ones replace them.
 func (d *databases) keepLaterDumps() {
-	sites, _ := database.Sites(d.c, d.Store) // report says it
+	sites, _ := database.Sites(d.ctx, d.Store) // report says it
 	sites = slices.DeleteFunc(sites, func(s *site.Site) bool {
 		_, seen := d.later[s.Domain]
 		dump, err := os.Stat(filepath.Join("/", d.Root, database.DumpOf(s)))
@@ -117,20 +119,20 @@ func (d *databases) keepLaterDumps() {
 	if len(sites) == 0 {
 		return
 	}
-	has, err := database.ReplicaOf(d.Server).Content(d.c)
+	has, err := database.ReplicaOf(d.Server).Content(d.ctx)
 	for _, s := range sites {
 		if d.later[s.Domain] = err == nil && has.Has(s.Database) || d.failed != nil; !d.later[s.Domain] {
 			continue
 		}
 		if _, err := database.KeepDump(d.Root, s); err != nil {
-			d.c.Warnf("the next dump of database %s replaces the last one of the old manager: %s", s.Database, fault.Plain(err))
+			d.ctx.Warnf("the next dump of database %s replaces the last one of the old manager: %s", s.Database, fault.Plain(err))
 		}
 	}
 }
 
 // report names the sites whose database has not come along, or may be older than its dump.
 func (d *databases) report() {
-	if config, err := conf.Load(d.c, d.Paths.Config); err == nil { // the settings may be later than the backup
+	if config, err := conf.Load(d.ctx, d.Paths.Config); err == nil { // the settings may be later than the backup
 		d.Config = config
 	}
 	d.keepLaterDumps() // and so may sites
@@ -145,12 +147,12 @@ func (d *databases) report() {
 		if !d.current.IsZero() {
 			why = "the replica last had everything at " + stamp(d.current)
 		}
-		d.c.Warnf("%s; the last dump may have more than the database of: %s", why, cli.Some(later, 10))
-		d.c.Hint("to load it beside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; it also stays in the site's directory, as database_TIME.sql")
+		d.ctx.Warnf("%s; the last dump may have more than the database of: %s", why, cli.Some(later, 10))
+		d.ctx.Hint("to load it beside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; it also stays in the site's directory, as database_TIME.sql")
 	}
 	if d.failed != nil {
-		d.c.Warnf("the replica of the databases is not the primary yet, so the sites cannot write: %s", fault.Plain(d.failed))
-		d.c.Hint(fault.HintOf(d.failed))
+		d.ctx.Warnf("the replica of the databases is not the primary yet, so the sites cannot write: %s", fault.Plain(d.failed))
+		d.ctx.Hint(fault.HintOf(d.failed))
 	}
 	d.reportDatabases()
 }

@@ -32,21 +32,21 @@ type resetVerb struct {
 
 // Run undoes the setup of this server.
 func (v *resetVerb) Run(c *cli.Context) error {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return err
 	}
-	if !h.Begun { // at most, remove the rest of a reset that was killed
+	if !here.Begun { // at most, remove the rest of a reset that was killed
 		if !v.DryRun {
-			if _, err := teardown.Sweep(h.Paths); err != nil {
+			if _, err := teardown.Sweep(here.Paths); err != nil {
 				return err
 			}
 		}
 		c.Notef("%s; there is nothing to undo", notInState)
 		return nil
 	}
-	if h.Identity != nil && h.IsManager() && !v.Force {
-		members, err := h.Store.Members(h.c)
+	if here.Identity != nil && here.IsManager() && !v.Force {
+		members, err := here.Store.Members(here.ctx)
 		if err != nil {
 			return err
 		}
@@ -60,155 +60,155 @@ func (v *resetVerb) Run(c *cli.Context) error {
 		}
 	}
 	if v.DryRun {
-		return v.plan(h)
+		return v.plan(here)
 	}
 	question := "undo the unfinished setup of this server?"
-	if h.Identity != nil {
-		question = fmt.Sprintf("undo the setup of %s?", h.who())
-		if h.IsManager() {
-			question = fmt.Sprintf("undo the setup of %s, with its CA, queue and history?", h.who())
+	if here.Identity != nil {
+		question = fmt.Sprintf("undo the setup of %s?", here.who())
+		if here.IsManager() {
+			question = fmt.Sprintf("undo the setup of %s, with its CA, queue and history?", here.who())
 		}
 	}
 	if err := c.Confirm(v.Yes.Yes, "%s", question); err != nil {
 		return err
 	}
-	if err := h.lock(); err != nil {
+	if err := here.lock(); err != nil {
 		return err
 	}
-	return v.reset(h)
+	return v.reset(here)
 }
 
 // plan prints what would be undone.
-func (v *resetVerb) plan(h *thisServer) error {
-	list, err := h.Store.Undos(h.c)
+func (v *resetVerb) plan(here *thisServer) error {
+	list, err := here.Store.Undos(here.ctx)
 	if err != nil {
 		return err
 	}
-	if v.leaves(h) {
-		h.c.Printf("would notify the manager at %s that node %s leaves\n", h.Identity.Manager, h.Identity.Name)
+	if v.leaves(here) {
+		here.ctx.Printf("would notify the manager at %s that node %s leaves\n", here.Identity.Manager, here.Identity.Name)
 	}
-	if h.Identity != nil {
-		changes, err := desired.Converger(h.Server, h.c.Now, slog.New(slog.DiscardHandler), nil).Plan(h.c, converge.Document{})
+	if here.Identity != nil {
+		changes, err := desired.Converger(here.Server, here.ctx.Now, slog.New(slog.DiscardHandler), nil).Plan(here.ctx, converge.Document{})
 		if err != nil {
 			return err
 		}
-		if err := plan(h.c, changes); err != nil {
+		if err := plan(here.ctx, changes); err != nil {
 			return err
 		}
 	}
 	words := map[string]string{teardown.Unit: "stop and disable", teardown.File: "remove", teardown.Directory: "remove"}
 	for _, u := range list {
-		h.c.Printf("would %s %s\n", words[u.Kind], h.teardown().Target(u))
+		here.ctx.Printf("would %s %s\n", words[u.Kind], here.teardown().Target(u))
 	}
-	return h.c.Printf("would remove %s\n", h.State)
+	return here.ctx.Printf("would remove %s\n", here.State)
 }
 
 // leaves reports whether this is a node that notifies its manager.
-func (v *resetVerb) leaves(h *thisServer) bool {
-	return h.Identity != nil && h.Identity.Role == cluster.RoleNode && !v.Local
+func (v *resetVerb) leaves(here *thisServer) bool {
+	return here.Identity != nil && here.Identity.Role == cluster.RoleNode && !v.Local
 }
 
 // reset undoes the setup: first what came from the cluster, then what the setup has made.
-func (v *resetVerb) reset(h *thisServer) error {
-	release, err := h.stopDaemon()
+func (v *resetVerb) reset(here *thisServer) error {
+	release, err := here.stopDaemon()
 	if err != nil {
 		return err
 	}
 	defer release.Close()
-	if err := h.listLastFiles(); err != nil {
+	if err := here.listLastFiles(); err != nil {
 		return err
 	}
 	held := 0
-	if h.Identity != nil {
-		if held, err = mailserver.Hold(h.c, h.Root); err != nil {
+	if here.Identity != nil {
+		if held, err = mailserver.Hold(here.ctx, here.Root); err != nil {
 			return err
 		}
-		if err := desired.TakeBack(h.c, h.Server, h.c.Now); err != nil {
+		if err := desired.TakeBack(here.ctx, here.Server, here.ctx.Now); err != nil {
 			return fault.Hint(err, "nothing else is undone yet; fix the cause and run it again: iwx-cluster-setup reset")
 		}
 	}
 
 	// Notify the manager. The node also leaves if that fails.
-	if v.leaves(h) {
-		ctx, cancel := context.WithTimeout(h.c, leaveLimit)
+	if v.leaves(here) {
+		ctx, cancel := context.WithTimeout(here.ctx, leaveLimit)
 		defer cancel()
-		client, err := h.ManagerClient(ctx, nil, h.c.Now)
+		client, err := here.ManagerClient(ctx, nil, here.ctx.Now)
 		if err == nil {
 			err = client.Leave(ctx)
 			client.Close()
 		}
 		switch {
 		case err == nil, cluster.ReasonOf(err) == cluster.RefusedDeleted: // it knows already
-		case errors.Is(h.c.Err(), context.Canceled):
-			return h.c.Err()
+		case errors.Is(here.ctx.Err(), context.Canceled):
+			return here.ctx.Err()
 		default:
-			h.c.Warnf("cannot notify the manager: %v; there: iwx-node delete %s", err, h.Identity.Name)
+			here.ctx.Warnf("cannot notify the manager: %v; there: iwx-node delete %s", err, here.Identity.Name)
 		}
 	}
 
 	// A running command does not end with the daemon.
 	running := uint64(0)
-	if h.Identity != nil && !h.IsManager() {
-		if saved, err := h.Store.Journal(h.Identity).Load(h.c); err == nil && saved.Open != nil {
+	if here.Identity != nil && !here.IsManager() {
+		if saved, err := here.Store.Journal(here.Identity).Load(here.ctx); err == nil && saved.Open != nil {
 			running = saved.Open.Seq
 		}
 	}
 
 	// Undo what the setup has made, and print what is left.
-	kept, err := h.undoAll()
+	kept, err := here.undoAll()
 	if err != nil {
 		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
 	}
-	if h.Identity == nil {
-		h.c.Notef("the unfinished setup is undone")
+	if here.Identity == nil {
+		here.ctx.Notef("the unfinished setup is undone")
 	} else {
-		h.c.Notef("this server is no longer %s", h.who())
+		here.ctx.Notef("this server is no longer %s", here.who())
 	}
 	for _, what := range kept {
-		h.c.Notef("left: %s", what)
+		here.ctx.Notef("left: %s", what)
 	}
 	if held > 0 {
-		h.c.Notef("left: %s in the queue of Postfix, on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
+		here.ctx.Notef("left: %s in the queue of Postfix, on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
 	}
 	if running != 0 {
-		h.c.Notef("left: the command of entry %d, which may still be running", running)
+		here.ctx.Notef("left: the command of entry %d, which may still be running", running)
 	}
-	if h.Identity != nil && h.Identity.Role == cluster.RoleNode {
-		h.c.Notef("not undone: changes by the cluster's commands, such as packages, users and files")
+	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
+		here.ctx.Notef("not undone: changes by the cluster's commands, such as packages, users and files")
 	}
 	return nil
 }
 
 // stopDaemon ends the daemon, and keeps it from starting until release is closed. Without systemd,
 // it fails if the daemon runs.
-func (h *thisServer) stopDaemon() (release io.Closer, err error) {
-	if err := h.teardown().EndUnit(h.c, unit); err != nil {
+func (here *thisServer) stopDaemon() (release io.Closer, err error) {
+	if err := here.teardown().EndUnit(here.ctx, unit); err != nil {
 		return nil, err
 	}
-	return h.lockDaemon()
+	return here.lockDaemon()
 }
 
 // lockDaemon keeps the daemon from starting until release is closed. It fails if the daemon runs.
-func (h *thisServer) lockDaemon() (release io.Closer, err error) {
-	if err := atomicfile.MkdirAll(h.Run, 0o700); err != nil {
+func (here *thisServer) lockDaemon() (release io.Closer, err error) {
+	if err := atomicfile.MkdirAll(here.Run, 0o700); err != nil {
 		return nil, err
 	}
-	release, err = daemon.Lock(h.DaemonLock, local.DaemonUnit)
+	release, err = daemon.Lock(here.DaemonLock, local.DaemonUnit)
 	if fault.CodeOf(err) == fault.Busy {
-		err = fault.Hint(err, "stop it first: kill $(cat %s)", h.DaemonLock)
+		err = fault.Hint(err, "stop it first: kill $(cat %s)", here.DaemonLock)
 	}
 	return release, err
 }
 
 // teardown returns what undoes the setup of this server.
-func (h *thisServer) teardown() *teardown.Setup {
-	return &teardown.Setup{Paths: h.Paths, Store: h.Store}
+func (here *thisServer) teardown() *teardown.Setup {
+	return &teardown.Setup{Paths: here.Paths, Store: here.Store}
 }
 
 // undoAll undoes everything that was noted, and removes the state; see teardown.Setup.
-func (h *thisServer) undoAll() (kept []string, err error) {
-	server := h.teardown()
-	kept, err = server.All(h.c)
-	h.Store = server.Store
+func (here *thisServer) undoAll() (kept []string, err error) {
+	server := here.teardown()
+	kept, err = server.All(here.ctx)
+	here.Store = server.Store
 	return kept, err
 }

@@ -45,7 +45,7 @@ type restoreVerb struct {
 // Run makes this server the manager that the backup was made of. Nothing is
 // touched before all of the backup has been verified.
 func (v *restoreVerb) Run(c *cli.Context) error {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return err
 	}
@@ -58,14 +58,14 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fresh := isMissing(h.Lib)
-	if err := h.lock(); err != nil {
+	fresh := isMissing(here.Lib)
+	if err := here.lock(); err != nil {
 		return err
 	}
-	err = v.restore(h, file, key)
-	os.RemoveAll(h.Work) // it holds keys; the next run removes what is left
+	err = v.restore(here, file, key)
+	os.RemoveAll(here.Work) // it holds keys; the next run removes what is left
 	if fresh {
-		os.Remove(h.Lib) // fails when there is anything in it, as it should
+		os.Remove(here.Lib) // fails when there is anything in it, as it should
 	}
 	return err
 }
@@ -82,8 +82,8 @@ type unpacked struct {
 }
 
 // restore verifies a backup, and then makes this server the manager that it is of.
-func (v *restoreVerb) restore(h *thisServer, file io.Reader, key string) error {
-	u, err := v.open(h, file, key)
+func (v *restoreVerb) restore(here *thisServer, file io.Reader, key string) error {
+	u, err := v.open(here, file, key)
 	if err != nil {
 		return fmt.Errorf("%s: %w", v.File, err)
 	}
@@ -92,106 +92,106 @@ func (v *restoreVerb) restore(h *thisServer, file io.Reader, key string) error {
 			u.store.Close()
 		}
 	}()
-	again, err := v.fits(h, u)
+	again, err := v.fits(here, u)
 	if err != nil {
 		return err
 	}
-	if err := v.check(h, u); err != nil {
+	if err := v.check(here, u); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return h.c.Printf("would become %s, as of %s, at entry %d\n", who(u.identity), stamp(u.Manifest.Created), u.head.Seq)
+		return here.ctx.Printf("would become %s, as of %s, at entry %d\n", who(u.identity), stamp(u.Manifest.Created), u.head.Seq)
 	}
 	if again {
-		h.c.Notef("this backup is restored already")
-		_, err := h.take([]step{h.unitStep(unit), h.unitStep(backupTimer)})
+		here.ctx.Notef("this backup is restored already")
+		_, err := here.take([]step{here.unitStep(unit), here.unitStep(backupTimer)})
 		return err
 	}
-	if h.Identity != nil {
-		err := h.c.Confirm(v.Yes.Yes, "replace the state of %s by that of %s?", h.who(), stamp(u.Manifest.Created))
+	if here.Identity != nil {
+		err := here.ctx.Confirm(v.Yes.Yes, "replace the state of %s by that of %s?", here.who(), stamp(u.Manifest.Created))
 		if err != nil {
 			return err
 		}
 	}
-	epoch, mailLost, err := h.replaceState(u)
+	epoch, mailLost, err := here.replaceState(u)
 	if err != nil {
 		return err
 	}
-	h.allowWrites(u)
-	if _, err := h.take([]step{h.unitStep(unit), h.unitStep(backupTimer)}); err != nil {
+	here.allowWrites(u)
+	if _, err := here.take([]step{here.unitStep(unit), here.unitStep(backupTimer)}); err != nil {
 		return err
 	}
-	h.c.Notef("this server is now %s, as of %s: %s in the queue, and from here on epoch %d",
-		h.who(), stamp(u.Manifest.Created), cli.Count(u.head.Seq, "record", "records"), epoch)
-	return h.printNext(mailLost)
+	here.ctx.Notef("this server is now %s, as of %s: %s in the queue, and from here on epoch %d",
+		here.who(), stamp(u.Manifest.Created), cli.Count(u.head.Seq, "record", "records"), epoch)
+	return here.printNext(mailLost)
 }
 
 // open opens the backup in the work directory, and verifies what is in it.
-func (v *restoreVerb) open(h *thisServer, file io.Reader, key string) (*unpacked, error) {
-	if err := h.makeWorkDir(); err != nil {
+func (v *restoreVerb) open(here *thisServer, file io.Reader, key string) (*unpacked, error) {
+	if err := here.makeWorkDir(); err != nil {
 		return nil, err
 	}
-	opened, err := backup.Open(file, key, h.Work)
+	opened, err := backup.Open(file, key, here.Work)
 	if err != nil {
 		return nil, err
 	}
 	u := &unpacked{Opened: opened, keys: pki.Store{Dir: opened.Path(backupKeys)}}
-	if err = u.verify(h); err != nil && u.store != nil {
+	if err = u.verify(here); err != nil && u.store != nil {
 		u.store.Close()
 	}
 	return u, err
 }
 
 // check makes the checks of a manager, with the backup's settings.
-func (v *restoreVerb) check(h *thisServer, u *unpacked) error {
-	h.Config = u.config
+func (v *restoreVerb) check(here *thisServer, u *unpacked) error {
+	here.Config = u.config
 	quorum := u.identity.Manager
-	if err := h.readFacts(v.Address.Addr, quorum.Addr()); err != nil {
+	if err := here.readFacts(v.Address.Addr, quorum.Addr()); err != nil {
 		return err
 	}
-	s := h.server(preflight.Manager)
+	s := here.server(preflight.Manager)
 	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
-	return h.require(h.c, s, v.Ignore)
+	return here.require(here.ctx, s, v.Ignore)
 }
 
 // replaceState replaces the state while no daemon runs. It reports whether this server lacks the mailboxes.
-func (h *thisServer) replaceState(u *unpacked) (epoch uint64, mailLost bool, err error) {
-	release, err := h.stopDaemon()
+func (here *thisServer) replaceState(u *unpacked) (epoch uint64, mailLost bool, err error) {
+	release, err := here.stopDaemon()
 	if err != nil {
 		return 0, false, err
 	}
 	defer release.Close()
-	if epoch, err = h.prepare(u); err != nil {
+	if epoch, err = here.prepare(u); err != nil {
 		return 0, false, err
 	}
-	if mailLost, err = h.noteLostMail(u, filepath.Join("/", h.Root, mailserver.Mailboxes)); err != nil {
+	if mailLost, err = here.noteLostMail(u, filepath.Join("/", here.Root, mailserver.Mailboxes)); err != nil {
 		return 0, false, err
 	}
-	if err := h.putInPlace(u); err != nil {
+	if err := here.putInPlace(u); err != nil {
 		return 0, false, err
 	}
-	h.Store, err = state.OpenAt(h.c, h.Paths)
-	h.Identity = u.identity
+	here.Store, err = state.OpenAt(here.ctx, here.Paths)
+	here.Identity = u.identity
 	return epoch, mailLost, err
 }
 
 // printNext prints what is to be done after a restore, and has this server serve the sites whose files are here.
-func (h *thisServer) printNext(mailLost bool) error {
-	if name := h.shortName(); name != h.Identity.Name {
-		h.c.Notef("its name in the cluster stays that of the lost manager, %s, which the zones have", h.Identity.Name)
+func (here *thisServer) printNext(mailLost bool) error {
+	if name := here.shortName(); name != here.Identity.Name {
+		here.ctx.Notef("its name in the cluster stays that of the lost manager, %s, which the zones have", here.Identity.Name)
 	}
-	h.printStart()
-	h.c.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
-	h.c.Notef("hint: before you queue anything, take back the entries that nodes have: iwx-queue recover; or give them up: iwx-queue accept")
-	h.serveSites()
-	lost, err := history.LostSites(h.c, h.Server)
+	here.printStart()
+	here.ctx.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
+	here.ctx.Notef("hint: before you queue anything, take back the entries that nodes have: iwx-queue recover; or give them up: iwx-queue accept")
+	here.serveSites()
+	lost, err := history.LostSites(here.ctx, here.Server)
 	if err == nil && len(lost) > 0 {
-		h.c.Warnf("%s", lostFiles(lost))
-		h.c.Notef("hint: then bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
+		here.ctx.Warnf("%s", lostFiles(lost))
+		here.ctx.Notef("hint: then bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
 	}
 	if mailLost {
-		h.c.Warnf("%s", lostMail)
-		h.c.Notef("hint: then bring them back: iwx-site recover --mail; or from your own backup")
+		here.ctx.Warnf("%s", lostMail)
+		here.ctx.Notef("hint: then bring them back: iwx-site recover --mail; or from your own backup")
 	}
 	return err
 }
@@ -201,8 +201,8 @@ const lostMail = "the mailboxes of the lost manager are missing"
 
 // noteLostMail notes in the state that is restored whether this server lacks the cluster's mailboxes, which would be in
 // dir: from then on, it makes new ones.
-func (h *thisServer) noteLostMail(u *unpacked, dir string) (lost bool, err error) {
-	d, err := u.store.Mail(h.c)
+func (here *thisServer) noteLostMail(u *unpacked, dir string) (lost bool, err error) {
+	d, err := u.store.Mail(here.ctx)
 	if err != nil || !slices.ContainsFunc(d.Addresses, func(a mail.Address) bool { return !a.IsAlias() }) {
 		return false, err // there were none
 	}
@@ -210,23 +210,23 @@ func (h *thisServer) noteLostMail(u *unpacked, dir string) (lost bool, err error
 	if err != nil && !errors.Is(err, fs.ErrNotExist) || len(there) > 0 {
 		return false, err
 	}
-	return true, u.store.SetMailLost(h.c, h.c.Now())
+	return true, u.store.SetMailLost(here.ctx, here.ctx.Now())
 }
 
 // serveSites gives this server the virtual hosts of the sites. Its web server would answer visitors with its default
 // page, and status 200.
-func (h *thisServer) serveSites() {
-	has, _, err := h.Store.HasSites(h.c)
+func (here *thisServer) serveSites() {
+	has, _, err := here.Store.HasSites(here.ctx)
 	if !has || err != nil {
 		return
 	}
-	defer h.c.Slow("make the virtual hosts of the sites")()
+	defer here.ctx.Slow("make the virtual hosts of the sites")()
 	tool := "iwx-site"
 	if self, err := os.Executable(); err == nil {
 		tool = filepath.Join(filepath.Dir(self), tool)
 	}
-	if out, err := exec.CommandContext(h.c, tool, "sync", "--root", filepath.Join("/", h.Root), h.Identity.Name).CombinedOutput(); err != nil {
-		h.c.Warnf("this server does not serve the sites yet: iwx-site sync %s:\n%s", h.Identity.Name, strings.TrimSpace(string(out)))
+	if out, err := exec.CommandContext(here.ctx, tool, "sync", "--root", filepath.Join("/", here.Root), here.Identity.Name).CombinedOutput(); err != nil {
+		here.ctx.Warnf("this server does not serve the sites yet: iwx-site sync %s:\n%s", here.Identity.Name, strings.TrimSpace(string(out)))
 	}
 }
 
@@ -234,14 +234,14 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // verify opens everything that the daemon will open: an intact backup can still
 // have a state or keys that are of no use.
-func (u *unpacked) verify(h *thisServer) (err error) {
-	if u.store, err = state.Open(h.c, u.Path(backupState)); err != nil {
+func (u *unpacked) verify(here *thisServer) (err error) {
+	if u.store, err = state.Open(here.ctx, u.Path(backupState)); err != nil {
 		return err
 	}
-	if u.identity, err = u.store.Identity(h.c); err != nil {
+	if u.identity, err = u.store.Identity(here.ctx); err != nil {
 		return err
 	}
-	if u.head, err = u.store.Head(h.c); err != nil {
+	if u.head, err = u.store.Head(here.ctx); err != nil {
 		return err
 	}
 	ca, err := u.keys.CA()
@@ -251,7 +251,7 @@ func (u *unpacked) verify(h *thisServer) (err error) {
 	if _, err := u.keys.LogKey(); err != nil {
 		return err
 	}
-	if u.config, err = conf.Load(h.c, u.Path(backupConfig)); err != nil {
+	if u.config, err = conf.Load(here.ctx, u.Path(backupConfig)); err != nil {
 		return err
 	}
 	id := u.identity
@@ -273,23 +273,23 @@ func (u *unpacked) reason() string {
 
 // fits reports whether the backup may be restored on this server, and whether
 // it was the last backup restored here.
-func (v *restoreVerb) fits(h *thisServer, u *unpacked) (again bool, err error) {
-	if h.Identity == nil {
+func (v *restoreVerb) fits(here *thisServer, u *unpacked) (again bool, err error) {
+	if here.Identity == nil {
 		return false, nil
 	}
-	if h.Identity.Role != cluster.RoleManager || h.Identity.ClusterID != u.identity.ClusterID {
+	if here.Identity.Role != cluster.RoleManager || here.Identity.ClusterID != u.identity.ClusterID {
 		hint := "restore it on another server, or undo the setup of this one: iwx-cluster-setup reset"
-		if path, err := filepath.Abs(v.File); err == nil && filepath.Dir(path) == filepath.Clean(h.Backups) {
+		if path, err := filepath.Abs(v.File); err == nil && filepath.Dir(path) == filepath.Clean(here.Backups) {
 			hint += "\nbefore that, put the backup elsewhere, since it would go, too: cp " + v.File + " /root/"
 		}
-		return false, fault.Hint(fault.New(fault.Failed, "this server is %s, and the backup is of %s", h.who(), who(u.identity)), "%s", hint)
+		return false, fault.Hint(fault.New(fault.Failed, "this server is %s, and the backup is of %s", here.who(), who(u.identity)), "%s", hint)
 	}
 	if v.Force {
 		return false, nil
 	}
 
 	// After a restore, the log goes on where the backup ends, with the epoch that began then.
-	records, err := h.Store.Records(h.c, u.head.Seq, 1, queue.MaxPage)
+	records, err := here.Store.Records(here.ctx, u.head.Seq, 1, queue.MaxPage)
 	if err != nil {
 		return false, err
 	}
@@ -302,7 +302,7 @@ func (v *restoreVerb) fits(h *thisServer, u *unpacked) (again bool, err error) {
 			return true, nil
 		}
 	}
-	head, err := h.Store.Head(h.c)
+	head, err := here.Store.Head(here.ctx)
 	if err != nil {
 		return false, err
 	}
@@ -312,60 +312,60 @@ func (v *restoreVerb) fits(h *thisServer, u *unpacked) (again bool, err error) {
 
 // prepare makes the unpacked state that of this server, in a new epoch. For reset, it
 // notes in it what was noted here before, and what a restore makes.
-func (h *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
-	floor, err := h.leaveState(u)
+func (here *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
+	floor, err := here.leaveState(u)
 	if err != nil {
 		return 0, err
 	}
-	h.Store = u.store
+	here.Store = u.store
 	id := u.identity
-	id.MachineID, id.Address = h.Facts.MachineID, h.ownAddress(id.Manager.Addr())
-	if err := u.store.SetIdentity(h.c, id); err != nil {
+	id.MachineID, id.Address = here.Facts.MachineID, here.ownAddress(id.Manager.Addr())
+	if err := u.store.SetIdentity(here.ctx, id); err != nil {
 		return 0, err
 	}
-	if epoch, err = u.store.RaiseEpoch(h.c, floor, u.reason(), h.c.Now().UnixMilli()); err != nil {
+	if epoch, err = u.store.RaiseEpoch(here.ctx, floor, u.reason(), here.ctx.Now().UnixMilli()); err != nil {
 		return 0, err
 	}
-	return epoch, h.noteFiles(u)
+	return epoch, here.noteFiles(u)
 }
 
 // leaveState closes this server's present state, if there is one, and copies its notes for reset to the unpacked one. The
 // new epoch has to be above the one that it returns.
-func (h *thisServer) leaveState(u *unpacked) (epoch uint64, err error) {
-	if h.Store == nil {
+func (here *thisServer) leaveState(u *unpacked) (epoch uint64, err error) {
+	if here.Store == nil {
 		return 0, nil
 	}
-	notes, err := h.Store.Undos(h.c)
+	notes, err := here.Store.Undos(here.ctx)
 	if err != nil {
 		return 0, err
 	}
 	for _, n := range notes {
-		if err := u.store.RecordUndo(h.c, n.Kind, n.Target, n.At); err != nil {
+		if err := u.store.RecordUndo(here.ctx, n.Kind, n.Target, n.At); err != nil {
 			return 0, err
 		}
 	}
-	if h.Identity != nil {
-		if epoch, err = h.lastEpoch(); err != nil {
+	if here.Identity != nil {
+		if epoch, err = here.lastEpoch(); err != nil {
 			return 0, err
 		}
 	}
-	return epoch, h.Store.Close()
+	return epoch, here.Store.Close()
 }
 
 // lastEpoch returns the last epoch that this server knows.
-func (h *thisServer) lastEpoch() (uint64, error) {
-	if !h.IsManager() {
-		saved, err := h.Store.Journal(h.Identity).Load(h.c)
+func (here *thisServer) lastEpoch() (uint64, error) {
+	if !here.IsManager() {
+		saved, err := here.Store.Journal(here.Identity).Load(here.ctx)
 		if err != nil {
 			return 0, err
 		}
 		return saved.Epoch, nil
 	}
-	epoch, err := h.Store.Epoch(h.c)
+	epoch, err := here.Store.Epoch(here.ctx)
 	if err != nil {
 		return 0, err
 	}
-	replaced, err := h.Store.Successor(h.c)
+	replaced, err := here.Store.Successor(here.ctx)
 	if replaced != nil {
 		epoch = max(epoch, replaced.Epoch)
 	}
@@ -373,30 +373,30 @@ func (h *thisServer) lastEpoch() (uint64, error) {
 }
 
 // noteFiles notes everything that a restore makes: a run that was killed may have made some of it.
-func (h *thisServer) noteFiles(u *unpacked) error {
-	dirs := []string{h.PKI, h.Attempts}
-	if h.HasRoot() {
-		dirs = append(dirs, h.Run) // else the package's
+func (here *thisServer) noteFiles(u *unpacked) error {
+	dirs := []string{here.PKI, here.Attempts}
+	if here.HasRoot() {
+		dirs = append(dirs, here.Run) // else the package's
 	}
 	for _, dir := range dirs {
-		if err := h.note(teardown.Directory, dir); err != nil {
+		if err := here.note(teardown.Directory, dir); err != nil {
 			return err
 		}
 	}
-	if _, err := h.take([]step{h.directories()}); err != nil {
+	if _, err := here.take([]step{here.directories()}); err != nil {
 		return err
 	}
-	if err := h.makeDir(filepath.Dir(h.Paths.Config), 0o755); err != nil {
+	if err := here.makeDir(filepath.Dir(here.Paths.Config), 0o755); err != nil {
 		return err
 	}
-	files := []string{h.Paths.Config}
+	files := []string{here.Paths.Config}
 	for _, f := range u.Manifest.Files {
-		if path := h.pathOf(f.Name); path != "" && isMissing(path) && !strings.HasPrefix(f.Name, backupTemplates+"/") { // reset leaves templates
+		if path := here.pathOf(f.Name); path != "" && isMissing(path) && !strings.HasPrefix(f.Name, backupTemplates+"/") { // reset leaves templates
 			files = append(files, path)
 		}
 	}
 	for _, path := range files {
-		if err := h.note(teardown.File, path); err != nil {
+		if err := here.note(teardown.File, path); err != nil {
 			return err
 		}
 	}
@@ -405,14 +405,14 @@ func (h *thisServer) noteFiles(u *unpacked) error {
 
 // putInPlace moves the files to their places, the state last: with the state, this
 // server is the manager. A run that was killed before that can be repeated.
-func (h *thisServer) putInPlace(u *unpacked) error {
+func (here *thisServer) putInPlace(u *unpacked) error {
 	for _, f := range u.Manifest.Files {
 		if dir, name := filepath.Split(f.Name); dir == backupKeys+"/" {
-			if err := place(u.Path(f.Name), filepath.Join(h.PKI, name), 0o600); err != nil {
+			if err := place(u.Path(f.Name), filepath.Join(here.PKI, name), 0o600); err != nil {
 				return err
 			}
 		}
-		if to := h.pathOf(f.Name); to != "" {
+		if to := here.pathOf(f.Name); to != "" {
 			if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 				return err
 			}
@@ -423,25 +423,25 @@ func (h *thisServer) putInPlace(u *unpacked) error {
 	}
 	settings, err := os.ReadFile(u.Path(backupConfig))
 	if err == nil {
-		err = local.WriteSettings(h.Paths.Config, settings)
+		err = local.WriteSettings(here.Paths.Config, settings)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
 	// Nodes refuse the certificate of an old backup once it has expired.
-	if cert, err := h.Keys.Certificate(); err != nil || cert.Leaf.NotAfter.Sub(h.c.Now()) <= nodestatus.RenewSoon {
-		restored := local.Server{Paths: h.Paths, Identity: u.identity}
-		if _, err := restored.Renew(h.c, h.c.Now, ""); err != nil {
+	if cert, err := here.Keys.Certificate(); err != nil || cert.Leaf.NotAfter.Sub(here.ctx.Now()) <= nodestatus.RenewSoon {
+		restored := local.Server{Paths: here.Paths, Identity: u.identity}
+		if _, err := restored.Renew(here.ctx, here.ctx.Now, ""); err != nil {
 			return err
 		}
 	}
 	err = u.store.Close()
-	h.Store, u.store = nil, nil
+	here.Store, u.store = nil, nil
 	if err != nil {
 		return err
 	}
-	return placeState(h.Paths, u.Path(backupState))
+	return placeState(here.Paths, u.Path(backupState))
 }
 
 func place(from, to string, mode fs.FileMode) error {

@@ -29,8 +29,8 @@ const (
 
 // serve has this server do what clients see of a manager. They wait until it has the addresses, so all that they need
 // there comes first: the exports for the nodes, and the engine. free has the old manager give up the addresses.
-func (h *thisServer) serve(free func()) error {
-	setup, err := h.Store.Balancing(h.c)
+func (here *thisServer) serve(free func()) error {
+	setup, err := here.Store.Balancing(here.ctx)
 	if err != nil {
 		return err
 	}
@@ -38,45 +38,45 @@ func (h *thisServer) serve(free func()) error {
 	if len(setup.Policies) > 0 {
 		units = append(units, local.BalanceUnit)
 	}
-	if h.systemd() && !h.Queued().Runs() { // else the daemon has done it
-		if err := h.beginServing(&setup, free); err != nil {
+	if here.systemd() && !here.Queued().Runs() { // else the daemon has done it
+		if err := here.beginServing(&setup, free); err != nil {
 			return err
 		}
 	}
 	free()
-	_, err = h.take([]step{h.unitStep(units...)}) // last: systemd reads all units again, and nobody should wait for that
+	_, err = here.take([]step{here.unitStep(units...)}) // last: systemd reads all units again, and nobody should wait for that
 	return err
 }
 
 // beginServing exports the shares, starts the engine, takes the addresses, and starts the daemon. Errors of units return
 // when serve enables them, and the daemon reports those of items.
-func (h *thisServer) beginServing(setup *lb.Setup, free func()) error {
-	profile, err := h.managerProfile()
+func (here *thisServer) beginServing(setup *lb.Setup, free func()) error {
+	profile, err := here.managerProfile()
 	if err != nil {
 		return err
 	}
-	if err := mailserver.StopRelay(h.c); err != nil {
+	if err := mailserver.StopRelay(here.ctx); err != nil {
 		return fault.Hint(err, "systemctl stop postfix; then: iwx-cluster-setup promote")
 	}
 	_ = profile.apply(nfs.KindExport)
 	if len(setup.Policies) > 0 {
-		_ = systemd.Do(h.c, "start", local.BalanceUnit)
+		_ = systemd.Do(here.ctx, "start", local.BalanceUnit)
 		if !setup.Stopped && !setup.External {
-			defer h.holdClients(setup)()
+			defer here.holdClients(setup)()
 		}
 	}
 	free()
 	if err := profile.takeAddresses(); err != nil {
 		return err
 	}
-	_ = systemd.Do(h.c, "start", unit)
+	_ = systemd.Do(here.ctx, "start", unit)
 	return nil
 }
 
 // holdClients has clients wait until the engine has a server for them, unless it has one now. If this one is the only one, that
 // is after iwx-queued has applied the profile. The function that it returns waits for that.
-func (h *thisServer) holdClients(setup *lb.Setup) (release func()) {
-	if h.balances() {
+func (here *thisServer) holdClients(setup *lb.Setup) (release func()) {
+	if here.balances() {
 		return func() {}
 	}
 	var addresses []netip.Addr
@@ -84,20 +84,20 @@ func (h *thisServer) holdClients(setup *lb.Setup) (release func()) {
 		addresses = append(addresses, v.Addr)
 	}
 	const ssh = 22
-	_ = vip.Hold(h.c, preflight.Command, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
+	_ = vip.Hold(here.ctx, preflight.Command, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
 	return func() {
-		defer h.c.Slow("wait until the engine balances")()
-		ctx, cancel := context.WithTimeout(h.c, engineLimit)
+		defer here.ctx.Slow("wait until the engine balances")()
+		ctx, cancel := context.WithTimeout(here.ctx, engineLimit)
 		defer cancel()
-		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return h.balances(), nil })
-		vip.Release(context.WithoutCancel(h.c), preflight.Command)
+		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return here.balances(), nil })
+		vip.Release(context.WithoutCancel(here.ctx), preflight.Command)
 	}
 }
 
 // balances reports whether an engine has a server for new connections.
-func (h *thisServer) balances() bool {
-	for _, engine := range balancer.Engines(h.Server) {
-		table, err := engine.Observe(h.c)
+func (here *thisServer) balances() bool {
+	for _, engine := range balancer.Engines(here.Server) {
+		table, err := engine.Observe(here.ctx)
 		if err != nil {
 			continue // it does not exist here
 		}
@@ -120,16 +120,16 @@ type managerProfile struct {
 }
 
 // managerProfile returns the profile, with the settings that takeShares has read.
-func (h *thisServer) managerProfile() (*managerProfile, error) {
-	rev, err := desired.Desired(h.c, h.Server)
-	return &managerProfile{h, rev.Document, desired.Converger(h.Server, h.c.Now, slog.New(slog.DiscardHandler), nil)}, err
+func (here *thisServer) managerProfile() (*managerProfile, error) {
+	rev, err := desired.Desired(here.ctx, here.Server)
+	return &managerProfile{here, rev.Document, desired.Converger(here.Server, here.ctx.Now, slog.New(slog.DiscardHandler), nil)}, err
 }
 
 // begin returns the items of a kind, and notes that they are applied, for reset.
 func (p *managerProfile) begin(kind string) (list []converge.Item, err error) {
 	for _, item := range p.Items {
 		if item.Kind == kind {
-			if err := p.Journal.Begin(p.c, item); err != nil {
+			if err := p.Journal.Begin(p.ctx, item); err != nil {
 				return nil, err
 			}
 			list = append(list, item)
@@ -143,7 +143,7 @@ func (p *managerProfile) apply(kind string) error {
 	items, err := p.begin(kind)
 	for _, item := range items {
 		if err == nil {
-			err = p.Appliers[kind].Apply(p.c, item)
+			err = p.Appliers[kind].Apply(p.ctx, item)
 		}
 	}
 	return err
@@ -151,12 +151,12 @@ func (p *managerProfile) apply(kind string) error {
 
 // takeAddresses takes the quorum IP and the virtual IPs over. It fails if another server still has the quorum IP.
 func (p *managerProfile) takeAddresses() error {
-	defer p.c.Slow("wait until no other server has the quorum IP")()
+	defer p.ctx.Slow("wait until no other server has the quorum IP")()
 	items, err := p.begin(vip.Kind)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(p.c, freeLimit)
+	ctx, cancel := context.WithTimeout(p.ctx, freeLimit)
 	defer cancel()
 	taken := p.Appliers[vip.Kind].(*vip.Applier).Take(ctx, items)
 	if taken == nil {
@@ -165,6 +165,6 @@ func (p *managerProfile) takeAddresses() error {
 	if err := p.checkQuorum(p.Identity.Manager.Addr()); err != nil {
 		return err
 	}
-	p.c.Notef("%s; iwx-queued tries again", fault.Plain(fmt.Errorf("not all addresses are here: %w", taken)))
+	p.ctx.Notef("%s; iwx-queued tries again", fault.Plain(fmt.Errorf("not all addresses are here: %w", taken)))
 	return nil
 }

@@ -21,21 +21,21 @@ import (
 
 // takeShares has the mirror take the place of the mailboxes, and of the shares, which this server has
 // mounted from the lost manager. Repeating it changes nothing.
-func (h *thisServer) takeShares() error {
-	config, err := conf.Load(h.c, h.Paths.Config)
+func (here *thisServer) takeShares() error {
+	config, err := conf.Load(here.ctx, here.Paths.Config)
 	if err != nil {
 		return err
 	}
-	h.Config = config
-	directory := filepath.Join("/", h.Root, config.Standby.Directory)
+	here.Config = config
+	directory := filepath.Join("/", here.Root, config.Standby.Directory)
 	var shares []string
 	if config.Storage.Server == "" {
 		shares = config.Storage.Paths()
-		if err := h.unmountShares(); err != nil {
+		if err := here.unmountShares(); err != nil {
 			return err
 		}
 	}
-	if revision, _, err := h.Store.MailRevision(h.c); err != nil {
+	if revision, _, err := here.Store.MailRevision(here.ctx); err != nil {
 		return err
 	} else if revision != "" {
 		shares = append(shares, mailserver.Mailboxes)
@@ -51,39 +51,39 @@ func (h *thisServer) takeShares() error {
 				return err
 			}
 		}
-		take := h.writeMount
-		if h.HasRoot() {
-			take = h.moveMirror
+		take := here.writeMount
+		if here.HasRoot() {
+			take = here.moveMirror
 		}
 		if err := take(files, share); err != nil {
 			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-cluster-setup promote")
 		}
 		mounts = append(mounts, nfs.UnitName(share, "mount"))
 	}
-	if h.HasRoot() || mounts == nil {
+	if here.HasRoot() || mounts == nil {
 		return nil
 	}
-	if err := systemd.EnableNow(h.c, mounts...); err != nil {
+	if err := systemd.EnableNow(here.ctx, mounts...); err != nil {
 		return fault.Hint(fmt.Errorf("the files of the sites: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	return nil
 }
 
 // unmountShares takes back the mounts of this server's time as a node.
-func (h *thisServer) unmountShares() error {
-	journal := h.Store.Profile()
-	saved, err := journal.Load(h.c)
+func (here *thisServer) unmountShares() error {
+	journal := here.Store.Profile()
+	saved, err := journal.Load(here.ctx)
 	if err != nil {
 		return err
 	}
-	mounter := desired.Converger(h.Server, h.c.Now, slog.New(slog.DiscardHandler), nil).Appliers[nfs.KindMount]
+	mounter := desired.Converger(here.Server, here.ctx.Now, slog.New(slog.DiscardHandler), nil).Appliers[nfs.KindMount]
 	for _, item := range saved.Begun {
 		if item.Kind != nfs.KindMount || mounter == nil {
 			continue
 		}
-		err := mounter.Remove(h.c, item)
+		err := mounter.Remove(here.ctx, item)
 		if err == nil {
-			err = journal.End(h.c, item)
+			err = journal.End(here.ctx, item)
 		}
 		if err != nil {
 			return fault.Hint(err, "end what uses it, then: iwx-cluster-setup promote")
@@ -113,11 +113,11 @@ WantedBy=local-fs.target
 }
 
 // writeMount writes the unit that mounts the mirror of a share in its place.
-func (h *thisServer) writeMount(files, share string) error {
+func (here *thisServer) writeMount(files, share string) error {
 	name := nfs.UnitName(share, "mount")
 	path := filepath.Join(nfs.UnitDir, name)
 	for kind, target := range map[string]string{teardown.File: path, teardown.Unit: name} {
-		if err := h.note(kind, target); err != nil {
+		if err := here.note(kind, target); err != nil {
 			return err
 		}
 	}
@@ -125,8 +125,8 @@ func (h *thisServer) writeMount(files, share string) error {
 }
 
 // moveMirror puts the files there below a root directory, where nothing is mounted.
-func (h *thisServer) moveMirror(files, share string) error {
-	to := filepath.Join(h.Root, share)
+func (here *thisServer) moveMirror(files, share string) error {
+	to := filepath.Join(here.Root, share)
 	if entries, err := os.ReadDir(to); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err // it was moved already
 	}

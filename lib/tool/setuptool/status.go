@@ -62,15 +62,15 @@ type statusPage struct {
 // Run prints the status of this server, with a summary first. The exit code is 3 if something needs
 // attention, or if this server is not set up.
 func (v *statusVerb) Run(c *cli.Context) error {
-	h, err := openServer(c)
+	here, err := openServer(c)
 	if err != nil {
 		return err
 	}
 	r := &statusPage{role: "none"}
 	switch {
-	case h.Identity != nil:
-		err = h.report(r)
-	case h.Begun:
+	case here.Identity != nil:
+		err = here.report(r)
+	case here.Begun:
 		r.role = "unfinished"
 		r.add("setup", "unfinished", cli.Failed, "the setup of this server has not finished", "run the iwx-cluster-setup command again; it goes on where it stopped\nor undo it: iwx-cluster-setup reset")
 	default:
@@ -105,8 +105,8 @@ func (v *statusVerb) Run(c *cli.Context) error {
 // a node are its own.
 func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 	own := *server // report reads the settings again
-	h, r := &thisServer{Server: &own, c: c, Keys: pki.Store{Dir: server.PKI}}, &statusPage{}
-	err := h.report(r)
+	here, r := &thisServer{Server: &own, ctx: c, Keys: pki.Store{Dir: server.PKI}}, &statusPage{}
+	err := here.report(r)
 	return slices.Concat(r.conditions, r.members), err
 }
 
@@ -185,11 +185,11 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 }
 
 // report fills in the report of a server that is set up.
-func (h *thisServer) report(r *statusPage) error {
-	r.id, r.role = *h.Identity, string(h.Identity.Role)
+func (here *thisServer) report(r *statusPage) error {
+	r.id, r.role = *here.Identity, string(here.Identity.Role)
 
 	// The daemon, and the settings that it would start with.
-	queued := local.Queued(h.Paths)
+	queued := local.Queued(here.Paths)
 	switch {
 	case !queued.Runs():
 		r.add("daemon", "not running", cli.Failed, "", queued.Hint())
@@ -198,9 +198,9 @@ func (h *thisServer) report(r *statusPage) error {
 	default:
 		r.add("daemon", "running", cli.OK, "", "")
 	}
-	config, err := conf.Load(h.c, h.Paths.Config)
+	config, err := conf.Load(here.ctx, here.Paths.Config)
 	if err == nil {
-		h.Config = config
+		here.Config = config
 	} else {
 		for line := range strings.Lines(fault.Plain(err)) {
 			r.add("settings", "invalid", cli.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
@@ -208,28 +208,28 @@ func (h *thisServer) report(r *statusPage) error {
 	}
 
 	// Check the disk now: a daemon that cannot write to it cannot save that either.
-	f, err := host.FilesystemOf(h.Lib)
+	f, err := host.FilesystemOf(here.Lib)
 	switch {
 	case err != nil:
 		r.add("disk", "unknown", cli.Unknown, fault.Plain(err), "")
 	case f.Free < minFree:
-		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk that holds %s has %s left", h.Lib, cli.Size(int64(f.Free))), "make room: df "+h.Lib)
+		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk that holds %s has %s left", here.Lib, cli.Size(int64(f.Free))), "make room: df "+here.Lib)
 	}
 
 	// The newest backup, and on the manager whether the daily one is overdue.
-	list, err := h.shelf().List(h.c.Now())
+	list, err := here.shelf().List(here.ctx.Now())
 	if err != nil {
 		r.add("backup", "unknown", cli.Unknown, fault.Plain(err), "")
 	} else if len(list) > 0 {
 		r.backup = list[0].At
 	}
-	if err == nil && h.IsManager() && h.Config.Backup.Keep != 0 {
-		since, what := wait.Since(r.backup, h.c.Now()), "the last backup was made %s ago"
+	if err == nil && here.IsManager() && here.Config.Backup.Keep != 0 {
+		since, what := wait.Since(r.backup, here.ctx.Now()), "the last backup was made %s ago"
 		if r.backup.IsZero() {
-			since, what = wait.Since(r.id.SetupAt, h.c.Now()), "no backup was made since the setup, %s ago"
+			since, what = wait.Since(r.id.SetupAt, here.ctx.Now()), "no backup was made since the setup, %s ago"
 		}
 		hint := "make one now, and every day from cron: iwx-cluster-setup backup"
-		if h.systemd() {
+		if here.systemd() {
 			hint = "make one: iwx-cluster-setup backup\nsee why there was none: systemctl status " + backupTimer + "; journalctl -u iwx-backup"
 		}
 		if since > backupLate {
@@ -237,81 +237,81 @@ func (h *thisServer) report(r *statusPage) error {
 		}
 	}
 
-	if h.IsManager() {
-		if err := h.reportFiles(r); err != nil {
+	if here.IsManager() {
+		if err := here.reportFiles(r); err != nil {
 			return err
 		}
 	}
 
 	// Messages to the administrators.
-	memories, err := h.Store.Alerts(h.c)
+	memories, err := here.Store.Alerts(here.ctx)
 	if err != nil {
 		return err
 	}
 	r.conditions = append(r.conditions, alert.Conditions(memories)...)
 
 	// The certificate, the profile and the queue.
-	if cert, err := h.Keys.Certificate(); err == nil {
+	if cert, err := here.Keys.Certificate(); err == nil {
 		r.expires = cert.Leaf.NotAfter
 	}
-	saved, err := h.Store.Profile().Load(h.c)
+	saved, err := here.Store.Profile().Load(here.ctx)
 	if err != nil {
 		return err
 	}
 	r.profile = saved.Latest()
-	h.reportExports(r, saved.Desired.Document)
-	rows, err := nodestatus.Collect(h.c, h.Server)
+	here.reportExports(r, saved.Desired.Document)
+	rows, err := nodestatus.Collect(here.ctx, here.Server)
 	if err != nil {
 		return err
 	}
-	if !h.IsManager() {
+	if !here.IsManager() {
 		r.position, r.head = min(rows[0].Status.Done, rows[0].Last), rows[0].Last
-		h.askManager(r, rows[0].Conditions)
+		here.askManager(r, rows[0].Conditions)
 		return nil
 	}
-	h.reportManager(r)
-	own, err := nodestatus.OfManager(h.c, h.Server)
+	here.reportManager(r)
+	own, err := nodestatus.OfManager(here.ctx, here.Server)
 	if err != nil {
 		return err
 	}
 	r.addHere(own)
-	last, err := h.Store.LastEntry(h.c)
+	last, err := here.Store.LastEntry(here.ctx)
 	r.position, r.head, r.nodes = last, last, nodestatus.Verdict(rows)
 	r.members = cli.Worst(nodestatus.All(rows))
 	return err
 }
 
 // reportFiles reports sites that have lost their files, and snapshots that fail or are late.
-func (h *thisServer) reportFiles(r *statusPage) error {
-	ctx, cancel := context.WithTimeout(h.c, askLimit)
+func (here *thisServer) reportFiles(r *statusPage) error {
+	ctx, cancel := context.WithTimeout(here.ctx, askLimit)
 	defer cancel()
-	if lost, err := history.LostSites(ctx, h.Server); err != nil {
+	if lost, err := history.LostSites(ctx, here.Server); err != nil {
 		r.add("files", "unknown", cli.Unknown, fault.Plain(err), "")
 	} else if len(lost) > 0 {
 		r.add("files", "missing", cli.Failed, lostFiles(lost), "bring them back: iwx-site recover --all")
 	}
-	repository := h.Config.Backup.Repository
+	repository := here.Config.Backup.Repository
 	if repository == "" {
-		dumps, err := h.Store.LastSnapshot(h.c, "")
+		dumps, err := here.Store.LastSnapshot(here.ctx, "")
 		if !dumps.FailedAt.IsZero() {
 			r.add("snapshot", "failed", cli.Failed, "databases are as of an earlier dump: "+dumps.Error, "iwx-site snapshot")
 		}
 		return err
 	}
-	if since, err := h.Store.MailLost(h.c); err != nil {
+	if since, err := here.Store.MailLost(here.ctx); err != nil {
 		return err
 	} else if !since.IsZero() {
 		r.add("files", "missing", cli.Failed, lostMail, "bring them back: iwx-site recover --mail")
 	}
-	last, err := h.Store.LastSnapshot(h.c, repository)
+	last, err := here.Store.LastSnapshot(here.ctx, repository)
 	r.snapshot = last.At
 	hint := "make one: iwx-site snapshot"
-	if h.systemd() {
+	if here.systemd() {
 		hint += "\nsee why there was none: systemctl status iwx-snapshot.timer; journalctl -u iwx-snapshot"
 	}
 	since := "there is none yet"
 	if !last.At.IsZero() {
-		since = "the last one was made " + local.Ago(h.c, last.At)
+		since = "the last one was made " + local.Ago(here.ctx, last.At)
 	}
 	switch {
 	case err != nil:
@@ -320,15 +320,15 @@ func (h *thisServer) reportFiles(r *statusPage) error {
 		r.add("snapshot", "in part", cli.Warning, last.Error, "iwx-site snapshot")
 	case !last.FailedAt.IsZero():
 		r.add("snapshot", "failed", cli.Failed, since+": "+last.Error, hint)
-	case h.isSnapshotLate(r, last):
+	case here.isSnapshotLate(r, last):
 		r.add("snapshot", "overdue", cli.Warning, since, hint)
 	}
 	return nil
 }
 
 // isSnapshotLate reports whether it is a fault that the last snapshot is no newer.
-func (h *thisServer) isSnapshotLate(r *statusPage, last state.Snapshot) bool {
-	now := h.c.Now()
+func (here *thisServer) isSnapshotLate(r *statusPage, last state.Snapshot) bool {
+	now := here.ctx.Now()
 	switch {
 	case !last.At.IsZero():
 		return wait.Since(last.At, now) > filesLate
@@ -337,7 +337,7 @@ func (h *thisServer) isSnapshotLate(r *statusPage, last state.Snapshot) bool {
 	}
 	// None has begun since the repository was named.
 	named := wait.Since(r.id.SetupAt, now)
-	if info, err := os.Stat(h.Paths.Config); err == nil {
+	if info, err := os.Stat(here.Paths.Config); err == nil {
 		named = min(named, wait.Since(info.ModTime(), now))
 	}
 	return named > filesLate
@@ -354,31 +354,31 @@ func lostFiles(lost []*site.Site) string {
 
 // reportManager reports whether this manager answers, whether nodes store too many of its changes, whether another
 // manager has replaced it, and whether the quorum IP is moving.
-func (h *thisServer) reportManager(r *statusPage) {
-	ctx, cancel := context.WithTimeout(h.c, askLimit)
+func (here *thisServer) reportManager(r *statusPage) {
+	ctx, cancel := context.WithTimeout(here.ctx, askLimit)
 	defer cancel()
-	if _, _, err := api.FetchCA(ctx, h.Identity.Manager, h.Identity.Address, h.c.Now); err == nil {
+	if _, _, err := api.FetchCA(ctx, here.Identity.Manager, here.Identity.Address, here.ctx.Now); err == nil {
 		r.add(nodestatus.KindManager, "answers", cli.OK, "", "")
 	} else {
 		r.add(nodestatus.KindManager, "does not answer", cli.Failed, fault.Plain(err), "journalctl -u iwx-queued -u iwx-api")
 	}
-	if size, err := h.Store.KeptByNodes(h.c); err == nil && size > state.MaxKept {
+	if size, err := here.Store.KeptByNodes(here.ctx); err == nil && size > state.MaxKept {
 		r.add("changes", "large", cli.Warning, fmt.Sprintf("this manager's state is so large that each node stores up to %s of its changes, more than %s", cli.Size(size), cli.Size(state.MaxKept)),
 			"see that /var/lib/iwx has room on all nodes; put some of the sites or zones on another cluster")
 	}
-	if successor, err := h.Store.Successor(h.c); err == nil && successor != nil {
+	if successor, err := here.Store.Successor(here.ctx); err == nil && successor != nil {
 		state, severity := "replaced", cli.Failed
 		if successor.Switching() {
 			state, severity = "handing over", cli.Warning
 		}
 		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
 	}
-	if h.Identity.Moving() {
-		missing, err := h.unmoved(h.c)
+	if here.Identity.Moving() {
+		missing, err := here.unmoved(here.ctx)
 		if err != nil {
 			missing = fault.Plain(err)
 		}
-		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; not known yet to: %s", addressNames(h.Identity.Others), missing),
+		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; not known yet to: %s", addressNames(here.Identity.Others), missing),
 			"wait for the end: iwx-cluster-setup quorum-ip "+r.id.Manager.Addr().String())
 	}
 }
@@ -386,21 +386,21 @@ func (h *thisServer) reportManager(r *statusPage) {
 // askManager asks the manager whether it accepts this node, and adds the node's own conditions. If
 // it does, and the daemon was refused, the daemon's condition stays: the manager accepts a copied
 // server until the other one connects.
-func (h *thisServer) askManager(r *statusPage, own []cli.Condition) {
-	ctx, cancel := context.WithTimeout(h.c, askLimit)
+func (here *thisServer) askManager(r *statusPage, own []cli.Condition) {
+	ctx, cancel := context.WithTimeout(here.ctx, askLimit)
 	defer cancel()
-	contact, err := h.Store.Contact(h.c)
+	contact, err := here.Store.Contact(here.ctx)
 	if err != nil {
 		contact = &state.Contact{}
 	}
-	r.heard = local.LastContact(h.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, h.c.Now())
+	r.heard = local.LastContact(here.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, here.ctx.Now())
 	// replace sets the condition of the manager, in place of what the daemon has saved.
 	replace := func(state string, severity cli.Severity, detail, hint string) {
 		own = slices.DeleteFunc(own, func(c cli.Condition) bool { return c.Kind == nodestatus.KindManager })
 		r.add(nodestatus.KindManager, state, severity, detail, hint)
 	}
 	defer func() { r.addHere(own) }()
-	client, err := h.ManagerClient(ctx, nil, h.c.Now)
+	client, err := here.ManagerClient(ctx, nil, here.ctx.Now)
 	if err != nil {
 		return // the condition of the certificate has the reason
 	}
@@ -411,34 +411,34 @@ func (h *thisServer) askManager(r *statusPage, own []cli.Condition) {
 		if contact.Reason == "" {
 			replace("answers", cli.OK, "", "")
 		}
-		h.reportClock(r, cluster.Instant(hello.Time))
+		here.reportClock(r, cluster.Instant(hello.Time))
 	case cluster.ReasonOf(err) != "":
 		replace("refuses this node", cli.Failed, fault.Plain(err), fault.HintOf(err))
 	default:
 		// A wrong clock can be the reason: then anybody can still fetch the CA certificate.
 		hint := fault.HintOf(err)
-		_, ahead, fetched := api.FetchCA(ctx, h.Identity.Manager, h.Identity.Address, h.c.Now)
+		_, ahead, fetched := api.FetchCA(ctx, here.Identity.Manager, here.Identity.Address, here.ctx.Now)
 		if fetched != nil {
 			hint += "\nif the quorum IP has moved, here: iwx-cluster-setup quorum-ip NEW"
 		}
 		replace("does not answer", cli.Failed, fault.Plain(err), hint)
 		if fetched == nil {
-			h.reportClock(r, h.c.Now().Add(ahead))
+			here.reportClock(r, here.ctx.Now().Add(ahead))
 		}
 	}
 }
 
 // reportClock reports the difference between this node's clock and the manager's, if a node could
 // not join with it.
-func (h *thisServer) reportClock(r *statusPage, manager time.Time) {
-	if off := clockResult(manager.Sub(h.c.Now())); off.Status == preflight.Fail {
+func (here *thisServer) reportClock(r *statusPage, manager time.Time) {
+	if off := clockResult(manager.Sub(here.ctx.Now())); off.Status == preflight.Fail {
 		r.add("clock", "failed", cli.Failed, off.Detail, off.Remedy)
 	}
 }
 
 // reportExports reports the shares that a manager exports, and whether the NFS server has them. It
 // also works if the NFS server is down.
-func (h *thisServer) reportExports(r *statusPage, doc converge.Document) {
+func (here *thisServer) reportExports(r *statusPage, doc converge.Document) {
 	exports := nfs.ExportsOf(doc)
 	if len(exports) == 0 {
 		return

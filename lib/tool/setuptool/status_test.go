@@ -19,7 +19,7 @@ import (
 func TestSnapshotDue(t *testing.T) {
 	at := func(hour int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(hour) * time.Hour) }
 	var now time.Time
-	h := &thisServer{c: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }}, Server: &local.Server{Paths: host.At(t.TempDir())}}
+	h := &thisServer{ctx: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }}, Server: &local.Server{Paths: host.At(t.TempDir())}}
 	r := &statusPage{id: cluster.Identity{SetupAt: at(0)}}
 	due := func(what string, last state.Snapshot, want time.Time) {
 		t.Helper()

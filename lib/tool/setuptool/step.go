@@ -24,29 +24,29 @@ type step struct {
 }
 
 // plan prints the steps that are not done.
-func (h *thisServer) plan(steps []step) error {
+func (here *thisServer) plan(steps []step) error {
 	for _, s := range steps {
 		done, err := s.done()
 		if err != nil {
 			return err
 		}
 		if !done {
-			h.c.Printf("would %s\n", s.what)
+			here.ctx.Printf("would %s\n", s.what)
 		}
 	}
 	return nil
 }
 
 // take takes the steps that are not done, and reports whether there were any.
-func (h *thisServer) take(steps []step) (any bool, err error) {
+func (here *thisServer) take(steps []step) (any bool, err error) {
 	for _, s := range steps {
-		if err := h.c.Err(); err != nil {
+		if err := here.ctx.Err(); err != nil {
 			return any, err
 		}
 		done, err := s.done()
 		if err == nil && !done {
 			any = true
-			ended := h.c.Slow(s.what)
+			ended := here.ctx.Slow(s.what)
 			err = s.do()
 			ended()
 		}
@@ -58,22 +58,22 @@ func (h *thisServer) take(steps []step) (any bool, err error) {
 }
 
 // stateStep makes the state file, in which the next steps note what they make.
-func (h *thisServer) stateStep() step {
+func (here *thisServer) stateStep() step {
 	return step{
-		what: "make the state file " + h.State,
-		done: func() (bool, error) { return h.Store != nil, nil },
+		what: "make the state file " + here.State,
+		done: func() (bool, error) { return here.Store != nil, nil },
 		do: func() (err error) {
-			h.Store, err = state.CreateAt(h.c, h.Paths)
+			here.Store, err = state.CreateAt(here.ctx, here.Paths)
 			return err
 		},
 	}
 }
 
 // directories makes the daemon's directories.
-func (h *thisServer) directories() step {
-	dirs := []string{h.PKI, h.Attempts, h.Run}
+func (here *thisServer) directories() step {
+	dirs := []string{here.PKI, here.Attempts, here.Run}
 	return step{
-		what: "make the directories below " + h.Lib + " and " + h.Run,
+		what: "make the directories below " + here.Lib + " and " + here.Run,
 		done: func() (bool, error) {
 			for _, dir := range dirs {
 				if isMissing(dir) {
@@ -84,7 +84,7 @@ func (h *thisServer) directories() step {
 		},
 		do: func() error {
 			for _, dir := range dirs {
-				if err := h.makeDir(dir, 0o700); err != nil {
+				if err := here.makeDir(dir, 0o700); err != nil {
 					return err
 				}
 			}
@@ -94,9 +94,9 @@ func (h *thisServer) directories() step {
 }
 
 // makeDir makes a directory, and notes it for reset if it was not there.
-func (h *thisServer) makeDir(dir string, mode os.FileMode) error {
+func (here *thisServer) makeDir(dir string, mode os.FileMode) error {
 	if isMissing(dir) {
-		if err := h.note(teardown.Directory, dir); err != nil {
+		if err := here.note(teardown.Directory, dir); err != nil {
 			return err
 		}
 	}
@@ -104,22 +104,22 @@ func (h *thisServer) makeDir(dir string, mode os.FileMode) error {
 }
 
 // note saves, for reset, what the setup is about to make.
-func (h *thisServer) note(kind, target string) error {
-	return teardown.Note(h.c, h.Store, h.Paths, kind, target, h.c.Now())
+func (here *thisServer) note(kind, target string) error {
+	return teardown.Note(here.ctx, here.Store, here.Paths, kind, target, here.ctx.Now())
 }
 
 // configStep writes the settings file with every key commented out, unless
 // there is one.
-func (h *thisServer) configStep() step {
-	path := h.Paths.Config
+func (here *thisServer) configStep() step {
+	path := here.Paths.Config
 	return step{
 		what: "write " + path + " with every key at its default",
 		done: func() (bool, error) { return !isMissing(path), nil },
 		do: func() error {
-			if err := h.makeDir(filepath.Dir(path), 0o755); err != nil {
+			if err := here.makeDir(filepath.Dir(path), 0o755); err != nil {
 				return err
 			}
-			if err := h.note(teardown.File, path); err != nil {
+			if err := here.note(teardown.File, path); err != nil {
 				return err
 			}
 			return local.WriteSettings(path, conf.DefaultFile())
@@ -129,22 +129,22 @@ func (h *thisServer) configStep() step {
 
 // unitStep starts units now and at every boot. Without systemd, and with a root directory of its
 // own, it does nothing.
-func (h *thisServer) unitStep(units ...string) step {
+func (here *thisServer) unitStep(units ...string) step {
 	return step{
 		what: "enable and start " + strings.Join(units, " and "),
 		done: func() (bool, error) {
-			if !h.systemd() {
+			if !here.systemd() {
 				return true, nil
 			}
-			return systemd.IsActive(h.c, units...)
+			return systemd.IsActive(here.ctx, units...)
 		},
 		do: func() error {
 			for _, unit := range units {
-				if err := h.note(teardown.Unit, unit); err != nil {
+				if err := here.note(teardown.Unit, unit); err != nil {
 					return err
 				}
 			}
-			err := systemd.EnableNow(h.c, units...)
+			err := systemd.EnableNow(here.ctx, units...)
 			if err != nil && fault.HintOf(err) == "" {
 				err = fault.Hint(err, "everything else is done; fix the cause and run this again")
 			}
@@ -155,15 +155,15 @@ func (h *thisServer) unitStep(units ...string) step {
 
 // keysStep makes the cluster's CA, the manager's own certificate, and the key that signs the log.
 // It keeps those of an earlier run.
-func (h *thisServer) keysStep() step {
+func (here *thisServer) keysStep() step {
 	return step{
-		what: "make the cluster's CA, the manager's certificate and the log key in " + h.PKI,
+		what: "make the cluster's CA, the manager's certificate and the log key in " + here.PKI,
 		done: func() (bool, error) {
 			for _, load := range []func() error{
-				func() error { _, err := h.Keys.CA(); return err },
-				func() error { _, err := h.Keys.LogKey(); return err },
-				func() error { _, err := h.Keys.LogPublic(); return err },
-				func() error { _, err := h.Keys.Certificate(); return err },
+				func() error { _, err := here.Keys.CA(); return err },
+				func() error { _, err := here.Keys.LogKey(); return err },
+				func() error { _, err := here.Keys.LogPublic(); return err },
+				func() error { _, err := here.Keys.Certificate(); return err },
 			} {
 				if err := load(); errors.Is(err, os.ErrNotExist) {
 					return false, nil
@@ -175,29 +175,29 @@ func (h *thisServer) keysStep() step {
 		},
 		do: func() error {
 			clusterID := pki.NewID() // unless an earlier run has made the CA
-			root, err := h.Keys.Root()
+			root, err := here.Keys.Root()
 			if err == nil {
 				clusterID, err = pki.ClusterID(root)
 			}
 			if err != nil && !errors.Is(err, os.ErrNotExist) {
 				return err
 			}
-			ca, err := h.Keys.EnsureCA(clusterID, h.c.Now())
+			ca, err := here.Keys.EnsureCA(clusterID, here.ctx.Now())
 			if err != nil {
 				return err
 			}
-			if _, err := h.Keys.EnsureLogKey(); err != nil {
+			if _, err := here.Keys.EnsureLogKey(); err != nil {
 				return err
 			}
-			key, err := h.Keys.EnsureKey()
+			key, err := here.Keys.EnsureKey()
 			if err != nil {
 				return err
 			}
-			cert, err := ca.SignManager(key.Public(), h.c.Now())
+			cert, err := ca.SignManager(key.Public(), here.ctx.Now())
 			if err != nil {
 				return err
 			}
-			return h.Keys.SaveCertificate(cert)
+			return here.Keys.SaveCertificate(cert)
 		},
 	}
 }

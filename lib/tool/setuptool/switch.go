@@ -30,17 +30,17 @@ const lostAfter = 5 * time.Second
 const longCopy = 3 * time.Minute
 
 // managerAnswers reports whether the manager answers. It fails if the manager refuses this server.
-func (h *thisServer) managerAnswers() (bool, error) {
-	ctx, cancel := context.WithTimeout(h.c, lostAfter)
+func (here *thisServer) managerAnswers() (bool, error) {
+	ctx, cancel := context.WithTimeout(here.ctx, lostAfter)
 	defer cancel()
-	client, err := h.ManagerClient(ctx, nil, h.c.Now)
+	client, err := here.ManagerClient(ctx, nil, here.ctx.Now)
 	if err != nil {
 		return false, nil // a run that was killed has replaced a key, and not its certificate: the manager had ended by then
 	}
 	defer client.Close()
 	_, err = client.Hello(ctx)
 	if cluster.ReasonOf(err) != "" {
-		return false, fault.Hint(fmt.Errorf("the manager at %s answers, and refuses this server: %w", h.Identity.Manager, err), "%s", fault.HintOf(err))
+		return false, fault.Hint(fmt.Errorf("the manager at %s answers, and refuses this server: %w", here.Identity.Manager, err), "%s", fault.HintOf(err))
 	}
 	return err == nil, nil
 }
@@ -48,30 +48,30 @@ func (h *thisServer) managerAnswers() (bool, error) {
 // handover is the standby's side of a planned switch. Until the manager has ended its role, it goes on if anything fails here.
 type handover struct {
 	*thisServer
-	s         *succession
-	client    *api.Client
-	recipient string // the public half of this server's key
-	replica   bool   // the databases come along
+	succession *succession
+	client     *api.Client
+	recipient  string // the public half of this server's key
+	replica    bool   // the databases come along
 }
 
 // switchOver takes over from a manager that answers.
-func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
-	if err := v.maySwitch(h, s); err != nil {
+func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
+	if err := v.maySwitch(here, s); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return h.c.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", h.Identity.Manager, s.files(h.c.Now())+s.databases())
+		return here.ctx.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", here.Identity.Manager, s.files(here.ctx.Now())+s.databases())
 	}
-	client, err := h.ManagerClient(h.c, nil, h.c.Now)
+	client, err := here.ManagerClient(here.ctx, nil, here.ctx.Now)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	recipient, err := standby.Key(h.StandbyKey).Recipient()
+	recipient, err := standby.Key(here.StandbyKey).Recipient()
 	if err != nil {
 		return err
 	}
-	o := &handover{thisServer: h, s: s, client: client, recipient: recipient}
+	o := &handover{thisServer: here, succession: s, client: client, recipient: recipient}
 	copies, err := o.lockMirror()
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 	if err := o.checkReplica(v.Force); err != nil {
 		return err
 	}
-	return h.withoutDaemon(func() error {
+	return here.withoutDaemon(func() error {
 		if err := o.stopManager(); err != nil {
 			return err
 		}
@@ -94,40 +94,40 @@ func (v *promoteVerb) switchOver(h *thisServer, s *succession) error {
 			return err
 		}
 		if s.config.Storage.Server == "" {
-			if err := h.unmountShares(); err != nil {
+			if err := here.unmountShares(); err != nil {
 				return err
 			}
 		}
-		return h.succeed(s)
+		return here.succeed(s)
 	})
 }
 
 // maySwitch fails if this server cannot become the manager, or if visitors would wait for hours.
-func (v *promoteVerb) maySwitch(h *thisServer, s *succession) error {
+func (v *promoteVerb) maySwitch(here *thisServer, s *succession) error {
 	if v.Fenced {
-		return fault.Hint(fault.New(fault.Failed, "the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", h.Identity.Manager),
+		return fault.Hint(fault.New(fault.Failed, "the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", here.Identity.Manager),
 			"to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff")
 	}
 	if len(s.spec.Shares) > 0 && s.mirror.Whole.IsZero() && !v.Force {
 		return fault.Hint(fault.New(fault.Failed, "this server has not copied all files of the sites once, which can take hours"),
-			"see whether it has, on the manager: iwx-node show %s\nto copy them now, and to go on then: iwx-cluster-setup promote --force", h.Identity.Name)
+			"see whether it has, on the manager: iwx-node show %s\nto copy them now, and to go on then: iwx-cluster-setup promote --force", here.Identity.Name)
 	}
-	config, err := conf.Load(h.c, h.Paths.Config)
+	config, err := conf.Load(here.ctx, here.Paths.Config)
 	if err != nil {
 		return err
 	}
-	if err := h.checkRoom(config); err != nil {
+	if err := here.checkRoom(config); err != nil {
 		return err
 	}
-	return h.checkNetwork()
+	return here.checkNetwork()
 }
 
 // lockMirror waits until the daemon does not copy, and keeps it from that. The daemon does all else: without it, the
 // manager would report this server as unreachable.
-func (o *handover) lockMirror() (copies io.Closer, err error) {
-	defer o.c.Slow("wait until the daemon has copied the files of the sites")()
-	err = wait.Until(o.c, wait.Every(time.Second), func() (bool, error) {
-		copies, err = standby.Lock(o.s.spec.Directory)
+func (h *handover) lockMirror() (copies io.Closer, err error) {
+	defer h.ctx.Slow("wait until the daemon has copied the files of the sites")()
+	err = wait.Until(h.ctx, wait.Every(time.Second), func() (bool, error) {
+		copies, err = standby.Lock(h.succession.spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
 			return false, nil
 		}
@@ -137,27 +137,27 @@ func (o *handover) lockMirror() (copies io.Closer, err error) {
 }
 
 // copy brings the mirror up to date.
-func (o *handover) copy(what string) (err error) {
-	defer o.c.Slow(what)()
-	mirror := &standby.Mirror{Now: o.c.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return o.client.Mirror(ctx, o.recipient, share, full)
+func (h *handover) copy(what string) (err error) {
+	defer h.ctx.Slow(what)()
+	mirror := &standby.Mirror{Now: h.ctx.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return h.client.Mirror(ctx, h.recipient, share, full)
 	}}
-	if o.s.mirror, err = mirror.Run(o.c, o.s.spec); err != nil {
-		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+o.s.spec.Directory))
+	if h.succession.mirror, err = mirror.Run(h.ctx, h.succession.spec); err != nil {
+		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+h.succession.spec.Directory))
 	}
 	return err
 }
 
 // copyMost copies the files while the manager serves them. The first run may have much to copy; the next one shows how
 // long visitors would wait.
-func (o *handover) copyMost() error {
+func (h *handover) copyMost() error {
 	var took time.Duration
 	for range 2 {
-		began := o.c.Now()
-		if err := o.copy("copy the files of the sites"); err != nil {
+		began := h.ctx.Now()
+		if err := h.copy("copy the files of the sites"); err != nil {
 			return err
 		}
-		if took = o.c.Now().Sub(began); took <= longCopy {
+		if took = h.ctx.Now().Sub(began); took <= longCopy {
 			return nil
 		}
 	}
@@ -166,40 +166,40 @@ func (o *handover) copyMost() error {
 }
 
 // stopManager has the manager serve nothing, and opens its last backup.
-func (o *handover) stopManager() error {
-	o.c.Notef("the manager hands over; visitors wait")
-	name := o.shelf().Path(o.shelf().Name(o.c.Now())) // if this run is killed later, the next one begins with it
-	conn, err := o.client.Switch(o.c, o.recipient)
+func (h *handover) stopManager() error {
+	h.ctx.Notef("the manager hands over; visitors wait")
+	name := h.shelf().Path(h.shelf().Name(h.ctx.Now())) // if this run is killed later, the next one begins with it
+	conn, err := h.client.Switch(h.ctx, h.recipient)
 	if err != nil {
 		return err
 	}
-	if o.s.handover, err = o.lastBackup(conn, name); err != nil {
+	if h.succession.handover, err = h.lastBackup(conn, name); err != nil {
 		conn.Close()
-		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+o.Backups+"\nthen: iwx-cluster-setup promote"))
+		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+h.Backups+"\nthen: iwx-cluster-setup promote"))
 	}
-	if err := o.makeWorkDir(); err != nil {
+	if err := h.makeWorkDir(); err != nil {
 		return err
 	}
-	o.s.unpacked, err = o.unpack(name, o.s.key)
+	h.succession.unpacked, err = h.unpack(name, h.succession.key)
 	return err
 }
 
 // checkNetwork fails if this server cannot have the quorum IP, which the manager still has.
-func (h *thisServer) checkNetwork() error {
-	if h.HasRoot() {
+func (here *thisServer) checkNetwork() error {
+	if here.HasRoot() {
 		return nil
 	}
-	here, err := host.Addresses()
+	addresses, err := host.Addresses()
 	if err == nil {
-		_, err = vip.Network(here, h.Identity.Manager.Addr())
+		_, err = vip.Network(addresses, here.Identity.Manager.Addr())
 	}
 	return err
 }
 
 // lastBackup has the manager stop, and keeps its last backup with the others.
-func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
-	defer h.c.Slow("wait until the manager has stopped")()
-	if err := atomicfile.MkdirAll(h.Backups, 0o700); err != nil {
+func (here *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
+	defer here.ctx.Slow("wait until the manager has stopped")()
+	if err := atomicfile.MkdirAll(here.Backups, 0o700); err != nil {
 		return nil, err
 	}
 	file, err := os.OpenFile(name+".part", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
@@ -218,12 +218,12 @@ func (h *thisServer) lastBackup(conn io.ReadWriteCloser, name string) (handover 
 }
 
 // takeTurn ends the role of the manager, and notes that for the next run, if this one is killed.
-func (h *thisServer) takeTurn(s *succession) error {
+func (here *thisServer) takeTurn(s *succession) error {
 	if err := s.handover.Take(); err != nil {
-		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", h.Identity.Manager, err),
+		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", here.Identity.Manager, err),
 			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
 	}
-	s.mirror.Ended = h.c.Now()
+	s.mirror.Ended = here.ctx.Now()
 	_ = s.mirror.Write(s.spec.Directory) // without it, the next run asks whether the manager is off
 	return nil
 }

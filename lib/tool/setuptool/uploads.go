@@ -16,31 +16,31 @@ import (
 
 // listLastFiles prints the files that have changed on a manager since its standby last copied all. If the standby has taken
 // over from a manager that was lost, these are the uploads and messages that customers miss.
-func (h *thisServer) listLastFiles() error {
-	if h.Identity == nil || !h.IsManager() {
+func (here *thisServer) listLastFiles() error {
+	if here.Identity == nil || !here.IsManager() {
 		return nil
 	}
-	successor, err := h.Store.Successor(h.c)
+	successor, err := here.Store.Successor(here.ctx)
 	if err != nil || successor.HasEverything() {
 		return err
 	}
-	nodes, err := h.Store.Statuses(h.c)
+	nodes, err := here.Store.Statuses(here.ctx)
 	i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Status.Mirror != nil && n.Status.Mirror.Whole != 0 })
 	if err != nil || i < 0 {
 		return err
 	}
-	defer h.c.Slow("look for files that the standby does not have")()
-	copied, now, count := cluster.Instant(nodes[i].Status.Mirror.Whole), h.c.Now(), 0
+	defer here.ctx.Slow("look for files that the standby does not have")()
+	copied, now, count := cluster.Instant(nodes[i].Status.Mirror.Whole), here.ctx.Now(), 0
 	shares := []string{mailserver.Mailboxes}
-	if config, err := conf.Load(h.c, h.Paths.Config); err != nil {
-		h.c.Warnf("cannot look for files of sites that the standby does not have: %v", err)
+	if config, err := conf.Load(here.ctx, here.Paths.Config); err != nil {
+		here.ctx.Warnf("cannot look for files of sites that the standby does not have: %v", err)
 	} else if config.Storage.Server == "" {
 		shares = append(shares, config.Storage.Paths()...)
 	}
 	for _, share := range shares {
-		err := filepath.WalkDir(filepath.Join("/", h.Root, share), func(path string, entry fs.DirEntry, err error) error {
+		err := filepath.WalkDir(filepath.Join("/", here.Root, share), func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || !entry.Type().IsRegular() {
-				return h.c.Err() // there may be no mailboxes
+				return here.ctx.Err() // there may be no mailboxes
 			}
 			info, err := entry.Info()
 			if err != nil {
@@ -51,14 +51,14 @@ func (h *thisServer) listLastFiles() error {
 				return nil
 			}
 			count++
-			return h.c.Printf("%q\n", path)
+			return here.ctx.Printf("%q\n", path)
 		})
 		if err != nil {
 			return err
 		}
 	}
 	if count > 0 {
-		h.c.Warnf("%s changed here after %s, when %s last copied all; they stay here", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
+		here.ctx.Warnf("%s changed here after %s, when %s last copied all; they stay here", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
 	}
 	return nil
 }

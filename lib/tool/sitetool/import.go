@@ -64,16 +64,16 @@ func (v *importVerb) Run(c *cli.Context) error {
 
 	// Take over everything that was named, or nothing.
 	var wrong fault.List
-	for _, o := range i.Chosen {
-		if o.Stays() && len(v.Domains) > 0 {
-			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s stays: %s", o.Subject(), o.Why()[0]), "%s", strings.Join(o.Advice(), "\n")))
+	for _, cand := range i.Chosen {
+		if cand.Stays() && len(v.Domains) > 0 {
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s stays: %s", cand.Subject(), cand.Why()[0]), "%s", strings.Join(cand.Advice(), "\n")))
 		}
 	}
 	if err := wrong.Join(); err != nil || ch == nil {
 		return err
 	}
 	what := cli.Count(len(ch.Specs), "virtual host", "virtual hosts")
-	if slices.ContainsFunc(i.Chosen, func(o *imports.Candidate) bool { return !o.Stays() && len(o.Differences) > 0 }) {
+	if slices.ContainsFunc(i.Chosen, func(cand *imports.Candidate) bool { return !cand.Stays() && len(cand.Differences) > 0 }) {
 		what += " with these changes"
 	}
 	if err := c.Confirm(v.Yes.Yes, "take over %s?", what); err != nil {
@@ -92,8 +92,8 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, i *imports.Impor
 	}
 	if people {
 		stay := 0
-		for _, o := range i.Chosen {
-			if o.Stays() {
+		for _, cand := range i.Chosen {
+			if cand.Stays() {
 				stay++
 			}
 		}
@@ -109,36 +109,36 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, i *imports.Impor
 
 	// Explain the plan.
 	var lines, hints []string
-	for _, o := range i.Chosen {
-		for _, text := range o.Why() {
-			lines = append(lines, fmt.Sprintf("%s stays: %s", o.Subject(), text))
+	for _, cand := range i.Chosen {
+		for _, text := range cand.Why() {
+			lines = append(lines, fmt.Sprintf("%s stays: %s", cand.Subject(), text))
 		}
-		if !o.Stays() && o.From != "" {
+		if !cand.Stays() && cand.From != "" {
 			const most = 3
 			note := func(format string, args ...any) {
-				lines = append(lines, o.Subject()+": "+fmt.Sprintf(format, args...))
+				lines = append(lines, cand.Subject()+": "+fmt.Sprintf(format, args...))
 			}
-			if s := o.Site; s.PHP != "" {
+			if s := cand.Site; s.PHP != "" {
 				note("PHP-FPM %s runs its programs, as user %s and with the settings of new sites", s.PHP, s.User)
 			}
-			if s := o.Site; o.FormerUser != nil && o.FormerUser.Home != s.Home {
-				note("the home of user %s becomes %s; other files in %s stay there", s.User, s.Home, o.FormerUser.Home)
+			if s := cand.Site; cand.FormerUser != nil && cand.FormerUser.Home != s.Home {
+				note("the home of user %s becomes %s; other files in %s stay there", s.User, s.Home, cand.FormerUser.Home)
 			}
-			if list := o.Content.LeftOut; len(list) > 0 {
+			if list := cand.Content.LeftOut; len(list) > 0 {
 				note("sockets and devices are left out: %s", cli.Some(list, most))
 			}
-			if list := o.Content.Outside; len(list) > 0 {
+			if list := cand.Content.Outside; len(list) > 0 {
 				note("links that lead out of the document root stay as they are: %s", cli.Some(list, most))
 			}
-			if rules := survey.Ignored(specOf(ch, o.Site.Domain), o.Content.Settings); rules != nil {
-				what, _ := survey.NotClosed(o.Name(), rules)
+			if rules := survey.Ignored(specOf(ch, cand.Site.Domain), cand.Content.Settings); rules != nil {
+				what, _ := survey.NotClosed(cand.Name(), rules)
 				note("%s", what)
 			}
-			if o.Content.Links && o.Mounted {
+			if cand.Content.Links && cand.Mounted {
 				note("there are links in the document root, which the web server will not follow")
 			}
 		}
-		for _, hint := range o.Advice() {
+		for _, hint := range cand.Advice() {
 			if !slices.Contains(hints, hint) {
 				hints = append(hints, hint)
 			}
@@ -161,15 +161,15 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, i *imports.Impor
 // showDifferences prints the answers that change.
 func showDifferences(c *cli.Context, chosen []*imports.Candidate) error {
 	changed := false
-	for _, o := range chosen {
-		if len(o.Differences) == 0 {
+	for _, cand := range chosen {
+		if len(cand.Differences) == 0 {
 			continue
 		}
-		if err := c.Printf("\n%s would answer differently:\n", o.Subject()); err != nil {
+		if err := c.Printf("\n%s would answer differently:\n", cand.Subject()); err != nil {
 			return err
 		}
 		const most = 20
-		shown := o.Differences[:min(most, len(o.Differences))]
+		shown := cand.Differences[:min(most, len(cand.Differences))]
 		if err := (cli.Table[imports.Difference]{Singular: "answer", Plural: "answers", Columns: []cli.Column[imports.Difference]{
 			{Name: "path", Value: func(d imports.Difference) any { return d.Path }, Fold: true},
 			{Name: "before", Value: func(d imports.Difference) any { return d.Before }},
@@ -177,8 +177,8 @@ func showDifferences(c *cli.Context, chosen []*imports.Candidate) error {
 		}}).Write(c, cli.Output{}, shown); err != nil {
 			return err
 		}
-		if more := len(o.Differences) - len(shown); more > 0 {
-			c.Printf("and %d more: iwx-site import --dry-run --json %s\n", more, o.Name())
+		if more := len(cand.Differences) - len(shown); more > 0 {
+			c.Printf("and %d more: iwx-site import --dry-run --json %s\n", more, cand.Name())
 		}
 		changed = true
 	}

@@ -50,7 +50,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	defer lock.Close()
-	k := &templateChecker{Server: server, c: c, webs: map[string]*vhost.Server{}}
+	k := &templateChecker{Server: server, ctx: c, webs: map[string]*vhost.Server{}}
 	if k.rows, err = server.Store.Sites(c); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func oneLine(err error) string { return strings.Join(strings.Fields(err.Error())
 // templateChecker tests templates.
 type templateChecker struct {
 	*local.Server
-	c    *cli.Context
+	ctx  *cli.Context
 	rows []state.SiteRow
 	webs map[string]*vhost.Server // that test, by the syntax of their templates
 }
@@ -128,7 +128,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return err
 		}
-		return web.Try(k.c, dir, changes)
+		return web.Try(k.ctx, dir, changes)
 	}
 
 	user := "nobody"
@@ -137,7 +137,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 			return nil, err
 		}
 	}
-	samples, err := vhost.Samples(scratch, user, k.c.Now())
+	samples, err := vhost.Samples(scratch, user, k.ctx.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -152,13 +152,13 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	first := results[0]
 	if first.state == cli.Failed && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state != first.state || t.message != first.message }) {
 		first.of = "any site"
-		return []templateTest{first}, k.c.Err()
+		return []templateTest{first}, k.ctx.Err()
 	}
 
 	// Attack a sample site, to find out what the template leaves open.
 	if web != nil && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state == cli.Failed }) {
 		one := templateTest{template: t, of: "attacks", state: cli.OK}
-		open, err := web.Exposures(k.c, t)
+		open, err := web.Exposures(k.ctx, t)
 		if err != nil {
 			one.state, one.message = cli.Unknown, oneLine(err)
 		} else if len(open) > 0 {
@@ -170,7 +170,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	// Test it with all sites that use it.
 	rows := using(k.rows, t.Name)
 	if t.Syntax != render.Syntax(k.Server) || len(rows) == 0 {
-		return results, k.c.Err()
+		return results, k.ctx.Err()
 	}
 	var changes []vhost.Change
 	for i := range rows {
@@ -185,7 +185,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 		err = try("sites", changes)
 	}
 	sites := templateTest{template: t, of: cli.Count(len(rows), "site", "sites")}
-	return append(results, sites.ended(err, true)), k.c.Err()
+	return append(results, sites.ended(err, true)), k.ctx.Err()
 }
 
 // trial is a result as an earlier version had it in JSON.
