@@ -102,7 +102,7 @@ func (r *Roll) ready(n *Node) bool {
 
 // round decides what happens next to a rolling entry, by the present state of the nodes.
 type round struct {
-	*Roll
+	roll            *Roll
 	now             time.Time
 	isPolling       func(id string) bool // whether a poll of the node is open, so that it gets its turn at once
 	shares          map[string]lb.Share
@@ -126,17 +126,17 @@ type round struct {
 // it may be running it. A node that load balancing does not take back keeps its turn too, which
 // protects the others from the same fault.
 func (r *round) next(nodes []Node) {
-	r.freeTurns, r.over = int(r.Targets.Rolling)-len(r.drainedByOthers), true
+	r.freeTurns, r.over = int(r.roll.Targets.Rolling)-len(r.drainedByOthers), true
 	for i := range nodes {
 		r.classify(&nodes[i])
 	}
 	// A drained node begins when its connections have ended, or when the time for that is over. A
 	// node that cannot begin now loses its turn.
 	for _, n := range r.draining {
-		t, share := r.turn(n.ID), r.shares[n.ID]
+		t, share := r.roll.turn(n.ID), r.shares[n.ID]
 		drained := r.drained(&t)
 		switch {
-		case r.stopped || !r.ready(n) || n.QueueState() == StateUnreachable:
+		case r.stopped || !r.roll.ready(n) || n.QueueState() == StateUnreachable:
 			r.change(t, Returned)
 		case r.isPolling(n.ID) && (drained || wait.Since(t.Since, r.now) >= r.limit):
 			if !drained {
@@ -169,25 +169,25 @@ func (r *round) next(nodes []Node) {
 
 // classify decides about one node, and sorts it into the lists of the round.
 func (r *round) classify(n *Node) {
-	switch t := r.turn(n.ID); {
-	case !r.awaits(n):
+	switch t := r.roll.turn(n.ID); {
+	case !r.roll.awaits(n):
 		r.past(t, false)
-	case r.passes(n):
+	case r.roll.passes(n):
 		away := n.QueueState() == StateUnreachable
-		if r.under(n) && !away {
+		if r.roll.under(n) && !away {
 			r.keep()
 		} else {
 			r.past(t, away)
 		}
-	case r.under(n):
+	case r.roll.under(n):
 		r.keep()
-		r.stopped = r.stopped || r.failed(n)
+		r.stopped = r.stopped || r.roll.failed(n)
 	case t.Stage == Draining:
 		r.keep()
 		r.draining = append(r.draining, n)
 	default:
 		r.over = false
-		if r.ready(n) && n.QueueState() != StateUnreachable && !r.drainedByOthers[n.ID] {
+		if r.roll.ready(n) && n.QueueState() != StateUnreachable && !r.drainedByOthers[n.ID] {
 			r.waiting = append(r.waiting, n)
 		}
 	}
@@ -274,7 +274,7 @@ func (m *Manager) roll(ctx context.Context, rolls []Roll) (map[string]uint64, er
 			}
 		}
 		// Decide what happens next to the entry, and save it.
-		next := &round{Roll: r, now: m.Now(), isPolling: isPolling, sharesKnown: true, drainedByOthers: out}
+		next := &round{roll: r, now: m.Now(), isPolling: isPolling, sharesKnown: true, drainedByOthers: out}
 		if m.Balancer != nil {
 			next.limit = m.Balancer.Limit()
 			if next.shares, next.sharesKnown, err = m.Balancer.Shares(ctx); err != nil {

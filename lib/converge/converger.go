@@ -251,16 +251,16 @@ func (c *Converger) converge(ctx context.Context, rev *Revision, scope scope) (S
 	if saved.Desired.Version == "" {
 		return saved.Status, nil
 	}
-	p := &pass{Converger: c, scope: scope, version: saved.Desired.Version, items: saved.Desired.Items, begun: saved.Begun, old: saved.Status}
+	p := &pass{converger: c, scope: scope, version: saved.Desired.Version, items: saved.Desired.Items, begun: saved.Begun, old: saved.Status}
 	if p.run(ctx); ctx.Err() != nil {
 		return saved.Status, ctx.Err()
 	}
 	// Drop the failures of items that are no longer desired nor to be removed.
-	p.mu.Lock()
-	maps.DeleteFunc(p.failures, func(_ string, f *failedItem) bool {
+	p.converger.mu.Lock()
+	maps.DeleteFunc(p.converger.failures, func(_ string, f *failedItem) bool {
 		return !slices.ContainsFunc(slices.Concat(p.results, p.removals), func(r Result) bool { return r.item().same(f.item) })
 	})
-	p.mu.Unlock()
+	p.converger.mu.Unlock()
 	return p.report(ctx)
 }
 
@@ -289,9 +289,9 @@ func (p *pass) report(ctx context.Context) (Status, error) {
 			r.Since = p.old.Items[before].Since
 			continue
 		}
-		r.Since = p.Now().UnixMilli()
+		r.Since = p.converger.Now().UnixMilli()
 		if r.State != StateOK {
-			p.Log.Warn("an item of the profile is not as it should be", "item", r.String(), "word", r.State, "error", r.Error, "removal", r.Removal)
+			p.converger.Log.Warn("an item of the profile is not as it should be", "item", r.String(), "word", r.State, "error", r.Error, "removal", r.Removal)
 		}
 	}
 	if s.Trouble() == nil {
@@ -300,5 +300,5 @@ func (p *pass) report(ctx context.Context) (Status, error) {
 	if s.equal(&p.old) {
 		return s, nil
 	}
-	return s, p.Journal.Report(ctx, s)
+	return s, p.converger.Journal.Report(ctx, s)
 }

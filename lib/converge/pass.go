@@ -17,14 +17,14 @@ import (
 
 // pass is one run through a document.
 type pass struct {
-	*Converger
-	scope    scope
-	version  string // of the document
-	items    []Item
-	begun    []Item // as the journal has them
-	old      Status
-	removals []Result
-	results  []Result
+	converger *Converger
+	scope     scope
+	version   string // of the document
+	items     []Item
+	begun     []Item // as the journal has them
+	old       Status
+	removals  []Result
+	results   []Result
 }
 
 // run removes what is no longer desired, the last begun first, and then applies what is desired, in order.
@@ -70,35 +70,35 @@ func (p *pass) run(ctx context.Context) {
 // change takes back an item, or applies it if it is not as it should be. The state is "" for an item that
 // is taken back.
 func (p *pass) change(ctx context.Context, item Item, removal bool) (state string, err error) {
-	applier := p.Appliers[item.Kind]
+	applier := p.converger.Appliers[item.Kind]
 	if applier == nil {
 		return StateNeedsUpgrade, unknownKind(item)
 	}
 	if removal {
-		err = p.call(ctx, item, func(ctx context.Context) error { return applier.Remove(ctx, item) })
+		err = p.converger.call(ctx, item, func(ctx context.Context) error { return applier.Remove(ctx, item) })
 		if err == nil {
-			err = p.Journal.End(ctx, item)
+			err = p.converger.Journal.End(ctx, item)
 		}
 		if err != nil {
 			return StateFailed, err
 		}
-		p.Log.Info("an item of the profile is taken back", "item", item.String())
+		p.converger.Log.Info("an item of the profile is taken back", "item", item.String())
 		return "", nil
 	}
-	change, err := p.check(ctx, item)
+	change, err := p.converger.check(ctx, item)
 	// Note the item before anything of it is done, also if nothing is to be done: only its
 	// applier can tell who made what is there.
 	if i := find(p.begun, item); err == nil && (i < 0 || !p.begun[i].equal(item)) {
-		err = p.Journal.Begin(ctx, item)
+		err = p.converger.Journal.Begin(ctx, item)
 	}
 	if err == nil && change != "" {
-		err = p.call(ctx, item, func(ctx context.Context) error { return applier.Apply(ctx, item) })
+		err = p.converger.call(ctx, item, func(ctx context.Context) error { return applier.Apply(ctx, item) })
 	}
 	if err != nil {
 		return StateFailed, err
 	}
 	if change != "" {
-		p.Log.Info("an item of the profile is applied", "item", item.String(), "change", change)
+		p.converger.Log.Info("an item of the profile is applied", "item", item.String(), "change", change)
 	}
 	return StateOK, nil
 }
@@ -204,13 +204,13 @@ func (p *pass) try(ctx context.Context, item Item, removal bool, waitsFor string
 	if last := p.skipped(item, removal); last != nil {
 		return *last
 	}
-	began := p.Now()
+	began := p.converger.Now()
 	state, err := p.change(ctx, item, removal)
 	if r.State = state; err != nil {
 		r.Error = firstLine(err)
 	}
 	if ctx.Err() == nil {
-		p.note(item, removal, state, p.Now().Sub(began))
+		p.note(item, removal, state, p.converger.Now().Sub(began))
 	}
 	return r
 }
@@ -222,9 +222,9 @@ func (p *pass) skipped(item Item, removal bool) *Result {
 		return nil
 	}
 	last := &p.old.Items[i]
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.failures[item.String()]; f != nil && f.removal == removal && f.item.equal(item) && p.Now().Before(f.retry) {
+	p.converger.mu.Lock()
+	defer p.converger.mu.Unlock()
+	if f := p.converger.failures[item.String()]; f != nil && f.removal == removal && f.item.equal(item) && p.converger.Now().Before(f.retry) {
 		return last
 	}
 	return nil
@@ -232,20 +232,20 @@ func (p *pass) skipped(item Item, removal bool) *Result {
 
 // note records whether an item failed, and when to retry it.
 func (p *pass) note(item Item, removal bool, state string, took time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.converger.mu.Lock()
+	defer p.converger.mu.Unlock()
 	key := item.String()
 	if state != StateFailed {
-		delete(p.failures, key)
+		delete(p.converger.failures, key)
 		return
 	}
-	f := p.failures[key]
+	f := p.converger.failures[key]
 	if f == nil || f.removal != removal || !f.item.equal(item) {
 		f = &failedItem{Backoff: retryWaits(), item: item, removal: removal}
 	}
-	f.retry = p.Now().Add(f.Failed(took))
-	if p.failures == nil {
-		p.failures = map[string]*failedItem{}
+	f.retry = p.converger.Now().Add(f.Failed(took))
+	if p.converger.failures == nil {
+		p.converger.failures = map[string]*failedItem{}
 	}
-	p.failures[key] = f
+	p.converger.failures[key] = f
 }

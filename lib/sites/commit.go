@@ -71,7 +71,7 @@ func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID
 	for _, warning := range slices.Concat(ch.Warnings, warnings, more) {
 		c.Warnf("%s", warning)
 	}
-	return op, e.prune(c)
+	return op, e.applier.prune(c)
 }
 
 // check fails if a server of the cluster cannot have the sites of a change, or a zone of them. It returns warnings as
@@ -81,7 +81,7 @@ func (e *Editor) check(c *cli.Context, ch *Change, before map[string]*state.Site
 	if err != nil {
 		return nil, err
 	}
-	if err := e.checkModules(c, ch.Specs); err != nil {
+	if err := e.applier.checkModules(c, ch.Specs); err != nil {
 		if command := fault.HintOf(err); command != "" { // the nodes probably lack them too
 			err = fault.Hint(err, "on every server: iwx-queue run --baseline -- sh -c '%s'", command)
 		}
@@ -186,11 +186,11 @@ func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent)
 		if pem := ch.Certificates[digest]; pem != nil {
 			return pem, nil
 		}
-		return e.fetch(ctx, digest)
+		return e.applier.fetch(ctx, digest)
 	}
 	if err := own.apply(ctx, ch.Specs); err != nil {
 		return err
 	}
-	e.request = own.request
+	e.applier.request = own.request
 	return own.reload(ctx, false)
 }

@@ -85,11 +85,11 @@ func (e *Editor) undoDatabases(ctx context.Context, sites []*site.Site) {
 			err = server.Drop(ctx, s, content)
 		}
 		if err != nil {
-			e.warnf("database %s may be left over: %s", s.Database, fault.Plain(err))
+			e.applier.warnf("database %s may be left over: %s", s.Database, fault.Plain(err))
 			continue
 		}
 		if err := server.RemoveLogin(s); err != nil {
-			e.warnf("the login for a database that is gone may be left over: %s", fault.Plain(err))
+			e.applier.warnf("the login for a database that is gone may be left over: %s", fault.Plain(err))
 		}
 	}
 }
@@ -103,7 +103,7 @@ func (e *Editor) endDatabases(ctx context.Context, rows []state.SiteRow) (kept [
 	}
 	if e.Config.Database.Server == "" {
 		for i := range rows {
-			e.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
+			e.applier.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
 		}
 		return nil
 	}
@@ -120,7 +120,7 @@ func (e *Editor) endDatabases(ctx context.Context, rows []state.SiteRow) (kept [
 			var broken []string
 			broken, err = server.Dump(ctx, &row.Site, content)
 			done()
-			WarnBroken(e.warnf, row.Database, broken)
+			WarnBroken(e.applier.warnf, row.Database, broken)
 		}
 		if err == nil {
 			err = server.Drop(ctx, &row.Site, content)
@@ -129,7 +129,7 @@ func (e *Editor) endDatabases(ctx context.Context, rows []state.SiteRow) (kept [
 			err = server.RemoveLogin(&row.Site)
 		}
 		if err != nil {
-			e.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Plain(err))
+			e.applier.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Plain(err))
 			kept = append(kept, row.Domain)
 		}
 	}

@@ -46,7 +46,7 @@ type Editor struct {
 	*local.Server
 	Web *vhost.Server // serves the sites; nil where nothing does
 
-	*applier
+	applier *applier
 	webName string // of Web, "" for none
 	lock    *os.File
 	slow    func(step string) (done func())
@@ -93,7 +93,7 @@ func open(c *cli.Context, server *local.Server, lock *os.File) (*Editor, error) 
 	if editor.applier, err = newApplier(c, server, name, lock); err != nil {
 		return nil, err
 	}
-	editor.Web, editor.fetch, editor.homes = editor.web, server.Store.SiteCertificate, editor.makeHomes
+	editor.Web, editor.applier.fetch, editor.applier.homes = editor.applier.web, server.Store.SiteCertificate, editor.makeHomes
 	return editor, nil
 }
 
@@ -121,7 +121,7 @@ func (e *Editor) applierFor(intent *site.Intent) applier {
 }
 
 // AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
-func (e *Editor) AwaitReload(ctx context.Context) error { return e.reload(ctx, true) }
+func (e *Editor) AwaitReload(ctx context.Context) error { return e.applier.reload(ctx, true) }
 
 // Baseline returns every node, present and future.
 func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
@@ -143,7 +143,7 @@ func (e *Editor) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (
 // drafts returns the entries of the queue with an order. An entry has room for some 1,500 virtual hosts: a
 // larger order becomes several. Nodes may run them again after a crash: to repeat them is safe.
 func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
-	order.WebServer, order.UIDs = e.webName, e.accounts.UIDs
+	order.WebServer, order.UIDs = e.webName, e.applier.accounts.UIDs
 	text, err := json.Marshal(order)
 	if err != nil {
 		return nil, err
@@ -242,7 +242,7 @@ func (e *Editor) resolve(ctx context.Context, intent *site.Intent) error {
 	if err := e.Store.DeleteSiteIntent(ctx); err != nil {
 		return err
 	}
-	return e.prune(ctx)
+	return e.applier.prune(ctx)
 }
 
 // Delete queues the deletion of sites for the nodes, unless it is queued already. It returns the last entry about them. With
@@ -281,7 +281,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	for i := range rows {
 		specs, domains = append(specs, rows[i].Spec), append(domains, rows[i].Domain)
 	}
-	if err := e.apply(ctx, specs); err != nil {
+	if err := e.applier.apply(ctx, specs); err != nil {
 		return err
 	}
 	if kept := e.endDatabases(ctx, rows); len(kept) > 0 {
@@ -298,13 +298,13 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		}
 	}
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
-		e.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
-		return e.prune(ctx)
+		e.applier.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
+		return e.applier.prune(ctx)
 	}
 	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
 		return err
 	}
-	return e.prune(ctx)
+	return e.applier.prune(ctx)
 }
 
 // setRedisUsers is phpfpm.Redis.SetUsers. Without Redis it does nothing.
@@ -391,7 +391,7 @@ func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
 			break
 		}
 		if err := homes.Limit(&specs[i].Site); err != nil {
-			e.warnf("quotas do not count: %s", fault.Plain(err))
+			e.applier.warnf("quotas do not count: %s", fault.Plain(err))
 			break // the others are on the same file system
 		}
 	}
@@ -444,7 +444,7 @@ func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spe
 		}
 	}
 	if len(had) > 0 {
-		e.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
+		e.applier.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
 			cli.Some(site.Domains(had), 3), filepath.Join("/", e.Root, had[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {

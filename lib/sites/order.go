@@ -42,11 +42,11 @@ func Apply(c *cli.Context, server *local.Server, op queue.OpID, text []byte) err
 // application applies an order on this node.
 type application struct {
 	*local.Server
-	*applier
-	op     queue.OpID
-	digest queue.Hash
-	next   []*site.Order   // that this node applies after this one
-	later  map[string]bool // the domains in them
+	applier *applier
+	op      queue.OpID
+	digest  queue.Hash
+	next    []*site.Order   // that this node applies after this one
+	later   map[string]bool // the domains in them
 }
 
 // run makes the sites of the order as they should be on this node.
@@ -54,8 +54,8 @@ func (a *application) run(c *cli.Context, order *site.Order, lock *os.File) (err
 	if a.applier, err = newApplier(c, a.Server, order.WebServer, lock); err != nil {
 		return err
 	}
-	a.accounts.UIDs = cmp.Or(order.UIDs, a.accounts.UIDs) // the manager's settings count
-	a.fetch = func(ctx context.Context, digest string) ([]byte, error) {
+	a.applier.accounts.UIDs = cmp.Or(order.UIDs, a.applier.accounts.UIDs) // the manager's settings count
+	a.applier.fetch = func(ctx context.Context, digest string) ([]byte, error) {
 		return desired.FetchCertificate(ctx, a.Server, c.Now, digest)
 	}
 	if a.next, err = a.nextOrders(c); err != nil {
@@ -74,16 +74,16 @@ func (a *application) run(c *cli.Context, order *site.Order, lock *os.File) (err
 	if err != nil {
 		return err
 	}
-	if err := a.checkModules(c, specs); err != nil {
+	if err := a.applier.checkModules(c, specs); err != nil {
 		return fault.Hint(err, "%s; then, on the manager: iwx-queue retry %s", fault.HintOf(err), a.Identity.Name)
 	}
-	if err := a.apply(c, specs, leftovers...); err != nil {
+	if err := a.applier.apply(c, specs, leftovers...); err != nil {
 		return err
 	}
 
 	// If more orders follow, or nobody waits for this one, the daemon reloads the web server.
 	if order.Awaited || len(a.next) == 0 {
-		if err := a.reload(c, order.Awaited); err != nil {
+		if err := a.applier.reload(c, order.Awaited); err != nil {
 			return fault.New(0, "the sites are in place, and the reload failed: %w", err)
 		}
 	}
@@ -94,7 +94,7 @@ func (a *application) run(c *cli.Context, order *site.Order, lock *os.File) (err
 	if err := a.Store.SitesApplied(c, done); err != nil {
 		return err
 	}
-	return a.prune(c)
+	return a.applier.prune(c)
 }
 
 // chosen returns the sites that change with the order, and the domains of which only virtual hosts or pools are left here.
@@ -116,7 +116,7 @@ func (a *application) chosen(ctx context.Context, order *site.Order) (sites []si
 				sites = append(sites, has.Spec)
 			}
 		}
-		leftovers, err = a.leftovers(func(domain string) bool { return known[domain] || a.superseded(domain) })
+		leftovers, err = a.applier.leftovers(func(domain string) bool { return known[domain] || a.superseded(domain) })
 		if err != nil {
 			return nil, nil, err
 		}
@@ -129,11 +129,11 @@ func (a *application) chosen(ctx context.Context, order *site.Order) (sites []si
 // whose certificate would end the web server, and refused says why.
 func (a *application) certified(ctx context.Context, sites []site.Spec) (specs []site.Spec, refused, err error) {
 	for i := range sites {
-		has, err := a.writeCertificate(ctx, &sites[i])
+		has, err := a.applier.writeCertificate(ctx, &sites[i])
 		if err != nil {
 			return nil, nil, err
 		}
-		if why := a.checkCertificate(&sites[i]); why != nil {
+		if why := a.applier.checkCertificate(&sites[i]); why != nil {
 			refused = errors.Join(refused, why)
 		} else if has {
 			specs = append(specs, sites[i])

@@ -40,27 +40,27 @@ func (e *Editor) Repair(c *cli.Context, homes bool) error {
 	}
 	specs := specsOf(here)
 	known := domainsOf(specs)
-	leftovers, err := e.leftovers(func(domain string) bool { return known[domain] })
+	leftovers, err := e.applier.leftovers(func(domain string) bool { return known[domain] })
 	if err != nil {
 		return err
 	}
-	if err := e.writeCertificates(c, specs); err != nil {
+	if err := e.applier.writeCertificates(c, specs); err != nil {
 		return err
 	}
 	var refused error
 	specs = slices.DeleteFunc(specs, func(s site.Spec) bool {
-		why := e.checkCertificate(&s)
+		why := e.applier.checkCertificate(&s)
 		refused = errors.Join(refused, why)
 		return why != nil
 	})
-	e.urgent = true
+	e.applier.urgent = true
 	if !homes {
-		e.homes = nil
+		e.applier.homes = nil
 	}
-	if err := e.apply(c, specs, leftovers...); err != nil {
+	if err := e.applier.apply(c, specs, leftovers...); err != nil {
 		return err
 	}
-	if err := e.reload(c, true); err != nil {
+	if err := e.applier.reload(c, true); err != nil {
 		return err
 	}
 
@@ -85,5 +85,5 @@ func (e *Editor) Repair(c *cli.Context, homes bool) error {
 		}
 	}
 	err = e.setRedisUsers(c, specs, func(string) bool { return len(behind) > 0 })
-	return errors.Join(refused, err, e.prune(c))
+	return errors.Join(refused, err, e.applier.prune(c))
 }

@@ -73,8 +73,8 @@ func (h *heldAddress) requiredSettings() (list []kernelSetting, err error) {
 		return list, nil
 	}
 	loose := "net/ipv4/conf/" + device + "/rp_filter" // RFC 3704 §2.4
-	forAll, err1 := h.read("net/ipv4/conf/all/rp_filter")
-	forDevice, err2 := h.read(loose)
+	forAll, err1 := h.applier.read("net/ipv4/conf/all/rp_filter")
+	forDevice, err2 := h.applier.read(loose)
 	if h.changes.Settings[loose] != nil || max(forAll, forDevice) == "1" { // the larger value counts
 		add(loose, "2")
 	}
@@ -130,7 +130,7 @@ func (h *heldAddress) needs(name string) bool {
 // apply makes one setting, and saves the former value first. It saves none if the setting is right
 // already.
 func (h *heldAddress) apply(ctx context.Context, s kernelSetting) error {
-	value, err := h.read(s.name)
+	value, err := h.applier.read(s.name)
 	if err != nil {
 		return err
 	}
@@ -145,10 +145,10 @@ func (h *heldAddress) apply(ctx context.Context, s kernelSetting) error {
 	if !n.uses(h.addr) {
 		n.Users = append(n.Users, h.addr)
 	}
-	if err := h.changes.write(h.ChangesFile); err != nil || s.accepts(value) {
+	if err := h.changes.write(h.applier.ChangesFile); err != nil || s.accepts(value) {
 		return err
 	}
-	return h.set(ctx, s.name, s.value)
+	return h.applier.set(ctx, s.name, s.value)
 }
 
 // release restores the settings that neither this address nor another one needs any more,
@@ -160,16 +160,16 @@ func (h *heldAddress) release(ctx context.Context) error {
 		}
 		n.Users = slices.DeleteFunc(n.Users, func(a netip.Addr) bool { return a == h.addr })
 		if len(n.Users) == 0 {
-			value, err := h.read(name)
+			value, err := h.applier.read(name)
 			if err == nil && value == n.After {
-				err = h.set(ctx, name, n.Before)
+				err = h.applier.set(ctx, name, n.Before)
 			}
 			if err != nil {
 				return fmt.Errorf("set %s back to %s: %w", name, n.Before, err)
 			}
 			delete(h.changes.Settings, name)
 		}
-		if err := h.changes.write(h.ChangesFile); err != nil {
+		if err := h.changes.write(h.applier.ChangesFile); err != nil {
 			return err
 		}
 	}

@@ -81,7 +81,7 @@ type Applier struct {
 
 // heldAddress is an item with the present state of its address.
 type heldAddress struct {
-	*Applier
+	applier *Applier
 	Spec
 	addr     netip.Addr
 	changes  *changedSettings
@@ -93,7 +93,7 @@ type heldAddress struct {
 // begin returns the address of an item, with what the applier has changed for all of them so far, and the
 // addresses that this server has now.
 func (a *Applier) begin(item converge.Item) (*heldAddress, error) {
-	h := &heldAddress{Applier: a, changes: &changedSettings{Addresses: map[netip.Addr]string{}, Settings: map[string]*changedSetting{}}}
+	h := &heldAddress{applier: a, changes: &changedSettings{Addresses: map[netip.Addr]string{}, Settings: map[string]*changedSetting{}}}
 	err := item.Decode(&h.Spec)
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 
 	// The settings that it needs, and those that it no longer does.
 	for _, s := range h.settings {
-		value, err := h.read(s.name)
+		value, err := h.applier.read(s.name)
 		if err != nil {
 			return "", err
 		}
@@ -240,7 +240,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	// Note an address that is there already as this package's, so that Remove deletes it.
 	if link := h.held(""); h.Quorum && !h.ours() && link != "" {
 		h.changes.Addresses[h.addr] = link
-		return h.changes.write(h.ChangesFile)
+		return h.changes.write(h.applier.ChangesFile)
 	}
 
 	// Add the address where it belongs, with its route, and announce it.
@@ -257,7 +257,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		if !missing || h.Role != Announced {
 			return nil
 		}
-		return h.Announce(ctx, h.link.Interface, h.addr)
+		return h.applier.Announce(ctx, h.link.Interface, h.addr)
 	})
 }
 
@@ -270,7 +270,7 @@ func (h *heldAddress) loadTunnel(ctx context.Context) error {
 	if _, err := net.InterfaceByName(device); err == nil {
 		return nil
 	}
-	if _, err := h.Command(ctx, "modprobe", module); err != nil {
+	if _, err := h.applier.Command(ctx, "modprobe", module); err != nil {
 		return fmt.Errorf("the tunnel for %s: modprobe %s: %w", h.addr, module, err)
 	}
 	return nil
@@ -281,7 +281,7 @@ func (h *heldAddress) add(ctx context.Context, k *kernel) error {
 	// Fail if another host has the address. Do not ask if this server had it a moment ago, and
 	// something here deleted it: asking takes a second, in which nobody would answer.
 	if h.Role == Announced && !h.ours() {
-		other, err := h.Holder(ctx, h.link.Interface, h.addr)
+		other, err := h.applier.Holder(ctx, h.link.Interface, h.addr)
 		if err != nil {
 			return err
 		}
@@ -297,7 +297,7 @@ func (h *heldAddress) add(ctx context.Context, k *kernel) error {
 		}
 	}
 	h.changes.Addresses[h.addr] = h.link.Interface
-	if err := h.changes.write(h.ChangesFile); err != nil {
+	if err := h.changes.write(h.applier.ChangesFile); err != nil {
 		return err
 	}
 	return k.addAddress(h.link.Interface, h.addr)
@@ -320,7 +320,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 			}
 			if a.Addr().Is4() && !a.Prefix.IsSingleIP() {
 				// Otherwise, the server's own address in that network could go with it (ip-sysctl.rst).
-				keep := filepath.Join(h.Sys, "net/ipv4/conf", a.Interface, "promote_secondaries")
+				keep := filepath.Join(h.applier.Sys, "net/ipv4/conf", a.Interface, "promote_secondaries")
 				if err := os.WriteFile(keep, []byte("1\n"), 0o644); err != nil {
 					return err
 				}

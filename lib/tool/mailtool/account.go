@@ -64,7 +64,7 @@ func parseQuota(text string) (int64, error) {
 // checkFree fails if an address exists, or cannot.
 func (m *mailboxes) checkFree(name string) error {
 	domain := mail.Domain(name)
-	if !slices.Contains(m.Domains, domain) {
+	if !slices.Contains(m.directory.Domains, domain) {
 		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
 	}
 	switch a := m.find(name); {

@@ -53,7 +53,7 @@ func (m *mailboxes) checkTarget(alias, target string) error {
 		return fault.New(fault.Usage, "%s cannot be an alias for itself", alias)
 	}
 	own, err := mail.ParseOwn(target)
-	if !slices.Contains(m.Domains, mail.Domain(target)) {
+	if !slices.Contains(m.directory.Domains, mail.Domain(target)) {
 		if !mail.IsPlain(target) {
 			return fault.New(fault.Usage, "%s cannot be a target: Postfix takes what begins with %s for a command or a file", target, target[:1])
 		}
@@ -76,8 +76,8 @@ func (m *mailboxes) checkTarget(alias, target string) error {
 
 // checkUnused fails if an alias has the address as a target: without the address, its mail would bounce.
 func (m *mailboxes) checkUnused(name string) error {
-	for i := range m.Addresses {
-		if alias := &m.Addresses[i]; slices.Contains(alias.To, name) {
+	for i := range m.directory.Addresses {
+		if alias := &m.directory.Addresses[i]; slices.Contains(alias.To, name) {
 			return fault.Hint(fault.New(fault.Failed, "%s gets the mail of %s", name, alias.Name), "first: iwx-mail alias delete %s %s", alias.Name, name)
 		}
 	}

@@ -43,7 +43,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
 	d.checkNames(c)
 	if !mailserver.Signs() {
-		d.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(d.Root).Prepare(host.Rspamd))
+		d.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(d.mailboxes.Root).Prepare(host.Rspamd))
 	}
 	if err := d.checkServers(c, v.Within); err != nil {
 		return err
@@ -69,11 +69,11 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 
 // domainChecker collects what it finds about a domain.
 type domainChecker struct {
-	*mailboxes
-	domain   string
-	resolver resolver
-	defaults *dns.Defaults
-	list     []cli.Condition
+	mailboxes *mailboxes
+	domain    string
+	resolver  resolver
+	defaults  *dns.Defaults
+	list      []cli.Condition
 }
 
 func (d *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
@@ -135,7 +135,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 
 	name := mail.Selector + "._domainkey." + d.domain
 	keys, err := d.resolver.text(ctx, name, "")
-	want, failed := mail.KeyRecord(d.Keys[d.domain])
+	want, failed := mail.KeyRecord(d.mailboxes.directory.Keys[d.domain])
 	detail = ""
 	switch {
 	case failed != nil:

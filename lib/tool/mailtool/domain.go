@@ -32,14 +32,14 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	known := slices.Contains(m.Domains, domain)
+	known := slices.Contains(m.directory.Domains, domain)
 	if known {
 		c.Notef("%s has mailboxes already", domain)
-		if m.Keys[domain] != "" {
+		if m.directory.Keys[domain] != "" {
 			return m.addRecords(c, domain)
 		}
 	}
-	if len(m.Domains) == 0 {
+	if len(m.directory.Domains) == 0 {
 		found, err := mailserver.Found(c, m.Root)
 		if err != nil {
 			return err
@@ -64,7 +64,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		return err
 	}
-	m.Keys[domain] = key
+	m.directory.Keys[domain] = key
 	if !mailserver.Signs() {
 		c.Warnf("rspamd is not installed here: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail")
 		c.Hint(host.FamilyOf(m.Root).Prepare(host.Rspamd))
@@ -86,10 +86,10 @@ type domainRow struct {
 // Run lists the domains.
 func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
 	var rows []domainRow
-	for _, domain := range m.Domains {
+	for _, domain := range m.directory.Domains {
 		row := domainRow{name: domain}
-		for i := range m.Addresses {
-			switch a := &m.Addresses[i]; {
+		for i := range m.directory.Addresses {
+			switch a := &m.directory.Addresses[i]; {
 			case mail.Domain(a.Name) != domain:
 			case a.IsAlias():
 				row.aliases++
@@ -119,8 +119,8 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	of := func(a mail.Address) bool { return mail.Domain(a.Name) == domain }
 	n := 0
-	for i := range m.Addresses {
-		a := &m.Addresses[i]
+	for i := range m.directory.Addresses {
+		a := &m.directory.Addresses[i]
 		if of(*a) {
 			n++
 		} else if at := slices.IndexFunc(a.To, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {

@@ -17,7 +17,7 @@ type listVerb struct {
 
 // Run lists the addresses.
 func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
-	rows := m.Addresses
+	rows := m.directory.Addresses
 	if v.Domain != "" {
 		domain, err := m.domain(v.Domain)
 		if err != nil {
@@ -26,7 +26,7 @@ func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
 		rows = slices.DeleteFunc(rows, func(a mail.Address) bool { return mail.Domain(a.Name) != domain })
 	}
 	table := addressTable()
-	if len(m.Domains) == 0 {
+	if len(m.directory.Domains) == 0 {
 		table.Empty = "no domains yet: iwx-mail domain add example.org"
 	}
 	return table.Write(c, v.Output, rows)
@@ -35,7 +35,7 @@ func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
 // domain returns the domain with mailboxes that an argument names.
 func (m *mailboxes) domain(text string) (string, error) {
 	domain, err := site.ParseDomain(text)
-	if err == nil && !slices.Contains(m.Domains, domain) {
+	if err == nil && !slices.Contains(m.directory.Domains, domain) {
 		err = fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain list; to give it some: iwx-mail domain add %s", domain)
 	}
 	return domain, err

@@ -74,7 +74,7 @@ type messageTrace[T any] struct {
 // servers that do not answer; it has warned of those that cannot read their log.
 func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time.Duration) (list []messageTrace[T], missing, err error) {
 	// Without any domain, the mail server may not be installed, or is the administrator's own.
-	if len(m.Domains) == 0 {
+	if len(m.directory.Domains) == 0 {
 		return nil, nil, fault.Hint(fault.New(fault.Failed, "no domain has mailboxes in this cluster"), "iwx-mail domain add example.org")
 	}
 	request.Domain = "-" // for which earlier versions of iwx find nothing

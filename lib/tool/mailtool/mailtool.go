@@ -68,16 +68,16 @@ func (*grammar) ProvideMailboxes(c *cli.Context) (*mailboxes, error) {
 // mailboxes has the mail addresses as they are before the change, and the manager that stores them.
 type mailboxes struct {
 	*local.Server
-	*mail.Directory
+	directory *mail.Directory
 }
 
 // find returns an address, nil if there is none of that name.
 func (m *mailboxes) find(name string) *mail.Address {
-	i, found := slices.BinarySearchFunc(m.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
+	i, found := slices.BinarySearchFunc(m.directory.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
 	if !found {
 		return nil
 	}
-	return &m.Addresses[i]
+	return &m.directory.Addresses[i]
 }
 
 // account returns the account that an argument names.
@@ -127,13 +127,13 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		return nil
 	}
 	if kind == "domain" {
-		for _, domain := range m.Domains {
+		for _, domain := range m.directory.Domains {
 			list = append(list, cli.Candidate{Value: domain})
 		}
 		return list
 	}
-	for i := range m.Addresses {
-		if a := &m.Addresses[i]; kind == "address" || a.IsAlias() == (kind == "alias") {
+	for i := range m.directory.Addresses {
+		if a := &m.directory.Addresses[i]; kind == "address" || a.IsAlias() == (kind == "alias") {
 			list = append(list, cli.Candidate{Value: a.Name})
 		}
 	}

@@ -63,7 +63,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
 	if err != nil {
 		return err
 	}
-	list, err := records(domain, m.Keys[domain], defaults.Mail, defaults.Servers[0].Addrs)
+	list, err := records(domain, m.directory.Keys[domain], defaults.Mail, defaults.Servers[0].Addrs)
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 	if err != nil {
 		return err
 	}
-	err = d.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
+	err = d.mailboxes.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
 		return &mail.Address{Name: t.name, Hash: hash}, nil
 	})
 	if err != nil {
@@ -49,10 +49,10 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 	defer func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(c), 30*time.Second)
 		defer cancel()
-		err = errors.Join(err, d.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
-			desired.ServeMail(end, d.Server, c.Now), os.RemoveAll(filepath.Join(d.Root, mailserver.Mailbox(t.name))))
+		err = errors.Join(err, d.mailboxes.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
+			desired.ServeMail(end, d.mailboxes.Server, c.Now), os.RemoveAll(filepath.Join(d.mailboxes.Root, mailserver.Mailbox(t.name))))
 	}()
-	if err := d.serve(c); err != nil {
+	if err := d.mailboxes.serve(c); err != nil {
 		return err
 	}
 

@@ -27,7 +27,7 @@ import (
 
 // front runs iwx-api, opens its listening sockets, and answers the requests that it forwards.
 type front struct {
-	*managerDaemon
+	manager *managerDaemon
 	backend *api.Backend
 	user    *host.Account // of iwx-api; nil: the user of this process
 
@@ -43,7 +43,7 @@ const frontUser = "iwx"
 func (f *front) publish(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	wanted := f.rules.CurrentIdentity().ManagerAddresses()
+	wanted := f.manager.rules.CurrentIdentity().ManagerAddresses()
 	for _, at := range wanted {
 		if f.open[at] != nil {
 			continue
@@ -61,7 +61,7 @@ func (f *front) publish(ctx context.Context) error {
 			delete(f.open, at)
 		}
 	}
-	err := f.backend.Offer(api.Offer{Creds: f.creds, Listeners: f.open, Members: f.rules.Members(), Level: f.level.Level().String()})
+	err := f.backend.Offer(api.Offer{Creds: f.manager.creds, Listeners: f.open, Members: f.manager.rules.Members(), Level: f.manager.level.Level().String()})
 	for _, l := range former {
 		l.Close()
 	}
@@ -80,13 +80,13 @@ func (f *front) close() {
 // follow calls publish whenever the nodes or the certificate change.
 func (f *front) follow(ctx context.Context) error {
 	for {
-		changed := f.rules.Changed()
-		_ = f.try(ctx, "cannot update the settings of iwx-api", f.publish)
+		changed := f.manager.rules.Changed()
+		_ = f.manager.try(ctx, "cannot update the settings of iwx-api", f.publish)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-f.certified:
+		case <-f.manager.certified:
 		}
 	}
 }
@@ -97,18 +97,18 @@ func (f *front) serve(ctx context.Context) error {
 	if f.user != nil {
 		group, mode = int(f.user.GID), 0o750
 	}
-	err := atomicfile.MkdirAll(f.API, mode)
+	err := atomicfile.MkdirAll(f.manager.API, mode)
 	if err == nil {
-		err = errors.Join(os.Chown(f.API, -1, group), os.Chmod(f.API, mode)) // a killed daemon may have left it
+		err = errors.Join(os.Chown(f.manager.API, -1, group), os.Chmod(f.manager.API, mode)) // a killed daemon may have left it
 	}
 	var l *net.UnixListener
 	if err == nil {
-		l, err = api.Listen(f.API, group)
+		l, err = api.Listen(f.manager.API, group)
 	}
 	if err != nil {
 		return fmt.Errorf("socket for iwx-api: %w", err)
 	}
-	defer os.RemoveAll(f.API)
+	defer os.RemoveAll(f.manager.API)
 	return f.backend.Serve(ctx, l)
 }
 
@@ -118,13 +118,13 @@ const frontWait = 10 * time.Second
 // run keeps iwx-api running, as a unit of systemd or else as a child of this process.
 func (f *front) run(ctx context.Context) error {
 	begin := f.unit
-	if f.HasRoot() || !host.Booted() {
+	if f.manager.HasRoot() || !host.Booted() {
 		begin = func(ctx context.Context) error {
 			dir, err := local.LibexecDir()
 			if err != nil {
 				return err
 			}
-			cmd := f.command(ctx, filepath.Join(dir, "iwx-api"))
+			cmd := f.manager.command(ctx, filepath.Join(dir, "iwx-api"))
 			if f.user != nil {
 				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: f.user.UID, Gid: f.user.GID}}
 			}
@@ -133,9 +133,9 @@ func (f *front) run(ctx context.Context) error {
 	}
 	tries := retryWaits()
 	for {
-		began := f.ctx.Now()
-		err := f.try(ctx, "iwx-api does not run, so nodes cannot connect", begin)
-		took := f.ctx.Now().Sub(began)
+		began := f.manager.ctx.Now()
+		err := f.manager.try(ctx, "iwx-api does not run, so nodes cannot connect", begin)
+		took := f.manager.ctx.Now().Sub(began)
 		if took > frontWait {
 			tries.Reset()
 		}
@@ -155,10 +155,10 @@ func (f *front) unit(ctx context.Context) error {
 	if err := systemd.Do(ctx, "start", local.APIUnit); err != nil {
 		return err
 	}
-	last := f.ctx.Now()
-	for f.ctx.Now().Sub(last) < frontWait {
+	last := f.manager.ctx.Now()
+	for f.manager.ctx.Now().Sub(last) < frontWait {
 		if f.backend.Served() {
-			last = f.ctx.Now()
+			last = f.manager.ctx.Now()
 		}
 		if err := wait.Sleep(ctx, time.Second); err != nil {
 			return err

@@ -35,7 +35,7 @@ var errLeft = errors.New("this node has left its cluster")
 // leaving makes this node leave the cluster when the manager orders it. The order is in the state, so the next
 // daemon goes on if this one is killed.
 type leaving struct {
-	*nodeDaemon
+	node    *nodeDaemon
 	once    sync.Once
 	ordered chan struct{} // closed by the order
 	status  atomic.Pointer[cluster.LeaveProgress]
@@ -55,8 +55,8 @@ func (l *leaving) extend(s *cluster.Status) { s.Leaving = l.status.Load() }
 func (l *leaving) wait(failed bool, format string, args ...any) {
 	now := &cluster.LeaveProgress{Waits: fmt.Sprintf(format, args...), Failed: failed}
 	if old := l.status.Swap(now); old == nil || *old != *now {
-		l.log.Info("leaving the cluster", "waits", now.Waits)
-		l.replayer.Touch()
+		l.node.log.Info("leaving the cluster", "waits", now.Waits)
+		l.node.replayer.Touch()
 	}
 }
 
@@ -78,14 +78,14 @@ func (l *leaving) run(ctx context.Context) error {
 func (l *leaving) leave(ctx context.Context) error {
 	// Wait for the end of a running command, which may be of an earlier run of the daemon: a
 	// half-finished one may do more harm. After commandWait, the command goes on alone.
-	if err := l.replayer.WaitLoaded(ctx); err != nil {
+	if err := l.node.replayer.WaitLoaded(ctx); err != nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, commandWait)
 	defer cancel()
 	var running uint64
 	err := wait.Until(limited, wait.Every(commandCheck), func() (bool, error) {
-		if running = l.replayer.Status().Running; running != 0 {
+		if running = l.node.replayer.Status().Running; running != 0 {
 			l.wait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
 		}
 		return running == 0, nil
@@ -94,7 +94,7 @@ func (l *leaving) leave(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		l.log.Warn("a command keeps running without the daemon", "entry", running)
+		l.node.log.Warn("a command keeps running without the daemon", "entry", running)
 	}
 
 	l.passMailOn(ctx)
@@ -103,9 +103,9 @@ func (l *leaving) leave(ctx context.Context) error {
 	// reported and tried again.
 	none := converge.Document{}.Revision()
 	err = wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
-		l.keeper.Receive(&none)
-		l.keeper.Once(ctx)
-		status := l.keeper.Status()
+		l.node.keeper.Receive(&none)
+		l.node.keeper.Once(ctx)
+		status := l.node.keeper.Status()
 		if ctx.Err() != nil || status.Desired == none.Version && status.Current() {
 			return true, ctx.Err()
 		}
@@ -122,14 +122,14 @@ func (l *leaving) leave(ctx context.Context) error {
 
 	// Send the last report and the last requests for the sites, and notify the manager that this node leaves.
 	return wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
-		err := l.reporter.Once(ctx)
+		err := l.node.reporter.Once(ctx)
 		if err == nil {
-			_ = l.try(ctx, "cannot count the last requests for the sites", l.traffic.once)
-			err = l.client.Leave(ctx)
+			_ = l.node.try(ctx, "cannot count the last requests for the sites", l.node.traffic.once)
+			err = l.node.client.Leave(ctx)
 		}
 		knows := err == nil || cluster.ReasonOf(err) == cluster.RefusedDeleted
 		if !knows && ctx.Err() == nil {
-			l.log.Warn("cannot notify the manager that this node leaves", "error", err)
+			l.node.log.Warn("cannot notify the manager that this node leaves", "error", err)
 		}
 		return knows, nil
 	})
@@ -140,8 +140,8 @@ func (l *leaving) leave(ctx context.Context) error {
 func (l *leaving) passMailOn(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, mailWait)
 	defer cancel()
-	_ = mailserver.Flush(limited, l.Root) // what is left is counted next
-	l.holdMail(ctx)
+	_ = mailserver.Flush(limited, l.node.Root) // what is left is counted next
+	l.node.holdMail(ctx)
 }
 
 // holdMail puts the messages in the queue of Postfix on hold, before this server loses its role.
@@ -156,14 +156,14 @@ func (d *daemonBase) holdMail(ctx context.Context) {
 // undoSetup makes this an independent server again. It tries until it succeeds or the daemon has to
 // end: nobody would notice a failure.
 func (l *leaving) undoSetup() (err error) {
-	server := &teardown.Setup{Paths: l.Paths, Store: l.Store, Own: local.DaemonUnit}
-	_ = wait.Until(l.ctx, leaveTries().Failed, func() (bool, error) {
+	server := &teardown.Setup{Paths: l.node.Paths, Store: l.node.Store, Own: local.DaemonUnit}
+	_ = wait.Until(l.node.ctx, leaveTries().Failed, func() (bool, error) {
 		var kept []string
-		if kept, err = server.All(context.WithoutCancel(l.ctx)); err != nil {
-			l.log.Error("cannot undo the setup of this server", "error", err)
+		if kept, err = server.All(context.WithoutCancel(l.node.ctx)); err != nil {
+			l.node.log.Error("cannot undo the setup of this server", "error", err)
 			return false, nil
 		}
-		l.log.Info("this node has left its cluster, and its setup is undone", "cluster", l.Identity.ClusterName, "kept", kept)
+		l.node.log.Info("this node has left its cluster, and its setup is undone", "cluster", l.node.Identity.ClusterName, "kept", kept)
 		return true, nil
 	})
 	return err

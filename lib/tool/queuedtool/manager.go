@@ -127,7 +127,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	d.turns.ask = func(ctx context.Context, req *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) {
 		return m.rules.Reload(ctx, "", req)
 	}
-	m.pools = &pools{managerDaemon: m}
+	m.pools = &pools{manager: m}
 	m.rules.Balancer = m.pools
 	if m.jobs, err = d.newJobs(func() bool { return !m.switching.Load() }); err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
-	m.front = &front{managerDaemon: m, open: map[netip.AddrPort]*net.TCPListener{}}
+	m.front = &front{manager: m, open: map[netip.AddrPort]*net.TCPListener{}}
 	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.ctx.Now, Log: m.log}
 	if !m.HasRoot() {
 		user, err := host.LookupUser(ctx, frontUser)

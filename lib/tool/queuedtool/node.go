@@ -109,8 +109,8 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		Server: d.Server, Now: c.Now, Done: func() uint64 { return n.replayer.Status().Done },
 	}}
 	n.sites.report.Store(&site.Report{})
-	n.exit = &leaving{nodeDaemon: n, ordered: make(chan struct{})}
-	n.pathTests = &pathTests{nodeDaemon: n, wake: wait.NewSignal()}
+	n.exit = &leaving{node: n, ordered: make(chan struct{})}
+	n.pathTests = &pathTests{node: n, wake: wait.NewSignal()}
 	n.logs = &logs{nodeDaemon: n, wake: wait.NewSignal()}
 	n.traffic = &traffic{daemonBase: d, to: func() uint64 { return n.replayer.Status().Epoch }, send: func(ctx context.Context, req *cluster.TrafficRequest) error {
 		req.Instance = instance

@@ -19,7 +19,7 @@ const pathTestWait = 3 * time.Second
 
 // pathTests takes part in the manager's path tests, one after the other.
 type pathTests struct {
-	*nodeDaemon
+	node   *nodeDaemon
 	order  atomic.Pointer[string] // the last one received
 	wake   wait.Signal
 	report atomic.Pointer[cluster.PathTestReport]
@@ -49,16 +49,16 @@ func (t *pathTests) run(ctx context.Context) error {
 		}
 		done = text
 		report := &cluster.PathTestReport{}
-		err := panics.Try(t.log, "path test", func() error {
+		err := panics.Try(t.node.log, "path test", func() error {
 			pathTest, err := cluster.ParsePathTest(text)
 			if err != nil {
 				return err
 			}
 			report.Nonce = pathTest.Nonce
-			if t.HasRoot() {
+			if t.node.HasRoot() {
 				return fmt.Errorf("below a root directory of its own the network is left alone")
 			}
-			facts, err := host.Read(t.Root)
+			facts, err := host.Read(t.node.Root)
 			if err != nil {
 				return err
 			}
@@ -69,9 +69,9 @@ func (t *pathTests) run(ctx context.Context) error {
 		})
 		if err != nil {
 			report.Error = fault.Plain(err)
-			t.log.Warn("cannot take part in a test of the network", "error", err)
+			t.node.log.Warn("cannot take part in a test of the network", "error", err)
 		}
 		t.report.Store(report)
-		t.replayer.Touch()
+		t.node.replayer.Touch()
 	}
 }

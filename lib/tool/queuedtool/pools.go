@@ -21,7 +21,7 @@ const (
 // pools implements cluster.Balancer for rolling entries. It has the last report of iwx-lb daemon,
 // and asks that only while there is a rolling entry.
 type pools struct {
-	*managerDaemon
+	manager    *managerDaemon
 	mu         sync.Mutex
 	report     lb.Report
 	reportedAt time.Time // of the report; zero: none since asking began
@@ -30,21 +30,21 @@ type pools struct {
 }
 
 // Limit implements cluster.Balancer.
-func (p *pools) Limit() time.Duration { return p.config.Load().Queue.DrainLimit }
+func (p *pools) Limit() time.Duration { return p.manager.config.Load().Queue.DrainLimit }
 
 // Poke implements cluster.Balancer.
-func (p *pools) Poke() { p.PokeBalance() }
+func (p *pools) Poke() { p.manager.PokeBalance() }
 
 // Shares implements cluster.Balancer. If iwx-lb daemon has not answered for a while, no node takes
 // part, since nothing would drain it.
 func (p *pools) Shares(ctx context.Context) (map[string]lb.Share, bool, error) {
-	setup, err := p.Store.Balancing(ctx)
+	setup, err := p.manager.Store.Balancing(ctx)
 	if err != nil || len(setup.Policies) == 0 {
 		return nil, err == nil, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := p.ctx.Now()
+	now := p.manager.ctx.Now()
 	if !p.reportedAt.IsZero() && now.Sub(p.reportedAt) < staleAt {
 		p.warned = false
 		return setup.Shares(&p.report), true, nil
@@ -52,28 +52,28 @@ func (p *pools) Shares(ctx context.Context) (map[string]lb.Share, bool, error) {
 	idle := !p.since.IsZero() && now.Sub(p.since) >= idleAt
 	if idle && !p.warned {
 		p.warned = true
-		p.log.Warn("iwx-lb daemon does not answer; nodes are not drained before their turn", "since", p.since)
+		p.manager.log.Warn("iwx-lb daemon does not answer; nodes are not drained before their turn", "since", p.since)
 	}
 	return nil, idle, nil
 }
 
 // run asks iwx-lb daemon while there is a rolling entry, and refreshes the rules after changes.
 func (p *pools) run(ctx context.Context) error {
-	worker := p.watchdog.Worker("pools", stuckAfter)
+	worker := p.manager.watchdog.Worker("pools", stuckAfter)
 	var looked time.Time
 	for wait.Sleep(ctx, askEvery) == nil {
 		worker.Alive()
-		if !p.rules.Rolling() {
+		if !p.manager.rules.Rolling() {
 			p.mu.Lock()
 			p.reportedAt, p.since = time.Time{}, time.Time{}
 			p.mu.Unlock()
 			continue
 		}
 		// Refresh now and then without a change too: a time limit may be over.
-		_ = p.try(ctx, "cannot continue the rolling entry", func(ctx context.Context) error {
-			if now := p.ctx.Now(); p.ask(ctx, now) || now.Sub(looked) >= pollEvery {
+		_ = p.manager.try(ctx, "cannot continue the rolling entry", func(ctx context.Context) error {
+			if now := p.manager.ctx.Now(); p.ask(ctx, now) || now.Sub(looked) >= pollEvery {
 				looked = now
-				return p.rules.Refresh(ctx)
+				return p.manager.rules.Refresh(ctx)
 			}
 			return nil
 		})
@@ -85,7 +85,7 @@ func (p *pools) run(ctx context.Context) error {
 func (p *pools) ask(ctx context.Context, now time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, staleAt)
 	defer cancel()
-	report, err := control.Status(ctx, p.Balance)
+	report, err := control.Status(ctx, p.manager.Balance)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.since.IsZero() {
