@@ -187,7 +187,7 @@ func (t Tool) run(c *Context, args []string) error {
 			return fault.Hint(usageError(t, parsed.Selected(), fmt.Errorf("%s: the value is empty", name)), "is a variable empty that was to hold it?")
 		}
 	}
-	if c.Root, err = absolute(g.Root); err != nil {
+	if c.Root, err = absoluteRoot(g.Root); err != nil {
 		return err
 	}
 	defer c.Clean()
@@ -255,9 +255,9 @@ func (t Tool) parser(g *globals, more ...kong.Option) (*kong.Kong, error) {
 	return kong.New(t.Grammar(), append(options, more...)...)
 }
 
-// absolute returns root as an absolute path, which stays valid after a change of directory. ""
+// absoluteRoot returns root as an absolute path, which stays valid after a change of directory. ""
 // stays "".
-func absolute(root string) (string, error) {
+func absoluteRoot(root string) (string, error) {
 	if root == "" {
 		return "", nil
 	}

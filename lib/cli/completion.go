@@ -131,7 +131,7 @@ func (t Tool) completion(c *Context, words []string) completion {
 	if verbs := visibleVerbs(verb); len(verbs) > 0 {
 		found := completion{kind: "values", label: "verb"}
 		for _, v := range verbs {
-			found.values = append(found.values, Candidate{v.Name, phrase(v.Help)})
+			found.values = append(found.values, Candidate{v.Name, withoutFullStop(v.Help)})
 		}
 		return found
 	}
@@ -187,7 +187,7 @@ func flagsLeft(verb *kong.Node, given map[*kong.Flag]bool) completion {
 			continue
 		}
 		for _, name := range flagNames(f) {
-			found.values = append(found.values, Candidate{name, phrase(f.Help)})
+			found.values = append(found.values, Candidate{name, withoutFullStop(f.Help)})
 		}
 	}
 	return found
@@ -239,7 +239,7 @@ func (t Tool) values(c *Context, v *kong.Value, label string, start int) complet
 		if home, ok := strings.CutPrefix(c.Root, "~/"); ok { // the shell has not expanded it
 			c.Root = filepath.Join(os.Getenv("HOME"), home)
 		}
-		if root, err := absolute(c.Root); err == nil {
+		if root, err := absoluteRoot(c.Root); err == nil {
 			c.Root = root
 			found.values = t.Complete(c, kind)
 		}

@@ -50,7 +50,7 @@ func (c Condition) MarshalJSON() ([]byte, error) {
 	f := struct {
 		fields
 		Since string `json:"since"`
-	}{fields(c), exact(c.Since)}
+	}{fields(c), exactText(c.Since)}
 	if f.Hint = ""; c.Severity != OK {
 		f.Hint = c.hint([]string{c.Node})
 	}

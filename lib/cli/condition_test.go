@@ -32,7 +32,7 @@ func TestConditions(t *testing.T) {
 	if mark := StateOf(conditions(), "queue"); mark != (Mark{"halted", Bad}) || StateOf(conditions(), "sites") != nil {
 		t.Errorf("%v", mark)
 	}
-	text, err := encode(Conditions(conditions()[3:4], now))
+	text, err := encodeJSON(Conditions(conditions()[3:4], now))
 	if err != nil {
 		t.Fatal(err)
 	}

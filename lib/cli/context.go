@@ -95,14 +95,14 @@ func (c *Context) Streams() (in io.Reader, out, err io.Writer) {
 
 // LogStream returns standard error for the log of a daemon: a line of log/slog has its own
 // escapes, and the logger looks whether the stream is the journal's.
-func (c *Context) LogStream() io.Writer { return below(c.Stderr) }
+func (c *Context) LogStream() io.Writer { return unescapedStream(c.Stderr) }
 
 // Printf writes a result to standard output. Each text among args stays on its line, and
 // what a terminal would act on is escaped; a Mark is coloured, and a Text may have lines. The tool
 // fails in any case after an error, so only a verb that goes on for long, or changes something,
 // has to stop at it.
 func (c *Context) Printf(format string, args ...any) error {
-	_, err := fmt.Fprintf(c.Stdout, format, c.lines(args)...)
+	_, err := fmt.Fprintf(c.Stdout, format, c.oneLineArgs(args)...)
 	return err
 }
 
@@ -111,7 +111,7 @@ func (c *Context) Printf(format string, args ...any) error {
 func (c *Context) PrintFile(text string) error {
 	out := c.Stdout
 	if !c.IsTerminal(out) {
-		out = below(out)
+		out = unescapedStream(out)
 	}
 	_, err := io.WriteString(out, text)
 	return err
@@ -127,11 +127,11 @@ func (c *Context) Hint(text string) {
 // Notef writes a line to standard error that is worth knowing but is no result, with args
 // as in Printf.
 func (c *Context) Notef(format string, args ...any) {
-	fmt.Fprintf(c.Stderr, format+"\n", c.lines(args)...)
+	fmt.Fprintf(c.Stderr, format+"\n", c.oneLineArgs(args)...)
 }
 
 // Warnf writes a line to standard error about something that needs attention,
 // with the tool's name in front, and args as in Printf.
 func (c *Context) Warnf(format string, args ...any) {
-	fmt.Fprintf(c.Stderr, c.Tool+": warning: "+format+"\n", c.lines(args)...)
+	fmt.Fprintf(c.Stderr, c.Tool+": warning: "+format+"\n", c.oneLineArgs(args)...)
 }

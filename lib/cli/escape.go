@@ -76,20 +76,20 @@ func (s *escaper) flush() error {
 	return s.err
 }
 
-// below returns the stream under an escaper, for the tool's own control sequences.
-func below(w io.Writer) io.Writer {
+// unescapedStream returns the stream under an escaper, for the tool's own control sequences.
+func unescapedStream(w io.Writer) io.Writer {
 	switch s := w.(type) {
 	case *shared:
-		return below(s.w)
+		return unescapedStream(s.w)
 	case *escaper:
 		return s.w
 	}
 	return w
 }
 
-// lines makes one line of each text in the arguments of a message: a newline in a value
+// oneLineArgs makes one line of each text in the arguments of a message: a newline in a value
 // would forge another line. Text keeps its lines, and a Mark gets its colour.
-func (c *Context) lines(args []any) []any {
+func (c *Context) oneLineArgs(args []any) []any {
 	safe := make([]any, len(args))
 	for i, arg := range args {
 		switch a := arg.(type) {

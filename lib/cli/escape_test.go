@@ -74,7 +74,7 @@ func TestFailedWriteIsKept(t *testing.T) {
 // TestJSONIsEscaped: escaped JSON has the same meaning, and is safe to print on a terminal.
 func TestJSONIsEscaped(t *testing.T) {
 	for _, text := range hostile() {
-		data, err := encode(text)
+		data, err := encodeJSON(text)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -108,7 +108,7 @@ func (f *fit) drop(spare func(int) bool, width int) {
 func (f *fit) rows(cells []string) [][]string {
 	texts := []string{""}
 	if f.wrap >= 0 {
-		texts = wrapped(cells[f.wrap], f.room[f.wrap])
+		texts = wrapText(cells[f.wrap], f.room[f.wrap])
 	}
 	lines := make([][]string, len(texts))
 	for n, text := range texts {
@@ -119,16 +119,16 @@ func (f *fit) rows(cells []string) [][]string {
 			case n > 0:
 				lines[n] = append(lines[n], "")
 			default:
-				lines[n] = append(lines[n], cut(cells[i], f.room[i]))
+				lines[n] = append(lines[n], ellipsize(cells[i], f.room[i]))
 			}
 		}
 	}
 	return lines
 }
 
-// beneath returns the lines below a row, for the columns that are not in the table: one
+// linesBelow returns the lines below a row, for the columns that are not in the table: one
 // line for all short ones, and one for each text.
-func (f *fit) beneath(labels, cells []string, width int) (lines []string) {
+func (f *fit) linesBelow(labels, cells []string, width int) (lines []string) {
 	const indent = "    "
 	var short, texts []string
 	for n, i := range f.below {
@@ -144,16 +144,16 @@ func (f *fit) beneath(labels, cells []string, width int) (lines []string) {
 		texts = append([]string{strings.Join(short, ", ")}, texts...)
 	}
 	for _, text := range texts {
-		for n, line := range wrapped(text, width-len(indent)-gap) {
+		for n, line := range wrapText(text, width-len(indent)-gap) {
 			lines = append(lines, indent+strings.Repeat(" ", gap*min(n, 1))+line)
 		}
 	}
 	return lines
 }
 
-// wrapped breaks text at spaces into lines of at most width characters. A longer word
+// wrapText breaks text at spaces into lines of at most width characters. A longer word
 // gets a line of its own.
-func wrapped(text string, width int) (lines []string) {
+func wrapText(text string, width int) (lines []string) {
 	line := ""
 	for _, word := range strings.Fields(text) {
 		switch {

@@ -14,7 +14,7 @@ func helpText(n *kong.Node, t Tool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "usage: %s\n\n", usageLine(n))
 	if n.Help != "" {
-		b.WriteString(strings.ToUpper(n.Help[:1]) + phrase(n.Help[1:]) + ".")
+		b.WriteString(strings.ToUpper(n.Help[:1]) + withoutFullStop(n.Help[1:]) + ".")
 	}
 	b.WriteByte('\n')
 	if n.Detail != "" {
@@ -23,11 +23,11 @@ func helpText(n *kong.Node, t Tool) string {
 
 	var verbs, arguments, flags [][2]string
 	for _, v := range visibleVerbs(n) {
-		verbs = append(verbs, [2]string{v.Name, phrase(v.Help)})
+		verbs = append(verbs, [2]string{v.Name, withoutFullStop(v.Help)})
 	}
 	for _, p := range n.Positional {
 		if p.Help != "" {
-			arguments = append(arguments, [2]string{strings.ToUpper(p.Name), phrase(p.Help) + defaultNote(p)})
+			arguments = append(arguments, [2]string{strings.ToUpper(p.Name), withoutFullStop(p.Help) + defaultNote(p)})
 		}
 	}
 	for _, f := range visibleFlags(n) {
@@ -38,7 +38,7 @@ func helpText(n *kong.Node, t Tool) string {
 		if !isSwitch(f) {
 			left += " " + placeholder(f)
 		}
-		flags = append(flags, [2]string{left, phrase(f.Help) + defaultNote(f.Value)})
+		flags = append(flags, [2]string{left, withoutFullStop(f.Help) + defaultNote(f.Value)})
 	}
 	section(&b, "verbs", verbs)
 	section(&b, "arguments", arguments)
@@ -137,7 +137,7 @@ func section(b *strings.Builder, title string, rows [][2]string) {
 			fmt.Fprintf(b, "  %s\n", left)
 			left = ""
 		}
-		for i, line := range wrapped(row[1], 78-width-4) {
+		for i, line := range wrapText(row[1], 78-width-4) {
 			if i > 0 {
 				left = ""
 			}
@@ -158,5 +158,5 @@ func defaultNote(v *kong.Value) string {
 	return " (" + v.Default + ")"
 }
 
-// phrase returns a help text without its full stop, for a list.
-func phrase(help string) string { return strings.TrimSuffix(help, ".") }
+// withoutFullStop returns a help text without its full stop, for a list.
+func withoutFullStop(help string) string { return strings.TrimSuffix(help, ".") }

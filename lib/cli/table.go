@@ -114,7 +114,7 @@ func (t Table[T]) WriteEach(c *Context, o Output, each func(print func(T) error)
 		})
 		out.WriteString("\n]")
 		for _, name := range slices.Sorted(maps.Keys(t.Former)) {
-			value, failed := encode(t.Former[name])
+			value, failed := encodeJSON(t.Former[name])
 			err = cmp.Or(err, failed)
 			fmt.Fprintf(out, ",%q:%s", name, value)
 		}
@@ -197,9 +197,9 @@ func (t Table[T]) choose(o Output, record bool) ([]Column[T], error) {
 // "-" stands for nothing, so that columns stay apart; scripts get it too, since read(1) of the shell
 // joins neighbouring tabs.
 func text(c *Context, o Output, v any) string {
-	text := plain(v, c.Now())
+	text := humanText(v, c.Now())
 	if o.Exact {
-		text = exact(v)
+		text = exactText(v)
 	}
 	if _, block := blockOf(v); block && !o.NoHeader {
 		text, _, _ = strings.Cut(text, "\n")
@@ -223,7 +223,7 @@ func cells[T any](c *Context, o Output, columns []Column[T], row T) []string {
 func writeObject[T any](b *bytes.Buffer, columns []Column[T], row T) error {
 	b.WriteByte('{')
 	for i, col := range columns {
-		value, err := encode(col.Value(row))
+		value, err := encodeJSON(col.Value(row))
 		if err != nil {
 			return fmt.Errorf("column %s: %w", col.Name, err)
 		}
@@ -285,12 +285,12 @@ func writeTable[T any](out io.Writer, c *Context, o Output, columns []Column[T],
 		for place, i := range f.keep {
 			lines[first][place] = c.paint(row.levels[i], lines[first][place])
 		}
-		after[len(lines)] = f.beneath(labels(columns), cells[j], width)
+		after[len(lines)] = f.linesBelow(labels(columns), cells[j], width)
 	}
 	heads = pick(heads, f.keep)
 	if former != nil { // the first line of these makes the columns as wide as before
 		for place, i := range f.keep {
-			lines[0][place] += strings.Repeat(" ", max(0, f.room[i]-utf8.RuneCountInString(cut(cells[0][i], f.room[i]))))
+			lines[0][place] += strings.Repeat(" ", max(0, f.room[i]-utf8.RuneCountInString(ellipsize(cells[0][i], f.room[i]))))
 		}
 		heads = nil
 	}
@@ -457,7 +457,7 @@ func (t Table[T]) Feed(c *Context, o Output) (func(T) error, error) {
 			}
 			b.WriteString(strings.TrimRight(strings.Join(line, "  "), " ") + "\n")
 		}
-		for _, line := range f.beneath(labels(columns), texts, width) {
+		for _, line := range f.linesBelow(labels(columns), texts, width) {
 			b.WriteString(line + "\n")
 		}
 		_, err := io.WriteString(c.Stdout, b.String())

@@ -86,11 +86,11 @@ func TestJSONOfNothing(t *testing.T) {
 		{Fraction{3, 12}, `{"done":3,"total":12}`},
 		{time.Time{}, "null"},
 	} {
-		if got, err := encode(c.value); err != nil || string(got) != c.want {
+		if got, err := encodeJSON(c.value); err != nil || string(got) != c.want {
 			t.Errorf("%#v: %s, %v", c.value, got, err)
 		}
 	}
-	if got := plain(Fraction{3, 12}, time.Time{}); got != "3/12" {
+	if got := humanText(Fraction{3, 12}, time.Time{}); got != "3/12" {
 		t.Errorf("a fraction is shown as %s", got)
 	}
 }
@@ -230,7 +230,7 @@ func lines(columns []Column[node], heads, cells []string, width int) string {
 	for _, line := range append([][]string{pick(heads, f.keep)}, f.rows(cells)...) {
 		b.WriteString(strings.Join(line, "|") + "\n")
 	}
-	for _, line := range f.beneath(labels(columns), cells, width) {
+	for _, line := range f.linesBelow(labels(columns), cells, width) {
 		b.WriteString(line + "\n")
 	}
 	return b.String()
@@ -283,7 +283,7 @@ func TestFitFits(t *testing.T) {
 		if f.total() > width {
 			t.Errorf("width %d: %d columns", width, f.total())
 		}
-		for _, line := range f.beneath(heads, cells, width) {
+		for _, line := range f.linesBelow(heads, cells, width) {
 			if len(line) > width && strings.Count(strings.TrimSpace(line), " ") > 0 {
 				t.Errorf("width %d: %q", width, line)
 			}
@@ -346,9 +346,9 @@ func TestValues(t *testing.T) {
 		{"a > b & c", "a > b & c", "a > b & c", `"a > b & c"`},
 	}
 	for _, tt := range tests {
-		js, err := encode(tt.v)
-		if plain(tt.v, sampleNow) != tt.plain || exact(tt.v) != tt.exact || string(js) != tt.json || err != nil {
-			t.Errorf("%v: %s, %s, %s, %v", tt.v, plain(tt.v, sampleNow), exact(tt.v), js, err)
+		js, err := encodeJSON(tt.v)
+		if humanText(tt.v, sampleNow) != tt.plain || exactText(tt.v) != tt.exact || string(js) != tt.json || err != nil {
+			t.Errorf("%v: %s, %s, %s, %v", tt.v, humanText(tt.v, sampleNow), exactText(tt.v), js, err)
 		}
 	}
 }

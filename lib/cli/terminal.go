@@ -39,7 +39,7 @@ func (c *Context) IsTerminal(stream any) bool {
 // terminal returns the descriptor of a stream that is a terminal.
 func terminal(stream any) (fd int, ok bool) {
 	if w, is := stream.(io.Writer); is {
-		stream = below(w)
+		stream = unescapedStream(w)
 	}
 	if f, isFrame := stream.(*frame); isFrame {
 		stream = f.terminal
@@ -85,7 +85,7 @@ func (c *Context) Confirm(yes bool, format string, args ...any) error {
 	if yes {
 		return nil
 	}
-	question := fmt.Sprintf(format, c.lines(args)...)
+	question := fmt.Sprintf(format, c.oneLineArgs(args)...)
 	if !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr) {
 		return fault.Hint(fault.New(fault.Usage, "%s there is no terminal to ask on", question), "add --yes if you mean it")
 	}
@@ -159,7 +159,7 @@ func (c *Context) Progress() *Progress {
 	if !ok || c.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
-	return &Progress{w: below(c.Stderr), fd: fd}
+	return &Progress{w: unescapedStream(c.Stderr), fd: fd}
 }
 
 // Shown reports whether the display is visible. Without it, a caller need not compose lines.
@@ -179,7 +179,7 @@ func (p *Progress) Show(lines ...string) {
 	p.erase(&b)
 	lines = lines[:min(len(lines), height-1)]
 	for _, line := range lines {
-		b.WriteString(cut(printable(line), width-1) + "\n")
+		b.WriteString(ellipsize(printable(line), width-1) + "\n")
 	}
 	p.lines = len(lines)
 	io.WriteString(p.w, b.String())
@@ -223,7 +223,7 @@ func (c *Context) Redraw(every time.Duration, draw func() error) error {
 	defer func() { c.Stdout, c.Stderr = out, errs }()
 	var shown error // the last page's
 	for begin := clearScreen; ; begin = toCorner {
-		page := &frame{terminal: below(out)}
+		page := &frame{terminal: unescapedStream(out)}
 		escaped := &escaper{w: page, colourMark: c.colourMark}
 		c.Stdout, c.Stderr = escaped, escaped
 		last := draw()

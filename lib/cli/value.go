@@ -57,8 +57,8 @@ type (
 // rfc3339 has fixed milliseconds, so that times sort as text.
 const rfc3339 = "2006-01-02T15:04:05.000Z07:00"
 
-// plain returns v as text, as people and -H get it.
-func plain(v any, now time.Time) string {
+// humanText returns v as text, as people and -H get it.
+func humanText(v any, now time.Time) string {
 	switch v := v.(type) {
 	case time.Time:
 		switch d := now.Sub(v); {
@@ -79,11 +79,11 @@ func plain(v any, now time.Time) string {
 	case Bytes:
 		return Size(int64(v))
 	}
-	return exact(v)
+	return exactText(v)
 }
 
-// exact returns v as text, as -p prints it.
-func exact(v any) string {
+// exactText returns v as text, as -p prints it.
+func exactText(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return ""
@@ -93,7 +93,7 @@ func exact(v any) string {
 		}
 		return v.UTC().Format(rfc3339)
 	case Date:
-		return exact(time.Time(v))
+		return exactText(time.Time(v))
 	case time.Duration:
 		return strconv.FormatFloat(v.Seconds(), 'f', -1, 64)
 	case bool:
@@ -128,22 +128,22 @@ func blockOf(v any) (text Text, isBlock bool) {
 // follows a backslash, so that nothing else matches.
 var emptyText = input.Pattern(`":""([,}])`)
 
-// encode returns v in JSON.
-func encode(v any) ([]byte, error) {
+// encodeJSON returns v in JSON.
+func encodeJSON(v any) ([]byte, error) {
 	kind := reflect.ValueOf(v).Kind()
 	if kind == reflect.Slice && reflect.ValueOf(v).Len() == 0 {
 		return []byte("[]"), nil // never null
 	}
 	switch w := v.(type) {
 	case time.Time, Date:
-		v = exact(w)
+		v = exactText(w)
 		if v == "" {
 			v = nil
 		}
 	case time.Duration:
 		v = w.Seconds()
 	case ID, Mark:
-		v = exact(w)
+		v = exactText(w)
 	case Block:
 		v = w.Value
 	case fmt.Stringer:
@@ -237,8 +237,8 @@ func Size(n int64) string {
 	return strings.TrimSuffix(text, ".0") + string("KMGTPE"[unit-1])
 }
 
-// cut shortens text to width columns, the last being an ellipsis.
-func cut(text string, width int) string {
+// ellipsize shortens text to width columns, the last being an ellipsis.
+func ellipsize(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
 		return text
 	}

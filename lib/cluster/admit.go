@@ -47,7 +47,7 @@ func (m *Manager) MayJoin(ctx context.Context, remote netip.Addr, tokenID string
 		if err != nil {
 			return false, err
 		}
-		if invited = token.admits(secret) || token.signed(secret, aboutInvitation); invited {
+		if invited = token.admits(secret) || token.hasSigned(secret, aboutInvitation); invited {
 			by = "token " + tokenID
 		}
 	}

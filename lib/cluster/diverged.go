@@ -39,9 +39,9 @@ func (v *view) fork(epoch uint64) uint64 {
 	return v.head.Seq
 }
 
-// own returns the part of a status that is about this log. The entries of a diverged log have
+// aboutThisLog returns the part of a status that is about this log. The entries of a diverged log have
 // numbers of this one too.
-func (v *view) own(id string, s Status) Status {
+func (v *view) aboutThisLog(id string, s Status) Status {
 	n := v.nodes[id]
 	s.Disown(v.fork(s.Epoch) + 1) // entries of an epoch that this log does not follow
 	s.Disown(n.Awaited)           // those that this manager may have lost
@@ -87,7 +87,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 	state := SyncState{Seen: m.Now(), Received: from.Seq, SharesKey: !req.OwnKey, Proves: req.Nonce != "", Mail: req.Mail}
 	if from != v.head {
 		var err error
-		if state.Trouble, _, err = m.trouble(ctx, v, from); err != nil {
+		if state.Trouble, _, err = m.whyDiverged(ctx, v, from); err != nil {
 			return err
 		}
 	}
@@ -96,7 +96,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 	if err != nil || !changed {
 		return err
 	}
-	p.saved(state.Seen)
+	p.noteSaved(state.Seen)
 	return m.Refresh(ctx)
 }
 
@@ -158,7 +158,7 @@ func (p *presence) setSyncState(text string) bool {
 // twice is harmless.
 func (m *Manager) Tail(ctx context.Context, id string, remote netip.Addr, req *TailRequest) (*TailAnswer, error) {
 	n := m.view.Load().nodes[id]
-	if _, err := m.claim(ctx, id, req.Instance, remote, req.check); err != nil {
+	if _, err := m.checkRequest(ctx, id, req.Instance, remote, req.check); err != nil {
 		return nil, err
 	}
 	page := queuePage(req.Page, req.Sig)

@@ -47,8 +47,8 @@ func (j *Jobs) has(server string, from netip.Addr) bool {
 	return server == j.holder && (from == j.from || !j.from.IsValid())
 }
 
-// due returns how long the manager may keep a poll of the server open: then it is time for a lease.
-func (j *Jobs) due(server string, from netip.Addr, now time.Time) time.Duration {
+// pollLimit returns how long the manager may keep a poll of the server open: then it is time for a lease.
+func (j *Jobs) pollLimit(server string, from netip.Addr, now time.Time) time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {

@@ -152,13 +152,13 @@ func (m *Manager) Hello(_ context.Context, id string) (*Hello, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Hello{Cluster: m.Identity.ClusterName, Name: n.Name, Head: v.head.Seq, Orders: n.Orders, Time: m.Now().UnixMilli(), Challenge: m.presence(id).challenged()}, nil
+	return &Hello{Cluster: m.Identity.ClusterName, Name: n.Name, Head: v.head.Seq, Orders: n.Orders, Time: m.Now().UnixMilli(), Challenge: m.presence(id).nextChallenge()}, nil
 }
 
 // Report saves a node's status and its attempts. It refuses an invalid report, and ignores
 // attempts at entries that the node does not have.
 func (m *Manager) Report(ctx context.Context, id string, remote netip.Addr, r *Report) error {
-	p, err := m.claim(ctx, id, r.Instance, remote, r.check)
+	p, err := m.checkRequest(ctx, id, r.Instance, remote, r.check)
 	if err != nil {
 		return err
 	}
@@ -183,11 +183,11 @@ func (m *Manager) Report(ctx context.Context, id string, remote netip.Addr, r *R
 			m.Refused(id, fmt.Errorf("attempt %d at entry %d of epoch %d, which is not in the log or not for this node", a.Attempt, a.Seq, a.Epoch))
 		}
 	}
-	if err := m.Store.SaveReport(ctx, id, now, v.own(id, r.Status), attempts); err != nil {
+	if err := m.Store.SaveReport(ctx, id, now, v.aboutThisLog(id, r.Status), attempts); err != nil {
 		return err
 	}
-	p.saved(now)
-	p.fetched(r.Status.Head)
+	p.noteSaved(now)
+	p.noteFetched(r.Status.Head)
 	if r.Facts != nil {
 		text, err := json.Marshal(r.Facts)
 		if err == nil && len(text) > maxFacts {
@@ -235,7 +235,7 @@ func (m *Manager) Refused(id string, why error) {
 
 // ReceivePulse passes on the state of a member's listening sockets at once, and saves nothing.
 func (m *Manager) ReceivePulse(ctx context.Context, id string, remote netip.Addr, req *PulseRequest) error {
-	if _, err := m.claim(ctx, id, req.Instance, remote, req.check); err != nil {
+	if _, err := m.checkRequest(ctx, id, req.Instance, remote, req.check); err != nil {
 		return err
 	}
 	if m.Pulse != nil {
@@ -246,7 +246,7 @@ func (m *Manager) ReceivePulse(ctx context.Context, id string, remote netip.Addr
 
 // ReceiveTraffic saves the requests for sites that a member has counted.
 func (m *Manager) ReceiveTraffic(ctx context.Context, id string, remote netip.Addr, req *TrafficRequest) error {
-	if _, err := m.claim(ctx, id, req.Instance, remote, req.check); err != nil {
+	if _, err := m.checkRequest(ctx, id, req.Instance, remote, req.check); err != nil {
 		return err
 	}
 	return m.Store.SaveTraffic(ctx, id, m.Now(), req)

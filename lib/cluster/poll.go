@@ -14,7 +14,7 @@ import (
 // presence is the state of a node's connection, kept in memory.
 type presence struct {
 	mu        sync.Mutex
-	instance  string // the daemon that speaks for the node, see claim
+	instance  string // the daemon that speaks for the node, see checkRequest
 	remote    netip.Addr
 	seen      time.Time
 	parked    int           // open polls
@@ -52,30 +52,30 @@ func (m *Manager) presence(id string) *presence {
 
 // savedContact notes that a contact is saved, with its source address.
 func (p *presence) savedContact(at time.Time, from netip.Addr) {
-	p.saved(at)
+	p.noteSaved(at)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.savedFrom = from
 }
 
-// saved notes that a contact is saved.
-func (p *presence) saved(at time.Time) {
+// noteSaved notes that a contact is saved.
+func (p *presence) noteSaved(at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.savedAt, p.silent = at, false
 }
 
-// fetched notes that the state has the node's position: it has received the records up to seq.
-func (p *presence) fetched(seq uint64) {
+// noteFetched notes that the state has the node's position: it has received the records up to seq.
+func (p *presence) noteFetched(seq uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.known = max(p.known, seq)
 }
 
-// claim refuses a server that is no member, and an invalid request, by its check. It lets one daemon at a
+// checkRequest refuses a server that is no member, and an invalid request, by its check. It lets one daemon at a
 // time speak for a node. A second one, as on a clone of the server, replaces the incumbent only if that
 // does not answer.
-func (m *Manager) claim(ctx context.Context, id, instance string, remote netip.Addr, check func() error) (*presence, error) {
+func (m *Manager) checkRequest(ctx context.Context, id, instance string, remote netip.Addr, check func() error) (*presence, error) {
 	if _, err := m.view.Load().member(id); err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (m *Manager) Poll(ctx context.Context, id string, remote netip.Addr, req *P
 
 // poll answers when there is something new for the node, or after its wait.
 func (m *Manager) poll(ctx context.Context, id string, remote netip.Addr, req *PollRequest) (*PollAnswer, error) {
-	p, err := m.claim(ctx, id, req.Instance, remote, req.check)
+	p, err := m.checkRequest(ctx, id, req.Instance, remote, req.check)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (m *Manager) poll(ctx context.Context, id string, remote netip.Addr, req *P
 		p.seen, p.carried = m.Now(), time.Time{}
 	}()
 	if req.Jobs && m.Jobs != nil {
-		wait = min(wait, m.Jobs.due(id, remote, m.Now()))
+		wait = min(wait, m.Jobs.pollLimit(id, remote, m.Now()))
 	}
 	timer := time.NewTimer(max(wait, 0))
 	defer timer.Stop()
@@ -282,15 +282,15 @@ func (m *Manager) answer(ctx context.Context, v *view, id string, req *PollReque
 	if from == v.head {
 		return a, nil
 	}
-	if a.Orders.Trouble, a.Orders.Detail, err = m.trouble(ctx, v, from); err != nil || a.Orders.Trouble != "" {
+	if a.Orders.Trouble, a.Orders.Detail, err = m.whyDiverged(ctx, v, from); err != nil || a.Orders.Trouble != "" {
 		v.orderTail(&n, from, &a.Orders)
 		return a, err
 	}
 	return a, m.page(ctx, v, &n, from.Seq, a)
 }
 
-// trouble returns why the log cannot go on from the node's position, "" if it can.
-func (m *Manager) trouble(ctx context.Context, v *view, from queue.Position) (trouble, detail string, err error) {
+// whyDiverged returns why the log cannot go on from the node's position, "" if it can.
+func (m *Manager) whyDiverged(ctx context.Context, v *view, from queue.Position) (trouble, detail string, err error) {
 	if from.Seq == 0 {
 		return "", "", nil
 	}

@@ -171,13 +171,13 @@ func (r *round) next(nodes []Node) {
 func (r *round) classify(n *Node) {
 	switch t := r.roll.turn(n.ID); {
 	case !r.roll.awaits(n):
-		r.past(t, false)
+		r.putBack(t, false)
 	case r.roll.passes(n):
 		away := n.QueueState() == StateUnreachable
 		if r.roll.under(n) && !away {
 			r.keep()
 		} else {
-			r.past(t, away)
+			r.putBack(t, away)
 		}
 	case r.roll.under(n):
 		r.keep()
@@ -202,9 +202,9 @@ func (r *round) change(t Turn, to Stage) {
 	r.changed = append(r.changed, t)
 }
 
-// past puts a node that is past the entry back into load balancing. The node keeps its turn
+// putBack puts a node that is past the entry back into load balancing. The node keeps its turn
 // until then, unless it is away and was given up.
-func (r *round) past(t Turn, away bool) {
+func (r *round) putBack(t Turn, away bool) {
 	switch {
 	case t.Stage == Returning && (away || r.back(&t)):
 		r.change(t, Returned)
@@ -246,9 +246,9 @@ func (r *round) drained(t *Turn) bool {
 	return !member || share.Drained()
 }
 
-// roll gives the nodes their turns. It returns, by node, the entry before which each of the
+// assignTurns gives the nodes their turns. It returns, by node, the entry before which each of the
 // others has to wait; nil if there is no rolling entry.
-func (m *Manager) roll(ctx context.Context, rolls []Roll) (map[string]uint64, error) {
+func (m *Manager) assignTurns(ctx context.Context, rolls []Roll) (map[string]uint64, error) {
 	if len(rolls) == 0 {
 		return nil, nil
 	}

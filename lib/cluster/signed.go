@@ -145,7 +145,7 @@ func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.C
 			return err
 		}
 		err = pki.VerifyRequest(shown.PublicKey, pki.Statement{
-			ClusterID: m.Identity.ClusterID, NodeID: n.ID, Asked: asked(path, m.presence(n.ID).challenged()), Text: []byte(text),
+			ClusterID: m.Identity.ClusterID, NodeID: n.ID, Asked: asked(path, m.presence(n.ID).nextChallenge()), Text: []byte(text),
 		}, proof)
 	}
 	if err != nil {
@@ -163,9 +163,9 @@ func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.C
 	return nil
 }
 
-// challenged returns the challenge for the node's next proof. It stays the same until it is used,
+// nextChallenge returns the challenge for the node's next proof. It stays the same until it is used,
 // so that two programs of a node can ask for it.
-func (p *presence) challenged() string {
+func (p *presence) nextChallenge() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.nonce == "" {
@@ -223,15 +223,15 @@ func (r *JoinRequest) Verified(got *JoinAnswer) (*JoinAnswer, error) {
 	return answer, nil
 }
 
-// signed reports whether the server with the token's secret has signed the parts. t may be nil.
-func (t *Token) signed(signature []byte, about string, parts ...[]byte) bool {
+// hasSigned reports whether the server with the token's secret has signed the parts. t may be nil.
+func (t *Token) hasSigned(signature []byte, about string, parts ...[]byte) bool {
 	return t != nil && len(t.Hash) == len(join.Hash{}) && hmac.Equal(signature, join.Hash(t.Hash).Sign(about, parts...))
 }
 
 // open verifies and decodes a request that was signed with the token. If t is nil, it fails.
 func (t *Token) open(r *JoinRequest) (*JoinRequest, error) {
 	plain := &JoinRequest{}
-	if !t.signed(r.Signature, aboutRequest, []byte(r.Text)) {
+	if !t.hasSigned(r.Signature, aboutRequest, []byte(r.Text)) {
 		// For the reason of the refusal: to checkToken, a wrong signature is a wrong secret.
 		_, err := (&admission{req: &JoinRequest{TokenID: r.TokenID}}).checkToken(t)
 		return nil, err

@@ -44,7 +44,7 @@ func (m *Manager) sweepFetched(ctx context.Context) error {
 		return err
 	}
 	for id, seq := range fetched {
-		m.presence(id).fetched(seq)
+		m.presence(id).noteFetched(seq)
 	}
 	return nil
 }

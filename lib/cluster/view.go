@@ -47,7 +47,7 @@ var ErrWentBack = errors.New("the log lacks entries that this manager has served
 func (m *Manager) Refresh(ctx context.Context) error {
 	m.refresh.Lock()
 	defer m.refresh.Unlock()
-	return m.load(ctx)
+	return m.loadView(ctx)
 }
 
 // catchUp makes sure that the view has everything that was committed before the call. Calls at the
@@ -59,11 +59,11 @@ func (m *Manager) catchUp(ctx context.Context) error {
 	if m.view.Load().read > begun {
 		return nil
 	}
-	return m.load(ctx)
+	return m.loadView(ctx)
 }
 
-// load replaces the view. m.refresh is held.
-func (m *Manager) load(ctx context.Context) error {
+// loadView replaces the view. m.refresh is held.
+func (m *Manager) loadView(ctx context.Context) error {
 	old := m.view.Load()
 	if old == nil {
 		old = &view{changed: make(chan struct{})}
@@ -97,7 +97,7 @@ func (m *Manager) load(ctx context.Context) error {
 	if !recovering {
 		next.profile = m.profiles(next.id, next.members(), old.profile)
 	}
-	if next.waitAt, err = m.roll(ctx, rolls); err != nil {
+	if next.waitAt, err = m.assignTurns(ctx, rolls); err != nil {
 		return err
 	}
 	next.rolling = next.waitAt != nil

@@ -151,7 +151,7 @@ func (s Status) Unapplied(items []Item, counts func(kind string) bool) (list []R
 	}
 	for _, r := range s.Items {
 		switch {
-		case !counts(r.Kind) || find(items, r.item()) >= 0:
+		case !counts(r.Kind) || indexOf(items, r.item()) >= 0:
 		case r.Removal:
 			list = append(list, r)
 		default: // it is not known there yet
@@ -199,7 +199,7 @@ func (c *Converger) Plan(ctx context.Context, doc Document) ([]Change, error) {
 	}
 	var list []Change
 	for _, item := range slices.Backward(saved.Begun) {
-		if find(doc.Items, item) < 0 {
+		if indexOf(doc.Items, item) < 0 {
 			list = append(list, Change{Item: item, Text: "take back " + item.String()})
 		}
 	}

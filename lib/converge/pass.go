@@ -30,7 +30,7 @@ type pass struct {
 // run removes what is no longer desired, the last begun first, and then applies what is desired, in order.
 func (p *pass) run(ctx context.Context) {
 	for _, item := range slices.Backward(p.begun) {
-		if find(p.items, item) >= 0 {
+		if indexOf(p.items, item) >= 0 {
 			continue
 		}
 		// What could not be taken back below the item's path is in its way.
@@ -88,7 +88,7 @@ func (p *pass) change(ctx context.Context, item Item, removal bool) (state strin
 	change, err := p.converger.check(ctx, item)
 	// Note the item before anything of it is done, also if nothing is to be done: only its
 	// applier can tell who made what is there.
-	if i := find(p.begun, item); err == nil && (i < 0 || !p.begun[i].equal(item)) {
+	if i := indexOf(p.begun, item); err == nil && (i < 0 || !p.begun[i].equal(item)) {
 		err = p.converger.Journal.Begin(ctx, item)
 	}
 	if err == nil && change != "" {
@@ -145,8 +145,8 @@ func (c *Converger) call(ctx context.Context, item Item, method func(context.Con
 	return err
 }
 
-// find returns the index of the item among items, or -1.
-func find(items []Item, item Item) int { return slices.IndexFunc(items, item.same) }
+// indexOf returns the index of the item among items, or -1.
+func indexOf(items []Item, item Item) int { return slices.IndexFunc(items, item.same) }
 
 // beneath reports whether both names are paths and the first is the second, or
 // below it.

@@ -13,8 +13,8 @@ import (
 	"iwx/lib/site/realip"
 )
 
-// has reports whether there is such a policy.
-func (c *Cluster) has(such func(*lb.Policy) bool) bool {
+// hasPolicy reports whether there is such a policy.
+func (c *Cluster) hasPolicy(such func(*lb.Policy) bool) bool {
 	for i := range c.Balancing.Policies {
 		if such(&c.Balancing.Policies[i]) {
 			return true
@@ -51,9 +51,9 @@ func (passiveApplier[T]) Apply(context.Context, converge.Item) error { return ni
 // Remove implements converge.Applier.
 func (passiveApplier[T]) Remove(context.Context, converge.Item) error { return nil }
 
-// endpoint adds the item for a server's health endpoint, which an external balancer asks about
+// addEndpoint adds the item for a server's health endpoint, which an external balancer asks about
 // the server's services.
-func (c *Cluster) endpoint(profile *items, id string, addr netip.Addr) {
+func (c *Cluster) addEndpoint(profile *items, id string, addr netip.Addr) {
 	if !c.Balancing.External || !addr.IsValid() {
 		return
 	}
@@ -79,9 +79,9 @@ func (c *Cluster) endpointClients() []netip.Prefix {
 	return slices.Compact(list)
 }
 
-// clients adds a server's items for services behind a proxy, so that the server finds the
+// addRealIP adds a server's items for services behind a proxy, so that the server finds the
 // addresses of its clients. addr is the server's address.
-func (c *Cluster) clients(profile *items, id string, addr netip.Addr) {
+func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 	var spec realip.Spec
 	switch {
 	case c.Balancing.External:
@@ -104,10 +104,10 @@ func (c *Cluster) clients(profile *items, id string, addr netip.Addr) {
 	}
 }
 
-// defaultHost adds the item with which web servers refuse requests for unknown names. There is
+// addDefaultHost adds the item with which web servers refuse requests for unknown names. There is
 // none while a health check could fail by it: one without a host name that needs more than
 // vhost.Server.DefaultHost answers, as an external balancer may have.
-func (c *Cluster) defaultHost(profile *items) {
+func (c *Cluster) addDefaultHost(profile *items) {
 	if !c.Sites || c.Balancing.External || slices.ContainsFunc(c.Balancing.Policies, func(p lb.Policy) bool { return p.Check.FirstSite() }) {
 		return
 	}

@@ -298,7 +298,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		var profile items
 		profile.add(converge.Make(KindManager, "address", managerSpec{Addresses: c.Identity.ManagerAddresses()}))
-		c.mounts(&profile, false)
+		c.addMounts(&profile, false)
 
 		// It holds the virtual IPs that reach it by direct routing or through a tunnel, also from an external balancer,
 		// and does not announce them.
@@ -306,7 +306,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		watch.Ports, watch.VIPs = c.Balancing.Watched(n.ID)
 		for _, addr := range watch.VIPs {
 			if !c.Own {
-				profile.add(vip.Item(addr, vip.Spec{Role: vip.Hidden, Tunnel: c.has(func(p *lb.Policy) bool {
+				profile.add(vip.Item(addr, vip.Spec{Role: vip.Hidden, Tunnel: c.hasPolicy(func(p *lb.Policy) bool {
 					return p.VIP == addr && p.Forwarding == lb.Tunnel && (len(p.Only) == 0 || slices.Contains(p.Only, n.ID))
 				})}))
 			}
@@ -317,7 +317,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		if !watch.Empty() {
 			profile.add(converge.Make(KindWatch, "services", watch))
 		}
-		c.endpoint(&profile, n.ID, n.Address)
+		c.addEndpoint(&profile, n.ID, n.Address)
 		if c.DNS != nil {
 			key := c.transferKey(n)
 			if n.SharesKey {
@@ -325,15 +325,15 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			}
 			profile.add(converge.Make(KindDNS, "zones", bind.Secondary{Primaries: primaries, Key: key}))
 		}
-		c.web(&profile)
+		c.addWeb(&profile)
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {
 			alerts = c.Config.Alert.Mail
 			profile.add(converge.Make(alert.Kind, "manager", alert.Spec(c.Config.Alert)))
 		}
-		c.mail(&profile, n, alerts)
-		c.clients(&profile, n.ID, n.Address)
-		c.defaultHost(&profile)
+		c.addMail(&profile, n, alerts)
+		c.addRealIP(&profile, n.ID, n.Address)
+		c.addDefaultHost(&profile)
 		if n.ID == c.Standby.Node {
 			spec := standby.Spec{Directory: c.Config.Standby.Directory, Interval: c.Config.Standby.Interval, Shares: c.Mirrored()}
 			profile.add(spec.Item())
@@ -404,8 +404,8 @@ func knows(n *cluster.Registration, item converge.Item) bool {
 // Manager returns the manager's own profile.
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items
-	c.exports(&profile)
-	c.mounts(&profile, true)
+	c.addExports(&profile)
+	c.addMounts(&profile, true)
 	if c.Standby.Quorum && !c.Own {
 		// The quorum IP moves to the standby with the manager's role, so it is not in the system's own
 		// configuration: a manager that was replaced would get it back at every boot.
@@ -416,21 +416,21 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	for _, v := range c.Balancing.VIPs {
 		if !c.Own && !c.Balancing.External { // else the external balancer holds them
 			spec := vip.Spec{Role: vip.Announced}
-			spec.Direct = c.has(func(p *lb.Policy) bool { return p.VIP == v.Addr && c.Balancing.KeepsVIP(p) })
-			spec.Pass = c.has(func(p *lb.Policy) bool { return p.VIP == v.Addr && p.Forwarding == lb.NAT })
+			spec.Direct = c.hasPolicy(func(p *lb.Policy) bool { return p.VIP == v.Addr && c.Balancing.KeepsVIP(p) })
+			spec.Pass = c.hasPolicy(func(p *lb.Policy) bool { return p.VIP == v.Addr && p.Forwarding == lb.NAT })
 			profile.add(vip.Item(v.Addr, spec))
 		}
 	}
-	c.endpoint(&profile, lb.ManagerID, c.Identity.Address)
+	c.addEndpoint(&profile, lb.ManagerID, c.Identity.Address)
 	if c.DNS != nil {
 		// Only the applier renders the zones. This is a digest of everything that Primary uses.
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.zoneDefaults(c.DNS.Template), c.secondaries(), c.transferKey(nil), c.DNS.Fault))
 		profile.add(converge.Make(KindDNS, "zones", hex.EncodeToString(sum[:6])))
 	}
-	c.web(&profile)
-	c.mail(&profile, nil, nil)
-	c.clients(&profile, lb.ManagerID, c.Identity.Address)
-	c.defaultHost(&profile)
+	c.addWeb(&profile)
+	c.addMail(&profile, nil, nil)
+	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
+	c.addDefaultHost(&profile)
 	return converge.Document{Items: profile.list}, profile.err
 }
 

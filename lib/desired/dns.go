@@ -115,7 +115,7 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 	in := &dns.Defaults{
 		Template:    template,
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
-		Servers: []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.own()}}},
+		Servers: []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.ownAddress()}}},
 		Web:     c.reachedAt("http", "https"), Mail: c.reachedAt("smtp"),
 	}
 	for i := range c.Members {
@@ -126,9 +126,9 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 	return in
 }
 
-// own returns the manager's own address, or the quorum IP in a cluster that an earlier version set
+// ownAddress returns the manager's own address, or the quorum IP in a cluster that an earlier version set
 // up.
-func (c *Cluster) own() netip.Addr {
+func (c *Cluster) ownAddress() netip.Addr {
 	if c.Identity.Address.IsValid() {
 		return c.Identity.Address
 	}
@@ -149,7 +149,7 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 		}
 	}
 	if list == nil {
-		list = append(list, c.own())
+		list = append(list, c.ownAddress())
 	}
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.Compact(list)

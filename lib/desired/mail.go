@@ -21,14 +21,14 @@ type Mail struct {
 	Hosts    []string // names with certificates
 }
 
-// mail adds the item for a server's mail: a node's, or the manager's for nil. A node sends mail to the addresses alerts
+// addMail adds the item for a server's mail: a node's, or the manager's for nil. A node sends mail to the addresses alerts
 // past the manager.
-func (c *Cluster) mail(profile *items, n *cluster.Registration, alerts []string) {
+func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []string) {
 	if c.Mail.Revision == "" {
 		return
 	}
 	spec := mailserver.Spec{Manager: c.Identity.Manager.Addr(), HasMailboxes: n == nil, Revision: c.Mail.Revision, Hosts: c.Mail.Hosts, Alerts: alerts}
-	addresses := []netip.Addr{c.own(), spec.Manager}
+	addresses := []netip.Addr{c.ownAddress(), spec.Manager}
 	if n != nil {
 		addresses = []netip.Addr{n.Address}
 	} else {
@@ -94,7 +94,7 @@ func ServeMail(ctx context.Context, s *local.Server, now func() time.Time) error
 		return err
 	}
 	var profile items
-	if c.mail(&profile, nil, nil); profile.err != nil {
+	if c.addMail(&profile, nil, nil); profile.err != nil {
 		return profile.err
 	}
 	for _, item := range profile.list { // one, or none

@@ -36,7 +36,7 @@ func TestSendmailOnly(t *testing.T) {
 		for name, node := range map[string]*cluster.Registration{"manager": nil, "node": {Address: netip.MustParseAddr("192.0.2.11")}} {
 			var profile items
 			var spec mailserver.Spec
-			if c.mail(&profile, node, nil); profile.err != nil {
+			if c.addMail(&profile, node, nil); profile.err != nil {
 				t.Fatal(profile.err)
 			}
 			if err := profile.list[0].Decode(&spec); err != nil || spec.SendmailOnly != want {

@@ -119,7 +119,7 @@ func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint
 		case r.Waits == state.WaitStopped || r.Waits == state.WaitTurn && !patient:
 			return true, nil
 		}
-		left, err := l.left(ctx, &r)
+		left, err := l.untilDue(ctx, &r)
 		if err != nil || left > 0 && !patient {
 			return true, err
 		}
@@ -145,7 +145,7 @@ func (l ReloadLimiter) ReloadDue(ctx context.Context, tried func(state.Reload)) 
 		if !r.Pending() {
 			continue
 		}
-		left, failed := l.left(ctx, r)
+		left, failed := l.untilDue(ctx, r)
 		if failed == nil && left == 0 {
 			var did bool
 			if did, failed = l.inTurn(ctx, r); did && failed == nil {
@@ -195,8 +195,8 @@ func (l ReloadLimiter) awaitTurn(ctx context.Context) (end func(), err error) {
 	return func() { l.Turn(ctx, l.EndOfTurn(ctx)) }, err
 }
 
-// left returns the time until the reload is due, by the manager's site.reload_interval.
-func (l ReloadLimiter) left(ctx context.Context, r *state.Reload) (time.Duration, error) {
+// untilDue returns the time until the reload is due, by the manager's site.reload_interval.
+func (l ReloadLimiter) untilDue(ctx context.Context, r *state.Reload) (time.Duration, error) {
 	spec := webSpec{Interval: l.Server.Config.Site.ReloadInterval}
 	if !l.Server.IsManager() {
 		saved, err := l.Server.Store.Profile().Load(ctx)
@@ -227,7 +227,7 @@ func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, e
 	if *r, err = l.Server.Store.Reload(ctx, r.Kind, r.Name); err != nil {
 		return false, err
 	}
-	if left, err := l.left(ctx, r); err != nil || left > 0 {
+	if left, err := l.untilDue(ctx, r); err != nil || left > 0 {
 		return false, err
 	}
 
@@ -335,8 +335,8 @@ type webSpec struct {
 	Interval time.Duration `json:"interval"` // site.reload_interval, in nanoseconds
 }
 
-// web adds the item with the interval, if there are sites.
-func (c *Cluster) web(profile *items) {
+// addWeb adds the item with the interval, if there are sites.
+func (c *Cluster) addWeb(profile *items) {
 	if c.Sites {
 		profile.add(converge.Make(KindWeb, "sites", webSpec{Interval: c.Config.Site.ReloadInterval}))
 	}

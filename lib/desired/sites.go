@@ -121,13 +121,13 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	i.quotas(r, specs, homes)
 	users := account.Accounts{Root: i.Server.Root}.Database()
 	for n := range here {
-		i.one(r, users, webs[here[n].WebServer], &specs[n], homes[specs[n].Domain])
+		i.inspectSite(r, users, webs[here[n].WebServer], &specs[n], homes[specs[n].Domain])
 	}
 	return nil
 }
 
-// one reports the faults of one site.
-func (i *Inspector) one(r *site.Report, users *account.Database, web *vhost.Server, spec *site.Spec, home site.Drift) {
+// inspectSite reports the faults of one site.
+func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vhost.Server, spec *site.Spec, home site.Drift) {
 	differences, err := users.Differences(spec)
 	if err != nil {
 		r.Add(site.Drift{Domain: spec.Domain, What: fault.Plain(err), Stays: true, Foreign: true})

@@ -13,9 +13,9 @@ import (
 	"iwx/lib/state"
 )
 
-// exports adds the items of a manager that exports the shared storage: one for each share, open
+// addExports adds the items of a manager that exports the shared storage: one for each share, open
 // only to the addresses of the members.
-func (c *Cluster) exports(profile *items) {
+func (c *Cluster) addExports(profile *items) {
 	if c.Own || c.Config.Storage.Server != "" {
 		return
 	}
@@ -39,9 +39,9 @@ func (c *Cluster) memberAddresses() (list []netip.Addr) {
 	return slices.Compact(list)
 }
 
-// mounts adds the items of a server that mounts the shares. The manager does so if the storage
+// addMounts adds the items of a server that mounts the shares. The manager does so if the storage
 // is outside the cluster.
-func (c *Cluster) mounts(profile *items, manager bool) {
+func (c *Cluster) addMounts(profile *items, manager bool) {
 	storage := c.Config.Storage
 	if c.Own || !storage.Enabled || manager && storage.Server == "" {
 		return

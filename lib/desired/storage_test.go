@@ -31,9 +31,9 @@ func storageOf(t *testing.T, text string, own bool, members ...string) (manager,
 		c.Members = append(c.Members, n)
 	}
 	var theirs, mounts items
-	c.exports(&theirs)
-	c.mounts(&theirs, true)
-	c.mounts(&mounts, false)
+	c.addExports(&theirs)
+	c.addMounts(&theirs, true)
+	c.addMounts(&mounts, false)
 	if err := cmp.Or(theirs.err, mounts.err); err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestExportsOfMove(t *testing.T) {
 	} {
 		is := &Cluster{Identity: &cluster.Identity{ClusterID: "0123456789abcdef"}, Config: config, Members: members}
 		var all items
-		is.exports(&all)
+		is.addExports(&all)
 		if all.err != nil {
 			t.Fatal(all.err)
 		}

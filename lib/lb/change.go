@@ -94,7 +94,7 @@ func (s Setup) UseEngine(name string) (setup Setup, changed bool, err error) {
 	var faults []error
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		faults = append(faults, ability.validate(p, s.command(p)))
+		faults = append(faults, ability.validate(p, s.editCommand(p)))
 	}
 	if err := errors.Join(faults...); err != nil {
 		return s, false, err
@@ -116,7 +116,7 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 	if !s.HasVIP(p.VIP) {
 		faults = append(faults, fault.Hint(fault.New(fault.Usage, "%s: %s is not one of the virtual IPs", p, p.VIP), "iwx-lb vip add %s", p.VIP))
 	}
-	command := s.command(p)
+	command := s.editCommand(p)
 	switch {
 	case p.Port == 0 || p.ServerPort == 0:
 		faults = append(faults, fault.New(fault.Usage, "%s: port 0 is none", p))
@@ -160,8 +160,8 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 	return errors.Join(faults...)
 }
 
-// command returns the command that changes the policy, without its flags.
-func (s *Setup) command(p *Policy) string {
+// editCommand returns the command that changes the policy, without its flags.
+func (s *Setup) editCommand(p *Policy) string {
 	verb := "edit"
 	if s.Policy(p.Key()) == nil {
 		verb = "add"
@@ -174,10 +174,10 @@ func (a *Ability) validate(p *Policy, command string) error {
 	forwarding := a.forwarding(p)
 	switch {
 	case !slices.Contains(a.Schedulers, p.Scheduler):
-		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support scheduler %[2]q, only %[4]s", p, p.Scheduler, a.Engine, phrase(a.Schedulers)),
+		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support scheduler %[2]q, only %[4]s", p, p.Scheduler, a.Engine, joinWithAnd(a.Schedulers)),
 			"%s --scheduler %s", command, a.Schedulers[0])
 	case !slices.Contains(a.Forwardings, forwarding):
-		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support forwarding %[2]q, only %[4]s", p, p.Forwarding, a.Engine, phrase(a.Forwardings)),
+		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support forwarding %[2]q, only %[4]s", p, p.Forwarding, a.Engine, joinWithAnd(a.Forwardings)),
 			"%s --forwarding %s", command, a.Forwardings[0])
 	case p.ServerPort != p.Port && forwarding.keepsVIP():
 		return fault.Hint(fault.New(fault.Usage, "%s: server port %d differs from %d, which forwarding %s cannot do", p, p.ServerPort, p.Port, forwarding),
@@ -194,7 +194,7 @@ func noServer(p *Policy, id, flag string, servers []Server) error {
 	for i := range servers {
 		names = append(names, servers[i].Name)
 	}
-	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server of this cluster", p, flag, id), "its servers are %s", phrase(names))
+	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server of this cluster", p, flag, id), "its servers are %s", joinWithAnd(names))
 }
 
 func nameOf(id string, servers []Server) (name string, exists bool) {

@@ -69,9 +69,9 @@ func AbilityOf(engine string) (Ability, error) {
 		names = append(names, a.Engine)
 	}
 	if engine == "" {
-		return Ability{}, fault.Hint(fault.New(fault.Failed, "no engine was chosen"), "iwx-lb engine NAME: %s", phrase(names))
+		return Ability{}, fault.Hint(fault.New(fault.Failed, "no engine was chosen"), "iwx-lb engine NAME: %s", joinWithAnd(names))
 	}
-	return Ability{}, fault.Hint(fault.New(fault.Usage, "engine %q is unknown", engine), "the engines are %s", phrase(names))
+	return Ability{}, fault.Hint(fault.New(fault.Usage, "engine %q is unknown", engine), "the engines are %s", joinWithAnd(names))
 }
 
 // forwarding returns the forwarding that the engine uses for a policy.

@@ -78,7 +78,7 @@ func Lookup(text string) (Service, error) {
 		return Service{Name: "tcp", Port: uint16(port), Kind: health.TCP}, nil
 	}
 	return Service{}, fault.Hint(fault.New(fault.Usage, "service %q is neither a port from 1 to 65535 nor a service with a name", text),
-		"%s", "the names are "+phrase(serviceNames())+"; web and mail stand for the usual ones at once")
+		"%s", "the names are "+joinWithAnd(serviceNames())+"; web and mail stand for the usual ones at once")
 }
 
 func serviceNames() []string {
@@ -110,8 +110,8 @@ func (s *Setup) ProxiedServices(id string) (list []Service) {
 	return list
 }
 
-// phrase lists words for a sentence: "a, b and c".
-func phrase[T ~string](words []T) string {
+// joinWithAnd lists words for a sentence: "a, b and c".
+func joinWithAnd[T ~string](words []T) string {
 	var text strings.Builder
 	for i, w := range words {
 		switch i {

@@ -42,10 +42,10 @@ func Conditions(c *cli.Context, server *local.Server, n *cluster.Node) ([]cli.Co
 	if !n.Membership.Belongs() || n.QueueState() == cluster.StateUnreachable {
 		return list, nil
 	}
-	list = append(list, others(n, c.Now())...)
+	list = append(list, otherConditions(n, c.Now())...)
 	if server.IsManager() {
 		if !n.Certificate.Expires.IsZero() {
-			list = append(list, certificate(n.Name, false, n.Certificate.Expires, c.Now()))
+			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, c.Now()))
 		}
 		return list, nil
 	}
@@ -68,8 +68,8 @@ func Conditions(c *cli.Context, server *local.Server, n *cluster.Node) ([]cli.Co
 	return append(list, manager), nil
 }
 
-// others returns the conditions in a node's status, without that of its queue.
-func others(n *cluster.Node, now time.Time) (list []cli.Condition) {
+// otherConditions returns the conditions in a node's status, without that of its queue.
+func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 	if n.Displaced {
 		list = append(list, cli.Condition{
 			Kind: KindAddress, State: "changed", Severity: cli.Warning,
@@ -222,7 +222,7 @@ func ownFiles(c *cli.Context, server *local.Server) (list []cli.Condition) {
 	if cert, err := (pki.Store{Dir: server.PKI}).Certificate(); err != nil {
 		unknown(KindCertificate, err, fault.HintOf(err))
 	} else {
-		condition := certificate("", server.IsManager(), cert.Leaf.NotAfter, c.Now())
+		condition := certificateCondition("", server.IsManager(), cert.Leaf.NotAfter, c.Now())
 		if server.IsManager() && c.Now().Before(cert.Leaf.NotBefore) {
 			condition.State, condition.Severity = "not valid yet", cli.Failed
 			condition.Detail = "the clock was ahead when it was made; iwx-queued renews it within a minute"
@@ -260,8 +260,8 @@ func ownFiles(c *cli.Context, server *local.Server) (list []cli.Condition) {
 // have renewed it long before.
 const RenewSoon = 14 * 24 * time.Hour
 
-// certificate returns the condition of the certificate of a node, or of the manager.
-func certificate(node string, manager bool, expires, now time.Time) cli.Condition {
+// certificateCondition returns the condition of the certificate of a node, or of the manager.
+func certificateCondition(node string, manager bool, expires, now time.Time) cli.Condition {
 	c := cli.Condition{Kind: KindCertificate, Node: node, State: "ok", Hint: "on {node}: iwx-cluster-setup renew"}
 	switch left := expires.Sub(now); {
 	case left < 0:

@@ -90,8 +90,8 @@ func AppendValues(buf []byte, row []any) []byte {
 	return buf
 }
 
-// values reads what AppendValues wrote.
-func values(data []byte) (row []any, err error) {
+// readValues reads what AppendValues wrote.
+func readValues(data []byte) (row []any, err error) {
 	for len(data) > 0 {
 		kind, rest := data[0], data[1:]
 		if kind == valueNull {

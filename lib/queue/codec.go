@@ -130,7 +130,7 @@ func (f field) set(value []byte) (err error) {
 		*to = append(*to, t)
 	case *[][]any:
 		var row []any
-		row, err = values(value)
+		row, err = readValues(value)
 		*to = append(*to, row)
 	default:
 		n, size := binary.Uvarint(value)

@@ -113,11 +113,11 @@ func (c *Command) String() string {
 	if c.Sensitive {
 		return Quote(c.Argv[0]) + " (sensitive)"
 	}
-	return words(c.Argv)
+	return shellWords(c.Argv)
 }
 
-// words returns the arguments as a shell would read them back.
-func words(argv []string) string {
+// shellWords returns the arguments as a shell would read them back.
+func shellWords(argv []string) string {
 	quoted := make([]string, len(argv))
 	for i, arg := range argv {
 		quoted[i] = Quote(arg)

@@ -54,7 +54,7 @@ func wantsTerminal(s *simple) (what, remedy string) {
 			return program, "cascade a file: iwx-queue push /etc/cron.d/NAME"
 		}
 	case "systemctl":
-		if verb, _ := systemctl(s); verb == "edit" && !hasLong(args, "--stdin") {
+		if verb, _ := systemctlArgs(s); verb == "edit" && !hasLong(args, "--stdin") {
 			return "systemctl edit", push
 		}
 	case "apt-get", "apt", "aptitude", "dnf", "yum", "microdnf", "zypper":
@@ -105,7 +105,7 @@ func WantsInput(c *Command) string {
 	if c.Stdin != nil || len(c.Argv) == 0 || c.Argv[0] == "" {
 		return ""
 	}
-	for _, s := range simples(c) {
+	for _, s := range simpleCommands(c) {
 		if !isHelp(s.args()) && readsInput(&s) {
 			return s.program()
 		}

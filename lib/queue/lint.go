@@ -28,7 +28,7 @@ func Lint(c *Command, shares []string) []Finding {
 	if len(c.Argv) == 0 || c.Argv[0] == "" {
 		return nil
 	}
-	commands := slices.DeleteFunc(simples(c), func(s simple) bool { return isHelp(s.args()) })
+	commands := slices.DeleteFunc(simpleCommands(c), func(s simple) bool { return isHelp(s.args()) })
 	var found []Finding
 	for _, rule := range []struct {
 		name string
@@ -124,9 +124,9 @@ func lintID(s *simple) (detail, remedy string) {
 // unitValues are the short options of systemctl(1) that take a value.
 const unitValues = "tpnosHMP"
 
-// systemctl returns the verb and the units of a systemctl(1) or service(8)
+// systemctlArgs returns the verb and the units of a systemctl(1) or service(8)
 // command.
-func systemctl(s *simple) (verb string, units []string) {
+func systemctlArgs(s *simple) (verb string, units []string) {
 	list := operands(s.args(), unitValues, "--type", "--property", "--lines", "--output", "--signal", "--host", "--machine", "--job-mode", "--root", "--kill-whom")
 	switch dir, name := path.Split(s.argv[0]); {
 	case len(list) == 0:
@@ -176,7 +176,7 @@ func lintReboot(s *simple) (detail, remedy string) {
 			down = "/proc/sysrq-trigger"
 		}
 	case "systemctl", "loginctl":
-		verb, units := systemctl(&simple{argv: append([]string{"systemctl"}, args...)})
+		verb, units := systemctlArgs(&simple{argv: append([]string{"systemctl"}, args...)})
 		if slices.ContainsFunc(args, func(a string) bool { return a == "--dry-run" || a == "--when=cancel" || a == "--when=show" }) {
 			return "", ""
 		}
@@ -231,7 +231,7 @@ func stopsDaemon(s *simple) bool {
 	case "update-rc.d":
 		return slices.Contains(args, ownDaemon) && (slices.Contains(args, "remove") || slices.Contains(args, "disable"))
 	}
-	verb, units := systemctl(s)
+	verb, units := systemctlArgs(s)
 	return slices.Contains([]string{"stop", "disable", "mask", "kill", "freeze"}, verb) && slices.ContainsFunc(units, isDaemon)
 }
 

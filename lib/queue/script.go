@@ -25,10 +25,10 @@ func (s *simple) program() string { return path.Base(s.argv[0]) }
 
 func (s *simple) args() []string { return s.argv[1:] }
 
-// simples returns the simple commands that c runs: c itself, what programs such
+// simpleCommands returns the simple commands that c runs: c itself, what programs such
 // as sudo(8), env(1) and find(1) run for it, and the commands in the script of a
 // shell.
-func simples(c *Command) []simple {
+func simpleCommands(c *Command) []simple {
 	first := simple{argv: c.Argv, env: c.Env, input: c.Stdin != nil}
 	list := inner(first, 0)
 	if c.Stdin != nil && slices.ContainsFunc(list, func(s simple) bool { return s.readsScript() }) {

@@ -43,7 +43,7 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	case dash != 0 && strings.HasPrefix(typed, "-") && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "no program is called %q: it begins with %#U, as web pages print it", first, dash), "flags of iwx-queue begin with a hyphen: %s", typed)
 	case (prompt().MatchString(first) || strings.Contains(first, "@") && strings.ContainsAny(first[len(first)-1:], "#$%")) && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "%q is the prompt of a shell, and not a program", first), "leave it out: iwx-queue add -- %s", words(argv[1:]))
+		return fault.Hint(fault.New(fault.Usage, "%q is the prompt of a shell, and not a program", first), "leave it out: iwx-queue add -- %s", shellWords(argv[1:]))
 	case isBuiltin(first, installed):
 		return fault.Hint(fault.New(fault.Usage, "%s is not a program but part of a shell: what it changes ends with that shell", first),
 			"%s", builtinHint(argv))
@@ -83,12 +83,12 @@ func builtinHint(argv []string) string {
 		return "give a command its mask: iwx-queue add --umask MASK -- COMMAND"
 	case "exec":
 		if len(argv) > 1 {
-			return "leave it out: iwx-queue add -- " + words(argv[1:])
+			return "leave it out: iwx-queue add -- " + shellWords(argv[1:])
 		}
 	case "source", ".":
 		return "bash -c " + Quote(strings.Join(append([]string{"."}, argv[1:]...), " ")+" && COMMAND")
 	}
-	return "let a shell do it, with the commands after it: sh -c " + Quote(words(argv))
+	return "let a shell do it, with the commands after it: sh -c " + Quote(shellWords(argv))
 }
 
 // isBuiltin reports whether a word is only useful in a shell: builtins that

@@ -307,9 +307,9 @@ func (a *applier) checkCertificate(spec *site.Spec) error {
 	return nil
 }
 
-// prune removes the certificates that neither a site of this server uses, nor a virtual host that
+// pruneCertificates removes the certificates that neither a site of this server uses, nor a virtual host that
 // was put back. Repeating it is safe.
-func (a *applier) prune(ctx context.Context) error {
+func (a *applier) pruneCertificates(ctx context.Context) error {
 	entries, err := os.ReadDir(a.certificates)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -71,7 +71,7 @@ func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID
 	for _, warning := range slices.Concat(ch.Warnings, warnings, more) {
 		c.Warnf("%s", warning)
 	}
-	return op, e.applier.prune(c)
+	return op, e.applier.pruneCertificates(c)
 }
 
 // check fails if a server of the cluster cannot have the sites of a change, or a zone of them. It returns warnings as
@@ -163,7 +163,7 @@ func (e *Editor) begin(c *cli.Context, ch *Change) (*site.Intent, error) {
 func (e *Editor) undo(c *cli.Context, why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
 	defer cancel()
-	if left := e.settle(ctx); left != nil {
+	if left := e.settleLeftovers(ctx); left != nil {
 		return fault.Hint(fault.New(fault.CodeOf(why), "%w; and cannot undo all of it: %w", why, left),
 			"fix that; the next run of iwx-site that changes sites undoes the rest")
 	}

@@ -68,7 +68,7 @@ func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error
 	c.Cleanup(func() { lock.Close() })
 	editor, err := open(c, server, lock)
 	if err == nil {
-		err = editor.settle(c)
+		err = editor.settleLeftovers(c)
 	}
 	if err != nil {
 		lock.Close()
@@ -170,15 +170,15 @@ func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets)
 	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
 }
 
-// settle finishes what a killed process has begun, if the state has it, and undoes it otherwise. Then
+// settleLeftovers finishes what a killed process has begun, if the state has it, and undoes it otherwise. Then
 // it removes the deleted sites that the nodes have removed meanwhile. Repeating it is safe.
-func (e *Editor) settle(ctx context.Context) error {
+func (e *Editor) settleLeftovers(ctx context.Context) error {
 	intent, err := e.Store.SiteIntent(ctx)
 	if err != nil {
 		return err
 	}
 	if intent != nil {
-		if err := e.resolve(ctx, intent); err != nil {
+		if err := e.resolveIntent(ctx, intent); err != nil {
 			return err
 		}
 	}
@@ -199,9 +199,9 @@ func (e *Editor) settle(ctx context.Context) error {
 	return e.Remove(ctx, left)
 }
 
-// resolve makes the sites of an intent what the state says, and ends the intent. Those that the state does not know go,
+// resolveIntent makes the sites of an intent what the state says, and ends the intent. Those that the state does not know go,
 // with the homes and databases that were made for them. Repeating it is safe.
-func (e *Editor) resolve(ctx context.Context, intent *site.Intent) error {
+func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 	var specs []site.Spec
 	var homes, databases []*site.Site // to remove
 	for _, begun := range intent.Begun {
@@ -242,7 +242,7 @@ func (e *Editor) resolve(ctx context.Context, intent *site.Intent) error {
 	if err := e.Store.DeleteSiteIntent(ctx); err != nil {
 		return err
 	}
-	return e.applier.prune(ctx)
+	return e.applier.pruneCertificates(ctx)
 }
 
 // Delete queues the deletion of sites for the nodes, unless it is queued already. It returns the last entry about them. With
@@ -299,12 +299,12 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	}
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
 		e.applier.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Plain(err))
-		return e.applier.prune(ctx)
+		return e.applier.pruneCertificates(ctx)
 	}
 	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
 		return err
 	}
-	return e.applier.prune(ctx)
+	return e.applier.pruneCertificates(ctx)
 }
 
 // setRedisUsers is phpfpm.Redis.SetUsers. Without Redis it does nothing.

@@ -94,7 +94,7 @@ func (a *application) run(c *cli.Context, order *site.Order, lock *os.File) (err
 	if err := a.Store.SitesApplied(c, done); err != nil {
 		return err
 	}
-	return a.applier.prune(c)
+	return a.applier.pruneCertificates(c)
 }
 
 // chosen returns the sites that change with the order, and the domains of which only virtual hosts or pools are left here.

@@ -85,5 +85,5 @@ func (e *Editor) Repair(c *cli.Context, homes bool) error {
 		}
 	}
 	err = e.setRedisUsers(c, specs, func(string) bool { return len(behind) > 0 })
-	return errors.Join(refused, err, e.applier.prune(c))
+	return errors.Join(refused, err, e.applier.pruneCertificates(c))
 }

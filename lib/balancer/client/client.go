@@ -136,7 +136,7 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 			c.Notef("%s", r.Error)
 		}
 		last = *r
-		return b.current(r) && r.Error == "" && len(r.Pending) == 0
+		return b.hasReadSetup(r) && r.Error == "" && len(r.Pending) == 0
 	}
 	err := b.Await(c, settleLimit, settled)
 	for errors.Is(err, context.DeadlineExceeded) && last.Waits {
@@ -158,7 +158,7 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not applied the change within %s; it goes on", cli.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
 }
 
-// current reports whether the daemon has read the present setup.
-func (b *Balancing) current(r *lb.Report) bool {
+// hasReadSetup reports whether the daemon has read the present setup.
+func (b *Balancing) hasReadSetup(r *lb.Report) bool {
 	return r.Engine == b.Setup.Engine && r.External == b.Setup.External && r.Stopped == b.Setup.Stopped && len(r.Services) == len(b.Setup.Policies)
 }

@@ -288,7 +288,7 @@ func TestLeft(t *testing.T) {
 		"the engine does not tell":          {blind, nil, "", false},
 		"no service that the server is for": {lb.Report{}, nil, "", true},
 	} {
-		left, seen := Drain{Services: tt.services}.left(&tt.report, "id-web1")
+		left, seen := Drain{Services: tt.services}.openConnections(&tt.report, "id-web1")
 		if strings.Join(left, ", ") != tt.left || seen != tt.seen {
 			t.Errorf("%s: left %q, seen %v", name, left, seen)
 		}
@@ -337,7 +337,7 @@ func TestLacks(t *testing.T) {
 func TestCurrent(t *testing.T) {
 	m := &Balancing{Setup: lb.Setup{Engine: "haproxy", Policies: make([]lb.Policy, 1)}}
 	report := lb.Report{Engine: "haproxy", Services: make([]lb.ServiceReport, 1)}
-	if !m.current(&report) {
+	if !m.hasReadSetup(&report) {
 		t.Error("a report by this very setup is not current")
 	}
 	for name, change := range map[string]func(*lb.Report){
@@ -348,7 +348,7 @@ func TestCurrent(t *testing.T) {
 	} {
 		other := report
 		change(&other)
-		if m.current(&other) {
+		if m.hasReadSetup(&other) {
 			t.Errorf("one with another %s is current", name)
 		}
 	}

@@ -101,7 +101,7 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 	var left []string
 	err = b.Await(c, limit, func(r *lb.Report) bool {
 		var seen bool
-		left, seen = d.left(r, id)
+		left, seen = d.openConnections(r, id)
 		progress.Show(append([]string{d.String() + ": waiting for the connections to end"}, left...)...)
 		return seen && len(left) == 0
 	})
@@ -118,9 +118,9 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 	return nil
 }
 
-// left returns the services that still have connections, "http: 3". seen reports whether the engine
+// openConnections returns the services that still have connections, "http: 3". seen reports whether the engine
 // sends the server no new ones.
-func (d Drain) left(r *lb.Report, id string) (left []string, seen bool) {
+func (d Drain) openConnections(r *lb.Report, id string) (left []string, seen bool) {
 	seen = !r.Blind
 	for i := range r.Services {
 		s := &r.Services[i]

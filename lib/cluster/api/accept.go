@@ -177,11 +177,11 @@ func (p *rawConn) Close() error {
 	return p.Conn.Close()
 }
 
-// follow implements http.Server's ConnState, with the server's context. A connection becomes
+// trackConn implements http.Server's ConnState, with the server's context. A connection becomes
 // active when the headers of a request were read. Before the first, the peer has proved that it
 // has its certificate's key: the connection of a member then gets one of its node's places. It
 // is idle between requests, and not while a poll is held open.
-func (s *Server) follow(ctx context.Context, conn net.Conn, state http.ConnState) {
+func (s *Server) trackConn(ctx context.Context, conn net.Conn, state http.ConnState) {
 	p := peerOf(conn)
 	p.endStep()
 	if state == http.StateActive {

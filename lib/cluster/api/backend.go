@@ -292,7 +292,7 @@ const backlog = 1<<16 - 1
 // next reads a message and starts its call.
 func (s *session) next(ctx context.Context, open *sync.WaitGroup) error {
 	q := &question{}
-	length, err := s.link.head(q)
+	length, err := s.link.readHead(q)
 	if err != nil {
 		return err
 	}
@@ -308,7 +308,7 @@ func (s *session) next(ctx context.Context, open *sync.WaitGroup) error {
 		}
 		return nil
 	case pathRefused, pathProgress: // what iwx-api reports about a member
-		why, err := s.link.body(length)
+		why, err := s.link.readBody(length)
 		if err != nil {
 			return err
 		}
@@ -334,7 +334,7 @@ func (s *session) next(ctx context.Context, open *sync.WaitGroup) error {
 		}
 		return s.send(q, nil, err)
 	}
-	body, err := s.link.body(length)
+	body, err := s.link.readBody(length)
 	if err != nil {
 		return err
 	}

@@ -104,9 +104,9 @@ func capture(t *testing.T, test func(t *testing.T, rules *witness, ca *pki.CA, c
 		must(t, err)
 		t.Cleanup(func() { l.conn.Close() })
 		var a answerHead
-		length, err := l.head(&a) // the settings
+		length, err := l.readHead(&a) // the settings
 		must(t, err)
-		_, err = l.body(length)
+		_, err = l.readBody(length)
 		must(t, err)
 		return &captured{l, t}
 	})
@@ -118,9 +118,9 @@ func (c *captured) ask(q question, body string) (*answerHead, error) {
 		return nil, err
 	}
 	a := &answerHead{}
-	length, err := c.head(a)
+	length, err := c.readHead(a)
 	if err == nil {
-		a.body, err = c.body(length)
+		a.body, err = c.readBody(length)
 	}
 	return a, err
 }
@@ -227,9 +227,9 @@ func TestCapturedCrowd(t *testing.T) {
 		refused := 0
 		for range 1000 - maxCalls {
 			a := &answerHead{}
-			length, err := c.head(a)
+			length, err := c.readHead(a)
 			must(t, err)
-			_, err = c.body(length)
+			_, err = c.readBody(length)
 			must(t, err)
 			if a.Refusal != nil && a.Refusal.Reason == cluster.RefusedLimit {
 				refused++

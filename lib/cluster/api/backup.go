@@ -63,7 +63,7 @@ func (c *Client) Backup(ctx context.Context, name string, w io.Writer) error {
 	in := &input{Reader: response.Body}
 	_, err = io.Copy(w, in)
 	if in.failed != nil {
-		return c.unreachable(response.Request.Context(), in.failed)
+		return c.unreachableError(response.Request.Context(), in.failed)
 	}
 	return err
 }

@@ -49,8 +49,8 @@ const (
 // maxParsed limits the bodies of strangers that are decoded at the same time.
 const maxParsed = 4
 
-// text reads the body of a call.
-func (c *call) text() ([]byte, error) {
+// readBody reads the body of a call.
+func (c *call) readBody() ([]byte, error) {
 	body, err := io.ReadAll(c.Body)
 	if errors.Is(err, os.ErrDeadlineExceeded) && c.node != "" {
 		return nil, cluster.Refuse(cluster.RefusedFailed, "", "the request did not arrive: no progress within %s", progressWait)

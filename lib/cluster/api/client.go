@@ -203,16 +203,16 @@ func (c *Client) Fence(ctx context.Context, req *cluster.TailRequest) error {
 
 // Leave tells the manager that this node leaves the cluster.
 func (c *Client) Leave(ctx context.Context) error {
-	proof, err := c.prove(ctx, cluster.PathLeave, "")
+	proof, err := c.signRequest(ctx, cluster.PathLeave, "")
 	if err != nil {
 		return err
 	}
 	return c.brief(ctx, http.MethodPost, cluster.PathLeave, &cluster.LeaveRequest{Proof: proof}, nil)
 }
 
-// prove signs a request with the key of this node's certificate. The proof is nil if the manager
+// signRequest signs a request with the key of this node's certificate. The proof is nil if the manager
 // has an earlier version, which needs none.
-func (c *Client) prove(ctx context.Context, path, text string) ([]byte, error) {
+func (c *Client) signRequest(ctx context.Context, path, text string) ([]byte, error) {
 	hello, err := c.Hello(ctx)
 	if err != nil || hello.Challenge == "" {
 		return nil, err
@@ -228,7 +228,7 @@ func (c *Client) prove(ctx context.Context, path, text string) ([]byte, error) {
 func (c *Client) Renew(ctx context.Context, csr []byte) (*x509.Certificate, error) {
 	req := &cluster.RenewRequest{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Nonce: c.nonce()}
 	var err error
-	if req.Proof, err = c.prove(ctx, cluster.PathRenew, req.CSR); err != nil {
+	if req.Proof, err = c.signRequest(ctx, cluster.PathRenew, req.CSR); err != nil {
 		return nil, err
 	}
 	answer := &cluster.RenewAnswer{}
@@ -289,7 +289,7 @@ func (c *Client) call(ctx context.Context, wait time.Duration, method, path stri
 		answer = &struct{}{} // the caller needs none
 	}
 	if err := json.NewDecoder(limited).Decode(answer); err != nil {
-		return c.unreachable(response.Request.Context(), fmt.Errorf("its answer: %w", err))
+		return c.unreachableError(response.Request.Context(), fmt.Errorf("its answer: %w", err))
 	}
 	return nil
 }
@@ -342,7 +342,7 @@ func (c *Client) sendOnce(ctx context.Context, wait time.Duration, method, path 
 	response, err := c.http.Do(request)
 	if err != nil {
 		defer end()
-		return nil, c.unreachable(ctx, err)
+		return nil, c.unreachableError(ctx, err)
 	}
 	if conn, is := response.Body.(io.ReadWriteCloser); is && response.StatusCode == http.StatusSwitchingProtocols {
 		timeout.Stop()                                  // its user limits it
@@ -364,8 +364,8 @@ func (c *Client) sendOnce(ctx context.Context, wait time.Duration, method, path 
 	return response, nil
 }
 
-// unreachable returns the error of a request that got no answer, with the reason in a few words.
-func (c *Client) unreachable(ctx context.Context, err error) error {
+// unreachableError returns the error of a request that got no answer, with the reason in a few words.
+func (c *Client) unreachableError(ctx context.Context, err error) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, context.Canceled):
 		return cause

@@ -133,8 +133,8 @@ func rightsTo(files []syscall.Conn) (rights []byte, release func(), err error) {
 	return rights, release, nil
 }
 
-// head reads the head of a message, and returns the length of the body, which follows.
-func (l *link) head(into any) (body int, err error) {
+// readHead reads the head of a message, and returns the length of the body, which follows.
+func (l *link) readHead(into any) (body int, err error) {
 	var lengths [8]byte
 	if _, err := io.ReadFull(l.in, lengths[:]); err != nil {
 		return 0, err
@@ -150,16 +150,16 @@ func (l *link) head(into any) (body int, err error) {
 	return int(binary.BigEndian.Uint32(lengths[4:])), json.Unmarshal(text, into)
 }
 
-// body reads the body of a message.
-func (l *link) body(length int) ([]byte, error) {
+// readBody reads the body of a message.
+func (l *link) readBody(length int) ([]byte, error) {
 	body := make([]byte, length)
 	_, err := io.ReadFull(l.in, body)
 	return body, err
 }
 
-// take removes and returns the first n files. The kernel delivers the files of a message before
+// takeFiles removes and returns the first n files. The kernel delivers the files of a message before
 // its last byte.
-func (l *link) take(n int) ([]*os.File, error) {
+func (l *link) takeFiles(n int) ([]*os.File, error) {
 	if n > len(l.files) {
 		return nil, fmt.Errorf("a message has %d of %d files", len(l.files), n)
 	}

@@ -15,7 +15,7 @@ import (
 func (s *Server) mirror(w http.ResponseWriter, r *http.Request, node string) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody(r.URL.Path))
 	c := &call{Request: r, server: s, node: node, limit: w}
-	body, err := c.text()
+	body, err := c.readBody()
 	var a *answerHead
 	if err == nil {
 		a, err = s.backend().ask(r.Context(), c.question(), body)
@@ -71,7 +71,7 @@ func (c *Client) Switch(ctx context.Context, recipient string) (io.ReadWriteClos
 
 func (c *Client) upgrade(ctx context.Context, req *cluster.MirrorRequest) (io.ReadWriteCloser, error) {
 	var err error
-	if req.Proof, err = c.prove(ctx, req.Path(), req.Text()); err != nil {
+	if req.Proof, err = c.signRequest(ctx, req.Path(), req.Text()); err != nil {
 		return nil, err
 	}
 	response, err := c.send(ctx, callWait, http.MethodPost, req.Path(), req)

@@ -87,16 +87,16 @@ func (r *remote) run(ctx context.Context, apply func(apiSettings, []*os.File) er
 	defer r.link.conn.Close()
 	for {
 		a := &answerHead{}
-		length, err := r.link.head(a)
+		length, err := r.link.readHead(a)
 		if err == io.EOF { // between two messages
 			return nil
 		}
 		if err == nil {
-			a.body, err = r.link.body(length)
+			a.body, err = r.link.readBody(length)
 		}
 		var files []*os.File
 		if err == nil {
-			files, err = r.link.take(a.Files)
+			files, err = r.link.takeFiles(a.Files)
 		}
 		if ctx.Err() != nil {
 			return nil

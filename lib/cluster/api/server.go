@@ -126,7 +126,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, peerOf(conn))
 		},
-		ConnState:    func(conn net.Conn, state http.ConnState) { s.follow(ctx, conn, state) },
+		ConnState:    func(conn net.Conn, state http.ConnState) { s.trackConn(ctx, conn, state) },
 		TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){}, // no HTTP/2
 		ErrorLog:     panics.ErrorLog(s.Log),
 	}
@@ -299,7 +299,7 @@ func (s *Server) join(c *call) (json.RawMessage, error) {
 	} else {
 		c.Body = http.MaxBytesReader(c.limit, c.Body, maxStranger)
 	}
-	body, err := c.text()
+	body, err := c.readBody()
 	if err != nil {
 		return nil, err
 	}
@@ -333,7 +333,7 @@ func (s *Server) plain(c *call, body []byte) ([]byte, error) {
 
 // relay forwards a member's request to the backend.
 func (s *Server) relay(c *call) (json.RawMessage, error) {
-	body, err := c.text()
+	body, err := c.readBody()
 	if err != nil {
 		return nil, err
 	}

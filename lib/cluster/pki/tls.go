@@ -120,7 +120,7 @@ func ClientConfig(ca *x509.Certificate, creds *Credentials, now func() time.Time
 		VerifyConnection: func(s tls.ConnectionState) error {
 			leaf := s.PeerCertificates[0]
 			_, err := leaf.Verify(x509.VerifyOptions{
-				Roots: roots, DNSName: ManagerName(cluster), CurrentTime: begun(clock.At(now()), leaf, ca),
+				Roots: roots, DNSName: ManagerName(cluster), CurrentTime: notBeforeValid(clock.At(now()), leaf, ca),
 			})
 			if err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}

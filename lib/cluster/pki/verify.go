@@ -35,7 +35,7 @@ func VerifyClient(ca *x509.Certificate, chain []*x509.Certificate, now time.Time
 		return "", errors.New("no client certificate")
 	}
 	leaf := chain[0]
-	now = begun(now, leaf, ca)
+	now = notBeforeValid(now, leaf, ca)
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
 	_, err = leaf.Verify(x509.VerifyOptions{
@@ -64,9 +64,9 @@ func VerifyClient(ca *x509.Certificate, chain []*x509.Certificate, now time.Time
 	return "", fmt.Errorf("certificate: %w", err)
 }
 
-// begun returns now, or the time from which all certificates are valid if that is later: a clock was ahead when
+// notBeforeValid returns now, or the time from which all certificates are valid if that is later: a clock was ahead when
 // one was made, or is behind.
-func begun(now time.Time, certificates ...*x509.Certificate) time.Time {
+func notBeforeValid(now time.Time, certificates ...*x509.Certificate) time.Time {
 	for _, c := range certificates {
 		if now.Before(c.NotBefore) {
 			now = c.NotBefore

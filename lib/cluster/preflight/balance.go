@@ -83,7 +83,7 @@ func (b Balance) engine(ctx context.Context) Result {
 	case b.is("haproxy"):
 		s := b.Host
 		s.Paths.Root = "" // the program is the machine's
-		r := s.present(host.HAProxy, "usr/sbin/haproxy", "usr/bin/haproxy", "usr/local/sbin/haproxy")
+		r := s.checkInstalled(host.HAProxy, "usr/sbin/haproxy", "usr/bin/haproxy", "usr/local/sbin/haproxy")
 		if r.Status == Warn {
 			r.Status = Fail
 			return r
@@ -109,7 +109,7 @@ func (b Balance) schedulers(context.Context) Result {
 	if !b.is("ipvs") || len(b.Setup.Policies) == 0 || !b.exists(dir) {
 		return skip("nothing to look for")
 	}
-	builtin := b.read(dir + "/modules.builtin")
+	builtin := b.readFile(dir + "/modules.builtin")
 	var missing []string
 	for i := range b.Setup.Policies {
 		module := "ip_vs_" + b.Setup.Policies[i].Scheduler
@@ -219,7 +219,7 @@ func (b Balance) forwarding(context.Context) Result {
 		if p.VIP.Is6() {
 			file, setting = "proc/sys/net/ipv6/conf/all/forwarding", "net.ipv6.conf.all.forwarding"
 		}
-		if p.Forwarding == lb.NAT && b.read(file) == "0" && !slices.Contains(off, setting+"=1") {
+		if p.Forwarding == lb.NAT && b.readFile(file) == "0" && !slices.Contains(off, setting+"=1") {
 			off = append(off, setting+"=1")
 		}
 	}

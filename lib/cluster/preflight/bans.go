@@ -70,7 +70,7 @@ func (h Host) crowdsec() Result {
 	var words []string
 	files, _ := filepath.Glob(filepath.Join(h.Sys, "etc/crowdsec/parsers/s02-enrich/*.yaml"))
 	for _, file := range files {
-		text := h.read(strings.TrimPrefix(file, h.Sys))
+		text := h.readFile(strings.TrimPrefix(file, h.Sys))
 		if strings.Contains(text, "whitelist:") {
 			words = append(words, strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\n\"'-[],", r) })...)
 		}

@@ -75,7 +75,7 @@ func (h Host) sourcePorts(context.Context) Result {
 	if h.Paths.HasRoot() {
 		return ownRoot()
 	}
-	bounds := strings.Fields(h.read(sourceRangeFile))
+	bounds := strings.Fields(h.readFile(sourceRangeFile))
 	if len(bounds) != 2 {
 		return skip("the kernel has no %s", "/"+sourceRangeFile)
 	}
@@ -99,7 +99,7 @@ func (h Host) sourcePorts(context.Context) Result {
 		}
 	}
 	slices.Sort(ports)
-	reserved := strings.TrimSpace(h.read(reservedFile))
+	reserved := strings.TrimSpace(h.readFile(reservedFile))
 	var open []string
 	for _, port := range slices.Compact(ports) {
 		if port >= low && port <= high && !isReserved(reserved, port) {

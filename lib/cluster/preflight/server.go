@@ -246,7 +246,7 @@ func (h Host) selinux(ctx context.Context) Result {
 	var off []string
 	for _, boolean := range []string{"httpd_can_sendmail", "httpd_can_network_connect"} {
 		// "current pending"; a policy without the boolean has no file.
-		current, _, _ := strings.Cut(h.read("sys/fs/selinux/booleans/"+boolean), " ")
+		current, _, _ := strings.Cut(h.readFile("sys/fs/selinux/booleans/"+boolean), " ")
 		if current == "0" && h.WebServer != "none" {
 			off = append(off, boolean)
 		}
@@ -257,9 +257,9 @@ func (h Host) selinux(ctx context.Context) Result {
 	return ok("SELinux enforces, and allows what iwx needs")
 }
 
-// read returns a small file below Sys without surrounding space, "" if it
+// readFile returns a small file below Sys without surrounding space, "" if it
 // cannot be read.
-func (h Host) read(name string) string {
+func (h Host) readFile(name string) string {
 	data, err := os.ReadFile(filepath.Join(h.Sys, name))
 	if err != nil {
 		return ""

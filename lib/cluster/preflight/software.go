@@ -19,16 +19,16 @@ func (h Host) ipvs(context.Context) Result {
 		return ownRoot()
 	}
 	modules := "lib/modules/" + h.Facts.Kernel
-	builtin := strings.Contains(h.read(modules+"/modules.builtin"), "/ip_vs.ko")
+	builtin := strings.Contains(h.readFile(modules+"/modules.builtin"), "/ip_vs.ko")
 	if !builtin && !h.exists("proc/net/ip_vs", modules+"/kernel/net/netfilter/ipvs/ip_vs.ko*") {
 		return warn("use a kernel with CONFIG_IP_VS, or another engine", "the kernel has no load balancer (ip_vs)")
 	}
-	return h.present(host.IPVSAdm, "sbin/ipvsadm", "usr/sbin/ipvsadm")
+	return h.checkInstalled(host.IPVSAdm, "sbin/ipvsadm", "usr/sbin/ipvsadm")
 }
 
-// present checks that a program is installed: that a file below Sys matches one of the patterns. If not, the
+// checkInstalled checks that a program is installed: that a file below Sys matches one of the patterns. If not, the
 // remedy is the package manager's command.
-func (h Host) present(p host.Program, files ...string) Result {
+func (h Host) checkInstalled(p host.Program, files ...string) Result {
 	switch {
 	case h.Paths.HasRoot():
 		return ownRoot()
@@ -59,7 +59,7 @@ func (h Host) php(context.Context) Result {
 	}
 	// The socket finds a PHP-FPM that was built by hand or runs in a container.
 	places := append(h.Facts.OS.Family().PHPFiles(), "usr/local/sbin/php-fpm*", "run/php/*.sock", "run/php-fpm/*.sock")
-	r := h.present(host.PHPFPM, places...)
+	r := h.checkInstalled(host.PHPFPM, places...)
 	if r.Status == Warn {
 		r.Detail += ": sites cannot run PHP"
 	}
@@ -70,7 +70,7 @@ func (h Host) php(context.Context) Result {
 func (h Host) sftp(ctx context.Context) Result {
 	root := filepath.Join(h.Sys, h.Paths.Root)
 	if _, err := os.Stat(filepath.Join(root, "etc/ssh/sshd_config")); err != nil {
-		return h.present(host.SSHD, "usr/sbin/sshd")
+		return h.checkInstalled(host.SSHD, "usr/sbin/sshd")
 	}
 	if h.Facts.UID != 0 {
 		return skip("sshd tests its configuration for root only")

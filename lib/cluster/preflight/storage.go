@@ -39,7 +39,7 @@ func (h Host) nfsServer(context.Context) Result {
 		return r
 	}
 	r := h.required(host.NFSServer, "sbin/rpc.nfsd", "usr/sbin/rpc.nfsd")
-	switch versions := h.read("proc/fs/nfsd/versions"); {
+	switch versions := h.readFile("proc/fs/nfsd/versions"); {
 	case r.Status != OK:
 		return r
 	case !h.kernelHas("nfsd", "fs/nfsd/nfsd"):
@@ -51,9 +51,9 @@ func (h Host) nfsServer(context.Context) Result {
 	return r
 }
 
-// required is like present, but fails if the program is missing.
+// required is like checkInstalled, but fails if the program is missing.
 func (h Host) required(p host.Program, files ...string) Result {
-	r := h.present(p, files...)
+	r := h.checkInstalled(p, files...)
 	if r.Status == Warn {
 		r.Status = Fail
 		r.Remedy += "; or share nothing: [storage] enabled = false in " + h.Paths.Config
@@ -65,8 +65,8 @@ func (h Host) required(p host.Program, files ...string) Result {
 // the directory of modules is missing, as in a container, it assumes so.
 func (h Host) kernelHas(filesystem, module string) bool {
 	dir := "lib/modules/" + h.Facts.Kernel
-	known := strings.Contains(h.read("proc/filesystems")+"\n", "\t"+filesystem+"\n")
-	builtin := strings.Contains(h.read(dir+"/modules.builtin"), "/"+module+".ko")
+	known := strings.Contains(h.readFile("proc/filesystems")+"\n", "\t"+filesystem+"\n")
+	builtin := strings.Contains(h.readFile(dir+"/modules.builtin"), "/"+module+".ko")
 	return known || builtin || !h.exists(dir) || h.exists(dir+"/kernel/"+module+".ko*")
 }
 

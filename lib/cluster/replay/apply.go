@@ -37,7 +37,7 @@ func (r *Replayer) apply(ctx context.Context, ev Event, c Changes) error {
 		c.RetryAt, c.Reported = next.RetryAt, r.reported.Load()
 		if len(c.Records) > 0 || c.Ended != nil || c.NotBegun != nil || c.Settled != 0 || c.Begun != nil || c.RetrySeen != 0 {
 			err := r.Journal.Commit(ctx, &c)
-			r.note(ctx, err)
+			r.noteJournalError(ctx, err)
 			if err != nil {
 				return err
 			}
@@ -59,7 +59,7 @@ func (r *Replayer) apply(ctx context.Context, ev Event, c Changes) error {
 		}
 
 		// Report it, and start the command.
-		changed := r.publish()
+		changed := r.publishStatus()
 		switch {
 		case begun != nil && c.Ended != nil:
 			r.reportIn(reportTogether)
@@ -80,7 +80,7 @@ func (r *Replayer) apply(ctx context.Context, ev Event, c Changes) error {
 
 		// The rules need the next records.
 		ahead, err := r.Journal.Ahead(ctx, window)
-		r.note(ctx, err)
+		r.noteJournalError(ctx, err)
 		if err != nil {
 			return nil // the event itself is saved; the next tick refills
 		}
@@ -91,7 +91,7 @@ func (r *Replayer) apply(ctx context.Context, ev Event, c Changes) error {
 // start starts the command of an attempt that is in the journal. An error is the result of the
 // attempt, like any other failure.
 func (r *Replayer) start(ctx context.Context, open *Open) {
-	c, err := r.text(ctx, open.Seq)
+	c, err := r.commandText(ctx, open.Seq)
 	var spec attempt.Spec
 	if err == nil {
 		r.command = c
@@ -123,8 +123,8 @@ func (r *Replayer) stop() {
 // whyStopped returns the error of an entry that an operator has stopped.
 func (r *Replayer) whyStopped() string { return "stopped by " + r.state.StopBy }
 
-// publish sets the status that Status returns, and reports whether it has changed.
-func (r *Replayer) publish() (changed bool) {
+// publishStatus sets the status that Status returns, and reports whether it has changed.
+func (r *Replayer) publishStatus() (changed bool) {
 	// The node is current again after a long silence of the manager.
 	if a := r.absence; a != nil && r.state.QueueState() == cluster.StateCurrent {
 		r.absence = nil

@@ -111,7 +111,7 @@ func (f *Fetcher) Run(ctx context.Context) error {
 			continue
 		}
 		pause := tries.Failed(min(f.Now().Sub(began)-pollWait, maxCost))
-		if lasts(cluster.ReasonOf(err)) {
+		if refusalLasts(cluster.ReasonOf(err)) {
 			pause = wait.Jitter(refusedWait)
 		}
 		_ = wait.Sleep(ctx, pause)
@@ -119,9 +119,9 @@ func (f *Fetcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// lasts reports whether the reason of a refusal probably remains for a while; "" is no refusal.
+// refusalLasts reports whether the reason of a refusal probably remains for a while; "" is no refusal.
 // After a replaced certificate, another process of this node is about to store the new one.
-func lasts(reason string) bool {
+func refusalLasts(reason string) bool {
 	return reason != "" && reason != cluster.RefusedFailed && reason != cluster.RefusedReplaced && reason != cluster.Distrusted
 }
 

@@ -389,7 +389,7 @@ func (r *Replayer) take(ctx context.Context, d delivery) error {
 func (r *Replayer) drop(ctx context.Context, first uint64) error {
 	last := r.position.Seq
 	saved, err := r.Journal.Drop(ctx, first)
-	r.note(ctx, err)
+	r.noteJournalError(ctx, err)
 	if err != nil || saved == nil {
 		return err
 	}
@@ -399,8 +399,8 @@ func (r *Replayer) drop(ctx context.Context, first uint64) error {
 	return err
 }
 
-// text returns the command of an entry, from memory if it is there.
-func (r *Replayer) text(ctx context.Context, seq uint64) (*queue.Command, error) {
+// commandText returns the command of an entry, from memory if it is there.
+func (r *Replayer) commandText(ctx context.Context, seq uint64) (*queue.Command, error) {
 	switch {
 	case r.command != nil && r.open != nil && r.open.Seq == seq:
 		return r.command, nil
@@ -448,7 +448,7 @@ func (r *Replayer) finish(ctx context.Context, res *attemptEnd) *attemptEnd {
 		res.Outcome = attempt.Unknown
 	}
 	ended, outcome := settleResult(r.open.Attempt, res.Result, now)
-	c, err := r.text(ctx, ended.Seq)
+	c, err := r.commandText(ctx, ended.Seq)
 	if err != nil || c.Sensitive { // keep only the size of the output
 		ended.Stdout, ended.Stderr = cluster.Output{Size: ended.Stdout.Size}, cluster.Output{Size: ended.Stderr.Size}
 	}
@@ -484,9 +484,9 @@ func (r *Replayer) remove(id attempt.ID) {
 	}
 }
 
-// note remembers whether the journal can be used, and logs and reports when that changes. An error
+// noteJournalError remembers whether the journal can be used, and logs and reports when that changes. An error
 // at the end of the daemon says nothing about the journal.
-func (r *Replayer) note(ctx context.Context, err error) {
+func (r *Replayer) noteJournalError(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -503,7 +503,7 @@ func (r *Replayer) note(ctx context.Context, err error) {
 	switch {
 	case err != nil && before == nil:
 		r.Log.Error("cannot use the journal; no command runs until it works", "error", err)
-		r.publish()
+		r.publishStatus()
 		r.reportIn(0)
 	case err == nil && before != nil:
 		r.Log.Info("the journal works again")

@@ -61,7 +61,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			// report.
 			failing := tries.Failing()
 			pause := tries.Failed(min(r.Replayer.Now().Sub(began), maxCost))
-			if reason := cluster.ReasonOf(err); lasts(reason) {
+			if reason := cluster.ReasonOf(err); refusalLasts(reason) {
 				pause = wait.Jitter(refusedWait)
 				if reason == cluster.RefusedMalformed && !failing {
 					r.Log.Error("the manager refuses this node's report", "error", err)

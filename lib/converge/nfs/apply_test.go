@@ -256,7 +256,7 @@ func TestForeignMount(t *testing.T) {
 	if err := os.WriteFile(m.Mountinfo, []byte("9 1 0:1 / "+at+" rw - nfs4 192.0.2.10:/srv/iwx rw\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Client.identify(nil); err != nil {
+	if err := m.Client.setIdentifier(nil); err != nil {
 		t.Fatal(err)
 	}
 	i := item(t, "192.0.2.10", at)

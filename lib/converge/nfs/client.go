@@ -46,8 +46,8 @@ func (c Client) identifier() (string, error) {
 	return hex.EncodeToString(sum[:16]), nil
 }
 
-// change returns what identify would change, "" for nothing.
-func (c Client) change() (string, error) {
+// pendingChange returns what identify would change, "" for nothing.
+func (c Client) pendingChange() (string, error) {
 	id, err := c.identifier()
 	if err != nil {
 		return "", err
@@ -63,8 +63,8 @@ func options(id string) string {
 	return "# Written by iwx, for an NFS server that has clients with the same host name.\noptions nfs nfs4_unique_id=" + id + "\n"
 }
 
-// identify sets the identifier. mounted lists the mounts of this server.
-func (c Client) identify(mounted host.Mounts) error {
+// setIdentifier sets the identifier. mounted lists the mounts of this server.
+func (c Client) setIdentifier(mounted host.Mounts) error {
 	id, err := c.identifier()
 	if err != nil {
 		return err

@@ -95,7 +95,7 @@ func (m *Mounter) clientChange() (string, error) {
 	if change, err := m.sourcePortsChange(); change != "" || err != nil {
 		return change, err
 	}
-	return m.Client.change()
+	return m.Client.pendingChange()
 }
 
 func isNFS(m host.Mount) bool { return m.Type == "nfs4" || m.Type == "nfs" }
@@ -190,7 +190,7 @@ func (m *Mounter) Apply(ctx context.Context, item converge.Item) error {
 	ports := m.setSourcePorts() // before the mount, which takes one of them
 	info, err := os.ReadFile(g.Mountinfo)
 	if err == nil {
-		err = m.Client.identify(host.ParseMounts(string(info)))
+		err = m.Client.setIdentifier(host.ParseMounts(string(info)))
 	}
 	return cmp.Or(g.apply(ctx), ports, err)
 }

@@ -52,7 +52,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 			var commands []string
 			for _, op := range batch {
 				s := realServer{key: op.Key, name: serverName(op.Addr, op.Real)}
-				commands = append(commands, s.retired())
+				commands = append(commands, s.retireCommands())
 			}
 			_, _ = e.stats.ask(ctx, strings.Join(commands, "; "))
 		}
@@ -108,7 +108,7 @@ func (e *Engine) change(ctx context.Context, running *worker, op lb.Operation, v
 	switch {
 	case op.Verb == lb.DeleteServer && i >= 0:
 		// Its connections go on. If it has any, a later Apply drops it.
-		if err := e.stats.do(ctx, s.retired()); err != nil {
+		if err := e.stats.do(ctx, s.retireCommands()); err != nil {
 			return err
 		}
 		return e.drop(ctx, s)
@@ -168,7 +168,7 @@ func (e *Engine) settle(ctx context.Context, current worker, want lb.Table, anew
 			return errors.Is(err, errNobody), nil
 		})
 	}
-	text := e.text(want)
+	text := e.configText(want)
 	mark := markOf(text)
 	if current.running && !anew && mark == current.mark {
 		err := atomicfile.Write(e.config, []byte(text), 0o600)
@@ -345,7 +345,7 @@ func (e *Engine) await(ctx context.Context, mark string, before *masterInfo) err
 		if err2 == nil && before != nil && now.reloads > before.reloads && now.failed {
 			return false, fault.Hint(fault.New(fault.Failed, "haproxy does not accept its new configuration"), "%s", e.runner.hint())
 		}
-		return err == nil && err2 == nil && field(info, "description") == mark, nil
+		return err == nil && err2 == nil && infoField(info, "description") == mark, nil
 	})
 }
 

@@ -33,8 +33,8 @@ const (
 	serviceWord = "# iwx "
 )
 
-// text returns the configuration for the services of a table (HAProxy's configuration manual).
-func (l layout) text(table lb.Table) string {
+// configText returns the configuration for the services of a table (HAProxy's configuration manual).
+func (l layout) configText(table lb.Table) string {
 	type virtual struct {
 		lb.Virtual
 		Key     netip.AddrPort
@@ -109,8 +109,8 @@ type serviceComment struct {
 	lb.Virtual
 }
 
-// parse returns the services of a configuration by layout.text, without servers.
-func parse(text string) lb.Table {
+// parseConfig returns the services of a configuration by layout.configText, without servers.
+func parseConfig(text string) lb.Table {
 	table := lb.Table{}
 	for line := range strings.Lines(text) {
 		var s serviceComment

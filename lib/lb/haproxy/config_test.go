@@ -57,7 +57,7 @@ func production() layout { return layoutAt(host.At("")) }
 func TestConfigurations(t *testing.T) {
 	for name, table := range tables() {
 		file := filepath.Join("testdata", name+".cfg")
-		got := production().text(table)
+		got := production().configText(table)
 		if update() {
 			if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 				t.Fatal(err)
@@ -74,7 +74,7 @@ func TestConfigurations(t *testing.T) {
 		if err := e.check(t.Context(), e.programs[1], got); err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
-		if parsed := parse(got); !reflect.DeepEqual(parsed, withoutServers(table)) {
+		if parsed := parseConfig(got); !reflect.DeepEqual(parsed, withoutServers(table)) {
 			t.Errorf("%s: parsed\n%v\nwant\n%v", file, parsed, withoutServers(table))
 		}
 	}
@@ -104,7 +104,7 @@ func TestConfigurationThatIsRefused(t *testing.T) {
 // all other changes.
 func TestMarkIsOfServicesAlone(t *testing.T) {
 	key := addr("192.0.2.10:80")
-	one := func(v lb.Virtual, all reals) string { return markOf(production().text(table1(key, v, all))) }
+	one := func(v lb.Virtual, all reals) string { return markOf(production().configText(table1(key, v, all))) }
 	base := one(lb.Virtual{}, reals{addr("192.0.2.11:80"): {Name: "web1", Weight: 100}})
 	if base == "" {
 		t.Fatal("there is no mark")
@@ -118,7 +118,7 @@ func TestMarkIsOfServicesAlone(t *testing.T) {
 		}
 	}
 	other := layoutAt(host.At("/elsewhere"))
-	if markOf(other.text(table1(key, lb.Virtual{}, nil))) == base {
+	if markOf(other.configText(table1(key, lb.Virtual{}, nil))) == base {
 		t.Error("other sockets have the same mark")
 	}
 }
@@ -139,8 +139,8 @@ func TestNamesHaveWhatIsKnownOfAServer(t *testing.T) {
 		}
 		s, ours := parseName("192.0.2.10:80", tt.name)
 		s.weight, s.maint = tt.real.Weight, tt.real.Weight == 0
-		if !ours || s.addr != a || s.real() != tt.real {
-			t.Errorf("%s is read as %+v, %v", tt.name, s, s.real())
+		if !ours || s.addr != a || s.reported() != tt.real {
+			t.Errorf("%s is read as %+v, %v", tt.name, s, s.reported())
 		}
 	}
 }
@@ -219,12 +219,12 @@ func TestStatusOfTheMaster(t *testing.T) {
 
 func FuzzParseConfiguration(f *testing.F) {
 	for _, table := range tables() {
-		f.Add(production().text(table))
+		f.Add(production().configText(table))
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		// The configuration does not change when it is read and written again.
-		once := parse(text)
-		if again := parse(production().text(once)); len(once) != len(again) {
+		once := parseConfig(text)
+		if again := parseConfig(production().configText(once)); len(once) != len(again) {
 			t.Errorf("%q: %v, then %v", text, once, again)
 		}
 	})

@@ -171,7 +171,7 @@ func TestObserveReturnsWhatWasApplied(t *testing.T) {
 		}
 		// A start would read the same table.
 		text, err := os.ReadFile(e.config)
-		if err != nil || string(text) != e.text(want) {
+		if err != nil || string(text) != e.configText(want) {
 			t.Fatalf("table %d: the configuration is not that of the table: %v\n%s", i, err, text)
 		}
 	}
@@ -418,7 +418,7 @@ func TestInterruptedChangeIsMadeGood(t *testing.T) {
 	apply(t, e, want)
 	// The configuration was written but not loaded.
 	changed := table1(key, lb.Virtual{Scheduler: "sh"}, reals{a.addr: a.real(100)})
-	if err := atomicfile.Write(e.config, []byte(e.text(changed)), 0o600); err != nil {
+	if err := atomicfile.Write(e.config, []byte(e.configText(changed)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := observe(t, e); len(got) != 0 {
@@ -446,7 +446,7 @@ func TestReloadThatFailsLeavesWhatWas(t *testing.T) {
 	held := mustDial(t, key)
 	worse := table1(a.addr, lb.Virtual{}, reals{}) // a port that is taken
 	worse[key] = want[key]
-	text := e.text(worse)
+	text := e.configText(worse)
 	if err := e.check(t.Context(), e.programs[0], text); err != nil {
 		t.Fatal(err)
 	}

@@ -106,7 +106,7 @@ func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 // worker has the configuration of the running worker.
 type worker struct {
 	running   bool
-	mark      string       // identifies its configuration, see layout.text
+	mark      string       // identifies its configuration, see layout.configText
 	unchecked bool         // it can add only servers without checks: HAProxy 2.4
 	services  lb.Table     // without servers
 	servers   []realServer // also deleted ones that still have connections
@@ -121,7 +121,7 @@ func (w *worker) table() lb.Table {
 	}
 	for _, s := range w.servers {
 		if v, there := table[s.key]; there && !s.leaving() {
-			v.Servers[s.addr] = s.real()
+			v.Servers[s.addr] = s.reported()
 		}
 	}
 	return table
@@ -139,13 +139,13 @@ func (e *Engine) observe(ctx context.Context) (worker, error) {
 		return worker{}, err
 	}
 	info, states, _ := strings.Cut(answer, "\n\n")
-	w := worker{running: true, mark: field(info, "description"), unchecked: olderThan(info, 5)}
+	w := worker{running: true, mark: infoField(info, "description"), unchecked: olderThan(info, 5)}
 	text, err := atomicfile.ReadText(e.config)
 	if err != nil {
 		return worker{}, err
 	}
 	if markOf(text) == w.mark {
-		w.services = parse(text)
+		w.services = parseConfig(text)
 	}
 	w.servers, err = parseStates(states)
 	return w, err

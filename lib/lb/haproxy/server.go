@@ -37,13 +37,13 @@ const gone = 1
 // leaving reports whether the server was deleted.
 func (s *realServer) leaving() bool { return s.maint && s.weight != 0 }
 
-// retired returns the commands that mark the server as deleted.
-func (s *realServer) retired() string {
+// retireCommands returns the commands that mark the server as deleted.
+func (s *realServer) retireCommands() string {
 	return fmt.Sprintf("set server %s state maint; set server %s weight %d", s.path(), s.path(), gone)
 }
 
-// real returns the server as an engine reports it.
-func (s *realServer) real() lb.Real {
+// reported returns the server as an engine reports it.
+func (s *realServer) reported() lb.Real {
 	name, proxy := strings.CutSuffix(s.name, proxyMark)
 	name, local := strings.CutSuffix(name, localMark)
 	if cut := strings.LastIndex(name, "_"); cut >= 0 {

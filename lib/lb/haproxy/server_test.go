@@ -18,8 +18,8 @@ func TestServerNames(t *testing.T) {
 		s := realServer{name: serverName(at, want), weight: want.Weight}
 		is, ours := parseName("192.0.2.10:443", s.name)
 		is.weight = s.weight
-		if !ours || is.addr != at || is.real() != want {
-			t.Errorf("%s: %v %+v", s.name, is.addr, is.real())
+		if !ours || is.addr != at || is.reported() != want {
+			t.Errorf("%s: %v %+v", s.name, is.addr, is.reported())
 		}
 		if proxied := strings.HasSuffix(serverValues(at, lb.Virtual{}, want), " send-proxy-v2"); proxied != want.Proxy {
 			t.Errorf("%s: the PROXY protocol: %v", s.name, proxied)

@@ -84,8 +84,8 @@ func refusal(command, answer string, good []string) error {
 	return fault.New(fault.Failed, "haproxy: %s: %s", command, strings.TrimRight(answer, "."))
 }
 
-// field returns the value of a "name: value" line of show info.
-func field(text, name string) string {
+// infoField returns the value of a "name: value" line of show info.
+func infoField(text, name string) string {
 	for line := range strings.Lines(text) {
 		if value, found := strings.CutPrefix(line, name+": "); found {
 			return strings.TrimSpace(value)

@@ -209,7 +209,7 @@ func (c *Checker) Run(ctx context.Context) error {
 					for panics.Try(c.Log, "watching of "+id, func() error { c.watch(ctx, w); return nil }) != nil {
 						c.locked(func() {
 							for len(w.probes) > 0 {
-								w.end(w.probes[0])
+								w.endProbe(w.probes[0])
 							}
 						})
 						if wait.Sleep(ctx, watchAgain) != nil {
@@ -248,7 +248,7 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		now := c.Now()
 		var next time.Time
 		var level Level
-		c.locked(func() { next, level = w.plan(now) })
+		c.locked(func() { next, level = w.nextDue(now) })
 		if left := next.Sub(now); left > 0 {
 			timer.Reset(left)
 			select {
@@ -265,9 +265,9 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		// The oldest probe fails before its timeout if the service accepts no connections.
 		var failed *finishedProbe
 		c.locked(func() {
-			now, hurry := c.Now(), w.latency.hurry(w.target.Check)
+			now, hurry := c.Now(), w.latency.stalledTimeout(w.target.Check)
 			if len(w.probes) > 0 && w.isStalled(now) && !now.Before(w.probes[0].began.Add(hurry)) {
-				reason := "no answer within " + span(hurry) + ", and it accepts no connections"
+				reason := "no answer within " + durationText(hurry) + ", and it accepts no connections"
 				failed = &finishedProbe{w.probes[0], Result{Outcome: TimedOut, Reason: reason, At: now, Took: now.Sub(w.probes[0].began)}}
 			}
 		})
@@ -281,11 +281,11 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		probing, cancel := context.WithCancel(ctx)
 		var p *probe
 		var target Target
-		c.locked(func() { p, target = w.begin(level, c.Now(), cancel) })
+		c.locked(func() { p, target = w.beginProbe(level, c.Now(), cancel) })
 		group.Go(func() {
 			// If the handling of the result panics too, the probe is abandoned.
 			if panics.Try(c.Log, "verdict on "+target.Name, func() error { c.probe(probing, w, p, target); return nil }) != nil {
-				c.locked(func() { w.end(p) })
+				c.locked(func() { w.endProbe(p) })
 			}
 		})
 	}
@@ -329,7 +329,7 @@ func (c *Checker) step(w *watchedTarget, o finishedProbe) (t Target, before, aft
 	t, before = w.target, w.verdict
 	now := c.Now()
 	switch {
-	case !w.end(o.probe) || c.watches[t.ID] != w:
+	case !w.endProbe(o.probe) || c.watches[t.ID] != w:
 		return t, before, before // nobody waits for it any more
 	case o.level == Connect && o.Outcome.Up() && t.Check.Level != Connect:
 		return t, before, before // the answer to a connect probe shows nothing about the service

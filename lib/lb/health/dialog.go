@@ -102,9 +102,9 @@ func (d *dialog) send(expected, text string) error {
 	return nil
 }
 
-// line reads a line, without its end. It does not use net/textproto, which accepts half a line
+// readLine reads a line, without its end. It does not use net/textproto, which accepts half a line
 // if the rest does not come.
-func (d *dialog) line() (string, error) {
+func (d *dialog) readLine() (string, error) {
 	line, err := d.text.ReadString('\n')
 	if err != nil {
 		return "", d.failed(err)
@@ -112,11 +112,11 @@ func (d *dialog) line() (string, error) {
 	return strings.TrimSuffix(line[:len(line)-1], "\r"), nil
 }
 
-// lines reads lines up to the last, and returns those before it.
-func (d *dialog) lines(last string) ([]string, error) {
+// readLines reads lines up to the last, and returns those before it.
+func (d *dialog) readLines(last string) ([]string, error) {
 	var list []string
 	for {
-		line, err := d.line()
+		line, err := d.readLine()
 		if err != nil || line == last {
 			return list, err
 		}
@@ -186,7 +186,7 @@ func (d *dialog) certificateWarning(chain []*x509.Certificate) string {
 		if len(names) == 0 {
 			names = []string{"no name"}
 		}
-		return fmt.Sprintf("certificate is not for %s, but for %s", d.check.Host, plain(strings.Join(names, ", ")))
+		return fmt.Sprintf("certificate is not for %s, but for %s", d.check.Host, quoteBare(strings.Join(names, ", ")))
 	case left < min(expiresSoon, leaf.NotAfter.Sub(leaf.NotBefore)/6):
 		return "certificate expires in " + days(left)
 	}
@@ -205,8 +205,8 @@ func days(d time.Duration) string {
 	}
 }
 
-// wrong returns the failure for a wrong answer.
-func (d *dialog) wrong(answer string) error {
+// wrongAnswer returns the failure for a wrong answer.
+func (d *dialog) wrongAnswer(answer string) error {
 	if command, isAnswer := strings.CutPrefix(d.expected, "answer to "); isAnswer {
 		return &probeError{Failed, "answered " + command + " with " + quote(answer)}
 	}
@@ -227,7 +227,7 @@ func (d *dialog) failed(err error) error {
 	case d.input.N <= 0:
 		return &probeError{Failed, fmt.Sprintf("%s of more than %d KiB", noun, maxRead>>10)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &probeError{TimedOut, fmt.Sprintf("connected, %s within %s", got, span(d.check.Timeout))}
+		return &probeError{TimedOut, fmt.Sprintf("connected, %s within %s", got, durationText(d.check.Timeout))}
 	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return &probeError{Failed, "connected, then reset: no " + d.expected}
 	case errors.Is(err, os.ErrClosed), errors.Is(err, net.ErrClosed):
@@ -246,11 +246,11 @@ func quote(text string) string {
 	return strconv.QuoteToASCII(text)
 }
 
-// plain is quote without the quotes.
-func plain(text string) string { return strings.Trim(quote(text), `"`) }
+// quoteBare is quote without the quotes.
+func quoteBare(text string) string { return strings.Trim(quote(text), `"`) }
 
-// span returns a duration for people: "2 s", "250 ms".
-func span(d time.Duration) string {
+// durationText returns a duration for people: "2 s", "250 ms".
+func durationText(d time.Duration) string {
 	if d < time.Second {
 		return fmt.Sprintf("%d ms", d.Milliseconds())
 	}

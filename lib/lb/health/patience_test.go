@@ -211,24 +211,24 @@ func TestCheckerGivesUp(t *testing.T) {
 func TestLatency(t *testing.T) {
 	c := Defaults(HTTP)
 	var u latency
-	if u.late(c) != minLate || u.hurry(c) != c.Timeout {
-		t.Errorf("unknown: late after %v, given up after %v", u.late(c), u.hurry(c))
+	if u.late(c) != minLate || u.stalledTimeout(c) != c.Timeout {
+		t.Errorf("unknown: late after %v, given up after %v", u.late(c), u.stalledTimeout(c))
 	}
 	for range enoughAsks {
 		u.add(10 * time.Millisecond)
 	}
-	if u.late(c) != minLate || u.hurry(c) != minHurry {
-		t.Errorf("10 ms: late after %v, given up after %v", u.late(c), u.hurry(c))
+	if u.late(c) != minLate || u.stalledTimeout(c) != minHurry {
+		t.Errorf("10 ms: late after %v, given up after %v", u.late(c), u.stalledTimeout(c))
 	}
 	u.add(300 * time.Millisecond)
-	if u.late(c) != 1200*time.Millisecond || u.hurry(c) != 600*time.Millisecond {
-		t.Errorf("300 ms: late after %v, given up after %v", u.late(c), u.hurry(c))
+	if u.late(c) != 1200*time.Millisecond || u.stalledTimeout(c) != 600*time.Millisecond {
+		t.Errorf("300 ms: late after %v, given up after %v", u.late(c), u.stalledTimeout(c))
 	}
 	u.add(1900 * time.Millisecond)
 	for range 120 { // four minutes of HTTP
 		u.add(10 * time.Millisecond)
 	}
-	if u.hurry(c) != c.Timeout {
-		t.Errorf("1.9 s, four minutes ago: given up after %v", u.hurry(c))
+	if u.stalledTimeout(c) != c.Timeout {
+		t.Errorf("1.9 s, four minutes ago: given up after %v", u.stalledTimeout(c))
 	}
 }

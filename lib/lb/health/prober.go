@@ -155,7 +155,7 @@ func notConnected(err error, within time.Duration) *probeError {
 	var no syscall.Errno
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.ETIMEDOUT):
-		return &probeError{TimedOut, noConnection + span(within)}
+		return &probeError{TimedOut, noConnection + durationText(within)}
 	case !errors.As(err, &no):
 		return &probeError{Unprobed, err.Error()}
 	}

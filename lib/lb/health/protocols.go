@@ -50,7 +50,7 @@ func (d *dialog) converse() error {
 	}
 	if d.ask(goodbye) == nil {
 		d.conn.SetDeadline(d.now().Add(min(goodbyeWait, d.check.Timeout)))
-		d.line()
+		d.readLine()
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (d *dialog) http() error {
 				return d.onlyHTTP2()
 			}
 		}
-		line, err := d.line()
+		line, err := d.readLine()
 		if err != nil {
 			return err
 		}
@@ -82,14 +82,14 @@ func (d *dialog) http() error {
 		if !strings.HasPrefix(version, "HTTP/1.") || len(code) != 3 || err != nil || status < 100 {
 			return &probeError{Failed, "answered with " + quote(line) + ", which is not HTTP"}
 		}
-		if _, err := d.lines(""); err != nil { // the header's fields
+		if _, err := d.readLines(""); err != nil { // the header's fields
 			return err
 		}
 		if status < 200 {
 			continue
 		}
 		if !d.check.accepts(status) {
-			return &probeError{Failed, strings.TrimSpace("answered " + strconv.Itoa(status) + " " + plain(reason))}
+			return &probeError{Failed, strings.TrimSpace("answered " + strconv.Itoa(status) + " " + quoteBare(reason))}
 		}
 		return nil
 	}
@@ -147,13 +147,13 @@ func (d *dialog) smtp() ([]string, error) {
 func (d *dialog) reply(codes ...string) ([]string, error) {
 	var lines []string
 	for {
-		line, err := d.line()
+		line, err := d.readLine()
 		if err != nil {
 			return nil, err
 		}
 		code, rest := line[:min(3, len(line))], line[min(3, len(line)):]
 		if !slices.Contains(codes, code) || rest != "" && rest[0] != ' ' && rest[0] != '-' {
-			return nil, d.wrong(line)
+			return nil, d.wrongAnswer(line)
 		}
 		codes = []string{code} // all lines of a reply have the same
 		lines = append(lines, line)
@@ -171,37 +171,37 @@ func (d *dialog) pop3() ([]string, error) {
 	if err := d.ask("CAPA"); err != nil {
 		return nil, err
 	}
-	line, err := d.line()
+	line, err := d.readLine()
 	switch {
 	case err != nil:
 		return nil, err
 	case word(line) == "+OK":
-		return d.lines(".")
+		return d.readLines(".")
 	case word(line) != "-ERR" || d.check.Proxy:
 		// A server without CAPA answers -ERR. But after a PROXY header, that may be the answer
 		// to the header, from a service that expects none.
-		return nil, d.wrong(line)
+		return nil, d.wrongAnswer(line)
 	}
 	return nil, nil
 }
 
 // ok reads a line of POP3 that must be +OK.
 func (d *dialog) ok() error {
-	line, err := d.line()
+	line, err := d.readLine()
 	if err == nil && word(line) != "+OK" {
-		err = d.wrong(line)
+		err = d.wrongAnswer(line)
 	}
 	return err
 }
 
 // imap reads the greeting, and sends CAPABILITY (RFC 9051 §7.1, §6.1.1). It returns the answer.
 func (d *dialog) imap() ([]string, error) {
-	line, err := d.line()
+	line, err := d.readLine()
 	if err != nil {
 		return nil, err
 	}
 	if greeting := prefix(line, 2); greeting != "* OK" && greeting != "* PREAUTH" {
-		return nil, d.wrong(line)
+		return nil, d.wrongAnswer(line)
 	}
 	if err := d.ask("CAPABILITY"); err != nil {
 		return nil, err
@@ -213,14 +213,14 @@ func (d *dialog) imap() ([]string, error) {
 func (d *dialog) tagged() ([]string, error) {
 	var before []string
 	for {
-		line, err := d.line()
+		line, err := d.readLine()
 		switch {
 		case err != nil:
 			return nil, err
 		case prefix(line, 2) == "A OK":
 			return before, nil
 		case word(line) != "*" || prefix(line, 2) == "* BYE":
-			return nil, d.wrong(line)
+			return nil, d.wrongAnswer(line)
 		}
 		before = append(before, line)
 	}

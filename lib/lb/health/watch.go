@@ -91,9 +91,9 @@ func (w *watchedTarget) isSpare() bool {
 
 func (w *watchedTarget) isStalled(now time.Time) bool { return now.Before(w.stalled) }
 
-// plan returns when something is to be done for the target next, and the level of the probe
+// nextDue returns when something is to be done for the target next, and the level of the probe
 // that is due then; "" if it only has to be planned again.
-func (w *watchedTarget) plan(now time.Time) (time.Time, Level) {
+func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 	c := w.target.Check
 	if len(w.probes) > 0 {
 		// Another probe begins when the first is late, or sooner if the target is in doubt for other
@@ -102,7 +102,7 @@ func (w *watchedTarget) plan(now time.Time) (time.Time, Level) {
 		after := w.latency.late(c)
 		switch {
 		case w.isStalled(now):
-			at = began.Add(w.latency.hurry(c))
+			at = began.Add(w.latency.stalledTimeout(c))
 			after = min(after, max(w.latency.longest+w.latency.longest/4, doubtInterval)) // every answer so far came sooner
 		case w.doubted || w.verdict.Doubtful(c):
 			after = min(after, max(2*w.latency.longest, doubtInterval)) // most answers came sooner
@@ -172,8 +172,8 @@ func (w *watchedTarget) level(at time.Time) Level {
 	return level
 }
 
-// begin records a new probe, and returns it with its target.
-func (w *watchedTarget) begin(level Level, now time.Time, cancel context.CancelFunc) (*probe, Target) {
+// beginProbe records a new probe, and returns it with its target.
+func (w *watchedTarget) beginProbe(level Level, now time.Time, cancel context.CancelFunc) (*probe, Target) {
 	t := w.target
 	if level != Connect || t.Check.Level == Connect {
 		w.doubted, w.notBefore = false, now.Add(doubtInterval)
@@ -188,9 +188,9 @@ func (w *watchedTarget) begin(level Level, now time.Time, cancel context.CancelF
 	return p, t
 }
 
-// end stops waiting for a probe, and reports whether it was waited for. A result from
+// endProbe stops waiting for a probe, and reports whether it was waited for. A result from
 // elsewhere always counts.
-func (w *watchedTarget) end(p *probe) bool {
+func (w *watchedTarget) endProbe(p *probe) bool {
 	if p.number == 0 {
 		return true
 	}
@@ -233,9 +233,9 @@ func (l *latency) late(c Check) time.Duration {
 	return min(max(lateFactor*l.longest, minLate), c.Timeout)
 }
 
-// hurry returns the time for an answer if the service accepts no connections, and so has
+// stalledTimeout returns the time for an answer if the service accepts no connections, and so has
 // finished nothing since. It is the whole Timeout until enough answers are known.
-func (l *latency) hurry(c Check) time.Duration {
+func (l *latency) stalledTimeout(c Check) time.Duration {
 	if l.answers < enoughAsks {
 		return c.Timeout
 	}

@@ -27,8 +27,8 @@ type connection struct {
 	state   string // "ESTABLISHED", as ipvsadm -L -c prints it
 }
 
-// open reports whether the client still uses the connection.
-func (c connection) open() bool {
+// isOpen reports whether the client still uses the connection.
+func (c connection) isOpen() bool {
 	return slices.Contains([]string{"ESTABLISHED", "FIN_WAIT", "CLOSE_WAIT", "LAST_ACK"}, c.state)
 }
 
@@ -46,7 +46,7 @@ func (c connection) open() bool {
 func (e *Engine) End(ctx context.Context, dead netip.AddrPort) error {
 	byVIP := map[netip.Addr][]connection{}
 	add := func(c connection) {
-		if c.server == dead && c.open() {
+		if c.server == dead && c.isOpen() {
 			byVIP[c.virtual.Addr()] = append(byVIP[c.virtual.Addr()], c)
 		}
 	}

@@ -33,7 +33,7 @@ func TestConnectionsOfAServer(t *testing.T) {
 	}
 	var got []connection
 	err := readTable(name, func(c connection) {
-		if c.server == web1 && c.open() {
+		if c.server == web1 && c.isOpen() {
 			got = append(got, c)
 		}
 	})

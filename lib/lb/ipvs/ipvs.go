@@ -236,7 +236,7 @@ func (e *Engine) saveConnections(k kernel.Client, ops []lb.Operation) {
 		}
 	}
 	_ = readTable(e.table, func(c connection) {
-		if list, is := deleted[c.server]; is && c.open() {
+		if list, is := deleted[c.server]; is && c.isOpen() {
 			deleted[c.server] = append(list, c)
 		}
 	})

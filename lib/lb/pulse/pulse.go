@@ -82,7 +82,7 @@ func (r *Reader) listening(ports []uint16) (list []netip.AddrPort, err error) {
 		r.sockets = &sockets{conn: conn}
 	}
 	queued := map[uint16]bool{}
-	err = r.sockets.listening(func(at netip.AddrPort, queue uint32) {
+	err = r.sockets.eachListener(func(at netip.AddrPort, queue uint32) {
 		if slices.Contains(ports, at.Port()) {
 			list = append(list, at)
 			queued[at.Port()] = queued[at.Port()] || queue > 0

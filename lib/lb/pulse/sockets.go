@@ -32,7 +32,7 @@ const dumpTries = 3
 // sockets asks the kernel for TCP sockets.
 type sockets struct {
 	conn   *netlink.Conn
-	queued map[byte]bool // the families in which connections waited at the last call of listening
+	queued map[byte]bool // the families in which connections waited at the last call of eachListener
 }
 
 // diagMessage is a struct inet_diag_msg, decoded.
@@ -45,9 +45,9 @@ type diagMessage struct {
 	inode  uint32         // 0: no process has it
 }
 
-// listening calls found for every address at which a TCP socket listens, with the number of
+// eachListener calls found for every address at which a TCP socket listens, with the number of
 // connections that wait there. It calls found twice for a socket of both families.
-func (s *sockets) listening(found func(at netip.AddrPort, queue uint32)) error {
+func (s *sockets) eachListener(found func(at netip.AddrPort, queue uint32)) error {
 	s.queued = map[byte]bool{}
 	return s.each(1<<tcpListen, families(), func(k diagMessage) {
 		s.queued[k.family] = s.queued[k.family] || k.queue > 0

@@ -149,12 +149,12 @@ const routeProtocol = 73
 // means to replace the kernel's own route, which is not done for an address that an
 // administrator has added.
 func (h *heldAddress) wantsRoute() bool {
-	return h.Role == Announced && h.Direct && h.link.Prefix.IsValid() && (h.addr.Is4() || h.ours())
+	return h.Role == Announced && h.Direct && h.link.Prefix.IsValid() && (h.addr.Is4() || h.addedByUs())
 }
 
-// route sets the source of this server's own connections to the address. If the address was just
+// setSourceRoute sets the source of this server's own connections to the address. If the address was just
 // added, the kernel may not have added its own route yet, so that ours is always set again.
-func (h *heldAddress) route(ctx context.Context, k *kernel, added bool) error {
+func (h *heldAddress) setSourceRoute(ctx context.Context, k *kernel, added bool) error {
 	if h.Role != Announced || !h.link.Prefix.IsValid() {
 		return nil
 	}
@@ -166,7 +166,7 @@ func (h *heldAddress) route(ctx context.Context, k *kernel, added bool) error {
 		return nil
 	case h.wantsRoute():
 		return k.addRoute(ctx, h.link.Interface, h.addr, h.link.Addr())
-	case source == h.addr || !h.ours() || h.Quorum:
+	case source == h.addr || !h.addedByUs() || h.Quorum:
 		return nil
 	}
 

@@ -73,8 +73,8 @@ func (h *heldAddress) requiredSettings() (list []kernelSetting, err error) {
 		return list, nil
 	}
 	loose := "net/ipv4/conf/" + device + "/rp_filter" // RFC 3704 §2.4
-	forAll, err1 := h.applier.read("net/ipv4/conf/all/rp_filter")
-	forDevice, err2 := h.applier.read(loose)
+	forAll, err1 := h.applier.readSetting("net/ipv4/conf/all/rp_filter")
+	forDevice, err2 := h.applier.readSetting(loose)
 	if h.changes.Settings[loose] != nil || max(forAll, forDevice) == "1" { // the larger value counts
 		add(loose, "2")
 	}
@@ -93,9 +93,9 @@ func (h *heldAddress) tunnel() (device, module string) {
 	return "ip6tnl0", "ip6_tunnel"
 }
 
-// read returns the value of a setting: "up" or "down" for an interface, "" if the interface or
+// readSetting returns the value of a setting: "up" or "down" for an interface, "" if the interface or
 // the file does not exist.
-func (a *Applier) read(name string) (string, error) {
+func (a *Applier) readSetting(name string) (string, error) {
 	if name, is := strings.CutPrefix(name, linkPrefix); is {
 		link, err := net.InterfaceByName(name)
 		switch {
@@ -127,10 +127,10 @@ func (h *heldAddress) needs(name string) bool {
 	return slices.ContainsFunc(h.settings, func(s kernelSetting) bool { return s.name == name })
 }
 
-// apply makes one setting, and saves the former value first. It saves none if the setting is right
+// applySetting makes one setting, and saves the former value first. It saves none if the setting is right
 // already.
-func (h *heldAddress) apply(ctx context.Context, s kernelSetting) error {
-	value, err := h.applier.read(s.name)
+func (h *heldAddress) applySetting(ctx context.Context, s kernelSetting) error {
+	value, err := h.applier.readSetting(s.name)
 	if err != nil {
 		return err
 	}
@@ -151,16 +151,16 @@ func (h *heldAddress) apply(ctx context.Context, s kernelSetting) error {
 	return h.applier.set(ctx, s.name, s.value)
 }
 
-// release restores the settings that neither this address nor another one needs any more,
+// restoreSettings restores the settings that neither this address nor another one needs any more,
 // unless something else has changed them since.
-func (h *heldAddress) release(ctx context.Context) error {
+func (h *heldAddress) restoreSettings(ctx context.Context) error {
 	for name, n := range h.changes.Settings {
 		if !n.uses(h.addr) || h.needs(name) {
 			continue
 		}
 		n.Users = slices.DeleteFunc(n.Users, func(a netip.Addr) bool { return a == h.addr })
 		if len(n.Users) == 0 {
-			value, err := h.applier.read(name)
+			value, err := h.applier.readSetting(name)
 			if err == nil && value == n.After {
 				err = h.applier.set(ctx, name, n.Before)
 			}

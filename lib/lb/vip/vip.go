@@ -146,13 +146,13 @@ func (h *heldAddress) held(link string) string {
 	return ""
 }
 
-// ours reports whether this package has added the address.
-func (h *heldAddress) ours() bool { return h.changes.Addresses[h.addr] != "" }
+// addedByUs reports whether this package has added the address.
+func (h *heldAddress) addedByUs() bool { return h.changes.Addresses[h.addr] != "" }
 
 // isHeld reports whether the address is where it belongs. An address that an administrator has
 // added may be on any interface but lo.
 func (h *heldAddress) isHeld() bool {
-	if h.Role == Announced && !h.ours() {
+	if h.Role == Announced && !h.addedByUs() {
 		return h.held("") != ""
 	}
 	return h.held(h.link.Interface) != ""
@@ -167,7 +167,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if err != nil {
 		return "", err
 	}
-	if h.Quorum && !h.ours() && h.held("") != "" {
+	if h.Quorum && !h.addedByUs() && h.held("") != "" {
 		return fmt.Sprintf("hold %s on %s, also without the system's own configuration", h.addr, h.held("")), nil
 	}
 	if !h.isHeld() {
@@ -179,7 +179,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 
 	// The settings that it needs, and those that it no longer does.
 	for _, s := range h.settings {
-		value, err := h.applier.read(s.name)
+		value, err := h.applier.readSetting(s.name)
 		if err != nil {
 			return "", err
 		}
@@ -208,7 +208,7 @@ func (h *heldAddress) sourceChange(ctx context.Context) (change string, err erro
 			return err
 		case h.wantsRoute() && source != h.link.Addr():
 			change = fmt.Sprintf("connect to %s from %s", h.addr, h.link.Addr())
-		case !h.wantsRoute() && source != h.addr && h.ours() && !h.Quorum: // which was added as a second address of its network
+		case !h.wantsRoute() && source != h.addr && h.addedByUs() && !h.Quorum: // which was added as a second address of its network
 			change = fmt.Sprintf("connect to %s from itself", h.addr)
 		}
 		return nil
@@ -229,16 +229,16 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	for _, s := range h.settings {
-		if err := h.apply(ctx, s); err != nil {
+		if err := h.applySetting(ctx, s); err != nil {
 			return fmt.Errorf("%s: %w", s, err)
 		}
 	}
-	if err := h.release(ctx); err != nil {
+	if err := h.restoreSettings(ctx); err != nil {
 		return err
 	}
 
 	// Note an address that is there already as this package's, so that Remove deletes it.
-	if link := h.held(""); h.Quorum && !h.ours() && link != "" {
+	if link := h.held(""); h.Quorum && !h.addedByUs() && link != "" {
 		h.changes.Addresses[h.addr] = link
 		return h.changes.write(h.applier.ChangesFile)
 	}
@@ -251,7 +251,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 				return err
 			}
 		}
-		if err := h.route(ctx, k, missing); err != nil {
+		if err := h.setSourceRoute(ctx, k, missing); err != nil {
 			return err
 		}
 		if !missing || h.Role != Announced {
@@ -280,7 +280,7 @@ func (h *heldAddress) loadTunnel(ctx context.Context) error {
 func (h *heldAddress) add(ctx context.Context, k *kernel) error {
 	// Fail if another host has the address. Do not ask if this server had it a moment ago, and
 	// something here deleted it: asking takes a second, in which nobody would answer.
-	if h.Role == Announced && !h.ours() {
+	if h.Role == Announced && !h.addedByUs() {
 		other, err := h.applier.Holder(ctx, h.link.Interface, h.addr)
 		if err != nil {
 			return err
@@ -333,7 +333,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	h.settings = nil
-	if err := h.release(ctx); err != nil {
+	if err := h.restoreSettings(ctx); err != nil {
 		return err
 	}
 	delete(h.changes.Addresses, h.addr)

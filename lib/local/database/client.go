@@ -73,15 +73,15 @@ func (s *Server) ByHand(program string, args ...string) string {
 	return strings.Join(words, " ")
 }
 
-// ask runs statements of the administrator, and returns the rows that they print, with a tab between columns.
-func (s *Server) ask(ctx context.Context, statements ...string) ([]string, error) {
+// query runs statements of the administrator, and returns the rows that they print, with a tab between columns.
+func (s *Server) query(ctx context.Context, statements ...string) ([]string, error) {
 	ctx, cancel := fault.Within(ctx, askLimit, s.String())
 	defer cancel()
 	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--skip-column-names")
 	cmd.Stdin = strings.NewReader(strings.Join(statements, ";\n") + ";\n") // others can read arguments, and these have passwords
 	var out bytes.Buffer
 	cmd.Stdout = &out
-	if err := s.run(ctx, cmd, nil); err != nil || out.Len() == 0 {
+	if err := s.runClient(ctx, cmd, nil); err != nil || out.Len() == 0 {
 		return nil, err
 	}
 	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n"), nil
@@ -97,8 +97,8 @@ func (s *Server) asUser(ctx context.Context, of *site.Site, name string) *exec.C
 	return cmd
 }
 
-// run runs the client, has feed write its standard input unless that is nil, and explains its errors.
-func (s *Server) run(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) error) error {
+// runClient runs the client, has feed write its standard input unless that is nil, and explains its errors.
+func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) error) error {
 	var messages bytes.Buffer
 	cmd.Stderr, cmd.WaitDelay = &messages, slowDisk
 	var in io.WriteCloser
@@ -110,7 +110,7 @@ func (s *Server) run(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) er
 	}
 	if err := cmd.Start(); err != nil {
 		if errors.Is(err, exec.ErrNotFound) && s.own {
-			return s.absent()
+			return s.notRunningError()
 		}
 		if errors.Is(err, exec.ErrNotFound) {
 			return fault.Hint(fault.New(fault.Failed, "%s(1), which talks to %s, is not installed here", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
@@ -151,7 +151,7 @@ func (s *Server) explain(err error, messages string) error {
 	case full || number == "1021" || number == "1114":
 		return fault.Hint(fault.New(fault.Failed, "the disk of %s is full: %s", s, text), "make room there: df -h; du -sh /var/lib/mysql/*")
 	case s.own && number == "2002":
-		return s.absent()
+		return s.notRunningError()
 	case s.own && (number == "1045" || number == "1698"):
 		return fault.Hint(fault.New(fault.Failed, "%s refuses root at its socket: %s", s, text), "there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
 	case number == "1290" && strings.Contains(text, "read-only"):

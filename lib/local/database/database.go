@@ -145,7 +145,7 @@ type Content struct {
 
 // Read returns what the server has.
 func (s *Server) Read(ctx context.Context) (*Content, error) {
-	rows, err := s.ask(ctx, `SELECT 'database', schema_name, COUNT(table_name), COALESCE(MAX(table_name = '`+incomplete+`'), 0)
+	rows, err := s.query(ctx, `SELECT 'database', schema_name, COUNT(table_name), COALESCE(MAX(table_name = '`+incomplete+`'), 0)
 		FROM information_schema.schemata LEFT JOIN information_schema.tables ON table_schema = schema_name GROUP BY schema_name`,
 		`SELECT 'account', User, Host, 0 FROM mysql.user`)
 	c := &Content{server: s, tables: map[string]string{}, unfilled: map[string]bool{}, accounts: map[string][]string{}}
@@ -192,7 +192,7 @@ func (c *Content) CheckFree(name string) error {
 // It returns the files of the user's own that stay instead.
 func (s *Server) Create(ctx context.Context, of *site.Site) (stay []string, err error) {
 	statements := append([]string{"CREATE DATABASE `" + of.Database + "` CHARACTER SET utf8mb4"}, s.letIn(of)...)
-	if _, err := s.ask(ctx, statements...); err != nil {
+	if _, err := s.query(ctx, statements...); err != nil {
 		return nil, err
 	}
 	return s.PutLogin(of)
@@ -205,7 +205,7 @@ func (s *Server) LetIn(ctx context.Context, of *site.Site, c *Content, again boo
 	if !again && !slices.ContainsFunc(s.from, missing) {
 		return nil
 	}
-	_, err := s.ask(ctx, s.letIn(of)...)
+	_, err := s.query(ctx, s.letIn(of)...)
 	return err
 }
 
@@ -213,13 +213,13 @@ func (s *Server) letIn(of *site.Site) (statements []string) {
 	for _, from := range s.from {
 		user := "'" + of.Database + "'@'" + from + "'"
 		statements = append(statements, "CREATE USER IF NOT EXISTS "+user+" IDENTIFIED BY '"+s.password(of)+"'",
-			"ALTER USER "+user+" IDENTIFIED BY '"+s.password(of)+"'", "GRANT ALL ON "+pattern(of.Database)+" TO "+user)
+			"ALTER USER "+user+" IDENTIFIED BY '"+s.password(of)+"'", "GRANT ALL ON "+grantPattern(of.Database)+" TO "+user)
 	}
 	return statements
 }
 
-// pattern returns a database as GRANT takes it, where _ stands for any character.
-func pattern(name string) string { return "`" + strings.ReplaceAll(name, "_", `\_`) + "`.*" }
+// grantPattern returns a database as GRANT takes it, where _ stands for any character.
+func grantPattern(name string) string { return "`" + strings.ReplaceAll(name, "_", `\_`) + "`.*" }
 
 // Drop removes the database of a site, the copies of it that Recover has made, and its user. Repeating it is safe.
 func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
@@ -236,7 +236,7 @@ func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
 	if statements == nil {
 		return nil
 	}
-	_, err := s.ask(ctx, statements...)
+	_, err := s.query(ctx, statements...)
 	return err
 }
 

@@ -79,7 +79,7 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (broken []
 	cmd := s.asAdmin(ctx, dumper, append(args, of.Database)...)
 	out := &target{file: f, written: func() { silent.Reset(s.patience) }}
 	cmd.Stdout = out
-	if err = s.run(ctx, cmd, nil); errors.Is(err, context.Canceled) {
+	if err = s.runClient(ctx, cmd, nil); errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
 	}
 	if out.err != nil || err != nil {
@@ -95,15 +95,15 @@ func dumpOptions() []string {
 
 // brokenViews returns the views of a database that cannot be read. The client would end at the first one.
 func (s *Server) brokenViews(ctx context.Context, name string) (broken []string, err error) {
-	views, err := s.ask(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+strings.NewReplacer(`\`, `\\`, "'", "''").Replace(name)+"' AND table_type = 'VIEW'")
+	views, err := s.query(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+strings.NewReplacer(`\`, `\\`, "'", "''").Replace(name)+"' AND table_type = 'VIEW'")
 	if err != nil || len(views) == 0 {
 		return nil, err
 	}
 	var checks []string
 	for _, view := range views {
-		checks = append(checks, "CHECK TABLE "+quoted(name)+"."+quoted(view))
+		checks = append(checks, "CHECK TABLE "+quoteName(name)+"."+quoteName(view))
 	}
-	rows, err := s.ask(ctx, checks...)
+	rows, err := s.query(ctx, checks...)
 	for _, row := range rows {
 		f := strings.SplitN(row, "\t", 4) // view, "check", "status" or "Error", text
 		if view := strings.TrimPrefix(f[0], name+"."); strings.EqualFold(f[2], "error") && !slices.Contains(broken, view) {
@@ -144,12 +144,12 @@ func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io
 	statements := []string{"DROP DATABASE IF EXISTS `" + name + "`", "CREATE DATABASE `" + name + "` CHARACTER SET utf8mb4",
 		"CREATE TABLE `" + name + "`." + incomplete + " (x INT)"}
 	for _, from := range s.from {
-		statements = append(statements, "GRANT ALL ON "+pattern(name)+" TO '"+of.Database+"'@'"+from+"'")
+		statements = append(statements, "GRANT ALL ON "+grantPattern(name)+" TO '"+of.Database+"'@'"+from+"'")
 	}
-	if _, err := s.ask(ctx, statements...); err != nil {
+	if _, err := s.query(ctx, statements...); err != nil {
 		return name, err
 	}
-	if err := s.run(ctx, s.asUser(ctx, of, name), func(to io.Writer) error {
+	if err := s.runClient(ctx, s.asUser(ctx, of, name), func(to io.Writer) error {
 		if err := withoutDefiners(to, dump); err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io
 	}); err != nil {
 		limited, cancel := fault.Within(context.WithoutCancel(ctx), askLimit, s.String())
 		defer cancel()
-		_, left := s.ask(limited, "DROP DATABASE IF EXISTS `"+name+"`")
+		_, left := s.query(limited, "DROP DATABASE IF EXISTS `"+name+"`")
 		return name, errors.Join(err, left)
 	}
 	if name == of.Database {
@@ -167,10 +167,10 @@ func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io
 	statements = nil
 	for _, from := range s.from {
 		user := "'" + of.Database + "'@'" + from + "'"
-		statements = append(statements, "REVOKE ALL ON "+pattern(name)+" FROM "+user,
-			"GRANT SELECT, LOCK TABLES, SHOW VIEW, TRIGGER, DROP ON "+pattern(name)+" TO "+user)
+		statements = append(statements, "REVOKE ALL ON "+grantPattern(name)+" FROM "+user,
+			"GRANT SELECT, LOCK TABLES, SHOW VIEW, TRIGGER, DROP ON "+grantPattern(name)+" TO "+user)
 	}
-	_, err = s.ask(ctx, statements...)
+	_, err = s.query(ctx, statements...)
 	return name, err
 }
 

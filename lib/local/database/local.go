@@ -27,8 +27,8 @@ func atSocket(here *local.Server) *Server {
 // errAbsent is in the error of a server on which no MariaDB runs.
 var errAbsent = errors.New("MariaDB does not run")
 
-// absent returns the error for a server on which no MariaDB runs.
-func (s *Server) absent() error {
+// notRunningError returns the error for a server on which no MariaDB runs.
+func (s *Server) notRunningError() error {
 	return fault.Hint(fault.New(fault.Busy, "%w on %s", errAbsent, s.Name),
 		"there: systemctl start mariadb; if it is missing: %s, with the settings in iwx-wordpress(7)", host.FamilyOf("").Install(host.MariaDBServer))
 }
@@ -36,9 +36,9 @@ func (s *Server) absent() error {
 // unlogged keeps the statements of a session out of the binary log, and so from replicas.
 const unlogged = "SET NAMES utf8mb4, sql_log_bin = 0"
 
-// change runs statements that are for this server alone.
-func (s *Server) change(ctx context.Context, statements ...string) error {
-	_, err := s.ask(ctx, append([]string{unlogged, "SET lock_wait_timeout = 20"}, statements...)...)
+// execLocally runs statements that are for this server alone.
+func (s *Server) execLocally(ctx context.Context, statements ...string) error {
+	_, err := s.query(ctx, append([]string{unlogged, "SET lock_wait_timeout = 20"}, statements...)...)
 	return err
 }
 
@@ -46,7 +46,7 @@ func (s *Server) change(ctx context.Context, statements ...string) error {
 type variables map[string]string
 
 func (s *Server) settings(ctx context.Context) (variables, error) {
-	rows, err := s.ask(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
+	rows, err := s.query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos')`)
 	is := variables{}
 	for _, row := range rows {
@@ -59,8 +59,8 @@ func (s *Server) settings(ctx context.Context) (variables, error) {
 	return is, err
 }
 
-// lacks returns the lines that an option file needs for a server to be the primary at a port.
-func (is variables) lacks(port string) (lines []string) {
+// missingOptions returns the lines that an option file needs for a server to be the primary at a port.
+func (is variables) missingOptions(port string) (lines []string) {
 	if is["port"] != port {
 		lines = append(lines, "port = "+port)
 	}
@@ -83,8 +83,8 @@ func (is variables) listens(address string) bool {
 	})
 }
 
-// needs returns the error for lines that the server's option files lack, nil for none.
-func (s *Server) needs(lines []string) error {
+// optionsError returns the error for lines that the server's option files lack, nil for none.
+func (s *Server) optionsError(lines []string) error {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -92,14 +92,14 @@ func (s *Server) needs(lines []string) error {
 		"set them there as iwx-wordpress(7) shows, then: systemctl restart mariadb")
 }
 
-// replication returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
-func (s *Server) replication(ctx context.Context) (map[string]string, error) {
+// replicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
+func (s *Server) replicaStatus(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := fault.Within(ctx, askLimit, s.String())
 	defer cancel()
 	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--column-names", "--execute=SHOW SLAVE STATUS")
 	var out bytes.Buffer
 	cmd.Stdout = &out
-	if err := s.run(ctx, cmd, nil); err != nil {
+	if err := s.runClient(ctx, cmd, nil); err != nil {
 		return nil, err
 	}
 	head, row, _ := strings.Cut(strings.TrimSuffix(out.String(), "\n"), "\n")
@@ -128,7 +128,7 @@ func isSystem(name string) bool {
 
 // schemas returns the databases of the server, and apart from them the names of its own.
 func (s *Server) schemas(ctx context.Context) (list []schema, system []string, err error) {
-	rows, err := s.ask(ctx, // in hexadecimal, since the client changes tabs and backslashes
+	rows, err := s.query(ctx, // in hexadecimal, since the client changes tabs and backslashes
 		`SELECT HEX(schema_name), 'database', default_collation_name FROM information_schema.schemata ORDER BY 1`,
 		`SELECT DISTINCT HEX(table_schema), table_type, table_name = '`+incomplete+`' FROM information_schema.tables`,
 		`SELECT DISTINCT HEX(routine_schema), 'routine', 0 FROM information_schema.routines`,
@@ -152,5 +152,5 @@ func (s *Server) schemas(ctx context.Context) (list []schema, system []string, e
 	return list, system, err
 }
 
-// quoted returns a name for a statement.
-func quoted(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+// quoteName returns a name for a statement.
+func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }

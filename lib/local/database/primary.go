@@ -115,7 +115,7 @@ func SetReadOnly(ctx context.Context, here *local.Server, on bool) (done bool, e
 	if on {
 		statement = "SET GLOBAL read_only = 1"
 	}
-	if err = atSocket(here).change(ctx, statement); errors.Is(err, errAbsent) {
+	if err = atSocket(here).execLocally(ctx, statement); errors.Is(err, errAbsent) {
 		return false, nil
 	}
 	return err == nil, err
@@ -156,7 +156,7 @@ func describe(ctx context.Context, here *local.Server) (o primaryInfo, err error
 	if o.Settings, err = s.settings(ctx); err != nil {
 		return o, err
 	}
-	return o, s.needs(o.Settings.lacks(o.Port))
+	return o, s.optionsError(o.Settings.missingOptions(o.Port))
 }
 
 // sendCopy sends all accounts, and all databases as they are at one moment, with that position in the binary log. It
@@ -200,7 +200,7 @@ func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (passw
 	}
 	cmd := s.asAdmin(ctx, dumper, args...)
 	cmd.Stdout = parts{out}
-	if err := s.run(ctx, cmd, nil); err != nil {
+	if err := s.runClient(ctx, cmd, nil); err != nil {
 		return "", err
 	}
 	password = "Iwx-" + rand.Text()
@@ -209,16 +209,16 @@ func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (passw
 		user := "'" + replicaUser + "'@'" + from + "'"
 		statements = append(statements, "CREATE USER "+user+" IDENTIFIED BY '"+password+"'", "GRANT REPLICATION SLAVE ON *.* TO "+user)
 	}
-	return password, s.change(ctx, statements...)
+	return password, s.execLocally(ctx, statements...)
 }
 
 // dropReplicaUser removes the account of a former replica.
 func (s *Server) dropReplicaUser(ctx context.Context) error {
-	drops, err := s.ask(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+replicaUser+"'")
+	drops, err := s.query(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+replicaUser+"'")
 	if err != nil || drops == nil {
 		return err
 	}
-	return s.change(ctx, drops...)
+	return s.execLocally(ctx, drops...)
 }
 
 // dumpAccounts returns the statements that make the accounts, without those by which each machine runs its own MariaDB.
@@ -226,7 +226,7 @@ func (s *Server) dumpAccounts(ctx context.Context) ([]byte, error) {
 	var dump bytes.Buffer
 	cmd := s.asAdmin(ctx, dumper, "--system=users", "--insert-ignore")
 	cmd.Stdout = &dump
-	err := s.run(ctx, cmd, nil)
+	err := s.runClient(ctx, cmd, nil)
 	machines := regexp.MustCompile("(?m)^.*[`'](root|mysql|mariadb\\.sys|debian-sys-maint)[`']@[`']localhost[`'].*\n")
 	return machines.ReplaceAll(dump.Bytes(), nil), err
 }

@@ -81,7 +81,7 @@ func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, cop
 	switch {
 	case err != nil:
 	case is["Master_User"] == replicaUser:
-		err = r.server.change(ctx, "SET GLOBAL read_only = 1") // a restart ends it
+		err = r.server.execLocally(ctx, "SET GLOBAL read_only = 1") // a restart ends it
 	case lacking != nil:
 		err = lacking
 	default:
@@ -109,7 +109,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	}
 	var why error
 	err = wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (done bool, err error) {
-		if is, err = s.replication(ctx); err != nil {
+		if is, err = s.replicaStatus(ctx); err != nil {
 			return false, err
 		}
 		if is["Slave_IO_Running"] == "No" || is["Slave_SQL_Running"] != "Yes" {
@@ -160,7 +160,7 @@ func within(limit time.Duration, check func() (bool, error)) func() (bool, error
 
 // has reports whether the replica has applied all transactions up to a position.
 func (r *Replica) has(ctx context.Context, position string) (bool, error) {
-	rows, err := r.server.ask(ctx, fmt.Sprintf("SELECT MASTER_GTID_WAIT(%q, 0)", position))
+	rows, err := r.server.query(ctx, fmt.Sprintf("SELECT MASTER_GTID_WAIT(%q, 0)", position))
 	return len(rows) == 1 && rows[0] == "0", err
 }
 
@@ -174,13 +174,13 @@ func (r *Replica) inspect(ctx context.Context, p *Primary) (is map[string]string
 	if err != nil {
 		return nil, nil, err
 	}
-	is, err = r.server.replication(ctx)
-	return is, r.server.needs(r.lacks(own, &p.primaryInfo)), err
+	is, err = r.server.replicaStatus(ctx)
+	return is, r.server.optionsError(r.missingOptions(own, &p.primaryInfo)), err
 }
 
-// lacks returns the lines that this server's option files need.
-func (r *Replica) lacks(own variables, o *primaryInfo) []string {
-	lines := own.lacks(o.Port)
+// missingOptions returns the lines that this server's option files need.
+func (r *Replica) missingOptions(own variables, o *primaryInfo) []string {
+	lines := own.missingOptions(o.Port)
 	if !r.rooted && !own.listens(o.Address) {
 		lines = append(lines, "bind-address = *")
 	}
@@ -198,7 +198,7 @@ func (r *Replica) owners(ctx context.Context) (foreign, drops []string, err erro
 	list, _, err := r.server.schemas(ctx)
 	for _, d := range list {
 		if d.incomplete {
-			drops = append(drops, "DROP DATABASE "+quoted(d.Name))
+			drops = append(drops, "DROP DATABASE "+quoteName(d.Name))
 		} else if d.used {
 			foreign = append(foreign, d.Name)
 		}
@@ -224,7 +224,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, is map[string]string, co
 	names, password, err := r.load(ctx, p, drops)
 	if err != nil {
 		if _, drops, _ = r.owners(ctx); drops != nil {
-			_ = s.change(ctx, drops...) // the disk may be full; if this fails too, the next run drops them
+			_ = s.execLocally(ctx, drops...) // the disk may be full; if this fails too, the next run drops them
 		}
 		return err
 	}
@@ -236,7 +236,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, is map[string]string, co
 	if p.Settings["have_ssl"] == "YES" {
 		tls = 1
 	}
-	return s.change(context.WithoutCancel(ctx), append(statements, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
+	return s.execLocally(context.WithoutCancel(ctx), append(statements, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
 		MASTER_SSL = %d, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 10`, p.Address, p.Port, replicaUser, password, tls), "START SLAVE")...)
 }
 
@@ -261,16 +261,16 @@ func (r *Replica) load(ctx context.Context, p *Primary, first []string) (names [
 		silent.Reset(copyPatience)
 		return is
 	}
-	err = s.run(ctx, s.asAdmin(ctx, shell, "--connect-timeout=10", largest, "--batch", "--binary-mode"), func(to io.Writer) error {
+	err = s.runClient(ctx, s.asAdmin(ctx, shell, "--connect-timeout=10", largest, "--batch", "--binary-mode"), func(to io.Writer) error {
 		if _, err := io.WriteString(p.conn, "copy\n"); err != nil {
 			return err
 		}
 		is := next()
 		statements := append([]string{unlogged, "SET GLOBAL read_only = 1"}, first...)
 		for _, d := range is.Databases {
-			name := quoted(d.Name)
+			name := quoteName(d.Name)
 			names = append(names, name)
-			statements = append(statements, "CREATE DATABASE IF NOT EXISTS "+name, "CREATE TABLE "+name+"."+incomplete+" (x INT)", "ALTER DATABASE "+name+" COLLATE "+quoted(d.Collation))
+			statements = append(statements, "CREATE DATABASE IF NOT EXISTS "+name, "CREATE TABLE "+name+"."+incomplete+" (x INT)", "ALTER DATABASE "+name+" COLLATE "+quoteName(d.Collation))
 		}
 		is.SQL = append([]byte(strings.Join(statements, ";\n")+";\n"), is.SQL...)
 		for ; broken == nil && is.Password == ""; is = next() {
@@ -289,7 +289,7 @@ func (r *Replica) load(ctx context.Context, p *Primary, first []string) (names [
 // is safe.
 func (r *Replica) Promote(ctx context.Context, force bool) (was bool, err error) {
 	s := r.server
-	is, err := s.replication(ctx)
+	is, err := s.replicaStatus(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -303,7 +303,7 @@ func (r *Replica) Promote(ctx context.Context, force bool) (was bool, err error)
 	if err != nil || foreign != nil || len(is) > 0 {
 		return false, err
 	}
-	return false, s.change(ctx, "SET GLOBAL read_only = 0")
+	return false, s.execLocally(ctx, "SET GLOBAL read_only = 0")
 }
 
 // drain has the replica receive no more, and waits until it has applied its relay log.
@@ -316,11 +316,11 @@ func (r *Replica) drain(ctx context.Context, is map[string]string) error {
 		}
 		statements = append(statements, "START SLAVE SQL_THREAD")
 	}
-	if err := s.change(ctx, append(statements, "STOP SLAVE IO_THREAD")...); err != nil {
+	if err := s.execLocally(ctx, append(statements, "STOP SLAVE IO_THREAD")...); err != nil {
 		return err
 	}
 	err := wait.Until(ctx, wait.Every(replicaCheck), within(CatchUp, func() (bool, error) {
-		is, err := s.replication(ctx)
+		is, err := s.replicaStatus(ctx)
 		switch {
 		case err != nil:
 			return false, err
@@ -339,12 +339,12 @@ func (r *Replica) drain(ctx context.Context, is map[string]string) error {
 
 // detach makes a replica a server of its own. What marks it as iwx's goes last.
 func (r *Replica) detach(ctx context.Context) error {
-	return r.server.change(ctx, "STOP SLAVE", "SET GLOBAL read_only = 0", "RESET SLAVE ALL")
+	return r.server.execLocally(ctx, "STOP SLAVE", "SET GLOBAL read_only = 0", "RESET SLAVE ALL")
 }
 
 // Exists reports whether this server is a replica that iwx has set up.
 func (r *Replica) Exists(ctx context.Context) (bool, error) {
-	is, err := r.server.replication(ctx)
+	is, err := r.server.replicaStatus(ctx)
 	return is["Master_User"] == replicaUser, err
 }
 

@@ -30,7 +30,7 @@ func TestLacks(t *testing.T) {
 	} {
 		own := variables{"server_id": "2", "port": "3306", "log_bin": "ON", "binlog_format": "ROW", "log_bin_trust_function_creators": "ON", "slave_ddl_exec_mode": "STRICT"}
 		own[tt.name] = tt.value
-		if got := strings.Join((&Replica{}).lacks(own, primary), ", "); got != tt.want {
+		if got := strings.Join((&Replica{}).missingOptions(own, primary), ", "); got != tt.want {
 			t.Errorf("%s = %s: %q, want %q", tt.name, tt.value, got, tt.want)
 		}
 	}

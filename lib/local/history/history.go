@@ -113,8 +113,8 @@ func (r *Repository) ByHand(command string) string {
 // endLimit is how long restic may take to remove its lock from the repository after an interrupt.
 const endLimit = 30 * time.Second
 
-// run runs restic in a directory, and passes its standard output to read, unless that is nil.
-func (r *Repository) run(ctx context.Context, dir string, read func(io.Reader) error, args ...string) (*messages, error) {
+// restic runs restic in a directory, and passes its standard output to read, unless that is nil.
+func (r *Repository) restic(ctx context.Context, dir string, read func(io.Reader) error, args ...string) (*messages, error) {
 	cmd := exec.CommandContext(ctx, "restic", append([]string{"--password-file", r.password, "--cache-dir", r.cache}, args...)...)
 	// The location can have a login, which customers would read in a command line.
 	cmd.Dir, cmd.Env = dir, append(append(os.Environ(), "RESTIC_REPOSITORY="+r.Location), r.login...)

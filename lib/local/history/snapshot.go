@@ -46,10 +46,10 @@ func (r *Repository) Save(ctx context.Context, root string, paths []string, begi
 			}
 		}
 	}
-	m, err := r.run(ctx, root, read, args...)
+	m, err := r.restic(ctx, root, read, args...)
 	if err != nil && begin && ctx.Err() == nil {
-		if _, failed := r.run(ctx, root, nil, "init"); failed == nil { // it fails if there is one, or no way there
-			m, err = r.run(ctx, root, read, args...)
+		if _, failed := r.restic(ctx, root, nil, "init"); failed == nil { // it fails if there is one, or no way there
+			m, err = r.restic(ctx, root, read, args...)
 		}
 	}
 	saved.Unread = m.String()
@@ -59,10 +59,10 @@ func (r *Repository) Save(ctx context.Context, root string, paths []string, begi
 // Forget removes the snapshots that the settings do not keep, and the data that only they had. Before that
 // it removes the locks of processes that were killed.
 func (r *Repository) Forget(ctx context.Context) error {
-	if _, err := r.run(ctx, "", nil, "unlock"); err != nil {
+	if _, err := r.restic(ctx, "", nil, "unlock"); err != nil {
 		return err
 	}
-	_, err := r.run(ctx, "", nil, "forget", "--prune", "--host", r.cluster, "--group-by", "host", "--keep-hourly", strconv.Itoa(r.settings.KeepHourly),
+	_, err := r.restic(ctx, "", nil, "forget", "--prune", "--host", r.cluster, "--group-by", "host", "--keep-hourly", strconv.Itoa(r.settings.KeepHourly),
 		"--keep-daily", strconv.Itoa(r.settings.KeepDaily), "--keep-weekly", strconv.Itoa(r.settings.KeepWeekly))
 	return err
 }
@@ -80,7 +80,7 @@ const askLimit = 2 * time.Minute
 func (r *Repository) Snapshots(ctx context.Context, now time.Time) (list []Snapshot, err error) {
 	ctx, cancel := fault.Within(ctx, askLimit, "repository "+r.Location)
 	defer cancel()
-	_, err = r.run(ctx, "", func(out io.Reader) error { return json.NewDecoder(out).Decode(&list) }, "snapshots", "--json", "--host", r.cluster)
+	_, err = r.restic(ctx, "", func(out io.Reader) error { return json.NewDecoder(out).Decode(&list) }, "snapshots", "--json", "--host", r.cluster)
 	slices.SortFunc(list, func(a, b Snapshot) int { return wait.NewestFirst(a.Time, b.Time, now) })
 	return list, err
 }
@@ -119,7 +119,7 @@ func (r *Repository) Copies(ctx context.Context, path string, in ...Snapshot) (l
 		}
 		return nil
 	}
-	_, err = r.run(ctx, "", read, append(args, "--", pattern(path))...)
+	_, err = r.restic(ctx, "", read, append(args, "--", patternBelow(path))...)
 	slices.SortFunc(list, func(a, b Copy) int { return slices.Index(in, a.Snapshot) - slices.Index(in, b.Snapshot) })
 	return list, err
 }
@@ -168,11 +168,11 @@ func readCopy(d *json.Decoder) (c Copy, err error) {
 // Restore writes a path of a snapshot, with its owners, modes and links, below the directory to, which
 // must be one that only root can enter.
 func (r *Repository) Restore(ctx context.Context, s Snapshot, path, to string) error {
-	_, err := r.run(ctx, "", nil, "restore", s.ID, "--target", to, "--include", pattern(path))
+	_, err := r.restic(ctx, "", nil, "restore", s.ID, "--target", to, "--include", patternBelow(path))
 	return err
 }
 
-// pattern returns the pattern that matches a path and what is below it, filepath.Match.
-func pattern(path string) string {
+// patternBelow returns the pattern that matches a path and what is below it, filepath.Match.
+func patternBelow(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }

@@ -21,7 +21,7 @@ type Stage struct {
 
 // NewStage makes a stage in a directory that only root can change. It removes those of killed runs.
 func NewStage(in string) (*Stage, error) {
-	left, err := filepath.Glob(filepath.Join(pattern(in), StagePrefix+"*"))
+	left, err := filepath.Glob(filepath.Join(patternBelow(in), StagePrefix+"*"))
 	for _, dir := range left {
 		err = errors.Join(err, sweep(dir))
 	}

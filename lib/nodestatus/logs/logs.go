@@ -95,7 +95,7 @@ func (r *Reader) Servers() (names []string) {
 func (r *Reader) Begin(limit time.Duration) (lines []Line, missing []string, err error) {
 	progress := wait.Stopwatch()
 	err = wait.Until(r.ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
-		more, err := r.round()
+		more, err := r.exchange()
 		if len(more) > 0 {
 			lines, progress = append(lines, more...), wait.Stopwatch()
 		}
@@ -117,7 +117,7 @@ func (r *Reader) Begin(limit time.Duration) (lines []Line, missing []string, err
 func (r *Reader) Follow(use func([]Line) error) error {
 	r.follow = true
 	return wait.Until(r.ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
-		lines, err := r.round()
+		lines, err := r.exchange()
 		if err == nil {
 			err = use(inOrder(lines))
 		}
@@ -131,8 +131,8 @@ func inOrder(lines []Line) []Line {
 	return lines
 }
 
-// round returns the lines that have come, and asks for the next ones.
-func (r *Reader) round() (lines []Line, err error) {
+// exchange returns the lines that have come, and asks for the next ones.
+func (r *Reader) exchange() (lines []Line, err error) {
 	nodes, err := r.Store.Statuses(r.ctx)
 	if err != nil {
 		return nil, err

@@ -52,7 +52,7 @@ func (c *Child) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := check(&spec); err != nil {
+	if err := checkSpec(&spec); err != nil {
 		return nil, fmt.Errorf("attempt %s: %w", id, err)
 	}
 	file, err := c.create(id, &spec)
@@ -104,7 +104,7 @@ func (c *Child) outcome(ctx context.Context, id ID) (Result, error) {
 		state, result, err := c.conclude(id)
 		if err == nil && state == Alive {
 			err = awaitEnd(ctx, func() (bool, error) {
-				held, err := c.locked(id)
+				held, err := c.shimRuns(id)
 				return !held, err
 			})
 			if err == nil {
@@ -121,8 +121,8 @@ func (c *Child) outcome(ctx context.Context, id ID) (Result, error) {
 // hasNUL reports whether s would be cut short by a C string.
 func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }
 
-// check returns an error for a spec that no process can have, and sets the default.
-func check(spec *Spec) error {
+// checkSpec returns an error for a spec that no process can have, and sets the default.
+func checkSpec(spec *Spec) error {
 	if len(spec.Argv) == 0 || spec.Argv[0] == "" {
 		return fault.New(fault.Usage, "the command is empty")
 	}

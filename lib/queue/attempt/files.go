@@ -92,7 +92,7 @@ func StopProgram(ctx context.Context, dir, program, reason string) error {
 			return err
 		}
 		err := awaitEnd(ctx, func() (bool, error) {
-			runs, err := f.locked(id)
+			runs, err := f.shimRuns(id)
 			return !runs, err
 		})
 		if err != nil {
@@ -117,8 +117,8 @@ func (f attemptDirs) List() ([]ID, error) {
 	return ids, nil
 }
 
-// locked reports whether the shim of an attempt runs.
-func (f attemptDirs) locked(id ID) (bool, error) { return flock.IsLocked(f.specPath(id)) }
+// shimRuns reports whether the shim of an attempt runs.
+func (f attemptDirs) shimRuns(id ID) (bool, error) { return flock.IsLocked(f.specPath(id)) }
 
 // settled returns the state of an attempt and, if its shim has ended, its outputs. An attempt
 // that has not begun by now never will, see claim.
@@ -188,9 +188,9 @@ func (f attemptDirs) claim(id ID) (page record.Page, held bool, err error) {
 	return page, false, err
 }
 
-// page reads the first page of an attempt's file, without the lock. It is empty for an attempt
+// readPage reads the first page of an attempt's file, without the lock. It is empty for an attempt
 // without files.
-func (f attemptDirs) page(id ID) (record.Page, error) {
+func (f attemptDirs) readPage(id ID) (record.Page, error) {
 	file, err := os.Open(f.specPath(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return record.Page{}, nil
@@ -205,7 +205,7 @@ func (f attemptDirs) page(id ID) (record.Page, error) {
 // Hung returns the processes of the attempt's command that should have ended
 // and cannot be killed, or nil if there are none or nothing runs.
 func (f attemptDirs) Hung(id ID) (*Hung, error) {
-	page, err := f.page(id)
+	page, err := f.readPage(id)
 	if err != nil || page.Hung == nil || page.Result != nil {
 		return nil, err
 	}

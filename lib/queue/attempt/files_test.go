@@ -31,7 +31,7 @@ func created(t *testing.T, spec Spec) attemptDirs {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if held, err := f.locked(testID); !held || err != nil {
+	if held, err := f.shimRuns(testID); !held || err != nil {
 		t.Fatalf("not locked before the fork: %v, %v", held, err)
 	}
 	file.Close() // as the kernel does
@@ -40,7 +40,7 @@ func created(t *testing.T, spec Spec) attemptDirs {
 
 func state(t *testing.T, f attemptDirs) (State, Result) {
 	t.Helper()
-	if held, err := f.locked(testID); held || err != nil {
+	if held, err := f.shimRuns(testID); held || err != nil {
 		t.Fatalf("locked: %v, %v", held, err)
 	}
 	s, _, r, err := f.settled(testID)

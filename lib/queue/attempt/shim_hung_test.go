@@ -156,7 +156,7 @@ func blinded(t *testing.T, c *Child, spec Spec) (running Running, see func()) {
 	spec.Dir, spec.KillAfter = t.TempDir(), 100*time.Millisecond
 	running = start(t, c, spec)
 	testenv.Until(t, "the command runs", func() bool { _, err := os.Stat(filepath.Join(spec.Dir, "ready")); return err == nil })
-	page, err := c.page(testID)
+	page, err := c.readPage(testID)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func (u *Unit) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := check(&spec); err != nil {
+	if err := checkSpec(&spec); err != nil {
 		return nil, fmt.Errorf("attempt %s: %w", id, err)
 	}
 	file, err := u.create(id, &spec)
@@ -159,11 +159,11 @@ func (u *Unit) begin(ctx context.Context, id ID) error {
 
 // begun reports whether a shim has locked or marked the attempt's file.
 func (u *Unit) begun(id ID) bool {
-	held, err := u.locked(id)
+	held, err := u.shimRuns(id)
 	if err != nil || held {
 		return held
 	}
-	page, err := u.page(id)
+	page, err := u.readPage(id)
 	return err == nil && (page.Mark != nil || page.Result != nil)
 }
 
@@ -190,7 +190,7 @@ func (u *Unit) awaitUnit(ctx context.Context, id ID) error {
 	check := time.NewTimer(unitCheck)
 	defer check.Stop()
 	return awaitEnd(ctx, func() (bool, error) {
-		held, err := u.locked(id)
+		held, err := u.shimRuns(id)
 		if held || err != nil {
 			begun = begun || held
 			return false, err

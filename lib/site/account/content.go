@@ -271,7 +271,7 @@ func (h Homes) Fill(ctx context.Context, from string, formerOwner WebUser, s *si
 	if err := c.directory(ctx, source, target); err != nil {
 		return err
 	}
-	if err := give(target, int(s.UID), h.GID, rootMode); err != nil {
+	if err := setModeAndOwner(target, int(s.UID), h.GID, rootMode); err != nil {
 		return err
 	}
 	if err := unix.Renameat(int(dir.Fd()), filling, int(dir.Fd()), site.RootName); err != nil {

@@ -15,10 +15,10 @@ import (
 	"iwx/lib/site"
 )
 
-// collect moves the content of a site's directory to its home. It moves files of root's only if all
+// moveToHome moves the content of a site's directory to its home. It moves files of root's only if all
 // is set, and never links of root's or of moveHome.
-func (h Homes) collect(dir *os.File, s *site.Site, all bool) error {
-	list, err := contents(dir)
+func (h Homes) moveToHome(dir *os.File, s *site.Site, all bool) error {
+	list, err := namesIn(dir)
 	if err != nil {
 		return err
 	}
@@ -172,8 +172,8 @@ func putAside(dir *os.File, name string) error {
 	return &fs.PathError{Op: "rename", Path: filepath.Join(dir.Name(), name), Err: errNames}
 }
 
-// contents returns the names in a directory, also if it was read before.
-func contents(dir *os.File) ([]string, error) {
+// namesIn returns the names in a directory, also if it was read before.
+func namesIn(dir *os.File) ([]string, error) {
 	if _, err := dir.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}

@@ -69,7 +69,7 @@ func (db *Database) Differences(spec *site.Spec) (what []string, err error) {
 // else.
 func (db *Database) find(spec *site.Spec) (passwdEntry, error) {
 	e, id := db.read(spec.User), fmt.Sprint(spec.UID)
-	switch other := db.other(spec.User, id); {
+	switch other := db.otherWithID(spec.User, id); {
 	case e.found && (e.uid != id || e.gid != id):
 		return e, foreign("user %s exists already, with id %s:%s instead of %s", spec.User, e.uid, e.gid, id)
 	case e.group != "" && e.groupGID != id:
@@ -112,14 +112,14 @@ func (db *Database) ByID(uid uint32) *Account {
 	for _, o := range db.owners[id] {
 		if e := db.read(o.name); o.kind == "user" && e.uid == id {
 			return &Account{Name: o.name, UID: uid, Home: e.home, Shell: e.shell, Expires: e.expires != "",
-				Alone: e.gid == id && e.groupGID == id && db.other(o.name, id) == ""}
+				Alone: e.gid == id && e.groupGID == id && db.otherWithID(o.name, id) == ""}
 		}
 	}
 	return nil
 }
 
-// other returns "user NAME" or "group NAME" if one with another name has the id, else "".
-func (db *Database) other(name, id string) string {
+// otherWithID returns "user NAME" or "group NAME" if one with another name has the id, else "".
+func (db *Database) otherWithID(name, id string) string {
 	for _, o := range db.owners[id] {
 		if o.name != name {
 			return o.kind + " " + o.name

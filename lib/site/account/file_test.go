@@ -24,7 +24,7 @@ func TestPutFile(t *testing.T) {
 		if stays, err := h.PutFile(&s.Site, "login", text, "made by"); stays || err != nil {
 			t.Fatal(stays, err)
 		}
-		found, err := stat(t.Context(), []string{file})
+		found, err := statExisting(t.Context(), []string{file})
 		if got, _ := os.ReadFile(file); string(got) != text || err != nil || found[file] != (modeAndOwner{0o100600, "20000"}) {
 			t.Errorf("%q, %+v, %v", got, found, err)
 		}

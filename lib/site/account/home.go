@@ -72,7 +72,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 		//
 		// The user can change anything meanwhile. So collect runs twice: here, while the mode of the
 		// directory keeps other users out, and again below, when the directory is root's.
-		if err := h.collect(dir, s, true); err != nil {
+		if err := h.moveToHome(dir, s, true); err != nil {
 			return err
 		}
 		for _, acl := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
@@ -92,7 +92,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 	if err := h.makeRoot(dir, s); err != nil {
 		return err
 	}
-	if err := h.collect(dir, s, false); err != nil {
+	if err := h.moveToHome(dir, s, false); err != nil {
 		return err
 	}
 	if s.PHP != "" {
@@ -126,7 +126,7 @@ func makePHP(in *os.File, s *site.Site) error {
 			return err
 		}
 		if st.Uid != s.UID || st.Mode&0o777 != homeMode {
-			err = give(one, int(s.UID), int(s.UID), homeMode)
+			err = setModeAndOwner(one, int(s.UID), int(s.UID), homeMode)
 		}
 		one.Close()
 		if err != nil {
@@ -154,13 +154,13 @@ func (h Homes) makeRoot(dir *os.File, s *site.Site) error {
 	defer root.Close()
 	switch {
 	case st.Uid == 0 && isEmpty(root):
-		return give(root, int(s.UID), h.GID, rootMode)
+		return setModeAndOwner(root, int(s.UID), h.GID, rootMode)
 	case st.Uid != s.UID || st.Mode&0o7 == 0:
 		return nil
 	case int(st.Gid) != h.GID: // the web server had the access of others
 		st.Mode = st.Mode&^0o70 | st.Mode&0o7<<3
 	}
-	return give(root, int(s.UID), h.GID, st.Mode&^0o7&0o7777)
+	return setModeAndOwner(root, int(s.UID), h.GID, st.Mode&^0o7&0o7777)
 }
 
 // makeHome makes the home, with a link to the document root, and opens it. It renames anything else
@@ -176,12 +176,12 @@ func makeHome(dir *os.File, s *site.Site, gid int, mode uint32, clear bool) (*os
 		case st.Uid == s.UID && st.Mode&0o7 == 0:
 			return home, nil
 		case st.Uid == s.UID: // others had access
-			return home, give(home, int(s.UID), gid, mode)
+			return home, setModeAndOwner(home, int(s.UID), gid, mode)
 		case st.Uid == 0 && isEmpty(home):
 			uid := int(s.UID)
 			err := makeLink(dir, home, site.RootName, path.Join("..", site.RootName), uid)
 			if err == nil || errors.Is(err, fs.ErrExist) {
-				err = give(home, uid, gid, mode)
+				err = setModeAndOwner(home, uid, gid, mode)
 			}
 			if err != nil {
 				home.Close()
@@ -204,7 +204,7 @@ func makeHome(dir *os.File, s *site.Site, gid int, mode uint32, clear bool) (*os
 // isEmpty reports whether a directory is empty, apart from the link that makeHome makes first. The
 // user must not get another directory of root's: he may have moved it there.
 func isEmpty(dir *os.File) bool {
-	list, err := contents(dir)
+	list, err := namesIn(dir)
 	return err == nil && !slices.ContainsFunc(list, func(name string) bool { return name != site.RootName })
 }
 
@@ -232,8 +232,8 @@ func makeLink(dir, in *os.File, name, to string, uid int) error {
 	return nil
 }
 
-// give sets the mode of a directory, and then its owner: a directory that is not root's is complete.
-func give(dir *os.File, uid, gid int, mode uint32) error {
+// setModeAndOwner sets the mode of a directory, and then its owner: a directory that is not root's is complete.
+func setModeAndOwner(dir *os.File, uid, gid int, mode uint32) error {
 	if err := unix.Fchmod(int(dir.Fd()), mode); err != nil {
 		return &fs.PathError{Op: "chmod", Path: dir.Name(), Err: err}
 	}
@@ -320,7 +320,7 @@ func (h Homes) Differ(ctx context.Context, sites []*site.Site) (map[string]site.
 			}
 		}
 
-		found, err := stat(ctx, paths)
+		found, err := statExisting(ctx, paths)
 		if err != nil {
 			return nil, err
 		}
@@ -340,9 +340,9 @@ func (h Homes) Differ(ctx context.Context, sites []*site.Site) (map[string]site.
 // maxStat limits the sites for one stat(1), which has a limit for its arguments: execve(2).
 const maxStat = 200
 
-// stat returns the status of the files that exist. It runs stat(1), which can be killed when the storage does not
+// statExisting returns the status of the files that exist. It runs stat(1), which can be killed when the storage does not
 // answer, follows no links, and does not print missing files.
-func stat(ctx context.Context, paths []string) (map[string]modeAndOwner, error) {
+func statExisting(ctx context.Context, paths []string) (map[string]modeAndOwner, error) {
 	out, err := exec.CommandContext(ctx, "stat", append([]string{"--format=%f %u %n", "--"}, paths...)...).Output()
 	const missing = 1 // exit code
 	if exit := (*exec.ExitError)(nil); ctx.Err() != nil || err != nil && (!errors.As(err, &exit) || exit.ExitCode() != missing) {

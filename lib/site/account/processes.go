@@ -20,7 +20,7 @@ import (
 func (a Accounts) End(ctx context.Context, spec *site.Spec) (spared string) {
 	id := fmt.Sprint(spec.UID)
 	switch {
-	case a.Root != "", a.Database().other(spec.User, id) != "", len(processesOf(spec.UID)) == 0:
+	case a.Root != "", a.Database().otherWithID(spec.User, id) != "", len(processesOf(spec.UID)) == 0:
 		return "" // there are none, or they belong to another server or another user
 	case spec.UID < a.UIDs.First || spec.UID > a.UIDs.Last:
 		return fmt.Sprintf("id %s is not in site.uid_range", id)

@@ -22,7 +22,7 @@ func (h Homes) Lost(ctx context.Context, sites []*site.Site) (lost []*site.Site,
 		for _, s := range part {
 			paths = append(paths, filepath.Join("/", h.Root, s.Dir))
 		}
-		found, err := stat(ctx, paths)
+		found, err := statExisting(ctx, paths)
 		if err != nil {
 			return nil, err
 		}

@@ -133,8 +133,8 @@ func Missing() error {
 func (s *Server) ours() string    { return filepath.Join(s.dir, "iwx.conf") }
 func (s *Server) options() string { return filepath.Join(s.dir, "iwx.options") }
 
-// pending exists until named has loaded what was written.
-func (s *Server) pending() string { return filepath.Join(s.dir, "iwx.pending") }
+// pendingFile exists until named has loaded what was written.
+func (s *Server) pendingFile() string { return filepath.Join(s.dir, "iwx.pending") }
 
 // zoneFile returns the file of a zone. The names of RFC 2317 have a slash, and none has a %.
 func (s *Server) zoneFile(name string) string {
@@ -192,10 +192,10 @@ func (s *Server) Serve(ctx context.Context, want *Primary) (Refused, error) {
 func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 	path := s.zoneFile(z.Name)
 	old, err := atomicfile.ReadText(path)
-	if err != nil || old == "" || exists(s.pending()) {
+	if err != nil || old == "" || exists(s.pendingFile()) {
 		return false
 	}
-	changed := write{path: path, text: z.next(old, s.Now()), mode: 0o644, zone: z.Name}
+	changed := write{path: path, text: z.nextText(old, s.Now()), mode: 0o644, zone: z.Name}
 	return s.apply(ctx, &fileChanges{write: []write{changed}, changed: []string{z.Name}}) == nil
 }
 
@@ -226,7 +226,7 @@ func stamp(path string) (id []byte) {
 // Stamp identifies the state of our files, of those that include them, and of others. It does not read them.
 func (s *Server) Stamp(others ...string) string {
 	sum := sha256.New()
-	for _, path := range slices.Concat([]string{s.config, s.include, s.ours(), s.options(), s.pending()}, others, s.zoneFiles()) {
+	for _, path := range slices.Concat([]string{s.config, s.include, s.ours(), s.options(), s.pendingFile()}, others, s.zoneFiles()) {
 		sum.Write(append([]byte(path), stamp(path)...))
 	}
 	return string(sum.Sum(nil))
@@ -267,7 +267,7 @@ func (s *Server) FollowChange(want *Secondary) (change string, err error) {
 
 // Leave removes all that is ours from BIND. It goes on with the administrator's zones.
 func (s *Server) Leave(ctx context.Context) error {
-	p := &fileChanges{pending: exists(s.pending())}
+	p := &fileChanges{pending: exists(s.pendingFile())}
 	o, err := s.readOptions()
 	if err != nil {
 		return err

@@ -157,7 +157,7 @@ func (s *Server) Unserved(ctx context.Context, want *Primary) (Refused, error) {
 		if refused[name] != "" {
 			continue
 		}
-		err := until(loading, loadLimit, func() error {
+		err := retryUntil(loading, loadLimit, func() error {
 			_, err := c.serial(ctx, name)
 			return err
 		})

@@ -161,7 +161,7 @@ func (s *Server) unanswered(err error) error {
 // and for twice as long each time.
 func (s *Server) Fetched(ctx context.Context, want *Secondary) error {
 	var no *unserved
-	err := until(ctx, s.catalogWait, func() error {
+	err := retryUntil(ctx, s.catalogWait, func() error {
 		err := s.queryCatalog(ctx, want.Key)
 		if errors.As(err, &no) {
 			_, failed := s.ask(ctx, "refresh", Catalog)
@@ -220,7 +220,7 @@ func (s *Server) Behind(ctx context.Context, want *Secondary) (zones []string, e
 			return nil, err
 		}
 		have, err := here.serial(ctx, zone)
-		if errors.As(err, &no) || err == nil && older(have, newest) {
+		if errors.As(err, &no) || err == nil && serialBefore(have, newest) {
 			zones = append(zones, zone)
 		} else if err != nil {
 			return nil, err
@@ -248,8 +248,8 @@ func (s *Server) upstream(ctx context.Context, want *Secondary) (*dnsConn, error
 	return nil, nil
 }
 
-// older compares serials, RFC 1982 §3.2.
-func older(a, b uint32) bool { return a != b && int32(b-a) > 0 }
+// serialBefore compares serials, RFC 1982 §3.2.
+func serialBefore(a, b uint32) bool { return a != b && int32(b-a) > 0 }
 
 // Refresh has named ask the manager for zones now. The catalog comes first, and has the zones that named
 // does not know yet.

@@ -59,14 +59,14 @@ func FuzzParse(f *testing.F) {
 func TestCatalog(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	one := (&Primary{Others: []string{"a.example"}}).catalog()
-	first := one.next("", now)
+	first := one.nextText("", now)
 	if got := serialOf(Catalog, first); got != 1_800_000_000 {
 		t.Errorf("the first serial is %d", got)
 	}
-	if again := one.next(first, now.Add(time.Hour)); again != first {
+	if again := one.nextText(first, now.Add(time.Hour)); again != first {
 		t.Errorf("the same members: %s", again)
 	}
-	second := (&Primary{Others: []string{"a.example", "b.example"}}).catalog().next(first, now.Add(-time.Hour))
+	second := (&Primary{Others: []string{"a.example", "b.example"}}).catalog().nextText(first, now.Add(-time.Hour))
 	if got := serialOf(Catalog, second); got != 1_800_000_001 {
 		t.Errorf("with a clock that was set back the serial is %d", got)
 	}
@@ -83,7 +83,7 @@ func TestOlder(t *testing.T) {
 		a, b uint32
 		want bool
 	}{{1, 2, true}, {2, 1, false}, {1, 1, false}, {0xffffffff, 0, true}, {0, 0xffffffff, false}} {
-		if got := older(tt.a, tt.b); got != tt.want {
+		if got := serialBefore(tt.a, tt.b); got != tt.want {
 			t.Errorf("%d is older than %d: %v", tt.a, tt.b, got)
 		}
 	}

@@ -151,7 +151,7 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 // planPrimary plans what a primary needs. A zone with a statement of the administrator's stays his:
 // BIND accepts no second one.
 func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
-	p := &fileChanges{pending: exists(s.pending())}
+	p := &fileChanges{pending: exists(s.pendingFile())}
 	list, err := s.statements()
 	if err != nil {
 		return nil, err
@@ -172,7 +172,7 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 	}
 	if err := s.configure(p, s.primaryConf(&want), func(o options) string {
 		// A batch of zones reaches the nodes in seconds: by default, named sends 20 notifies a second.
-		return heading + o.unless("notify-rate 500;", "transfers-out 100;")
+		return heading + o.notSetAlready("notify-rate 500;", "transfers-out 100;")
 	}); err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 		if err != nil {
 			return nil, err
 		}
-		changes, err := p.file(path, z.next(old, s.Now()), 0o644)
+		changes, err := p.file(path, z.nextText(old, s.Now()), 0o644)
 		if err != nil {
 			return nil, err
 		}
@@ -222,11 +222,11 @@ func (s *Server) planRemoval(p *fileChanges, but []Zone) {
 
 // planSecondary plans what a secondary needs.
 func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
-	p := &fileChanges{pending: exists(s.pending())}
+	p := &fileChanges{pending: exists(s.pendingFile())}
 	return p, s.configure(p, s.renderSecondary(secondaryConf, want), func(o options) string {
 		// A node fetches a batch of zones in seconds: by default, named asks for 20 a second and
 		// fetches 2 at a time.
-		return heading + o.unless(fmt.Sprintf("allow-notify { key %q; };", want.Key.Name), "serial-query-rate 500;", "transfers-per-ns 20;", "transfers-in 50;") +
+		return heading + o.notSetAlready(fmt.Sprintf("allow-notify { key %q; };", want.Key.Name), "serial-query-rate 500;", "transfers-per-ns 20;", "transfers-in 50;") +
 			s.renderSecondary(secondaryCatalog, want)
 	})
 }
@@ -234,7 +234,7 @@ func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
 // apply writes the files, has named-checkconf check the whole configuration, and has named load it. If
 // it ends too soon, the file pending has the next call notify named.
 func (s *Server) apply(ctx context.Context, p *fileChanges) error {
-	if err := atomicfile.Write(s.pending(), nil, 0o600); err != nil {
+	if err := atomicfile.Write(s.pendingFile(), nil, 0o600); err != nil {
 		return err
 	}
 
@@ -290,14 +290,14 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 			err = errors.Join(err, s.put(w))
 		}
 		if !p.pending && zones == nil {
-			err = errors.Join(err, os.Remove(s.pending()))
+			err = errors.Join(err, os.Remove(s.pendingFile()))
 		}
 		return err
 	}
 	if err := s.load(ctx, p); err != nil {
 		return err
 	}
-	return os.Remove(s.pending())
+	return os.Remove(s.pendingFile())
 }
 
 // put writes a file, or removes it.

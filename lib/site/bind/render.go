@@ -103,8 +103,8 @@ func render(text string, data any) string {
 	return b.String()
 }
 
-// unless returns those of the statements whose options the administrator has not set.
-func (o options) unless(statements ...string) (text string) {
+// notSetAlready returns those of the statements whose options the administrator has not set.
+func (o options) notSetAlready(statements ...string) (text string) {
 	for _, st := range statements {
 		if word, _, _ := strings.Cut(st, " "); !o.names[word] {
 			text += st + "\n"
@@ -137,16 +137,16 @@ func (p *Primary) catalog() Zone {
 	}}
 }
 
-// next returns the text of the zone to serve: the old one if nothing else has changed, or one with a
+// nextText returns the text of the zone to serve: the old one if nothing else has changed, or one with a
 // later serial (RFC 1982). Without an old text, the serial is the time, which is later than all
 // before.
-func (z Zone) next(old string, now time.Time) string {
+func (z Zone) nextText(old string, now time.Time) string {
 	serial := serialOf(z.Name, old)
 	if old != "" && z.Text(serial) == old {
 		return old
 	}
 	after := uint32(now.Unix())
-	if old != "" && !older(serial, after) {
+	if old != "" && !serialBefore(serial, after) {
 		after = serial + 1
 	}
 	return z.Text(after)

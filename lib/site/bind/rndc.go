@@ -74,9 +74,9 @@ func (s *Server) ask(ctx context.Context, words ...string) (string, error) {
 	return s.run(ctx, "rndc", words...)
 }
 
-// until repeats try until it succeeds, and returns its last error when the time is over. Each try may
+// retryUntil repeats try until it succeeds, and returns its last error when the time is over. Each try may
 // run a process.
-func until(ctx context.Context, limit time.Duration, try func() error) error {
+func retryUntil(ctx context.Context, limit time.Duration, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tries := wait.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond}
@@ -106,7 +106,7 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 	if err != nil {
 		return started, fault.Hint(fmt.Errorf("cannot start named: %w", err), "journalctl -u %s", Unit)
 	}
-	return started, until(ctx, startLimit, func() error {
+	return started, retryUntil(ctx, startLimit, func() error {
 		_, err := s.ask(ctx, "status")
 		return err
 	})
@@ -172,7 +172,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 			continue
 		}
 		serial, waited := serialOf(w.zone, w.text), wait.Stopwatch()
-		err := until(ctx, limit, func() error {
+		err := retryUntil(ctx, limit, func() error {
 			if dnsErr == nil {
 				current, err := c.serial(ctx, w.zone)
 				if err == nil && current == serial {
@@ -206,7 +206,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 }
 
 func (s *Server) reloadZone(ctx context.Context, name string) error {
-	return until(ctx, loadLimit, func() error {
+	return retryUntil(ctx, loadLimit, func() error {
 		_, err := s.ask(ctx, "reload", name)
 		return err
 	})

@@ -17,7 +17,7 @@ func (z *Zone) Add(s *Defaults, key Key, data string, ttl *uint32) (changed bool
 	if err != nil {
 		return false, err
 	}
-	set := find(before, key)
+	set := findSet(before, key)
 	has := slices.Contains(set.Data, data)
 	if has && (ttl == nil || *ttl == set.TTL) {
 		return false, nil
@@ -57,7 +57,7 @@ func (z *Zone) Edit(s *Defaults, key Key, data string, ttl *uint32) (changed boo
 	if err != nil {
 		return false, err
 	}
-	set := find(before, key)
+	set := findSet(before, key)
 	if len(set.Data) == 0 {
 		return false, z.missing(key)
 	}
@@ -99,11 +99,11 @@ func (z *Zone) Delete(s *Defaults, key Key, data string) (n int, err error) {
 }
 
 func (z *Zone) missing(key Key) error {
-	return fault.Hint(fault.New(fault.Failed, "%s has no such record: %s", whole(key.Name, z.Name), strings.TrimSpace(key.Name+" "+key.Type)), "iwx-dns list %s", z.Name)
+	return fault.Hint(fault.New(fault.Failed, "%s has no such record: %s", fullName(key.Name, z.Name), strings.TrimSpace(key.Name+" "+key.Type)), "iwx-dns list %s", z.Name)
 }
 
-// find returns the set of a key, without Data if there is none.
-func find(list []Set, key Key) Set {
+// findSet returns the set of a key, without Data if there is none.
+func findSet(list []Set, key Key) Set {
 	if i := slices.IndexFunc(list, func(o Set) bool { return o.Key() == key }); i >= 0 {
 		return list[i]
 	}
@@ -114,7 +114,7 @@ func find(list []Set, key Key) Set {
 // the records of the zone until now.
 func (z *Zone) put(s *Defaults, set Set, ttl *uint32, before []Set) error {
 	if z.delegates(set.Name) && set.Type != "NS" && set.Type != "DS" {
-		return fault.New(fault.Usage, "%s lies in another zone beneath %s", whole(set.Name, z.Name), z.Name)
+		return fault.New(fault.Usage, "%s lies in another zone beneath %s", fullName(set.Name, z.Name), z.Name)
 	}
 	if ttl != nil {
 		set.TTL = *ttl
@@ -196,7 +196,7 @@ func (z *Zone) Lost(s *Defaults, before, after []Set) (list []string) {
 			return slices.Contains(now, addr) || !slices.ContainsFunc(s.Web, cluster)
 		})
 		if len(gone) > 0 {
-			list = append(list, fmt.Sprintf("%s is a name of a site, and no longer leads to the cluster's %s", whole(host, z.Name), strings.Join(gone, " ")))
+			list = append(list, fmt.Sprintf("%s is a name of a site, and no longer leads to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))
 		}
 	}
 	return list
@@ -204,7 +204,7 @@ func (z *Zone) Lost(s *Defaults, before, after []Set) (list []string) {
 
 // addresses returns the addresses that resolvers find for a name in the zone.
 func (c *contents) addresses(name string) (list []string) {
-	sets := c.follow(name)
+	sets := c.followAliases(name)
 	for _, kind := range []string{"A", "AAAA"} {
 		if sets[kind] != nil {
 			list = append(list, sets[kind].Data...)

@@ -44,7 +44,7 @@ func contentsOf(zone string, list []Set) *contents {
 			c.at[s.Name] = map[string]*Set{}
 		}
 		c.at[s.Name][s.Type] = s
-		for rest := above(s.Name); rest != "" && !c.inner[rest]; rest = above(rest) {
+		for rest := parentName(s.Name); rest != "" && !c.inner[rest]; rest = parentName(rest) {
 			c.inner[rest] = true
 		}
 	}
@@ -65,19 +65,19 @@ func Problems(zone string, list []Set) (found []Problem) {
 				found = append(found, Problem{s.Key(), severity, err})
 			}
 		}
-		add(Invalid, c.invalid(s))
+		add(Invalid, c.whyRefused(s))
 		add(Wrong, c.obsolete(s))
 		if c.missingDot(s.Name) {
-			add(Mistake, fault.New(fault.Usage, "%s: is a final dot missing after %s?", whole(s.Name, zone), s.Name))
+			add(Mistake, fault.New(fault.Usage, "%s: is a final dot missing after %s?", fullName(s.Name, zone), s.Name))
 		}
 		for _, data := range s.Data {
 			if s.Type == "TXT" && strings.Contains(data, `\\;`) {
-				add(Mistake, fault.New(fault.Usage, `%s TXT has \; in it: a \ is needed before ; only in zone files, outside of quotes`, whole(s.Name, zone)))
+				add(Mistake, fault.New(fault.Usage, `%s TXT has \; in it: a \ is needed before ; only in zone files, outside of quotes`, fullName(s.Name, zone)))
 			}
 			if text, _ := unescaped(strings.Trim(data, `"`)); s.Type == "TXT" && firstTag().MatchString(text) {
 				if i := strings.IndexFunc(text, func(r rune) bool { return r >= 0x80 }); i >= 0 {
 					odd, _ := utf8.DecodeRuneInString(text[i:])
-					add(Mistake, fault.New(fault.Usage, "%s TXT has %#U in it, which mail servers do not understand: write it with the characters of the keyboard", whole(s.Name, zone), odd))
+					add(Mistake, fault.New(fault.Usage, "%s TXT has %#U in it, which mail servers do not understand: write it with the characters of the keyboard", fullName(s.Name, zone), odd))
 				}
 			}
 			severity, err := c.target(s, data)
@@ -87,9 +87,9 @@ func Problems(zone string, list []Set) (found []Problem) {
 	return found
 }
 
-// invalid returns why BIND refuses a set, whatever its data are.
-func (c *contents) invalid(s *Set) error {
-	where := whole(s.Name, c.zone)
+// whyRefused returns why BIND refuses a set, whatever its data are.
+func (c *contents) whyRefused(s *Set) error {
+	where := fullName(s.Name, c.zone)
 	others := func() bool { // KEY may stand beside a CNAME, RFC 2535 §2.3.5
 		for kind := range c.at[s.Name] {
 			if kind != "CNAME" && kind != "KEY" {
@@ -120,7 +120,7 @@ func giveAddresses(target string) string {
 
 // obsolete returns why newer versions of BIND refuse a set.
 func (c *contents) obsolete(s *Set) error {
-	where := whole(s.Name, c.zone)
+	where := fullName(s.Name, c.zone)
 	switch {
 	case s.Type == "DS" && s.Name == Apex:
 		return fault.Hint(fault.New(fault.Usage, "the DS record of %s belongs into the zone above it", where), "give it to the registrar of %s", where)
@@ -162,7 +162,7 @@ func (c *contents) target(s *Set, data string) (Severity, error) {
 	if target == "" || target == "." {
 		return 0, nil
 	}
-	what := whole(s.Name, c.zone) + " " + s.Type
+	what := fullName(s.Name, c.zone) + " " + s.Type
 	if host && !isHost(target) {
 		err := fault.New(fault.Usage, "%s names %s, which is not the name of a host", what, target)
 		if s.Type == "NS" && s.Name == Apex {
@@ -198,7 +198,7 @@ func (c *contents) target(s *Set, data string) (Severity, error) {
 		return c.server(s, name, which, question)
 	}
 	switch {
-	case s.Type == "CNAME" && c.follow(s.Name) == nil:
+	case s.Type == "CNAME" && c.followAliases(s.Name) == nil:
 		return Useless, fault.New(fault.Usage, "%s leads back to it", which)
 	case c.find(name) == nil && !c.inner[name] && !c.delegated(name) && !c.renamed(name): // RFC 4592 §2.2.2
 		return Mistake, fault.New(fault.Usage, "%s is not in the zone%s", which, question)
@@ -241,7 +241,7 @@ func (c *contents) find(name string) map[string]*Set {
 	if sets := c.at[name]; sets != nil || name == Apex || c.inner[name] {
 		return sets
 	}
-	for rest := above(name); ; rest = above(rest) {
+	for rest := parentName(name); ; rest = parentName(rest) {
 		switch {
 		case rest == "":
 			return c.at["*"]
@@ -251,9 +251,9 @@ func (c *contents) find(name string) map[string]*Set {
 	}
 }
 
-// follow follows the aliases of a name, and returns the sets at their end: nil if they lead in a circle,
+// followAliases follows the aliases of a name, and returns the sets at their end: nil if they lead in a circle,
 // and an empty map if they lead out of the zone.
-func (c *contents) follow(name string) map[string]*Set {
+func (c *contents) followAliases(name string) map[string]*Set {
 	outside := map[string]*Set{}
 	for range 100 { // aliases in a row; resolvers give up earlier
 		if c.delegated(name) || c.at[name]["NS"] != nil && name != Apex {
@@ -283,7 +283,7 @@ func (c *contents) follow(name string) map[string]*Set {
 
 // dname returns the target of the DNAME above a name, and the labels between the two, RFC 6672 §2.2.
 func (c *contents) dname(name string) (rest, target string) {
-	for parent := above(name); name != Apex; parent = above(parent) {
+	for parent := parentName(name); name != Apex; parent = parentName(parent) {
 		key, rest := parent, strings.TrimSuffix(name, "."+parent)
 		if parent == "" {
 			key, rest = Apex, name
@@ -306,7 +306,7 @@ func (c *contents) renamed(name string) bool {
 
 // delegated reports whether a name lies in a zone beneath this one.
 func (c *contents) delegated(name string) bool {
-	for rest := above(name); rest != ""; rest = above(rest) {
+	for rest := parentName(name); rest != ""; rest = parentName(rest) {
 		if c.at[rest]["NS"] != nil {
 			return true
 		}
@@ -314,8 +314,8 @@ func (c *contents) delegated(name string) bool {
 	return false
 }
 
-// whole returns a name with its zone.
-func whole(name, zone string) string {
+// fullName returns a name with its zone.
+func fullName(name, zone string) string {
 	if name == Apex {
 		return zone
 	}

@@ -119,7 +119,7 @@ func (z *Zone) defaults(s *Defaults) ([]Set, error) {
 			return set.Name == host && (set.Type == "CNAME" || z.Imported && (set.Type == "A" || set.Type == "AAAA"))
 		}
 		if !slices.ContainsFunc(list.list, leads) && !slices.ContainsFunc(z.Sets, leads) {
-			list.addresses(host, s.Web)
+			list.addAddresses(host, s.Web)
 		}
 	}
 	return list.list, nil
@@ -150,7 +150,7 @@ func (l *sets) nameServers(name, zone string, s *Defaults) {
 				if name != Apex {
 					host += "." + name
 				}
-				l.addresses(host, server.Addrs)
+				l.addAddresses(host, server.Addrs)
 			}
 		}
 	}
@@ -159,8 +159,8 @@ func (l *sets) nameServers(name, zone string, s *Defaults) {
 	}
 }
 
-// addresses adds the A and AAAA records of a name.
-func (l *sets) addresses(name string, addrs []netip.Addr) {
+// addAddresses adds the A and AAAA records of a name.
+func (l *sets) addAddresses(name string, addrs []netip.Addr) {
 	for _, kind := range []string{"A", "AAAA"} {
 		set := Set{Name: name, Type: kind, TTL: DefaultTTL}
 		for _, addr := range addrs {
@@ -230,7 +230,7 @@ func fromTemplate(zone string, s *Defaults) ([]Set, error) {
 	}
 	contents := contentsOf(zone, f.Sets)
 	for i := range f.Sets {
-		if err := contents.invalid(&f.Sets[i]); err != nil {
+		if err := contents.whyRefused(&f.Sets[i]); err != nil {
 			return nil, bad(err)
 		}
 	}

@@ -100,7 +100,7 @@ func ParseData(zone, kind string, words []string) (string, error) {
 // parseTyped is ParseData, with an error that only says what is wrong.
 func parseTyped(zone, kind string, words []string) (string, error) {
 	given := strings.Join(words, " ")
-	values := pasted(kind, given)
+	values := pastedFields(kind, given)
 	switch {
 	case values == nil && strings.ContainsFunc(given, func(r rune) bool { return r < ' ' || r == 0x7f }):
 		return "", fault.New(0, "it has a control character in it")
@@ -172,7 +172,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		return "", fault.New(0, "the size is missing")
 	}
 	if !isGeneric(words) {
-		if err := checkForm(kind, raw(words)); err != nil {
+		if err := checkForm(kind, rawText(words)); err != nil {
 			return "", err
 		}
 		var err error
@@ -180,7 +180,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 			return "", err
 		}
 	}
-	p := dns.NewZoneParser(strings.NewReader("@ 0 IN "+kind+" "+raw(words)+"\n"), dns.Fqdn(origin), "")
+	p := dns.NewZoneParser(strings.NewReader("@ 0 IN "+kind+" "+rawText(words)+"\n"), dns.Fqdn(origin), "")
 	rr, _ := p.Next()
 	if err := p.Err(); err != nil {
 		text, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "dns: "), " at line: ")

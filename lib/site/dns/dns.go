@@ -89,7 +89,7 @@ func Needed(names []string, kept []Zone, others []string) []Zone {
 
 	// A zone delegates those beneath it.
 	for name := range zones {
-		if parent := closest(above(name), zones); parent != "" {
+		if parent := closest(parentName(name), zones); parent != "" {
 			zones[parent].Cuts = append(zones[parent].Cuts, strings.TrimSuffix(name, "."+parent))
 		}
 	}
@@ -107,7 +107,7 @@ func Needed(names []string, kept []Zone, others []string) []Zone {
 
 // closest returns the zone that a name lies in, "" if there is none.
 func closest(name string, zones map[string]*Zone) string {
-	for ; name != ""; name = above(name) {
+	for ; name != ""; name = parentName(name) {
 		if zones[name] != nil {
 			return name
 		}
@@ -115,8 +115,8 @@ func closest(name string, zones map[string]*Zone) string {
 	return ""
 }
 
-// above returns a name without its first label.
-func above(name string) string {
+// parentName returns a name without its first label.
+func parentName(name string) string {
 	_, rest, _ := strings.Cut(name, ".")
 	return rest
 }

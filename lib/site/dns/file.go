@@ -51,7 +51,7 @@ const outside = "not in the zone"
 // line.
 func Read(src Source) (*File, error) {
 	r := &zoneReader{include: src.Include, origin: src.Zone, hasOrigin: src.Zone != "", cloudflare: ofCloudflare(src.Text)}
-	r.file(src.Name, src.Text)
+	r.readFile(src.Name, src.Text)
 	f := &File{Zone: src.Zone, Notes: r.notes, Places: map[Key]string{}}
 	if len(r.faults) > 0 {
 		return nil, errors.Join(r.faults...)
@@ -133,8 +133,8 @@ func ofCloudflare(text []byte) bool {
 	return slices.ContainsFunc([]string{".ns.cloudflare.com", "; cf_tags=", ";; Domain: "}, func(mark string) bool { return bytes.Contains(text, []byte(mark)) })
 }
 
-// western returns text in UTF-8: other bytes are read as Windows-1252. example is the first such word.
-func western(text []byte) (out []byte, example string) {
+// toUTF8 returns text in UTF-8: other bytes are read as Windows-1252. example is the first such word.
+func toUTF8(text []byte) (out []byte, example string) {
 	if utf8.Valid(text) {
 		return bytes.ReplaceAll(text, []byte("\ufeff"), nil), "" // where files were joined
 	}

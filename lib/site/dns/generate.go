@@ -35,7 +35,7 @@ func (r *zoneReader) generate(args []word, place string) error {
 	if (stop-start)/step >= maxRecords-len(r.records)-len(r.unread) {
 		return fault.New(0, "more than %d records", maxRecords)
 	}
-	ttl, rest, err := r.head(args[2:])
+	ttl, rest, err := r.readTTLAndClass(args[2:])
 	if err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (r *zoneReader) generate(args []word, place string) error {
 			return fault.New(0, "$GENERATE: %q is not data of a record", right)
 		}
 		r.hasOwner = false
-		r.begin(name)
-		if err := r.record(name, ttl, append([]word{rest[0]}, data.words...), place); err != nil {
+		r.beginName(name)
+		if err := r.readRecord(name, ttl, append([]word{rest[0]}, data.words...), place); err != nil {
 			return err
 		}
 	}

@@ -24,8 +24,8 @@ type word struct {
 	glued  bool // no blank stands before it: key="value" is two words
 }
 
-// raw returns words as a zone file has them.
-func raw(words []word) string {
+// rawText returns words as a zone file has them.
+func rawText(words []word) string {
 	var b strings.Builder
 	for i, w := range words {
 		if i > 0 && !w.glued {
@@ -51,7 +51,7 @@ type lexer struct {
 func (l *lexer) next() (*zoneLine, error) {
 	for len(l.text) > 0 {
 		e := &zoneLine{line: l.line, indented: l.text[0] == ' ' || l.text[0] == '\t' || blankSize(l.text) > 0}
-		err := l.entry(e)
+		err := l.scanLine(e)
 		if err != nil || len(e.words) > 0 {
 			return e, err
 		}
@@ -62,8 +62,8 @@ func (l *lexer) next() (*zoneLine, error) {
 // maxEntry limits an entry, in bytes. A record in DNS has 64 KB, and as many as 4 bytes stand for one of them.
 const maxEntry = 4 * 64 << 10
 
-// entry reads one entry up to the end of its line.
-func (l *lexer) entry(e *zoneLine) error {
+// scanLine reads one entry up to the end of its line.
+func (l *lexer) scanLine(e *zoneLine) error {
 	size := len(l.text)
 	depth, opened := 0, 0 // of parentheses
 	blank := true

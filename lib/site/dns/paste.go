@@ -36,7 +36,7 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 			}
 			words = words[1:]
 		}
-		ttl, words, err := (&zoneReader{}).head(words)
+		ttl, words, err := (&zoneReader{}).readTTLAndClass(words)
 		if err != nil {
 			return bad(err)
 		}
@@ -44,7 +44,7 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 		if err != nil {
 			return bad(err)
 		}
-		data, err := ParseData(zone, kind, []string{raw(words[1:])})
+		data, err := ParseData(zone, kind, []string{rawText(words[1:])})
 		if err != nil {
 			return bad(err)
 		}
@@ -52,10 +52,10 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 	}
 }
 
-// pasted returns the fields of data that were copied from a zone file or a program, in parentheses or, for a
+// pastedFields returns the fields of data that were copied from a zone file or a program, in parentheses or, for a
 // TXT record, in quotes, perhaps in several lines and with a comment; nil for other data. The strings of a TXT
 // record stay as they are.
-func pasted(kind, given string) (list []string) {
+func pastedFields(kind, given string) (list []string) {
 	if !strings.HasPrefix(strings.TrimSpace(given), "(") && (kind != "TXT" || !strings.ContainsAny(given, "\n\"“”„‟″«»")) {
 		return nil
 	}
@@ -69,7 +69,7 @@ func pasted(kind, given string) (list []string) {
 		return nil
 	}
 	if kind != "TXT" {
-		return []string{raw(e.words[1:])}
+		return []string{rawText(e.words[1:])}
 	}
 	for _, w := range e.words[1:] {
 		value, valid := unescaped(w.text)

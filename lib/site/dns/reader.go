@@ -50,9 +50,9 @@ type zoneReader struct {
 	group      map[string]uint32 // TTLs by type of the records of owner in a row
 }
 
-// file reads a zone file. It collects errors in faults.
-func (r *zoneReader) file(name string, text []byte) {
-	text, example := western(text)
+// readFile reads a zone file. It collects errors in faults.
+func (r *zoneReader) readFile(name string, text []byte) {
+	text, example := toUTF8(text)
 	if example != "" {
 		r.notes = append(r.notes, fmt.Sprintf("%s is not UTF-8, and was read as Windows-1252: %s; if that is wrong, convert it first: iconv -t UTF-8 -f ENCODING", name, example))
 	}
@@ -77,7 +77,7 @@ func (r *zoneReader) file(name string, text []byte) {
 		}
 		place := name + ":" + strconv.Itoa(e.line)
 		if err == nil {
-			err = r.entry(e, place)
+			err = r.readLine(e, place)
 		}
 		if errors.Is(err, errNoOrigin) { // it may be wrong with every line, and is reported once
 			if r.reported {
@@ -98,8 +98,8 @@ func (r *zoneReader) file(name string, text []byte) {
 // full reports whether there are too many records.
 func (r *zoneReader) full() bool { return len(r.records)+len(r.unread) > maxRecords }
 
-// entry reads a directive or a record.
-func (r *zoneReader) entry(e *zoneLine, place string) error {
+// readLine reads a directive or a record.
+func (r *zoneReader) readLine(e *zoneLine, place string) error {
 	words := e.words
 	if !e.indented {
 		if strings.HasPrefix(words[0].text, "$") {
@@ -113,24 +113,24 @@ func (r *zoneReader) entry(e *zoneLine, place string) error {
 		if err != nil {
 			return err
 		}
-		r.begin(owner)
+		r.beginName(owner)
 		words = words[1:]
 	} else if !r.hasOwner {
 		return fault.New(0, "the line begins with a blank, and there is no record before it whose name it could have")
 	}
-	ttl, words, err := r.head(words)
+	ttl, words, err := r.readTTLAndClass(words)
 	if err != nil {
 		return err
 	}
 	if !r.hasOrigin && isSOA(words) { // BIND has the zone's name from its configuration
 		r.origin, r.hasOrigin = r.owner, true
 	}
-	return r.record(r.owner, ttl, words, place)
+	return r.readRecord(r.owner, ttl, words, place)
 }
 
 // isSOA reports whether the words after a name are of a SOA record.
 func isSOA(words []word) bool {
-	_, rest, err := (&zoneReader{}).head(words)
+	_, rest, err := (&zoneReader{}).readTTLAndClass(words)
 	return err == nil && strings.EqualFold(rest[0].text, "SOA")
 }
 
@@ -138,15 +138,15 @@ func isSOA(words []word) bool {
 // relative to.
 var errNoOrigin = errors.New("a name is relative, and neither $ORIGIN nor a SOA record says to which zone")
 
-// begin begins the records of a name.
-func (r *zoneReader) begin(owner string) {
+// beginName begins the records of a name.
+func (r *zoneReader) beginName(owner string) {
 	if !r.hasOwner || owner != r.owner {
 		r.owner, r.hasOwner, r.group = owner, true, map[string]uint32{}
 	}
 }
 
-// head reads TTL and class, in any order, each at most once.
-func (r *zoneReader) head(words []word) (ttl *uint32, rest []word, err error) {
+// readTTLAndClass reads TTL and class, in any order, each at most once.
+func (r *zoneReader) readTTLAndClass(words []word) (ttl *uint32, rest []word, err error) {
 	class := false
 	for len(words) > 0 && !words[0].quoted {
 		text := words[0].text
@@ -218,13 +218,13 @@ func zoneTTL(text string) (uint32, bool) {
 	return uint32(sum), true
 }
 
-// record reads a type and the data, and adds the record. Records of one name and type in a row have the TTL
+// readRecord reads a type and the data, and adds the record. Records of one name and type in a row have the TTL
 // of the first.
-func (r *zoneReader) record(owner string, ttl *uint32, words []word, place string) error {
+func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place string) error {
 	kind, inZones := typeOf(words[0].text)
 	switch {
 	case kind == "ALIAS", kind == "ANAME":
-		return fault.New(0, "%s is of that provider, which answers with the addresses of %s: %s", kind, raw(words[1:]), giveAddresses(raw(words[1:])))
+		return fault.New(0, "%s is of that provider, which answers with the addresses of %s: %s", kind, rawText(words[1:]), giveAddresses(rawText(words[1:])))
 	case words[0].quoted || !inZones:
 		return fault.New(0, "%q is not a type of record", words[0].text)
 	}
@@ -235,7 +235,7 @@ func (r *zoneReader) record(owner string, ttl *uint32, words []word, place strin
 	if onlyBIND()[kind] == "" {
 		var err error
 		if data, err = parseData(kind, words, r.origin); err != nil {
-			return fault.New(0, "%.100q is not valid in a record of type %s: %w", raw(words), kind, err)
+			return fault.New(0, "%.100q is not valid in a record of type %s: %w", rawText(words), kind, err)
 		}
 		if !r.hasOrigin { // names in the data may not be relative
 			if other, err := parseData(kind, words, "other"); err != nil || other != data {
@@ -340,7 +340,7 @@ func (r *zoneReader) included(args []word) error {
 		}
 		r.hasOrigin = true
 	}
-	r.file(args[0].text, text)
+	r.readFile(args[0].text, text)
 	r.origin, r.hasOrigin, r.owner, r.hasOwner, r.group = outer.origin, outer.hasOrigin, outer.owner, outer.hasOwner, map[string]uint32{}
 	return nil
 }

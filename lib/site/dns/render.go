@@ -48,7 +48,7 @@ func Render(z *Zone, s *Defaults) (func(serial uint32) string, error) {
 	if _, ok := dns.IsDomainName(box); !ok {
 		return nil, fault.New(fault.Failed, "zone %s: hostmaster %s is no name in DNS", z.Name, s.Hostmaster)
 	}
-	primary := find(list, Key{Apex, "NS"}).Data[0] // a zone without name servers is not valid
+	primary := findSet(list, Key{Apex, "NS"}).Data[0] // a zone without name servers is not valid
 
 	var b strings.Builder
 	for i := range list {

@@ -15,7 +15,7 @@ import (
 // layout returns the paths of this version.
 func (s *Server) layout() (p host.PHP) {
 	for _, p = range host.FamilyOf(s.Root).PHP {
-		if !p.Versioned() && s.Version == programVersion(s.at(p.Program)) {
+		if !p.Versioned() && s.Version == programVersion(s.belowRoot(p.Program)) {
 			return p
 		}
 	}
@@ -25,12 +25,12 @@ func (s *Server) layout() (p host.PHP) {
 // Service returns the name of the server's service, "php8.2-fpm".
 func (s *Server) Service() string { return s.layout().Service }
 
-func (s *Server) program() string { return s.at(s.layout().Program) }
-func (s *Server) config() string  { return s.at(s.layout().Config) }
-func (s *Server) pools() string   { return s.at(s.layout().Pools) }
-func (s *Server) pidFile() string { return s.at(s.layout().PID) }
+func (s *Server) program() string { return s.belowRoot(s.layout().Program) }
+func (s *Server) config() string  { return s.belowRoot(s.layout().Config) }
+func (s *Server) pools() string   { return s.belowRoot(s.layout().Pools) }
+func (s *Server) pidFile() string { return s.belowRoot(s.layout().PID) }
 
-func (s *Server) at(path string) string { return filepath.Join("/", s.Root, path) }
+func (s *Server) belowRoot(path string) string { return filepath.Join("/", s.Root, path) }
 
 // withPools returns the versions that have a directory of pools. They may not be installed any more.
 func withPools(root string) (list []*Server) {

@@ -192,7 +192,7 @@ func (l *Limiter) refuse(s *Server, q *backlog, most int) (n int, err error) {
 
 // copyOf returns a descriptor for a socket that the server has open, by its inode.
 func (s *Server) copyOf(inode string) (fd int, err error) {
-	pid := s.process()
+	pid := s.pid()
 	links, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	if err != nil {
 		return -1, err

@@ -70,7 +70,7 @@ func start(t testing.TB, s *Server) {
 		_ = command.Process.Signal(syscall.SIGTERM)
 		_ = command.Wait()
 	})
-	testenv.Until(t, "PHP-FPM runs", func() bool { return s.process() != 0 })
+	testenv.Until(t, "PHP-FPM runs", func() bool { return s.pid() != 0 })
 }
 
 // direct is a Loader that does not wait for other servers.
@@ -99,7 +99,7 @@ func TestPut(t *testing.T) {
 	root := run(t)
 	s := &Server{version, root}
 	list := specs(t, root, 3)
-	listens := func(spec *site.Spec) bool { _, err := os.Stat(s.at(spec.PHPSocket())); return err == nil }
+	listens := func(spec *site.Spec) bool { _, err := os.Stat(s.belowRoot(spec.PHPSocket())); return err == nil }
 
 	// A run was killed between writing and loading, and the clock was two hours ahead when the server started.
 	ahead := time.Now().Add(2 * time.Hour)
@@ -114,7 +114,7 @@ func TestPut(t *testing.T) {
 	}
 
 	// Each pool needs an open file, and a service may have no more than 1024.
-	limits, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", s.process()))
+	limits, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", s.pid()))
 	if err != nil || !regexp.MustCompile(`Max open files +16384 `).Match(limits) {
 		t.Errorf("%s, %v", limits, err)
 	}
@@ -152,7 +152,7 @@ func TestNewerVersion(t *testing.T) {
 		if _, err := os.Stat(other.File(list[0].Domain)); err == nil || !s.isLoaded() || Difference(root, &list[0]) != "" || Abandoned(root) != nil || Leftovers(root, list, nil) != nil {
 			t.Errorf("PHP %s: %v, loaded %t, %s, %q, %q", s.Version, err, s.isLoaded(), Difference(root, &list[0]), Abandoned(root), Leftovers(root, list, nil))
 		}
-		if conn, err := net.Dial("unix", s.at(list[0].PHPSocket())); err != nil {
+		if conn, err := net.Dial("unix", s.belowRoot(list[0].PHPSocket())); err != nil {
 			t.Error(err)
 		} else {
 			conn.Close()
@@ -179,7 +179,7 @@ func TestHas(t *testing.T) {
 			t.Errorf("%q: %t", part, got)
 		}
 	}
-	if by := runs(installed, "8.2"); by != "8.3" {
+	if by := versionFor(installed, "8.2"); by != "8.3" {
 		t.Errorf("PHP %s runs the sites of 8.2", by)
 	}
 }
@@ -203,14 +203,14 @@ func TestPutRefuses(t *testing.T) {
 	if err := Put(t.Context(), root, list[:1], direct); err != nil {
 		t.Fatal(err)
 	}
-	pid := s.process()
+	pid := s.pid()
 	list[1].Pool = strings.Replace(list[1].Pool, "20001", "no-such-user", 1)
 	err := Put(t.Context(), root, list, direct)
 	if err == nil || !strings.Contains(fault.Plain(err), "[pool iwx-s1.example] cannot get uid for user 'no-such-user'") {
 		t.Errorf("%v", err)
 	}
-	if what := Difference(root, &list[0]); what != "" || s.process() != pid {
-		t.Error(what, s.process(), pid)
+	if what := Difference(root, &list[0]); what != "" || s.pid() != pid {
+		t.Error(what, s.pid(), pid)
 	}
 	if unknown := UnknownSites(root, func(string) bool { return false }); len(unknown) != 1 {
 		t.Error(unknown)
@@ -219,8 +219,8 @@ func TestPutRefuses(t *testing.T) {
 	if err := Remove(t.Context(), root, Leftovers(root, list, nil), direct); err != nil {
 		t.Fatal(err)
 	}
-	if unknown := UnknownSites(root, func(string) bool { return false }); unknown != nil || s.process() == 0 {
-		t.Error(unknown, s.process())
+	if unknown := UnknownSites(root, func(string) bool { return false }); unknown != nil || s.pid() == 0 {
+		t.Error(unknown, s.pid())
 	}
 }
 
@@ -242,25 +242,25 @@ func TestPutBesideOthers(t *testing.T) {
 	if err := Put(t.Context(), root, list[:1], direct); err != nil {
 		t.Fatal(err)
 	}
-	for _, socket := range []string{root + "/own.sock", root + "/x.sock", root + "/y.sock", s.at(list[0].PHPSocket())} {
+	for _, socket := range []string{root + "/own.sock", root + "/x.sock", root + "/y.sock", s.belowRoot(list[0].PHPSocket())} {
 		if _, err := os.Stat(socket); err != nil {
 			t.Error(err)
 		}
 	}
 
-	pid := s.process()
+	pid := s.pid()
 	list[1].Pool = strings.ReplaceAll(list[0].Pool, "s0.example", "s1.example")
 	list[1].User = list[0].User
-	if err := Put(t.Context(), root, list[1:], direct); err != nil || Difference(root, &list[1]) != "" || s.process() != pid {
-		t.Errorf("%v, %s, process %d, was %d", err, Difference(root, &list[1]), s.process(), pid)
+	if err := Put(t.Context(), root, list[1:], direct); err != nil || Difference(root, &list[1]) != "" || s.pid() != pid {
+		t.Errorf("%v, %s, process %d, was %d", err, Difference(root, &list[1]), s.pid(), pid)
 	}
 	if _, err := os.Stat(s.File("s0.example")); err == nil {
 		t.Error("the pool of the former site is there")
 	}
 
 	list[0].Pool = strings.Replace(list[0].Pool, vhost.Mark(root)+list[0].PHPSocket(), root+"/own.sock", 1)
-	if err := Put(t.Context(), root, list[:1], direct); err == nil || s.process() != pid {
-		t.Errorf("a socket of the administrator's: %v, process %d, was %d", err, s.process(), pid)
+	if err := Put(t.Context(), root, list[:1], direct); err == nil || s.pid() != pid {
+		t.Errorf("a socket of the administrator's: %v, process %d, was %d", err, s.pid(), pid)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestRemoveSockets(t *testing.T) {
 	if err := s.stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	testenv.Until(t, "PHP-FPM has ended", func() bool { return s.process() == 0 })
+	testenv.Until(t, "PHP-FPM has ended", func() bool { return s.pid() == 0 })
 	if why := WhyStopped(root); why != "" {
 		t.Errorf("it may be starting with its first pool: %s", why)
 	}
@@ -290,7 +290,7 @@ func TestRemoveSockets(t *testing.T) {
 	if why := WhyStopped(root); why != "php"+version+"-fpm does not run" {
 		t.Errorf("it does not run: %q", why)
 	}
-	customer, err := net.Listen("unix", s.at(list[0].PHPSocket()))
+	customer, err := net.Listen("unix", s.belowRoot(list[0].PHPSocket()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,6 +316,6 @@ func BenchmarkReload(b *testing.B) {
 		}
 	}
 	b.StopTimer()
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", (&Server{version, root}).process()))
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", (&Server{version, root}).pid()))
 	b.Log(string(status))
 }

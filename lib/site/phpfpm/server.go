@@ -56,7 +56,7 @@ func Put(ctx context.Context, root string, specs []site.Spec, load Loader) error
 		if err := Check(root, &specs[i]); err != nil {
 			return fault.New(0, "site %s: %w", specs[i].Domain, err)
 		}
-		if s := (&Server{runs(installed, specs[i].PHP), root}); s.Version != "" && !specs[i].Gone {
+		if s := (&Server{versionFor(installed, specs[i].PHP), root}); s.Version != "" && !specs[i].Gone {
 			text := vhost.Place(root, specs[i].Pool)
 			texts[s.File(specs[i].Domain)], sockets[socketOf(text)] = text, true
 		}
@@ -79,7 +79,7 @@ func Put(ctx context.Context, root string, specs []site.Spec, load Loader) error
 				return 1
 			}
 		}
-		if (&Server{version, root}).process() != 0 {
+		if (&Server{version, root}).pid() != 0 {
 			return 0
 		}
 		return 2
@@ -132,7 +132,7 @@ func Leftovers(root string, specs []site.Spec, unknown []string) (files []string
 	for _, s := range withPools(root) {
 		for _, domain := range domains {
 			has := slices.ContainsFunc(specs, func(spec site.Spec) bool {
-				return spec.Domain == domain && !spec.Gone && runs(installed, spec.PHP) == s.Version
+				return spec.Domain == domain && !spec.Gone && versionFor(installed, spec.PHP) == s.Version
 			})
 			if _, err := os.Lstat(s.File(domain)); err == nil && !has {
 				files = append(files, s.File(domain))
@@ -169,7 +169,7 @@ func UnknownSites(root string, known func(domain string) bool) (domains []string
 func WhyStopped(root string) string {
 	for _, s := range withPools(root) {
 		// At a reload, the pid file is missing for a moment.
-		for tries := 0; s.process() == 0; tries++ {
+		for tries := 0; s.pid() == 0; tries++ {
 			if files, _ := filepath.Glob(s.File("*")); files == nil {
 				break
 			}
@@ -193,7 +193,7 @@ func Difference(root string, spec *site.Spec) string {
 	if err := Check(root, spec); err != nil {
 		return fault.Plain(err)
 	}
-	s := &Server{runs(Installed(root), spec.PHP), root}
+	s := &Server{versionFor(Installed(root), spec.PHP), root}
 	content, err := os.ReadFile(s.File(spec.Domain))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -202,7 +202,7 @@ func Difference(root string, spec *site.Spec) string {
 		return fault.Plain(err)
 	case string(content) != vhost.Place(root, spec.Pool):
 		return "its PHP pool was changed: " + s.File(spec.Domain)
-	case s.process() == 0:
+	case s.pid() == 0:
 		return s.Service() + " does not run: see its log"
 	}
 	return ""
@@ -235,7 +235,7 @@ func (s *Server) change(ctx context.Context, texts map[string]string, load Loade
 		if !remains {
 			return errors.Join(write(texts), atomicfile.Remove(s.dropIn()), s.stop(ctx))
 		}
-		if s.process() == 0 {
+		if s.pid() == 0 {
 			return write(texts)
 		}
 	}
@@ -265,7 +265,7 @@ func (s *Server) change(ctx context.Context, texts map[string]string, load Loade
 // dropIn returns the path of iwx's settings for the unit. They are written with the first pool, and removed with the
 // last.
 func (s *Server) dropIn() string {
-	return s.at("etc/systemd/system/" + s.Service() + ".service.d/iwx.conf")
+	return s.belowRoot("etc/systemd/system/" + s.Service() + ".service.d/iwx.conf")
 }
 
 // restartAfterFailures has systemd start the server again whenever it was killed, which the units of distributions do
@@ -302,7 +302,7 @@ const abandonedLimit = 5 * time.Second
 
 // stop stops the server. The next Put starts it again.
 func (s *Server) stop(ctx context.Context) error {
-	pid := s.process()
+	pid := s.pid()
 	if s.Root == "" && host.Booted() {
 		err := systemd.Do(ctx, "stop", s.Service())
 		if pid == 0 { // this only ends its restarts, and the package may be gone
@@ -332,15 +332,15 @@ func write(texts map[string]string) (err error) {
 // file. It also returns true for a server that does not run and that Load cannot start.
 func (s *Server) isLoaded() bool {
 	loaded, err := os.Stat(s.pidFile())
-	if err != nil || s.process() == 0 {
+	if err != nil || s.pid() == 0 {
 		return s.Root != "" || !host.Booted()
 	}
 	changed, err := os.Stat(s.pools())
 	return err != nil || wait.FileOlder(changed.ModTime(), loaded.ModTime()) // both can be in one tick of the clock
 }
 
-// process returns the process id of the server, 0 if it does not run.
-func (s *Server) process() int {
+// pid returns the process id of the server, 0 if it does not run.
+func (s *Server) pid() int {
 	pid, _ := host.ReadPID(s.pidFile())
 	if found, err := process.Get(pid); pid == 0 || err != nil || found.State == 'Z' || !strings.HasPrefix(found.Name, "php-fpm") {
 		return 0
@@ -358,7 +358,7 @@ func (s *Server) removeSockets() (err error) {
 	files, _ := filepath.Glob(s.File("*"))
 	for _, file := range files {
 		text, failed := os.ReadFile(file)
-		if socket := socketOf(string(text)); failed == nil && strings.HasPrefix(socket, s.at("run/php/iwx-")) {
+		if socket := socketOf(string(text)); failed == nil && strings.HasPrefix(socket, s.belowRoot("run/php/iwx-")) {
 			failed = os.Remove(socket)
 		}
 		if !errors.Is(failed, fs.ErrNotExist) {
@@ -374,7 +374,7 @@ func (s *Server) Load(ctx context.Context) error {
 	ctx, cancel := fault.Within(ctx, loadLimit, "reloading "+s.Service())
 	defer cancel()
 	before, _ := os.Stat(s.pidFile())
-	switch pid := s.process(); {
+	switch pid := s.pid(); {
 	case pid != 0: // like the unit's ExecReload, which does not wait either
 		if err := syscall.Kill(pid, syscall.SIGUSR2); err != nil {
 			return err
@@ -394,7 +394,7 @@ func (s *Server) Load(ctx context.Context) error {
 	missing := 0
 	err := wait.Until(ctx, wait.Every(50*time.Millisecond), func() (bool, error) {
 		now, err := os.Stat(s.pidFile())
-		runs := s.process() != 0
+		runs := s.pid() != 0
 		if runs {
 			missing = 0
 		} else if missing++; missing == gone {

@@ -47,12 +47,12 @@ func number(version string) (list []int) {
 // "8.2" or "8.2-redis". If it lacks the version, as after an upgrade of the distribution, the next newer one runs the site.
 func Has(installed []string, part string) bool {
 	version, extension, _ := strings.Cut(part, "-")
-	return slices.Contains(installed, strings.TrimSuffix(runs(installed, version)+"-"+extension, "-"))
+	return slices.Contains(installed, strings.TrimSuffix(versionFor(installed, version)+"-"+extension, "-"))
 }
 
-// runs returns the installed version that runs the sites of a version: the same, or else the next newer
+// versionFor returns the installed version that runs the sites of a version: the same, or else the next newer
 // one with the same major number. If there is none, it returns the version.
-func runs(installed []string, version string) string {
+func versionFor(installed []string, version string) string {
 	by, want := version, number(version)
 	for _, other := range installed { // the newest first
 		if n := number(other); !strings.Contains(other, "-") && n[0] == want[0] && slices.Compare(n, want) >= 0 {
@@ -83,7 +83,7 @@ func Installed(root string) (parts []string) {
 	for _, s := range Find(root) {
 		parts = append(parts, s.Version)
 		for _, name := range extensions() {
-			if files, _ := filepath.Glob(filepath.Join(s.at(s.layout().Extensions), "*-"+name+".ini")); files != nil {
+			if files, _ := filepath.Glob(filepath.Join(s.belowRoot(s.layout().Extensions), "*-"+name+".ini")); files != nil {
 				parts = append(parts, s.Version+"-"+name)
 			}
 		}
@@ -110,7 +110,7 @@ func Check(root string, spec *site.Spec) error {
 	for _, part := range Needs(spec) {
 		if installed := Installed(root); !Has(installed, part) {
 			version, _, _ := strings.Cut(part, "-")
-			return Missing(strings.Replace(part, version, runs(installed, version), 1))
+			return Missing(strings.Replace(part, version, versionFor(installed, version), 1))
 		}
 	}
 	return nil
@@ -138,7 +138,7 @@ func Missing(part string) error {
 func Abandoned(root string) (domains []string) {
 	installed := Installed(root)
 	for _, file := range poolFiles(root) {
-		if version := versionOf(root, filepath.Dir(file)); runs(installed, version) != version {
+		if version := versionOf(root, filepath.Dir(file)); versionFor(installed, version) != version {
 			domains = append(domains, domainOf(file))
 		}
 	}

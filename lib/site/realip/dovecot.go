@@ -95,7 +95,7 @@ func (d dovecot) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		var master int
 		if master, err = d.master(ctx); err == nil {
-			err = vacant(ctx, spec.Listen, master)
+			err = checkVacant(ctx, spec.Listen, master)
 		}
 	}
 	if err != nil {

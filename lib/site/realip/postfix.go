@@ -113,7 +113,7 @@ func (p postfix) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	if len(ours) == 0 {
 		master, err := p.master(ctx)
 		if err == nil {
-			err = vacant(ctx, spec.Listen, master)
+			err = checkVacant(ctx, spec.Listen, master)
 		}
 		if err != nil {
 			return false, err

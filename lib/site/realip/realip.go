@@ -204,9 +204,9 @@ func ReloadMail(ctx context.Context, root string) error {
 	return errors.Join(postfix{root: root}.Reload(ctx), dovecot{root: root}.Reload(ctx))
 }
 
-// vacant fails if a program cannot listen at the address: some programs end when a reload gives them
+// checkVacant fails if a program cannot listen at the address: some programs end when a reload gives them
 // such an address. The process of the program, 0 if it does not run, may have the port already.
-func vacant(ctx context.Context, addr netip.AddrPort, process int) error {
+func checkVacant(ctx context.Context, addr netip.AddrPort, process int) error {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr.String())
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):

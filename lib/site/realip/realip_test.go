@@ -96,15 +96,15 @@ func TestVacant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := vacant(t.Context(), at, 1); err == nil || !strings.Contains(err.Error(), "another program has port") {
+	if err := checkVacant(t.Context(), at, 1); err == nil || !strings.Contains(err.Error(), "another program has port") {
 		t.Errorf("%v", err)
 	}
-	if err := vacant(t.Context(), at, os.Getpid()); err != nil {
+	if err := checkVacant(t.Context(), at, os.Getpid()); err != nil {
 		t.Errorf("the program has the port itself: %v", err)
 	}
 	l.Close()
 	for range 2 {
-		if err := vacant(t.Context(), at, 0); err != nil {
+		if err := checkVacant(t.Context(), at, 0); err != nil {
 			t.Error(err)
 		}
 	}

@@ -71,7 +71,7 @@ func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	if some {
 		c = w.Proxied(spec.Listen, spec.Balancers)
 		if !w.HasProxied() {
-			err = vacant(ctx, spec.Listen, 0)
+			err = checkVacant(ctx, spec.Listen, 0)
 		}
 	}
 	if changed = w.Difference(c.Domain, c.Text) != ""; err == nil {

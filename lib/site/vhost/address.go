@@ -143,7 +143,7 @@ func (s *Server) needsRestart(pid int) (bool, error) {
 	if existing, err := s.Existing(); err != nil || len(existing.Bound()) == 0 && !slices.ContainsFunc(own, single) {
 		return false, nil // there is no need to read all sites
 	}
-	wanted, err := webconf.Listens(webconf.Source{Syntax: s.Syntax, File: s.at(s.config), Base: s.at(s.family.Base), Ours: func(string) bool { return false }})
+	wanted, err := webconf.Listens(webconf.Source{Syntax: s.Syntax, File: s.belowRoot(s.config), Base: s.belowRoot(s.family.Base), Ours: func(string) bool { return false }})
 	if err != nil {
 		return false, nil // the reload shows whether it works
 	}

@@ -163,7 +163,7 @@ func (s *Server) rehearsed(scratch string, r *Rehearsal, mounted bool) (config s
 			hidden = append(hidden, file.From)
 		}
 	}
-	if err := link(s.at(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
+	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
 		return "", err
 	}
 	if config, err = s.copyConfig(scratch, sites); err != nil {
@@ -185,7 +185,7 @@ func (s *Server) rehearsed(scratch string, r *Rehearsal, mounted bool) (config s
 // will read them.
 func (s *Server) show(r *Rehearsal, mounted bool) error {
 	for _, dir := range []string{"/run", "/var/log"} {
-		if err := emptied(s.at(dir)); err != nil {
+		if err := emptied(s.belowRoot(dir)); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,7 @@ func TestChallenges(t *testing.T) {
 				t.Fatal(err)
 			}
 			var want []string
-			got, err := s.attacked(t.Context(), template, name == "apache2", func(tr *trial) (beside string, list []attack) {
+			got, err := s.runTrial(t.Context(), template, name == "apache2", func(tr *trial) (beside string, list []attack) {
 				challenges := filepath.Join(tr.parent, ".acme-challenges") // on the share, like the homes
 				if err := os.Mkdir(challenges, 0o755); err != nil {
 					t.Fatal(err)

@@ -18,8 +18,8 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// forwarded is the name of the file of Forwarded. It is no domain: it has no dot.
-const forwarded = "clients"
+// forwardedFile is the name of the file of Forwarded. It is no domain: it has no dot.
+const forwardedFile = "clients"
 
 // clientsNotice is the first line of the files that belong to no site.
 const clientsNotice = "# Made by iwx-queued(8), see iwx-lb(8): changes are overwritten.\n"
@@ -30,11 +30,11 @@ const clientsNotice = "# Made by iwx-queued(8), see iwx-lb(8): changes are overw
 func (s *Server) Forwarded(balancers []netip.Prefix) Change {
 	switch {
 	case len(balancers) == 0:
-		return Change{Domain: forwarded}
+		return Change{Domain: forwardedFile}
 	case s.Syntax == "nginx":
-		return Change{Domain: forwarded, Text: clientsNotice + realIPFrom(balancers) + "real_ip_header X-Forwarded-For;\n"}
+		return Change{Domain: forwardedFile, Text: clientsNotice + realIPFrom(balancers) + "real_ip_header X-Forwarded-For;\n"}
 	}
-	return Change{Domain: forwarded, Text: clientsNotice + s.remoteIP() +
+	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() +
 		"RemoteIPHeader X-Forwarded-For\nRemoteIPInternalProxy " + strings.Join(Addresses(balancers), " ") + "\n"}
 }
 
@@ -136,7 +136,7 @@ func (s *Server) Covered(ctx context.Context, port uint16) (some bool, err error
 	if s.Syntax == "nginx" {
 		list, read, hint = []string{"-T", "-q"}, webconf.NginxPorts, "add to that server: include conf.d/iwx-*.listen;"
 	}
-	out, err := s.ask(ctx, "", list...)
+	out, err := s.queryConfig(ctx, "", list...)
 	if err != nil {
 		return false, err
 	}
@@ -154,7 +154,7 @@ func (s *Server) Covered(ctx context.Context, port uint16) (some bool, err error
 
 // stock returns the file of the package's virtual host at port 443, "" if there is none or it serves a site.
 func (s *Server) stock() string {
-	path := s.at(s.family.Stock)
+	path := s.belowRoot(s.family.Stock)
 	text, err := os.ReadFile(path)
 	if s.family.Stock == "" || err != nil || regexp.MustCompile(`(?im)^\s*(ServerName|DocumentRoot)\s`).Match(text) {
 		return ""
@@ -209,7 +209,7 @@ func (s *Server) ChangedSinceCovered() bool {
 
 // newest returns when a virtual host was last written, added or removed.
 func (s *Server) newest() (last time.Time, err error) {
-	for _, dir := range []string{s.at(s.sites), filepath.Join(filepath.Dir(s.at(s.config)), "sites-enabled")} {
+	for _, dir := range []string{s.belowRoot(s.sites), filepath.Join(filepath.Dir(s.belowRoot(s.config)), "sites-enabled")} {
 		names, err := filepath.Glob(filepath.Join(dir, "*"))
 		if err != nil {
 			return last, err

@@ -115,7 +115,7 @@ func (s *Server) Log(sites bool) (Change, error) {
 	if !sites {
 		return Change{Domain: siteLog}, nil
 	}
-	path := s.at(filepath.Join("var/log", s.Name, weblog.Name))
+	path := s.belowRoot(filepath.Join("var/log", s.Name, weblog.Name))
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Change{Domain: siteLog}, nil

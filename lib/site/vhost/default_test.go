@@ -32,7 +32,7 @@ func TestDefaultHost(t *testing.T) {
 				first := *template
 				first.Text = s.DefaultHost([]netip.Prefix{netip.MustParsePrefix(checker)}, true).Text + template.Text
 				files := map[string]string{"index.html": "own page"}
-				open, err := s.attacked(t.Context(), &first, false, func(*trial) (string, []attack) {
+				open, err := s.runTrial(t.Context(), &first, false, func(*trial) (string, []attack) {
 					return "", []attack{
 						{open: "/", files: files, host: "other.example", get: "/", shows: want},
 						{open: "a path", files: files, host: "other.example", get: "/index.html", shows: "421"},
@@ -74,7 +74,7 @@ func TestOtherNames(t *testing.T) {
 				t.Fatal(err)
 			}
 			template.Text += "\n" + names.Text
-			open, err := s.attacked(t.Context(), template, false, func(*trial) (string, []attack) {
+			open, err := s.runTrial(t.Context(), template, false, func(*trial) (string, []attack) {
 				files := map[string]string{"index.html": "own page"}
 				return "", []attack{
 					{open: "www", files: files, host: "www.sample.example", get: "/x?y=1", shows: "Location: http://sample.example/x?y=1\r\n"},

@@ -45,20 +45,20 @@ const (
 // httpd or nginx get lines.
 func (s *Server) Exposures(ctx context.Context, template *Template) (open []string, err error) {
 	mounted := s.mountable(ctx)
-	open, err = s.attacked(ctx, template, mounted, func(t *trial) (string, []attack) { return "", t.attacks() })
+	open, err = s.runTrial(ctx, template, mounted, func(t *trial) (string, []attack) { return "", t.attacks() })
 	if err == nil && s.Syntax == "apache" && !mounted {
 		open = append(open, openRace) // no attack: it depends on chance
 	}
 	if err != nil {
 		return nil, err
 	}
-	shown, err := s.attacked(ctx, template, mounted, func(t *trial) (string, []attack) { t.suspended = true; return "", nil })
+	shown, err := s.runTrial(ctx, template, mounted, func(t *trial) (string, []attack) { t.suspended = true; return "", nil })
 	return append(open, shown...), err
 }
 
-// attacked attacks a site of the template, which the server reads through a mount if mounted is set. with
+// runTrial attacks a site of the template, which the server reads through a mount if mounted is set. with
 // returns the attacks, and what to add to the configuration beside the virtual host.
-func (s *Server) attacked(ctx context.Context, template *Template, mounted bool, with func(*trial) (beside string, attacks []attack)) (open []string, err error) {
+func (s *Server) runTrial(ctx context.Context, template *Template, mounted bool, with func(*trial) (beside string, attacks []attack)) (open []string, err error) {
 	const limit = time.Minute // a request takes about a millisecond
 	ctx, cancel := fault.Within(ctx, limit, "attacking a site of template "+template.Name)
 	defer cancel()
@@ -293,8 +293,8 @@ func (t *trial) start(ctx context.Context, text string) (stop func(), err error)
 		return nil, err
 	}
 	// On Enterprise Linux, packages have settings for all virtual hosts beside them.
-	from := t.server.at(t.server.sites)
-	err = link(from, sites, func(name string) bool {
+	from := t.server.belowRoot(t.server.sites)
+	err = linkFiles(from, sites, func(name string) bool {
 		text, err := os.ReadFile(filepath.Join(from, name))
 		return err == nil && !strings.Contains(name, filePrefix) && strings.HasSuffix(name, fileSuffix) && !hasHost().Match(text)
 	})

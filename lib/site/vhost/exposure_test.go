@@ -74,7 +74,7 @@ func TestExposures(t *testing.T) {
 		t.Run(template.String(), func(t *testing.T) {
 			s := everything(t, map[string]string{"apache": "apache2", "nginx": "nginx"}[template.Syntax], "")
 			for _, suspended := range []bool{false, true} {
-				open, err := s.attacked(t.Context(), &template, template.Syntax == "apache", func(tr *trial) (string, []attack) {
+				open, err := s.runTrial(t.Context(), &template, template.Syntax == "apache", func(tr *trial) (string, []attack) {
 					tr.suspended = suspended
 					return "", tr.attacks()
 				})
@@ -129,7 +129,7 @@ func TestRace(t *testing.T) {
 		t.Fatal(err)
 	}
 	const untilHeWins = 1 << 30
-	open, err := everything(t, "apache2", "").attacked(t.Context(), template, false, func(tr *trial) (string, []attack) { return "", []attack{tr.race(untilHeWins)} })
+	open, err := everything(t, "apache2", "").runTrial(t.Context(), template, false, func(tr *trial) (string, []attack) { return "", []attack{tr.race(untilHeWins)} })
 	if err != nil || len(open) != 1 {
 		t.Errorf("open: %q, %v", open, err)
 	}
@@ -164,7 +164,7 @@ func TestServes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	open, err := s.attacked(t.Context(), template, true, func(tr *trial) (string, []attack) {
+	open, err := s.runTrial(t.Context(), template, true, func(tr *trial) (string, []attack) {
 		return tr.withPHP(t, template, tr.socket), served
 	})
 	if err != nil {
@@ -204,7 +204,7 @@ func TestProgramPaths(t *testing.T) {
 	var seen []map[string]string
 	for _, mounted := range []bool{false, true} {
 		s := everything(t, "apache2", "")
-		_, err := s.attacked(t.Context(), template, mounted, func(tr *trial) (string, []attack) {
+		_, err := s.runTrial(t.Context(), template, mounted, func(tr *trial) (string, []attack) {
 			socket := filepath.Join(tr.dir, "fpm.sock")
 			l, err := net.Listen("unix", socket)
 			if err := errors.Join(err, os.Chmod(socket, 0o666)); err != nil {

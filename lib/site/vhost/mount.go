@@ -50,7 +50,7 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 			continue
 		}
 		for _, u := range units(dir) {
-			if err := atomicfile.Write(filepath.Join(s.at(unitDir), u.name), []byte(u.text), 0o644); err != nil {
+			if err := atomicfile.Write(filepath.Join(s.belowRoot(unitDir), u.name), []byte(u.text), 0o644); err != nil {
 				return err
 			}
 			names = append(names, u.name)
@@ -126,7 +126,7 @@ func (s *Server) lacksMount(ctx context.Context, dir string) (bool, error) {
 		return false, nil
 	}
 	for _, u := range units(dir) {
-		text, err := atomicfile.ReadText(filepath.Join(s.at(unitDir), u.name))
+		text, err := atomicfile.ReadText(filepath.Join(s.belowRoot(unitDir), u.name))
 		if err != nil {
 			return false, err
 		}
@@ -204,7 +204,7 @@ func (s *Server) UnmountSites(ctx context.Context) error {
 	if err != nil || len(left) > 0 {
 		return err
 	}
-	entries, err := os.ReadDir(s.at(unitDir))
+	entries, err := os.ReadDir(s.belowRoot(unitDir))
 	if err != nil {
 		return err
 	}
@@ -227,7 +227,7 @@ func (s *Server) removeUnits(ctx context.Context, units []string) error {
 		return err
 	}
 	for _, name := range units {
-		if err := atomicfile.Remove(filepath.Join(s.at(unitDir), name)); err != nil {
+		if err := atomicfile.Remove(filepath.Join(s.belowRoot(unitDir), name)); err != nil {
 			return err
 		}
 	}
@@ -265,7 +265,7 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 // mounts reports whether Apache reads the sites in a directory through a mount.
 func (s *Server) mounts(dir string) bool {
 	// systemctl enable makes this link when all units exist.
-	_, err := os.Stat(filepath.Join(s.at(unitDir), "remote-fs.target.wants", nfs.UnitName(mountRoot+dir, "automount")))
+	_, err := os.Stat(filepath.Join(s.belowRoot(unitDir), "remote-fs.target.wants", nfs.UnitName(mountRoot+dir, "automount")))
 	return s.Syntax == "apache" && s.Root == "" && err == nil
 }
 

@@ -27,17 +27,17 @@ func TestNames(t *testing.T) {
 			name, lacks, _ := strings.Cut(name, " ")
 			s := everything(t, name, "")
 			if lacks != "" {
-				text, err := os.ReadFile(s.at(s.config))
+				text, err := os.ReadFile(s.belowRoot(s.config))
 				if err != nil {
 					t.Fatal(err)
 				}
-				write(t, s.at(s.config), regexp.MustCompile(`(?m)^LoadModule rewrite.*`).ReplaceAllString(string(text), ""))
+				write(t, s.belowRoot(s.config), regexp.MustCompile(`(?m)^LoadModule rewrite.*`).ReplaceAllString(string(text), ""))
 			}
 			template, err := FindTemplate(t.TempDir(), "default", s.Syntax)
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := s.attacked(t.Context(), template, false, func(*trial) (string, []attack) {
+			got, err := s.runTrial(t.Context(), template, false, func(*trial) (string, []attack) {
 				var list []attack
 				for _, name := range slices.Concat(sent, refused) {
 					file, executable := strings.CutPrefix(name, "*")

@@ -24,7 +24,7 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 	if s.Syntax != "apache" {
 		return nil, nil
 	}
-	main, err := host.ReadPID(s.at(s.pid))
+	main, err := host.ReadPID(s.belowRoot(s.pid))
 	if err != nil || main == 0 {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 			if path == "" {
 				continue
 			}
-			freed, err := free(thread + "/root" + path) // not cleaned: it may begin with /..
+			freed, err := freePipe(thread + "/root" + path) // not cleaned: it may begin with /..
 			if err != nil {
 				return pipes, err
 			}
@@ -80,8 +80,8 @@ func openedPath(thread string) string {
 	return string(path)
 }
 
-// free frees the threads that wait for a named pipe, unless the pipe belongs to the system.
-func free(path string) (freed bool, err error) {
+// freePipe frees the threads that wait for a named pipe, unless the pipe belongs to the system.
+func freePipe(path string) (freed bool, err error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false, nil // it is gone, or the thread is

@@ -19,7 +19,7 @@ func TestFreeWorkers(t *testing.T) {
 	for _, mounted := range []bool{false, true} {
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		var pipes []string
-		open, err := everything(t, "apache2", "").attacked(t.Context(), template, mounted, func(tr *trial) (string, []attack) {
+		open, err := everything(t, "apache2", "").runTrial(t.Context(), template, mounted, func(tr *trial) (string, []attack) {
 			s := *tr.server
 			s.Root, s.pid = "", filepath.Join(tr.dir, "pid")
 			go func() {

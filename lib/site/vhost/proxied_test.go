@@ -65,7 +65,7 @@ func TestProxied(t *testing.T) {
 			if s.Syntax == "nginx" {
 				hand = "server { # one {\n listen 443 ssl; server_name \"shop.example\"; ssl_certificate CERT; ssl_certificate_key CERT; location / { return 200 'a;b}'; } }\n"
 			}
-			by := filepath.Join(s.at(s.sites), "hand.conf")
+			by := filepath.Join(s.belowRoot(s.sites), "hand.conf")
 			write(t, by, strings.ReplaceAll(hand, "CERT", filepath.Join(s.Root, "cert.pem")))
 			if _, err := s.Covered(t.Context(), 10443); err == nil || !strings.Contains(err.Error(), "shop.example") || !strings.Contains(err.Error(), "is at port 443 and not at port 10443") {
 				t.Errorf("one by hand: %v", err)

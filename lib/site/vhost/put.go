@@ -85,7 +85,7 @@ func (s *Server) Difference(domain, text string) string {
 
 // UnknownSites returns the domains that have a virtual host of iwx on this server, and are not known.
 func (s *Server) UnknownSites(known func(domain string) bool) (domains []string, err error) {
-	entries, err := os.ReadDir(s.at(s.sites))
+	entries, err := os.ReadDir(s.belowRoot(s.sites))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -175,7 +175,7 @@ func (s *Server) write(changes []Change) error {
 // restore undoes a Put that failed or was killed. It does nothing if there is none.
 func (s *Server) restore() error {
 	// Temporary files that a killed Put was writing.
-	names, _ := filepath.Glob(filepath.Join(s.at(s.sites), ".*iwx-*.tmp"))
+	names, _ := filepath.Glob(filepath.Join(s.belowRoot(s.sites), ".*iwx-*.tmp"))
 	for _, name := range names {
 		if err := atomicfile.Remove(name); err != nil {
 			return err
@@ -254,7 +254,7 @@ func (s *Server) Try(ctx context.Context, scratch string, changes []Change) erro
 			}
 		}
 	}
-	if err := link(s.at(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
+	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
 		return err
 	}
 	config, err := s.copyConfig(scratch, sites)
@@ -262,7 +262,7 @@ func (s *Server) Try(ctx context.Context, scratch string, changes []Change) erro
 		return err
 	}
 	if err := s.test(ctx, config); err != nil {
-		text := strings.NewReplacer(sites+"/", "", config, s.at(s.config)).Replace(err.Error())
+		text := strings.NewReplacer(sites+"/", "", config, s.belowRoot(s.config)).Replace(err.Error())
 		return fault.New(fault.CodeOf(err), "%s", text)
 	}
 	return nil
@@ -271,14 +271,14 @@ func (s *Server) Try(ctx context.Context, scratch string, changes []Change) erro
 // copyConfig copies the server's configuration, with another directory of virtual hosts, and returns the path
 // of the copy.
 func (s *Server) copyConfig(scratch, sites string) (string, error) {
-	text, err := os.ReadFile(s.at(s.config))
+	text, err := os.ReadFile(s.belowRoot(s.config))
 	if err != nil {
 		return "", err
 	}
 	include := regexp.MustCompile(`(?im)^([^#\n]*\binclude(?:optional)?\s+["']?)(?:` +
-		regexp.QuoteMeta(s.at(s.sites)) + `|` + regexp.QuoteMeta(filepath.Base(s.sites)) + `)/`)
+		regexp.QuoteMeta(s.belowRoot(s.sites)) + `|` + regexp.QuoteMeta(filepath.Base(s.sites)) + `)/`)
 	if !include.Match(text) {
-		return "", fault.New(fault.Failed, "%s does not include %s: no site is served from there", s.at(s.config), s.at(s.sites))
+		return "", fault.New(fault.Failed, "%s does not include %s: no site is served from there", s.belowRoot(s.config), s.belowRoot(s.sites))
 	}
 	text = include.ReplaceAll(text, []byte("${1}"+strings.ReplaceAll(sites, "$", "$$")+"/"))
 	dir := filepath.Join(scratch, "config")
@@ -290,11 +290,11 @@ func (s *Server) copyConfig(scratch, sites string) (string, error) {
 		return "", err
 	}
 	// nginx expects relative includes in the directory of its configuration.
-	return config, link(filepath.Dir(s.at(s.config)), dir, func(name string) bool { return name != filepath.Base(s.config) })
+	return config, linkFiles(filepath.Dir(s.belowRoot(s.config)), dir, func(name string) bool { return name != filepath.Base(s.config) })
 }
 
-// link links the files of a directory in another, if want accepts their names.
-func link(from, to string, want func(name string) bool) error {
+// linkFiles links the files of a directory in another, if want accepts their names.
+func linkFiles(from, to string, want func(name string) bool) error {
 	entries, err := os.ReadDir(from)
 	for _, e := range entries {
 		if want(e.Name()) {

@@ -10,9 +10,9 @@ import (
 // kill, and when the site is deleted.
 func TestPutInstead(t *testing.T) {
 	s := installed(t)["apache2"]
-	file, link := filepath.Join(s.at(s.sites), "old.conf"), filepath.Join(s.at(s.sites), "link.conf")
+	file, link := filepath.Join(s.belowRoot(s.sites), "old.conf"), filepath.Join(s.belowRoot(s.sites), "link.conf")
 	write(t, file, "# old\n")
-	write(t, s.at("/etc/apache2/sites-available/link.conf"), "# linked\n")
+	write(t, s.belowRoot("/etc/apache2/sites-available/link.conf"), "# linked\n")
 	if err := os.Symlink("../sites-available/link.conf", link); err != nil {
 		t.Fatal(err)
 	}

@@ -24,16 +24,16 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Time limits of a reload: for the command, and then until the server has started a worker. Server.within adds
+// Time limits of a reload: for the command, and then until the server has started a worker. Server.withTimeLimit adds
 // the time to read the configuration.
 const (
 	reloadLimit = time.Minute
 	workerLimit = 30 * time.Second
 )
 
-// within returns a time limit for something that reads the whole configuration: a slow server reads 50 virtual hosts
+// withTimeLimit returns a time limit for something that reads the whole configuration: a slow server reads 50 virtual hosts
 // a second.
-func (s *Server) within(limit time.Duration) time.Duration {
+func (s *Server) withTimeLimit(limit time.Duration) time.Duration {
 	const each = 20 * time.Millisecond
 	files, _ := filepath.Glob(s.File("*")) // the pattern is valid
 	return limit + time.Duration(len(files))*each
@@ -80,7 +80,7 @@ func (s *Server) load(ctx context.Context, pid int) error {
 	if err != nil {
 		return err
 	}
-	before, _ := os.Stat(s.at(s.pid))
+	before, _ := os.Stat(s.belowRoot(s.pid))
 	switch {
 	case s.Root != "" && s.Syntax == "nginx":
 		err = syscall.Kill(pid, syscall.SIGHUP)
@@ -95,7 +95,7 @@ func (s *Server) load(ctx context.Context, pid int) error {
 
 	// Only a new worker proves that the server has received the signal. Apache also starts workers with
 	// the old configuration, but writes its pid file again when it has loaded the new one.
-	limit := s.within(s.workerWait)
+	limit := s.withTimeLimit(s.workerWait)
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	isNew := func(p process.Process) bool {
@@ -108,7 +108,7 @@ func (s *Server) load(ctx context.Context, pid int) error {
 		if main, gone := process.Get(pid); err != nil || gone != nil || main.State == 'Z' {
 			return false, errors.Join(err, fault.New(fault.Failed, "%s has ended at its reload", s.Name))
 		}
-		now, _ := os.Stat(s.at(s.pid))
+		now, _ := os.Stat(s.belowRoot(s.pid))
 		loaded := s.Syntax == "nginx" || before == nil || now != nil && (!os.SameFile(before, now) || !now.ModTime().Equal(before.ModTime()))
 		return loaded && slices.ContainsFunc(workers, isNew), nil
 	})
@@ -123,7 +123,7 @@ func (s *Server) load(ctx context.Context, pid int) error {
 func (s *Server) mainProcess(ctx context.Context) (pid int, err error) {
 	switch {
 	case s.Root != "":
-		pid, err = host.ReadPID(s.at(s.pid))
+		pid, err = host.ReadPID(s.belowRoot(s.pid))
 	case host.Booted():
 		var text string
 		if text, err = systemd.Show(ctx, s.Name, "MainPID"); err == nil {
@@ -234,7 +234,7 @@ func (s *Server) restart(ctx context.Context, pid int) (err error) {
 			return err
 		}
 	}
-	limited, cancel := fault.Within(ctx, s.within(reloadLimit), "starting "+s.Name)
+	limited, cancel := fault.Within(ctx, s.withTimeLimit(reloadLimit), "starting "+s.Name)
 	defer cancel()
 	if s.Root != "" && pid != 0 {
 		if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
@@ -249,16 +249,16 @@ func (s *Server) restart(ctx context.Context, pid int) (err error) {
 		}
 	}
 	if s.Root != "" { // apache does not start if the file names a process, even a zombie
-		if err := atomicfile.Remove(s.at(s.pid)); err != nil {
+		if err := atomicfile.Remove(s.belowRoot(s.pid)); err != nil {
 			return err
 		}
 	}
 	switch {
 	case s.Root == "": // done above
 	case s.Syntax == "nginx":
-		_, err = Run(limited, "nginx", "-c", s.at(s.config), "-g", "daemon on;")
+		_, err = Run(limited, "nginx", "-c", s.belowRoot(s.config), "-g", "daemon on;")
 	default:
-		_, err = Run(limited, s.Name, "-f", s.at(s.config), "-k", "start")
+		_, err = Run(limited, s.Name, "-f", s.belowRoot(s.config), "-k", "start")
 	}
 	if err != nil {
 		return err
@@ -281,7 +281,7 @@ func (s *Server) WhyStopped(ctx context.Context) (string, error) {
 	}
 	switch {
 	case s.Root != "": // a server that somebody stops removes the file
-		if text, err := os.ReadFile(s.at(s.pid)); err != nil || len(text) == 0 {
+		if text, err := os.ReadFile(s.belowRoot(s.pid)); err != nil || len(text) == 0 {
 			return "", nil
 		}
 	case !host.Booted():

@@ -26,17 +26,17 @@ import (
 
 // configure changes the configuration of a web server of installed so that it can run.
 func configure(t *testing.T, s *Server) {
-	config := s.at(s.config)
+	config := s.belowRoot(s.config)
 	text, err := os.ReadFile(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, s.at(s.pid), "")
-	if err := os.Remove(s.at(s.pid)); err != nil {
+	write(t, s.belowRoot(s.pid), "")
+	if err := os.Remove(s.belowRoot(s.pid)); err != nil {
 		t.Fatal(err)
 	}
 	write(t, config, strings.NewReplacer(
-		s.Root+"/run/pid", s.at(s.pid),
+		s.Root+"/run/pid", s.belowRoot(s.pid),
 		"Listen 127.0.0.1:8", "Listen "+testenv.FreePort(t, "127.0.0.1").String()+"\nUser www-data\nGroup www-data\nMutex file:"+s.Root+"/run",
 	).Replace(string(text)))
 }
@@ -46,9 +46,9 @@ func configure(t *testing.T, s *Server) {
 func start(t *testing.T, s *Server) *exec.Cmd {
 	t.Helper()
 	configure(t, s)
-	command := exec.Command("apache2", "-f", s.at(s.config), "-DFOREGROUND")
+	command := exec.Command("apache2", "-f", s.belowRoot(s.config), "-DFOREGROUND")
 	if s.Syntax == "nginx" {
-		command = exec.Command("nginx", "-c", s.at(s.config), "-g", "daemon off;")
+		command = exec.Command("nginx", "-c", s.belowRoot(s.config), "-g", "daemon off;")
 	}
 	command.Stderr = t.Output()
 	if err := command.Start(); err != nil {
@@ -148,7 +148,7 @@ func TestReloadThatFails(t *testing.T) {
 			}
 			ended := make(chan error, 1)
 			go func() { ended <- killed.Wait() }()
-			write(t, s.at(s.pid), fmt.Sprintln(killed.Process.Pid))
+			write(t, s.belowRoot(s.pid), fmt.Sprintln(killed.Process.Pid))
 			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), name+" has ended at its reload") {
 				t.Errorf("%v", err)
 			}
@@ -158,7 +158,7 @@ func TestReloadThatFails(t *testing.T) {
 				t.Errorf("a server that had ended before: %v", err)
 			}
 
-			write(t, s.at(s.pid), "1\n")
+			write(t, s.belowRoot(s.pid), "1\n")
 			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "instead of a process id") {
 				t.Errorf("%v", err)
 			}
@@ -184,7 +184,7 @@ func TestReloadThatFails(t *testing.T) {
 			if _, err := out.Read(make([]byte, 1)); err != nil {
 				t.Fatal(err)
 			}
-			write(t, s.at(s.pid), fmt.Sprintln(deaf.Process.Pid))
+			write(t, s.belowRoot(s.pid), fmt.Sprintln(deaf.Process.Pid))
 			s.workerWait = 100 * time.Millisecond
 			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "has started no worker within 100ms") {
 				t.Errorf("%v", err)

@@ -50,7 +50,7 @@ func Find(root string) (list []*Server) {
 		s.undo = filepath.Join(host.At(root).Lib, "vhosts.undo."+s.Name)
 		s.loaded = filepath.Join(host.At(root).Lib, "vhosts.loaded."+s.Name)
 		s.shared = filepath.Join(host.At(root).Lib, "vhosts.shared."+s.Name)
-		if _, err := os.Stat(s.at(s.config)); err == nil {
+		if _, err := os.Stat(s.belowRoot(s.config)); err == nil {
 			list = append(list, &s)
 		}
 	}
@@ -68,8 +68,8 @@ func Named(root, name string) (*Server, error) {
 	return nil, fault.Hint(fault.New(fault.Failed, "web server %s is not installed here", name), "%s", host.FamilyOf(root).InstallPackages(name))
 }
 
-// at returns a path below the server's root.
-func (s *Server) at(path string) string { return filepath.Join(s.Root, "/", path) }
+// belowRoot returns a path below the server's root.
+func (s *Server) belowRoot(path string) string { return filepath.Join(s.Root, "/", path) }
 
 // Installed reports whether the server's program exists. A removed package may leave its configuration.
 func (s *Server) Installed() bool {
@@ -92,11 +92,11 @@ func (s *Server) File(domain string) string {
 	case domain == proxied || domain == otherNames:
 		name = "zz-iwx-" + domain + fileSuffix // after all sites
 	}
-	return filepath.Join(s.at(s.sites), name)
+	return filepath.Join(s.belowRoot(s.sites), name)
 }
 
 // domainOf returns the domain whose virtual host is in the file with that name, "" for none. The names of the files
-// that belong to no site have no dot, see forwarded.
+// that belong to no site have no dot, see forwardedFile.
 func domainOf(file string) string {
 	name, ours := strings.CutPrefix(file, filePrefix)
 	domain, whole := strings.CutSuffix(name, fileSuffix)
@@ -131,7 +131,7 @@ func (s *Server) User() (uid int, err error) {
 
 // lookUp returns the id of a name in passwd(5) or group(5), below the root or in the machine's own file.
 func (s *Server) lookUp(file, name string) (id int, found bool) {
-	for _, path := range []string{s.at(file), file} {
+	for _, path := range []string{s.belowRoot(file), file} {
 		entries, _ := host.ReadEntries(path) // a file that cannot be read has no such name
 		for _, e := range entries {
 			if id, ok := e.ID(); ok && e[0] == name {
@@ -151,7 +151,7 @@ func (s *Server) test(ctx context.Context, config string) error {
 	if s.Syntax == "nginx" {
 		args = append(args, "-q")
 	}
-	_, err := s.ask(ctx, config, args...)
+	_, err := s.queryConfig(ctx, config, args...)
 	if err == nil {
 		return nil
 	}
@@ -212,32 +212,32 @@ func (s *Server) Modules(ctx context.Context) []string {
 func (s *Server) listModules(ctx context.Context) (string, error) {
 	flag := webmodule.Listing(s.Syntax)
 	if s.Syntax == "nginx" {
-		return s.ask(ctx, "", flag)
+		return s.queryConfig(ctx, "", flag)
 	}
 	scratch, err := os.MkdirTemp("", "iwx-modules-*")
 	if err != nil {
-		return s.ask(ctx, "", flag)
+		return s.queryConfig(ctx, "", flag)
 	}
 	defer os.RemoveAll(scratch)
 	sites, config, listing := filepath.Join(scratch, "sites"), "", ""
 	if err = os.Mkdir(sites, 0o755); err == nil {
-		err = link(s.at(s.sites), sites, func(name string) bool { return domainOf(name) == "" })
+		err = linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return domainOf(name) == "" })
 	}
 	if err == nil {
 		config, err = s.copyConfig(scratch, sites)
 	}
 	if err == nil {
-		listing, err = s.ask(ctx, config, flag)
+		listing, err = s.queryConfig(ctx, config, flag)
 	}
 	if err != nil {
-		return s.ask(ctx, "", flag)
+		return s.queryConfig(ctx, "", flag)
 	}
 	return listing, nil
 }
 
 // Existing reads the virtual hosts of the server that are not iwx's.
 func (s *Server) Existing() (*webconf.Served, error) {
-	return webconf.Read(webconf.Source{Syntax: s.Syntax, File: s.at(s.config), Base: s.at(s.family.Base), Ours: s.ours(), Site: s.File("")})
+	return webconf.Read(webconf.Source{Syntax: s.Syntax, File: s.belowRoot(s.config), Base: s.belowRoot(s.family.Base), Ours: s.ours(), Site: s.File("")})
 }
 
 // ours returns a function that reports whether a file is iwx's.
@@ -249,14 +249,14 @@ func (s *Server) ours() func(file string) bool {
 	}
 }
 
-// ask runs the server's program with arguments that only read a configuration, and returns the output.
+// queryConfig runs the server's program with arguments that only read a configuration, and returns the output.
 // config is "" for the server's own configuration.
-func (s *Server) ask(ctx context.Context, config string, args ...string) (string, error) {
+func (s *Server) queryConfig(ctx context.Context, config string, args ...string) (string, error) {
 	const limit = time.Minute
-	ctx, cancel := fault.Within(ctx, s.within(limit), strings.Join(append([]string{s.Name}, args...), " "))
+	ctx, cancel := fault.Within(ctx, s.withTimeLimit(limit), strings.Join(append([]string{s.Name}, args...), " "))
 	defer cancel()
 	if config == "" && (s.Root != "" || s.Syntax == "nginx") {
-		config = s.at(s.config)
+		config = s.belowRoot(s.config)
 	}
 	program := s.Name
 	if s.Root == "" {

@@ -72,7 +72,7 @@ func TestTry(t *testing.T) {
 			if err := s.Put(t.Context(), []Change{{Domain: "example.org", Text: old}}); err != nil {
 				t.Fatal(err)
 			}
-			before := tree(t, filepath.Dir(s.at(s.config)))
+			before := tree(t, filepath.Dir(s.belowRoot(s.config)))
 			try := func(text string) error {
 				return s.Try(t.Context(), t.TempDir(), []Change{{Domain: "example.org", Text: text}})
 			}
@@ -93,10 +93,10 @@ func TestTry(t *testing.T) {
 			if err := os.Remove(s.File("other.example")); err != nil {
 				t.Fatal(err)
 			}
-			if after := tree(t, filepath.Dir(s.at(s.config))); after != before {
+			if after := tree(t, filepath.Dir(s.belowRoot(s.config))); after != before {
 				t.Errorf("it was\n%s\nand is\n%s", before, after)
 			}
-			write(t, s.at(s.config), "# includes nothing\n")
+			write(t, s.belowRoot(s.config), "# includes nothing\n")
 			if err := try(old); err == nil || !strings.Contains(err.Error(), "does not include") {
 				t.Errorf("%v", err)
 			}

@@ -35,7 +35,7 @@ func parseApache(text string) ([]directive, error) {
 		case closing:
 			name = strings.ToLower(strings.TrimRight(name, "> \t"))
 			if len(stack) == 0 || stack[len(stack)-1].section.name != name {
-				return nil, &syntaxError{number, "unexpected " + shown("</"+name+">", nil)}
+				return nil, &syntaxError{number, "unexpected " + shortText("</"+name+">", nil)}
 			}
 			top := stack[len(stack)-1]
 			top.section.body = list
@@ -89,7 +89,7 @@ func (c *config) expandMacro(d directive, depth int) ([]directive, error) {
 	if c.files++; c.files > maxFiles || depth > maxNested {
 		return nil, fault.New(fault.Failed, "%s:%d: uses of macros are nested too deep, or are too many", d.file, d.line)
 	}
-	macro := c.macros[strings.ToLower(d.first())]
+	macro := c.macros[strings.ToLower(d.firstArg())]
 	if len(macro.args) != len(d.args) {
 		return nil, nil
 	}
@@ -143,7 +143,7 @@ func apacheDirective(line string, number int) directive {
 	if words == nil {
 		words = []string{""}
 	}
-	return directive{name: strings.ToLower(words[0]), text: shown(words[0], words[1:]), args: words[1:], line: number}
+	return directive{name: strings.ToLower(words[0]), text: shortText(words[0], words[1:]), args: words[1:], line: number}
 }
 
 // variable matches ${NAME}.
@@ -161,7 +161,7 @@ func expandApache(c *config, d *directive) bool {
 			return text
 		})
 	}
-	arg := d.first()
+	arg := d.firstArg()
 	switch d.name {
 	case "serverroot":
 		c.base = arg
@@ -238,7 +238,7 @@ func (b *block) readApache(list []directive) {
 	name, rewrites := "", false
 	var rules, certs, keys []directive
 	for _, d := range list {
-		one := d.first()
+		one := d.firstArg()
 		switch d.name {
 		case "sslopensslconfcmd": // other commands than these can restrict clients
 			if !slices.Contains([]string{"dhparameters", "curves", "groups", "minprotocol", "maxprotocol", "ciphersuites", "cipherstring", "signaturealgorithms"}, strings.ToLower(one)) {

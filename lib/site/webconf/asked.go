@@ -26,10 +26,10 @@ func (s *Served) Sockets() (list []string) {
 	upstreams := map[string][]directive{}
 	for _, d := range s.top {
 		if d.name == "upstream" {
-			upstreams[d.first()] = named(d.body, "server")
+			upstreams[d.firstArg()] = directivesNamed(d.body, "server")
 		}
 	}
-	every(s.all, func(d *directive) {
+	eachDirective(s.all, func(d *directive) {
 		for _, arg := range d.args {
 			if found := unixSocket().FindStringSubmatch(arg); found != nil && !slices.Contains(list, found[1]) {
 				list = append(list, found[1])
@@ -40,9 +40,9 @@ func (s *Served) Sockets() (list []string) {
 			}
 		}
 		if d.name == "fastcgi_pass" {
-			add(d.first())
-			for _, server := range upstreams[d.first()] {
-				add(server.first())
+			add(d.firstArg())
+			for _, server := range upstreams[d.firstArg()] {
+				add(server.firstArg())
 			}
 		}
 	})
@@ -51,26 +51,26 @@ func (s *Served) Sockets() (list []string) {
 
 // PasswordFiles returns the files of passwords that the configuration names.
 func (s *Served) PasswordFiles() (files []string) {
-	every(s.all, func(d *directive) {
-		if (d.name == "authuserfile" || d.name == "auth_basic_user_file") && d.first() != "" {
-			files = append(files, s.config.absolute(d.first()))
+	eachDirective(s.all, func(d *directive) {
+		if (d.name == "authuserfile" || d.name == "auth_basic_user_file") && d.firstArg() != "" {
+			files = append(files, s.config.absolute(d.firstArg()))
 		}
 	})
 	return distinct(files, strings.Clone)
 }
 
-// every calls do for all directives, also those in sections and blocks.
-func every(list []directive, do func(*directive)) {
+// eachDirective calls do for all directives, also those in sections and blocks.
+func eachDirective(list []directive, do func(*directive)) {
 	for i := range list {
 		do(&list[i])
-		every(list[i].body, do)
+		eachDirective(list[i].body, do)
 	}
 }
 
 // Sets reports whether a directive, with its arguments, matches a regular expression.
 func (s *Served) Sets(pattern string) (found bool) {
 	re := regexp.MustCompile(pattern)
-	every(s.all, func(d *directive) {
+	eachDirective(s.all, func(d *directive) {
 		found = found || re.MatchString(strings.Join(append([]string{d.name}, d.args...), " "))
 	})
 	return found
@@ -86,9 +86,9 @@ func (s *Served) Index(f *Found) []string {
 		}
 	}
 	for _, b := range f.blocks {
-		every(b.body, add)
+		eachDirective(b.body, add)
 	}
-	every(s.top, add)
+	eachDirective(s.top, add)
 	names = distinct(names, strings.Clone)
 	return names[:min(most, len(names))]
 }
@@ -142,7 +142,7 @@ func (x *examples) add(in string, list []directive) {
 		x.paths = append(x.paths, path.Join(in, strings.NewReplacer("*", "x", "?", "x").Replace(name)))
 	}
 	pattern := func(text string) {
-		for _, example := range matching(text) {
+		for _, example := range examplesMatching(text) {
 			literal(example)
 		}
 	}
@@ -155,7 +155,7 @@ func (x *examples) add(in string, list []directive) {
 		switch {
 		case last == "" && d.name == "":
 		case d.name == "location" || d.name == "files":
-			if d.first() == "~" || d.first() == "~*" {
+			if d.firstArg() == "~" || d.firstArg() == "~*" {
 				pattern(last)
 			} else if last != "/" {
 				literal(last)
@@ -171,11 +171,11 @@ func (x *examples) add(in string, list []directive) {
 				literal(rel)
 			}
 		case d.name == "directory" || d.name == "directorymatch":
-			for _, example := range matching(last) {
+			for _, example := range examplesMatching(last) {
 				literal(strings.TrimPrefix(example, x.root))
 			}
 		case d.name == "rewriterule" || d.name == "rewrite":
-			pattern(d.first())
+			pattern(d.firstArg())
 		case d.name == "redirectmatch" && len(d.args) > 1:
 			pattern(d.args[len(d.args)-2])
 			pattern(last) // with status 403 and the like, there is no target
@@ -184,11 +184,11 @@ func (x *examples) add(in string, list []directive) {
 			if i := slices.IndexFunc(d.args, func(arg string) bool { return strings.HasPrefix(arg, "/") }); i >= 0 {
 				x.paths = append(x.paths, path.Clean(d.args[i]))
 			}
-		case d.name == "rewritecond" && len(d.args) > 1 && strings.Contains(d.first(), "REQUEST_URI"):
+		case d.name == "rewritecond" && len(d.args) > 1 && strings.Contains(d.firstArg(), "REQUEST_URI"):
 			pattern(strings.TrimPrefix(d.args[1], "!"))
-		case d.name == "if" && (strings.Contains(d.first(), "uri") || strings.Contains(d.first(), "request")): // of nginx
+		case d.name == "if" && (strings.Contains(d.firstArg(), "uri") || strings.Contains(d.firstArg(), "request")): // of nginx
 			pattern(strings.TrimSuffix(last, ")"))
-		case d.name == "map" && (strings.Contains(d.first(), "uri") || strings.Contains(d.first(), "request")):
+		case d.name == "map" && (strings.Contains(d.firstArg(), "uri") || strings.Contains(d.firstArg(), "request")):
 			for _, one := range d.body {
 				if text, is := strings.CutPrefix(one.name, "~"); is {
 					pattern(strings.TrimPrefix(text, "*"))
@@ -202,8 +202,8 @@ func (x *examples) add(in string, list []directive) {
 	}
 }
 
-// matching returns a few texts that match a regular expression, none if it is not one of Go's.
-func matching(pattern string) (list []string) {
+// examplesMatching returns a few texts that match a regular expression, none if it is not one of Go's.
+func examplesMatching(pattern string) (list []string) {
 	re, err := syntax.Parse(lookaround().ReplaceAllString(pattern, ""), syntax.Perl)
 	if err != nil {
 		return nil

@@ -37,9 +37,9 @@ func (s *Served) Bound() (list []Bound) {
 // Shared returns the addresses of Bound at which sites can be served beside the virtual hosts there, sorted.
 func (s *Served) Shared() []netip.AddrPort { return s.shared }
 
-// shared finds the addresses of Shared. It leaves out those at which sites would take the requests of a virtual host:
+// sharedAddresses finds the addresses of Shared. It leaves out those at which sites would take the requests of a virtual host:
 // of one without a name, and of one that apache has at any port. It also leaves out loopback, which is for status pages.
-func shared(syntax string, blocks []*block) (list []netip.AddrPort) {
+func sharedAddresses(syntax string, blocks []*block) (list []netip.AddrPort) {
 	var taken []netip.AddrPort
 	for _, b := range blocks {
 		hasName := slices.ContainsFunc(b.names, func(name string) bool { return name != "" && name != "_" })
@@ -97,8 +97,8 @@ func Listens(from Source) (list []netip.AddrPort, err error) {
 	directives, err := newConfig(from).read(from.File, 0)
 	all := map[netip.AddrPort]bool{} // true if it has such options
 	for _, server := range allServers(directives) {
-		for _, d := range named(server.body, "listen") {
-			at := ParseListen(d.first())
+		for _, d := range directivesNamed(server.body, "listen") {
+			at := ParseListen(d.firstArg())
 			all[at] = all[at] || slices.ContainsFunc(d.args, socketOption().MatchString)
 		}
 	}

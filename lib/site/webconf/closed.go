@@ -34,7 +34,7 @@ func Rules(settings map[string]string) (list []Rule) {
 			continue
 		}
 		in := path.Join("/", path.Dir(name))
-		for _, r := range closing(in, directives) {
+		for _, r := range closingRules(in, directives) {
 			r.File = name
 			list = append(list, r)
 		}
@@ -53,11 +53,11 @@ func (r *Rule) InForce(vhost string) bool {
 		}
 	}
 	shown := func(path string) bool { return !strings.Contains(path, "/.") }
-	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || !slices.ContainsFunc(matching(r.Pattern), shown))
+	return r.Pattern != "" && (strings.Contains(vhost, `"`+r.Pattern+`"`) || !slices.ContainsFunc(examplesMatching(r.Pattern), shown))
 }
 
-// closing returns the rules among the directives that apply in a directory of URLs.
-func closing(in string, list []directive) (rules []Rule) {
+// closingRules returns the rules among the directives that apply in a directory of URLs.
+func closingRules(in string, list []directive) (rules []Rule) {
 	everything := "^" + regexp.QuoteMeta(strings.TrimSuffix(in, "/")) + "/"
 	conditions := false // of the next RewriteRule
 	// With one of these, Require and Deny may let some clients pass.
@@ -80,7 +80,7 @@ func closing(in string, list []directive) (rules []Rule) {
 			conditions = true
 			continue
 		case "rewriterule":
-			pattern = below(in, d.first())
+			pattern = below(in, d.firstArg())
 			if conditions {
 				pattern = ""
 			}
@@ -106,7 +106,7 @@ func closing(in string, list []directive) (rules []Rule) {
 		if closes {
 			rules = append(rules, Rule{Text: d.text, Name: d.name, Line: d.line, Pattern: pattern})
 		}
-		for _, r := range closing(in, d.body) {
+		for _, r := range closingRules(in, d.body) {
 			if inner == "?" {
 				r.Pattern = ""
 			} else if inner != "" && r.Pattern == everything {
@@ -133,7 +133,7 @@ func (d *directive) forbids() bool {
 	case "internal":
 		return true
 	case "return", "redirect", "redirectmatch":
-		return slices.Contains([]string{"401", "403", "404", "410", "444", "gone"}, strings.ToLower(d.first()))
+		return slices.Contains([]string{"401", "403", "404", "410", "444", "gone"}, strings.ToLower(d.firstArg()))
 	case "rewriterule":
 		return slices.ContainsFunc(strings.Split(strings.Trim(last, "[]"), ","), func(flag string) bool {
 			flag = strings.TrimSpace(flag)
@@ -189,7 +189,7 @@ func located(d *directive) string {
 		return "?"
 	}
 	last := d.args[len(d.args)-1]
-	switch mark := d.first(); {
+	switch mark := d.firstArg(); {
 	case d.name == "locationmatch" || mark == "~":
 		return last
 	case mark == "~*":
@@ -211,12 +211,12 @@ func (d *directive) observable() bool {
 		allow deny order satisfy require requireall requireany requirenone internal return try_files expires etag log_not_found
 		auth_basic auth_basic_user_file authtype authname authuserfile authbasicprovider
 		error_page fastcgi_pass fastcgi_index fastcgi_split_path_info fastcgi_param fastcgi_intercept_errors set`
-	examples := func(pattern string) bool { return len(matching(pattern)) > 0 }
+	examples := func(pattern string) bool { return len(examplesMatching(pattern)) > 0 }
 	switch d.name {
 	case "rewriterule", "rewrite":
-		return examples(d.first())
+		return examples(d.firstArg())
 	case "rewritecond":
-		return strings.Contains(d.first(), "REQUEST_URI") || strings.Contains(d.first(), "REQUEST_FILENAME")
+		return strings.Contains(d.firstArg(), "REQUEST_URI") || strings.Contains(d.firstArg(), "REQUEST_FILENAME")
 	case "if":
 		if condition := strings.Join(d.args, " "); !strings.Contains(condition, "uri") && !strings.Contains(condition, "request_filename") {
 			return false

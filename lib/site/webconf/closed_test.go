@@ -64,7 +64,7 @@ func TestExamples(t *testing.T) {
 		`\.(sql|db)$`:                 ".sql .db",
 		`(`:                           "",
 	} {
-		if got := strings.Join(matching(pattern), " "); got != want {
+		if got := strings.Join(examplesMatching(pattern), " "); got != want {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
 	}

@@ -33,8 +33,8 @@ type directive struct {
 	afterSites  bool // it comes after the virtual hosts of sites
 }
 
-// first returns the first argument, or "".
-func (d *directive) first() string {
+// firstArg returns the first argument, or "".
+func (d *directive) firstArg() string {
 	if len(d.args) == 0 {
 		return ""
 	}
@@ -181,7 +181,7 @@ func (c *config) matches(pattern string) (list []string) {
 	c.globs = append(c.globs, pattern)
 	found, _ := filepath.Glob(pattern)
 	for _, path := range found {
-		if c.ours(path) || !visible(pattern, path) {
+		if c.ours(path) || !mayMatchHidden(pattern, path) {
 			continue
 		}
 		if info, err := os.Stat(path); err != nil || info.IsDir() {
@@ -197,8 +197,8 @@ func (c *config) matches(pattern string) (list []string) {
 	return list
 }
 
-// visible reports whether a pattern may match a hidden file, as in glob(3).
-func visible(pattern, path string) bool {
+// mayMatchHidden reports whether a pattern may match a hidden file, as in glob(3).
+func mayMatchHidden(pattern, path string) bool {
 	return filepath.Base(path)[0] != '.' || filepath.Base(pattern)[0] == '.'
 }
 
@@ -210,8 +210,8 @@ func (c *config) absolute(name string) string {
 	return filepath.Join(c.base, name)
 }
 
-// shown returns a directive for messages, shortened.
-func shown(name string, args []string) string {
+// shortText returns a directive for messages, shortened.
+func shortText(name string, args []string) string {
 	const most = 40
 	return fault.Shorten(strings.Join(append([]string{name}, args...), " "), most)
 }

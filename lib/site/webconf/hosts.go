@@ -62,7 +62,7 @@ func Read(from Source) (*Served, error) {
 	}
 	e := &Served{syntax: from.Syntax, config: c, extra: map[string][]string{}, all: list}
 	blocks := walk(e, list)
-	e.shared = shared(e.syntax, blocks)
+	e.shared = sharedAddresses(e.syntax, blocks)
 	for _, b := range blocks {
 		if b.root != "" { // with a slash at its end, it is the same directory
 			b.root = filepath.Clean(b.root)
@@ -104,9 +104,9 @@ const sameHost = "*"
 
 // unsupported notes a directive that no template can replace.
 func (b *block) unsupported(d directive) {
-	b.left = append(b.left, d.place())
+	b.left = append(b.left, d.withPlace())
 	if d.observable() {
-		b.observable = append(b.observable, d.place())
+		b.observable = append(b.observable, d.withPlace())
 	}
 }
 
@@ -114,15 +114,15 @@ func (b *block) unsupported(d directive) {
 // first certificate.
 func (b *block) setCertificates(certs, keys []directive) {
 	if len(certs) > 0 {
-		b.cert, b.moreCerts = certs[0].first(), certs[1:]
+		b.cert, b.moreCerts = certs[0].firstArg(), certs[1:]
 	}
 	if len(keys) > 0 {
-		b.key = keys[0].first()
+		b.key = keys[0].firstArg()
 	}
 }
 
-// named returns the directives with a name.
-func named(list []directive, name string) []directive {
+// directivesNamed returns the directives with a name.
+func directivesNamed(list []directive, name string) []directive {
 	return slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name != name })
 }
 
@@ -292,7 +292,7 @@ func (g group) found() Found {
 		}
 		f.Left = append(f.Left, b.left...)
 		f.Observable = append(f.Observable, b.observable...)
-		for _, r := range closing("/", b.body) {
+		for _, r := range closingRules("/", b.body) {
 			if r.Pattern != "" {
 				f.Closed = append(f.Closed, r.Pattern)
 			}

@@ -54,7 +54,7 @@ func (p *nginxParser) block(depth int) (list []directive, err error) {
 		case words == nil:
 			return nil, p.bad("unexpected " + string(mark))
 		}
-		d := directive{name: words[0], text: shown(words[0], words[1:]), args: words[1:], line: line}
+		d := directive{name: words[0], text: shortText(words[0], words[1:]), args: words[1:], line: line}
 		if mark == '{' {
 			if strings.HasSuffix(d.name, "_by_lua_block") {
 				p.skipLua()
@@ -190,7 +190,7 @@ func (s *Served) nginx(list []directive) (blocks []*block) {
 			base.nginxDirective(inner)
 		}
 		base.left, base.observable, base.own, base.withPHP = nil, nil, nil, nil
-		base.setCertificates(named(d.body, "ssl_certificate"), named(d.body, "ssl_certificate_key"))
+		base.setCertificates(directivesNamed(d.body, "ssl_certificate"), directivesNamed(d.body, "ssl_certificate_key"))
 		s.top = slices.DeleteFunc(slices.Clone(d.body), func(d directive) bool { return d.name == "server" })
 		for _, inner := range d.body {
 			if inner.name != "server" {
@@ -199,7 +199,7 @@ func (s *Served) nginx(list []directive) (blocks []*block) {
 			}
 			b := base
 			b.file, b.body = inner.file, inner.body
-			b.setCertificates(named(inner.body, "ssl_certificate"), named(inner.body, "ssl_certificate_key"))
+			b.setCertificates(directivesNamed(inner.body, "ssl_certificate"), directivesNamed(inner.body, "ssl_certificate_key"))
 			var last *directive
 			for i, d := range inner.body {
 				if d.name == "return" && last == nil {
@@ -226,7 +226,7 @@ func (s *Served) nginx(list []directive) (blocks []*block) {
 
 // nginxDirective reads a directive that a server has or inherits.
 func (b *block) nginxDirective(d directive) {
-	one := d.first()
+	one := d.firstArg()
 	b.own = append(b.own, d.name)
 	switch d.name {
 	case "listen":
@@ -286,7 +286,7 @@ func (b *block) nginxDirective(d directive) {
 			case inner.name == "try_files" && slices.Equal(inner.args, []string{"$uri", "$uri/", "=404"}):
 			case inner.name == "try_files" && len(inner.args) == 3 && slices.Equal(inner.args[:2], []string{"$uri", "$uri/"}) &&
 				slices.Contains([]string{"/index.php", "/index.php?$args", "/index.php$is_args$args", "/index.php?$query_string"}, inner.args[2]):
-				b.withPHP = append(b.withPHP, inner.place())
+				b.withPHP = append(b.withPHP, inner.withPlace())
 			case inner.name == "root" || inner.name == "index":
 				b.nginxDirective(inner)
 			case !b.nginxReturn(inner):
@@ -306,7 +306,7 @@ func (b *block) nginxPHP(d directive) bool {
 	const standard = `SCRIPT_FILENAME QUERY_STRING REQUEST_METHOD CONTENT_TYPE CONTENT_LENGTH SCRIPT_NAME REQUEST_URI DOCUMENT_URI DOCUMENT_ROOT
 		SERVER_PROTOCOL REQUEST_SCHEME HTTPS GATEWAY_INTERFACE SERVER_SOFTWARE REMOTE_ADDR REMOTE_PORT REMOTE_USER SERVER_ADDR SERVER_PORT
 		SERVER_NAME REDIRECT_STATUS PATH_INFO PATH_TRANSLATED HTTP_HOST HTTP_PROXY`
-	pass := named(d.body, "fastcgi_pass")
+	pass := directivesNamed(d.body, "fastcgi_pass")
 	if len(pass) != 1 || len(pass[0].args) != 1 || !strings.Contains(strings.Join(d.args, " "), "php") {
 		return false
 	}
@@ -322,7 +322,7 @@ func (b *block) nginxPHP(d directive) bool {
 				b.unsupported(inner)
 			}
 		case "set":
-			if inner.first() != "$path_info" {
+			if inner.firstArg() != "$path_info" {
 				b.unsupported(inner)
 			}
 		case "fastcgi_param":
@@ -351,7 +351,7 @@ func (s *Served) lostNginx(f *Found, successor []directive) (list []string) {
 	}
 	for _, d := range s.top {
 		if d.name != "log_format" && d.name != "access_log" && slices.ContainsFunc(d.args, paths) {
-			list = append(list, d.place())
+			list = append(list, d.withPlace())
 		}
 		if d.name == "disable_symlinks" && slices.Equal(d.args, []string{"off"}) {
 			continue // the default
@@ -362,7 +362,7 @@ func (s *Served) lostNginx(f *Found, successor []directive) (list []string) {
 			})
 			inherits := slices.ContainsFunc(f.blocks, func(b *block) bool { return b.redirect == "" && !slices.Contains(b.own, d.name) })
 			if replaced && inherits {
-				list = append(list, d.place())
+				list = append(list, d.withPlace())
 			}
 		}
 	}
@@ -375,7 +375,7 @@ func NginxPorts(text string, port uint16) (secure int, lacking []string, err err
 	list, err := parseNginx(text)
 	for _, server := range allServers(list) {
 		has := func(name, end string) bool {
-			return slices.ContainsFunc(named(server.body, name), func(d directive) bool { return strings.HasSuffix(":"+d.first(), end) })
+			return slices.ContainsFunc(directivesNamed(server.body, name), func(d directive) bool { return strings.HasSuffix(":"+d.firstArg(), end) })
 		}
 		if !has("listen", ":443") {
 			continue
@@ -383,8 +383,8 @@ func NginxPorts(text string, port uint16) (secure int, lacking []string, err err
 		secure++
 		if !has("listen", fmt.Sprint(":", port)) && !has("include", "conf.d/iwx-*.listen") {
 			name := ""
-			for _, d := range named(server.body, "server_name") {
-				name = cmp.Or(name, d.first())
+			for _, d := range directivesNamed(server.body, "server_name") {
+				name = cmp.Or(name, d.firstArg())
 			}
 			lacking = append(lacking, "server "+name)
 		}

@@ -70,7 +70,7 @@ func (s *Served) Lost(f *Found, by Successor) (list []string, err error) {
 		}
 		for i := range b.sections { // for directories outside of the document root, which an Alias may serve
 			if d := &b.sections[i]; len(d.body) > 0 && reaches(d, f.Root) == nowhere {
-				list = append(list, d.place())
+				list = append(list, d.withPlace())
 			}
 		}
 	}
@@ -82,8 +82,8 @@ func sections(list []directive) []directive {
 	return slices.DeleteFunc(slices.Clone(list), func(d directive) bool { return d.name != "directory" && d.name != "directorymatch" })
 }
 
-// place returns the directive with its file and line, unless it is from a text of iwx.
-func (d *directive) place() string {
+// withPlace returns the directive with its file and line, unless it is from a text of iwx.
+func (d *directive) withPlace() string {
 	if d.file == "" {
 		return d.text
 	}
@@ -317,11 +317,11 @@ func (s *dirSettings) allows(name string) bool {
 func (s *dirSettings) differences(successor *dirSettings, by Successor) (list []string) {
 	add := func(d *directive) {
 		if d != nil {
-			list = append(list, d.place())
+			list = append(list, d.withPlace())
 		}
 	}
 	for _, pair := range [][2]*directive{{s.require, successor.require}, {s.order, successor.order}} {
-		if was, now := pair[0], pair[1]; was == nil || now == nil || was.place() != now.place() {
+		if was, now := pair[0], pair[1]; was == nil || now == nil || was.withPlace() != now.withPlace() {
 			add(was)
 			add(now)
 		}
@@ -345,7 +345,7 @@ func (s *dirSettings) differences(successor *dirSettings, by Successor) (list []
 	for _, pair := range [][2][]directive{{s.other, successor.other}, {successor.other, s.other}} {
 		for i := range pair[0] {
 			d := &pair[0][i]
-			if d.file != "" && !slices.ContainsFunc(pair[1], func(o directive) bool { return o.place() == d.place() }) {
+			if d.file != "" && !slices.ContainsFunc(pair[1], func(o directive) bool { return o.withPlace() == d.withPlace() }) {
 				add(d)
 			}
 		}
@@ -373,9 +373,9 @@ func (s *dirSettings) onlyOneAllows(successor *dirSettings, files map[string]str
 			d.file = file
 			switch {
 			case !s.reads():
-				access = append(access, d.place()+", ignored so far")
+				access = append(access, d.withPlace()+", ignored so far")
 			case !s.allows(d.name) || !successor.allows(d.name):
-				access = append(access, d.place())
+				access = append(access, d.withPlace())
 			}
 		}
 	}

@@ -128,7 +128,7 @@ func (s *Served) HideFile(file string) (site.HiddenFile, error) {
 		a.To = filepath.Join(dir, filepath.Base(file)+".iwx-imported")
 		if !slices.ContainsFunc(s.config.globs, func(pattern string) bool {
 			match, err := filepath.Match(pattern, a.To)
-			return err == nil && match && visible(pattern, a.To)
+			return err == nil && match && mayMatchHidden(pattern, a.To)
 		}) {
 			break
 		}

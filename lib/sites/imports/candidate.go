@@ -59,8 +59,8 @@ func (cand *Candidate) Subject() string {
 // Stays reports whether it stays as it is.
 func (cand *Candidate) Stays() bool { return len(cand.reasons) > 0 }
 
-// stay adds a reason to stay, unless it is nil, with the flags of import that solve it.
-func (cand *Candidate) stay(err error, flags ...string) {
+// addObstacle adds a reason to stay, unless it is nil, with the flags of import that solve it.
+func (cand *Candidate) addObstacle(err error, flags ...string) {
 	if err != nil {
 		cand.reasons = append(cand.reasons, reason{err, flags})
 	}
@@ -118,7 +118,7 @@ func (i *Importer) Plan() (*sites.Change, error) {
 	for _, cand := range i.Chosen {
 		for _, file := range cand.Files {
 			a, err := i.Existing.HideFile(file)
-			cand.stay(err)
+			cand.addObstacle(err)
 			cand.Replaced = append(cand.Replaced, a)
 		}
 	}
@@ -177,7 +177,7 @@ func (i *Importer) checkSharedFiles() {
 		again = false
 		for _, cand := range i.Chosen {
 			if !cand.Stays() {
-				cand.stay(i.checkNeighbours(cand))
+				cand.addObstacle(i.checkNeighbours(cand))
 				again = again || cand.Stays()
 			}
 		}
@@ -214,10 +214,10 @@ func (i *Importer) checkRoom(need int64) error {
 // makes every takeover impossible.
 func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	for _, obstacle := range cand.Obstacles {
-		cand.stay(obstacle)
+		cand.addObstacle(obstacle)
 	}
 	if cand.SendsTo != "" {
-		cand.stay(i.checkRedirect(cand))
+		cand.addObstacle(i.checkRedirect(cand))
 		return nil
 	}
 
@@ -233,9 +233,9 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 		}
 	}
 	if len(same) > 0 {
-		cand.stay(fault.New(fault.Failed, "shares its document root with %s", cli.Some(same, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", cli.Some(same, 5)))
 	} else if len(inside) > 0 {
-		cand.stay(fault.New(fault.Failed, "has the document root of %s in its own", cli.Some(inside, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "has the document root of %s in its own", cli.Some(inside, 5)))
 	}
 	if err := i.readContent(cand); err != nil {
 		return err
@@ -243,12 +243,12 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 
 	if _, err := site.ParseAliases("", cand.Names); err != nil || len(cand.Names) == 0 {
 		if len(cand.Obstacles) == 0 { // else these say so
-			cand.stay(errors.New(fault.Plain(err))) // its hint is for people who type a name
+			cand.addObstacle(errors.New(fault.Plain(err))) // its hint is for people who type a name
 		}
 		return nil
 	}
 	if by := i.Existing.Hides(&cand.Found); by != nil {
-		cand.stay(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.Some(by.Names, 5)), "give that file a name that comes after iwx-"))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.Some(by.Names, 5)), "give that file a name that comes after iwx-"))
 	}
 
 	// Plan the site as if it were the only reason.
@@ -260,22 +260,22 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	}
 	r.Parse(i.ctx)
 	for _, err := range r.Wrong {
-		cand.stay(err)
+		cand.addObstacle(err)
 	}
 	if r.Owner != nil {
 		if err := p.CheckUser(r.Owner); err != nil {
-			cand.stay(err, "--new-user")
+			cand.addObstacle(err, "--new-user")
 			r.Owner, cand.FormerUser = nil, nil
 		}
 	}
 	if len(r.Wrong) == 0 {
 		before := len(p.Change.Specs)
-		cand.stay(p.Add(r))
+		cand.addObstacle(p.Add(r))
 		if len(p.Change.Specs) > before {
 			spec := &p.Change.Specs[before]
 			cand.Site = &spec.Site
 			if cand.From != "" {
-				cand.stay(i.checkPlace(p, cand))
+				cand.addObstacle(i.checkPlace(p, cand))
 
 				i.findLost(cand, spec, nil)
 			}
@@ -292,7 +292,7 @@ func (i *Importer) findLost(cand *Candidate, spec *site.Spec, access map[string]
 	by.Text, by.Root = i.editor.Web.WillMount(i.ctx, vhost.Place(i.editor.Root, spec.VHost), spec.Dir, root)
 	cand.Mounted = by.Root != root
 	lost, err := i.Existing.Lost(&cand.Found, by)
-	cand.stay(err)
+	cand.addObstacle(err)
 	for _, text := range lost {
 		if !slices.Contains(cand.Left, text) {
 			cand.Left = append(slices.Clip(cand.Left), text)
@@ -308,7 +308,7 @@ func (i *Importer) readContent(cand *Candidate) error {
 	cand.From = filepath.Clean(cand.Root)
 	dir, err := account.OpenContent(cand.From)
 	if err != nil {
-		cand.stay(fmt.Errorf("has a document root that cannot be copied: %w", err))
+		cand.addObstacle(fmt.Errorf("has a document root that cannot be copied: %w", err))
 		return nil
 	}
 	defer dir.Close()
@@ -327,12 +327,12 @@ func (i *Importer) readContent(cand *Candidate) error {
 		}
 	}
 	if cand.From == "/" {
-		cand.stay(fault.New(fault.Failed, "has the whole server as its document root"))
+		cand.addObstacle(fault.New(fault.Failed, "has the whole server as its document root"))
 		return nil
 	}
 	cand.Content, err = account.Survey(i.ctx, dir, i.Existing.AccessFiles()...)
 	if err != nil && i.ctx.Err() == nil {
-		cand.stay(err)
+		cand.addObstacle(err)
 		return nil
 	}
 	return err
@@ -380,8 +380,8 @@ func (i *Importer) checkPlace(p *plan.Plan, cand *Candidate) error {
 	return nil
 }
 
-// needed returns the directives that would be lost, and that --drop does not name.
-func (i *Importer) needed(cand *Candidate) []string {
+// lostDirectives returns the directives that would be lost, and that --drop does not name.
+func (i *Importer) lostDirectives(cand *Candidate) []string {
 	return slices.DeleteFunc(slices.Clone(cand.Left), func(text string) bool {
 		name, _, _ := strings.Cut(text, " ")
 		return slices.ContainsFunc(i.options.Drop, func(d string) bool { return strings.EqualFold(d, name) })
@@ -390,7 +390,7 @@ func (i *Importer) needed(cand *Candidate) []string {
 
 // checkDirectives has a virtual host stay if directives would be lost that --drop does not name.
 func (i *Importer) checkDirectives(cand *Candidate) {
-	lost := i.needed(cand)
+	lost := i.lostDirectives(cand)
 	if len(lost) == 0 {
 		return
 	}
@@ -402,7 +402,7 @@ func (i *Importer) checkDirectives(cand *Candidate) {
 		}
 	}
 	const most = 8
-	cand.stay(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.Some(lost, most)), flags...)
+	cand.addObstacle(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.Some(lost, most)), flags...)
 }
 
 // checkDifferences has a virtual host stay if the site would show what was closed, unless its path is named, or if other
@@ -413,16 +413,16 @@ func (i *Importer) checkDifferences(cand *Candidate) {
 		switch {
 		case !d.Opens:
 			changes = append(changes, d.Path)
-		case !accepted(i.options.Open, d.Path):
+		case !listsPath(i.options.Open, d.Path):
 			opens = append(opens, d.Path)
 		}
 	}
 	const most = 5
 	if opens != nil {
-		cand.stay(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.Some(opens, most)), "%s", keepClosed))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.Some(opens, most)), "%s", keepClosed))
 	}
 	if changes != nil && i.options.Unasked && !i.options.Changed {
-		cand.stay(fault.New(fault.Failed, "would answer differently: %s", cli.Some(changes, most)), "--changed")
+		cand.addObstacle(fault.New(fault.Failed, "would answer differently: %s", cli.Some(changes, most)), "--changed")
 	}
 }
 

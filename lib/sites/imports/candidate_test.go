@@ -19,11 +19,11 @@ func TestAdvice(t *testing.T) {
 		t.Fatalf("%v has no hint, so this tests nothing", reserved)
 	}
 	o := &Candidate{Found: webconf.Found{Names: []string{"git.example"}}}
-	o.stay(reserved, "--new-user")
+	o.addObstacle(reserved, "--new-user")
 	if hints := o.Advice(); !slices.Equal(hints, []string{"iwx-site import --new-user git.example"}) {
 		t.Errorf("for the user alone: %q", hints)
 	}
-	o.stay(fault.New(fault.Failed, "shares its document root with other.example"))
+	o.addObstacle(fault.New(fault.Failed, "shares its document root with other.example"))
 	if hints := o.Advice(); hints != nil {
 		t.Errorf("the shared root remains, and the advice is %q", hints)
 	}

@@ -82,13 +82,13 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 	}
 	cand := list[0]
 	if file := marked(cand.Content.Access); file != "" && errors.Is(err, errNoPage) {
-		cand.stay(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.editor.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(cand.Root, file)))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.editor.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(cand.Root, file)))
 		return nil
 	}
 
 	// Without answers, the site needs all directives of the old virtual host.
-	if len(cand.Left) > 0 && len(i.needed(cand)) == 0 { // --drop names them all
-		cand.stay(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
+	if len(cand.Left) > 0 && len(i.lostDirectives(cand)) == 0 { // --drop names them all
+		cand.addObstacle(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
 		return nil
 	}
 	i.ctx.Warnf("%s: cannot compare its answers before and after: %s", cand.Subject(), oneLine(err))
@@ -244,7 +244,7 @@ func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 // directives whose effect the answers would show.
 func (i *Importer) compareAnswers(m *model) {
 	m.Differences = append(m.differ(), m.outside()...)
-	opens := slices.ContainsFunc(m.Differences, func(d Difference) bool { return d.Opens && !accepted(i.options.Open, d.Path) })
+	opens := slices.ContainsFunc(m.Differences, func(d Difference) bool { return d.Opens && !listsPath(i.options.Open, d.Path) })
 	if !opens {
 		m.Left = slices.DeleteFunc(slices.Clone(m.Left), func(text string) bool { return slices.Contains(m.Observable, text) })
 	}
@@ -464,8 +464,8 @@ func (m *model) outside() (list Differences) {
 	return list
 }
 
-// accepted reports whether a path is named in a list, by itself or with a directory above, which ends with a slash.
-func accepted(named []string, path string) bool {
+// listsPath reports whether a path is named in a list, by itself or with a directory above, which ends with a slash.
+func listsPath(named []string, path string) bool {
 	return slices.ContainsFunc(named, func(name string) bool {
 		return name == path || strings.HasSuffix(name, "/") && strings.HasPrefix(path, name)
 	})

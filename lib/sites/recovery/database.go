@@ -66,12 +66,12 @@ func (r *Recovery) Database(s *site.Site, until time.Time) error {
 	}
 	from := database.DumpOf(s)
 	if until.IsZero() && r.exists(from) {
-		return r.load(server, content, s, filepath.Join("/", r.Root, from))
+		return r.loadDump(server, content, s, filepath.Join("/", r.Root, from))
 	}
-	if err := r.open(until); err != nil {
+	if err := r.openSnapshots(until); err != nil {
 		return err
 	}
-	found, err := r.newest(from)
+	found, err := r.newestCopy(from)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (r *Recovery) Database(s *site.Site, until time.Time) error {
 		return err
 	}
 	return r.restore(found, from, parent, func(stage string) error {
-		return r.load(server, content, s, filepath.Join(stage, from))
+		return r.loadDump(server, content, s, filepath.Join(stage, from))
 	})
 }
 
@@ -97,8 +97,8 @@ func (r *Recovery) databases() (*database.Server, *database.Content, error) {
 	return server, content, err
 }
 
-// load brings back a database from a dump.
-func (r *Recovery) load(server *database.Server, content *database.Content, s *site.Site, dump string) error {
+// loadDump brings back a database from a dump.
+func (r *Recovery) loadDump(server *database.Server, content *database.Content, s *site.Site, dump string) error {
 	f, err := os.Open(dump)
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (r *Recovery) load(server *database.Server, content *database.Content, s *s
 	if err != nil {
 		return err
 	}
-	what := fmt.Sprintf("database %s of %s, %s", server.Place(s, content, info.ModTime()), shown(info.ModTime()), cli.Size(info.Size()))
+	what := fmt.Sprintf("database %s of %s, %s", server.Place(s, content, info.ModTime()), timeText(info.ModTime()), cli.Size(info.Size()))
 	if r.dryRun {
 		return r.ctx.Printf("would bring back %s\n", what)
 	}
@@ -130,9 +130,9 @@ func (r *Recovery) load(server *database.Server, content *database.Content, s *s
 	return err
 }
 
-// lostDatabases brings back the databases that the server has not, of the sites of which there is a dump. It returns
+// restoreLostDatabases brings back the databases that the server has not, of the sites of which there is a dump. It returns
 // their number.
-func (r *Recovery) lostDatabases() (int, error) {
+func (r *Recovery) restoreLostDatabases() (int, error) {
 	list, err := database.Sites(r.ctx, r.Store)
 	if err != nil || len(list) == 0 {
 		return 0, err
@@ -144,7 +144,7 @@ func (r *Recovery) lostDatabases() (int, error) {
 	var failed fault.List
 	lost := database.Lost(r.Root, list, content)
 	for _, s := range lost {
-		if err := r.load(server, content, s, filepath.Join("/", r.Root, database.DumpOf(s))); err != nil {
+		if err := r.loadDump(server, content, s, filepath.Join("/", r.Root, database.DumpOf(s))); err != nil {
 			failed.Add(fault.Hint(fault.New(0, "site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
 		}
 	}

@@ -46,7 +46,7 @@ func New(c *cli.Context, server *local.Server, dryRun bool) *Recovery {
 
 // Files brings back a path in the directory of a site, as it was at a time; zero means the newest. See one.
 func (r *Recovery) Files(s *site.Site, given, to string, until time.Time) error {
-	if err := r.open(until); err != nil {
+	if err := r.openSnapshots(until); err != nil {
 		return err
 	}
 	what, err := PathIn(r.Server, s, given)
@@ -56,8 +56,8 @@ func (r *Recovery) Files(s *site.Site, given, to string, until time.Time) error 
 	return r.one(s, what, to)
 }
 
-// open finds the snapshots, up to a time if that is not zero.
-func (r *Recovery) open(until time.Time) (err error) {
+// openSnapshots finds the snapshots, up to a time if that is not zero.
+func (r *Recovery) openSnapshots(until time.Time) (err error) {
 	if r.repository, err = history.Open(r.ctx, r.Server); err != nil {
 		return err
 	}
@@ -72,21 +72,21 @@ func (r *Recovery) open(until time.Time) (err error) {
 		return nil
 	}
 	oldest := r.snapshots[len(r.snapshots)-1]
-	r.before = " before " + shown(until)
+	r.before = " before " + timeText(until)
 	r.snapshots = slices.DeleteFunc(r.snapshots, func(s history.Snapshot) bool { return s.Time.After(until) })
 	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "there is no snapshot%s: the oldest is of %s", r.before, shown(oldest.Time)), "to have that one: --at '%s'", shown(oldest.Time))
+		return fault.Hint(fault.New(fault.Failed, "there is no snapshot%s: the oldest is of %s", r.before, timeText(oldest.Time)), "to have that one: --at '%s'", timeText(oldest.Time))
 	}
 	return nil
 }
 
-// shown returns a time as tables have it, and as --at takes it.
-func shown(t time.Time) string { return t.Local().Format(time.DateTime) }
+// timeText returns a time as tables have it, and as --at takes it.
+func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
 
-// newest returns the newest copy of a path, nil if there is none. To list the files of a site takes long, and is quick
+// newestCopy returns the newest copy of a path, nil if there is none. To list the files of a site takes long, and is quick
 // in a snapshot that lacks it. So newest first asks those that lacked the last path, then the one that had it, and
 // then ever more of the older ones.
-func (r *Recovery) newest(path string) (*history.Copy, error) {
+func (r *Recovery) newestCopy(path string) (*history.Copy, error) {
 	from, to := 0, r.has
 	for more := 1; from < len(r.snapshots); more *= 2 {
 		copies, err := r.repository.Copies(r.ctx, path, r.snapshots[from:to]...)
@@ -106,7 +106,7 @@ func (r *Recovery) newest(path string) (*history.Copy, error) {
 // otherwise a place beside.
 func (r *Recovery) one(s *site.Site, what, to string) error {
 	from := path.Join(s.Dir, what)
-	found, err := r.newest(from)
+	found, err := r.newestCopy(from)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (r *Recovery) one(s *site.Site, what, to string) error {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has %s", r.before, from), "paths begin in %s, such as public_html/index.html; see what there is: iwx-site backups %s", s.Dir, s.Domain)
 	}
 	if to != "" && !host.Within(r.absolute(s, to), path.Join("/", r.Root, s.Dir)) {
-		return r.outside(s, found, from, r.absolute(s, to))
+		return r.restoreOutside(s, found, from, r.absolute(s, to))
 	}
 
 	// Choose the place, as a path in the directory of the site.
@@ -141,7 +141,7 @@ func (r *Recovery) one(s *site.Site, what, to string) error {
 		return taken
 	}
 	if r.dryRun {
-		return r.plan(found, from, at)
+		return r.printPlan(found, from, at)
 	}
 	parent, err := r.homes.MakeParent(s)
 	if err != nil {
@@ -159,7 +159,7 @@ func (r *Recovery) one(s *site.Site, what, to string) error {
 	case err != nil:
 		return err
 	}
-	r.ctx.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time))
+	r.ctx.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), timeText(found.Time))
 	if place != what && to == "" {
 		if what == "." {
 			what = site.RootName
@@ -183,12 +183,12 @@ func (r *Recovery) exists(name string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (r *Recovery) plan(found *history.Copy, from, to string) error {
-	return r.ctx.Printf("would bring back %s of %s, %s, %s, to %s\n", from, shown(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
+func (r *Recovery) printPlan(found *history.Copy, from, to string) error {
+	return r.ctx.Printf("would bring back %s of %s, %s, %s, to %s\n", from, timeText(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
 }
 
-// outside brings back files of a site to a path elsewhere, where only root can have made links.
-func (r *Recovery) outside(s *site.Site, found *history.Copy, from, to string) error {
+// restoreOutside brings back files of a site to a path elsewhere, where only root can have made links.
+func (r *Recovery) restoreOutside(s *site.Site, found *history.Copy, from, to string) error {
 	if err := onlyRoot(path.Dir(to)); err != nil {
 		return fault.Hint(err, "choose a directory in /root, or a name in the directory of the site: --to old")
 	}
@@ -196,11 +196,11 @@ func (r *Recovery) outside(s *site.Site, found *history.Copy, from, to string) e
 		return fault.Hint(fault.New(fault.Failed, "%s is there already", to), "choose a new name")
 	}
 	if r.dryRun {
-		return r.plan(found, from, to)
+		return r.printPlan(found, from, to)
 	}
 	err := r.restore(found, from, path.Dir(to), func(stage string) error { return atomicfile.RenameNew(filepath.Join(stage, from), to) })
 	if err == nil {
-		r.ctx.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), shown(found.Time), s.UID)
+		r.ctx.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), timeText(found.Time), s.UID)
 	}
 	return err
 }
@@ -252,13 +252,13 @@ func (r *Recovery) All(until time.Time) error {
 		return err
 	}
 	if len(lost) == 0 {
-		databases, err := r.lostDatabases()
+		databases, err := r.restoreLostDatabases()
 		if databases == 0 && err == nil {
 			r.ctx.Notef("nothing to bring back: all sites have their files")
 		}
 		return err
 	}
-	if err := r.open(until); err != nil {
+	if err := r.openSnapshots(until); err != nil {
 		return err
 	}
 	var failed fault.List
@@ -278,7 +278,7 @@ func (r *Recovery) All(until time.Time) error {
 	if !r.dryRun && len(failed) == 0 {
 		failed.Add(r.repair(true))
 	}
-	if _, err := r.lostDatabases(); err != nil {
+	if _, err := r.restoreLostDatabases(); err != nil {
 		failed.Add(err)
 	}
 	return failed.Join()
@@ -297,22 +297,22 @@ func (r *Recovery) repair(homes bool) error {
 
 // Mail brings back what is missing in the mailboxes. Mail that has arrived since then stays.
 func (r *Recovery) Mail(until time.Time) error {
-	if err := r.open(until); err != nil {
+	if err := r.openSnapshots(until); err != nil {
 		return err
 	}
-	found, err := r.newest(mailserver.Mailboxes)
+	found, err := r.newestCopy(mailserver.Mailboxes)
 	if err != nil {
 		return err
 	}
 	if found == nil && r.before != "" {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", shown(r.ctx.Now()))
+		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", timeText(r.ctx.Now()))
 	}
 	if found == nil {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot has mailboxes"), "iwx-mail list")
 	}
 	to := path.Join("/", r.Root, mailserver.Mailboxes)
 	if r.dryRun {
-		return r.plan(found, mailserver.Mailboxes, to)
+		return r.printPlan(found, mailserver.Mailboxes, to)
 	}
 	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
 		return err
@@ -326,7 +326,7 @@ func (r *Recovery) Mail(until time.Time) error {
 		err = r.Store.MailRecovered(r.ctx)
 	}
 	if err == nil {
-		r.ctx.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), shown(found.Time))
+		r.ctx.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), timeText(found.Time))
 	}
 	return err
 }

@@ -127,8 +127,8 @@ func (r *renewal) awaitServers(ctx context.Context, what string, outside []clust
 
 const probeLimit = 3 * time.Second
 
-// answers probes whether a server gives the answer to a challenge.
-func answers(ch *acme.Challenge) probe {
+// probeChallenge probes whether a server gives the answer to a challenge.
+func probeChallenge(ch *acme.Challenge) probe {
 	return func(ctx context.Context, addr netip.Addr) (string, error) {
 		client := http.Client{
 			Timeout:       probeLimit,
@@ -158,9 +158,9 @@ func answers(ch *acme.Challenge) probe {
 	}
 }
 
-// serves returns what is wrong if a server does not use a certificate, in DER, for a domain. The error says that the
+// probeCertificate returns what is wrong if a server does not use a certificate, in DER, for a domain. The error says that the
 // server is down.
-func serves(ctx context.Context, addr netip.Addr, domain string, der []byte) (wrong string, err error) {
+func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der []byte) (wrong string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeLimit)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{ServerName: domain, InsecureSkipVerify: true}} // the certificate is compared

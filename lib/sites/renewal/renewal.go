@@ -364,7 +364,7 @@ func (r *renewal) place(ctx context.Context, row *state.SiteRow, order *acme.Ord
 		if err != nil {
 			return err
 		}
-		return r.awaitServers(ctx, "web server", nil, answers(ch))
+		return r.awaitServers(ctx, "web server", nil, probeChallenge(ch))
 	})
 	return result, fault.Late(ctx, err)
 }
@@ -486,7 +486,7 @@ func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flag
 			if leaf == nil {
 				return "has no certificate of " + domain, nil
 			}
-			return serves(ctx, addr, domain, leaf.Bytes)
+			return probeCertificate(ctx, addr, domain, leaf.Bytes)
 		})
 	}
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {

@@ -183,7 +183,7 @@ func TestPort80IsClosed(t *testing.T) {
 	at := netip.MustParseAddr("127.255.255.253")
 	r := &renewal{Server: &local.Server{Store: store, Identity: &cluster.Identity{Name: "mgr", Address: at}}}
 	ctx, cancel := context.WithCancel(t.Context())
-	asked := answers(&acme.Challenge{Domain: "a.example", Token: "token", Text: "text"})
+	asked := probeChallenge(&acme.Challenge{Domain: "a.example", Token: "token", Text: "text"})
 	err = r.awaitServers(ctx, "web server", nil, func(ctx context.Context, at netip.Addr) (string, error) {
 		defer cancel() // after the first look
 		return asked(ctx, at)

@@ -29,7 +29,7 @@ func Keys() []Key {
 	c := oneOfEach()
 	list := keys(&c)
 	for i := range list {
-		list[i].Name = plain(list[i].Name)
+		list[i].Name = withoutIndex(list[i].Name)
 	}
 	return list
 }
@@ -85,8 +85,8 @@ func (k Key) enum() []string {
 	return strings.Split(k.tag.Get("enum"), ",")
 }
 
-// plain returns the name of a key without its index in a list of tables, as users know it.
-func plain(name string) string {
+// withoutIndex returns the name of a key without its index in a list of tables, as users know it.
+func withoutIndex(name string) string {
 	for {
 		before, rest, found := strings.Cut(name, "[")
 		if !found {
@@ -197,7 +197,7 @@ func DefaultFile() []byte {
 		table, name := k.Name[:dot], k.Name[dot+1:]
 		if table != last {
 			last = table
-			head := "[" + plain(table) + "]"
+			head := "[" + withoutIndex(table) + "]"
 			if strings.HasSuffix(table, "]") { // a list of tables
 				head = "[" + head + "]"
 			}

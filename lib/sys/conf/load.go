@@ -148,7 +148,7 @@ func decode(c *Config, data []byte) Problems {
 		for place != "" && lines[place] == 0 {
 			place = place[:max(0, strings.LastIndexAny(place, ".["))]
 		}
-		problems = append(problems, Problem{Line: lines[place], Key: plain(name), What: what})
+		problems = append(problems, Problem{Line: lines[place], Key: withoutIndex(name), What: what})
 	}
 	for name, value := range leaves(tree, "", known) {
 		if k, ok := known[name]; name == formerKey {
@@ -228,11 +228,11 @@ func unknown(name string, value any, known map[string]Key) string {
 	case isPrefix(name+"[", known):
 		return fmt.Sprintf("is a list of tables, write [[%s]] for each", name)
 	}
-	name = plain(name)
+	name = withoutIndex(name)
 	lastWord := func(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 	meant, least := "", len(name)/3+1
 	for _, key := range slices.Sorted(maps.Keys(known)) {
-		candidate := plain(key)
+		candidate := withoutIndex(key)
 		// A key in the wrong table, or in none, is as near as its last word.
 		d := min(distance(name, candidate), distance(lastWord(name), lastWord(candidate)))
 		if isTable {

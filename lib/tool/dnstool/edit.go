@@ -150,13 +150,13 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if len(changed) == 0 {
 		return nil
 	}
-	if err := put(c, z, zone, nil); err != nil {
+	if err := saveZone(c, z, zone, nil); err != nil {
 		return err
 	}
 	for _, r := range changed {
 		c.Notef("%s %s", done, r.phrase(zone.Name))
 	}
-	return warn(c, z, zone, before)
+	return warnOfMistakes(c, z, zone, before)
 }
 
 type deleteVerb struct {
@@ -214,9 +214,9 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if err := put(c, z, zone, former); err != nil {
+	if err := saveZone(c, z, zone, former); err != nil {
 		return err
 	}
 	c.Notef("deleted %s of %s", cli.Count(n, "record", "records"), r.phrase(zone.Name))
-	return warn(c, z, zone, before)
+	return warnOfMistakes(c, z, zone, before)
 }

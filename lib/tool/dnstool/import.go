@@ -64,7 +64,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Warnf("zone %s loses most of its records: %s", zone.Name, changes)
 		}
 	}
-	if err := put(c, z, zone, nil); err != nil {
+	if err := saveZone(c, z, zone, nil); err != nil {
 		return err
 	}
 	noteImported(c, file)

@@ -37,9 +37,9 @@ func lockZones(c *cli.Context, server *local.Server) (*zones.Zones, error) {
 	return zones.Read(c, server)
 }
 
-// put stores a changed zone, and has it served. On an error, nothing changes. former is the text before
+// saveZone stores a changed zone, and has it served. On an error, nothing changes. former is the text before
 // records were deleted, nil for other changes.
-func put(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial uint32) string) error {
+func saveZone(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial uint32) string) error {
 	if err := z.CheckOurs(c, zone.Name); err != nil {
 		return err
 	}
@@ -145,9 +145,9 @@ func commit(c *cli.Context, z *zones.Zones, name string, alone *bind.Zone, write
 	return nil
 }
 
-// warn warns of records that are served and mostly a mistake. before has the zone's sets before the
+// warnOfMistakes warns of records that are served and mostly a mistake. before has the zone's sets before the
 // change.
-func warn(c *cli.Context, z *zones.Zones, zone *dns.Zone, before []dns.Set) error {
+func warnOfMistakes(c *cli.Context, z *zones.Zones, zone *dns.Zone, before []dns.Set) error {
 	warnings, err := zone.Warnings(z.Defaults, before)
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)

@@ -50,12 +50,12 @@ func (v *addVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if same != nil {
-		c.Notef("%s: there already; nothing changed", phrase(same))
+		c.Notef("%s: there already; nothing changed", policyNames(same))
 	}
 	if added == nil {
 		return nil
 	}
-	c.Notef("added %s", phrase(added))
+	c.Notef("added %s", policyNames(added))
 
 	// Print how sessions and mailboxes limit the use of several servers. Those of iwx-mail do not.
 	domains, err := b.Store.MailDomains(c)

@@ -25,7 +25,7 @@ func (v *deleteVerb) Run(c *cli.Context, b *balancing) error {
 		c.Notef("there is no such policy; nothing changed")
 		return nil
 	}
-	if err := c.Confirm(v.Yes.Yes, "delete %s?", phrase(policies)); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "delete %s?", policyNames(policies)); err != nil {
 		return err
 	}
 	err = b.Change(c, func(setup *lb.Setup) error {
@@ -35,7 +35,7 @@ func (v *deleteVerb) Run(c *cli.Context, b *balancing) error {
 		return nil
 	})
 	if err == nil {
-		c.Notef("deleted %s", phrase(policies))
+		c.Notef("deleted %s", policyNames(policies))
 	}
 	return err
 }

@@ -14,14 +14,14 @@ type editVerb struct {
 
 // Run changes policies, all or none; what no flag names stays as it is.
 func (v *editVerb) Run(c *cli.Context) error {
-	if !v.any() {
+	if !v.anyGiven() {
 		return fault.Hint(fault.New(fault.Usage, "nothing to change was given"), "iwx-lb edit --help")
 	}
 	b, err := open(c)
 	if err != nil {
 		return err
 	}
-	policies, err := b.chosen(v.Services, v.VIP)
+	policies, err := b.chosenPolicies(v.Services, v.VIP)
 	if err != nil {
 		return err
 	}
@@ -50,9 +50,9 @@ func (v *editVerb) Run(c *cli.Context) error {
 	case err != nil:
 		return err
 	case edited == nil:
-		c.Notef("%s: so already; nothing changed", phrase(policies))
+		c.Notef("%s: so already; nothing changed", policyNames(policies))
 	default:
-		c.Notef("changed %s", phrase(edited))
+		c.Notef("changed %s", policyNames(edited))
 		b.warnIdle(c)
 	}
 	return nil

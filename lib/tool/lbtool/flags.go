@@ -129,8 +129,8 @@ func given[T any](target, value *T) {
 	}
 }
 
-// any reports whether a flag was given.
-func (f *policyFlags) any() bool { return !reflect.ValueOf(*f).IsZero() }
+// anyGiven reports whether a flag was given.
+func (f *policyFlags) anyGiven() bool { return !reflect.ValueOf(*f).IsZero() }
 
 // servicesOf returns the services that words name: "http", "8080", or a group,
 // each once.
@@ -168,9 +168,9 @@ func oneOfEach(addrs []netip.Addr, what string) error {
 	return fault.Hint(fault.New(fault.Usage, "there is more than one %s: %s", what, strings.Join(texts, ", ")), "add --vip %s", texts[0])
 }
 
-// chosen returns the policies that the arguments and --vip select. A group selects the
+// chosenPolicies returns the policies that the arguments and --vip select. A group selects the
 // policies that exist. For a single service without a policy, it fails with exit code 1.
-func (b *balancing) chosen(words []string, vip string) ([]lb.Policy, error) {
+func (b *balancing) chosenPolicies(words []string, vip string) ([]lb.Policy, error) {
 	var list []lb.Policy
 	for _, word := range words {
 		services, err := servicesOf([]string{word})
@@ -218,8 +218,8 @@ func (b *balancing) policiesFor(services []lb.Service, vip string) ([]lb.Policy,
 	return list, nil
 }
 
-// phrase names policies in a sentence: "http, https on 192.0.2.80".
-func phrase(policies []lb.Policy) string {
+// policyNames names policies in a sentence: "http, https on 192.0.2.80".
+func policyNames(policies []lb.Policy) string {
 	var parts []string
 	byVIP := map[netip.Addr][]string{}
 	for i := range policies {

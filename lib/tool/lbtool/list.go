@@ -26,7 +26,7 @@ type showVerb struct {
 
 // Run shows policies one by one: a service may have one for each family.
 func (v *showVerb) Run(c *cli.Context, b *balancing) error {
-	policies, err := b.chosen([]string{v.Service}, v.VIP)
+	policies, err := b.chosenPolicies([]string{v.Service}, v.VIP)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if _, err := lb.AbilityOf(b.Setup.Engine); err != nil {
 		return err
 	}
-	if err := b.stopped(c, false); err != nil {
+	if err := b.saveStopped(c, false); err != nil {
 		return err
 	}
 	if err := b.withUnit(c, start); err != nil {
@@ -55,7 +55,7 @@ type stopVerb struct{}
 // Run stops load balancing: the manager alone answers until start. Run waits until
 // the engine has no other server, and then ends the daemon.
 func (*stopVerb) Run(c *cli.Context, b *balancing) error {
-	if err := b.stopped(c, true); err != nil {
+	if err := b.saveStopped(c, true); err != nil {
 		return err
 	}
 	var err error
@@ -74,8 +74,8 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	return err
 }
 
-// stopped saves whether balancing is stopped.
-func (b *balancing) stopped(c *cli.Context, stopped bool) error {
+// saveStopped saves whether balancing is stopped.
+func (b *balancing) saveStopped(c *cli.Context, stopped bool) error {
 	if b.Setup.Stopped == stopped {
 		return nil
 	}

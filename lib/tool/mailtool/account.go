@@ -67,7 +67,7 @@ func (m *mailboxes) checkFree(name string) error {
 	if !slices.Contains(m.directory.Domains, domain) {
 		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
 	}
-	switch a := m.find(name); {
+	switch a := m.findAddress(name); {
 	case a == nil:
 		return nil
 	case a.IsAlias():
@@ -97,7 +97,7 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	return m.change(c, a.Name, func(a *mail.Address) { a.Quota = quota })
+	return m.changeAccount(c, a.Name, func(a *mail.Address) { a.Quota = quota })
 }
 
 type passwdVerb struct {
@@ -115,7 +115,7 @@ func (v *passwdVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	if err := m.change(c, a.Name, func(a *mail.Address) { a.Hash = hash }); err != nil {
+	if err := m.changeAccount(c, a.Name, func(a *mail.Address) { a.Hash = hash }); err != nil {
 		return err
 	}
 	return mailserver.Kick(c, m.Root, a.Name)
@@ -131,7 +131,7 @@ func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	if err := m.change(c, a.Name, func(a *mail.Address) { a.Suspended = true }); err != nil {
+	if err := m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = true }); err != nil {
 		return err
 	}
 	return mailserver.Kick(c, m.Root, a.Name)
@@ -147,7 +147,7 @@ func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	return m.change(c, a.Name, func(a *mail.Address) { a.Suspended = false })
+	return m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = false })
 }
 
 type deleteVerb struct {

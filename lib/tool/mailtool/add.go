@@ -67,7 +67,7 @@ func (m *mailboxes) addFile(c *cli.Context, file string, quota int64) error {
 		if err == nil && hashes[a.Name] != "" && hashes[a.Name] != a.Hash {
 			err = fault.New(fault.Usage, "an earlier line has another password for %s", a.Name)
 		}
-		if is := m.find(a.Name); err == nil && hashes[a.Name] == "" && (is == nil || is.Hash != a.Hash) {
+		if is := m.findAddress(a.Name); err == nil && hashes[a.Name] == "" && (is == nil || is.Hash != a.Hash) {
 			err = m.checkFree(a.Name)
 			a.Quota = quota
 			list = append(list, a)

@@ -24,7 +24,7 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	switch a := m.find(name); {
+	switch a := m.findAddress(name); {
 	case a == nil:
 		err = m.checkFree(name)
 	case !a.IsAlias():
@@ -62,7 +62,7 @@ func (m *mailboxes) checkTarget(alias, target string) error {
 	if err != nil {
 		return err
 	}
-	a := m.find(own)
+	a := m.findAddress(own)
 	if a == nil {
 		return fault.Hint(fault.New(fault.Failed, "there is no %s to get the mail of %s", target, alias), "iwx-mail add %s", target)
 	}
@@ -116,7 +116,7 @@ func (v *aliasDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	a := m.find(name)
+	a := m.findAddress(name)
 	if a == nil || !a.IsAlias() {
 		return fault.Hint(fault.New(fault.Failed, "there is no alias %s", name), "iwx-mail list")
 	}

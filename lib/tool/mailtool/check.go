@@ -123,18 +123,18 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	if len(out) == 0 {
 		out = addrs
 	}
-	policy, err := d.resolver.text(ctx, d.domain, "v=spf1")
+	policy, err := d.resolver.txt(ctx, d.domain, "v=spf1")
 	detail = ""
 	for _, addr := range out {
 		lookups := 0
 		if err == nil && detail == "" {
-			detail = d.resolver.spf(ctx, d.domain, addr, &lookups).fault(addr, len(policy))
+			detail = d.resolver.spf(ctx, d.domain, addr, &lookups).objection(addr, len(policy))
 		}
 	}
 	d.found("SPF", err, cli.Failed, detail, records)
 
 	name := mail.Selector + "._domainkey." + d.domain
-	keys, err := d.resolver.text(ctx, name, "")
+	keys, err := d.resolver.txt(ctx, name, "")
 	want, failed := mail.KeyRecord(d.mailboxes.directory.Keys[d.domain])
 	detail = ""
 	switch {
@@ -147,7 +147,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	}
 	d.found("DKIM", err, cli.Failed, detail, records)
 
-	policy, err = d.resolver.text(ctx, "_dmarc."+d.domain, "v=DMARC1")
+	policy, err = d.resolver.txt(ctx, "_dmarc."+d.domain, "v=DMARC1")
 	detail = ""
 	if len(policy) != 1 {
 		detail = fmt.Sprintf("Google and Yahoo want one DMARC record of a sender, and _dmarc.%s has %d", d.domain, len(policy))
@@ -174,7 +174,7 @@ func sameKey(is, want string) bool {
 // checkReverse checks the name of an address from which mail leaves. Large providers refuse mail from an
 // address whose name does not lead back to it.
 func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
-	names, err := d.resolver.names(ctx, addr)
+	names, err := d.resolver.reverseNames(ctx, addr)
 	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
 	for _, name := range names {
 		back, _ := d.resolver.addresses(ctx, name)

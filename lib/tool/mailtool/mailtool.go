@@ -71,8 +71,8 @@ type mailboxes struct {
 	directory *mail.Directory
 }
 
-// find returns an address, nil if there is none of that name.
-func (m *mailboxes) find(name string) *mail.Address {
+// findAddress returns an address, nil if there is none of that name.
+func (m *mailboxes) findAddress(name string) *mail.Address {
 	i, found := slices.BinarySearchFunc(m.directory.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
 	if !found {
 		return nil
@@ -86,7 +86,7 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := m.find(name)
+	a := m.findAddress(name)
 	switch {
 	case a == nil:
 		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to make it: iwx-mail add %s", name)
@@ -96,8 +96,8 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 	return a, nil
 }
 
-// change saves a changed account, and has it served.
-func (m *mailboxes) change(c *cli.Context, name string, change func(*mail.Address)) error {
+// changeAccount saves a changed account, and has it served.
+func (m *mailboxes) changeAccount(c *cli.Context, name string, change func(*mail.Address)) error {
 	err := m.Store.ChangeMailAddress(c, name, func(is *mail.Address) (*mail.Address, error) {
 		if is == nil || is.IsAlias() {
 			return nil, fault.New(fault.Busy, "%s was deleted meanwhile", name)

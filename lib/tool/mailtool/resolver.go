@@ -68,8 +68,8 @@ func (r resolver) mx(ctx context.Context, domain string) (names []string, err er
 	return names, err
 }
 
-// text returns the TXT records of a name that begin so.
-func (r resolver) text(ctx context.Context, name, prefix string) (found []string, err error) {
+// txt returns the TXT records of a name that begin so.
+func (r resolver) txt(ctx context.Context, name, prefix string) (found []string, err error) {
 	list, err := look(ctx, name+".", r.LookupTXT)
 	for _, text := range list {
 		if strings.HasPrefix(strings.ToLower(text), strings.ToLower(prefix)) {
@@ -79,8 +79,8 @@ func (r resolver) text(ctx context.Context, name, prefix string) (found []string
 	return found, err
 }
 
-// names returns the reverse names of an address.
-func (r resolver) names(ctx context.Context, addr netip.Addr) ([]string, error) {
+// reverseNames returns the reverse names of an address.
+func (r resolver) reverseNames(ctx context.Context, addr netip.Addr) ([]string, error) {
 	list, err := look(ctx, addr.String(), r.LookupAddr)
 	for i := range list {
 		list[i] = strings.TrimSuffix(list[i], ".")
@@ -91,8 +91,8 @@ func (r resolver) names(ctx context.Context, addr netip.Addr) ([]string, error) 
 // spfResult is what SPF says of an address: RFC 7208 §2.6.
 type spfResult string
 
-// fault says what others object to; "" if they accept the address. records is the number of SPF records.
-func (r spfResult) fault(addr netip.Addr, records int) string {
+// objection says what others object to; "" if they accept the address. records is the number of SPF records.
+func (r spfResult) objection(addr netip.Addr, records int) string {
 	switch {
 	case records == 0:
 		return "Google and Yahoo refuse mail without an SPF record"
@@ -112,7 +112,7 @@ const maxLookups = 10
 // spf evaluates the SPF record of a domain for an address. It knows no macros, and neither exists nor ptr:
 // these do not match.
 func (r resolver) spf(ctx context.Context, domain string, addr netip.Addr, lookups *int) spfResult {
-	records, err := r.text(ctx, domain, "v=spf1")
+	records, err := r.txt(ctx, domain, "v=spf1")
 	if err != nil || len(records) != 1 {
 		return "permerror"
 	}

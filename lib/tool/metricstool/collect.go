@@ -100,7 +100,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	if err != nil {
 		return err
 	}
-	if err := replaced(c.ctx, c.server); err != nil {
+	if err := checkNotReplaced(c.ctx, c.server); err != nil {
 		return err
 	}
 	send(c.info, 1, is.ClusterName, cli.Version)

@@ -61,7 +61,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	}
 	switch {
 	case g.Once:
-		if err := replaced(c, server); err != nil {
+		if err := checkNotReplaced(c, server); err != nil {
 			return err
 		}
 		text, err := text(registry)
@@ -78,7 +78,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, c.Now, false) }}}
 	if settings.Textfile != "" {
 		path := filepath.Join("/", server.Root, settings.Textfile)
-		if _, err := readers(path); fault.CodeOf(err) == fault.Config {
+		if _, err := readerGroup(path); fault.CodeOf(err) == fault.Config {
 			return err
 		}
 		members = append(members, daemon.Member{Name: "textfile", Run: func(ctx context.Context) error { return write(ctx, log, registry, path) }})
@@ -95,7 +95,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	}
 	members = append(members, daemon.Member{Name: "another manager", Run: func(ctx context.Context) error {
 		for {
-			if err := replaced(ctx, server); fault.CodeOf(err) == fault.Unhealthy {
+			if err := checkNotReplaced(ctx, server); fault.CodeOf(err) == fault.Unhealthy {
 				return err
 			}
 			if wait.Sleep(ctx, writeEvery) != nil {
@@ -109,8 +109,8 @@ func (g *grammar) Run(c *cli.Context) error {
 	return daemon.Run(c, log, members...)
 }
 
-// replaced fails if another manager has replaced this one, not while one is about to: this one may go on.
-func replaced(ctx context.Context, server *local.Server) error {
+// checkNotReplaced fails if another manager has replaced this one, not while one is about to: this one may go on.
+func checkNotReplaced(ctx context.Context, server *local.Server) error {
 	successor, err := server.Store.Successor(ctx)
 	if err != nil || successor.Switching() {
 		return err
@@ -162,15 +162,15 @@ func writeOnce(registry *prometheus.Registry, path string) error {
 	if err != nil {
 		return err
 	}
-	group, err := readers(path)
+	group, err := readerGroup(path)
 	if err != nil {
 		return err
 	}
 	return atomicfile.WriteAs(path, text, 0o640, 0, group)
 }
 
-// readers returns the group that can read the file: that of its directory.
-func readers(path string) (group int, err error) {
+// readerGroup returns the group that can read the file: that of its directory.
+func readerGroup(path string) (group int, err error) {
 	dir := filepath.Dir(path)
 	info, err := os.Stat(dir)
 	if err != nil {

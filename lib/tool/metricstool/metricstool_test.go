@@ -54,7 +54,7 @@ func TestReplaced(t *testing.T) {
 	}
 	defer store.Close()
 	server := &local.Server{Store: store}
-	if err := replaced(t.Context(), server); err != nil {
+	if err := checkNotReplaced(t.Context(), server); err != nil {
 		t.Error(err)
 	}
 	for i, want := range []fault.Code{fault.OK, fault.Unhealthy} {
@@ -63,7 +63,7 @@ func TestReplaced(t *testing.T) {
 		if err := store.SaveSuccessor(t.Context(), successor); err != nil {
 			t.Fatal(err)
 		}
-		if err := replaced(t.Context(), server); fault.CodeOf(err) != want {
+		if err := checkNotReplaced(t.Context(), server); fault.CodeOf(err) != want {
 			t.Errorf("epoch %d: %v, want exit code %d", epoch, err, want)
 		}
 	}

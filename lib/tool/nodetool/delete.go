@@ -25,7 +25,7 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	node, err := find(c, server, v.Name)
+	node, err := findNode(c, server, v.Name)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 	}
 	print()
 	late, err := server.Wait(c, v.Timeout, func() (gone bool, err error) {
-		now, err := find(c, server, node.ID)
+		now, err := findNode(c, server, node.ID)
 		if err != nil {
 			return false, err
 		}
@@ -154,8 +154,8 @@ func describeFormer(c *cli.Context, node *cluster.Node) string {
 	return fmt.Sprintf("node %s was deleted %s by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
 }
 
-// find returns the node with that name or id: a member, else the former node that left last.
-func find(c *cli.Context, server *local.Server, name string) (*cluster.Node, error) {
+// findNode returns the node with that name or id: a member, else the former node that left last.
+func findNode(c *cli.Context, server *local.Server, name string) (*cluster.Node, error) {
 	nodes, err := server.Store.Nodes(c)
 	if err != nil {
 		return nil, err

@@ -37,7 +37,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if v.Address == "" && v.Standby == nil {
 		return fault.Hint(fault.New(fault.Usage, "required, and missing: --address=IP or --standby"), "iwx-node edit %s --help", v.Name)
 	}
-	node, err := find(c, server, v.Name)
+	node, err := findNode(c, server, v.Name)
 	if err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ func documents(known *desired.Cluster, id string) (list [2]converge.Document, er
 
 // moveWaits returns what the move of a node's address waits for, "" when it is over.
 func moveWaits(c *cli.Context, server *local.Server, id string, to netip.Addr) (string, error) {
-	n, err := find(c, server, id)
+	n, err := findNode(c, server, id)
 	if err != nil {
 		return "", err
 	}

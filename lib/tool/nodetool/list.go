@@ -20,7 +20,7 @@ type listVerb struct {
 
 // Run lists the members; on a node, that node.
 func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
-	nodes, head, err := load(c, server)
+	nodes, head, err := loadNodes(c, server)
 	if err != nil {
 		return err
 	}
@@ -40,9 +40,9 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 	return recordTable(v.All).Write(c, v.Output, rows)
 }
 
-// load returns all nodes, also former ones, with the members first, by name; and the last entry of
+// loadNodes returns all nodes, also former ones, with the members first, by name; and the last entry of
 // the manager's log that this server knows. On a node, that node is the only one.
-func load(c *cli.Context, server *local.Server) (nodes []cluster.Node, head uint64, err error) {
+func loadNodes(c *cli.Context, server *local.Server) (nodes []cluster.Node, head uint64, err error) {
 	nodes, head, err = nodestatus.Load(c, server, server.Store.Nodes)
 	if err != nil || server.IsManager() {
 		return nodes, head, err

@@ -20,7 +20,7 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	node, err := find(c, server, v.Name)
+	node, err := findNode(c, server, v.Name)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 	// Wait until the node uses its new key.
 	server.WarnIdle(c, "no node connects until it does")
 	late, err := server.Wait(c, v.Timeout, func() (done bool, err error) {
-		now, err := find(c, server, node.ID)
+		now, err := findNode(c, server, node.ID)
 		return err == nil && now.Rekey == "", err
 	})
 	if late {

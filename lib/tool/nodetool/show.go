@@ -18,7 +18,7 @@ type showVerb struct {
 
 // Run shows one node, which may be a former one.
 func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
-	nodes, head, err := load(c, server)
+	nodes, head, err := loadNodes(c, server)
 	if err != nil {
 		return err
 	}

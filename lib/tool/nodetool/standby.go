@@ -86,7 +86,7 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 		return err
 	}
 	for _, addr := range server.Identity.ManagerAddresses() {
-		if err := checkOther(here, addr.Addr()); err != nil {
+		if err := checkSecondAddress(here, addr.Addr()); err != nil {
 			return err
 		}
 		if err := checkUnconfigured("/", addr.Addr()); err != nil {
@@ -96,9 +96,9 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 	return nil
 }
 
-// checkOther fails if the manager has no other address in the network of the quorum IP. At the next boot it
+// checkSecondAddress fails if the manager has no other address in the network of the quorum IP. At the next boot it
 // would be in no network there, and iwx could not add the quorum IP.
-func checkOther(here []host.Address, quorum netip.Addr) error {
+func checkSecondAddress(here []host.Address, quorum netip.Addr) error {
 	others := slices.DeleteFunc(slices.Clone(here), func(a host.Address) bool { return a.Addr() == quorum })
 	if _, err := vip.Network(others, quorum); err == nil {
 		return nil

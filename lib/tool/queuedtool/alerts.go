@@ -47,7 +47,7 @@ func (a *alerts) run(ctx context.Context) error {
 		}
 		took, spec := wait.Stopwatch(), a.spec()
 		if !a.pause.Load() {
-			_ = a.try(ctx, "cannot look for problems to report", func(ctx context.Context) error { return a.look(ctx, &spec) })
+			_ = a.tryLogged(ctx, "cannot look for problems to report", func(ctx context.Context) error { return a.look(ctx, &spec) })
 		}
 		every := alertEvery
 		if spec.Delay > 0 {

@@ -28,7 +28,7 @@ func (m *managerDaemon) certificates(ctx context.Context) error {
 	tries := wait.Backoff{First: time.Minute, Max: 15 * time.Minute}
 	for {
 		var pause time.Duration
-		err := m.try(ctx, "cannot renew the certificates of sites", func(ctx context.Context) (err error) {
+		err := m.tryLogged(ctx, "cannot renew the certificates of sites", func(ctx context.Context) (err error) {
 			if pause, err = m.untilRenewal(ctx); err != nil || pause > 0 {
 				return err
 			}
@@ -59,7 +59,7 @@ func (m *managerDaemon) renewSites(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
-	if err := m.command(ctx, filepath.Join(filepath.Dir(self), "iwx-site"), "renew").Run(); err != nil {
+	if err := m.toolCommand(ctx, filepath.Join(filepath.Dir(self), "iwx-site"), "renew").Run(); err != nil {
 		return fmt.Errorf("iwx-site renew: %w", err)
 	}
 	return nil
@@ -70,7 +70,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 	const every = time.Hour
 	for wait.Sleep(ctx, wait.Jitter(every)) == nil {
 		deleted := false
-		_ = m.try(ctx, "cannot rotate the logs of PHP", func(ctx context.Context) error {
+		_ = m.tryLogged(ctx, "cannot rotate the logs of PHP", func(ctx context.Context) error {
 			rows, err := m.Store.Sites(ctx)
 			if err != nil {
 				return err
@@ -87,7 +87,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 			return err
 		})
 		if deleted {
-			_ = m.try(ctx, "cannot finish the deletion of sites", m.renewSites)
+			_ = m.tryLogged(ctx, "cannot finish the deletion of sites", m.renewSites)
 		}
 	}
 	return nil

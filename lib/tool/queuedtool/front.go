@@ -81,7 +81,7 @@ func (f *front) close() {
 func (f *front) follow(ctx context.Context) error {
 	for {
 		changed := f.manager.rules.Changed()
-		_ = f.manager.try(ctx, "cannot update the settings of iwx-api", f.publish)
+		_ = f.manager.tryLogged(ctx, "cannot update the settings of iwx-api", f.publish)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -124,7 +124,7 @@ func (f *front) run(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			cmd := f.manager.command(ctx, filepath.Join(dir, "iwx-api"))
+			cmd := f.manager.toolCommand(ctx, filepath.Join(dir, "iwx-api"))
 			if f.user != nil {
 				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: f.user.UID, Gid: f.user.GID}}
 			}
@@ -134,7 +134,7 @@ func (f *front) run(ctx context.Context) error {
 	tries := retryWaits()
 	for {
 		began := f.manager.ctx.Now()
-		err := f.manager.try(ctx, "iwx-api does not run, so nodes cannot connect", begin)
+		err := f.manager.tryLogged(ctx, "iwx-api does not run, so nodes cannot connect", begin)
 		took := f.manager.ctx.Now().Sub(began)
 		if took > frontWait {
 			tries.Reset()

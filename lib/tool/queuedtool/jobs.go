@@ -59,7 +59,7 @@ func (j *cronJobs) run(ctx context.Context) error {
 	var had bool
 	seen := int64(-1) // the version of the state in the crontabs
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
-		err := j.try(ctx, "cannot write the crontabs of sites", func(ctx context.Context) error {
+		err := j.tryLogged(ctx, "cannot write the crontabs of sites", func(ctx context.Context) error {
 			has := job.ReadLease(j.JobLease).Until > 0
 			now, err := version.Read(ctx)
 			if err != nil || seen >= 0 && has == had && (now == seen || !has) {

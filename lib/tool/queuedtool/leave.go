@@ -51,8 +51,8 @@ func (l *leaving) handle(orders cluster.Orders) {
 // extend adds the progress to the node's status.
 func (l *leaving) extend(s *cluster.Status) { s.Leaving = l.status.Load() }
 
-// wait reports what the node waits for.
-func (l *leaving) wait(failed bool, format string, args ...any) {
+// reportWait reports what the node waits for.
+func (l *leaving) reportWait(failed bool, format string, args ...any) {
 	now := &cluster.LeaveProgress{Waits: fmt.Sprintf(format, args...), Failed: failed}
 	if old := l.status.Swap(now); old == nil || *old != *now {
 		l.node.log.Info("leaving the cluster", "waits", now.Waits)
@@ -86,7 +86,7 @@ func (l *leaving) leave(ctx context.Context) error {
 	var running uint64
 	err := wait.Until(limited, wait.Every(commandCheck), func() (bool, error) {
 		if running = l.node.replayer.Status().Running; running != 0 {
-			l.wait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
+			l.reportWait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
 		}
 		return running == 0, nil
 	})
@@ -113,7 +113,7 @@ func (l *leaving) leave(ctx context.Context) error {
 		if item := status.Trouble(); item != nil {
 			reason = fmt.Sprintf("%s cannot be taken back: %s", item, item.Error)
 		}
-		l.wait(true, "%s", reason)
+		l.reportWait(true, "%s", reason)
 		return false, nil
 	})
 	if err != nil {
@@ -124,7 +124,7 @@ func (l *leaving) leave(ctx context.Context) error {
 	return wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
 		err := l.node.reporter.Once(ctx)
 		if err == nil {
-			_ = l.node.try(ctx, "cannot count the last requests for the sites", l.node.traffic.once)
+			_ = l.node.tryLogged(ctx, "cannot count the last requests for the sites", l.node.traffic.once)
 			err = l.node.client.Leave(ctx)
 		}
 		knows := err == nil || cluster.ReasonOf(err) == cluster.RefusedDeleted

@@ -182,7 +182,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	if err := m.served.Write(m.rules.Head()); err != nil {
 		return err
 	}
-	_ = m.try(ctx, "cannot make the manager's own profile", m.keep) // the next poll tries again
+	_ = m.tryLogged(ctx, "cannot make the manager's own profile", m.updateProfile) // the next poll tries again
 	daemon.Ready()
 	mounts := desired.NewWatcher(m.Store, m.ctx.Now, m.log)
 	began := uint64(m.ctx.Now().UnixMilli())
@@ -204,7 +204,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.replaced},
 		daemon.Member{Name: "alerts", Run: m.alerts().run},
-		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return m.readiness(ctx, mounts.Health, nil) }},
+		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return m.reportReadiness(ctx, mounts.Health, nil) }},
 	)
 }
 
@@ -231,7 +231,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-sweep.C:
-			_ = m.try(ctx, "cannot record silent nodes", m.rules.Sweep)
+			_ = m.tryLogged(ctx, "cannot record silent nodes", m.rules.Sweep)
 			continue
 		case <-m.waker.C:
 		case <-poll.C:
@@ -244,7 +244,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			continue
 		}
 		began := m.ctx.Now()
-		err := m.try(ctx, "cannot read the state", func(ctx context.Context) error {
+		err := m.tryLogged(ctx, "cannot read the state", func(ctx context.Context) error {
 			now := int64(0) // unknown: the next poll reads the state again
 			if !poked {
 				var err error
@@ -252,7 +252,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 					return err
 				}
 			}
-			_ = m.try(ctx, "cannot record the state in the log", m.recordChanges) // before nodes get what came with it
+			_ = m.tryLogged(ctx, "cannot record the state in the log", m.recordChanges) // before nodes get what came with it
 			if err := m.rules.Refresh(ctx); err != nil {
 				return err
 			}
@@ -260,7 +260,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			return nil
 		})
 		if err == nil && behind {
-			err = m.try(ctx, "cannot apply a change of the state", m.follow)
+			err = m.tryLogged(ctx, "cannot apply a change of the state", m.follow)
 			behind = err != nil
 		}
 		if errors.Is(err, cluster.ErrWentBack) {
@@ -279,7 +279,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 func (m *managerDaemon) follow(ctx context.Context) error {
 	m.showStatus(ctx)
 	m.sites.Set()
-	return errors.Join(m.served.Write(m.rules.Head()), m.move(ctx), m.keep(ctx), m.readCertificate(ctx))
+	return errors.Join(m.served.Write(m.rules.Head()), m.move(ctx), m.updateProfile(ctx), m.readCertificate(ctx))
 }
 
 // recordChanges has changes of the state recorded in the log, and records the settings.
@@ -339,7 +339,7 @@ func (m *managerDaemon) firstBackup(ctx context.Context) error {
 	pause := firstBackupCheck
 	for !m.HasRoot() && host.Booted() && wait.Sleep(ctx, pause) == nil {
 		pause = firstBackupCheck
-		err := m.try(ctx, "cannot make a backup for the first nodes or the standby", func(ctx context.Context) error {
+		err := m.tryLogged(ctx, "cannot make a backup for the first nodes or the standby", func(ctx context.Context) error {
 			lacks, err := m.Store.BackupLacks(ctx, m.ctx.Now())
 			if err != nil || !lacks || m.config.Load().Backup.Keep == 0 {
 				return err
@@ -389,8 +389,8 @@ func (m *managerDaemon) present() (*desired.Cluster, error) {
 	return m.cluster(m.rules.CurrentIdentity(), m.rules.Members())
 }
 
-// keep makes the manager converge to its own profile.
-func (m *managerDaemon) keep(context.Context) error {
+// updateProfile makes the manager converge to its own profile.
+func (m *managerDaemon) updateProfile(context.Context) error {
 	c, err := m.present()
 	if err != nil {
 		return err

@@ -48,7 +48,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 		return nil, nil
 	}
 	if req.Share == database.Share {
-		return m.primary(ctx)
+		return m.servePrimary(ctx)
 	}
 	if source := m.read.Load(); source == nil || !slices.Contains(source.Mirrored(), req.Share) {
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %.120q for the standby", req.Share)
@@ -110,13 +110,13 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 	if last := n.mirrored.Load(); last != nil {
 		status.Since, status.Replica = last.Since, last.Replica
 	}
-	describe(&status, spec)
+	describeMirror(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
 	copier := &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return n.client.Mirror(ctx, recipient, share, full)
 	}}
 	done := status
-	err := n.try(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
+	err := n.tryLogged(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
 		copies, err := standby.Lock(spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
 			return nil // a promotion copies
@@ -129,7 +129,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 			return err
 		}
 		_, err = copier.Run(ctx, spec)
-		_ = n.try(ctx, "cannot check the replica of the databases", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &done) })
+		_ = n.tryLogged(ctx, "cannot check the replica of the databases", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &done) })
 		if hint := fault.HintOf(err); hint != "" { // neither the log nor the status has another place for it
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
 		}
@@ -141,13 +141,13 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 	if err != nil {
 		done.Error = strings.ReplaceAll(fault.Plain(err), "\n", "; ")
 	}
-	describe(&done, spec)
+	describeMirror(&done, spec)
 	n.mirrored.Store(&done)
 	n.replayer.Touch()
 }
 
-// describe adds what the mirror has, which an earlier daemon may have copied.
-func describe(status *cluster.MirrorStatus, spec *standby.Spec) {
+// describeMirror adds what the mirror has, which an earlier daemon may have copied.
+func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) {
 	state, err := standby.ReadState(spec.Directory)
 	if err == nil && !state.Whole.IsZero() {
 		status.Whole = state.Whole.UnixMilli()

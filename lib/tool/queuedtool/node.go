@@ -189,7 +189,7 @@ func (n *nodeDaemon) serve() error {
 		daemon.Member{Name: "mounts", Run: n.mounts.Run},
 		daemon.Member{Name: "pulse", Run: n.pulse.Run},
 		daemon.Member{Name: "sites", Run: n.sites.run},
-		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return n.readiness(ctx, n.mounts.Health, n.settled) }},
+		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return n.reportReadiness(ctx, n.mounts.Health, n.settled) }},
 		daemon.Member{Name: "wake", Run: n.wake},
 		daemon.Member{Name: "tell", Run: n.showStatus},
 		daemon.Member{Name: "path tests", Run: n.pathTests.run},
@@ -221,7 +221,7 @@ func (n *nodeDaemon) wake(ctx context.Context) error {
 			return nil
 		case <-n.waker.C:
 			n.keeper.Retry()
-			n.try(ctx, "cannot read this server's certificate", n.readCertificate)
+			n.tryLogged(ctx, "cannot read this server's certificate", n.readCertificate)
 			if id, err := n.Store.Identity(ctx); err == nil {
 				n.client.SetManagers(id.ManagerAddresses())
 			}
@@ -296,7 +296,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 		return errors.Join(err, <-replayed)
 	}
 	if n.isOld(n.creds.Leaf()) {
-		n.try(ctx, "cannot replace this server's key", n.renewNow)
+		n.tryLogged(ctx, "cannot replace this server's key", n.renewNow)
 	}
 	n.keeper.Once(ctx)
 	n.mounts.Once(ctx)
@@ -310,7 +310,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 	if err := n.reporter.Once(ctx); err != nil {
 		return err
 	}
-	_ = n.try(ctx, "cannot count the requests for the sites", n.traffic.once) // the next run does
+	_ = n.tryLogged(ctx, "cannot count the requests for the sites", n.traffic.once) // the next run does
 	if err := verdict(n.replayer.Status()); err != nil {
 		return err
 	}

@@ -49,12 +49,12 @@ func (n *nodeDaemon) newPulse(instance string) *pulse.Watcher {
 	}
 }
 
-// readinessEvery is the interval of readiness.
+// readinessEvery is the interval of reportReadiness.
 const readinessEvery = time.Second
 
-// readiness keeps the health endpoint informed, if there is one, whether this server may take traffic.
+// reportReadiness keeps the health endpoint informed, if there is one, whether this server may take traffic.
 // settled returns whether the baseline was replayed; nil on the manager.
-func (d *daemonBase) readiness(ctx context.Context, mounts func() []nfs.Health, settled func() bool) error {
+func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []nfs.Health, settled func() bool) error {
 	last := ""
 	for {
 		began := d.ctx.Now()

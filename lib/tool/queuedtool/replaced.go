@@ -26,8 +26,8 @@ const (
 // replaced has checkReplaced and resume run now and then.
 func (m *managerDaemon) replaced(ctx context.Context) error {
 	for wait.Sleep(ctx, replacedCheck) == nil {
-		_ = m.try(ctx, "cannot check whether another manager has the quorum IP", m.checkReplaced)
-		_ = m.try(ctx, "cannot check whether a switch has failed", m.resume)
+		_ = m.tryLogged(ctx, "cannot check whether another manager has the quorum IP", m.checkReplaced)
+		_ = m.tryLogged(ctx, "cannot check whether a switch has failed", m.resume)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)
 	}
 	// A switch stops Postfix, maybe before the start of this daemon.
-	_ = m.try(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.mailServers(ctx, "start --no-block") })
+	_ = m.tryLogged(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.mailServers(ctx, "start --no-block") })
 	if !m.HasRoot() {
 		vip.Release(ctx, preflight.Command)
 		_ = m.clientsWait(ctx, vip.Hold, lastRequests) // who still looks for the addresses here finds the new manager when TCP repeats the packet

@@ -22,8 +22,8 @@ func (m *managerDaemon) asNow(ctx context.Context) (*local.Server, error) {
 	return &here, err
 }
 
-// primary connects the standby to database.Serve.
-func (m *managerDaemon) primary(ctx context.Context) (*os.File, error) {
+// servePrimary connects the standby to database.Serve.
+func (m *managerDaemon) servePrimary(ctx context.Context) (*os.File, error) {
 	here, err := m.asNow(ctx)
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (m *managerDaemon) primary(ctx context.Context) (*os.File, error) {
 
 // stopWrites has this manager's MariaDB refuse the writes of sites. In a switch, the standby checks that it does.
 func (m *managerDaemon) stopWrites(ctx context.Context) {
-	_ = m.try(ctx, "cannot make MariaDB read only", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot make MariaDB read only", func(ctx context.Context) error {
 		here, err := m.asNow(ctx)
 		if err != nil {
 			return err
@@ -56,7 +56,7 @@ func (m *managerDaemon) stopWrites(ctx context.Context) {
 
 // allowWrites undoes stopWrites. If that fails, the standby reports it.
 func (m *managerDaemon) allowWrites(ctx context.Context) {
-	_ = m.try(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // sites without a database do not wait for it
 		defer cancel()
 		here, err := m.asNow(ctx)
@@ -89,7 +89,7 @@ func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipi
 		state.Replica = time.Time{}
 		copying := *status
 		copying.Replica = &cluster.ReplicaStatus{}
-		describe(&copying, spec)
+		describeMirror(&copying, spec)
 		n.mirrored.Store(&copying)
 		n.replayer.Touch()
 	})

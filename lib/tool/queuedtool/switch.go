@@ -76,7 +76,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	m.log.Info("the standby takes over; no site is served until it has", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
-	err := m.try(ctx, "the standby has not taken over; this manager goes on", func(ctx context.Context) error {
+	err := m.tryLogged(ctx, "the standby has not taken over; this manager goes on", func(ctx context.Context) error {
 		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error { return m.endRole(ctx, to.Name) })
 	})
 	if err != nil {
@@ -87,7 +87,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
 	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
 	_, _ = io.Copy(io.Discard, conn)
-	_ = m.try(ctx, "cannot give up the addresses yet", m.leaveAddresses)
+	_ = m.tryLogged(ctx, "cannot give up the addresses yet", m.leaveAddresses)
 }
 
 // stopServing ends all by which clients change files, and writes a last backup. The clients wait.
@@ -97,7 +97,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	if refused != nil {
 		m.log.Warn("clients are refused during the switch", "error", refused)
 	}
-	if err := m.until(ctx, lastRequests, m.idle); err != nil {
+	if err := m.waitUntil(ctx, lastRequests, m.idle); err != nil {
 		m.log.Info("connections are cut off", "error", err)
 	}
 	if refused == nil {
@@ -117,7 +117,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 		}
 	}
 	// Clients that cannot wait would go on changing files, by this server's own programs at the virtual IPs.
-	if err := m.release(ctx, func(item converge.Item) bool { return changesFiles(item) || refused != nil && isVirtual(item) }); err != nil {
+	if err := m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || refused != nil && isVirtual(item) }); err != nil {
 		return err
 	}
 	if err := m.mailServers(ctx, "stop"); err != nil {
@@ -132,7 +132,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	ctx, cancel := context.WithTimeout(ctx, backupLimit)
 	defer cancel()
 	err = wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
-		backup := m.command(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file)
+		backup := m.toolCommand(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file)
 		err := backup.Run()
 		if backup.ProcessState.ExitCode() == int(fault.Busy) { // the daily backup runs, or that after a change
 			return false, nil
@@ -147,7 +147,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 
 // countRequests counts the requests for the sites since the last time.
 func (m *managerDaemon) countRequests(ctx context.Context) {
-	_ = m.try(ctx, "cannot count the last requests for the sites", m.traffic.once)
+	_ = m.tryLogged(ctx, "cannot count the last requests for the sites", m.traffic.once)
 }
 
 // stopChanges has nobody change the state any more, and the engines balance nothing. Only the standby is answered then.
@@ -163,7 +163,7 @@ func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 		return err
 	}
 	m.PokeBalance()
-	return m.until(ctx, stopLimit, func(ctx context.Context) error { return balancer.Emptied(ctx, m.Server) })
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.Emptied(ctx, m.Server) })
 }
 
 // changesFiles reports whether clients change files through an item of the manager's profile.
@@ -177,13 +177,13 @@ func isVirtual(item converge.Item) bool {
 	return item.Kind == vip.Kind && item.Decode(&spec) == nil && !spec.Quorum
 }
 
-// release takes back some items of the manager's profile, and waits until that is done.
-func (m *managerDaemon) release(ctx context.Context, which func(converge.Item) bool) error {
+// releaseItems takes back some items of the manager's profile, and waits until that is done.
+func (m *managerDaemon) releaseItems(ctx context.Context, which func(converge.Item) bool) error {
 	m.released.Store(&which)
-	if err := m.keep(ctx); err != nil {
+	if err := m.updateProfile(ctx); err != nil {
 		return err
 	}
-	return m.until(ctx, stopLimit, func(ctx context.Context) error {
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error {
 		saved, err := m.Store.Profile().Load(ctx)
 		if err != nil {
 			return err
@@ -207,11 +207,11 @@ func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
 			m.log.Info("clients that are connected have to notice the switch by themselves", "error", err)
 		}
 	}
-	return m.release(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
+	return m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
 }
 
-// until repeats check until it succeeds. After the limit, it returns the last error.
-func (m *managerDaemon) until(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
+// waitUntil repeats check until it succeeds. After the limit, it returns the last error.
+func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
@@ -309,12 +309,12 @@ func (m *managerDaemon) goOn() {
 	_ = os.Remove(m.switchBackup()) // the disk may be full
 	m.released.Store(nil)
 	m.allowWrites(ctx)
-	_ = m.try(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
 		return m.mailServers(ctx, "start --no-block")
 	})
-	_ = m.try(ctx, "cannot serve again after a switch that has not taken place", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot serve again after a switch that has not taken place", func(ctx context.Context) error {
 		if err := m.Store.EndSwitch(ctx); err != nil {
 			return err
 		}
@@ -322,7 +322,7 @@ func (m *managerDaemon) goOn() {
 			return err
 		}
 		m.PokeBalance()
-		return m.keep(ctx)
+		return m.updateProfile(ctx)
 	})
 
 	// Clients wait until the engine balances and the shares are exported again; stopServing has logged why they cannot. This

@@ -227,7 +227,7 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 			d.PokeBalance() // the profiles may change with the settings
 			return d.readCertificate(ctx)
 		}),
-		daemon.Member{Name: "renew", Run: d.renew},
+		daemon.Member{Name: "renew", Run: d.renewCertificate},
 		daemon.Member{Name: "prune", Run: d.prune},
 		daemon.Member{Name: "profile", Run: d.keeper.Run},
 		daemon.Member{Name: "reloads", Run: d.reloads},
@@ -256,8 +256,8 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 // does, and visitors wait for the standby's daemon to end.
 const nodeGrace = 3 * time.Second
 
-// try logs an error or a panic; the next time may succeed.
-func (d *daemonBase) try(ctx context.Context, what string, do func(context.Context) error) error {
+// tryLogged logs an error or a panic; the next time may succeed.
+func (d *daemonBase) tryLogged(ctx context.Context, what string, do func(context.Context) error) error {
 	err := panics.Try(d.log, what, func() error { return do(ctx) })
 	if err != nil && ctx.Err() == nil {
 		d.log.Error(what, "error", err)
@@ -265,9 +265,9 @@ func (d *daemonBase) try(ctx context.Context, what string, do func(context.Conte
 	return err
 }
 
-// command returns the command to run another program of iwx, which logs to this daemon's log. When
+// toolCommand returns the command to run another program of iwx, which logs to this daemon's log. When
 // ctx ends, it gets SIGTERM, and SIGKILL ten seconds later.
-func (d *daemonBase) command(ctx context.Context, path string, args ...string) *exec.Cmd {
+func (d *daemonBase) toolCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
 	if d.HasRoot() {
 		args = append(args, "--root", d.Root)
 	}
@@ -287,21 +287,21 @@ func (d *daemonBase) prune(ctx context.Context) error {
 	for {
 		q, now := d.config.Load().Queue, clock.At(d.ctx.Now())
 		before := now.AddDate(0, 0, -q.HistoryDays)
-		d.try(ctx, "cannot remove old history", func(ctx context.Context) error {
+		d.tryLogged(ctx, "cannot remove old history", func(ctx context.Context) error {
 			n, err := d.Store.Prune(ctx, before, q.HistoryMax)
 			if err == nil && n > 0 {
 				d.log.Info("removed old history", "attempts", n)
 			}
 			return err
 		})
-		d.try(ctx, "cannot remove the texts of old entries", func(ctx context.Context) error {
+		d.tryLogged(ctx, "cannot remove the texts of old entries", func(ctx context.Context) error {
 			n, err := d.Store.Forget(ctx, now.Sub(before), now)
 			if err == nil && n > 0 {
 				d.log.Info("removed the texts of old entries", "entries", n)
 			}
 			return err
 		})
-		d.try(ctx, "cannot sum up old requests for sites", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, now) })
+		d.tryLogged(ctx, "cannot sum up old requests for sites", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, now) })
 		if wait.Sleep(ctx, pruneEvery) != nil {
 			return nil
 		}
@@ -315,10 +315,10 @@ const (
 	renewRest       = 24 * time.Hour   // after a renewal, whatever this server's clock says
 )
 
-// renew renews this server's certificate at a random moment between 50 and 80 % of its life, so
+// renewCertificate renews this server's certificate at a random moment between 50 and 80 % of its life, so
 // that nodes which joined together do not ask together. If the manager orders a new key, it does so
 // at once.
-func (d *daemonBase) renew(ctx context.Context) error {
+func (d *daemonBase) renewCertificate(ctx context.Context) error {
 	var current *x509.Certificate
 	var at time.Time
 	for {

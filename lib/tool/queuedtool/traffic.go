@@ -26,7 +26,7 @@ type traffic struct {
 // run counts now and then until ctx is done.
 func (t *traffic) run(ctx context.Context) error {
 	for {
-		t.try(ctx, "cannot count the requests for the sites", t.once)
+		t.tryLogged(ctx, "cannot count the requests for the sites", t.once)
 		if wait.Sleep(ctx, wait.Jitter(trafficEvery)) != nil {
 			return nil
 		}

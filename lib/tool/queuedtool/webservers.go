@@ -17,7 +17,7 @@ const phpEvery = 5 * time.Second
 func (d *daemonBase) php(ctx context.Context) error {
 	for {
 		pause := phpEvery
-		err := d.try(ctx, "cannot run the sites whose version of PHP was removed", func(ctx context.Context) error {
+		err := d.tryLogged(ctx, "cannot run the sites whose version of PHP was removed", func(ctx context.Context) error {
 			sites, err := d.limiter().ReplacePHP(ctx)
 			if err == nil && sites > 0 {
 				d.log.Info("a newer PHP runs the sites whose version was removed", "sites", sites)
@@ -41,7 +41,7 @@ const pipesPause = time.Second
 // blocks a worker of Apache for ever, and some hundred requests block them all. It frees such workers.
 func (d *daemonBase) pipes(ctx context.Context) error {
 	_ = wait.Until(ctx, wait.Every(pipesPause), func() (bool, error) {
-		_ = d.try(ctx, "cannot free the workers of the web server", func(context.Context) (err error) {
+		_ = d.tryLogged(ctx, "cannot free the workers of the web server", func(context.Context) (err error) {
 			for _, web := range vhost.Find(d.Root) {
 				paths, failed := web.FreeWorkers()
 				if len(paths) > 0 {
@@ -75,7 +75,7 @@ func (d *daemonBase) limitBusySites(ctx context.Context) error {
 		return time.Second
 	}
 	_ = wait.Until(ctx, pause, func() (bool, error) {
-		_ = d.try(ctx, "cannot limit the requests for PHP", func(context.Context) error {
+		_ = d.tryLogged(ctx, "cannot limit the requests for PHP", func(context.Context) error {
 			refused, err := limiter.Limit()
 			for domain, n := range refused {
 				if mayLog(domain) {

@@ -56,7 +56,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if v.User != nil && *v.User == "" {
 		c.Warnf("--user is empty: run as root")
 	}
-	if err := lint(c, server, v.Yes, commands, where, misplaced(c, v.Command)...); err != nil {
+	if err := lint(c, server, v.Yes, commands, where, misplacedFlags(c, v.Command)...); err != nil {
 		return err
 	}
 	for i, command := range commands {
@@ -277,7 +277,7 @@ func (b *batch) queue(w await.Flags, asJSON bool) error {
 		err = b.ctx.Printf("%s\n", numbers)
 	}
 	if err != nil { // not wrapped: a closed pipe otherwise counts as success
-		return fault.Hint(fault.New(fault.Failed, "queued as %s, but cannot print the number: standard output: %v", numbers, reason(err)),
+		return fault.Hint(fault.New(fault.Failed, "queued as %s, but cannot print the number: standard output: %v", numbers, withoutPath(err)),
 			"do not queue it again; iwx-queue show %d", first.Seq)
 	}
 	return w.Wait(b.ctx, b.server, last, b.targets)

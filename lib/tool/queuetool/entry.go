@@ -76,9 +76,9 @@ func findCommand(c *cli.Context, server *local.Server, name entryName) (*queue.R
 	return r, targets, err
 }
 
-// text returns a command on one line, from its body. The body is nil for a command of another node,
+// commandLine returns a command on one line, from its body. The body is nil for a command of another node,
 // and for an erased sensitive one.
-func text(body []byte) string {
+func commandLine(body []byte) string {
 	if body == nil {
 		return "(not kept here)"
 	}

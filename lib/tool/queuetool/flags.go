@@ -39,7 +39,7 @@ func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, foun
 	case len(f.Node) == 0:
 		targets, found = queue.Members(), nodes
 	default:
-		if found, err = named(nodes, f.Node); err != nil {
+		if found, err = membersNamed(nodes, f.Node); err != nil {
 			return targets, nil, err
 		}
 		ids := make([]string, len(found))
@@ -118,7 +118,7 @@ func (t *commandFlags) input(c *cli.Context) ([]byte, error) {
 func readAll(r io.Reader, name string) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, queue.MaxBody+1))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", name, reason(err))
+		return nil, fmt.Errorf("cannot read %s: %w", name, withoutPath(err))
 	}
 	if len(data) > queue.MaxBody {
 		return nil, fault.Hint(fault.New(fault.Usage, "%s is over the limit of %d bytes that an entry can carry", name, queue.MaxBody),
@@ -127,8 +127,8 @@ func readAll(r io.Reader, name string) ([]byte, error) {
 	return data, nil
 }
 
-// reason returns err without the path that errors of files have.
-func reason(err error) error {
+// withoutPath returns err without the path that errors of files have.
+func withoutPath(err error) error {
 	if p := (*fs.PathError)(nil); errors.As(err, &p) {
 		return p.Err
 	}
@@ -185,9 +185,9 @@ func refuseUnread(c *cli.Context, command *queue.Command) error {
 		"pass it on: --stdin -; or give it none: </dev/null")
 }
 
-// misplaced finds flags of iwx-queue after the command, to which they would be passed. It ignores a
+// misplacedFlags finds flags of iwx-queue after the command, to which they would be passed. It ignores a
 // command after "--".
-func misplaced(c *cli.Context, command []string) []queue.Finding {
+func misplacedFlags(c *cli.Context, command []string) []queue.Finding {
 	if separator := len(c.Args) - len(command) - 1; separator < 0 || c.Args[separator] == "--" {
 		return nil
 	}
@@ -217,7 +217,7 @@ func lint(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.C
 			found = append(found, located{where(i), f})
 		}
 	}
-	return ask(c, server, yes, found)
+	return confirmFindings(c, server, yes, found)
 }
 
 // located is a finding with its prefix.
@@ -226,8 +226,8 @@ type located struct {
 	queue.Finding
 }
 
-// ask prints findings and asks whether to go on.
-func ask(c *cli.Context, server *local.Server, yes cli.Yes, found []located) error {
+// confirmFindings prints findings and asks whether to go on.
+func confirmFindings(c *cli.Context, server *local.Server, yes cli.Yes, found []located) error {
 	if yes.Yes || !server.Config.Queue.Lint || len(found) == 0 {
 		return nil
 	}

@@ -32,19 +32,19 @@ func loadFleet(c *cli.Context, server *local.Server) (*fleet, error) {
 	return &fleet{nodes: nodes, head: head}, err
 }
 
-// only removes all nodes but the one of that name. For "" it keeps all.
-func (f *fleet) only(name string) error {
+// keepOnly removes all nodes but the one of that name. For "" it keeps all.
+func (f *fleet) keepOnly(name string) error {
 	if name == "" {
 		return nil
 	}
-	found, err := named(f.nodes, []string{name})
+	found, err := membersNamed(f.nodes, []string{name})
 	f.nodes = found
 	return err
 }
 
-// settled returns the last entry that every node has replayed or skipped; without nodes, the last
+// lastSettled returns the last entry that every node has replayed or skipped; without nodes, the last
 // of the log.
-func (f *fleet) settled() uint64 {
+func (f *fleet) lastSettled() uint64 {
 	low := f.head
 	for i := range f.nodes {
 		low = min(low, f.nodes[i].Status.Done)
@@ -52,8 +52,8 @@ func (f *fleet) settled() uint64 {
 	return low
 }
 
-// blocked returns the entries at which nodes halt.
-func (f *fleet) blocked() []uint64 {
+// haltingEntries returns the entries at which nodes halt.
+func (f *fleet) haltingEntries() []uint64 {
 	var list []uint64
 	for i := range f.nodes {
 		if n := &f.nodes[i]; n.Halted() {
@@ -101,7 +101,7 @@ func (f *fleet) progress(t queue.Targets, seq uint64, voids []state.Void, attemp
 			last = &attempts[j]
 		}
 		switch b, void := n.Status.Blocked, await.VoidOf(voids, n.ID); {
-		case n.Settled(seq) && (did(n, void, last) || void.Disposition == queue.Completed):
+		case n.Settled(seq) && (hasReplayed(n, void, last) || void.Disposition == queue.Completed):
 			p.done++
 		case n.Settled(seq):
 			p.skipped = append(p.skipped, n.Name)
@@ -116,9 +116,9 @@ func (f *fleet) progress(t queue.Targets, seq uint64, voids []state.Void, attemp
 	return p
 }
 
-// did reports whether a node that is past an entry has replayed it. It may have done so before it
+// hasReplayed reports whether a node that is past an entry has replayed it. It may have done so before it
 // received the void record.
-func did(n *cluster.Node, void *state.Void, last *state.Attempt) bool {
+func hasReplayed(n *cluster.Node, void *state.Void, last *state.Attempt) bool {
 	return void == nil || n.Status.Head < void.Record || last != nil && last.Outcome == cluster.OutcomeDone
 }
 
@@ -160,9 +160,9 @@ func onlyManager(server *local.Server, name string) error {
 		"ask the manager, at %s", server.Identity.Manager.Addr())
 }
 
-// named returns the members with those names, each once, in the same order. The error lists all
+// membersNamed returns the members with those names, each once, in the same order. The error lists all
 // members.
-func named(nodes []cluster.Node, names []string) ([]cluster.Node, error) {
+func membersNamed(nodes []cluster.Node, names []string) ([]cluster.Node, error) {
 	var found []cluster.Node
 	for _, name := range names {
 		i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })

@@ -50,8 +50,8 @@ func (t *tried) failure() string {
 	return replay.Cause(&t.Attempt.Attempt)
 }
 
-// exit returns the exit code of an attempt that has ended by itself, nil for any other.
-func (t *tried) exit() any {
+// exitCode returns the exit code of an attempt that has ended by itself, nil for any other.
+func (t *tried) exitCode() any {
 	if t.Outcome == "" || t.Outcome == cluster.OutcomeUnknown || t.Signal != "" {
 		return nil
 	}
@@ -65,7 +65,7 @@ func historyTable() cli.Table[tried] {
 		{Name: "node", Value: func(t tried) any { return t.node }},
 		{Name: "attempt", Value: func(t tried) any { return max(t.Attempt.Attempt.Attempt, -t.Attempt.Attempt.Attempt) }},
 		{Name: "outcome", Value: func(t tried) any { return t.outcome() }},
-		{Name: "exit", Value: func(t tried) any { return t.exit() }},
+		{Name: "exit", Value: func(t tried) any { return t.exitCode() }},
 		{Name: "started", Value: func(t tried) any { return cluster.Instant(t.Started) }},
 		{Name: "took", Value: func(t tried) any {
 			if t.Ended == 0 {
@@ -168,7 +168,7 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 	}
 	f, err := loadFleet(c, server)
 	if err == nil {
-		err = f.only(v.Node)
+		err = f.keepOnly(v.Node)
 	}
 	if err == nil {
 		filter.Node = f.nodes[0].ID

@@ -163,7 +163,7 @@ func TestPushTakesTheFileAsItIs(t *testing.T) {
 		}
 		rec, err := r.store.Record(t.Context(), uint64(i+1))
 		r.ok(err)
-		command, line := whole(rec.Body, false)
+		command, line := decodeCommand(rec.Body, false)
 		if !strings.HasPrefix(line, "iwx-queue install --path /etc/set --mode 2750 ") || !command.Rerun || string(command.Stdin) != "content" {
 			t.Errorf("%s (rerun %v, %q)", line, command.Rerun, command.Stdin)
 		}

@@ -51,7 +51,7 @@ func (v *listVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := f.only(v.Node); err != nil {
+	if err := f.keepOnly(v.Node); err != nil {
 		return err
 	}
 	l := &lister{
@@ -125,7 +125,7 @@ func (l *lister) fill(v *listVerb) error {
 	}
 	switch {
 	case v.Failed:
-		return l.addNumbers(l.fleet.blocked())
+		return l.addNumbers(l.fleet.haltingEntries())
 	case v.Pending:
 		// The entries that a node has not replayed or skipped yet, the oldest first.
 		pending := func(t queue.Targets, seq uint64) bool {
@@ -136,7 +136,7 @@ func (l *lister) fill(v *listVerb) error {
 			}
 			return false
 		}
-		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.settled(), Limit: limit, Matches: l.matches(pending)}
+		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.lastSettled(), Limit: limit, Matches: l.matches(pending)}
 		if err = l.each(filter); err == nil && limit > 0 {
 			err = l.countLeft(filter)
 		}
@@ -153,14 +153,14 @@ func (l *lister) fill(v *listVerb) error {
 			return err
 		})
 		if err == nil {
-			err = l.addNumbers(slices.DeleteFunc(l.fleet.blocked(), func(seq uint64) bool { return seq >= first }))
+			err = l.addNumbers(slices.DeleteFunc(l.fleet.haltingEntries(), func(seq uint64) bool { return seq >= first }))
 		}
 		for _, row := range slices.Backward(late) {
 			if err == nil {
 				err = l.put(row)
 			}
 		}
-		l.older = first > 0 && l.fleet.settled()+1 < first
+		l.older = first > 0 && l.fleet.lastSettled()+1 < first
 		if err == nil && len(late) == limit {
 			if l.all {
 				filter.Matches = nil
@@ -179,7 +179,7 @@ func (l *lister) fill(v *listVerb) error {
 		if !l.isFor(h.Targets, unnumbered) {
 			continue
 		}
-		row := listed{name: heldName(h.ID), state: heldState(h), at: h.At, command: text(h.Body)}
+		row := listed{name: heldName(h.ID), state: heldState(h), at: h.At, command: commandLine(h.Body)}
 		row.total = l.fleet.progress(h.Targets, unnumbered, nil, nil).total
 		if command, err := queue.DecodeCommand(h.Body); err == nil {
 			row.by = command.QueuedBy
@@ -275,7 +275,7 @@ func (l *lister) row(r *queue.Record) (row listed, err error) {
 	p := l.fleet.progress(targets, r.Seq, voids, attempts)
 	row = listed{
 		name: fmt.Sprint(r.Seq), epoch: r.Epoch, state: p.mark(l.people),
-		halted: slices.Concat(p.halted, p.unknown), total: p.total, done: p.done, command: text(r.Body),
+		halted: slices.Concat(p.halted, p.unknown), total: p.total, done: p.done, command: commandLine(r.Body),
 	}
 	// At most one of body and stub is set.
 	if command, err := queue.DecodeCommand(slices.Concat(r.Body, r.Stub)); err == nil {

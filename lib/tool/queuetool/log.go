@@ -166,5 +166,5 @@ func recordText(r *queue.Record) string {
 			return fmt.Sprintf("goes on from entry %d of epoch %d: %s", epoch.Parent.Seq, epoch.Parent.Epoch, epoch.Reason)
 		}
 	}
-	return text(r.Body)
+	return commandLine(r.Body)
 }

@@ -18,15 +18,15 @@ type pauseArgs struct {
 type pauseVerb struct{ pauseArgs }
 
 // Run pauses queues. A running command goes on.
-func (v *pauseVerb) Run(c *cli.Context) error { return v.set(c, true) }
+func (v *pauseVerb) Run(c *cli.Context) error { return v.setPaused(c, true) }
 
 type resumeVerb struct{ pauseArgs }
 
 // Run lets paused queues go on.
-func (v *resumeVerb) Run(c *cli.Context) error { return v.set(c, false) }
+func (v *resumeVerb) Run(c *cli.Context) error { return v.setPaused(c, false) }
 
-// set pauses the nodes, or resumes them.
-func (v *pauseArgs) set(c *cli.Context, paused bool) error {
+// setPaused pauses the nodes, or resumes them.
+func (v *pauseArgs) setPaused(c *cli.Context, paused bool) error {
 	if v.All == (len(v.Node) > 0) {
 		return fault.New(fault.Usage, "name the nodes, or all of them with --all")
 	}
@@ -36,7 +36,7 @@ func (v *pauseArgs) set(c *cli.Context, paused bool) error {
 	}
 	nodes, err := server.Store.Statuses(c)
 	if err == nil && !v.All {
-		nodes, err = named(nodes, v.Node)
+		nodes, err = membersNamed(nodes, v.Node)
 	}
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 			asked = append(asked, located{Finding: f})
 		}
 	}
-	if err := ask(c, server, v.Yes, asked); err != nil {
+	if err := confirmFindings(c, server, v.Yes, asked); err != nil {
 		return err
 	}
 	if !v.NodesOnly {

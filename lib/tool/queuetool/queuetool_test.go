@@ -41,7 +41,7 @@ func TestArgumentsKeepTheirBytes(t *testing.T) {
 	r.want("1\n! queued as 1 for 1 node\n", "add", "--env", "K=\xff", "--", "printf", "a\nb", "\xff\x80", "--flag", "")
 	rec, err := r.store.Record(t.Context(), 1)
 	r.ok(err)
-	command, line := whole(rec.Body, false)
+	command, line := decodeCommand(rec.Body, false)
 	if fmt.Sprintf("%q", command.Argv) != `["printf" "a\nb" "\xff\x80" "--flag" ""]` || command.Env[0] != "K=\xff" {
 		t.Errorf("%q %q", command.Argv, command.Env)
 	}

@@ -235,7 +235,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 func (v *acceptVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Node, error) {
 	nodes, err := server.Store.Statuses(c)
 	if err == nil && len(v.Node) > 0 {
-		nodes, err = named(nodes, v.Node)
+		nodes, err = membersNamed(nodes, v.Node)
 	}
 	var chosen []cluster.Node
 	for i := range nodes {

@@ -84,7 +84,7 @@ func (v *retryVerb) choose(nodes []cluster.Node) ([]cluster.Node, error) {
 		return nil, fault.New(fault.Usage, "either --all or nodes by name")
 	}
 	if len(v.Node) > 0 {
-		found, err := named(nodes, v.Node)
+		found, err := membersNamed(nodes, v.Node)
 		for i := range found {
 			if err == nil {
 				err = checkHalted(&found[i])

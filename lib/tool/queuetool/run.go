@@ -65,7 +65,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 		return err
 	}
 	command.Umask = uint32(c.Umask)
-	if err := lint(c, server, v.Yes, []*queue.Command{command}, func(int) string { return "" }, misplaced(c, v.Command)...); err != nil {
+	if err := lint(c, server, v.Yes, []*queue.Command{command}, func(int) string { return "" }, misplacedFlags(c, v.Command)...); err != nil {
 		return err
 	}
 

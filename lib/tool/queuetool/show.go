@@ -160,9 +160,9 @@ func (v *showVerb) Run(c *cli.Context) error {
 	p := f.progress(targets, r.Seq, voids, attempts)
 	s := &shown{
 		record: r, name: fmt.Sprint(r.Seq), state: p.mark(v.Output.Human()), total: p.total, done: p.done,
-		targets: targetNames(targets, names), nodes: f.replayed(r, targets, voids, attempts, turns, names),
+		targets: targetNames(targets, names), nodes: f.entryStates(r, targets, voids, attempts, turns, names),
 	}
-	s.command, s.line = whole(r.Body, r.Erased)
+	s.command, s.line = decodeCommand(r.Body, r.Erased)
 	if r.Stub != nil {
 		if stub, err := queue.DecodeCommand(r.Stub); err == nil {
 			s.stub = stub
@@ -176,14 +176,14 @@ func (v *showVerb) Run(c *cli.Context) error {
 	return v.write(c, s)
 }
 
-// whole returns a command, and its text on one line.
-func whole(body []byte, erased bool) (*queue.Command, string) {
+// decodeCommand returns a command, and its text on one line.
+func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 	if erased {
 		return nil, "(erased: every node has done it)"
 	}
 	command, err := queue.DecodeCommand(body)
 	if err != nil || body == nil {
-		return nil, text(body)
+		return nil, commandLine(body)
 	}
 	return command, command.String()
 }
@@ -200,7 +200,7 @@ func (v *showVerb) held(c *cli.Context, server *local.Server, f *fleet, id int64
 	}
 	s := &shown{name: heldName(id), state: heldState(h), targets: targetNames(h.Targets, names), held: h}
 	s.total = f.progress(h.Targets, unnumbered, nil, nil).total
-	s.command, s.line = whole(h.Body, false)
+	s.command, s.line = decodeCommand(h.Body, false)
 	return v.write(c, s)
 }
 
@@ -264,9 +264,9 @@ type replayed struct {
 	blocked  cluster.Blocked // zero: it is not halted here
 }
 
-// replayed returns the state of the entry on the nodes that it is for, and on former nodes that
+// entryStates returns the state of the entry on the nodes that it is for, and on former nodes that
 // have tried it.
-func (f *fleet) replayed(r *queue.Record, t queue.Targets, voids []state.Void, attempts []state.Attempt, turns []cluster.Turn, names map[string]string) []replayed {
+func (f *fleet) entryStates(r *queue.Record, t queue.Targets, voids []state.Void, attempts []state.Attempt, turns []cluster.Turn, names map[string]string) []replayed {
 	last := map[string]*tried{}
 	for _, a := range attempts {
 		last[a.Node] = &tried{Attempt: a, node: names[a.Node]}
@@ -304,7 +304,7 @@ func (f *fleet) replayed(r *queue.Record, t queue.Targets, voids []state.Void, a
 	}
 	slices.SortFunc(list[gone:], func(a, b replayed) int { return strings.Compare(a.Node, b.Node) })
 	for i := range list {
-		list[i].fill()
+		list[i].fillJSON()
 	}
 	return list
 }
@@ -322,7 +322,7 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 		attempt = &last.Attempt
 	}
 	switch {
-	case n.Settled(seq) && did(n, void, attempt):
+	case n.Settled(seq) && hasReplayed(n, void, attempt):
 		p.mark = cli.Mark{Text: "done", Level: cli.Good}
 	case void != nil && n.Status.Running == seq:
 		p.mark = cli.Mark{Text: "running, then " + string(void.Disposition), Level: cli.Warn}
@@ -347,8 +347,8 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 	return p
 }
 
-// fill sets the fields for JSON from the others.
-func (p *replayed) fill() {
+// fillJSON sets the fields for JSON from the others.
+func (p *replayed) fillJSON() {
 	p.State, p.RetryAt = p.mark.Text, moment(p.blocked.RetryAt)
 	p.Attempts, p.Error = p.blocked.Attempts, p.blocked.Error
 	if p.last == nil {
@@ -359,7 +359,7 @@ func (p *replayed) fill() {
 	if p.Error == "" {
 		p.Error = p.last.failure()
 	}
-	if code, ended := p.last.exit().(int); ended {
+	if code, ended := p.last.exitCode().(int); ended {
 		p.Exit = &code
 	}
 	stdout, stderr := p.last.Stdout.String(), p.last.Stderr.String()

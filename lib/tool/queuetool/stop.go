@@ -44,7 +44,7 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	nodes, err := server.Store.Statuses(c)
 	if err == nil && len(v.Node) > 0 {
-		nodes, err = named(nodes, v.Node)
+		nodes, err = membersNamed(nodes, v.Node)
 	}
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 	if err != nil {
 		return err
 	}
-	found, err := named(nodes, []string{v.Node})
+	found, err := membersNamed(nodes, []string{v.Node})
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *queue.Record, verb st
 	if v.Yes.Yes {
 		return nil
 	}
-	c.Notef("entry %d: %s", r.Seq, text(r.Body))
+	c.Notef("entry %d: %s", r.Seq, commandLine(r.Body))
 	if b := n.Status.Blocked; b != nil && b.Seq == r.Seq && b.Hung != nil {
 		c.Notef("on %s it does not end: %s", n.Name, b.Reason(c.Now()))
 	} else if b != nil && b.Seq == r.Seq {
@@ -147,7 +147,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		if err != nil {
 			return err
 		}
-		if err := c.Confirm(v.Yes.Yes, "cancel %s (%s)?", heldName(name.held), text(held.Body)); err != nil {
+		if err := c.Confirm(v.Yes.Yes, "cancel %s (%s)?", heldName(name.held), commandLine(held.Body)); err != nil {
 			return err
 		}
 		if err := server.Store.Cancel(c, name.held); err != nil {
@@ -185,10 +185,10 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if len(open) == 0 && len(done) > 0 && targets.Scope != queue.ScopeBaseline {
-		return fault.Hint(fault.New(fault.Failed, "entry %d has no node left to do it: it is already %s", r.Seq, strings.Join(settled(done, voids), ", ")),
+		return fault.Hint(fault.New(fault.Failed, "entry %d has no node left to do it: it is already %s", r.Seq, strings.Join(settledSummary(done, voids), ", ")),
 			"to undo it, queue a command that does: iwx-queue add -- COMMAND")
 	}
-	if err := c.Confirm(v.Yes.Yes, "cancel entry %d (%s)?", r.Seq, text(r.Body)); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "cancel entry %d (%s)?", r.Seq, commandLine(r.Body)); err != nil {
 		return err
 	}
 
@@ -199,7 +199,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	c.Notef("cancelled entry %d on %s", r.Seq, cmp.Or(nameList(open), "no node but those that join later"))
-	for _, how := range settled(done, voids) {
+	for _, how := range settledSummary(done, voids) {
 		c.Notef("already %s", how)
 	}
 	for i := range open {
@@ -210,9 +210,9 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 	return nil
 }
 
-// settled returns the result of an entry on the nodes that are past it: "done on web1, web3" and
+// settledSummary returns the result of an entry on the nodes that are past it: "done on web1, web3" and
 // "skipped on web2".
-func settled(past []cluster.Node, voids []state.Void) (list []string) {
+func settledSummary(past []cluster.Node, voids []state.Void) (list []string) {
 	by := map[string][]cluster.Node{}
 	for _, n := range past {
 		word := "done"

@@ -70,7 +70,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if here.Identity.Role != cluster.RoleManager {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", here.who()),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", here.description()),
 			"do it on the manager, at %s", here.Identity.Manager.Addr())
 	}
 	if here.standby, err = here.Store.Standby(c); err != nil {

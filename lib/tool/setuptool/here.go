@@ -140,18 +140,18 @@ func (here *thisServer) shortName() string {
 	return name
 }
 
-// who describes this server in messages: "node web1 of cluster example".
-func (here *thisServer) who() string { return who(here.Identity) }
+// description describes this server in messages: "node web1 of cluster example".
+func (here *thisServer) description() string { return describeIdentity(here.Identity) }
 
-func who(id *cluster.Identity) string {
+func describeIdentity(id *cluster.Identity) string {
 	if id.Role == cluster.RoleManager {
 		return "the manager of cluster " + id.ClusterName + ", on " + id.Manager.String()
 	}
 	return "node " + id.Name + " of cluster " + id.ClusterName
 }
 
-// systemd reports whether setup enables units on this server.
-func (here *thisServer) systemd() bool { return !here.HasRoot() && host.Booted() }
+// enablesUnits reports whether setup enables units on this server.
+func (here *thisServer) enablesUnits() bool { return !here.HasRoot() && host.Booted() }
 
 // lock keeps other runs of iwx-cluster-setup from changing this server, until the verb has ended. It
 // locks the directory of the state itself, so that no file is left.

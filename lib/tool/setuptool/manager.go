@@ -38,23 +38,23 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if is := here.Identity; is == nil {
-		s := here.server(preflight.Manager)
+		s := here.preflightHost(preflight.Manager)
 		s.QuorumIP = v.QuorumIP.Addr
-		if err := here.require(c, s, v.Ignore); err != nil {
+		if err := here.requireChecks(c, s, v.Ignore); err != nil {
 			return err
 		}
 	} else if is.Role != id.Role || is.ClusterName != id.ClusterName || is.Manager.Addr() != id.Manager.Addr() {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become %s", here.who(), who(id)),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become %s", here.description(), describeIdentity(id)),
 			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
 	} else if is.Manager != id.Manager {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s, and %s says port %d", here.who(), here.Paths.Config, id.Manager.Port()),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s, and %s says port %d", here.description(), here.Paths.Config, id.Manager.Port()),
 			"the nodes know the manager by its port: set [cluster] port to %d again", is.Manager.Port())
 	}
 	steps := []step{
-		here.stateStep(), here.directories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.unitStep(unit, backupTimer),
+		here.stateStep(), here.makeDirectories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.unitStep(unit, backupTimer),
 	}
 	if v.DryRun {
-		return here.plan(steps)
+		return here.printSteps(steps)
 	}
 
 	// Take the steps, and print the result.
@@ -62,7 +62,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		return err
 	}
 	before := here.Identity
-	changed, err := here.take(steps)
+	changed, err := here.takeSteps(steps)
 	if err == nil && changed {
 		err = here.awaitNodes(id.Manager)
 	}
@@ -70,13 +70,13 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	case err != nil:
 		return err
 	case !changed:
-		here.ctx.Notef("already %s", here.who())
+		here.ctx.Notef("already %s", here.description())
 		return nil
 	case before != nil:
 		here.ctx.Notef("the setup was not complete; it is now")
 		return nil
 	}
-	here.ctx.Notef("this server is now %s", here.who())
+	here.ctx.Notef("this server is now %s", here.description())
 	if name, why := here.engine(here.ctx); why != nil {
 		here.ctx.Notef("%s balances services: %v", name, why)
 	} else {
@@ -93,7 +93,7 @@ const apiLimit = 5 * time.Minute
 // awaitNodes waits until nodes can connect: the daemon has systemd start iwx-api, which takes minutes on an overloaded
 // server. Without systemd it does nothing.
 func (here *thisServer) awaitNodes(manager netip.AddrPort) error {
-	if !here.systemd() {
+	if !here.enablesUnits() {
 		return nil
 	}
 	defer here.ctx.Slow("wait until nodes can connect")()
@@ -111,7 +111,7 @@ func (here *thisServer) awaitNodes(manager netip.AddrPort) error {
 
 // printStart prints how to start the daemon if systemd does not do it.
 func (here *thisServer) printStart() {
-	if !here.systemd() {
+	if !here.enablesUnits() {
 		here.ctx.Notef("the daemon is not started here: %s", local.Queued(here.Paths).Start)
 	}
 }
@@ -159,7 +159,7 @@ func (here *thisServer) ownAddress(quorum netip.Addr) netip.Addr {
 // stores the public half: after a run that was killed in between, the next one prints another key.
 func (here *thisServer) managerStep(id *cluster.Identity) step {
 	return step{
-		what: fmt.Sprintf("become %s, and show the recovery key", who(id)),
+		what: fmt.Sprintf("become %s, and show the recovery key", describeIdentity(id)),
 		done: func() (bool, error) { return here.Identity != nil, nil },
 		do: func() error {
 			ca, err := here.Keys.CA()

@@ -39,7 +39,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if here.Identity != nil && here.Identity.Role != cluster.RoleNode {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", here.who()),
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", here.description()),
 			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
 	}
 	var token *join.Token // nil: ask for it later
@@ -62,7 +62,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 			return err
 		}
 		if token != nil && token.Pin != pki.PinOf(root) {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, and the token is for another cluster, at %s", here.who(), token.Manager),
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, and the token is for another cluster, at %s", here.description(), token.Manager),
 				"leave the one before joining the other: iwx-cluster-setup reset")
 		}
 		contact, err := here.Store.Contact(c)
@@ -70,18 +70,18 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 			return err
 		}
 		if contact.Reason == cluster.RefusedDeleted || contact.Reason == cluster.RefusedClone {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, which the manager refuses: %s", here.who(), contact.Error), "%s", contact.Hint)
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, which the manager refuses: %s", here.description(), contact.Error), "%s", contact.Hint)
 		}
 		cert, err := here.Keys.Certificate()
 		if err == nil && !c.Now().After(cert.Leaf.NotAfter) && contact.Reason != cluster.RefusedReplaced {
-			return v.again(here)
+			return v.repeatSetup(here)
 		}
 	}
-	if err := here.require(c, here.server(preflight.Node), v.Ignore); err != nil {
+	if err := here.requireChecks(c, here.preflightHost(preflight.Node), v.Ignore); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return here.plan(here.nodeSteps(&joining{thisServer: here, token: token}))
+		return here.printSteps(here.nodeSteps(&joining{thisServer: here, token: token}))
 	}
 	if token == nil {
 		text, err := c.Secret("token")
@@ -101,20 +101,20 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	return v.join(here, token)
 }
 
-// again completes the setup of a member.
-func (v *nodeVerb) again(here *thisServer) error {
+// repeatSetup completes the setup of a member.
+func (v *nodeVerb) repeatSetup(here *thisServer) error {
 	steps := here.nodeSteps(nil)
 	if v.DryRun {
-		return here.plan(steps)
+		return here.printSteps(steps)
 	}
 	if err := here.lock(); err != nil {
 		return err
 	}
-	changed, err := here.take(steps)
+	changed, err := here.takeSteps(steps)
 	if err == nil && changed {
 		here.ctx.Notef("the setup was not complete; it is now")
 	} else if err == nil {
-		here.ctx.Notef("already a member: %s", here.who())
+		here.ctx.Notef("already a member: %s", here.description())
 	}
 	return err
 }
@@ -147,11 +147,11 @@ func (v *nodeVerb) join(here *thisServer, token *join.Token) error {
 	if err := here.lock(); err != nil {
 		return err
 	}
-	if _, err := here.take(here.nodeSteps(j)); err != nil {
+	if _, err := here.takeSteps(here.nodeSteps(j)); err != nil {
 		return err
 	}
-	here.warn(j.answer.Checks)
-	here.ctx.Notef("this server is now %s", here.who())
+	here.printWarnings(j.answer.Checks)
+	here.ctx.Notef("this server is now %s", here.description())
 	if j.answer.Left > 0 {
 		here.ctx.Notef("it does not replay the entries from before it joined: %s of the log up to %d, but for the baseline", cli.Count(j.answer.Left, "record", "records"), j.answer.Start-1)
 	}
@@ -167,7 +167,7 @@ func (v *nodeVerb) join(here *thisServer, token *join.Token) error {
 
 	// Wait for the daemon to apply the profile, with the mounts of the shared storage. It repeats
 	// failed items within half a minute, such as a mount that the NFS server does not allow yet.
-	if here.systemd() {
+	if here.enablesUnits() {
 		ended := here.ctx.Slow("wait until this server has applied its profile")
 		var status converge.Status
 		late, err := here.Wait(here.ctx, 40*time.Second, func() (bool, error) {
@@ -200,7 +200,7 @@ func (here *thisServer) nodeSteps(j *joining) []step {
 			joinStep.what += " of the manager at " + j.token.Manager.String()
 		}
 	}
-	return []step{here.stateStep(), here.directories(), joinStep, here.configStep(), here.unitStep(unit)}
+	return []step{here.stateStep(), here.makeDirectories(), joinStep, here.configStep(), here.unitStep(unit)}
 }
 
 // joining has the data of a request to join.
@@ -252,7 +252,7 @@ func (j *joining) join() error {
 		if !errors.As(err, &refusal) {
 			return err
 		}
-		j.warn(refusal.Checks)
+		j.printWarnings(refusal.Checks)
 		failed := preflight.Err(refusal.Checks)
 		if failed == nil {
 			return err

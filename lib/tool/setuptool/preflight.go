@@ -50,7 +50,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	case here.Identity != nil:
 		role = preflight.Role(here.Identity.Role)
 	}
-	s := here.server(role)
+	s := here.preflightHost(role)
 	s.QuorumIP = v.QuorumIP.Addr
 	if here.Identity != nil && !s.QuorumIP.IsValid() {
 		s.QuorumIP = here.Identity.Manager.Addr()
@@ -163,8 +163,8 @@ func clockResult(ahead time.Duration) preflight.Result {
 // checkLimit limits the time of all checks. Only a hung mount takes so long.
 const checkLimit = 10 * time.Second
 
-// server returns the description of this server for the checks.
-func (here *thisServer) server(role preflight.Role) preflight.Host {
+// preflightHost returns the description of this server for the checks.
+func (here *thisServer) preflightHost(role preflight.Role) preflight.Host {
 	s := preflight.Host{
 		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
 		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
@@ -176,20 +176,20 @@ func (here *thisServer) server(role preflight.Role) preflight.Host {
 	return s
 }
 
-// require makes the checks and prints the warnings. It fails if a check fails that is not ignored.
-func (here *thisServer) require(ctx context.Context, s preflight.Host, ignore []string) error {
+// requireChecks makes the checks and prints the warnings. It fails if a check fails that is not ignored.
+func (here *thisServer) requireChecks(ctx context.Context, s preflight.Host, ignore []string) error {
 	if err := preflight.CheckNames(ignore); err != nil {
 		return err
 	}
 	ended := here.ctx.Slow("check what iwx requires of this server")
 	checks := preflight.Ignore(preflight.Run(ctx, s.Probes(), checkLimit), ignore)
 	ended()
-	here.warn(checks)
+	here.printWarnings(checks)
 	return preflight.Err(checks)
 }
 
-// warn prints the checks that are warnings.
-func (here *thisServer) warn(checks []preflight.Check) {
+// printWarnings prints the checks that are warnings.
+func (here *thisServer) printWarnings(checks []preflight.Check) {
 	for _, c := range checks {
 		if c.Status != preflight.Warn {
 			continue

@@ -41,7 +41,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if v.DryRun {
-		return plan(c, changes)
+		return printChanges(c, changes)
 	}
 	status, err := converger.Converge(c, wanted)
 	if err != nil {
@@ -63,8 +63,8 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	return nil
 }
 
-// plan prints the changes that a converger would make. It fails if one is unknown.
-func plan(c *cli.Context, changes []converge.Change) error {
+// printChanges prints the changes that a converger would make. It fails if one is unknown.
+func printChanges(c *cli.Context, changes []converge.Change) error {
 	failed := false
 	for _, change := range changes {
 		if change.Err != nil {

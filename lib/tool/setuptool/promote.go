@@ -109,8 +109,8 @@ func (v *promoteVerb) takeOver(here *thisServer) (handover *standby.Handover, er
 		return nil, err
 	}
 	if v.DryRun {
-		here.ctx.Printf("would become %s, as of %s, and add this node's own log\n", who(s.identity), stamp(s.Manifest.Created))
-		return nil, here.ctx.Printf("%s\n", s.files(here.ctx.Now())+s.databases())
+		here.ctx.Printf("would become %s, as of %s, and add this node's own log\n", describeIdentity(s.identity), stamp(s.Manifest.Created))
+		return nil, here.ctx.Printf("%s\n", s.describeFiles(here.ctx.Now())+s.describeDatabases())
 	}
 	if s.mirror.Ended.IsZero() { // else a run that was killed had the manager hand over
 		if err := v.fence(here, s); err != nil {
@@ -120,13 +120,13 @@ func (v *promoteVerb) takeOver(here *thisServer) (handover *standby.Handover, er
 			return nil, err
 		}
 	}
-	return nil, here.withoutDaemon(func() error { return here.succeed(s) })
+	return nil, here.withoutDaemon(func() error { return here.becomeManager(s) })
 }
 
 // withoutDaemon replaces the state while no daemon runs. If that fails, this server goes on as a node. The unit stays
 // enabled: if this run is killed, the server has its daemon again after a reboot.
 func (here *thisServer) withoutDaemon(replace func() error) error {
-	if here.systemd() {
+	if here.enablesUnits() {
 		if err := systemd.Do(here.ctx, "stop", unit); err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (here *thisServer) withoutDaemon(replace func() error) error {
 		}
 		release.Close()
 	}
-	if err != nil && here.systemd() {
+	if err != nil && here.enablesUnits() {
 		ctx := context.WithoutCancel(here.ctx) // also after Ctrl-C
 		return errors.Join(err, systemd.EnableNow(ctx, unit))
 	}
@@ -155,8 +155,8 @@ func (here *thisServer) stopSiteChange() error {
 	return attempt.StopProgram(ctx, here.Attempts, "iwx-site", "stopped by iwx-cluster-setup promote")
 }
 
-// succeed saves what only this node may have, and replaces its state by that of the manager.
-func (here *thisServer) succeed(s *succession) error {
+// becomeManager saves what only this node may have, and replaces its state by that of the manager.
+func (here *thisServer) becomeManager(s *succession) error {
 	saved := filepath.Join(here.Lib, "node-"+here.ctx.Now().UTC().Format("20060102T150405Z")+".db")
 	if err := atomicfile.Remove(saved); err != nil { // of a run that was killed in this second
 		return err
@@ -172,7 +172,7 @@ func (here *thisServer) succeed(s *succession) error {
 	if err := here.readFacts(netip.Addr{}, s.identity.Manager.Addr()); err != nil {
 		return err
 	}
-	if _, err := here.prepare(s.unpacked); err != nil {
+	if _, err := here.adoptState(s.unpacked); err != nil {
 		return err
 	}
 	if _, err := here.noteLostMail(s.unpacked, standby.Files(filepath.Join("/", here.Root, s.config.Standby.Directory), mailserver.Mailboxes)); err != nil {
@@ -193,8 +193,8 @@ func (here *thisServer) succeed(s *succession) error {
 		return err
 	}
 	here.Identity = s.identity
-	here.ctx.Notef("this server is now %s; its former state is in %s", here.who(), saved)
-	here.ctx.Notef("%s", s.files(here.ctx.Now()))
+	here.ctx.Notef("this server is now %s; its former state is in %s", here.description(), saved)
+	here.ctx.Notef("%s", s.describeFiles(here.ctx.Now()))
 	return nil
 }
 
@@ -270,8 +270,8 @@ func (here *thisServer) unpack(path, key string) (*unpacked, error) {
 	return u, err
 }
 
-// files says which files of sites this server has.
-func (s *succession) files(now time.Time) string {
+// describeFiles says which files of sites this server has.
+func (s *succession) describeFiles(now time.Time) string {
 	switch {
 	case len(s.spec.Shares) == 0:
 		return "the files of the sites are on the external server"
@@ -311,16 +311,16 @@ func (v *promoteVerb) checkMirror(here *thisServer, s *succession) error {
 		return nil
 	}
 	if v.Force {
-		here.ctx.Warnf("%s", s.files(here.ctx.Now()))
+		here.ctx.Warnf("%s", s.describeFiles(here.ctx.Now()))
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s", s.files(here.ctx.Now())), "see whether the file system of the mirror is mounted: df %s\nto go on with what there is: iwx-cluster-setup promote --force", s.spec.Directory)
+	return fault.Hint(fault.New(fault.Failed, "%s", s.describeFiles(here.ctx.Now())), "see whether the file system of the mirror is mounted: df %s\nto go on with what there is: iwx-cluster-setup promote --force", s.spec.Directory)
 }
 
 // checkRoom fails if this server has no room for the state.
 func (here *thisServer) checkRoom(config conf.Config) error {
 	here.Config = config
-	facts := here.server(preflight.Manager)
+	facts := here.preflightHost(preflight.Manager)
 	probes := slices.DeleteFunc(facts.Probes(), func(p preflight.Probe) bool { return p.Name != preflight.NameDisk && p.Name != preflight.NameRoot })
 	return preflight.Err(preflight.Run(here.ctx, probes, checkLimit))
 }
@@ -381,7 +381,7 @@ func (v *promoteVerb) complete(here *thisServer, free func()) error {
 	}
 	own := slices.IndexFunc(members, func(n cluster.Node) bool { return n.MachineID == here.Identity.MachineID })
 	if own < 0 {
-		here.ctx.Notef("already %s", here.who())
+		here.ctx.Notef("already %s", here.description())
 		if !v.DryRun {
 			if err := here.promoteLateReplica(v.Force); err != nil {
 				return err

@@ -51,7 +51,7 @@ func (v *quorumVerb) Run(c *cli.Context) error {
 	// On a node that has lost the manager, save its new address. The manager has to answer there,
 	// and accept this node.
 	if v.DropOld {
-		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.who())
+		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.description())
 	}
 	if to == is.Manager && !is.Moving() {
 		here.ctx.Notef("the manager is looked for at %s already", to)
@@ -114,7 +114,7 @@ func (v *quorumVerb) move(here *thisServer, to netip.AddrPort) error {
 			here.ctx.Notef("every node knows the quorum IP %s, and the old one is answered no longer", is.Manager)
 			return true, nil
 		}
-		now, err := here.unmoved(here.ctx)
+		now, err := here.unmovedNodes(here.ctx)
 		if err == nil && now != missing && now != "" {
 			here.ctx.Notef("not there yet: %s", now)
 			missing = now
@@ -142,7 +142,7 @@ func (v *quorumVerb) dropOld(here *thisServer, to netip.AddrPort) error {
 		here.ctx.Notef("the manager answers at %s alone already", to)
 		return nil
 	}
-	missing, err := here.unmoved(here.ctx)
+	missing, err := here.unmovedNodes(here.ctx)
 	if err != nil {
 		return err
 	}
@@ -213,8 +213,8 @@ func addressNames(addresses []netip.AddrPort) string {
 	return strings.Join(names, " and ")
 }
 
-// unmoved returns the names of the nodes that may not know the new address, with the reason.
-func (here *thisServer) unmoved(ctx context.Context) (string, error) {
+// unmovedNodes returns the names of the nodes that may not know the new address, with the reason.
+func (here *thisServer) unmovedNodes(ctx context.Context) (string, error) {
 	nodes, err := here.Store.Present(ctx)
 	if err != nil {
 		return "", err

@@ -157,8 +157,8 @@ func (d *databases) report() {
 	d.reportDatabases()
 }
 
-// databases says which databases this server has; "" if it never had a replica.
-func (s *succession) databases() string {
+// describeDatabases says which databases this server has; "" if it never had a replica.
+func (s *succession) describeDatabases() string {
 	if s.mirror.Replica.IsZero() {
 		return ""
 	}

@@ -60,13 +60,13 @@ func (v *resetVerb) Run(c *cli.Context) error {
 		}
 	}
 	if v.DryRun {
-		return v.plan(here)
+		return v.printPlan(here)
 	}
 	question := "undo the unfinished setup of this server?"
 	if here.Identity != nil {
-		question = fmt.Sprintf("undo the setup of %s?", here.who())
+		question = fmt.Sprintf("undo the setup of %s?", here.description())
 		if here.IsManager() {
-			question = fmt.Sprintf("undo the setup of %s, with its CA, queue and history?", here.who())
+			question = fmt.Sprintf("undo the setup of %s, with its CA, queue and history?", here.description())
 		}
 	}
 	if err := c.Confirm(v.Yes.Yes, "%s", question); err != nil {
@@ -78,8 +78,8 @@ func (v *resetVerb) Run(c *cli.Context) error {
 	return v.reset(here)
 }
 
-// plan prints what would be undone.
-func (v *resetVerb) plan(here *thisServer) error {
+// printPlan prints what would be undone.
+func (v *resetVerb) printPlan(here *thisServer) error {
 	list, err := here.Store.Undos(here.ctx)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (v *resetVerb) plan(here *thisServer) error {
 		if err != nil {
 			return err
 		}
-		if err := plan(here.ctx, changes); err != nil {
+		if err := printChanges(here.ctx, changes); err != nil {
 			return err
 		}
 	}
@@ -162,7 +162,7 @@ func (v *resetVerb) reset(here *thisServer) error {
 	if here.Identity == nil {
 		here.ctx.Notef("the unfinished setup is undone")
 	} else {
-		here.ctx.Notef("this server is no longer %s", here.who())
+		here.ctx.Notef("this server is no longer %s", here.description())
 	}
 	for _, what := range kept {
 		here.ctx.Notef("left: %s", what)

@@ -100,15 +100,15 @@ func (v *restoreVerb) restore(here *thisServer, file io.Reader, key string) erro
 		return err
 	}
 	if v.DryRun {
-		return here.ctx.Printf("would become %s, as of %s, at entry %d\n", who(u.identity), stamp(u.Manifest.Created), u.head.Seq)
+		return here.ctx.Printf("would become %s, as of %s, at entry %d\n", describeIdentity(u.identity), stamp(u.Manifest.Created), u.head.Seq)
 	}
 	if again {
 		here.ctx.Notef("this backup is restored already")
-		_, err := here.take([]step{here.unitStep(unit), here.unitStep(backupTimer)})
+		_, err := here.takeSteps([]step{here.unitStep(unit), here.unitStep(backupTimer)})
 		return err
 	}
 	if here.Identity != nil {
-		err := here.ctx.Confirm(v.Yes.Yes, "replace the state of %s by that of %s?", here.who(), stamp(u.Manifest.Created))
+		err := here.ctx.Confirm(v.Yes.Yes, "replace the state of %s by that of %s?", here.description(), stamp(u.Manifest.Created))
 		if err != nil {
 			return err
 		}
@@ -118,11 +118,11 @@ func (v *restoreVerb) restore(here *thisServer, file io.Reader, key string) erro
 		return err
 	}
 	here.allowWrites(u)
-	if _, err := here.take([]step{here.unitStep(unit), here.unitStep(backupTimer)}); err != nil {
+	if _, err := here.takeSteps([]step{here.unitStep(unit), here.unitStep(backupTimer)}); err != nil {
 		return err
 	}
 	here.ctx.Notef("this server is now %s, as of %s: %s in the queue, and from here on epoch %d",
-		here.who(), stamp(u.Manifest.Created), cli.Count(u.head.Seq, "record", "records"), epoch)
+		here.description(), stamp(u.Manifest.Created), cli.Count(u.head.Seq, "record", "records"), epoch)
 	return here.printNext(mailLost)
 }
 
@@ -149,9 +149,9 @@ func (v *restoreVerb) check(here *thisServer, u *unpacked) error {
 	if err := here.readFacts(v.Address.Addr, quorum.Addr()); err != nil {
 		return err
 	}
-	s := here.server(preflight.Manager)
+	s := here.preflightHost(preflight.Manager)
 	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
-	return here.require(here.ctx, s, v.Ignore)
+	return here.requireChecks(here.ctx, s, v.Ignore)
 }
 
 // replaceState replaces the state while no daemon runs. It reports whether this server lacks the mailboxes.
@@ -161,7 +161,7 @@ func (here *thisServer) replaceState(u *unpacked) (epoch uint64, mailLost bool, 
 		return 0, false, err
 	}
 	defer release.Close()
-	if epoch, err = here.prepare(u); err != nil {
+	if epoch, err = here.adoptState(u); err != nil {
 		return 0, false, err
 	}
 	if mailLost, err = here.noteLostMail(u, filepath.Join("/", here.Root, mailserver.Mailboxes)); err != nil {
@@ -282,7 +282,7 @@ func (v *restoreVerb) fits(here *thisServer, u *unpacked) (again bool, err error
 		if path, err := filepath.Abs(v.File); err == nil && filepath.Dir(path) == filepath.Clean(here.Backups) {
 			hint += "\nbefore that, put the backup elsewhere, since it would go, too: cp " + v.File + " /root/"
 		}
-		return false, fault.Hint(fault.New(fault.Failed, "this server is %s, and the backup is of %s", here.who(), who(u.identity)), "%s", hint)
+		return false, fault.Hint(fault.New(fault.Failed, "this server is %s, and the backup is of %s", here.description(), describeIdentity(u.identity)), "%s", hint)
 	}
 	if v.Force {
 		return false, nil
@@ -310,9 +310,9 @@ func (v *restoreVerb) fits(here *thisServer, u *unpacked) (again bool, err error
 		"give up its state and go back to the backup: iwx-cluster-setup restore --force")
 }
 
-// prepare makes the unpacked state that of this server, in a new epoch. For reset, it
+// adoptState makes the unpacked state that of this server, in a new epoch. For reset, it
 // notes in it what was noted here before, and what a restore makes.
-func (here *thisServer) prepare(u *unpacked) (epoch uint64, err error) {
+func (here *thisServer) adoptState(u *unpacked) (epoch uint64, err error) {
 	floor, err := here.leaveState(u)
 	if err != nil {
 		return 0, err
@@ -379,11 +379,11 @@ func (here *thisServer) noteFiles(u *unpacked) error {
 		dirs = append(dirs, here.Run) // else the package's
 	}
 	for _, dir := range dirs {
-		if err := here.note(teardown.Directory, dir); err != nil {
+		if err := here.noteForReset(teardown.Directory, dir); err != nil {
 			return err
 		}
 	}
-	if _, err := here.take([]step{here.directories()}); err != nil {
+	if _, err := here.takeSteps([]step{here.makeDirectories()}); err != nil {
 		return err
 	}
 	if err := here.makeDir(filepath.Dir(here.Paths.Config), 0o755); err != nil {
@@ -396,7 +396,7 @@ func (here *thisServer) noteFiles(u *unpacked) error {
 		}
 	}
 	for _, path := range files {
-		if err := here.note(teardown.File, path); err != nil {
+		if err := here.noteForReset(teardown.File, path); err != nil {
 			return err
 		}
 	}

@@ -38,13 +38,13 @@ func (here *thisServer) serve(free func()) error {
 	if len(setup.Policies) > 0 {
 		units = append(units, local.BalanceUnit)
 	}
-	if here.systemd() && !here.Queued().Runs() { // else the daemon has done it
+	if here.enablesUnits() && !here.Queued().Runs() { // else the daemon has done it
 		if err := here.beginServing(&setup, free); err != nil {
 			return err
 		}
 	}
 	free()
-	_, err = here.take([]step{here.unitStep(units...)}) // last: systemd reads all units again, and nobody should wait for that
+	_, err = here.takeSteps([]step{here.unitStep(units...)}) // last: systemd reads all units again, and nobody should wait for that
 	return err
 }
 

@@ -117,7 +117,7 @@ func (here *thisServer) writeMount(files, share string) error {
 	name := nfs.UnitName(share, "mount")
 	path := filepath.Join(nfs.UnitDir, name)
 	for kind, target := range map[string]string{teardown.File: path, teardown.Unit: name} {
-		if err := here.note(kind, target); err != nil {
+		if err := here.noteForReset(kind, target); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,7 @@ func (v *statusVerb) Run(c *cli.Context) error {
 	r := &statusPage{role: "none"}
 	switch {
 	case here.Identity != nil:
-		err = here.report(r)
+		err = here.fillStatus(r)
 	case here.Begun:
 		r.role = "unfinished"
 		r.add("setup", "unfinished", cli.Failed, "the setup of this server has not finished", "run the iwx-cluster-setup command again; it goes on where it stopped\nor undo it: iwx-cluster-setup reset")
@@ -104,9 +104,9 @@ func (v *statusVerb) Run(c *cli.Context) error {
 // Conditions returns the conditions that the page shows on this server, which is set up. Those without
 // a node are its own.
 func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
-	own := *server // report reads the settings again
+	own := *server // fillStatus reads the settings again
 	here, r := &thisServer{Server: &own, ctx: c, Keys: pki.Store{Dir: server.PKI}}, &statusPage{}
-	err := here.report(r)
+	err := here.fillStatus(r)
 	return slices.Concat(r.conditions, r.members), err
 }
 
@@ -184,8 +184,8 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 	return table
 }
 
-// report fills in the report of a server that is set up.
-func (here *thisServer) report(r *statusPage) error {
+// fillStatus fills in the report of a server that is set up.
+func (here *thisServer) fillStatus(r *statusPage) error {
 	r.id, r.role = *here.Identity, string(here.Identity.Role)
 
 	// The daemon, and the settings that it would start with.
@@ -229,7 +229,7 @@ func (here *thisServer) report(r *statusPage) error {
 			since, what = wait.Since(r.id.SetupAt, here.ctx.Now()), "no backup was made since the setup, %s ago"
 		}
 		hint := "make one now, and every day from cron: iwx-cluster-setup backup"
-		if here.systemd() {
+		if here.enablesUnits() {
 			hint = "make one: iwx-cluster-setup backup\nsee why there was none: systemctl status " + backupTimer + "; journalctl -u iwx-backup"
 		}
 		if since > backupLate {
@@ -306,7 +306,7 @@ func (here *thisServer) reportFiles(r *statusPage) error {
 	last, err := here.Store.LastSnapshot(here.ctx, repository)
 	r.snapshot = last.At
 	hint := "make one: iwx-site snapshot"
-	if here.systemd() {
+	if here.enablesUnits() {
 		hint += "\nsee why there was none: systemctl status iwx-snapshot.timer; journalctl -u iwx-snapshot"
 	}
 	since := "there is none yet"
@@ -374,7 +374,7 @@ func (here *thisServer) reportManager(r *statusPage) {
 		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
 	}
 	if here.Identity.Moving() {
-		missing, err := here.unmoved(here.ctx)
+		missing, err := here.unmovedNodes(here.ctx)
 		if err != nil {
 			missing = fault.Plain(err)
 		}

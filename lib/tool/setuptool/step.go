@@ -23,8 +23,8 @@ type step struct {
 	do   func() error
 }
 
-// plan prints the steps that are not done.
-func (here *thisServer) plan(steps []step) error {
+// printSteps prints the steps that are not done.
+func (here *thisServer) printSteps(steps []step) error {
 	for _, s := range steps {
 		done, err := s.done()
 		if err != nil {
@@ -37,8 +37,8 @@ func (here *thisServer) plan(steps []step) error {
 	return nil
 }
 
-// take takes the steps that are not done, and reports whether there were any.
-func (here *thisServer) take(steps []step) (any bool, err error) {
+// takeSteps takes the steps that are not done, and reports whether there were any.
+func (here *thisServer) takeSteps(steps []step) (any bool, err error) {
 	for _, s := range steps {
 		if err := here.ctx.Err(); err != nil {
 			return any, err
@@ -69,8 +69,8 @@ func (here *thisServer) stateStep() step {
 	}
 }
 
-// directories makes the daemon's directories.
-func (here *thisServer) directories() step {
+// makeDirectories makes the daemon's directories.
+func (here *thisServer) makeDirectories() step {
 	dirs := []string{here.PKI, here.Attempts, here.Run}
 	return step{
 		what: "make the directories below " + here.Lib + " and " + here.Run,
@@ -96,15 +96,15 @@ func (here *thisServer) directories() step {
 // makeDir makes a directory, and notes it for reset if it was not there.
 func (here *thisServer) makeDir(dir string, mode os.FileMode) error {
 	if isMissing(dir) {
-		if err := here.note(teardown.Directory, dir); err != nil {
+		if err := here.noteForReset(teardown.Directory, dir); err != nil {
 			return err
 		}
 	}
 	return atomicfile.MkdirAll(dir, mode)
 }
 
-// note saves, for reset, what the setup is about to make.
-func (here *thisServer) note(kind, target string) error {
+// noteForReset saves, for reset, what the setup is about to make.
+func (here *thisServer) noteForReset(kind, target string) error {
 	return teardown.Note(here.ctx, here.Store, here.Paths, kind, target, here.ctx.Now())
 }
 
@@ -119,7 +119,7 @@ func (here *thisServer) configStep() step {
 			if err := here.makeDir(filepath.Dir(path), 0o755); err != nil {
 				return err
 			}
-			if err := here.note(teardown.File, path); err != nil {
+			if err := here.noteForReset(teardown.File, path); err != nil {
 				return err
 			}
 			return local.WriteSettings(path, conf.DefaultFile())
@@ -133,14 +133,14 @@ func (here *thisServer) unitStep(units ...string) step {
 	return step{
 		what: "enable and start " + strings.Join(units, " and "),
 		done: func() (bool, error) {
-			if !here.systemd() {
+			if !here.enablesUnits() {
 				return true, nil
 			}
 			return systemd.IsActive(here.ctx, units...)
 		},
 		do: func() error {
 			for _, unit := range units {
-				if err := here.note(teardown.Unit, unit); err != nil {
+				if err := here.noteForReset(teardown.Unit, unit); err != nil {
 					return err
 				}
 			}

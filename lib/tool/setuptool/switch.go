@@ -60,7 +60,7 @@ func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
 		return err
 	}
 	if v.DryRun {
-		return here.ctx.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", here.Identity.Manager, s.files(here.ctx.Now())+s.databases())
+		return here.ctx.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", here.Identity.Manager, s.describeFiles(here.ctx.Now())+s.describeDatabases())
 	}
 	client, err := here.ManagerClient(here.ctx, nil, here.ctx.Now)
 	if err != nil {
@@ -98,7 +98,7 @@ func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
 				return err
 			}
 		}
-		return here.succeed(s)
+		return here.becomeManager(s)
 	})
 }
 

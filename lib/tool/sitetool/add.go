@@ -76,7 +76,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if editor.Config.DNS.Provider == "" && bind.Find(editor.Root, nil) == nil {
 		what := ch.Specs[0].Domain
 		if len(ch.Specs) > 1 {
-			what = describe(ch.Specs)
+			what = describeSites(ch.Specs)
 		}
 		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server answers DNS for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
 	}
@@ -85,16 +85,16 @@ func (v *addVerb) Run(c *cli.Context) error {
 			ch.Warnings = append(ch.Warnings, desired.Captured(c, editor.Root, editor.Web, existing, ch.Specs)...)
 		}
 	}
-	ch.Warnings = append(ch.Warnings, exposed(ch.Specs)...)
+	ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
-	if err := carryOut(c, editor, ch, "added "+describe(ch.Specs), v.Flags); err != nil {
+	if err := carryOut(c, editor, ch, "added "+describeSites(ch.Specs), v.Flags); err != nil {
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)
 }
 
-// exposed returns a warning for each site that can reach all others.
-func exposed(specs []site.Spec) (warnings []string) {
+// exposureWarnings returns a warning for each site that can reach all others.
+func exposureWarnings(specs []site.Spec) (warnings []string) {
 	for i := range specs {
 		if specs[i].Htaccess == site.FullHtaccess {
 			warnings = append(warnings, fmt.Sprintf(".htaccess of %s is not limited: its customer can read the files of every site on the web servers, and run programs as their user", specs[i].Domain))
@@ -119,8 +119,8 @@ func existingRules(server *local.Server, ch *sites.Change) (warnings []string) {
 	return warnings
 }
 
-// describe returns "site example.org, user example (20000)", or "3 sites".
-func describe(specs []site.Spec) string {
+// describeSites returns "site example.org, user example (20000)", or "3 sites".
+func describeSites(specs []site.Spec) string {
 	if len(specs) > 1 {
 		return fmt.Sprintf("%d sites", len(specs))
 	}

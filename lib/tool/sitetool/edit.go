@@ -111,14 +111,14 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	if err := p.CheckHtaccess(row, spec); err != nil {
 		return err
 	}
-	changes := !same(row, spec)
+	changes := !isUnchanged(row, spec)
 	if !changes && !p.RepairsLogin() {
 		c.Notef("site %s has these settings already; nothing changed", row.Domain)
 		return nil
 	}
 	seq := uint64(0)
 	if changes {
-		ch.Warnings = append(ch.Warnings, exposed(ch.Specs)...)
+		ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
 		if seq, err = commit(c, editor, ch, done+" "+row.Domain, w); err != nil {
 			return err
 		}
@@ -138,8 +138,8 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	return renewal.Await(c, server, ch.Specs, w)
 }
 
-// same reports whether a site stays as it is.
-func same(row *state.SiteRow, spec *site.Spec) bool {
+// isUnchanged reports whether a site stays as it is.
+func isUnchanged(row *state.SiteRow, spec *site.Spec) bool {
 	a, b := row.Site, spec.Site
 	return slices.Equal(a.Aliases, b.Aliases) && a.Template == b.Template && a.Certificate == b.Certificate && a.Challenges == b.Challenges &&
 		a.Shell == b.Shell && a.Htaccess == b.Htaccess && a.Suspended == b.Suspended && a.Home == b.Home && row.VHost == spec.VHost &&

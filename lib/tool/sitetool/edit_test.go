@@ -16,10 +16,10 @@ func TestSame(t *testing.T) {
 		"not found": func(s *site.Site) { s.NotFound = true },
 	} {
 		row, spec := &state.SiteRow{}, &site.Spec{}
-		if !same(row, spec) {
+		if !isUnchanged(row, spec) {
 			t.Fatal("a site differs from itself")
 		}
-		if change(&spec.Site); same(row, spec) {
+		if change(&spec.Site); isUnchanged(row, spec) {
 			t.Errorf("%s: the change is lost", name)
 		}
 	}

@@ -79,7 +79,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "take over %s?", what); err != nil {
 		return err
 	}
-	return carryOut(c, editor, ch, "took over "+describe(ch.Specs), v.Flags)
+	return carryOut(c, editor, ch, "took over "+describeSites(ch.Specs), v.Flags)
 }
 
 // show prints the plan; ch is nil if no virtual host can be taken over.

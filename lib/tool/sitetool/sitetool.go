@@ -145,7 +145,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		syntax := render.Syntax(server)
 		for i := range templates {
 			if t := &templates[i]; syntax == "" || t.Syntax == syntax {
-				add(t.Name, origin(t))
+				add(t.Name, templateOrigin(t))
 			}
 		}
 	case "server":

@@ -107,7 +107,7 @@ func convertHomes(c *cli.Context, editor *sites.Editor) error {
 	if ch.Specs == nil {
 		return nil
 	}
-	return carryOut(c, editor, ch, "converted the homes of "+describe(ch.Specs), await.Flags{})
+	return carryOut(c, editor, ch, "converted the homes of "+describeSites(ch.Specs), await.Flags{})
 }
 
 // queue queues an order for nodes, reports which of them run it only later, and with --wait asks

@@ -42,27 +42,27 @@ func (v *templateListVerb) Run(c *cli.Context, server *local.Server) error {
 		if t.Syntax != syntax {
 			return 0
 		}
-		return len(using(rows, t.Name))
+		return len(sitesUsing(rows, t.Name))
 	}
 	return cli.Table[vhost.Template]{Singular: "template", Plural: "templates", Columns: []cli.Column[vhost.Template]{
 		{Name: "name", Value: func(t vhost.Template) any { return t.Name }},
 		{Name: "syntax", Value: func(t vhost.Template) any { return t.Syntax }},
 		{Name: "sites", Value: sites},
-		{Name: "from", Value: func(t vhost.Template) any { return origin(&t) }},
+		{Name: "from", Value: func(t vhost.Template) any { return templateOrigin(&t) }},
 		{Name: "hides", Value: func(t vhost.Template) any { return t.Hides }},
 	}}.Write(c, v.Output, list)
 }
 
-// origin returns the file of a template, or "built in".
-func origin(t *vhost.Template) string {
+// templateOrigin returns the file of a template, or "built in".
+func templateOrigin(t *vhost.Template) string {
 	if t.File == "" {
 		return "built in"
 	}
 	return t.File
 }
 
-// using returns the sites that use a template, without those that are being deleted.
-func using(rows []state.SiteRow, template string) []state.SiteRow {
+// sitesUsing returns the sites that use a template, without those that are being deleted.
+func sitesUsing(rows []state.SiteRow, template string) []state.SiteRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(s state.SiteRow) bool { return s.Gone || s.Template != template })
 }
 
@@ -135,7 +135,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	ch := p.Change
-	rows = using(rows, v.Name)
+	rows = sitesUsing(rows, v.Name)
 	kept := 0 // sites that an administrator has to decide about first
 	for i := range rows {
 		last := len(ch.Specs)
@@ -149,7 +149,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 			ch.Specs = ch.Specs[:last]
 			continue
 		}
-		if same(&rows[i], &ch.Specs[last]) {
+		if isUnchanged(&rows[i], &ch.Specs[last]) {
 			ch.Specs = ch.Specs[:last]
 		}
 	}

@@ -168,7 +168,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	}
 
 	// Test it with all sites that use it.
-	rows := using(k.rows, t.Name)
+	rows := sitesUsing(k.rows, t.Name)
 	if t.Syntax != render.Syntax(k.Server) || len(rows) == 0 {
 		return results, k.ctx.Err()
 	}

@@ -151,13 +151,13 @@ func slot[T any](page []byte, newer *bool, kind byte, from, to int, read func(r 
 
 // Encode returns the record of the order, to be written at StopOffset. It cuts the reason to the
 // size of the slot.
-func (s *Stop) Encode() []byte { return frame(kindStop, text(s.Reason, maxHung)) }
+func (s *Stop) Encode() []byte { return frame(kindStop, textField(s.Reason, maxHung)) }
 
 // Encode returns the record of the mark, to be written at MarkOffset.
-func (m *Mark) Encode() []byte { return frame(kindMark, ints(int64(m.PID), int64(m.StartTicks))) }
+func (m *Mark) Encode() []byte { return frame(kindMark, intFields(int64(m.PID), int64(m.StartTicks))) }
 
 // Encode returns the record of the pipes, to be written at PipesOffset.
-func (p Pipes) Encode() []byte { return frame(kindPipes, ints(int64(p[0]), int64(p[1]))) }
+func (p Pipes) Encode() []byte { return frame(kindPipes, intFields(int64(p[0]), int64(p[1]))) }
 
 // Encode returns the record of the hung processes, to be written at HungOffset.
 // It cuts the text to the size of the slot.
@@ -166,16 +166,18 @@ func (h *Hung) Encode() []byte {
 	if h.TimedOut {
 		timedOut = 1
 	}
-	return frame(kindHung, ints(h.Since), []byte{timedOut}, text(h.Text, maxHung))
+	return frame(kindHung, intFields(h.Since), []byte{timedOut}, textField(h.Text, maxHung))
 }
 
 // Encode returns the record of the note, to be written at NoteOffset. It cuts the
 // text to the size of the slot.
-func (n *Note) Encode() []byte { return frame(kindNote, ints(n.Sizes[:]...), text(n.Text, MaxText)) }
+func (n *Note) Encode() []byte {
+	return frame(kindNote, intFields(n.Sizes[:]...), textField(n.Text, MaxText))
+}
 
 // Encode returns the record of the result, to be written at ResultOffset. Its
 // error text is cut to what fits.
 func (r *Result) Encode() []byte {
-	numbers := ints(int64(r.Code), int64(r.Signal), 0, r.Ended, int64(r.Duration), 0, 0)
-	return frame(kindResult, []byte{byte(r.Outcome)}, numbers, text(r.Error, MaxText))
+	numbers := intFields(int64(r.Code), int64(r.Signal), 0, r.Ended, int64(r.Duration), 0, 0)
+	return frame(kindResult, []byte{byte(r.Outcome)}, numbers, textField(r.Error, MaxText))
 }

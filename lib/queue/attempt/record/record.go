@@ -95,11 +95,11 @@ func appendText(b []byte, text string) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(text))), text...)
 }
 
-// text returns a text as a field, cut to the limit.
-func text(s string, limit int) []byte { return appendText(nil, s[:min(len(s), limit)]) }
+// textField returns a text as a field, cut to the limit.
+func textField(s string, limit int) []byte { return appendText(nil, s[:min(len(s), limit)]) }
 
-// ints returns numbers as fields.
-func ints(list ...int64) (b []byte) {
+// intFields returns numbers as fields.
+func intFields(list ...int64) (b []byte) {
 	for _, v := range list {
 		b = binary.BigEndian.AppendUint64(b, uint64(v))
 	}

@@ -38,7 +38,7 @@ func (s *Spec) Encode() []byte {
 	for _, v := range slices.Concat([]uint32{s.UID, s.GID, uint32(len(s.Groups))}, s.Groups, []uint32{s.Umask}) {
 		b = binary.BigEndian.AppendUint32(b, v)
 	}
-	b = append(b, ints(int64(s.Timeout), int64(s.KillAfter))...)
+	b = append(b, intFields(int64(s.Timeout), int64(s.KillAfter))...)
 	// The input may have eight megabytes, and is copied only once.
 	return frame(kindSpec, b, binary.BigEndian.AppendUint32(nil, uint32(len(s.Stdin))), s.Stdin)
 }
