@@ -347,7 +347,7 @@ func (l ReloadLimiter) Check(ctx context.Context, _ converge.Item) (change strin
 	list, err := l.Server.Store.Reloads(ctx)
 	for _, r := range list {
 		if r.Pending() && r.Error != "" {
-			err = errors.Join(err, fault.New(0, "the reload of %s failed: %s", r.Name, r.Error))
+			err = errors.Join(err, fault.Errorf("the reload of %s failed: %s", r.Name, r.Error))
 		}
 	}
 	return "", err

@@ -48,7 +48,7 @@ func RecoveryKey(c *cli.Context, file string) (key string, err error) {
 		return "", err
 	}
 	if err := backup.CheckKey(key); err != nil {
-		return "", fault.New(0, "%s%w", where, err)
+		return "", fault.Errorf("%s%w", where, err)
 	}
 	return key, nil
 }

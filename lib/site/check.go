@@ -56,7 +56,7 @@ func (s *Site) Check() error {
 		}
 	}
 	if err := cmp.Or(CheckUser(s.User), CheckTemplate(s.Template), CheckShell(s.Shell)); err != nil {
-		return fault.New(0, "site %s: %w", s.Domain, err)
+		return fault.Errorf("site %s: %w", s.Domain, err)
 	}
 	switch {
 	case s.UID < host.FirstUID || s.UID > host.LastUID:
@@ -92,7 +92,7 @@ func (s *Site) Check() error {
 		err = fault.New(fault.Usage, "%d SSH keys are too many, the most are %d", len(s.Keys), MaxKeys)
 	}
 	if err != nil {
-		return fault.New(0, "site %s: %w", s.Domain, err)
+		return fault.Errorf("site %s: %w", s.Domain, err)
 	}
 	return nil
 }

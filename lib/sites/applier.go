@@ -280,13 +280,13 @@ func (a *applier) writeCertificate(ctx context.Context, spec *site.Spec) (has bo
 	}
 	pem, err := a.fetch(ctx, spec.Certificate)
 	if err != nil {
-		return false, fault.New(0, "certificate of %s: %w", spec.Domain, err)
+		return false, fault.Errorf("certificate of %s: %w", spec.Domain, err)
 	}
 	if pem == nil {
 		return false, nil
 	}
 	if site.PairDigest(pem) != spec.Certificate {
-		return false, fault.New(0, "certificate of %s: what the manager sent is not certificate %s", spec.Domain, spec.Certificate)
+		return false, fault.Errorf("certificate of %s: what the manager sent is not certificate %s", spec.Domain, spec.Certificate)
 	}
 	if err := atomicfile.MkdirAll(a.certificates, 0o700); err != nil {
 		return false, err

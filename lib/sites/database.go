@@ -33,7 +33,7 @@ func (e *Editor) checkDatabases(c *cli.Context, ch *Change, before map[string]*s
 	var wrong fault.List
 	for _, s := range ch.NewDatabases {
 		if err := content.CheckFree(s.Database); err != nil {
-			wrong.Add(fault.New(0, "site %s: %w", s.Domain, err))
+			wrong.Add(fault.Errorf("site %s: %w", s.Domain, err))
 		}
 	}
 	return wrong.Join()
@@ -48,7 +48,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 			stay, err = ch.databases.Create(ctx, s)
 		}
 		if err != nil {
-			return fault.New(0, "site %s: %w", s.Domain, err)
+			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
 		if former != "" {
 			ch.Warnings = append(ch.Warnings, former+" is the last dump of a former database; bring it back: iwx-site recover "+s.Domain+" --database")

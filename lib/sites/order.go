@@ -84,7 +84,7 @@ func (a *application) run(c *cli.Context, order *site.Order, lock *os.File) (err
 	// If more orders follow, or nobody waits for this one, the daemon reloads the web server.
 	if order.Awaited || len(a.next) == 0 {
 		if err := a.applier.reload(c, order.Awaited); err != nil {
-			return fault.New(0, "the sites are in place, and the reload failed: %w", err)
+			return fault.Errorf("the sites are in place, and the reload failed: %w", err)
 		}
 	}
 	if refused != nil {

@@ -146,7 +146,7 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 	case err == nil || c.Err() != nil:
 		return err
 	case !errors.Is(err, context.DeadlineExceeded):
-		return fault.New(0, "the change is saved, but it is unknown whether it is in effect: %w", err)
+		return fault.Errorf("the change is saved, but it is unknown whether it is in effect: %w", err)
 	case last.At.IsZero():
 		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not answered within %s; the change is saved, and the daemon goes on", cli.Duration(settleLimit)),
 			"iwx-lb status\njournalctl -u iwx-lb")

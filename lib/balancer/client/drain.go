@@ -112,7 +112,7 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 			fault.New(fault.TimedOut, "after %s %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
 			"wait again: iwx-lb drain %[1]s --wait\nput it back: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
 	case err != nil:
-		return fault.New(0, "wait until %s is drained: %w; it stays drained", d, err)
+		return fault.Errorf("wait until %s is drained: %w; it stays drained", d, err)
 	}
 	c.Notef("%s: no connection is left", d)
 	return nil

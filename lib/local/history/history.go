@@ -90,7 +90,7 @@ func Open(ctx context.Context, server *local.Server) (*Repository, error) {
 	if settings.Environment != "" {
 		text, err := input.ReadFile(ctx, filepath.Join("/", server.Root, settings.Environment), maxLogin)
 		if err != nil {
-			return nil, fault.New(0, "backup.environment: %w", err)
+			return nil, fault.Errorf("backup.environment: %w", err)
 		}
 		for line := range strings.Lines(string(input.Text(text))) {
 			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {

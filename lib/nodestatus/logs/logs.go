@@ -207,7 +207,7 @@ func (r *Reader) answer(s *source, nodes []cluster.Node) (*weblog.Page, error) {
 			}
 			if err != nil {
 				s.failed = true
-				return nil, r.Failed(fault.New(0, "logs of %s: %w", s.name, err))
+				return nil, r.Failed(fault.Errorf("logs of %s: %w", s.name, err))
 			}
 			return page.Page, nil
 		}

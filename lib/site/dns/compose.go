@@ -226,7 +226,7 @@ func fromTemplate(zone string, s *Defaults) ([]Set, error) {
 		return nil, bad(err)
 	}
 	if i := slices.IndexFunc(f.LeftOut, func(l LeftOut) bool { return l.Why == outside }); i >= 0 {
-		return nil, bad(fault.New(0, "%s: %s", strings.Join(f.LeftOut[i].Records, ", "), outside))
+		return nil, bad(fault.Errorf("%s: %s", strings.Join(f.LeftOut[i].Records, ", "), outside))
 	}
 	contents := contentsOf(zone, f.Sets)
 	for i := range f.Sets {

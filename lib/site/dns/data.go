@@ -103,9 +103,9 @@ func parseTyped(zone, kind string, words []string) (string, error) {
 	values := pastedFields(kind, given)
 	switch {
 	case values == nil && strings.ContainsFunc(given, func(r rune) bool { return r < ' ' || r == 0x7f }):
-		return "", fault.New(0, "it has a control character in it")
+		return "", fault.Errorf("it has a control character in it")
 	case strings.TrimSpace(given) == "":
-		return "", fault.New(0, "it is empty")
+		return "", fault.Errorf("it is empty")
 	case strings.HasPrefix(given, `\# `) && !strings.ContainsAny(given, `;()"`):
 		var generic []word
 		for _, w := range strings.Fields(given) {
@@ -160,7 +160,7 @@ func dataOf(zone, kind string, values []string) (string, error) {
 		has = append(has, value)
 	}
 	if !slices.Equal(texts(fields, has), texts(fields, values)) {
-		return "", fault.New(0, "it would be changed to %s", data)
+		return "", fault.Errorf("it would be changed to %s", data)
 	}
 	return data, nil
 }
@@ -169,7 +169,7 @@ func dataOf(zone, kind string, values []string) (string, error) {
 // origin. It returns the data with whole names.
 func parseData(kind string, words []word, origin string) (string, error) {
 	if isGeneric(words) && len(words) == 1 {
-		return "", fault.New(0, "the size is missing")
+		return "", fault.Errorf("the size is missing")
 	}
 	if !isGeneric(words) {
 		if err := checkForm(kind, rawText(words)); err != nil {
@@ -184,13 +184,13 @@ func parseData(kind string, words []word, origin string) (string, error) {
 	rr, _ := p.Next()
 	if err := p.Err(); err != nil {
 		text, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "dns: "), " at line: ")
-		return "", fault.New(0, "%s", text)
+		return "", fault.Errorf("%s", text)
 	}
 	if rr == nil || dns.Type(rr.Header().Rrtype).String() != kind {
-		return "", fault.New(0, "it is not one record")
+		return "", fault.Errorf("it is not one record")
 	}
 	if another, _ := p.Next(); another != nil || p.Err() != nil {
-		return "", fault.New(0, "it is not one record")
+		return "", fault.Errorf("it is not one record")
 	}
 	data := strings.TrimPrefix(rr.String(), rr.Header().String())
 	switch rr := rr.(type) {
@@ -200,13 +200,13 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		data = strings.TrimSpace(fmt.Sprintf(`\# %d %x`, len(rr.Data), rr.Data))
 	}
 	if strings.TrimSpace(data) == "" { // the library accepts that, for updates
-		return "", fault.New(0, "it is empty")
+		return "", fault.Errorf("it is empty")
 	}
 	if _, err := dns.PackRR(rr, make([]byte, min(dns.Len(rr)+100, dns.MaxMsgSize)), 0, nil, false); err != nil {
-		return "", fault.New(0, "it is too long")
+		return "", fault.Errorf("it is too long")
 	}
 	if size := int(rr.Header().Rdlength); isGeneric(words) && strconv.Itoa(size) != words[1].text {
-		return "", fault.New(0, "a record of this type would have %d bytes", size)
+		return "", fault.Errorf("a record of this type would have %d bytes", size)
 	}
 
 	// The library accepts fields that contradict each other, or have characters that they cannot have:
@@ -215,7 +215,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 	switch rr := rr.(type) {
 	case *dns.CAA:
 		if !regexp.MustCompile(`^[a-zA-Z0-9]+$`).MatchString(rr.Tag) {
-			return "", fault.New(0, "a tag has letters and digits")
+			return "", fault.Errorf("a tag has letters and digits")
 		}
 	case *dns.SVCB:
 		params = rr.Value
@@ -229,13 +229,13 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		if mandatory, is := p.(*dns.SVCBMandatory); is {
 			for _, key := range mandatory.Code {
 				if !has(key) {
-					return "", fault.New(0, "%s is mandatory, and missing", key)
+					return "", fault.Errorf("%s is mandatory, and missing", key)
 				}
 			}
 		}
 	}
 	if has(dns.SVCB_NO_DEFAULT_ALPN) && !has(dns.SVCB_ALPN) {
-		return "", fault.New(0, "no-default-alpn needs alpn")
+		return "", fault.Errorf("no-default-alpn needs alpn")
 	}
 	return data, checkSizes(kind, data)
 }
@@ -254,11 +254,11 @@ func fitted(kind string, words []word) (list []word, err error) {
 		}
 		switch {
 		case kind == "URI" && f == octets && !w.quoted:
-			return nil, fault.New(0, "%q needs quotes", w.text)
+			return nil, fault.Errorf("%q needs quotes", w.text)
 		case f == text || f == octets:
 			value, valid := unescaped(w.text)
 			if !valid {
-				return nil, fault.New(0, `\ stands before a character, or three digits up to 255`)
+				return nil, fault.Errorf(`\ stands before a character, or three digits up to 255`)
 			}
 			if kind == "TXT" && len(value) > longest { // some providers export it so
 				for _, part := range chunks(value) {
@@ -267,7 +267,7 @@ func fitted(kind string, words []word) (list []word, err error) {
 				continue
 			}
 			if f == text && len(value) > longest {
-				return nil, fault.New(0, "a string of %d bytes is longer than %d", len(value), longest)
+				return nil, fault.Errorf("a string of %d bytes is longer than %d", len(value), longest)
 			}
 			w.quoted, w.glued = true, false
 		case f == param && w.quoted && w.glued: // key="value"
@@ -282,7 +282,7 @@ func fitted(kind string, words []word) (list []word, err error) {
 		case kind == "X25", kind == "GPOS", f == name && (kind == "HTTPS" || kind == "SVCB"):
 			w.quoted, w.glued = false, false
 		case w.quoted:
-			return nil, fault.New(0, "%q has no quotes there", w.text)
+			return nil, fault.Errorf("%q has no quotes there", w.text)
 		case kind == "NID", kind == "L64":
 			if groups := strings.Split(w.text, ":"); len(groups) == 4 {
 				for i := range groups {
@@ -295,7 +295,7 @@ func fitted(kind string, words []word) (list []word, err error) {
 		n++
 	}
 	if kind == "HINFO" && n != 2 {
-		return nil, fault.New(0, "it has two strings")
+		return nil, fault.Errorf("it has two strings")
 	}
 	return list, nil
 }
@@ -336,10 +336,10 @@ func checkSizes(kind, data string) error {
 		return nil
 	}
 	if len(w) < 2 {
-		return fault.New(0, "the digest is missing")
+		return fault.Errorf("the digest is missing")
 	}
 	if size := sizes[w[0]]; size > 0 && len(strings.Join(w[1:], "")) != 2*size {
-		return fault.New(0, "a digest of type %s has %d bytes", w[0], size)
+		return fault.Errorf("a digest of type %s has %d bytes", w[0], size)
 	}
 	return nil
 }
@@ -398,13 +398,13 @@ func split(fields []field, data string) (list []string, err error) {
 		c := data[i]
 		switch {
 		case c == '"' && within && i+1 < len(data) && data[i+1] != ' ':
-			return nil, fault.New(0, "a quote ends within a word")
+			return nil, fault.Errorf("a quote ends within a word")
 		case c == '"':
 			open, within = true, !within
 		case c == '\\' && within:
 			n, size := unescape(data[i+1:])
 			if size == 0 {
-				return nil, fault.New(0, `\ stands before a character, or three digits up to 255`)
+				return nil, fault.Errorf(`\ stands before a character, or three digits up to 255`)
 			}
 			b.WriteByte(n)
 			i += size
@@ -416,14 +416,14 @@ func split(fields []field, data string) (list []string, err error) {
 			open = true
 			b.WriteByte(c)
 		case c != ' ':
-			return nil, fault.New(0, "%c is outside of quotes; in the shell, give each field as a word of its own", c)
+			return nil, fault.Errorf("%c is outside of quotes; in the shell, give each field as a word of its own", c)
 		case open:
 			list, open = append(list, b.String()), false
 			b.Reset()
 		}
 	}
 	if within {
-		return nil, fault.New(0, "a quote is not closed")
+		return nil, fault.Errorf("a quote is not closed")
 	}
 	if open {
 		list = append(list, b.String())
@@ -475,13 +475,13 @@ func (f field) write(value string) ([]word, error) {
 			value += "."
 		}
 		if _, err := wholeName(value, ""); err != nil {
-			return nil, fault.New(0, "%q is not a name: %w", value, err)
+			return nil, fault.Errorf("%q is not a name: %w", value, err)
 		}
 	case param:
 		valid = paramValue
 	}
 	if !valid().MatchString(value) {
-		return nil, fault.New(0, "%q cannot be a part of it", value)
+		return nil, fault.Errorf("%q cannot be a part of it", value)
 	}
 	if key, inner, found := strings.Cut(value, "="); f == param && found {
 		return []word{{text: key + "="}, {escape(inner), true, true}}, nil

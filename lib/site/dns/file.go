@@ -76,7 +76,7 @@ func Read(src Source) (*File, error) {
 		return nil, fault.Hint(fault.New(fault.Usage, "%s: the SOA record is of the root zone", r.records[soa].place), "%s", hintZone(src.Name))
 	}
 	if _, err := ParseZone(f.Zone); err != nil {
-		return nil, fault.New(0, "%s: %w", src.Name, err)
+		return nil, fault.Errorf("%s: %w", src.Name, err)
 	}
 	f.Signed = slices.ContainsFunc(r.records, func(rec resource) bool { return rec.kind == "RRSIG" })
 

@@ -26,13 +26,13 @@ func checkForm(kind, data string) error {
 		name = host + "."
 	}
 	wrong := func(why string, right ...any) error {
-		return fault.Hint(fault.New(0, "%s", why), "as in: %s", strings.TrimSpace(fmt.Sprintln(right...)))
+		return fault.Hint(fault.Errorf("%s", why), "as in: %s", strings.TrimSpace(fmt.Sprintln(right...)))
 	}
 	switch {
 	case isAddress && !addr.IsValid() && endsInLetter().MatchString(host):
 		return wrong("it is a name, and an address belongs there", "CNAME", name)
 	case isAddress && !addr.IsValid() && last == 0:
-		return fault.New(0, "it is not an address")
+		return fault.Errorf("it is not an address")
 	case isAddress && !addr.IsValid():
 		return nil
 	case isAddress && addr.Is4() != (kind == "A"):

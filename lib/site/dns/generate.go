@@ -21,7 +21,7 @@ var (
 func (r *zoneReader) generate(args []word, place string) error {
 	bounds := generateRange().FindStringSubmatch(args[0].text)
 	if bounds == nil || len(args) < 4 {
-		return fault.New(0, "$GENERATE takes a range such as 1-254, a name, a type, and data in one word")
+		return fault.Errorf("$GENERATE takes a range such as 1-254, a name, a type, and data in one word")
 	}
 	start, _ := strconv.Atoi(bounds[1])
 	stop, _ := strconv.Atoi(bounds[2])
@@ -30,17 +30,17 @@ func (r *zoneReader) generate(args []word, place string) error {
 		step, err = 1, nil
 	}
 	if err != nil || step == 0 || start > stop {
-		return fault.New(0, "$GENERATE: the range %s is empty", args[0].text)
+		return fault.Errorf("$GENERATE: the range %s is empty", args[0].text)
 	}
 	if (stop-start)/step >= maxRecords-len(r.records)-len(r.unread) {
-		return fault.New(0, "more than %d records", maxRecords)
+		return fault.Errorf("more than %d records", maxRecords)
 	}
 	ttl, rest, err := r.readTTLAndClass(args[2:])
 	if err != nil {
 		return err
 	}
 	if len(rest) != 2 {
-		return fault.Hint(fault.New(0, "$GENERATE: the data is not one word"), `quote it: "10 mail-$"`)
+		return fault.Hint(fault.Errorf("$GENERATE: the data is not one word"), `quote it: "10 mail-$"`)
 	}
 	ttl = cmp.Or(ttl, r.defaultTTL)
 
@@ -68,7 +68,7 @@ func (r *zoneReader) generate(args []word, place string) error {
 		l := lexer{text: []byte(right)}
 		data, err := l.next()
 		if err != nil || data == nil {
-			return fault.New(0, "$GENERATE: %q is not data of a record", right)
+			return fault.Errorf("$GENERATE: %q is not data of a record", right)
 		}
 		r.hasOwner = false
 		r.beginName(name)
@@ -97,7 +97,7 @@ func substitute(text string, number int) (string, error) {
 		case strings.HasPrefix(rest, "{"):
 			m := modifier().FindStringSubmatch(rest)
 			if m == nil {
-				return "", fault.New(0, "$GENERATE: %q has a ${ without the form ${OFFSET,WIDTH,BASE}", text)
+				return "", fault.Errorf("$GENERATE: %q has a ${ without the form ${OFFSET,WIDTH,BASE}", text)
 			}
 			offset, _ := strconv.Atoi(m[1])
 			width, _ := strconv.Atoi(m[2])

@@ -120,7 +120,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 		case ')':
 			if depth--; depth < 0 {
 				l.skip(l.lineLength())
-				return fault.New(0, ") closes nothing")
+				return fault.Errorf(") closes nothing")
 			}
 			l.skip(1)
 		case '"':
@@ -130,7 +130,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 			}
 			if n+1 >= len(l.text) || l.text[n+1] == '\n' {
 				l.skip(l.lineLength())
-				return fault.New(0, "a quote is not closed in its line")
+				return fault.Errorf("a quote is not closed in its line")
 			}
 			e.words, tags = append(e.words, word{string(l.text[1 : n+1]), true, glued}), nil
 			l.line += bytes.Count(l.text[:n+1], []byte("\n")) // escaped
@@ -161,7 +161,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 	}
 	if depth > 0 {
 		e.line = opened
-		return fault.New(0, "( is not closed")
+		return fault.Errorf("( is not closed")
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func (l *lexer) skip(n int) { l.text = l.text[n:] }
 
 func (l *lexer) tooLong() error {
 	l.skip(l.lineLength())
-	return fault.New(0, "the record is too long")
+	return fault.Errorf("the record is too long")
 }
 
 // lineLength returns the length of the rest of the line.

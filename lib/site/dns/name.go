@@ -59,7 +59,7 @@ func ParseZone(text string) (string, error) {
 func wholeName(text, origin string) (string, error) {
 	switch text {
 	case "":
-		return "", fault.New(0, "it is empty")
+		return "", fault.Errorf("it is empty")
 	case Apex:
 		return origin, nil
 	case ".":
@@ -71,7 +71,7 @@ func wholeName(text, origin string) (string, error) {
 		c := text[i]
 		if c == '.' {
 			if label == 0 {
-				return "", fault.New(0, "it has an empty label")
+				return "", fault.Errorf("it has an empty label")
 			}
 			if absolute = i == len(text)-1; !absolute {
 				b.WriteByte('.')
@@ -82,12 +82,12 @@ func wholeName(text, origin string) (string, error) {
 		if c == '\\' {
 			n := 0
 			if c, n = unescape(text[i+1:]); n == 0 {
-				return "", fault.New(0, `\ stands before a character, or three digits up to 255`)
+				return "", fault.Errorf(`\ stands before a character, or three digits up to 255`)
 			}
 			i += n
 		}
 		if label++; label > 63 {
-			return "", fault.New(0, "a label is too long")
+			return "", fault.Errorf("a label is too long")
 		}
 		switch {
 		case c >= 'A' && c <= 'Z':
@@ -103,7 +103,7 @@ func wholeName(text, origin string) (string, error) {
 	}
 	name := b.String()
 	if len(name)-3*strings.Count(name, `\`)+2 > 255 { // on the wire, RFC 1035 §3.1
-		return "", fault.New(0, "it is too long")
+		return "", fault.Errorf("it is too long")
 	}
 	return name, nil
 }
@@ -125,7 +125,7 @@ func asciiName(name string) (string, error) {
 		if !service && strings.ContainsFunc(l, func(r rune) bool { return r >= 0x80 }) {
 			ascii, err := idna.Lookup.ToASCII(l)
 			if err != nil {
-				return "", fault.New(0, "%q does not keep to the rules for internationalised names", l)
+				return "", fault.Errorf("%q does not keep to the rules for internationalised names", l)
 			}
 			labels[i] = ascii
 		}

@@ -116,7 +116,7 @@ func (r *zoneReader) readLine(e *zoneLine, place string) error {
 		r.beginName(owner)
 		words = words[1:]
 	} else if !r.hasOwner {
-		return fault.New(0, "the line begins with a blank, and there is no record before it whose name it could have")
+		return fault.Errorf("the line begins with a blank, and there is no record before it whose name it could have")
 	}
 	ttl, words, err := r.readTTLAndClass(words)
 	if err != nil {
@@ -157,7 +157,7 @@ func (r *zoneReader) readTTLAndClass(words []word) (ttl *uint32, rest []word, er
 			}
 		} else if code, is := classOf(text); is && !class {
 			if class = true; code != dns.ClassINET {
-				return nil, nil, fault.New(0, "class %s is not IN", text)
+				return nil, nil, fault.Errorf("class %s is not IN", text)
 			}
 		} else {
 			break
@@ -165,7 +165,7 @@ func (r *zoneReader) readTTLAndClass(words []word) (ttl *uint32, rest []word, er
 		words = words[1:]
 	}
 	if len(words) == 0 {
-		return nil, nil, fault.New(0, "the type of the record is missing")
+		return nil, nil, fault.Errorf("the type of the record is missing")
 	}
 	return ttl, words, nil
 }
@@ -224,9 +224,9 @@ func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place s
 	kind, inZones := typeOf(words[0].text)
 	switch {
 	case kind == "ALIAS", kind == "ANAME":
-		return fault.New(0, "%s is of that provider, which answers with the addresses of %s: %s", kind, rawText(words[1:]), giveAddresses(rawText(words[1:])))
+		return fault.Errorf("%s is of that provider, which answers with the addresses of %s: %s", kind, rawText(words[1:]), giveAddresses(rawText(words[1:])))
 	case words[0].quoted || !inZones:
-		return fault.New(0, "%q is not a type of record", words[0].text)
+		return fault.Errorf("%q is not a type of record", words[0].text)
 	}
 	words, data := words[1:], ""
 	if code := onlyBIND()[kind]; code != "" && isGeneric(words) {
@@ -235,7 +235,7 @@ func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place s
 	if onlyBIND()[kind] == "" {
 		var err error
 		if data, err = parseData(kind, words, r.origin); err != nil {
-			return fault.New(0, "%.100q is not valid in a record of type %s: %w", rawText(words), kind, err)
+			return fault.Errorf("%.100q is not valid in a record of type %s: %w", rawText(words), kind, err)
 		}
 		if !r.hasOrigin { // names in the data may not be relative
 			if other, err := parseData(kind, words, "other"); err != nil || other != data {
@@ -278,11 +278,11 @@ func (r *zoneReader) directive(words []word, place string) error {
 	most := map[string]int{"$ORIGIN": 1, "$TTL": 1, "$DATE": 1, "$INCLUDE": 2, "$GENERATE": 6}[name]
 	switch {
 	case most == 0:
-		return fault.New(0, "%s is not a directive", words[0].text)
+		return fault.Errorf("%s is not a directive", words[0].text)
 	case len(args) == 0:
-		return fault.New(0, "%s has no value", name)
+		return fault.Errorf("%s has no value", name)
 	case len(args) > most:
-		return fault.New(0, "%s has more than its %d values", name, most)
+		return fault.Errorf("%s has more than its %d values", name, most)
 	}
 	switch name {
 	case "$ORIGIN":
@@ -294,7 +294,7 @@ func (r *zoneReader) directive(words []word, place string) error {
 	case "$TTL":
 		ttl, is := zoneTTL(args[0].text)
 		if !is {
-			return fault.New(0, "$TTL %q is not a time", args[0].text)
+			return fault.Errorf("$TTL %q is not a time", args[0].text)
 		}
 		r.defaultTTL, r.lastTTL = &ttl, &ttl
 	case "$INCLUDE":
@@ -315,7 +315,7 @@ func (r *zoneReader) nameOf(text string) (string, error) {
 		ascii, err = wholeName(ascii, r.origin)
 	}
 	if err != nil {
-		return "", fault.New(0, "%q is not a name: %w", text, err)
+		return "", fault.Errorf("%q is not a name: %w", text, err)
 	}
 	return ascii, nil
 }
@@ -324,14 +324,14 @@ func (r *zoneReader) nameOf(text string) (string, error) {
 // name and its origin do not.
 func (r *zoneReader) included(args []word) error {
 	if r.include == nil {
-		return fault.Hint(fault.New(0, "$INCLUDE %s is not read", args[0].text), "--include reads it, if it is in the directory of the zone file or below")
+		return fault.Hint(fault.Errorf("$INCLUDE %s is not read", args[0].text), "--include reads it, if it is in the directory of the zone file or below")
 	}
 	if r.includes++; r.includes > maxIncludes {
-		return fault.New(0, "more than %d files are included", maxIncludes)
+		return fault.Errorf("more than %d files are included", maxIncludes)
 	}
 	text, err := r.include(args[0].text)
 	if err != nil {
-		return fault.New(0, "$INCLUDE %s: %w", args[0].text, err)
+		return fault.Errorf("$INCLUDE %s: %w", args[0].text, err)
 	}
 	outer := *r
 	if len(args) > 1 {

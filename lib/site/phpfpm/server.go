@@ -54,7 +54,7 @@ func Put(ctx context.Context, root string, specs []site.Spec, load Loader) error
 	installed := Installed(root)
 	for i := range specs {
 		if err := Check(root, &specs[i]); err != nil {
-			return fault.New(0, "site %s: %w", specs[i].Domain, err)
+			return fault.Errorf("site %s: %w", specs[i].Domain, err)
 		}
 		if s := (&Server{versionFor(installed, specs[i].PHP), root}); s.Version != "" && !specs[i].Gone {
 			text := vhost.Place(root, specs[i].Pool)

@@ -67,7 +67,7 @@ func of(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs, err
 			continue
 		}
 		if err := phpfpm.Check(server.Root, &spec); err != nil {
-			return nil, fault.Hint(fault.New(0, "site %s: %w", spec.Domain, err), "on every server: iwx-queue run --baseline -- %s", fault.HintOf(err))
+			return nil, fault.Hint(fault.Errorf("site %s: %w", spec.Domain, err), "on every server: iwx-queue run --baseline -- %s", fault.HintOf(err))
 		}
 		for _, part := range phpfpm.Needs(&spec) {
 			need.fpm[part] = spec

@@ -54,7 +54,7 @@ func readCertificate(c *cli.Context, names []string, cert, chain, key string) (*
 		if is(texts[0], "PRIVATE KEY") && !is(texts[0], "CERTIFICATE") && is(texts[2], "CERTIFICATE") {
 			err = fault.Hint(err, "the files have changed places: --tls-cert %s --tls-key %s", key, cert)
 		}
-		return nil, fault.New(0, "%s, %s: %w", cert, key, err)
+		return nil, fault.Errorf("%s, %s: %w", cert, key, err)
 	}
 	return pair, nil
 }

@@ -55,7 +55,7 @@ func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.
 		if len(r.Wrong) > 0 {
 			wrong = append(wrong, r.Wrong...)
 		} else if err := p.Add(r); err != nil {
-			wrong.Add(fault.New(0, "%s%w", r.Where, err))
+			wrong.Add(fault.Errorf("%s%w", r.Where, err))
 		}
 	}
 	p.Change.LastUID = p.last
@@ -150,7 +150,7 @@ func (p *Plan) Add(r *Request) error {
 		p.setDatabase(&s)
 	}
 	if err != nil {
-		return fault.New(0, "site %s: %w", s.Domain, err)
+		return fault.Errorf("site %s: %w", s.Domain, err)
 	}
 	if r.pair != nil {
 		p.setCertificate(&s, r.pair)
@@ -172,7 +172,7 @@ func (p *Plan) Put(s site.Site) error {
 		text, err = p.editor.Web.RenderBuiltin(vhost.FieldsOf(p.editor.Root, &s))
 	}
 	if err != nil {
-		return fault.New(0, "site %s: %w", s.Domain, err)
+		return fault.Errorf("site %s: %w", s.Domain, err)
 	}
 	pool, err := render.Pool(p.ctx, p.editor.Server, p.editor.Web, &s)
 	if err != nil {

@@ -56,14 +56,14 @@ func (r *Request) Parse(c *cli.Context) {
 		if above, wild := strings.CutPrefix(r.Domain, site.Wildcard); wild {
 			err = fault.Hint(err, "a wildcard is an alias: iwx-site add %s --alias '%s'", above, r.Domain)
 		}
-		r.Wrong.Add(fault.New(0, "%s%w", r.Where, err))
+		r.Wrong.Add(fault.Errorf("%s%w", r.Where, err))
 	} else if s.Aliases, err = site.ParseAliases(s.Domain, r.Alias); err != nil {
-		r.Wrong.Add(fault.New(0, "%salias of %s: %w", r.Where, s.Domain, err))
+		r.Wrong.Add(fault.Errorf("%salias of %s: %w", r.Where, s.Domain, err))
 	}
 	named := err == nil
 	check := func(err error) {
 		if err != nil {
-			r.Wrong.Add(fault.New(0, "%ssite %s: %w", r.Where, cmp.Or(s.Domain, r.Domain), err))
+			r.Wrong.Add(fault.Errorf("%ssite %s: %w", r.Where, cmp.Or(s.Domain, r.Domain), err))
 		}
 	}
 	if r.User != "" {

@@ -49,7 +49,7 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 			err = fault.New(fault.Failed, "database %s is missing: iwx-site edit %s --database", s.Database, s.Domain)
 		}
 		if err != nil {
-			failed.Add(fault.New(0, "site %s: %w", s.Domain, err))
+			failed.Add(fault.Errorf("site %s: %w", s.Domain, err))
 		}
 	}
 	return failed.Join()
@@ -145,7 +145,7 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	lost := database.Lost(r.Root, list, content)
 	for _, s := range lost {
 		if err := r.loadDump(server, content, s, filepath.Join("/", r.Root, database.DumpOf(s))); err != nil {
-			failed.Add(fault.Hint(fault.New(0, "site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
+			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
 		}
 	}
 	return len(lost), failed.Join()

@@ -264,7 +264,7 @@ func (r *Recovery) All(until time.Time) error {
 	var failed fault.List
 	if !r.dryRun {
 		if err := r.repair(false); err != nil {
-			failed.Add(fault.Hint(fault.New(0, "this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
+			failed.Add(fault.Hint(fault.Errorf("this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
 		}
 	}
 	for _, s := range lost {
@@ -272,7 +272,7 @@ func (r *Recovery) All(until time.Time) error {
 			if r.ctx.Err() != nil {
 				return err
 			}
-			failed.Add(fault.Hint(fault.New(0, "site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
+			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
 		}
 	}
 	if !r.dryRun && len(failed) == 0 {

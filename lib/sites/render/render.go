@@ -104,7 +104,7 @@ func Redis(ctx context.Context, server *local.Server) (*phpfpm.Redis, error) {
 		err = r.ParseLogin(input.Text(text))
 	}
 	if err != nil {
-		return nil, fault.New(0, "php.redis_login: %w", err)
+		return nil, fault.Errorf("php.redis_login: %w", err)
 	}
 	return r, nil
 }

@@ -142,7 +142,7 @@ func Renew(c *cli.Context, server *local.Server, domains []string, urgency Urgen
 		r.install(batch)
 		for _, one := range batch {
 			if one.err != nil {
-				wrong.Add(fault.New(0, "certificate of %s: %w", one.Domain, one.err))
+				wrong.Add(fault.Errorf("certificate of %s: %w", one.Domain, one.err))
 			}
 			if one.lock != nil {
 				one.lock.Close()
@@ -227,7 +227,7 @@ func (one *certificate) take(result *issued, names []string, now time.Time) erro
 	if result.Certificate != nil {
 		pair, err := site.ParsePair(result.Certificate, result.key, names, now)
 		if err != nil {
-			return fault.New(0, "the authority issued a certificate that is of no use: %w", err)
+			return fault.Errorf("the authority issued a certificate that is of no use: %w", err)
 		}
 		one.pair, one.PEM, one.Digest = pair, pair.PEM, pair.Digest
 	}
@@ -283,7 +283,7 @@ func (r *renewal) ask(ctx context.Context, row *state.SiteRow, has *site.Pair) (
 			order.KeyID, order.HMAC, err = acme.ParseEAB(input.Text(text))
 		}
 		if err != nil {
-			return nil, fault.New(0, "acme.eab, %s: %w", r.Config.ACME.EAB, err)
+			return nil, fault.Errorf("acme.eab, %s: %w", r.Config.ACME.EAB, err)
 		}
 	}
 	result, err := r.place(ctx, row, order)

@@ -55,6 +55,9 @@ func New(code Code, format string, args ...any) error {
 	return &Error{Code: code, Err: fmt.Errorf(format, args...)}
 }
 
+// Errorf returns an error without an exit code of its own: it has that of what %w wraps, else Failed.
+func Errorf(format string, args ...any) error { return New(0, format, args...) }
+
 // Hint wraps err with the next command to run. Hint of nil is nil.
 func Hint(err error, format string, args ...any) error {
 	if err == nil {

@@ -65,7 +65,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 		_, err = b.converge(c, true)
 	}
 	if err != nil {
-		return fault.New(0, "%w; the daemon was not stopped", err)
+		return fault.Errorf("%w; the daemon was not stopped", err)
 	}
 	err = b.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {

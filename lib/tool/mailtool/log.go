@@ -98,7 +98,7 @@ func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time
 	for _, line := range lines {
 		r := messageTrace[T]{server: line.Server}
 		if err := json.Unmarshal([]byte(line.Text), &r.is); err != nil {
-			return nil, nil, fault.New(0, "log of %s: %w", line.Server, err)
+			return nil, nil, fault.Errorf("log of %s: %w", line.Server, err)
 		}
 		list = append(list, r)
 	}

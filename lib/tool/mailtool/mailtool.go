@@ -114,7 +114,7 @@ func (m *mailboxes) changeAccount(c *cli.Context, name string, change func(*mail
 // serve has the mail servers use what is saved.
 func (m *mailboxes) serve(c *cli.Context) error {
 	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
-		return fault.New(0, "the change is saved, but the mail server of the manager does not have it yet: %w", err)
+		return fault.Errorf("the change is saved, but the mail server of the manager does not have it yet: %w", err)
 	}
 	m.WarnIdle(c, "the nodes get the change when it runs")
 	return nil

@@ -32,7 +32,7 @@ func (m *mailboxes) resolver() resolver {
 		}
 		fields := strings.Fields(text)
 		if len(fields) < 2 || fields[0] != "nameserver" {
-			return nil, fault.New(0, "%s names no name server", file)
+			return nil, fault.Errorf("%s names no name server", file)
 		}
 		return (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(fields[1], "53"))
 	}}}

@@ -246,7 +246,7 @@ func (t *trip) find(ctx context.Context, server netip.Addr, sent map[string]stri
 			if rest, last := strings.CutPrefix(answer, "a "); !last {
 				all += answer + "\n"
 			} else if command, _, _ := strings.Cut(line, " "); command == "LOGIN" && !strings.HasPrefix(rest, "OK") {
-				return fault.New(0, "%s", rest)
+				return fault.Errorf("%s", rest)
 			} else {
 				break // an empty mailbox has nothing to fetch
 			}
@@ -254,7 +254,7 @@ func (t *trip) find(ctx context.Context, server netip.Addr, sent map[string]stri
 	}
 	for id, from := range sent {
 		if !strings.Contains(all, id) {
-			return fault.New(0, "a message that %s has accepted is not there", from)
+			return fault.Errorf("a message that %s has accepted is not there", from)
 		}
 	}
 	return nil

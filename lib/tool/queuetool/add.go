@@ -61,7 +61,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	}
 	for i, command := range commands {
 		if err := batch.add(command); err != nil {
-			return fault.New(0, "%s%w", where(i), err)
+			return fault.Errorf("%s%w", where(i), err)
 		}
 	}
 	return batch.queue(v.Flags, v.JSON)

@@ -64,7 +64,7 @@ func (v *installVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if err := shell(c, v.Reload); err != nil {
-		return fault.New(0, "%s is in place, and the reload failed: %w", v.Path, err)
+		return fault.Errorf("%s is in place, and the reload failed: %w", v.Path, err)
 	}
 	return server.Store.RecordOp(c, op, digest, c.Now())
 }
@@ -192,7 +192,7 @@ func (f *installed) install(c *cli.Context, check string) error {
 	if back != nil {
 		return errors.Join(err, back)
 	}
-	return fault.New(0, "the check failed and the old %s is back: %w", f.path, err)
+	return fault.Errorf("the check failed and the old %s is back: %w", f.path, err)
 }
 
 // copyFile writes a copy of a file, with its owner and mode.

@@ -50,7 +50,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 		}
 		read, err := join.ParseToken(string(text))
 		if err != nil {
-			return fault.New(0, "%s: %w", source, err)
+			return fault.Errorf("%s: %w", source, err)
 		}
 		token = &read
 	}

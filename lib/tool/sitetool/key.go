@@ -106,7 +106,7 @@ func readKeys(ctx context.Context, name, text string) (keys []site.Key, err erro
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case err != nil:
-			wrong.Add(fault.New(0, "%s:%d: %w", name, e.line, err))
+			wrong.Add(fault.Errorf("%s:%d: %w", name, e.line, err))
 		case !known[key.Fingerprint]:
 			known[key.Fingerprint] = true
 			keys = append(keys, key)
