@@ -90,7 +90,7 @@ func Run(c *cli.Context, s *local.Server) error {
 		}
 		err = daemon.Run(c, b.log,
 			b.watchdog.Member(),
-			daemon.Member{Name: "state", Run: func(ctx context.Context) error { return s.KeepState(ctx, b.log, c.Now, false) }},
+			daemon.Member{Name: "state", Run: func(ctx context.Context) error { return s.KeepState(ctx, b.log, c.Now, local.NoRescue) }},
 			daemon.Reloader(b.log, func(ctx context.Context) error {
 				config, err := conf.Load(ctx, s.Paths.Config)
 				if err == nil {

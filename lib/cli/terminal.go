@@ -78,13 +78,18 @@ func (c *Context) paint(level Level, text string) string {
 	return c.colourMark + colour + "m" + text + c.colourMark + "0m"
 }
 
-// Confirm asks a yes-or-no question that ends with a question mark, such as
-// "delete node web2?". It returns nil when the answer is yes, or yes is set. On
-// a terminal it blocks for the answer; without one the error says to add --yes.
+// Confirm is Ask, unless yes is set: the flag --yes.
 func (c *Context) Confirm(yes bool, format string, args ...any) error {
 	if yes {
 		return nil
 	}
+	return c.Ask(format, args...)
+}
+
+// Ask asks a yes-or-no question that ends with a question mark, such as
+// "delete node web2?". It returns nil when the answer is yes. On a terminal
+// it blocks for the answer; without one the error says to add --yes.
+func (c *Context) Ask(format string, args ...any) error {
 	question := fmt.Sprintf(format, c.oneLineArgs(args)...)
 	if !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr) {
 		return fault.Hint(fault.New(fault.Usage, "%s there is no terminal to ask on", question), "add --yes if you mean it")

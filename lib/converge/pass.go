@@ -38,7 +38,7 @@ func (p *pass) run(ctx context.Context) {
 		if i := slices.IndexFunc(p.removals, func(r Result) bool { return beneath(r.Name, item.Name) }); i >= 0 {
 			waitsFor = p.removals[i].String() + ", which is still to be taken back"
 		}
-		r := p.try(ctx, item, true, waitsFor)
+		r := p.try(ctx, item, toRemove, waitsFor)
 		if ctx.Err() != nil {
 			return
 		}
@@ -59,7 +59,7 @@ func (p *pass) run(ctx context.Context) {
 				break
 			}
 		}
-		r := p.try(ctx, item, false, waitsFor)
+		r := p.try(ctx, item, toApply, waitsFor)
 		if ctx.Err() != nil {
 			return
 		}
@@ -187,6 +187,12 @@ type scope int
 const (
 	allItems scope = iota
 	dueItems       // all except failed items whose retry is not due
+)
+
+// Whether try removes the item.
+const (
+	toApply  = false
+	toRemove = true
 )
 
 // try applies or removes an item, and returns the result. It does not try an item that waits for

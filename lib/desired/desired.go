@@ -298,7 +298,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		var profile items
 		profile.add(converge.Make(KindManager, "address", managerSpec{Addresses: c.Identity.ManagerAddresses()}))
-		c.addMounts(&profile, false)
+		c.addMounts(&profile)
 
 		// It holds the virtual IPs that reach it by direct routing or through a tunnel, also from an external balancer,
 		// and does not announce them.
@@ -404,8 +404,7 @@ func knows(n *cluster.Registration, item converge.Item) bool {
 // Manager returns the manager's own profile.
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items
-	c.addExports(&profile)
-	c.addMounts(&profile, true)
+	c.addManagerStorage(&profile)
 	if c.Standby.Quorum && !c.Own {
 		// The quorum IP moves to the standby with the manager's role, so it is not in the system's own
 		// configuration: a manager that was replaced would get it back at every boot.

@@ -39,6 +39,12 @@ type ReloadLimiter struct {
 // daemon.
 type AskTurn func(ctx context.Context, req cluster.ReloadRequest) state.ReloadWait
 
+// Whether a reload is urgent, for Change and Finish.
+const (
+	Urgent        = true
+	AfterInterval = false
+)
+
 // Change requests a reload of a program, makes the change, and returns the number of the
 // request. Nothing reloads meanwhile. An urgent request does not wait for the interval.
 func (l ReloadLimiter) Change(ctx context.Context, kind, name string, urgent bool, change func() error) (request uint64, err error) {
@@ -98,15 +104,21 @@ const (
 // slowReload is longer than a reload takes on a busy server. After that, the user is told what a tool waits for.
 const slowReload = 5 * time.Second
 
+// Whether Wait is patient.
+const (
+	UntilLoaded = true
+	OnlyIfDue   = false
+)
+
 // Wait blocks until the requested reload is done, and returns its error. If patient is false, it
 // waits neither for the interval nor for other servers: the daemon reloads in time. It returns if
 // the reload of another server has failed. Request 0 is none.
 func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint64, patient bool) error {
 	pause, took := duePause, wait.Stopwatch()
-	var ended func()
+	var endNotice func()
 	defer func() {
-		if ended != nil {
-			ended()
+		if endNotice != nil {
+			endNotice()
 		}
 	}()
 	return wait.Until(ctx, func(time.Duration) time.Duration { return pause }, func() (done bool, err error) {
@@ -124,13 +136,13 @@ func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint
 			return true, err
 		}
 		pause = min(max(left, duePause), maxPause)
-		if ended == nil && took() > slowReload {
-			ended = wait.Slow(ctx, "reload "+name)
+		if endNotice == nil && took() > slowReload {
+			endNotice = wait.Slow(ctx, "reload "+name)
 		}
 		if left > 0 || daemon.Alive(l.Server.Reloads) {
 			return false, nil
 		}
-		_, err = l.reload(ctx, &r)
+		_, err = l.reload(ctx, &r) // it is due, and no daemon does it
 		return false, err
 	})
 }
@@ -266,11 +278,11 @@ const cannotReload = "this version of iwx cannot reload a program of kind"
 // LoadPools implements phpfpm.Loader: PHP-FPM loads its pools in this server's turn, since new requests wait
 // for those that run.
 func (l ReloadLimiter) LoadPools(ctx context.Context, fpm *phpfpm.Server, change func() error) error {
-	request, err := l.Change(ctx, kindPHP, fpm.Service(), true, change)
+	request, err := l.Change(ctx, kindPHP, fpm.Service(), Urgent, change)
 	if err != nil {
 		return err
 	}
-	err = l.Wait(ctx, kindPHP, fpm.Service(), request, true)
+	err = l.Wait(ctx, kindPHP, fpm.Service(), request, UntilLoaded)
 	if err == nil || !strings.Contains(err.Error(), cannotReload) {
 		return err
 	}
@@ -316,7 +328,7 @@ func (l ReloadLimiter) Finish(ctx context.Context, urgent bool) error {
 		}
 		request, failed := l.Change(ctx, list[i].Kind, list[i].Name, urgent, func() error { return nil })
 		if failed == nil {
-			failed = l.Wait(ctx, list[i].Kind, list[i].Name, request, true)
+			failed = l.Wait(ctx, list[i].Kind, list[i].Name, request, UntilLoaded)
 		}
 		err = errors.Join(err, failed)
 	}
@@ -357,4 +369,6 @@ func (l ReloadLimiter) Check(ctx context.Context, _ converge.Item) (change strin
 func (l ReloadLimiter) Apply(context.Context, converge.Item) error { return nil }
 
 // Remove implements converge.Applier: with the last site, no reload stays pending.
-func (l ReloadLimiter) Remove(ctx context.Context, _ converge.Item) error { return l.Finish(ctx, true) }
+func (l ReloadLimiter) Remove(ctx context.Context, _ converge.Item) error {
+	return l.Finish(ctx, Urgent)
+}

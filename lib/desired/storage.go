@@ -39,11 +39,19 @@ func (c *Cluster) memberAddresses() (list []netip.Addr) {
 	return slices.Compact(list)
 }
 
-// addMounts adds the items of a server that mounts the shares. The manager does so if the storage
-// is outside the cluster.
-func (c *Cluster) addMounts(profile *items, manager bool) {
+// addManagerStorage adds the manager's items for the shares: it exports them, or mounts them if the
+// storage is outside the cluster.
+func (c *Cluster) addManagerStorage(profile *items) {
+	c.addExports(profile)
+	if c.Config.Storage.Server != "" {
+		c.addMounts(profile)
+	}
+}
+
+// addMounts adds the items of a server that mounts the shares.
+func (c *Cluster) addMounts(profile *items) {
 	storage := c.Config.Storage
-	if c.Own || !storage.Enabled || manager && storage.Server == "" {
+	if c.Own || !storage.Enabled {
 		return
 	}
 	server := cmp.Or(storage.Server, c.Identity.Manager.Addr().String())

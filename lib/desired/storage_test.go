@@ -31,9 +31,8 @@ func storageOf(t *testing.T, text string, own bool, members ...string) (manager,
 		c.Members = append(c.Members, n)
 	}
 	var theirs, mounts items
-	c.addExports(&theirs)
-	c.addMounts(&theirs, true)
-	c.addMounts(&mounts, false)
+	c.addManagerStorage(&theirs)
+	c.addMounts(&mounts)
 	if err := cmp.Or(theirs.err, mounts.err); err != nil {
 		t.Fatal(err)
 	}

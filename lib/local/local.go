@@ -122,6 +122,12 @@ const (
 	checkpointEvery = 10 * time.Second
 )
 
+// Whether KeepState saves a copy of a state that was removed.
+const (
+	Rescue   = true
+	NoRescue = false
+)
+
 // KeepState checks that the state which a daemon has open is still the file of that name. It fails
 // if it is not, so that the daemon restarts and opens the new file. KeepState also writes the
 // write-ahead log back into the database file.

@@ -102,7 +102,7 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 
 	// Pools, mounts and users can go once the web server uses them no longer.
 	if gone || len(pools) > 0 {
-		if err := a.reload(ctx, true); err != nil {
+		if err := a.reload(ctx, desired.UntilLoaded); err != nil {
 			return err
 		}
 		if err := phpfpm.Remove(ctx, a.accounts.Root, pools, a.reloads.LoadPools); err != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/local/database"
@@ -192,5 +193,5 @@ func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent)
 		return err
 	}
 	e.applier.request = own.request
-	return own.reload(ctx, false)
+	return own.reload(ctx, desired.OnlyIfDue)
 }

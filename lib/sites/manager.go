@@ -121,7 +121,9 @@ func (e *Editor) applierFor(intent *site.Intent) applier {
 }
 
 // AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
-func (e *Editor) AwaitReload(ctx context.Context) error { return e.applier.reload(ctx, true) }
+func (e *Editor) AwaitReload(ctx context.Context) error {
+	return e.applier.reload(ctx, desired.UntilLoaded)
+}
 
 // Baseline returns every node, present and future.
 func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
@@ -236,7 +238,7 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 			return err
 		}
 	}
-	if err := own.reload(ctx, false); err != nil {
+	if err := own.reload(ctx, desired.OnlyIfDue); err != nil {
 		return err
 	}
 	if err := e.Store.DeleteSiteIntent(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
@@ -30,6 +31,12 @@ func (e *Editor) OrderAll(c *cli.Context) (*site.Order, error) {
 	}
 	return order, err
 }
+
+// Whether Repair makes homes.
+const (
+	WithHomes    = true
+	WithoutHomes = false
+)
 
 // Repair gives this server the sites that it should have, with their homes or without. Deleted sites are among them until the
 // nodes have removed them.
@@ -60,7 +67,7 @@ func (e *Editor) Repair(c *cli.Context, homes bool) error {
 	if err := e.applier.apply(c, specs, leftovers...); err != nil {
 		return err
 	}
-	if err := e.applier.reload(c, true); err != nil {
+	if err := e.applier.reload(c, desired.UntilLoaded); err != nil {
 		return err
 	}
 

@@ -128,7 +128,7 @@ func (g *mounting) hasUnits() bool {
 	automount, err2 := atomicfile.ReadText(g.file("automount"))
 	_, err3 := os.Lstat(filepath.Join(g.UnitDir, "remote-fs.target.wants", UnitName(g.Path, "automount")))
 	return errors.Join(err, err2, err3) == nil && automount == automountUnit(g.Path) &&
-		strings.TrimSuffix(mount, madeNote) == mountUnit(g.Source, g.Path, false)
+		strings.TrimSuffix(mount, madeNote) == mountUnit(g.Source, g.Path, plainUnmount)
 }
 
 // obstacle returns what keeps the mount point from being used: a unit or mount of somebody
@@ -224,7 +224,7 @@ func (g *mounting) apply(ctx context.Context) error {
 		}
 	}
 	// Write the units, and create the mount point, which is noted first.
-	text := mountUnit(g.Source, g.Path, false)
+	text := mountUnit(g.Source, g.Path, plainUnmount)
 	old, err := atomicfile.ReadText(g.file("mount"))
 	if err != nil {
 		return err
@@ -267,7 +267,7 @@ func (g *mounting) apply(ctx context.Context) error {
 // longer knows the mount, it detaches the mount by force.
 func (g *mounting) unmount(ctx context.Context, source string) error {
 	if h := g.Health(ctx, Mount{Path: g.Path, Source: source}); h.State == Hung || h.stale() {
-		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path, true)+g.made()), 0o644); err != nil {
+		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path, forcedUnmount)+g.made()), 0o644); err != nil {
 			return err
 		}
 		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {

@@ -124,6 +124,12 @@ const madeNote = "\n[X-Iwx]\nMountPoint=made\n"
 // UnitName returns the name of the unit for a path. suffix is "mount" or "automount".
 func UnitName(path, suffix string) string { return unit.UnitNamePathEscape(path) + "." + suffix }
 
+// Whether the unit of mountUnit is forced.
+const (
+	plainUnmount  = false
+	forcedUnmount = true
+)
+
 // mountUnit returns the unit that mounts source at path. forced is for removing a mount whose
 // server no longer answers.
 //

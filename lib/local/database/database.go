@@ -198,15 +198,20 @@ func (s *Server) Create(ctx context.Context, of *site.Site) (stay []string, err 
 	return s.PutLogin(of)
 }
 
-// LetIn makes the accounts of a site's user that are missing: one for each network or address of the cluster. If all of
-// them are there, and again is not set, it does nothing. Others stay until Drop: triggers can run as them.
-func (s *Server) LetIn(ctx context.Context, of *site.Site, c *Content, again bool) error {
-	missing := func(from string) bool { return !slices.Contains(c.accounts[of.Database], from) }
-	if !again && !slices.ContainsFunc(s.from, missing) {
-		return nil
-	}
+// LetIn makes the accounts of a site's user, or renews their password and rights: one for each network or address of the
+// cluster. Others stay until Drop: triggers can run as them.
+func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
 	_, err := s.query(ctx, s.letIn(of)...)
 	return err
+}
+
+// LetInIfMissing is LetIn, unless the server has all of these accounts.
+func (s *Server) LetInIfMissing(ctx context.Context, of *site.Site, c *Content) error {
+	missing := func(from string) bool { return !slices.Contains(c.accounts[of.Database], from) }
+	if !slices.ContainsFunc(s.from, missing) {
+		return nil
+	}
+	return s.LetIn(ctx, of)
 }
 
 func (s *Server) letIn(of *site.Site) (statements []string) {

@@ -138,7 +138,7 @@ func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io
 	if c.Has(name) {
 		return name, nil
 	}
-	if err := s.LetIn(ctx, of, c, true); err != nil {
+	if err := s.LetIn(ctx, of); err != nil {
 		return name, err
 	}
 	statements := []string{"DROP DATABASE IF EXISTS `" + name + "`", "CREATE DATABASE `" + name + "` CHARACTER SET utf8mb4",

@@ -15,6 +15,12 @@ import (
 	"iwx/lib/site"
 )
 
+// Whether moveToHome moves all files.
+const (
+	withRootsFiles    = true
+	withoutRootsFiles = false
+)
+
 // moveToHome moves the content of a site's directory to its home. It moves files of root's only if all
 // is set, and never links of root's or of moveHome.
 func (h Homes) moveToHome(dir *os.File, s *site.Site, all bool) error {

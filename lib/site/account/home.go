@@ -72,7 +72,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 		//
 		// The user can change anything meanwhile. So collect runs twice: here, while the mode of the
 		// directory keeps other users out, and again below, when the directory is root's.
-		if err := h.moveToHome(dir, s, true); err != nil {
+		if err := h.moveToHome(dir, s, withRootsFiles); err != nil {
 			return err
 		}
 		for _, acl := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
@@ -92,7 +92,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 	if err := h.makeRoot(dir, s); err != nil {
 		return err
 	}
-	if err := h.moveToHome(dir, s, false); err != nil {
+	if err := h.moveToHome(dir, s, withoutRootsFiles); err != nil {
 		return err
 	}
 	if s.PHP != "" {

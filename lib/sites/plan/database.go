@@ -47,7 +47,7 @@ func (p *Plan) RepairsLogin() bool { return p.login != nil }
 func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	server, content := p.login.server, p.login.content
 	if content.Exists(s.Database) {
-		err = server.LetIn(p.ctx, s, content, true)
+		err = server.LetIn(p.ctx, s)
 	} else { // it never had tables
 		_, err = server.Create(p.ctx, s)
 	}

@@ -32,7 +32,7 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 	defer c.Slow("dump " + cli.Count(len(list), "database", "databases"))()
 	var failed fault.List
 	for _, s := range list {
-		err := server.LetIn(c, s, content, false)
+		err := server.LetInIfMissing(c, s, content)
 		if err == nil {
 			var broken []string
 			broken, err = server.Dump(c, s, content)

@@ -263,7 +263,7 @@ func (r *Recovery) All(until time.Time) error {
 	}
 	var failed fault.List
 	if !r.dryRun {
-		if err := r.repair(false); err != nil {
+		if err := r.repair(sites.WithoutHomes); err != nil {
 			failed.Add(fault.Hint(fault.Errorf("this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
 		}
 	}
@@ -276,7 +276,7 @@ func (r *Recovery) All(until time.Time) error {
 		}
 	}
 	if !r.dryRun && len(failed) == 0 {
-		failed.Add(r.repair(true))
+		failed.Add(r.repair(sites.WithHomes))
 	}
 	if _, err := r.restoreLostDatabases(); err != nil {
 		failed.Add(err)

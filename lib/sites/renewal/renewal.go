@@ -433,7 +433,8 @@ func (r *renewal) change(list []*certificate) error {
 	if len(domains) == 0 {
 		return nil
 	}
-	op, err := editor.Commit(r.ctx, ch, false)
+	const awaited = false // the nodes reload in their interval
+	op, err := editor.Commit(r.ctx, ch, awaited)
 	if err == nil {
 		r.ctx.Notef("new certificate for %s; queued as %d", cli.Some(domains, 5), op.Seq)
 	}

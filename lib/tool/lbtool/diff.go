@@ -14,7 +14,7 @@ type diffVerb struct {
 // Run prints the operations that the engine needs to match the setup. The exit
 // code is 3 if there are any.
 func (v *diffVerb) Run(c *cli.Context, b *balancing) error {
-	ops, err := b.converge(c, false)
+	ops, err := b.converge(c, listOnly)
 	if err != nil {
 		return err
 	}
@@ -60,6 +60,12 @@ func (v *applyVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	return nil
 }
+
+// Whether converge applies the operations.
+const (
+	listOnly     = false
+	listAndApply = true
+)
 
 // converge returns the operations that the engine needs to match the setup, by the
 // verdicts that the daemon has saved. If apply is set, it also applies them.

@@ -62,7 +62,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	if b.Balancer().Runs() {
 		err = b.AwaitEngine(c)
 	} else {
-		_, err = b.converge(c, true)
+		_, err = b.converge(c, listAndApply)
 	}
 	if err != nil {
 		return fault.Errorf("%w; the daemon was not stopped", err)

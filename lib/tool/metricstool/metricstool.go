@@ -75,7 +75,7 @@ func (g *grammar) Run(c *cli.Context) error {
 
 	settings := server.Config.Metrics
 	log := daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
-	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, c.Now, false) }}}
+	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, c.Now, local.NoRescue) }}}
 	if settings.Textfile != "" {
 		path := filepath.Join("/", server.Root, settings.Textfile)
 		if _, err := readerGroup(path); fault.CodeOf(err) == fault.Config {

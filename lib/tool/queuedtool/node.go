@@ -303,7 +303,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 	if err := <-replayed; err != nil {
 		return err
 	}
-	if err := n.limiter().Finish(ctx, false); err != nil {
+	if err := n.limiter().Finish(ctx, desired.AfterInterval); err != nil {
 		return err
 	}
 	n.sites.once(ctx)

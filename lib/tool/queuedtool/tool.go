@@ -215,7 +215,7 @@ func (d *daemonBase) readCertificate(ctx context.Context) error {
 func (d *daemonBase) run(members ...daemon.Member) error {
 	members = append(members,
 		d.watchdog.Member(),
-		daemon.Member{Name: "state", Run: func(ctx context.Context) error { return d.KeepState(ctx, d.log, d.ctx.Now, true) }},
+		daemon.Member{Name: "state", Run: func(ctx context.Context) error { return d.KeepState(ctx, d.log, d.ctx.Now, local.Rescue) }},
 		daemon.Reloader(d.log, func(ctx context.Context) error {
 			config, err := conf.Load(ctx, d.Paths.Config)
 			if err == nil {

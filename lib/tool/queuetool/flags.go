@@ -239,5 +239,5 @@ func confirmFindings(c *cli.Context, server *local.Server, yes cli.Yes, found []
 	if len(found) > most {
 		c.Warnf("and %d more", len(found)-most)
 	}
-	return c.Confirm(false, "queue it all the same?")
+	return c.Ask("queue it all the same?")
 }

@@ -24,6 +24,12 @@ type recoverVerb struct {
 // write.
 var errNoKey = errors.New("the recovery key is needed")
 
+// Whether state.Store.Recover only rehearses.
+const (
+	rehearsal = true
+	forReal   = false
+)
+
 // Run puts what the nodes have sent back into the manager's log. Running it
 // again finds nothing.
 func (v *recoverVerb) Run(c *cli.Context) error {
@@ -57,12 +63,12 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 		}
 		return backup.Unseal(key, sealed)
 	}
-	plan, err := server.Store.Recover(c, at, who, true, unseal)
+	plan, err := server.Store.Recover(c, at, who, rehearsal, unseal)
 	if errors.Is(err, errNoKey) {
 		if key, err = local.RecoveryKey(c, v.Key); err != nil {
 			return err
 		}
-		plan, err = server.Store.Recover(c, at, who, true, unseal)
+		plan, err = server.Store.Recover(c, at, who, rehearsal, unseal)
 	}
 	if away := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.NotConnected() }); plan == nil && err == nil && away >= 0 {
 		return fault.Hint(fault.New(fault.Busy, "nothing to recover yet: node %s has not connected since this manager was restored", nodes[away].Name),
@@ -97,7 +103,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	if err := local.PutSettingsBack(c, server.Paths.Config, plan.Settings); err != nil {
 		return err
 	}
-	done, err := server.Store.Recover(c, at, who, false, unseal)
+	done, err := server.Store.Recover(c, at, who, forReal, unseal)
 	if err != nil || done == nil {
 		return err
 	}

@@ -117,7 +117,7 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *queue.Record, verb st
 	if n.Status.Running == r.Seq {
 		c.Notef("%s is running it now; if it succeeds, that counts", n.Name)
 	}
-	return c.Confirm(false, "%s entry %d on %s?", verb, r.Seq, n.Name)
+	return c.Ask("%s entry %d on %s?", verb, r.Seq, n.Name)
 }
 
 // appendVoid writes a void record and wakes the daemon.

@@ -350,7 +350,7 @@ func (v *promoteVerb) fence(here *thisServer, s *succession) error {
 		return nil
 	}
 	if command == "" {
-		err := here.ctx.Confirm(false, "the manager at %s does not answer. If it still runs, it goes on changing files and databases that are lost then. Is it switched off, or cut from the network?", here.Identity.Manager)
+		err := here.ctx.Ask("the manager at %s does not answer. If it still runs, it goes on changing files and databases that are lost then. Is it switched off, or cut from the network?", here.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
 			err = fault.Hint(fault.New(fault.Usage, "the manager at %s does not answer, and may still run; there is no terminal to ask on", here.Identity.Manager),
 				"if it is off for certain: iwx-cluster-setup promote --fenced")

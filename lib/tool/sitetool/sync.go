@@ -76,7 +76,7 @@ func (v *syncVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if targets.Manager {
-		if err := editor.Repair(c, true); err != nil {
+		if err := editor.Repair(c, sites.WithHomes); err != nil {
 			return err
 		}
 		c.Notef("repaired %s", editor.Identity.Name)
