@@ -131,6 +131,7 @@ func (d Drain) openConnections(r *lb.Report, id string) (left []string, seen boo
 			if m.Server != id {
 				continue
 			}
+			// The manager stays in the engine while it is the fallback of the service.
 			fallback := m.Manager && s.InForce != ""
 			seen = seen && m.Draining && (!m.In || m.Weight == 0 || fallback || r.External)
 			if m.Active > 0 && !fallback {

@@ -62,6 +62,9 @@ type source struct {
 	failed      bool // it cannot read its log
 }
 
+// isLocal reports whether the source is this server, whose logs are read without a request.
+func (s *source) isLocal() bool { return s.id == "" }
+
 // Open returns a reader on the manager. Close it, or the nodes go on sending lines for a minute.
 func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader, error) {
 	nodes, err := server.Store.Statuses(c)
@@ -139,7 +142,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 	}
 	requests := map[string]cluster.LogRequest{}
 	for _, s := range r.sources {
-		if s.failed || s.id == "" && s.complete && !r.follow {
+		if s.failed || s.isLocal() && s.complete && !r.follow {
 			continue
 		}
 		request := r.first
@@ -147,7 +150,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 			request.Lines, request.After = 0, s.after
 		}
 		var page *weblog.Page
-		if s.id == "" {
+		if s.isLocal() {
 			request.Whole = true
 			if page, err = Read(r.ctx, r.Server, request, r.ctx.Now()); err != nil {
 				return nil, err
@@ -165,7 +168,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 
 		// Repeat a request before the manager withdraws it.
 		now := r.ctx.Now()
-		if s.id == "" || s.failed || s.complete && !r.follow || s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
+		if s.isLocal() || s.failed || s.complete && !r.follow || s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
 			continue
 		}
 		r.requests++
