@@ -143,16 +143,9 @@ func (v *cronDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 // setCrontab changes the crontab of a site, and nothing else: its virtual host stays as it is, also
 // if the template has changed.
 func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w await.Flags) error {
-	editor, err := sites.Lock(c, server, name)
+	editor, row, err := lockSite(c, server, name)
 	if err != nil {
 		return err
-	}
-	row, err := sites.Find(c, server, name)
-	if err != nil {
-		return err
-	}
-	if row.Gone {
-		return fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
 	}
 	if row.Crontab == text {
 		c.Notef("the crontab of %s is like that already; nothing changed", row.Domain)

@@ -81,19 +81,28 @@ func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 	})
 }
 
-// changeOne changes one site with the function edit, here and on the nodes. If that changes
-// nothing, it queues nothing.
-func changeOne(c *cli.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
+// lockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.
+func lockSite(c *cli.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
 	editor, err := sites.Lock(c, server, name)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	row, err := sites.Find(c, server, name)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	if row.Gone {
-		return fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
+		return nil, nil, fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
+	}
+	return editor, row, nil
+}
+
+// changeOne changes one site with the function edit, here and on the nodes. If that changes
+// nothing, it queues nothing.
+func changeOne(c *cli.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
+	editor, row, err := lockSite(c, server, name)
+	if err != nil {
+		return err
 	}
 	p, err := plan.New(c, editor)
 	if err != nil {
