@@ -186,7 +186,7 @@ func TestChangesDelayNoServer(t *testing.T) {
 	addSites(t, s, "a.example", "b.example")
 	must(t, s.Store.ChangeBalancing(t.Context(), func(setup lb.Setup) (lb.Setup, error) {
 		setup.Engine, setup.VIPs = "haproxy", []lb.VIP{{Addr: netip.MustParseAddr("192.0.2.80"), AddedAt: time.Now()}}
-		setup.Policies = []lb.Policy{lb.NewPolicy(lb.Service{Name: "http", Port: 80}, netip.MustParseAddr("192.0.2.80"))}
+		setup.Policies = []lb.Policy{lb.NewPolicy(lb.Service{Name: "http", Port: 80}, netip.MustParseAddr("192.0.2.80")).Filled()}
 		return setup, nil
 	}))
 	applies(t, s, 0)
@@ -288,7 +288,7 @@ func BenchmarkServers(b *testing.B) {
 		vip := netip.MustParseAddr("192.0.2.80")
 		setup.Engine, setup.VIPs = "haproxy", []lb.VIP{{Addr: vip, AddedAt: time.Now()}}
 		for _, service := range []lb.Service{{Name: "http", Port: 80}, {Name: "https", Port: 443}, {Name: "smtp", Port: 25}, {Name: "imap", Port: 143}} {
-			setup.Policies = append(setup.Policies, lb.NewPolicy(service, vip))
+			setup.Policies = append(setup.Policies, lb.NewPolicy(service, vip).Filled())
 		}
 		return setup, nil
 	}))

@@ -15,11 +15,11 @@ import (
 // MaxPersistence is the longest that a client can stay with one server.
 const MaxPersistence = 31 * 24 * time.Hour
 
-// NewPolicy returns the policy of a service on a virtual address, with the defaults.
+// NewPolicy returns the policy of a service on a virtual address. Filled adds the defaults.
 func NewPolicy(service Service, vip netip.Addr) Policy {
 	p := Policy{Service: service.Name, VIP: vip, Port: service.Port, Persistence: service.Persistence}
-	p.Check.Kind = service.Kind
-	return p.Filled()
+	p.Check.Kind = service.Kind // the other defaults of a check depend on what is set later
+	return p
 }
 
 // Filled returns the policy with the defaults in place of zero values, except for the

@@ -77,7 +77,7 @@ func TestStalls(t *testing.T) {
 func TestLostTargets(t *testing.T) {
 	v := scene(2)
 	imap, _ := Lookup("imap")
-	more := NewPolicy(imap, vip)
+	more := NewPolicy(imap, vip).Filled()
 	more.Only = []string{"id1"}
 	v.Setup.Policies = append(v.Setup.Policies, more)
 	want := map[string][]string{}

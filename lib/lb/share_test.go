@@ -11,7 +11,7 @@ import (
 // TestShares tries all states of one server in one policy.
 func TestShares(t *testing.T) {
 	vip := netip.MustParseAddr("192.0.2.10")
-	policy := NewPolicy(Service{Name: "http", Port: 80}, vip)
+	policy := NewPolicy(Service{Name: "http", Port: 80}, vip).Filled()
 	in := MemberReport{Server: "a", In: true, Weight: 100, Active: 3, Verdict: health.Verdict{Last: health.Result{At: epoch}}}
 	pool, left := []string{"192.0.2.10:80"}, []string{"http on 192.0.2.10: 3"}
 	for name, c := range map[string]struct {

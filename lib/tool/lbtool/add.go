@@ -144,8 +144,7 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 	var list []lb.Policy
 	for _, vip := range vips {
 		for _, s := range services {
-			p := lb.Policy{Service: s.Name, VIP: vip, Port: s.Port, Persistence: s.Persistence}
-			p.Check.Kind = s.Kind // what else there is of a check has its default by what is given
+			p := lb.NewPolicy(s, vip)
 			if err := v.apply(b, &p); err != nil {
 				return nil, err
 			}
