@@ -246,7 +246,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 }
 
 // place returns the nodes to store: the new member, or the one whose place the server takes. A member that is
-// replaced without its state comes first, as deleted.
+// replaced without its state comes first, as deleted. head is the number of the log's last record.
 func (a *admission) place(ctx context.Context, token *Token, nodes []Node, head uint64) ([]Node, error) {
 	var replaced []Node
 	for _, n := range nodes {
@@ -262,7 +262,7 @@ func (a *admission) place(ctx context.Context, token *Token, nodes []Node, head 
 			n.Status, n.Fetched = Status{}, 0
 			return a.admit(ctx, token, n, head)
 		}
-		a.answer.Missed = a.missed
+		a.answer.Missed = a.missed // the entries that it will not replay
 		n.Membership, n.EndedAt, n.EndedBy = Deleted, a.now, "joining again without its state"
 		replaced = append(replaced, n)
 	}

@@ -13,24 +13,24 @@ import (
 
 // presence is the state of a node's connection, kept in memory.
 type presence struct {
-	mu        sync.Mutex
-	instance  string // the daemon that speaks for the node, see checkRequest
-	remote    netip.Addr
-	seen      time.Time
-	parked    int           // open polls
-	resident  bool          // the daemon has kept polls open
-	dropped   bool          // its last poll ended with its connection
-	carried   time.Time     // when a large body last made progress, since its last poll; zero: never
-	challenge chan struct{} // closed to make a parked poll answer "again"
-	active    chan struct{} // closed and replaced at each request of the incumbent
-	savedAt   time.Time
-	savedFrom netip.Addr
-	syncState string // its SyncState, as last saved
-	position  uint64 // the last record that it has received, by its polls since then
-	known     uint64 // the same, as last saved
-	silent    bool
-	jobs      bool   // it can run the jobs of sites, by its last poll
-	nonce     string // for the node's next proof; "" for none
+	mu           sync.Mutex
+	instance     string // the daemon that speaks for the node, see checkRequest
+	remote       netip.Addr
+	seen         time.Time
+	openPolls    int
+	resident     bool          // the daemon has kept polls open
+	dropped      bool          // its last poll ended with its connection
+	lastProgress time.Time     // when a large body last made progress, since its last poll; zero: never
+	challenge    chan struct{} // closed to make a parked poll answer "again"
+	active       chan struct{} // closed and replaced at each request of the incumbent
+	savedAt      time.Time
+	savedFrom    netip.Addr
+	syncState    string // its SyncState, as last saved
+	position     uint64 // the last record that it has received, by its polls since then
+	known        uint64 // the same, as last saved
+	silent       bool
+	jobs         bool   // it can run the jobs of sites, by its last poll
+	nonce        string // for the node's next proof; "" for none
 
 	complained time.Time // of the last log message about a refusal
 }
@@ -129,7 +129,7 @@ func (p *presence) answerPoll() {
 // had one a moment ago is between two of them, unless its connection was closed, as when it
 // ends. p.mu is held.
 func (p *presence) free(now time.Time) bool {
-	return p.instance == "" || p.parked == 0 && (!p.resident || p.dropped || now.Sub(p.seen) >= cloneWait)
+	return p.instance == "" || p.openPolls == 0 && (!p.resident || p.dropped || now.Sub(p.seen) >= cloneWait)
 }
 
 // take makes a daemon the incumbent. p.mu is held.
@@ -148,7 +148,7 @@ func (m *Manager) NoteProgress(id string, remote netip.Addr) {
 	defer p.mu.Unlock()
 	if p.instance != "" && p.remote == remote {
 		p.take(p.instance, remote, m.Now())
-		p.carried = p.seen
+		p.lastProgress = p.seen
 	}
 }
 
@@ -192,16 +192,16 @@ func (m *Manager) poll(ctx context.Context, id string, remote netip.Addr, req *P
 	wait := min(time.Duration(req.Wait)*time.Millisecond, longestPoll)
 	p.mu.Lock()
 	p.jobs = req.Jobs
-	p.parked++
+	p.openPolls++
 	p.resident = p.resident || wait > 0
 	challenge := p.challenge
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.parked--
+		p.openPolls--
 		p.dropped = ctx.Err() != nil
-		p.seen, p.carried = m.Now(), time.Time{}
+		p.seen, p.lastProgress = m.Now(), time.Time{}
 	}()
 	if req.Jobs && m.Jobs != nil {
 		wait = min(wait, m.Jobs.pollLimit(id, remote, m.Now()))

@@ -260,7 +260,7 @@ func (m *Manager) assignTurns(ctx context.Context, rolls []Roll) (map[string]uin
 		p := m.presence(id)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.parked > 0
+		return p.openPolls > 0
 	}
 	waitAt := map[string]uint64{}
 	for i := range rolls {

@@ -62,7 +62,7 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 		// Is a silent node reachable again, by the progress of a large body? All other requests save that
 		// themselves.
 		p.mu.Lock()
-		at, from, back := p.seen, p.remote, p.silent && now.Sub(p.carried) < silentAfter
+		at, from, back := p.seen, p.remote, p.silent && now.Sub(p.lastProgress) < silentAfter
 		p.mu.Unlock()
 		if back {
 			if err := m.Store.SaveContact(ctx, id, at, from); err != nil {
@@ -76,7 +76,7 @@ func (m *Manager) sweepSilent(ctx context.Context) error {
 		if p.seen.IsZero() {
 			p.seen = now // the daemon has just started: give the node its time
 		}
-		gone := !p.silent && p.parked == 0 && now.Sub(p.seen) >= silentAfter && now.Sub(p.carried) >= stalledAfter
+		gone := !p.silent && p.openPolls == 0 && now.Sub(p.seen) >= silentAfter && now.Sub(p.lastProgress) >= stalledAfter
 		since, last := p.seen, p.seen
 		if p.instance == "" && !n.LastSeen.IsZero() {
 			since = n.LastSeen

@@ -184,7 +184,7 @@ func TestFetch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := row("web1", tt.word)
 			r.JoinedAt, r.ReachableSince, r.LastSeen = ago(tt.joined), ago(tt.heard), now
-			r.Fetch = fetch(&r.Node, 8, ago(tt.queued), ago(tt.began), now)
+			r.Fetch = unfetched(&r.Node, 8, ago(tt.queued), ago(tt.began), now)
 			trouble, hints := shown(t, r)
 			if got := r.QueueState(); got != tt.state || trouble != tt.trouble || strings.Join(hints, "") != tt.advice {
 				t.Errorf("%s, %q, hints %q; want %s, %q, %q", got, trouble, hints, tt.state, tt.trouble, tt.advice)

@@ -103,14 +103,14 @@ func Entry(seq uint64) any {
 // they have not fetched, whether they connect from another address than their own, and the time of
 // their last contact. last is the number of the log's last record.
 func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, last uint64) error {
-	started := server.DaemonBegan()
-	began := started
-	epoch, err := server.Store.EpochBegan(c)
+	daemonBegan := server.DaemonBegan()
+	servedSince := daemonBegan // since when this manager serves this log
+	epochBegan, err := server.Store.EpochBegan(c)
 	if err != nil {
 		return err
 	}
-	if wait.Since(epoch, c.Now()) < wait.Since(began, c.Now()) {
-		began = epoch
+	if wait.Since(epochBegan, c.Now()) < wait.Since(servedSince, c.Now()) {
+		servedSince = epochBegan
 	}
 	type entry struct {
 		seq    uint64
@@ -122,7 +122,7 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 		if !n.Membership.Belongs() {
 			continue
 		}
-		n.LastSeen = local.LastContact(started, n.LastSeen, n.SilentSince, c.Now())
+		n.LastSeen = local.LastContact(daemonBegan, n.LastSeen, n.SilentSince, c.Now())
 		if has := max(n.Status.Head, n.Fetched); has < last {
 			next, known := after[has]
 			if !known {
@@ -134,7 +134,7 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 				}
 				after[has] = next
 			}
-			n.Fetch = fetch(n, next.seq, next.queued, began, c.Now())
+			n.Fetch = unfetched(n, next.seq, next.queued, servedSince, c.Now())
 		}
 		if n.Connects.IsValid() && n.Connects != n.Address {
 			// A node that still has its own address, and mounts nothing from this manager, works:
@@ -154,10 +154,10 @@ func SetContacts(c *cli.Context, server *local.Server, nodes []cluster.Node, las
 	return nil
 }
 
-// fetch describes the first entry that a node has not received, which was queued at the given time.
+// unfetched describes the first entry that a node has not received, which was queued at the given time.
 // The time counts from the latest of these: the entry was queued, the node joined, it was back
 // after a silence, the manager began to serve this log.
-func fetch(n *cluster.Node, seq uint64, queued, began, now time.Time) *cluster.Fetch {
+func unfetched(n *cluster.Node, seq uint64, queued, began, now time.Time) *cluster.Fetch {
 	f := &cluster.Fetch{Seq: seq, Since: queued, For: wait.Since(queued, now)}
 	for _, at := range []time.Time{n.JoinedAt, n.ReachableSince, began} {
 		if ago := wait.Since(at, now); ago < f.For {

@@ -81,7 +81,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 			continue
 		}
 		if m := typographic(l.text); m != nil {
-			e.words = append(e.words, word{string(m[1]) + string(m[2]), true, !blank})
+			e.words = append(e.words, word{text: string(m[1]) + string(m[2]), quoted: true, glued: !blank})
 			blank, tags = false, nil
 			l.skip(len(m[0]))
 			continue
@@ -132,7 +132,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 				l.skip(l.lineLength())
 				return fault.Errorf("a quote is not closed in its line")
 			}
-			e.words, tags = append(e.words, word{string(l.text[1 : n+1]), true, glued}), nil
+			e.words, tags = append(e.words, word{text: string(l.text[1 : n+1]), quoted: true, glued: glued}), nil
 			l.line += bytes.Count(l.text[:n+1], []byte("\n")) // escaped
 			l.skip(n + 2)
 		default:
@@ -152,7 +152,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 				tags.text += " " + text
 			default:
 				first := last >= 0 && !e.words[last].quoted && strings.EqualFold(e.words[last].text, "TXT") && firstTag().MatchString(text)
-				e.words = append(e.words, word{text, first, glued})
+				e.words = append(e.words, word{text: text, quoted: first, glued: glued})
 				if first {
 					tags = &e.words[last+1]
 				}

@@ -39,6 +39,13 @@ func (p postfix) serves(ctx context.Context) bool {
 	return err != nil || p.plain(entries) != nil || len(p.ours(entries)) > 0
 }
 
+// Columns of an entry in master.cf.
+const (
+	nameColumn    = 0
+	typeColumn    = 1
+	commandColumn = 7
+)
+
 // entries returns the words of each entry in master.cf.
 func (p postfix) entries(ctx context.Context) (list [][]string, err error) {
 	out, err := run(ctx, "postconf", "-c", p.config(), "-M")
@@ -61,7 +68,8 @@ func (p postfix) plain(entries [][]string) []string {
 		names = append(names, "smtps") // its name before RFC 8314
 	}
 	i := slices.IndexFunc(entries, func(e []string) bool {
-		return e[1] == "inet" && slices.Contains(names, e[0][strings.LastIndex(e[0], ":")+1:]) && e[7] == "smtpd"
+		port := e[nameColumn][strings.LastIndex(e[nameColumn], ":")+1:] // of PORT or HOST:PORT
+		return e[typeColumn] == "inet" && slices.Contains(names, port) && e[commandColumn] == "smtpd"
 	})
 	if i < 0 {
 		return nil
@@ -73,8 +81,8 @@ func (p postfix) plain(entries [][]string) []string {
 func (p postfix) ours(entries [][]string) (names []string) {
 	service, _ := lb.Lookup(p.service)
 	for _, e := range entries {
-		if strings.HasSuffix(e[0], fmt.Sprint(":", service.ProxyPort())) && strings.HasSuffix(strings.Join(e, " "), proxiedOptions) {
-			names = append(names, e[0])
+		if strings.HasSuffix(e[nameColumn], fmt.Sprint(":", service.ProxyPort())) && strings.HasSuffix(strings.Join(e, " "), proxiedOptions) {
+			names = append(names, e[nameColumn])
 		}
 	}
 	return names

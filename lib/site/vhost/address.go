@@ -115,7 +115,7 @@ func (s *Server) shareAddresses() error {
 	}
 	paths, _ := filepath.Glob(s.File("*")) // the pattern is valid
 	var files []atomicfile.New
-	for _, path := range append(paths, s.File(otherNames)) {
+	for _, path := range append(paths, s.File(otherNamesFile)) {
 		text, err := atomicfile.ReadText(path)
 		if err != nil {
 			return err

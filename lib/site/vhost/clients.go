@@ -65,8 +65,8 @@ func Addresses(list []netip.Prefix) []string {
 	return text
 }
 
-// proxied is the name of the file of Proxied.
-const proxied = "proxied"
+// proxiedFile is the name of the file of Proxied.
+const proxiedFile = "proxied"
 
 // Proxied returns the change with which the server also serves its sites of port 443 at another address,
 // where it accepts the PROXY protocol, only from balancers. See Covered for the condition. Without an
@@ -78,12 +78,12 @@ const proxied = "proxied"
 func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
 	switch {
 	case !addr.IsValid():
-		return Change{Domain: proxied}
+		return Change{Domain: proxiedFile}
 	case s.Syntax == "nginx":
-		return Change{Domain: proxied, Text: clientsNotice + fmt.Sprintf("listen %s ssl proxy_protocol;\n", addr) +
+		return Change{Domain: proxiedFile, Text: clientsNotice + fmt.Sprintf("listen %s ssl proxy_protocol;\n", addr) +
 			realIPFrom(balancers) + "real_ip_header proxy_protocol;\n"}
 	}
-	return Change{Domain: proxied, Text: clientsNotice + s.remoteIP() + fmt.Sprintf(`Listen %s
+	return Change{Domain: proxiedFile, Text: clientsNotice + s.remoteIP() + fmt.Sprintf(`Listen %s
 <VirtualHost *:%d>
 	ServerName proxied.iwx.invalid
 	RemoteIPProxyProtocol On
@@ -98,12 +98,12 @@ func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
 // Unproxied returns the change for a server that has nothing at port 443. It does not listen for the PROXY
 // protocol.
 func (s *Server) Unproxied() Change {
-	return Change{Domain: proxied, Text: clientsNotice + "# Nothing is at port 443.\n"}
+	return Change{Domain: proxiedFile, Text: clientsNotice + "# Nothing is at port 443.\n"}
 }
 
 // HasProxied reports whether the server has the file of any Proxied.
 func (s *Server) HasProxied() bool {
-	return s.Difference(proxied, "") != "" && s.Difference(proxied, s.Unproxied().Text) != ""
+	return s.Difference(proxiedFile, "") != "" && s.Difference(proxiedFile, s.Unproxied().Text) != ""
 }
 
 // allBut returns networks with all addresses except those of the list.
@@ -194,12 +194,12 @@ func (s *Server) RecordCovered() error {
 	if err != nil {
 		return err
 	}
-	return os.Chtimes(s.File(proxied), newest, newest)
+	return os.Chtimes(s.File(proxiedFile), newest, newest)
 }
 
 // ChangedSinceCovered reports whether a virtual host has changed since RecordCovered.
 func (s *Server) ChangedSinceCovered() bool {
-	info, err := os.Stat(s.File(proxied))
+	info, err := os.Stat(s.File(proxiedFile))
 	if err != nil {
 		return true
 	}
@@ -222,7 +222,7 @@ func (s *Server) newest() (last time.Time, err error) {
 			if err != nil {
 				return last, err
 			}
-			if name != s.File(proxied) && (last.IsZero() || wait.FileOlder(last, info.ModTime())) {
+			if name != s.File(proxiedFile) && (last.IsZero() || wait.FileOlder(last, info.ModTime())) {
 				last = info.ModTime()
 			}
 		}

@@ -132,8 +132,8 @@ func (s *Server) Log(sites bool) (Change, error) {
 	return Change{Domain: siteLog, Text: text}, f.Close()
 }
 
-// otherNames is the name of the file of OtherNames. It is no domain: it has no dot.
-const otherNames = "names"
+// otherNamesFile is the name of the file of OtherNames. It is no domain: it has no dot.
+const otherNamesFile = "names"
 
 // OtherNames returns the change with which the server redirects www.example.org to the site example.org, unless
 // another site or a virtual host made by hand has that name: the zones of iwx have both. It ignores sites that are
@@ -152,7 +152,7 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	}
 	existing, err := s.Existing()
 	if err != nil {
-		return Change{Domain: otherNames}, nil // the server's own test reports it
+		return Change{Domain: otherNamesFile}, nil // the server's own test reports it
 	}
 	names := []string{"names.iwx.invalid"}
 	for i := range sites {
@@ -164,9 +164,9 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	slices.Sort(names)
 	switch {
 	case !slices.ContainsFunc(sites, func(s site.Spec) bool { return !s.Gone }):
-		return Change{Domain: otherNames}, nil
+		return Change{Domain: otherNamesFile}, nil
 	case s.Syntax == "apache":
-		return Change{Domain: otherNames, Text: clientsNotice + `<IfModule rewrite_module>
+		return Change{Domain: otherNamesFile, Text: clientsNotice + `<IfModule rewrite_module>
 	<VirtualHost *:80>
 		ServerName ` + strings.Join(names, "\n\t\tServerAlias ") + `
 		RewriteEngine on
@@ -194,7 +194,7 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 }
 `, reuseport, strings.Join(names, " "))
 	if !secure || reuseport == "" {
-		return Change{Domain: otherNames, Text: text}, nil
+		return Change{Domain: otherNamesFile, Text: text}, nil
 	}
 	text += fmt.Sprintf(`server {
 	listen 443 ssl reuseport;
@@ -205,5 +205,5 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	return 421;
 }
 `, s.defaultCertificate())
-	return Change{Domain: otherNames, Text: text}, s.MakeDefaultCertificate()
+	return Change{Domain: otherNamesFile, Text: text}, s.MakeDefaultCertificate()
 }

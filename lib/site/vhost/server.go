@@ -87,9 +87,9 @@ const (
 func (s *Server) File(domain string) string {
 	name := filePrefix + domain + fileSuffix
 	switch {
-	case domain == proxied && s.Syntax == "nginx":
+	case domain == proxiedFile && s.Syntax == "nginx":
 		name = "iwx-proxied.listen" // servers include it
-	case domain == proxied || domain == otherNames:
+	case domain == proxiedFile || domain == otherNamesFile:
 		name = "zz-iwx-" + domain + fileSuffix // after all sites
 	}
 	return filepath.Join(s.belowRoot(s.sites), name)
@@ -242,7 +242,7 @@ func (s *Server) Existing() (*webconf.Served, error) {
 
 // ours returns a function that reports whether a file is iwx's.
 func (s *Server) ours() func(file string) bool {
-	begins, last := strings.TrimSuffix(s.File(""), fileSuffix), []string{s.File(proxied), s.File(otherNames)}
+	begins, last := strings.TrimSuffix(s.File(""), fileSuffix), []string{s.File(proxiedFile), s.File(otherNamesFile)}
 	return func(file string) bool {
 		name, found := strings.CutPrefix(file, begins)
 		return found && !strings.Contains(name, "/") || slices.Contains(last, file)

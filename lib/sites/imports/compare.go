@@ -228,7 +228,7 @@ func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 		return nil, fault.New(fault.Failed, "%s %w of %s", i.editor.Web.Name, errNoPage, m.old)
 	}
 	spec := specOf(p, m.Site.Domain)
-	m.keep(i.Existing.Index(&m.Found), spec.VHost)
+	m.keepAnswers(i.Existing.Index(&m.Found), spec.VHost)
 	spec.Index, spec.NotFound, spec.Closed = m.request.Site.Index, m.request.Site.NotFound, m.request.Site.Closed
 	var err error
 	if spec.VHost, err = i.editor.Web.Render(spec.Template, vhost.FieldsOf(i.editor.Root, &spec.Site)); err != nil {
@@ -297,8 +297,9 @@ func (m *model) questions() []vhost.Question {
 	return list
 }
 
-// keep sets what keeps the start pages and missing pages as they are.
-func (m *model) keep(names []string, virtualHost string) {
+// keepAnswers sets the start pages, closed paths and handling of missing pages of the new site so that it answers like the
+// old virtual host. names are the files that may be start pages.
+func (m *model) keepAnswers(names []string, virtualHost string) {
 	shown := func(path string) string {
 		n := slices.IndexFunc(m.pages, func(p probedPath) bool { return p.path == path })
 		text := m.describe(m.oldAnswers[n])
@@ -307,6 +308,8 @@ func (m *model) keep(names []string, virtualHost string) {
 		}
 		return text[strings.LastIndex(text, "/")+1:]
 	}
+	// The model has a directory for each name, and for each pair of them. Their answers show which names are start
+	// pages, and which of two comes first.
 	var order []int
 	for n := range names {
 		if shown("/"+pairName(n, n)+"/") == names[n] {

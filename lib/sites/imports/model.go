@@ -62,7 +62,7 @@ func (m *model) build(existing *webconf.Served) error {
 	if err := m.addPairs(indexes); err != nil {
 		return err
 	}
-	m.pages = append(m.pages, probedPath{"/" + absentInside, missing, true})
+	m.pages = append(m.pages, probedPath{path: "/" + absentInside, kind: missing, user: true})
 	return nil
 }
 
@@ -203,7 +203,7 @@ func (m *model) addPairs(names []string) error {
 					return err
 				}
 			}
-			m.pages = append(m.pages, probedPath{"/" + dir + "/", possible, true})
+			m.pages = append(m.pages, probedPath{path: "/" + dir + "/", kind: possible, user: true})
 		}
 	}
 	return nil
