@@ -53,13 +53,13 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 		if former != "" {
 			ch.Warnings = append(ch.Warnings, former+" is the last dump of a former database; bring it back: iwx-site recover "+s.Domain+" --database")
 		}
-		ch.Warnings = append(ch.Warnings, Staying(stay)...)
+		ch.Warnings = append(ch.Warnings, LoginWarnings(stay)...)
 	}
 	return nil
 }
 
-// Staying returns a warning for each file of the user's own that was not replaced by the login.
-func Staying(files []string) (warnings []string) {
+// LoginWarnings returns a warning for each file of the user's own that was not replaced by the login.
+func LoginWarnings(files []string) (warnings []string) {
 	for _, name := range files {
 		warnings = append(warnings, name+" was there already, and has not got the login for the database")
 	}

@@ -110,8 +110,11 @@ func parse(body []byte) (k diagMessage, ok bool) {
 		return k, false
 	}
 	native := binary.NativeEndian
-	k.family, k.cookie, k.queue, k.inode = body[0], native.Uint64(body[44:]), native.Uint32(body[56:]), native.Uint32(body[68:])
-	port := binary.BigEndian.Uint16(body[4:])
+	k.family = body[0]
+	k.cookie = native.Uint64(body[44:])       // id.idiag_cookie
+	k.queue = native.Uint32(body[56:])        // idiag_rqueue
+	k.inode = native.Uint32(body[68:])        // idiag_inode
+	port := binary.BigEndian.Uint16(body[4:]) // id.idiag_sport; id.idiag_src is at 8
 	if k.family == unix.AF_INET {
 		k.at = netip.AddrPortFrom(netip.AddrFrom4([4]byte(body[8:12])), port)
 		return k, true

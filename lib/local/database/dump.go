@@ -134,7 +134,7 @@ func (t *target) Write(data []byte) (n int, err error) {
 func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io.Reader, at time.Time) (name string, err error) {
 	ctx, cancel := fault.Within(ctx, dumpLimit, s.String())
 	defer cancel()
-	name = s.Place(of, c, at)
+	name = s.RecoveredName(of, c, at)
 	if c.Has(name) {
 		return name, nil
 	}
@@ -174,8 +174,8 @@ func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io
 	return name, err
 }
 
-// Place returns the name of the database that Recover makes of a dump from the time at.
-func (s *Server) Place(of *site.Site, c *Content, at time.Time) string {
+// RecoveredName returns the name of the database that Recover makes of a dump from the time at.
+func (s *Server) RecoveredName(of *site.Site, c *Content, at time.Time) string {
 	if !c.Has(of.Database) {
 		return of.Database
 	}

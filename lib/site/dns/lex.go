@@ -17,7 +17,7 @@ type zoneLine struct {
 	words    []word // at least one
 }
 
-// word is a word of an entry. Its text has the escapes of the file.
+// word is a word of a zoneLine. Its text has the escapes of the file.
 type word struct {
 	text   string
 	quoted bool
@@ -40,14 +40,14 @@ func rawText(words []word) string {
 	return b.String()
 }
 
-// lexer splits a zone file into entries, as lib/isc/lex.c of BIND does. Beyond that, it reads the blanks and
+// lexer splits a zone file into zoneLines, as lib/isc/lex.c of BIND does. Beyond that, it reads the blanks and
 // quotes of web pages and word processors, and a TXT record of tags without quotes, as they are meant.
 type lexer struct {
 	text []byte
 	line int
 }
 
-// next returns the next entry, nil at the end. After an error, it continues with the next line.
+// next returns the next zoneLine, nil at the end. After an error, it continues with the next line.
 func (l *lexer) next() (*zoneLine, error) {
 	for len(l.text) > 0 {
 		e := &zoneLine{line: l.line, indented: l.text[0] == ' ' || l.text[0] == '\t' || blankSize(l.text) > 0}
@@ -59,10 +59,10 @@ func (l *lexer) next() (*zoneLine, error) {
 	return nil, nil
 }
 
-// maxEntry limits an entry, in bytes. A record in DNS has 64 KB, and as many as 4 bytes stand for one of them.
+// maxEntry limits a zoneLine, in bytes. A record in DNS has 64 KB, and as many as 4 bytes stand for one of them.
 const maxEntry = 4 * 64 << 10
 
-// scanLine reads one entry up to the end of its line.
+// scanLine reads one zoneLine up to its end.
 func (l *lexer) scanLine(e *zoneLine) error {
 	size := len(l.text)
 	depth, opened := 0, 0 // of parentheses
@@ -214,7 +214,7 @@ func (l *lexer) lineLength() int {
 }
 
 // length returns the length of the text before the first of the end characters that is not escaped. In a
-// text that is longer than an entry, it looks no further.
+// text that is longer than maxEntry, it looks no further.
 func length(text []byte, end string) int {
 	text = text[:min(len(text), maxEntry+1)]
 	for i := 0; i < len(text); i++ {

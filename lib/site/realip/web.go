@@ -59,7 +59,7 @@ func (w webTLS) differs(_ context.Context, spec Spec) (bool, error) {
 // put has the server listen for the PROXY protocol, unless clients could find another site at that
 // port than at port 443. Then the server stops listening there.
 func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
-	some, err := w.Covered(ctx, spec.Listen.Port())
+	servesTLS, err := w.Covered(ctx, spec.Listen.Port())
 	if err != nil {
 		changed = w.HasProxied()
 		if w.drop(ctx) != nil { // the configuration is broken: keep what runs
@@ -68,10 +68,10 @@ func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
 		return changed, err
 	}
 	c := w.Unproxied()
-	if some {
+	if servesTLS {
 		c = w.Proxied(spec.Listen, spec.Balancers)
 		if !w.HasProxied() {
-			err = checkVacant(ctx, spec.Listen, 0)
+			err = checkVacant(ctx, spec.Listen, 0) // no process may have the port
 		}
 	}
 	if changed = w.Difference(c.Domain, c.Text) != ""; err == nil {

@@ -55,7 +55,7 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 		return err
 	}
 	stay, err := server.PutLogin(s)
-	for _, warning := range sites.Staying(stay) {
+	for _, warning := range sites.LoginWarnings(stay) {
 		p.ctx.Warnf("%s", warning)
 	}
 	return err

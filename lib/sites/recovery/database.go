@@ -108,7 +108,7 @@ func (r *Recovery) loadDump(server *database.Server, content *database.Content, 
 	if err != nil {
 		return err
 	}
-	what := fmt.Sprintf("database %s of %s, %s", server.Place(s, content, info.ModTime()), timeText(info.ModTime()), cli.Size(info.Size()))
+	what := fmt.Sprintf("database %s of %s, %s", server.RecoveredName(s, content, info.ModTime()), timeText(info.ModTime()), cli.Size(info.Size()))
 	if r.dryRun {
 		return r.ctx.Printf("would bring back %s\n", what)
 	}
@@ -124,7 +124,7 @@ func (r *Recovery) loadDump(server *database.Server, content *database.Content, 
 		return nil
 	}
 	stay, err := server.PutLogin(s) // the server can be another one
-	for _, warning := range sites.Staying(stay) {
+	for _, warning := range sites.LoginWarnings(stay) {
 		r.ctx.Warnf("%s", warning)
 	}
 	return err

@@ -53,7 +53,7 @@ func (r *Recovery) Files(s *site.Site, given, to string, until time.Time) error 
 	if err != nil {
 		return err
 	}
-	return r.one(s, what, to)
+	return r.restorePath(s, what, to)
 }
 
 // openSnapshots finds the snapshots, up to a time if that is not zero.
@@ -102,9 +102,9 @@ func (r *Recovery) newestCopy(path string) (*history.Copy, error) {
 	return nil, nil
 }
 
-// one brings back a path in the directory of a site. Without another name, it gets its place if nothing is there, and
+// restorePath brings back a path in the directory of a site. Without another name, it gets its place if nothing is there, and
 // otherwise a place beside.
-func (r *Recovery) one(s *site.Site, what, to string) error {
+func (r *Recovery) restorePath(s *site.Site, what, to string) error {
 	from := path.Join(s.Dir, what)
 	found, err := r.newestCopy(from)
 	if err != nil {
@@ -268,7 +268,7 @@ func (r *Recovery) All(until time.Time) error {
 		}
 	}
 	for _, s := range lost {
-		if err := r.one(s, ".", ""); err != nil {
+		if err := r.restorePath(s, ".", ""); err != nil { // all of it, to its own place
 			if r.ctx.Err() != nil {
 				return err
 			}

@@ -148,7 +148,8 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 	if err != nil {
 		return err
 	}
-	verdict, conditions := survey.Summarize(answers, "", true)
+	const allSites, onManager = "", true
+	verdict, conditions := survey.Summarize(answers, allSites, onManager)
 	if len(cli.Worst(conditions)) > 0 {
 		return fault.Hint(fault.New(fault.Unhealthy, "done, but faults remain: %s", verdict), "iwx-site check")
 	}
