@@ -123,7 +123,7 @@ submission_host = {{.Submission}}
 sieve_redirect_envelope_from = recipient
 sieve_script spam {
   type = before
-  path = {{.SpamRule}}
+  path = {{.Rules}}
 }
 sieve_script personal {
   type = personal
@@ -139,7 +139,7 @@ sieve_script vacation {
 }
 plugin {
   sieve = file:~/sieve;active=~/.dovecot.sieve
-  sieve_before = {{.SpamRule}}
+  sieve_before = {{.Rules}}
   sieve_after = ~/vacation.sieve
   sieve_redirect_envelope_from = recipient
 }
@@ -208,16 +208,6 @@ Delete mail that you no longer need, and empty the trash.
 END
 `
 }
-
-// SpamRule returns the Sieve script for all accounts.
-func (p Places) SpamRule() string { return filepath.Join(p.Dovecot, "iwx/spam.sieve") }
-
-// spamRule files what rspamd has marked.
-const spamRule = `require "fileinto";
-if header :is "X-Spam" "Yes" {
-  fileinto "Junk";
-}
-`
 
 // Submission returns where the manager's own programs send mail.
 func (s *Spec) Submission() string {

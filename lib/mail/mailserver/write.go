@@ -177,7 +177,7 @@ func (s *server) configure(ctx context.Context) (changed bool, err error) {
 		}
 	}
 	if s.dovecot.Sieve && s.spec.HasMailboxes {
-		if err := s.writeSpamRule(ctx); err != nil {
+		if err := s.writeRules(ctx); err != nil {
 			return changed, err
 		}
 	}
@@ -192,21 +192,6 @@ func (s *server) configure(ctx context.Context) (changed bool, err error) {
 		}
 	}
 	return changed, nil
-}
-
-// writeSpamRule writes the Sieve script for all accounts, and compiles it: they cannot.
-func (s *server) writeSpamRule(ctx context.Context) error {
-	if is, _ := atomicfile.ReadText(s.SpamRule()); is == spamRule {
-		return nil
-	}
-	if err := os.WriteFile(s.SpamRule(), []byte(spamRule), 0o644); err != nil {
-		return err
-	}
-	_, err := run(ctx, "sievec", "-c", s.config(), s.SpamRule())
-	if err != nil {
-		err = errors.Join(err, atomicfile.Remove(s.SpamRule())) // the next run compiles it
-	}
-	return err
 }
 
 // keyFirst returns a certificate and its key, in PEM, in the order that Postfix needs.
