@@ -68,19 +68,24 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	own, err := host.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	_, isOwn := host.Facts{Addresses: own}.Find(remote) // not by source: for a second address in a network, that is the first
 	switch {
 	case settings.Login != "":
 		s.login = filepath.Join("/", here.Root, settings.Login)
 		if _, err := os.Stat(s.login); err != nil {
 			return nil, fault.New(fault.Usage, "database.login: %w", err)
 		}
-	case source != remote && !remote.IsLoopback():
+	case !isOwn && !remote.IsLoopback():
 		return nil, fault.Hint(fault.New(fault.Usage, "%s is another machine, and database.login is not set in %s", s, here.Paths.Config),
 			"write user= and password= of its administrator below [client] into a file, and name that there")
 	case here.HasRoot():
 		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
-	return s, s.findClients(ctx, here, source)
+	return s, s.findClients(ctx, here, source, own)
 }
 
 // route returns the address of the server, and the one from which this server connects to it. It sends nothing.
@@ -96,11 +101,7 @@ func (s *Server) route(ctx context.Context) (source, remote netip.Addr, err erro
 
 // findClients finds out from where sites connect: the networks of the manager in which there are servers of the cluster,
 // so that nodes can join, and the addresses of the other servers.
-func (s *Server) findClients(ctx context.Context, here *local.Server, source netip.Addr) error {
-	own, err := host.Addresses()
-	if err != nil {
-		return err
-	}
+func (s *Server) findClients(ctx context.Context, here *local.Server, source netip.Addr, own []host.Address) error {
 	nodes, err := here.Store.Members(ctx)
 	if err != nil {
 		return err
