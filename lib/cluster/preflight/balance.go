@@ -188,7 +188,7 @@ func (b Balance) moveAway(program string, service netip.AddrPort) string {
 	}
 	switch program {
 	case "apache2", "httpd":
-		return fmt.Sprintf("in apache's configuration (ports.conf or httpd.conf) write: Listen %s", hostPort(ownAddress, service.Port()))
+		return fmt.Sprintf("in %s write: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
 	case "nginx":
 		return fmt.Sprintf("in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
 	case "master":
@@ -199,11 +199,11 @@ func (b Balance) moveAway(program string, service netip.AddrPort) string {
 	return fmt.Sprintf("have %s listen on %s alone", program, ownAddress)
 }
 
-func hostPort(host string, port uint16) string {
-	if strings.Contains(host, ":") {
-		host = "[" + host + "]"
+func hostPort(name string, port uint16) string {
+	if strings.Contains(name, ":") {
+		name = "[" + name + "]"
 	}
-	return fmt.Sprintf("%s:%d", host, port)
+	return fmt.Sprintf("%s:%d", name, port)
 }
 
 // forwarding checks that the kernel forwards packets. With NAT, the nodes' answers come back

@@ -42,7 +42,7 @@ func Defaults(kind Kind) Check {
 	}
 	if kind.Web() {
 		c.Interval = 2 * time.Second // a line in the access log each time
-		c.Path, c.Status = "/", "200-399"
+		c.Path, c.Status = "/", GoodStatuses
 	}
 	return c
 }
@@ -158,6 +158,9 @@ func escapePath(path string) string {
 
 // statuses is a range of HTTP statuses, both ends included.
 type statuses struct{ from, to int }
+
+// GoodStatuses are the statuses of HTTP that a check accepts by default.
+const GoodStatuses = "200-399"
 
 // parseStatuses reads accepted statuses: "200", "200-399", "200,301-302".
 func parseStatuses(text string) ([]statuses, error) {

@@ -36,6 +36,7 @@ func debian() *Family {
 				Name: "apache2", Syntax: "apache", Config: "/etc/apache2/apache2.conf", Sites: "/etc/apache2/sites-enabled", PID: "/run/apache2/apache2.pid", User: "www-data",
 				Base: "/etc/apache2", Modules: "/usr/lib/apache2/modules", ErrorLog: "/var/log/apache2/error.log",
 				Control: "apache2ctl", // sets the variables of envvars
+				Listen:  map[uint16]string{80: "/etc/apache2/ports.conf", 443: "/etc/apache2/ports.conf"},
 				Packages: map[string]string{
 					"php": "libapache2-mod-php", "mpm_itk": "libapache2-mpm-itk", "wsgi": "libapache2-mod-wsgi-py3", "security2": "libapache2-mod-security2",
 				},

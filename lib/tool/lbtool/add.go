@@ -11,6 +11,7 @@ import (
 	"iwx/lib/lb/health"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 type addVerb struct {
@@ -149,17 +150,33 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 				return nil, err
 			}
 
-			// Otherwise the visitors of a website stay with one server. A policy that is there keeps
-			// what it has, so that adding it again is no change.
-			if isWeb := s.Kind == health.HTTP || s.Kind == health.HTTPS; isWeb && !v.hasSessionFlag() {
-				if existing := b.Setup.Policy(p.Key()); existing != nil {
-					p.Persistence = existing.Persistence
-				} else if !shared {
-					p.Persistence = visit
-				}
+			if s.Kind == health.HTTP || s.Kind == health.HTTPS {
+				v.webDefaults(&p, b.Setup.Policy(p.Key()), shared, host.FamilyOf(b.Root))
 			}
 			list = append(list, p)
 		}
 	}
 	return list, nil
+}
+
+// webDefaults completes the policy of a web server, where no flag decides. A policy that is there, which may be nil,
+// keeps what it has, so that adding it again is no change.
+func (v *addVerb) webDefaults(p, existing *lb.Policy, sharedSessions bool, family *host.Family) {
+	switch {
+	case v.hasSessionFlag():
+	case existing != nil:
+		p.Persistence = existing.Persistence
+	case !sharedSessions:
+		p.Persistence = visit
+	}
+
+	// Until there are sites, the check gets the distribution's own page.
+	welcome, check := family.Web[0].Welcome, &p.Check
+	switch {
+	case welcome == "" || check.Level == health.Connect || check.Host+check.Path+check.Status != "":
+	case existing != nil:
+		check.Status = existing.Check.Status
+	default:
+		check.Status = health.GoodStatuses + "," + welcome
+	}
 }
