@@ -4,11 +4,14 @@ import (
 	"bufio"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -81,9 +84,7 @@ func (d *dialog) expect(what string) {
 // protocol begins with one.
 func (d *dialog) open() error {
 	if d.check.Proxy {
-		// Version 2, command LOCAL, without addresses: the connection is the proxy's own
-		// ("The PROXY protocol", §2.2).
-		if _, err := io.WriteString(d.conn, "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"); err != nil {
+		if _, err := d.conn.Write(proxyHeader(d.conn)); err != nil {
 			return d.failed(err)
 		}
 	}
@@ -91,6 +92,19 @@ func (d *dialog) open() error {
 		return d.handshake()
 	}
 	return nil
+}
+
+// proxyHeader returns a header of version 2 with the connection's own addresses ("The PROXY protocol", §2.2). The command
+// LOCAL means the same, but Apache 2.4.68 and earlier refuse it.
+func proxyHeader(conn net.Conn) []byte {
+	from, _ := netip.ParseAddrPort(conn.LocalAddr().String())
+	to, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+	kind := "\x21\x11\x00\x0c" // command PROXY, TCP over IPv4, the length of the rest
+	if from.Addr().Is6() {
+		kind = "\x21\x21\x00\x24"
+	}
+	header := slices.Concat([]byte("\r\n\r\n\x00\r\nQUIT\n"+kind), from.Addr().AsSlice(), to.Addr().AsSlice())
+	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(header, from.Port()), to.Port())
 }
 
 // send sends text, and begins to wait for something.

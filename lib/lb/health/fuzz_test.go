@@ -22,6 +22,7 @@ func (t tape) Read(p []byte) (int, error)  { return t.text.Read(p) }
 func (t tape) Write(p []byte) (int, error) { return len(p), nil }
 func (t tape) SetDeadline(time.Time) error { return nil }
 func (t tape) LocalAddr() net.Addr         { return &net.TCPAddr{IP: net.IPv6loopback} }
+func (t tape) RemoteAddr() net.Addr        { return t.LocalAddr() }
 func (t tape) Close() error                { return nil }
 
 // play probes a service that sends this text. It returns the result, with how much was read.

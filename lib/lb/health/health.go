@@ -52,7 +52,7 @@ type Check struct {
 	Host   string `json:"host,omitempty"`   // HTTP: the Host field and SNI; TLS: the name that the certificate must be for
 	Path   string `json:"path,omitempty"`   // HTTP: "/" by default
 	Status string `json:"status,omitempty"` // HTTP: accepted statuses, "200-399" by default; "200,301-302"
-	Proxy  bool   `json:"proxy,omitempty"`  // send a PROXY protocol v2 header of kind LOCAL first
+	Proxy  bool   `json:"proxy,omitempty"`  // send a PROXY protocol v2 header first
 }
 
 // Target is a service on a server that is to be checked.

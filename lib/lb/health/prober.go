@@ -75,8 +75,23 @@ func (p *Prober) probe(ctx context.Context, t Target) (warning string, err error
 // while this server was too busy to notice.
 type rawSocket struct{ *os.File }
 
-func (rawSocket) LocalAddr() net.Addr  { return nil }
-func (rawSocket) RemoteAddr() net.Addr { return nil }
+func (s rawSocket) LocalAddr() net.Addr  { return s.address(unix.Getsockname) }
+func (s rawSocket) RemoteAddr() net.Addr { return s.address(unix.Getpeername) }
+
+// address returns the address of one end, an empty one if the connection has ended.
+func (s rawSocket) address(get func(fd int) (unix.Sockaddr, error)) net.Addr {
+	var end unix.Sockaddr
+	if raw, err := s.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { end, _ = get(int(fd)) })
+	}
+	switch a := end.(type) {
+	case *unix.SockaddrInet4:
+		return &net.TCPAddr{IP: a.Addr[:], Port: a.Port}
+	case *unix.SockaddrInet6:
+		return &net.TCPAddr{IP: a.Addr[:], Port: a.Port}
+	}
+	return &net.TCPAddr{}
+}
 
 // connect connects to a target. It gives up at the time until.
 func connect(ctx context.Context, t Target, until time.Time) (net.Conn, error) {

@@ -404,9 +404,13 @@ func TestProbeProxyHeader(t *testing.T) {
 	for _, kind := range []Kind{HTTP, SMTP} {
 		heard := make(chan string, 1)
 		addr := serve(t, "127.0.0.1", func(conn net.Conn) {
-			header := make([]byte, 16)
+			header := make([]byte, 28)
 			io.ReadFull(conn, header)
-			heard <- string(header)
+			from, to := conn.RemoteAddr().(*net.TCPAddr).Port, conn.LocalAddr().(*net.TCPAddr).Port
+			if ports := []byte{byte(from >> 8), byte(from), byte(to >> 8), byte(to)}; string(header[24:]) != string(ports) {
+				t.Errorf("%s: ports %x, want %x", kind, header[24:], ports)
+			}
+			heard <- string(header[:24])
 			if kind == SMTP {
 				says("220 hello\r\n", "250 ok\r\n", "221 bye\r\n")(conn)
 			} else {
@@ -416,7 +420,7 @@ func TestProbeProxyHeader(t *testing.T) {
 		if r := probeOnce(t, kind, addr, func(c *Check) { c.Proxy = true }); r.Outcome != OK {
 			t.Errorf("%s: %+v", kind, r)
 		}
-		if got := <-heard; got != "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00" {
+		if got := <-heard; got != "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\x7f\x00\x00\x01\x7f\x00\x00\x01" {
 			t.Errorf("%s: %q", kind, got)
 		}
 	}
