@@ -81,7 +81,13 @@ func (s *Server) DefaultHost(checkers []netip.Prefix, secure bool) Change {
 	}
 	text := clientsNotice + virtualHost("*:80", "")
 	if secure {
-		text += virtualHost("*:443 *:10443", "\tSSLEngine on\n\tSSLCertificateFile \""+s.defaultCertificate()+"\"\n")
+		tls := "\tSSLEngine on\n\tSSLCertificateFile \"" + s.defaultCertificate() + "\"\n"
+		if s.stock() != "" {
+			// On a server without a full name, the package's virtual host is called by the server's address. Checks ask
+			// for that, and get 421 if it is not the virtual host of their handshake.
+			tls += "\tServerAlias *.*.*.*0 *.*.*.*1 *.*.*.*2 *.*.*.*3 *.*.*.*4 *.*.*.*5 *.*.*.*6 *.*.*.*7 *.*.*.*8 *.*.*.*9\n"
+		}
+		text += virtualHost("*:443 *:10443", tls)
 	}
 	return Change{Domain: defaultHost, Text: text}
 }
