@@ -70,7 +70,7 @@ func (w webTLS) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	c := w.Unproxied()
 	if servesTLS {
 		c = w.Proxied(spec.Listen, spec.Balancers)
-		if !w.HasProxied() {
+		if !w.HasProxied() && !w.IsSpare(ctx) { // the other one has all its ports
 			err = checkVacant(ctx, spec.Listen, 0) // no process may have the port
 		}
 	}

@@ -118,6 +118,15 @@ func (s *Server) load(ctx context.Context, pid int) error {
 	return err
 }
 
+// IsSpare reports whether the server is only installed: it does not run, and another web server does.
+func (s *Server) IsSpare(ctx context.Context) bool {
+	runs := func(s *Server) bool {
+		pid, err := s.mainProcess(ctx)
+		return err == nil && pid != 0
+	}
+	return !runs(s) && slices.ContainsFunc(Find(s.Root), runs)
+}
+
 // mainProcess returns the id of the server's main process, from systemd, or below a root from the
 // server's pid file. It is 0 if the server does not run.
 func (s *Server) mainProcess(ctx context.Context) (pid int, err error) {
