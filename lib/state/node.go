@@ -140,18 +140,17 @@ func (s *Store) SaveCertificate(ctx context.Context, id string, c cluster.Certif
 func (s *Store) UseCertificate(ctx context.Context, id string, c cluster.Certificate) error {
 	return s.update(ctx, func(t *tx) error {
 		t.observe()
-		var rekeyed bool
+		var rekeyed bool // the column rekey has the key that is to be replaced, '' without such an order
 		if err := t.row(`SELECT rekey NOT IN ('', ?) FROM node WHERE id = ?`, []any{c.Key, id}, []any{&rekeyed}); err != nil {
 			return err
 		}
-		if rekeyed {
-			if err := t.endTransferKeys(id); err != nil {
-				return err
-			}
-		}
-		return t.exec(`UPDATE node SET cert_serial = ?1, cert_expires = ?2, cert_key = ?3, former_serial = '', last_expiry = max(last_expiry, ?2),
+		used, err := t.changes(`UPDATE node SET cert_serial = ?1, cert_expires = ?2, cert_key = ?3, former_serial = '', last_expiry = max(last_expiry, ?2),
 			rekey = CASE WHEN rekey = ?3 THEN rekey ELSE '' END WHERE id = ?4 AND (cert_serial = ?1 OR last_expiry < ?2)`,
 			c.Serial, millis(c.Expires), c.Key, id)
+		if err != nil || !used || !rekeyed {
+			return err
+		}
+		return t.endTransferKeys(id)
 	})
 }
 
