@@ -23,17 +23,21 @@
 // Visitors connect to a virtual IP on the manager. A lb.Policy says how one port of it is balanced
 // over the servers, and a health.Checker finds out which of them work.
 //
+// A mail.Directory has the mail domains and addresses. The mailboxes are on the manager, and the nodes pass mail and
+// logins on to it. The standby is a node with a copy of the manager's files, standby.Mirror, and can replace it.
+//
 // # The decisions
 //
 // Whether a halted queue tries again is decided by replay.State.due, in lib/cluster/replay/step.go. State.Step calls
-// it: a pure function of the state of a queue, an event, and the time.
+// it: a pure function of the state of a queue, an event, and the time. A node that is paused starts nothing, due or not.
 //
-// Whether a server may take traffic is decided by one line, member.takesNew, in lib/lb/pool.go, as long as one may:
-// else the policy's fallback says where visitors go. lb.View.Desired
-// fills in what that line reads: a pure function that returns the configuration of the engine, from what is known
-// about each server: the verdict of its checks, by health.Verdict.Step in lib/lb/health/verdict.go; whether it has
-// applied its profile, by desired.Eligible in lib/desired/eligible.go; whether a service of it is broken although it
-// answers the checks; and whether its sites may be outdated, because its queue does not replay.
+// Whether a server may take traffic is decided by member.takesNew, in lib/lb/pool.go. If no server may, the policy's
+// fallback says where visitors go. lb.View.Desired, a pure function, fills in what takesNew reads:
+//
+//   - the verdict of the server's checks, by health.Verdict.Step in lib/lb/health/verdict.go;
+//   - whether it has applied its profile, by desired.Eligible in lib/desired/eligible.go;
+//   - whether one of its services is broken although it answers the checks;
+//   - whether its sites may be outdated, because its queue does not replay.
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
 // that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in

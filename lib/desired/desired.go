@@ -369,7 +369,7 @@ func (c *Cluster) reporters() (ids []string) {
 	for i := range c.Members {
 		n := &c.Members[i]
 		switch {
-		case n.Membership != cluster.Member || !n.Mail:
+		case n.Membership != cluster.Member || !n.Mail: // the version that knows mail also knows alerts
 		case n.ID == c.Standby.Node:
 			ids = slices.Insert(ids, 0, n.ID)
 		default:

@@ -31,7 +31,7 @@ func NewKey() (string, error) {
 func KeyRecord(key string) (string, error) {
 	block, _ := pem.Decode([]byte(key))
 	if block == nil {
-		return "", fault.New(0, "the key for DKIM is not in PEM")
+		return "", fault.Errorf("the key for DKIM is not in PEM")
 	}
 	private, err := x509.ParsePKCS1PrivateKey(block.Bytes)
 	if err != nil {

@@ -196,9 +196,10 @@ func (s *Store) CopyAttempts(ctx context.Context, from string, nodes []string) e
 // saveReported stores an attempt that a node reported. If an attempt with this
 // number exists and began at another time, the node was restored to an older
 // state: the new attempt gets the next free number of its sign, so that the record
-// of the first run stays. first is false in that case.
+// of the first run stays. first is false for the report that brings such an attempt.
 func (t *tx) saveReported(node string, a *cluster.Attempt) (first bool, err error) {
-	number, taken := 0, false
+	number := 0    // under which this attempt is stored already; 0: it is new
+	taken := false // another attempt has its number
 	find := func(which string) error {
 		return t.each(`SELECT attempt, started FROM attempt WHERE seq = ?1 AND node = ?2 AND epoch = ?3 AND `+which, []any{a.Seq, node, a.Epoch, a.Attempt}, func(r *sql.Rows) error {
 			var existing int

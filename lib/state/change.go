@@ -206,7 +206,7 @@ func (t *tx) recordChange(ctx context.Context) error {
 		return nil
 	}
 	if t.conn.capture.appendedSize > maxInPage {
-		return t.lacksChange()
+		return t.noteUnrecordedChange()
 	}
 	parts, err := t.changed()
 	if err != nil || len(parts) == 0 {
@@ -214,7 +214,7 @@ func (t *tx) recordChange(ctx context.Context) error {
 	}
 	if err := t.mayDo("change anything"); err != nil {
 		if t.conn.capture.observes {
-			return t.lacksChange()
+			return t.noteUnrecordedChange()
 		}
 		return err
 	}
@@ -223,7 +223,7 @@ func (t *tx) recordChange(ctx context.Context) error {
 		return err
 	}
 	if k.lacks > 0 {
-		return t.lacksChange()
+		return t.noteUnrecordedChange()
 	}
 	bodies, size := make([][]byte, len(parts)), t.conn.capture.appendedSize
 	author, _ := ctx.Value(authorKey{}).(Author)
@@ -240,7 +240,7 @@ func (t *tx) recordChange(ctx context.Context) error {
 		size += len(bodies[i]) + recordSize
 	}
 	if size > maxInPage {
-		return t.lacksChange()
+		return t.noteUnrecordedChange()
 	}
 	if err := t.exec(`UPDATE data_key SET size = size + ? WHERE generation = ?`, size, k.Generation); err != nil {
 		return err
@@ -248,8 +248,9 @@ func (t *tx) recordChange(ctx context.Context) error {
 	return t.appendChanges(bodies)
 }
 
-// lacksChange notes that the log lacks a change.
-func (t *tx) lacksChange() error {
+// noteUnrecordedChange notes that the log lacks a change, which was too large, came while nothing may be appended, or
+// follows such a one. A later record then has the whole state.
+func (t *tx) noteUnrecordedChange() error {
 	return t.exec(`UPDATE data_key SET whole = whole + 1`)
 }
 

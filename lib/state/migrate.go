@@ -62,7 +62,7 @@ func (s *Store) migrate(ctx context.Context) error {
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {
 				// It lacks this one, and what processes of the earlier version write until they end.
-				err = t.lacksChange()
+				err = t.noteUnrecordedChange()
 			}
 			return err
 		})

@@ -273,9 +273,9 @@ func (r *recovery) change() error {
 	switch {
 	case errors.As(err, &without):
 		r.found.Without = uint64(without)
-		err = r.lacksChange()
+		err = r.noteUnrecordedChange()
 	case err != nil:
-		return fault.New(0, "cannot recover: %w", err)
+		return fault.Errorf("cannot recover: %w", err)
 	}
 	if err == nil {
 		r.found.Settings, err = r.settings()
@@ -332,7 +332,8 @@ func (r *recovery) cancelLost() error {
 	return nil
 }
 
-// forget drops the tails that are in the log now.
+// forget drops the tails that are in the log now; a tail has the records of a node that the manager's log lacked. Nodes
+// whose tail is not in the log have another history, and go into found.Others.
 func (r *recovery) forget() error {
 	for i := range r.nodes {
 		n := &r.nodes[i]
@@ -403,7 +404,7 @@ func (s *Store) Accept(ctx context.Context, ids []string, at int64, who string) 
 		// Nodes have erased changes from before the whole states that they drop, so the log needs another
 		// one: now, or when nobody is awaited any more.
 		if t.mayAppend() != nil {
-			return t.lacksChange()
+			return t.noteUnrecordedChange()
 		}
 		return t.recordState()
 	})

@@ -191,15 +191,15 @@ func (r *replica) apply(changes []*queue.Change) error {
 // clear deletes the rows that are gone or new.
 func (r *replica) clear(table *carried, t *queue.TableChange) error {
 	if t.Whole {
-		return r.take(table, t, `true`, nil)
+		return r.deleteRows(table, t, `true`, nil)
 	}
 	for _, key := range t.Gone {
-		if err := r.take(table, t, table.where(), key); err != nil {
+		if err := r.deleteRows(table, t, table.where(), key); err != nil {
 			return err
 		}
 	}
 	for _, row := range t.Rows {
-		if err := r.take(table, t, table.where(), row[:t.Key]); err != nil {
+		if err := r.deleteRows(table, t, table.where(), row[:t.Key]); err != nil {
 			return err
 		}
 	}
@@ -216,8 +216,9 @@ func (c *carried) lacks(t *queue.TableChange) []string {
 	return append(newer, c.rest...)
 }
 
-// take deletes rows and keeps the columns that the change lacks.
-func (r *replica) take(table *carried, t *queue.TableChange, where string, args []any) error {
+// deleteRows deletes rows, and saves for insert the values of those columns that the change lacks. The first table.key
+// columns identify a row.
+func (r *replica) deleteRows(table *carried, t *queue.TableChange, where string, args []any) error {
 	if rest := table.lacks(t); len(rest) > 0 {
 		columns := slices.Concat(table.names[:table.key], rest)
 		err := r.each(`SELECT `+strings.Join(columns, ", ")+` FROM `+table.name+` WHERE `+where, args, func(rows *sql.Rows) error {

@@ -20,7 +20,7 @@ import (
 // recordState records the whole state again.
 func (h *history) recordState() {
 	h.Helper()
-	err := h.s.update(h.Context(), (*tx).lacksChange)
+	err := h.s.update(h.Context(), (*tx).noteUnrecordedChange)
 	if err == nil {
 		err = h.s.RecordState(h.Context())
 	}

@@ -181,7 +181,7 @@ func (r *Replica) inspect(ctx context.Context, p *Primary) (is map[string]string
 // missingOptions returns the lines that this server's option files need.
 func (r *Replica) missingOptions(own variables, o *primaryInfo) []string {
 	lines := own.missingOptions(o.Port)
-	if !r.rooted && !own.listens(o.Address) {
+	if !r.rooted && !own.listens(o.Address) { // after a takeover, sites connect to the primary's address here
 		lines = append(lines, "bind-address = *")
 	}
 	if own["slave_ddl_exec_mode"] != "STRICT" { // else a new database of the primary replaces one of that name here

@@ -147,7 +147,7 @@ plugin {
 {{end}}# If a mailbox is full, mail for it waits. Its owner gets a message before.
 quota_full_tempfail = yes
 service quota-warning {
-  executable = script {{.Warning}}
+  executable = script {{.QuotaScript}}
   user = mail
   unix_listener quota-warning {
     user = mail
@@ -184,11 +184,11 @@ service lmtp {
 `))
 })
 
-// Warning returns the script that Dovecot runs when a mailbox is nearly full.
-func (p Places) Warning() string { return filepath.Join(p.Dovecot, "iwx/quota-warning") }
+// QuotaScript returns the script that Dovecot runs when a mailbox is nearly full.
+func (p Places) QuotaScript() string { return filepath.Join(p.Dovecot, "iwx/quota-warning") }
 
-// warning returns that script. The message arrives even in a full mailbox.
-func (s *server) warning() string {
+// quotaScript returns that script. The message arrives even in a full mailbox.
+func (s *server) quotaScript() string {
 	limit := "plugin/quota=count:User quota:noenforcing"
 	if s.dovecot.New {
 		limit = "quota_enforce=no"

@@ -294,8 +294,8 @@ func (s *Spec) loopback() netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
 }
 
-// rivals returns the names of the entries, as postconf -M prints them, that have the ports of those of iwx.
-// With two for a port, Postfix ends.
+// rivals returns the names of the entries of master.cf, as postconf -M prints them, that listen at port 587 or 465 and are
+// not among iwx's own. Postfix exits if two entries have the same port.
 func rivals(entries string, own map[string]string) (names []string) {
 	for line := range strings.Lines(entries) {
 		words := strings.Fields(line)

@@ -43,7 +43,7 @@ func (s *server) writeCertificates(d *mail.Directory) (changed bool, err error) 
 	return changed, nil
 }
 
-// writeData writes what the programs read again by themselves.
+// writeData writes the scripts, keys, tables and accounts, which Postfix, Dovecot and rspamd read again without a reload.
 func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 	if err := atomicfile.Write(s.userScript(), []byte(userScript), 0o644); err != nil {
 		return err
@@ -52,7 +52,7 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 		if err := s.makeMailboxes(ctx); err != nil {
 			return err
 		}
-		if err := atomicfile.Write(s.Warning(), []byte(s.warning()), 0o755); err != nil {
+		if err := atomicfile.Write(s.QuotaScript(), []byte(s.quotaScript()), 0o755); err != nil {
 			return err
 		}
 	}

@@ -69,8 +69,9 @@ func (h Homes) moveToHome(dir *os.File, s *site.Site, all bool) error {
 // works. If the home has the name already, the file gets a number.
 func moveHome(home, dir *os.File, name string, uid int) error {
 	for n := range maxNames {
+		// Make the link in the home under the file's new name, and then exchange the two.
 		to := numbered(name, n)
-		link := path.Join(site.HomeName, to)
+		link := path.Join(site.HomeName, to) // its target
 		if err := makeLink(dir, home, to, link, uid); err != nil {
 			if there, _ := linkIn(home, to); there == link {
 				err = nil // left by a killed run

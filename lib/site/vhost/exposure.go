@@ -47,11 +47,12 @@ func (s *Server) Exposures(ctx context.Context, template *Template) (open []stri
 	mounted := s.mountable(ctx)
 	open, err = s.runTrial(ctx, template, mounted, func(t *trial) (string, []attack) { return "", t.attacks() })
 	if err == nil && s.Syntax == "apache" && !mounted {
-		open = append(open, openRace) // no attack: it depends on chance
+		open = append(open, openRace) // a file can be swapped for a link, which no trial would hit reliably
 	}
 	if err != nil {
 		return nil, err
 	}
+	// A suspended site must show no files: every trial asks for them.
 	shown, err := s.runTrial(ctx, template, mounted, func(t *trial) (string, []attack) { t.suspended = true; return "", nil })
 	return append(open, shown...), err
 }

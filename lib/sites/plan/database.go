@@ -43,7 +43,8 @@ func (p *Plan) checkLogin(s *site.Site) error {
 func (p *Plan) RepairsLogin() bool { return p.login != nil }
 
 // RepairLogin makes the accounts of a site's database, and the files with the login, what they should be. Since a program
-// that runs may have to log in again, it comes after everything else about the site. Repeating it is safe.
+// that runs may have to log in again, it comes after everything else about the site. Repeating it is safe. Call it only if
+// RepairsLogin says so.
 func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	server, content := p.login.server, p.login.content
 	if content.Exists(s.Database) {
@@ -54,8 +55,8 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	if err != nil {
 		return err
 	}
-	stay, err := server.PutLogin(s)
-	for _, warning := range sites.LoginWarnings(stay) {
+	usersOwnFiles, err := server.PutLogin(s) // these are not replaced
+	for _, warning := range sites.LoginWarnings(usersOwnFiles) {
 		p.ctx.Warnf("%s", warning)
 	}
 	return err

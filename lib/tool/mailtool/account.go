@@ -162,7 +162,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	if err := m.checkUnused(a.Name); err != nil {
+	if err := m.checkNoAliasLeadsTo(a.Name); err != nil {
 		return err
 	}
 	what := ", and keep its mail"
@@ -172,7 +172,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err := c.Confirm(v.Yes.Yes, "delete %s%s?", a.Name, what); err != nil {
 		return err
 	}
-	err = m.Store.ChangeMailAddress(c, a.Name, func(*mail.Address) (*mail.Address, error) { return nil, nil })
+	err = m.Store.ChangeMailAddress(c, a.Name, func(*mail.Address) (*mail.Address, error) { return nil, nil }) // nil deletes it
 	if err != nil {
 		return err
 	}

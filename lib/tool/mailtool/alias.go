@@ -74,8 +74,8 @@ func (m *mailboxes) checkTarget(alias, target string) error {
 	return nil
 }
 
-// checkUnused fails if an alias has the address as a target: without the address, its mail would bounce.
-func (m *mailboxes) checkUnused(name string) error {
+// checkNoAliasLeadsTo fails if an alias has the address as a target: without the address, its mail would bounce.
+func (m *mailboxes) checkNoAliasLeadsTo(name string) error {
 	for i := range m.directory.Addresses {
 		if alias := &m.directory.Addresses[i]; slices.Contains(alias.To, name) {
 			return fault.Hint(fault.New(fault.Failed, "%s gets the mail of %s", name, alias.Name), "first: iwx-mail alias delete %s %s", alias.Name, name)
@@ -135,7 +135,7 @@ func (v *aliasDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		return slices.DeleteFunc(to, func(target string) bool { return gone == nil || slices.Contains(gone, target) })
 	}
 	if len(without(slices.Clone(a.To))) == 0 {
-		if err := m.checkUnused(name); err != nil {
+		if err := m.checkNoAliasLeadsTo(name); err != nil {
 			return err
 		}
 	}

@@ -35,7 +35,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	known := slices.Contains(m.directory.Domains, domain)
 	if known {
 		c.Notef("%s has mailboxes already", domain)
-		if m.directory.Keys[domain] != "" {
+		if m.directory.Keys[domain] != "" { // else it gets its key for DKIM below
 			return m.addRecords(c, domain)
 		}
 	}

@@ -57,7 +57,7 @@ func (m *managerDaemon) stopWrites(ctx context.Context) {
 // allowWrites undoes stopWrites. If that fails, the standby reports it.
 func (m *managerDaemon) allowWrites(ctx context.Context) {
 	_ = m.tryLogged(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // sites without a database do not wait for it
+		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // a hung MariaDB must not delay the sites without a database
 		defer cancel()
 		here, err := m.asNow(ctx)
 		if err == nil {

@@ -291,10 +291,10 @@ func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.
 			"/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
 		},
 	}
-	_, real := within(p.Root, resolved(file))
+	_, resolvedInside := within(p.Root, resolved(file))
 	for why, patterns := range perServer {
 		for _, pattern := range patterns {
-			if matches(inside, pattern) || matches(real, pattern) || isSame(p.Root, file, pattern) {
+			if matches(inside, pattern) || matches(resolvedInside, pattern) || isSame(p.Root, file, pattern) {
 				return append(found, queue.Finding{
 					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
 					Remedy: "change it on each node by a command: iwx-queue add -n NODE -- COMMAND",

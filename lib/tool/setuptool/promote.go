@@ -68,7 +68,8 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 
 // succession is what the standby takes over.
 type succession struct {
-	*unpacked
+	*unpacked // the manager's backup, with its store, config and identity; nil until one is opened
+
 	key      string // the standby's, an age identity
 	spec     *standby.Spec
 	mirror   standby.State
