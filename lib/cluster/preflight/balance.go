@@ -190,7 +190,7 @@ func (b Balance) moveAway(program string, service netip.AddrPort) string {
 	case "apache2", "httpd":
 		return fmt.Sprintf("in %s write: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
 	case "nginx":
-		return fmt.Sprintf("in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
+		return fmt.Sprintf("iwx-lb engine ipvs; or, without sites of iwx-site, in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
 	case "master":
 		return fmt.Sprintf("in /etc/postfix/main.cf write: inet_interfaces = %s, localhost", ownAddress)
 	case "dovecot":
