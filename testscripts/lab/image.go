@@ -17,18 +17,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Release is a release of Debian for which iwx is built.
+// el is the release that stands in for Enterprise Linux, see elimage/build.
+const el = "el"
+
+// Release is a system for which iwx is built.
 type Release struct {
-	Suite string // as the mirrors call it
+	Suite string // of Debian, as the mirrors call it
 	PHP   string // the version of its packages
 }
 
 // releases returns the releases by their numbers.
 func releases() map[string]Release {
-	return map[string]Release{"12": {"bookworm", "8.2"}, "13": {"trixie", "8.4"}}
+	return map[string]Release{"12": {"bookworm", "8.2"}, "13": {"trixie", "8.4"}, el: {"bookworm", "8.2"}}
 }
 
-//go:embed image
+//go:embed image elimage
 var recipeFiles embed.FS
 
 // Recipe has everything that determines the disk image: the files in image, and the user-mode
@@ -37,6 +40,7 @@ type Recipe struct {
 	Files  fs.FS  // the files of image, at its root
 	Suite  string // of the servers' Debian
 	Kernel string // version of the user-mode kernel, "6.1.176"
+	Base   string // directory of the image of which this one is made, "" for none
 }
 
 // thisRecipe returns the recipe for servers with a suite, on this machine.
@@ -50,6 +54,33 @@ func thisRecipe(suite string) (Recipe, error) {
 		return Recipe{}, fmt.Errorf("linux.uml --version: %w; what the lab needs is brought in by: testscripts/prepare lab", err)
 	}
 	return Recipe{Files: files, Suite: suite, Kernel: strings.TrimSpace(string(out))}, nil
+}
+
+// policyDir returns the directory with the SELinux policy that testscripts/lab/policy has compiled.
+func policyDir() string { return filepath.Join(cacheDir(), "policy") }
+
+// ImageOf returns the image of a release, as Image does.
+func ImageOf(ctx context.Context, name string) (dir string, release func(), err error) {
+	r, err := thisRecipe(releases()[name].Suite)
+	if err != nil {
+		return "", nil, err
+	}
+	if name != el {
+		return Image(ctx, r)
+	}
+	policy, err := os.Stat(policyDir())
+	if err != nil {
+		return "", nil, fmt.Errorf("the policy of SELinux: %w; to compile it: testscripts/lab/policy", err)
+	}
+	if r.Base, release, err = Image(ctx, r); err != nil {
+		return "", nil, err
+	}
+	defer release()
+	if r.Files, err = fs.Sub(recipeFiles, "elimage"); err != nil {
+		return "", nil, err
+	}
+	r.Suite, r.Kernel = el, fmt.Sprint(r.Kernel, r.Base, policy.ModTime().Unix()) // the key changes with either
+	return Image(ctx, r)
 }
 
 // Key names the image: 16 hexadecimal digits of the SHA-256 over the recipe.
@@ -166,6 +197,7 @@ func build(ctx context.Context, r Recipe, dir string) error {
 	var log bytes.Buffer
 	cmd := exec.CommandContext(ctx, "bash", filepath.Join(recipe, "build"), work, r.Suite, mirror)
 	cmd.Stdout, cmd.Stderr = &log, &log
+	cmd.Env = append(os.Environ(), "BASE="+r.Base, "POLICY="+policyDir())
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("building the disk image: %w\n%s", err, lastLines(log.String(), 30))
 	}

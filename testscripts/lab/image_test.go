@@ -12,7 +12,7 @@ import (
 
 func TestKeyFollowsFromTheWholeRecipe(t *testing.T) {
 	recipe := func(name, text, suite, kernel string) string {
-		key, err := Recipe{fstest.MapFS{name: {Data: []byte(text)}}, suite, kernel}.Key()
+		key, err := Recipe{Files: fstest.MapFS{name: {Data: []byte(text)}}, Suite: suite, Kernel: kernel}.Key()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,11 @@ import (
 // install starts one server, installs the tested package on it as an administrator would, and keeps
 // its disk as the seed of all others.
 func (l *Lab) install(ctx context.Context) error {
-	packages, err := filepath.Glob(filepath.Join(l.dist, "iwx_*.deb"))
+	pattern, install := "iwx_*.deb", "dpkg --install"
+	if l.system == el {
+		pattern, install = "iwx-*.rpm", "rpm --install --nodeps" // rpm does not know Debian's packages
+	}
+	packages, err := filepath.Glob(filepath.Join(l.dist, pattern))
 	if err != nil {
 		return err
 	}
@@ -19,7 +23,7 @@ func (l *Lab) install(ctx context.Context) error {
 	if err := command(ctx, "cp", packages[0], l.share()); err != nil {
 		return err
 	}
-	return l.grow(ctx, "dpkg --install /lab/iwx_*.deb")
+	return l.grow(ctx, install+" /lab/"+pattern)
 }
 
 // grow makes the seed: a new server on which a shell command was run.

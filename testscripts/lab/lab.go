@@ -48,15 +48,11 @@ func (l *Lab) Beside(ctx context.Context, n int) (*Lab, error) {
 
 // open makes a lab. Without a seed, it makes one and installs iwx there.
 func open(ctx context.Context, o options, seed string) (*Lab, error) {
-	recipe, err := thisRecipe(releases()[o.debian].Suite)
-	if err != nil {
-		return nil, err
-	}
 	l := &Lab{options: o, dir: filepath.Join("/var/tmp", "iwx-lab-"+o.name), servers: map[string]*Server{}, reach: overLogin, wait: testenv.Limit(waitLimit)}
 	if err := l.claim(); err != nil {
 		return nil, err
 	}
-	if err := l.prepare(ctx, recipe, seed); err != nil {
+	if err := l.prepare(ctx, seed); err != nil {
 		l.Close()
 		return nil, err
 	}
@@ -75,11 +71,11 @@ func (l *Lab) claim() (err error) {
 	return err
 }
 
-func (l *Lab) prepare(ctx context.Context, recipe Recipe, seed string) (err error) {
+func (l *Lab) prepare(ctx context.Context, seed string) (err error) {
 	if l.net, err = NewNetwork(ctx, "iwxlab-"+l.name); err != nil {
 		return err
 	}
-	if l.image, l.release, err = Image(ctx, recipe); err != nil {
+	if l.image, l.release, err = ImageOf(ctx, l.system); err != nil {
 		return err
 	}
 	if err := l.clear(); err != nil {

@@ -34,7 +34,7 @@ type options struct {
 	logs        string
 	scripts     string
 	dist        string
-	debian      string // the number of its release
+	system      string // the name of its Release
 	limit       time.Duration
 	scriptLimit time.Duration
 	jobs        int
@@ -61,7 +61,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.logs, "logs", "", "`directory` for consoles and journals of failed scripts (default /var/tmp/iwx-lab-NAME/failed)")
 	f.StringVar(&o.scripts, "scripts", "testscripts/lab", "`directory` of the scripts")
 	f.StringVar(&o.dist, "dist", "dist", "`directory` with the Debian packages under test")
-	f.StringVar(&o.debian, "release", "13", "`number` of the release of Debian on the servers")
+	f.StringVar(&o.system, "release", "13", "`number` of the release of Debian on the servers, or el for Enterprise Linux")
 	f.DurationVar(&o.limit, "limit", 2*time.Hour, "end the whole run of scripts after this `time`")
 	f.DurationVar(&o.scriptLimit, "script-limit", time.Hour, "end each script after this `time`")
 	f.IntVar(&o.jobs, "jobs", 1, "run this `number` of scripts at a time, each with servers of its own")
@@ -77,8 +77,8 @@ func parse(args []string) (options, error) {
 	if !regexp.MustCompile(`^[a-z0-9]{1,8}$`).MatchString(o.name) {
 		return o, fmt.Errorf("-name %s: 1 to 8 small letters and digits are wanted", o.name)
 	}
-	if _, ok := releases()[o.debian]; !ok {
-		return o, fmt.Errorf("-release %s: iwx is for Debian %s", o.debian, strings.Join(slices.Sorted(maps.Keys(releases())), " and "))
+	if _, ok := releases()[o.system]; !ok {
+		return o, fmt.Errorf("-release %s: the lab has %s", o.system, strings.Join(slices.Sorted(maps.Keys(releases())), ", "))
 	}
 	if _, err := regexp.Compile(o.run); err != nil {
 		return o, fmt.Errorf("-run: %w", err)

@@ -133,8 +133,12 @@ func (s *Server) cpu() string { return strconv.Itoa((s.last + s.last/10) % runti
 // copies of one image would all get the same.
 func (s *Server) kernelArgs() []string {
 	id := md5.Sum([]byte("iwx lab " + s.name))
+	memory := "512M"
+	if s.lab.system == el {
+		memory = "1G" // semodule(8) needs half of it
+	}
 	return []string{
-		"mem=512M", "root=/dev/ubda", "rw", "quiet", "con=null", "con0=null,fd:1",
+		"mem=" + memory, "root=/dev/ubda", "rw", "quiet", "con=null", "con0=null,fd:1",
 		"ubd0=" + s.file("cow") + "," + filepath.Join(s.lab.image, "disk.img"),
 		fmt.Sprintf("vec0:transport=tap,gro=1,ifname=%s,mac=02:00:00:00:00:%02x", s.name, s.last),
 		fmt.Sprintf("vec1:transport=tap,gro=1,ifname=%s-s,mac=02:00:00:00:01:%02x", s.name, s.last),
