@@ -23,7 +23,7 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-all vet staticcheck test race race-all histories bench bench-hostile bench-large bench-lb bench-quick demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
+.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -45,25 +45,31 @@ vet:
 	@test -z "$$(gofmt -l cmd lib testscripts)" || { gofmt -l cmd lib testscripts; echo 'error: gofmt would change these files'; exit 1; }
 	$(GO) vet ./...
 
-# The thorough tier, to run before a task is done: also the race detector over
+# The thorough tier, to run before a task is done: also the slow tests, the race detector over
 # everything, and all scripts of the lab. It takes an hour or two.
-check-all: check histories race-all lab
+check-all: check test-slow histories race-all lab
 
 # What a replica and a restored manager get back of the state, after many random histories.
 histories:
 	IWX_HISTORIES=1000 ./testscripts/test -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
+# Tests that take long, and repeat at a larger size or with more kills what others test.
+SLOW := TestScripts/^(mail-many|site-large|slow-systemd)$$|TestPackages/lintian|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
+
 # The packages that take longest come first, or the others would have ended long before them.
 # Much of their time is waiting, so that more tests than processors run at a time.
 test:
-	./testscripts/test -parallel 4 -timeout 40m ./lib/tool ./...
+	./testscripts/test -p 3 -parallel 4 -timeout 40m -skip '$(SLOW)' ./lib/tool ./testscripts/packages ./...
 
-# The race detector, on the packages that share the most between goroutines. It has found faults in the
-# checks of services; race-all looks at everything. Randomized tests run fewer rounds with -short: further
+test-slow:
+	./testscripts/test -parallel 4 -timeout 40m -run '$(SLOW)' ./...
+
+# The race detector, on the checks of services, where it has found faults, and on what follows them.
+# race-all looks at everything. Randomized tests run fewer rounds with -short: further
 # kills show the detector nothing new. SQLite, translated from C, is left out: it would take most of the time.
 RACE = CGO_ENABLED=1 ./testscripts/test -race -gcflags='modernc.org/sqlite/lib=-race=false' -short
 race:
-	$(RACE) -timeout 25m ./lib/lb/health ./lib/cluster/api ./lib/cluster/replay ./lib/balancer/... ./lib/sys/...
+	$(RACE) -timeout 25m ./lib/lb/health ./lib/balancer
 
 race-all:
 	$(RACE) -timeout 60m ./lib/...
@@ -87,28 +93,35 @@ bench-lb: packages
 	$(GO) run ./testscripts/benchlb $(BIN)
 	$(LAB) -name bench -scripts testscripts/lab/bench -jobs 1
 
-# All benchmarks once, with few of each: they work, and their figures mean nothing.
-bench-quick: export QUICK := 1
+# All benchmarks once, with few of each: they work, and their figures mean nothing. They mostly wait, so two run at a time.
+AS_ROOT = [ "$$(id -u)" != 0 ] ||
 bench-quick: build
-	$(GO) run ./testscripts/bench $(BIN) >/dev/null
-	if [ "$$(id -u)" = 0 ]; then $(GO) run ./testscripts/bench $(BIN) hostile >/dev/null && $(GO) run ./testscripts/bench $(BIN) large >/dev/null && $(GO) run ./testscripts/benchlb $(BIN) >/dev/null; fi
+	QUICK=1 $(MAKE) -j 2 quick-queue quick-lb >/dev/null
+
+quick-queue:
+	$(GO) run ./testscripts/bench $(BIN)
+	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) hostile
+	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) large
+
+quick-lb:
+	$(AS_ROOT) $(GO) run ./testscripts/benchlb $(BIN)
 
 demo: build
 	./testscripts/demo
 
 # Whole servers: see testscripts/lab. One script: make lab RUN=NAME. Some scripts upgrade to the
 # packages of the next version.
-SCRIPTS ?= testscripts/lab
-RELEASE ?= 13# of Debian
+RELEASE ?= 13# of Debian, or el
+SCRIPTS ?= testscripts/lab$(if $(filter el,$(RELEASE)),/el)
 KERNEL ?= installed# or testing: see testscripts/lab/kernel
 LAB = $(if $(filter testing,$(KERNEL)),kernel=$$(./testscripts/lab/kernel) && PATH=$$kernel:$$PATH )$(GO) run ./testscripts/lab -dist $(DIST)
 CHOSEN = $(shell ls $(SCRIPTS) | sed -n 's/\.txtar$$//p' | grep -E '$(RUN)')
 lab: packages $(if $(filter mail packages wordpress,$(CHOSEN)),later)
-	./testscripts/prepare lab
+	./testscripts/prepare lab $(RELEASE)
 	$(LAB) -scripts '$(SCRIPTS)' -release '$(RELEASE)' -run '$(RUN)'
 
-# A cluster is upgraded from Debian 12 to 13. On a quiet machine it takes hours, since packages are
-# installed slowly in user mode.
+# A cluster is upgraded from Debian 12 to 13. That takes half an hour with KERNEL=testing, and else
+# hours: packages are installed slowly in user mode.
 lab-upgrade: packages
 	./testscripts/prepare lab
 	$(LAB) -scripts testscripts/lab/upgrade -release 12 -limit 5h -script-limit 5h
