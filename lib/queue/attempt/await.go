@@ -10,8 +10,5 @@ import (
 // awaitEnd waits until over reports that an attempt has ended. It returns the error of over, or of ctx.
 // It asks often at first, since most commands are short. A blocking flock(2) could not be cancelled.
 func awaitEnd(ctx context.Context, over func() (bool, error)) error {
-	took := wait.Stopwatch()
-	return wait.Until(ctx, func(time.Duration) time.Duration {
-		return min(max(took()/20, 200*time.Microsecond), 100*time.Millisecond)
-	}, over)
+	return wait.Soon(ctx, 100*time.Millisecond, over)
 }

@@ -60,10 +60,13 @@ func Listen(dir string) (*Waker, error) {
 	w.end.Go(func() {
 		var ignored [16]byte
 		for {
-			if _, _, err := conn.ReadFromUnix(ignored[:]); err != nil {
+			n, _, err := conn.ReadFromUnix(ignored[:])
+			if err != nil {
 				return // the socket is closed; after any other error, the daemon still polls
 			}
-			c.Set()
+			if n > 0 { // else it is the test of Hangs
+				c.Set()
+			}
 		}
 	})
 	return w, nil
@@ -107,7 +110,7 @@ func Alive(dir string) bool {
 const hungAfter = 3 * time.Second
 
 // Hangs reports whether the daemon that listens in dir does not read from its socket, as while its process
-// is stopped. That takes 3 s. It wakes the daemon.
+// is stopped. That takes 3 s. It does not wake the daemon.
 func Hangs(dir string) bool {
 	address, release, err := sockets.Name(dir, wakeName)
 	if err != nil {
@@ -124,11 +127,11 @@ func Hangs(dir string) bool {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), hungAfter)
 	defer cancel()
-	// Send one datagram, then wait until the send queue is empty: the daemon has read it then.
+	// Send an empty datagram, then wait until the send queue is empty: the daemon has read it then.
 	sent := false
-	return wait.Until(ctx, wait.Every(5*time.Millisecond), func() (read bool, err error) {
+	return wait.Soon(ctx, 20*time.Millisecond, func() (read bool, err error) {
 		if !sent { // the socket may be full
-			_, err := unix.Write(fd, []byte{1})
+			_, err := unix.Write(fd, nil)
 			sent = err == nil
 			return err != nil && !errors.Is(err, unix.EAGAIN), nil
 		}

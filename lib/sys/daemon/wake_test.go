@@ -96,3 +96,17 @@ func TestListenNeedsItsDirectory(t *testing.T) {
 		t.Error("a lock in no directory")
 	}
 }
+
+// TestHangsDoesNotWake: tools test the daemon after a poke, and it must not read the state twice.
+func TestHangsDoesNotWake(t *testing.T) {
+	dir := t.TempDir()
+	w, err := Listen(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hangs := Hangs(dir)
+	w.Close() // waits for its goroutine
+	if hangs || len(w.C) > 0 {
+		t.Errorf("hangs %v, woken %d times", hangs, len(w.C))
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -46,6 +47,28 @@ func Until(ctx context.Context, pause func(took time.Duration) time.Duration, do
 			return err
 		}
 		if err := Sleep(ctx, pause(took())); err != nil {
+			return err
+		}
+	}
+}
+
+// Soon is Until for what is usually over in milliseconds. A pause is a sixteenth of the time that has passed,
+// and never more than longest.
+func Soon(ctx context.Context, longest time.Duration, done func() (bool, error)) error {
+	const shortest = 100 * time.Microsecond
+	for waited := time.Duration(0); ; {
+		took := Stopwatch()
+		if is, err := done(); is || err != nil {
+			return err
+		}
+		pause := min(max(shortest, waited/16), longest)
+		waited += pause + took()
+
+		// A timer of Go that nothing else wakes takes a millisecond at least.
+		if pause < time.Millisecond && ctx.Err() == nil {
+			nap := syscall.NsecToTimespec(int64(pause))
+			_ = syscall.Nanosleep(&nap, nil) // a signal may end it early
+		} else if err := Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

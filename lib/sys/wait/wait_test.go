@@ -297,3 +297,25 @@ func TestOrderOfMoments(t *testing.T) {
 		t.Error("only now is surely later than an hour ago")
 	}
 }
+
+// TestSoon: the pauses grow up to the longest, and the end of the context ends the shortest too.
+func TestSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, last, calls := time.Now(), time.Now(), 0
+		var pause time.Duration
+		err := Soon(t.Context(), time.Second, func() (bool, error) {
+			calls++
+			pause, last = time.Since(last), time.Now()
+			return time.Since(began) > time.Minute, nil
+		})
+		if err != nil || pause != time.Second || calls < 200 || calls > 250 {
+			t.Errorf("%d calls, the last after %v: %v", calls, pause, err)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		calls = 0
+		if err := Soon(ended, time.Second, func() (bool, error) { calls++; return false, nil }); err != context.Canceled || calls != 1 {
+			t.Errorf("after the end: %d calls, %v", calls, err)
+		}
+	})
+}
