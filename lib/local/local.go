@@ -136,6 +136,14 @@ const (
 // If rescue is set, it first saves a copy of a state that was removed, with the present time in its
 // name. Only iwx-queued does so: reset, which removes the state on purpose, stops it before.
 func (s *Server) KeepState(ctx context.Context, log *slog.Logger, now func() time.Time, rescue bool) error {
+	var rescuer *state.Rescuer
+	if rescue {
+		var err error
+		if rescuer, err = s.Store.Rescuer(ctx); err != nil {
+			return err
+		}
+		defer rescuer.Close()
+	}
 	check, checkpoint := time.NewTicker(checkEvery), time.NewTicker(checkpointEvery)
 	defer check.Stop()
 	defer checkpoint.Stop()
@@ -149,7 +157,7 @@ func (s *Server) KeepState(ctx context.Context, log *slog.Logger, now func() tim
 				if !rescue {
 					return err
 				}
-				switch path, rescueErr := s.Store.Rescue(ctx, now()); {
+				switch path, rescueErr := rescuer.Rescue(ctx, now()); {
 				case rescueErr != nil:
 					log.Error("cannot save a copy of the lost state", "error", rescueErr)
 				case path != "":

@@ -104,20 +104,34 @@ func (s *Store) Check() error {
 	return nil
 }
 
+// Rescuer keeps a connection for the case that the state is removed: a new one would open another file then,
+// and all others may be in use.
+type Rescuer struct {
+	store *Store
+	conn  *conn
+}
+
+// Rescuer returns a Rescuer, which the caller closes.
+func (s *Store) Rescuer(ctx context.Context) (*Rescuer, error) {
+	c, err := s.takeConn(ctx)
+	return &Rescuer{s, c}, s.explain(err)
+}
+
+// Close gives the connection back.
+func (r *Rescuer) Close() { r.store.idle.put(r.conn) }
+
 // Rescue copies the open state, if no name refers to it any more, to a file
 // beside it, and returns the path. Otherwise the data would be lost when the last
 // process that has it open ends. If the database still has its name, nothing is
-// copied, and the path is "". It uses the connection of the writer, which is open as
-// long as the Store is: a new one would open the new file.
-func (s *Store) Rescue(ctx context.Context, now time.Time) (path string, err error) {
+// copied, and the path is "".
+func (r *Rescuer) Rescue(ctx context.Context, now time.Time) (path string, err error) {
+	s := r.store
 	current, err := s.names.identify()
 	if err != nil || current[0] == s.files[0] {
 		return "", err
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
 	path = s.path + ".lost-" + now.UTC().Format("20060102T150405Z")
-	err = s.copyTo(ctx, s.writer, path)
+	err = s.copyTo(ctx, r.conn, path)
 	if errors.Is(err, fs.ErrExist) {
 		return "", nil // the other daemon of this server saves it
 	}

@@ -19,6 +19,11 @@ func TestRescueNeedsNoReader(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			rescuer, err := s.Rescuer(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer rescuer.Close()
 			var readers sync.WaitGroup
 			end := make(chan struct{})
 			defer readers.Wait()
@@ -37,7 +42,7 @@ func TestRescueNeedsNoReader(t *testing.T) {
 			var path string
 			go func() {
 				var err error
-				path, err = s.Rescue(t.Context(), time.Unix(0, 0))
+				path, err = rescuer.Rescue(t.Context(), time.Unix(0, 0))
 				saved <- err
 			}()
 			select {

@@ -236,10 +236,11 @@ func TestRescue(t *testing.T) {
 				_, err := s.Append(t.Context(), draft(fmt.Sprint(i)))
 				must(t, err)
 			}
-			_, err := s.Head(t.Context())
+			rescuer, err := s.Rescuer(t.Context())
 			must(t, err)
+			defer rescuer.Close()
 			d.do(t, paths)
-			path, err := s.Rescue(t.Context(), time.Unix(0, 0))
+			path, err := rescuer.Rescue(t.Context(), time.Unix(0, 0))
 			switch {
 			case what == "directory moved away":
 				if err == nil {

@@ -3,11 +3,8 @@ package state
 import (
 	"context"
 	"embed"
-	"errors"
 	"fmt"
 	"os"
-
-	"modernc.org/sqlite"
 
 	"iwx/lib/sys/fault"
 )
@@ -96,8 +93,8 @@ func (s *Store) Checkpoint(ctx context.Context) error {
 	return s.explainWrite(err)
 }
 
-// version opens the writer's connection, and returns the number of the file's schema. It is the first access
-// to the file: if that is empty, processes take turns here, since SQLite lets only one of them initialise it.
+// version returns the number of the file's schema. It is the first access to the file: if that is empty,
+// processes take turns here, since SQLite lets only one of them initialise it.
 func (s *Store) version(ctx context.Context) (version int, err error) {
 	if info, err := os.Stat(s.path); err == nil && info.Size() == 0 {
 		if err := s.writers.enter(ctx); err != nil {
@@ -105,23 +102,5 @@ func (s *Store) version(ctx context.Context) (version int, err error) {
 		}
 		defer s.writers.leave()
 	}
-	if s.writer, err = s.connect(ctx); err != nil {
-		return 0, s.explain(err)
-	}
-
-	// Register the capture before the first statement is prepared: SQLite reports no rows of a DELETE
-	// without a condition that was prepared before.
-	err = s.writer.raw.Raw(func(driver any) error {
-		hooks, ok := driver.(sqlite.HookRegisterer)
-		if !ok {
-			return errors.New("the SQLite driver has no hooks")
-		}
-		hooks.RegisterPreUpdateHook(s.writer.capture.note)
-		return nil
-	})
-	if err != nil {
-		return 0, err
-	}
-	_, err = read(ctx, s.writer, func(t *tx) error { return t.row("PRAGMA user_version", nil, []any{&version}) })
-	return version, s.explain(err)
+	return getOne[int](ctx, s, "PRAGMA user_version")
 }

@@ -25,6 +25,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -33,7 +34,6 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
-	"iwx/lib/sys/wait"
 )
 
 // maxReaders bounds the connections that read at the same time.
@@ -49,16 +49,14 @@ type Store struct {
 	files   files // opened under the names; zero until all are
 
 	readers chan struct{} // one for each that may read
-	idle    chan *conn    // connections of readers that have ended. A new one costs a tool a tenth of its time
+	idle    idleConns
+	commits atomic.Int64 // of this process
 
 	mu      sync.Mutex
 	pending []*write // writers that wait for the next commit
 	leading bool     // one of them is committing for the others
 
 	growth map[string]int // bytes that a node has reported since its history was pruned; guarded by mu
-
-	writing sync.Mutex // held while writer is used
-	writer  *conn      // of the leader; always open, so that SQLite keeps the files
 }
 
 // Open opens the state file at path, which setup made, and brings its schema
@@ -139,7 +137,7 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("state: %w", err)
 	}
-	s := &Store{path: path, names: namesOf(path), pool: pool, readers: make(chan struct{}, maxReaders), idle: make(chan *conn, maxReaders), growth: map[string]int{}}
+	s := &Store{path: path, names: namesOf(path), pool: pool, readers: make(chan struct{}, maxReaders), growth: map[string]int{}}
 	for range maxReaders {
 		s.readers <- struct{}{}
 	}
@@ -186,51 +184,13 @@ func (s *Store) Path() string { return s.path }
 // Close closes the file. No other method may be under way. Closing twice is
 // harmless.
 func (s *Store) Close() error {
-	if s.writer != nil {
-		_ = s.writer.close() // the pool is closed next
-		s.writer = nil
-	}
-	for idle := true; idle; { // the pool does not close connections that are in use
-		select {
-		case c := <-s.idle:
-			_ = c.close()
-		default:
-			idle = false
-		}
+	for c := s.idle.take(); c != nil; c = s.idle.take() {
+		_ = c.close() // the pool is closed next, and leaves out connections that are in use
 	}
 	err := s.pool.Close()
 	s.writers.close()
 	s.claim.close()
 	return err
-}
-
-// conn is one connection with the statements that were prepared on it.
-type conn struct {
-	raw     *sql.Conn
-	stmts   map[string]*sql.Stmt
-	capture capture // of the writer's connection; on others it notes nothing
-}
-
-// connect returns a new connection. It fails if the files were replaced.
-func (s *Store) connect(ctx context.Context) (*conn, error) {
-	raw, err := s.pool.Conn(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Check(); err != nil { // the new connection may have opened another file
-		_ = raw.Close()
-		return nil, err
-	}
-	return &conn{raw: raw, stmts: map[string]*sql.Stmt{}}, nil
-}
-
-// close ends the prepared statements, which would keep the file open, and gives
-// the connection back.
-func (c *conn) close() error {
-	for _, st := range c.stmts {
-		_ = st.Close() // what counts is the connection
-	}
-	return c.raw.Close()
 }
 
 // tx is an open transaction.
@@ -388,125 +348,26 @@ func (s *Store) view(ctx context.Context, fn func(*tx) error) error {
 	if t, ok := ctx.Value(viewKey{s}).(*tx); ok {
 		return fn(t)
 	}
-	err := s.reader(ctx, func(c *conn) (bool, error) { return read(ctx, c, fn) })
+	err := s.reader(ctx, func(c *conn) error { return read(ctx, c, fn) })
 	if caught := (*panics.Panic)(nil); errors.As(err, &caught) {
 		panic(caught) // after its transaction has ended
 	}
 	return s.explain(err)
 }
 
-// reader calls use with a connection for reading, and waits while maxReaders are in use. It keeps the
-// connection for the next call if use reports it as usable, and closes it otherwise.
-func (s *Store) reader(ctx context.Context, use func(*conn) (usable bool, err error)) error {
-	select {
-	case <-s.readers:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { s.readers <- struct{}{} }()
-	var c *conn
-	select {
-	case c = <-s.idle:
-	default:
-		fresh, err := s.connect(context.WithoutCancel(ctx))
-		if err != nil {
-			return err
-		}
-		c = fresh
-	}
-	usable, err := use(c)
-	if usable {
-		s.idle <- c
-	} else {
-		_ = c.close() // the first error is returned
-	}
-	return err
-}
-
-// read runs fn in a transaction on c, and ends the transaction even if ctx has ended. If ended is
-// false, that has failed: close c.
-func read(ctx context.Context, c *conn, fn func(*tx) error) (ended bool, err error) {
+// read runs fn in a transaction on c, and ends the transaction even if ctx has ended.
+func read(ctx context.Context, c *conn, fn func(*tx) error) error {
 	t := &tx{ctx: context.WithoutCancel(ctx), conn: c}
 	if err := t.exec("BEGIN"); err != nil {
-		return false, err
+		c.spoilt = true
+		return err
 	}
-	err = panics.Catch(func() error { return fn(&tx{ctx: t.ctx, caller: ctx, conn: c}) })
+	err := panics.Catch(func() error { return fn(&tx{ctx: t.ctx, caller: ctx, conn: c}) })
 	if endErr := t.exec("ROLLBACK"); endErr != nil {
-		return false, errors.Join(err, endErr)
+		c.spoilt = true
+		return errors.Join(err, endErr)
 	}
-	return true, err
-}
-
-// DataVersion returns a number that changes whenever another connection has
-// committed to the file. It costs microseconds: it is for those who wait.
-type DataVersion struct {
-	store *Store
-	conn  *conn
-}
-
-// Watch returns a DataVersion. The caller must Close it.
-func (s *Store) Watch(ctx context.Context) (*DataVersion, error) {
-	c, err := s.connect(ctx)
-	if err != nil {
-		return nil, s.explain(err)
-	}
-	return &DataVersion{store: s, conn: c}, nil
-}
-
-// Read returns the number. It fails when Store.Check does: the caller must not wait for
-// changes of a file that no other process writes.
-func (d *DataVersion) Read(ctx context.Context) (n int64, err error) {
-	n, err = d.store.dataVersion(ctx, d.conn)
-	return n, d.store.explain(err)
-}
-
-func (s *Store) dataVersion(ctx context.Context, c *conn) (n int64, err error) {
-	if err := s.Check(); err != nil {
-		return 0, err
-	}
-	err = (&tx{ctx: ctx, conn: c}).row("PRAGMA data_version", nil, []any{&n})
-	return n, err
-}
-
-// Close gives the connection back.
-func (d *DataVersion) Close() error { return d.conn.close() }
-
-// Times that Follow goes by: most of what tools wait for is over in milliseconds.
-const (
-	quickPoll     = 2 * time.Millisecond
-	calmPoll      = 20 * time.Millisecond
-	quickPollTime = time.Second
-)
-
-// Follow calls check, and again after each commit to the file, until check reports true or
-// fails. It returns the error of check, or that of ctx if ctx ends between two calls. It
-// calls check at least once.
-func (s *Store) Follow(ctx context.Context, check func() (done bool, err error)) error {
-	uncancelled := context.WithoutCancel(ctx) // to read the number even when ctx has ended
-	type version struct {
-		conn   *conn // each has numbers of its own
-		number int64
-	}
-	var seen version
-	elapsed := wait.Stopwatch()
-	return wait.Until(ctx, func(time.Duration) time.Duration {
-		if elapsed() < quickPollTime {
-			return quickPoll
-		}
-		return calmPoll
-	}, func() (bool, error) {
-		var current version // before the check: a later commit causes another one
-		err := s.reader(uncancelled, func(c *conn) (_ bool, err error) {
-			current.conn = c
-			current.number, err = s.dataVersion(uncancelled, c)
-			return err == nil, err
-		})
-		if err != nil || current == seen {
-			return false, s.explain(err)
-		}
-		seen = current
-		return check()
-	})
+	return err
 }
 
 // SQLite result codes (sqlite.org/rescode.html); the low byte is the class.

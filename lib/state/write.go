@@ -42,9 +42,7 @@ func (s *Store) update(ctx context.Context, fn func(*tx) error) error {
 		s.pending = nil
 		s.mu.Unlock()
 		if err == nil {
-			s.writing.Lock()
-			err = s.commit(ctx, batch)
-			s.writing.Unlock()
+			err = s.withConn(ctx, func(c *conn) error { return s.commit(ctx, c, batch) })
 			s.writers.leave()
 		}
 		for _, w := range batch {
@@ -66,13 +64,16 @@ func (s *Store) update(ctx context.Context, fn func(*tx) error) error {
 	return s.explainWrite(w.err)
 }
 
-// commit runs the batch in one transaction, each writer in a savepoint of its own. The caller
-// holds s.writing. The error is that of the transaction as a whole.
-func (s *Store) commit(ctx context.Context, batch []*write) error {
+// commit runs the batch in one transaction, each writer in a savepoint of its own. It is the
+// caller's turn to write. The error is that of the transaction as a whole.
+func (s *Store) commit(ctx context.Context, c *conn, batch []*write) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	t := &tx{ctx: ctx, caller: ctx, conn: s.writer}
+	if err := c.captureChanges(); err != nil {
+		return err
+	}
+	t := &tx{ctx: ctx, caller: ctx, conn: c}
 	if err := t.exec("BEGIN IMMEDIATE"); err != nil {
 		return err
 	}
@@ -90,12 +91,13 @@ func (s *Store) commit(ctx context.Context, batch []*write) error {
 		_ = t.exec("ROLLBACK")
 		return err
 	}
+	s.commits.Add(1)
 	return s.Check() // a commit to a file without a name is not durable
 }
 
 // rewrite is update with foreign keys checked only at the end, for a writer that inserts dependent rows in
 // any order. It commits alone, since SQLite ignores that pragma within a transaction.
-func (s *Store) rewrite(ctx context.Context, fn func(*tx) error) (err error) {
+func (s *Store) rewrite(ctx context.Context, fn func(*tx) error) error {
 	turn, err := openWriterQueue(s.path) // not s.writers, which all writers of this process share
 	if err != nil {
 		return err
@@ -104,18 +106,7 @@ func (s *Store) rewrite(ctx context.Context, fn func(*tx) error) (err error) {
 	if err := turn.enter(ctx); err != nil {
 		return err
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	t := &tx{ctx: context.WithoutCancel(ctx), conn: s.writer}
-	if err := t.exec("PRAGMA foreign_keys = 0"); err != nil {
-		return s.explainWrite(err)
-	}
-	defer func() {
-		if failed := t.exec("PRAGMA foreign_keys = 1"); failed != nil {
-			err = errors.Join(err, s.explainWrite(failed))
-		}
-	}()
-	return s.explainWrite(s.commit(t.ctx, []*write{{ctx: ctx, fn: func(t *tx) error {
+	checked := func(t *tx) error {
 		if err := fn(t); err != nil {
 			return err
 		}
@@ -127,7 +118,18 @@ func (s *Store) rewrite(ctx context.Context, fn func(*tx) error) (err error) {
 			}
 			return fmt.Errorf("a row of table %s depends on one of table %s that is missing", table, parent)
 		})
-	}}}))
+	}
+	return s.explainWrite(s.withConn(ctx, func(c *conn) error {
+		t := &tx{ctx: context.WithoutCancel(ctx), conn: c}
+		if err := t.exec("PRAGMA foreign_keys = 0"); err != nil {
+			return err
+		}
+		err := s.commit(t.ctx, c, []*write{{ctx: ctx, fn: checked}})
+		if failed := t.exec("PRAGMA foreign_keys = 1"); failed != nil {
+			c.spoilt, err = true, errors.Join(err, failed)
+		}
+		return err
+	}))
 }
 
 // runWriter runs the function of a writer, and appends its changes to the log. A panic becomes an error.
