@@ -18,6 +18,12 @@ func (s *Store) Statuses(ctx context.Context) ([]cluster.Node, error) {
 	return s.statuses(ctx, `membership = 'member'`)
 }
 
+// Positions is Statuses with only ID, Name, Start, Status.State and Status.Done, in a third of the time.
+func (s *Store) Positions(ctx context.Context) ([]cluster.Node, error) {
+	return getAll(ctx, s, func(n *cluster.Node) []any { return []any{&n.ID, &n.Name, &n.Start, &n.Status.State, &n.Status.Done} },
+		`SELECT id, name, start, coalesce(status ->> 'word', ''), coalesce(status ->> 'done', 0) FROM node WHERE membership = 'member' ORDER BY name`)
+}
+
 // QueuedAt returns the time at which record seq of the log was queued, or that
 // of the first later record with a time; zero if there is none.
 func (s *Store) QueuedAt(ctx context.Context, seq uint64) (at time.Time, err error) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"iwx/lib/cli"
@@ -35,7 +36,8 @@ func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets qu
 	if !f.Wanted() {
 		return nil
 	}
-	p := &waiter{c: c, server: server, store: server.Store, seq: seq, targets: targets, progress: c.Progress(), name: nameOf(c, server.Store, seq)}
+	p := &waiter{c: c, server: server, store: server.Store, seq: seq, targets: targets, progress: c.Progress()}
+	p.name = sync.OnceValue(func() string { return nameOf(c, server.Store, seq) })
 	defer p.progress.Clear()
 	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
 	if late {
@@ -74,7 +76,7 @@ type waiter struct {
 	server   *local.Server
 	store    *state.Store
 	seq      uint64
-	name     string // of seq, for messages: "entry 11"
+	name     func() string // of seq, for messages: "entry 11"
 	targets  queue.Targets
 	progress *cli.Progress
 	left     []cluster.Node // the targets that were not done at the last check
@@ -83,13 +85,18 @@ type waiter struct {
 // check reports whether all target nodes are done with the entry. It fails if one of them has halted.
 // Otherwise it keeps the remaining nodes in p.left, and shows their progress on a terminal.
 func (p *waiter) check(ctx context.Context) (done bool, err error) {
-	nodes, err := p.store.Unsettled(ctx, p.seq)
-	if err != nil {
-		return false, err
+	// Usually all nodes are at work, and nothing else has to be read of them.
+	if err := p.readLeft(p.store.Positions(ctx)); err != nil || len(p.left) == 0 {
+		return err == nil, err
 	}
-	p.left = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !p.targets.Include(n.ID, n.Start, p.seq) })
-	if len(p.left) == 0 {
-		return true, nil
+	stands := func(n cluster.Node) bool {
+		return n.Status.State != cluster.StateCurrent && n.Status.State != cluster.StateReplaying
+	}
+	if !p.progress.Shown() && !slices.ContainsFunc(p.left, stands) {
+		return false, nil
+	}
+	if err := p.readLeft(p.store.Statuses(ctx)); err != nil || len(p.left) == 0 {
+		return err == nil, err
 	}
 	for i := range p.left {
 		failed, err := p.failed(ctx, &p.left[i])
@@ -107,7 +114,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
 		return false, err
 	}
-	lines := []string{fmt.Sprintf("%s: waiting for %s", p.name, cli.Count(len(p.left), "node", "nodes"))}
+	lines := []string{fmt.Sprintf("%s: waiting for %s", p.name(), cli.Count(len(p.left), "node", "nodes"))}
 	width := 0
 	for i := range p.left {
 		width = max(width, len(p.left[i].Name))
@@ -118,6 +125,12 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	}
 	p.progress.Show(lines...)
 	return false, nil
+}
+
+// readLeft sets p.left from a result of the store, and returns its error.
+func (p *waiter) readLeft(nodes []cluster.Node, err error) error {
+	p.left = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return n.Settled(p.seq) || !p.targets.Include(n.ID, n.Start, p.seq) })
+	return err
 }
 
 // failed reports whether the node cannot reach the awaited entry: it is halted at it or before it, or its
@@ -170,7 +183,7 @@ func (p *waiter) isRolling(seq uint64) bool {
 func (p *waiter) failure(n *cluster.Node) error {
 	blocked := n.Status.Blocked
 	if blocked == nil {
-		return fault.Hint(fault.New(fault.Unhealthy, "node %s is %s and cannot reach %s", n.Name, n.Status.State, p.name), "iwx-queue status")
+		return fault.Hint(fault.New(fault.Unhealthy, "node %s is %s and cannot reach %s", n.Name, n.Status.State, p.name()), "iwx-queue status")
 	}
 	if blocked.Attempts == 0 {
 		return fault.Hint(fault.New(fault.Unhealthy, "node %s cannot go on: %s", n.Name, blocked.Error), "on %s: journalctl -u iwx-queued", n.Name)
@@ -186,13 +199,16 @@ func (p *waiter) failure(n *cluster.Node) error {
 		err = fault.New(fault.Unhealthy, "%w; no further node starts it until that is fixed", err)
 	}
 	if blocked.Seq != p.seq {
-		err = fault.New(fault.Unhealthy, "node %s cannot reach %s: %w", n.Name, p.name, err)
+		err = fault.New(fault.Unhealthy, "node %s cannot reach %s: %w", n.Name, p.name(), err)
 	}
 	return fault.Hint(err, "iwx-queue show %d", blocked.Seq)
 }
 
 // late returns the error with the nodes that were not done in time.
 func (p *waiter) late(after time.Duration) error {
+	if err := p.readLeft(p.store.Statuses(p.c)); err != nil || len(p.left) == 0 {
+		return err
+	}
 	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
 		return err
 	}
@@ -201,7 +217,7 @@ func (p *waiter) late(after time.Duration) error {
 		who = append(who, fmt.Sprintf("%s (%s)", p.left[i].Name, stage(&p.left[i])))
 	}
 	return fault.Hint(
-		fault.New(fault.TimedOut, "after %s %s is not done on %s; the work goes on", cli.Duration(after), p.name, cli.JoinAtMost(who, 5)),
+		fault.New(fault.TimedOut, "after %s %s is not done on %s; the work goes on", cli.Duration(after), p.name(), cli.JoinAtMost(who, 5)),
 		"iwx-queue wait %d", p.seq)
 }
 

@@ -49,7 +49,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	commands, where, err := v.commands(c, server)
+	commands, where, err := v.commands(c, server, batch.members)
 	if err != nil {
 		return err
 	}
@@ -69,11 +69,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 
 // commands returns the commands to queue: the one in the arguments, or for "-" those on standard input.
 // The returned function gives the prefix for messages about command i: "line 3: ", or "".
-func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Command, func(int) string, error) {
-	members, err := server.Store.Members(c)
-	if err != nil {
-		return nil, nil, err
-	}
+func (v *addVerb) commands(c *cli.Context, server *local.Server, members []cluster.Node) ([]*queue.Command, func(int) string, error) {
 	// Check the words of a command, and catch the name of a node in place of the program.
 	check := func(argv []string, asTyped bool) error {
 		first := argv[0]
@@ -224,16 +220,17 @@ type batch struct {
 	ctx     *cli.Context
 	server  *local.Server
 	targets queue.Targets
-	nodes   []cluster.Node // the members among the targets
+	members []cluster.Node // as state.Store.Positions has them
+	nodes   []cluster.Node // those among the targets
 	drafts  []state.Draft
 }
 
 func newBatch(c *cli.Context, server *local.Server, r *targetFlags) (*batch, error) {
-	members, err := server.Store.Statuses(c)
+	members, err := server.Store.Positions(c)
 	if err != nil {
 		return nil, err
 	}
-	b := &batch{ctx: c, server: server}
+	b := &batch{ctx: c, server: server, members: members}
 	b.targets, b.nodes, err = r.targets(members)
 	return b, err
 }
