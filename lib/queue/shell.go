@@ -41,7 +41,7 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 			"it was probably copied with the text around it: type the command again")
 	case dash != 0 && strings.HasPrefix(typed, "-") && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "no program is called %q: it begins with %#U, as web pages print it", first, dash), "flags of iwx-queue begin with a hyphen: %s", typed)
-	case (prompt().MatchString(first) || strings.Contains(first, "@") && strings.ContainsAny(first[len(first)-1:], "#$%")) && !installed(first):
+	case strings.ContainsAny(first[len(first)-1:], "#$%") && (strings.Contains(first, "@") || prompt().MatchString(first)) && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "%q is the prompt of a shell, and not a program", first), "leave it out: iwx-queue add -- %s", shellWords(argv[1:]))
 	case isBuiltin(first, installed):
 		return fault.Hint(fault.New(fault.Usage, "%s is not a program but part of a shell: what it changes ends with that shell", first),
