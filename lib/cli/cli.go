@@ -155,7 +155,7 @@ func (t Tool) run(c *Context, args []string) error {
 		args = append(slices.Clone(args[1:]), "--help")
 	}
 	parsed, err := parser.Parse(args)
-	if err != nil && onlyVerb != nil { // parse again with all verbs, since the help or error may list them
+	if err != nil && onlyVerb != nil && !errors.Is(err, errVersion) { // parse again with all verbs, since the help or error may list them
 		g = globals{}
 		if parser, err = t.parser(&g); err != nil {
 			return err
@@ -195,25 +195,32 @@ func (t Tool) run(c *Context, args []string) error {
 	return parsed.Run(c)
 }
 
-// ignoreOtherVerbs returns a kong option that hides all verbs except the one that args[0] names. It saves
-// time: a parser with all verbs takes a fifth of the start of a tool. The result is nil if the parser
-// needs the whole grammar.
+// ignoreOtherVerbs returns a kong option that hides all verbs except the one that args[0] names; --version
+// needs none. It saves time: a parser with all verbs takes a fifth of the start of a tool. The result is nil
+// if the parser needs the whole grammar.
 func (t Tool) ignoreOtherVerbs(args []string) []kong.Option {
 	if len(args) == 0 {
 		return nil
 	}
 	grammar := reflect.TypeOf(t.Grammar()).Elem()
 	var others []string
-	for i := range grammar.NumField() {
-		field := grammar.Field(i)
-		if _, verb := field.Tag.Lookup("cmd"); verb && cmp.Or(field.Tag.Get("name"), strings.ToLower(field.Name)) != args[0] {
-			others = append(others, grammar.Name()+"."+field.Name)
+	needsAll := len(args) > 1 || args[0] != "--version"
+	for _, field := range reflect.VisibleFields(grammar) {
+		_, isVerb := field.Tag.Lookup("cmd")
+		switch {
+		case field.Anonymous: // its fields follow
+		case !isVerb:
+			return nil
+		case cmp.Or(field.Tag.Get("name"), strings.ToLower(field.Name)) == args[0]:
+			needsAll = false
+		default:
+			others = append(others, field.Name)
 		}
 	}
-	if len(others) != grammar.NumField()-1 {
-		return nil // args[0] is no verb, or the grammar has other fields than verbs
+	if needsAll || others == nil {
+		return nil
 	}
-	return []kong.Option{kong.IgnoreFields("^(" + strings.Join(others, "|") + ")$")}
+	return []kong.Option{kong.IgnoreFields("^" + grammar.Name() + `\.(` + strings.Join(others, "|") + ")$")}
 }
 
 // parser builds the kong parser of the tool.
