@@ -192,6 +192,7 @@ func (r *Replayer) reportIn(d time.Duration) {
 		return
 	}
 	r.reportAt = at
+	r.reportDue.Store(d > 0)
 	if d == 0 {
 		r.reportTimer.Stop()
 		r.WakeReporter()

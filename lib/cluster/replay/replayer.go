@@ -74,6 +74,7 @@ type Replayer struct {
 	changed     wait.Signal
 	reportTimer *time.Timer // wakes the reporter
 	reportAt    time.Time   // when it does, or did
+	reportDue   atomic.Bool // the timer runs
 	status      atomic.Pointer[cluster.Status]
 	// The manager has every attempt up to this row. The next commit saves it; if it is lost,
 	// the attempts are sent again. Only Reporter changes it.
@@ -119,7 +120,10 @@ func (r *Replayer) Init() *Replayer {
 	r.inbox = make(chan delivery)
 	r.ready = make(chan struct{})
 	r.changed = wait.NewSignal()
-	r.reportTimer = time.AfterFunc(time.Hour, r.WakeReporter)
+	r.reportTimer = time.AfterFunc(time.Hour, func() {
+		r.reportDue.Store(false)
+		r.WakeReporter()
+	})
 	r.reportTimer.Stop()
 	r.status.Store(&cluster.Status{Version: r.Version})
 	return r

@@ -82,7 +82,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 }
 
-// Once reports the status and all attempts that the manager does not have.
+// Once reports the status and the attempts that the manager does not have: all, unless the queue goes on.
 func (r *Reporter) Once(ctx context.Context) error {
 	for first := true; ; first = false {
 		// ReportAfter has asked to repeat attempts.
@@ -119,5 +119,9 @@ func (r *Reporter) Once(ctx context.Context) error {
 		}
 		r.known, r.knownBy = facts, returns
 		r.Replayer.reported.Store(last)
+		// Results that have come meanwhile wait for the next report, or a busy queue would send one for each.
+		if len(attempts) < cluster.MaxAttempts && r.Replayer.reportDue.Load() {
+			return nil
+		}
 	}
 }

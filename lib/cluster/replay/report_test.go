@@ -9,7 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/replay"
 	"iwx/lib/queue"
+	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/host"
 )
 
@@ -109,5 +112,50 @@ func TestHeld(t *testing.T) {
 		manager.change(func() { manager.log.add(queue.Command{}); manager.log.add(queue.Command{}) })
 		held("its turn has not come", 2, 2, 1)
 		held("it has", 0, 0, 3)
+	})
+}
+
+// slowReports is a manager that takes some time for each report, and counts them.
+type slowReports struct {
+	replay.ManagerClient
+	count atomic.Int32
+}
+
+func (s *slowReports) Report(ctx context.Context, report *cluster.Report) error {
+	s.count.Add(1)
+	time.Sleep(3 * time.Millisecond) // of virtual time
+	return s.ManagerClient.Report(ctx, report)
+}
+
+// TestBusyQueueSharesReports: commands that end sooner than a report is answered do not get one each.
+func TestBusyQueueSharesReports(t *testing.T) {
+	onNode(t, func(t *testing.T, j *journal, m *machine) {
+		const entries = 100
+		m.command = func(attempt.ID, attempt.Spec) (attempt.Result, time.Duration) {
+			return attempt.Result{Outcome: attempt.Exited}, 2 * time.Millisecond
+		}
+		manager := newManager(entries)
+		for range entries {
+			manager.log.add(queue.Command{})
+		}
+		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
+		defer d.stop()
+		f, p := parts(d.Replayer, &reach{fakeManager: manager, node: "n1", loses: func() bool { return false }}, &notes{})
+		slow := &slowReports{ManagerClient: p.Manager}
+		p.Manager = slow
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { _ = f.Run(ctx) })
+		wg.Go(func() { _ = p.Run(ctx) })
+		defer wg.Wait()
+		defer cancel()
+
+		time.Sleep(entries*2*time.Millisecond + 10*time.Millisecond)
+		synctest.Wait()
+		manager.look(func() {
+			if n := slow.count.Load(); manager.reported != entries || n > 12 {
+				t.Errorf("%d results in %d reports", manager.reported, n)
+			}
+		})
 	})
 }
