@@ -8,8 +8,8 @@
 //	<dir>/<epoch>-<seq>-<attempt>/stdout
 //	<dir>/<epoch>-<seq>-<attempt>/stderr
 //
-// The daemon locks the spec file (flock(2)) before it forks, and passes the descriptor to the
-// shim: the file is locked exactly while the shim runs. The shim reads the command's output
+// The daemon locks the spec file (flock(2)), and passes the descriptor to the shim: the file
+// is locked exactly while the shim runs the attempt. The shim reads the command's output
 // from pipes, and writes its beginning and its end to the two files. State finds out the
 // state of an attempt from the lock, the mark and the result.
 //

@@ -3,23 +3,22 @@ package attempt
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
+	"sync"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )
-
-// shimLock is the number of the locked descriptor in the shim: the first after
-// the standard three.
-const shimLock = "3"
 
 // Child is the runner whose shims are children of this process. They continue after it ends,
 // and the next process finds them.
 type Child struct {
 	attemptDirs
 	shim string
-	null *os.File
+
+	mu     sync.Mutex
+	idle   *childShim // has ended its attempt; nil: none
+	closed bool
 }
 
 var _ Runner = (*Child)(nil)
@@ -34,21 +33,45 @@ func NewChild(dir, shim string) (*Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
-	return &Child{attemptDirs: f, shim: shim, null: null}, nil
+	return &Child{attemptDirs: f, shim: shim}, nil
 }
 
-// Close releases what the runner holds. Commands that it started go on.
-func (c *Child) Close() error { return c.null.Close() }
+// Close ends the idle shim. Commands that the runner has started go on.
+func (c *Child) Close() error {
+	c.mu.Lock()
+	c.closed = true
+	c.mu.Unlock()
+	if p := c.takeIdle(); p != nil {
+		p.dismiss()
+	}
+	return nil
+}
+
+func (c *Child) takeIdle() (p *childShim) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, c.idle = c.idle, nil
+	return p
+}
+
+// keepIdle keeps a shim for the next attempt, or ends it if there is one.
+func (c *Child) keepIdle(p *childShim) {
+	c.mu.Lock()
+	keep := c.idle == nil && !c.closed
+	if keep {
+		c.idle = p
+	}
+	c.mu.Unlock()
+	if !keep {
+		p.dismiss()
+	}
+}
 
 // Mode implements Runner.
 func (c *Child) Mode() string { return "process group" }
 
-// Start implements Runner. It writes the spec to a locked file, and starts the shim as a child that
-// inherits the lock. It does not wait for the command.
+// Start implements Runner. It writes the spec to a locked file, and passes that to the idle shim or
+// to a new one. It does not wait for the command.
 func (c *Child) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -60,19 +83,21 @@ func (c *Child) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Close our descriptor, or the lock would last longer than the shim.
+	// Close our descriptor, or the lock would last longer than the attempt.
 	defer file.Close()
-	proc, err := os.StartProcess(c.shim, []string{c.shim, c.dir(id), shimLock}, &os.ProcAttr{
-		Dir:   "/",
-		Env:   []string{"GOGC=off", "GOMEMLIMIT=64MiB", "GOMAXPROCS=1"}, // it needs hardly any CPU
-		Files: []*os.File{c.null, c.null, c.null, file},
-	})
-	if err != nil {
-		c.Remove(id)
-		return nil, fmt.Errorf("attempt %s: %w", id, err)
+	p := c.takeIdle()
+	if p != nil && p.pass(c.dir(id), file) != nil { // it was killed
+		p.dismiss()
+		p = nil
+	}
+	if p == nil {
+		if p, err = startShim(c.shim, c.dir(id), file); err != nil {
+			c.Remove(id)
+			return nil, fmt.Errorf("attempt %s: %w", id, err)
+		}
 	}
 	s := &started{ended: make(chan struct{})}
-	go s.follow(c, id, proc)
+	go s.follow(c, id, p)
 	return s, nil
 }
 
@@ -159,11 +184,13 @@ type started struct {
 }
 
 // follow waits for the shim, and reads the result from the attempt's file.
-func (s *started) follow(c *Child, id ID, proc *os.Process) {
+func (s *started) follow(c *Child, id ID, p *childShim) {
 	defer close(s.ended)
 	s.err = panics.Catch(func() (err error) {
-		if _, err = proc.Wait(); err != nil {
-			return fmt.Errorf("attempt %s: %w", id, err)
+		if p.awaitIdle() {
+			c.keepIdle(p)
+		} else {
+			p.dismiss()
 		}
 		s.result, err = c.outcome(context.Background(), id)
 		return err

@@ -6,14 +6,17 @@
 // A shim is started in one of two ways. A daemon that is its parent hands it
 // the attempt's file open and locked, as a descriptor named on the command
 // line. A service manager starts it with the attempt's directory alone, and it
-// locks the file itself. Either way the lock lasts exactly as long as the shim:
-// the descriptor is closed in the command, and nobody else keeps one.
+// locks the file itself. Either way the lock lasts exactly as long as the shim works on
+// the attempt: the descriptor is closed in the command, and nobody else keeps one.
+//
+// Starting the shim takes longer than a short command, so a parent can keep it for further
+// attempts: see next.
 //
 // What the command writes comes through two pipes, whose other ends only the shim
 // has, and goes to two files: see output.
 //
 // The shim is a session leader without a terminal and a child subreaper, so
-// that every process the command leaves behind becomes its child. It ends only
+// that every process the command leaves behind becomes its child. An attempt ends only
 // when it has no child left: see prctl(2), PR_SET_CHILD_SUBREAPER.
 package shim
 
@@ -45,19 +48,20 @@ const (
 	exitUsage  = 2
 )
 
-// attempt is the one command of this process.
+// attempt is the present command of this process.
 type attempt struct {
 	dir     string
 	file    int // the spec file, locked
 	spec    *record.Spec
 	outputs [2]*output // stdout and stderr
 	now     func() time.Time
+	gaveUp  bool // on processes of the command that cannot be signalled
 }
 
 // Main runs the attempt that the command line of this process names: the
 // program, the attempt's directory and, if the parent holds the lock, the number
 // of the descriptor. It returns the exit code of the process, and blocks until
-// the command and all that it left behind have ended.
+// the command and all that it left behind have ended, and the parent has no further attempt.
 func Main(now func() time.Time) int {
 	args, err := process.Args()
 	if err != nil {
@@ -69,15 +73,60 @@ func Main(now func() time.Time) int {
 	if err := resetSignals(args); err != nil {
 		return complain(exitBroken, err)
 	}
-	a, err := open(args[1], args[2:])
+	// Lead the session of the command, and adopt what it leaves. A service manager may have made
+	// this process a leader already: EPERM.
+	if _, err := unix.Setsid(); err != nil && err != unix.EPERM {
+		return complain(exitBroken, opError("setsid", "", err))
+	}
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return complain(exitBroken, opError("prctl", "subreaper", err))
+	}
+	self, err := process.Get(unix.Getpid())
 	if err != nil {
 		return complain(exitBroken, err)
 	}
-	a.now = now
-	if err := a.run(); err != nil {
+	dir := args[1]
+	file, err := lock(dir, args[2:])
+	if err != nil {
 		return complain(exitBroken, err)
 	}
+	for more := true; more; dir, file, more = next() {
+		a := &attempt{dir: dir, file: file, now: now}
+		if err := a.run(record.Mark{PID: self.PID, StartTicks: self.StartTicks}); err != nil {
+			return complain(exitBroken, err)
+		}
+		if a.gaveUp { // these processes would count as those of the next command
+			break
+		}
+		a.close()
+	}
 	return exitDone
+}
+
+// next tells the parent that the attempt is over, by a byte on the standard input, which is a socket then.
+// It waits for the next attempt: a message with its directory and its file, locked. more is false if the
+// parent has ended, or has given the shim no socket.
+func next() (dir string, file int, more bool) {
+	if unix.Sendto(0, []byte{0}, unix.MSG_NOSIGNAL, nil) != nil {
+		return "", -1, false
+	}
+	text, control := make([]byte, unix.PathMax), make([]byte, unix.CmsgSpace(4))
+	n, length, _, _, err := unix.Recvmsg(0, text, control, unix.MSG_CMSG_CLOEXEC)
+	for err == unix.EINTR {
+		n, length, _, _, err = unix.Recvmsg(0, text, control, unix.MSG_CMSG_CLOEXEC)
+	}
+	if err != nil || length == 0 {
+		return "", -1, false
+	}
+	header, data, _, err := unix.ParseOneSocketControlMessage(control[:length])
+	if err != nil {
+		return "", -1, false
+	}
+	files, err := unix.ParseUnixRights(&unix.SocketControlMessage{Header: header, Data: data})
+	if err != nil || len(files) != 1 {
+		return "", -1, false
+	}
+	return string(text[:n]), files[0], true
 }
 
 func complain(code int, err error) int {
@@ -93,36 +142,40 @@ func opError(op, object string, err error) error {
 	return errors.New(op + ": " + err.Error())
 }
 
-// open opens and locks the spec file in dir, reads the spec, and creates the pipes for the outputs. If the
-// parent has locked the file already, inherited holds the number of that descriptor.
-func open(dir string, inherited []string) (a *attempt, err error) {
-	a = &attempt{dir: dir}
+// lock returns the descriptor of the spec file in dir, locked. If the parent has locked the file already,
+// inherited holds the number of that descriptor.
+func lock(dir string, inherited []string) (file int, err error) {
 	if len(inherited) > 0 {
-		if a.file, err = strconv.Atoi(inherited[0]); err != nil {
-			return nil, errors.New("descriptor " + strconv.Quote(inherited[0]) + " is not a number")
+		if file, err = strconv.Atoi(inherited[0]); err != nil {
+			return -1, errors.New("descriptor " + strconv.Quote(inherited[0]) + " is not a number")
 		}
 	} else {
 		path := dir + "/" + SpecFile
-		if a.file, err = unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0); err != nil {
-			return nil, opError("open", path, err)
+		if file, err = unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0); err != nil {
+			return -1, opError("open", path, err)
 		}
 		// Wait for the lock: a process that checks whether the attempt runs has it for a moment.
-		if err := unix.Flock(a.file, unix.LOCK_EX); err != nil {
-			return nil, err
+		if err := unix.Flock(file, unix.LOCK_EX); err != nil {
+			return -1, err
 		}
 	}
-	unix.CloseOnExec(a.file)
+	unix.CloseOnExec(file)
 	// Keep descriptors that the parent has leaked from the command. Older kernels lack this call.
 	unix.CloseRange(3, ^uint(0)>>1, unix.CLOSE_RANGE_CLOEXEC)
-	if err := a.read(); err != nil {
-		return nil, err
-	}
-	for i, name := range outputNames {
-		if a.outputs[i], err = openOutput(dir+"/"+name, a.spec); err != nil {
-			return nil, err
+	return file, nil
+}
+
+// close releases all that the attempt holds, the lock last.
+func (a *attempt) close() {
+	unix.Chdir("/") // the directory of the command may be on a share that is unmounted later
+	for _, o := range a.outputs {
+		for _, fd := range [...]int{o.read, o.file} {
+			if fd >= 0 {
+				unix.Close(fd)
+			}
 		}
 	}
-	return a, nil
+	unix.Close(a.file)
 }
 
 // read loads a.spec from the spec file. It fails for an attempt that was started before, so that the
@@ -154,26 +207,20 @@ func (a *attempt) read() error {
 	return err
 }
 
-// run marks the attempt as started, runs the command and writes the result.
-func (a *attempt) run() error {
-	// Lead the session of the command, and adopt what it leaves. A service manager may have made
-	// this process a leader already: EPERM.
-	if _, err := unix.Setsid(); err != nil && err != unix.EPERM {
-		return opError("setsid", "", err)
-	}
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return opError("prctl", "subreaper", err)
-	}
-
-	self, err := process.Get(unix.Getpid())
-	if err != nil {
+// run reads the spec, marks the attempt as started, runs the command and writes the result.
+func (a *attempt) run(mark record.Mark) (err error) {
+	if err := a.read(); err != nil {
 		return err
+	}
+	for i, name := range outputNames {
+		if a.outputs[i], err = openOutput(a.dir+"/"+name, a.spec); err != nil {
+			return err
+		}
 	}
 	pipes := record.Pipes{a.outputs[0].inode, a.outputs[1].inode}
 	if err := a.write(record.PipesOffset, pipes.Encode()); err != nil {
 		return err
 	}
-	mark := record.Mark{PID: self.PID, StartTicks: self.StartTicks}
 	if err := a.write(record.MarkOffset, mark.Encode()); err != nil {
 		return err
 	}
@@ -198,6 +245,9 @@ func (a *attempt) run() error {
 		w.alarm = started.Add(a.spec.Timeout)
 	}
 	w.run()
+	if child.pidfd >= 0 {
+		unix.Close(child.pidfd)
+	}
 	return a.finish(&w.result, w.left)
 }
 

@@ -71,7 +71,7 @@ func (w *supervisor) run() {
 			// This user may not end what is left: a set-user-id program, started by a daemon
 			// that is not root.
 			w.result.Error = "cannot end some processes of the command: operation not permitted"
-			w.left = ""
+			w.left, w.gaveUp = "", true
 			if !w.ended {
 				w.result.Code = -1
 				w.end()
