@@ -207,6 +207,9 @@ func (here *thisServer) becomeManager(s *succession) error {
 			return err
 		}
 	}
+	if err := here.dropOwnSettings(s.unpacked); err != nil {
+		return err
+	}
 	if err := here.putInPlace(s.unpacked); err != nil {
 		return err
 	}
@@ -217,6 +220,20 @@ func (here *thisServer) becomeManager(s *succession) error {
 	here.ctx.Notef("this server is now %s; its former state is in %s", here.description(), saved)
 	here.ctx.Notef("%s", s.describeFiles(here.ctx.Now()))
 	return nil
+}
+
+// dropOwnSettings renames an edited iwx.toml of this node if the manager had none: it could name other shares
+// than the cluster has.
+func (here *thisServer) dropOwnSettings(u *unpacked) error {
+	if !here.hasOwnSettings(u) {
+		return nil
+	}
+	path := here.Paths.Config
+	if err := os.Rename(path, path+".old"); err != nil {
+		return err
+	}
+	here.ctx.Notef("the manager had no iwx.toml, so the defaults apply; this server's is now %s.old", path)
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 // succession reads the standby's key, the spec and state of its mirror, and the time of the manager's last

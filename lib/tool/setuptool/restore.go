@@ -100,6 +100,9 @@ func (v *restoreVerb) restore(here *thisServer, file io.Reader, key string) erro
 	if err := v.check(here, u); err != nil {
 		return err
 	}
+	if here.hasOwnSettings(u) {
+		here.ctx.Warnf("the manager had no iwx.toml and used the defaults; this server's %s stays in force", here.Paths.Config)
+	}
 	if v.DryRun {
 		return here.ctx.Printf("would become %s, as of %s, at entry %d\n", describeIdentity(u.identity), stamp(u.Manifest.Created), u.head.Seq)
 	}
@@ -446,25 +449,25 @@ func (here *thisServer) putInPlace(u *unpacked) error {
 	return placeState(here.Paths, u.Path(backupState))
 }
 
-// placeSettings installs the iwx.toml of the backup. If it has none, the manager had the defaults, and a
-// file of this server that may differ from them is renamed.
+// placeSettings installs the iwx.toml of the backup, if it has one.
 func (here *thisServer) placeSettings(u *unpacked) error {
-	path := here.Paths.Config
 	settings, err := os.ReadFile(u.Path(backupConfig))
-	if err == nil {
-		return local.WriteSettings(path, settings)
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if own, _ := os.ReadFile(path); isMissing(path) || bytes.Equal(own, conf.DefaultFile()) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := os.Rename(path, path+".old"); err != nil {
+	if err != nil {
 		return err
 	}
-	here.ctx.Notef("the manager had no iwx.toml, so the defaults apply; this server's is now %s.old", path)
-	return atomicfile.SyncDir(filepath.Dir(path))
+	return local.WriteSettings(here.Paths.Config, settings)
+}
+
+// hasOwnSettings reports whether this server has an edited iwx.toml, and the backup has none to replace it.
+func (here *thisServer) hasOwnSettings(u *unpacked) bool {
+	if !isMissing(u.Path(backupConfig)) || isMissing(here.Paths.Config) {
+		return false
+	}
+	own, _ := os.ReadFile(here.Paths.Config)
+	return !bytes.Equal(own, conf.DefaultFile())
 }
 
 func place(from, to string, mode fs.FileMode) error {

@@ -194,8 +194,8 @@ func TestRestoreBringsTheSettings(t *testing.T) {
 	}
 }
 
-// A manager without iwx.toml has the defaults, and so has the server that replaces it.
-func TestRestoreBringsTheDefaults(t *testing.T) {
+// If the backup has no iwx.toml, the file of this server stays in force.
+func TestRestoreKeepsOwnSettings(t *testing.T) {
 	r := newRig(t)
 	config := host.At(r.manager).Config
 	if err := os.Remove(config); err != nil {
@@ -210,7 +210,7 @@ func TestRestoreBringsTheDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if kept, _ := os.ReadFile(config + ".old"); !isMissing(config) || string(kept) != own || !strings.Contains(stderr, config+".old") {
-		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", isMissing(config), kept, stderr)
+	if kept, _ := os.ReadFile(config); string(kept) != own || !strings.Contains(stderr, config+" stays in force") {
+		t.Errorf("iwx.toml has %q; standard error:\n%s", kept, stderr)
 	}
 }

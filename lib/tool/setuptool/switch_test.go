@@ -2,13 +2,16 @@ package setuptool
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
@@ -103,4 +106,29 @@ func TestPromoteWithManagersKeys(t *testing.T) {
 	defer c.Clean()
 	c.Stderr = onWrite(r.stop) // promote says that it waits
 	wantError(t, (&promoteVerb{}).Run(c), lostPath)
+}
+
+// TestPromoteBringsTheDefaults: a manager without iwx.toml has the defaults, and so has the standby that replaces it.
+func TestPromoteBringsTheDefaults(t *testing.T) {
+	r := newRig(t)
+	r.standby(standby.State{Ended: r.nodes.read()})
+	r.stop()
+	const own = "[queue]\nhistory_days = 3\n"
+	node, store, id := host.At(r.node), r.store(r.manager), r.identity().NodeID
+	recipient, err := standby.Key(node.StandbyKey).Recipient()
+	err = errors.Join(err, store.SetStandby(t.Context(), id), store.SetStandbyKey(t.Context(), id, recipient),
+		os.Remove(host.At(r.manager).Config), os.WriteFile(node.Config, []byte(own), 0o600), os.MkdirAll(node.Backups, 0o700))
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, _ := r.backup()
+	shelf := backup.Shelf{Dir: node.Backups, Cluster: "demo"}
+	if err := os.Rename(file, shelf.Path(shelf.Name(r.clock.read()))); err != nil {
+		t.Fatal(err)
+	}
+	_, stderr, err := r.run(r.node, r.nodes, &promoteVerb{Force: true})
+	wantError(t, err, "iwx-queued does not run")
+	if kept, _ := os.ReadFile(node.Config + ".old"); !isMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
+		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", isMissing(node.Config), kept, stderr)
+	}
 }
