@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -38,6 +39,21 @@ func (s Shelf) prefix() string { return "iwx-" + s.Cluster[:min(len(s.Cluster), 
 // Name returns the name of a backup that is made at a time.
 func (s Shelf) Name(at time.Time) string {
 	return s.prefix() + at.UTC().Format(stampForm) + suffix
+}
+
+// AwaitFreeName returns the time for the name of a new backup: now, or else the next second whose name is not
+// on the shelf, for which it waits. A name must not be used twice, since nodes keep the copy that they have.
+func (s Shelf) AwaitFreeName(ctx context.Context, now time.Time) (time.Time, error) {
+	for {
+		if _, err := os.Lstat(s.Path(s.Name(now))); err != nil {
+			return now, nil // writing the file reports other errors than a missing one
+		}
+		next := now.Truncate(time.Second).Add(time.Second)
+		if err := wait.Sleep(ctx, next.Sub(now)); err != nil {
+			return now, err
+		}
+		now = next
+	}
 }
 
 // Path returns the path of the backup with that name.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"iwx/lib/cluster/backup"
@@ -143,4 +144,20 @@ func TestNamesHaveNoSlash(t *testing.T) {
 			t.Errorf("%q is taken for a backup", name)
 		}
 	}
+}
+
+// TestAwaitFreeName: it waits only if the name is taken, and never returns a time in the future.
+func TestAwaitFreeName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := shelf(t), time.Now()
+		time.Sleep(300 * time.Millisecond)
+		put(t, s, s.Name(start.Add(2*time.Second))) // made before the clock was set back
+		for _, want := range []time.Duration{300 * time.Millisecond, time.Second, 3 * time.Second} {
+			at, err := s.AwaitFreeName(t.Context(), time.Now())
+			if err != nil || at.Sub(start) != want || time.Since(start) != want {
+				t.Fatalf("the name of %s after %s, %v; want %s", at.Sub(start), time.Since(start), err, want)
+			}
+			put(t, s, s.Name(at))
+		}
+	})
 }

@@ -161,6 +161,9 @@ func (here *thisServer) backUpDaily() error {
 			return err
 		}
 		shelf := here.shelf()
+		if manifest.Created, err = shelf.AwaitFreeName(here.ctx, manifest.Created); err != nil {
+			return err
+		}
 		name := shelf.Name(manifest.Created)
 		path := shelf.Path(name)
 		if err := backup.WriteFile(path, here.recipients(), manifest, files); err != nil {

@@ -223,8 +223,12 @@ func (h *handover) copyMost() error {
 
 // stopManager asks the manager to stop serving, and unpacks its last backup into h.succession.
 func (h *handover) stopManager() error {
+	at, err := h.shelf().AwaitFreeName(h.ctx, h.ctx.Now())
+	if err != nil {
+		return err
+	}
 	h.ctx.Notef("the manager hands over; visitors wait")
-	name := h.shelf().Path(h.shelf().Name(h.ctx.Now())) // if this run is killed later, the next one begins with it
+	name := h.shelf().Path(h.shelf().Name(at)) // if this run is killed later, the next one begins with it
 	conn, err := h.client.Switch(h.ctx, h.recipient)
 	if err != nil {
 		return err
