@@ -87,6 +87,7 @@ type templateTest struct {
 	of       string       // what it was rendered for
 	state    cli.Severity // Warning: it does not protect the site or its neighbours; Unknown: there is no web server to test it
 	message  string       // of the web server, or of the template
+	hint     string       // of the error
 }
 
 // ended returns the test with its result: failed if there is an error, ok if a web server has tested the
@@ -94,7 +95,7 @@ type templateTest struct {
 func (t templateTest) ended(err error, tested bool) templateTest {
 	switch {
 	case err != nil:
-		t.state, t.message = cli.Failed, oneLine(err)
+		t.state, t.message, t.hint = cli.Failed, oneLine(err), fault.HintOf(err)
 	case tested:
 		t.state = cli.OK
 	default:
@@ -164,7 +165,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 		one := templateTest{template: t, of: "attacks", state: cli.OK}
 		open, err := web.Exposures(k.ctx, t)
 		if err != nil {
-			one.state, one.message = cli.Unknown, oneLine(err)
+			one.state, one.message, one.hint = cli.Unknown, oneLine(err), fault.HintOf(err)
 		} else if len(open) > 0 {
 			one.state, one.message = cli.Warning, "it leaves open "+strings.Join(open, "; ")
 		}
@@ -215,7 +216,7 @@ func trials(results []templateTest) []trial {
 }
 
 // showResults prints the results of template check as a table, for people below a line that sums them up.
-// The exit code is 3 if a test has failed.
+// Their hints follow on standard error, each once. The exit code is 3 if a test has failed.
 func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 	templatesIn := func(state cli.Severity) (names []string) {
 		for _, t := range results {
@@ -246,8 +247,18 @@ func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 		{Name: "state", Value: func(t templateTest) any { return cli.Mark{Text: t.state.String(), Level: levels[t.state]} }},
 		{Name: "error", Value: func(t templateTest) any { return t.message }, OmitIfEmpty: true, Wrap: true},
 	}}
-	if err := table.Write(c, o, results); err != nil || len(failing) == 0 {
+	if err := table.Write(c, o, results); err != nil {
 		return err
+	}
+	printed := map[string]bool{}
+	for _, t := range results {
+		if !printed[t.hint] {
+			c.Hint(t.hint)
+			printed[t.hint] = true
+		}
+	}
+	if len(failing) == 0 {
+		return nil
 	}
 	return cli.Exit(fault.Unhealthy)
 }
