@@ -22,7 +22,7 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon"},
+		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon"},
 		// the face of the tools
 		{"lib/cli"},
 		// the log, and running its commands

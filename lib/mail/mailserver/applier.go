@@ -13,6 +13,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/site/realip"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
 )
@@ -229,7 +230,7 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 	}
 	if _, err := exec.LookPath("postsuper"); err == nil && spec.HasMailboxes {
 		// What programs have sent waits for a service that is gone, see MasterCF. Messages on hold stay there.
-		if _, err := run(ctx, "postsuper", "-c", p.Postfix, "-r", "ALL", "incoming", "active", "deferred"); err != nil {
+		if _, err := command.Output(ctx, "postsuper", "-c", p.Postfix, "-r", "ALL", "incoming", "active", "deferred"); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"strings"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -16,10 +17,10 @@ const smtpTable = "inet iwx-mail"
 // isClosed reports whether SMTP is closed to the users with these ids, "20000-29999", and to nobody else; "" is for none.
 func isClosed(ctx context.Context, uids string) bool {
 	if uids == "" {
-		out, err := run(ctx, "nft", "list", "tables")
+		out, err := command.Output(ctx, "nft", "list", "tables")
 		return err != nil || !strings.Contains(out+"\n", "table "+smtpTable+"\n")
 	}
-	out, err := run(ctx, "nft", "--numeric", "list", "table "+smtpTable)
+	out, err := command.Output(ctx, "nft", "--numeric", "list", "table "+smtpTable)
 	return err == nil && strings.Contains(out, "skuid "+uids+" ")
 }
 
@@ -36,6 +37,6 @@ func closeSMTP(ctx context.Context, uids string) error {
 		rules += "; add table " + smtpTable + "; add chain " + smtpTable + " output { type filter hook output priority filter; }; " +
 			"add rule " + smtpTable + " output meta skuid " + uids + " tcp dport { 25, 465, 587 } reject with tcp reset"
 	}
-	_, err := run(ctx, "nft", rules)
+	_, err := command.Output(ctx, "nft", rules)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
 
@@ -18,7 +19,7 @@ func TestCloseSMTP(t *testing.T) {
 	if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := run(t.Context(), "ip", "link", "set", "lo", "up"); err != nil {
+	if _, err := command.Output(t.Context(), "ip", "link", "set", "lo", "up"); err != nil {
 		t.Fatal(err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:25")

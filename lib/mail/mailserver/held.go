@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -35,7 +36,7 @@ func Flush(ctx context.Context, root string) error {
 		waiting, err := p.waiting(ctx)
 		if err == nil && waiting != "" && !flushed {
 			flushed = true
-			_, err = run(ctx, "postqueue", "-c", p.Postfix, "-f")
+			_, err = command.Output(ctx, "postqueue", "-c", p.Postfix, "-f")
 		}
 		return waiting == "", err
 	})

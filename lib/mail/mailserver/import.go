@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -49,7 +50,7 @@ func Import(ctx context.Context, root, account string, from Source) error {
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return err
 	}
-	_, err = run(ctx, "doveadm", "-c", config, "sync", "-1", "-R", "-u", account, "imapc:")
+	_, err = command.Output(ctx, "doveadm", "-c", config, "sync", "-1", "-R", "-u", account, "imapc:")
 	if err == nil {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/site/weblog"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/input"
 )
 
@@ -205,7 +206,7 @@ type Waiting struct {
 
 // Queue returns the messages that wait on this server.
 func Queue(ctx context.Context, root string) (list []Waiting, err error) {
-	out, err := run(ctx, "postqueue", "-c", filepath.Join("/", root, "etc/postfix"), "-j")
+	out, err := command.Output(ctx, "postqueue", "-c", filepath.Join("/", root, "etc/postfix"), "-j")
 	if err != nil {
 		return nil, err
 	}

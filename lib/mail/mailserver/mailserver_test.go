@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/mail"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
 
@@ -160,7 +161,7 @@ func TestApply(t *testing.T) {
 		if change, err := a.Check(t.Context(), item); change != "" || err != nil {
 			t.Errorf("%s, left to do: %q, %v", name, change, err)
 		}
-		if out, err := run(t.Context(), "postfix", "-c", a.places().Postfix, "check"); err != nil {
+		if out, err := command.Output(t.Context(), "postfix", "-c", a.places().Postfix, "check"); err != nil {
 			t.Errorf("%s: %s %v", name, out, err)
 		}
 		if out, err := a.places().postconf(t.Context(), "-M"); err != nil || strings.Count(out, " inet ") != 3 || strings.Contains(out, "smtps ") || strings.Contains(out, "127.0.0.1:587 ") {
@@ -177,7 +178,7 @@ func TestApply(t *testing.T) {
 			t.Errorf("%s: senders of users: %q, %v", name, is, err)
 		}
 		for key, want := range map[string]string{"ann@example.org": "ann@example.org", "ann@elsewhere.example": ""} {
-			if is, _ := run(t.Context(), "postmap", "-q", key, "hash:"+a.places().Table("addresses")); is != want {
+			if is, _ := command.Output(t.Context(), "postmap", "-q", key, "hash:"+a.places().Table("addresses")); is != want {
 				t.Errorf("%s: %s is %q", name, key, is)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -49,7 +50,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 		return nil, lacks("Dovecot")
 	}
 	var err error
-	if s.libexec, err = run(ctx, "doveconf", "-d", "-h", "libexec_dir"); err != nil {
+	if s.libexec, err = command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir"); err != nil {
 		return nil, err
 	}
 	for _, protocol := range []string{"imap", "pop3", "lmtp"} {
@@ -57,7 +58,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 			return nil, lacks("Dovecot's " + protocol)
 		}
 	}
-	version, err := run(ctx, "dovecot", "--version")
+	version, err := command.Output(ctx, "dovecot", "--version")
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +76,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 
 // Sieve reports whether Dovecot has Sieve and ManageSieve, which Debian has in one package.
 func Sieve(ctx context.Context) bool {
-	libexec, err := run(ctx, "doveconf", "-d", "-h", "libexec_dir")
+	libexec, err := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
 	return err == nil && hasSieve(libexec)
 }
 
@@ -90,7 +91,7 @@ func (a *Applier) places() Places {
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {
-	return run(ctx, "postconf", append([]string{"-c", p.Postfix}, args...)...)
+	return command.Output(ctx, "postconf", append([]string{"-c", p.Postfix}, args...)...)
 }
 
 // applied returns the file with the digest of the item that was applied last. It is missing while one is
@@ -224,7 +225,7 @@ func Found(ctx context.Context, root string) (settings []string, err error) {
 // Kick ends the connections of mail programs to an account, if Dovecot runs.
 func Kick(ctx context.Context, root, address string) error {
 	p := (&Applier{Root: root}).places()
-	base, err := run(ctx, "doveconf", "-c", p.config(), "base_dir")
+	base, err := command.Output(ctx, "doveconf", "-c", p.config(), "base_dir")
 	if err != nil {
 		return err
 	}
@@ -236,22 +237,10 @@ func Kick(ctx context.Context, root, address string) error {
 	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
-	_, err = run(ctx, "doveadm", "-c", p.config(), "kick", address)
+	_, err = command.Output(ctx, "doveadm", "-c", p.config(), "kick", address)
 	const nobody = 68 // EX_NOHOST, sysexits(3): there was no connection
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == nobody {
 		return nil
 	}
 	return err
-}
-
-// run runs a program and returns its trimmed standard output.
-func run(ctx context.Context, program string, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
-	}
-	return strings.TrimSpace(string(out)), nil
 }

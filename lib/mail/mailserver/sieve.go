@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 )
 
 // Rules returns the file with the Sieve script that runs for all accounts, before their own.
@@ -72,7 +73,7 @@ func (s *server) writeRules(ctx context.Context) error {
 	if err := atomicfile.Write(s.Rules(), []byte(text), 0o644); err != nil {
 		return err
 	}
-	_, err := run(ctx, "sievec", "-c", s.config(), s.Rules())
+	_, err := command.Output(ctx, "sievec", "-c", s.config(), s.Rules())
 	if err != nil {
 		err = errors.Join(err, atomicfile.Remove(s.Rules())) // the next run compiles it
 	}

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 )
 
@@ -98,7 +99,7 @@ func (s *server) names(ctx context.Context) ([]string, error) {
 	if err := os.Symlink(filepath.Join(s.Postfix, "main.cf"+Former), filepath.Join(dir, "main.cf")); err != nil {
 		return nil, err
 	}
-	out, err := run(ctx, "postconf", "-c", dir, "-x", "-h", "mydestination")
+	out, err := command.Output(ctx, "postconf", "-c", dir, "-x", "-h", "mydestination")
 	names := strings.FieldsFunc(strings.ToLower(s.hostname+" "+out), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' })
 	return slices.DeleteFunc(names, func(name string) bool { return strings.ContainsAny(name, ":/!{}[]$") }), err // tables, files and patterns
 }
@@ -144,7 +145,7 @@ func (s *server) writeTable(ctx context.Context, name, text string) error {
 	if name == certificates {
 		args = append([]string{"-F"}, args...) // the table gets the content of the files that it names
 	}
-	if _, err := run(ctx, "postmap", args...); err != nil {
+	if _, err := command.Output(ctx, "postmap", args...); err != nil {
 		return err
 	}
 	made, err := filepath.Glob(next + ".*") // .db or .lmdb
@@ -169,7 +170,7 @@ func (s *server) configure(ctx context.Context) (changed bool, err error) {
 		if err := atomicfile.Write(s.config(), []byte(text), 0o644); err != nil {
 			return false, err
 		}
-		if _, err := run(ctx, "doveconf", "-n", "-c", s.config()); err != nil {
+		if _, err := command.Output(ctx, "doveconf", "-n", "-c", s.config()); err != nil {
 			if was != nil {
 				err = errors.Join(err, atomicfile.Write(s.config(), was, 0o644))
 			}

@@ -15,7 +15,7 @@ import (
 
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/fault"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 )
 
@@ -46,7 +46,7 @@ func (d dovecot) serves(ctx context.Context) bool {
 // speaks reports whether Dovecot has the protocol of the service. It returns true if the configuration
 // is broken, so that put reports that.
 func (d dovecot) speaks(ctx context.Context) bool {
-	protocols, err := run(ctx, "doveconf", "-c", d.config(), "-h", "protocols")
+	protocols, err := command.Output(ctx, "doveconf", "-c", d.config(), "-h", "protocols")
 	name := strings.TrimSuffix(d.service, "s")
 	// Version 2.3 lists the protocols, and 2.4 prints "imap = yes" or "imap = no".
 	return err != nil || slices.Contains(strings.Fields(protocols), name) && !strings.Contains(protocols, name+" = no")
@@ -56,7 +56,7 @@ func (d dovecot) speaks(ctx context.Context) bool {
 // installed Dovecot: 2.3 or 2.4. It gets the version without reading the configuration, which is broken
 // while it has the file for another version.
 func (d dovecot) text(ctx context.Context, spec Spec) (string, error) {
-	version, err := run(ctx, "dovecot", "--version")
+	version, err := command.Output(ctx, "dovecot", "--version")
 	// currentValue is the prefix that expands a setting, so that the administrator's trusted networks stay.
 	currentValue, addressKey := "$SET:", "listen"
 	if version < "2.4" {
@@ -110,7 +110,7 @@ func (d dovecot) put(ctx context.Context, spec Spec) (changed bool, err error) {
 		return false, err
 	}
 	validate := func() error {
-		_, err := run(ctx, "doveconf", "-n", "-c", d.config())
+		_, err := command.Output(ctx, "doveconf", "-n", "-c", d.config())
 		return err
 	}
 	errBefore := validate()
@@ -148,22 +148,10 @@ func (d dovecot) Reload(ctx context.Context) error {
 
 // master returns the id of the master process, 0 if Dovecot does not run.
 func (d dovecot) master(ctx context.Context) (int, error) {
-	setting, err := run(ctx, "doveconf", "-c", d.config(), "base_dir") // with -h, version 2.4.1 fails
+	setting, err := command.Output(ctx, "doveconf", "-c", d.config(), "base_dir") // with -h, version 2.4.1 fails
 	if err != nil {
 		return 0, err
 	}
 	_, base, _ := strings.Cut(setting, " = ")
 	return host.ReadPID(filepath.Join(base, "master.pid"))
-}
-
-// run runs a program and returns its trimmed standard output.
-func run(ctx context.Context, program string, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fault.New(fault.Failed, "%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
-	}
-	return strings.TrimSpace(string(out)), nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/testenv"
 )
 
@@ -72,7 +73,7 @@ func TestDovecotUpgrade(t *testing.T) {
 	if err := apply("imap"); err != nil {
 		t.Error(err)
 	}
-	networks, err := run(t.Context(), "doveconf", "-c", config, "haproxy_trusted_networks")
+	networks, err := command.Output(t.Context(), "doveconf", "-c", config, "haproxy_trusted_networks")
 	if err != nil || !strings.Contains(networks, "192.0.2.1 192.0.2.2 192.0.2.2") {
 		t.Errorf("%s, %v", networks, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"iwx/lib/lb"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 )
 
@@ -48,7 +49,7 @@ const (
 
 // entries returns the words of each entry in master.cf.
 func (p postfix) entries(ctx context.Context) (list [][]string, err error) {
-	out, err := run(ctx, "postconf", "-c", p.config(), "-M")
+	out, err := command.Output(ctx, "postconf", "-c", p.config(), "-M")
 	for line := range strings.Lines(out) {
 		words := strings.Fields(line)
 		if strings.HasPrefix(line, " ") && len(list) > 0 {
@@ -134,7 +135,7 @@ func (p postfix) put(ctx context.Context, spec Spec) (changed bool, err error) {
 	if err := p.drop(ctx); err != nil {
 		return true, err
 	}
-	_, err = run(ctx, "postconf", "-c", p.config(), "-M", spec.Listen.String()+"/inet="+entry(spec.Listen, plain))
+	_, err = command.Output(ctx, "postconf", "-c", p.config(), "-M", spec.Listen.String()+"/inet="+entry(spec.Listen, plain))
 	return true, err
 }
 
@@ -145,7 +146,7 @@ func (p postfix) drop(ctx context.Context) error {
 		return err
 	}
 	for _, name := range p.ours(entries) {
-		if _, err := run(ctx, "postconf", "-c", p.config(), "-MX", name+"/inet"); err != nil {
+		if _, err := command.Output(ctx, "postconf", "-c", p.config(), "-MX", name+"/inet"); err != nil {
 			return err
 		}
 	}
@@ -154,7 +155,7 @@ func (p postfix) drop(ctx context.Context) error {
 
 // master returns the id of the master process, 0 if Postfix does not run.
 func (p postfix) master(ctx context.Context) (int, error) {
-	queue, err := run(ctx, "postconf", "-c", p.config(), "-h", "queue_directory")
+	queue, err := command.Output(ctx, "postconf", "-c", p.config(), "-h", "queue_directory")
 	if err != nil {
 		return 0, err
 	}
@@ -163,9 +164,9 @@ func (p postfix) master(ctx context.Context) (int, error) {
 
 // Reload has Postfix read its configuration. Connections stay open.
 func (p postfix) Reload(ctx context.Context) error {
-	if _, err := run(ctx, "postfix", "-c", p.config(), "status"); err != nil {
+	if _, err := command.Output(ctx, "postfix", "-c", p.config(), "status"); err != nil {
 		return nil // it does not run
 	}
-	_, err := run(ctx, "postfix", "-c", p.config(), "reload")
+	_, err := command.Output(ctx, "postfix", "-c", p.config(), "reload")
 	return err
 }
