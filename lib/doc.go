@@ -1,4 +1,4 @@
-// Package lib is where to begin to read. It has no code: this is what a cluster consists of, and
+// Package lib is the guide for readers. It has no code: it describes the parts of a cluster, and
 // where its three most important decisions are made.
 //
 // # The things

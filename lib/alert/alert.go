@@ -19,7 +19,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Problem is what is wrong with one kind of thing on one server.
+// Problem describes a fault of one kind of thing on one server.
 type Problem struct {
 	Server  string
 	Kind    string        // of its conditions
@@ -90,7 +90,7 @@ func (p *Problem) add(c cli.Condition) {
 	}
 }
 
-// Told is what has happened to a problem, and what was told of it.
+// Told records how a problem has changed, and the last message about it.
 type Told struct {
 	Server  string    `json:"server"`
 	Verdict string    `json:"verdict"` // the last one, also when it is over
@@ -102,7 +102,7 @@ type Told struct {
 	SaidAt  time.Time `json:"said_at"`
 }
 
-// Memory is what one way has sent, and why it cannot send at present.
+// Memory records the messages that one way has sent, and why it cannot send at present.
 type Memory struct {
 	Told     map[string]Told `json:"told"`
 	Error    string          `json:"error,omitempty"` // of the last message; "": it was sent

@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Message is what a way sends. Its fields but Text have no line breaks.
+// Message is a message to the administrators. Only its field Text has line breaks.
 type Message struct {
 	Subject string
 	Server  string // of the first news

@@ -115,7 +115,7 @@ const (
 // InCluster reports whether the manager still serves the node: it is a member, or leaving.
 func (m Membership) InCluster() bool { return m == Member || m == Leaving }
 
-// Node is what the manager knows about a node.
+// Node holds the manager's data about a node.
 type Node struct {
 	ID          string
 	Name        string

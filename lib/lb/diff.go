@@ -10,7 +10,7 @@ import (
 	"iwx/lib/lb/health"
 )
 
-// Verb is what an Operation does.
+// Verb is the action of an Operation.
 type Verb string
 
 const (

@@ -44,7 +44,7 @@ type Drain struct {
 	Entry   uint64    `json:"entry,omitempty"` // the entry of the command queue that drains the server for its turn; 0: an administrator did
 }
 
-// Fallback is what a virtual service does when no real server is left.
+// Fallback is the behaviour of a virtual service when no real server is left.
 type Fallback string
 
 const (

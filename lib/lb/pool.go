@@ -271,7 +271,7 @@ func trueFirst(a, b bool) int {
 
 // chooseOneServer picks the active server for each policy with OneServer, and marks its other servers as spare.
 // It prefers the same server for all these policies, because delivery, POP3 and IMAP write to one mailbox. The
-// order is: the server that is healthy in most of them; then the one that is active in most of them now, so
+// order is: the server that is healthy in most of them; then the server active in most of them now, so
 // that nothing moves back; then the one with the greatest weight.
 func chooseOneServer(pools []*pool) {
 	type score struct {

@@ -92,7 +92,7 @@ func (s *Setup) Watched(id string) (ports []uint16, vips []netip.Addr) {
 	return slices.Compact(ports), slices.Compact(vips)
 }
 
-// PulseChange is what a server's new pulse means for its targets.
+// PulseChange is the effect of a server's new pulse on its targets.
 type PulseChange struct {
 	Lost    map[string]health.Result // by TargetID: nothing listens there any more
 	Stalled []string                 // TargetIDs: the service accepts no connections, whether that is new or not

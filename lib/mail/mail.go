@@ -27,7 +27,7 @@ func Domain(address string) string { return address[strings.LastIndexByte(addres
 // Host returns the name under which mail programs find the servers of a domain.
 func Host(domain string) string { return "mail." + domain }
 
-// Directory is what each server knows of the cluster's mail.
+// Directory holds the data about the cluster's mail that each server gets.
 type Directory struct {
 	Revision     string              `json:"revision"`               // another one after each change
 	Domains      []string            `json:"domains"`                // in A-labels, sorted

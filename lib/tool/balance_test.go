@@ -60,8 +60,8 @@ func balance(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// endProxy ends the HAProxy that a balancer below root has left: one that has
-// nothing to balance does not stay.
+// endProxy ends the HAProxy that a balancer below root has left. With nothing
+// to balance, HAProxy does not stay.
 func endProxy(ts *testscript.TestScript, root string) {
 	engine := haproxy.New(host.At(root))
 	ctx, cancel := context.WithTimeout(context.Background(), testenv.Wait())

@@ -216,8 +216,8 @@ func end(ts *testscript.TestScript, neg bool, args []string) {
 	delete(running(ts), root)
 }
 
-// sendSignal sends a signal to a daemon, and waits until one that has to end is gone, one
-// that has to stop stands still, or one that reads its settings again has done so.
+// sendSignal sends a signal to a daemon, and waits for the effect: the daemon has ended,
+// has stopped, or has read its settings again.
 func sendSignal(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: signal SIG ROOT")

@@ -48,7 +48,7 @@ const (
 	forOne = 2  // for one more site, record or command
 )
 
-// cost is what a command takes, and after it the manager's daemon until that is idle.
+// cost holds the resources used by a command, and then by the manager's daemon until it is idle.
 type cost struct {
 	cpu    time.Duration // of both, with the programs that they run
 	own    time.Duration // of both, without those programs
@@ -83,7 +83,7 @@ func compared(small, large time.Duration) string {
 	return fmt.Sprintf("%s | %s | %.1f", figure(small), figure(large), float64(large)/float64(max(small, time.Millisecond)))
 }
 
-// operation is what an administrator does on the manager.
+// operation is a task of an administrator on the manager.
 type operation struct {
 	name  string
 	most  int // of the ratio

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestSavedTimesAreNotCompared finds code that computes with the time of a file, or with one that was saved as a number.
+// TestSavedTimesAreNotCompared finds code that computes with the time of a file, or with a time saved as a number.
 // Somebody may have set the clock since: only package wait knows what to do then.
 func TestSavedTimesAreNotCompared(t *testing.T) {
 	saved := regexp.MustCompile(`\.ModTime\(\)|time\.Unix\(|Instant\(|\.(Queued|Ended|Joined)At\b`)

@@ -60,7 +60,7 @@ func overLogin(ctx context.Context, s *Server, c Command) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.As(err, &exit):
-		return exited(exit.ExitStatus()) // 128 and the signal's number, of one that was killed
+		return exited(exit.ExitStatus()) // 128 plus the signal's number if it was killed
 	}
 	return err
 }

@@ -16,7 +16,7 @@ type source struct {
 }
 
 // Mirror returns the address of the Debian mirror that this machine's own apt
-// uses, from the files of sources.list(5) below root: the first one that has
+// uses, from the files of sources.list(5) below root: the first mirror that has
 // this machine's release.
 func Mirror(root fs.FS) (string, error) {
 	release, err := fs.ReadFile(root, "etc/os-release")

@@ -322,8 +322,8 @@ func (s *Server) wait(ctx context.Context, off <-chan struct{}, what string) err
 }
 
 // Link disconnects the server from the cluster's network, or connects it again, by removing its tap
-// device from the bridge. The device stays up, since a user-mode kernel no longer reads from one
-// that was down. The lab can still log in.
+// device from the bridge. The device stays up, since a user-mode kernel no longer reads from a
+// device that was down. The lab can still log in.
 func (s *Server) Link(ctx context.Context, up bool) error {
 	if up {
 		return s.lab.net.ip(ctx, "link", "set", s.name, "master", "cluster")

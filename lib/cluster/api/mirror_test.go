@@ -20,7 +20,7 @@ type daemonContext struct {
 
 func (d *daemonContext) Done() <-chan struct{} { return d.done }
 
-// AfterFunc is what package context calls for what waits.
+// AfterFunc counts a waiter. Package context calls it for each derived context.
 func (d *daemonContext) AfterFunc(func()) (stop func() bool) {
 	d.waits.Add(1)
 	return func() bool { d.waits.Add(-1); return true }

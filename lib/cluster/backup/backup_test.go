@@ -83,7 +83,7 @@ func refused(t *testing.T, data []byte, identity string) error {
 	return err
 }
 
-// TestFullDisk: the error names the file that is written, and not the one that is read.
+// TestFullDisk: the error names the file that is written, and not the source.
 func TestFullDisk(t *testing.T) {
 	_, recipient := recoveryKey(t)
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)

@@ -95,7 +95,7 @@ func (ca *CA) sign(pub crypto.PublicKey, name string, usage x509.ExtKeyUsage, no
 	}
 	return issue(&x509.Certificate{
 		// Common names are limited to 64 bytes (RFC 5280 appendix A), which
-		// two ids can exceed; the DNS name is what counts.
+		// two ids can exceed; only the DNS name counts.
 		Subject:               pkix.Name{CommonName: name[:min(len(name), 64)]},
 		DNSNames:              []string{name},
 		NotBefore:             now.Add(-Backdate),

@@ -121,7 +121,7 @@ func (h Host) systemd(context.Context) Result {
 	return ok("systemd is PID 1")
 }
 
-// os warns of a distribution that iwx does not know, and refuses one that is too old.
+// os warns of a distribution that iwx does not know, and refuses a release that is too old.
 func (h Host) os(context.Context) Result {
 	family := h.Facts.OS.Family()
 	switch {

@@ -103,7 +103,7 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 // while it only reads directories.
 const idleSeconds = 300
 
-// bridge is what rsync runs in place of a remote shell: it connects rsync to file 3, and ends when
+// bridge is rsync's replacement for a remote shell: it connects rsync to file 3, and ends when
 // the manager has closed the connection.
 const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
 
@@ -206,7 +206,7 @@ func checkMarker(share string, full bool) error {
 
 // Serve starts an rsync(1) daemon on the manager, which can only read share, and returns the connection to
 // it. rsync ends with the connection. Serve writes rsyncd.conf to dir. full says that the standby's mirror
-// has files; then Serve fails if the share is not the one that was mirrored, see checkMarker.
+// has files; then Serve fails if they came from a different share, see checkMarker.
 func Serve(ctx context.Context, dir, share string, full bool, priority Priority, log *slog.Logger) (*os.File, error) {
 	if err := checkMarker(share, full); err != nil {
 		return nil, err

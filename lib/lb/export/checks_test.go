@@ -126,7 +126,7 @@ func haproxy(t *testing.T, config []byte) (servers func() [][]string) {
 	}
 }
 
-// TestOneServer: when the first server is back, HAProxy stays with the one that has the connections now.
+// TestOneServer: when the first server is back, HAProxy stays with the server that is in use.
 func TestOneServer(t *testing.T) {
 	testenv.Need(t, "haproxy")
 	vip := testenv.FreePort(t, "127.0.0.9")

@@ -25,7 +25,7 @@ import (
 //go:embed *.tmpl
 var templates embed.FS
 
-// Plan is what is exported.
+// Plan holds the settings to export.
 type Plan struct {
 	Cluster  string // its name
 	Services []lb.ServiceReport

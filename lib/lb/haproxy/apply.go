@@ -142,7 +142,7 @@ func (e *Engine) changeServer(ctx context.Context, running *worker, op lb.Operat
 	return e.stats.do(ctx, weight+"; "+state+"ready")
 }
 
-// experimental is what HAProxy 2.4 needs before it adds or deletes a server. Later versions ignore it.
+// experimental lets HAProxy 2.4 add or delete a server. Later versions ignore it.
 const experimental = "experimental-mode on; "
 
 // dropServer removes a server in maintenance, unless it has connections. HAProxy 2.4 keeps those of its

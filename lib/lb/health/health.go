@@ -103,7 +103,7 @@ type Result struct {
 	Took    time.Duration `json:"took"`             // until the last answer
 }
 
-// Pulse is what a server sees of its own services, without a packet to them. It is reported
+// Pulse is a server's view of its own services, taken without a packet to them. It is reported
 // when it changes, and every few seconds. Package pulse makes it; the type is here because messages
 // need it, and not the kernel's interfaces that package pulse imports.
 type Pulse struct {

@@ -116,7 +116,7 @@ func (w *watchedTarget) nextDue(now time.Time) (time.Time, Level) {
 		return at, ""
 	}
 
-	// No probe is running. Probe a target in doubt at once, and one that is down at short intervals.
+	// No probe is running. Probe a target in doubt at once, and a target that is down at short intervals.
 	interval := c.Interval // between full probes while the target is not in doubt
 	if w.isSpare() {
 		interval = min(spareTimes*interval, max(interval, spareInterval))

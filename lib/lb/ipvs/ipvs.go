@@ -91,7 +91,7 @@ func (e *Engine) use(f func(kernel.Client) error) error {
 // names, and Local is false.
 //
 // The forwarding of a service is that of its real servers, or "" if they differ, so that it
-// is set again. Without a real server, it is what this Engine has set last.
+// is set again. Without a real server, it is the value that this Engine has set last.
 func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 	table := lb.Table{}
 	err := e.each(ctx, func(key netip.AddrPort, s kernel.Service, servers []kernel.DestinationExtended) {

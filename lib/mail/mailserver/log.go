@@ -92,7 +92,7 @@ func page[T any](list []T, r weblog.Request, at func(T) time.Time) (*weblog.Page
 	return p, nil
 }
 
-// Delivery is what became of a message for one recipient.
+// Delivery is the outcome of a message for one recipient.
 type Delivery struct {
 	At     time.Time `json:"at"`
 	ID     string    `json:"id,omitempty"` // of the message in Postfix's queue; "" if it was refused

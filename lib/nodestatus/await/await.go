@@ -134,7 +134,7 @@ func (p *waiter) readLeft(nodes []cluster.Node, err error) error {
 }
 
 // failed reports whether the node cannot reach the awaited entry: it is halted at it or before it, or its
-// queue has failed otherwise. An unreachable node has not failed, nor one that is about to retry or skip
+// queue has failed otherwise. An unreachable node has not failed, nor has a node that is about to retry or skip
 // the entry at which it halts.
 func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
 	if n.QueueState() == cluster.StateUnreachable {

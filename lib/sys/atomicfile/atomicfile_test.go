@@ -148,7 +148,7 @@ func TestCreateNeedsDirectoryAndName(t *testing.T) {
 	}
 }
 
-// TestMkdirAll: a new directory gets exactly the mode, whatever the umask, and one that is there keeps its own.
+// TestMkdirAll: a new directory gets exactly the mode, whatever the umask, and an existing directory keeps its own.
 func TestMkdirAll(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "var", "lib", "iwx")
 	old := syscall.Umask(0o077)

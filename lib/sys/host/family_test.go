@@ -28,7 +28,7 @@ func TestFamily(t *testing.T) {
 	}
 }
 
-// TestUnknownFamily: an unknown system is treated like the one that has its files in the same place.
+// TestUnknownFamily: an unknown system is treated like the family with the same paths.
 func TestUnknownFamily(t *testing.T) {
 	root := t.TempDir()
 	write(t, At(root).OSRelease, "ID=arch\n")

@@ -92,7 +92,7 @@ func allAre(ctx context.Context, property, value string, units []string) (bool, 
 	return err == nil && slices.Equal(strings.Fields(values), slices.Repeat([]string{value}, len(units))), err
 }
 
-// unanswered matches the messages of systemctl for a systemd that does not answer: one that is overloaded, or
+// unanswered matches the messages of systemctl for a systemd that does not answer, because it is overloaded or
 // is just being upgraded.
 var unanswered = input.Pattern(`(?i)connection timed out|connection reset|connection refused|not connected|disconnected|broken pipe|did not receive a reply`)
 

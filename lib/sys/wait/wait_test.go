@@ -60,7 +60,7 @@ func TestUntil(t *testing.T) {
 	}
 }
 
-// TestSteady: the clock for certificates follows one that is set back, and not one that is set ahead.
+// TestSteady: the clock for certificates follows the system clock when that is set back, but not ahead.
 func TestSteady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var clock testenv.Clock

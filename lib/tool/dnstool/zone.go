@@ -54,7 +54,7 @@ func saveZone(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial
 			if former == nil || named.CheckZone(c, zone.Name, former(1)) == nil {
 				return err
 			}
-			// BIND refuses the former zone too, perhaps since an upgrade: let it be mended step by step.
+			// BIND refuses the former zone too, perhaps since an upgrade: let the administrator fix it step by step.
 			c.Warnf("%v", err)
 			return z.Store.PutZone(c, zone)
 		}

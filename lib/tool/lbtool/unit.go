@@ -86,7 +86,7 @@ func (b *balancing) saveStopped(c *cli.Context, stopped bool) error {
 }
 
 // withUnit calls do, which runs systemctl for the daemon's unit. It fails without systemd. With --root there
-// is no unit, and it does nothing: whoever started the daemon also ends it.
+// is no unit, and it does nothing: the user starts and stops the daemon.
 func (b *balancing) withUnit(c *cli.Context, do func() error) error {
 	if b.Sandboxed() {
 		return nil

@@ -64,7 +64,7 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	}}.Write(c, v.Output, list), missing)
 }
 
-// messageTrace is what a server knows of a message.
+// messageTrace holds a server's data about a message.
 type messageTrace[T any] struct {
 	server string
 	is     T

@@ -110,7 +110,7 @@ func (r resolver) spfRecords(ctx context.Context, domain string) ([]string, erro
 	return slices.DeleteFunc(list, func(text string) bool { return !isSPF(text) }), err
 }
 
-// spfResult is what SPF says of an address: RFC 7208 §2.6.
+// spfResult is the result of an SPF check of an address: RFC 7208 §2.6.
 type spfResult string
 
 // objection returns why other mail servers would object to mail from addr with this SPF result; "" if they

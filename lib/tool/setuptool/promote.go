@@ -69,7 +69,7 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 	return v.complete(here, releaseOld)
 }
 
-// succession is what the standby takes over.
+// succession holds the data with which the standby takes over.
 type succession struct {
 	*unpacked // the manager's backup, with its store, config and identity; nil until one is opened
 

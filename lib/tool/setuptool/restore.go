@@ -202,7 +202,7 @@ func (here *thisServer) printNext(mailLost bool) error {
 	return err
 }
 
-// lostMail is what restore and status say of missing mailboxes.
+// lostMail is the message of restore and status about missing mailboxes.
 const lostMail = "the mailboxes of the lost manager are missing"
 
 // noteLostMail reports whether the cluster of the backup has mailboxes, and dir, where they belong, is empty

@@ -92,7 +92,7 @@ func loopbackBlock(t *testing.T) string {
 
 func (r *rig) ip(last int) ip { return ip{netip.MustParseAddr(fmt.Sprint(r.block, last))} }
 
-// verb is what cli runs.
+// verb is a verb of the tool.
 type verb interface{ Run(*cli.Context) error }
 
 // context returns the context of a verb on the server below root.
