@@ -56,7 +56,7 @@ type program interface {
 	put(ctx context.Context, spec Spec) (changed bool, err error)
 
 	drop(ctx context.Context) error   // undoes put for any spec
-	Reload(ctx context.Context) error // ends no connection, and does nothing if the program does not run
+	Reload(ctx context.Context) error // does nothing if the program does not run
 }
 
 // Applier is the converge.Applier of Kind. It ignores programs that are not installed.
