@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -49,7 +50,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	commands, where, err := v.commands(c, server, batch.members)
+	commands, where, err := v.commands(c, server)
 	if err != nil {
 		return err
 	}
@@ -69,14 +70,22 @@ func (v *addVerb) Run(c *cli.Context) error {
 
 // commands returns the commands to queue: the one in the arguments, or for "-" those on standard input.
 // The returned function gives the prefix for messages about command i: "line 3: ", or "".
-func (v *addVerb) commands(c *cli.Context, server *local.Server, members []cluster.Node) ([]*queue.Command, func(int) string, error) {
+func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Command, func(int) string, error) {
+	readMembers := sync.OnceValues(func() ([]cluster.Node, error) { return server.Store.Members(c) })
 	// Check the words of a command, and catch the name of a node in place of the program.
 	check := func(argv []string, asTyped bool) error {
 		first := argv[0]
-		if hasProgram(first) || !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == first }) {
+		if hasProgram(first) {
 			return queue.CheckWords(argv, asTyped, hasProgram)
 		}
-		err := fault.New(fault.Usage, "%s is a node, and no program", first)
+		members, err := readMembers()
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == first }) {
+			return queue.CheckWords(argv, asTyped, hasProgram)
+		}
+		err = fault.New(fault.Usage, "%s is a node, and no program", first)
 		if v.Node != nil {
 			return fault.Hint(err, "name each node by itself: --node %s", first)
 		}
@@ -220,8 +229,7 @@ type batch struct {
 	ctx     *cli.Context
 	server  *local.Server
 	targets queue.Targets
-	members []cluster.Node // as state.Store.Positions has them
-	nodes   []cluster.Node // those among the targets
+	nodes   []cluster.Node // the members among the targets, as state.Store.Positions has them
 	drafts  []state.Draft
 }
 
@@ -230,7 +238,7 @@ func newBatch(c *cli.Context, server *local.Server, r *targetFlags) (*batch, err
 	if err != nil {
 		return nil, err
 	}
-	b := &batch{ctx: c, server: server, members: members}
+	b := &batch{ctx: c, server: server}
 	b.targets, b.nodes, err = r.targets(members)
 	return b, err
 }
