@@ -3,6 +3,7 @@ package state
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"sync"
 
@@ -20,6 +21,9 @@ type conn struct {
 
 // connect returns a new connection. It fails if the files were replaced.
 func (s *Store) connect(ctx context.Context) (*conn, error) {
+	if err := s.Check(); err != nil { // SQLite would create a file that was removed
+		return nil, err
+	}
 	raw, err := s.pool.Conn(ctx)
 	if err != nil {
 		return nil, err
@@ -37,6 +41,9 @@ func (c *conn) close() error {
 	for _, st := range c.stmts {
 		_ = st.Close() // what counts is the connection
 	}
+	if c.spoilt { // or the pool would keep it
+		return c.raw.Raw(func(any) error { return driver.ErrBadConn })
+	}
 	return c.raw.Close()
 }
 
@@ -46,8 +53,8 @@ func (c *conn) captureChanges() error {
 	if c.writes {
 		return nil
 	}
-	return c.raw.Raw(func(driver any) error {
-		hooks, ok := driver.(sqlite.HookRegisterer)
+	return c.raw.Raw(func(inner any) error {
+		hooks, ok := inner.(sqlite.HookRegisterer)
 		if !ok {
 			return errors.New("the SQLite driver has no hooks")
 		}

@@ -2,6 +2,8 @@ package state
 
 import (
 	"context"
+	"os"
+	"strings"
 	"testing"
 
 	"iwx/lib/queue"
@@ -34,5 +36,38 @@ func TestOneConnection(t *testing.T) {
 	err = s.View(t.Context(), write)
 	if n := s.pool.Stats().OpenConnections; err != nil || n != 2 {
 		t.Errorf("a write during a read: %d connections, %v", n, err)
+	}
+}
+
+// TestSpoiltConnection: a connection that is stuck in a transaction is not used again.
+func TestSpoiltConnection(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	if err := s.withConn(t.Context(), func(c *conn) error { return (&tx{ctx: t.Context(), conn: c}).exec("BEGIN") }); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Head(t.Context()); err == nil {
+		t.Error("a transaction began within another one")
+	}
+	if _, err := s.Head(t.Context()); err != nil {
+		t.Errorf("the next read: %v", err)
+	}
+}
+
+// TestRemovedStateIsNotCreated: a new connection leaves no empty file in the place of the state.
+func TestRemovedStateIsNotCreated(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	rescuer, err := s.Rescuer(t.Context()) // takes the only connection
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rescuer.Close()
+	if err := os.Remove(s.path); err != nil {
+		t.Fatal(err)
+	}
+	err = s.SaveSettings(t.Context(), "")
+	if _, missing := os.Stat(s.path); missing == nil || err == nil || !strings.Contains(err.Error(), "was removed") {
+		t.Errorf("%v; the file: %v", err, missing)
 	}
 }

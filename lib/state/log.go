@@ -322,13 +322,14 @@ func (s *Store) truncateWAL(ctx context.Context) error {
 	if err != nil {
 		return s.explain(err)
 	}
-	defer c.raw.Close()
+	defer c.close()
 	for _, pragma := range []string{
 		fmt.Sprintf("PRAGMA busy_timeout = %d", truncateWait.Milliseconds()),
 		"PRAGMA wal_checkpoint(TRUNCATE)",
 		fmt.Sprintf("PRAGMA busy_timeout = %d", busyWait.Milliseconds()),
 	} {
 		if _, err := c.raw.ExecContext(ctx, pragma); err != nil {
+			c.spoilt = true
 			return s.explainWrite(err)
 		}
 	}
