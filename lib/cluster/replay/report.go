@@ -89,12 +89,13 @@ func (r *Reporter) Once(ctx context.Context) error {
 		if after := r.Replayer.anew.Swap(nil); after != nil {
 			r.Replayer.reported.Store(min(*after, r.Replayer.reported.Load()))
 		}
+		status := r.Replayer.Status() // first, so that the report has the attempts at the entries that are done
 		attempts, last, err := r.Replayer.Journal.Unreported(ctx, r.Replayer.reported.Load(), cluster.MaxAttempts)
 		// The first report is sent also without attempts, for the status.
 		if err != nil || len(attempts) == 0 && !first {
 			return err
 		}
-		report := &cluster.Report{Instance: r.Instance, Attempts: attempts}
+		report := &cluster.Report{Instance: r.Instance, Status: status, Attempts: attempts}
 		returns := r.Replayer.managerReturns.Load()
 		var facts *host.Facts
 		if r.Facts != nil {
@@ -103,7 +104,6 @@ func (r *Reporter) Once(ctx context.Context) error {
 		if facts != r.known || returns != r.knownBy { // else the manager has them
 			report.Facts = facts
 		}
-		report.Status = r.Replayer.Status()
 		if r.Profile != nil {
 			profile := r.Profile.Status()
 			report.Status.Profile = &profile
@@ -120,7 +120,7 @@ func (r *Reporter) Once(ctx context.Context) error {
 		r.known, r.knownBy = facts, returns
 		r.Replayer.reported.Store(last)
 		// Results that have come meanwhile wait for the next report, or a busy queue would send one for each.
-		if len(attempts) < cluster.MaxAttempts && r.Replayer.reportDue.Load() {
+		if n := len(attempts); n > 0 && attempts[n-1].Seq >= status.Done && r.Replayer.reportDue.Load() {
 			return nil
 		}
 	}
