@@ -125,7 +125,7 @@ func HungProcesses(dir string, id ID) (*Hung, error) { return attemptDirs(dir).H
 
 // Running is a command that was started.
 type Running interface {
-	// Wait returns the result once the command, all processes that it left, and the shim have
+	// Wait returns the result once the command and all processes that it left have
 	// ended. If ctx ends first, Wait returns its error, the command continues, and Wait can be
 	// called again.
 	Wait(ctx context.Context) (Result, error)

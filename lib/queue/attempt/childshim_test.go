@@ -2,6 +2,8 @@ package attempt
 
 import (
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,11 +28,20 @@ func TestShimIsKept(t *testing.T) {
 	c := newChild(t, t.TempDir())
 	pid := shimOf(t, c)
 	proc := "/proc/" + strconv.Itoa(pid)
-	before, _ := os.ReadDir(proc + "/fd")
+	open := func() (files []string) { // without those that Go's runtime opens when it likes
+		links, _ := filepath.Glob(proc + "/fd/*")
+		for _, link := range links {
+			if file, _ := os.Readlink(link); !strings.HasPrefix(file, "anon_inode:[event") {
+				files = append(files, file)
+			}
+		}
+		return files
+	}
+	before := open()
 
 	untidy := sh("cat; echo error >&2; sleep 600 & exit 3")
 	untidy.Dir, untidy.Umask, untidy.Stdin, untidy.Env = t.TempDir(), 0o077, []byte("input"), []string{path, "LEFT=over"}
-	if r := run(t, c, untidy); r.Code != 3 || !strings.Contains(r.Note, "sleep") {
+	if r := run(t, c, untidy); r.Code != 3 || !strings.Contains(r.Note, "ended 1 process") {
 		t.Errorf("%+v", r)
 	}
 	if r := run(t, c, Spec{Argv: []string{"/missing"}}); r.Outcome != NotStarted {
@@ -40,7 +51,7 @@ func TestShimIsKept(t *testing.T) {
 	if dir, err := os.Readlink(proc + "/cwd"); dir != "/" {
 		t.Errorf("the idle shim is in %q, %v", dir, err)
 	}
-	if after, _ := os.ReadDir(proc + "/fd"); len(before) == 0 || len(after) != len(before) {
+	if after := open(); len(before) == 0 || !slices.Equal(after, before) {
 		t.Errorf("it had the descriptors %v, and has %v", before, after)
 	}
 	r := run(t, c, sh(`echo $PPID $(pwd) $(umask) "[$LEFT$(cat)]"; ls /proc/$$/fd; true`))
