@@ -52,7 +52,8 @@ const (
 type cost struct {
 	cpu    time.Duration // of both, with the programs that they run
 	own    time.Duration // of both, without those programs
-	daemon time.Duration // of the daemon alone
+	daemon time.Duration // of the daemon, with its programs
+	ticked time.Duration // of these programs: the only part that is counted in ticks
 	memory int64         // bytes, of the command
 }
 
@@ -106,12 +107,13 @@ func operations() []operation {
 		{"iwx-queue list --all", forAll, 1, "", []string{"iwx-queue", "list", "--all"}},
 		{"iwx-queue history --all", forAll, 1, "", []string{"iwx-queue", "history", "--all"}},
 		{"start of iwx-queued", forAll, 1, "", nil},
+		{"iwx-site add, one more", forOne, 7, "", []string{"iwx-site", "add", "one#.example"}},
+		{"iwx-site edit", forOne, 7, "", []string{"iwx-site", "edit", "site0.example", "--alias", "alias#.example"}},
+		{"iwx-dns add", forOne, 7, "", []string{"iwx-dns", "add", "site0.example", "@", "TXT", "record #"}},
+		{"iwx-queue add", forOne, 7, "", []string{"iwx-queue", "add", "--", "/bin/true", "#"}},
+		{fmt.Sprintf("iwx-node status, %d nodes join", joining), forOne, 7, "", []string{"iwx-node", "status"}},
+		// The last one: afterwards the small cluster has more than a tenth of the sites.
 		{"iwx-site add --from, 100 more", forOne, 1, more.String(), []string{"iwx-site", "add", "--from", "-"}},
-		{"iwx-site add, one more", forOne, 3, "", []string{"iwx-site", "add", "one#.example"}},
-		{"iwx-site edit", forOne, 3, "", []string{"iwx-site", "edit", "site0.example", "--alias", "alias#.example"}},
-		{"iwx-dns add", forOne, 3, "", []string{"iwx-dns", "add", "site0.example", "@", "TXT", "record #"}},
-		{"iwx-queue add", forOne, 3, "", []string{"iwx-queue", "add", "--", "/bin/true", "#"}},
-		{fmt.Sprintf("iwx-node status, %d nodes join", joining), forOne, 3, "", []string{"iwx-node", "status"}},
 	}
 }
 
@@ -159,7 +161,8 @@ func (c *cluster) endManager() error {
 	return nil
 }
 
-// medianCost returns the cost of the middle one of an operation's runs.
+// medianCost returns the cost of the middle one of an operation's runs. For the daemon's programs it takes the mean:
+// proc(5) rounds their sum down to ticks, and what one run loses by that counts in the next.
 func (c *cluster) medianCost(op operation) (cost, error) {
 	costs, args := make([]cost, load.Count(op.runs)), op.args
 	for run := range costs {
@@ -172,8 +175,14 @@ func (c *cluster) medianCost(op operation) (cost, error) {
 			return cost{}, err
 		}
 	}
-	slices.SortFunc(costs, func(a, b cost) int { return cmp.Compare(a.cpu, b.cpu) })
-	return costs[len(costs)/2], nil
+	var ticked time.Duration
+	for _, is := range costs {
+		ticked += is.ticked / time.Duration(len(costs))
+	}
+	slices.SortFunc(costs, func(a, b cost) int { return cmp.Compare(a.cpu-a.ticked, b.cpu-b.ticked) })
+	is := costs[len(costs)/2]
+	is.cpu, is.daemon, is.ticked = is.cpu-is.ticked+ticked, is.daemon-is.ticked+ticked, ticked
+	return is, nil
 }
 
 // cost runs a command, or starts the daemon again, and waits until the daemon is idle.
@@ -190,9 +199,9 @@ func (c *cluster) cost(op *operation) (is cost, err error) {
 		c.procs = c.procs[:len(c.procs)-1]
 	}
 	pid := c.procs[0].Process.Pid
-	before, ownBefore := 0, time.Duration(0)
+	var before, ownBefore time.Duration
 	if op.args != nil {
-		if before, err = ticks([]int{pid}); err != nil {
+		if before, err = childrenTime(pid); err != nil {
 			return is, err
 		}
 		if ownBefore, err = ownTime(pid); err != nil {
@@ -220,12 +229,25 @@ func (c *cluster) cost(op *operation) (is cost, err error) {
 	if err != nil {
 		return is, err
 	}
+	after, err := childrenTime(pid)
+	is.ticked = after - before
+	is.daemon = ownAfter - ownBefore + is.ticked
 	is.own += ownAfter - ownBefore
-	after, err := ticks([]int{pid})
-	const tick = 10 * time.Millisecond // USER_HZ, time(7)
-	is.daemon = time.Duration(after-before) * tick
 	is.cpu += is.daemon
 	return is, err
+}
+
+// childrenTime returns the processor time of the children that a process has waited for, in whole ticks.
+func childrenTime(pid int) (time.Duration, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(text), ") ") // fields 3 and on, proc_pid_stat(5)
+	var user, system time.Duration
+	_, err = fmt.Sscan(strings.Join(strings.Fields(rest)[16-3:], " "), &user, &system)
+	const tick = 10 * time.Millisecond // USER_HZ, time(7)
+	return (user + system) * tick, err
 }
 
 // ownTime returns the processor time of a process without that of its children, clock_getcpuclockid(3).
