@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
@@ -56,6 +57,7 @@ type config struct {
 	defined map[string]string                            // variables of apache
 	modules map[string]bool                              // modules of apache, by both names: ssl_module, mod_ssl.c
 	files   int                                          // number of files read
+	paths   []string                                     // of these
 	globs   []string                                     // patterns of includes, absolute
 	listed  map[string]bool                              // files that a pattern has included
 	macros  map[string]directive                         // of apache, by names in lower case; nil for nginx
@@ -98,6 +100,7 @@ func (c *config) read(path string, depth int) ([]directive, error) {
 		return nil, err
 	}
 	defer f.Close()
+	c.paths = append(c.paths, path)
 	text, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
 	if err == nil && len(text) > maxBytes {
 		err = fault.New(fault.Failed, "%s is too large for a configuration", path)
@@ -183,9 +186,8 @@ func (c *config) matches(pattern string) (list []string) {
 		return []string{pattern}
 	}
 	c.globs = append(c.globs, pattern)
-	found, _ := filepath.Glob(pattern)
-	for _, path := range found {
-		if c.ours(path) || !mayMatchHidden(pattern, path) {
+	for _, path := range c.glob(pattern) {
+		if !mayMatchHidden(pattern, path) {
 			continue
 		}
 		if info, err := os.Stat(path); err != nil || info.IsDir() {
@@ -199,6 +201,27 @@ func (c *config) matches(pattern string) (list []string) {
 		list = slices.Insert(list, n, c.site)
 	}
 	return list
+}
+
+// glob is filepath.Glob without the files of iwx. It drops those first: they are thousands.
+func (c *config) glob(pattern string) (paths []string) {
+	dir := filepath.Dir(pattern)
+	if strings.ContainsAny(dir, `*?[\`) {
+		paths, _ = filepath.Glob(pattern)
+		return slices.DeleteFunc(paths, c.ours)
+	}
+	names, _ := site.FileNames(dir) // as Glob, which ignores errors
+	dir = strings.TrimSuffix(dir, "/") + "/"
+	for _, name := range names {
+		if c.ours(dir + name) {
+			continue
+		}
+		if fits, _ := filepath.Match(filepath.Base(pattern), name); fits {
+			paths = append(paths, dir+name)
+		}
+	}
+	slices.Sort(paths)
+	return paths
 }
 
 // mayMatchHidden reports whether a pattern may match a hidden file, as in glob(3).

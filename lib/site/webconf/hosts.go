@@ -41,6 +41,9 @@ type Served struct {
 	extra    map[string][]string // directives outside of virtual hosts, by file
 }
 
+// Files returns the paths of the files that the configuration consists of, without those that Source.Ours names.
+func (s *Served) Files() []string { return slices.Clone(s.config.paths) }
+
 // Source names the configuration of a server.
 type Source struct {
 	Syntax string                 // apache, nginx
