@@ -24,7 +24,7 @@ type Change struct {
 	Replaced []site.HiddenFile // files that the virtual host replaces: Put sets them aside, or with no text brings them back
 }
 
-// Put writes virtual hosts and has the server test its whole configuration, once. If the test fails, Put
+// Put writes virtual hosts and has the server test the resulting configuration. If the test fails, Put
 // restores the old files, and its error has the server's message. It does not reload the server, and
 // does not test again what is in place already. The next Put or Reload undoes a Put that was killed. The
 // caller keeps others from calling Put and Reload meanwhile.
@@ -46,7 +46,7 @@ func (s *Server) Put(ctx context.Context, changes []Change) error {
 	}
 	err := s.write(list)
 	if err == nil {
-		err = s.TestConfig(ctx)
+		err = s.testChanged(ctx)
 	}
 	if err != nil {
 		return errors.Join(err, s.restore())
@@ -179,9 +179,12 @@ func (s *Server) write(changes []Change) error {
 // does nothing if that file does not exist.
 func (s *Server) restore() error {
 	// Remove the temporary files that a killed Put was writing.
-	names, _ := filepath.Glob(filepath.Join(s.belowRoot(s.sites), ".*iwx-*.tmp"))
+	names, _ := site.FileNames(s.belowRoot(s.sites))
 	for _, name := range names {
-		if err := atomicfile.Remove(name); err != nil {
+		if name[0] != '.' || !strings.Contains(name, filePrefix) || !strings.HasSuffix(name, ".tmp") {
+			continue
+		}
+		if err := atomicfile.Remove(filepath.Join(s.belowRoot(s.sites), name)); err != nil {
 			return err
 		}
 	}

@@ -31,16 +31,18 @@ const (
 	workerLimit = 30 * time.Second
 )
 
-// plusReadingTime extends a time limit by the time to read all virtual hosts: a slow server reads 50 a
-// second.
+// readingTime is how long a slow server takes to read a virtual host.
+const readingTime = 20 * time.Millisecond
+
+// plusReadingTime extends a time limit by the time to read all virtual hosts.
 func (s *Server) plusReadingTime(limit time.Duration) time.Duration {
-	const each = 20 * time.Millisecond
-	files, _ := filepath.Glob(s.File("*")) // the pattern is valid
-	return limit + time.Duration(len(files))*each
+	files, _ := site.FileNames(s.belowRoot(s.sites)) // without it, there are none
+	files = slices.DeleteFunc(files, func(name string) bool { return !strings.HasPrefix(name, filePrefix) })
+	return limit + time.Duration(len(files))*readingTime
 }
 
 // Reload has the server load its configuration, without closing connections, and returns when a new
-// worker serves. It first undoes a Put that was killed, and has the server test the configuration. If the
+// worker serves. It first undoes a Put that was killed, and has the server test the whole configuration. If the
 // server ends or starts no worker, which its own test cannot foresee, Reload restores the virtual hosts
 // of the last reload, starts the server again, and fails. It does nothing if the server does not run.
 // It restarts an nginx that cannot open its new sockets otherwise, see needsRestart.

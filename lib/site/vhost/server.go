@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/site"
 	"iwx/lib/site/webconf"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
@@ -36,6 +37,7 @@ type Server struct {
 	undo   string // file with the virtual hosts that a Put replaces, while it runs
 	loaded string // file with the virtual hosts of the last reload
 	shared string // file with the addresses that the virtual hosts share with others
+	tested string // file with the state of the configuration at the last test of a Put
 	family host.WebServer
 
 	workerWait time.Duration // how long a reload may take to start a worker
@@ -50,6 +52,7 @@ func Find(root string) (list []*Server) {
 		s.undo = filepath.Join(host.At(root).Lib, "vhosts.undo."+s.Name)
 		s.loaded = filepath.Join(host.At(root).Lib, "vhosts.loaded."+s.Name)
 		s.shared = filepath.Join(host.At(root).Lib, "vhosts.shared."+s.Name)
+		s.tested = filepath.Join(host.At(root).Lib, "vhosts.tested."+s.Name)
 		if _, err := os.Stat(s.belowRoot(s.config)); err == nil {
 			list = append(list, &s)
 		}
@@ -216,28 +219,13 @@ func (s *Server) Modules(ctx context.Context) []string {
 // real configuration if anything fails.
 func (s *Server) listModules(ctx context.Context) (string, error) {
 	flag := webmodule.Listing(s.Syntax)
-	if s.Syntax == "nginx" {
-		return s.queryConfig(ctx, "", flag)
+	if s.Syntax != "nginx" {
+		names, _ := site.FileNames(s.belowRoot(s.sites)) // without it, there are none
+		if listing, err := s.queryOnly(ctx, slices.DeleteFunc(names, func(name string) bool { return domainOf(name) != "" }), flag); err == nil {
+			return listing, nil
+		}
 	}
-	scratch, err := os.MkdirTemp("", "iwx-modules-*")
-	if err != nil {
-		return s.queryConfig(ctx, "", flag)
-	}
-	defer os.RemoveAll(scratch)
-	sites, config, listing := filepath.Join(scratch, "sites"), "", ""
-	if err = os.Mkdir(sites, 0o755); err == nil {
-		err = linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return domainOf(name) == "" })
-	}
-	if err == nil {
-		config, err = s.copyConfig(scratch, sites)
-	}
-	if err == nil {
-		listing, err = s.queryConfig(ctx, config, flag)
-	}
-	if err != nil {
-		return s.queryConfig(ctx, "", flag)
-	}
-	return listing, nil
+	return s.queryConfig(ctx, "", flag)
 }
 
 // Existing reads the virtual hosts of the server that are not iwx's.
@@ -257,8 +245,15 @@ func (s *Server) ours() func(file string) bool {
 // queryConfig runs the server's program with arguments that only read a configuration, and returns the output.
 // config is "" for the server's own configuration.
 func (s *Server) queryConfig(ctx context.Context, config string, args ...string) (string, error) {
-	const limit = time.Minute
-	ctx, cancel := fault.WithTimeout(ctx, s.plusReadingTime(limit), strings.Join(append([]string{s.Name}, args...), " "))
+	return s.queryWithin(ctx, s.plusReadingTime(queryLimit), config, args...)
+}
+
+// queryLimit is how long the server's program may take to read a configuration without sites.
+const queryLimit = time.Minute
+
+// queryWithin is queryConfig with a time limit.
+func (s *Server) queryWithin(ctx context.Context, limit time.Duration, config string, args ...string) (string, error) {
+	ctx, cancel := fault.WithTimeout(ctx, limit, strings.Join(append([]string{s.Name}, args...), " "))
 	defer cancel()
 	if config == "" && (s.Root != "" || s.Syntax == "nginx") {
 		config = s.belowRoot(s.config)
