@@ -3,7 +3,7 @@
 // (RFC 8945).
 //
 // The package writes files of its own, and adds two lines to the administrator's configuration that
-// include them. Before named loads anything, named-checkconf(8) checks it. A zone that is not valid stays
+// include them. BIND checks everything before named serves it. A zone that is not valid stays
 // as it was, and so does everything if the configuration is not.
 //
 // The manager's profile has an item of kind dns, with a digest of the settings and the number of the

@@ -349,7 +349,7 @@ func TestFaults(t *testing.T) {
 
 	// A call that is cut short does not begin again: what it has written of thousands of zones stays.
 	c.manager.Command = func(ctx context.Context, name string, args ...string) ([]byte, error) {
-		if name == "named-checkconf" && args[0] == c.manager.config {
+		if slices.Contains(args, "reconfig") || name == "named-checkconf" && args[0] == c.manager.config {
 			return nil, context.DeadlineExceeded
 		}
 		return Command(ctx, name, args...)

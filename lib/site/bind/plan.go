@@ -24,6 +24,7 @@ type fileChanges struct {
 	gone    []string // zones that named serves no longer
 	catalog bool     // the catalog changes
 	pending bool     // named has not been notified of an earlier change
+	loaded  bool     // named has loaded the configuration; set by apply
 }
 
 // write writes a file, or removes it.
@@ -236,7 +237,7 @@ func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
 	})
 }
 
-// apply writes the planned files, has named-checkconf check the configuration, and has named load it. If the
+// apply writes the planned files, has BIND check the configuration, and has named load it. If the
 // check fails, it restores all files but those of zones. A marker file exists until named has loaded
 // everything, so that the next call completes an interrupted one.
 func (s *Server) apply(ctx context.Context, p *fileChanges) error {
@@ -284,6 +285,14 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 		}
 		if !p.conf && !p.pending {
 			return nil // named reads no configuration
+		}
+		// named checks a configuration before it loads it, and keeps the former one if that fails. With thousands
+		// of zones, a second check takes long, so named-checkconf only explains a failure.
+		if p.catalog && !p.pending {
+			if _, err := s.ask(ctx, "reconfig"); err == nil {
+				p.loaded = true
+				return nil
+			}
 		}
 		_, err := s.Command(ctx, "named-checkconf", s.config)
 		if failure := (*programError)(nil); errors.As(err, &failure) {

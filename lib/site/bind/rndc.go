@@ -114,10 +114,12 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 }
 
 // load makes named load the files that a plan has written, and waits until it serves them.
-func (s *Server) load(ctx context.Context, p *fileChanges) error {
-	started, err := s.Start(ctx)
-	if err != nil {
-		return err
+func (s *Server) load(ctx context.Context, p *fileChanges) (err error) {
+	started := false
+	if !p.loaded { // else named has just answered
+		if started, err = s.Start(ctx); err != nil {
+			return err
+		}
 	}
 	const most = 20 // zones to reload one by one
 	switch {
@@ -127,7 +129,7 @@ func (s *Server) load(ctx context.Context, p *fileChanges) error {
 			return err
 		}
 	default:
-		if p.conf || len(p.fresh)+len(p.gone) > 0 {
+		if !p.loaded && (p.conf || len(p.fresh)+len(p.gone) > 0) {
 			if _, err := s.ask(ctx, "reconfig"); err != nil {
 				return err
 			}

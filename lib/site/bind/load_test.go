@@ -1,0 +1,54 @@
+package bind
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"iwx/lib/sys/atomicfile"
+)
+
+// TestNewZoneIsCheckedOnce: for a new zone, only named reads the statements of all zones. A configuration that it refuses
+// is restored, and named-checkconf says why.
+func TestNewZoneIsCheckedOnce(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	c := newCluster(t)
+	a, b := zoneOf("a.example", "192.0.2.80"), zoneOf("b.example", "192.0.2.80")
+	c.serve(t, a)
+	readers := 0
+	c.manager.Command = func(ctx context.Context, name string, args ...string) ([]byte, error) {
+		if slices.Contains(args, "reconfig") || slices.Contains(args, c.manager.config) {
+			readers++
+		}
+		return Command(ctx, name, args...)
+	}
+	c.serve(t, a, b)
+	if got := c.manager.lookup("www.b.example"); got != "192.0.2.80" || readers != 1 {
+		t.Errorf("%q; the configuration was read %d times", got, readers)
+	}
+
+	// The administrator has a second statement of a zone that stays, in a file that iwx does not find.
+	text, err := atomicfile.ReadText(c.manager.config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, c.manager.dir+"/own.d/a.conf", `zone "a.example" { type primary; file "a"; };`)
+	writeFile(t, c.manager.config, text+`include "`+c.manager.dir+`/own.d/*.conf";`+"\n")
+	good := c.manager.texts()
+	good[c.manager.pendingFile()] = "" // the file of the new zone stays
+	c.primary.Zones = []Zone{a, b, zoneOf("c.example", "192.0.2.80")}
+	_, err = c.manager.Serve(t.Context(), &c.primary)
+	if err == nil || !strings.Contains(err.Error(), "was left as it was: named-checkconf: ") || !strings.Contains(err.Error(), "already exists") {
+		t.Errorf("a zone twice: %v", err)
+	}
+	if now := c.manager.texts(); !maps.Equal(now, good) {
+		t.Errorf("the configuration has changed: %v", now)
+	}
+	if got := c.manager.lookup("www.a.example"); got != "192.0.2.80" {
+		t.Errorf("named answers %q", got)
+	}
+}
