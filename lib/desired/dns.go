@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"path/filepath"
 	"reflect"
@@ -159,36 +160,13 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 // Primary returns the configuration of the manager's BIND with all zones rendered, nil if BIND is
 // not used.
 func (c *Cluster) Primary(ctx context.Context, s *local.Server) (*bind.Primary, error) {
-	return c.primary(ctx, s, &lastZones{}, func(*dns.Zone, *dns.Defaults) bool { return false })
-}
-
-// lastZones keeps the result of Cluster.Zones while the revision of the zones stays: to apply one change, the
-// daemon needs them three times.
-type lastZones struct {
-	read atomic.Pointer[zoneList]
-}
-
-type zoneList struct {
-	revision uint64 // the zones are at least as new
-	zones    []dns.Zone
-}
-
-// get returns the zones of a cluster that has DNS. The caller must not change them.
-func (l *lastZones) get(ctx context.Context, c *Cluster, s *local.Server) ([]dns.Zone, error) {
-	if last := l.read.Load(); last != nil && last.revision == c.DNS.Revision {
-		return last.zones, nil
-	}
-	zones, err := c.Zones(ctx, s)
-	if err == nil {
-		l.read.Store(&zoneList{c.DNS.Revision, zones})
-	}
-	return zones, err
+	return c.primary(ctx, s, func(*dns.Zone, *dns.Defaults) bool { return false })
 }
 
 // primary returns the configuration of the manager's BIND, nil if BIND is not used. It does not render the
 // zones for which unchanged returns true, and leaves their Text nil: thousands would take a second. Zones
 // that cannot be rendered go into Refused.
-func (c *Cluster) primary(ctx context.Context, s *local.Server, last *lastZones, unchanged func(*dns.Zone, *dns.Defaults) bool) (*bind.Primary, error) {
+func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*dns.Zone, *dns.Defaults) bool) (*bind.Primary, error) {
 	if c.DNS == nil {
 		return nil, nil
 	}
@@ -196,7 +174,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, last *lastZones,
 	if err != nil {
 		return nil, err
 	}
-	zones, err := last.get(ctx, c, s)
+	zones, err := c.Zones(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -205,6 +183,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, last *lastZones,
 		return nil, err
 	}
 	p := &bind.Primary{Refused: bind.Refused{}, Others: adopted, Secondaries: c.secondaries(), Key: c.transferKey(nil)}
+	p.Zones = slices.Grow(p.Zones, len(zones))
 	for i := range zones {
 		if unchanged(&zones[i], defaults) {
 			p.Zones = append(p.Zones, bind.Zone{Name: zones[i].Name})
@@ -255,7 +234,7 @@ func ServeZones(ctx context.Context, s *local.Server, now func() time.Time, know
 	for i := range known {
 		former[known[i].Name] = &known[i]
 	}
-	b, want, err := zones(ctx, s, now, &lastZones{}, func(b *bind.Server, z *dns.Zone, _ *dns.Defaults) bool {
+	b, want, err := zones(ctx, s, now, func(b *bind.Server, z *dns.Zone, _ *dns.Defaults) bool {
 		return former[z.Name] != nil && reflect.DeepEqual(former[z.Name], z) && b.ZoneStamp(z.Name) != ""
 	})
 	if err != nil || want == nil {
@@ -267,7 +246,7 @@ func ServeZones(ctx context.Context, s *local.Server, now func() time.Time, know
 // zones returns the manager's BIND and its desired configuration, both nil if BIND is not used. Zones for
 // which unchanged returns true are not rendered. It reads the settings again: the appliers of a daemon have
 // those from its start.
-func zones(ctx context.Context, s *local.Server, now func() time.Time, last *lastZones, unchanged func(*bind.Server, *dns.Zone, *dns.Defaults) bool) (*bind.Server, *bind.Primary, error) {
+func zones(ctx context.Context, s *local.Server, now func() time.Time, unchanged func(*bind.Server, *dns.Zone, *dns.Defaults) bool) (*bind.Server, *bind.Primary, error) {
 	config, err := conf.Load(ctx, s.Paths.Config)
 	if err != nil {
 		return nil, nil, err
@@ -282,7 +261,7 @@ func zones(ctx context.Context, s *local.Server, now func() time.Time, last *las
 	if err != nil {
 		return nil, nil, err
 	}
-	want, err := c.primary(ctx, s, last, func(z *dns.Zone, in *dns.Defaults) bool { return unchanged(b, z, in) })
+	want, err := c.primary(ctx, s, func(z *dns.Zone, in *dns.Defaults) bool { return unchanged(b, z, in) })
 	return b, want, err
 }
 
@@ -306,12 +285,18 @@ type primaryApplier struct {
 	zoneApplier
 	checked atomic.Pointer[checkedZones]        // by the last check; nil if something was to do
 	files   atomic.Pointer[map[string]zoneFile] // that were as they should be, by zone; nil if BIND did not serve all of them
-	last    lastZones                           // until a check finds the files up to date
+	planned atomic.Pointer[plannedZones]        // by the last check; nil if nothing was to do
+}
+
+// plannedZones has the change that Check has found, so that Apply need not compare thousands of zones again.
+type plannedZones struct {
+	item string // the spec of the item
+	plan *bind.Plan
 }
 
 // zoneFile is the file of a zone with all that it was made from. While none of that changes, it need not be read.
 type zoneFile struct {
-	zone     dns.Zone
+	zone     *dns.Zone
 	defaults *dns.Defaults
 	stamp    string // bind.Server.ZoneStamp
 }
@@ -327,7 +312,7 @@ func (a *primaryApplier) stays(found map[string]zoneFile) func(*bind.Server, *dn
 	var former, present *dns.Defaults // that were compared last
 	same := false
 	return func(b *bind.Server, z *dns.Zone, in *dns.Defaults) bool {
-		file := zoneFile{*z, in, b.ZoneStamp(z.Name)}
+		file := zoneFile{z, in, b.ZoneStamp(z.Name)}
 		found[z.Name] = file
 		old, is := known[z.Name]
 		if !is || file.stamp == "" || file.stamp != old.stamp || !reflect.DeepEqual(file.zone, old.zone) {
@@ -344,10 +329,21 @@ func (a *primaryApplier) stays(found map[string]zoneFile) func(*bind.Server, *dn
 // checkedZones are zones whose files are as they should be. A check of thousands takes seconds, and there is one every
 // 30 seconds: while nothing changes, most of them ask BIND alone.
 type checkedZones struct {
-	item  string        // the spec of the item
-	files string        // bind.Server.Stamp
-	want  *bind.Primary // without the texts of the zones
-	until time.Time     // when the files are read again: another file of BIND's may have changed
+	item  string              // the spec of the item
+	files string              // bind.Server.Stamp
+	zones map[string]zoneFile // also the refused ones
+	want  *bind.Primary       // without the texts of the zones
+	until time.Time           // when the files are read again: another file of BIND's may have changed
+}
+
+// stay reports whether no file of a zone has changed.
+func (c *checkedZones) stay(b *bind.Server) bool {
+	for name, file := range c.zones {
+		if b.ZoneStamp(name) != file.stamp {
+			return false
+		}
+	}
+	return true
 }
 
 // recheckZones is how long checkedZones count.
@@ -356,6 +352,7 @@ const recheckZones = 10 * time.Minute
 // Check implements converge.Applier. It compares BIND's files with the zones, and then asks whether BIND
 // serves them.
 func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change string, err error) {
+	a.planned.Store(nil)
 	b, _ := NameServer(a.server, a.now)
 	files := ""
 	if b != nil {
@@ -363,7 +360,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	}
 	// Skip the files if nothing has changed since a recent check: thousands of zones take seconds.
 	known := a.checked.Load()
-	if known != nil && known.item == string(item.Spec) && known.files == files && a.now().Before(known.until) {
+	if known != nil && known.item == string(item.Spec) && known.files == files && a.now().Before(known.until) && known.stay(b) {
 		if b.CheckAnswering(ctx, known.want.Key) != nil {
 			return "have BIND answer", nil
 		}
@@ -372,24 +369,30 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 
 	a.checked.Store(nil)
 	found := map[string]zoneFile{}
-	b, want, err := zones(ctx, a.server, a.now, &a.last, a.stays(found))
+	b, want, err := zones(ctx, a.server, a.now, a.stays(found))
 	if err != nil || want == nil {
 		return "", err
 	}
-	if change, err := b.ServeChange(want); change != "" || err != nil {
-		return change, err
+	plan, err := b.Plan(want)
+	if err != nil {
+		return "", err
+	}
+	if change := plan.String(); change != "" {
+		a.planned.Store(&plannedZones{string(item.Spec), plan})
+		return change, nil
 	}
 	// The files are up to date. Remember that for the next checks, without the texts of the zones.
-	a.last.read.Store(nil)
 	changed := changedZones(want)
 	for i := range want.Zones {
 		want.Zones[i].Text = nil
 	}
-	for name := range want.Refused {
-		delete(found, name)
+	a.checked.Store(&checkedZones{string(item.Spec), files, found, want, a.now().Add(recheckZones)})
+	valid := found
+	if len(want.Refused) > 0 {
+		valid = maps.Clone(found)
+		maps.DeleteFunc(valid, func(name string, _ zoneFile) bool { _, is := want.Refused[name]; return is })
 	}
-	a.checked.Store(&checkedZones{string(item.Spec), files, want, a.now().Add(recheckZones)})
-	a.files.Store(&found)
+	a.files.Store(&valid)
 	if b.CheckAnswering(ctx, want.Key) != nil {
 		return "have BIND answer", nil
 	}
@@ -419,12 +422,13 @@ func (a *primaryApplier) verifyServed(ctx context.Context, b *bind.Server, want 
 
 // Apply implements converge.Applier. It writes the changed zones, starts BIND, and checks that it serves
 // them.
-func (a *primaryApplier) Apply(ctx context.Context, _ converge.Item) error {
-	b, want, err := zones(ctx, a.server, a.now, &a.last, a.stays(map[string]zoneFile{}))
-	if err != nil || want == nil {
+func (a *primaryApplier) Apply(ctx context.Context, item converge.Item) error {
+	plan, err := a.plan(ctx, item)
+	if err != nil || plan == nil {
 		return err
 	}
-	if want.Refused, err = b.Serve(ctx, want); err != nil {
+	b, want := plan.Server, plan.Want
+	if want.Refused, err = plan.Serve(ctx); err != nil {
 		return err
 	}
 	if _, err := b.Start(ctx); err != nil {
@@ -434,6 +438,19 @@ func (a *primaryApplier) Apply(ctx context.Context, _ converge.Item) error {
 		return err
 	}
 	return a.verifyServed(ctx, b, changedZones(want))
+}
+
+// plan returns what has to change in BIND, nil if that is not used. It takes the plan of the check before, if there
+// is one: the caller has held the lock of the profile since then.
+func (a *primaryApplier) plan(ctx context.Context, item converge.Item) (*bind.Plan, error) {
+	if planned := a.planned.Swap(nil); planned != nil && planned.item == string(item.Spec) {
+		return planned.plan, nil
+	}
+	b, want, err := zones(ctx, a.server, a.now, a.stays(map[string]zoneFile{}))
+	if err != nil || want == nil {
+		return nil, err
+	}
+	return b.Plan(want)
 }
 
 // secondaryApplier is the applier of KindDNS on a node.

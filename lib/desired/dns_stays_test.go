@@ -1,14 +1,13 @@
 package desired
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 
-	"iwx/lib/local"
 	"iwx/lib/site/bind"
 	"iwx/lib/site/dns"
-	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )
 
@@ -60,25 +59,29 @@ func TestZoneStays(t *testing.T) {
 	}
 }
 
-// TestLastZones: the zones are read again when their revision has changed, and only then.
-func TestLastZones(t *testing.T) {
-	store, err := state.Create(t.Context(), filepath.Join(t.TempDir(), "state.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
-	var last lastZones
-	for _, step := range []struct {
-		added    string
-		revision uint64
-		want     int
-	}{{"a.example", 1, 1}, {"b.example", 1, 1}, {"c.example", 2, 3}} {
-		if err := store.PutZone(t.Context(), &dns.Zone{Name: step.added, Imported: true}); err != nil {
+// TestCheckedZonesStay: a check that skips the files notices a zone's file that was edited in place, and one more file.
+func TestCheckedZonesStay(t *testing.T) {
+	root := t.TempDir()
+	paths := host.FamilyOf(root).DNS
+	write := func(path, text string) {
+		t.Helper()
+		path = filepath.Join(root, path)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
 			t.Fatal(err)
 		}
-		zones, err := last.get(t.Context(), &Cluster{DNS: &DNS{Revision: step.revision}}, &local.Server{Store: store})
-		if err != nil || len(zones) != step.want {
-			t.Errorf("%+v: %d zones, %v", step, len(zones), err)
-		}
+	}
+	write(paths.Config, "")
+	b := bind.Find(root, nil)
+	without := b.Stamp()
+	write(paths.Zones+"/a.example.zone", "as it should be")
+	if b.Stamp() == without {
+		t.Error("a new file is not noticed")
+	}
+	checked := &checkedZones{zones: map[string]zoneFile{"a.example": {stamp: b.ZoneStamp("a.example")}}}
+	if !checked.stay(b) {
+		t.Error("a file has changed by itself")
+	}
+	if write(paths.Zones+"/a.example.zone", "edited"); checked.stay(b) {
+		t.Error("an edited file is not noticed")
 	}
 }

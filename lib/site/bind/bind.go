@@ -136,31 +136,46 @@ func (s *Server) options() string { return filepath.Join(s.dir, "iwx.options") }
 // pendingFile exists until named has loaded what was written.
 func (s *Server) pendingFile() string { return filepath.Join(s.dir, "iwx.pending") }
 
-// zoneFile returns the file of a zone. The names of RFC 2317 have a slash, and none has a %.
-func (s *Server) zoneFile(name string) string {
-	return s.zones + "/" + strings.ReplaceAll(name, "/", "%") + zoneSuffix
-}
+// zoneFile returns the file of a zone.
+func (s *Server) zoneFile(name string) string { return s.zones + "/" + fileName(name) }
+
+// fileName returns the name of a zone's file. The names of RFC 2317 have a slash, and none has a %.
+func fileName(zone string) string { return strings.ReplaceAll(zone, "/", "%") + zoneSuffix }
 
 const zoneSuffix = ".zone"
-
-// zoneFiles returns the files of all zones, sorted; none if their directory cannot be read.
-func (s *Server) zoneFiles() (paths []string) {
-	entries, _ := os.ReadDir(s.zones)
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), zoneSuffix) {
-			paths = append(paths, s.zones+"/"+e.Name())
-		}
-	}
-	return paths
-}
 
 // Serve makes the manager's BIND serve the zones in want, and no other zones of iwx. It returns the zones
 // that are refused as invalid: these keep their former text, or are left out if they are new. On an error
 // the configuration stays as it was, unless only notifying named has failed; the next call does that again.
 func (s *Server) Serve(ctx context.Context, want *Primary) (Refused, error) {
-	changes, err := s.planPrimary(want)
-	if err != nil || changes.empty() {
+	plan, err := s.Plan(want)
+	if err != nil {
 		return want.Refused, err
+	}
+	return plan.Serve(ctx)
+}
+
+// Plan has the changes that Server.Serve makes.
+type Plan struct {
+	Server  *Server
+	Want    *Primary
+	changes *fileChanges
+}
+
+// Plan returns what Serve would change.
+func (s *Server) Plan(want *Primary) (*Plan, error) {
+	changes, err := s.planPrimary(want)
+	return &Plan{s, want, changes}, err
+}
+
+// String describes the changes in a few words; "" if there are none.
+func (p *Plan) String() string { return p.changes.String() }
+
+// Serve is Server.Serve without comparing the files again. Call it once, before anything else changes them.
+func (p *Plan) Serve(ctx context.Context) (Refused, error) {
+	s, want, changes := p.Server, p.Want, p.changes
+	if changes.empty() {
+		return want.Refused, nil
 	}
 	if err := s.checkVersion(ctx); err != nil {
 		return nil, err
@@ -200,15 +215,6 @@ func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 	return s.apply(ctx, &fileChanges{write: []write{changed}, changed: []string{z.Name}}) == nil
 }
 
-// ServeChange returns what Serve would change, "" for nothing.
-func (s *Server) ServeChange(want *Primary) (change string, err error) {
-	p, err := s.planPrimary(want)
-	if err != nil {
-		return "", err
-	}
-	return p.String(), nil
-}
-
 // ZoneStamp identifies the state of a zone's file; "" if there is none.
 func (s *Server) ZoneStamp(name string) string { return string(stamp(s.zoneFile(name))) }
 
@@ -219,16 +225,18 @@ func stamp(path string) (id []byte) {
 	if unix.Stat(path, &stat) != nil {
 		return nil
 	}
+	id = make([]byte, 0, 32)
 	for _, n := range []uint64{stat.Ino, uint64(stat.Size), uint64(stat.Mode), uint64(stat.Ctim.Nano())} {
 		id = binary.BigEndian.AppendUint64(id, n)
 	}
 	return id
 }
 
-// Stamp identifies the state of our files, of those that include them, and of others. It does not read them.
+// Stamp identifies the state of our files, of those that include them, and of others. It does not read them. Of
+// the zones it has the catalog, and which files there are; ZoneStamp has the rest.
 func (s *Server) Stamp(others ...string) string {
 	sum := sha256.New()
-	for _, path := range slices.Concat([]string{s.config, s.include, s.ours(), s.options(), s.pendingFile()}, others, s.zoneFiles()) {
+	for _, path := range append([]string{s.config, s.include, s.ours(), s.options(), s.pendingFile(), s.zones, s.zoneFile(Catalog)}, others...) {
 		sum.Write(append([]byte(path), stamp(path)...))
 	}
 	return string(sum.Sum(nil))

@@ -367,16 +367,16 @@ func TestFaults(t *testing.T) {
 		t.Errorf("named that does not listen: %v", err)
 	}
 	c.manager.Command = Command
-	if change, err := c.manager.ServeChange(&c.primary); err != nil || change != "notify BIND of the changes" {
-		t.Errorf("left to do: %q, %v", change, err)
+	if plan, err := c.manager.Plan(&c.primary); err != nil || plan.String() != "notify BIND of the changes" {
+		t.Errorf("left to do: %q, %v", plan, err)
 	}
 	c.serve(t, c.primary.Zones...)
 	c.manager.comes("www.b.example", "192.0.2.80", atOnce())
 	if now, err := os.Stat(c.manager.zoneFile("b.example")); err != nil || !os.SameFile(written, now) {
 		t.Errorf("the zone was written again: %v", err)
 	}
-	if change, err := c.manager.ServeChange(&c.primary); err != nil || change != "" {
-		t.Errorf("left to do: %q, %v", change, err)
+	if plan, err := c.manager.Plan(&c.primary); err != nil || plan.String() != "" {
+		t.Errorf("left to do: %q, %v", plan, err)
 	}
 	if err := c.manager.Leave(t.Context()); err != nil {
 		t.Fatal(err)

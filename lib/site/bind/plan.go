@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
@@ -214,15 +215,17 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 
 // planRemoval plans to remove all zone files except the catalog's and those of the zones in kept.
 func (s *Server) planRemoval(p *fileChanges, kept []Zone) {
-	keep := map[string]bool{s.zoneFile(Catalog): true}
+	keep := make(map[string]bool, len(kept)+1)
+	keep[fileName(Catalog)] = true
 	for _, z := range kept {
-		keep[s.zoneFile(z.Name)] = true
+		keep[fileName(z.Name)] = true
 	}
-	for _, path := range s.zoneFiles() {
-		if !keep[path] {
-			p.gone = append(p.gone, strings.TrimSuffix(filepath.Base(path), zoneSuffix))
-			p.remove(path)
-		}
+	files, _ := site.FileNames(s.zones) // none if the directory cannot be read
+	files = slices.DeleteFunc(files, func(file string) bool { return keep[file] || !strings.HasSuffix(file, zoneSuffix) })
+	slices.Sort(files)
+	for _, file := range files {
+		p.gone = append(p.gone, strings.TrimSuffix(file, zoneSuffix))
+		p.remove(s.zones + "/" + file)
 	}
 }
 

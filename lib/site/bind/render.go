@@ -31,17 +31,20 @@ primaries "{{.Nodes}}" { {{- range .Secondaries}} {{.Addr}} key "{{.Key.Name}}";
 func (s *Server) primaryConf(p *Primary) string {
 	var b strings.Builder
 	b.WriteString(render(primaryConf, map[string]any{"Keys": p.keys(), "Nodes": NodesName, "Secondaries": p.Secondaries}))
+	b.Grow((len(p.Zones) + 1) * (256 + len(s.zones)))
 	zone := func(name, clients string) {
-		fmt.Fprintf(&b, `zone "%s" {
+		for _, part := range []string{`zone "`, name, `" {
 	type primary;
-	file "%s";
-	allow-query { %s; };
-	allow-transfer { "`+NodesName+`"; };
+	file "`, s.zoneFile(name), `";
+	allow-query { `, clients, `; };
+	allow-transfer { "` + NodesName + `"; };
 	notify explicit;
-	also-notify { "`+NodesName+`"; };
+	also-notify { "` + NodesName + `"; };
 	notify-delay 0;
 };
-`, name, s.zoneFile(name), clients)
+`} {
+			b.WriteString(part)
+		}
 	}
 	zone(Catalog, fmt.Sprintf("localhost; %q", NodesName)) // it lists everybody's domains
 	for _, z := range p.Zones {
@@ -125,15 +128,14 @@ func (p *Primary) catalog() Zone {
 	}
 	slices.Sort(members)
 	members = slices.Compact(members)
+	records := make([]byte, 0, 80*len(members))
+	for _, name := range members {
+		// If this label changed, the nodes would drop the zone and fetch it again, RFC 9432 §5.6.
+		label := sha1.Sum([]byte(name))
+		records = append(hex.AppendEncode(records, label[:]), ".zones PTR "+name+".\n"...)
+	}
 	return Zone{Catalog, func(serial uint32) string {
-		var b strings.Builder
-		fmt.Fprintf(&b, "$TTL 0\n@ SOA invalid. invalid. %d %d %d %d 0\n@ NS invalid.\nversion TXT \"1\"\nallow-query APL 1:0.0.0.0/0 2:0::/0\n", serial, refresh, retry, expire)
-		for _, name := range members {
-			// If this label changed, the nodes would drop the zone and fetch it again, RFC 9432 §5.6.
-			label := sha1.Sum([]byte(name))
-			fmt.Fprintf(&b, "%s.zones PTR %s.\n", hex.EncodeToString(label[:]), name)
-		}
-		return b.String()
+		return fmt.Sprintf("$TTL 0\n@ SOA invalid. invalid. %d %d %d %d 0\n@ NS invalid.\nversion TXT \"1\"\nallow-query APL 1:0.0.0.0/0 2:0::/0\n", serial, refresh, retry, expire) + string(records)
 	}}
 }
 
