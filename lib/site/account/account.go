@@ -46,7 +46,7 @@ func (a Accounts) Ensure(ctx context.Context, specs ...site.Spec) error {
 		}
 	}
 	a.createMany(ctx, specs)
-	db := a.Database()
+	db := a.databaseOf(specs)
 	for i := range specs {
 		if err := a.ensure(ctx, db, &specs[i]); err != nil {
 			return err
@@ -104,6 +104,9 @@ func (a Accounts) ensure(ctx context.Context, db *Database, spec *site.Spec) err
 // It does nothing where systemd-sysusers would act differently from useradd.
 func (a Accounts) createMany(ctx context.Context, specs []site.Spec) {
 	const few = 10
+	if len(specs) <= few {
+		return
+	}
 	db := a.Database()
 	var names []string       // two for each user: name and id
 	var list strings.Builder // see sysusers.d(5)

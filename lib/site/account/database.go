@@ -18,12 +18,27 @@ type Database struct {
 type owner struct{ kind, name string } // "user" or "group"
 
 // Database reads passwd(5), group(5) and shadow(5) below a.Root. A file that cannot be read counts as empty.
-func (a Accounts) Database() *Database {
+func (a Accounts) Database() *Database { return a.database(func(host.Entry) bool { return true }) }
+
+// databaseOf is Database with only the entries that have the name or the id of a site's user.
+func (a Accounts) databaseOf(specs []site.Spec) *Database {
+	names, ids := map[string]bool{}, map[string]bool{}
+	for i := range specs {
+		names[specs[i].User], ids[fmt.Sprint(specs[i].UID)] = true, true
+	}
+	return a.database(func(e host.Entry) bool { return names[e[0]] || len(e) >= 3 && ids[e[2]] })
+}
+
+// database is Database with only the entries that want accepts.
+func (a Accounts) database(want func(host.Entry) bool) *Database {
 	db := &Database{owners: map[string][]owner{}}
 	read := func(file, kind string) map[string][]string {
 		byName := map[string][]string{}
 		entries, _ := host.ReadEntries(filepath.Join(a.Root, "/etc", file))
 		for _, fields := range entries {
+			if !want(fields) {
+				continue
+			}
 			if _, has := byName[fields[0]]; !has {
 				byName[fields[0]] = fields
 			}
