@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -61,7 +62,33 @@ const notGone = `(coalesce(json_extract(spec, '$.gone'), 0) = 0)`
 
 // SiteNames returns the names of the sites that are not being deleted, sorted.
 func (s *Store) SiteNames(ctx context.Context) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT name FROM site_name WHERE domain NOT IN (`+deletedSites+`) ORDER BY name`)
+	return get(ctx, s, func(t *tx) ([]string, error) {
+		return t.names(`site_name WHERE domain NOT IN (` + deletedSites + `)`)
+	})
+}
+
+// names returns the column name of some rows, sorted; from is the SQL after FROM. Names in DNS have no line
+// feed, so one row can have all of them: thousands of rows take three times as long.
+func (t *tx) names(from string) ([]string, error) {
+	var text string
+	err := t.row(`SELECT coalesce(group_concat(name, char(10)), '') FROM `+from, nil, []any{&text})
+	if err != nil || text == "" {
+		return nil, err
+	}
+	names := strings.Split(text, "\n")
+	slices.Sort(names)
+	return names, nil
+}
+
+// DomainsOf is SiteDomains for some names. It leaves out those that no site has.
+func (s *Store) DomainsOf(ctx context.Context, names []string) (map[string]string, error) {
+	rows, err := getAll(ctx, s, func(row *[2]string) []any { return []any{&row[0], &row[1]} },
+		`SELECT name, domain FROM site_name WHERE name IN (SELECT value FROM json_each(?))`, jsonText{names})
+	domains := map[string]string{}
+	for _, row := range rows {
+		domains[row[0]] = row[1]
+	}
+	return domains, err
 }
 
 // SiteDomains returns the domain of the site for each name, also of sites that are being deleted.

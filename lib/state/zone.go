@@ -15,7 +15,7 @@ func (s *Store) Zones(ctx context.Context) ([]dns.Zone, error) {
 // ZonesWhere returns those of Zones whose names want accepts. It decodes no others.
 func (s *Store) ZonesWhere(ctx context.Context, want func(name string) bool) ([]dns.Zone, error) {
 	return get(ctx, s, func(t *tx) ([]dns.Zone, error) {
-		names, err := all(t, column[string], `SELECT name FROM zone`)
+		names, err := t.names(`zone`)
 		if err != nil {
 			return nil, err
 		}

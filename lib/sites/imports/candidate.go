@@ -105,10 +105,7 @@ func (cand *Candidate) Advice() (hints []string) {
 // Plan decides which of the chosen virtual hosts can become sites, and returns the change that imports them;
 // nil if none can. The others get the reasons why they stay. It changes nothing.
 func (i *Importer) Plan() (*sites.Change, error) {
-	p, err := plan.New(i.ctx, i.editor)
-	if err != nil {
-		return nil, err
-	}
+	p := plan.New(i.ctx, i.editor)
 	for _, cand := range i.Chosen {
 		if err := i.examine(p, cand); err != nil {
 			return nil, err

@@ -53,6 +53,9 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	s.Aliases = slices.DeleteFunc(slices.Concat(before, toAdd), func(name string) bool { return slices.Contains(toRemove, name) })
 	slices.Sort(s.Aliases)
 	s.Aliases = slices.Compact(s.Aliases)
+	if err := p.readNames(s.Names()); err != nil {
+		return err
+	}
 	if err := p.checkFree(s); err != nil {
 		return err
 	}

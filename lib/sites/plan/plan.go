@@ -5,10 +5,13 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/desired"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/vhost"
@@ -25,7 +28,8 @@ type Plan struct {
 	editor     *sites.Editor
 	uids       site.UIDs // those of sites
 	ctx        *cli.Context
-	names      map[string]string // names of sites, and the domain of each
+	names      map[string]string // names of sites, and the domain of each; see readNames
+	allNames   bool              // names has those of all sites
 	users      map[string]bool   // of sites, of this server and of the nodes
 	ids        map[uint32]bool   // likewise
 	siteUsers  map[string]bool   // of the sites in the state; nil before readUsers
@@ -45,10 +49,7 @@ type Plan struct {
 
 // NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
 func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
-	p, err := New(c, editor)
-	if err != nil {
-		return nil, err
-	}
+	p := New(c, editor)
 	var wrong fault.List
 	for i := range requests {
 		r := &requests[i]
@@ -59,16 +60,40 @@ func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.
 		}
 	}
 	p.Change.LastUID = p.last
+	if p.existing != nil {
+		p.Change.Warnings = append(p.Change.Warnings, desired.ShadowingHosts(c, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
+	}
 	return p.Change, wrong.Join()
 }
 
-// New returns a plan without sites, which knows the names that are taken.
-func New(c *cli.Context, editor *sites.Editor) (p *Plan, err error) {
+// New returns a plan without sites.
+func New(c *cli.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
-	p = &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p := &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
-	p.names, err = editor.Store.SiteDomains(c)
-	return p, err
+	return p
+}
+
+// readNames adds the names of stored sites to p.names that can clash with names: the same ones, and the wildcards
+// above them. For a wildcard, it adds those of all sites.
+func (p *Plan) readNames(names []string) (err error) {
+	if p.allNames {
+		return nil
+	}
+	asked := slices.Clone(names)
+	for _, name := range names {
+		p.allNames = p.allNames || strings.HasPrefix(name, site.Wildcard)
+		site.Covering(name, func(wildcard string) bool { asked = append(asked, wildcard); return false })
+	}
+	var found map[string]string
+	if p.allNames {
+		found, err = p.editor.Store.SiteDomains(p.ctx)
+		p.allNames = err == nil
+	} else {
+		found, err = p.editor.Store.DomainsOf(p.ctx, asked)
+	}
+	maps.Copy(p.names, found)
+	return err
 }
 
 // readUsers reads the users and ids that are taken, unless the plan has them. Most edits need none.
@@ -123,6 +148,9 @@ func (p *Plan) claim(s *site.Site) {
 // home, PHP version, certificate and database. The request must have been parsed without errors.
 func (p *Plan) Add(r *Request) error {
 	s := r.Site
+	if err := p.readNames(s.Names()); err != nil {
+		return err
+	}
 	switch {
 	case p.added[s.Domain]:
 		return fault.New(fault.Usage, "site %s is named twice", s.Domain)
@@ -192,7 +220,8 @@ func (p *Plan) Put(s site.Site) error {
 	return nil
 }
 
-// checkFree fails if a name of the site belongs to another site, or overlaps with one through a wildcard.
+// checkFree fails if a name of the site belongs to another site, or overlaps with one through a wildcard. The
+// caller has called readNames.
 func (p *Plan) checkFree(s *site.Site) error {
 	taken := func(name string) bool { return p.names[name] != "" && p.names[name] != s.Domain }
 	clash := func(otherSite, format string, args ...any) error {

@@ -408,10 +408,7 @@ func (r *renewal) change(list []*certificate) error {
 		return err
 	}
 	defer editor.Unlock()
-	p, err := plan.New(r.ctx, editor)
-	if err != nil {
-		return err
-	}
+	p := plan.New(r.ctx, editor)
 	ch := p.Change
 	var domains []string
 	for _, cert := range list {

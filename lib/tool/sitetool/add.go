@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site"
@@ -80,11 +79,6 @@ func (v *addVerb) Run(c *cli.Context) error {
 			what = describeSites(ch.Specs)
 		}
 		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server answers DNS for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
-	}
-	if editor.Web != nil {
-		if existing, err := editor.Web.Existing(); err == nil { // else NewSites has warned
-			ch.Warnings = append(ch.Warnings, desired.ShadowingHosts(c, editor.Root, editor.Web, existing, ch.Specs)...)
-		}
 	}
 	ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)

@@ -105,10 +105,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	if err != nil {
 		return err
 	}
-	p, err := plan.New(c, editor)
-	if err != nil {
-		return err
-	}
+	p := plan.New(c, editor)
 	s := row.Site
 	if err := edit(p, &s); err != nil {
 		return err

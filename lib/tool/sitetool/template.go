@@ -130,10 +130,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	p, err := plan.New(c, editor)
-	if err != nil {
-		return err
-	}
+	p := plan.New(c, editor)
 	ch := p.Change
 	rows = sitesUsing(rows, v.Name)
 	undecided := 0
