@@ -33,6 +33,21 @@ func Read(ctx context.Context, server *local.Server) (*Zones, error) {
 	return z, err
 }
 
+// ReadAround is Read with only the zones above, beside and beneath a domain. These are enough to find and change
+// its zone.
+func ReadAround(ctx context.Context, server *local.Server, domain string) (*Zones, error) {
+	z, err := withoutList(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	names, edited, err := related(ctx, server.Store, []string{domain})
+	if err != nil {
+		return nil, err
+	}
+	z.List, err = desired.ZonesOf(ctx, server, names, edited)
+	return z, err
+}
+
 // withoutList is Read without the zones themselves.
 func withoutList(ctx context.Context, server *local.Server) (z *Zones, err error) {
 	z = &Zones{Server: server}

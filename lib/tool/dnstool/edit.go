@@ -7,6 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site/dns"
+	"iwx/lib/sites/zones"
 	"iwx/lib/sys/fault"
 )
 
@@ -116,11 +117,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 // reports whether the zone changed. Then it stores the zone, has it served, and prints each changed record
 // after the word done, such as "added".
 func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, parse func(zone string) ([]record, error), apply func(*dns.Zone, *dns.Defaults, dns.Key, string, *uint32) (bool, error)) error {
-	z, err := lockZones(c, server)
-	if err != nil {
-		return err
-	}
-	zone, err := z.Named(c, f.Zone)
+	z, zone, err := lockZone(c, server, f.Zone)
 	if err != nil {
 		return err
 	}
@@ -173,11 +170,7 @@ type deleteVerb struct {
 
 // Run deletes records; or without a name, an imported zone or the changes of a site's zone.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
-	z, err := lockZones(c, server)
-	if err != nil {
-		return err
-	}
-	zone, err := z.Named(c, v.Zone)
+	z, zone, err := lockZone(c, server, v.Zone)
 	if err != nil {
 		return err
 	}
@@ -192,6 +185,9 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 			return nil
 		}
 		if err := c.Confirm(v.Yes.Yes, "delete %s?", what); err != nil {
+			return err
+		}
+		if z, err = zones.Read(c, server); err != nil { // commit renders those that the list lacks
 			return err
 		}
 		if err := commit(c, z, zone.Name, nil, func(ctx context.Context) error { return z.Store.DeleteZone(ctx, zone.Name) }); err != nil {

@@ -26,15 +26,38 @@ const (
 	askLimit  = 30 * time.Second // for nodes to report what they have
 )
 
-// lockZones reads the zones to change them. Until the verb has ended, no other process changes
-// or serves them.
+// lock keeps other processes from changing or serving zones until the verb has ended.
+func lock(c *cli.Context, server *local.Server) error {
+	file, err := daemon.WaitLock(c, server.ProfileLock, lockWait, "applying this server's profile")
+	if err == nil {
+		c.Cleanup(func() { file.Close() })
+	}
+	return err
+}
+
+// lockZones locks the zones, and reads all of them.
 func lockZones(c *cli.Context, server *local.Server) (*zones.Zones, error) {
-	lock, err := daemon.WaitLock(c, server.ProfileLock, lockWait, "applying this server's profile")
-	if err != nil {
+	if err := lock(c, server); err != nil {
 		return nil, err
 	}
-	c.Cleanup(func() { lock.Close() })
 	return zones.Read(c, server)
+}
+
+// lockZone locks the zones, and reads the one that an argument names, with those around it.
+func lockZone(c *cli.Context, server *local.Server, name string) (*zones.Zones, *dns.Zone, error) {
+	domain, err := dns.ParseZone(name)
+	if err == nil {
+		err = lock(c, server)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	z, err := zones.ReadAround(c, server, domain)
+	if err != nil {
+		return nil, nil, err
+	}
+	zone, err := z.Named(c, name)
+	return z, zone, err
 }
 
 // saveZone has BIND check a changed zone, stores it, and has it served. On an error, nothing changes. former
