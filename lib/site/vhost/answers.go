@@ -17,12 +17,12 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )
@@ -143,19 +143,21 @@ func (s *Server) rehearseInNamespaces(ctx context.Context, scratch string, r *Re
 }
 
 // rehearsalConfig writes a copy of the server's configuration with the virtual hosts of r.Changes to
-// scratch, and returns its path. It hides the files that the server should not read by mounting an empty
-// file over them. mounted is true if Apache reads the sites through a mount.
+// scratch, and returns its path. It hides the files that the server should not read, if need be by mounting
+// an empty file over them. mounted is true if Apache reads the sites through a mount.
 func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (config string, err error) {
 	// Write the virtual hosts beside links to the others.
 	sites := filepath.Join(scratch, "sites")
 	if err := os.Mkdir(sites, 0o755); err != nil {
 		return "", err
 	}
-	hidden := slices.Clone(r.Hidden) // files that an empty one replaces
-	changed := map[string]bool{}
+	unlinked, hidden, err := s.howToHide(r.Hidden)
+	if err != nil {
+		return "", err
+	}
 	for _, c := range r.Changes {
 		name := filepath.Base(s.File(c.Domain))
-		changed[name] = true
+		unlinked[name] = true
 		text := s.WithAddresses(WithRoot(s.Root, c.Text), r.Shared)
 		if mounted {
 			text = throughMount(text, r.Parent)
@@ -167,7 +169,7 @@ func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (co
 			hidden = append(hidden, file.From)
 		}
 	}
-	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !changed[name] }); err != nil {
+	if err := linkFiles(s.belowRoot(s.sites), sites, func(name string) bool { return !unlinked[name] }); err != nil {
 		return "", err
 	}
 	if config, err = s.copyConfig(scratch, sites); err != nil {
@@ -183,6 +185,22 @@ func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (co
 		}
 	}
 	return config, nil
+}
+
+// howToHide divides files that a rehearsal should not read. Most are in the directory of virtual hosts, and its copy
+// can lack their names: thousands of mounts take seconds. An empty file has to replace the others, and those that the
+// main file may include by name.
+func (s *Server) howToHide(files []string) (names map[string]bool, replaced []string, err error) {
+	main, err := atomicfile.ReadText(s.belowRoot(s.config))
+	names = map[string]bool{}
+	for _, file := range files {
+		if name := filepath.Base(file); filepath.Dir(file) == s.belowRoot(s.sites) && !strings.Contains(main, "/"+name) {
+			names[name] = true
+		} else {
+			replaced = append(replaced, file)
+		}
+	}
+	return names, replaced, err
 }
 
 // mountForRehearsal makes the mounts of a rehearsal: empty /run and /var/log, so that the second server has

@@ -106,8 +106,8 @@ func (s *Served) Others(chosen []*Website) (files []string) {
 	}
 	for i := range s.Websites {
 		for _, file := range s.Websites[i].Files {
-			if !used[file] && len(s.extra[file]) == 0 && !slices.Contains(files, file) {
-				files = append(files, file)
+			if !used[file] && len(s.extra[file]) == 0 {
+				files, used[file] = append(files, file), true
 			}
 		}
 	}

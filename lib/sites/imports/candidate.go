@@ -187,11 +187,8 @@ func (i *Importer) checkSharedFiles() {
 // checkNeighbours fails if a virtual host in the same file of the configuration stays.
 func (i *Importer) checkNeighbours(cand *Candidate) error {
 	for _, other := range i.all {
-		if other == cand || slices.Contains(i.Chosen, other) && !other.Skipped() {
-			continue
-		}
 		for _, file := range other.Files {
-			if slices.Contains(cand.Files, file) {
+			if other != cand && slices.Contains(cand.Files, file) && (other.Skipped() || !slices.Contains(i.Chosen, other)) {
 				return fault.Hint(fault.New(fault.Failed, "shares %s with %s, which stays", file, other.Subject()), "move it to a file of its own")
 			}
 		}
@@ -321,7 +318,7 @@ func (i *Importer) readContent(cand *Candidate) error {
 	// The site can keep the owner, unless that is a user of the system.
 	uid := info.Sys().(*syscall.Stat_t).Uid
 	cand.Owner = fmt.Sprint(uid)
-	if u := (account.Accounts{Root: i.editor.Root}).Database().ByID(uid); u != nil {
+	if u := i.users.ByID(uid); u != nil {
 		cand.Owner = u.Name
 		if uid >= host.FirstUID && uid <= host.LastUID && !i.options.NewUser {
 			cand.request.Owner, cand.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/site"
+	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
@@ -32,6 +33,7 @@ type Importer struct {
 	ctx     *cli.Context
 	options Options
 	all     []*Candidate
+	users   *account.Database
 }
 
 // New reads the existing virtual hosts of the manager's web server, which must not be nil. It chooses those
@@ -42,7 +44,7 @@ func New(c *cli.Context, editor *sites.Editor, domains []string, o Options) (*Im
 	if err != nil {
 		return nil, err
 	}
-	i := &Importer{Existing: existing, editor: editor, ctx: c, options: o}
+	i := &Importer{Existing: existing, editor: editor, ctx: c, options: o, users: account.Accounts{Root: editor.Root}.Database()}
 	return i, i.choose(domains)
 }
 
