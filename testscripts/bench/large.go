@@ -62,20 +62,35 @@ type cost struct {
 func (b *bench) large() error {
 	whole := largeSize()
 	tenth := size{nodes: whole.nodes/10 + 1, sites: whole.sites/10 + 1, zones: whole.zones/10 + 1, entries: whole.entries/10 + 1, attempts: whole.attempts / 10}
-	var costs [2]map[string]cost
-	var order []operation
-	for i, n := range []size{tenth, whole} {
-		var err error
-		if costs[i], order, err = b.largeCosts(fmt.Sprintf("large-%d", i), n); err != nil {
+	sizes := [2]size{tenth, whole}
+	var clusters [2]*cluster
+	for i, n := range sizes {
+		c, err := b.startCluster(fmt.Sprintf("large-%d", i), 0, "[dns]\nprovider = \"bind\"\n[site]\nweb_server = \"apache2\"\n")
+		if c != nil {
+			defer c.stop()
+		}
+		if err == nil {
+			err = c.grow(i, n)
+		}
+		if err != nil {
 			return err
 		}
+		clusters[i] = c
+	}
+	table := ""
+	for _, op := range operations() {
+		costs, err := costsOf(op, clusters)
+		if err != nil {
+			return fmt.Errorf("%s: %w", op.name, err)
+		}
+		for i, is := range costs {
+			b.report(fmt.Sprintf("%s, %d sites", op.name, sizes[i].sites), "", "%s, %s of it for the daemon, %d MiB", short(is.cpu), short(is.daemon), is.memory>>20)
+		}
+		table += fmt.Sprintf("| %s | %s | %d | %s |\n", op.name, compared(costs[0].cpu, costs[1].cpu), op.most, compared(costs[0].own, costs[1].own))
 	}
 	fmt.Printf("\n%d nodes, %d sites, %d zones with changes, %d entries, %d attempts, and a tenth of that:\n\n", whole.nodes, whole.sites, whole.zones, whole.entries, whole.attempts)
 	fmt.Print("| processor time | a tenth | all | ratio | at most | without the programs that iwx starts: a tenth | all | ratio |\n|---|---|---|---|---|---|---|---|\n")
-	for _, op := range order {
-		small, large := costs[0][op.name], costs[1][op.name]
-		fmt.Printf("| %s | %s | %d | %s |\n", op.name, compared(small.cpu, large.cpu), op.most, compared(small.own, large.own))
-	}
+	fmt.Print(table)
 	return nil
 }
 
@@ -117,35 +132,19 @@ func operations() []operation {
 	}
 }
 
-// largeCosts makes a cluster and returns the cost of each operation.
-func (b *bench) largeCosts(name string, n size) (map[string]cost, []operation, error) {
-	c, err := b.startCluster(name, 0, "[dns]\nprovider = \"bind\"\n[site]\nweb_server = \"apache2\"\n")
-	if c != nil {
-		defer c.stop()
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	if err := c.services(); err != nil {
-		return nil, nil, err
+// grow gives a new cluster its services and its size, and leaves its daemon ended. Clusters that run at the same time
+// have different numbers.
+func (c *cluster) grow(number int, n size) error {
+	if err := c.services(number); err != nil {
+		return err
 	}
 	if _, err := c.tool("manager", nil, "iwx-site", "add", pattern+".example", "--alias", "www."+pattern+".example"); err != nil {
-		return nil, nil, err
+		return err
 	}
 	if err := c.endManager(); err != nil { // it would act on each commit
-		return nil, nil, err
+		return err
 	}
-	if err := c.fill(n); err != nil {
-		return nil, nil, err
-	}
-	costs, list := map[string]cost{}, operations()
-	for _, op := range list {
-		if costs[op.name], err = c.medianCost(op); err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", op.name, err)
-		}
-		b.report(fmt.Sprintf("%s, %d sites", op.name, n.sites), "", "%s, %s of it for the daemon, %d MiB", short(costs[op.name].cpu), short(costs[op.name].daemon), costs[op.name].memory>>20)
-	}
-	return costs, list, nil
+	return c.fill(n)
 }
 
 // endManager ends the manager's daemon, if it runs.
@@ -161,20 +160,30 @@ func (c *cluster) endManager() error {
 	return nil
 }
 
-// medianCost returns the cost of the middle one of an operation's runs. For the daemon's programs it takes the mean:
-// proc(5) rounds their sum down to ticks, and what one run loses by that counts in the next.
-func (c *cluster) medianCost(op operation) (cost, error) {
-	costs, args := make([]cost, load.Count(op.runs)), op.args
-	for run := range costs {
+// costsOf returns the cost of an operation on each cluster. They take turns: on a busy machine, the same work takes
+// half as long again a minute later.
+func costsOf(op operation, clusters [2]*cluster) (costs [2]cost, err error) {
+	var runs [2][]cost
+	args := op.args
+	for run := range load.Count(op.runs) {
 		op.args = nil
 		for _, arg := range args {
 			op.args = append(op.args, strings.ReplaceAll(arg, "#", strconv.Itoa(run)))
 		}
-		var err error
-		if costs[run], err = c.cost(&op); err != nil {
-			return cost{}, err
+		for i, c := range clusters {
+			is, err := c.cost(&op)
+			if err != nil {
+				return costs, err
+			}
+			runs[i] = append(runs[i], is)
 		}
 	}
+	return [2]cost{medianCost(runs[0]), medianCost(runs[1])}, nil
+}
+
+// medianCost returns the cost of the middle one of an operation's runs. For the daemon's programs it takes the mean:
+// proc(5) rounds their sum down to ticks, and what one run loses by that counts in the next.
+func medianCost(costs []cost) cost {
 	var ticked time.Duration
 	for _, is := range costs {
 		ticked += is.ticked / time.Duration(len(costs))
@@ -182,7 +191,7 @@ func (c *cluster) medianCost(op operation) (cost, error) {
 	slices.SortFunc(costs, func(a, b cost) int { return cmp.Compare(a.cpu-a.ticked, b.cpu-b.ticked) })
 	is := costs[len(costs)/2]
 	is.cpu, is.daemon, is.ticked = is.cpu-is.ticked+ticked, is.daemon-is.ticked+ticked, ticked
-	return is, nil
+	return is
 }
 
 // cost runs a command, or starts the daemon again, and waits until the daemon is idle.
@@ -374,10 +383,10 @@ func fillSites(ctx context.Context, store *state.Store, n size) error {
 func serviceFiles() map[string]string {
 	const key = "key rndc { algorithm hmac-sha256; secret \"aXd4\"; };\n"
 	return map[string]string{
-		"etc/bind/named.conf":         "include \"ROOT/etc/bind/named.conf.options\";\ninclude \"ROOT/etc/bind/named.conf.local\";\n" + key + "controls { inet 127.0.0.2 port 2953 allow { any; } keys { rndc; }; };\n",
-		"etc/bind/named.conf.options": "options {\n\tdirectory \"ROOT/var/cache/bind\";\n\tlisten-on { 127.0.0.2; };\n\tlisten-on-v6 { none; };\n\tpid-file none;\n\tsession-keyfile none;\n\trecursion no;\n\tdnssec-validation no;\n};\n",
+		"etc/bind/named.conf":         "include \"ROOT/etc/bind/named.conf.options\";\ninclude \"ROOT/etc/bind/named.conf.local\";\n" + key + "controls { inet 127.0.0.2 port 295NUMBER allow { any; } keys { rndc; }; };\n",
+		"etc/bind/named.conf.options": "options {\n\tdirectory \"ROOT/var/cache/bind\";\n\tport 530NUMBER;\n\tlisten-on { 127.0.0.2; };\n\tlisten-on-v6 { none; };\n\tpid-file none;\n\tsession-keyfile none;\n\trecursion no;\n\tdnssec-validation no;\n};\n",
 		"etc/bind/named.conf.local":   "//\n",
-		"etc/bind/rndc.conf":          key + "options { default-server 127.0.0.2; default-port 2953; default-key rndc; };\n",
+		"etc/bind/rndc.conf":          key + "options { default-server 127.0.0.2; default-port 295NUMBER; default-key rndc; };\n",
 		"var/cache/bind/keep":         "",
 		"srv/iwx/keep":                "",
 		"run/apache2/keep":            "",
@@ -400,15 +409,15 @@ IncludeOptional sites-enabled/*.conf
 	}
 }
 
-// services installs apache2 and BIND for the manager, and starts BIND.
-func (c *cluster) services() error {
+// services installs apache2 and BIND for the manager, and starts BIND. Its ports end with the number.
+func (c *cluster) services(number int) error {
 	root := filepath.Join(c.dir, "manager")
 	for name, text := range serviceFiles() {
 		path := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(path, []byte(strings.ReplaceAll(text, "ROOT", root)), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(strings.NewReplacer("ROOT", root, "NUMBER", strconv.Itoa(number)).Replace(text)), 0o644); err != nil {
 			return err
 		}
 	}
