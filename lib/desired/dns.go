@@ -368,7 +368,11 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	}
 
 	a.checked.Store(nil)
-	found := map[string]zoneFile{}
+	expected := 0
+	if files := a.files.Load(); files != nil {
+		expected = len(*files)
+	}
+	found := make(map[string]zoneFile, expected)
 	b, want, err := zones(ctx, a.server, a.now, a.stays(found))
 	if err != nil || want == nil {
 		return "", err

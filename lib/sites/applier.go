@@ -71,7 +71,11 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 		}
 	}
 	// Some files cover all sites of the server, so merge the specs into the stored sites.
-	outlines, err := a.store.SiteOutlines(ctx)
+	read := a.store.NamesHere
+	if slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Deleted || s.Suspended }) {
+		read = a.store.SiteOutlines // lockOut needs their users
+	}
+	outlines, err := read(ctx)
 	if err != nil {
 		return err
 	}

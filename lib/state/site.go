@@ -80,6 +80,22 @@ func (t *tx) names(from string) ([]string, error) {
 	return names, nil
 }
 
+// NamesHere is SiteOutlines with only Domain, Aliases and Certificate, in no order. It takes a third of the time.
+func (s *Store) NamesHere(ctx context.Context) ([]site.Spec, error) {
+	text, err := getOne[string](ctx, s, namesHere)
+	sites := make([]site.Spec, 0, strings.Count(text, "\n")+2) // with room for a new one
+	for line := range strings.Lines(text) {
+		certificate, rest, _ := strings.Cut(line, " ")
+		names := strings.FieldsFunc(rest, func(r rune) bool { return r == '\n' || r == '[' || r == '"' || r == ',' || r == ']' })
+		sites = append(sites, site.Spec{Site: site.Site{Domain: names[0], Aliases: names[1:], Certificate: certificate}})
+	}
+	return sites, err
+}
+
+// namesHere returns a line for each site, from an index alone: DIGEST example.org["www.example.org"].
+const namesHere = `SELECT coalesce(group_concat(coalesce(json_extract(spec, '$.certificate'), '') || ' ' || domain || coalesce(json_extract(spec, '$.aliases'), ''), char(10)), '')
+	FROM site_here INDEXED BY site_here_outline`
+
 // DomainsOf is SiteDomains for some names. It leaves out those that no site has.
 func (s *Store) DomainsOf(ctx context.Context, names []string) (map[string]string, error) {
 	rows, err := getAll(ctx, s, func(row *[2]string) []any { return []any{&row[0], &row[1]} },
@@ -99,11 +115,8 @@ func (s *Store) SiteDomains(ctx context.Context) (map[string]string, error) {
 // SiteUsers returns the users of the sites and their ids, also of sites that are being deleted. The lists are in no
 // common order: each is an index.
 func (s *Store) SiteUsers(ctx context.Context) (users []string, uids []uint32, err error) {
-	err = s.view(ctx, func(t *tx) (err error) {
-		if users, err = all(t, column[string], `SELECT user FROM site`); err == nil {
-			uids, err = all(t, column[uint32], `SELECT uid FROM site`)
-		}
-		return err
+	err = s.view(ctx, func(t *tx) error {
+		return t.row(`SELECT (SELECT json_group_array(user) FROM site), (SELECT json_group_array(uid) FROM site)`, nil, []any{asJSON(&users), asJSON(&uids)})
 	})
 	return users, uids, err
 }

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -179,5 +180,30 @@ func TestSitesApplied(t *testing.T) {
 	}
 	if here, err := s.SitesHere(ctx); err != nil || len(here) != 1 || here[0].Domain != "b.org" || here[0].WebServer != "apache2" {
 		t.Errorf("%+v, %v", here, err)
+	}
+}
+
+// TestNamesHere: the names and certificates of this server's sites are those of their specs.
+func TestNamesHere(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	if sites, err := s.NamesHere(t.Context()); err != nil || len(sites) != 0 {
+		t.Errorf("without sites: %v, %v", sites, err)
+	}
+	specs := []site.Spec{aSite("a.example", "a", 20000), aSite("b.example", "b", 20001, "*.b.example", "xn--bcher-kva.example"), aSite("c.example", "c", 20002)}
+	specs[1].Certificate = "cafe"
+	if _, err := s.ChangeSites(t.Context(), &state.SiteChange{Specs: specs}); err != nil {
+		t.Fatal(err)
+	}
+	sites, err := s.NamesHere(t.Context())
+	if err != nil || len(sites) != len(specs) {
+		t.Fatalf("%v, %v", sites, err)
+	}
+	for _, want := range specs {
+		if !slices.ContainsFunc(sites, func(s site.Spec) bool {
+			return slices.Equal(s.Names(), want.Names()) && s.Certificate == want.Certificate
+		}) {
+			t.Errorf("%s is not in %v", want.Domain, sites)
+		}
 	}
 }
