@@ -4,6 +4,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"iwx/lib/sys/input"
 
@@ -62,10 +63,9 @@ type wrapper struct {
 	reads    bool   // it reads the standard input itself
 }
 
-// wrapperOf returns the option syntax of a program that runs the command in its arguments, such as
-// sudo(8). known is false for all other programs.
-func wrapperOf(program string) (w wrapper, known bool) {
-	w, known = map[string]wrapper{
+// wrappers returns the option syntax of the programs that run the command in their arguments, such as sudo(8).
+var wrappers = sync.OnceValue(func() map[string]wrapper {
+	return map[string]wrapper{
 		"sudo":            {values: "ugpCDRrtThU", longs: "--user --group --prompt --close-from --chdir --chroot --role --type --host --other-user"},
 		"doas":            {values: "uC"},
 		"pkexec":          {longs: "--user"},
@@ -95,9 +95,8 @@ func wrapperOf(program string) (w wrapper, known bool) {
 		"runuser":         {values: "ugGws", longs: "--user --group --supp-group --shell --whitelist-environment"},
 		"systemd-inhibit": {longs: "--what --who --why --mode"},
 		"xargs":           {values: "aEILnPsd", longs: "--arg-file --delimiter --max-args --max-procs --max-lines --replace", reads: true},
-	}[program]
-	return w, known
-}
+	}
+})
 
 // wrapped returns the command that s runs from its arguments, as sudo(8), env(1) and find -exec do. The
 // bool is false if s runs none.
@@ -119,7 +118,7 @@ func (s *simple) wrapped() (simple, bool) {
 			return next, false // it only prints the commands
 		}
 	}
-	w, known := wrapperOf(s.program())
+	w, known := wrappers()[s.program()]
 	if !known {
 		return next, false
 	}

@@ -136,6 +136,9 @@ var odd = Pattern(`'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?:^|\s)#.*` +
 // word become hyphens, curly quotes and special spaces become plain ones, and invisible characters go.
 // Quoted text stays as it is. changed is the first replaced character, or 0 for none.
 func UndoTypography(line string) (typed string, changed rune) {
+	if !strings.ContainsFunc(line, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		return line, 0 // as nearly always: the pattern is slow
+	}
 	typed = odd().ReplaceAllStringFunc(line, func(found string) string {
 		text := strings.TrimLeftFunc(found, unicode.IsSpace)
 		space := ""
