@@ -39,7 +39,9 @@ dovecot_storage_version = 2.4.0
 {{end}}# Made by iwx-mail(8): changes are overwritten. Your own settings belong into local.conf.
 protocols = imap pop3{{if .HasMailboxes}} lmtp{{end}}{{if .Sieve}} sieve{{end}}
 {{if .Listen}}listen ={{range .Listen}} {{.}}{{end}}
-{{end}}auth_mechanisms = plain login
+{{end}}# A reload, as for a new certificate, ends no connection.
+shutdown_clients = no
+auth_mechanisms = plain login
 ssl = yes
 {{if .New}}ssl_server_cert_file = {{.Certificate ""}}
 ssl_server_key_file = {{.Certificate ""}}

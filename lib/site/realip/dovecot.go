@@ -132,7 +132,7 @@ func (d dovecot) put(ctx context.Context, spec Spec) (changed bool, err error) {
 func (d dovecot) drop(context.Context) error { return atomicfile.Remove(d.file()) }
 
 // Reload has the master process read its configuration, dovecot(1). Some seconds later it ends its old
-// processes and their connections, unless shutdown_clients is off.
+// processes and their connections, unless shutdown_clients is off, as iwx-mail(8) sets it.
 func (d dovecot) Reload(ctx context.Context) error {
 	if _, err := exec.LookPath("doveconf"); err != nil {
 		return nil // it is not installed
