@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
@@ -139,6 +140,9 @@ func Sweep(paths host.Paths) (kept string, err error) {
 		return "", err
 	}
 	if err := sftp.RemoveKeys(paths.Root); err != nil {
+		return "", err
+	}
+	if err := vhost.Forget(paths.Root); err != nil {
 		return "", err
 	}
 	for _, path := range []string{paths.Work, paths.Panics, paths.Traffic, filepath.Dir(paths.JobLease)} {

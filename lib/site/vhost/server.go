@@ -60,6 +60,24 @@ func Find(root string) (list []*Server) {
 	return list
 }
 
+// Forget removes the files in which Put and Reload keep their records, for a server that leaves its cluster. Two
+// stay while the next Put needs them to correct virtual hosts: that of a killed Put, and that of the shared addresses.
+// Repeating it is safe.
+func Forget(root string) (err error) {
+	needed := map[string]bool{}
+	for _, s := range Find(root) {
+		hosts, _ := filepath.Glob(s.File("*")) // the patterns are valid
+		needed[s.undo], needed[s.shared] = true, len(hosts) > 0
+	}
+	records, _ := filepath.Glob(filepath.Join(host.At(root).Lib, "vhosts.*"))
+	for _, path := range records {
+		if !needed[path] {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}
+	return err
+}
+
 // Named returns the web server with a name. If it is not installed, the error's hint is the command that
 // installs it.
 func Named(root, name string) (*Server, error) {
