@@ -52,3 +52,45 @@ func TestNewZoneIsCheckedOnce(t *testing.T) {
 		t.Errorf("named answers %q", got)
 	}
 }
+
+// TestInterruptedReconfig: named has dropped a zone, and the files are restored. The next call has it serve the zone
+// again. Nothing is left to do only if named has refused the configuration.
+func TestInterruptedReconfig(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	c := newCluster(t)
+	a, b := zoneOf("a.example", "192.0.2.80"), zoneOf("b.example", "192.0.2.80")
+	c.serve(t, a, b)
+	for _, how := range []string{"cancelled", "killed", "invalid"} {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c.manager.Command = func(ctx context.Context, name string, args ...string) ([]byte, error) {
+			reconfig := slices.Contains(args, "reconfig")
+			switch {
+			case !reconfig && !slices.Contains(args, c.manager.config):
+				return Command(ctx, name, args...)
+			case how == "invalid":
+				return Command(ctx, "false")
+			case reconfig:
+				if _, err := Command(ctx, name, args...); err != nil {
+					t.Error(err)
+				}
+			}
+			if how == "cancelled" {
+				cancel()
+			}
+			return Command(ctx, "sh", "-c", "kill -KILL $$")
+		}
+		c.primary.Zones = []Zone{a}
+		if _, err := c.manager.Serve(ctx, &c.primary); err == nil || strings.Contains(err.Error(), "is not valid") != (how == "invalid") {
+			t.Errorf("%s: %v", how, err)
+		}
+		if pending := exists(c.manager.pendingFile()); pending == (how == "invalid") {
+			t.Fatalf("%s: pending is %t", how, pending)
+		}
+		c.manager.Command = Command
+		c.serve(t, a, b)
+		c.manager.comes("www.b.example", "192.0.2.80", atOnce())
+	}
+}

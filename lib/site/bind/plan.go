@@ -267,6 +267,7 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 
 	// Write the other files, each with a record of how to undo that, and check the configuration.
 	var undo []write
+	mayHaveLoaded := false // named completes a command also if rndc is ended
 	err := func() error {
 		for _, w := range p.write {
 			if w.zone != "" {
@@ -296,9 +297,11 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 				p.loaded = true
 				return nil
 			}
+			mayHaveLoaded = true
 		}
 		_, err := s.Command(ctx, "named-checkconf", s.config)
-		if failure := (*programError)(nil); errors.As(err, &failure) {
+		if failure := (*programError)(nil); errors.As(err, &failure) && ctx.Err() == nil && !failure.killed() {
+			mayHaveLoaded = false
 			return fault.Hint(fault.New(fault.Failed, "BIND's configuration is not valid, and was left as it was: named-checkconf: %s", failure),
 				"named-checkconf %s", s.config)
 		}
@@ -308,7 +311,7 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 		for _, w := range slices.Backward(undo) {
 			err = errors.Join(err, s.put(w))
 		}
-		if !p.pending && zones == nil {
+		if !p.pending && zones == nil && !mayHaveLoaded {
 			err = errors.Join(err, os.Remove(s.pendingFile()))
 		}
 		return err

@@ -36,6 +36,12 @@ func (e *programError) Error() string {
 
 func (e *programError) Unwrap() error { return e.err }
 
+// killed reports whether a signal has ended the program, so that it has no result.
+func (e *programError) killed() bool {
+	var exit *exec.ExitError
+	return errors.As(e.err, &exit) && !exit.Exited()
+}
+
 // Command runs a program for Server.Command, with an empty standard input and in the C locale. It
 // kills the program when ctx ends. Its error has the output of the program.
 func Command(ctx context.Context, name string, args ...string) ([]byte, error) {
