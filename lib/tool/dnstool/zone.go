@@ -147,11 +147,16 @@ func commit(c *cli.Context, z *zones.Zones, name string, onlyZone *bind.Zone, wr
 	if err := write(c); err != nil {
 		return err
 	}
-	if named, err := desired.NameServer(z.Server, c.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil && named.ServeZone(c, *onlyZone) {
-		z.Poke()
-		return nil
+	unchanged := z.List
+	if named, err := desired.NameServer(z.Server, c.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil {
+		if named.ServeZone(c, *onlyZone) {
+			z.Poke()
+			return nil
+		}
+		// The list has only the zones around this one, and ServeZones would render the rest.
+		unchanged, _ = z.Cluster.Zones(c, z.Server) // ServeZones fails likewise
 	}
-	others := slices.DeleteFunc(slices.Clone(z.List), func(o dns.Zone) bool { return o.Name == name })
+	others := slices.DeleteFunc(slices.Clone(unchanged), func(o dns.Zone) bool { return o.Name == name })
 	refused, err := desired.ServeZones(c, z.Server, c.Now, others...)
 	if why := refused[name]; err == nil && why != "" {
 		err = bind.Refused{name: why}.Err()
