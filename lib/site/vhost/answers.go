@@ -155,6 +155,12 @@ func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (co
 	if err != nil {
 		return "", err
 	}
+	// Their names stay: Apache refuses an Include that matches no file.
+	for name := range unlinked {
+		if err := os.WriteFile(filepath.Join(sites, name), nil, 0o644); err != nil {
+			return "", err
+		}
+	}
 	for _, c := range r.Changes {
 		name := filepath.Base(s.File(c.Domain))
 		unlinked[name] = true
@@ -188,8 +194,8 @@ func (s *Server) rehearsalConfig(scratch string, r *Rehearsal, mounted bool) (co
 }
 
 // howToHide divides files that a rehearsal should not read. Most are in the directory of virtual hosts, and its copy
-// can lack their names: thousands of mounts take seconds. An empty file has to replace the others, and those that the
-// main file may include by name.
+// can have empty files with their names: thousands of mounts take seconds. A mount has to replace the others, and those
+// that the main file may include by name.
 func (s *Server) howToHide(files []string) (names map[string]bool, replaced []string, err error) {
 	main, err := atomicfile.ReadText(s.belowRoot(s.config))
 	names = map[string]bool{}
