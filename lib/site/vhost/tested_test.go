@@ -107,7 +107,7 @@ func TestPutAmongTestedSites(t *testing.T) {
 	for want, breakIt := range map[string]func(c *crowded, change *Change){
 		"iwx-new.example.conf": func(_ *crowded, change *Change) { change.Text += "<Location />\nRequire nonsense\n</Location>\n" },
 		"multiple Listeners":   func(_ *crowded, change *Change) { change.Text += "Listen 127.0.0.1:9\n" },
-		"apache2.conf":         func(c *crowded, _ *Change) { c.replace(c.belowRoot(c.config), "ServerName", "ServerNames") },
+		"ServerNames":          func(c *crowded, _ *Change) { c.replace(c.belowRoot(c.config), "ServerName ", "ServerNames ") },
 		"SSLEngine":            func(c *crowded, _ *Change) { c.replace(c.belowRoot(c.config), "LoadModule ssl", "#") },
 		"iwx-site1.example":    func(c *crowded, _ *Change) { c.replace(c.File("site1.example"), "all granted", "nonsense") },
 		"test.pem":             func(c *crowded, _ *Change) { write(c.t, c.Root+"/var/lib/iwx/certificates/test.pem", "") },
