@@ -2,13 +2,21 @@ package desired
 
 import (
 	"errors"
+	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
+	"iwx/lib/cluster"
+	"iwx/lib/converge"
+	"iwx/lib/local"
 	"iwx/lib/site/bind"
 	"iwx/lib/site/dns"
+	"iwx/lib/state"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // TestZoneStays: a zone is rendered again if something that it is made from has changed, or its file, and only then.
@@ -72,7 +80,12 @@ func TestCheckedZonesStay(t *testing.T) {
 	}
 	write(paths.Config, "")
 	b := bind.Find(root, nil)
-	without := b.Stamp()
+	write(paths.Zones+"/first.example.zone", "")
+	without, made := b.Stamp(), b.ZoneStamp("first.example")
+	testenv.Until(t, "the clock of the file system has advanced", func() bool {
+		write(paths.Zones+"/first.example.zone", "")
+		return b.ZoneStamp("first.example") != made
+	})
 	write(paths.Zones+"/a.example.zone", "as it should be")
 	if b.Stamp() == without {
 		t.Error("a new file is not noticed")
@@ -83,5 +96,62 @@ func TestCheckedZonesStay(t *testing.T) {
 	}
 	if write(paths.Zones+"/a.example.zone", "edited"); checked.stay(b) {
 		t.Error("an edited file is not noticed")
+	}
+}
+
+// TestPlanOfCheck: Apply takes the plan of the last check, once, and only if that has succeeded for the same item.
+func TestPlanOfCheck(t *testing.T) {
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write := func(path, text string) {
+		must(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
+	}
+	paths := host.At(t.TempDir())
+	write(filepath.Join(paths.Root, host.FamilyOf(paths.Root).DNS.Config), "")
+	must(os.MkdirAll(paths.Lib, 0o700))
+	store, err := state.Create(t.Context(), paths.State)
+	must(err)
+	defer store.Close()
+	id := &cluster.Identity{
+		Role: cluster.RoleManager, Name: "mgr", ClusterID: "aaaaaaaaaaaaaaaaaaaaaaaaaa",
+		Address: netip.MustParseAddr("192.0.2.9"), Manager: netip.MustParseAddrPort("192.0.2.10:2480"),
+	}
+	must(store.SetIdentity(t.Context(), id))
+	a := &primaryApplier{zoneApplier: zoneApplier{&local.Server{Paths: paths, Store: store, Identity: id}, time.Now}}
+	item, zones := converge.Item{Spec: []byte("1")}, 0
+	addZone := func() {
+		zones++
+		must(store.PutZone(t.Context(), &dns.Zone{Name: fmt.Sprintf("z%d.example", zones), Imported: true}))
+	}
+	addZone()
+	for _, tt := range []struct {
+		after  string
+		step   func()
+		reused bool
+	}{
+		{"nothing", func() {}, true},
+		{"an Apply", func() { _, err := a.plan(t.Context(), item); must(err) }, false},
+		{"a change of the item", func() { item.Spec = []byte("2") }, false},
+		{"a check that fails", func() {
+			write(paths.Config, "nonsense")
+			if _, err := a.Check(t.Context(), item); err == nil {
+				t.Error("the check accepts invalid settings")
+			}
+			write(paths.Config, "")
+		}, false},
+	} {
+		_, err := a.Check(t.Context(), item)
+		must(err)
+		addZone() // the plan of the check lacks it
+		tt.step()
+		plan, err := a.plan(t.Context(), item)
+		must(err)
+		if reused := len(plan.Want.Zones) < zones; reused != tt.reused {
+			t.Errorf("after %s, the plan of the check is used: %t", tt.after, reused)
+		}
 	}
 }
