@@ -112,7 +112,7 @@ type operation struct {
 func operations() []operation {
 	var more strings.Builder
 	for i := range load.Count(100) {
-		fmt.Fprintf(&more, "more%d.example alias=www.more%[1]d.example\n", i)
+		fmt.Fprintf(&more, "more%d.example\n", i)
 	}
 	return []operation{
 		{"start of iwx-queued, all zones are new", forAll, 1, "", nil},
@@ -138,7 +138,7 @@ func (c *cluster) grow(number int, n size) error {
 	if err := c.services(number); err != nil {
 		return err
 	}
-	if _, err := c.tool("manager", nil, "iwx-site", "add", pattern+".example", "--alias", "www."+pattern+".example"); err != nil {
+	if _, err := c.tool("manager", nil, "iwx-site", "add", pattern+".example"); err != nil {
 		return err
 	}
 	if err := c.endManager(); err != nil { // it would act on each commit
@@ -379,7 +379,8 @@ func fillSites(ctx context.Context, store *state.Store, n size) error {
 	return errors.Join(errs...)
 }
 
-// serviceFiles configure a BIND that runs and an apache2 that does not, as on Debian, below the manager's root.
+// serviceFiles configure a BIND that runs and an apache2 that does not, as on Debian, below the manager's root. Apache
+// has the modules that the built-in template uses for sites without a certificate.
 func serviceFiles() map[string]string {
 	const key = "key rndc { algorithm hmac-sha256; secret \"aXd4\"; };\n"
 	return map[string]string{
@@ -403,6 +404,11 @@ LoadModule mpm_event_module /usr/lib/apache2/modules/mod_mpm_event.so
 LoadModule authz_core_module /usr/lib/apache2/modules/mod_authz_core.so
 LoadModule alias_module /usr/lib/apache2/modules/mod_alias.so
 LoadModule dir_module /usr/lib/apache2/modules/mod_dir.so
+LoadModule rewrite_module /usr/lib/apache2/modules/mod_rewrite.so
+LoadModule headers_module /usr/lib/apache2/modules/mod_headers.so
+LoadModule expires_module /usr/lib/apache2/modules/mod_expires.so
+LoadModule proxy_module /usr/lib/apache2/modules/mod_proxy.so
+LoadModule proxy_fcgi_module /usr/lib/apache2/modules/mod_proxy_fcgi.so
 Listen 127.0.0.2:80
 IncludeOptional sites-enabled/*.conf
 `,
