@@ -13,7 +13,7 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Context is what a verb has of the world outside: a context that a signal
+// Context is a verb's access to the world outside: a context that a signal
 // cancels, streams, clock, environment and the server's root. It is itself the
 // context.Context to pass on.
 type Context struct {

@@ -211,7 +211,7 @@ func (p *Progress) erase(b *strings.Builder) {
 	}
 }
 
-// frame is what a verb writes before it is put on the terminal, all at once.
+// frame buffers a verb's output, which goes to the terminal all at once.
 type frame struct {
 	bytes.Buffer
 	terminal io.Writer

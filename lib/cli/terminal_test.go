@@ -111,7 +111,7 @@ func TestSecretIsNotShown(t *testing.T) {
 	}
 }
 
-// TestSecretEndsAtEndOfFile: ^D ends the input, and the secret is what was typed before it, if
+// TestSecretEndsAtEndOfFile: ^D ends the input, and the secret is the text typed before it, if
 // anything.
 func TestSecretEndsAtEndOfFile(t *testing.T) {
 	for _, typed := range []string{"\x04", "hunter2\x04\x04"} {

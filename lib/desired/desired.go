@@ -395,7 +395,7 @@ func (c *Cluster) Mirrored() (paths []string) {
 }
 
 // knows reports whether a node's version of iwx knows an item. A node fails at an item with a field that its
-// version lacks, so whoever adds a field also decides here which nodes get the item. SharesKey identifies the
+// version lacks, so decide here, for each new field, which nodes get the item. SharesKey identifies the
 // first release, which has no default host.
 func knows(n *cluster.Registration, item converge.Item) bool {
 	if item.Kind == mailserver.Kind {

@@ -265,7 +265,7 @@ func zones(ctx context.Context, s *local.Server, now func() time.Time, unchanged
 	return b, want, err
 }
 
-// zoneApplier is what the appliers of KindDNS have in common.
+// zoneApplier is the common part of the appliers of KindDNS.
 type zoneApplier struct {
 	server *local.Server
 	now    func() time.Time

@@ -15,7 +15,7 @@ import (
 	"iwx/lib/sys/daemon"
 )
 
-// Mail is what the profiles need to know of the cluster's mail.
+// Mail holds the settings of mail that the profiles need.
 type Mail struct {
 	Revision string   // of its directory; "" without any
 	Hosts    []string // names with certificates

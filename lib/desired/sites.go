@@ -192,7 +192,7 @@ func (i *Inspector) quotas(r *site.Report, specs []site.Spec, homes map[string]s
 	}
 }
 
-// webs returns the web servers of the sites, by name; nil for one that is not found. It reports the faults of
+// webs returns the web servers of the sites, by name; nil if one is not found. It reports the faults of
 // each as a whole, and virtual hosts without a site.
 func (i *Inspector) webs(ctx context.Context, r *site.Report, here []state.SiteHere) (map[string]*vhost.Server, error) {
 	webs := map[string]*vhost.Server{}

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Change is what one transaction has changed of the manager's state: rows as they are
+// Change holds the rows of the manager's state that one transaction has changed, as they are
 // after it.
 type Change struct {
 	Schema uint64 // version of the schema that tables and columns are of

@@ -10,7 +10,7 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// Command is what an entry replays on a node. Every value in it is resolved on
+// Command is the part of an entry that nodes run. Every value in it is resolved on
 // the manager; a replay makes no choices. Arguments and environment are bytes,
 // held in Go strings that need not be UTF-8.
 type Command struct {

@@ -154,7 +154,7 @@ func (r *Record) Position() Position {
 	return Position{Epoch: r.Epoch, Seq: r.Seq, Hash: r.Hash}
 }
 
-// Disposition is what a void record says about the entry that it names.
+// Disposition is the decision of a void record about the entry that it names.
 type Disposition string
 
 // The dispositions.

@@ -45,13 +45,13 @@ func (s *Store) LastBackup(ctx context.Context) (*Backup, error) {
 	return first(getAll(ctx, s, func(b *Backup) []any { return []any{&b.Name, &b.Size, &b.SHA256, asTime(&b.At), &b.Standby} }, `SELECT name, size, sha256, at, standby FROM backup`))
 }
 
-// Snapshot is what this server knows of its last snapshots of files.
+// Snapshot describes this server's last snapshots of files.
 type Snapshot struct {
 	Repository string
 	At         time.Time // of the last one that succeeded; zero: none has
 	FailedAt   time.Time // of a later one that failed; zero: none has
 	Error      string    // why
-	Began      time.Time // the last run, also one that has not ended
+	Began      time.Time // the last run, even if it has not ended
 }
 
 // SetSnapshot saves the state of the snapshots.

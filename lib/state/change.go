@@ -86,7 +86,7 @@ const (
 	stateEverySize = 8 << 20
 )
 
-// MaxKept is what a node needs at most for changes, in bytes, while a whole state has up to 28 MiB.
+// MaxKept is the most space that a node needs for changes, in bytes, while a whole state has up to 28 MiB.
 const MaxKept = 64 << 20
 
 // KeptByNodes returns how many bytes of changes a node keeps at times: the last whole state with the

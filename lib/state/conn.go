@@ -66,7 +66,7 @@ func (c *conn) captureChanges() error {
 
 // idleConns are the connections that nobody uses. They stay open, so that SQLite keeps its files.
 //
-// Readers and writers take the one that was used last. It has the pages that were just written, and a
+// Readers and writers take the most recently used. It has the pages that were just written, and a
 // tool needs no second one, for which SQLite would parse the schema again: a tenth of the tool's time.
 type idleConns struct {
 	mu   sync.Mutex

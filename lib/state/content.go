@@ -25,7 +25,7 @@ var contents = [...]content{
 	{
 		table:   "log",
 		derived: "seq epoch kind targets digest hash body erased sensitive sig",
-		why:     "it is what carries the rest",
+		why:     "it carries the rest",
 	},
 	{table: "data_key", derived: "generation key sealed state state_size whole ended size standby", why: "the records of a whole state have it, encrypted"},
 	{table: "void", derived: "seq node disposition who reason at record", why: "from void records"},

@@ -80,7 +80,7 @@ var disturbances = map[string]struct {
 }
 
 // TestLinkIsNotOpened: a process that follows the link has another write-ahead log than
-// one that has the same database open under its own name.
+// a process that has the same database open under its own name.
 func TestLinkIsNotOpened(t *testing.T) {
 	paths, s := shared(t)
 	must(t, s.Close())

@@ -49,7 +49,7 @@ func TestFacts(t *testing.T) {
 		defer wg.Wait()
 		defer cancel()
 
-		var count int // reports with facts; one that is sent during a silence is repeated
+		var count int // reports with facts; a report sent during a silence is repeated
 		sent := func(what string, want ...string) {
 			t.Helper()
 			time.Sleep(2 * time.Minute) // of virtual time: every poll and retry has its turn
@@ -78,7 +78,7 @@ func TestFacts(t *testing.T) {
 		sent("away again", "one", "two", "three")
 		before := count
 		away.Store(false)
-		sent("to one that was restored, maybe", "one", "two", "three")
+		sent("to a manager that may have been restored", "one", "two", "three")
 		if count <= before {
 			t.Error("a manager that was away was not sent them again")
 		}

@@ -2,7 +2,7 @@
 // and reads them. No other package runs restic.
 //
 // The password of the repository is the file with the key of the cluster's CA. Every backup of the
-// manager has had this file since the setup, so whoever can restore the manager can open the
+// manager has had this file since the setup, so anybody who can restore the manager can open the
 // repository, on any machine:
 //
 //	age -d -i recovery.key iwx.backup | tar -xv pki/ca.key

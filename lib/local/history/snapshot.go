@@ -85,7 +85,7 @@ func (r *Repository) Snapshots(ctx context.Context, now time.Time) (list []Snaps
 	return list, err
 }
 
-// Copy is what a snapshot has of a file or directory.
+// Copy describes a file or directory in a snapshot.
 type Copy struct {
 	Snapshot
 	Files int

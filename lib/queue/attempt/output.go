@@ -20,7 +20,7 @@ const Keep = shim.Keep
 // MaxText is the most bytes that Error and Note of a Result have.
 const MaxText = record.MaxText
 
-// Output is what a command wrote to one of its outputs, or the beginning and
+// Output holds all that a command wrote to one output, or the beginning and
 // the end of it. Up to twice Keep it is whole: Tail then continues Head.
 type Output struct {
 	Head []byte `json:"head,omitempty"` // the first Keep bytes, or all

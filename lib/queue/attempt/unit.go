@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// Units is what a runner needs of the service manager, PID 1.
+// Units is a runner's interface to the service manager, PID 1.
 type Units interface {
 	// Start starts a transient service that runs argv once. It returns when the
 	// start has been taken on, before the program runs. started is false, and

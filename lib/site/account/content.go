@@ -205,7 +205,7 @@ func readSettings(dir *os.File, name string) string {
 }
 
 // forEachFile calls do for each name in a directory, with its status; links are not followed. It ignores
-// files that are removed meanwhile. It stops at the first error, and adds the path to one that has none.
+// files that are removed meanwhile. It stops at the first error, and adds the path if that has none.
 func forEachFile(ctx context.Context, dir *os.File, do func(name string, st *unix.Stat_t) error) error {
 	names, err := dir.Readdirnames(-1)
 	if err != nil {

@@ -425,7 +425,7 @@ func startRace(t *testing.T, dir string) *exec.Cmd {
 	return cmd
 }
 
-// racing is what the customer prints when he has begun.
+// racing is the line that the customer prints at the start.
 const racing = "racing\n"
 
 // race is the customer. It never returns.

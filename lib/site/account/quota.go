@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// Space is what the user of a site has on the file system of its home, in bytes.
+// Space is the use and the limit of the user of a site on the file system of its home, in bytes.
 type Space struct {
 	Used  int64
 	Limit int64 // 0 for none

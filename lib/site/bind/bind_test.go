@@ -329,7 +329,7 @@ func TestFaults(t *testing.T) {
 		t.Error("a bad zone was written")
 	}
 
-	// The zones beside it are served, and one that was valid before stays.
+	// The zones beside it are served, and its valid earlier version stays.
 	refuses("2 zones are not valid, and stay as they were: a.example, b.example; a.example: line 6: www.a.example: CNAME and other data; see iwx-dns export a.example",
 		bad("a.example"), bad("b.example"), zoneOf("c.example", "192.0.2.80"))
 	for name, want := range map[string]string{"a": "192.0.2.80", "b": "", "c": "192.0.2.80"} {

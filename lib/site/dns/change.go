@@ -52,7 +52,7 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 	return true, nil
 }
 
-// Edit replaces the records of the set of key with one that has data. If data is "", it changes only the
+// Edit replaces the records of the set of key with a single record of data. If data is "", it changes only the
 // TTL. A ttl of nil keeps the TTL. changed is false if the set is like that already.
 func (z *Zone) Edit(cluster *Defaults, key Key, data string, ttl *uint32) (changed bool, err error) {
 	before, err := z.Compose(cluster)

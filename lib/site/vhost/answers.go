@@ -49,7 +49,7 @@ type Question struct {
 	User bool // with the password of Passwords, and else with a wrong one
 }
 
-// Answer is what the visitor gets.
+// Answer is the response to a visitor.
 type Answer struct {
 	Status   int // 0 if the server closes the connection
 	Location string

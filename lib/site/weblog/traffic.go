@@ -53,7 +53,7 @@ type Counts struct {
 	now         time.Time
 }
 
-// Sent is what the manager has of the counts.
+// Sent records which counts the manager has.
 type Sent struct {
 	Run int64  `json:"run"` // the last whose changes it has
 	To  uint64 `json:"to"`  // changes when the manager may be back at an older state: it gets all again
@@ -181,7 +181,7 @@ func (c *Counts) file(ctx context.Context, r *bufio.Reader, name string, skip bo
 		c.Logs[key] = max(c.Logs[key], info.Size())
 		return nil
 	case c.Logs[key] != fullyCounted && info.Size() < c.Logs[key]:
-		return nil // a shorter copy of a log, or one that is being copied
+		return nil // a shorter or unfinished copy of a log
 	default:
 		c.Logs[key] = min(c.Logs[key], info.Size()) // a log of which somebody has compressed a copy goes on
 		_, err = f.Seek(c.Logs[key], io.SeekStart)

@@ -178,7 +178,7 @@ func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der [
 	dialer := tls.Dialer{NetDialer: tcp, Config: &tls.Config{ServerName: domain, InsecureSkipVerify: true}} // the certificate is compared
 	conn, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(addr, 443).String())
 	if err != nil {
-		// Port 80 tells a server that is down from one that has not loaded its HTTPS configuration yet.
+		// Port 80 shows whether the server is down, or has not loaded its HTTPS configuration yet.
 		plain, down := tcp.DialContext(ctx, "tcp", netip.AddrPortFrom(addr, 80).String())
 		if down != nil {
 			return "", down

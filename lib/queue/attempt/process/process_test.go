@@ -27,7 +27,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestChildren: children that run are listed, the newest first; one that has ended is not,
+// TestChildren: children that run are listed, the newest first; an ended child is not,
 // nor is the child of a child.
 func TestChildren(t *testing.T) {
 	var want []int
