@@ -19,24 +19,30 @@ func (p Places) Rules() string { return filepath.Join(p.Dovecot, "iwx/spam.sieve
 //
 // A Postfix that is stopped while it passes a message on sends it again (RFC 1047). Both copies have the line Received of
 // the server that took the message into the cluster, with its queue id and time. Dovecot's line is the first, the
-// manager's the second, and a node's the third. A former manager passes its queue on as a node, and adds a fourth, which
-// can be from today's manager. The Message-ID would not do: senders use one for several messages.
+// manager's the second, and a node's the third. After a switch there are more: a former manager passes its queue on as a
+// node, what it got from today's manager too, and postsuper -r adds a line with the user id of Postfix: 89, or
+// three digits on Debian. The Message-ID would not do: senders use one for several messages.
 func rules(s *Spec) string {
 	var nodes []netip.Addr
 	for _, node := range s.Nodes {
 		nodes = append(nodes, node.Addr())
 	}
+	// Go on to the next line while the present one is for a step within the cluster.
+	const lastLine = 6
+	var steps, ends string
+	for line, from := 2, clients(nodes); line < lastLine; line++ {
+		steps += fmt.Sprintf(`  if allof (anyof (header :index %[1]d :contains "Received" %[2]s,
+                   header :index %[1]d :matches "Received" ["by *(Postfix, from userid ???)*", "by *(Postfix, from userid 89)*"]),
+            header :index %[3]d :matches "Received" "*(Postfix*id *") {
+  set "taken" "${0}";
+`, line, from, line+1)
+		ends += "}"
+		from = clients(append(nodes, s.FormerNodeAddr))
+	}
 	return `require ["duplicate", "envelope", "fileinto", "index", "variables"];
 if header :index 2 :matches "Received" "*(Postfix*id *" {
   set "taken" "${0}";
-  if allof (header :index 2 :contains "Received" ` + clients(nodes) + `,
-            header :index 3 :matches "Received" "*(Postfix*id *") {
-    set "taken" "${0}";
-    if allof (header :index 3 :contains "Received" ` + clients(append(nodes, s.FormerNodeAddr)) + `,
-              header :index 4 :matches "Received" "*(Postfix*id *") {
-      set "taken" "${0}";
-    }
-  }
+` + steps + "  " + ends + `
   if envelope :matches "to" "*" {
     if duplicate :seconds 86400 :uniqueid "${0} ${taken}" {
       discard;
