@@ -282,6 +282,7 @@ func (f *Fetcher) deliver(ctx context.Context, answer *cluster.PollAnswer) error
 	if f.lastError != "" {
 		f.Log.Info(f.recovery)
 		f.Replayer.managerReturns.Add(1) // a restored manager has an old status, and old facts
+		f.Replayer.managerBack.Set()
 		f.Replayer.WakeReporter()
 	}
 	f.savedAt, f.lastError, f.epoch, f.handled = f.Now(), "", answer.Epoch, answer.Orders

@@ -81,6 +81,7 @@ type Replayer struct {
 	reported       atomic.Int64
 	anew           atomic.Pointer[int64] // of ReportAfter; nil for nothing
 	managerReturns atomic.Uint64         // the number of times that a manager was back after a silence
+	managerBack    wait.Signal           // set then: it ends the pause after a failed report
 }
 
 // longSilence is the least silence of the manager after which a node reports how it caught up. A
@@ -119,7 +120,7 @@ func (r *Replayer) Init() *Replayer {
 	r.results = make(chan attemptEnd, 1)
 	r.inbox = make(chan delivery)
 	r.ready = make(chan struct{})
-	r.changed = wait.NewSignal()
+	r.changed, r.managerBack = wait.NewSignal(), wait.NewSignal()
 	r.reportTimer = time.AfterFunc(time.Hour, func() {
 		r.reportDue.Store(false)
 		r.WakeReporter()

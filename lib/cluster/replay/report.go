@@ -67,7 +67,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 					r.Log.Error("the manager refuses this node's report", "error", err)
 				}
 			}
-			_ = wait.Sleep(ctx, pause)
+			_, _ = wait.For(ctx, r.Replayer.managerBack, pause)
 			continue
 		}
 		tries.Reset()

@@ -159,3 +159,46 @@ func TestBusyQueueSharesReports(t *testing.T) {
 		})
 	})
 }
+
+// refusing is a manager that refuses all reports while it is away, for a reason that makes the reporter pause long.
+type refusing struct {
+	replay.ManagerClient
+	away *atomic.Bool
+}
+
+func (r refusing) Report(ctx context.Context, report *cluster.Report) error {
+	if r.away.Load() {
+		return cluster.Refuse(cluster.RefusedFenced, "", "replaced")
+	}
+	return r.ManagerClient.Report(ctx, report)
+}
+
+// TestReportWhenManagerIsBack: an operator decides about lost entries by what the node has reported of them, so the
+// reporter does not sleep on when a poll is answered again.
+func TestReportWhenManagerIsBack(t *testing.T) {
+	onNode(t, func(t *testing.T, j *journal, m *machine) {
+		var away atomic.Bool
+		away.Store(true)
+		manager := newManager(3)
+		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
+		defer d.stop()
+		f, p := parts(d.Replayer, &reach{fakeManager: manager, node: "n1", loses: away.Load}, &notes{})
+		p.Manager = refusing{p.Manager, &away}
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { _ = f.Run(ctx) })
+		wg.Go(func() { _ = p.Run(ctx) })
+		defer wg.Wait()
+		defer cancel()
+
+		time.Sleep(time.Second) // of virtual time
+		away.Store(false)
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		manager.look(func() {
+			if _, reported := manager.status["n1"]; !reported {
+				t.Error("the node has not reported")
+			}
+		})
+	})
+}
