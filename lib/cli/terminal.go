@@ -274,6 +274,8 @@ func (f *frame) drawn(fd int) string {
 // nothing.
 const slowAfter = 3 * time.Second
 
+var _ wait.Announcer = (*Context)(nil)
+
 // AnnounceIfSlow prints the name of a step, "join the cluster", on standard error if it takes
 // longer than slowAfter, terminal or not: it tells a waiting user, or the reader of a
 // script's log, what runs. The caller calls done at the end of the step. Steps may be

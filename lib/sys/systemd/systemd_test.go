@@ -92,7 +92,7 @@ type tool struct {
 	steps []string
 }
 
-func (t *tool) Slow(step string) func() {
+func (t *tool) AnnounceIfSlow(step string) func() {
 	t.steps = append(t.steps, step)
 	return func() {}
 }

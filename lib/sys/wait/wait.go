@@ -146,11 +146,16 @@ func Rest(took time.Duration) time.Duration {
 // PollInterval returns the wait between two checks: every, or more if the last check took long.
 func PollInterval(every, took time.Duration) time.Duration { return max(every, Rest(took)) }
 
-// AnnounceIfSlow has a tool print a step that takes long, if ctx is that of a tool: see cli.Context.AnnounceIfSlow. The caller calls done at
+// Announcer is the context of a tool: see cli.Context.AnnounceIfSlow.
+type Announcer interface {
+	AnnounceIfSlow(step string) (done func())
+}
+
+// AnnounceIfSlow has a tool print a step that takes long, if ctx is that of a tool. The caller calls done at
 // the end of the step.
 func AnnounceIfSlow(ctx context.Context, step string) (done func()) {
-	if tool, is := ctx.(interface{ Slow(string) func() }); is {
-		return tool.Slow(step)
+	if tool, is := ctx.(Announcer); is {
+		return tool.AnnounceIfSlow(step)
 	}
 	return func() {}
 }
