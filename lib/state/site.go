@@ -67,15 +67,15 @@ func (s *Store) SiteNames(ctx context.Context) ([]string, error) {
 	})
 }
 
-// names returns the column name of some rows, sorted; from is the SQL after FROM. Names in DNS have no line
-// feed, so one row can have all of them: thousands of rows take three times as long.
+// names returns the column name of some rows, sorted; from is the SQL after FROM. Names have no NUL,
+// so one row can have all of them: thousands of rows take three times as long.
 func (t *tx) names(from string) ([]string, error) {
 	var text string
-	err := t.row(`SELECT coalesce(group_concat(name, char(10)), '') FROM `+from, nil, []any{&text})
+	err := t.row(`SELECT coalesce(group_concat(name, char(0)), '') FROM `+from, nil, []any{&text})
 	if err != nil || text == "" {
 		return nil, err
 	}
-	names := strings.Split(text, "\n")
+	names := strings.Split(text, "\x00")
 	slices.Sort(names)
 	return names, nil
 }
@@ -83,17 +83,17 @@ func (t *tx) names(from string) ([]string, error) {
 // NamesHere is SiteOutlines with only Domain, Aliases and Certificate, in no order. It takes a third of the time.
 func (s *Store) NamesHere(ctx context.Context) ([]site.Spec, error) {
 	text, err := getOne[string](ctx, s, namesHere)
-	sites := make([]site.Spec, 0, strings.Count(text, "\n")+2) // with room for a new one
-	for line := range strings.Lines(text) {
+	sites := make([]site.Spec, 0, strings.Count(text, "\x00")+2) // with room for a new one
+	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == 0 }) {
 		certificate, rest, _ := strings.Cut(line, " ")
-		names := strings.FieldsFunc(rest, func(r rune) bool { return r == '\n' || r == '[' || r == '"' || r == ',' || r == ']' })
+		names := strings.FieldsFunc(rest, func(r rune) bool { return r == '[' || r == '"' || r == ',' || r == ']' })
 		sites = append(sites, site.Spec{Site: site.Site{Domain: names[0], Aliases: names[1:], Certificate: certificate}})
 	}
 	return sites, err
 }
 
-// namesHere returns a line for each site, from an index alone: DIGEST example.org["www.example.org"].
-const namesHere = `SELECT coalesce(group_concat(coalesce(json_extract(spec, '$.certificate'), '') || ' ' || domain || coalesce(json_extract(spec, '$.aliases'), ''), char(10)), '')
+// namesHere returns a text for each site, with NULs between them, from an index alone: DIGEST example.org["www.example.org"].
+const namesHere = `SELECT coalesce(group_concat(coalesce(json_extract(spec, '$.certificate'), '') || ' ' || domain || coalesce(json_extract(spec, '$.aliases'), ''), char(0)), '')
 	FROM site_here INDEXED BY site_here_outline`
 
 // DomainsOf is SiteDomains for some names. It leaves out those that no site has.
