@@ -31,6 +31,8 @@ type front struct {
 	backend *api.Backend
 	user    *host.Account // of iwx-api; nil: the user of this process
 
+	listens chan struct{} // closed when the socket for iwx-api exists
+
 	mu   sync.Mutex
 	open map[netip.AddrPort]*net.TCPListener
 }
@@ -110,6 +112,7 @@ func (f *front) serve(ctx context.Context) error {
 		return fmt.Errorf("socket for iwx-api: %w", err)
 	}
 	defer os.RemoveAll(f.manager.API)
+	close(f.listens)
 	return f.backend.Serve(ctx, l)
 }
 
@@ -118,6 +121,11 @@ const frontWait = 10 * time.Second
 
 // run keeps iwx-api running, as a unit of systemd or else as a child of this process.
 func (f *front) run(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-f.listens:
+	}
 	runAPI := f.unit
 	if f.manager.Sandboxed() || !host.SystemdRunning() {
 		runAPI = func(ctx context.Context) error {

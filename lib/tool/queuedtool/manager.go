@@ -158,7 +158,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
-	m.front = &front{manager: m, open: map[netip.AddrPort]*net.TCPListener{}}
+	m.front = &front{manager: m, listens: make(chan struct{}), open: map[netip.AddrPort]*net.TCPListener{}}
 	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.ctx.Now, Log: m.log}
 	if !m.Sandboxed() {
 		user, err := host.LookupUser(ctx, frontUser)
