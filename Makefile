@@ -69,7 +69,7 @@ test-slow:
 # kills show the detector nothing new. SQLite, translated from C, is left out: it would take most of the time.
 RACE = CGO_ENABLED=1 ./testscripts/test -race -gcflags='modernc.org/sqlite/lib=-race=false' -short
 race:
-	$(RACE) -timeout 25m ./lib/lb/health ./lib/balancer
+	$(RACE) -timeout 25m ./lib/lb/health ./lib/ops/balancer
 
 race-all:
 	$(RACE) -timeout 60m ./lib/...

@@ -41,5 +41,5 @@
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
 // that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in
-// sites.Editor.Commit, in lib/sites/commit.go.
+// sites.Editor.Commit, in lib/ops/sites/commit.go.
 package lib

@@ -17,9 +17,9 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/dns"
+	"iwx/lib/dns/bind"
 	"iwx/lib/local"
-	"iwx/lib/site/bind"
-	"iwx/lib/site/dns"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"

@@ -11,9 +11,9 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/dns"
+	"iwx/lib/dns/bind"
 	"iwx/lib/local"
-	"iwx/lib/site/bind"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"

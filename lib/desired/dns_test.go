@@ -14,10 +14,10 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/site"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )

@@ -5,8 +5,8 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
+	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/local/database"
 )
 
 // standbyApplier also ends the replica of the databases, which iwx-queued has set up with the mirror.

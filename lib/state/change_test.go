@@ -13,8 +13,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/dns"
 	"iwx/lib/queue"
-	"iwx/lib/site/dns"
 )
 
 // testKey is the key of the first generation in these tests.

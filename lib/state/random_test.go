@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/dns"
 	"iwx/lib/lb"
 	"iwx/lib/queue"
 	"iwx/lib/site"
-	"iwx/lib/site/dns"
 	"iwx/lib/sys/host"
 )
 

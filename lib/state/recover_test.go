@@ -12,9 +12,9 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/dns"
 	"iwx/lib/lb"
 	"iwx/lib/queue"
-	"iwx/lib/site/dns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/dns"
 	"iwx/lib/queue"
-	"iwx/lib/site/dns"
 )
 
 // recordState records the whole state again.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/dns"
 	"iwx/lib/queue"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )

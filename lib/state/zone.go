@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"iwx/lib/site/dns"
+	"iwx/lib/dns"
 )
 
 // Zones returns the zones that the administrator has changed or made, by name.

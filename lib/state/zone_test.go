@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"iwx/lib/dns"
 	"iwx/lib/site"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 )
 

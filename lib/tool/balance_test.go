@@ -16,9 +16,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"iwx/lib/balancer/control"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
+	"iwx/lib/ops/balancer/control"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
 	"iwx/testscripts/load"

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/testenv"
 )
 

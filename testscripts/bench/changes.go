@@ -11,8 +11,8 @@ import (
 	"time"
 
 	domain "iwx/lib/cluster"
+	"iwx/lib/dns"
 	"iwx/lib/queue"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/testscripts/load"
 )

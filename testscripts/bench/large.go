@@ -21,9 +21,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	domain "iwx/lib/cluster"
+	"iwx/lib/dns"
 	"iwx/lib/queue"
 	"iwx/lib/site"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/testscripts/load"

@@ -7,8 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"iwx/lib/dns"
 	"iwx/lib/site"
-	"iwx/lib/site/dns"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/testscripts/load"

@@ -22,7 +22,7 @@ func bare() map[string]string {
 		"lib/cluster/preflight/preflight.go: Probe.check":   tool,
 		"lib/tool/lbtool/preflight.go: balancing.testPaths": tool,
 		"lib/tool/queuetool/run.go: runVerb.perform":        tool,
-		"lib/sites/renewal/renewal.go: Renew":               tool,
+		"lib/ops/sites/renewal/renewal.go: Renew":           tool,
 
 		"lib/queue/attempt/child.go: Child.Start":  "started.follow catches",
 		"lib/sys/daemon/log.go: patientWriter.try": nothing,

@@ -22,17 +22,19 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon"},
+		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process"},
 		// the face of the tools
 		{"lib/cli"},
 		// the log, and running its commands
-		{"lib/queue/attempt/record", "lib/queue/attempt/process", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue"},
+		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue"},
 		// converging servers to their desired state
 		{"lib/converge", "lib/converge/nfs"},
 		// load balancing
 		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
-		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/dns", "lib/site/bind", "lib/site/account", "lib/site/webconf", "lib/site/vhost", "lib/site/phpfpm", "lib/site/sftp", "lib/site/realip"},
+		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/vhost", "lib/site/phpfpm", "lib/site/sftp", "lib/site/realip"},
+		// zones
+		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
 		{"lib/mail", "lib/mail/mailserver"},
 		// membership
@@ -41,12 +43,16 @@ func layers() [][]string {
 		{"lib/alert"},
 		// the only SQL
 		{"lib/state"},
-		// the server that a tool runs on, and the desired states
-		{"lib/local", "lib/local/teardown", "lib/local/database", "lib/local/history", "lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
+		// the server that a tool runs on
+		{"lib/local", "lib/local/teardown"},
+		// MariaDB and restic
+		{"lib/database", "lib/snapshot"},
+		// the desired and the observed state
+		{"lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
 		// changing the sites of a cluster
-		{"lib/sites/render", "lib/sites/zones", "lib/sites/survey", "lib/sites/needs", "lib/sites", "lib/sites/plan", "lib/sites/renewal", "lib/sites/imports", "lib/sites/recovery"},
+		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
 		// the balancer's daemon, and its clients
-		{"lib/balancer/control", "lib/balancer/pathtest", "lib/balancer/client", "lib/balancer"},
+		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// the tools
 		{"lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
@@ -69,7 +75,7 @@ func drivers() map[string]string {
 		"filippo.io/age":                           "lib/cluster/backup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",
 		"github.com/mdlayher/netlink":              "lib/lb/pulse lib/lb/vip",
-		"github.com/miekg/dns":                     "lib/site/bind lib/site/dns",
+		"github.com/miekg/dns":                     "lib/dns/bind lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/authority",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm",

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/testenv"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/process"
 )
 
 // endSession kills the processes that a killed shim has left in its session, whose id is the pid of the

@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 )
 
 // crontabDirs returns the directories of crontabs, of Debian and of Red Hat.

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/wait"
 )
 

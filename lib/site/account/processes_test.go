@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/testenv"
 )
 

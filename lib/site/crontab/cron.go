@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 )
 
 // Cron is cron(8) on a server. It reads the files in /etc/cron.d.

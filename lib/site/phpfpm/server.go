@@ -17,13 +17,13 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 )
 
 // FreeWorkers frees the workers of Apache that wait for a named pipe of a site, and returns the paths of the

@@ -15,11 +15,11 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )

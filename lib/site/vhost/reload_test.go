@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/testenv"
 )
 

@@ -4,10 +4,10 @@ package dnstool
 import (
 	"iwx/lib/cli"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
+	"iwx/lib/dns/bind"
 	"iwx/lib/local"
-	"iwx/lib/site/bind"
-	"iwx/lib/site/dns"
-	"iwx/lib/sites/zones"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )

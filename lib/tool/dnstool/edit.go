@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/dns"
 	"iwx/lib/local"
-	"iwx/lib/site/dns"
-	"iwx/lib/sites/zones"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/dns"
 	"iwx/lib/local"
-	"iwx/lib/site/dns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )

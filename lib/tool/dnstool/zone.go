@@ -11,12 +11,12 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
+	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
-	"iwx/lib/site/bind"
-	"iwx/lib/site/dns"
-	"iwx/lib/sites/zones"
 	"iwx/lib/sys/daemon"
 )
 

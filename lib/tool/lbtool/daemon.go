@@ -4,11 +4,11 @@ import (
 	"log/slog"
 	"time"
 
-	"iwx/lib/balancer"
 	"iwx/lib/cli"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 )

@@ -1,9 +1,9 @@
 package lbtool
 
 import (
-	"iwx/lib/balancer"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 )
 

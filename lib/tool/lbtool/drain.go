@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/balancer/client"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/ops/balancer/client"
 )
 
 type drainVerb struct {

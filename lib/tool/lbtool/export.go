@@ -1,10 +1,10 @@
 package lbtool
 
 import (
-	"iwx/lib/balancer"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/export"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 )
 

@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"strings"
 
-	"iwx/lib/balancer/client"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/ops/balancer/client"
 )
 
 // Tool returns iwx-lb.

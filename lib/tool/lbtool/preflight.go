@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/balancer/pathtest"
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/lb/ipvs"
+	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/host"
 )
 

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"sync"
 
-	"iwx/lib/balancer"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/balancer"
-	"iwx/lib/balancer/client"
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/mail"
-	"iwx/lib/site/dns"
 )
 
 // dnsRecord is a DNS record that a domain needs for mail.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"iwx/lib/cli"
+	"iwx/lib/dns"
 	"iwx/lib/mail"
-	"iwx/lib/site/dns"
 )
 
 // fakeDNS has TXT records by name, one in each line. Every name has the same addresses, and one MX record.

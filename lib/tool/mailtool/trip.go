@@ -20,9 +20,9 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/site/dns"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/site/dns"
+	"iwx/lib/dns"
 )
 
 // TestEachServer: a server that does not answer takes no time from the others.

@@ -6,13 +6,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"iwx/lib/balancer/control"
 	"iwx/lib/cli"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer/control"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/panics"
 )

@@ -3,8 +3,8 @@ package nodetool
 import (
 	"time"
 
-	"iwx/lib/balancer/client"
 	"iwx/lib/cli"
+	"iwx/lib/ops/balancer/client"
 )
 
 type drainVerb struct {

@@ -6,10 +6,10 @@
 package nodetool
 
 import (
-	"iwx/lib/balancer/client"
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
 )
 

@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/balancer/control"
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
@@ -25,6 +24,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer/control"
 	"iwx/lib/queue"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/conf"

@@ -15,9 +15,9 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
-	"iwx/lib/local/database"
-	"iwx/lib/local/history"
+	"iwx/lib/database"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/wait"
@@ -61,7 +61,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	}
 
 	// Refuse while the manager lacks files of sites: rsync would delete the mirror's copy of them.
-	lost, err := history.LostSites(ctx, m.Server)
+	lost, err := snapshot.LostSites(ctx, m.Server)
 	if err != nil {
 		return nil, err
 	}

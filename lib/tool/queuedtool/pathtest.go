@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/balancer/pathtest"
 	"iwx/lib/cluster"
+	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"iwx/lib/balancer/control"
 	"iwx/lib/lb"
+	"iwx/lib/ops/balancer/control"
 	"iwx/lib/sys/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/local/database"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )

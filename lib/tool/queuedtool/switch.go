@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/balancer"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
@@ -20,6 +19,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/vip"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"

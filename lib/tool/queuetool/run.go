@@ -19,9 +19,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/process"
 )
 
 type runVerb struct {

@@ -13,9 +13,9 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue/attempt"
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/wait"
 )
 

@@ -16,8 +16,8 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
-	"iwx/lib/local/history"
 	"iwx/lib/queue"
+	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
@@ -145,7 +145,7 @@ func (here *thisServer) mergeLogs(ownID string) error {
 	default:
 		here.ctx.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
 	}
-	if lost, err := history.LostSites(here.ctx, here.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
+	if lost, err := snapshot.LostSites(here.ctx, here.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
 		here.ctx.Warnf("%s", lostFiles(lost))
 		here.ctx.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
 	}

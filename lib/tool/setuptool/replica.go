@@ -9,8 +9,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/local/database"
 	"iwx/lib/site"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"

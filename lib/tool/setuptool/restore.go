@@ -19,12 +19,12 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/local"
-	"iwx/lib/local/history"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/nodestatus"
 	"iwx/lib/queue"
+	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -190,7 +190,7 @@ func (here *thisServer) printNext(mailLost bool) error {
 	here.ctx.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
 	here.ctx.Notef("hint: before you queue anything, take back the entries that nodes have: iwx-queue recover; or give them up: iwx-queue accept")
 	here.serveSites()
-	lost, err := history.LostSites(here.ctx, here.Server)
+	lost, err := snapshot.LostSites(here.ctx, here.Server)
 	if err == nil && len(lost) > 0 {
 		here.ctx.Warnf("%s", lostFiles(lost))
 		here.ctx.Notef("hint: then bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")

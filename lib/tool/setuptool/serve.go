@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"time"
 
-	"iwx/lib/balancer"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"

@@ -18,9 +18,9 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
-	"iwx/lib/local/history"
 	"iwx/lib/nodestatus"
 	"iwx/lib/site"
+	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -285,7 +285,7 @@ func (here *thisServer) fillStatus(r *statusPage) error {
 func (here *thisServer) reportFiles(r *statusPage) error {
 	ctx, cancel := context.WithTimeout(here.ctx, askLimit)
 	defer cancel()
-	if lost, err := history.LostSites(ctx, here.Server); err != nil {
+	if lost, err := snapshot.LostSites(ctx, here.Server); err != nil {
 		r.add("files", "unknown", cli.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
 		r.add("files", "missing", cli.Failed, lostFiles(lost), "bring them back: iwx-site recover --all")

@@ -5,8 +5,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites"
 	"iwx/lib/queue"
-	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 )
 

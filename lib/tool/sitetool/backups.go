@@ -5,8 +5,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/local/history"
-	"iwx/lib/sites/recovery"
+	"iwx/lib/ops/sites/recovery"
+	"iwx/lib/snapshot"
 )
 
 type backupsVerb struct {
@@ -25,7 +25,7 @@ func (v *backupsVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	repository, err := history.Open(c, server)
+	repository, err := snapshot.Open(c, server)
 	if err != nil {
 		return err
 	}
@@ -38,11 +38,11 @@ func (v *backupsVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return cli.Table[history.Copy]{Singular: "backup", Plural: "backups", Empty: "no snapshot has " + filepath.Join(row.Dir, path), Columns: []cli.Column[history.Copy]{
-		{Name: "time", Value: func(b history.Copy) any { return cli.Date(b.Time) }},
-		{Name: "files", Value: func(b history.Copy) any { return b.Files }},
-		{Name: "size", Value: func(b history.Copy) any { return cli.Bytes(b.Size) }},
-		{Name: "snapshot", Value: func(b history.Copy) any { return b.ID[:min(len(b.ID), 8)] }, OmitIfNarrow: true}, // as restic(1) shows it
-		{Name: "repository", Value: func(history.Copy) any { return repository.Location }, Truncate: true},
+	return cli.Table[snapshot.Copy]{Singular: "backup", Plural: "backups", Empty: "no snapshot has " + filepath.Join(row.Dir, path), Columns: []cli.Column[snapshot.Copy]{
+		{Name: "time", Value: func(b snapshot.Copy) any { return cli.Date(b.Time) }},
+		{Name: "files", Value: func(b snapshot.Copy) any { return b.Files }},
+		{Name: "size", Value: func(b snapshot.Copy) any { return cli.Bytes(b.Size) }},
+		{Name: "snapshot", Value: func(b snapshot.Copy) any { return b.ID[:min(len(b.ID), 8)] }, OmitIfNarrow: true}, // as restic(1) shows it
+		{Name: "repository", Value: func(snapshot.Copy) any { return repository.Location }, Truncate: true},
 	}}.Write(c, v.Output, copies)
 }

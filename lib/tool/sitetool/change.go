@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 
 	"iwx/lib/cli"
+	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/local/database"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
 	"iwx/lib/site"
-	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 )
 

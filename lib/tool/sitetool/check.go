@@ -7,9 +7,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/survey"
 	"iwx/lib/site"
-	"iwx/lib/sites"
-	"iwx/lib/sites/survey"
 	"iwx/lib/sys/fault"
 )
 

@@ -7,10 +7,10 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
-	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )

@@ -7,7 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/sites"
+	"iwx/lib/ops/sites"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )

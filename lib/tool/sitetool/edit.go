@@ -6,10 +6,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/site"
-	"iwx/lib/sites"
-	"iwx/lib/sites/plan"
-	"iwx/lib/sites/renewal"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )

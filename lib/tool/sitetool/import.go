@@ -9,10 +9,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/imports"
+	"iwx/lib/ops/sites/survey"
 	"iwx/lib/site"
-	"iwx/lib/sites"
-	"iwx/lib/sites/imports"
-	"iwx/lib/sites/survey"
 	"iwx/lib/sys/fault"
 )
 

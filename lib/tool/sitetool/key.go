@@ -10,9 +10,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
-	"iwx/lib/sites"
-	"iwx/lib/sites/plan"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )

@@ -7,8 +7,8 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/logs"
+	"iwx/lib/ops/sites"
 	"iwx/lib/site/weblog"
-	"iwx/lib/sites"
 	"iwx/lib/sys/fault"
 )
 

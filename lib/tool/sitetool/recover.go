@@ -5,8 +5,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/sites"
-	"iwx/lib/sites/recovery"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/recovery"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"

@@ -5,8 +5,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/sites"
-	"iwx/lib/sites/renewal"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/sys/fault"
 )
 

@@ -8,10 +8,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
-	"iwx/lib/sites"
-	"iwx/lib/sites/render"
 	"iwx/lib/state"
 )
 

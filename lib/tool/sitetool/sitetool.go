@@ -7,8 +7,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sites/render"
 	"iwx/lib/tool/dnstool"
 )
 

@@ -3,7 +3,7 @@ package sitetool
 import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/sites/recovery"
+	"iwx/lib/ops/sites/recovery"
 )
 
 type snapshotVerb struct{}

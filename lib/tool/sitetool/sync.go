@@ -7,10 +7,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/survey"
 	"iwx/lib/queue"
 	"iwx/lib/site"
-	"iwx/lib/sites"
-	"iwx/lib/sites/survey"
 	"iwx/lib/sys/fault"
 )
 

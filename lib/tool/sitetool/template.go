@@ -8,10 +8,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sites"
-	"iwx/lib/sites/plan"
-	"iwx/lib/sites/render"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )

@@ -9,9 +9,9 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sites"
-	"iwx/lib/sites/render"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"

@@ -27,8 +27,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/process"
 )
 
 // File names in an attempt's directory.

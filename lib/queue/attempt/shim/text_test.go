@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/process"
 )
 
 // threadVariable makes this process one whose main thread ends while another goes on.

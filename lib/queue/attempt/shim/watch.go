@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/process"
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/process"
 )
 
 const (

@@ -1,0 +1,370 @@
+// Package balancer is the daemon of load balancing, which runs on the manager: iwx-lb daemon. It
+// checks the services of all servers, and has the engine send connections to those that work.
+//
+// The rules are in the packages lb and health. The daemon reads the setup from the state, and saves
+// the verdicts there. The engine goes on when the daemon ends.
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/lb"
+	"iwx/lib/lb/haproxy"
+	"iwx/lib/lb/health"
+	"iwx/lib/lb/ipvs"
+	"iwx/lib/local"
+	"iwx/lib/ops/balancer/control"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Times of the daemon.
+const (
+	pollEvery  = time.Second            // reads the state, in case a poke was lost
+	saveAfter  = 300 * time.Millisecond // before verdicts are saved, so that many changes are one commit
+	saveLimit  = 5 * time.Second
+	stuckAfter = 45 * time.Second // longer than a pass of the engine may take
+)
+
+// retryWaits are the waits after a failed read or write of the state.
+func retryWaits() wait.Backoff { return wait.Backoff{First: pollEvery, Max: 20 * time.Second} }
+
+// balancer is the daemon.
+type balancer struct {
+	*local.Server
+	ctx        *cli.Context
+	log        *slog.Logger
+	level      *slog.LevelVar
+	lock       io.Closer
+	waker      *daemon.Waker
+	watchdog   *daemon.Watchdog
+	panics     *panics.Counter
+	checker    *health.Checker
+	reconciler *lb.Reconciler
+	mounts     *nfs.Watcher // this server's own
+	wanted     atomic.Pointer[wanted]
+	dirty      wait.Signal // verdicts have changed
+	status     string      // the last one for systemd
+
+	mu     sync.Mutex
+	pulses map[string]timedPulse // the last ones, by server id
+}
+
+// wanted has the setup in the state, and the servers and targets for it.
+type wanted struct {
+	setup   lb.Setup
+	servers []lb.Server
+	targets []health.Target
+}
+
+// Run runs iwx-lb daemon until c ends: it loads the saved verdicts and the setup, and then runs the checker,
+// the reconciler, the control socket and their helpers side by side. The server must be the manager.
+func Run(c *cli.Context, s *local.Server) error {
+	b, err := begin(c, s)
+	if err != nil {
+		return err
+	}
+	defer b.end()
+	return panics.Try(b.log, "the daemon itself", func() error {
+		known, err := s.Store.Verdicts(c)
+		if err != nil {
+			return err
+		}
+		b.mounts.Once(c) // before this server may be added
+		if err := b.refresh(c, known); err != nil {
+			return b.emptyIfReplaced(c, err)
+		}
+		err = daemon.Run(c, b.log,
+			b.watchdog.Member(),
+			daemon.Member{Name: "state", Run: func(ctx context.Context) error { return s.KeepState(ctx, b.log, c.Now, local.NoRescue) }},
+			daemon.Reloader(b.log, func(ctx context.Context) error {
+				config, err := conf.Load(ctx, s.Paths.Config)
+				if err == nil {
+					err = b.configure(config)
+				}
+				if err == nil {
+					daemon.Poke(s.Balance)
+				}
+				return err
+			}),
+			daemon.Member{Name: "check", Run: b.checker.Run},
+			daemon.Member{Name: "reconcile", Run: func(ctx context.Context) error {
+				return b.reconciler.Run(ctx, b.watchdog.Worker("reconcile", stuckAfter).Alive)
+			}},
+			daemon.Member{Name: "mounts", Run: b.mounts.Run},
+			daemon.Member{Name: "watch", Run: b.watch},
+			daemon.Member{Name: "save", Run: b.save},
+			daemon.Member{Name: "pulse", Run: b.ownPulse},
+			daemon.Member{Name: "control", Run: func(ctx context.Context) error {
+				return control.Serve(ctx, s.Balance, b, b.log, daemon.Ready)
+			}},
+		)
+		return b.emptyIfReplaced(c, err)
+	})
+}
+
+// emptyIfReplaced returns err, with which the daemon ends. If another manager has replaced this one, it first
+// empties the engines, which would go on balancing.
+func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
+	successor, readErr := b.Store.Successor(ctx)
+	if readErr != nil || successor == nil || successor.Switching() {
+		return err
+	}
+	for name, engine := range Engines(b.Server) {
+		table, observeErr := engine.Observe(ctx)
+		if observeErr != nil {
+			continue // it does not exist here
+		}
+		if applyErr := engine.Apply(ctx, lb.Diff(lb.Table{}, table)); applyErr != nil {
+			return fault.WithCode(fmt.Errorf("%s; engine %s still balances: %w", successor, name, applyErr), fault.Failed)
+		}
+		b.log.Info("engine emptied: this manager was replaced", "engine", name, "services", len(table))
+	}
+	return err
+}
+
+// CheckEnginesEmpty returns an error while an engine still has virtual services. The daemon removes them after a planned
+// switch of the manager has begun.
+func CheckEnginesEmpty(ctx context.Context, s *local.Server) error {
+	for name, engine := range Engines(s) {
+		table, observeErr := engine.Observe(ctx)
+		if observeErr != nil || len(table) == 0 { // an engine that cannot be read does not exist here
+			continue
+		}
+		return fmt.Errorf("engine %s still balances", name)
+	}
+	return nil
+}
+
+// begin creates the daemon with its logger, checker and reconciler, and takes the lock that keeps a second
+// daemon from starting. The caller has to call end.
+func begin(c *cli.Context, s *local.Server) (*balancer, error) {
+	b := &balancer{Server: s, ctx: c, level: &slog.LevelVar{}, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
+	b.panics = panics.NewCounter(s.Panics, "iwx-lb", c.Now) // the name of the unit
+	b.log = b.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), b.level, c.Getenv))
+	b.watchdog = daemon.NewWatchdog(b.log, c.Now)
+	if err := b.configure(s.Config); err != nil {
+		return nil, err
+	}
+	if err := atomicfile.MkdirAll(s.Balance, 0o700); err != nil {
+		return nil, err
+	}
+	var err error
+	if b.lock, err = daemon.Lock(s.BalanceLock, local.BalanceUnit); err != nil {
+		return nil, err
+	}
+	if b.waker, err = daemon.Listen(s.Balance); err != nil {
+		b.lock.Close()
+		return nil, err
+	}
+	prober := &health.Prober{Now: c.Now}
+	b.checker = &health.Checker{Probe: prober.Probe, Now: c.Now, Log: b.log, Changed: func(string, health.Verdict, health.Verdict) {
+		b.reconciler.Wake()
+		b.dirty.Set()
+	}}
+	b.mounts = desired.NewWatcher(s.Store, c.Now, b.log)
+	b.reconciler = lb.NewReconciler(Engines(s), b.view, c.Now, b.log)
+	return b, nil
+}
+
+func (b *balancer) end() {
+	if err := b.panics.Close(); err != nil {
+		b.log.Error("cannot count the panics", "error", err)
+	}
+	b.waker.Close()
+	b.lock.Close()
+}
+
+// configure takes new settings.
+func (b *balancer) configure(config conf.Config) error {
+	level, err := daemon.ParseLevel(config.Log.Level)
+	if err != nil {
+		return err
+	}
+	b.level.Set(level)
+	return nil
+}
+
+// Report implements control.Daemon.
+func (b *balancer) Report(ctx context.Context) lb.Report { return b.reconciler.Report(ctx) }
+
+// refresh reads the setup and the servers from the state, and passes changes to the checker and the
+// reconciler. known has the saved verdicts with which new targets begin; it may be nil. If another manager
+// has replaced this one, the error has the code fault.Unhealthy.
+func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict) error {
+	successor, err := b.Store.Successor(ctx)
+	if err != nil {
+		return err
+	}
+	if successor != nil && !successor.Switching() {
+		return successor.Err(fault.Unhealthy) // ends the daemon, which is not started again with this exit code
+	}
+	setup, err := b.Store.Balancing(ctx)
+	if err != nil {
+		return err
+	}
+	if successor.Switching() { // the standby balances next, or this server again
+		setup.Policies = nil
+	}
+
+	// The nodes' profiles follow the present settings. If those cannot be read, use the settings from the
+	// start of the daemon.
+	current := *b.Server
+	if config, err := conf.Load(ctx, b.Paths.Config); err == nil {
+		current.Config = config
+	}
+	servers, err := Servers(ctx, &current, b.mounts.Health())
+	if err != nil {
+		return err
+	}
+	next := &wanted{setup: setup, servers: servers, targets: lb.Targets(setup, servers)}
+	if former := b.wanted.Swap(next); former == nil || !reflect.DeepEqual(former, next) {
+		b.checker.Set(next.targets, known)
+		b.reconciler.Wake()
+	}
+
+	// Set the line that systemctl status shows.
+	text := fmt.Sprintf("%s over %s, engine %s", cli.Count(len(setup.Policies), "service", "services"),
+		cli.Count(len(servers), "server", "servers"), setup.Engine)
+	switch {
+	case setup.External:
+		text = "an external balancer balances; checking alone"
+	case len(setup.Policies) == 0:
+		text = "nothing to balance"
+	case setup.Stopped:
+		text = "stopped: the manager answers alone"
+	}
+	if text != b.status {
+		daemon.Status(text)
+		b.status = text
+	}
+	return nil
+}
+
+// watch calls refresh when a tool or iwx-queued wakes the daemon, a mount changes, or polling shows a new
+// version of the state. It retries after errors, and returns one only if another manager has replaced this
+// one.
+func (b *balancer) watch(ctx context.Context) error {
+	version, err := b.Store.Watch(ctx)
+	if err != nil {
+		return err
+	}
+	defer version.Close()
+	worker := b.watchdog.Worker("watch", stuckAfter)
+	poll := time.NewTimer(pollEvery)
+	defer poll.Stop()
+	backoff := retryWaits()
+	var lastRead int64
+	for {
+		worker.Alive()
+		woken := true
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-b.waker.C:
+		case <-b.mounts.Changed():
+		case <-poll.C:
+			woken = false
+		}
+		began := b.ctx.Now()
+		current, err := version.Read(ctx)
+		if err == nil && (woken || current != lastRead) {
+			err = panics.Try(b.log, "reading of the state", func() error { return b.refresh(ctx, nil) })
+		}
+		took := b.ctx.Now().Sub(began)
+		worker.Alive()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case fault.CodeOf(err) == fault.Unhealthy:
+			return err
+		case err != nil:
+			b.log.Error("cannot read the state", "error", err)
+			poll.Reset(backoff.Failed(took))
+			continue
+		}
+		lastRead = current
+		backoff.Reset()
+		poll.Reset(wait.PollInterval(pollEvery, took))
+	}
+}
+
+// save writes the verdicts to the state shortly after they change, so that many changes are one commit, and
+// once more when ctx ends. It retries after errors.
+func (b *balancer) save(ctx context.Context) error {
+	worker := b.watchdog.Worker("save", stuckAfter)
+	tries := retryWaits()
+	for pause := saveAfter; ; {
+		worker.Alive()
+		if wait.Sleep(ctx, pause) != nil {
+			return b.write(context.WithoutCancel(ctx))
+		}
+		pause = saveAfter
+		select {
+		case <-b.dirty:
+		default:
+			continue
+		}
+		began := b.ctx.Now()
+		err := panics.Try(b.log, "saving of the verdicts", func() error { return b.write(ctx) })
+		took := b.ctx.Now().Sub(began)
+		worker.Alive()
+		pause = wait.PollInterval(saveAfter, took)
+		if err == nil {
+			tries.Reset()
+		} else if ctx.Err() == nil {
+			b.log.Error("cannot save the verdicts", "error", err)
+			b.dirty.Set()
+			pause = tries.Failed(took)
+		}
+	}
+}
+
+func (b *balancer) write(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, saveLimit)
+	defer cancel()
+	return b.Store.SaveVerdicts(ctx, b.checker.Verdicts())
+}
+
+// Engines returns the engines that this server can use, by name, also those that are not installed.
+// Below a root directory, the kernel's engine cannot be used.
+func Engines(s *local.Server) map[string]lb.Engine {
+	engines := map[string]lb.Engine{"haproxy": haproxy.New(s.Paths)}
+	if !s.Sandboxed() {
+		engines["ipvs"] = ipvs.New(func(ctx context.Context) (vips []netip.Addr, err error) {
+			setup, err := s.Store.Balancing(ctx)
+			for _, v := range setup.VIPs {
+				vips = append(vips, v.Addr)
+			}
+			return vips, err
+		})
+	}
+	return engines
+}
+
+// Usable returns an error if an engine cannot be used on this server: the kernel does not have it, or its
+// program is not installed.
+func Usable(ctx context.Context, s *local.Server, engine string) error {
+	switch {
+	case engine == "haproxy":
+		return haproxy.Available(s.Paths)
+	case s.Sandboxed():
+		return fault.Hint(fault.New(fault.Failed, "engine %s is the kernel's, which is not touched below a root directory", engine), "iwx-lb engine haproxy")
+	}
+	return ipvs.Available(ctx)
+}

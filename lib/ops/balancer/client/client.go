@@ -1,0 +1,171 @@
+// Package client gives the tools access to load balancing. It reads and changes the setup in the
+// manager's state, and asks iwx-lb daemon whether the setup is in effect.
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/ops/balancer/control"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// Balancing is the setup of load balancing, on the manager that stores it.
+type Balancing struct {
+	*local.Server
+	Setup   lb.Setup
+	Servers []lb.Server // the manager, then the nodes; only with ID, Name and Manager
+}
+
+// Open opens this server, which has to be the manager, and closes it when the verb has ended.
+func Open(c *cli.Context) (*Balancing, error) {
+	s, err := local.OpenManager(c, "the load is balanced by the manager")
+	if err != nil {
+		return nil, err
+	}
+	b := &Balancing{Server: s}
+	return b, b.Refresh(c)
+}
+
+// Refresh reads the setup and the list of servers from the state again.
+func (b *Balancing) Refresh(c *cli.Context) (err error) {
+	if b.Setup, err = b.Store.Balancing(c); err != nil {
+		return err
+	}
+	members, err := b.Store.Members(c)
+	b.Servers = []lb.Server{{ID: lb.ManagerID, Name: b.Identity.Name, Manager: true}}
+	for i := range members {
+		if members[i].Membership == cluster.Member {
+			b.Servers = append(b.Servers, lb.Server{ID: members[i].ID, Name: members[i].Name})
+		}
+	}
+	return err
+}
+
+// Change lets fn edit the present setup in one transaction, and then wakes the daemons. If fn fails, nothing
+// changes.
+func (b *Balancing) Change(c *cli.Context, fn func(*lb.Setup) error) error {
+	err := b.Store.ChangeBalancing(c, func(setup lb.Setup) (lb.Setup, error) {
+		err := fn(&setup)
+		if err == nil {
+			b.Setup = setup
+		}
+		return setup, err
+	})
+	if err == nil {
+		b.PokeBalance()
+	}
+	return err
+}
+
+// Find returns the id of the server with a name.
+func (b *Balancing) Find(name string) (id string, err error) {
+	var names []string
+	for _, s := range b.Servers {
+		if s.Name == name {
+			return s.ID, nil
+		}
+		names = append(names, s.Name)
+	}
+	return "", fault.Hint(fault.New(fault.Failed, "no server is called %q", name), "the servers are %s", strings.Join(names, ", "))
+}
+
+// Has reports whether a server with the id belongs to the cluster.
+func (b *Balancing) Has(id string) bool {
+	return slices.ContainsFunc(b.Servers, func(s lb.Server) bool { return s.ID == id })
+}
+
+// Name returns the name of the server with an id; the id itself if the server is gone.
+func (b *Balancing) Name(id string) string {
+	for _, s := range b.Servers {
+		if s.ID == id {
+			return s.Name
+		}
+	}
+	return id
+}
+
+// Ask returns the daemon's report. If the daemon does not run, the error has exit code 4.
+func (b *Balancing) Ask(c *cli.Context) (lb.Report, error) {
+	report, err := control.Status(c, b.Balance)
+	if fault.CodeOf(err) == fault.Busy {
+		err = fault.Hint(fault.New(fault.Busy, "iwx-lb daemon is not running here"), "%s", b.Balancer().Hint())
+	}
+	return report, err
+}
+
+// askEvery is the interval of the requests while a tool waits.
+const askEvery = 50 * time.Millisecond
+
+// Await asks the daemon again and again until done returns true. After limit, it returns
+// context.DeadlineExceeded; with 0 there is no limit.
+func (b *Balancing) Await(c *cli.Context, limit time.Duration, done func(*lb.Report) bool) error {
+	ctx, cancel := context.WithCancel(c.Context)
+	if limit > 0 {
+		ctx, cancel = context.WithTimeout(c.Context, limit)
+	}
+	defer cancel()
+	return wait.Until(ctx, wait.Every(askEvery), func() (bool, error) {
+		report, err := b.Ask(c)
+		if fault.CodeOf(err) == fault.TimedOut {
+			return false, nil // the server is overloaded
+		}
+		return err == nil && done(&report), err
+	})
+}
+
+// settleLimit is the time in which the engine has to match the setup: more than one pass.
+const settleLimit = time.Minute
+
+// AwaitEngine waits until the engine has the setup in the state. Without iwx-lb daemon it returns
+// at once. The error names what the engine lacks.
+func (b *Balancing) AwaitEngine(c *cli.Context) error {
+	if !b.Balancer().Runs() {
+		return nil
+	}
+	var last lb.Report
+	settled := func(r *lb.Report) bool {
+		if r.Waits && !last.Waits {
+			c.Notef("%s", r.Error)
+		}
+		last = *r
+		if !b.hasReadSetup(r) { // another tool may have changed the setup since, and the daemon may have read that
+			if setup, err := b.Store.Balancing(c); err == nil {
+				b.Setup = setup
+			}
+		}
+		return b.hasReadSetup(r) && r.Error == "" && len(r.Pending) == 0
+	}
+	err := b.Await(c, settleLimit, settled)
+	// Wait beyond the limit while the daemon waits for systemd, which takes minutes on an overloaded server.
+	for errors.Is(err, context.DeadlineExceeded) && last.Waits {
+		err = b.Await(c, settleLimit, settled)
+	}
+	switch {
+	case err == nil || c.Err() != nil:
+		return err
+	case !errors.Is(err, context.DeadlineExceeded):
+		return fault.Errorf("the change is saved, but it is unknown whether it is in effect: %w", err)
+	case last.At.IsZero():
+		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not answered within %s; the change is saved, and the daemon goes on", cli.Duration(settleLimit)),
+			"iwx-lb status\njournalctl -u iwx-lb")
+	case last.Error != "":
+		return fault.Hint(fault.New(fault.Failed, "%s does not match the configuration: %s", last.Engine, last.Error), "iwx-lb preflight\njournalctl -u iwx-lb")
+	case len(last.Pending) > 0:
+		return fault.Hint(fault.New(fault.TimedOut, "not done after %s: %s; the daemon goes on", cli.Duration(settleLimit), cli.JoinAtMost(last.Pending, 3)), "iwx-lb status")
+	}
+	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not applied the change within %s; it goes on", cli.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
+}
+
+// hasReadSetup reports whether the daemon has read b.Setup: its report has the same settings and policies.
+func (b *Balancing) hasReadSetup(r *lb.Report) bool {
+	return r.Engine == b.Setup.Engine && r.Reflects(&b.Setup)
+}

@@ -1,0 +1,204 @@
+package sites
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/database"
+	"iwx/lib/desired"
+	"iwx/lib/lb/health"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/needs"
+	"iwx/lib/ops/sites/zones"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// Change is a change of sites.
+type Change struct {
+	state.SiteChange
+	NewHomes map[string]bool     // domains whose homes the change makes
+	Taken    map[string]Takeover // what sites take over, by domain; nil for nothing
+	Warnings []string            // what works and is mostly a mistake, in a sentence each
+
+	NewDatabases []*site.Site     // the sites that get one; Commit finds them
+	databases    *database.Server // where
+}
+
+// Takeover has the files and the user that a new site takes over.
+type Takeover struct {
+	From       string            // directory to copy, "" if the files are in their place already
+	FormerUser *site.FormerUser  // the former settings of a user that stays; nil for a new user
+	Replaced   []site.HiddenFile // files that its virtual host replaces
+}
+
+// Commit checks a change, applies it on this server, and then writes it to the state and the queue in one
+// transaction. It returns the id of the last queue entry. On an error it undoes everything; the next Lock
+// undoes what is left. awaited says that the caller waits for the nodes, so that they reload their web
+// servers at once.
+func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
+	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
+		return op, err
+	}
+	before, err := e.storedSites(c, ch.Specs)
+	if err != nil {
+		return op, err
+	}
+	warnings, err := e.check(c, ch, before)
+	if err != nil {
+		return op, err
+	}
+	if err := e.checkDatabases(c, ch, before); err != nil {
+		return op, err
+	}
+	sessionWarnings, err := e.openSessions(c, ch, before)
+	if err != nil {
+		return op, err
+	}
+	// Save the intent first, so that the change can be undone even after a crash.
+	intent, err := e.saveIntent(c, ch)
+	if err != nil {
+		return op, err
+	}
+	if err = e.applyHere(c, ch, intent); err == nil {
+		op, err = e.Store.ChangeSites(c, &ch.SiteChange)
+	}
+	if err != nil {
+		return op, e.undo(c, err)
+	}
+	e.Poke()
+	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
+		c.Warnf("%s", warning)
+	}
+	return op, e.applier.pruneCertificates(c)
+}
+
+// check fails if a DNS zone of the changed sites cannot be served, or a server lacks software that they need.
+// It returns warnings for lacks that do not stop the change. before has the sites before the change, by
+// domain.
+func (e *Editor) check(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	newZones, err := e.checkZones(c, ch.Specs, before)
+	if err != nil {
+		return nil, err
+	}
+	if err := e.applier.checkModules(c, ch.Specs); err != nil {
+		if command := fault.HintOf(err); command != "" { // the nodes probably lack them too
+			err = fault.Hint(err, "on every server: iwx-queue run --baseline -- sh -c '%s'", command)
+		}
+		return nil, err
+	}
+	return needs.Check(c, e.Server, e.Web, ch.Specs, newZones)
+}
+
+// checkZones fails if the names of the sites would give a DNS zone that cannot be served. It reports whether
+// BIND gets new zones. before has the sites before the change, by domain.
+func (e *Editor) checkZones(ctx context.Context, specs []site.Spec, before map[string]*state.SiteRow) (newZones bool, err error) {
+	var names, former []string
+	for i := range specs {
+		if !specs[i].Deleted {
+			names = append(names, specs[i].Names()...)
+		}
+		if row := before[specs[i].Domain]; row != nil {
+			former = append(former, row.Names()...)
+		}
+	}
+	return zones.CheckNames(ctx, e.Server, names, former)
+}
+
+// storedSites returns the stored version of each site in specs, by domain. New and deleted sites are left out.
+func (e *Editor) storedSites(ctx context.Context, specs []site.Spec) (map[string]*state.SiteRow, error) {
+	rows := map[string]*state.SiteRow{}
+	for i := range specs {
+		row, err := e.Store.SiteNamed(ctx, specs[i].Domain)
+		if err != nil {
+			return nil, err
+		}
+		if row != nil && row.Domain == specs[i].Domain && !row.Deleted {
+			rows[row.Domain] = row
+		}
+	}
+	return rows, nil
+}
+
+// openSessions creates the Redis users for the sites whose PHP pool is new or changed. If each server keeps
+// its own sessions instead, it returns a warning for each web policy without persistence, which would log
+// visitors out. before has the sites before the change, by domain.
+func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	var pools []site.Spec // other changes do not need Redis
+	for _, spec := range ch.Specs {
+		if row := before[spec.Domain]; !spec.Suspended && (row == nil || row.Suspended || row.Pool != spec.Pool) {
+			pools = append(pools, spec)
+		}
+	}
+	hasFormer := func(domain string) bool { return before[domain] != nil } // nodes have the former pool until they run the entry
+	if err := e.setRedisUsers(c, pools, hasFormer); err != nil {
+		return nil, err
+	}
+	if e.Config.PHP.Sessions != "sticky" || !slices.ContainsFunc(pools, func(s site.Spec) bool { return s.PHP != "" }) {
+		return nil, nil
+	}
+	setup, err := e.Store.Balancing(c)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range setup.Policies {
+		if (p.Check.Kind == health.HTTP || p.Check.Kind == health.HTTPS) && p.Persistence == 0 && !p.OneServer {
+			warnings = append(warnings, fmt.Sprintf("policy %s logs visitors out, as each server has sessions of its own: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
+		}
+	}
+	return warnings, nil
+}
+
+// saveIntent saves the intent of a change in the state, so that settleLeftovers can undo the change after a
+// crash.
+func (e *Editor) saveIntent(c *cli.Context, ch *Change) (*site.Intent, error) {
+	intent := &site.Intent{At: c.Now(), By: local.Operator(c)}
+	for _, spec := range ch.Specs {
+		taken := ch.Taken[spec.Domain]
+		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})
+	}
+	ch.WebServer = e.webName
+	return intent, e.Store.SaveSiteIntent(c, intent)
+}
+
+// undo undoes a change that has failed with the error cause, even after an interrupt. It returns cause,
+// together with its own error if it cannot undo everything.
+func (e *Editor) undo(c *cli.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
+	defer cancel()
+	if undoErr := e.settleLeftovers(ctx); undoErr != nil {
+		return fault.Hint(fault.New(fault.CodeOf(cause), "%w; and cannot undo all of it: %w", cause, undoErr),
+			"fix that; the next run of iwx-site that changes sites undoes the rest")
+	}
+	return cause
+}
+
+// applyHere applies a change on the manager, before the state has it. It uses a copy of the applier that also
+// makes homes and databases, and takes new certificates from the change.
+func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent) error {
+	applier := e.applierFor(intent)
+	applier.homes = func(ctx context.Context, specs []site.Spec) error {
+		if err := e.makeHomes(ctx, specs); err != nil {
+			return err
+		}
+		if err := e.fillHomes(ctx, ch); err != nil {
+			return err
+		}
+		return ch.makeDatabases(ctx)
+	}
+	applier.fetch = func(ctx context.Context, digest string) ([]byte, error) {
+		if pem := ch.Certificates[digest]; pem != nil {
+			return pem, nil
+		}
+		return e.applier.fetch(ctx, digest)
+	}
+	if err := applier.apply(ctx, ch.Specs); err != nil {
+		return err
+	}
+	e.applier.request = applier.request
+	return applier.reload(ctx, desired.OnlyIfDue)
+}

@@ -1,0 +1,465 @@
+// Package sites changes the sites of a cluster: on the manager and on all nodes, or nowhere.
+//
+// Editor.Commit makes a change on this server first. Then one transaction writes it to the state, and queues an
+// Order for the nodes, which each of them carries out with Apply. An intent in the state lets the next process that locks
+// the sites finish or undo what a killed one has begun.
+//
+// Package plan makes such changes of what an administrator asks for.
+package sites
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/render"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/state"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// LockWait is how long a process waits for another that changes sites: to add hundreds of them takes a
+// while.
+const LockWait = 5 * time.Minute
+
+// undoLimit limits how long a change is undone, also after an interrupt.
+const undoLimit = 5 * time.Minute
+
+// Editor changes the sites of the cluster manager, while no other process does.
+type Editor struct {
+	*local.Server
+	Web *vhost.Server // serves the sites; nil where nothing does
+
+	applier *applier
+	webName string // of Web, "" for none
+	lock    *os.File
+	slow    func(step string) (done func())
+}
+
+// Lock takes the lock for changing sites, and finishes or undoes what a killed process has left half done. It
+// first checks that the named sites exist, so that a wrong name is reported before any fault of the server.
+// Unlock or the end of the tool releases the lock.
+func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error) {
+	for _, name := range names {
+		if _, err := Find(c, server, name); err != nil {
+			return nil, err
+		}
+	}
+	lock, err := daemon.WaitLock(c, server.SiteLock, LockWait, "changing sites")
+	if err != nil {
+		return nil, err
+	}
+	c.Cleanup(func() { lock.Close() })
+	editor, err := open(c, server, lock)
+	if err == nil {
+		err = editor.settleLeftovers(c)
+	}
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return editor, nil
+}
+
+// Unlock lets other processes change sites. Repeating it is safe.
+func (e *Editor) Unlock() { e.lock.Close() }
+
+// Look returns an Editor without the lock, for plans that are not carried out.
+func Look(c *cli.Context, server *local.Server) (*Editor, error) { return open(c, server, nil) }
+
+// open returns an Editor for the manager, with its web server and its applier. lock is nil if the Editor only
+// reads.
+func open(c *cli.Context, server *local.Server, lock *os.File) (*Editor, error) {
+	name, err := render.WebServerName(server)
+	if err != nil {
+		return nil, err
+	}
+	editor := &Editor{Server: server, webName: name, lock: lock, slow: c.AnnounceIfSlow}
+	if editor.applier, err = newApplier(c, server, name, lock); err != nil {
+		return nil, err
+	}
+	editor.Web, editor.applier.fetch, editor.applier.homes = editor.applier.web, server.Store.SiteCertificate, editor.makeHomes
+	return editor, nil
+}
+
+// Find returns the site that has text as its domain or alias. It fails if there is none.
+func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRow, error) {
+	name, err := site.ParseDomain(text)
+	if err != nil {
+		return nil, err
+	}
+	row, err := server.Store.SiteNamed(ctx, name)
+	if err != nil || row != nil {
+		return row, err
+	}
+	return nil, fault.Hint(fault.New(fault.Failed, "no site is called %s", name), "iwx-site list")
+}
+
+// applierFor returns an applier that knows what the sites of an intent take over.
+func (e *Editor) applierFor(intent *site.Intent) applier {
+	own := *e.applier
+	own.begun = map[string]site.Begun{}
+	for _, begun := range intent.Begun {
+		own.begun[begun.Spec.Domain] = begun
+	}
+	return own
+}
+
+// AwaitReload blocks until the web server has loaded what Commit has applied, or ctx is done.
+func (e *Editor) AwaitReload(ctx context.Context) error {
+	return e.applier.reload(ctx, desired.UntilLoaded)
+}
+
+// Baseline returns every node, present and future.
+func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline} }
+
+// Queue appends an order for the nodes to the command queue. A large order becomes several entries; it returns
+// the id of the last.
+func (e *Editor) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
+	drafts, err := e.drafts(c, *order, nodes)
+	if err != nil {
+		return op, err
+	}
+	if op, err = e.Store.Append(c, drafts...); err != nil {
+		return op, err
+	}
+	op.Seq += uint64(len(drafts)) - 1
+	e.Poke()
+	return op, nil
+}
+
+// drafts encodes an order as queue entries that run iwx-site apply on the targets. An entry holds about 1,500
+// virtual hosts, so a larger order is split in halves, recursively. Nodes may repeat an entry after a crash.
+func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
+	order.WebServer, order.UIDs = e.webName, e.applier.accounts.UIDs
+	text, err := json.Marshal(order)
+	if err != nil {
+		return nil, err
+	}
+	const maxOrder = queue.MaxBody - 4<<10 // bytes, beside the rest of the entry
+	if half := len(order.Specs) / 2; len(text) > maxOrder && half > 0 {
+		first := site.Order{Specs: order.Specs[:half]}
+		if order.All { // the last one removes the sites that none of them has
+			order.All, order.Only = false, slices.Sorted(maps.Keys(domainsOf(order.Specs)))
+		}
+		order.Specs = order.Specs[half:]
+		drafts, err := e.drafts(c, first, targets)
+		if err != nil {
+			return nil, err
+		}
+		more, err := e.drafts(c, order, targets)
+		return append(drafts, more...), err
+	}
+	command := &queue.Command{
+		Argv: []string{"iwx-site", "apply"}, Dir: "/", Umask: 0o022, Stdin: text, Rerun: true,
+		Timeout: e.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+	}
+	body, err := command.Encode()
+	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
+}
+
+// settleLeftovers cleans up after earlier runs. It finishes an interrupted change if that was committed to
+// the state, and undoes it otherwise. Then it removes the deleted sites that all nodes have removed.
+// Repeating it is safe.
+func (e *Editor) settleLeftovers(ctx context.Context) error {
+	intent, err := e.Store.SiteIntent(ctx)
+	if err != nil {
+		return err
+	}
+	if intent != nil {
+		if err := e.resolveIntent(ctx, intent); err != nil {
+			return err
+		}
+	}
+	rows, err := e.Store.DeletedSites(ctx)
+	if err != nil {
+		return err
+	}
+	var removable []state.SiteRow
+	for i := range rows {
+		behind, err := e.Store.Unsettled(ctx, rows[i].Seq)
+		if err != nil {
+			return err
+		}
+		if len(behind) == 0 {
+			removable = append(removable, rows[i])
+		}
+	}
+	return e.Remove(ctx, removable)
+}
+
+// resolveIntent ends an interrupted change, which the intent describes. It resets each site of the intent on
+// this server to its version in the state. A site that the state lacks is removed, with the home and the
+// database that the change has made for it. Then it deletes the intent. Repeating it is safe.
+func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
+	var specs []site.Spec
+	var homes, databases []*site.Site // to remove
+	for _, begun := range intent.Begun {
+		row, err := e.Store.SiteNamed(ctx, begun.Spec.Domain)
+		if err != nil {
+			return err
+		}
+		spec := begun.Spec
+		inState := row != nil && row.Domain == spec.Domain
+		if inState {
+			spec = row.Spec
+			spec.Deleted = false  // until the nodes have removed it
+			spec.SetDir(spec.Dir) // the change may have converted it
+		} else {
+			spec.Deleted = true
+			if begun.NewHome {
+				homes = append(homes, &spec.Site)
+			}
+		}
+		specs = append(specs, spec)
+		if begun.Spec.Database != "" && (!inState || row.Database == "") {
+			databases = append(databases, &begun.Spec.Site)
+		}
+	}
+	e.undoDatabases(ctx, databases)
+	applier := e.applierFor(intent)
+	if err := applier.apply(ctx, specs); err != nil {
+		return err
+	}
+	for _, s := range homes {
+		if err := (account.Homes{Root: e.Root}).Remove(ctx, s); err != nil {
+			return err
+		}
+	}
+	if err := applier.reload(ctx, desired.OnlyIfDue); err != nil {
+		return err
+	}
+	if err := e.Store.DeleteSiteIntent(ctx); err != nil {
+		return err
+	}
+	return e.applier.pruneCertificates(ctx)
+}
+
+// Delete marks sites as deleted and queues their removal for the nodes, unless that is queued already. With
+// purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
+// the nodes have run that, Remove finishes the deletion on the manager.
+func (e *Editor) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
+	ch := state.SiteChange{Purge: purge}
+	for i := range rows {
+		row := &rows[i]
+		if !row.Deleted || row.Purge != purge {
+			row.Deleted, row.Purge = true, purge
+			ch.Specs = append(ch.Specs, row.Spec)
+		}
+		last = max(last, row.Seq)
+	}
+	if len(ch.Specs) == 0 {
+		return last, nil
+	}
+	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
+		return last, err
+	}
+	op, err := e.Store.ChangeSites(c, &ch)
+	if err != nil {
+		return last, err
+	}
+	e.Poke()
+	return op.Seq, nil
+}
+
+// Remove finishes the deletion of sites that the nodes have removed: it removes them from the manager, with
+// their databases and Redis users, and then from the state. A site whose database or Redis user cannot be
+// deleted stays in the state, with a warning, for a later try. Repeating it is safe.
+func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	var specs []site.Spec
+	var domains []string
+	for i := range rows {
+		specs, domains = append(specs, rows[i].Spec), append(domains, rows[i].Domain)
+	}
+	if err := e.applier.apply(ctx, specs); err != nil {
+		return err
+	}
+	if kept := e.dropDatabases(ctx, rows); len(kept) > 0 {
+		isKept := func(domain string) bool { return slices.Contains(kept, domain) }
+		rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return isKept(r.Domain) })
+		domains = slices.DeleteFunc(domains, isKept)
+	}
+	for i := range rows {
+		if !rows[i].Purge {
+			continue
+		}
+		if err := (account.Homes{Root: e.Root}).Remove(ctx, &rows[i].Site); err != nil {
+			return err
+		}
+	}
+	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
+		e.applier.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Message(err))
+		return e.applier.pruneCertificates(ctx)
+	}
+	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
+		return err
+	}
+	return e.applier.pruneCertificates(ctx)
+}
+
+// setRedisUsers creates, updates or deletes the Redis users for the PHP sessions of sites. keeps reports
+// whether a site's former password has to stay valid. Without Redis it does nothing.
+func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps func(domain string) bool) error {
+	if len(specs) == 0 {
+		return nil
+	}
+	redis, err := render.Redis(ctx, e.Server)
+	if redis == nil || err != nil {
+		return err
+	}
+	return redis.SetUsers(ctx, specs, keeps)
+}
+
+// CheckShare fails unless the share with the homes is configured, mounted and healthy. Files written below a
+// share that is not mounted would be on this server only, and hidden once it is mounted.
+func CheckShare(c *cli.Context, server *local.Server) error {
+	homes, share := server.Config.Homes(), Share(server)
+	if homes == "" {
+		return fault.Hint(fault.New(fault.Failed, "no storage is shared, so no home would be the same on all servers"), "set site.home in iwx.toml(5), or storage.enabled")
+	}
+	if share == "" {
+		return fault.Hint(fault.New(fault.Usage, "site.home %s lies on no share", homes), "name a directory below one of storage.share in iwx.toml(5)")
+	}
+	if !server.Sandboxed() { // first, as everything else hangs while the NFS server is down
+		wanted, err := desired.Desired(c, server)
+		if err != nil {
+			return err
+		}
+		for _, health := range desired.Health(c, wanted.Document, c.Now) {
+			if health.Path == share && health.State != nfs.OK {
+				return fault.Hint(fault.New(fault.Failed, "share %s is %s: %s", share, health.State, health.Error), "iwx-cluster-setup status")
+			}
+		}
+	}
+	if info, err := os.Stat(filepath.Join(server.Root, share)); err != nil || !info.IsDir() {
+		return fault.Hint(fault.New(fault.Failed, "share %s is not there", share), "iwx-cluster-setup status")
+	}
+	return nil
+}
+
+// ChallengesName is the name of the directory on the share for the answers to the challenges of certificate authorities. No
+// user can have it.
+const ChallengesName = ".acme-challenges"
+
+// Share returns the share with the homes, "" for none.
+func Share(server *local.Server) (share string) {
+	for _, path := range server.Config.Storage.Paths() {
+		if host.Within(server.Config.Homes(), path) {
+			share = path
+		}
+	}
+	return share
+}
+
+// makeHomes creates the homes of the sites, readable by the web server's group, and sets their quotas. It
+// skips an existing site whose home is missing: an empty home would hide the loss of its files.
+func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
+	specs, err := e.withoutLost(ctx, specs)
+	if err != nil {
+		return err
+	}
+	homes := account.Homes{Root: e.Root}
+	if e.Web != nil {
+		_, gid, err := e.Web.Group()
+		if err != nil {
+			return err
+		}
+		homes.GID = gid
+	}
+	for i := range specs {
+		err := homes.Make(ctx, &specs[i].Site)
+		if errors.Is(err, fs.ErrPermission) && e.Config.Storage.Server != "" {
+			err = fault.Hint(err, "have %s export the share to this server with rw,no_root_squash, exports(5)", e.Config.Storage.Server)
+		}
+		if err != nil {
+			return fmt.Errorf("site %s: %w", specs[i].Domain, err)
+		}
+	}
+
+	// Limit the space of their users, if this server has the files.
+	for i := range specs {
+		if e.Config.Storage.Server != "" {
+			break
+		}
+		if err := homes.Limit(&specs[i].Site); err != nil {
+			e.applier.warnf("quotas do not count: %s", fault.Message(err))
+			break // the others are on the same file system
+		}
+	}
+	return nil
+}
+
+// fillHomes copies the former document roots of imported sites into their new homes.
+func (e *Editor) fillHomes(ctx context.Context, ch *Change) error {
+	for i := range ch.Specs {
+		s := &ch.Specs[i].Site
+		from := ch.Taken[s.Domain].From
+		if from == "" {
+			continue
+		}
+		uid, err := e.Web.User()
+		if err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+		_, gid, err := e.Web.Group()
+		if err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+		homes := account.Homes{Root: e.Root, GID: gid}
+		if err := homes.Fill(ctx, from, account.WebUser{UID: uid, GID: gid}, s); err != nil {
+			return fmt.Errorf("site %s: %w", s.Domain, err)
+		}
+	}
+	return nil
+}
+
+// withoutLost returns the specs without deleted sites, and without existing sites whose directory is missing.
+// It warns of the latter.
+func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spec, error) {
+	specs = slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
+	sites := make([]*site.Site, len(specs))
+	for i := range specs {
+		sites[i] = &specs[i].Site
+	}
+	withoutDir, err := account.Homes{Root: e.Root}.Lost(ctx, sites)
+	if err != nil {
+		return nil, err
+	}
+	// A new site has no directory yet. Only a site that the state has with this directory has lost it.
+	var lost []*site.Site
+	for _, s := range withoutDir {
+		row, err := e.Store.SiteNamed(ctx, s.Domain)
+		if err != nil {
+			return nil, err
+		}
+		if row != nil && row.Dir == s.Dir && !row.Deleted {
+			lost = append(lost, s)
+		}
+	}
+	if len(lost) > 0 {
+		e.applier.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
+			cli.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
+	}
+	return slices.DeleteFunc(specs, func(s site.Spec) bool {
+		return slices.ContainsFunc(lost, func(l *site.Site) bool { return l.Domain == s.Domain })
+	}), nil
+}

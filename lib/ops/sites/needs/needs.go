@@ -1,0 +1,233 @@
+// Package needs finds out whether all servers of the cluster have what sites need: modules of the web server, a version of
+// PHP-FPM with its extensions, BIND, and an SSH server. It changes nothing.
+package needs
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/survey"
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/vhost"
+	"iwx/lib/site/webmodule"
+	"iwx/lib/sys/fault"
+)
+
+// needs lists what a change needs on every server.
+type needs struct {
+	web     string               // the web server, "" for none
+	syntax  string               // of its configuration
+	modules map[string]site.Spec // by module of the web server: a site that needs it
+	php     string               // a site whose programs PHP-FPM runs, "" for none
+	fpm     map[string]site.Spec // by part of PHP-FPM, see phpfpm.Installed: a site that needs it
+	zones   bool                 // there are new zones
+	sftp    bool                 // users of sites log in
+	wild    string               // a site with a wildcard as alias, "" for none
+}
+
+// askLimit is how long a change waits for nodes to report what they have.
+const askLimit = 30 * time.Second
+
+// Check fails if a server lacks a module of the web server or a part of PHP that the sites need. web is the
+// manager's web server, nil for none, and zones says that the sites get new DNS zones. A server without BIND
+// or SFTP only causes a warning, since the other servers provide them.
+func Check(c *cli.Context, server *local.Server, web *vhost.Server, specs []site.Spec, zones bool) (warnings []string, err error) {
+	need, err := needsOf(server, web, specs)
+	if err != nil {
+		return nil, err
+	}
+	need.zones = zones
+	return need.check(c, server)
+}
+
+// needsOf returns what the sites need. It fails if this server lacks a part of PHP-FPM for them.
+func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs, error) {
+	need := &needs{modules: map[string]site.Spec{}, fpm: map[string]site.Spec{}}
+	if web != nil {
+		need.web, need.syntax = web.Name, web.Syntax
+	}
+	for _, spec := range specs {
+		if spec.Deleted {
+			continue
+		}
+		need.sftp = need.sftp || len(spec.Keys) > 0
+		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
+			need.wild = spec.Domain
+		}
+		if web == nil {
+			continue
+		}
+		if err := phpfpm.Check(server.Root, &spec); err != nil {
+			return nil, fault.Hint(fault.Errorf("site %s: %w", spec.Domain, err), "on every server: iwx-queue run --baseline -- %s", fault.HintOf(err))
+		}
+		for _, part := range phpfpm.Needs(&spec) {
+			need.fpm[part] = spec
+		}
+		for _, n := range webmodule.Needs(need.syntax, spec.VHost) {
+			need.modules[n.Module] = spec
+		}
+		if !spec.Suspended && webmodule.RunsFPM(need.syntax, spec.VHost) {
+			need.php = spec.Domain
+		}
+	}
+	return need, nil
+}
+
+// check compares the needs with the manager and with the reports of the nodes. It fails if a server lacks PHP
+// or a module of the web server, or its iwx is too old for wildcards. It returns warnings for missing BIND or
+// SFTP.
+func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, err error) {
+	var wrong fault.List
+	// add records what a server lacks: PHP as an error, the rest as warnings.
+	add := func(server string, lacking []site.MissingPrerequisite) {
+		for _, l := range need.relevant(lacking) {
+			if l.Name == preflight.NamePHP {
+				wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.php, server, l.Detail), "on %s: %s", server, l.Remedy))
+			} else {
+				warnings = append(warnings, fmt.Sprintf("%s: %s; there: %s", server, l.Detail, l.Remedy))
+			}
+		}
+	}
+	if need.php != "" || need.zones {
+		lacking, err := desired.MissingPrerequisites(c, s)
+		if err != nil {
+			return nil, err
+		}
+		isSFTP := func(l site.MissingPrerequisite) bool { return l.Name == preflight.NameSFTP } // sftp.Put warns of that here
+		add(s.Identity.Name, slices.DeleteFunc(lacking, isSFTP))
+	}
+
+	// The last report of a node may be an hour old. Ask those again that lacked something.
+	nodes, err := s.Store.Statuses(c)
+	if err != nil {
+		return nil, err
+	}
+	for i := range nodes {
+		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable && need.rejectsWildcards(n) {
+			wrong.Add(need.knowsNoWildcards(n.Name))
+		}
+	}
+	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool {
+		modules, parts := need.lacks(&n)
+		return n.QueueState() == cluster.StateUnreachable || !need.rejectsWildcards(&n) && (n.Status.Sites == nil ||
+			modules == nil && parts == nil && len(need.relevant(n.Status.Sites.MissingPrerequisites)) == 0)
+	})
+	if len(nodes) == 0 {
+		return warnings, wrong.Join()
+	}
+	answers, err := survey.Ask(c, s, &survey.Servers{Nodes: nodes}, askLimit)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range answers {
+		if need.rejectsWildcards(a.Node) {
+			wrong.Add(need.knowsNoWildcards(a.Server))
+		}
+		modules, parts := need.lacks(a.Node)
+		if modules != nil {
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s of node %s lacks %s, which the virtual host of %s needs", need.web, a.Server, strings.Join(modules, ", "), need.modules[modules[0]].Domain),
+				"iwx-queue add --node %s -- sh -c '%s'", a.Server, webmodule.Enable(need.web, modules...)))
+		}
+		for _, part := range parts {
+			err := phpfpm.Missing(part)
+			if phpfpm.Has(a.Node.Status.Sites.PHP, part) {
+				err = fault.Hint(fault.New(fault.Failed, "%w, and the version of iwx there runs it with no newer one", err), "install this version")
+			} else if isOld(a.Node) && strings.Contains(part, "-") {
+				err = fault.Hint(fault.New(fault.Failed, "the version of iwx there does not report whether it has PHP's extension for the sessions"), "install this version")
+			}
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %w", need.fpm[part].Domain, a.Server, err), "on %s: %s", a.Server, fault.HintOf(err)))
+		}
+		if a.Node.Status.Sites != nil {
+			add(a.Server, a.Node.Status.Sites.MissingPrerequisites)
+		}
+	}
+	return warnings, wrong.Join()
+}
+
+// isOld reports whether a node is of a version that did not report site.Format.
+func isOld(n *cluster.Node) bool { return n.Status.Version != "" && n.Status.SiteFormat == 0 }
+
+// hasPHP reports whether a node can run sites that need a part of PHP-FPM.
+func hasPHP(n *cluster.Node, part string) bool {
+	has := n.Status.Sites.PHP
+	return slices.Contains(has, part) || n.Status.SiteFormat >= site.FormatNewerPHP && phpfpm.Has(has, part)
+}
+
+// rejectsWildcards reports whether a node would halt at the change, since its version rejects wildcards.
+func (need *needs) rejectsWildcards(n *cluster.Node) bool { return need.wild != "" && isOld(n) }
+
+// lacks returns the modules of the web server and the parts of PHP-FPM that a node lacks. It leaves out
+// what the node has not reported. A node without any PHP-FPM reports that in MissingPrerequisites.
+func (need *needs) lacks(n *cluster.Node) (modules, parts []string) {
+	if n.Status.Sites == nil {
+		return nil, nil
+	}
+	has := n.Status.Sites.Modules[need.web]
+	for _, module := range slices.Sorted(maps.Keys(need.modules)) {
+		if len(has) > 0 && !webmodule.Lists(need.syntax, has, module) {
+			modules = append(modules, module)
+		}
+	}
+	for _, part := range slices.Sorted(maps.Keys(need.fpm)) {
+		if len(n.Status.Sites.PHP) > 0 && !hasPHP(n, part) {
+			parts = append(parts, part)
+		}
+	}
+	return modules, parts
+}
+
+func (need *needs) knowsNoWildcards(server string) error {
+	return fault.Hint(fault.New(fault.Failed, "site %s on %s: the version of iwx there knows no wildcards", need.wild, server), "install this version on %s", server)
+}
+
+// relevant returns the part of lacking that this change needs.
+func (need *needs) relevant(lacking []site.MissingPrerequisite) (list []site.MissingPrerequisite) {
+	for _, l := range lacking {
+		if l.Name == preflight.NamePHP && need.php != "" || l.Name == preflight.NameDNS && need.zones || l.Name == preflight.NameSFTP && need.sftp {
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
+// NewestPHP returns the newest version of PHP whose sites all servers can run, "" if there is none.
+func NewestPHP(c *cli.Context, server *local.Server) (string, error) {
+	onManager := phpfpm.Installed(server.Root)
+	nodes, err := server.Store.Statuses(c)
+	if err != nil || len(onManager) == 0 {
+		return "", err
+	}
+	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return n.QueueState() == cluster.StateUnreachable })
+	someNodeLacks := func(version string) bool {
+		return slices.ContainsFunc(nodes, func(n cluster.Node) bool { return n.Status.Sites == nil || !hasPHP(&n, version) })
+	}
+	if !someNodeLacks(onManager[0]) {
+		return onManager[0], nil
+	}
+
+	// The last reports may be an hour old. Ask the nodes again, and choose among the versions of all servers.
+	answers, err := survey.Ask(c, server, &survey.Servers{Nodes: nodes}, askLimit)
+	if err != nil {
+		return "", err
+	}
+	versions := slices.Clone(onManager)
+	nodes = nil
+	for _, a := range answers {
+		if a.Node.Status.Sites != nil {
+			nodes, versions = append(nodes, *a.Node), append(versions, a.Node.Status.Sites.PHP...)
+		}
+	}
+	versions = slices.DeleteFunc(versions, func(part string) bool {
+		return site.CheckPHP(part) != nil || !phpfpm.Has(onManager, part) || someNodeLacks(part)
+	})
+	return phpfpm.Newest(versions), nil
+}

@@ -1,0 +1,331 @@
+// Package plan makes a change of what an administrator asks of a site: names, a user, an id, a home and a certificate that
+// nothing else has, and the virtual host. It finds out everything that is wrong before anything changes.
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/desired"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/render"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/vhost"
+	"iwx/lib/site/webconf"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Plan plans a change of sites. It knows the names, users and ids that a new site cannot have.
+type Plan struct {
+	editor     *sites.Editor
+	uids       site.UIDs // those of sites
+	ctx        *cli.Context
+	names      map[string]string // names of sites, and the domain of each; see readNames
+	allNames   bool              // names has those of all sites
+	users      map[string]bool   // of sites, of this server and of the nodes
+	ids        map[uint32]bool   // likewise
+	siteUsers  map[string]bool   // of the sites in the state; nil before readUsers
+	homeOwners map[uint32]bool   // of the owners of homes; nil before newID
+	former     map[uint32]bool   // of deleted sites
+	added      map[string]bool   // domains of the sites that the change makes
+	last       uint32            // the id that was given last
+	Change     *sites.Change
+
+	existing *webconf.Served // the virtual hosts that iwx has not made; nil before checkUnserved
+	htaccess bool            // a flag sets what .htaccess may set
+	searched bool            // newUser has searched the shares
+
+	login     *login // of the database of a site that is edited, nil for none to repair
+	newestPHP string // the newest version of PHP-FPM that all servers have; "" if unknown
+}
+
+// NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
+func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
+	p := New(c, editor)
+	var wrong fault.List
+	for i := range requests {
+		r := &requests[i]
+		if len(r.Errors) > 0 {
+			wrong = append(wrong, r.Errors...)
+		} else if err := p.Add(r); err != nil {
+			wrong.Add(fault.Errorf("%s%w", r.Where, err))
+		}
+	}
+	p.Change.LastUID = p.last
+	if p.existing != nil {
+		p.Change.Warnings = append(p.Change.Warnings, desired.ShadowingHosts(c, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
+	}
+	return p.Change, wrong.Join()
+}
+
+// New returns a plan without sites.
+func New(c *cli.Context, editor *sites.Editor) *Plan {
+	first, last := editor.Config.Site.UIDs()
+	p := &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p.Change.Certificates = map[string][]byte{}
+	return p
+}
+
+// readNames adds the names of stored sites to p.names that can clash with names: the same ones, and the wildcards
+// above them. For a wildcard, it adds those of all sites.
+func (p *Plan) readNames(names []string) (err error) {
+	if p.allNames {
+		return nil
+	}
+	asked := slices.Clone(names)
+	for _, name := range names {
+		p.allNames = p.allNames || strings.HasPrefix(name, site.Wildcard)
+		site.Covering(name, func(wildcard string) bool { asked = append(asked, wildcard); return false })
+	}
+	var found map[string]string
+	if p.allNames {
+		found, err = p.editor.Store.SiteDomains(p.ctx)
+		p.allNames = err == nil
+	} else {
+		found, err = p.editor.Store.DomainsOf(p.ctx, asked)
+	}
+	maps.Copy(p.names, found)
+	return err
+}
+
+// readUsers reads the users and ids that are taken, unless the plan has them. Most edits need none.
+func (p *Plan) readUsers() error {
+	if p.siteUsers != nil {
+		return nil
+	}
+	// Users and ids of this server, and those that the nodes had when they joined.
+	store := p.editor.Store
+	here, err := host.ReadAccounts(p.editor.Paths)
+	if err != nil {
+		return err
+	}
+	p.users, p.ids = here.Names, here.IDs
+	nodes, err := store.Members(p.ctx)
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		for _, u := range nodes[i].Facts.Users {
+			p.users[u.Name], p.ids[u.UID], p.ids[u.GID] = true, true, true
+		}
+	}
+
+	// The ids of deleted sites, and the users and ids of the others.
+	if p.last, err = store.LastUID(p.ctx); err != nil {
+		return err
+	}
+	if p.former, err = store.FormerUIDs(p.ctx); err != nil {
+		return err
+	}
+	users, uids, err := store.SiteUsers(p.ctx)
+	if err != nil {
+		return err
+	}
+	p.siteUsers = map[string]bool{}
+	for i := range users {
+		p.siteUsers[users[i]], p.users[users[i]], p.ids[uids[i]] = true, true, true
+	}
+	return nil
+}
+
+// claim notes the names, the user and the id of a site as taken.
+func (p *Plan) claim(s *site.Site) {
+	for _, name := range s.Names() {
+		p.names[name] = s.Domain
+	}
+	p.users[s.User], p.ids[s.UID] = true, true
+}
+
+// Add plans a new site, and adds it to the change: it checks that the names are free, and chooses the user,
+// home, PHP version, certificate and database. The request must have been parsed without errors.
+func (p *Plan) Add(r *Request) error {
+	s := r.Site
+	if err := p.readNames(s.Names()); err != nil {
+		return err
+	}
+	switch {
+	case p.added[s.Domain]:
+		return fault.New(fault.Usage, "site %s is named twice", s.Domain)
+	case p.names[s.Domain] == s.Domain:
+		return fault.Hint(fault.New(fault.Failed, "site %s is there already", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
+	}
+	if err := cmp.Or(p.checkFree(&s), p.readUsers()); err != nil {
+		return err
+	}
+	if !r.Replace {
+		if err := p.checkUnserved(s.Names()); err != nil {
+			return err
+		}
+	}
+	err := cmp.Or(p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
+	switch {
+	case err != nil:
+	case r.Owner != nil:
+		// The user stays, with its id. The home is a new one on the share, unless it exists already.
+		p.setHome(&s, r.Owner.Name)
+		s.UID, s.Shell = r.Owner.UID, r.Owner.Shell
+		var found bool
+		_, found, err = ownerOf(p.editor.Root, s.Dir)
+		p.Change.NewHomes[s.Domain] = !found
+	default:
+		err = p.newUser(&s, r.User)
+	}
+	if err == nil && r.TLS != "" {
+		err = p.setAuthority(&s)
+	}
+	if err == nil {
+		err = p.setQuota(&s, r.Quota)
+	}
+	if r.Database {
+		p.setDatabase(&s)
+	}
+	if err != nil {
+		return fault.Errorf("site %s: %w", s.Domain, err)
+	}
+	if r.pair != nil {
+		p.setCertificate(&s, r.pair)
+	}
+	p.claim(&s)
+	p.added[s.Domain] = true
+	return p.Put(s)
+}
+
+// Put checks a site, renders its virtual host and PHP pool, and adds it to the change. A site with the former
+// layout, in the user's own directory, gets the layout of new sites.
+func (p *Plan) Put(s site.Site) error {
+	s.SetDir(s.Dir)
+	if err := cmp.Or(s.Check(), p.CheckStored(&s)); err != nil {
+		return err
+	}
+	text, err := render.VHost(p.editor.Server, p.editor.Web, &s)
+	if err != nil && s.Suspended { // a broken template keeps no site from being suspended
+		text, err = p.editor.Web.RenderBuiltin(vhost.FieldsOf(p.editor.Root, &s))
+	}
+	if err != nil {
+		return fault.Errorf("site %s: %w", s.Domain, err)
+	}
+	pool, err := render.Pool(p.ctx, p.editor.Server, p.editor.Web, &s)
+	if err != nil {
+		return err
+	}
+	p.Change.Specs = append(p.Change.Specs, site.Spec{Site: s, VHost: text, Pool: pool})
+	return nil
+}
+
+// checkFree fails if a name of the site belongs to another site, or overlaps with one through a wildcard. The
+// caller has called readNames.
+func (p *Plan) checkFree(s *site.Site) error {
+	taken := func(name string) bool { return p.names[name] != "" && p.names[name] != s.Domain }
+	clash := func(otherSite, format string, args ...any) error {
+		err := fault.New(fault.Failed, format, args...)
+		if p.added[otherSite] { // there is nothing to show yet
+			return err
+		}
+		return fault.Hint(err, "iwx-site show %s", otherSite)
+	}
+	for _, name := range s.Names() {
+		if taken(name) {
+			return clash(p.names[name], "%s is a name of site %s already", name, p.names[name])
+		}
+		// Refuse overlaps: web servers differ in whether a wildcard or an exact name takes precedence.
+		wildcard := site.Covering(name, taken)
+		if wildcard != "" {
+			return clash(p.names[wildcard], "%s stands for %s, and is a name of site %s", wildcard, name, p.names[wildcard])
+		}
+		if parent, isWildcard := strings.CutPrefix(name, site.Wildcard); isWildcard {
+			for other := range p.names {
+				if taken(other) && strings.HasSuffix(other, "."+parent) {
+					return clash(p.names[other], "%s stands for %s, which is a name of site %s", name, other, p.names[other])
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// checkUnserved fails if a virtual host that iwx has not made serves one of the names: only one
+// of the two would answer.
+func (p *Plan) checkUnserved(names []string) error {
+	if p.editor.Web == nil {
+		return nil
+	}
+	if p.existing == nil {
+		var err error
+		if p.existing, err = p.editor.Web.Existing(); err != nil {
+			p.ctx.Warnf("cannot read whether %s serves the names already: %v", p.editor.Web.Name, err)
+			p.existing = &webconf.Served{}
+		}
+	}
+	for _, name := range names {
+		foreign := p.existing.Serving(name)
+		if foreign == nil {
+			continue
+		}
+		of := ""
+		if len(foreign.Names) > 0 && !strings.EqualFold(foreign.Names[0], name) {
+			of = " of " + foreign.Names[0]
+		}
+		return fault.Hint(fault.New(fault.Failed, "%s is served already, by the virtual host%s in %s", name, of, foreign.Files[0]), "iwx-site import %s", name)
+	}
+	return nil
+}
+
+// setQuota sets the quota of a site; "" changes nothing. It fails if this server cannot enforce quotas, and
+// warns if the site uses more already.
+func (p *Plan) setQuota(s *site.Site, size string) error {
+	if err := s.SetQuota(size); err != nil || size == "" || s.Quota == 0 {
+		return err
+	}
+	if server := p.editor.Config.Storage.Server; server != "" {
+		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota has to be set there", server),
+			"without --quota here, run there: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
+	}
+	if err := account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))); err != nil {
+		return err
+	}
+	if space, err := (account.Homes{Root: p.editor.Root}).Space(s); err == nil && space.Used > s.Quota {
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s has %s already, more than the quota, and cannot write any more", s.User, cli.Size(space.Used)))
+	}
+	return nil
+}
+
+// CheckHtaccess guards against opening files by accident. It fails if the old virtual host of a site (row)
+// let .htaccess set everything, the new one (spec) does not, and the site has such files: rules that close
+// paths might be ignored. The flag --htaccess overrides it. A suspended site passes, and its spec is marked,
+// so that the check applies when it is resumed.
+func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
+	wasOpen := render.IsOpen(row.VHost) || strings.HasSuffix(row.VHost, render.WasOpen)
+	if row.Suspended && !strings.Contains(row.VHost, "AllowOverride") && strings.Contains(row.VHost, "<VirtualHost") {
+		// A suspended virtual host does not show the setting. If an earlier template made it, assume it was
+		// open.
+		text, err := render.VHost(p.editor.Server, p.editor.Web, &row.Site)
+		wasOpen = wasOpen || err != nil || text != row.VHost
+	}
+	if p.htaccess || !wasOpen || render.IsOpen(spec.VHost) {
+		return nil
+	}
+	if spec.Suspended {
+		spec.VHost += render.WasOpen
+		return nil
+	}
+	root := filepath.Join(p.editor.Root, row.Root)
+	for _, pattern := range []string{".htaccess", "*/.htaccess"} {
+		found, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			return fault.Hint(fault.New(fault.Failed, "site %s: %s could set everything so far, and would count in part: what it closes might be open", row.Domain, found[0]),
+				"see iwx-isolation(7); then: iwx-site edit %[1]s --htaccess limited\nor, where all sites are of people who trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
+		}
+	}
+	return nil
+}

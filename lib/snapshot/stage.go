@@ -1,0 +1,63 @@
+package snapshot
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"iwx/lib/sys/flock"
+)
+
+// StagePrefix begins the names of stages. Snapshots do not contain them.
+const StagePrefix = ".iwx-recover-"
+
+// Stage is a directory that only root can enter. Files are written there and then renamed to their place:
+// no customer can have root write elsewhere by a link, or sees a half of them.
+type Stage struct {
+	Dir  string
+	lock *os.File
+}
+
+// NewStage makes and locks a stage in parent, a directory that only root can change. It first removes the
+// stages that killed runs have left there.
+func NewStage(parent string) (*Stage, error) {
+	leftovers, err := filepath.Glob(filepath.Join(patternBelow(parent), StagePrefix+"*"))
+	for _, dir := range leftovers {
+		err = errors.Join(err, sweep(dir))
+	}
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp(parent, StagePrefix+"*") // 0700
+	if err != nil {
+		return nil, err
+	}
+	s := &Stage{Dir: dir}
+	if s.lock, err = os.Open(dir); err == nil {
+		err = flock.TryLock(s.lock)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Remove())
+	}
+	return s, nil
+}
+
+// sweep removes a stage, unless a run still uses it.
+func sweep(dir string) error {
+	f, err := os.Open(dir)
+	if err == nil {
+		defer f.Close()
+		err = flock.TryLock(f)
+	}
+	if errors.Is(err, flock.ErrTaken) || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(dir)
+}
+
+// Remove removes the stage with all that is left in it.
+func (s *Stage) Remove() error { return errors.Join(os.RemoveAll(s.Dir), s.lock.Close()) }
