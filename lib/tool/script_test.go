@@ -1,4 +1,4 @@
-// Package tool_test runs the scripts in testscripts: whole tools, as processes,
+// Package tool_test runs the scripts in testscripts/tools: whole tools, as processes,
 // each server in a root directory of its own on loopback addresses.
 //
 // The format is that of testscript (github.com/rogpeppe/go-internal). A script
@@ -124,11 +124,11 @@ func TestMain(m *testing.M) {
 }
 
 func TestScripts(t *testing.T) {
-	wholeScripts(t)
+	scripts := wholeScripts(t)
 	buildShim(t)
 	buildPebble := pebbleBuilder()
 	testscript.Run(t, testscript.Params{
-		Dir:                filepath.Join("..", "..", "testscripts"),
+		Files:              scripts,
 		UpdateScripts:      *update,
 		RequireUniqueNames: true,
 		Setup:              setup,
@@ -193,11 +193,11 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// wholeScripts fails when a script has the command stop, testscript's own: it
+// wholeScripts returns the scripts. It fails when one has the command stop, testscript's own: it
 // ends the script there and lets it pass. To end a daemon is "end".
-func wholeScripts(t *testing.T) {
+func wholeScripts(t *testing.T) []string {
 	t.Helper()
-	scripts, err := filepath.Glob("../../testscripts/*.txtar")
+	scripts, err := filepath.Glob("../../testscripts/tools/*/*.txtar")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}
@@ -210,6 +210,7 @@ func wholeScripts(t *testing.T) {
 			t.Errorf("%s: stop lets the rest of a script pass; to end a daemon: end ROOT", filepath.Base(name))
 		}
 	}
+	return scripts
 }
 
 // buildShim puts iwx-attempt beside the tools, where they look for it.

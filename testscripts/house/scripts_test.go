@@ -10,7 +10,7 @@ import (
 // TestScriptsSayWhatTheyProve: every script begins with a sentence that says what it proves, and is
 // short enough to be read at once.
 func TestScriptsSayWhatTheyProve(t *testing.T) {
-	scripts, err := filepath.Glob("../*.txtar")
+	scripts, err := filepath.Glob("../tools/*/*.txtar")
 	if err != nil {
 		t.Fatal(err)
 	}
