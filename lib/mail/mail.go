@@ -13,6 +13,11 @@ type Address struct {
 	Hash      string `json:"hash,omitempty"`      // of the password, with its scheme: "{SHA512-CRYPT}$6$…"
 	Quota     int64  `json:"quota,omitempty"`     // bytes; 0: no limit
 	Suspended bool   `json:"suspended,omitempty"` // nobody can log in; mail still arrives
+	Hourly    int    `json:"hourly,omitempty"`    // recipients per hour; 0: the cluster's default, -1: unlimited
+
+	// Forward lists addresses that get a copy of the account's mail. Unlike the targets of an alias, they cannot send
+	// as this address.
+	Forward []string `json:"forward,omitempty"`
 }
 
 // MaxAddresses limits the accounts and aliases of a cluster: a node gets all of them in one answer of 16 MB at most.
@@ -20,6 +25,14 @@ const MaxAddresses = 50_000
 
 // IsAlias reports whether the address is an alias.
 func (a *Address) IsAlias() bool { return len(a.To) > 0 }
+
+// Targets returns the other addresses that get this one's mail: an alias's targets, or an account's forwards.
+func (a *Address) Targets() []string {
+	if a.IsAlias() {
+		return a.To
+	}
+	return a.Forward
+}
 
 // Domain returns the domain of an address.
 func Domain(address string) string { return address[strings.LastIndexByte(address, '@')+1:] }
@@ -30,12 +43,17 @@ func Host(domain string) string { return "mail." + domain }
 // Directory holds the data about the cluster's mail that each server gets.
 type Directory struct {
 	Revision     string              `json:"revision"`               // another one after each change
-	Domains      []string            `json:"domains"`                // in A-labels, sorted
+	Domains      []string            `json:"domains"`                // whose mail arrives here; in A-labels, sorted
+	SendOnly     []string            `json:"send_only,omitempty"`    // domains that are signed here and delivered by their MX; sorted
 	Addresses    []Address           `json:"addresses"`              // sorted by name
 	Certificates map[string][]byte   `json:"certificates,omitempty"` // with their keys, in PEM, by the Host that they are for
 	Senders      map[string][]string `json:"senders,omitempty"`      // the names of each site, its domain first, by the user of its programs
 	Sites        []Site              `json:"sites,omitempty"`        // whose programs send mail, by id
 	Keys         map[string]string   `json:"-"`                      // that sign mail, by domain, see NewKey; only the manager has them
+
+	// AlertOnly is set in a cluster that had mail before accounts had an hourly limit. Until the administrator
+	// sets a limit, reaching the default one raises an alert and holds nothing.
+	AlertOnly bool `json:"alert_only,omitempty"`
 }
 
 // Site has what the mail servers need of a site.

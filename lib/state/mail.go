@@ -76,7 +76,13 @@ func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 			return nil, err
 		}
 		d.Revision = revision
-		if d.Domains, err = all(t, column[string], `SELECT name FROM mail_domain ORDER BY name`); err != nil {
+		if d.Domains, err = all(t, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`); err != nil {
+			return nil, err
+		}
+		if d.SendOnly, err = all(t, column[string], `SELECT name FROM mail_domain WHERE send_only ORDER BY name`); err != nil {
+			return nil, err
+		}
+		if err = t.row(`SELECT EXISTS (SELECT 1 FROM mail_revision WHERE alert_only)`, nil, []any{&d.AlertOnly}); err != nil {
 			return nil, err
 		}
 		if d.Addresses, err = all(t, object[mail.Address], `SELECT address FROM mail_address ORDER BY name`); err != nil {
@@ -104,7 +110,7 @@ func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 
 // MailDomains returns the domains with mailboxes, sorted.
 func (s *Store) MailDomains(ctx context.Context) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain ORDER BY name`)
+	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`)
 }
 
 // changeMail runs change, and gives the mail another revision.
@@ -117,12 +123,21 @@ func (s *Store) changeMail(ctx context.Context, change func(*tx) error) error {
 	})
 }
 
-// AddMailDomain lets a domain have mailboxes, and its mail be signed with a key for DKIM. Repeating it is
-// safe: a domain keeps its key.
+// AddMailDomain adds a domain with mailboxes and its DKIM key, or gives mailboxes to a send-only domain.
+// Repeating it is safe: a domain keeps its key.
 func (s *Store) AddMailDomain(ctx context.Context, domain, key string) error {
-	return s.changeMail(ctx, func(t *tx) error {
-		return t.exec(`INSERT INTO mail_domain (name, dkim) VALUES (?, ?) ON CONFLICT DO UPDATE SET dkim = excluded.dkim WHERE dkim = ''`, domain, key)
-	})
+	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, false) })
+}
+
+// AddSendOnlyDomain is AddMailDomain for a domain whose mailboxes are elsewhere. A domain that is already here
+// becomes send-only and keeps its addresses, which can be prepared in this way before its MX record changes.
+func (s *Store) AddSendOnlyDomain(ctx context.Context, domain, key string) error {
+	return s.changeMail(ctx, func(t *tx) error { return t.putMailDomain(domain, key, true) })
+}
+
+func (t *tx) putMailDomain(domain, key string, sendOnly bool) error {
+	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only) VALUES (?, ?, ?)
+		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only`, domain, key, sendOnly)
 }
 
 // DeleteMailDomain deletes a domain with its addresses. Repeating it is safe.

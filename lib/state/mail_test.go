@@ -53,6 +53,13 @@ func TestMail(t *testing.T) {
 	if err != nil || d.Revision != last || len(d.Domains) != 1 || len(d.Addresses) != 1 || string(d.Certificates["mail.example.org"]) != "pem" || d.Keys["example.org"] != "key" || fmt.Sprint(d.Senders) != "map[a:[example.org mail.example.org]]" {
 		t.Errorf("%+v, %v", d, err)
 	}
+	if err := s.AddSendOnlyDomain(t.Context(), "example.org", "another key"); err != nil {
+		t.Fatal(err)
+	}
+	d, err = s.Mail(t.Context())
+	if err != nil || d.Revision == last || len(d.Domains) != 0 || fmt.Sprint(d.SendOnly) != "[example.org]" || len(d.Addresses) != 1 || d.Keys["example.org"] != "key" || d.AlertOnly {
+		t.Errorf("send-only: %+v, %v", d, err)
+	}
 	if err := s.DeleteMailDomain(t.Context(), "example.org"); err != nil {
 		t.Fatal(err)
 	}
