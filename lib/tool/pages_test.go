@@ -21,10 +21,9 @@ import (
 
 const pagesDir = "../../man"
 
-// otherPages returns the pages that do not belong to a tool.
-func otherPages() []string {
-	return []string{"iwx.7", "iwx.toml.5", "iwx-acme.8", "iwx-api.8", "iwx-attempt.8", "iwx-job.8", "iwx-wordpress.7",
-		"iwx-isolation.7", "iwx-php.7", "iwx-site-import.7", "iwx-takeover.7"}
+// helperPages returns the pages of the programs that only other programs start.
+func helperPages() []string {
+	return []string{"iwx-acme.8", "iwx-api.8", "iwx-attempt.8", "iwx-job.8"}
 }
 
 // page returns a manual page without the escapes of mdoc(7).
@@ -45,7 +44,7 @@ func file(t *testing.T, path string) []byte {
 // TestPagesAreOfThisSuite reports pages without a program, programs without a page, and tools
 // without completion.
 func TestPagesAreOfThisSuite(t *testing.T) {
-	pages := otherPages()
+	pages := helperPages()
 	for name := range tools() {
 		pages = append(pages, name+".8")
 		for _, script := range []string{"iwx.bash", "_iwx", "iwx.fish"} {
@@ -54,7 +53,7 @@ func TestPagesAreOfThisSuite(t *testing.T) {
 			}
 		}
 	}
-	sameFiles(t, pagesDir, pages)
+	sameFiles(t, pagesDir+"/*.8", pages)
 	programs, err := filepath.Glob("../../cmd/*")
 	if err != nil || len(programs) == 0 {
 		t.Fatalf("no programs: %v", err)
@@ -66,19 +65,19 @@ func TestPagesAreOfThisSuite(t *testing.T) {
 	}
 }
 
-func sameFiles(t *testing.T, dir string, want []string) {
+func sameFiles(t *testing.T, pattern string, want []string) {
 	t.Helper()
-	entries, err := os.ReadDir(dir)
+	paths, err := filepath.Glob(pattern)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var have []string
-	for _, e := range entries {
-		have = append(have, e.Name())
+	for _, path := range paths {
+		have = append(have, filepath.Base(path))
 	}
 	slices.Sort(want)
 	if !slices.Equal(have, want) {
-		t.Errorf("%s has\n  %s\nand should have\n  %s", dir, strings.Join(have, " "), strings.Join(want, " "))
+		t.Errorf("%s has\n  %s\nand should have\n  %s", pattern, strings.Join(have, " "), strings.Join(want, " "))
 	}
 }
 
@@ -173,13 +172,13 @@ func TestChecksOnPage(t *testing.T) {
 	sameWords(t, "iwx-cluster-setup.8: check", items(page(t, "iwx-cluster-setup.8"), "CHECKS"), preflight.Names())
 }
 
-// TestFieldsOnPage compares the list of template fields in iwx-site(8) with the code.
+// TestFieldsOnPage compares the list of template fields in iwx-vhosts(7) with the code.
 func TestFieldsOnPage(t *testing.T) {
 	var fields []string
 	for field := range reflect.TypeFor[vhost.Fields]().Fields() {
 		fields = append(fields, "."+field.Name)
 	}
-	sameWords(t, "iwx-site.8: field", items(page(t, "iwx-site.8"), "TEMPLATES"), fields)
+	sameWords(t, "iwx-vhosts.7: field", items(page(t, "iwx-vhosts.7"), "TEMPLATES"), fields)
 }
 
 func sameWords(t *testing.T, what string, described map[string]string, want []string) {
