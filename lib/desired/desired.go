@@ -29,7 +29,6 @@ import (
 	"iwx/lib/alert"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
-	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
@@ -42,6 +41,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/realip"
 	"iwx/lib/state"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -63,15 +63,15 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		for _, service := range lb.Services() {
 			ports = append(ports, service.Port)
 		}
-		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Command: preflight.Command, Systemctl: systemd.Do}
+		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Command: command.Run, Systemctl: systemd.Do}
 		list[nfs.KindMount] = &nfs.Mounter{
 			UnitDir: nfs.UnitDir, Mountinfo: nfs.Mountinfo, Systemctl: systemd.Do, SourcePorts: nfs.SourcePortsDir, Services: ports, Client: nfs.LocalClient(),
 			Try: func(ctx context.Context, source string) error {
-				return nfs.Try(ctx, preflight.Command, s.Run, source, false)
+				return nfs.Try(ctx, command.Run, s.Run, source, false)
 			},
 			Health: func(ctx context.Context, m nfs.Mount) nfs.Health { return prober.Check(ctx, []nfs.Mount{m})[0] },
 		}
-		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: preflight.Command}
+		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run}
 	}
 	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
 

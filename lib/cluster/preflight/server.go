@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -268,13 +267,4 @@ func (h Host) readFile(name string) string {
 		return ""
 	}
 	return strings.TrimSpace(string(data))
-}
-
-// Command runs a program with nothing on standard input and in the C locale,
-// for Host.Command, and kills it when ctx ends.
-func Command(ctx context.Context, name string, args ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
-	cmd.WaitDelay = time.Second // a grandchild may hold the pipe
-	return cmd.Output()
 }

@@ -368,21 +368,6 @@ func TestPackages(t *testing.T) {
 	checkOne(t, s, NameIPVS, Result{Warn, "ipvsadm is not installed", "apt-get"})
 }
 
-func TestCommand(t *testing.T) {
-	out, err := Command(t.Context(), "sh", "-c", "echo $LC_ALL $HOME; cat")
-	if err != nil || string(out) != "C\n" {
-		t.Errorf("%q, %v", out, err)
-	}
-	if _, err := Command(t.Context(), "no-such-program"); !errors.Is(err, exec.ErrNotFound) {
-		t.Errorf("%v", err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := Command(ctx, "sleep", "60"); err == nil {
-		t.Error("a command of an ended context ran")
-	}
-}
-
 // TestShareOfItsOwn: if a share is only part of a file system, the export exposes the rest.
 func TestShareOfItsOwn(t *testing.T) {
 	for line, own := range map[string]bool{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/testenv"
 )
@@ -45,7 +46,7 @@ func TestSquashedShare(t *testing.T) {
 				case tt.squashed: // root is nobody there
 					name, args = "setpriv", append([]string{"--reuid=65534", "--clear-groups", name}, args...)
 				}
-				return Command(ctx, name, args...)
+				return command.Run(ctx, name, args...)
 			}
 			checkOne(t, s, NameStorage, tt.want)
 			if left, err := os.ReadDir(filepath.Join(s.Sys, "run")); len(left) != 1 || err != nil {

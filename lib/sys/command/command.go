@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
+	"time"
 )
 
 // Output runs a program and returns its trimmed standard output. The error has the command line and the
@@ -19,4 +20,13 @@ func Output(ctx context.Context, program string, args ...string) (string, error)
 		return "", fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}
 	return strings.TrimSpace(string(out)), nil
+}
+
+// Run runs a program in the C locale, with a fixed PATH and empty standard input, and returns its standard
+// output. It kills the program when ctx ends.
+func Run(ctx context.Context, name string, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
+	cmd.WaitDelay = time.Second // a grandchild may hold the pipe
+	return cmd.Output()
 }

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/ops/balancer/pathtest"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 )
 
@@ -38,7 +39,7 @@ func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
 	checks := preflight.Run(c, preflight.Balance{
 		Host: preflight.Host{
 			Paths: b.Paths, Facts: facts, Role: preflight.Manager, QuorumIP: b.Identity.Manager.Addr(), Port: b.Identity.Manager.Port(),
-			Sys: "/", Command: preflight.Command, ProbeAddress: host.ProbeAddress,
+			Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
 		},
 		Setup: b.Setup, IPVS: ipvs.Available, Nodes: nodes,
 		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return b.testPaths(ctx, facts, c.Now) },

@@ -8,9 +8,9 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/cluster/preflight"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -88,7 +88,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 	// A switch has stopped Postfix, maybe under an earlier daemon.
 	_ = m.tryLogged(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.controlMail(ctx, "start --no-block") })
 	if !m.Sandboxed() {
-		vip.Release(ctx, preflight.Command)
+		vip.Release(ctx, command.Run)
 		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
 		_ = m.delayClients(ctx, vip.Hold, lastRequests)
 		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {

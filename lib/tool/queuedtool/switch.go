@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
@@ -20,6 +19,7 @@ import (
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/vip"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
@@ -143,7 +143,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 		return err
 	}
 	if !m.Sandboxed() {
-		if err := vip.DelayFiles(ctx, preflight.Command, switchLimit, to.Address); err != nil {
+		if err := vip.DelayFiles(ctx, command.Run, switchLimit, to.Address); err != nil {
 			m.log.Warn("the nodes' access to files is refused during the switch", "error", err)
 		}
 	}
@@ -236,7 +236,7 @@ func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
 	if !m.Sandboxed() {
 		addresses, except, err := m.clientAddresses(ctx)
 		if err == nil {
-			err = vip.CutClients(ctx, preflight.Command, addresses, except...)
+			err = vip.CutClients(ctx, command.Run, addresses, except...)
 		}
 		if err != nil {
 			m.log.Info("clients that are connected have to notice the switch by themselves", "error", err)
@@ -267,7 +267,7 @@ func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Conte
 	if err != nil {
 		return err
 	}
-	return how(ctx, preflight.Command, addresses, limit, except...)
+	return how(ctx, command.Run, addresses, limit, except...)
 }
 
 // clientAddresses returns the addresses at which clients reach this manager. except has the ports that
@@ -372,6 +372,6 @@ func (m *managerDaemon) undoSwitch() {
 	defer cancel()
 	_ = m.delayClients(ctx, vip.Hold, lastRequests)
 	if !m.Sandboxed() {
-		_ = vip.DelayFiles(ctx, preflight.Command, lastRequests, m.rules.CurrentIdentity().Address)
+		_ = vip.DelayFiles(ctx, command.Run, lastRequests, m.rules.CurrentIdentity().Address)
 	}
 }

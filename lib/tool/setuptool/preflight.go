@@ -20,6 +20,7 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
 	"iwx/lib/site/realip"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -174,7 +175,7 @@ func (here *thisServer) preflightHost(role preflight.Role) preflight.Host {
 	s := preflight.Host{
 		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
 		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
-		Database: here.Config.Database, Sys: "/", Command: preflight.Command, ProbeAddress: host.ProbeAddress,
+		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
 	}
 	if id := here.Identity; id != nil {
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}

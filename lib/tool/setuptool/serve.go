@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"time"
 
-	"iwx/lib/cluster/preflight"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -86,13 +86,13 @@ func (here *thisServer) holdClients(setup *lb.Setup) (release func()) {
 		addresses = append(addresses, v.Addr)
 	}
 	const ssh = 22
-	_ = vip.Hold(here.ctx, preflight.Command, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
+	_ = vip.Hold(here.ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
 	return func() {
 		defer here.ctx.AnnounceIfSlow("wait until the engine balances")()
 		ctx, cancel := context.WithTimeout(here.ctx, engineLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return here.balances(), nil })
-		vip.Release(context.WithoutCancel(here.ctx), preflight.Command)
+		vip.Release(context.WithoutCancel(here.ctx), command.Run)
 	}
 }
 
