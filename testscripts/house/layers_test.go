@@ -54,7 +54,7 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// the tools
-		{"lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
 		{"cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-cluster-setup", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site"},
 	}

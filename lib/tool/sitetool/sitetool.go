@@ -9,7 +9,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
-	"iwx/lib/tool/dnstool"
+	"iwx/lib/tool/dnsverbs"
 )
 
 // Tool returns iwx-site.
@@ -66,34 +66,34 @@ func Tool() cli.Tool {
 			"cron show": `iwx-site cron show example.org >crontab`,
 		},
 	}
-	for verb, text := range dnstool.Examples() {
+	for verb, text := range dnsverbs.Examples() {
 		tool.Examples["dns "+verb] = text
 	}
 	return tool
 }
 
 type grammar struct {
-	Add      addVerb       `cmd:"" help:"Make a site, or many."`
-	List     listVerb      `cmd:"" help:"List the sites."`
-	Show     showVerb      `cmd:"" help:"Show a site, and how far each node is with it."`
-	Edit     editVerb      `cmd:"" help:"Change a site."`
-	Suspend  suspendVerb   `cmd:"" help:"Show a page that says so instead of a site, and lock its user out."`
-	Resume   resumeVerb    `cmd:"" help:"Take suspend back."`
-	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
-	Check    checkVerb     `cmd:"" help:"Look whether every server has the sites as they should be."`
-	Sync     syncVerb      `cmd:"" help:"Repair the sites of servers."`
-	Renew    renewVerb     `cmd:"" help:"Have the certificates issued that are due."`
-	Import   importVerb    `cmd:"" help:"Take over the virtual hosts that are there already."`
-	Key      keyVerbs      `cmd:"" help:"The SSH keys of the user of a site, for SFTP."`
-	Log      logVerb       `cmd:"" help:"Print the requests and errors of a site, of all servers."`
-	Traffic  trafficVerb   `cmd:"" help:"List the requests and bytes of each site, of all servers."`
-	Backups  backupsVerb   `cmd:"" help:"List the snapshots that have files of a site."`
-	Recover  recoverVerb   `cmd:"" help:"Bring back files or the database of a site."`
-	Snapshot snapshotVerb  `cmd:"" help:"Store a snapshot of the files of all sites and mailboxes now."`
-	Template templateVerbs `cmd:"" help:"The templates of virtual hosts."`
-	Cron     cronVerbs     `cmd:"" help:"The jobs of the sites, by time."`
-	DNS      dnstool.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"The zones of the sites, and others."`
-	Apply    applyVerb     `cmd:"" hidden:"" help:"What the nodes run."`
+	Add      addVerb        `cmd:"" help:"Make a site, or many."`
+	List     listVerb       `cmd:"" help:"List the sites."`
+	Show     showVerb       `cmd:"" help:"Show a site, and how far each node is with it."`
+	Edit     editVerb       `cmd:"" help:"Change a site."`
+	Suspend  suspendVerb    `cmd:"" help:"Show a page that says so instead of a site, and lock its user out."`
+	Resume   resumeVerb     `cmd:"" help:"Take suspend back."`
+	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
+	Check    checkVerb      `cmd:"" help:"Look whether every server has the sites as they should be."`
+	Sync     syncVerb       `cmd:"" help:"Repair the sites of servers."`
+	Renew    renewVerb      `cmd:"" help:"Have the certificates issued that are due."`
+	Import   importVerb     `cmd:"" help:"Take over the virtual hosts that are there already."`
+	Key      keyVerbs       `cmd:"" help:"The SSH keys of the user of a site, for SFTP."`
+	Log      logVerb        `cmd:"" help:"Print the requests and errors of a site, of all servers."`
+	Traffic  trafficVerb    `cmd:"" help:"List the requests and bytes of each site, of all servers."`
+	Backups  backupsVerb    `cmd:"" help:"List the snapshots that have files of a site."`
+	Recover  recoverVerb    `cmd:"" help:"Bring back files or the database of a site."`
+	Snapshot snapshotVerb   `cmd:"" help:"Store a snapshot of the files of all sites and mailboxes now."`
+	Template templateVerbs  `cmd:"" help:"The templates of virtual hosts."`
+	Cron     cronVerbs      `cmd:"" help:"The jobs of the sites, by time."`
+	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"The zones of the sites, and others."`
+	Apply    applyVerb      `cmd:"" hidden:"" help:"What the nodes run."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
@@ -140,7 +140,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 			}
 		}
 	case "zone":
-		return dnstool.Complete(c)
+		return dnsverbs.Complete(c)
 	case "template": // of the web server that serves the sites
 		templates, _ := vhost.Templates(server.Root)
 		syntax := render.Syntax(server)

@@ -1,4 +1,4 @@
-package dnstool
+package dnsverbs
 
 import (
 	"fmt"

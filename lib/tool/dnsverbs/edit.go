@@ -1,4 +1,4 @@
-package dnstool
+package dnsverbs
 
 import (
 	"context"
@@ -103,7 +103,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if len(v.Data) == 0 && v.TTL == "" {
 		return fault.Hint(fault.New(fault.Usage, "neither new data for the record nor --ttl is given"), "iwx-dns edit --help")
 	}
-	server, err := open(c)
+	server, err := Open(c)
 	if err != nil {
 		return err
 	}

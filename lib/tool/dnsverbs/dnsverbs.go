@@ -1,0 +1,218 @@
+// Package dnsverbs has the verbs that iwx-dns(8) and "iwx-site dns" share.
+package dnsverbs
+
+import (
+	"iwx/lib/cli"
+	"iwx/lib/desired"
+	"iwx/lib/dns"
+	"iwx/lib/dns/bind"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/zones"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Examples returns the examples of each verb.
+func Examples() map[string]string {
+	return map[string]string{
+		"list": `iwx-dns list
+			iwx-dns list example.org`,
+		"add": `iwx-dns add example.org shop A 192.0.2.10
+			iwx-dns add example.org @ TXT 'v=spf1 mx -all'
+			iwx-dns add example.org @ MX 20 mail.example.net
+			iwx-dns add example.org - <mail.txt`,
+		"edit": `iwx-dns edit example.org www A 192.0.2.11
+			iwx-dns edit example.org @ MX --ttl 1h`,
+		"delete": `iwx-dns delete example.org shop
+			iwx-dns delete example.org @ MX 20 mail.example.net
+			iwx-dns delete example.net --yes`,
+		"import": `iwx-dns import example.net.zone
+			iwx-dns import --zone example.org - <old.zone`,
+		"export":  `iwx-dns export example.org >example.org.zone`,
+		"adopt":   `iwx-dns adopt example.net`,
+		"release": `iwx-dns release example.net`,
+	}
+}
+
+// Open opens this server, which has to be the manager.
+func Open(c *cli.Context) (*local.Server, error) {
+	return local.OpenManager(c, "zones are changed on its manager")
+}
+
+// Complete lists the zones for the shell.
+func Complete(c *cli.Context) (list []cli.Candidate) {
+	server, err := Open(c)
+	if err != nil {
+		return nil
+	}
+	cluster, err := desired.Load(c, server)
+	if err != nil {
+		return nil
+	}
+	zones, _ := cluster.Zones(c, server)
+	for i := range zones {
+		list = append(list, cli.Candidate{Value: zones[i].Name})
+	}
+	return list
+}
+
+// Verbs are the verbs of the tool.
+type Verbs struct {
+	List    listVerb    `cmd:"" help:"List the zones, or the records of one."`
+	Add     addVerb     `cmd:"" help:"Add a record."`
+	Edit    editVerb    `cmd:"" help:"Replace the records of a name and type by one, or change their TTL."`
+	Delete  deleteVerb  `cmd:"" help:"Delete records, or a zone."`
+	Import  importVerb  `cmd:"" help:"Replace a zone by a zone file."`
+	Export  exportVerb  `cmd:"" help:"Print a zone as a zone file."`
+	Adopt   adoptVerb   `cmd:"" help:"Have the nodes serve a zone that is kept in BIND by hand, too."`
+	Release releaseVerb `cmd:"" help:"Take adopt back."`
+}
+
+type listVerb struct {
+	cli.Output
+	Zone string `arg:"" optional:"" complete:"zone" help:"List the records of this zone."`
+}
+
+// Run lists the zones, or the records of one.
+func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
+	z, err := zones.Read(c, server)
+	if err != nil {
+		return err
+	}
+	if v.Zone == "" {
+		const empty = "no zones yet: iwx-site add example.org, or iwx-dns import FILE"
+		return cli.Table[dns.Zone]{Singular: "zone", Plural: "zones", Empty: empty, Columns: []cli.Column[dns.Zone]{
+			{Name: "zone", Value: func(z dns.Zone) any { return z.Name }},
+			{Name: "site", Value: func(z dns.Zone) any { return !z.Imported }},
+			{Name: "changed", Value: func(z dns.Zone) any { return len(z.Sets) }},
+			{Name: "hosts", Value: func(z dns.Zone) any { return z.Hosts }, OmitIfEmpty: true, Truncate: true},
+		}}.Write(c, v.Output, z.List)
+	}
+
+	zone, err := z.Named(c, v.Zone)
+	if err != nil {
+		return err
+	}
+	sets, err := zone.Compose(z.Defaults)
+	if err != nil {
+		return err
+	}
+	type record struct {
+		dns.Set
+		data string
+	}
+	var list []record
+	for _, set := range sets {
+		for _, data := range set.Data {
+			list = append(list, record{set, data})
+		}
+	}
+	return cli.Table[record]{Singular: "record", Plural: "records", Columns: []cli.Column[record]{
+		{Name: "name", Value: func(r record) any { return r.Name }},
+		{Name: "type", Value: func(r record) any { return r.Type }},
+		{Name: "ttl", Head: "TTL", Value: func(r record) any { return int(r.TTL) }},
+		{Name: "data", Value: func(r record) any { return r.data }, Truncate: true},
+		{Name: "own", Value: func(r record) any { return r.Custom }},
+	}}.Write(c, v.Output, list)
+}
+
+type exportVerb struct {
+	Zone string `arg:"" complete:"zone" help:"The zone."`
+}
+
+// Run prints the zone file. Its serial is the time, which is above that of the served zone.
+func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
+	z, err := zones.Read(c, server)
+	if err != nil {
+		return err
+	}
+	zone, err := z.Named(c, v.Zone)
+	if err != nil {
+		return err
+	}
+	text, err := dns.Render(zone, z.Defaults)
+	if err != nil {
+		return err
+	}
+	return c.PrintFile(text(uint32(c.Now().Unix())))
+}
+
+type adoptVerb struct {
+	Zone string `arg:"" name:"zone" help:"A zone of the manager's BIND, with a statement of its own in the configuration."`
+}
+
+// Run adds the zone to the catalog that the nodes follow. The administrator keeps the zone itself.
+func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
+	return changeCatalog(c, server, v.Zone, func(named *bind.Server, want *bind.Primary, zone string) error {
+		if err := named.CheckAdoptable(c, zone, want); err != nil {
+			return err
+		}
+		if err := server.Store.AdoptZone(c, zone); err != nil {
+			return err
+		}
+		notifies, err := named.Notifies(zone)
+		if err == nil && !notifies {
+			c.Notef("hint: the nodes get its changes late; add to its statement in BIND's configuration: %s", bind.Stanza())
+		}
+		c.Notef("adopted zone %s", zone)
+		return err
+	})
+}
+
+type releaseVerb struct {
+	Zone string `arg:"" name:"zone" help:"A zone that was adopted."`
+}
+
+// Run removes the zone from the catalog.
+func (v *releaseVerb) Run(c *cli.Context, server *local.Server) error {
+	return changeCatalog(c, server, v.Zone, func(_ *bind.Server, _ *bind.Primary, zone string) error {
+		released, err := server.Store.ReleaseZone(c, zone)
+		if err != nil {
+			return err
+		}
+		if !released {
+			c.Notef("zone %s was not adopted; nothing changed", zone)
+			return nil
+		}
+		c.Notef("released zone %s", zone)
+		return nil
+	})
+}
+
+// changeCatalog is the common part of adopt and release. It locks the zones, brings BIND up to date, and
+// calls change with the parsed name of the zone. Then it has BIND serve the changed catalog, the list of
+// zones that the nodes follow.
+func changeCatalog(c *cli.Context, server *local.Server, name string, change func(named *bind.Server, want *bind.Primary, zone string) error) error {
+	zone, err := dns.ParseZone(name)
+	if err != nil {
+		return err
+	}
+	z, err := lockZones(c, server)
+	if err != nil {
+		return err
+	}
+	if z.Cluster.DNS == nil {
+		hint := "set dns.provider = \"bind\" in " + server.Paths.Config
+		if bind.Find(server.Root, nil) == nil {
+			hint = host.FamilyOf("").Install(host.BIND) + ", and " + hint
+		}
+		return fault.Hint(fault.New(fault.Failed, "iwx does not serve DNS here yet"), "%s", hint)
+	}
+	named, err := desired.NameServer(server, c.Now)
+	if err != nil {
+		return err
+	}
+	want, err := z.Cluster.Primary(c, server)
+	if err != nil {
+		return err
+	}
+	if _, err := named.Serve(c, want); err != nil {
+		return err
+	}
+	if err := change(named, want, zone); err != nil {
+		return err
+	}
+	defer server.Poke()
+	_, err = desired.ServeZones(c, server, c.Now)
+	return err
+}
