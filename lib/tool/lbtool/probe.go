@@ -86,7 +86,7 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 		if p.Outcome.Up() {
 			continue
 		}
-		one := cli.Condition{Kind: kindPool, Item: p.policy.Name(), Node: p.server, Severity: cli.Failed}
+		one := cli.Condition{Kind: balancer.KindPool, Item: p.policy.Name(), Node: p.server, Severity: cli.Failed}
 		if p.Silent() {
 			one.Hint = nodestatus.SilentHint
 		}

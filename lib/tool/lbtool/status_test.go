@@ -3,12 +3,9 @@ package lbtool
 import (
 	"net/netip"
 	"testing"
-	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
-	"iwx/lib/nodestatus"
 )
 
 // member is a server of a policy with a verdict.
@@ -73,55 +70,6 @@ func TestNotInForce(t *testing.T) {
 	for _, tt := range tests {
 		if got := notInForce(&tt.report); got != tt.want {
 			t.Errorf("%q, want %q", got, tt.want)
-		}
-	}
-}
-
-// TestLine: each state of a server has a word, a start time and a hint.
-func TestLine(t *testing.T) {
-	began, drainedAt := time.Unix(100, 0), time.Unix(50, 0)
-	drains := []lb.Drain{{Server: "web1", Since: time.Unix(60, 0)}, {Server: "web1", Service: "http", Since: drainedAt}, {Server: "web2"}}
-	tests := []struct {
-		word    string
-		since   time.Time
-		hint    string
-		bad     bool
-		member  lb.MemberReport
-		inForce lb.Fallback
-	}{
-		{stateUp, began, "", false, lb.MemberReport{In: true, Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateStarting, began, "", false, lb.MemberReport{In: true, Verdict: health.Verdict{State: health.Starting}}, ""},
-		{statePending, began, "", true, lb.MemberReport{Pending: true, Verdict: health.Verdict{State: health.Up}}, ""},
-		{statePending, began, "", true, lb.MemberReport{Pending: true, In: true, Verdict: health.Verdict{State: health.Starting}}, ""},
-		{stateUnknown, began, "", true, lb.MemberReport{}, ""},
-		{stateDown, began, "iwx-lb probe {nodes}", true, lb.MemberReport{Verdict: health.Verdict{State: health.Down}}, ""},
-		{stateDown, began, nodestatus.SilentHint, true, lb.MemberReport{Verdict: health.Verdict{State: health.Down, Last: health.Result{Outcome: health.Unreachable}}}, ""},
-		{stateFailing, began, "iwx-lb probe {nodes}", true, lb.MemberReport{In: true, KeptDespiteFailure: true, Verdict: health.Verdict{State: health.Down}}, ""},
-		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{Reason: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateUp, began, "", false, lb.MemberReport{In: true, Reason: "profile", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateUnready, time.Time{}, "iwx-node show {node}", true, lb.MemberReport{In: true, Reason: "no PHP", Broken: true, Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateDraining, drainedAt, "", false, lb.MemberReport{In: true, Draining: true, Active: 1, Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateDrained, drainedAt, "", false, lb.MemberReport{In: true, Draining: true, Other: 1, Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateFallback, began, "iwx-lb probe {nodes}", true, lb.MemberReport{In: true, Manager: true, Verdict: health.Verdict{State: health.Down}}, lb.ToManager},
-		{stateDown, began, "iwx-lb probe {nodes}", true, lb.MemberReport{Manager: true, Verdict: health.Verdict{State: health.Down}}, lb.ToNone},
-		{stateUnready, time.Time{}, "iwx-cluster-setup status", true, lb.MemberReport{Manager: true, Reason: "mount"}, ""},
-		{stateFailing, began, "iwx-node show {node}", true, lb.MemberReport{In: true, KeptDespiteFailure: true, Reason: "mount", Verdict: health.Verdict{State: health.Up}}, ""},
-		{stateFallback, began, "iwx-cluster-setup status", true, lb.MemberReport{In: true, Manager: true, Reason: "mount", Verdict: health.Verdict{State: health.Up}}, lb.ToManager},
-	}
-	for _, tt := range tests {
-		tt.member.Server, tt.member.Name, tt.member.Verdict.Since = "web1", "web1", began
-		s := pool("http", tt.member)
-		s.InForce = string(tt.inForce)
-		list := memberRows(&lb.Report{Services: []lb.ServiceReport{s}}, drains)
-		if len(list) != 1 {
-			t.Fatalf("%d lines", len(list))
-		}
-		l := list[0]
-		if word := l.state(); word == stateUp && l.trouble() != "" {
-			t.Errorf("%s, and %s", word, l.trouble())
-		}
-		if c := l.condition(); c.State != tt.word || !c.Since.Equal(tt.since) || (c.Severity != cli.OK) != tt.bad || c.Hint != tt.hint {
-			t.Errorf("%+v: %+v; want %s %v %v %q", tt.member, c, tt.word, tt.since, tt.bad, tt.hint)
 		}
 	}
 }

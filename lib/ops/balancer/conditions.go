@@ -1,0 +1,215 @@
+package balancer
+
+import (
+	"slices"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/lb"
+	"iwx/lib/lb/health"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer/client"
+	"iwx/lib/sys/fault"
+)
+
+// Conditions returns the conditions of load balancing on this manager, for alerts and metrics: those of the
+// engine and of each server. A policy has one of its own only if no server is left for it.
+func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
+	b := &client.Balancing{Server: server}
+	if err := b.Refresh(c); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
+		return nil, err
+	}
+	report, daemonOff, err := Report(c, b)
+	if err != nil {
+		return nil, err
+	}
+	if daemonOff {
+		return []cli.Condition{{Kind: "engine", State: "not controlled", Severity: cli.Failed, Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint()}}, nil
+	}
+	empty := slices.DeleteFunc(Pools(&report), func(p cli.Condition) bool { return p.Severity != cli.Failed })
+	for i := range empty {
+		empty[i].Detail, empty[i].Hint = "no server is left for it", "iwx-lb status"
+	}
+	return Summary(&report, empty, Members(&report, b.Setup.Drains)), nil
+}
+
+// Summary lists the condition of the engine if that differs from the configuration, then pools, then the
+// conditions of members.
+func Summary(report *lb.Report, pools []cli.Condition, members []Member) (list []cli.Condition) {
+	if report.Error != "" {
+		list = append(list, cli.Condition{Kind: "engine", Item: report.Engine, State: "differs", Severity: cli.Failed, Detail: report.Error})
+	}
+	list = append(list, pools...)
+	for _, m := range members {
+		list = append(list, m.Condition())
+	}
+	return list
+}
+
+// Report returns the daemon's report. If the daemon does not run, the report is made
+// from its last verdicts.
+func Report(c *cli.Context, b *client.Balancing) (report lb.Report, daemonOff bool, err error) {
+	report, err = b.Ask(c)
+	if fault.CodeOf(err) != fault.Busy { // the daemon runs
+		return report, false, err
+	}
+	servers, err := ReadServers(c, b.Server, c.Now)
+	if err != nil {
+		return report, true, err
+	}
+	verdicts, err := b.Store.Verdicts(c)
+	view := lb.View{Setup: b.Setup, Servers: servers, Verdicts: verdicts, Now: c.Now()}
+	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: c.Now(), EngineUnreadable: true}
+	_, report.Services = view.Desired()
+	return report, true, err
+}
+
+// Pools returns the condition of each policy: unknown before any check, failed if no server gets new
+// connections or the fallback is in force, a warning if one of its servers is not ok.
+func Pools(report *lb.Report) []cli.Condition {
+	list := make([]cli.Condition, len(report.Services))
+	for i := range report.Services {
+		s := &report.Services[i]
+		c := cli.Condition{Kind: KindPool, Item: s.Policy.Name()}
+		if slices.ContainsFunc(report.Services, func(t lb.ServiceReport) bool {
+			return t.Policy.Port == s.Policy.Port && t.Policy.VIP != s.Policy.VIP
+		}) {
+			c.Item += " on " + s.Policy.VIP.String()
+		}
+		isChecked := func(m lb.MemberReport) bool { return m.Verdict.State != health.Unknown }
+		notOK := func(m lb.MemberReport) bool {
+			return Member{MemberReport: m, Service: s}.Condition().Severity != cli.OK
+		}
+		serves := slices.ContainsFunc(s.Members, func(m lb.MemberReport) bool { return m.Weight > 0 })
+		switch {
+		case !slices.ContainsFunc(s.Members, isChecked):
+			c.Severity = cli.Unknown
+		case s.InForce != "" && !report.Stopped, !serves && !report.EngineUnreadable && !report.External && !report.Stopped:
+			c.Severity = cli.Failed
+		case slices.ContainsFunc(s.Members, notOK):
+			c.Severity = cli.Warning
+		}
+		c.State = c.Severity.String()
+		list[i] = c
+	}
+	return list
+}
+
+// The states of a server of a policy.
+const (
+	stateUp       = "up"
+	stateStarting = "starting" // it is back, and gets more by and by
+	stateDrained  = "drained"  // no connection is left
+	stateDraining = "draining" // it gets no new ones
+	stateSpare    = "standby"  // it takes over when the one server that has the service fails
+	statePending  = "pending"  // its checks pass, and the engine does not have it yet
+	stateFailing  = "failing"  // its checks fail, and it stays since too many others do
+	stateFallback = "fallback" // no other server is left, so the manager answers even if its checks fail
+	stateDown     = "down"
+	stateUnready  = "unready" // its checks do not matter: it may not be added
+	stateUnknown  = "unknown" // not checked yet
+)
+
+// Member is a server of a policy, as status shows it.
+type Member struct {
+	lb.MemberReport
+	Service *lb.ServiceReport
+	drained time.Time // since when it gets no new connections; zero: it does
+}
+
+// Members returns a row for each server of each policy in the report, with the time at which its drain
+// began.
+func Members(report *lb.Report, drains []lb.Drain) (list []Member) {
+	for i := range report.Services {
+		s := &report.Services[i]
+		for _, m := range s.Members {
+			l := Member{MemberReport: m, Service: s}
+			for _, d := range drains { // of two drains the earlier one counts
+				if d.Server == m.Server && (d.Service == "" || d.Service == s.Policy.Name()) && (l.drained.IsZero() || d.Since.Before(l.drained)) {
+					l.drained = d.Since
+				}
+			}
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
+// state returns the word for the STATE column of a server in a policy. The first case that applies counts: a
+// drain or an unready server hides the result of the check.
+func (l Member) state() string {
+	switch {
+	case l.Manager && l.In && l.Service.InForce == string(lb.ToManager) && (l.Verdict.State == health.Down || l.Reason != ""):
+		return stateFallback
+	case l.Draining && l.Active > 0:
+		return stateDraining
+	case l.Draining:
+		return stateDrained
+	case l.Reason != "" && (!l.In || l.Broken && !l.KeptDespiteFailure):
+		return stateUnready
+	case l.KeptDespiteFailure:
+		return stateFailing
+	case l.Verdict.State == health.Down:
+		return stateDown
+	case l.Spare && l.Verdict.State != health.Unknown:
+		return stateSpare
+	case l.Pending && l.Verdict.State != health.Unknown:
+		return statePending
+	case l.Verdict.State == health.Starting:
+		return stateStarting
+	case l.Verdict.State == health.Up:
+		return stateUp
+	}
+	return stateUnknown
+}
+
+// KindPool is the kind of the conditions of policies and of their servers.
+const KindPool = "pool"
+
+// Condition returns the condition of one server in one policy. A server that an operator has drained is ok. If the
+// server is not ready, its checks do not matter, and the hint is not about them.
+func (l Member) Condition() cli.Condition {
+	c := cli.Condition{
+		Kind: KindPool, Item: l.Service.Policy.Name(), Node: l.Name, State: l.state(), Severity: cli.Failed,
+		Since: l.Since(), Detail: l.Trouble(), Hint: "iwx-node show {node}",
+	}
+	switch {
+	case l.Verdict.State == health.Down && c.State != stateUnready && l.Verdict.Last.Silent():
+		c.Hint = nodestatus.SilentHint
+	case l.Verdict.State == health.Down && c.State != stateUnready:
+		c.Hint = "iwx-lb probe {nodes}"
+	case l.Manager:
+		c.Hint = "iwx-cluster-setup status"
+	}
+	switch c.State {
+	case stateUp, stateSpare:
+		c.Severity, c.Hint = cli.OK, ""
+	case stateStarting, stateDraining, stateDrained:
+		c.Severity, c.Temporary, c.Hint = cli.OK, true, ""
+	case statePending:
+		c.Severity, c.Hint = cli.Warning, ""
+	case stateUnknown:
+		c.Severity, c.Hint = cli.Unknown, ""
+	}
+	return c
+}
+
+// Since returns when the server got its state, zero if that is unknown.
+func (l Member) Since() time.Time {
+	switch l.state() {
+	case stateDraining, stateDrained:
+		return l.drained
+	case stateUnready:
+		return time.Time{} // its causes show their own times
+	}
+	return l.Verdict.Since
+}
+
+// Trouble returns why the server gets no connections, or may soon get none; "" if all is well.
+func (l Member) Trouble() string {
+	if state := l.state(); l.Reason != "" && state != stateUp && state != stateStarting {
+		return l.Reason
+	}
+	return l.Verdict.Last.Reason
+}
