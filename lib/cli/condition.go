@@ -41,6 +41,7 @@ type Condition struct {
 	Detail    string    `json:"detail"`   // one line, may be ""
 	Hint      string    `json:"hint"`     // the next command, a line each; {node} and {nodes} stand for names
 	Temporary bool      `json:"-"`        // OK for the moment: "replaying", "paused"
+	Advice    bool      `json:"-"`        // OK, but worth a note in iwx-cluster-setup status
 }
 
 // MarshalJSON writes the time in UTC, and the hint with the name of the node if the

@@ -200,7 +200,7 @@ const Forever = 100 * 365 * 24 * time.Hour
 
 // Wait calls done, and again after each change of the state, until it returns true or fails. late
 // reports that the limit is over. Wait calls done at least once.
-func (s *Server) Wait(c *cli.Context, limit time.Duration, done func() (bool, error)) (late bool, err error) {
+func (s *Server) Wait(c context.Context, limit time.Duration, done func() (bool, error)) (late bool, err error) {
 	ctx, cancel := context.WithTimeout(c, limit)
 	defer cancel()
 	err = s.Store.Follow(ctx, done)

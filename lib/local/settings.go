@@ -6,7 +6,6 @@ import (
 	"os"
 	"syscall"
 
-	"iwx/lib/cli"
 	"iwx/lib/sys/atomicfile"
 )
 
@@ -30,7 +29,7 @@ func writeLike(other, path string, text []byte) error {
 
 // PutSettingsBack writes text, the lost manager's iwx.toml, to path, and keeps the present file, if there is one, as
 // path.old. It does nothing if text is "", which means unknown, or if the file has that text already.
-func PutSettingsBack(c *cli.Context, path, text string) error {
+func PutSettingsBack(c interface{ Notef(string, ...any) }, path, text string) error {
 	present, err := os.ReadFile(path)
 	missing := errors.Is(err, fs.ErrNotExist) // iwx.toml is optional
 	if err != nil && !missing {

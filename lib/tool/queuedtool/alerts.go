@@ -11,11 +11,10 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
-	"iwx/lib/tool/lbtool"
-	"iwx/lib/tool/setuptool"
 )
 
 // alerts notifies the administrators of problems, in each way (alert.Channel) that is configured.
@@ -134,20 +133,15 @@ func (m *managerDaemon) alerts() *alerts {
 func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
 	c, server := *m.ctx, *m.Server
 	c.Context, server.Config = ctx, *m.config.Load()
-	list, err = setuptool.Conditions(&c, &server)
-	if err != nil {
+	if _, list, err = setup.Conditions(&c, &server); err != nil {
 		return nil, nil, err
 	}
-	balancing, err := lbtool.Conditions(&c, &server)
-	if err != nil {
-		return nil, nil, err
-	}
-	setup, err := m.Store.Balancing(ctx)
+	balancing, err := m.Store.Balancing(ctx)
 	isDrained := map[string]bool{}
 	for _, n := range m.rules.Members() {
-		isDrained[n.Name] = slices.ContainsFunc(setup.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" })
+		isDrained[n.Name] = slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" })
 	}
-	return append(list, balancing...), func(node string) bool { return isDrained[node] }, err
+	return list, func(node string) bool { return isDrained[node] }, err
 }
 
 // silenceFactor multiplies the delay of alerts for a manager that does not answer: it may only be rebooting.

@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -20,7 +21,7 @@ func TestExpiredTokenTellsWhen(t *testing.T) {
 	r.nodes.move(2 * time.Hour)
 	_, err := r.join(token)
 	wantError(t, err, "expired at "+r.clock.read().Add(-time.Hour).UTC().Format(time.RFC3339), "iwx-node add web1")
-	if !isMissing(host.At(r.node).Lib) {
+	if !setup.IsMissing(host.At(r.node).Lib) {
 		t.Error("a refused server keeps files of the attempt")
 	}
 }
@@ -153,7 +154,7 @@ func TestUnknownToken(t *testing.T) {
 	r.token(func(k *cluster.Token) { k.ID = token.ID.String() })
 	_, err = r.join(r.tokenFile(token))
 	wantError(t, err, "the secret of token "+token.ID.String()+" is wrong")
-	if !isMissing(host.At(r.node).Lib) {
+	if !setup.IsMissing(host.At(r.node).Lib) {
 		t.Error("a refused server keeps files of the attempt")
 	}
 }

@@ -8,21 +8,18 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
-	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
+	"iwx/lib/ops/setup"
 	"iwx/lib/site/realip"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 )
 
 type preflightVerb struct {
@@ -38,7 +35,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	if v.Role != "" && v.Role != string(preflight.Manager) && v.Role != string(preflight.Node) {
 		return fault.New(fault.Usage, "--role %q is neither manager nor node", v.Role)
 	}
-	here, err := openWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
+	here, err := setup.OpenWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
 	}
@@ -53,7 +50,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	case here.Identity != nil:
 		role = preflight.Role(here.Identity.Role)
 	}
-	s := here.preflightHost(role)
+	s := here.PreflightHost(role)
 	s.QuorumIP = v.QuorumIP.Addr
 	if here.Identity != nil && !s.QuorumIP.IsValid() {
 		s.QuorumIP = here.Identity.Manager.Addr()
@@ -98,16 +95,16 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 			}
 			at = netip.AddrPortFrom(addr, uint16(here.Config.Cluster.Port))
 		}
-		probes = append(probes, here.managerProbes(at)...)
+		probes = append(probes, managerProbes(here, at)...)
 	}
-	return preflight.Show(c, v.Output, preflight.Run(c, probes, checkLimit),
+	return preflight.Show(c, v.Output, preflight.Run(c, probes, setup.CheckLimit),
 		"this server meets the requirements of a "+string(role), "this server does not meet the requirements of a "+string(role))
 }
 
 // managerProbes returns the probes of a manager that this server has not joined yet: whether it
 // answers, whether the clocks agree, and whether it is in a network of this server. They share one
 // request, which anybody may send.
-func (here *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
+func managerProbes(here *setup.Host, at netip.AddrPort) []preflight.Probe {
 	type answer struct {
 		ahead time.Duration
 		err   error
@@ -117,7 +114,7 @@ func (here *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 	ask := func(ctx context.Context) answer {
 		once.Do(func() {
 			var ca *x509.Certificate
-			ca, a.ahead, a.err = api.FetchCA(ctx, at, here.Address, here.ctx.Now)
+			ca, a.ahead, a.err = api.FetchCA(ctx, at, here.Address, here.Now)
 			if a.err == nil && ca == nil {
 				a.err = fault.New(fault.Failed, "%s has no CA", at)
 			}
@@ -136,7 +133,7 @@ func (here *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 			if a.err != nil {
 				return preflight.Result{Status: preflight.Skip, Detail: "the manager does not answer"}
 			}
-			return clockResult(a.ahead)
+			return setup.ClockResult(a.ahead)
 		}},
 		{Name: preflight.NameSegment, Run: func(context.Context) preflight.Result {
 			for _, a := range here.Facts.Addresses {
@@ -149,62 +146,5 @@ func (here *thisServer) managerProbes(at netip.AddrPort) []preflight.Probe {
 				Detail: fmt.Sprintf("%s is in no network of this server", at.Addr()),
 			}
 		}},
-	}
-}
-
-// clockResult returns the result for the difference between the manager's clock and this one.
-func clockResult(ahead time.Duration) preflight.Result {
-	if ahead.Abs() <= join.MaxSkew {
-		return preflight.Result{Status: preflight.OK, Detail: "the manager's clock is less than " + strconv.Itoa(int(join.MaxSkew.Seconds())) + " s away"}
-	}
-	direction := "behind"
-	if ahead < 0 {
-		direction = "ahead of"
-	}
-	return preflight.Result{
-		Status: preflight.Fail, Remedy: preflight.SyncClocks,
-		Detail: fmt.Sprintf("this server's clock is %.0f s %s the manager's", ahead.Abs().Seconds(), direction),
-	}
-}
-
-// checkLimit limits the time of all checks. Only a hung mount takes so long.
-const checkLimit = 10 * time.Second
-
-// preflightHost returns the description of this server for the checks.
-func (here *thisServer) preflightHost(role preflight.Role) preflight.Host {
-	s := preflight.Host{
-		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
-		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
-		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
-	}
-	if id := here.Identity; id != nil {
-		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
-	}
-	return s
-}
-
-// requireChecks makes the checks and prints the warnings. It fails if a check fails that is not ignored.
-func (here *thisServer) requireChecks(ctx context.Context, s preflight.Host, ignore []string) error {
-	if err := preflight.CheckNames(ignore); err != nil {
-		return err
-	}
-	ended := here.ctx.AnnounceIfSlow("check what iwx requires of this server")
-	checks := preflight.Ignore(preflight.Run(ctx, s.Probes(), checkLimit), ignore)
-	ended()
-	here.printWarnings(checks)
-	return preflight.Err(checks)
-}
-
-// printWarnings prints the checks that are warnings.
-func (here *thisServer) printWarnings(checks []preflight.Check) {
-	for _, c := range checks {
-		if c.Status != preflight.Warn {
-			continue
-		}
-		text := c.Name + ": " + c.Detail
-		if c.Remedy != "" {
-			text += "; " + c.Remedy
-		}
-		here.ctx.Warnf("%s", text)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
@@ -17,7 +18,7 @@ type profileVerb struct {
 
 // Run converges this server to its profile, as its daemon does all the time.
 func (v *profileVerb) Run(c *cli.Context) error {
-	here, err := openSetUp(c)
+	here, err := setup.OpenSetUp(c)
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 }
 
 // printChanges prints the changes that a converger would make. It fails if one is unknown.
-func printChanges(c *cli.Context, changes []converge.Change) error {
+func printChanges(c setup.UI, changes []converge.Change) error {
 	failed := false
 	for _, change := range changes {
 		if change.Err != nil {

@@ -7,14 +7,13 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
 	"iwx/lib/local"
-	"iwx/lib/sys/conf"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -29,14 +28,11 @@ type quorumVerb struct {
 // Run moves the cluster to another address of its manager. On a node it only changes the address at
 // which that node looks for the manager.
 func (v *quorumVerb) Run(c *cli.Context) error {
-	here, err := openServer(c)
+	here, err := setup.OpenSetUp(c)
 	if err != nil {
 		return err
 	}
-	if here.Identity == nil {
-		return fault.Hint(fault.New(fault.Failed, notInState), "iwx-cluster-setup status")
-	}
-	if err := here.lock(); err != nil {
+	if err := here.Lock(); err != nil {
 		return err
 	}
 	to := netip.AddrPortFrom(v.New.Unmap(), v.Port)
@@ -51,10 +47,10 @@ func (v *quorumVerb) Run(c *cli.Context) error {
 	// On a node that has lost the manager, save its new address. The manager has to answer there,
 	// and accept this node.
 	if v.DropOld {
-		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.description())
+		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.Description())
 	}
 	if to == id.Manager && !id.Moving() {
-		here.ctx.Notef("the manager is looked for at %s already", to)
+		here.Notef("the manager is looked for at %s already", to)
 		return nil
 	}
 	if err := desired.CheckManager(c, here.Server, to, c.Now); err != nil {
@@ -64,103 +60,103 @@ func (v *quorumVerb) Run(c *cli.Context) error {
 		return err
 	}
 	here.Poke()
-	here.ctx.Notef("the manager is looked for at %s from now on", to)
+	here.Notef("the manager is looked for at %s from now on", to)
 	return nil
 }
 
 // move changes the quorum IP of the manager to the address to, unless an earlier run has done so. It waits up
 // to --timeout until every node knows the new address.
-func (v *quorumVerb) move(here *thisServer, to netip.AddrPort) error {
+func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 	id := here.Identity
 	switch {
 	case v.DropOld:
 		return v.dropOld(here, to)
 	case to == id.Manager && !id.Moving():
-		here.ctx.Notef("the quorum IP is %s already", to)
+		here.Notef("the quorum IP is %s already", to)
 		return nil
 	case to != id.Manager:
-		if err := here.checkNewQuorumIP(to); err != nil {
+		if err := checkNewQuorumIP(here, to); err != nil {
 			return err
 		}
 
 		// Answer at both addresses. The daemon then sends the new one to the nodes.
 		others := slices.DeleteFunc(id.ManagerAddresses(), func(at netip.AddrPort) bool { return at == to })
-		if err := here.Store.SetManager(here.ctx, to, others...); err != nil {
+		if err := here.Store.SetManager(here.Ctx, to, others...); err != nil {
 			return err
 		}
 		id.Manager, id.Others = to, others
 		here.Poke()
-		here.ctx.Notef("the quorum IP is now %s; the manager goes on answering at %s until every node knows", to, addressNames(others))
+		here.Notef("the quorum IP is now %s; the manager goes on answering at %s until every node knows", to, setup.AddressNames(others))
 
 		// Open tokens have the old address.
-		tokens, err := here.Store.Tokens(here.ctx)
+		tokens, err := here.Store.Tokens(here.Ctx)
 		if err != nil {
 			return err
 		}
 		for i := range tokens {
-			if t := &tokens[i]; t.State(here.ctx.Now()) == cluster.TokenOpen {
-				here.ctx.Notef("the token for %s names the old address, and is good while that is served; a new one: iwx-node add %s", t.Name, t.Name)
+			if t := &tokens[i]; t.State(here.Now()) == cluster.TokenOpen {
+				here.Notef("the token for %s names the old address, and is good while that is served; a new one: iwx-node add %s", t.Name, t.Name)
 			}
 		}
 	}
 
 	// Wait until every node knows the new address, and the daemon has ended the move.
 	missing := ""
-	late, err := here.Wait(here.ctx, v.Timeout, func() (bool, error) {
-		id, err := here.Store.Identity(here.ctx)
+	late, err := here.Wait(here.Ctx, v.Timeout, func() (bool, error) {
+		id, err := here.Store.Identity(here.Ctx)
 		if err != nil {
 			return false, err
 		}
 		if !id.Moving() {
-			here.ctx.Notef("every node knows the quorum IP %s, and the old one is answered no longer", id.Manager)
+			here.Notef("every node knows the quorum IP %s, and the old one is answered no longer", id.Manager)
 			return true, nil
 		}
-		unmoved, err := here.unmovedNodes(here.ctx)
+		unmoved, err := here.UnmovedNodes()
 		if err == nil && unmoved != missing && unmoved != "" {
-			here.ctx.Notef("not there yet: %s", unmoved)
+			here.Notef("not there yet: %s", unmoved)
 			missing = unmoved
 		}
 		return false, err
 	})
-	if errors.Is(here.ctx.Err(), context.Canceled) && err != nil {
-		here.ctx.Notef("the move goes on; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
+	if errors.Is(here.Ctx.Err(), context.Canceled) && err != nil {
+		here.Notef("the move goes on; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
 	}
 	if !late {
 		return err
 	}
 	return fault.Hint(fault.New(fault.TimedOut, "after %s the new quorum IP is not known to %s; the move goes on, and the manager answers at %s too",
-		cli.Duration(v.Timeout), missing, addressNames(id.Others)),
+		cli.Duration(v.Timeout), missing, setup.AddressNames(id.Others)),
 		"wait again: iwx-cluster-setup quorum-ip %[1]s\nor do without those nodes: iwx-cluster-setup quorum-ip %[1]s --drop-old", v.New)
 }
 
 // dropOld ends a move of the quorum IP without waiting for the nodes: the manager then answers only at the
 // address to.
-func (v *quorumVerb) dropOld(here *thisServer, to netip.AddrPort) error {
+func (v *quorumVerb) dropOld(here *setup.Host, to netip.AddrPort) error {
 	id := here.Identity
 	switch {
 	case to != id.Manager:
 		return fault.Hint(fault.New(fault.Failed, "the quorum IP is %s, not %s", id.Manager, to), "move it first: iwx-cluster-setup quorum-ip %s", v.New)
 	case !id.Moving():
-		here.ctx.Notef("the manager answers at %s alone already", to)
+		here.Notef("the manager answers at %s alone already", to)
 		return nil
 	}
-	missing, err := here.unmovedNodes(here.ctx)
+	missing, err := here.UnmovedNodes()
 	if err != nil {
 		return err
 	}
-	if err := here.Store.EndMove(here.ctx, to); err != nil {
+	if err := here.Store.EndMove(here.Ctx, to); err != nil {
 		return err
 	}
 	here.Poke()
-	here.ctx.Notef("the manager answers at %s alone", to)
+	here.Notef("the manager answers at %s alone", to)
 	if missing != "" {
-		here.ctx.Notef("these may not use the new address yet: %s; on them, if needed: iwx-cluster-setup quorum-ip %s", missing, v.New)
+		here.Notef("these may not use the new address yet: %s; on them, if needed: iwx-cluster-setup quorum-ip %s", missing, v.New)
 	}
 	return nil
 }
 
 // checkNewQuorumIP fails if the address cannot be the quorum IP.
-func (here *thisServer) checkNewQuorumIP(to netip.AddrPort) error {
+func checkNewQuorumIP(here *setup.Host, to netip.AddrPort) error {
 	id, addr := here.Identity, to.Addr()
 	switch {
 	case addr.Is4() != id.Manager.Addr().Is4():
@@ -171,7 +167,7 @@ func (here *thisServer) checkNewQuorumIP(to netip.AddrPort) error {
 	case !local.QueueDaemon(here.Paths).Runs():
 		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here: the manager would not answer at %s", addr), "%s", local.QueueDaemon(here.Paths).Hint())
 	}
-	members, err := here.Store.Members(here.ctx)
+	members, err := here.Store.Members(here.Ctx)
 	if err != nil {
 		return err
 	}
@@ -193,7 +189,7 @@ func (here *thisServer) checkNewQuorumIP(to netip.AddrPort) error {
 		return fault.Hint(fault.New(fault.Usage, "address %s is not on any interface here", to.Addr()),
 			"ip -brief address; add it: ip address add %s/24 dev INTERFACE", to.Addr())
 	}
-	if other, err := host.ProbeAddress(here.ctx, a.Interface, to.Addr()); err == nil && other != nil && !here.Sandboxed() {
+	if other, err := host.ProbeAddress(here.Ctx, a.Interface, to.Addr()); err == nil && other != nil && !here.Sandboxed() {
 		return fault.Hint(fault.New(fault.Failed, "another host on %s, %s, has %s too", a.Interface, other, to.Addr()),
 			"take the address from it, or choose another one")
 	}
@@ -205,38 +201,4 @@ func (here *thisServer) checkNewQuorumIP(to netip.AddrPort) error {
 		return fault.Hint(fmt.Errorf("port %d of %s: %w", to.Port(), to.Addr(), err), "see who has it: ss -ltnp 'sport = :%d'", to.Port())
 	}
 	return l.Close()
-}
-
-func addressNames(addresses []netip.AddrPort) string {
-	var names []string
-	for _, at := range addresses {
-		names = append(names, at.String())
-	}
-	return strings.Join(names, " and ")
-}
-
-// unmovedNodes returns the names of the nodes that may not know the new address, with the reason.
-func (here *thisServer) unmovedNodes(ctx context.Context) (string, error) {
-	nodes, err := here.Store.StatusesWithLeaving(ctx)
-	if err != nil {
-		return "", err
-	}
-	server := *here.Server
-	if server.Config, err = conf.Load(ctx, here.Paths.Config); err != nil {
-		return "", err
-	}
-	known, err := desired.Load(ctx, &server)
-	if err != nil {
-		return "", err
-	}
-	names, err := known.NodesWithOldProfile(nodes)
-	for i, name := range names {
-		n := &nodes[slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })]
-		if n.QueueState() == cluster.StateUnreachable {
-			names[i] += " (unreachable)"
-		} else if p := n.Status.Profile; p != nil && p.FirstProblem() != nil && p.FirstProblem().Error != "" {
-			names[i] += " (" + p.FirstProblem().Error + ")"
-		}
-	}
-	return strings.Join(names, ", "), err
 }

@@ -4,17 +4,18 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/ops/setup"
 )
 
 type renewVerb struct{}
 
 // Run renews this server's certificate: the manager signs its own, a node asks the manager.
 func (*renewVerb) Run(c *cli.Context) error {
-	here, err := openSetUp(c)
+	here, err := setup.OpenSetUp(c)
 	if err != nil {
 		return err
 	}
-	if err := here.lock(); err != nil {
+	if err := here.Lock(); err != nil {
 		return err
 	}
 	cert, err := here.Renew(c, c.Now, "")

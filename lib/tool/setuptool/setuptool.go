@@ -1,12 +1,11 @@
 // Package setuptool implements iwx-cluster-setup(8), which makes a server the manager or a node of
-// a cluster, and undoes that again.
-//
-// Every verb can run again. A setup is a list of steps, and each step knows whether it is done, so
-// the next run completes a killed one. Before a step makes something outside the state file,
-// it notes that there for reset.
+// a cluster, and undoes that again. Packages setup and takeover do the work.
 package setuptool
 
 import (
+	"fmt"
+	"net/netip"
+
 	"iwx/lib/cli"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/sys/host"
@@ -78,4 +77,15 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 		}
 	}
 	return list
+}
+
+// ip is the value of a flag for an address.
+type ip struct{ netip.Addr }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (a *ip) UnmarshalText(text []byte) (err error) {
+	if a.Addr, err = netip.ParseAddr(string(text)); err != nil {
+		return fmt.Errorf("%q is not an IP address", text)
+	}
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/host"
 )
 
@@ -128,7 +129,7 @@ func TestPromoteBringsTheDefaults(t *testing.T) {
 	}
 	_, stderr, err := r.run(r.node, r.nodes, &promoteVerb{Force: true})
 	wantError(t, err, "iwx-queued does not run")
-	if kept, _ := os.ReadFile(node.Config + ".old"); !isMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
-		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", isMissing(node.Config), kept, stderr)
+	if kept, _ := os.ReadFile(node.Config + ".old"); !setup.IsMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
+		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", setup.IsMissing(node.Config), kept, stderr)
 	}
 }

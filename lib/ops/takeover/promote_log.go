@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/queue"
 	"iwx/lib/snapshot"
 	"iwx/lib/state"
@@ -34,14 +35,14 @@ type ownLog struct {
 // ownLog reads what the new manager needs of this node's state: the applied items of its profile, its records
 // beyond the end of the backup (after), and its attempts at them. If the node's log lacks that position,
 // there are no records.
-func (here *thisServer) ownLog(after queue.Position) (*ownLog, error) {
+func (here *server) ownLog(after queue.Position) (*ownLog, error) {
 	journal := here.Store.Journal(here.Identity)
-	saved, err := journal.Load(here.ctx)
+	saved, err := journal.Load(here.Ctx)
 	if err != nil {
 		return nil, err
 	}
 	own := &ownLog{node: here.Identity.NodeID, status: cluster.Status{State: cluster.TroubleDiverged, Epoch: saved.Epoch, Done: saved.State.Done, Head: saved.Position.Seq}}
-	profile, err := here.Store.Profile().Load(here.ctx)
+	profile, err := here.Store.Profile().Load(here.Ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -53,13 +54,13 @@ func (here *thisServer) ownLog(after queue.Position) (*ownLog, error) {
 			own.items = append(own.items, item)
 		}
 	}
-	if at, err := here.Store.PositionAt(here.ctx, after.Seq); err != nil || at != after {
+	if at, err := here.Store.PositionAt(here.Ctx, after.Seq); err != nil || at != after {
 		return own, err // an epoch began since the backup: the other nodes have the rest
 	}
 
 	// Read the records, page by page.
 	for last := after.Seq; ; last = own.records[len(own.records)-1].Seq {
-		records, err := here.Store.Records(here.ctx, last, pageOfLog, queue.MaxPage)
+		records, err := here.Store.Records(here.Ctx, last, pageOfLog, queue.MaxPage)
 		if err != nil {
 			return nil, err
 		}
@@ -74,10 +75,10 @@ func (here *thisServer) ownLog(after queue.Position) (*ownLog, error) {
 
 	// The manager's log lacks these records, so take them out of the status. Read the attempts at them.
 	own.status.DropEntriesFrom(own.records[0].Seq)
-	id, err := journal.Before(here.ctx, own.records[0].Seq)
+	id, err := journal.Before(here.Ctx, own.records[0].Seq)
 	for err == nil {
 		var attempts []cluster.Attempt
-		if attempts, id, err = journal.Unreported(here.ctx, id, pageOfLog); len(attempts) == 0 {
+		if attempts, id, err = journal.Unreported(here.Ctx, id, pageOfLog); len(attempts) == 0 {
 			break
 		}
 		own.attempts = append(own.attempts, attempts...)
@@ -105,22 +106,22 @@ func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) err
 
 // mergeLogs is the last step of a promotion. It recovers the records and settings that came after the backup,
 // ends this server's membership as a node (ownID), and prints what was lost.
-func (here *thisServer) mergeLogs(ownID string) error {
+func (here *server) mergeLogs(ownID string) error {
 	key, err := standby.Key(here.StandbyKey).Read()
 	if err != nil {
 		return err
 	}
 	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(key, sealed) }
 	by := "the promotion of " + here.Identity.Name
-	at := here.ctx.Now().UnixMilli()
+	at := here.Now().UnixMilli()
 	const dryRun, forReal = true, false
-	recovery, err := here.Store.Recover(here.ctx, at, by, dryRun, unseal)
+	recovery, err := here.Store.Recover(here.Ctx, at, by, dryRun, unseal)
 	if err == nil && recovery != nil {
 		// Put the settings back first: a later run finds nothing to recover.
-		if err := local.PutSettingsBack(here.ctx, here.Paths.Config, recovery.Settings); err != nil {
+		if err := local.PutSettingsBack(here, here.Paths.Config, recovery.Settings); err != nil {
 			return err
 		}
-		recovery, err = here.Store.Recover(here.ctx, at, by, forReal, unseal)
+		recovery, err = here.Store.Recover(here.Ctx, at, by, forReal, unseal)
 	}
 	if err != nil {
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
@@ -129,7 +130,7 @@ func (here *thisServer) mergeLogs(ownID string) error {
 	if err := standby.Forget(filepath.Join("/", here.Root, here.Config.Standby.Directory)); err != nil {
 		return err
 	}
-	if err := here.Store.EndMembership(here.ctx, ownID, cluster.Deleted, by, here.ctx.Now()); err != nil {
+	if err := here.Store.EndMembership(here.Ctx, ownID, cluster.Deleted, by, here.Now()); err != nil {
 		return err
 	}
 	if err := os.Remove(here.StandbyKey); err != nil {
@@ -139,18 +140,18 @@ func (here *thisServer) mergeLogs(ownID string) error {
 	here.serveSites() // this node may not have replayed the last changes
 	switch {
 	case recovery == nil:
-		here.ctx.Notef("no change of the cluster was lost")
+		here.Notef("no change of the cluster was lost")
 	case recovery.FirstLostChange > 0 || len(recovery.Lost) > 0:
-		here.ctx.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.JoinAtMost(lostRecords(recovery), 10))
+		here.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.JoinAtMost(lostRecords(recovery), 10))
 	default:
-		here.ctx.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
+		here.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
 	}
-	if lost, err := snapshot.LostSites(here.ctx, here.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
-		here.ctx.Warnf("%s", lostFiles(lost))
-		here.ctx.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
+	if lost, err := snapshot.LostSites(here.Ctx, here.Server); err == nil && len(lost) > 0 { // made after the last run of the mirror
+		here.Warnf("%s", setup.LostFiles(lost))
+		here.Notef("hint: bring them back: iwx-site recover --all; or from your own backup, and then: iwx-site sync --all")
 	}
-	here.ctx.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	here.ctx.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-cluster-setup(8) has the commands that make it the next standby")
+	here.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
+	here.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-cluster-setup(8) has the commands that make it the next standby")
 	return nil
 }
 

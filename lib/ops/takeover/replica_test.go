@@ -1,25 +1,28 @@
-package setuptool
+package takeover
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
+	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )
 
 // TestReportUnreadSites: promote warns if it cannot read which sites have a database. Silence would mean that
 // all databases have come along.
 func TestReportUnreadSites(t *testing.T) {
-	r := newRig(t)
-	var stderr strings.Builder
-	here := &thisServer{
-		Server: &local.Server{Paths: host.At(r.manager), Store: r.store(r.manager)},
-		ctx:    &cli.Context{Context: t.Context(), Stderr: &stderr},
+	store, err := state.Create(t.Context(), filepath.Join(t.TempDir(), "state.db"))
+	if err != nil {
+		t.Fatal(err)
 	}
+	var stderr strings.Builder
+	here := &server{setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr}, &local.Server{Paths: host.At(t.TempDir()), Store: store})}
 	here.Store.Close()
-	(&databases{thisServer: here}).report()
+	(&databases{server: here}).report()
 	if strings.Count(stderr.String(), "cannot read which sites have a database") != 1 {
 		t.Errorf("standard error: %q", &stderr)
 	}

@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"cmp"
@@ -38,14 +38,14 @@ const settleLimit = 12 * time.Minute
 var errGone = errors.New("the manager does not answer any more")
 
 // managerAnswers reports whether the manager answers. It fails if the manager refuses this server.
-func (here *thisServer) managerAnswers(s *succession) (bool, error) {
-	client, err := here.ManagerClient(here.ctx, nil, here.ctx.Now)
+func (here *server) managerAnswers(s *succession) (bool, error) {
+	client, err := here.ManagerClient(here.Ctx, nil, here.Now)
 	if err != nil {
 		return false, nil // a killed run has replaced the key and not the certificate, after the manager had ended
 	}
 	defer client.Close()
 	return here.tryManager(s, func() error {
-		ctx, cancel := context.WithTimeout(here.ctx, lostAfter)
+		ctx, cancel := context.WithTimeout(here.Ctx, lostAfter)
 		defer cancel()
 		_, err := client.Hello(ctx)
 		return err
@@ -57,22 +57,22 @@ func (here *thisServer) managerAnswers(s *succession) (bool, error) {
 // The manager may still be in the switch of a run that was killed. Then it refuses until it serves again, or its
 // daemon has ended, and tryManager repeats the request for up to settleLimit. If that run has ended the
 // manager's role, any refusal counts, since the run may have replaced this server's certificate.
-func (here *thisServer) tryManager(s *succession, request func() error) (answers bool, err error) {
+func (here *server) tryManager(s *succession, request func() error) (answers bool, err error) {
 	mayPass := func(err error) bool {
 		reason := cluster.ReasonOf(err)
 		return reason == cluster.RefusedFailed || reason != "" && !s.mirror.Ended.IsZero()
 	}
 	if err = request(); mayPass(err) {
-		here.ctx.Notef("waiting for up to %s: %v", cli.Duration(settleLimit), err)
-		ctx, cancel := context.WithTimeout(here.ctx, settleLimit)
+		here.Notef("waiting for up to %s: %v", cli.Duration(settleLimit), err)
+		ctx, cancel := context.WithTimeout(here.Ctx, settleLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
 			err = request()
 			return !mayPass(err), nil
 		})
 	}
-	if here.ctx.Err() != nil {
-		return false, here.ctx.Err()
+	if here.Ctx.Err() != nil {
+		return false, here.Ctx.Err()
 	}
 	if cluster.ReasonOf(err) != "" {
 		return false, fault.Hint(fmt.Errorf("the manager at %s answers, and refuses this server: %w", here.Identity.Manager, err), "%s", fault.HintOf(err))
@@ -83,7 +83,7 @@ func (here *thisServer) tryManager(s *succession, request func() error) (answers
 // handover is the standby's side of a planned switch. If anything fails before the manager has ended its
 // role, the manager serves again.
 type handover struct {
-	*thisServer
+	*server
 	succession *succession
 	client     *api.Client
 	recipient  string // the public half of this server's key
@@ -93,14 +93,14 @@ type handover struct {
 // switchOver takes over from a manager that answers. It copies most files while the manager still serves, has
 // the manager stop, copies the remaining files and database writes, and becomes the manager. It fails with
 // errGone if the manager stops answering first, as one does that has handed over to a run that was killed.
-func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
+func (v *PromoteOptions) switchOver(here *server, s *succession) error {
 	if err := v.checkSwitch(here, s); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return here.ctx.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", here.Identity.Manager, s.describeFiles(here.ctx.Now())+s.describeDatabases())
+		return here.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", here.Identity.Manager, s.describeFiles(here.Now())+s.describeDatabases())
 	}
-	client, err := here.ManagerClient(here.ctx, nil, here.ctx.Now)
+	client, err := here.ManagerClient(here.Ctx, nil, here.Now)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
 	if err != nil {
 		return err
 	}
-	h := &handover{thisServer: here, succession: s, client: client, recipient: recipient}
+	h := &handover{server: here, succession: s, client: client, recipient: recipient}
 	mirrorLock, err := h.lockMirror()
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func (v *promoteVerb) switchOver(here *thisServer, s *succession) error {
 
 // checkSwitch fails if a planned switch must not begin: --fenced contradicts the manager's answer, the mirror
 // was never complete, or this server lacks disk space or the quorum IP's network.
-func (v *promoteVerb) checkSwitch(here *thisServer, s *succession) error {
+func (v *PromoteOptions) checkSwitch(here *server, s *succession) error {
 	if v.Fenced {
 		return fault.Hint(fault.New(fault.Failed, "the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", here.Identity.Manager),
 			"to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff")
@@ -154,7 +154,7 @@ func (v *promoteVerb) checkSwitch(here *thisServer, s *succession) error {
 		return fault.Hint(fault.New(fault.Failed, "this server has not copied all files of the sites once, which can take hours"),
 			"see whether it has, on the manager: iwx-node show %s\nto copy them now, and to go on then: iwx-cluster-setup promote --force", here.Identity.Name)
 	}
-	config, err := conf.Load(here.ctx, here.Paths.Config)
+	config, err := conf.Load(here.Ctx, here.Paths.Config)
 	if err != nil {
 		return err
 	}
@@ -167,8 +167,8 @@ func (v *promoteVerb) checkSwitch(here *thisServer, s *succession) error {
 // lockMirror waits until the daemon has ended its run of the mirror, and locks the mirror. The daemon keeps
 // running, or the manager would report this server as unreachable.
 func (h *handover) lockMirror() (lock io.Closer, err error) {
-	defer h.ctx.AnnounceIfSlow("wait until the daemon has copied the files of the sites")()
-	err = wait.Until(h.ctx, wait.Every(time.Second), func() (bool, error) {
+	defer h.AnnounceIfSlow("wait until the daemon has copied the files of the sites")()
+	err = wait.Until(h.Ctx, wait.Every(time.Second), func() (bool, error) {
 		lock, err = standby.Lock(h.succession.spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
 			return false, nil
@@ -183,7 +183,7 @@ func (h *handover) lockMirror() (lock io.Closer, err error) {
 // signed request of a node at a time.
 func (h *handover) awaitServing() error {
 	answers, err := h.tryManager(h.succession, func() error {
-		_, err := h.client.Mirror(h.ctx, h.recipient, "", false)
+		_, err := h.client.Mirror(h.Ctx, h.recipient, "", false)
 		return err
 	})
 	if err == nil && !answers {
@@ -194,11 +194,11 @@ func (h *handover) awaitServing() error {
 
 // copy makes one run of the mirror, with high priority. what names the step in the progress message.
 func (h *handover) copy(what string) (err error) {
-	defer h.ctx.AnnounceIfSlow(what)()
-	mirror := &standby.Mirror{Now: h.ctx.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	defer h.AnnounceIfSlow(what)()
+	mirror := &standby.Mirror{Now: h.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return h.client.Mirror(ctx, h.recipient, share, full)
 	}}
-	if h.succession.mirror, err = mirror.Run(h.ctx, h.succession.spec); err != nil {
+	if h.succession.mirror, err = mirror.Run(h.Ctx, h.succession.spec); err != nil {
 		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+h.succession.spec.Directory))
 	}
 	return err
@@ -209,11 +209,11 @@ func (h *handover) copy(what string) (err error) {
 func (h *handover) copyMost() error {
 	var took time.Duration
 	for range 2 {
-		began := h.ctx.Now()
+		began := h.Now()
 		if err := h.copy("copy the files of the sites"); err != nil {
 			return err
 		}
-		if took = h.ctx.Now().Sub(began); took <= longCopy {
+		if took = h.Now().Sub(began); took <= longCopy {
 			return nil
 		}
 	}
@@ -223,13 +223,13 @@ func (h *handover) copyMost() error {
 
 // stopManager asks the manager to stop serving, and unpacks its last backup into h.succession.
 func (h *handover) stopManager() error {
-	at, err := h.shelf().AwaitFreeName(h.ctx, h.ctx.Now())
+	at, err := h.Shelf().AwaitFreeName(h.Ctx, h.Now())
 	if err != nil {
 		return err
 	}
-	h.ctx.Notef("the manager hands over; visitors wait")
-	name := h.shelf().Path(h.shelf().Name(at)) // if this run is killed later, the next one begins with it
-	conn, err := h.client.Switch(h.ctx, h.recipient)
+	h.Notef("the manager hands over; visitors wait")
+	name := h.Shelf().Path(h.Shelf().Name(at)) // if this run is killed later, the next one begins with it
+	conn, err := h.client.Switch(h.Ctx, h.recipient)
 	if err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (h *handover) stopManager() error {
 		conn.Close()
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+h.Backups+"\nthen: iwx-cluster-setup promote"))
 	}
-	if err := h.makeWorkDir(); err != nil {
+	if err := h.MakeWorkDir(); err != nil {
 		return err
 	}
 	h.succession.unpacked, err = h.unpack(name, h.succession.key)
@@ -245,7 +245,7 @@ func (h *handover) stopManager() error {
 }
 
 // checkNetwork fails if the quorum IP is in no network of this server.
-func (here *thisServer) checkNetwork() error {
+func (here *server) checkNetwork() error {
 	if here.Sandboxed() {
 		return nil
 	}
@@ -258,8 +258,8 @@ func (here *thisServer) checkNetwork() error {
 
 // receiveLastBackup waits on conn until the manager has stopped, and saves its last backup as the file name.
 // It returns the handover with which the switch goes on.
-func (here *thisServer) receiveLastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
-	defer here.ctx.AnnounceIfSlow("wait until the manager has stopped")()
+func (here *server) receiveLastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
+	defer here.AnnounceIfSlow("wait until the manager has stopped")()
 	if err := atomicfile.MkdirAll(here.Backups, 0o700); err != nil {
 		return nil, err
 	}
@@ -280,12 +280,12 @@ func (here *thisServer) receiveLastBackup(conn io.ReadWriteCloser, name string) 
 
 // endManagerRole tells the old manager to end its role for good. It records that in the state of the mirror,
 // so that the next run, if this one is killed, need not ask whether the manager is off.
-func (here *thisServer) endManagerRole(s *succession) error {
+func (here *server) endManagerRole(s *succession) error {
 	if err := s.handover.Take(); err != nil {
 		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", here.Identity.Manager, err),
 			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
 	}
-	s.mirror.Ended = here.ctx.Now()
+	s.mirror.Ended = here.Now()
 	_ = s.mirror.Write(s.spec.Directory) // without it, the next run asks whether the manager is off
 	return nil
 }

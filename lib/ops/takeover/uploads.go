@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"io/fs"
@@ -10,38 +10,39 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/wait"
 )
 
-// listLastFiles prints the files that have changed on a manager since its standby's last complete run of the
+// ListStrandedFiles prints the files that have changed on a manager since its standby's last complete run of the
 // mirror. If the standby has replaced this manager as lost, these are the uploads and messages that customers
 // miss. It prints nothing on a node, without a standby, or after a planned switch.
-func (here *thisServer) listLastFiles() error {
+func ListStrandedFiles(here *setup.Host) error {
 	if here.Identity == nil || !here.IsManager() {
 		return nil
 	}
-	successor, err := here.Store.Successor(here.ctx)
+	successor, err := here.Store.Successor(here.Ctx)
 	if err != nil || successor.HasEverything() {
 		return err
 	}
-	nodes, err := here.Store.Statuses(here.ctx)
+	nodes, err := here.Store.Statuses(here.Ctx)
 	i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Status.Mirror != nil && n.Status.Mirror.LastFullCopy != 0 })
 	if err != nil || i < 0 {
 		return err
 	}
-	defer here.ctx.AnnounceIfSlow("look for files that the standby does not have")()
-	copied, now, count := cluster.TimeFromMillis(nodes[i].Status.Mirror.LastFullCopy), here.ctx.Now(), 0
+	defer here.AnnounceIfSlow("look for files that the standby does not have")()
+	copied, now, count := cluster.TimeFromMillis(nodes[i].Status.Mirror.LastFullCopy), here.Now(), 0
 	shares := []string{mailserver.Mailboxes}
-	if config, err := conf.Load(here.ctx, here.Paths.Config); err != nil {
-		here.ctx.Warnf("cannot look for files of sites that the standby does not have: %v", err)
+	if config, err := conf.Load(here.Ctx, here.Paths.Config); err != nil {
+		here.Warnf("cannot look for files of sites that the standby does not have: %v", err)
 	} else if config.Storage.Server == "" {
 		shares = append(shares, config.Storage.Paths()...)
 	}
 	for _, share := range shares {
 		err := filepath.WalkDir(filepath.Join("/", here.Root, share), func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || !entry.Type().IsRegular() {
-				return here.ctx.Err() // there may be no mailboxes
+				return here.Ctx.Err() // there may be no mailboxes
 			}
 			info, err := entry.Info()
 			if err != nil {
@@ -52,14 +53,14 @@ func (here *thisServer) listLastFiles() error {
 				return nil
 			}
 			count++
-			return here.ctx.Printf("%q\n", path)
+			return here.Printf("%q\n", path)
 		})
 		if err != nil {
 			return err
 		}
 	}
 	if count > 0 {
-		here.ctx.Warnf("%s changed here after %s, when %s last copied all; they stay here", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
+		here.Warnf("%s changed here after %s, when %s last copied all; they stay here", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"io"
@@ -21,10 +21,10 @@ import (
 // time in the state of the mirror. With managerStopped, it also fails if the manager's MariaDB still takes
 // writes. hasReplica is false, without an error, if the databases do not move with the manager.
 func (h *handover) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
-	defer h.ctx.AnnounceIfSlow("wait until the replica has all writes of the sites")()
-	asked := h.ctx.Now()
+	defer h.AnnounceIfSlow("wait until the replica has all writes of the sites")()
+	asked := h.Now()
 	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
-		return h.client.Mirror(h.ctx, h.recipient, share, false)
+		return h.client.Mirror(h.Ctx, h.recipient, share, false)
 	})
 	if primary == nil {
 		return false, err
@@ -33,7 +33,7 @@ func (h *handover) awaitReplica(managerStopped bool) (hasReplica bool, err error
 	if primary.SurvivesTakeover() {
 		return false, nil
 	}
-	current, err := database.ReplicaOf(h.Server).Check(h.ctx, primary, database.CatchUp)
+	current, err := database.ReplicaOf(h.Server).Check(h.Ctx, primary, database.CatchUp)
 	if !current || err != nil && !managerStopped { // missing settings only count before the manager stops
 		return current, err
 	}
@@ -50,8 +50,8 @@ func (h *handover) checkReplica(force bool) (err error) {
 	if h.replica, err = h.awaitReplica(false); err == nil {
 		return nil
 	}
-	if force && h.ctx.Err() == nil {
-		h.ctx.Warnf("the databases may not come along: %s", fault.Message(err))
+	if force && h.Ctx.Err() == nil {
+		h.Warnf("the databases may not come along: %s", fault.Message(err))
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "the manager goes on, since the databases would not come along: %s", fault.Message(err)),
@@ -70,16 +70,16 @@ func (h *handover) awaitLastWrites() error {
 }
 
 // allowWrites has the MariaDB of a restored manager take writes: it is read only if this server was replaced before.
-func (here *thisServer) allowWrites(u *unpacked) {
-	if _, err := database.SetReadOnly(here.ctx, &local.Server{Paths: here.Paths, Config: u.config, Identity: u.identity}, false); err != nil {
-		here.ctx.Warnf("cannot check that the sites can write to their databases: %s", fault.Message(err))
+func (here *server) allowWrites(u *unpacked) {
+	if _, err := database.SetReadOnly(here.Ctx, &local.Server{Paths: here.Paths, Config: u.config, Identity: u.identity}, false); err != nil {
+		here.Warnf("cannot check that the sites can write to their databases: %s", fault.Message(err))
 	}
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
 // mail do not wait for them.
 type databases struct {
-	*thisServer
+	*server
 	current time.Time       // when the replica last had everything; zero: never
 	failed  error           // why the replica is not the primary
 	later   map[string]bool // by domain: whether the site has a dump that is later than current
@@ -88,7 +88,7 @@ type databases struct {
 
 // sites returns the sites that have a database. It keeps an error in d.listErr.
 func (d *databases) sites() []*site.Site {
-	sites, err := database.Sites(d.ctx, d.Store)
+	sites, err := database.Sites(d.Ctx, d.Store)
 	if err != nil {
 		d.listErr = err
 	}
@@ -97,14 +97,14 @@ func (d *databases) sites() []*site.Site {
 
 // promoteReplica makes this server's MariaDB the primary, before the sites reach it. An error goes into the
 // result's field failed, since the promotion goes on.
-func (here *thisServer) promoteReplica(force bool) *databases {
-	defer here.ctx.AnnounceIfSlow("wait until the replica has applied what it has received")()
+func (here *server) promoteReplica(force bool) *databases {
+	defer here.AnnounceIfSlow("wait until the replica has applied what it has received")()
 	mirror, _ := standby.ReadState(filepath.Join("/", here.Root, here.Config.Standby.Directory)) // without it, all dumps count as later
-	d := &databases{thisServer: here, current: mirror.Replica, later: map[string]bool{}}
-	wasReplica, err := database.ReplicaOf(here.Server).Promote(here.ctx, force)
+	d := &databases{server: here, current: mirror.Replica, later: map[string]bool{}}
+	wasReplica, err := database.ReplicaOf(here.Server).Promote(here.Ctx, force)
 	switch {
 	case wasReplica && err == nil:
-		here.ctx.Notef("the replica of the databases is the primary now")
+		here.Notef("the replica of the databases is the primary now")
 	case wasReplica:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto go on without what it has not applied: iwx-cluster-setup promote --force")
 	case err != nil && !d.current.IsZero():
@@ -114,8 +114,8 @@ func (here *thisServer) promoteReplica(force bool) *databases {
 }
 
 // promoteLateReplica promotes a replica that could not be promoted with this server.
-func (here *thisServer) promoteLateReplica(force bool) error {
-	if exists, _ := database.ReplicaOf(here.Server).Exists(here.ctx); !exists { // most managers have none, or no MariaDB
+func (here *server) promoteLateReplica(force bool) error {
+	if exists, _ := database.ReplicaOf(here.Server).Exists(here.Ctx); !exists { // most managers have none, or no MariaDB
 		return nil
 	}
 	return here.promoteReplica(force).failed
@@ -133,14 +133,14 @@ func (d *databases) keepLaterDumps() {
 	if len(sites) == 0 {
 		return
 	}
-	content, err := database.ReplicaOf(d.Server).Content(d.ctx)
+	content, err := database.ReplicaOf(d.Server).Content(d.Ctx)
 	for _, s := range sites {
 		d.later[s.Domain] = (err == nil && content.Has(s.Database)) || d.failed != nil
 		if !d.later[s.Domain] {
 			continue
 		}
 		if _, err := database.KeepDump(d.Root, s); err != nil {
-			d.ctx.Warnf("the next dump of database %s replaces the last one of the old manager: %s", s.Database, fault.Message(err))
+			d.Warnf("the next dump of database %s replaces the last one of the old manager: %s", s.Database, fault.Message(err))
 		}
 	}
 }
@@ -148,7 +148,7 @@ func (d *databases) keepLaterDumps() {
 // report warns of sites whose database is missing or may be older than its dump, and of a replica that could
 // not be promoted.
 func (d *databases) report() {
-	if config, err := conf.Load(d.ctx, d.Paths.Config); err == nil { // the settings may be later than the backup
+	if config, err := conf.Load(d.Ctx, d.Paths.Config); err == nil { // the settings may be later than the backup
 		d.Config = config
 	}
 	d.keepLaterDumps() // for sites that were added after the backup
@@ -163,17 +163,17 @@ func (d *databases) report() {
 		if !d.current.IsZero() {
 			why = "the replica last had everything at " + stamp(d.current)
 		}
-		d.ctx.Warnf("%s; the last dump may have more than the database of: %s", why, cli.JoinAtMost(later, 10))
-		d.ctx.Hint("to load it beside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; it also stays in the site's directory, as database_TIME.sql")
+		d.Warnf("%s; the last dump may have more than the database of: %s", why, cli.JoinAtMost(later, 10))
+		d.Hint("to load it beside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; it also stays in the site's directory, as database_TIME.sql")
 	}
 	if d.failed != nil {
-		d.ctx.Warnf("the replica of the databases is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))
-		d.ctx.Hint(fault.HintOf(d.failed))
+		d.Warnf("the replica of the databases is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))
+		d.Hint(fault.HintOf(d.failed))
 	}
 	d.reportDatabases(d.sites())
 	if d.listErr != nil {
-		d.ctx.Warnf("cannot read which sites have a database, so some may lack theirs, or have a later dump: %s", fault.Message(d.listErr))
-		d.ctx.Hint("see which lack theirs: iwx-site recover --all --dry-run")
+		d.Warnf("cannot read which sites have a database, so some may lack theirs, or have a later dump: %s", fault.Message(d.listErr))
+		d.Hint("see which lack theirs: iwx-site recover --all --dry-run")
 	}
 }
 

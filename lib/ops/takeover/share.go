@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"errors"
@@ -22,8 +22,8 @@ import (
 // takeShares mounts the mirror's copies of the shares and the mailboxes at their paths, after it has
 // unmounted the old manager's shares. It first loads the manager's settings into here.Config. Repeating it
 // changes nothing.
-func (here *thisServer) takeShares() error {
-	config, err := conf.Load(here.ctx, here.Paths.Config)
+func (here *server) takeShares() error {
+	config, err := conf.Load(here.Ctx, here.Paths.Config)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (here *thisServer) takeShares() error {
 			return err
 		}
 	}
-	if revision, _, err := here.Store.MailRevision(here.ctx); err != nil {
+	if revision, _, err := here.Store.MailRevision(here.Ctx); err != nil {
 		return err
 	} else if revision != "" {
 		shares = append(shares, mailserver.Mailboxes)
@@ -64,27 +64,27 @@ func (here *thisServer) takeShares() error {
 	if here.Sandboxed() || mounts == nil {
 		return nil
 	}
-	if err := systemd.EnableNow(here.ctx, mounts...); err != nil {
+	if err := systemd.EnableNow(here.Ctx, mounts...); err != nil {
 		return fault.Hint(fmt.Errorf("the files of the sites: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	return nil
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.
-func (here *thisServer) unmountShares() error {
+func (here *server) unmountShares() error {
 	journal := here.Store.Profile()
-	saved, err := journal.Load(here.ctx)
+	saved, err := journal.Load(here.Ctx)
 	if err != nil {
 		return err
 	}
-	mounter := desired.Converger(here.Server, here.ctx.Now, slog.New(slog.DiscardHandler), nil).Appliers[nfs.KindMount]
+	mounter := desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil).Appliers[nfs.KindMount]
 	for _, item := range saved.Begun {
 		if item.Kind != nfs.KindMount || mounter == nil {
 			continue
 		}
-		err := mounter.Remove(here.ctx, item)
+		err := mounter.Remove(here.Ctx, item)
 		if err == nil {
-			err = journal.End(here.ctx, item)
+			err = journal.End(here.Ctx, item)
 		}
 		if err != nil {
 			return fault.Hint(err, "end what uses it, then: iwx-cluster-setup promote")
@@ -114,14 +114,14 @@ WantedBy=local-fs.target
 }
 
 // writeMount writes the unit that mounts the mirror of a share in its place.
-func (here *thisServer) writeMount(files, share string) error {
+func (here *server) writeMount(files, share string) error {
 	name := nfs.UnitName(share, "mount")
 	path := filepath.Join(nfs.UnitDir, name)
 	// reset undoes the last note first, and needs the file to disable the unit.
-	if err := here.noteForReset(teardown.File, path); err != nil {
+	if err := here.NoteForReset(teardown.File, path); err != nil {
 		return err
 	}
-	if err := here.noteForReset(teardown.Unit, name); err != nil {
+	if err := here.NoteForReset(teardown.Unit, name); err != nil {
 		return err
 	}
 	return atomicfile.Write(path, []byte(mirrorUnit(files, share)), 0o644)
@@ -129,7 +129,7 @@ func (here *thisServer) writeMount(files, share string) error {
 
 // moveMirror replaces writeMount with --root, where nothing can be mounted: it renames files, the mirror of a
 // share, to the share's path.
-func (here *thisServer) moveMirror(files, share string) error {
+func (here *server) moveMirror(files, share string) error {
 	to := filepath.Join(here.Root, share)
 	if entries, err := os.ReadDir(to); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err // it was moved already

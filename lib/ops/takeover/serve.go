@@ -1,4 +1,4 @@
-package setuptool
+package takeover
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
@@ -29,77 +30,77 @@ const (
 
 // serve starts the services of the new manager and enables their units. releaseOld has the old manager give
 // up its addresses; it may be called twice.
-func (here *thisServer) serve(releaseOld func()) error {
-	setup, err := here.Store.Balancing(here.ctx)
+func (here *server) serve(releaseOld func()) error {
+	balancing, err := here.Store.Balancing(here.Ctx)
 	if err != nil {
 		return err
 	}
-	units := []string{unit, backupTimer}
-	if len(setup.Policies) > 0 {
+	units := []string{local.DaemonUnit, setup.BackupTimer}
+	if len(balancing.Policies) > 0 {
 		units = append(units, local.BalanceUnit)
 	}
-	if here.enablesUnits() && !here.QueueDaemon().Runs() { // else the daemon has done it
-		if err := here.beginServing(&setup, releaseOld); err != nil {
+	if here.EnablesUnits() && !here.QueueDaemon().Runs() { // else the daemon has done it
+		if err := here.beginServing(&balancing, releaseOld); err != nil {
 			return err
 		}
 	}
 	releaseOld()
-	_, err = here.takeSteps([]step{here.unitStep(units...)}) // last, as systemd's reload is slow
+	_, err = here.TakeSteps([]setup.Step{here.UnitStep(units...)}) // last, as systemd's reload is slow
 	return err
 }
 
 // beginServing exports the shares, starts the engine, takes the addresses, and starts the daemon. Clients
 // wait until the addresses are here, so what they need comes first. It ignores errors of units, which serve
 // returns when it enables them, and of exports, which the daemon reports.
-func (here *thisServer) beginServing(setup *lb.Setup, releaseOld func()) error {
+func (here *server) beginServing(balancing *lb.Setup, releaseOld func()) error {
 	profile, err := here.managerProfile()
 	if err != nil {
 		return err
 	}
-	if err := mailserver.StopRelay(here.ctx); err != nil {
+	if err := mailserver.StopRelay(here.Ctx); err != nil {
 		return fault.Hint(err, "systemctl stop postfix; then: iwx-cluster-setup promote")
 	}
 	_ = profile.apply(nfs.KindExport)
-	if len(setup.Policies) > 0 {
-		_ = systemd.Do(here.ctx, "start", local.BalanceUnit)
-		if !setup.Stopped && !setup.External {
-			defer here.holdClients(setup)()
+	if len(balancing.Policies) > 0 {
+		_ = systemd.Do(here.Ctx, "start", local.BalanceUnit)
+		if !balancing.Stopped && !balancing.External {
+			defer here.holdClients(balancing)()
 		}
 	}
 	releaseOld()
 	if err := profile.takeAddresses(); err != nil {
 		return err
 	}
-	_ = systemd.Do(here.ctx, "start", unit)
+	_ = systemd.Do(here.Ctx, "start", local.DaemonUnit)
 	return nil
 }
 
 // holdClients delays new connections to the virtual IPs if the engine has no server for them yet. That is so
 // if this is the only server, until iwx-queued has applied the profile. release waits up to engineLimit for a
 // server, and lets the clients in.
-func (here *thisServer) holdClients(setup *lb.Setup) (release func()) {
+func (here *server) holdClients(balancing *lb.Setup) (release func()) {
 	if here.balances() {
 		return func() {}
 	}
 	var addresses []netip.Addr
-	for _, v := range setup.VIPs {
+	for _, v := range balancing.VIPs {
 		addresses = append(addresses, v.Addr)
 	}
 	const ssh = 22
-	_ = vip.Hold(here.ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
+	_ = vip.Hold(here.Ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
 	return func() {
-		defer here.ctx.AnnounceIfSlow("wait until the engine balances")()
-		ctx, cancel := context.WithTimeout(here.ctx, engineLimit)
+		defer here.AnnounceIfSlow("wait until the engine balances")()
+		ctx, cancel := context.WithTimeout(here.Ctx, engineLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return here.balances(), nil })
-		vip.Release(context.WithoutCancel(here.ctx), command.Run)
+		vip.Release(context.WithoutCancel(here.Ctx), command.Run)
 	}
 }
 
 // balances reports whether an engine has a server for new connections.
-func (here *thisServer) balances() bool {
+func (here *server) balances() bool {
 	for _, engine := range balancer.Engines(here.Server) {
-		table, err := engine.Observe(here.ctx)
+		table, err := engine.Observe(here.Ctx)
 		if err != nil {
 			continue // it does not exist here
 		}
@@ -116,22 +117,22 @@ func (here *thisServer) balances() bool {
 
 // managerProfile is the profile of this server as the manager. The daemon applies all of it.
 type managerProfile struct {
-	*thisServer
+	*server
 	converge.Document
 	*converge.Converger
 }
 
 // managerProfile returns the profile, with the settings that takeShares has read.
-func (here *thisServer) managerProfile() (*managerProfile, error) {
-	rev, err := desired.Desired(here.ctx, here.Server)
-	return &managerProfile{here, rev.Document, desired.Converger(here.Server, here.ctx.Now, slog.New(slog.DiscardHandler), nil)}, err
+func (here *server) managerProfile() (*managerProfile, error) {
+	rev, err := desired.Desired(here.Ctx, here.Server)
+	return &managerProfile{here, rev.Document, desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil)}, err
 }
 
 // begin returns the items of a kind, and records them as begun in the journal, so that reset takes them back.
 func (p *managerProfile) begin(kind string) (list []converge.Item, err error) {
 	for _, item := range p.Items {
 		if item.Kind == kind {
-			if err := p.Journal.Begin(p.ctx, item); err != nil {
+			if err := p.Journal.Begin(p.Ctx, item); err != nil {
 				return nil, err
 			}
 			list = append(list, item)
@@ -145,7 +146,7 @@ func (p *managerProfile) apply(kind string) error {
 	items, err := p.begin(kind)
 	for _, item := range items {
 		if err == nil {
-			err = p.Appliers[kind].Apply(p.ctx, item)
+			err = p.Appliers[kind].Apply(p.Ctx, item)
 		}
 	}
 	return err
@@ -155,12 +156,12 @@ func (p *managerProfile) apply(kind string) error {
 // manager to give them up. It fails if another server still has the quorum IP; other failures are left to the
 // daemon.
 func (p *managerProfile) takeAddresses() error {
-	defer p.ctx.AnnounceIfSlow("wait until no other server has the quorum IP")()
+	defer p.AnnounceIfSlow("wait until no other server has the quorum IP")()
 	items, err := p.begin(vip.Kind)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, freeLimit)
+	ctx, cancel := context.WithTimeout(p.Ctx, freeLimit)
 	defer cancel()
 	takeErr := p.Appliers[vip.Kind].(*vip.Applier).Take(ctx, items)
 	if takeErr == nil {
@@ -169,6 +170,6 @@ func (p *managerProfile) takeAddresses() error {
 	if err := p.checkQuorum(p.Identity.Manager.Addr()); err != nil {
 		return err
 	}
-	p.ctx.Notef("%s; iwx-queued tries again", fault.Message(fmt.Errorf("not all addresses are here: %w", takeErr)))
+	p.Notef("%s; iwx-queued tries again", fault.Message(fmt.Errorf("not all addresses are here: %w", takeErr)))
 	return nil
 }

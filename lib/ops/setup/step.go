@@ -1,4 +1,4 @@
-package setuptool
+package setup
 
 import (
 	"errors"
@@ -16,37 +16,37 @@ import (
 	"iwx/lib/sys/systemd"
 )
 
-// step is a step of a setup. Steps are taken in order, each only if it is not done yet.
-type step struct {
+// Step is a step of a setup. Steps are taken in order, each only if it is not done yet.
+type Step struct {
 	what string // in the imperative, for the plan: "write /etc/iwx/iwx.toml"
 	done func() (bool, error)
 	do   func() error
 }
 
-// printSteps prints the steps that are not done.
-func (here *thisServer) printSteps(steps []step) error {
+// PrintSteps prints the steps that are not done.
+func (here *Host) PrintSteps(steps []Step) error {
 	for _, s := range steps {
 		done, err := s.done()
 		if err != nil {
 			return err
 		}
 		if !done {
-			here.ctx.Printf("would %s\n", s.what)
+			here.Printf("would %s\n", s.what)
 		}
 	}
 	return nil
 }
 
-// takeSteps takes the steps that are not done, and reports whether there were any.
-func (here *thisServer) takeSteps(steps []step) (changed bool, err error) {
+// TakeSteps takes the steps that are not done, and reports whether there were any.
+func (here *Host) TakeSteps(steps []Step) (changed bool, err error) {
 	for _, s := range steps {
-		if err := here.ctx.Err(); err != nil {
+		if err := here.Ctx.Err(); err != nil {
 			return changed, err
 		}
 		done, err := s.done()
 		if err == nil && !done {
 			changed = true
-			ended := here.ctx.AnnounceIfSlow(s.what)
+			ended := here.AnnounceIfSlow(s.what)
 			err = s.do()
 			ended()
 		}
@@ -58,25 +58,25 @@ func (here *thisServer) takeSteps(steps []step) (changed bool, err error) {
 }
 
 // stateStep makes the state file, in which the next steps note what they make.
-func (here *thisServer) stateStep() step {
-	return step{
+func (here *Host) stateStep() Step {
+	return Step{
 		what: "make the state file " + here.State,
 		done: func() (bool, error) { return here.Store != nil, nil },
 		do: func() (err error) {
-			here.Store, err = state.CreateAt(here.ctx, here.Paths)
+			here.Store, err = state.CreateAt(here.Ctx, here.Paths)
 			return err
 		},
 	}
 }
 
-// makeDirectories makes the daemon's directories.
-func (here *thisServer) makeDirectories() step {
+// MakeDirectories makes the daemon's directories.
+func (here *Host) MakeDirectories() Step {
 	dirs := []string{here.PKI, here.Attempts, here.Run}
-	return step{
+	return Step{
 		what: "make the directories below " + here.Lib + " and " + here.Run,
 		done: func() (bool, error) {
 			for _, dir := range dirs {
-				if isMissing(dir) {
+				if IsMissing(dir) {
 					return false, nil
 				}
 			}
@@ -84,7 +84,7 @@ func (here *thisServer) makeDirectories() step {
 		},
 		do: func() error {
 			for _, dir := range dirs {
-				if err := here.makeDir(dir, 0o700); err != nil {
+				if err := here.MakeDir(dir, 0o700); err != nil {
 					return err
 				}
 			}
@@ -93,33 +93,33 @@ func (here *thisServer) makeDirectories() step {
 	}
 }
 
-// makeDir makes a directory, and notes it for reset if it was not there.
-func (here *thisServer) makeDir(dir string, mode os.FileMode) error {
-	if isMissing(dir) {
-		if err := here.noteForReset(teardown.Directory, dir); err != nil {
+// MakeDir makes a directory, and notes it for reset if it was not there.
+func (here *Host) MakeDir(dir string, mode os.FileMode) error {
+	if IsMissing(dir) {
+		if err := here.NoteForReset(teardown.Directory, dir); err != nil {
 			return err
 		}
 	}
 	return atomicfile.MkdirAll(dir, mode)
 }
 
-// noteForReset saves, for reset, what the setup is about to make.
-func (here *thisServer) noteForReset(kind, target string) error {
-	return teardown.Note(here.ctx, here.Store, here.Paths, kind, target, here.ctx.Now())
+// NoteForReset saves, for reset, what the setup is about to make.
+func (here *Host) NoteForReset(kind, target string) error {
+	return teardown.Note(here.Ctx, here.Store, here.Paths, kind, target, here.Now())
 }
 
 // configStep writes the settings file with every key commented out, unless
 // there is one.
-func (here *thisServer) configStep() step {
+func (here *Host) configStep() Step {
 	path := here.Paths.Config
-	return step{
+	return Step{
 		what: "write " + path + " with every key at its default",
-		done: func() (bool, error) { return !isMissing(path), nil },
+		done: func() (bool, error) { return !IsMissing(path), nil },
 		do: func() error {
-			if err := here.makeDir(filepath.Dir(path), 0o755); err != nil {
+			if err := here.MakeDir(filepath.Dir(path), 0o755); err != nil {
 				return err
 			}
-			if err := here.noteForReset(teardown.File, path); err != nil {
+			if err := here.NoteForReset(teardown.File, path); err != nil {
 				return err
 			}
 			return local.WriteSettings(path, conf.DefaultFile())
@@ -127,24 +127,24 @@ func (here *thisServer) configStep() step {
 	}
 }
 
-// unitStep starts units now and at every boot. Without systemd, and with a root directory of its
+// UnitStep starts units now and at every boot. Without systemd, and with a root directory of its
 // own, it does nothing.
-func (here *thisServer) unitStep(units ...string) step {
-	return step{
+func (here *Host) UnitStep(units ...string) Step {
+	return Step{
 		what: "enable and start " + strings.Join(units, " and "),
 		done: func() (bool, error) {
-			if !here.enablesUnits() {
+			if !here.EnablesUnits() {
 				return true, nil
 			}
-			return systemd.IsActive(here.ctx, units...)
+			return systemd.IsActive(here.Ctx, units...)
 		},
 		do: func() error {
 			for _, unit := range units {
-				if err := here.noteForReset(teardown.Unit, unit); err != nil {
+				if err := here.NoteForReset(teardown.Unit, unit); err != nil {
 					return err
 				}
 			}
-			err := systemd.EnableNow(here.ctx, units...)
+			err := systemd.EnableNow(here.Ctx, units...)
 			if err != nil && fault.HintOf(err) == "" {
 				err = fault.Hint(err, "everything else is done; fix the cause and run this again")
 			}
@@ -155,8 +155,8 @@ func (here *thisServer) unitStep(units ...string) step {
 
 // keysStep makes the cluster's CA, the manager's own certificate, and the key that signs the log.
 // It keeps those of an earlier run.
-func (here *thisServer) keysStep() step {
-	return step{
+func (here *Host) keysStep() Step {
+	return Step{
 		what: "make the cluster's CA, the manager's certificate and the log key in " + here.PKI,
 		done: func() (bool, error) {
 			for _, load := range []func() error{
@@ -182,7 +182,7 @@ func (here *thisServer) keysStep() step {
 			if err != nil && !errors.Is(err, os.ErrNotExist) {
 				return err
 			}
-			ca, err := here.Keys.EnsureCA(clusterID, here.ctx.Now())
+			ca, err := here.Keys.EnsureCA(clusterID, here.Now())
 			if err != nil {
 				return err
 			}
@@ -193,7 +193,7 @@ func (here *thisServer) keysStep() step {
 			if err != nil {
 				return err
 			}
-			cert, err := ca.SignManager(key.Public(), here.ctx.Now())
+			cert, err := ca.SignManager(key.Public(), here.Now())
 			if err != nil {
 				return err
 			}

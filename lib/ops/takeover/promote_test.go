@@ -1,6 +1,7 @@
-package setuptool
+package takeover
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -12,14 +13,16 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
 // TestCheckMirror: a standby that lacks files, or may lack them, takes over only if it is told to.
 func TestCheckMirror(t *testing.T) {
 	now := time.Now()
-	h := &thisServer{ctx: &cli.Context{Context: t.Context(), Now: func() time.Time { return now }, Stderr: t.Output()}}
+	h := &server{setup.Wrap(&cli.Context{Context: t.Context(), Now: func() time.Time { return now }, Stderr: t.Output()}, &local.Server{})}
 	for _, test := range []struct {
 		seen, whole time.Duration // before now
 		want        string
@@ -34,12 +37,12 @@ func TestCheckMirror(t *testing.T) {
 			spec: &standby.Spec{Directory: "/srv/iwx-mirror", Interval: time.Minute, Shares: []string{"/srv/iwx"}},
 			seen: now.Add(-test.seen), mirror: standby.State{LastFullCopy: now.Add(-test.whole)},
 		}
-		if err := (&promoteVerb{}).checkMirror(h, s); test.want != "" {
+		if err := (&PromoteOptions{}).checkMirror(h, s); test.want != "" {
 			wantError(t, err, test.want, "iwx-cluster-setup promote --force")
 		} else if err != nil {
 			t.Error(err)
 		}
-		if err := (&promoteVerb{Force: true}).checkMirror(h, s); err != nil {
+		if err := (&PromoteOptions{Force: true}).checkMirror(h, s); err != nil {
 			t.Error(err)
 		}
 	}
@@ -57,16 +60,25 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	paths := host.At(dir)
 	paths.Root = "" // else the check is skipped
 	var stderr strings.Builder
-	here := &thisServer{
-		Server: &local.Server{Paths: paths, Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}},
-		ctx:    &cli.Context{Context: t.Context(), Stderr: &stderr},
-	}
+	here := &server{setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr},
+		&local.Server{Paths: paths, Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}})}
 	if err := here.checkHost(&succession{mirror: standby.State{Replica: time.Now()}}, conf.Config{}); err != nil {
 		t.Error(err)
 	}
 	for _, want := range []string{"warning: firewall: firewalld is active", " 2049/tcp 2481/tcp 3307/tcp "} {
 		if !strings.Contains(stderr.String(), want) {
 			t.Errorf("standard error lacks %q:\n%s", want, &stderr)
+		}
+	}
+}
+
+// wantError fails unless err says all of parts, in its text or its hint.
+func wantError(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	text := fmt.Sprintf("%v\n%s", err, fault.HintOf(err))
+	for _, part := range parts {
+		if err == nil || !strings.Contains(text, part) {
+			t.Errorf("error:\n%s\nwant: %s", text, part)
 		}
 	}
 }

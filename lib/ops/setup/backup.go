@@ -1,0 +1,283 @@
+package setup
+
+import (
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster/backup"
+	"iwx/lib/queue"
+	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// The names of files in a backup. Keys are below BackupKeys under their own
+// names.
+const (
+	BackupState  = "state.db"
+	BackupConfig = "iwx.toml"
+	BackupKeys   = "pki"
+
+	backupRedis     = "redis_login"
+	backupEAB       = "eab"
+	backupLogin     = "restic"
+	backupDatabase  = "database"
+	BackupTemplates = "templates"
+)
+
+// PathOf returns where a file of a backup belongs on this server, by its name in the backup: a password file
+// that here.Config names, or a template. It returns "" for other names, and the root directory if the setting
+// is empty.
+func (here *Host) PathOf(name string) string {
+	switch dir, base := path.Split(name); {
+	case name == backupRedis:
+		return filepath.Join("/", here.Root, here.Config.PHP.RedisLogin)
+	case name == backupEAB:
+		return filepath.Join("/", here.Root, here.Config.ACME.EAB)
+	case name == backupLogin:
+		return filepath.Join("/", here.Root, here.Config.Backup.Environment)
+	case name == backupDatabase:
+		return filepath.Join("/", here.Root, here.Config.Database.Login)
+	case dir == BackupTemplates+"/":
+		return filepath.Join(here.Templates, base)
+	}
+	return ""
+}
+
+// BackUpDaily adds a backup to the daily ones, tells the daemon, which offers it to the
+// nodes, and removes the oldest one once the new one is on the disk.
+func (here *Host) BackUpDaily() error {
+	config, err := conf.Load(here.Ctx, here.Paths.Config)
+	if err != nil {
+		return err
+	}
+	if config.Backup.Keep == 0 {
+		here.Notef("no backup is made: backup.keep is 0 in %s", here.Paths.Config)
+		return nil
+	}
+
+	// Before the first backup, note that there are backups. The state in it then says so,
+	// and the nodes of a manager restored from it keep the copies that they have.
+	last, err := here.Store.LastBackup(here.Ctx)
+	if last == nil && err == nil {
+		err = here.Store.SetBackup(here.Ctx, state.Backup{})
+	}
+	if err != nil {
+		return err
+	}
+	shelf, name := here.Shelf(), ""
+	err = here.BackUp(func(b Backup) (path string, err error) {
+		if err := here.MakeDir(here.Backups, 0o700); err != nil {
+			return "", err
+		}
+		if b.Manifest.Created, err = shelf.AwaitFreeName(here.Ctx, b.Manifest.Created); err != nil {
+			return "", err
+		}
+		name = shelf.Name(b.Manifest.Created)
+		path = shelf.Path(name)
+		if err := backup.WriteFile(path, b.Recipients, b.Manifest, b.Files); err != nil {
+			return "", err
+		}
+		size, sum, err := backup.Sum(path)
+		if err != nil {
+			return "", err
+		}
+		return path, here.Store.SetBackup(here.Ctx, state.Backup{Name: name, Size: size, SHA256: sum, At: b.Manifest.Created, Standby: b.standby})
+	})
+	if err != nil {
+		return err
+	}
+	here.Poke()
+	_, err = shelf.Rotate(config.Backup.Keep, name, here.Now())
+	return err
+}
+
+// Backup is the content of a backup, ready for backup.Write.
+type Backup struct {
+	Recipients string // the public keys that open it: the recovery key's and the standby's
+	Manifest   backup.Manifest
+	Files      []backup.File
+
+	standby string // the standby's public key
+}
+
+// Shelf is where this server keeps daily backups.
+func (here *Host) Shelf() backup.Shelf {
+	return backup.Shelf{Dir: here.Backups, Cluster: here.Identity.ClusterName}
+}
+
+// BackUp collects the files of a backup, and passes them to write: a consistent copy of the state, the keys,
+// the settings, the password files that these name, and the templates. It locks out other runs of
+// iwx-cluster-setup.
+func (here *Host) BackUp(write func(Backup) (where string, err error)) error {
+	if err := here.Lock(); err != nil {
+		return err
+	}
+	if err := here.MakeWorkDir(); err != nil {
+		return err
+	}
+	defer os.RemoveAll(here.Work)
+	path := filepath.Join(here.Work, BackupState)
+	manifest, err := here.copyState(path)
+	if err != nil {
+		return err
+	}
+	files, err := addFile(nil, BackupState, path)
+	if err != nil {
+		return err
+	}
+	keys, err := os.ReadDir(here.PKI)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if filepath.Ext(key.Name()) == ".tmp" {
+			continue // of a write that was killed
+		}
+		if files, err = addFile(files, BackupKeys+"/"+key.Name(), filepath.Join(here.PKI, key.Name())); err != nil {
+			return err
+		}
+	}
+
+	// The files that the settings name, and the templates.
+	if settings, err := conf.Load(here.Ctx, here.Paths.Config); err == nil {
+		here.Config = settings
+	}
+	others := []string{backupRedis, backupEAB, backupLogin, backupDatabase}
+	templates, _ := os.ReadDir(here.Templates)
+	for _, template := range templates {
+		others = append(others, BackupTemplates+"/"+template.Name())
+	}
+	for _, name := range others {
+		const longest = 100 // bytes of a name, which is ASCII, see backup.File
+		path, why := here.PathOf(name), ""
+		switch info, err := os.Stat(path); {
+		case path == filepath.Join("/", here.Root): // of an empty setting
+			continue
+		case errors.Is(err, fs.ErrNotExist):
+			why = "it is missing"
+		case err != nil:
+			why = fault.Message(err)
+		case !info.Mode().IsRegular():
+			why = "it is no regular file"
+		case len(name) > longest || strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }):
+			why = "its name is too long, or not ASCII"
+		}
+		if why != "" {
+			here.Warnf("the backup lacks %s: %s", path, why)
+			continue
+		}
+		if files, err = addFile(files, name, path); err != nil {
+			return err
+		}
+	}
+	if !IsMissing(here.Paths.Config) {
+		if files, err = addFile(files, BackupConfig, here.Paths.Config); err != nil {
+			return err
+		}
+	}
+	standby, err := here.Store.Standby(here.Ctx)
+	if err != nil {
+		return err
+	}
+	where, err := write(Backup{here.Identity.Recovery + " " + standby.Recipient, manifest, files, standby.Recipient})
+	if err == nil {
+		here.Notef("backup of cluster %s up to entry %d: %s", manifest.ClusterName, manifest.HeadSeq, where)
+	}
+	return err
+}
+
+// MakeWorkDir makes the work directory anew. It is on the file system of the
+// state, so that files can be renamed into place. The setup's lock is held.
+func (here *Host) MakeWorkDir() error {
+	if err := os.RemoveAll(here.Work); err != nil {
+		return err
+	}
+	return atomicfile.MkdirAll(here.Work, 0o700)
+}
+
+// addFile appends the file at path to files, under its name in the backup, with the mode that a restore gives
+// it.
+func addFile(files []backup.File, name, path string) ([]backup.File, error) {
+	f, err := backup.FileAt(name, path)
+	f.Mode = 0o600
+	if strings.HasPrefix(name, BackupTemplates+"/") {
+		f.Mode = 0o644
+	}
+	return append(files, f), err
+}
+
+// Times of copyState.
+const (
+	serveWait  = 3 * time.Second // longer than a daemon takes to notice a change made by a tool
+	serveEvery = 50 * time.Millisecond
+)
+
+// copyState copies the state to path, and describes the copy. It fails if the log ends before the
+// last record that the daemon has served: then somebody has replaced the state by an older one, and
+// its backup must not replace a good one.
+func (here *Host) copyState(path string) (m backup.Manifest, err error) {
+	for end := here.Now().Add(serveWait); ; {
+		served, err := here.ServedTo()
+		if err != nil {
+			return m, err
+		}
+		if err := here.Store.Snapshot(here.Ctx, path); err != nil {
+			return m, err
+		}
+		m, complete, err := here.manifest(path, served)
+		switch {
+		case err != nil, complete:
+			return m, err
+		case here.Now().After(end):
+			return m, fault.Hint(fault.New(fault.Failed, "no backup is made: the log in %s ends at entry %d and lacks entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older one",
+				here.State, m.HeadSeq, served.Seq, served.Epoch),
+				"check the queue: iwx-queue status; journalctl -u iwx-queued\nif this state is the right one: systemctl restart iwx-queued")
+		}
+		// Try again: after iwx-queue recover, the daemon needs a moment to record what it serves.
+		if err := os.Remove(path); err != nil {
+			return m, err
+		}
+		if err := wait.Sleep(here.Ctx, serveEvery); err != nil {
+			return m, err
+		}
+	}
+}
+
+// manifest returns the manifest for a backup of the state file at path, and reports whether its log contains
+// the position served.
+func (here *Host) manifest(path string, served queue.Position) (m backup.Manifest, hasServed bool, err error) {
+	copied, err := state.Open(here.Ctx, path)
+	if err != nil {
+		return m, false, err
+	}
+	defer copied.Close()
+	id, err := copied.Identity(here.Ctx)
+	if err != nil {
+		return m, false, err
+	}
+	head, err := copied.Head(here.Ctx)
+	if err != nil {
+		return m, false, err
+	}
+	at, err := copied.PositionAt(here.Ctx, served.Seq)
+	if err != nil {
+		return m, false, err
+	}
+	epoch, err := copied.Epoch(here.Ctx)
+	return backup.Manifest{
+		ClusterID: id.ClusterID, ClusterName: id.ClusterName, QuorumIP: id.Manager.Addr().String(),
+		Epoch: epoch, HeadSeq: head.Seq, HeadHash: hex.EncodeToString(head.Hash[:]),
+		Created: here.Now(), Version: cli.Version, Host: id.Name,
+	}, at == served, err
+}

@@ -1,0 +1,173 @@
+package setup
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"net/netip"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/join"
+	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/local"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+)
+
+// Join makes this server a node of the cluster that issued the token. ignore names checks that may fail.
+func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer, error) {
+	// Connect to the manager, and check that it is the one which made the token. This sends no
+	// secret, and changes nothing here.
+	connected := here.AnnounceIfSlow("ask the manager at " + token.Manager.String())
+	ca, ahead, err := api.FetchCA(here.Ctx, token.Manager, here.Address, here.Now)
+	connected()
+	if err != nil {
+		return nil, err
+	}
+	if err := pki.CheckPin(ca, token.Pin); err != nil {
+		return nil, err
+	}
+	// Check the manager's certificate by the manager's clock. If this one is wrong, the manager's
+	// refusal then says by how many seconds.
+	config, err := pki.ClientConfig(ca, new(pki.Credentials), func() time.Time { return here.Now().Add(ahead) })
+	if err != nil {
+		return nil, err
+	}
+	j := &joining{
+		Host: here, token: token, ignore: ignore, fresh: !here.Begun, ca: ca,
+		client: api.NewClient([]netip.AddrPort{token.Manager}, here.Address, config),
+	}
+
+	// Take the steps.
+	if err := here.Lock(); err != nil {
+		return nil, err
+	}
+	_, err = here.TakeSteps(here.nodeSteps(j))
+	return j.answer, err
+}
+
+// PrintJoin prints what Join would do. token may be nil.
+func (here *Host) PrintJoin(token *join.Token) error {
+	return here.PrintSteps(here.nodeSteps(&joining{Host: here, token: token}))
+}
+
+// MemberSteps returns the steps that complete the setup of a node that has already joined.
+func (here *Host) MemberSteps() []Step { return here.nodeSteps(nil) }
+
+// nodeSteps returns the steps of a node's setup. j is nil on a member, for which joining counts as done.
+func (here *Host) nodeSteps(j *joining) []Step {
+	joinStep := Step{what: "join the cluster", done: func() (bool, error) { return j == nil, nil }}
+	if j != nil {
+		joinStep.do = j.join
+		if j.token != nil {
+			joinStep.what += " of the manager at " + j.token.Manager.String()
+		}
+	}
+	return []Step{here.stateStep(), here.MakeDirectories(), joinStep, here.configStep(), here.UnitStep(local.DaemonUnit)}
+}
+
+// joining has the data of a request to join.
+type joining struct {
+	*Host
+	token  *join.Token
+	ignore []string
+	fresh  bool // there was no state before this run
+
+	client *api.Client
+	ca     *x509.Certificate
+	answer *cluster.JoinAnswer
+}
+
+// join sends the request to join, and saves the answer. If the answer is lost, the next run sends the same
+// key, and gets the same answer. If the manager refuses the token or the checks of a new server, join undoes
+// what this run has made.
+func (j *joining) join() error {
+	defer j.client.Close()
+	ensure := j.Keys.EnsureKey
+	if j.Identity != nil { // a copy of the old key becomes useless
+		ensure = j.Keys.EnsureNextKey
+	}
+	key, err := ensure()
+	if err != nil {
+		return err
+	}
+	csr, err := pki.NewCSR(key)
+	if err != nil {
+		return err
+	}
+	request := &cluster.JoinRequest{
+		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
+		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
+		Facts: j.Facts, Version: cli.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore,
+	}
+	if j.Identity != nil {
+		request.NodeID = j.Identity.NodeID
+	}
+	if j.answer, err = j.client.Join(j.Ctx, request); err != nil {
+		// After other errors, the manager may have admitted this server.
+		if reason := cluster.ReasonOf(err); j.fresh && (reason == cluster.RefusedToken || reason == cluster.RefusedChecks) {
+			if _, undo := j.UndoAll(); undo != nil {
+				j.Warnf("%v", undo)
+			}
+		}
+
+		// Name every check that failed on the manager.
+		var refusal *cluster.Refusal
+		if !errors.As(err, &refusal) {
+			return err
+		}
+		j.PrintWarnings(refusal.Checks)
+		failed := preflight.Err(refusal.Checks)
+		if failed == nil {
+			return err
+		}
+		text := refusal.Message + ":\n" + strings.TrimRight(failed.Error(), "\n")
+		return fault.Hint(fault.New(fault.Failed, "%s", text), "%s", fault.HintOf(failed))
+	}
+	return j.save()
+}
+
+// save saves the manager's answer to a join: the certificates, the log key, and last the identity, which
+// makes this server a node.
+func (j *joining) save() error {
+	a := j.answer
+	cert, err := api.ParseCertificate(a.Certificate)
+	if err != nil {
+		return err
+	}
+	id := &cluster.Identity{
+		Role: cluster.RoleNode, ClusterID: a.ClusterID, ClusterName: a.ClusterName, NodeID: a.NodeID, Name: a.Name,
+		MachineID: j.Facts.MachineID, Manager: j.token.Manager, Address: j.Address,
+		LogKey: a.LogKey, Signs: a.Signature != nil, Start: a.Start, SetupAt: j.Now(),
+	}
+	if manager, err := netip.ParseAddrPort(a.Manager); err == nil {
+		id.Manager = manager
+	}
+	for _, save := range []func() error{
+		func() error { return j.Keys.SaveRoot(j.ca) },
+		func() error { return j.Keys.SaveLogPublic(a.LogKey) },
+		func() error { return j.Keys.SaveCertificate(cert) },
+		func() error { return j.Store.SetIdentity(j.Ctx, id) },
+	} {
+		if err := save(); err != nil {
+			return err
+		}
+	}
+	j.Identity = id
+	// If this server was a member, the manager may have refused it until now, and its daemon
+	// has the old certificate.
+	contact, err := j.Store.Contact(j.Ctx)
+	if err != nil {
+		return err
+	}
+	if err := j.Store.SaveAnswer(j.Ctx, j.Now(), 0, contact.Head, contact.Orders); err != nil {
+		return err
+	}
+	daemon.Poke(j.Run)
+	return nil
+}

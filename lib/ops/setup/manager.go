@@ -1,0 +1,155 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/backup"
+	"iwx/lib/lb"
+	"iwx/lib/lb/ipvs"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// ManagerSteps returns the steps that make this server the manager id.
+func (here *Host) ManagerSteps(id *cluster.Identity) []Step {
+	return []Step{here.stateStep(), here.MakeDirectories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer)}
+}
+
+// managerStep makes the recovery key, and the server the manager. It prints the key before it
+// stores the public half: after a run that was killed in between, the next one prints another key.
+func (here *Host) managerStep(id *cluster.Identity) Step {
+	return Step{
+		what: fmt.Sprintf("become %s, and show the recovery key", Describe(id)),
+		done: func() (bool, error) { return here.Identity != nil, nil },
+		do: func() error {
+			ca, err := here.Keys.CA()
+			if err != nil {
+				return err
+			}
+			logKey, err := here.Keys.LogPublic()
+			if err != nil {
+				return err
+			}
+			secret, recipient, err := backup.NewRecoveryKey()
+			if err != nil {
+				return err
+			}
+			again := ""
+			if here.Begun {
+				again = "# A key that an earlier, unfinished setup showed is void.\n"
+			}
+			// The output has the form of a key file.
+			if err := here.Printf(`# The recovery key of cluster %s. It opens the cluster's backups, and nothing
+# else does. It is shown this once and stored nowhere: keep it away from this
+# server, in a password manager or on paper, with a copy of iwx-takeover(7), which
+# says what to do when this server is lost.
+%s%s
+`, id.ClusterName, cli.Text(again), secret); err != nil {
+				return err
+			}
+			id.ClusterID, id.LogKey, id.Recovery, id.SetupAt = ca.ClusterID(), logKey, recipient, here.Now()
+			if err := here.Store.SetIdentity(here.Ctx, id); err != nil {
+				return err
+			}
+			here.Identity = id
+			return nil
+		},
+	}
+}
+
+// Engines to choose from.
+const (
+	inKernel = "ipvs" // keeps the clients' addresses, and replies pass the manager by
+	inProxy  = "haproxy"
+)
+
+// engineStep chooses the engine of load balancing: the kernel if it can, else HAProxy. It keeps an
+// earlier choice.
+func (here *Host) engineStep() Step {
+	name, _ := here.Engine(here.Ctx)
+	return Step{
+		what: "have " + name + " balance services",
+		done: func() (bool, error) {
+			if here.Store == nil {
+				return false, nil
+			}
+			setup, err := here.Store.Balancing(here.Ctx)
+			return setup.Engine != "", err
+		},
+		do: func() error {
+			return here.Store.ChangeBalancing(here.Ctx, func(setup lb.Setup) (lb.Setup, error) {
+				changed, _, err := setup.UseEngine(name)
+				return changed, err
+			})
+		},
+	}
+}
+
+// Engine returns the engine to use on this server: IPVS, or else HAProxy, with why IPVS is not available.
+// With --root it is always HAProxy, which leaves the kernel alone.
+func (here *Host) Engine(ctx context.Context) (name string, why error) {
+	if here.Sandboxed() {
+		return inProxy, nil
+	}
+	if why = ipvs.Available(ctx); why != nil {
+		return inProxy, why
+	}
+	return inKernel, nil
+}
+
+// OwnAddress returns the manager's own address, which is not the quorum IP: the one from --address, else one
+// in the quorum IP's network, else the first other one. It is invalid if there is none.
+func (here *Host) OwnAddress(quorum netip.Addr) netip.Addr {
+	if here.Address.IsValid() {
+		return here.Address
+	}
+	var found netip.Addr
+	for _, a := range here.Facts.Addresses {
+		if a.Loopback || a.Addr() == quorum || a.Addr().IsLinkLocalUnicast() {
+			continue
+		}
+		if a.Prefix.Contains(quorum) {
+			return a.Addr()
+		}
+		if !found.IsValid() {
+			found = a.Addr()
+		}
+	}
+	return found
+}
+
+// apiLimit is how long AwaitAPI waits.
+const apiLimit = 5 * time.Minute
+
+// AwaitAPI waits until nodes can connect: the daemon has systemd start iwx-api, which takes minutes on an overloaded
+// server. Without systemd it does nothing.
+func (here *Host) AwaitAPI(manager netip.AddrPort) error {
+	if !here.EnablesUnits() {
+		return nil
+	}
+	defer here.AnnounceIfSlow("wait until nodes can connect")()
+	ctx, cancel := context.WithTimeout(here.Ctx, apiLimit)
+	defer cancel()
+	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		_, _, err := api.FetchCA(ctx, manager, netip.Addr{}, here.Now)
+		return err == nil, nil
+	})
+	if err != nil && here.Ctx.Err() == nil {
+		return fault.Hint(fault.New(fault.TimedOut, "nodes cannot connect to %s yet", manager), "journalctl -u iwx-queued -u iwx-api")
+	}
+	return err
+}
+
+// PrintStart prints how to start the daemon if systemd does not do it.
+func (here *Host) PrintStart() {
+	if !here.EnablesUnits() {
+		here.Notef("the daemon is not started here: %s", local.QueueDaemon(here.Paths).Start)
+	}
+}

@@ -1,0 +1,333 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"net/netip"
+
+	"iwx/lib/alert"
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/converge"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/state"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
+)
+
+// Times of status.
+const (
+	askLimit   = 1500 * time.Millisecond // the whole command answers within 2 s
+	minFree    = 16 << 20                // bytes: two entries of the largest size
+	backupLate = 48 * time.Hour          // for a daily backup
+)
+
+// Status is the result of inspecting a server.
+type Status struct {
+	Own      []cli.Condition  // of this server, without its name
+	Nodes    []nodestatus.Row // on the manager
+	Heard    time.Time        // on a node: the manager's last answer
+	Expires  time.Time        // this server's certificate
+	Position uint64
+	Head     uint64
+	Backup   time.Time // the newest one on this server
+	Snapshot time.Time // the newest one of files
+	Profile  converge.Status
+	Exports  any // what a manager exports
+}
+
+// inspection collects a Status.
+type inspection struct {
+	*Host
+	Status
+	ctx *cli.Context
+}
+
+// Inspect checks a server that is set up. It reloads server.Config.
+func Inspect(c *cli.Context, server *local.Server) (*Status, error) {
+	r := &inspection{Host: Wrap(c, server), ctx: c}
+	return &r.Status, r.collect()
+}
+
+// Conditions returns all conditions of the cluster that its manager knows, for alerts and metrics: those that
+// iwx-cluster-setup status and iwx-lb status show. The manager's own have no node. It reloads server.Config.
+func Conditions(c *cli.Context, server *local.Server) (*Status, []cli.Condition, error) {
+	status, err := Inspect(c, server)
+	if err != nil {
+		return nil, nil, err
+	}
+	balancing, err := balancer.Conditions(c, server)
+	return status, slices.Concat(status.Own, nodestatus.All(status.Nodes), balancing), err
+}
+
+// add adds a condition of this server.
+func (r *inspection) add(kind, state string, severity cli.Severity, detail, hint string) {
+	r.Own = append(r.Own, cli.Condition{Kind: kind, State: state, Severity: severity, Detail: detail, Hint: hint})
+}
+
+// addHere adds conditions that have the name of this server, without it.
+func (r *inspection) addHere(list []cli.Condition) {
+	for _, c := range list {
+		r.Own = append(r.Own, c.Here())
+	}
+}
+
+// collect fills in the status.
+func (r *inspection) collect() error {
+	// The daemon, and the settings that it would start with.
+	queued := local.QueueDaemon(r.Paths)
+	switch {
+	case !queued.Runs():
+		r.add("daemon", "not running", cli.Failed, "", queued.Hint())
+	case queued.Hangs():
+		r.add("daemon", "hangs", cli.Failed, "", queued.HungHint())
+	default:
+		r.add("daemon", "running", cli.OK, "", "")
+	}
+	config, err := conf.Load(r.ctx, r.Paths.Config)
+	if err == nil {
+		r.Config = config
+	} else {
+		for line := range strings.Lines(fault.Message(err)) {
+			r.add("settings", "invalid", cli.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
+		}
+	}
+
+	// Check the disk now: a daemon that cannot write to it cannot save that either.
+	f, err := host.FilesystemOf(r.Lib)
+	switch {
+	case err != nil:
+		r.add("disk", "unknown", cli.Unknown, fault.Message(err), "")
+	case f.Free < minFree:
+		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk that holds %s has %s left", r.Lib, cli.Size(int64(f.Free))), "make room: df "+r.Lib)
+	}
+
+	// The newest backup, and on the manager whether the daily one is overdue.
+	list, err := r.Shelf().List(r.ctx.Now())
+	if err != nil {
+		r.add("backup", "unknown", cli.Unknown, fault.Message(err), "")
+	} else if len(list) > 0 {
+		r.Backup = list[0].At
+	}
+	if err == nil && r.IsManager() && r.Config.Backup.Keep != 0 {
+		since, what := wait.Since(r.Backup, r.ctx.Now()), "the last backup was made %s ago"
+		if r.Backup.IsZero() {
+			since, what = wait.Since(r.Identity.SetupAt, r.ctx.Now()), "no backup was made since the setup, %s ago"
+		}
+		hint := "make one now, and every day from cron: iwx-cluster-setup backup"
+		if r.EnablesUnits() {
+			hint = "make one: iwx-cluster-setup backup\nsee why there was none: systemctl status " + BackupTimer + "; journalctl -u iwx-backup"
+		}
+		if since > backupLate {
+			r.add("backup", "overdue", cli.Warning, fmt.Sprintf(what, cli.Age(since)), hint)
+		}
+	}
+
+	if r.IsManager() {
+		if err := r.reportFiles(); err != nil {
+			return err
+		}
+	}
+
+	// Messages to the administrators.
+	memories, err := r.Store.Alerts(r.ctx)
+	if err != nil {
+		return err
+	}
+	r.Own = append(r.Own, alert.Conditions(memories)...)
+
+	// The certificate, the profile and the queue.
+	if cert, err := r.Keys.Certificate(); err == nil {
+		r.Expires = cert.Leaf.NotAfter
+	}
+	saved, err := r.Store.Profile().Load(r.ctx)
+	if err != nil {
+		return err
+	}
+	r.Profile = saved.Latest()
+	r.reportExports(saved.Desired.Document)
+	rows, err := nodestatus.Collect(r.ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	if !r.IsManager() {
+		r.Position, r.Head = min(rows[0].Status.Done, rows[0].Last), rows[0].Last
+		r.askManager(rows[0].Conditions)
+		return nil
+	}
+	r.reportManager()
+	own, err := nodestatus.OfManager(r.ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	r.addHere(own)
+	last, err := r.Store.LastEntry(r.ctx)
+	r.Position, r.Head, r.Nodes = last, last, rows
+	return err
+}
+
+// reportManager reports whether this manager answers, whether nodes store too many of its changes, whether another
+// manager has replaced it, and whether the quorum IP is moving.
+func (r *inspection) reportManager() {
+	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	defer cancel()
+	if _, _, err := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now); err == nil {
+		r.add(nodestatus.KindManager, "answers", cli.OK, "", "")
+	} else {
+		r.add(nodestatus.KindManager, "does not answer", cli.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")
+	}
+	if size, err := r.Store.KeptByNodes(r.ctx); err == nil && size > state.MaxKept {
+		r.add("changes", "large", cli.Warning, fmt.Sprintf("this manager's state is so large that each node stores up to %s of its changes, more than %s", cli.Size(size), cli.Size(state.MaxKept)),
+			"see that /var/lib/iwx has room on all nodes; put some of the sites or zones on another cluster")
+	}
+	if successor, err := r.Store.Successor(r.ctx); err == nil && successor != nil {
+		state, severity := "replaced", cli.Failed
+		if successor.Switching() {
+			state, severity = "handing over", cli.Warning
+		}
+		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
+	}
+	if r.Identity.Moving() {
+		missing, err := r.UnmovedNodes()
+		if err != nil {
+			missing = fault.Message(err)
+		}
+		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; not known yet to: %s", AddressNames(r.Identity.Others), missing),
+			"wait for the end: iwx-cluster-setup quorum-ip "+r.Identity.Manager.Addr().String())
+	}
+}
+
+// askManager asks the manager whether it accepts this node, and adds the result and the node's conditions own
+// to r. The result replaces the condition of the manager that the daemon has saved. But a saved refusal stays
+// if the manager accepts this request: it accepts a copied server until the original connects.
+func (r *inspection) askManager(own []cli.Condition) {
+	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
+	defer cancel()
+	contact, err := r.Store.Contact(r.ctx)
+	if err != nil {
+		contact = &state.Contact{}
+	}
+	r.Heard = local.LastContact(r.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, r.ctx.Now())
+	// replace sets the condition of the manager, in place of what the daemon has saved.
+	replace := func(state string, severity cli.Severity, detail, hint string) {
+		own = slices.DeleteFunc(own, func(c cli.Condition) bool { return c.Kind == nodestatus.KindManager })
+		r.add(nodestatus.KindManager, state, severity, detail, hint)
+	}
+	defer func() { r.addHere(own) }()
+	client, err := r.ManagerClient(ctx, nil, r.ctx.Now)
+	if err != nil {
+		return // the condition of the certificate has the reason
+	}
+	defer client.Close()
+	hello, err := client.Hello(ctx)
+	switch {
+	case err == nil:
+		if contact.Reason == "" {
+			replace("answers", cli.OK, "", "")
+		}
+		r.reportClock(cluster.TimeFromMillis(hello.Time))
+	case cluster.ReasonOf(err) != "":
+		replace("refuses this node", cli.Failed, fault.Message(err), fault.HintOf(err))
+	default:
+		// A wrong clock can be the reason: then anybody can still fetch the CA certificate.
+		hint := fault.HintOf(err)
+		_, ahead, fetchErr := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now)
+		if fetchErr != nil {
+			hint += "\nif the quorum IP has moved, here: iwx-cluster-setup quorum-ip NEW"
+		}
+		replace("does not answer", cli.Failed, fault.Message(err), hint)
+		if fetchErr == nil {
+			r.reportClock(r.ctx.Now().Add(ahead))
+		}
+	}
+}
+
+// reportClock adds a condition if this node's clock differs from the manager's time by more than a join
+// allows.
+func (r *inspection) reportClock(manager time.Time) {
+	if off := ClockResult(manager.Sub(r.ctx.Now())); off.Status == preflight.Fail {
+		r.add("clock", "failed", cli.Failed, off.Detail, off.Remedy)
+	}
+}
+
+// reportExports reports the shares that a manager exports, and whether the NFS server has them. It
+// also works if the NFS server is down.
+func (r *inspection) reportExports(doc converge.Document) {
+	exports := nfs.ExportsOf(doc)
+	if len(exports) == 0 {
+		return
+	}
+	paths := make([]string, len(exports))
+	for i, e := range exports {
+		paths[i] = e.Path
+	}
+	r.Exports = cli.Mark{Text: strings.Join(paths, " ") + " to " + cli.Count(exports[0].Clients, "node", "nodes"), Level: cli.Good}
+	if exports[0].Clients == 0 {
+		return
+	}
+	// The kernel's NFS server works if it has threads, nfsd(7).
+	threads, err := os.ReadFile("/proc/fs/nfsd/threads")
+	if n, parseErr := strconv.Atoi(strings.TrimSpace(string(threads))); err != nil || parseErr != nil || n == 0 {
+		r.add(nodestatus.KindStorage, "not served", cli.Failed, "the NFS server is not running", "systemctl start nfs-server")
+		return
+	}
+	text, err := os.ReadFile(nfs.TableFile)
+	if err != nil {
+		r.add(nodestatus.KindStorage, "unknown", cli.Unknown, fault.Message(err), "exportfs -ra")
+		return
+	}
+	table := nfs.ParseTable(string(text))
+	for _, e := range exports {
+		if len(table[e.Path]) != e.Clients {
+			r.add(nodestatus.KindStorage, "not exported", cli.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), cli.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")
+		}
+	}
+}
+
+func AddressNames(addresses []netip.AddrPort) string {
+	var names []string
+	for _, at := range addresses {
+		names = append(names, at.String())
+	}
+	return strings.Join(names, " and ")
+}
+
+// UnmovedNodes returns the names of the nodes that may not know the new address, with the reason.
+func (here *Host) UnmovedNodes() (string, error) {
+	nodes, err := here.Store.StatusesWithLeaving(here.Ctx)
+	if err != nil {
+		return "", err
+	}
+	server := *here.Server
+	if server.Config, err = conf.Load(here.Ctx, here.Paths.Config); err != nil {
+		return "", err
+	}
+	known, err := desired.Load(here.Ctx, &server)
+	if err != nil {
+		return "", err
+	}
+	names, err := known.NodesWithOldProfile(nodes)
+	for i, name := range names {
+		n := &nodes[slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })]
+		if n.QueueState() == cluster.StateUnreachable {
+			names[i] += " (unreachable)"
+		} else if p := n.Status.Profile; p != nil && p.FirstProblem() != nil && p.FirstProblem().Error != "" {
+			names[i] += " (" + p.FirstProblem().Error + ")"
+		}
+	}
+	return strings.Join(names, ", "), err
+}
