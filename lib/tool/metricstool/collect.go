@@ -7,13 +7,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster/pki"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/control"
-	"iwx/lib/sys/conf"
+	"iwx/lib/ops/setup"
 	"iwx/lib/sys/panics"
 )
 
@@ -118,16 +116,14 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	send(c.attempts, float64(attempts))
 
 	// The nodes and the manager.
-	nodes, err := nodestatus.Collect(c.ctx, c.server)
+	server := *c.server // gets the current settings
+	server.Identity = identity
+	status, conditions, err := setup.Conditions(c.ctx, &server)
 	if err != nil {
 		return err
 	}
-	conditions, err := nodestatus.OfManager(c.ctx, c.server)
-	if err != nil {
-		return err
-	}
-	for i := range nodes {
-		n := &nodes[i]
+	for i := range status.Nodes {
+		n := &status.Nodes[i]
 		send(c.state, 1, n.Name, n.QueueState())
 		send(c.pending, float64(n.Lag), n.Name)
 		sendTime(c.seen, n.LastSeen, n.Name)
@@ -139,7 +135,6 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 		if m := n.Status.Mirror; m != nil && m.LastFullCopy != 0 {
 			sendTime(c.mirror, time.UnixMilli(m.LastFullCopy), n.Name)
 		}
-		conditions = append(conditions, n.Conditions...)
 	}
 	counts := map[[3]string]int{}
 	for _, condition := range conditions {
@@ -155,27 +150,21 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	for i := range members {
 		sendTime(c.certificate, members[i].Certificate.Expires, members[i].Name)
 	}
-	if own, err := (pki.Store{Dir: c.server.PKI}).Certificate(); err == nil { // else a condition says so
-		sendTime(c.certificate, own.Leaf.NotAfter, identity.Name)
-	}
+	sendTime(c.certificate, status.Expires, identity.Name)
 	if backup, err := c.server.Store.LastBackup(c.ctx); err != nil {
 		return err
 	} else if backup != nil {
 		sendTime(c.backup, backup.At)
 	}
-	settings, err := conf.Load(c.ctx, c.server.Paths.Config) // the repository may have changed
-	if err != nil {
-		return err
-	}
-	snapshot, err := c.server.Store.LastSnapshot(c.ctx, settings.Backup.Repository)
+	snapshot, err := c.server.Store.LastSnapshot(c.ctx, server.Config.Backup.Repository)
 	if err != nil {
 		return err
 	}
 	sendTime(c.snapshot, snapshot.At)
 
 	// The virtual services.
-	setup, err := c.server.Store.Balancing(c.ctx)
-	if err != nil || len(setup.Policies) == 0 {
+	balancing, err := c.server.Store.Balancing(c.ctx)
+	if err != nil || len(balancing.Policies) == 0 {
 		return err
 	}
 	report, err := control.Status(c.ctx, c.server.Balance)
