@@ -55,6 +55,8 @@ func layers() [][]string {
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/setup", "lib/ops/takeover"},
+		// the daemon
+		{"lib/queued"},
 		// the tools
 		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
@@ -140,6 +142,12 @@ func problems(sources []source) []string {
 	return slices.Compact(list)
 }
 
+// isTool reports whether a package is the command line of a program, which only that program may import. The order of
+// the packages keeps the rest of lib from importing anything in lib/tool.
+func isTool(pkg string) bool {
+	return strings.HasPrefix(pkg, "lib/tool/") && strings.HasSuffix(pkg, "tool")
+}
+
 func badImports(s source, place map[string]int) (list []string) {
 	for _, spec := range s.file.Imports {
 		name, _ := strconv.Unquote(spec.Path.Value)
@@ -147,6 +155,8 @@ func badImports(s source, place map[string]int) (list []string) {
 			at, known := place[own]
 			if !known || at >= place[s.pkg()] {
 				list = append(list, fmt.Sprintf("%s imports %s, which is not below it", s.name, own))
+			} else if isTool(own) && !strings.HasPrefix(s.name, "cmd/") {
+				list = append(list, fmt.Sprintf("%s imports the tool %s", s.name, own))
 			}
 		}
 		for driver, owner := range drivers() {
@@ -262,6 +272,8 @@ func TestBreachesAreFound(t *testing.T) {
 		{"lib/queue/a.go", `package queue; import "iwx/lib/state"`, "lib/queue/a.go imports lib/state, which is not below it"},
 		{"lib/queue/a.go", `package queue; import "iwx/lib/cluster/replay"`, "lib/queue/a.go imports lib/cluster/replay, which is not below it"},
 		{"lib/queue/a.go", `package queue; import "iwx/lib/unlisted"`, "lib/queue/a.go imports lib/unlisted, which is not below it"},
+		{"lib/tool/sitetool/a.go", `package sitetool; import "iwx/lib/tool/dnstool"`, "lib/tool/sitetool/a.go imports the tool lib/tool/dnstool"},
+		{"lib/queued/a.go", `package queued; import "iwx/lib/tool/dnsverbs"`, "lib/queued/a.go imports lib/tool/dnsverbs, which is not below it"},
 		{"lib/unlisted/a.go", `package unlisted`, "lib/unlisted is not in the order of packages"},
 		{"lib/state/helpers/a.go", `package helpers`, "lib/state/helpers is not in the order of packages\nlib/state/helpers says nothing about what is in it"},
 		{"lib/queue/a.go", `package queue; import "github.com/alecthomas/kong"`, "lib/queue/a.go imports github.com/alecthomas/kong, which is for lib/cli alone"},

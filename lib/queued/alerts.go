@@ -1,0 +1,172 @@
+package queued
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"iwx/lib/alert"
+	"iwx/lib/cli"
+	"iwx/lib/lb"
+	"iwx/lib/nodestatus"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// alerts notifies the administrators of problems, in each way (alert.Channel) that is configured.
+type alerts struct {
+	*daemonBase
+	pause *atomic.Bool // true during a switch, which stops services on purpose
+	spec  func() alert.Spec
+	find  func(context.Context) (conditions []cli.Condition, drained func(node string) bool, err error)
+
+	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
+	saved  bool
+	next   map[string]time.Time     // by way: the earliest next try after a failure
+	tries  map[string]*wait.Backoff // by way
+}
+
+// Times of alerts.
+const (
+	alertEvery  = 30 * time.Second // looks for problems; more often if changes are told sooner
+	alertAgain  = time.Minute      // after a failure: a command may have told somebody before it failed
+	alertSeldom = 15 * time.Minute
+)
+
+// run calls sendDue at intervals until ctx ends, except during a switch.
+func (a *alerts) run(ctx context.Context) error {
+	var config *conf.Config
+	for {
+		if latest := a.config.Load(); latest != config { // with new settings, retry failed ways at once
+			config, a.next, a.tries = latest, map[string]time.Time{}, map[string]*wait.Backoff{}
+		}
+		took, spec := wait.Stopwatch(), a.spec()
+		if !a.pause.Load() {
+			_ = a.tryLogged(ctx, "cannot look for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
+		}
+		every := alertEvery
+		if spec.Delay > 0 {
+			every = min(every, spec.Delay/2)
+		}
+		if wait.Sleep(ctx, wait.PollInterval(every, took())) != nil {
+			return nil
+		}
+	}
+}
+
+// sendDue finds the present problems, and sends the messages that are due in each way of spec. It saves what
+// was sent, so that the next daemon does not repeat it.
+func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
+	if a.memory == nil {
+		if a.memory, err = a.Store.Alerts(ctx); err != nil {
+			return err
+		}
+		a.saved = true
+	}
+	ways := spec.Channels()
+	var conditions []cli.Condition
+	var drained func(string) bool
+	if len(ways) > 0 {
+		if conditions, drained, err = a.find(ctx); err != nil {
+			return err
+		}
+	}
+	present := map[string]alert.Memory{}
+	for _, way := range ways {
+		// Do not report the failure of a way through that way: if the message arrives, it works.
+		others := slices.DeleteFunc(slices.Clone(conditions), func(c cli.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
+		memory := a.memory[way.Name]
+		var news []alert.News
+		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat}, a.ctx.Now())
+		if len(news) > 0 && !a.ctx.Now().Before(a.next[way.Name]) {
+			a.send(ctx, way, &memory, news)
+		}
+		present[way.Name] = memory
+	}
+	a.saved = a.saved && reflect.DeepEqual(present, a.memory)
+	a.memory = present
+	if a.saved {
+		return nil
+	}
+	err = a.Store.SaveAlerts(context.WithoutCancel(ctx), present) // also if the daemon ends: else the next one repeats it
+	a.saved = err == nil
+	return err
+}
+
+// send sends news in one way, and records the success or the error in memory. After an error, it sets the
+// time of the next try.
+func (a *alerts) send(ctx context.Context, way alert.Channel, memory *alert.Memory, news []alert.News) {
+	m := alert.Write(a.Identity.ClusterName, a.Identity.Name, news, a.ctx.Now())
+	err := way.Send(ctx, &m)
+	if err != nil && ctx.Err() != nil {
+		return // the next daemon sends it
+	}
+	if err == nil {
+		a.log.Info("told the administrators", "way", way.Name, "subject", m.Subject)
+		alert.Say(memory.Told, news, a.ctx.Now())
+		memory.Error, memory.Hint, memory.FailedAt = "", "", time.Time{}
+		delete(a.tries, way.Name)
+		return
+	}
+	a.log.Error("cannot tell the administrators", "way", way.Name, "subject", m.Subject, "error", err)
+	if memory.Error == "" {
+		memory.FailedAt = a.ctx.Now()
+	}
+	memory.Error, memory.Hint = fault.Message(err), fault.HintOf(err)
+	if a.tries[way.Name] == nil {
+		a.tries[way.Name] = &wait.Backoff{First: alertAgain, Max: alertSeldom}
+	}
+	a.next[way.Name] = a.ctx.Now().Add(a.tries[way.Name].Failed(0))
+}
+
+// alerts returns the alerts of the manager, which report the problems that the status pages show.
+func (m *managerDaemon) alerts() *alerts {
+	return &alerts{daemonBase: m.daemonBase, pause: &m.switching, find: m.conditions, spec: func() alert.Spec { return alert.Spec(m.config.Load().Alert) }}
+}
+
+// conditions returns the conditions that the status pages of iwx-cluster-setup and iwx-lb show. drained
+// reports whether the node of a name is drained for all services.
+func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+	c, server := *m.ctx, *m.Server
+	c.Context, server.Config = ctx, *m.config.Load()
+	if _, list, err = setup.Conditions(&c, &server); err != nil {
+		return nil, nil, err
+	}
+	balancing, err := m.Store.Balancing(ctx)
+	isDrained := map[string]bool{}
+	for _, n := range m.rules.Members() {
+		isDrained[n.Name] = slices.ContainsFunc(balancing.Drains, func(d lb.Drain) bool { return d.Server == n.ID && d.Service == "" })
+	}
+	return list, func(node string) bool { return isDrained[node] }, err
+}
+
+// silenceFactor multiplies the delay of alerts for a manager that does not answer: it may only be rebooting.
+const silenceFactor = 3
+
+// alerts returns the alerts of a node. Their only problem is a manager that does not answer. They send
+// nothing unless the manager has put the settings for alerts into this node's profile.
+func (n *nodeDaemon) alerts() *alerts {
+	spec := func() alert.Spec {
+		spec := alert.Of(n.keeper.Desired())
+		spec.Delay *= silenceFactor
+		return spec
+	}
+	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, find: func(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+		contact, err := n.Store.Contact(ctx)
+		if err != nil || contact.SilentAt.IsZero() {
+			return nil, nil, err
+		}
+		id, err := n.Store.Identity(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		return []cli.Condition{{
+			Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: cli.Failed, Since: contact.SilentAt, Detail: contact.Error,
+			Hint: "check power and network of the manager; if it is lost: on the standby: iwx-cluster-setup promote",
+		}}, nil, nil
+	}}
+}

@@ -1,0 +1,166 @@
+package queued
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/wait"
+)
+
+// mirror answers a request of the standby, whose node id is id; it implements cluster.Manager's Mirror, which
+// has verified the proof. It saves the standby's public key, and returns a connection for a switch, the
+// databases, or a share. If the request only sends the key, it returns nil, or a refusal during and after a
+// switch: the standby sends it before it copies, to learn whether this manager serves.
+func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.MirrorRequest) (*os.File, error) {
+	saved, err := m.Store.Standby(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if saved.Node != id {
+		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "this node is not the standby")
+	}
+	if saved.Recipient != req.Recipient {
+		if _, err := backup.Seal(req.Recipient, nil); err != nil || strings.ContainsRune(req.Recipient, ' ') {
+			return nil, cluster.Refuse(cluster.RefusedMalformed, "", "%.80q is not the key of a standby", req.Recipient)
+		}
+		if err := m.Store.SetStandbyKey(ctx, id, req.Recipient); err != nil {
+			return nil, err
+		}
+		m.log.Info("the standby has a key; backups and recorded changes are encrypted to it from now on", "recipient", req.Recipient)
+	}
+	if req.Switch {
+		return m.yield(ctx, id)
+	}
+	if req.Share == "" {
+		if m.switching.Load() || m.ended.Load() != nil {
+			return nil, errSwitching()
+		}
+		return nil, nil
+	}
+	if req.Share == database.Share {
+		return m.servePrimary(ctx)
+	}
+	if source := m.read.Load(); source == nil || !slices.Contains(source.Mirrored(), req.Share) {
+		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no files at %.120q for the standby", req.Share)
+	}
+
+	// Refuse while the manager lacks files of sites: rsync would delete the mirror's copy of them.
+	lost, err := snapshot.LostSites(ctx, m.Server)
+	if err != nil {
+		return nil, err
+	}
+	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
+		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
+			"the manager lacks the files of %s, which the mirror may have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
+	}
+	priority := standby.Background
+	if m.switching.Load() {
+		priority = standby.Urgent
+	}
+	file, err := standby.Serve(m.ctx, m.Run, filepath.Join("/", m.Root, req.Share), req.Full, priority, m.log) // it outlives the request
+	if err != nil {
+		return nil, cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "%s", fault.Message(err))
+	}
+	return file, nil
+}
+
+// mirrorCheck is how often a node checks whether it is the standby.
+const mirrorCheck = 2 * time.Second
+
+// mirror copies the manager's shares while this node is the standby.
+func (n *nodeDaemon) mirror(ctx context.Context) error {
+	var last time.Time // the end of the last run
+	for {
+		spec, recipient := n.awaitMirror(ctx, last)
+		if spec == nil {
+			return nil
+		}
+		n.copyShares(ctx, spec, recipient)
+		last = n.ctx.Now()
+	}
+}
+
+// awaitMirror waits until this node is the standby, and the interval has passed since lastEnd, the end of the
+// last run. It returns the spec of the mirror and the standby's public key, or nil when ctx ends.
+func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time) (spec *standby.Spec, recipient string) {
+	for wait.Sleep(ctx, mirrorCheck) == nil {
+		if spec = standby.Of(n.keeper.Desired()); spec == nil {
+			n.mirrored.Store(nil)
+			continue
+		}
+		recipient, err := standby.Key(n.StandbyKey).Recipient()
+		if err == nil && n.ctx.Now().Sub(lastEnd) >= spec.Interval {
+			spec.Directory = filepath.Join("/", n.Root, spec.Directory)
+			return spec, recipient
+		}
+	}
+	return nil, ""
+}
+
+// copyShares makes one run of the mirror: it sends the standby's public key (recipient) to the manager,
+// copies the shares, and checks the replica of the databases. It puts the result into the node's status.
+func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
+	status := cluster.MirrorStatus{Since: n.ctx.Now().UnixMilli()}
+	if last := n.mirrored.Load(); last != nil {
+		status.Since, status.Replica = last.Since, last.Replica
+	}
+	describeMirror(&status, spec)
+	n.mirrored.Store(&status) // the first run may take hours
+	copier := &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return n.client.Mirror(ctx, recipient, share, full)
+	}}
+	result := status
+	err := n.tryLogged(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
+		lock, err := standby.Lock(spec.Directory)
+		if errors.Is(err, flock.ErrTaken) {
+			return nil // a promotion copies
+		}
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
+			return err
+		}
+		_, err = copier.Run(ctx, spec)
+		_ = n.tryLogged(ctx, "cannot check the replica of the databases", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &result) })
+		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
+			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
+		}
+		return err
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		result.Error = strings.ReplaceAll(fault.Message(err), "\n", "; ")
+	}
+	describeMirror(&result, spec)
+	n.mirrored.Store(&result)
+	n.replayer.WakeReporter()
+}
+
+// describeMirror adds the saved state of the mirror to status: its last complete run, and its interval.
+func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) {
+	state, err := standby.ReadState(spec.Directory)
+	if err == nil && !state.LastFullCopy.IsZero() {
+		status.LastFullCopy = state.LastFullCopy.UnixMilli()
+	}
+	status.Interval = state.Interval(spec.Interval).Milliseconds()
+}

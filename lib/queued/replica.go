@@ -1,0 +1,112 @@
+package queued
+
+import (
+	"context"
+	"io"
+	"os"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/panics"
+)
+
+// currentServer returns a copy of m.Server with the present settings and identity.
+func (m *managerDaemon) currentServer(ctx context.Context) (*local.Server, error) {
+	here := *m.Server
+	id, err := m.Store.Identity(ctx)
+	here.Config, here.Identity = *m.config.Load(), id
+	return &here, err
+}
+
+// servePrimary returns a connection on which database.Serve answers the standby about the manager's MariaDB.
+func (m *managerDaemon) servePrimary(ctx context.Context) (*os.File, error) {
+	here, err := m.currentServer(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own, other, err := standby.Pair()
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		defer own.Close()
+		_ = panics.Try(m.log, "answer the standby about the databases", func() error { database.Serve(m.ctx, here, own); return nil }) // it outlives the request
+	}()
+	return other, nil
+}
+
+// stopWrites has this manager's MariaDB refuse the writes of sites. In a switch, the standby checks that it does.
+func (m *managerDaemon) stopWrites(ctx context.Context) {
+	_ = m.tryLogged(ctx, "cannot make MariaDB read only", func(ctx context.Context) error {
+		here, err := m.currentServer(ctx)
+		if err != nil {
+			return err
+		}
+		done, err := database.SetReadOnly(ctx, here, true)
+		if done {
+			m.log.Info("MariaDB is read only")
+		}
+		return err
+	})
+}
+
+// allowWrites undoes stopWrites. If that fails, the standby reports it.
+func (m *managerDaemon) allowWrites(ctx context.Context) {
+	_ = m.tryLogged(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // a hung MariaDB must not delay the sites without a database
+		defer cancel()
+		here, err := m.currentServer(ctx)
+		if err == nil {
+			_, err = database.SetReadOnly(ctx, here, false)
+		}
+		return err
+	})
+}
+
+// keepReplica makes this node's MariaDB a replica of the manager's, or checks that it is current. It puts the
+// result, also the replica's errors, into status.Replica, and saves in the mirror's state when the replica
+// was last current. The caller holds the lock of the mirror.
+func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipient string, status *cluster.MirrorStatus) error {
+	asked := n.ctx.Now()
+	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return n.client.Mirror(ctx, recipient, share, false) })
+	if err != nil {
+		return err
+	}
+	if primary == nil {
+		status.Replica = nil
+		return nil
+	}
+	defer primary.Close()
+	state, err := standby.ReadState(spec.Directory)
+	if err != nil {
+		return err
+	}
+	current, replicaErr := database.ReplicaOf(n.Server).Keep(ctx, primary, min(spec.Interval, database.CatchUp), func() {
+		n.log.Info("copying the manager's databases")
+		state.Replica = time.Time{}
+		copying := *status
+		copying.Replica = &cluster.ReplicaStatus{}
+		describeMirror(&copying, spec)
+		n.mirrored.Store(&copying)
+		n.replayer.WakeReporter()
+	})
+	if current {
+		state.Replica = asked
+	}
+	replica := &cluster.ReplicaStatus{}
+	if !state.Replica.IsZero() {
+		replica.Current = state.Replica.UnixMilli()
+	}
+	if replicaErr != nil {
+		replica.Error, replica.Hint = fault.Message(replicaErr), fault.HintOf(replicaErr)
+		if ctx.Err() == nil && (status.Replica == nil || status.Replica.Error != replica.Error) {
+			n.log.Warn("the replica of the databases cannot take over", "error", replica.Error)
+		}
+	}
+	status.Replica = replica
+	return state.Write(spec.Directory)
+}

@@ -1,0 +1,99 @@
+package queued
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"iwx/lib/queue"
+	"iwx/lib/queue/attempt"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// searchPath is the PATH of a replayed command, that of a root login on Debian.
+const searchPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// resolver prepares a queued command for this node, with the ids of its user and its
+// whole environment.
+type resolver struct {
+	root    string // of the server's files, "" for /
+	node    string // this node's name
+	program string // path of iwx-queued; the other tools are beside it
+}
+
+// spec returns how to run the command c of entry op on this node: its user, groups and environment. number
+// counts the attempts. It implements replay.Replayer's Spec.
+func (r *resolver) spec(op queue.OpID, number int, c *queue.Command) (attempt.Spec, error) {
+	// Look the user up by name or number. Without one, the command runs as the user of the daemon,
+	// who need not have an account.
+	ctx := context.Background() // each look-up has its own limit
+	ownUID := strconv.Itoa(os.Getuid())
+	name := cmp.Or(c.User, ownUID)
+	account, err := host.LookupUser(ctx, name)
+	switch {
+	case err == nil:
+	case name == ownUID:
+		account = host.Account{User: host.User{Name: name, UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}, Home: "/"}
+	case errors.Is(err, host.ErrNoAccount):
+		return attempt.Spec{}, fault.Hint(fault.New(fault.Failed, "there is no user %q on this node%s", name, host.FilesOnly(err)), "create it here, or cascade a useradd before")
+	default:
+		return attempt.Spec{}, err
+	}
+
+	// Make the environment. Only the name of the node differs between nodes. The operator's variables
+	// replace defaults, and those of iwx replace all others.
+	path := searchPath
+	if dir := filepath.Dir(r.program); r.program != "" && !slices.Contains(filepath.SplitList(path), dir) {
+		path = dir + ":" + path
+	}
+	env := []string{
+		"PATH=" + path,
+		"HOME=" + account.Home,
+		"USER=" + account.Name,
+		"LOGNAME=" + account.Name,
+		"SHELL=/bin/sh",
+		"LANG=C.UTF-8",
+		"DEBIAN_FRONTEND=noninteractive", // no terminal is there to be asked on, debconf(7)
+		"DPKG_FORCE=confdef,confold",     // and none from dpkg(1): files that an administrator changed stay
+	}
+	iwx := []string{
+		"IWX_OP_ID=" + op.String(),
+		"IWX_NODE=" + r.node,
+		"IWX_ATTEMPT=" + strconv.Itoa(number),
+	}
+	if r.root != "" {
+		iwx = append(iwx, "IWX_ROOT="+r.root)
+	}
+	for _, kv := range slices.Concat(c.Env, iwx) {
+		key, _, _ := strings.Cut(kv, "=")
+		env = slices.DeleteFunc(env, func(have string) bool { return strings.HasPrefix(have, key+"=") })
+		env = append(env, kv)
+	}
+
+	spec := attempt.Spec{
+		Argv:      c.Argv,
+		Env:       env,
+		Dir:       c.Dir,
+		Umask:     c.Umask,
+		Stdin:     c.Stdin,
+		Timeout:   c.Timeout,
+		KillAfter: attempt.KillAfter,
+	}
+	if c.User == "" || account.UID == uint32(os.Getuid()) {
+		return spec, nil
+	}
+
+	// Run it as another user, with all groups.
+	if os.Getuid() != 0 {
+		return spec, fault.New(fault.Failed, "iwx-queued is not root, and cannot run a command as %s", account.Name)
+	}
+	spec.SetUser, spec.UID, spec.GID = true, account.UID, account.GID
+	spec.Groups, err = host.GroupsOf(ctx, account)
+	return spec, err
+}

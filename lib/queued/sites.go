@@ -1,0 +1,118 @@
+package queued
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/desired"
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Times at which a node checks its sites by itself.
+const (
+	inspectEvery = time.Hour        // on average
+	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on
+	inspectRetry = time.Minute      // after an error
+)
+
+// inspection checks the sites on a node, when the manager orders it and now and then.
+type inspection struct {
+	*nodeDaemon
+	inspector *desired.Inspector
+	wake      wait.Signal
+	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
+	report    atomic.Pointer[site.Report]
+}
+
+// handle handles the manager's order to check the sites. It does not wait for the check.
+func (i *inspection) handle(orders cluster.Orders) {
+	if i.asked.Swap(orders.SiteCheck) == orders.SiteCheck {
+		return
+	}
+	i.wake.Set()
+}
+
+// extend adds the report to the node's status. An empty report, before the first check, shows that
+// this node can check its sites.
+func (i *inspection) extend(s *cluster.Status) { s.Sites, s.SiteFormat = i.report.Load(), site.Format }
+
+// run checks the sites until ctx is done.
+func (i *inspection) run(ctx context.Context) error {
+	if err := i.replayer.WaitLoaded(ctx); err != nil {
+		return nil // the daemon ends
+	}
+	for {
+		overloaded := phpfpm.Overloaded(i.Refused, i.ctx.Now())
+		i.once(ctx)
+		if !i.wait(ctx, overloaded) {
+			return nil
+		}
+	}
+}
+
+// once checks the sites, and puts the result into the node's status. A check that is cut short reports
+// nothing.
+func (i *inspection) once(ctx context.Context) {
+	select {
+	case <-i.wake: // this check answers all orders until now
+	default:
+	}
+	asked := i.asked.Load()
+	var report *site.Report
+	err := panics.Try(i.log, "check of the sites", func() error { report = i.inspector.Inspect(ctx); return nil })
+	if err != nil {
+		report = &site.Report{Error: err.Error()}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	report.Seen = asked
+	previous, current := i.report.Swap(report), report
+	i.replayer.WakeReporter()
+
+	// Log changes.
+	switch {
+	case current.Error != "" && current.Error != previous.Error:
+		i.log.Error("cannot check the sites", "error", current.Error)
+	case current.Count() > 0 && current.Count() != previous.Count():
+		i.log.Warn("sites are not as they were applied", "faults", current.Count(), "first", current.Drifts[0].Description)
+	case current.Count() == 0 && previous.Count() > 0:
+		i.log.Info("the sites are as they were applied")
+	}
+}
+
+// wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
+// check is due on an order, after about inspectEvery, or if its result may have changed. overloaded is the
+// number of overloaded sites before the last check.
+func (i *inspection) wait(ctx context.Context, overloaded int) bool {
+	checkedAt := i.ctx.Now()
+	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
+	defer due.Stop()
+	defer again.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-i.wake:
+			return true
+		case <-due.C:
+			return true
+		case <-again.C:
+			report := i.report.Load()
+			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || phpfpm.Overloaded(i.Refused, i.ctx.Now()) != overloaded {
+				return true
+			}
+		}
+	}
+}
+
+// isCheckDue reports whether the result may have changed since the check. done is the last entry
+// that the node has replayed, and ago the time since the check.
+func isCheckDue(r *site.Report, done uint64, ago time.Duration) bool {
+	return r.Count() > 0 && r.Done != done || r.Error != "" && ago >= inspectRetry
+}

@@ -1,0 +1,377 @@
+package queued
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/converge"
+	"iwx/lib/converge/nfs"
+	"iwx/lib/desired"
+	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/vip"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
+)
+
+// Times of a planned switch.
+const (
+	switchLimit  = 10 * time.Minute       // for the whole switch; then this manager serves again
+	undoLimit    = 10 * time.Second       // for an earlier switch to be undone; the standby waits 20 s for an answer
+	stopLimit    = time.Minute            // for each step that stops something
+	backupLimit  = 5 * time.Minute        // for the last backup, with the wait for a running one
+	lastRequests = 5 * time.Second        // for the connections that are open
+	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
+	stopCheck    = 100 * time.Millisecond // between two checks whether a step has ended
+)
+
+// yield begins a planned switch to the standby, whose node id is id, and returns the connection for it; see
+// package standby. handOver serves the other end. If the connection ends before the standby has taken over,
+// this manager undoes the switch and serves again.
+func (m *managerDaemon) yield(ctx context.Context, id string) (*os.File, error) {
+	members := m.rules.Members()
+	i := slices.IndexFunc(members, func(n cluster.Registration) bool { return n.ID == id })
+	if i < 0 {
+		return nil, cluster.Refuse(cluster.RefusedFailed, "", "the manager cannot be replaced now: the standby is no longer a member")
+	}
+	if err := m.beginSwitch(ctx); err != nil {
+		return nil, err
+	}
+	own, other, err := standby.Pair()
+	if err != nil {
+		m.switching.Store(false)
+		return nil, err
+	}
+	go func() {
+		_ = panics.Catch(func() error { m.handOver(own, &members[i]); return nil })
+		own.Close()
+		m.switching.Store(false)
+		m.PokeBalance() // if it was replaced, both daemons end
+	}()
+	return other, nil
+}
+
+// errSwitching returns the refusal of a manager whose last switch is neither undone nor complete.
+func errSwitching() error {
+	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, and try again", "the manager is still busy with another switch")
+}
+
+// beginSwitch sets m.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
+// undoLimit for an earlier switch to end: a promote that was killed may run again before its switch is undone.
+func (m *managerDaemon) beginSwitch(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, undoLimit)
+	defer cancel()
+	if wait.Until(limited, wait.Every(stopCheck), func() (bool, error) { return !m.switching.Load(), nil }) != nil {
+		return errSwitching()
+	}
+	if err := m.Store.MayAppend(ctx); err != nil {
+		return cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "the manager cannot be replaced now: %v", err)
+	}
+
+	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
+	if err := balancer.CheckEnginesEmpty(ctx, m.Server); err != nil && !m.Balancer().Runs() {
+		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon does not run", err)
+	}
+	if !m.switching.CompareAndSwap(false, true) {
+		return errSwitching()
+	}
+	return nil
+}
+
+// switchBackup returns the path of the last backup, while the standby takes over.
+func (m *managerDaemon) switchBackup() string { return filepath.Join(m.Lib, "switch.backup") }
+
+// handOver runs the manager's side of a planned switch on conn: it stops serving, sends a last backup, ends
+// its role, and gives up its addresses. If the standby does not take over, it undoes the switch.
+func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
+	ctx, cancel := context.WithTimeout(m.ctx, switchLimit)
+	defer cancel()
+	_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
+	m.log.Info("the standby takes over; no site is served until it has", "node", to.Name)
+	file := m.switchBackup()
+	defer os.Remove(file)
+	err := m.tryLogged(ctx, "the standby has not taken over; this manager goes on", func(ctx context.Context) error {
+		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error { return m.endRole(ctx, to.Name) })
+	})
+	if err != nil {
+		m.undoSwitch()
+		return
+	}
+
+	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
+	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
+	_, _ = io.Copy(io.Discard, conn)
+	_ = m.tryLogged(ctx, "cannot give up the addresses yet", m.leaveAddresses)
+}
+
+// stopServing stops everything through which clients change the state, files or databases, and writes a last
+// backup to file. The packets of clients are dropped meanwhile, so that they wait and are not refused. to is
+// the standby.
+func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
+	m.countRequests(ctx) // most of them, before anybody waits
+
+	// Delay new connections, give the open ones a moment to end, and then delay these too.
+	delayErr := m.delayClients(ctx, vip.Hold, switchLimit)
+	if delayErr != nil {
+		m.log.Warn("clients are refused during the switch", "error", delayErr)
+	}
+	if err := m.waitUntil(ctx, lastRequests, m.checkIdle); err != nil {
+		m.log.Info("connections are cut off", "error", err)
+	}
+	if delayErr == nil {
+		delayErr = m.delayClients(ctx, vip.DelayClients, switchLimit)
+	}
+	if err := m.stopChanges(ctx, to.Name); err != nil {
+		return err
+	}
+
+	// Stop the mail servers in the background while the exports are taken back.
+	if err := m.controlMail(ctx, "stop --no-block"); err != nil {
+		return err
+	}
+	if !m.Sandboxed() {
+		if err := vip.DelayFiles(ctx, command.Run, switchLimit, to.Address); err != nil {
+			m.log.Warn("the nodes' access to files is refused during the switch", "error", err)
+		}
+	}
+	// If clients are not delayed, remove the virtual IPs too: they reach this server's own programs there.
+	if err := m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
+		return err
+	}
+	if err := m.controlMail(ctx, "stop"); err != nil {
+		return err
+	}
+	m.stopWrites(ctx)
+	m.countRequests(ctx)
+
+	// Write the last backup.
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, backupLimit)
+	defer cancel()
+	err = wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		backup := m.toolCommand(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file)
+		err := backup.Run()
+		if backup.ProcessState.ExitCode() == int(fault.Busy) { // another backup is running
+			return false, nil
+		}
+		return true, err
+	})
+	if err != nil {
+		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "see why, there: journalctl -u iwx-queued")
+	}
+	return nil
+}
+
+// countRequests counts the requests for the sites since the last count, so that the last backup has them.
+func (m *managerDaemon) countRequests(ctx context.Context) {
+	_ = m.tryLogged(ctx, "cannot count the last requests for the sites", m.traffic.once)
+}
+
+// stopChanges records the node named to as the coming successor. From then on the state takes no changes, and
+// only that node is answered. It waits until iwx-lb daemon has emptied the engines.
+func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
+	epoch, err := m.Store.Epoch(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{OwnEpoch: epoch, Epoch: epoch, Node: to, At: m.ctx.Now()}); err != nil {
+		return err
+	}
+	if err := m.rules.Refresh(ctx); err != nil {
+		return err
+	}
+	m.PokeBalance()
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckEnginesEmpty(ctx, m.Server) })
+}
+
+// changesFiles reports whether clients change files through an item of the manager's profile.
+func changesFiles(item converge.Item) bool {
+	return item.Kind == nfs.KindExport || item.Kind == endpoint.Kind
+}
+
+// isVirtual reports whether an item is a virtual IP, and not the quorum IP, at which the standby connects.
+func isVirtual(item converge.Item) bool {
+	var spec vip.Spec
+	return item.Kind == vip.Kind && item.Decode(&spec) == nil && !spec.Quorum
+}
+
+// releaseItems removes the items that which selects from the manager's profile, and waits up to stopLimit
+// until they are taken back. They stay out until m.released is cleared.
+func (m *managerDaemon) releaseItems(ctx context.Context, which func(converge.Item) bool) error {
+	m.released.Store(&which)
+	if err := m.updateProfile(ctx); err != nil {
+		return err
+	}
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error {
+		saved, err := m.Store.Profile().Load(ctx)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(saved.Begun, which); i >= 0 {
+			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s is not taken back yet", saved.Begun[i]))
+		}
+		return nil
+	})
+}
+
+// leaveAddresses resets the connections of clients, and gives up the virtual IPs and the quorum IP, which the
+// new manager then takes.
+func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
+	if !m.Sandboxed() {
+		addresses, except, err := m.clientAddresses(ctx)
+		if err == nil {
+			err = vip.CutClients(ctx, command.Run, addresses, except...)
+		}
+		if err != nil {
+			m.log.Info("clients that are connected have to notice the switch by themselves", "error", err)
+		}
+	}
+	return m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
+}
+
+// waitUntil repeats check until it succeeds. After the limit, it returns the last error.
+func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, check func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		err := check(limited)
+		if err == nil || wait.Sleep(limited, stopCheck) != nil {
+			return err
+		}
+	}
+}
+
+// delayClients calls how, vip.Hold or vip.DelayClients, to drop the packets of clients for limit at most. The
+// ports for servers and administrators stay open. With --root it does nothing.
+func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration) error {
+	if m.Sandboxed() {
+		return nil
+	}
+	addresses, except, err := m.clientAddresses(ctx)
+	if err != nil {
+		return err
+	}
+	return how(ctx, command.Run, addresses, limit, except...)
+}
+
+// clientAddresses returns the addresses at which clients reach this manager. except has the ports that
+// servers and administrators use there: SSH, NFS and the API.
+func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.Addr, except []uint16, err error) {
+	setup, err := m.Store.Balancing(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	const ssh, nfsd = 22, 2049
+	except = []uint16{ssh, nfsd}
+	for _, at := range m.rules.CurrentIdentity().ManagerAddresses() {
+		addresses, except = append(addresses, at.Addr()), append(except, at.Port())
+	}
+	for _, v := range setup.VIPs {
+		addresses = append(addresses, v.Addr)
+	}
+	return addresses, except, nil
+}
+
+// checkIdle fails while an engine has open connections of clients.
+func (m *managerDaemon) checkIdle(ctx context.Context) error {
+	for _, engine := range balancer.Engines(m.Server) {
+		sessions, err := engine.Sessions(ctx)
+		if err != nil {
+			continue // it does not exist here
+		}
+		for _, s := range sessions {
+			if s.Active > 0 {
+				return fmt.Errorf("%s has connections", s.Key)
+			}
+		}
+	}
+	return nil
+}
+
+// controlMail runs systemctl with verb, such as "stop --no-block", for Postfix and Dovecot. It does nothing
+// in a cluster without mail, with --root, or without systemd.
+func (m *managerDaemon) controlMail(ctx context.Context, verb string) error {
+	revision, _, err := m.Store.MailRevision(ctx)
+	if err != nil || revision == "" || m.Sandboxed() || !host.SystemdRunning() {
+		return err
+	}
+	return systemd.Do(ctx, verb, "postfix.service", "dovecot.service")
+}
+
+// endRole records that the node of that name has replaced this manager. The daemon ends after that.
+func (m *managerDaemon) endRole(ctx context.Context, name string) error {
+	epoch, err := m.Store.Epoch(ctx)
+	if err != nil {
+		return err
+	}
+	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + cluster.ByHandover, At: m.ctx.Now()}
+	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
+		return err
+	}
+	m.ended.Store(&successor)
+	return nil
+}
+
+// retryUndo calls undoSwitch again if the state still records a switch and none is running: then an earlier
+// undoSwitch has failed.
+func (m *managerDaemon) retryUndo(ctx context.Context) error {
+	successor, err := m.Store.Successor(ctx)
+	if err != nil || !successor.Switching() || !m.switching.CompareAndSwap(false, true) {
+		return err
+	}
+	defer m.switching.Store(false)
+	m.undoSwitch()
+	return nil
+}
+
+// undoSwitch undoes stopServing after a switch that has failed, or that an earlier daemon has left
+// unfinished. It deletes the record of the successor after the databases and the mail are started: while the
+// record exists, retryUndo repeats all of this.
+func (m *managerDaemon) undoSwitch() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
+	defer cancel()
+	_ = os.Remove(m.switchBackup()) // the disk may be full
+	m.released.Store(nil)
+	m.allowWrites(ctx)
+	_ = m.tryLogged(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
+		defer cancel()
+		return m.controlMail(ctx, "start --no-block")
+	})
+	_ = m.tryLogged(ctx, "cannot serve again after a switch that has not taken place", func(ctx context.Context) error {
+		if err := m.Store.EndSwitch(ctx); err != nil {
+			return err
+		}
+		if err := m.rules.Refresh(ctx); err != nil {
+			return err
+		}
+		m.PokeBalance()
+		return m.updateProfile(ctx)
+	})
+
+	// Replace the long delay of clients and nodes by a short one, in which the engine and the exports start
+	// again. This has its own time limit, as the steps above may have used up theirs. stopServing has
+	// already logged why delaying fails, if it does.
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
+	defer cancel()
+	_ = m.delayClients(ctx, vip.Hold, lastRequests)
+	if !m.Sandboxed() {
+		_ = vip.DelayFiles(ctx, command.Run, lastRequests, m.rules.CurrentIdentity().Address)
+	}
+}
