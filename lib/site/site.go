@@ -4,6 +4,7 @@
 package site
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"path"
@@ -70,6 +71,17 @@ type Spec struct {
 	VHost   string `json:"vhost"`          // the virtual host's configuration, rendered on the manager
 	Pool    string `json:"pool,omitempty"` // PHP-FPM's configuration, likewise
 	Deleted bool   `json:"gone,omitempty"` // the server removes the user and the virtual host, and keeps the files
+}
+
+// Equal reports whether two specs agree in every field. An empty list equals a missing one.
+func (s *Spec) Equal(other *Spec) bool {
+	a, b := *s, *other
+	if len(a.Keys)+len(b.Keys) == 0 { // JSON tells these two apart
+		a.Keys, b.Keys = nil, nil
+	}
+	x, errX := json.Marshal(&a)
+	y, errY := json.Marshal(&b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
 // UnmarshalJSON implements json.Unmarshaler. The previous version of iwx does not send

@@ -1,8 +1,6 @@
 package sitetool
 
 import (
-	"slices"
-
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
@@ -118,7 +116,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	if err := p.CheckHtaccess(row, spec); err != nil {
 		return err
 	}
-	changes := !isUnchanged(row, spec)
+	changes := !row.Equal(spec)
 	if !changes && !p.RepairsLogin() {
 		c.Notef("site %s has these settings already; nothing changed", row.Domain)
 		return nil
@@ -143,13 +141,4 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, w)
-}
-
-// isUnchanged reports whether a site stays as it is.
-func isUnchanged(row *state.SiteRow, spec *site.Spec) bool {
-	a, b := row.Site, spec.Site
-	return slices.Equal(a.Aliases, b.Aliases) && a.Template == b.Template && a.Certificate == b.Certificate && a.Challenges == b.Challenges &&
-		a.Shell == b.Shell && a.Htaccess == b.Htaccess && a.Suspended == b.Suspended && a.Home == b.Home && row.VHost == spec.VHost &&
-		a.PHP == b.PHP && row.Pool == spec.Pool && slices.Equal(a.PHPSettings, b.PHPSettings) && slices.Equal(a.Keys, b.Keys) && a.Quota == b.Quota && a.MailHourly == b.MailHourly && a.Database == b.Database &&
-		slices.Equal(a.Index, b.Index) && a.NotFound == b.NotFound && slices.Equal(a.Closed, b.Closed)
 }

@@ -148,7 +148,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 			ch.Specs = ch.Specs[:last]
 			continue
 		}
-		if isUnchanged(&rows[i], &ch.Specs[last]) {
+		if rows[i].Equal(&ch.Specs[last]) {
 			ch.Specs = ch.Specs[:last]
 		}
 	}
