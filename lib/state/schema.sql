@@ -1,0 +1,503 @@
+-- Schema 25, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+--   go test ./lib/state -run SchemaFile -update
+
+CREATE TABLE acme_account (
+    directory TEXT PRIMARY KEY,
+    key BLOB NOT NULL,
+    url TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE acme_certificate (
+    domain TEXT PRIMARY KEY REFERENCES site (domain) ON DELETE CASCADE,
+    aliases TEXT NOT NULL,
+    digest TEXT NOT NULL,
+    pem BLOB NOT NULL,
+    next INTEGER NOT NULL,
+    failures INTEGER NOT NULL,
+    error TEXT NOT NULL,
+    look INTEGER NOT NULL DEFAULT 0
+) STRICT;
+CREATE INDEX acme_certificate_digest ON acme_certificate (digest);
+
+CREATE TABLE acme_record (
+    domain TEXT NOT NULL REFERENCES site (domain) ON DELETE CASCADE,
+    name TEXT NOT NULL,
+    text TEXT NOT NULL,
+    PRIMARY KEY (domain, name, text)
+) STRICT;
+CREATE TRIGGER acme_record_added AFTER INSERT ON acme_record
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER acme_record_deleted AFTER DELETE ON acme_record
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+
+CREATE TABLE adopted_zone (
+    zone TEXT PRIMARY KEY
+) STRICT, WITHOUT ROWID;
+CREATE TRIGGER adopted_zone_added AFTER INSERT ON adopted_zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER adopted_zone_changed AFTER UPDATE ON adopted_zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER adopted_zone_deleted AFTER DELETE ON adopted_zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+
+CREATE TABLE alert (
+    way TEXT PRIMARY KEY,
+    memory TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE attempt (
+    id INTEGER PRIMARY KEY,
+    node TEXT NOT NULL,
+    epoch INTEGER NOT NULL,
+    seq INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    boot TEXT NOT NULL,
+    started INTEGER NOT NULL,
+    ended INTEGER,
+    duration INTEGER NOT NULL DEFAULT 0,
+    limit_ms INTEGER NOT NULL DEFAULT 0,
+    outcome TEXT NOT NULL DEFAULT '',
+    code INTEGER NOT NULL DEFAULT 0,
+    signal TEXT NOT NULL DEFAULT '',
+    error TEXT NOT NULL DEFAULT '',
+    out_head BLOB,
+    out_tail BLOB,
+    out_size INTEGER NOT NULL DEFAULT 0,
+    err_head BLOB,
+    err_tail BLOB,
+    err_size INTEGER NOT NULL DEFAULT 0,
+    note TEXT NOT NULL DEFAULT '',
+    UNIQUE (seq, node, epoch, attempt)
+) STRICT;
+CREATE INDEX attempt_node ON attempt (node);
+
+CREATE TABLE backup (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    name TEXT NOT NULL,
+    size INTEGER NOT NULL,
+    sha256 TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    standby TEXT NOT NULL DEFAULT ''
+) STRICT;
+
+CREATE TABLE balancing (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    engine TEXT NOT NULL DEFAULT '',
+    external INTEGER NOT NULL DEFAULT 0,
+    stopped INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE certificate (
+    digest TEXT PRIMARY KEY,
+    pem BLOB NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE contact (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    heard_at INTEGER NOT NULL DEFAULT 0,
+    silent_at INTEGER NOT NULL DEFAULT 0,
+    reason TEXT NOT NULL DEFAULT '',
+    error TEXT NOT NULL DEFAULT '',
+    hint TEXT NOT NULL DEFAULT '',
+    epoch INTEGER NOT NULL DEFAULT 0,
+    head INTEGER NOT NULL DEFAULT 0,
+    orders TEXT NOT NULL DEFAULT '{}'
+) STRICT;
+
+CREATE TABLE data_key (
+    generation INTEGER PRIMARY KEY,
+    key BLOB NOT NULL,
+    sealed BLOB NOT NULL,
+    state INTEGER NOT NULL DEFAULT 0,
+    whole INTEGER NOT NULL DEFAULT 1,
+    ended INTEGER NOT NULL DEFAULT 0,
+    size INTEGER NOT NULL DEFAULT 0,
+    state_size INTEGER NOT NULL DEFAULT 0,
+    standby TEXT NOT NULL DEFAULT ''
+) STRICT;
+
+CREATE TABLE drain (
+    server TEXT NOT NULL,
+    service TEXT NOT NULL,
+    since INTEGER NOT NULL,
+    who TEXT NOT NULL,
+    PRIMARY KEY (server, service)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE epoch (
+    epoch INTEGER PRIMARY KEY,
+    since INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE fence (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    own INTEGER NOT NULL,
+    epoch INTEGER NOT NULL,
+    node TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    reason TEXT NOT NULL DEFAULT ''
+) STRICT;
+
+CREATE TABLE former_uid (
+    uid INTEGER PRIMARY KEY
+) STRICT;
+
+CREATE TABLE held (
+    id INTEGER PRIMARY KEY AUTOINCREMENT,
+    targets BLOB NOT NULL,
+    body BLOB NOT NULL,
+    pid INTEGER NOT NULL,
+    boot TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    child_pid INTEGER NOT NULL DEFAULT 0,
+    child TEXT NOT NULL DEFAULT ''
+) STRICT;
+
+CREATE TABLE identity (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    role TEXT NOT NULL CHECK (role IN ('manager', 'node')),
+    cluster_id TEXT NOT NULL,
+    cluster_name TEXT NOT NULL,
+    node_id TEXT NOT NULL,
+    name TEXT NOT NULL,
+    machine_id TEXT NOT NULL,
+    manager TEXT NOT NULL,
+    others TEXT NOT NULL DEFAULT '',
+    address TEXT NOT NULL,
+    log_key BLOB NOT NULL,
+    start INTEGER NOT NULL,
+    recovery TEXT NOT NULL,
+    setup_at INTEGER NOT NULL,
+    signs INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE intent (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    intent TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE journal (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    done INTEGER NOT NULL DEFAULT 0,
+    retry_at INTEGER NOT NULL DEFAULT 0,
+    retry_seen INTEGER NOT NULL DEFAULT 0,
+    reported INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE log (
+    seq INTEGER PRIMARY KEY,
+    epoch INTEGER NOT NULL,
+    kind INTEGER NOT NULL,
+    targets BLOB NOT NULL,
+    digest BLOB NOT NULL,
+    hash BLOB NOT NULL,
+    body BLOB,
+    erased INTEGER NOT NULL DEFAULT 0,
+    sensitive INTEGER NOT NULL DEFAULT 0,
+    sig BLOB
+) STRICT;
+CREATE INDEX log_baseline ON log (seq) WHERE kind = 1 AND erased = 0 AND substr(targets, 1, 4) = x'01010102';
+CREATE INDEX log_change ON log (seq) WHERE targets = x'0101010302057374617465';
+CREATE INDEX log_sensitive ON log (seq) WHERE sensitive = 1 AND erased = 0;
+
+CREATE TABLE mail_address (
+    name TEXT PRIMARY KEY,
+    address TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE mail_domain (
+    name TEXT PRIMARY KEY,
+    dkim TEXT NOT NULL DEFAULT '',
+    send_only INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE mail_lost (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    at INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE mail_revision (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    revision TEXT NOT NULL,
+    alert_only INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE node (
+    id TEXT PRIMARY KEY,
+    name TEXT NOT NULL,
+    membership TEXT NOT NULL,
+    address TEXT NOT NULL,
+    machine_id TEXT NOT NULL,
+    facts TEXT NOT NULL,
+    cert_serial TEXT NOT NULL,
+    cert_expires INTEGER NOT NULL,
+    start INTEGER NOT NULL,
+    joined_at INTEGER NOT NULL,
+    ended_at INTEGER NOT NULL DEFAULT 0,
+    ended_by TEXT NOT NULL DEFAULT '',
+    last_seen INTEGER NOT NULL DEFAULT 0,
+    silent_since INTEGER NOT NULL DEFAULT 0,
+    refused TEXT NOT NULL DEFAULT '',
+    status TEXT NOT NULL DEFAULT '{}',
+    paused INTEGER NOT NULL DEFAULT 0,
+    retry INTEGER NOT NULL DEFAULT 0,
+    retry_seq INTEGER NOT NULL DEFAULT 0,
+    look INTEGER NOT NULL DEFAULT 0,
+    trial TEXT NOT NULL DEFAULT '',
+    tail TEXT NOT NULL DEFAULT '{}',
+    connects TEXT NOT NULL DEFAULT '',
+    former TEXT NOT NULL DEFAULT '',
+    heard_since INTEGER NOT NULL DEFAULT 0,
+    facts_at INTEGER NOT NULL DEFAULT 0,
+    fetched INTEGER NOT NULL DEFAULT 0,
+    awaited INTEGER NOT NULL DEFAULT 0,
+    went_back TEXT NOT NULL DEFAULT '',
+    cert_key TEXT NOT NULL DEFAULT '',
+    former_serial TEXT NOT NULL DEFAULT '',
+    last_expiry INTEGER NOT NULL DEFAULT 0,
+    rekey TEXT NOT NULL DEFAULT '',
+    shares_key INTEGER NOT NULL DEFAULT 0,
+    proves INTEGER NOT NULL DEFAULT 0,
+    logs TEXT NOT NULL DEFAULT '',
+    serves_mail INTEGER NOT NULL DEFAULT 0,
+    stop_seq INTEGER NOT NULL DEFAULT 0,
+    stop_by TEXT NOT NULL DEFAULT ''
+) STRICT, WITHOUT ROWID;
+CREATE UNIQUE INDEX node_machine ON node (machine_id) WHERE membership IN ('member', 'leaving');
+CREATE UNIQUE INDEX node_name ON node (name) WHERE membership IN ('member', 'leaving');
+
+CREATE TABLE op (
+    op TEXT NOT NULL,
+    digest BLOB NOT NULL,
+    at INTEGER NOT NULL,
+    PRIMARY KEY (op, digest)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE policy (
+    vip TEXT NOT NULL REFERENCES vip,
+    port INTEGER NOT NULL,
+    policy TEXT NOT NULL,
+    PRIMARY KEY (vip, port)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE profile (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    version TEXT NOT NULL,
+    document TEXT NOT NULL,
+    status TEXT NOT NULL DEFAULT '{}'
+) STRICT;
+
+CREATE TABLE profile_item (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL,
+    name TEXT NOT NULL,
+    spec TEXT NOT NULL,
+    UNIQUE (kind, name)
+) STRICT;
+
+CREATE TABLE reload (
+    kind TEXT NOT NULL,
+    name TEXT NOT NULL,
+    requested INTEGER NOT NULL,
+    urgent INTEGER NOT NULL,
+    tried INTEGER NOT NULL,
+    loaded INTEGER NOT NULL,
+    last INTEGER NOT NULL,
+    error TEXT NOT NULL,
+    held INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (kind, name)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE roll (
+    seq INTEGER PRIMARY KEY
+) STRICT;
+
+CREATE TABLE settings (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    text TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE site (
+    domain TEXT PRIMARY KEY,
+    user TEXT NOT NULL UNIQUE,
+    uid INTEGER NOT NULL UNIQUE,
+    spec TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    purge INTEGER NOT NULL DEFAULT 0
+) STRICT, WITHOUT ROWID;
+CREATE INDEX site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
+CREATE INDEX site_challenges ON site (domain) WHERE json_extract(spec, '$.challenges') IS NOT NULL;
+CREATE INDEX site_deleted ON site (domain) WHERE json_extract(spec, '$.gone') IS NOT NULL;
+CREATE TRIGGER site_gone AFTER UPDATE OF spec ON site
+WHEN coalesce(json_extract(old.spec, '$.gone'), 0) <> coalesce(json_extract(new.spec, '$.gone'), 0)
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER site_limited_mail AFTER UPDATE OF spec ON site
+WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
+CREATE INDEX site_seq ON site (seq);
+
+CREATE TABLE site_here (
+    domain TEXT PRIMARY KEY,
+    server TEXT NOT NULL,
+    spec TEXT NOT NULL
+) STRICT;
+CREATE INDEX site_here_crontab ON site_here (domain) WHERE json_extract(spec, '$.crontab') IS NOT NULL;
+CREATE INDEX site_here_keys ON site_here (domain) WHERE json_extract(spec, '$.keys') IS NOT NULL;
+CREATE INDEX site_here_outline ON site_here (domain, json_extract(spec, '$.aliases'), json_extract(spec, '$.uid'), json_extract(spec, '$.certificate'), json_extract(spec, '$.suspended'));
+
+CREATE TABLE site_name (
+    name TEXT PRIMARY KEY,
+    domain TEXT NOT NULL REFERENCES site ON DELETE CASCADE
+) STRICT, WITHOUT ROWID;
+CREATE TRIGGER site_name_added AFTER INSERT ON site_name
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER site_name_added_mail AFTER INSERT ON site_name
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
+CREATE TRIGGER site_name_changed AFTER UPDATE ON site_name
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER site_name_deleted AFTER DELETE ON site_name
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER site_name_deleted_mail AFTER DELETE ON site_name
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
+CREATE INDEX site_name_domain ON site_name (domain);
+
+CREATE TABLE site_uid (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    last INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE snapshot (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    repository TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    failed_at INTEGER NOT NULL,
+    error TEXT NOT NULL,
+    began INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE standby (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    node TEXT NOT NULL,
+    recipient TEXT NOT NULL
+) STRICT;
+
+CREATE TABLE tail (
+    node TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    epoch INTEGER NOT NULL,
+    kind INTEGER NOT NULL,
+    targets BLOB NOT NULL,
+    digest BLOB NOT NULL,
+    hash BLOB NOT NULL,
+    body BLOB,
+    erased INTEGER NOT NULL,
+    UNIQUE (node, seq)
+) STRICT;
+
+CREATE TABLE token (
+    id TEXT PRIMARY KEY,
+    name TEXT NOT NULL,
+    hash BLOB NOT NULL,
+    address TEXT NOT NULL DEFAULT '',
+    start_from TEXT NOT NULL,
+    rejoin TEXT NOT NULL DEFAULT '',
+    created_at INTEGER NOT NULL,
+    expires_at INTEGER NOT NULL,
+    revoked_at INTEGER NOT NULL DEFAULT 0,
+    used_at INTEGER NOT NULL DEFAULT 0,
+    used_by TEXT NOT NULL DEFAULT '',
+    key_hash BLOB,
+    node TEXT NOT NULL DEFAULT '',
+    answer BLOB,
+    standby INTEGER NOT NULL DEFAULT 0
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE traffic (
+    domain TEXT NOT NULL,
+    day TEXT NOT NULL,
+    requests INTEGER NOT NULL,
+    bytes INTEGER NOT NULL,
+    PRIMARY KEY (domain, day)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE traffic_part (
+    counter TEXT NOT NULL,
+    domain TEXT NOT NULL,
+    day TEXT NOT NULL,
+    requests INTEGER NOT NULL,
+    bytes INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    PRIMARY KEY (counter, domain, day)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE traffic_server (
+    node TEXT PRIMARY KEY,
+    at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE transfer_key (
+    node TEXT PRIMARY KEY,
+    secret TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE turn (
+    seq INTEGER NOT NULL REFERENCES roll ON DELETE CASCADE,
+    node TEXT NOT NULL,
+    stage TEXT NOT NULL,
+    since INTEGER NOT NULL,
+    drained INTEGER NOT NULL,
+    pools TEXT NOT NULL,
+    left TEXT NOT NULL,
+    PRIMARY KEY (seq, node)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE undo (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL,
+    target TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    UNIQUE (kind, target)
+) STRICT;
+
+CREATE TABLE verdict (
+    target TEXT PRIMARY KEY,
+    verdict TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE vip (
+    addr TEXT PRIMARY KEY,
+    added_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE void (
+    seq INTEGER NOT NULL,
+    node TEXT NOT NULL,
+    disposition TEXT NOT NULL,
+    who TEXT NOT NULL,
+    reason TEXT NOT NULL,
+    at INTEGER NOT NULL,
+    record INTEGER NOT NULL,
+    PRIMARY KEY (seq, node)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE withdrawn (
+    epoch INTEGER NOT NULL,
+    seq INTEGER NOT NULL,
+    hash BLOB NOT NULL PRIMARY KEY
+) STRICT;
+
+CREATE TABLE zone (
+    name TEXT PRIMARY KEY,
+    zone TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TRIGGER zone_added AFTER INSERT ON zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER zone_changed AFTER UPDATE ON zone WHEN old.name <> new.name OR old.zone <> new.zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER zone_deleted AFTER DELETE ON zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+
+CREATE TABLE zones_revision (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    revision INTEGER NOT NULL
+) STRICT;
