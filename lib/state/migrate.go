@@ -16,7 +16,7 @@ import (
 var migrations embed.FS
 
 // Schema is the number of the last migration.
-const Schema = 25
+const Schema = 26
 
 // secondRelease is the schema of the second release. The first one has schema 1, and those between
 // them were not released.
@@ -58,6 +58,9 @@ func (s *Store) migrate(ctx context.Context) error {
 			}
 			// A script is many statements, which cannot be prepared as one.
 			_, err = t.conn.raw.ExecContext(t.ctx, fmt.Sprintf("%s;\nPRAGMA user_version = %d", script, version))
+			if err == nil && version == 26 {
+				err = t.recordFormerSites()
+			}
 			t.conn.capture.begin()
 			if err == nil && version > secondRelease {
 				// The log lacks this migration, and what processes of the earlier version write until they

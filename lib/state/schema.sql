@@ -1,4 +1,4 @@
--- Schema 25, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 26, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -137,6 +137,17 @@ CREATE TABLE fence (
     at INTEGER NOT NULL,
     reason TEXT NOT NULL DEFAULT ''
 ) STRICT;
+
+CREATE TABLE former_site (
+    user TEXT PRIMARY KEY,
+    domain TEXT NOT NULL,
+    since TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    site TEXT NOT NULL,
+    certificate BLOB NOT NULL,
+    zones TEXT NOT NULL
+) STRICT;
+CREATE INDEX former_site_domain ON former_site (domain);
 
 CREATE TABLE former_uid (
     uid INTEGER PRIMARY KEY
@@ -372,7 +383,9 @@ CREATE TABLE snapshot (
     at INTEGER NOT NULL,
     failed_at INTEGER NOT NULL,
     error TEXT NOT NULL,
-    began INTEGER NOT NULL DEFAULT 0
+    began INTEGER NOT NULL DEFAULT 0,
+    pruned INTEGER NOT NULL DEFAULT 0,
+    mail_marked INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
 CREATE TABLE standby (
@@ -463,6 +476,15 @@ CREATE TABLE verdict (
     target TEXT PRIMARY KEY,
     verdict TEXT NOT NULL
 ) STRICT, WITHOUT ROWID;
+
+CREATE TABLE verification (
+    repository TEXT NOT NULL,
+    part INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    result TEXT NOT NULL,
+    detail TEXT NOT NULL,
+    PRIMARY KEY (repository, part)
+) STRICT;
 
 CREATE TABLE vip (
     addr TEXT PRIMARY KEY,

@@ -173,6 +173,7 @@ type SiteChange struct {
 	Certificates map[string][]byte // by digest, with their keys, those that are new
 	Drafts       []Draft           // the entries for the nodes
 	Ended        []string          // domains to remove: no server has them any more
+	Revived      map[string]bool   // domains of deleted sites that return with their former settings
 }
 
 // ChangeSites makes the change, queues its entries, and ends the intent. It returns the last entry. It
@@ -191,21 +192,16 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 			op.Seq += uint64(len(c.Drafts)) - 1
 		}
 		for i := range c.Specs {
+			if err := t.succeedFormerSite(&c.Specs[i].Site, c.Revived[c.Specs[i].Domain]); err != nil {
+				return err
+			}
 			if err := t.putSite(&SiteRow{Spec: c.Specs[i], Seq: op.Seq, Purge: c.Purge}, c.WebServer); err != nil {
 				return err
 			}
 		}
 		for _, domain := range c.Ended {
-			for _, q := range []string{
-				`INSERT OR IGNORE INTO former_uid SELECT uid FROM site WHERE domain = ?`,
-				// the administrator's changes to its zones
-				`DELETE FROM zone WHERE name IN (SELECT name FROM site_name WHERE domain = ?) AND coalesce(json_extract(zone, '$.alone'), 0) = 0`,
-				`DELETE FROM site WHERE domain = ?`,
-				`DELETE FROM site_here WHERE domain = ?`,
-			} {
-				if err := t.exec(q, domain); err != nil {
-					return err
-				}
+			if err := t.endSite(domain); err != nil {
+				return err
 			}
 		}
 		if c.LastUID != 0 {

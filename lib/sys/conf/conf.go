@@ -62,6 +62,9 @@ type Backup struct {
 	KeepHourly  int    `toml:"keep_hourly" default:"24" min:"1" max:"10000" doc:"Hours to keep every snapshot."`
 	KeepDaily   int    `toml:"keep_daily" default:"14" min:"1" max:"10000" doc:"Days to keep one snapshot per day."`
 	KeepWeekly  int    `toml:"keep_weekly" default:"8" min:"1" max:"10000" doc:"Weeks to keep one snapshot per week."`
+
+	AppendOnly bool          `toml:"append_only" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
+	Timeout    time.Duration `toml:"timeout" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`
 }
 
 // Standby is the [standby] table.

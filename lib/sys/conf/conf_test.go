@@ -31,7 +31,7 @@ func TestDefaults(t *testing.T) {
 			DrainLimit:    10 * time.Minute,
 			Lint:          true,
 		},
-		Backup:  Backup{Keep: 7, KeepHourly: 24, KeepDaily: 14, KeepWeekly: 8},
+		Backup:  Backup{Keep: 7, KeepHourly: 24, KeepDaily: 14, KeepWeekly: 8, Timeout: 10 * time.Minute},
 		Standby: Standby{Interval: 5 * time.Minute, Directory: "/srv/iwx-mirror"},
 		LB:      LB{EndpointPort: 2481, ClientAddress: true},
 		Site:    Site{UIDRange: "20000-29999", ReloadInterval: 5 * time.Second},

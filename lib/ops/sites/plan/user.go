@@ -21,11 +21,52 @@ const (
 	noShell    = "/usr/sbin/nologin"
 )
 
-// newUser chooses the user, id and home of a new site. Without a name, it derives one from the domain. It
+// userFor chooses the user name for a domain: the one that the domain had before, or else one derived from
+// it. Homes, dumps and snapshots go by user name, so it never chooses a name that another domain has had, or
+// whose home has a site's files.
+func (p *Plan) userFor(domain string) (string, error) {
+	former, err := p.editor.Store.FormerSite(p.ctx, domain)
+	if err != nil {
+		return "", err
+	}
+	if former != nil && !p.users[former.User] {
+		return former.User, nil
+	}
+	unclaimed := "" // a home that no record explains
+	name := site.UserFor(domain, func(name string) bool {
+		if p.users[name] || err != nil {
+			return err == nil
+		}
+		if former, err = p.editor.Store.FormerSiteOfUser(p.ctx, name); former != nil {
+			return true
+		}
+		owner, found, _ := ownerOf(p.editor.Root, path.Join(p.editor.Config.Homes(), name)) // newUser reports the error
+		if found = found && owner >= p.uids.First && owner <= p.uids.Last; found && unclaimed == "" {
+			unclaimed = name
+		}
+		return found
+	})
+	if unclaimed != "" {
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s gets user %s, because %s has the files of an unknown site; to give them to a new site, add it with --user %s",
+			domain, name, path.Join(p.editor.Config.Homes(), unclaimed), unclaimed))
+	}
+	return name, err
+}
+
+// newUser sets the user, id and home of a new site; name is "" unless the administrator has chosen one. It
 // fails if the name is taken, or the home exists and its owner's id cannot be reused.
-func (p *Plan) newUser(s *site.Site, name string) error {
+func (p *Plan) newUser(s *site.Site, name string) (err error) {
 	if name == "" {
-		name = site.UserFor(s.Domain, func(name string) bool { return p.users[name] })
+		if name, err = p.userFor(s.Domain); err != nil {
+			return err
+		}
+	}
+	former, err := p.editor.Store.FormerSiteOfUser(p.ctx, name)
+	if err != nil {
+		return err
+	}
+	if former != nil && former.Domain != s.Domain {
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, with any files and snapshots that it left", s.Domain, name, former.Domain))
 	}
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
 		return fault.New(fault.Usage, "user %s is that of %s already, and a site has a user of its own", name, p.Change.Specs[i].Domain)
@@ -48,7 +89,6 @@ func (p *Plan) newUser(s *site.Site, name string) error {
 		return nil
 	}
 	p.Change.NewHomes[s.Domain] = true
-
 	s.UID, err = p.newID()
 	return err
 }

@@ -1,0 +1,104 @@
+package state
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"iwx/lib/queue"
+	"iwx/lib/site"
+)
+
+// FormerSite is a deleted site, with the settings that it had. Its home and its snapshots still belong to it.
+type FormerSite struct {
+	site.Site
+	Pair  []byte    // its certificate and key, as PEM; empty for none
+	Since time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
+}
+
+// FormerSite returns the site with this domain that was deleted last, or nil.
+func (s *Store) FormerSite(ctx context.Context, domain string) (*FormerSite, error) {
+	return s.formerSite(ctx, `domain = ? ORDER BY seq DESC LIMIT 1`, domain)
+}
+
+// FormerSiteOfUser returns the deleted site that last had this user, or nil. If a site has taken the user
+// over since, Domain is that site's.
+func (s *Store) FormerSiteOfUser(ctx context.Context, user string) (*FormerSite, error) {
+	return s.formerSite(ctx, `user = ?`, user)
+}
+
+func (s *Store) formerSite(ctx context.Context, where string, arg string) (*FormerSite, error) {
+	columns := func(f *FormerSite) []any { return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair} }
+	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate FROM former_site WHERE `+where, arg))
+}
+
+// endSite removes a site that no server has any more, and records it as a former site.
+func (t *tx) endSite(domain string) error {
+	const ownZones = `zone WHERE name IN (SELECT name FROM site_name WHERE domain = ?1) AND coalesce(json_extract(zone, '$.alone'), 0) = 0`
+	for _, q := range []string{
+		`INSERT OR IGNORE INTO former_uid SELECT uid FROM site WHERE domain = ?`,
+		`INSERT OR REPLACE INTO former_site SELECT user, domain,
+			coalesce((SELECT since FROM former_site f WHERE f.user = site.user AND f.domain = site.domain), json_extract(spec, '$.created_at'), '0001-01-01T00:00:00Z'),
+			seq, json_remove(spec, '$.vhost', '$.pool', '$.gone'),
+			coalesce((SELECT pem FROM certificate WHERE digest = json_extract(spec, '$.certificate')), x''),
+			(SELECT json_group_object(name, zone) FROM ` + ownZones + `) FROM site WHERE domain = ?1`,
+		`DELETE FROM ` + ownZones,
+		`DELETE FROM site WHERE domain = ?`,
+		`DELETE FROM site_here WHERE domain = ?`,
+	} {
+		if err := t.exec(q, domain); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// succeedFormerSite hands the user of a former site to s, unless s exists already. A revived site also gets
+// its DNS records back.
+func (t *tx) succeedFormerSite(s *site.Site, revived bool) error {
+	if revived {
+		if err := t.exec(`INSERT OR IGNORE INTO zone SELECT z.key, z.value FROM former_site, json_each(zones) z WHERE user = ?`, s.User); err != nil {
+			return err
+		}
+	}
+	return t.exec(`UPDATE former_site SET domain = ?2 WHERE user = ?1 AND NOT EXISTS (SELECT 1 FROM site WHERE user = ?1)`, s.User, s.Domain)
+}
+
+// recordFormerSites is part of the migration that creates former_site: it finds the sites that were deleted
+// before then in the baseline, which has every change of a site.
+func (t *tx) recordFormerSites() error {
+	type deletion struct {
+		seq  uint64
+		site site.Site
+	}
+	var found []deletion
+	err := t.each(`SELECT seq, body FROM log WHERE kind = ? AND erased = 0 AND `+forBaseline+` AND instr(body, CAST('"gone":true' AS BLOB))
+		AND (SELECT role FROM identity) = 'manager' ORDER BY seq`, []any{queue.KindCommand}, func(r *sql.Rows) error {
+		var seq uint64
+		var body []byte
+		if err := r.Scan(&seq, &body); err != nil {
+			return err
+		}
+		var order site.Order
+		command, err := queue.DecodeCommand(body)
+		if err != nil || !slices.Equal(command.Argv, []string{"iwx-site", "apply"}) || json.Unmarshal(command.Stdin, &order) != nil {
+			return nil // an administrator's own command
+		}
+		for _, spec := range order.Specs {
+			if spec.Deleted {
+				found = append(found, deletion{seq, spec.Site})
+			}
+		}
+		return nil
+	})
+	for _, d := range found {
+		if err == nil {
+			err = t.exec(`INSERT OR REPLACE INTO former_site SELECT ?1, ?2,
+				coalesce((SELECT since FROM former_site WHERE user = ?1 AND domain = ?2), json_extract(?4, '$.created_at')), ?3, ?4, x'', '{}'`,
+				d.site.User, d.site.Domain, d.seq, jsonText{d.site})
+		}
+	}
+	return err
+}
