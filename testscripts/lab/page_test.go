@@ -51,7 +51,7 @@ func TestAdapt(t *testing.T) {
 func TestPages(t *testing.T) {
 	for name, sections := range map[string][]string{
 		"iwx-wordpress.7": {"THE CLUSTER", "THE DATABASE", "THE SITE", "WORDPRESS", "WHEN A SERVER FAILS", "SESSIONS"},
-		"iwx.7":           {"upgrade from Debian 12 to 13"},
+		"iwx-install.7":   {"UPGRADING FROM DEBIAN 12 TO 13"},
 	} {
 		page, err := os.ReadFile("../../man/" + name)
 		if err != nil {

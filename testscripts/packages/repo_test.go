@@ -66,7 +66,7 @@ func apart(t *testing.T, dir string) {
 	}
 }
 
-// install installs from the repositories old and repo in a directory, with the commands of the README.
+// install installs from the repositories old and repo in a directory, with the commands of iwx-install(7).
 func install(t *testing.T, dir string) {
 	system := copySystem(t, filepath.Join(dir, "system"))
 	in := func(script string) (string, error) {
@@ -86,11 +86,11 @@ func install(t *testing.T, dir string) {
 		run(t, "ln", "-sfn", name, served)
 	}
 
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	page, err := os.ReadFile(filepath.Join(root, "man/iwx-install.7"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	commands := strings.ReplaceAll(string(readme), "https://repo.example.org", "http://"+listener.Addr().String())
+	commands := strings.ReplaceAll(string(page), "https://repo.example.org", "http://"+listener.Addr().String())
 	for _, tool := range []struct {
 		name, first, last, upgrade, version string
 		signed                              []string // files of which apt or dnf must not accept another
@@ -104,12 +104,12 @@ func install(t *testing.T, dir string) {
 			[]string{"rpm/repodata/repomd.xml", "rpm/repodata/*-primary.xml.gz", "rpm/*.rpm"},
 		},
 	} {
-		_, rest, _ := strings.Cut(commands, "    "+tool.first)
-		rest, _, found := strings.Cut(rest, "    "+tool.last+"\n")
+		_, rest, _ := strings.Cut(commands, "\n"+tool.first)
+		rest, _, found := strings.Cut(rest, tool.last+"\n")
 		if !found {
-			t.Fatalf("README.md has no commands from %q to %q", tool.first, tool.last)
+			t.Fatalf("iwx-install.7 has no commands from %q to %q", tool.first, tool.last)
 		}
-		script := strings.ReplaceAll(tool.first+rest+tool.last, "\n    ", "\n")
+		script := tool.first + rest + tool.last
 
 		serve("old")
 		for _, pattern := range tool.signed {
