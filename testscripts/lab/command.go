@@ -58,6 +58,8 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	report FILE             print figures below the script's line, even if it passes
 //	measure BALANCER EVENT SERVER...  measure the effects of failures; the lab prints them at the end
 //	internet DIR            simulate hosts of the internet, see internet.go
+//	application NAME FILE   write the archive of wordpress or roundcube to a file; "client wordpress"
+//	                        and "client roundcube" use them, see testscripts/browser
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
@@ -65,30 +67,31 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 // "exec on SERVER CMD... &" runs in the background until "wait".
 func (s *session) Commands() map[string]scriptCommand {
 	return map[string]scriptCommand{
-		"cluster":   s.cluster,
-		"servers":   s.servers,
-		"alone":     s.alone,
-		"on":        s.remote("on"),
-		"client":    s.remote("client"),
-		"given":     s.given,
-		"exits":     s.exits,
-		"wait-for":  s.waitFor,
-		"copy":      s.copy,
-		"install":   s.install,
-		"cut":       s.forServer(func(v *Server) error { return v.Link(s.ctx, false) }),
-		"reconnect": s.forServer(func(v *Server) error { return v.Link(s.ctx, true) }),
-		"power-off": s.forServer(func(v *Server) error { v.Cut(); return nil }),
-		"power-on":  s.forServer(func(v *Server) error { return v.On(s.ctx) }),
-		"shut-down": s.forServer(func(v *Server) error { return v.ShutDown(s.ctx) }),
-		"reboot":    s.forServer(func(v *Server) error { return v.Reboot(s.ctx) }),
-		"takeovers": s.takeovers,
-		"load":      s.load,
-		"load-ends": s.loadEnds,
-		"report":    s.report,
-		"measure":   s.measure,
-		"internet":  s.internet,
-		"follow":    s.follow,
-		"tests":     s.tests,
+		"cluster":     s.cluster,
+		"servers":     s.servers,
+		"alone":       s.alone,
+		"on":          s.remote("on"),
+		"client":      s.remote("client"),
+		"given":       s.given,
+		"exits":       s.exits,
+		"wait-for":    s.waitFor,
+		"copy":        s.copy,
+		"install":     s.install,
+		"cut":         s.forServer(func(v *Server) error { return v.Link(s.ctx, false) }),
+		"reconnect":   s.forServer(func(v *Server) error { return v.Link(s.ctx, true) }),
+		"power-off":   s.forServer(func(v *Server) error { v.Cut(); return nil }),
+		"power-on":    s.forServer(func(v *Server) error { return v.On(s.ctx) }),
+		"shut-down":   s.forServer(func(v *Server) error { return v.ShutDown(s.ctx) }),
+		"reboot":      s.forServer(func(v *Server) error { return v.Reboot(s.ctx) }),
+		"takeovers":   s.takeovers,
+		"load":        s.load,
+		"load-ends":   s.loadEnds,
+		"report":      s.report,
+		"measure":     s.measure,
+		"internet":    s.internet,
+		"application": s.application,
+		"follow":      s.follow,
+		"tests":       s.tests,
 	}
 }
 

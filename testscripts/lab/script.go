@@ -167,7 +167,11 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 
 // setup sets the variables of a script.
 func (s *session) setup(env *testscript.Env) error {
-	env.Setenv("PATH", s.lab.bin()+":"+os.Getenv("PATH"))
+	browser, err := filepath.Abs("testscripts/browser")
+	if err != nil {
+		return err
+	}
+	env.Setenv("PATH", s.lab.bin()+":"+browser+":"+os.Getenv("PATH"))
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)
