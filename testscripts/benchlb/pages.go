@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/sys/testenv"
@@ -18,72 +17,17 @@ import (
 // The parameters of the measurement of pages.
 const (
 	pageRounds   = 9
-	pageFor      = time.Second
-	pageVisitors = 16 // at a time: a site with slow pages refuses more than 30
+	pageFor      = 2 * time.Second
+	pageVisitors = 6 // at a time; requests that are in flight at the end of a round slow the next one down
 	pageSite     = "blog.example"
 )
 
 const pageLegend = `
-Requests a second, of %d visitors at a time; the median of %d rounds of %v, in which all take turns. The page is like
-one of WordPress: its path does not exist, index.php handles it, and includes 200 files. Beside each web server with
-iwx is the same one as Debian configures it, with ten processes of PHP that are always there, and the median of the
-quotients of each round. Visitors, balancer and servers share the processors.
+Requests per second with %d concurrent visitors: the median of %d rounds of %v, in which the web servers take turns.
+The page is the first post of a new WordPress, without a page cache. Each web server runs once as Debian configures it,
+with ten static PHP processes, and once as iwx does; the percentage is the median of the ratios in each round.
+Visitors, balancer, database and servers share the processors.
 `
-
-// front is the index.php of a site like WordPress. One of its includes is part.
-const (
-	front = `<?php
-function apply_filters($name, $value) { return $value; }
-for ($i = 0; $i < 200; $i++) require __DIR__ . "/wp-includes/part$i.php";
-ob_start();
-for ($n = 0; $n < 5; $n++)
-	for ($i = 0; $i < 200; $i++)
-		for ($j = 0; $j < 20; $j++)
-			echo '<p>', htmlspecialchars("part{$i}_$j"("Hello <b>world</b> $i $j")), "</p>\n";
-ob_end_clean();
-echo 'This is ', $_SERVER['REQUEST_URI'];
-`
-	part = `function part%d_%d($text) { return apply_filters(__FUNCTION__, strtoupper(substr($text, %[2]d, 9))); }
-`
-	wordpressRules = `<IfModule mod_rewrite.c>
-RewriteEngine On
-RewriteRule .* - [E=HTTP_AUTHORIZATION:%{HTTP:Authorization}]
-RewriteBase /
-RewriteRule ^index\.php$ - [L]
-RewriteCond %{REQUEST_FILENAME} !-f
-RewriteCond %{REQUEST_FILENAME} !-d
-RewriteRule . /index.php [L]
-</IfModule>
-`
-)
-
-// The paths of the page and of a file.
-const (
-	pagePath = "/2026/12/hello-world/"
-	filePath = "/wp-content/themes/shop/assets/style.css"
-)
-
-// writeSite writes a site like WordPress to a document root.
-func writeSite(root string) error {
-	files := map[string]string{"index.php": front, ".htaccess": wordpressRules, filePath: strings.Repeat("p { color: black }\n", 200)}
-	for i := range 200 {
-		text := "<?php\n"
-		for j := range 20 {
-			text += fmt.Sprintf(part, i, j)
-		}
-		files[fmt.Sprintf("wp-includes/part%d.php", i)] = text
-	}
-	for name, text := range files {
-		path := filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // onlyPages measures nothing but pages.
 func (f *field) onlyPages(ctx context.Context, readme io.Writer) error {
@@ -96,7 +40,7 @@ func (c *cluster) pages(ctx context.Context, readme io.Writer) error {
 		return err
 	}
 	fmt.Printf(pageLegend, pageVisitors, pageRounds, pageFor)
-	fmt.Fprint(readme, "| requests a second | Apache | Apache with iwx | nginx | nginx with iwx |\n|---|---|---|---|---|\n")
+	fmt.Fprint(readme, "| requests per second | Apache | Apache with iwx | nginx | nginx with iwx |\n|---|---|---|---|---|\n")
 	ports := []int{8080, 80, 8081, 8082} // in the order of the columns
 	for _, row := range []struct{ name, address, path string }{
 		{"page, one server", webs()[0].addr, pagePath},
@@ -139,7 +83,7 @@ func (c *cluster) makePages(ctx context.Context) error {
 	if _, err := c.tool(ctx, "manager", nil, "iwx-site", "add", pageSite, "--php", testenv.PHP(), "--wait"); err != nil {
 		return err
 	}
-	if err := writeSite(filepath.Join(c.dir, "share/home/blog/public_html")); err != nil {
+	if err := c.installWordPress(ctx, filepath.Join(c.dir, "share/home/blog/public_html"), c.stockRoot()); err != nil {
 		return err
 	}
 	text, err := c.tool(ctx, "manager", nil, "iwx-site", "template", "show", "default", "--syntax", "nginx", "--site", pageSite)
@@ -151,9 +95,6 @@ func (c *cluster) makePages(ctx context.Context) error {
 		own := bytes.ReplaceAll(text, []byte(filepath.Join(c.dir, "manager")), []byte(root))
 		own = bytes.ReplaceAll(bytes.ReplaceAll(own, []byte("listen [::]:80;"), nil), []byte("listen 80;"), []byte("listen 8082;"))
 		if err := os.WriteFile(filepath.Join(root, "etc/site.conf"), own, 0o644); err != nil {
-			return err
-		}
-		if err := writeSite(filepath.Join(root, "var/www")); err != nil {
 			return err
 		}
 		p, err := c.f.start(ctx, h.name, nil, "nginx", "-c", filepath.Join(root, "etc/nginx.conf"))
@@ -170,8 +111,8 @@ func (c *cluster) makePages(ctx context.Context) error {
 			url := fmt.Sprintf("http://%s:%d%s", address, port, pagePath)
 			err := await(ctx, url, time.Minute, func() error {
 				out, err := c.f.command(ctx, "visitor", "curl", "-sS", "-H", "Host: "+pageSite, url).CombinedOutput()
-				if err == nil && string(out) != "This is "+pagePath {
-					err = fmt.Errorf("%s", out)
+				if err == nil && !bytes.Contains(out, []byte(pageText)) {
+					err = fmt.Errorf("%.2000s", out)
 				}
 				return err
 			})

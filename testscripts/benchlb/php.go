@@ -50,9 +50,9 @@ Listen ADDRESS:8080
 	Require all denied
 </Directory>
 <VirtualHost *:8080>
-	DocumentRoot ROOT/var/www
+	DocumentRoot STOCK
 	DirectoryIndex index.html index.cgi index.pl index.php index.xhtml index.htm
-	<Directory ROOT/var/www>
+	<Directory STOCK>
 		Options Indexes FollowSymLinks
 		AllowOverride All
 		Require all granted
@@ -79,7 +79,7 @@ http {
 	access_log off;
 	server {
 		listen 8081;
-		root ROOT/var/www;
+		root STOCK;
 		index index.php;
 		location / { try_files $uri $uri/ /index.php?$args; }
 		location ~ \.php$ {
@@ -168,10 +168,13 @@ func (c *cluster) authority(ctx context.Context) error {
 		os.Setenv("SSL_CERT_FILE", filepath.Join(c.dir, "authority", "certificate.pem")))
 }
 
+// stockRoot is the document root of the virtual hosts that iwx does not configure.
+func (c *cluster) stockRoot() string { return filepath.Join(c.dir, "www") }
+
 // webServers starts Apache, nginx and PHP-FPM on a server, which has the files of the manager's sites.
 func (c *cluster) webServers(ctx context.Context, on host) error {
 	root := filepath.Join(c.dir, on.name)
-	fill := strings.NewReplacer("ROOT", root, "ADDRESS", on.addr, "MODULES", "/usr/lib/apache2/modules", "VERSION", testenv.PHP())
+	fill := strings.NewReplacer("ROOT", root, "STOCK", c.stockRoot(), "ADDRESS", on.addr, "MODULES", "/usr/lib/apache2/modules", "VERSION", testenv.PHP())
 	fpm := "etc/php/" + testenv.PHP() + "/fpm/"
 	for _, dir := range []string{"etc/apache2/sites-enabled", "run/apache2", "var/log/apache2", "run/php", "srv", "usr/sbin"} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
@@ -189,7 +192,7 @@ func (c *cluster) webServers(ctx context.Context, on host) error {
 	}
 	share := filepath.Join(c.dir, "share")
 	program := "usr/sbin/php-fpm" + testenv.PHP()
-	if err := errors.Join(os.MkdirAll(share, 0o755), os.Symlink(share, filepath.Join(root, "srv/iwx")), os.Symlink("/"+program, filepath.Join(root, program))); err != nil {
+	if err := errors.Join(os.MkdirAll(share, 0o755), os.MkdirAll(c.stockRoot(), 0o755), os.Symlink(share, filepath.Join(root, "srv/iwx")), os.Symlink("/"+program, filepath.Join(root, program))); err != nil {
 		return err
 	}
 	for _, argv := range [][]string{
