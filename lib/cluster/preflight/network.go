@@ -198,7 +198,8 @@ func (h Host) ports(ctx context.Context) Result {
 	case len(owners) == 0:
 		return fail(fmt.Sprintf("ss -ltnp 'sport = :%d'", addr.Port()),
 			"port %d on %s is taken by another program", addr.Port(), addr.Addr())
-	case owners[0].Name == daemonProgram && h.Existing.Same:
+	case h.Existing.Same && slices.ContainsFunc(owners, func(p sockets.Program) bool { return p.Name == daemonProgram }):
+		// The daemon shares its socket with iwx-api, and either may be listed first.
 		return ok("%s is listening on %s", daemonProgram, addr)
 	}
 	return fail(fmt.Sprintf("stop it, or set [cluster] port in %s", h.Paths.Config),

@@ -211,6 +211,16 @@ func TestPortTakenByOurDaemon(t *testing.T) {
 	if got := s.ports(t.Context()); got.Status != OK {
 		t.Errorf("our own daemon: %+v", got)
 	}
+	write(t, filepath.Join(s.Sys, "proc/100/comm"), "iwx-api\n") // sorts before 42
+	if err := os.Mkdir(filepath.Join(s.Sys, "proc/100/fd"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("socket:[77]", filepath.Join(s.Sys, "proc/100/fd/3")); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.ports(t.Context()); got.Status != OK {
+		t.Errorf("our own daemon, which shares the socket with iwx-api: %+v", got)
+	}
 	if list := sockets.Owners(s.Sys, "tcp", netip.MustParseAddrPort("192.0.2.1:2480")); list != nil {
 		t.Errorf("a connection was taken for a listener: %v", list)
 	}
