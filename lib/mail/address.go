@@ -34,16 +34,16 @@ func Parse(text string) (string, error) {
 		local = quoted
 	}
 	if local == "" {
-		return bad("nothing is before the @")
+		return bad("the name before the @ is missing")
 	}
 	if i := strings.IndexFunc(local, func(r rune) bool { return !isAtom(r) && r != '.' }); i >= 0 {
-		return bad("%q may not be before the @", []rune(local[i:])[0])
+		return bad("%q is not allowed before the @", []rune(local[i:])[0])
 	}
 	if strings.HasPrefix(local, ".") || strings.HasSuffix(local, ".") || strings.Contains(local, "..") {
-		return bad("before the @, a dot stands between other characters")
+		return bad("the name begins or ends with a dot, or has two in a row")
 	}
 	if plain[at+1:] == "" {
-		return bad("nothing is after the @")
+		return bad("the domain after the @ is missing")
 	}
 	domain, err := site.ParseDomain(plain[at+1:])
 	if err != nil {
@@ -68,6 +68,13 @@ func IsPlain(address string) bool { return !strings.ContainsAny(address[:1], "|/
 // to ann@example.org.
 const Separator = "+"
 
+// Base returns the address that gets the mail of a recipient: "ann@example.org" for "Ann+lists@example.org".
+func Base(recipient string) string {
+	domain := Domain(recipient)
+	name, _, _ := strings.Cut(strings.TrimSuffix(recipient, "@"+domain), Separator)
+	return strings.ToLower(name + "@" + domain)
+}
+
 // ParseAlias is ParseOwn for an alias. It can be "@example.org", for all addresses of the domain that do not exist.
 func ParseAlias(text string) (string, error) {
 	domain, found := strings.CutPrefix(strings.TrimSpace(text), "@")
@@ -79,7 +86,7 @@ func ParseAlias(text string) (string, error) {
 }
 
 // ParseOwn is Parse for an address that the cluster shall have. Its name becomes a directory and a login,
-// so it has only letters, digits and . _ -
+// so it has only letters, digits and . _ - ' &
 func ParseOwn(text string) (string, error) {
 	address, err := Parse(text)
 	if err != nil {
@@ -87,12 +94,12 @@ func ParseOwn(text string) (string, error) {
 	}
 	local := address[:strings.LastIndexByte(address, '@')]
 	if name, _, found := strings.Cut(local, Separator); found && name != "" {
-		return "", fault.Hint(fault.New(fault.Usage, "%s is not an address of its own: its mail goes to %s@%s", address, name, Domain(address)),
-			"use that, without %s and what follows", Separator)
+		return "", fault.Hint(fault.New(fault.Usage, "%s is a subaddress: its mail goes to %s@%s", address, name, Domain(address)),
+			"leave out the %s and what follows it", Separator)
 	}
-	if odd := strings.Trim(local, "abcdefghijklmnopqrstuvwxyz0123456789._-"); odd != "" {
-		return "", fault.Hint(fault.New(fault.Usage, "%s: %q may not be in an address of this cluster", address, odd[:1]),
-			"use letters, digits and . _ -")
+	if odd := strings.Trim(local, "abcdefghijklmnopqrstuvwxyz0123456789._-'&"); odd != "" {
+		return "", fault.Hint(fault.New(fault.Usage, "%s: %q is not allowed in an address of this cluster", address, odd[:1]),
+			"use letters, digits and . _ - ' &")
 	}
 	return address, nil
 }

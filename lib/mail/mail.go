@@ -2,7 +2,10 @@
 // their passwords are stored. Package mailserver has Dovecot and Postfix follow them.
 package mail
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // Address is an address of the cluster: an account, which has a mailbox, or an alias.
 type Address struct {
@@ -14,6 +17,10 @@ type Address struct {
 	Quota     int64  `json:"quota,omitempty"`     // bytes; 0: no limit
 	Suspended bool   `json:"suspended,omitempty"` // nobody can log in; mail still arrives
 	Hourly    int    `json:"hourly,omitempty"`    // recipients per hour; 0: the cluster's default, -1: unlimited
+
+	// Created is when the account got an empty mailbox; zero if that is not known. Older mail under its name
+	// belonged to someone else.
+	Created time.Time `json:"created,omitzero"`
 
 	// Forward lists addresses that get a copy of the account's mail. Unlike the targets of an alias, they cannot send
 	// as this address.
@@ -32,6 +39,15 @@ func (a *Address) Targets() []string {
 		return a.To
 	}
 	return a.Forward
+}
+
+// SetTargets replaces the result of Targets. An alias needs at least one.
+func (a *Address) SetTargets(list []string) {
+	if a.IsAlias() {
+		a.To = list
+	} else {
+		a.Forward = list
+	}
 }
 
 // Domain returns the domain of an address.

@@ -3,7 +3,9 @@ package state
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"database/sql"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -42,11 +44,35 @@ func (t *tx) mailRevision() (revision string, certificates map[string]string, er
 	return fmt.Sprintf("%x", sum[:8]), certificates, err
 }
 
-// mailCertificates returns the digests of the certificates of sites that are for a mail.Host, by that.
+// mailCertificates returns the digests of the sites' certificates that are valid for a mail.Host, by that. The site
+// that has the name comes first. The domain's own site can have a certificate for more names than it serves.
 func (t *tx) mailCertificates() (map[string]string, error) {
-	return pairs[string](t, `SELECT m.host, json_extract(spec, '$.certificate') FROM (SELECT 'mail.' || name AS host, '*.' || name AS wildcard FROM mail_domain) m
-		JOIN site_name ON site_name.name IN (m.host, m.wildcard) JOIN site USING (domain)
-		WHERE json_extract(spec, '$.certificate') <> '' AND `+notGone+` ORDER BY site_name.name = m.host`)
+	digests := map[string]string{}
+	err := t.each(`SELECT m.host, digest, iif(site_name.name IN (m.host, m.wildcard), NULL, pem)
+		FROM (SELECT name, 'mail.' || name AS host, '*.' || name AS wildcard FROM mail_domain) m
+		JOIN site_name ON site_name.name IN (m.host, m.wildcard, m.name, 'www.' || m.name) JOIN site USING (domain)
+		JOIN certificate ON digest = json_extract(spec, '$.certificate')
+		WHERE `+notGone+` ORDER BY site_name.name = m.host, site_name.name = m.wildcard, site_name.name`, nil, func(r *sql.Rows) error {
+		var host, digest string
+		var pair []byte
+		err := r.Scan(&host, &digest, &pair)
+		if pair == nil || covers(pair, host) {
+			digests[host] = digest
+		}
+		return err
+	})
+	return digests, err
+}
+
+// covers reports whether the first certificate in PEM text is valid for a host name.
+func covers(text []byte, host string) bool {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			leaf, err := x509.ParseCertificate(block.Bytes)
+			return err == nil && leaf.VerifyHostname(host) == nil
+		}
+	}
+	return false
 }
 
 // mailSenders returns the names of each site, its domain first, by its user. Each change of them raises the revision
@@ -67,8 +93,18 @@ func (t *tx) mailSites() ([]mail.Site, error) {
 	return all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT domain, uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site ORDER BY uid`)
 }
 
-// Mail returns the cluster's mail directory: domains, addresses, senders, DKIM keys and certificates.
+// Mail returns the cluster's mail directory as the servers get it: domains, addresses, senders, DKIM keys and
+// certificates.
 func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
+	d, err := s.MailAsEntered(ctx)
+	if err == nil {
+		d.Addresses = mail.Expand(d.Addresses)
+	}
+	return d, err
+}
+
+// MailAsEntered is Mail with each domain alias as one address: see mail.Expand.
+func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 	return get(ctx, s, func(t *tx) (*mail.Directory, error) {
 		d := &mail.Directory{Certificates: map[string][]byte{}}
 		revision, certificates, err := t.mailRevision()
@@ -85,7 +121,7 @@ func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 		if err = t.row(`SELECT EXISTS (SELECT 1 FROM mail_revision WHERE alert_only)`, nil, []any{&d.AlertOnly}); err != nil {
 			return nil, err
 		}
-		if d.Addresses, err = all(t, object[mail.Address], `SELECT address FROM mail_address ORDER BY name`); err != nil {
+		if d.Addresses, err = t.mailAddresses(); err != nil {
 			return nil, err
 		}
 		if d.Senders, err = t.mailSenders(); err != nil {
@@ -165,30 +201,86 @@ func (s *Store) ChangeMailAddress(ctx context.Context, name string, change func(
 		if next == nil {
 			return t.exec(`DELETE FROM mail_address WHERE name = ?`, name)
 		}
-		return t.putMailAddress(name, next)
+		if err := t.putMailAddress(name, next); err != nil || present != nil || !next.IsAlias() {
+			return err
+		}
+		return t.checkMailLimit()
 	})
 }
 
-// AddMailAccounts makes accounts, all or none. It fails if one of the addresses exists.
-func (s *Store) AddMailAccounts(ctx context.Context, accounts []mail.Address) error {
+func (t *tx) mailAddresses() ([]mail.Address, error) {
+	return all(t, object[mail.Address], `SELECT address FROM mail_address ORDER BY name`)
+}
+
+// checkMailLimit fails if the cluster has too many addresses, with those that it is about to get.
+func (t *tx) checkMailLimit(added ...mail.Address) error {
+	list, err := t.mailAddresses()
+	if total := len(mail.Expand(append(list, added...))); total > mail.MaxAddresses {
+		return fault.New(fault.Failed, "the cluster would have %d mail addresses; the limit is %d", total, mail.MaxAddresses)
+	}
+	return err
+}
+
+// AddMailAccounts creates accounts, all or none. It fails if one of the addresses exists. prepare is called for each
+// account before it is saved, while no other process can create it.
+func (s *Store) AddMailAccounts(ctx context.Context, accounts []mail.Address, prepare func(*mail.Address) error) error {
 	return s.changeMail(ctx, func(t *tx) error {
 		names, err := pairs[string](t, `SELECT name, name FROM mail_address`)
 		if err != nil {
 			return err
 		}
-		if total := len(names) + len(accounts); total > mail.MaxAddresses {
-			return fault.New(fault.Failed, "the cluster would have %d mail addresses; %d are the most", total, mail.MaxAddresses)
+		if i := slices.IndexFunc(accounts, func(a mail.Address) bool { return names[a.Name] != "" }); i >= 0 {
+			return fault.New(fault.Busy, "%s was created in the meantime", accounts[i].Name)
 		}
-		for i := range accounts {
-			a := &accounts[i]
-			if names[a.Name] != "" {
-				return fault.New(fault.Busy, "%s was made meanwhile", a.Name)
+		if err := t.checkMailLimit(accounts...); err != nil {
+			return err
+		}
+		for _, a := range accounts {
+			if err := prepare(&a); err != nil {
+				return err
 			}
-			if err := t.putMailAddress(a.Name, a); err != nil {
+			if err := t.putMailAddress(a.Name, &a); err != nil {
 				return err
 			}
 		}
 		return nil
+	})
+}
+
+// RenameMailAccount renames an account, also among the targets of others, and makes its old name an alias. The new
+// name must be free, or an alias for the old one alone. move is called last, and cancels the change if it fails.
+func (s *Store) RenameMailAccount(ctx context.Context, from, to string, move func() error) error {
+	return s.changeMail(ctx, func(t *tx) error {
+		list, err := t.mailAddresses()
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(list, func(a mail.Address) bool { return a.Name == from && !a.IsAlias() }) ||
+			slices.ContainsFunc(list, func(a mail.Address) bool { return a.Name == to && !slices.Equal(a.To, []string{from}) }) {
+			return fault.New(fault.Busy, "%s or %s was changed in the meantime", from, to)
+		}
+		for _, a := range list {
+			switch targets := a.Targets(); {
+			case a.Name == from:
+				a.Name = to
+			case a.Name != to && slices.Contains(targets, from):
+				targets[slices.Index(targets, from)] = to
+				slices.Sort(targets)
+				a.SetTargets(slices.Compact(targets))
+			default:
+				continue
+			}
+			if err := t.putMailAddress(a.Name, &a); err != nil {
+				return err
+			}
+		}
+		if err := t.putMailAddress(from, &mail.Address{Name: from, To: []string{to}}); err != nil {
+			return err
+		}
+		if err := t.checkMailLimit(); err != nil {
+			return err
+		}
+		return move()
 	})
 }
 

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"iwx/lib/mail"
 	"iwx/lib/site"
+	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 )
 
@@ -65,5 +67,27 @@ func TestMail(t *testing.T) {
 	}
 	if d, err := s.Mail(t.Context()); err != nil || d.Revision != "" || len(d.Domains)+len(d.Addresses) != 0 {
 		t.Errorf("after its domain is gone: %+v, %v", d, err)
+	}
+}
+
+// TestMailWildcardCertificate: the certificate of the domain's site serves mail.DOMAIN if it is valid for that name,
+// even though the site does not have the name.
+func TestMailWildcardCertificate(t *testing.T) {
+	t.Parallel()
+	s := newManager(t)
+	for i, names := range [][]string{{"example.org", "*.example.org"}, {"example.net", "www.example.net"}} {
+		pair, err := vhost.SelfSigned(names, time.Unix(0, 0), time.Unix(1<<32, 0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		spec := aSite(names[0], fmt.Sprint("u", i), uint32(20000+i))
+		spec.Certificate = site.PairDigest(pair)
+		_, err = s.ChangeSites(t.Context(), &state.SiteChange{Specs: []site.Spec{spec}, WebServer: "nginx", Certificates: map[string][]byte{spec.Certificate: pair}})
+		if err := errors.Join(err, s.AddMailDomain(t.Context(), names[0], "key")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, hosts, err := s.MailRevision(t.Context()); err != nil || fmt.Sprint(hosts) != "[mail.example.org]" {
+		t.Errorf("%v, %v", hosts, err)
 	}
 }

@@ -36,7 +36,7 @@ func layers() [][]string {
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
-		{"lib/mail", "lib/mail/mailserver"},
+		{"lib/mail", "lib/mail/accountlist", "lib/mail/mailserver"},
 		// membership
 		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators

@@ -3,7 +3,6 @@ package mailtool
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"iwx/lib/cli"
@@ -15,11 +14,11 @@ import (
 
 // password is how verbs read the password of an account.
 type password struct {
-	Hash bool `help:"Read the hash of the password, as another server has it, instead of the password."`
+	Hash bool `help:"Read a password hash from another server instead of a password."`
 }
 
 // read returns the hash of a password from standard input. On a terminal, it asks for the password twice.
-func (p password) read(c *cli.Context, name string) (string, error) {
+func (p password) read(c *cli.Context, m *mailboxes, name string) (string, error) {
 	text, err := readSecret(c, "password for "+name)
 	if err != nil {
 		return "", err
@@ -30,13 +29,24 @@ func (p password) read(c *cli.Context, name string) (string, error) {
 			return "", err
 		}
 		if again != text {
-			return "", fault.New(fault.Usage, "the two differ, nothing changed")
+			return "", fault.New(fault.Usage, "the passwords do not match")
 		}
 	}
-	if p.Hash {
-		return mail.ParseHash(text)
+	if !p.Hash {
+		return mail.Hash(c, text)
 	}
-	return mail.Hash(c, text)
+	if plain, found := mail.Plaintext(text); found {
+		return mail.Rehash(c, plain, "")
+	}
+	hash, err := mail.ParseHash(text)
+	if err != nil {
+		return "", err
+	}
+	schemes, err := m.schemes(c)
+	if err != nil {
+		return "", err
+	}
+	return hash, checkScheme(hash, schemes)
 }
 
 // readSecret reads a password from standard input. On a terminal, it asks for it.
@@ -61,19 +71,34 @@ func parseQuota(text string) (int64, error) {
 	return size, err
 }
 
+// parseHourly reads a limit of recipients per hour, as mail.Address has it.
+func parseHourly(text string) (int, error) {
+	switch text {
+	case "", "default":
+		return 0, nil
+	case "none":
+		return -1, nil
+	}
+	n, err := input.Number(text, 1, 1e6)
+	if err != nil {
+		err = fault.New(fault.Usage, `--hourly %.30q: expected a number from 1 to 1000000, "none" or "default"`, text)
+	}
+	return int(n), err
+}
+
 // checkFree fails if an account or alias with this name exists, or its domain has no mailboxes in the cluster.
 func (m *mailboxes) checkFree(name string) error {
 	domain := mail.Domain(name)
-	if !slices.Contains(m.directory.Domains, domain) {
+	if !m.hasDomain(domain) {
 		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
 	}
 	switch a := m.findAddress(name); {
 	case a == nil:
 		return nil
 	case a.IsAlias():
-		return fault.Hint(fault.New(fault.Failed, "%s is an alias already, for %s", name, strings.Join(a.To, " and ")), "to make an account instead, first: iwx-mail alias delete %s", name)
+		return fault.Hint(fault.New(fault.Failed, "%s is already an alias for %s", name, strings.Join(a.To, " and ")), "to create an account instead, first run: iwx-mail alias delete %s", name)
 	default:
-		return fault.Hint(fault.New(fault.Failed, "there is an account %s already", name), "iwx-mail passwd %s gives it another password", name)
+		return fault.Hint(fault.New(fault.Failed, "account %s already exists", name), "to change its password: iwx-mail passwd %s", name)
 	}
 }
 
@@ -83,13 +108,23 @@ func printSettings(c *cli.Context, a *mail.Address) error {
 }
 
 type editVerb struct {
-	Quota   string `required:"" placeholder:"SIZE" help:"The space that the mailbox can have, such as 5G; none ends the limit."`
-	Address string `arg:"" complete:"account" help:"The account."`
+	Quota     string   `placeholder:"SIZE" help:"Maximum size of the mailbox, such as 5G, or none."`
+	Hourly    string   `placeholder:"N" help:"Maximum recipients per hour, none, or default for the cluster's limit."`
+	Forward   []string `placeholder:"ADDRESS" complete:"address" help:"Also send a copy of the account's mail to this address."`
+	NoForward []string `placeholder:"ADDRESS" complete:"address" help:"Stop forwarding to this address."`
+	Address   string   `arg:"" complete:"account" help:"The account."`
 }
 
-// Run changes the quota of an account.
+// Run changes the limits and forwards of an account.
 func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
+	if v.Quota+v.Hourly == "" && len(v.Forward)+len(v.NoForward) == 0 {
+		return fault.Hint(fault.New(fault.Usage, "nothing to change"), "give --quota, --hourly, --forward or --no-forward")
+	}
 	quota, err := parseQuota(v.Quota)
+	if err != nil {
+		return err
+	}
+	hourly, err := parseHourly(v.Hourly)
 	if err != nil {
 		return err
 	}
@@ -97,7 +132,23 @@ func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	return m.changeAccount(c, a.Name, func(a *mail.Address) { a.Quota = quota })
+	added, err := m.newTargets(a.Name, v.Forward)
+	if err != nil {
+		return err
+	}
+	removed, err := presentTargets(a, v.NoForward)
+	if err != nil {
+		return err
+	}
+	return m.changeAccount(c, a.Name, func(a *mail.Address) {
+		if v.Quota != "" {
+			a.Quota = quota
+		}
+		if v.Hourly != "" {
+			a.Hourly = hourly
+		}
+		a.Forward = changeTargets(a.Forward, added, removed)
+	})
 }
 
 type passwdVerb struct {
@@ -111,7 +162,7 @@ func (v *passwdVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	hash, err := v.read(c, a.Name)
+	hash, err := v.read(c, m, a.Name)
 	if err != nil {
 		return err
 	}
@@ -152,7 +203,7 @@ func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
 
 type deleteVerb struct {
 	cli.Yes
-	Purge   bool   `help:"Delete the mailbox too, with all mail in it."`
+	Purge   bool   `help:"Also delete the mailbox and all mail in it."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 
@@ -188,7 +239,7 @@ func (v *deleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		return os.RemoveAll(mailbox)
 	}
 	if _, err := os.Stat(mailbox); err == nil {
-		c.Notef("its mail is still in %s; an account of the same name has it again", mailbox)
+		c.Notef("its mail is still in %s; to get it back: iwx-mail add --keep-mail %s", mailbox, a.Name)
 	}
 	return nil
 }

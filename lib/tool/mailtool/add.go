@@ -1,109 +1,179 @@
 package mailtool
 
 import (
+	"slices"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
+	"iwx/lib/mail/accountlist"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
 type addVerb struct {
 	password
-	Quota   string `placeholder:"SIZE" help:"The space that the mailbox can have, such as 5G."`
-	From    string `placeholder:"FILE" complete:"file" help:"Make an account for each line of a file, or - for standard input: ADDRESS:HASH, as Dovecot has them."`
-	Address string `arg:"" optional:"" help:"Its address, such as ann@example.org."`
+	Quota    string `placeholder:"SIZE" help:"Maximum size of the mailbox, such as 5G (default: no limit)."`
+	Hourly   string `placeholder:"N" help:"Maximum recipients per hour, or none (default: the cluster's limit)."`
+	KeepMail bool   `help:"Reuse the mailbox that a deleted account of this name left behind, instead of setting it aside."`
+	From     string `placeholder:"FILE" complete:"file" help:"Create the accounts listed in a file (- for standard input): a password file, or CSV."`
+	Domain   string `placeholder:"DOMAIN" complete:"domain" help:"With --from: the domain of names that have none."`
+	Plain    bool   `help:"With --from: the passwords are plain text."`
+	Address  string `arg:"" optional:"" help:"The address, such as ann@example.org."`
 }
 
-// Run makes an account, and prints what to enter in a mail program. Or it makes those of a file, all or none.
-func (v *addVerb) Run(c *cli.Context, m *mailboxes) error {
-	quota, err := parseQuota(v.Quota)
-	switch {
-	case err != nil:
+// Run creates an account and prints the settings for a mail client. With --from, it creates all accounts of a list,
+// or none.
+func (v *addVerb) Run(c *cli.Context, m *mailboxes) (err error) {
+	var a mail.Address
+	if a.Quota, err = parseQuota(v.Quota); err != nil {
 		return err
+	}
+	if a.Hourly, err = parseHourly(v.Hourly); err != nil {
+		return err
+	}
+	switch {
 	case v.From != "" && v.Address != "":
-		return fault.New(fault.Usage, "address %q and --from %s: one of them", v.Address, v.From)
+		return fault.New(fault.Usage, "give either an address or --from, not both")
 	case v.From != "":
-		return m.addFile(c, v.From, quota)
+		return v.addList(c, m, a)
+	case v.Domain != "" || v.Plain:
+		return fault.New(fault.Usage, "--domain and --plain need --from")
 	case v.Address == "":
 		return fault.Hint(fault.New(fault.Usage, "an address is missing"), "iwx-mail add ann@example.org; or many: iwx-mail add --from FILE")
 	}
-	a := mail.Address{Quota: quota}
 	if a.Name, err = mail.ParseOwn(v.Address); err != nil {
 		return err
 	}
 	if err := m.checkFree(a.Name); err != nil {
 		return err
 	}
-	if a.Hash, err = v.read(c, a.Name); err != nil {
+	if a.Hash, err = v.read(c, m, a.Name); err != nil {
 		return err
 	}
-	if err := m.Store.AddMailAccounts(c, []mail.Address{a}); err != nil {
-		return err
-	}
-	if err := m.serve(c); err != nil {
+	if err := v.create(c, m, []mail.Address{a}); err != nil {
 		return err
 	}
 	return printSettings(c, &a)
 }
 
-// addFile makes the accounts of a password file. It skips those that exist with the same password, so it can be repeated.
-func (m *mailboxes) addFile(c *cli.Context, file string, quota int64) error {
-	const most = 16 << 20 // bytes
-	text, source, err := c.ReadInput(file, most)
+// create saves new accounts and serves them. Each starts with an empty mailbox, unless --keep-mail is given.
+func (v *addVerb) create(c *cli.Context, m *mailboxes, list []mail.Address) error {
+	err := m.Store.AddMailAccounts(c, list, func(a *mail.Address) error {
+		if v.KeepMail { // the mailbox, and with it the account, is older
+			return nil
+		}
+		a.Created = c.Now().UTC()
+		former, err := mailserver.SetAside(m.Root, a.Name, a.Created)
+		noteSetAside(c, a.Name, former)
+		return err
+	})
 	if err != nil {
 		return err
 	}
+	return m.serve(c)
+}
+
+func noteSetAside(c *cli.Context, name, former string) {
+	if former != "" {
+		c.Notef("moved the mailbox of the former %s to %s", name, former)
+	}
+}
+
+// addList creates the accounts of a list, with the limits of defaults where it has none. It skips those that exist
+// with the same password, so it can be repeated.
+func (v *addVerb) addList(c *cli.Context, m *mailboxes, defaults mail.Address) (err error) {
+	options := accountlist.Options{Plain: v.Plain}
+	if v.Domain != "" {
+		if options.Domain, err = site.ParseDomain(v.Domain); err != nil {
+			return err
+		}
+	}
+	const most = 16 << 20 // bytes
+	text, source, err := c.ReadInput(v.From, most)
+	if err != nil {
+		return err
+	}
+	schemes, err := m.schemes(c)
+	if err != nil {
+		return err
+	}
+	entries, ignored := accountlist.Parse(string(text), options)
 	var list []mail.Address
 	var wrong fault.List
-	hashes := map[string]string{} // of the lines so far
-	lineNumber := 0
-	for line := range strings.Lines(string(text)) {
-		lineNumber++
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
+	seen := map[string]*accountlist.Entry{}
+	for i := range entries {
+		e := &entries[i]
+		switch first := seen[e.Name]; {
+		case e.Err != nil:
+		case first == nil:
+			seen[e.Name] = e
+			a := e.Address
+			if a.Hourly = defaults.Hourly; !e.HasQuota {
+				a.Quota = defaults.Quota
+			}
+			var exists bool
+			if exists, e.Err = m.checkListed(c, &a, e.Password, schemes); !exists {
+				list = append(list, a)
+			}
+		case first.Hash != e.Hash || first.Password != e.Password || first.Quota != e.Quota || first.Suspended != e.Suspended:
+			e.Err = fault.New(fault.Usage, "line %d has another password, quota or state for %s", first.Line, e.Name)
 		}
-		a, err := parseAccount(line)
-		if err == nil && hashes[a.Name] != "" && hashes[a.Name] != a.Hash {
-			err = fault.New(fault.Usage, "an earlier line has another password for %s", a.Name)
+		if e.Err != nil {
+			wrong.Add(fault.New(fault.Usage, "%s:%d: %w", source, e.Line, e.Err))
 		}
-		// Add the account, unless an earlier line has it, or it exists with the same hash.
-		if existing := m.findAddress(a.Name); err == nil && hashes[a.Name] == "" && (existing == nil || existing.Hash != a.Hash) {
-			err = m.checkFree(a.Name)
-			a.Quota = quota
-			list = append(list, a)
-		}
-		if err != nil {
-			wrong.Add(fault.New(fault.Usage, "%s:%d: %w", source, lineNumber, err))
-		}
-		hashes[a.Name] = a.Hash
 	}
 	if wrong != nil {
 		return wrong.Join()
 	}
-	if len(hashes) == 0 {
-		return fault.New(fault.Usage, "%s holds no account", source)
+	if len(seen) == 0 {
+		return fault.New(fault.Usage, "%s lists no accounts", source)
 	}
-	if err := m.Store.AddMailAccounts(c, list); err != nil {
+	if err := v.create(c, m, list); err != nil {
 		return err
 	}
-	if err := m.serve(c); err != nil {
-		return err
+	if ignored != nil {
+		c.Warnf("ignored in %s: %s", source, cli.JoinAtMost(ignored, 10))
 	}
-	c.Notef("made %s; %d were there already", cli.Count(len(list), "account", "accounts"), len(hashes)-len(list))
+	c.Notef("created %s; %d already existed", cli.Count(len(list), "account", "accounts"), len(seen)-len(list))
 	return nil
 }
 
-// parseAccount reads the first two fields of a line in Dovecot's passwd-file. Its error has no part of a password.
-func parseAccount(line string) (a mail.Address, err error) {
-	address, rest, found := strings.Cut(line, ":")
-	if !found {
-		return a, fault.Hint(fault.New(fault.Usage, "there is no colon"), "a line is written: ann@example.org:{SHA512-CRYPT}$6$…")
+// checkListed checks an account of a list, and hashes its password if that is plain text. It reports whether the
+// account already exists with this password.
+func (m *mailboxes) checkListed(c *cli.Context, a *mail.Address, password string, schemes []string) (exists bool, err error) {
+	var former string
+	if existing := m.findAddress(a.Name); existing != nil {
+		former = existing.Hash
 	}
-	if a.Name, err = mail.ParseOwn(address); err != nil {
-		return a, err
+	if password != "" {
+		if a.Hash, err = mail.Rehash(c, password, former); err != nil {
+			return false, err
+		}
 	}
-	hash, _, _ := strings.Cut(rest, ":")
-	a.Hash, err = mail.ParseHash(hash)
-	return a, err
+	if a.Hash == former {
+		return true, nil
+	}
+	if err := m.checkFree(a.Name); err != nil {
+		return false, err
+	}
+	return false, checkScheme(a.Hash, schemes)
+}
+
+// schemes returns the password schemes of the installed Dovecot. Without a domain it need not be installed, and no
+// account can be created either.
+func (m *mailboxes) schemes(c *cli.Context) ([]string, error) {
+	if m.directory.Revision == "" {
+		return nil, nil
+	}
+	return mailserver.Schemes(c, m.Root)
+}
+
+// checkScheme fails if nobody could log in with a hash, because Dovecot lacks its scheme.
+func checkScheme(hash string, schemes []string) error {
+	if scheme := mail.Scheme(hash); !slices.Contains(schemes, scheme) {
+		return fault.Hint(fault.New(fault.Usage, "the installed Dovecot cannot check %s hashes", scheme), "set a new password, or use one of: %s", strings.Join(schemes, " "))
+	}
+	return nil
 }

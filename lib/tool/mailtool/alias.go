@@ -2,6 +2,7 @@ package mailtool
 
 import (
 	"slices"
+	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
@@ -9,13 +10,13 @@ import (
 )
 
 type aliasVerbs struct {
-	Add    aliasAddVerb    `cmd:"" help:"Have the mail for an address go to others."`
+	Add    aliasAddVerb    `cmd:"" help:"Create an alias, or add targets to one."`
 	Delete aliasDeleteVerb `cmd:"" help:"Delete an alias, or some of its targets."`
 }
 
 type aliasAddVerb struct {
-	Alias   string   `arg:"" complete:"alias" help:"The address, such as info@example.org; @example.org for all that do not exist."`
-	Targets []string `arg:"" name:"target" complete:"address" help:"Addresses that get its mail, here or elsewhere."`
+	Alias   string   `arg:"" complete:"alias" help:"The address, such as info@example.org, or @example.org for all unknown names of a domain."`
+	Targets []string `arg:"" name:"target" complete:"address" help:"Addresses that get its mail, here or elsewhere; or @DOMAIN for the same names in that domain."`
 }
 
 // Run makes an alias, or adds targets to it.
@@ -28,75 +29,145 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	case a == nil:
 		err = m.checkFree(name)
 	case !a.IsAlias():
-		err = fault.Hint(fault.New(fault.Failed, "%s is an account, and its mail goes to its mailbox", name), "to make an alias instead, first: iwx-mail delete %s", name)
+		err = fault.Hint(fault.New(fault.Failed, "%s is an account, not an alias", name),
+			"to keep its mail and forward a copy: iwx-mail edit %s --forward ADDRESS\nto make it an alias, first run: iwx-mail delete %[1]s", name)
+	case a.AliasedDomain() != "" && !slices.Equal(v.Targets, a.To):
+		err = fault.Hint(fault.New(fault.Failed, "%s is an alias for the domain %s, and can have no other target", name, a.AliasedDomain()), "iwx-mail alias delete %s", name)
 	}
 	if err != nil {
 		return err
 	}
 	var targets []string
-	for _, text := range v.Targets {
-		target, err := mail.Parse(text)
-		if err == nil {
-			err = m.checkTarget(name, target)
-		}
-		if err != nil {
-			return err
-		}
-		targets = append(targets, target)
-	}
-	return m.changeAlias(c, name, func(to []string) []string { return append(to, targets...) })
-}
-
-// checkTarget fails if target cannot get the mail of alias: it leads back to the alias, directly or through
-// other aliases; it is in a domain of the cluster and does not exist; or Postfix would take it for a command
-// or a file.
-func (m *mailboxes) checkTarget(alias, target string) error {
-	if target == alias {
-		return fault.New(fault.Usage, "%s cannot be an alias for itself", alias)
-	}
-	own, err := mail.ParseOwn(target)
-	if !slices.Contains(m.directory.Domains, mail.Domain(target)) {
-		if !mail.IsPlain(target) {
-			return fault.New(fault.Usage, "%s cannot be a target: Postfix takes what begins with %s for a command or a file", target, target[:1])
-		}
-		return nil
+	if isDomain(name) && len(v.Targets) == 1 && isDomain(v.Targets[0]) {
+		targets, err = m.domainTarget(name, v.Targets[0])
+	} else {
+		targets, err = m.newTargets(name, v.Targets)
 	}
 	if err != nil {
 		return err
 	}
-	a := m.findAddress(own)
-	if a == nil {
-		return fault.Hint(fault.New(fault.Failed, "there is no %s to get the mail of %s", target, alias), "iwx-mail add %s", target)
-	}
-	for _, next := range a.To {
-		if err := m.checkTarget(alias, next); err != nil {
-			return fault.Hint(fault.New(fault.Usage, "the mail of %s would come back from %s", alias, target), "iwx-mail show %s", target)
-		}
-	}
-	return nil
+	return m.changeAlias(c, name, targets, nil)
 }
 
-// checkNoAliasLeadsTo fails if an alias has the address as a target: without the address, its mail would bounce.
+// isDomain reports whether an argument stands for a whole domain: "@example.org".
+func isDomain(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), "@") }
+
+// parseAny reads an address, or a whole domain.
+func parseAny(text string) (string, error) {
+	if isDomain(text) {
+		return mail.ParseAlias(text)
+	}
+	return mail.Parse(text)
+}
+
+// domainTarget returns the target of a domain alias. Domain aliases do not form chains.
+func (m *mailboxes) domainTarget(alias, text string) ([]string, error) {
+	target, err := mail.ParseAlias(text)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := m.domain(mail.Domain(target)); err != nil {
+		return nil, err
+	}
+	if target == alias {
+		return nil, fault.New(fault.Usage, "%s cannot be an alias for itself", alias)
+	}
+	for i := range m.directory.Addresses {
+		switch a := &m.directory.Addresses[i]; {
+		case a.Name == alias && !slices.Equal(a.To, []string{target}):
+			return nil, fault.Hint(fault.New(fault.Failed, "%s is already an alias for %s", alias, strings.Join(a.To, " and ")), "iwx-mail alias delete %s", alias)
+		case a.Name == target && a.AliasedDomain() != "", slices.Contains(a.To, alias):
+			return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias for %s, and domain aliases cannot be chained", a.Name, a.To[0]), "point each one at the domain that has the accounts")
+		}
+	}
+	return []string{target}, nil
+}
+
+// newTargets reads addresses that are to get the mail of name. It fails for one that leads back to name, that is in
+// a domain of the cluster and does not exist, or that Postfix would take for a command or a file.
+func (m *mailboxes) newTargets(name string, texts []string) (targets []string, err error) {
+	for _, text := range texts {
+		target, err := mail.Parse(text)
+		if err != nil {
+			return nil, err
+		}
+		switch {
+		case target == name:
+			err = fault.New(fault.Usage, "%s cannot be an alias for itself", name)
+		case m.leadsTo(target, name, map[string]bool{}):
+			err = fault.Hint(fault.New(fault.Usage, "the mail of %s would come back from %s", name, target), "iwx-mail show %s", target)
+		case slices.Contains(m.directory.Domains, mail.Domain(target)):
+			if _, err = mail.ParseOwn(target); err == nil && m.findAddress(target) == nil {
+				err = fault.Hint(fault.New(fault.Failed, "there is no %s to get the mail of %s", target, name), "iwx-mail add %s", target)
+			}
+		case !mail.IsPlain(target):
+			err = fault.New(fault.Usage, "%s cannot be a target: Postfix takes what begins with %s for a command or a file", target, target[:1])
+		}
+		if err != nil {
+			return nil, err
+		}
+		targets = append(targets, target)
+	}
+	return targets, nil
+}
+
+// leadsTo reports whether mail for from reaches to, through any aliases and forwards that are not yet seen.
+func (m *mailboxes) leadsTo(from, to string, seen map[string]bool) bool {
+	a := m.findAddress(from)
+	if a == nil || seen[from] {
+		return false
+	}
+	seen[from] = true
+	return slices.ContainsFunc(a.Targets(), func(next string) bool { return next == to || m.leadsTo(next, to, seen) })
+}
+
+// presentTargets reads addresses, and fails for one that does not get the mail of a.
+func presentTargets(a *mail.Address, texts []string) (targets []string, err error) {
+	for _, text := range texts {
+		target, err := parseAny(text)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(a.Targets(), target) {
+			return nil, fault.Hint(fault.New(fault.Failed, "%s does not get the mail of %s", target, a.Name), "iwx-mail show %s", a.Name)
+		}
+		targets = append(targets, target)
+	}
+	return targets, nil
+}
+
+// changeTargets returns a sorted list with some targets added and others removed.
+func changeTargets(list, added, removed []string) []string {
+	list = slices.DeleteFunc(slices.Concat(list, added), func(target string) bool { return slices.Contains(removed, target) })
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// checkNoAliasLeadsTo fails if the address is the target of an alias or a forward, whose mail would bounce without it.
 func (m *mailboxes) checkNoAliasLeadsTo(name string) error {
 	for i := range m.directory.Addresses {
-		if alias := &m.directory.Addresses[i]; slices.Contains(alias.To, name) {
-			return fault.Hint(fault.New(fault.Failed, "%s gets the mail of %s", name, alias.Name), "first: iwx-mail alias delete %s %s", alias.Name, name)
+		a := &m.directory.Addresses[i]
+		if isDomain(name) || !slices.Contains(a.Targets(), name) { // a domain alias does not need its target's catch-all
+			continue
 		}
+		err := fault.New(fault.Failed, "%s gets the mail of %s", name, a.Name)
+		if a.IsAlias() {
+			return fault.Hint(err, "first: iwx-mail alias delete %s %s", a.Name, name)
+		}
+		return fault.Hint(err, "first: iwx-mail edit %s --no-forward %s", a.Name, name)
 	}
 	return nil
 }
 
 // changeAlias changes the targets of an alias. Without any, it is deleted.
-func (m *mailboxes) changeAlias(c *cli.Context, name string, change func(to []string) []string) error {
+func (m *mailboxes) changeAlias(c *cli.Context, name string, added, removed []string) error {
 	err := m.Store.ChangeMailAddress(c, name, func(alias *mail.Address) (*mail.Address, error) {
 		if alias == nil {
 			alias = &mail.Address{Name: name}
 		} else if !alias.IsAlias() {
-			return nil, fault.New(fault.Busy, "%s was made an account meanwhile", name)
+			return nil, fault.New(fault.Busy, "%s became an account in the meantime", name)
 		}
-		alias.To = change(alias.To)
-		slices.Sort(alias.To)
-		if alias.To = slices.Compact(alias.To); len(alias.To) == 0 {
+		if alias.To = changeTargets(alias.To, added, removed); len(alias.To) == 0 {
 			return nil, nil
 		}
 		return alias, nil
@@ -109,7 +180,7 @@ func (m *mailboxes) changeAlias(c *cli.Context, name string, change func(to []st
 
 type aliasDeleteVerb struct {
 	Alias   string   `arg:"" complete:"alias" help:"The alias."`
-	Targets []string `arg:"" name:"target" optional:"" complete:"address" help:"Only these targets."`
+	Targets []string `arg:"" name:"target" optional:"" complete:"address" help:"Remove only these targets."`
 }
 
 // Run deletes an alias, or some of its targets.
@@ -122,24 +193,17 @@ func (v *aliasDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if a == nil || !a.IsAlias() {
 		return fault.Hint(fault.New(fault.Failed, "there is no alias %s", name), "iwx-mail list")
 	}
-	var gone []string
-	for _, text := range v.Targets {
-		target, err := mail.Parse(text)
-		if err != nil {
-			return err
-		}
-		if !slices.Contains(a.To, target) {
-			return fault.Hint(fault.New(fault.Failed, "%s does not get the mail of %s", target, name), "iwx-mail show %s", name)
-		}
-		gone = append(gone, target)
+	removed, err := presentTargets(a, v.Targets)
+	if err != nil {
+		return err
 	}
-	without := func(to []string) []string {
-		return slices.DeleteFunc(to, func(target string) bool { return gone == nil || slices.Contains(gone, target) })
+	if removed == nil {
+		removed = a.To
 	}
-	if len(without(slices.Clone(a.To))) == 0 {
+	if len(changeTargets(a.To, nil, removed)) == 0 {
 		if err := m.checkNoAliasLeadsTo(name); err != nil {
 			return err
 		}
 	}
-	return m.changeAlias(c, name, without)
+	return m.changeAlias(c, name, nil, removed)
 }

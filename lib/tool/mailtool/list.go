@@ -2,10 +2,11 @@ package mailtool
 
 import (
 	"slices"
-	"strings"
+	"sync"
 
 	"iwx/lib/cli"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
@@ -25,8 +26,8 @@ func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		rows = slices.DeleteFunc(rows, func(a mail.Address) bool { return mail.Domain(a.Name) != domain })
 	}
-	table := addressTable()
-	if len(m.directory.Domains) == 0 {
+	table := m.addressTable(c, rows)
+	if m.directory.Revision == "" {
 		table.Empty = "no domains yet: iwx-mail domain add example.org"
 	}
 	return table.Write(c, v.Output, rows)
@@ -35,14 +36,44 @@ func (v *listVerb) Run(c *cli.Context, m *mailboxes) error {
 // domain returns the domain with mailboxes that an argument names.
 func (m *mailboxes) domain(text string) (string, error) {
 	domain, err := site.ParseDomain(text)
-	if err == nil && !slices.Contains(m.directory.Domains, domain) {
-		err = fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain list; to give it some: iwx-mail domain add %s", domain)
+	if err == nil && !m.hasDomain(domain) {
+		err = fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain list; to add it: iwx-mail domain add %s", domain)
 	}
 	return domain, err
 }
 
-// addressTable returns the columns of an address.
-func addressTable() cli.Table[mail.Address] {
+// hasDomain reports whether a domain can have addresses. A send-only domain can, to prepare for moving it here.
+func (m *mailboxes) hasDomain(domain string) bool {
+	return slices.Contains(m.directory.Domains, domain) || slices.Contains(m.directory.SendOnly, domain)
+}
+
+// addressTable returns the columns for these addresses.
+func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[mail.Address] {
+	usage := sync.OnceValue(func() map[string]int64 { // only if the column is printed
+		var accounts []string
+		for i := range rows {
+			if !rows[i].IsAlias() {
+				accounts = append(accounts, rows[i].Name)
+			}
+		}
+		usage, err := mailserver.Usage(c, m.Root, accounts)
+		if err != nil {
+			c.Warnf("cannot get the size of some mailboxes: %v", err)
+		}
+		return usage
+	})
+	used := func(a mail.Address) any {
+		if bytes, known := usage()[a.Name]; known {
+			return cli.Bytes(bytes)
+		}
+		return nil
+	}
+	hourly := func(a mail.Address) any { // as with sites, 0 is no limit
+		if a.Hourly == 0 {
+			return nil
+		}
+		return max(0, a.Hourly)
+	}
 	state := func(a mail.Address) any {
 		switch {
 		case a.IsAlias():
@@ -62,7 +93,9 @@ func addressTable() cli.Table[mail.Address] {
 		{Name: "address", Value: func(a mail.Address) any { return a.Name }},
 		{Name: "state", Value: state},
 		{Name: "quota", Value: quota, OmitIfEmpty: true},
-		{Name: "to", Value: func(a mail.Address) any { return a.To }, OmitIfEmpty: true},
+		{Name: "to", Value: func(a mail.Address) any { return a.Targets() }, OmitIfEmpty: true},
+		{Name: "used", Value: used, OmitIfEmpty: true},
+		{Name: "hourly", Value: hourly, OmitIfEmpty: true},
 	}}
 }
 
@@ -73,10 +106,7 @@ type showVerb struct {
 
 // Run shows an address, and for people what to enter in a mail program.
 func (v *showVerb) Run(c *cli.Context, m *mailboxes) error {
-	name, err := mail.Parse(v.Address)
-	if strings.HasPrefix(v.Address, "@") {
-		name, err = mail.ParseAlias(v.Address)
-	}
+	name, err := parseAny(v.Address)
 	if err != nil {
 		return err
 	}
@@ -84,7 +114,7 @@ func (v *showVerb) Run(c *cli.Context, m *mailboxes) error {
 	if a == nil {
 		return fault.Hint(fault.New(fault.Failed, "there is no address %s", name), "iwx-mail list")
 	}
-	if err := addressTable().Show(c, v.Output, *a); err != nil || a.IsAlias() || !v.Human() {
+	if err := m.addressTable(c, []mail.Address{*a}).Show(c, v.Output, *a); err != nil || a.IsAlias() || !v.Human() {
 		return err
 	}
 	return printSettings(c, a)

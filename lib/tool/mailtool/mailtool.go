@@ -25,14 +25,18 @@ func Tool() cli.Tool {
 			"add": `iwx-mail add ann@example.org
 				iwx-mail add bob@example.org --quota 5G <password
 				echo '{BLF-CRYPT}$2y$05$…' | iwx-mail add eve@example.org --hash
-				iwx-mail add --from /etc/dovecot/users`,
+				iwx-mail add --from accounts.csv
+				iwx-mail add --from shadow --domain example.org`,
+			"rename": `iwx-mail rename ann@example.org ann.other@example.org`,
 			"import": `iwx-mail import ann@example.org imap.former.example <password
 				iwx-mail import ann@example.org imap.former.example --user ann1`,
 			"vacation": `echo 'I am back on Monday.' | iwx-mail vacation ann@example.org
 				iwx-mail vacation ann@example.org --end`,
-			"edit":         `iwx-mail edit ann@example.org --quota 10G`,
-			"delete":       `iwx-mail delete ann@example.org --purge`,
-			"alias add":    `iwx-mail alias add info@example.org ann@example.org bob@elsewhere.example`,
+			"edit": `iwx-mail edit ann@example.org --quota 10G
+				iwx-mail edit ann@example.org --forward ann@elsewhere.example`,
+			"delete": `iwx-mail delete ann@example.org --purge`,
+			"alias add": `iwx-mail alias add info@example.org ann@example.org bob@elsewhere.example
+				iwx-mail alias add @example.net @example.org`,
 			"alias delete": `iwx-mail alias delete info@example.org bob@elsewhere.example`,
 		},
 	}
@@ -40,15 +44,16 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	Domain   domainVerbs  `cmd:"" help:"The domains with mailboxes."`
-	Add      addVerb      `cmd:"" help:"Make an account, which has a mailbox."`
-	Alias    aliasVerbs   `cmd:"" help:"Addresses whose mail goes to others."`
-	List     listVerb     `cmd:"" help:"List the addresses."`
-	Show     showVerb     `cmd:"" help:"Show an address, and what to enter in a mail program."`
-	Edit     editVerb     `cmd:"" help:"Change an account."`
-	Passwd   passwdVerb   `cmd:"" help:"Give an account another password."`
+	Add      addVerb      `cmd:"" help:"Create one or more accounts."`
+	Alias    aliasVerbs   `cmd:"" help:"Manage aliases, whose mail goes to other addresses."`
+	List     listVerb     `cmd:"" help:"List accounts and aliases."`
+	Show     showVerb     `cmd:"" help:"Show an address and the settings for a mail client."`
+	Edit     editVerb     `cmd:"" help:"Change an account's limits and forwards."`
+	Rename   renameVerb   `cmd:"" help:"Rename an account; the old address becomes an alias."`
+	Passwd   passwdVerb   `cmd:"" help:"Change an account's password."`
 	Suspend  suspendVerb  `cmd:"" help:"Let nobody log in to an account. Mail still arrives."`
 	Resume   resumeVerb   `cmd:"" help:"Take suspend back."`
-	Vacation vacationVerb `cmd:"" help:"Have an account answer mail while its owner is away."`
+	Vacation vacationVerb `cmd:"" help:"Set or end an automatic vacation reply."`
 	Delete   deleteVerb   `cmd:"" help:"Delete an account."`
 	Import   importVerb   `cmd:"" help:"Copy the mail of an account on another server."`
 	Check    checkVerb    `cmd:"" help:"Check what others find of a domain, and send messages through all servers."`
@@ -58,11 +63,11 @@ type grammar struct {
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.
 func (*grammar) ProvideMailboxes(c *cli.Context) (*mailboxes, error) {
-	server, err := local.OpenManager(c, "mailboxes are made on its manager")
+	server, err := local.OpenManager(c, "mailboxes are managed on its manager")
 	if err != nil {
 		return nil, err
 	}
-	d, err := server.Store.Mail(c)
+	d, err := server.Store.MailAsEntered(c)
 	return &mailboxes{server, d}, err
 }
 
@@ -90,7 +95,7 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 	a := m.findAddress(name)
 	switch {
 	case a == nil:
-		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to make it: iwx-mail add %s", name)
+		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to create it: iwx-mail add %s", name)
 	case a.IsAlias():
 		return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias, and has no mailbox", name), "iwx-mail show %s; to delete it: iwx-mail alias delete %[1]s", name)
 	}
@@ -101,7 +106,7 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 func (m *mailboxes) changeAccount(c *cli.Context, name string, change func(*mail.Address)) error {
 	err := m.Store.ChangeMailAddress(c, name, func(account *mail.Address) (*mail.Address, error) {
 		if account == nil || account.IsAlias() {
-			return nil, fault.New(fault.Busy, "%s was deleted meanwhile", name)
+			return nil, fault.New(fault.Busy, "%s was deleted in the meantime", name)
 		}
 		change(account)
 		return account, nil

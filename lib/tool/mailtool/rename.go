@@ -1,0 +1,62 @@
+package mailtool
+
+import (
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/fault"
+)
+
+type renameVerb struct {
+	Address string `arg:"" complete:"account" help:"The account."`
+	New     string `arg:"" help:"Its new address, in any domain of the cluster."`
+}
+
+// Run renames an account, which keeps its mail, filters and password. The old address becomes an alias.
+func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
+	a, err := m.account(v.Address)
+	if err != nil {
+		return err
+	}
+	name, err := mail.ParseOwn(v.New)
+	if err != nil {
+		return err
+	}
+	// An alias for the account alone gives way, so that a rename can be undone.
+	if alias := m.findAddress(name); alias == nil || !slices.Equal(alias.To, []string{a.Name}) {
+		if err := m.checkFree(name); err != nil {
+			return err
+		}
+	}
+	// Postfix has already resolved the aliases of queued mail, and would bounce it.
+	waiting, err := mailserver.Queue(c, m.Root)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(waiting, func(w mailserver.Waiting) bool { return mail.Base(w.To) == a.Name }) {
+		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", a.Name), "iwx-mail queue shows why; try again when it has arrived")
+	}
+	var finish func() error
+	err = m.Store.RenameMailAccount(c, a.Name, name, func() (err error) {
+		var former string
+		former, finish, err = mailserver.MoveMailbox(c, m.Root, a.Name, name, c.Now())
+		noteSetAside(c, name, former)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := m.serve(c); err != nil {
+		return err
+	}
+	if err := mailserver.Kick(c, m.Root, a.Name); err != nil {
+		return err
+	}
+	if err := finish(); err != nil {
+		return err
+	}
+	c.Notef("%s is now an alias for %s", a.Name, name)
+	return printSettings(c, &mail.Address{Name: name})
+}
