@@ -116,8 +116,7 @@ func (here *Host) Shelf() backup.Shelf {
 	return backup.Shelf{Dir: here.Backups, Cluster: here.Identity.ClusterName}
 }
 
-// BackUp collects the files of a backup, and passes them to write: a consistent copy of the state, the keys,
-// the settings, the password files that these name, and the templates. It locks out other runs of
+// BackUp collects a backup and passes it to write, which returns where it has gone. It locks out other runs of
 // iwx-cluster-setup.
 func (here *Host) BackUp(write func(Backup) (where string, err error)) error {
 	if err := here.Lock(); err != nil {
@@ -127,25 +126,40 @@ func (here *Host) BackUp(write func(Backup) (where string, err error)) error {
 		return err
 	}
 	defer os.RemoveAll(here.Work)
-	path := filepath.Join(here.Work, BackupState)
-	manifest, err := here.copyState(path)
+	b, err := here.CollectBackup(here.Work)
 	if err != nil {
 		return err
+	}
+	where, err := write(b)
+	if err == nil {
+		here.Notef("backup of cluster %s up to entry %d: %s", b.Manifest.ClusterName, b.Manifest.HeadSeq, where)
+	}
+	return err
+}
+
+// CollectBackup gathers the files of a backup: a consistent copy of the state, the keys, the settings, the password
+// files that these name, and the templates. The copy goes into the empty directory work, which the caller removes
+// after writing the backup. It takes no lock, and reloads here.Config.
+func (here *Host) CollectBackup(work string) (b Backup, err error) {
+	path := filepath.Join(work, BackupState)
+	manifest, err := here.copyState(path)
+	if err != nil {
+		return b, err
 	}
 	files, err := addFile(nil, BackupState, path)
 	if err != nil {
-		return err
+		return b, err
 	}
 	keys, err := os.ReadDir(here.PKI)
 	if err != nil {
-		return err
+		return b, err
 	}
 	for _, key := range keys {
 		if filepath.Ext(key.Name()) == ".tmp" {
 			continue // of a write that was killed
 		}
 		if files, err = addFile(files, BackupKeys+"/"+key.Name(), filepath.Join(here.PKI, key.Name())); err != nil {
-			return err
+			return b, err
 		}
 	}
 
@@ -178,23 +192,16 @@ func (here *Host) BackUp(write func(Backup) (where string, err error)) error {
 			continue
 		}
 		if files, err = addFile(files, name, path); err != nil {
-			return err
+			return b, err
 		}
 	}
 	if !IsMissing(here.Paths.Config) {
 		if files, err = addFile(files, BackupConfig, here.Paths.Config); err != nil {
-			return err
+			return b, err
 		}
 	}
 	standby, err := here.Store.Standby(here.Ctx)
-	if err != nil {
-		return err
-	}
-	where, err := write(Backup{here.Identity.Recovery + " " + standby.Recipient, manifest, files, standby.Recipient})
-	if err == nil {
-		here.Notef("backup of cluster %s up to entry %d: %s", manifest.ClusterName, manifest.HeadSeq, where)
-	}
-	return err
+	return Backup{here.Identity.Recovery + " " + standby.Recipient, manifest, files, standby.Recipient}, err
 }
 
 // MakeWorkDir makes the work directory anew. It is on the file system of the
