@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"iwx/lib/cluster/pki"
@@ -21,17 +20,13 @@ type Successor struct {
 	Node     string // its name; "": another server answered as the manager at the quorum IP
 	Reason   string // why that epoch began: "restored from the backup of ..."; "" if the node did not send it
 	At       time.Time
+
+	HandedOver bool // in a switchover, so nothing is left only on this server
 }
 
 // Switching reports whether the other manager is only about to replace this one: the standby asked for that, and copies
 // what it lacks. Only the standby is answered then. The record of it goes if the standby gives up.
 func (s *Successor) Switching() bool { return s != nil && s.Epoch == s.OwnEpoch }
-
-// ByHandover ends the Reason of a successor to which this manager has handed over.
-const ByHandover = " has taken over, by iwx-cluster-setup promote"
-
-// HasEverything reports whether this manager has handed over to the other one, so that nothing is only here.
-func (s *Successor) HasEverything() bool { return s != nil && strings.HasSuffix(s.Reason, ByHandover) }
 
 // String returns the reason as a sentence.
 func (s *Successor) String() string {

@@ -1,4 +1,4 @@
--- Schema 26, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 27, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -135,7 +135,8 @@ CREATE TABLE fence (
     epoch INTEGER NOT NULL,
     node TEXT NOT NULL,
     at INTEGER NOT NULL,
-    reason TEXT NOT NULL DEFAULT ''
+    reason TEXT NOT NULL DEFAULT '',
+    handed_over INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
 CREATE TABLE former_site (
@@ -405,6 +406,13 @@ CREATE TABLE tail (
     body BLOB,
     erased INTEGER NOT NULL,
     UNIQUE (node, seq)
+) STRICT;
+
+CREATE TABLE takeover (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    phase TEXT NOT NULL,
+    node TEXT NOT NULL,
+    backup INTEGER NOT NULL
 ) STRICT;
 
 CREATE TABLE token (

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -19,6 +20,8 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/converge"
+	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/state"
@@ -250,4 +253,9 @@ func (here *Host) UndoAll() (kept []string, err error) {
 	kept, err = server.All(here.Ctx)
 	here.Store = server.Store
 	return kept, err
+}
+
+// Converger returns a converger for this server that logs nothing.
+func (here *Host) Converger() *converge.Converger {
+	return desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil)
 }

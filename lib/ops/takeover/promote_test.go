@@ -1,7 +1,7 @@
 package takeover
 
 import (
-	"fmt"
+	"database/sql"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -11,42 +11,11 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/standby"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
-	"iwx/lib/sys/conf"
-	"iwx/lib/sys/fault"
+	"iwx/lib/state"
 	"iwx/lib/sys/host"
 )
-
-// TestCheckMirror: a standby that lacks files, or may lack them, takes over only if it is told to.
-func TestCheckMirror(t *testing.T) {
-	now := time.Now()
-	h := &server{setup.Wrap(&cli.Context{Context: t.Context(), Now: func() time.Time { return now }, Stderr: t.Output()}, &local.Server{})}
-	for _, test := range []struct {
-		seen, whole time.Duration // before now
-		want        string
-	}{
-		{seen: time.Hour, whole: time.Hour + time.Minute},
-		{seen: time.Hour, whole: 2 * time.Hour, want: "1h before the manager last answered"},
-		{seen: -80 * 24 * time.Hour, whole: time.Hour, want: "the manager last answered this server an unknown time ago"}, // the clock was ahead
-		{seen: time.Hour, whole: -80 * 24 * time.Hour, want: "by a clock that was ahead"},
-		{seen: 26 * time.Hour, whole: 26 * time.Hour, want: "the manager last answered this server 26h ago"},
-	} {
-		s := &succession{
-			spec: &standby.Spec{Directory: "/srv/iwx-mirror", Interval: time.Minute, Shares: []string{"/srv/iwx"}},
-			seen: now.Add(-test.seen), mirror: standby.State{LastFullCopy: now.Add(-test.whole)},
-		}
-		if err := (&PromoteOptions{}).checkMirror(h, s); test.want != "" {
-			wantError(t, err, test.want, "iwx-cluster-setup promote --force")
-		} else if err != nil {
-			t.Error(err)
-		}
-		if err := (&PromoteOptions{Force: true}).checkMirror(h, s); err != nil {
-			t.Error(err)
-		}
-	}
-}
 
 // TestPromoteWarnsOfFirewall: the warning names the ports that this server needs as the manager.
 func TestPromoteWarnsOfFirewall(t *testing.T) {
@@ -60,9 +29,10 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	paths := host.At(dir)
 	paths.Root = "" // else the check is skipped
 	var stderr strings.Builder
-	here := &server{setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr},
-		&local.Server{Paths: paths, Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}})}
-	if err := here.checkHost(&succession{mirror: standby.State{Replica: time.Now()}}, conf.Config{}); err != nil {
+	p := &promotion{Host: setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr},
+		&local.Server{Paths: paths, Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}}), backup: &unpacked{}}
+	p.known.Manager, p.known.Mirror.Replica = p.Identity.Manager, time.Now()
+	if err := p.checkHost(); err != nil {
 		t.Error(err)
 	}
 	for _, want := range []string{"warning: firewall: firewalld is active", " 2049/tcp 2481/tcp 3307/tcp "} {
@@ -72,13 +42,61 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	}
 }
 
-// wantError fails unless err says all of parts, in its text or its hint.
-func wantError(t *testing.T, err error, parts ...string) {
-	t.Helper()
-	text := fmt.Sprintf("%v\n%s", err, fault.HintOf(err))
-	for _, part := range parts {
-		if err == nil || !strings.Contains(text, part) {
-			t.Errorf("error:\n%s\nwant: %s", text, part)
+// TestReadPhase: states from before phases were stored are understood too.
+func TestReadPhase(t *testing.T) {
+	for what, tt := range map[string]struct {
+		stored *state.Takeover
+		member bool // this server is still listed as a node
+		want   Phase
+	}{
+		"never promoted":            {nil, false, Done},
+		"interrupted in schema 24":  {nil, true, Installed},
+		"interrupted":               {&state.Takeover{Phase: "installed", Node: "n1"}, true, Installed},
+		"deleted as a node by hand": {&state.Takeover{Phase: "installed", Node: "n1"}, false, Done},
+		"merged":                    {&state.Takeover{Phase: "merged", Node: "n1"}, false, Merged},
+		"restored":                  {&state.Takeover{Phase: "installed"}, true, Done},
+	} {
+		store := oldState(t, `INSERT INTO node (id, name, membership, address, machine_id, facts, cert_serial, cert_expires, start, joined_at)
+			VALUES ('n1', 'web1', 'member', '', 'm1', '{}', 'ab', 9000, 1, 1)`)
+		if tt.stored != nil {
+			if err := store.SetTakeover(t.Context(), *tt.stored); err != nil {
+				t.Fatal(err)
+			}
+		}
+		id := &cluster.Identity{MachineID: map[bool]string{true: "m1", false: "m2"}[tt.member]}
+		p := &promotion{Host: setup.Wrap(&cli.Context{Context: t.Context()}, &local.Server{Store: store, Identity: id})}
+		if err := p.readPhase(); err != nil || Phase(p.stored.Phase) != tt.want || tt.want != Done && p.stored.Node != "n1" {
+			t.Errorf("%s: %+v, %v", what, p.stored, err)
 		}
 	}
+}
+
+// TestFormerHandover: schema 24 recorded a handover only as a sentence.
+func TestFormerHandover(t *testing.T) {
+	for reason, want := range map[string]bool{"node web1 has taken over, by iwx-cluster-setup promote": true, "node web1 was promoted": false} {
+		store := oldState(t, `INSERT INTO fence (id, own, epoch, node, at, reason) VALUES (1, 1, 2, '', 1, '`+reason+`')`)
+		if successor, err := store.Successor(t.Context()); err != nil || successor.HandedOver != want {
+			t.Errorf("%+v, %v", successor, err)
+		}
+	}
+}
+
+// oldState returns a state with the rows that an earlier version would have inserted.
+func oldState(t *testing.T, insert string) *state.Store {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "state.db")
+	store, err := state.Create(t.Context(), path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { store.Close() })
+	db, err := sql.Open("sqlite", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	if _, err := db.Exec(insert); err != nil {
+		t.Fatal(err)
+	}
+	return store
 }

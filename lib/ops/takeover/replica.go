@@ -10,7 +10,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
-	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/site"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -20,11 +20,11 @@ import (
 // awaitReplica waits until this server's MariaDB has everything that the manager's has now, and saves that
 // time in the state of the mirror. With managerStopped, it also fails if the manager's MariaDB still takes
 // writes. hasReplica is false, without an error, if the databases do not move with the manager.
-func (h *handover) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
-	defer h.AnnounceIfSlow("wait until the replica has all writes of the sites")()
-	asked := h.Now()
+func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
+	defer p.AnnounceIfSlow("wait until the replica has all writes of the sites")()
+	asked := p.Now()
 	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
-		return h.client.Mirror(h.Ctx, h.recipient, share, false)
+		return p.client.Mirror(p.Ctx, p.recipient, share, false)
 	})
 	if primary == nil {
 		return false, err
@@ -33,53 +33,35 @@ func (h *handover) awaitReplica(managerStopped bool) (hasReplica bool, err error
 	if primary.SurvivesTakeover() {
 		return false, nil
 	}
-	current, err := database.ReplicaOf(h.Server).Check(h.Ctx, primary, database.CatchUp)
+	current, err := database.ReplicaOf(p.Server).Check(p.Ctx, primary, database.CatchUp)
 	if !current || err != nil && !managerStopped { // missing settings only count before the manager stops
 		return current, err
 	}
 	if managerStopped && !primary.ReadOnly() {
 		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still takes writes"), "see why, there: journalctl -u iwx-queued")
 	}
-	h.succession.mirror.Replica = asked
-	return true, h.succession.mirror.Write(h.succession.spec.Directory)
+	p.known.Mirror.Replica = asked
+	return true, p.known.Mirror.Write(p.known.Spec.Directory)
 }
 
-// checkReplica fails if the switch would lose writes to the databases; with force it only warns. It sets
-// h.replica.
-func (h *handover) checkReplica(force bool) (err error) {
-	if h.replica, err = h.awaitReplica(false); err == nil {
+// checkReplica fails if the switch would lose writes to the databases; with Force it only warns. It sets
+// p.replica.
+func (p *promotion) checkReplica() (err error) {
+	if p.replica, err = p.awaitReplica(false); err == nil {
 		return nil
 	}
-	if force && h.Ctx.Err() == nil {
-		h.Warnf("the databases may not come along: %s", fault.Message(err))
+	if p.known.Force && p.Ctx.Err() == nil {
+		p.Warnf("the databases may not come along: %s", fault.Message(err))
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "the manager goes on, since the databases would not come along: %s", fault.Message(err)),
 		"%s\nor go on with the dumps: on the manager: iwx-site snapshot; then here: iwx-cluster-setup promote --force", fault.HintOf(err))
 }
 
-// awaitLastWrites waits until the replica has the last writes of a manager that has stopped.
-func (h *handover) awaitLastWrites() error {
-	if !h.replica {
-		return nil
-	}
-	if _, err := h.awaitReplica(true); err != nil {
-		return fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", fault.HintOf(err))
-	}
-	return nil
-}
-
-// allowWrites has the MariaDB of a restored manager take writes: it is read only if this server was replaced before.
-func (here *server) allowWrites(u *unpacked) {
-	if _, err := database.SetReadOnly(here.Ctx, &local.Server{Paths: here.Paths, Config: u.config, Identity: u.identity}, false); err != nil {
-		here.Warnf("cannot check that the sites can write to their databases: %s", fault.Message(err))
-	}
-}
-
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
 // mail do not wait for them.
 type databases struct {
-	*server
+	*setup.Host
 	current time.Time       // when the replica last had everything; zero: never
 	failed  error           // why the replica is not the primary
 	later   map[string]bool // by domain: whether the site has a dump that is later than current
@@ -97,14 +79,14 @@ func (d *databases) sites() []*site.Site {
 
 // promoteReplica makes this server's MariaDB the primary, before the sites reach it. An error goes into the
 // result's field failed, since the promotion goes on.
-func (here *server) promoteReplica(force bool) *databases {
-	defer here.AnnounceIfSlow("wait until the replica has applied what it has received")()
-	mirror, _ := standby.ReadState(filepath.Join("/", here.Root, here.Config.Standby.Directory)) // without it, all dumps count as later
-	d := &databases{server: here, current: mirror.Replica, later: map[string]bool{}}
-	wasReplica, err := database.ReplicaOf(here.Server).Promote(here.Ctx, force)
+func (p *promotion) promoteReplica() *databases {
+	defer p.AnnounceIfSlow("wait until the replica has applied what it has received")()
+	mirror, _ := standby.ReadState(filepath.Join("/", p.Root, p.Config.Standby.Directory)) // without it, all dumps count as later
+	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
+	wasReplica, err := database.ReplicaOf(p.Server).Promote(p.Ctx, p.known.Force)
 	switch {
 	case wasReplica && err == nil:
-		here.Notef("the replica of the databases is the primary now")
+		p.Notef("the replica of the databases is the primary now")
 	case wasReplica:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto go on without what it has not applied: iwx-cluster-setup promote --force")
 	case err != nil && !d.current.IsZero():
@@ -113,12 +95,19 @@ func (here *server) promoteReplica(force bool) *databases {
 	return d
 }
 
+// takeDatabases gives the sites their databases. finish reports any problem.
+func (p *promotion) takeDatabases() error {
+	p.databases = p.promoteReplica()
+	p.databases.keepLaterDumps()
+	return nil
+}
+
 // promoteLateReplica promotes a replica that could not be promoted with this server.
-func (here *server) promoteLateReplica(force bool) error {
-	if exists, _ := database.ReplicaOf(here.Server).Exists(here.Ctx); !exists { // most managers have none, or no MariaDB
+func (p *promotion) promoteLateReplica() error {
+	if exists, _ := database.ReplicaOf(p.Server).Exists(p.Ctx); !exists { // most managers have none, or no MariaDB
 		return nil
 	}
-	return here.promoteReplica(force).failed
+	return p.promoteReplica().failed
 }
 
 // keepLaterDumps keeps dumps that were made after the replica was last current, under a second name: they may
@@ -177,10 +166,28 @@ func (d *databases) report() {
 	}
 }
 
-// describeDatabases returns a clause that says when the replica was last current; "" if it never was.
-func (s *succession) describeDatabases() string {
-	if s.mirror.Replica.IsZero() {
-		return ""
+// reportDatabases warns of those sites whose database this server lacks, because it was on the lost manager.
+func (d *databases) reportDatabases(sites []*site.Site) {
+	if len(sites) == 0 {
+		return
 	}
-	return "; the replica of the databases had everything at " + stamp(s.mirror.Replica) + ", and has what it has received since"
+	content := &database.Content{}
+	server, err := database.Open(d.Ctx, d.Server)
+	if err == nil {
+		content, err = server.Read(d.Ctx)
+	}
+	lost := database.Lost(d.Root, sites, content)
+	if len(lost) == 0 {
+		return
+	}
+	names := make([]string, len(lost))
+	for i, s := range lost {
+		names[i] = s.Domain
+	}
+	d.Warnf("without their database: %s", cli.JoinAtMost(names, 10))
+	if err != nil {
+		d.Notef("%s", fault.Message(err))
+		d.Hint(fault.HintOf(err))
+	}
+	d.Notef("hint: to bring back the last dumps: iwx-site recover --all")
 }

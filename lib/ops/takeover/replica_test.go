@@ -20,9 +20,9 @@ func TestReportUnreadSites(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stderr strings.Builder
-	here := &server{setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr}, &local.Server{Paths: host.At(t.TempDir()), Store: store})}
+	here := setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr}, &local.Server{Paths: host.At(t.TempDir()), Store: store})
 	here.Store.Close()
-	(&databases{server: here}).report()
+	(&databases{Host: here}).report()
 	if strings.Count(stderr.String(), "cannot read which sites have a database") != 1 {
 		t.Errorf("standard error: %q", &stderr)
 	}

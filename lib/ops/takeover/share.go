@@ -4,13 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/nfs"
-	"iwx/lib/desired"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
@@ -20,23 +18,23 @@ import (
 )
 
 // takeShares mounts the mirror's copies of the shares and the mailboxes at their paths, after it has
-// unmounted the old manager's shares. It first loads the manager's settings into here.Config. Repeating it
+// unmounted the old manager's shares. It first loads the manager's settings into p.Config. Repeating it
 // changes nothing.
-func (here *server) takeShares() error {
-	config, err := conf.Load(here.Ctx, here.Paths.Config)
+func (p *promotion) takeShares() error {
+	config, err := conf.Load(p.Ctx, p.Paths.Config)
 	if err != nil {
 		return err
 	}
-	here.Config = config
-	directory := filepath.Join("/", here.Root, config.Standby.Directory)
+	p.Config = config
+	directory := filepath.Join("/", p.Root, config.Standby.Directory)
 	var shares []string
 	if config.Storage.Server == "" {
 		shares = config.Storage.Paths()
-		if err := here.unmountShares(); err != nil {
+		if err := p.unmountShares(); err != nil {
 			return err
 		}
 	}
-	if revision, _, err := here.Store.MailRevision(here.Ctx); err != nil {
+	if revision, _, err := p.Store.MailRevision(p.Ctx); err != nil {
 		return err
 	} else if revision != "" {
 		shares = append(shares, mailserver.Mailboxes)
@@ -52,39 +50,39 @@ func (here *server) takeShares() error {
 				return err
 			}
 		}
-		take := here.writeMount
-		if here.Sandboxed() {
-			take = here.moveMirror
+		take := p.writeMount
+		if p.Sandboxed() {
+			take = p.moveMirror
 		}
 		if err := take(files, share); err != nil {
 			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-cluster-setup promote")
 		}
 		mounts = append(mounts, nfs.UnitName(share, "mount"))
 	}
-	if here.Sandboxed() || mounts == nil {
+	if p.Sandboxed() || mounts == nil {
 		return nil
 	}
-	if err := systemd.EnableNow(here.Ctx, mounts...); err != nil {
+	if err := systemd.EnableNow(p.Ctx, mounts...); err != nil {
 		return fault.Hint(fmt.Errorf("the files of the sites: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	return nil
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.
-func (here *server) unmountShares() error {
-	journal := here.Store.Profile()
-	saved, err := journal.Load(here.Ctx)
+func (p *promotion) unmountShares() error {
+	journal := p.Store.Profile()
+	saved, err := journal.Load(p.Ctx)
 	if err != nil {
 		return err
 	}
-	mounter := desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil).Appliers[nfs.KindMount]
+	mounter := p.Converger().Appliers[nfs.KindMount]
 	for _, item := range saved.Begun {
 		if item.Kind != nfs.KindMount || mounter == nil {
 			continue
 		}
-		err := mounter.Remove(here.Ctx, item)
+		err := mounter.Remove(p.Ctx, item)
 		if err == nil {
-			err = journal.End(here.Ctx, item)
+			err = journal.End(p.Ctx, item)
 		}
 		if err != nil {
 			return fault.Hint(err, "end what uses it, then: iwx-cluster-setup promote")
@@ -114,14 +112,14 @@ WantedBy=local-fs.target
 }
 
 // writeMount writes the unit that mounts the mirror of a share in its place.
-func (here *server) writeMount(files, share string) error {
+func (p *promotion) writeMount(files, share string) error {
 	name := nfs.UnitName(share, "mount")
 	path := filepath.Join(nfs.UnitDir, name)
 	// reset undoes the last note first, and needs the file to disable the unit.
-	if err := here.NoteForReset(teardown.File, path); err != nil {
+	if err := p.NoteForReset(teardown.File, path); err != nil {
 		return err
 	}
-	if err := here.NoteForReset(teardown.Unit, name); err != nil {
+	if err := p.NoteForReset(teardown.Unit, name); err != nil {
 		return err
 	}
 	return atomicfile.Write(path, []byte(mirrorUnit(files, share)), 0o644)
@@ -129,8 +127,8 @@ func (here *server) writeMount(files, share string) error {
 
 // moveMirror replaces writeMount with --root, where nothing can be mounted: it renames files, the mirror of a
 // share, to the share's path.
-func (here *server) moveMirror(files, share string) error {
-	to := filepath.Join(here.Root, share)
+func (p *promotion) moveMirror(files, share string) error {
+	to := filepath.Join(p.Root, share)
 	if entries, err := os.ReadDir(to); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err // it was moved already
 	}

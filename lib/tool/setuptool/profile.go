@@ -1,7 +1,6 @@
 package setuptool
 
 import (
-	"log/slog"
 	"slices"
 
 	"iwx/lib/cli"
@@ -36,7 +35,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	}
 
 	// Apply the profile, and print the changes.
-	converger := desired.Converger(here.Server, c.Now, slog.New(slog.DiscardHandler), nil)
+	converger := here.Converger()
 	changes, err := converger.Plan(c, wanted.Document)
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"iwx/lib/cli"
@@ -86,7 +85,7 @@ func (v *resetVerb) printPlan(here *setup.Host) error {
 		here.Printf("would notify the manager at %s that node %s leaves\n", here.Identity.Manager, here.Identity.Name)
 	}
 	if here.Identity != nil {
-		changes, err := desired.Converger(here.Server, here.Now, slog.New(slog.DiscardHandler), nil).Plan(here.Ctx, converge.Document{})
+		changes, err := here.Converger().Plan(here.Ctx, converge.Document{})
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package setuptool
 
 import (
+	"database/sql"
 	"errors"
 	"os"
 	"path/filepath"
@@ -133,5 +134,29 @@ func TestRestoreKeepsOwnSettings(t *testing.T) {
 	}
 	if kept, _ := os.ReadFile(config); string(kept) != own || !strings.Contains(stderr, config+" stays in force") {
 		t.Errorf("iwx.toml has %q; standard error:\n%s", kept, stderr)
+	}
+}
+
+// A repeated restore finishes one that was interrupted, and recognizes one from before phases were stored.
+func TestRestoreAgain(t *testing.T) {
+	r := newRig(t)
+	file, key := r.backup()
+	v := restoreVerb{File: file, Key: key, Force: true, Yes: cli.Yes{Yes: true}, Ignore: []string{"ports"}}
+	if _, err := r.restore(&v); err != nil {
+		t.Fatal(err)
+	}
+	db, err := sql.Open("sqlite", host.At(r.manager).State)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	v.Force = false
+	for _, tt := range [][2]string{{`UPDATE takeover SET phase = 'installed'`, "epoch 2"}, {`SELECT 1`, "restored already"}, {`DELETE FROM takeover`, "restored already"}} {
+		if _, err := db.Exec(tt[0]); err != nil {
+			t.Fatal(err)
+		}
+		if stderr, err := r.restore(&v); err != nil || !strings.Contains(stderr, tt[1]) {
+			t.Errorf("after %s: %v: %s", tt[0], err, stderr)
+		}
 	}
 }

@@ -23,7 +23,7 @@ func ListStrandedFiles(here *setup.Host) error {
 		return nil
 	}
 	successor, err := here.Store.Successor(here.Ctx)
-	if err != nil || successor.HasEverything() {
+	if err != nil || successor != nil && successor.HandedOver {
 		return err
 	}
 	nodes, err := here.Store.Statuses(here.Ctx)

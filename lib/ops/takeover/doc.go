@@ -1,0 +1,47 @@
+// Package takeover makes a server the manager of an existing cluster, in one of three ways:
+//
+//   - a switchover: the manager answers, and hands over to the standby (Promote);
+//   - a failover: the manager is lost, and the standby replaces it (Promote);
+//   - a restore: any server becomes the manager from a backup (Restore).
+//
+// Next and nextRestore, in next.go, make all decisions. They are pure: they take the known facts, and return one
+// action and its reason. Promote and Restore perform that action and ask again. They print and ask only through
+// setup.UI, so a daemon can run them too.
+//
+// # Phases
+//
+// A Phase is stored, so it survives a kill or a power cut. A new run repeats the actions of its phase from the
+// top, which is safe. Nothing else carries over: a new run probes and fences the manager again, because it may
+// have come back.
+//
+//	phase      failover        file           switchover      file
+//
+//	standby    probe           promote.go     probe           promote.go
+//	           open backup     failover.go    check host      promote.go
+//	           check host      promote.go     lock mirror     switchover.go
+//	           fence           failover.go    copy most       switchover.go
+//	           check quorum    failover.go    check replica   replica.go
+//	           stop daemon     promote.go     stop daemon     promote.go
+//	           prepare         promote.go     stop manager    switchover.go
+//	           install         install.go     copy rest       switchover.go
+//	                                          prepare         promote.go
+//	                                          release         switchover.go
+//	released   as above, without fence        install         install.go
+//	           and check quorum
+//
+//	installed  mount           share.go       the same from here on
+//	           promote replica replica.go
+//	           serve           serve.go
+//	           await nodes     merge.go
+//	           merge           merge.go
+//	merged     finish          merge.go
+//	done
+//
+// In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released
+// is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases
+// are stored in the manager's state (state.Takeover); installed is written into it before one rename puts it in place.
+//
+// A restore (restore.go) verifies the backup, installs it, and starts the services. It has the phases installed and done.
+//
+// The old manager's side of a switchover is in lib/queued/switch.go, and the protocol in lib/cluster/standby/switch.go.
+package takeover

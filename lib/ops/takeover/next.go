@@ -1,0 +1,250 @@
+package takeover
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/wait"
+)
+
+// Phase is how far a takeover has come. Its values are stored.
+type Phase string
+
+// The phases, in order.
+const (
+	Standby   Phase = "standby"   // nothing has happened that cannot be undone
+	Released  Phase = "released"  // the old manager has handed over for good
+	Installed Phase = "installed" // this server has the manager's state
+	Merged    Phase = "merged"    // the changes since the backup are recovered
+	Done      Phase = "done"
+)
+
+// Action is one thing that a takeover does.
+type Action string
+
+// The actions. The functions below give their order and reasons.
+const (
+	Probe          Action = "probe"
+	OpenBackup     Action = "open backup"
+	CheckHost      Action = "check host"
+	Fence          Action = "fence"
+	CheckQuorum    Action = "check quorum"
+	LockMirror     Action = "lock mirror"
+	CopyMost       Action = "copy most"
+	CheckReplica   Action = "check replica"
+	StopDaemon     Action = "stop daemon"
+	StopManager    Action = "stop manager"
+	CopyRest       Action = "copy rest"
+	Prepare        Action = "prepare"
+	Release        Action = "release"
+	Install        Action = "install"
+	Mount          Action = "mount"
+	PromoteReplica Action = "promote replica"
+	Serve          Action = "serve"
+	AwaitNodes     Action = "await nodes"
+	Merge          Action = "merge"
+	Finish         Action = "finish"
+	Confirm        Action = "confirm"
+	Describe       Action = "describe" // instead of the rest, in a dry run
+	Recheck        Action = "recheck"  // a takeover that is already done
+	Refuse         Action = "refuse"
+	Stop           Action = "stop"
+)
+
+// Step is a decision. For Refuse, Reason and Hint make the error.
+type Step struct {
+	Action                Action
+	Reason, Hint, Warning string
+}
+
+func step(action Action, reason string) Step { return Step{Action: action, Reason: reason} }
+
+func refuse(hint, format string, args ...any) Step {
+	return Step{Action: Refuse, Reason: fmt.Sprintf(format, args...), Hint: hint}
+}
+
+// Facts is what a promotion knows.
+type Facts struct {
+	PromoteOptions
+	Phase   Phase
+	Last    Action // the last one that this run has completed; "" at its start
+	Answers bool   // the manager answered the last request: this is a switchover
+	Missed  bool   // the manager answered in this run, and then missed a request
+
+	Name      string // of this server
+	Manager   netip.AddrPort
+	Spec      standby.Spec
+	Mirror    standby.State
+	Seen, Now time.Time // Seen is the manager's last answer to this server's daemon
+}
+
+// Next returns the next step of a promotion.
+func Next(f Facts) Step {
+	switch {
+	case f.Last == Describe, f.Phase == Done && f.Last != "":
+		return step(Stop, "nothing is left to do")
+	case f.Phase == Done:
+		return step(Recheck, "this server is already the manager")
+	case f.DryRun && (f.Last == CheckHost || f.Phase == Installed || f.Phase == Merged):
+		return step(Describe, "this is a dry run")
+	case f.Phase == Merged:
+		return step(Finish, "this server is still listed as a node")
+	case f.Phase == Installed:
+		return after(f.Last,
+			step(Mount, "the mirror becomes the shared storage"),
+			step(PromoteReplica, "the databases must be writable before the sites are served"),
+			step(Serve, "clients are waiting"),
+			step(AwaitNodes, "other nodes may have changes that the backup lacks"),
+			step(Merge, "the changes since the backup are in the nodes' logs"))
+	case f.Last == "", f.Last == LockMirror && !f.Answers: // it may have just handed over to an interrupted run
+		return step(Probe, "the manager's answer decides between switchover and failover")
+	case f.Answers:
+		return nextInSwitchover(f)
+	}
+	return nextInFailover(f)
+}
+
+// after returns the step that follows last, or the first one if last is not among them.
+func after(last Action, steps ...Step) Step {
+	return steps[slices.IndexFunc(steps, func(s Step) bool { return s.Action == last })+1]
+}
+
+func nextInSwitchover(f Facts) Step {
+	switch {
+	case f.Missed:
+		return refuse("run it again: iwx-cluster-setup promote", "the manager does not answer any more")
+	case f.Fenced:
+		return refuse("to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff",
+			"the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", f.Manager)
+	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
+		return refuse("see whether it has, on the manager: iwx-node show "+f.Name+"\nto copy them now, and to go on then: iwx-cluster-setup promote --force",
+			"this server has not copied all files of the sites once, which can take hours")
+	}
+	return after(f.Last,
+		step(CheckHost, "the manager answers, so this is a switchover"),
+		step(LockMirror, "the daemon must not copy at the same time"),
+		step(CopyMost, "what is copied now does not keep visitors waiting"),
+		step(CheckReplica, "the manager must not stop if database writes would be lost"),
+		step(StopDaemon, "this node's state is about to be replaced"),
+		step(StopManager, "nothing may change during the last copy"),
+		step(CopyRest, "files and databases have changed since the last copy"),
+		step(Prepare, "everything that can fail comes before the manager gives up its role"),
+		step(Release, "there must never be two managers"),
+		step(Install, "the old manager has handed over"))
+}
+
+// longSilent is the longest time since the manager's last answer that a failover accepts without Force. After
+// a longer time, the standby may have been cut off while the manager kept working.
+const longSilent = 24 * time.Hour
+
+func nextInFailover(f Facts) Step {
+	var steps []Step
+	if f.Phase != Released && !f.Fenced {
+		steps = append(steps, step(Fence, "a manager that does not answer may still be running"))
+	}
+	if f.Phase != Released {
+		steps = append(steps, step(CheckQuorum, "no other server may have the quorum IP"))
+	}
+	switch f.Last {
+	case Probe:
+		return step(OpenBackup, "the manager does not answer, so this is a failover")
+	case OpenBackup:
+		return judgeMirror(f)
+	}
+	return after(f.Last, append(steps,
+		step(StopDaemon, "this node's state is about to be replaced"),
+		step(Prepare, "this node's log has changes that the backup lacks"),
+		step(Install, "the old manager is off"))...)
+}
+
+// judgeMirror refuses a failover without Force if the mirror may lack files: it is incomplete or old, or the
+// manager last answered more than longSilent ago.
+func judgeMirror(f Facts) Step {
+	const force = "\nto go on with what there is: iwx-cluster-setup promote --force"
+	silent := wait.Since(f.Seen, f.Now)
+	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || standby.IsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
+	switch {
+	case silent > longSilent && !f.Force:
+		return refuse("see on the other nodes when it last answered: iwx-cluster-setup status"+force,
+			"the manager last answered this server %s ago; if it worked for longer, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
+	case lacks && !f.Force:
+		return refuse("see whether the file system of the mirror is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())
+	case lacks:
+		return Step{Action: CheckHost, Reason: "--force accepts the mirror", Warning: f.describeFiles()}
+	}
+	return step(CheckHost, "the mirror is acceptable")
+}
+
+// behind returns the time from the start of the mirror's last complete run to the manager's last answer.
+// Files that changed in that time may be missing.
+func (f Facts) behind() time.Duration {
+	return wait.Between(f.Mirror.LastFullCopy, f.Seen, f.Now)
+}
+
+// describeFiles returns a line for the administrator that says how old the mirror's copy of the sites' files
+// is.
+func (f Facts) describeFiles() string {
+	switch {
+	case len(f.Spec.Shares) == 0:
+		return "the files of the sites are on the external server"
+	case f.Mirror.LastFullCopy.IsZero():
+		return "files of sites are missing: the first run of the mirror never ended"
+	}
+	text := "files of sites as of " + stamp(f.Mirror.LastFullCopy)
+	if slices.Equal(f.Spec.Shares, []string{mailserver.Mailboxes}) {
+		text = "mailboxes as of " + stamp(f.Mirror.LastFullCopy)
+	}
+	switch before := f.behind(); {
+	case before > wait.Long/2:
+		text += ", by a clock that was ahead"
+	case before > 0:
+		text += ", " + strings.TrimSpace(cli.Age(before)) + " before the manager last answered"
+	}
+	return text
+}
+
+// restoreFacts is what a restore knows once it has verified the backup.
+type restoreFacts struct {
+	RestoreOptions
+	Phase     Phase // of an earlier restore of this backup here; "" if there was none
+	Last      Action
+	Here, Was *cluster.Identity // of this server, nil if it has none; of the manager in the backup
+	Head, End uint64            // the last entry here, and in the backup
+	Doomed    bool              // reset would remove the backup's file
+}
+
+// nextRestore returns the next step of a restore.
+func nextRestore(f restoreFacts) Step {
+	switch {
+	case f.Last == Describe, f.Last == Finish, f.Last == Recheck:
+		return step(Stop, "nothing is left to do")
+	case f.Here != nil && (f.Here.Role != cluster.RoleManager || f.Here.ClusterID != f.Was.ClusterID):
+		hint := "restore it on another server, or undo the setup of this one: iwx-cluster-setup reset"
+		if f.Doomed {
+			hint += "\nbefore that, put the backup elsewhere, since it would go, too: cp " + f.File + " /root/"
+		}
+		return refuse(hint, "this server is %s, and the backup is of %s", setup.Describe(f.Here), setup.Describe(f.Was))
+	case f.Here != nil && f.Phase == "" && !f.Force:
+		return refuse("give up its state and go back to the backup: iwx-cluster-setup restore --force",
+			"this server is the manager of this cluster already, at entry %d; the backup ends at %d", f.Head, f.End)
+	case f.Last == "":
+		return step(CheckHost, "this server must meet the requirements of a manager")
+	case f.DryRun:
+		return step(Describe, "this is a dry run")
+	case f.Last == Install, f.Phase == Installed && !f.Force:
+		return step(Finish, "the services have not been started")
+	case f.Phase == Done && !f.Force:
+		return step(Recheck, "this backup is already restored")
+	case f.Here != nil && !f.Yes && f.Last != Confirm:
+		return step(Confirm, "the manager's state would be lost")
+	}
+	return step(Install, "the backup is verified")
+}

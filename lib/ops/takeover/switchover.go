@@ -1,0 +1,165 @@
+package takeover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/wait"
+)
+
+// longCopy is how long the copy of changed files may take. Visitors wait for it, and the manager limits the
+// time of a switch.
+const longCopy = 3 * time.Minute
+
+// lockMirror waits until the daemon's run of the mirror has ended, and locks the mirror. The daemon keeps running, or
+// the manager would report this server as unreachable.
+//
+// It then waits until the manager is in no earlier switchover, which it shows by accepting the standby's key. That
+// needs the lock too: the manager takes one signed request of a node at a time.
+func (p *promotion) lockMirror() (err error) {
+	if p.client, err = p.ManagerClient(p.Ctx, nil, p.Now); err != nil {
+		return err
+	}
+	p.held = append(p.held, p.client.Close)
+	if p.recipient, err = backup.Recipient(p.key); err != nil {
+		return err
+	}
+	done := p.AnnounceIfSlow("wait until the daemon has copied the files of the sites")
+	err = wait.Until(p.Ctx, wait.Every(time.Second), func() (bool, error) {
+		lock, err := standby.Lock(p.known.Spec.Directory)
+		if errors.Is(err, flock.ErrTaken) {
+			return false, nil
+		}
+		if err == nil {
+			p.held = append(p.held, func() { lock.Close() })
+		}
+		return true, err
+	})
+	if done(); err != nil {
+		return err
+	}
+	p.known.Answers, err = p.tryManager(func() error {
+		_, err := p.client.Mirror(p.Ctx, p.recipient, "", false)
+		return err
+	})
+	p.known.Missed = !p.known.Answers
+	return err
+}
+
+// copy makes one run of the mirror, with high priority. what names the step in the progress message.
+func (p *promotion) copy(what string) (err error) {
+	defer p.AnnounceIfSlow(what)()
+	mirror := &standby.Mirror{Now: p.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return p.client.Mirror(ctx, p.recipient, share, full)
+	}}
+	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {
+		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+p.known.Spec.Directory))
+	}
+	return err
+}
+
+// copyMost copies the files while the manager still serves them. It fails unless one of two runs ends within
+// longCopy: the first may have much to copy, and the second shows how long visitors would wait.
+func (p *promotion) copyMost() error {
+	var took time.Duration
+	for range 2 {
+		began := p.Now()
+		if err := p.copy("copy the files of the sites"); err != nil {
+			return err
+		}
+		if took = p.Now().Sub(began); took <= longCopy {
+			return nil
+		}
+	}
+	return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: to copy only what has changed took %s, more than %s; the manager goes on", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
+		"when fewer files change and the servers have less to do: iwx-cluster-setup promote")
+}
+
+// stopManager asks the manager to stop serving, and unpacks its last backup.
+func (p *promotion) stopManager() error {
+	at, err := p.Shelf().AwaitFreeName(p.Ctx, p.Now())
+	if err != nil {
+		return err
+	}
+	p.Notef("the manager hands over; visitors wait")
+	name := p.Shelf().Path(p.Shelf().Name(at)) // if this run is killed later, the next one begins with it
+	conn, err := p.client.Switch(p.Ctx, p.recipient)
+	if err != nil {
+		return err
+	}
+	if p.handover, err = p.receiveLastBackup(conn, name); err != nil {
+		conn.Close()
+		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+p.Backups+"\nthen: iwx-cluster-setup promote"))
+	}
+	return p.openBackup(name)
+}
+
+// receiveLastBackup waits on conn until the manager has stopped, and saves its last backup as the file name.
+// It returns the handover with which the switch goes on.
+func (p *promotion) receiveLastBackup(conn io.ReadWriteCloser, name string) (handover *standby.Handover, err error) {
+	defer p.AnnounceIfSlow("wait until the manager has stopped")()
+	if err := atomicfile.MkdirAll(p.Backups, 0o700); err != nil {
+		return nil, err
+	}
+	file, err := os.OpenFile(name+".part", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if handover, err = standby.Ask(conn, file); err != nil {
+		return nil, err
+	}
+	if err := file.Sync(); err != nil {
+		return nil, err
+	}
+	return handover, os.Rename(file.Name(), name)
+}
+
+// copyRest copies the last files and database writes of the stopped manager, and unmounts its shares.
+func (p *promotion) copyRest() error {
+	if err := p.copy("copy the last files"); err != nil {
+		return err
+	}
+	if p.replica {
+		if _, err := p.awaitReplica(true); err != nil {
+			return fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", fault.HintOf(err))
+		}
+	}
+	if p.backup.config.Storage.Server != "" {
+		return nil
+	}
+	return p.unmountShares()
+}
+
+// release tells the old manager to end its role for good. It records that in the state of the mirror,
+// so that the next run, if this one is killed, need not ask whether the manager is off.
+func (p *promotion) release() error {
+	if err := p.handover.Take(); err != nil {
+		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", p.Identity.Manager, err),
+			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
+	}
+	p.known.Mirror.Ended = p.Now()
+	_ = p.known.Mirror.Write(p.known.Spec.Directory) // without it, the next run asks whether the manager is off
+	return nil
+}
+
+// closeHandover ends the switchover's connection, if there is one. Before release, the old manager then serves again;
+// after it, the old manager gives up its addresses. Repeating it is safe.
+func (p *promotion) closeHandover() {
+	if p.handover != nil {
+		p.handover.Close()
+	}
+}
