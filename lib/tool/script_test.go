@@ -42,6 +42,7 @@
 //	fill NODES           fill the state of a cluster of web1 and web2, see released_test.go
 //	rows ROOT FILE       write the rows of a state to a file, and print the empty tables
 //	kept ROOT FILE [EXCEPTIONS]  fail unless a state still has these rows
+//	columns FILE         fail unless commands begin with the columns in a file, see columns_test.go
 //	norm [RE=TEXT...]    replace what differs between runs in the last output: ids, keys,
 //	                     times, addresses, process ids, and text that matches RE
 //
@@ -164,6 +165,8 @@ func TestScripts(t *testing.T) {
 			"fill": fill,
 			"rows": saveRows,
 			"kept": kept,
+
+			"columns": columns,
 
 			"former-homes": func(ts *testscript.TestScript, _ bool, args []string) { ts.Check(formerHomes(args[0])) },
 		},

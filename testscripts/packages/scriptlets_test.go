@@ -12,7 +12,7 @@ import (
 	"iwx/lib/sys/testenv"
 )
 
-// released is the newest released version of iwx. Its RPM package has no policy module for SELinux.
+// released is the last release whose RPM package has no policy module for SELinux.
 const released = "a5f2250a"
 
 // TestScriptlets has the real dnf install, upgrade and remove the RPM package on a copy of this system. The programs
