@@ -2,6 +2,7 @@ package database
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,12 +11,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/queue"
-	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -26,27 +26,47 @@ const (
 	dumper = "mariadb-dump"
 )
 
-// Time limits of a few statements, and of a dump or its way back.
+// Time limits.
 const (
-	askLimit  = time.Minute
-	dumpLimit = 12 * time.Hour
-	slowDisk  = 5 * time.Minute // to write what the client printed before it ended
+	askLimit  = time.Minute      // for a few quick statements
+	execLimit = 30 * time.Minute // for statements that drop or rename tables
+	dumpLimit = 12 * time.Hour   // for one dump, or one restore
+	slowDisk  = 5 * time.Minute  // to write what the client printed before it ended
 )
 
 // maxPacket lets the client send and read statements of 1 GiB, the most that a server can be set to accept.
 const maxPacket = "--max-allowed-packet=1G"
 
+// optionalTLS makes clients since MariaDB 11.4 behave like earlier ones, which also accept a server without TLS or
+// with a self-signed certificate.
+const optionalTLS = "skip-ssl-verify-server-cert"
+
+// tlsOptions returns the settings of an option file that say how to verify the server, as command-line options.
+// A client certificate is left out: it belongs to the administrator.
+func tlsOptions(file string) (options []string) {
+	setting := regexp.MustCompile(`(?m)^[ \t]*((?:loose[-_])?(?:skip[-_]|disable[-_])?ssl(?:[-_](?:ca|capath|fp|verify[-_]server[-_]cert))?)[ \t]*(?:=[ \t]*["']?([^"'#\r\n]*?)["']?)?[ \t]*(?:#.*)?\r?$`)
+	for _, m := range setting.FindAllStringSubmatch(file, -1) {
+		options = append(options, strings.TrimSuffix("--"+m[1]+"="+m[2], "="))
+	}
+	return options
+}
+
 // options returns the arguments with which the administrator connects.
-func (s *Server) options() []string {
+func (s *Server) options() (args []string) {
 	switch {
 	case s.login != "":
-		return []string{"--defaults-extra-file=" + s.login, "--host=" + s.Name, "--port=" + s.Port}
+		args = []string{"--defaults-extra-file=" + s.login, "--host=" + s.Name, "--port=" + s.Port}
+	case s.private:
+		args = []string{"--no-defaults", "--socket=" + s.socket}
 	case s.socket != "":
-		return []string{"--socket=" + s.socket}
+		args = []string{"--socket=" + s.socket}
 	case s.own:
-		return []string{"--protocol=socket"}
+		args = []string{"--protocol=socket"}
 	}
-	return nil
+	if s.tls == nil {
+		args = append(args, "--"+optionalTLS)
+	}
+	return args
 }
 
 // noHome keeps the client from ~/.my.cnf, which it reads after the option file of the administrator.
@@ -73,11 +93,30 @@ func (s *Server) ByHand(program string, args ...string) string {
 	return strings.Join(words, " ")
 }
 
-// query runs statements of the administrator, and returns the rows that they print, with a tab between columns.
+// batchOptions make mariadb(1) run its input and nothing else: --binary-mode disables its own commands, such as
+// "system" and "source".
+func batchOptions() []string {
+	return []string{"--connect-timeout=10", "--batch", "--binary-mode", "--local-infile=0", "--default-character-set=utf8mb4", maxPacket}
+}
+
+// query runs statements as the administrator, and returns the rows that they print, with a tab between columns.
 func (s *Server) query(ctx context.Context, statements ...string) ([]string, error) {
-	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
+	return s.queryWithin(ctx, askLimit, statements...)
+}
+
+// exec runs statements as the administrator that may take long, such as dropping a large database. It does not wait
+// long for a lock, since the site's own queries would queue up behind it.
+func (s *Server) exec(ctx context.Context, statements ...string) error {
+	_, err := s.queryWithin(ctx, execLimit, append([]string{shortLockWait}, statements...)...)
+	return err
+}
+
+const shortLockWait = "SET lock_wait_timeout = 20"
+
+func (s *Server) queryWithin(ctx context.Context, limit time.Duration, statements ...string) ([]string, error) {
+	ctx, cancel := fault.WithTimeout(ctx, limit, s.String())
 	defer cancel()
-	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--skip-column-names")
+	cmd := s.asAdmin(ctx, shell, append(batchOptions(), "--skip-column-names")...)
 	cmd.Stdin = strings.NewReader(strings.Join(statements, ";\n") + ";\n") // others can read arguments, and these have passwords
 	var out bytes.Buffer
 	cmd.Stdout = &out
@@ -87,21 +126,30 @@ func (s *Server) query(ctx context.Context, statements ...string) ([]string, err
 	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n"), nil
 }
 
-// asUser returns a client that connects as the user of a site does, and runs as that user: what a dump makes it do,
-// the user could have done.
-func (s *Server) asUser(ctx context.Context, of *site.Site, name string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, shell, "--host="+s.Name, "--port="+s.Port, "--user="+of.Database, "--connect-timeout=10", maxPacket, "--batch", name)
-	cmd.Dir = "/"
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), noHome, "MYSQL_PWD=" + s.password(of)}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: of.UID, Gid: of.UID}}
-	return cmd
+// columns splits a row of query, and undoes the client's escaping.
+func columns(row string) []string {
+	fields := strings.Split(row, "\t")
+	for i, field := range fields {
+		if strings.Contains(field, `\`) {
+			fields[i] = strings.NewReplacer(`\\`, `\`, `\n`, "\n", `\t`, "\t", `\0`, "\x00").Replace(field)
+		}
+	}
+	return fields
+}
+
+// quoteName quotes the name of a database or table for SQL.
+func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+// quoteText quotes a string for SQL.
+func quoteText(text string) string {
+	return "'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
 }
 
 // runClient runs cmd, a MariaDB client, and turns a failure into an error with a hint. If feed is not nil, it
-// writes the client's standard input.
+// writes the client's standard input. If cmd.Stderr is set, it gets a copy of the messages.
 func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) error) error {
 	var messages bytes.Buffer
-	cmd.Stderr, cmd.WaitDelay = &messages, slowDisk
+	cmd.Stderr, cmd.WaitDelay = io.MultiWriter(&messages, cmp.Or(cmd.Stderr, io.Discard)), slowDisk
 	var in io.WriteCloser
 	var err error
 	if feed != nil {
@@ -114,13 +162,13 @@ func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writ
 			return s.notRunningError()
 		}
 		if errors.Is(err, exec.ErrNotFound) {
-			return fault.Hint(fault.New(fault.Failed, "%s(1), which talks to %s, is not installed here", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
+			return fault.Hint(fault.New(fault.Failed, "%s(1) is not installed, and is needed to connect to %s", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
 		}
 		return err
 	}
 	var feedErr error
 	if feed != nil {
-		feedErr = errors.Join(feed(in), in.Close())
+		feedErr = cmp.Or(feed(in), in.Close())
 	}
 	err = cmd.Wait()
 	switch {
@@ -132,42 +180,60 @@ func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writ
 	return s.explain(err, messages.String())
 }
 
-// explain turns the failure err of a client, and its standard error messages, into an error with a hint. The
-// error numbers are those of mariadb.com/kb/en/mariadb-error-code-reference.
+// sqlError is an error that a client has printed. The numbers are those of
+// mariadb.com/kb/en/mariadb-error-code-reference.
+type sqlError struct{ number, text string }
+
+// Error implements error.
+func (e *sqlError) Error() string { return e.text }
+
+// denied reports whether the account lacks a privilege for the statement.
+func (e *sqlError) denied() bool {
+	return slices.Contains([]string{"1044", "1142", "1143", "1227", "1370"}, e.number)
+}
+
+// sqlErrors returns the errors among the messages of a client.
+func sqlErrors(messages string) (list []*sqlError) {
+	line := regexp.MustCompile(`(?m)^(?:ERROR (\d+) .*|\S*` + dumper + `: (?:.*?[Ee]rror:? (\d+).*|.*\((\d+)\)|Couldn't .*))$`)
+	for _, m := range line.FindAllStringSubmatch(messages, -1) {
+		list = append(list, &sqlError{cmp.Or(m[1:]...), fault.Shorten(m[0], 400)})
+	}
+	return list
+}
+
+// explain turns the failure err of a client, and its standard error messages, into an error with a hint.
 func (s *Server) explain(err error, messages string) error {
 	text := strings.TrimSpace(messages)
-	if at := strings.LastIndex(text, "\n"); at >= 0 { // warnings come first
-		text = text[at+1:]
+	e := &sqlError{text: fault.Shorten(cmp.Or(text[strings.LastIndex(text, "\n")+1:], err.Error()), 400)} // warnings come first
+	if list := sqlErrors(messages); list != nil {
+		e = list[len(list)-1]
 	}
-	if text == "" {
-		text = err.Error()
-	}
-	number := ""
-	if found := regexp.MustCompile(`(?i)error:? (\d+)`).FindStringSubmatch(text); found != nil {
-		number = found[1]
-	}
+	is := func(numbers ...string) bool { return slices.Contains(numbers, e.number) }
 	try := s.ByHand(shell)
-	full := strings.Contains(text, "No space left") || strings.Contains(text, "Disk quota exceeded")
 	switch {
-	case full || number == "1021" || number == "1114":
-		return fault.Hint(fault.New(fault.Failed, "the disk of %s is full: %s", s, text), "make room there: df -h; du -sh /var/lib/mysql/*")
-	case s.own && number == "2002":
+	case is("1021", "1114") || strings.Contains(e.text, "No space left") || strings.Contains(e.text, "Disk quota exceeded"):
+		return fault.Hint(fault.New(fault.Failed, "the disk of %s is full: %w", s, e), "free up space there: df -h; du -sh /var/lib/mysql/*")
+	case s.own && is("2002"):
 		return s.notRunningError()
-	case s.own && (number == "1045" || number == "1698"):
-		return fault.Hint(fault.New(fault.Failed, "%s refuses root at its socket: %s", s, text), "there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
-	case number == "1290" && strings.Contains(text, "read-only"):
-		return fault.Hint(fault.New(fault.Failed, "%s is read only: %s", s, text), "if it is a replica: iwx-cluster-setup promote; else there: SET GLOBAL read_only = 0")
-	case number == "1045" || number == "1130" || number == "1698":
-		return fault.Hint(fault.New(fault.Failed, "%s refuses the login: %s", s, text), "correct it in database.login of iwx.toml(5); to try it: %s", try)
-	case number == "1044" || number == "1142" || number == "1227":
-		return fault.Hint(fault.New(fault.Failed, "%s does not let the administrator do that: %s", s, text), "there: GRANT ALL ON *.* TO the user in database.login WITH GRANT OPTION")
-	case number == "1040" || number == "1203":
-		return fault.Hint(fault.New(fault.Busy, "%s has no connection left: %s", s, text), "try again; or there: SET GLOBAL max_connections = 500")
-	case number == "1153" || number == "2006":
-		return fault.Hint(fault.New(fault.Failed, "%s has ended the connection: %s", s, text),
-			"if a row is too large for it, there: SET GLOBAL max_allowed_packet = 1073741824; else: systemctl status mariadb")
-	case number == "2002" || number == "2003" || number == "2005" || number == "2013":
-		return fault.Hint(fault.New(fault.Busy, "%s does not answer: %s", s, text), "there: systemctl status mariadb; it has to listen at %s: bind-address", net.JoinHostPort(s.Name, s.Port))
+	case s.own && is("1045", "1698"):
+		return fault.Hint(fault.New(fault.Failed, "%s refuses root at its socket: %w", s, e), "run there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
+	case is("1290") && strings.Contains(e.text, "read-only"):
+		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica: iwx-cluster-setup promote; otherwise run there: SET GLOBAL read_only = 0")
+	case is("1045", "1130", "1698"):
+		return fault.Hint(fault.New(fault.Failed, "%s refuses the login: %w", s, e), "check the file named by database.login in iwx.toml(5); to test it: %s", try)
+	case e.denied():
+		return fault.Hint(fault.New(fault.Failed, "the administrator lacks a privilege on %s: %w", s, e), "run there: GRANT ALL ON *.* TO the user in database.login WITH GRANT OPTION")
+	case is("1040", "1203"):
+		return fault.Hint(fault.New(fault.Busy, "%s has too many connections: %w", s, e), "try again, or run there: SET GLOBAL max_connections = 500")
+	case is("1205"):
+		return fault.Hint(fault.New(fault.Busy, "another session on %s holds a lock: %w", s, e), "try again, or find it: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST"))
+	case is("1153", "2006"):
+		return fault.Hint(fault.New(fault.Failed, "%s closed the connection: %w", s, e),
+			"if a row is too large, run there: SET GLOBAL max_allowed_packet = 1073741824; otherwise: systemctl status mariadb")
+	case is("2026"):
+		return fault.Hint(fault.New(fault.Failed, "cannot connect to %s with TLS: %w", s, e), "check the ssl options in the file named by database.login; to test them: %s", try)
+	case is("2002", "2003", "2005", "2013"):
+		return fault.Hint(fault.New(fault.Busy, "%s does not answer: %w", s, e), "run there: systemctl status mariadb; its bind-address must cover %s", net.JoinHostPort(s.Name, s.Port))
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s: %s", s, text), "to look: %s", try)
+	return fault.Hint(fault.New(fault.Failed, "%s: %w", s, e), "to investigate: %s", try)
 }

@@ -2,22 +2,25 @@ package database
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"iwx/lib/cli"
 	"iwx/lib/site"
-	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // DumpName is the name of the last dump in the directory of a site, where only root can read it. So it is among the
@@ -26,6 +29,9 @@ const DumpName = "database.sql"
 
 // DumpOf returns the path of the last dump of a site's database, on the shared storage.
 func DumpOf(of *site.Site) string { return path.Join(of.Dir, DumpName) }
+
+// dumpPath is DumpOf below this server's root directory.
+func (s *Server) dumpPath(of *site.Site) string { return filepath.Join("/", s.homes.Root, DumpOf(of)) }
 
 // Keep is KeepDump below this server's root directory.
 func (s *Server) Keep(of *site.Site) (name string, err error) { return KeepDump(s.homes.Root, of) }
@@ -41,193 +47,238 @@ func KeepDump(root string, of *site.Site) (name string, err error) {
 	if err != nil {
 		return "", err
 	}
-	name = strings.TrimSuffix(last, ".sql") + info.ModTime().Local().Format("_20060102_150405.sql")
+	name = strings.TrimSuffix(last, ".sql") + info.ModTime().Local().Format(timeSuffix+".sql")
 	if err := os.Link(last, name); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	return name, nil
 }
 
-// Dump writes a consistent dump of a site's database to DumpOf(of). After an error, the last dump stays. It
-// skips a database without tables, which may have lost them. It leaves out views that cannot be read, because
-// one of their tables is gone, and returns their names.
-func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (broken []string, err error) {
+// Dump writes a consistent dump of a site's database to DumpOf(of), and leaves the file alone if nothing has
+// changed. It skips a database without tables, which may have lost them.
+//
+// Views that cannot be read are left out, and returned. Tables that cannot be read are taken from the previous dump,
+// and named in the error. After any other error, the previous dump stays.
+func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenViews []string, err error) {
 	if !c.Has(of.Database) {
 		return nil, nil
 	}
-	if broken, err = s.brokenViews(ctx, of.Database); err != nil {
-		return nil, err
+	left, err := s.dumpTo(ctx, s.dumpPath(of), of.Database, c.collations[of.Database])
+	if err == nil && left.tables != nil {
+		err = fault.Hint(fault.Errorf("database %s has unreadable tables, whose dump is out of date: %s: %w", of.Database, cli.JoinAtMost(left.tables, 5), left.cause),
+			"repair them: %s; or restore them: iwx-site recover %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), of.Domain)
 	}
-	args := dumpOptions()
-	for _, view := range broken {
-		args = append(args, "--ignore-table="+of.Database+"."+view)
-	}
+	return left.views, err
+}
+
+// omissions are the parts of a database that cannot be dumped.
+type omissions struct {
+	views, tables []string
+	cause         error // of the first table
+}
+
+// dumpTo dumps the database name to a file. mariadb-dump stops at the first object that it cannot read, and with
+// --force would write half a table, so after a failure the objects are tried one by one. Views come first: they
+// break whenever a customer drops a table, and cost little to try.
+func (s *Server) dumpTo(ctx context.Context, file, name, collation string) (left omissions, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	f, err := atomicfile.Create(filepath.Join("/", s.homes.Root, DumpOf(of)), 0o600)
+	if err = s.writeDump(ctx, file, name, collation, left); !unreadable(err) {
+		return left, err
+	}
+	list, err := s.objects(ctx, name)
 	if err != nil {
-		return nil, err
+		return left, err
 	}
-	defer f.Close()
-	stallTimer := time.AfterFunc(s.patience, func() {
-		stop(fault.Hint(fault.New(fault.Busy, "%s has sent nothing of database %s for %s: a session may have locked a table", s, of.Database, s.patience),
-			"to find it: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST")))
-	})
-	defer stallTimer.Stop()
-	cmd := s.asAdmin(ctx, dumper, append(args, of.Database)...)
-	out := &dumpFile{file: f, written: func() { stallTimer.Reset(s.patience) }}
-	cmd.Stdout = out
-	if err = s.runClient(ctx, cmd, nil); errors.Is(err, context.Canceled) {
-		err = context.Cause(ctx)
+	if left.views, _, err = s.findUnreadable(ctx, name, namesOf(list, viewKind)); err != nil {
+		return left, err
 	}
-	if out.err != nil || err != nil {
-		return nil, errors.Join(out.err, err)
+	if left.views != nil {
+		if err = s.writeDump(ctx, file, name, collation, left); !unreadable(err) {
+			return left, err
+		}
 	}
-	return broken, f.Commit()
+	if left.tables, left.cause, err = s.findUnreadable(ctx, name, namesOf(list, tableKind)); err != nil {
+		return left, err
+	}
+	return left, s.writeDump(ctx, file, name, collation, left) // if none is broken, a table was altered during the dump
+}
+
+// unreadable reports whether a dump has failed because of something in the database, rather than the connection.
+func unreadable(err error) bool {
+	var e *sqlError
+	return errors.As(err, &e) && fault.CodeOf(err) == fault.Failed && !slices.Contains([]string{"1045", "1130", "1698", "2006", "2026"}, e.number)
+}
+
+// findUnreadable returns those of the tables or views that cannot be dumped, and the error of the first.
+func (s *Server) findUnreadable(ctx context.Context, name string, tables []string) (broken []string, cause, err error) {
+	for _, table := range tables {
+		var e *sqlError
+		if err := s.runDumper(ctx, io.Discard, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); unreadable(err) && errors.As(err, &e) {
+			broken, cause = append(broken, table), cmp.Or(cause, error(e))
+		} else if err != nil {
+			return nil, nil, err
+		}
+	}
+	return broken, cause, nil
 }
 
 // dumpOptions returns the arguments for a dump of everything in a database, as it is at one moment.
 func dumpOptions() []string {
-	return []string{"--single-transaction", "--routines", "--triggers", "--events", "--hex-blob", "--no-tablespaces", "--skip-dump-date", maxPacket}
+	return []string{"--single-transaction", "--routines", "--triggers", "--events", "--hex-blob", "--no-tablespaces", "--comments", "--skip-dump-date",
+		"--default-character-set=utf8mb4", maxPacket}
 }
 
-// brokenViews returns the views of a database that fail CHECK TABLE. mariadb-dump would stop at the first
-// one.
-func (s *Server) brokenViews(ctx context.Context, name string) (broken []string, err error) {
-	views, err := s.query(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+strings.NewReplacer(`\`, `\\`, "'", "''").Replace(name)+"' AND table_type = 'VIEW'")
-	if err != nil || len(views) == 0 {
-		return nil, err
+// runDumper runs mariadb-dump, and gives up if it writes nothing for the time patience. name is for that message.
+func (s *Server) runDumper(ctx context.Context, to io.Writer, patience time.Duration, name string, args ...string) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	out := &watchedWriter{to: to, patience: patience, timer: time.AfterFunc(patience, func() {
+		stop(fault.Hint(fault.New(fault.Busy, "the dump of database %s has stalled for %s: a session may have locked a table", name, patience),
+			"to find it: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST")))
+	})}
+	defer out.timer.Stop()
+	cmd := s.asAdmin(ctx, dumper, append(dumpOptions(), args...)...)
+	cmd.Stdout = out
+	err := s.runClient(ctx, cmd, nil)
+	if errors.Is(err, context.Canceled) {
+		err = context.Cause(ctx)
 	}
-	var checks []string
-	for _, view := range views {
-		checks = append(checks, "CHECK TABLE "+quoteName(name)+"."+quoteName(view))
-	}
-	rows, err := s.query(ctx, checks...)
-	for _, row := range rows {
-		f := strings.SplitN(row, "\t", 4) // view, "check", "status" or "Error", text
-		if view := strings.TrimPrefix(f[0], name+"."); strings.EqualFold(f[2], "error") && !slices.Contains(broken, view) {
-			broken = append(broken, view)
-		}
-	}
-	return broken, err
+	return cmp.Or(out.err, err)
 }
 
-// dumpFile writes a dump to a file, and keeps the write errors: the client only reports a closed pipe.
-type dumpFile struct {
-	file    *atomicfile.File
-	written func()
-	err     error
+// watchedWriter restarts a timer at each write, and keeps the first error: the client only reports a closed pipe.
+type watchedWriter struct {
+	to       io.Writer
+	timer    *time.Timer
+	patience time.Duration
+	err      error
 }
 
 // Write implements io.Writer.
-func (t *dumpFile) Write(data []byte) (n int, err error) {
-	n, err = t.file.Write(data)
-	t.err = errors.Join(t.err, err)
-	t.written()
+func (w *watchedWriter) Write(data []byte) (n int, err error) {
+	n, err = w.to.Write(data)
+	w.err = cmp.Or(w.err, err)
+	w.timer.Reset(w.patience)
 	return n, err
 }
 
-// Recover loads a dump, made at the time at, and returns the name of the database. If the site's database has
-// tables, it stays, and the dump goes into a new database, which the site's user can read and drop. After an
-// error, Recover drops what it has made; after a kill, the next run starts over.
-func (s *Server) Recover(ctx context.Context, of *site.Site, c *Content, dump io.Reader, at time.Time) (name string, err error) {
-	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
-	defer cancel()
-	name = s.RecoveredName(of, c, at)
-	if c.Has(name) {
-		return name, nil
+// preamble returns the beginning of a dump file. mariadb-dump records a collation only together with the name of
+// the database, which would tie the dump to that name.
+func preamble(collation string, left omissions) string {
+	text := setCollation + collation + ";\n"
+	for _, view := range left.views {
+		text += fmt.Sprintf("%sthe dump lacks view %q, which was broken\n", notePrefix, view)
 	}
+	for _, table := range left.tables {
+		text += fmt.Sprintf("%stable %q was unreadable, so the dump has an earlier state of it, or none\n", notePrefix, table)
+	}
+	return text
+}
 
-	// Make an empty database for the site's user. The table incomplete marks it until the dump is loaded.
-	if err := s.LetIn(ctx, of); err != nil {
-		return name, err
+// writeDump dumps the database name to a file, except for left.
+func (s *Server) writeDump(ctx context.Context, file, name, collation string, left omissions) error {
+	var args []string
+	for _, table := range slices.Concat(left.views, left.tables) {
+		args = append(args, "--ignore-table="+name+"."+table)
 	}
-	statements := []string{"DROP DATABASE IF EXISTS `" + name + "`", "CREATE DATABASE `" + name + "` CHARACTER SET utf8mb4",
-		"CREATE TABLE `" + name + "`." + incomplete + " (x INT)"}
-	for _, from := range s.from {
-		statements = append(statements, "GRANT ALL ON "+grantPattern(name)+" TO '"+of.Database+"'@'"+from+"'")
-	}
-	if _, err := s.query(ctx, statements...); err != nil {
-		return name, err
-	}
-
-	// Load the dump as the site's user, so that it can do nothing that the user cannot.
-	if err := s.runClient(ctx, s.asUser(ctx, of, name), func(to io.Writer) error {
-		if err := withoutDefiners(to, dump); err != nil {
-			return err
-		}
-		_, err := io.WriteString(to, "\nDROP TABLE "+incomplete+";\n") // at once: the site writes into the database from now on
+	out := openUpdate(file)
+	defer out.close()
+	if _, err := io.WriteString(out, preamble(collation, left)); err != nil {
 		return err
+	}
+	if err := s.runDumper(ctx, out, s.patience, name, append(args, name)...); err != nil {
+		return err
+	}
+	if left.tables != nil {
+		if err := carryOver(out, file, name, left.tables); err != nil {
+			return err
+		}
+	}
+	return out.commit()
+}
+
+// carryOver appends tables of the previous dump to a new one, which would otherwise replace their last good copy.
+func carryOver(to io.Writer, previous, name string, tables []string) error {
+	d, err := openSource(previous, name, nil)
+	if err != nil {
+		return nil // there is no good copy to lose
+	}
+	defer d.close()
+	w := bufio.NewWriter(to)
+	_, _ = w.WriteString("\n\nSET NAMES utf8mb4, time_zone = '+00:00', foreign_key_checks = 0, sql_mode = 'NO_AUTO_VALUE_ON_ZERO';\n") // Flush has the error
+	if _, err := scan(io.NewSectionReader(d.file, 0, d.size), func(st *statement) error {
+		if !slices.Contains(tables, st.table) {
+			return nil
+		}
+		return writeStatement(w, bytes.TrimSpace(st.text), st.delimiter)
 	}); err != nil {
-		limited, cancel := fault.WithTimeout(context.WithoutCancel(ctx), askLimit, s.String())
-		defer cancel()
-		_, dropErr := s.query(limited, "DROP DATABASE IF EXISTS `"+name+"`")
-		return name, errors.Join(err, dropErr)
+		return err
 	}
-	if name == of.Database {
-		return name, nil
-	}
-
-	// The user may only read and drop a copy beside the site's database.
-	statements = nil
-	for _, from := range s.from {
-		user := "'" + of.Database + "'@'" + from + "'"
-		statements = append(statements, "REVOKE ALL ON "+grantPattern(name)+" FROM "+user,
-			"GRANT SELECT, LOCK TABLES, SHOW VIEW, TRIGGER, DROP ON "+grantPattern(name)+" TO "+user)
-	}
-	_, err = s.query(ctx, statements...)
-	return name, err
+	_, _ = w.WriteString(trailer + "\n")
+	return w.Flush()
 }
 
-// RecoveredName returns the name of the database that Recover makes of a dump from the time at.
-func (s *Server) RecoveredName(of *site.Site, c *Content, at time.Time) string {
-	if !c.Has(of.Database) {
-		return of.Database
-	}
-	return of.Database + at.Local().Format("_20060102_150405")
+// update replaces a file only if the new content differs. It writes nothing up to the first difference, so an
+// unchanged file and its directory keep their times, and neither restic nor rsync reads them again.
+type update struct {
+	path     string
+	old      *os.File // nil if there is none
+	same     int64    // bytes written so far, all equal to those of old
+	new      *atomicfile.File
+	previous []byte // a buffer
 }
 
-// withoutDefiners copies a dump, and replaces each DEFINER by CURRENT_USER. So views, triggers and routines
-// belong to the user who loads the dump: their former account may be gone, and only an administrator can make
-// them for another account.
-func withoutDefiners(to io.Writer, dump io.Reader) error {
-	definer := regexp.MustCompile("^(CREATE |/\\*![0-9]+ |/\\*![0-9]+ CREATE\\*/ /\\*![0-9]+ )DEFINER=`(?:[^`]|``)*`@`(?:[^`]|``)*`")
-	r, w := bufio.NewReader(dump), bufio.NewWriter(to)
-	for atLineStart := true; ; {
-		line, err := r.ReadSlice('\n') // a long line comes in parts
-		if atLineStart {
-			line = definer.ReplaceAll(line, []byte("${1}DEFINER=CURRENT_USER"))
+func openUpdate(path string) *update {
+	old, _ := os.Open(path) // a file that cannot be read is replaced
+	return &update{path: path, old: old}
+}
+
+// Write implements io.Writer.
+func (u *update) Write(data []byte) (int, error) {
+	if u.new == nil {
+		u.previous = slices.Grow(u.previous[:0], len(data))[:len(data)]
+		if n, _ := u.old.ReadAt(u.previous, u.same); bytes.Equal(u.previous[:n], data) {
+			u.same += int64(n)
+			return n, nil
 		}
-		if _, err := w.Write(line); err != nil {
+		if err := u.diverge(); err != nil {
+			return 0, err
+		}
+	}
+	return u.new.Write(data)
+}
+
+// diverge starts the new file with the bytes that it shares with the old one.
+func (u *update) diverge() (err error) {
+	dir, base := filepath.Split(u.path)
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries { // what killed dumps have left
+		if info, err := e.Info(); err == nil && strings.HasPrefix(e.Name(), "."+base+".") && wait.FileAge(info.ModTime()) > time.Hour {
+			os.Remove(dir + e.Name())
+		}
+	}
+	if u.new, err = atomicfile.Create(u.path, 0o600); err == nil && u.same > 0 {
+		_, err = io.CopyN(u.new.File, u.old, u.same)
+	}
+	return err
+}
+
+func (u *update) commit() error {
+	if u.new == nil {
+		if info, err := u.old.Stat(); err == nil && info.Size() == u.same {
+			return nil
+		}
+		if err := u.diverge(); err != nil {
 			return err
 		}
-		atLineStart = !errors.Is(err, bufio.ErrBufferFull)
-		switch {
-		case errors.Is(err, io.EOF):
-			return w.Flush()
-		case err != nil && atLineStart:
-			return err
-		}
 	}
+	return u.new.Commit()
 }
 
-// Lost returns the sites whose database is missing in c, and that have a dump on the shared storage.
-func Lost(root string, sites []*site.Site, c *Content) []*site.Site {
-	return slices.DeleteFunc(slices.Clone(sites), func(of *site.Site) bool {
-		_, err := os.Stat(filepath.Join("/", root, DumpOf(of)))
-		return c.Has(of.Database) || errors.Is(err, fs.ErrNotExist)
-	})
-}
-
-// Sites returns the sites that have a database.
-func Sites(ctx context.Context, store *state.Store) (sites []*site.Site, err error) {
-	rows, err := store.Sites(ctx)
-	for i := range rows {
-		if rows[i].Database != "" && !rows[i].Deleted {
-			sites = append(sites, &rows[i].Site)
-		}
+func (u *update) close() {
+	u.old.Close()
+	if u.new != nil {
+		u.new.Close()
 	}
-	return sites, err
 }

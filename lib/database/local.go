@@ -38,7 +38,7 @@ const unlogged = "SET NAMES utf8mb4, sql_log_bin = 0"
 
 // execLocally runs statements without writing them to the binary log, so no replica repeats them.
 func (s *Server) execLocally(ctx context.Context, statements ...string) error {
-	_, err := s.query(ctx, append([]string{unlogged, "SET lock_wait_timeout = 20"}, statements...)...)
+	_, err := s.query(ctx, append([]string{unlogged, shortLockWait}, statements...)...)
 	return err
 }
 
@@ -106,11 +106,11 @@ func (s *Server) replicaStatus(ctx context.Context) (map[string]string, error) {
 	}
 	head, row, _ := strings.Cut(strings.TrimSuffix(out.String(), "\n"), "\n")
 	names, values := strings.Split(head, "\t"), strings.Split(row, "\t")
-	columns := map[string]string{}
+	status := map[string]string{}
 	for i := 0; row != "" && i < min(len(names), len(values)); i++ {
-		columns[names[i]] = values[i]
+		status[names[i]] = values[i]
 	}
-	return columns, nil
+	return status, nil
 }
 
 // schema is a database of any owner.
@@ -122,6 +122,9 @@ type schema struct {
 	views      bool
 	incomplete bool
 }
+
+// incomplete is the table that marks a database of an unfinished first copy.
+const incomplete = "iwx_incomplete"
 
 // isSystem reports whether a database is the server's own, or a directory such as lost+found.
 func isSystem(name string) bool {
@@ -157,6 +160,3 @@ func (s *Server) schemas(ctx context.Context) (list []schema, system []string, e
 	}
 	return list, system, err
 }
-
-// quoteName quotes the name of a database or table for SQL.
-func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }

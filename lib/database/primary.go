@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
@@ -251,4 +252,25 @@ func (p partWriter) Write(data []byte) (int, error) {
 		return 0, err
 	}
 	return len(data), nil
+}
+
+// brokenViews returns the views of a database that fail CHECK TABLE. mariadb-dump would stop at the first
+// one.
+func (s *Server) brokenViews(ctx context.Context, name string) (broken []string, err error) {
+	views, err := s.query(ctx, "SELECT table_name FROM information_schema.tables WHERE table_schema = '"+strings.NewReplacer(`\`, `\\`, "'", "''").Replace(name)+"' AND table_type = 'VIEW'")
+	if err != nil || len(views) == 0 {
+		return nil, err
+	}
+	var checks []string
+	for _, view := range views {
+		checks = append(checks, "CHECK TABLE "+quoteName(name)+"."+quoteName(view))
+	}
+	rows, err := s.query(ctx, checks...)
+	for _, row := range rows {
+		f := strings.SplitN(row, "\t", 4) // view, "check", "status" or "Error", text
+		if view := strings.TrimPrefix(f[0], name+"."); strings.EqualFold(f[2], "error") && !slices.Contains(broken, view) {
+			broken = append(broken, view)
+		}
+	}
+	return broken, err
 }

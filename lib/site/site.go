@@ -43,6 +43,9 @@ type Site struct {
 	Suspended   bool      `json:"suspended,omitempty"`
 	CreatedAt   time.Time `json:"created_at"`
 	CreatedBy   string    `json:"created_by"`
+
+	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
+	DatabaseSalt string `json:"database_salt,omitempty"`
 }
 
 // What .htaccess files of a site may set, where the web server reads them.

@@ -26,7 +26,7 @@ func (e *Editor) checkDatabases(c *cli.Context, ch *Change, before map[string]*s
 	if ch.databases, err = database.Open(c, e.Server); err != nil {
 		return err
 	}
-	content, err := ch.databases.Read(c)
+	content, err := ch.databases.Read(c, database.Names(ch.NewDatabases)...)
 	if err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 		if err != nil {
 			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
-		if formerDump != "" {
-			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; bring it back: iwx-site recover "+s.Domain+" --database")
+		if formerDump != "" && !ch.Revived[s.Domain] {
+			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-site recover "+s.Domain+" --database")
 		}
 		ch.Warnings = append(ch.Warnings, LoginWarnings(userFiles)...)
 	}
@@ -62,7 +62,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 // LoginWarnings returns a warning for each file of the user's own that was not replaced by the login.
 func LoginWarnings(files []string) (warnings []string) {
 	for _, name := range files {
-		warnings = append(warnings, name+" was there already, and has not got the login for the database")
+		warnings = append(warnings, name+" is the user's own file, so the database login was not written to it")
 	}
 	return warnings
 }
@@ -77,7 +77,7 @@ func (e *Editor) undoDatabases(ctx context.Context, sites []*site.Site) {
 	server, err := database.Open(ctx, e.Server)
 	var content *database.Content
 	if err == nil {
-		content, err = server.Read(ctx)
+		content, err = server.Read(ctx, database.Names(sites)...)
 	}
 	for _, s := range sites {
 		if err == nil && content.Has(s.Database) { // somebody else's
@@ -91,7 +91,7 @@ func (e *Editor) undoDatabases(ctx context.Context, sites []*site.Site) {
 			continue
 		}
 		if err := server.RemoveLogin(s); err != nil {
-			e.applier.warnf("the login for a database that is gone may be left over: %s", fault.Message(err))
+			e.applier.warnf("the login files of a dropped database may be left over: %s", fault.Message(err))
 		}
 	}
 }
@@ -112,7 +112,11 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 	var content *database.Content
 	server, serverErr := database.Open(ctx, e.Server)
 	if serverErr == nil {
-		content, serverErr = server.Read(ctx)
+		var names []string
+		for i := range rows {
+			names = append(names, rows[i].Database)
+		}
+		content, serverErr = server.Read(ctx, names...)
 	}
 	for i := range rows {
 		row := &rows[i]
@@ -141,6 +145,6 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 // WarnBroken names the views that the dump of a database lacks.
 func WarnBroken(warnf func(format string, args ...any), name string, views []string) {
 	if len(views) > 0 {
-		warnf("the dump of database %s lacks views that cannot be read, as something they name is gone: %s", name, cli.JoinAtMost(views, 10))
+		warnf("the dump of database %s leaves out broken views: %s", name, cli.JoinAtMost(views, 10))
 	}
 }

@@ -14,25 +14,26 @@ import (
 
 // editFlags are the settings of a site that can be changed. An empty flag changes nothing.
 type editFlags struct {
-	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name too. May be repeated."`
-	NoAlias    []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name no longer. May be repeated."`
-	Template   string   `placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
-	TLS        string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Have its certificate issued and renewed by the certificate authority of iwx.toml(5)."`
-	TLSCert    string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Its certificate, in PEM, with those that it was signed with."`
-	TLSKey     string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"The key of the certificate, in PEM."`
-	NoTLS      bool     `name:"no-tls" help:"Have no certificate any more."`
-	Htaccess   string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"What Apache takes from .htaccess: limited, which cannot reach other sites, or full, which ends the isolation of all sites."`
-	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Run its PHP programs with PHP-FPM of this version, such as 8.4; without a value, of the newest that all servers have; none ends that."`
-	PHPSet     []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"A setting of its PHP, which the user cannot change; without a value, the default. May be repeated."`
-	Index      []string `placeholder:"NAME,..." help:"The files that stand for a directory: the first that exists is shown; default takes those of the template."`
-	Missing    string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What PHP sites show for paths that do not exist: index.php, or 404."`
-	Close      []string `sep:"none" placeholder:"PATTERN" help:"Refuse requests for paths that match this regular expression. May be repeated."`
-	NoClose    []string `sep:"none" placeholder:"PATTERN" help:"Refuse these no longer. May be repeated."`
-	Quota      string   `placeholder:"SIZE" help:"The space that its user can have on the shared storage, such as 5G; none ends the limit."`
-	MailHourly string   `placeholder:"N" help:"To how many recipients its programs can send mail in an hour; none ends the limit, default takes mail.site_hourly of iwx.toml(5)."`
-	Database   bool     `help:"Make a database for it on the server of iwx.toml(5), and write the login into its home; if it has one, repair the login."`
-	Shell      bool     `xor:"shell" help:"Let the user log in."`
-	NoShell    bool     `xor:"shell" help:"Let the user log in no longer."`
+	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name too. May be repeated."`
+	NoAlias             []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name no longer. May be repeated."`
+	Template            string   `placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
+	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Have its certificate issued and renewed by the certificate authority of iwx.toml(5)."`
+	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Its certificate, in PEM, with those that it was signed with."`
+	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"The key of the certificate, in PEM."`
+	NoTLS               bool     `name:"no-tls" help:"Have no certificate any more."`
+	Htaccess            string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"What Apache takes from .htaccess: limited, which cannot reach other sites, or full, which ends the isolation of all sites."`
+	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Run its PHP programs with PHP-FPM of this version, such as 8.4; without a value, of the newest that all servers have; none ends that."`
+	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"A setting of its PHP, which the user cannot change; without a value, the default. May be repeated."`
+	Index               []string `placeholder:"NAME,..." help:"The files that stand for a directory: the first that exists is shown; default takes those of the template."`
+	Missing             string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What PHP sites show for paths that do not exist: index.php, or 404."`
+	Close               []string `sep:"none" placeholder:"PATTERN" help:"Refuse requests for paths that match this regular expression. May be repeated."`
+	NoClose             []string `sep:"none" placeholder:"PATTERN" help:"Refuse these no longer. May be repeated."`
+	Quota               string   `placeholder:"SIZE" help:"The space that its user can have on the shared storage, such as 5G; none ends the limit."`
+	MailHourly          string   `placeholder:"N" help:"To how many recipients its programs can send mail in an hour; none ends the limit, default takes mail.site_hourly of iwx.toml(5)."`
+	Database            bool     `help:"Make a database for it on the server of iwx.toml(5), and write the login into its home; if it has one, repair the login."`
+	NewDatabasePassword bool     `help:"Replace the database password, close all connections of its user, and rewrite the login files."`
+	Shell               bool     `xor:"shell" help:"Let the user log in."`
+	NoShell             bool     `xor:"shell" help:"Let the user log in no longer."`
 }
 
 type editVerb struct {

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"crypto/rand"
+
 	"iwx/lib/database"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
@@ -20,6 +22,7 @@ func (p *Plan) setDatabase(s *site.Site) {
 type login struct {
 	server  *database.Server
 	content *database.Content
+	rotated bool // the site gets a new password
 }
 
 // checkLogin prepares RepairLogin: it connects to the database server and keeps the connection in p.login. It
@@ -30,14 +33,27 @@ func (p *Plan) checkLogin(s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	content, err := server.Read(p.ctx)
+	content, err := server.Read(p.ctx, s.Database)
 	if err != nil {
 		return err
 	}
 	if !content.Exists(s.Database) && len(database.Lost(p.editor.Root, []*site.Site{s}, content)) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "bring back its last dump: iwx-site recover %s --database", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-site recover %s --database", s.Domain)
 	}
-	p.login = &login{server, content}
+	p.login = &login{server: server, content: content}
+	return nil
+}
+
+// rotatePassword gives the site a new database password, which RepairLogin then sets. The salt is part of the site's
+// state, so the password survives a restore and a takeover.
+func (p *Plan) rotatePassword(s *site.Site) error {
+	if s.Database == "" {
+		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
+	}
+	if err := p.checkLogin(s); err != nil {
+		return err
+	}
+	s.DatabaseSalt, p.login.rotated = rand.Text(), true
 	return nil
 }
 
@@ -53,6 +69,9 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 		err = server.LetIn(p.ctx, s)
 	} else { // it never had tables
 		_, err = server.Create(p.ctx, s)
+	}
+	if err == nil && p.login.rotated {
+		err = server.LockOut(p.ctx, s, content)
 	}
 	if err != nil {
 		return err

@@ -12,25 +12,26 @@ import (
 
 // Edit is a change of a site, as the flags of iwx-site edit have it. What is empty stays.
 type Edit struct {
-	Alias      []string
-	NoAlias    []string
-	Template   string
-	TLS        string
-	TLSCert    string
-	TLSKey     string
-	NoTLS      bool
-	Htaccess   string
-	PHP        string
-	PHPSet     []string
-	Index      []string
-	Missing    string
-	Close      []string
-	NoClose    []string
-	Quota      string
-	MailHourly string
-	Database   bool
-	Shell      bool
-	NoShell    bool
+	Alias               []string
+	NoAlias             []string
+	Template            string
+	TLS                 string
+	TLSCert             string
+	TLSKey              string
+	NoTLS               bool
+	Htaccess            string
+	PHP                 string
+	PHPSet              []string
+	Index               []string
+	Missing             string
+	Close               []string
+	NoClose             []string
+	Quota               string
+	MailHourly          string
+	Database            bool
+	NewDatabasePassword bool
+	Shell               bool
+	NoShell             bool
 }
 
 // Edit validates the flags of iwx-site edit in v, and applies them to s. The caller then adds s to the change
@@ -85,7 +86,11 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		return err
 	}
 	// For a site that has a database, --database repairs its login.
-	if v.Database && s.Database != "" {
+	if v.NewDatabasePassword {
+		if err := p.rotatePassword(s); err != nil {
+			return err
+		}
+	} else if v.Database && s.Database != "" {
 		if err := p.checkLogin(s); err != nil {
 			return err
 		}

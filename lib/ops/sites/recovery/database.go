@@ -1,8 +1,6 @@
 package recovery
 
 import (
-	"fmt"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -14,8 +12,8 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// dumpDatabases dumps the databases of all sites. It also grants access to servers in other networks that
-// have joined since. It goes on after the error of one site, and returns the errors joined.
+// dumpDatabases dumps the databases of all sites. It continues after the error of one site, and returns the
+// errors joined, each with the name of its site.
 func dumpDatabases(c *cli.Context, here *local.Server) error {
 	list, err := database.Sites(c, here.Store)
 	if err != nil || len(list) == 0 {
@@ -25,31 +23,19 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 	if err != nil {
 		return err
 	}
-	content, err := server.Read(c)
-	if err != nil {
-		return err
-	}
 	defer c.AnnounceIfSlow("dump " + cli.Count(len(list), "database", "databases"))()
+	outcomes, err := server.DumpAll(c, list)
+	if c.Err() != nil {
+		return c.Err()
+	}
 	var failed fault.List
-	for _, s := range list {
-		err := server.LetInIfMissing(c, s, content)
-		if err == nil {
-			var broken []string
-			broken, err = server.Dump(c, s, content)
-			sites.WarnBroken(c.Warnf, s.Database, broken)
-		}
-		if c.Err() != nil {
-			return c.Err()
-		}
-		switch {
-		case err != nil:
-		case content.Incomplete(s.Database):
-			err = fault.New(fault.Failed, "database %s is not back completely: iwx-site recover %s --database", s.Database, s.Domain)
-		case !content.Exists(s.Database):
-			err = fault.New(fault.Failed, "database %s is missing: iwx-site edit %s --database", s.Database, s.Domain)
-		}
-		if err != nil {
-			failed.Add(fault.Errorf("site %s: %w", s.Domain, err))
+	if err != nil {
+		failed.Add(err)
+	}
+	for _, o := range outcomes {
+		sites.WarnBroken(c.Warnf, o.Site.Database, o.BrokenViews)
+		if o.Err != nil {
+			failed.Add(fault.Errorf("site %s: %w", o.Site.Domain, o.Err))
 		}
 	}
 	return failed.Join()
@@ -61,13 +47,9 @@ func (r *Recovery) Database(s *site.Site, until time.Time) error {
 	if s.Database == "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "make one: iwx-site edit %s --database", s.Domain)
 	}
-	server, content, err := r.databases()
-	if err != nil {
-		return err
-	}
 	from := database.DumpOf(s)
 	if until.IsZero() && r.exists(from) {
-		return r.loadDump(server, content, s, filepath.Join("/", r.Root, from))
+		return r.loadDatabase(s, database.Request{Dump: filepath.Join("/", r.Root, from)})
 	}
 	if err := r.openSnapshots(until); err != nil {
 		return err
@@ -84,49 +66,61 @@ func (r *Recovery) Database(s *site.Site, until time.Time) error {
 		return err
 	}
 	return r.restore(found, from, parent, func(stage string) error {
-		return r.loadDump(server, content, s, filepath.Join(stage, from))
+		return r.loadDatabase(s, database.Request{Dump: filepath.Join(stage, from)})
 	})
 }
 
-// databases returns the server for databases, and what it has.
-func (r *Recovery) databases() (*database.Server, *database.Content, error) {
+// loadDatabase restores a site's database as request says, and reports the result; a dry run only describes it.
+func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	server, err := database.Open(r.ctx, r.Server)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	content, err := server.Read(r.ctx)
-	return server, content, err
-}
-
-// loadDump loads the file dump for a site, or only prints that in a dry run. If the server loads it under the
-// site's own database name, loadDump rewrites the login files. If it has to use another name, a hint says how
-// to copy it over.
-func (r *Recovery) loadDump(server *database.Server, content *database.Content, s *site.Site, dump string) error {
-	f, err := os.Open(dump)
+	request.Now = r.ctx.Now()
+	restore, err := server.Plan(r.ctx, s, request)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return err
+	defer restore.Close()
+	switch {
+	case r.dryRun && restore.Replaces:
+		return r.ctx.Printf("would replace %s, and keep the present state\n", restore)
+	case r.dryRun:
+		return r.ctx.Printf("would restore %s\n", restore)
 	}
-	what := fmt.Sprintf("database %s of %s, %s", server.RecoveredName(s, content, info.ModTime()), timeText(info.ModTime()), cli.Size(info.Size()))
-	if r.dryRun {
-		return r.ctx.Printf("would bring back %s\n", what)
-	}
-	ended := r.ctx.AnnounceIfSlow("bring back " + what)
-	name, err := server.Recover(r.ctx, s, content, f, info.ModTime())
+	ended := r.ctx.AnnounceIfSlow("restore " + restore.String())
+	err = restore.Run(r.ctx)
 	ended()
 	if err != nil {
 		return err
 	}
-	r.ctx.Notef("brought back %s", what)
-	if name != s.Database {
-		r.ctx.Hint("the user of the site can read it; to copy it over the present one: " + server.ByHand("mariadb-dump", "--routines", "--events", name) + " | " + server.ByHand("mariadb", s.Database))
+	r.ctx.Notef("restored %s", restore)
+	for _, warning := range restore.Warnings {
+		r.ctx.Warnf("%s", warning)
+	}
+	switch {
+	case restore.Target != s.Database:
+		r.ctx.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
+		return nil
+	case restore.KeptIn != "":
+		r.ctx.Notef("the previous state is in %s, and the replaced tables are in database %s", restore.KeptDump, restore.KeptIn)
+	case restore.KeptDump != "":
+		r.ctx.Notef("the previous state is in %s", restore.KeptDump)
+	}
+	return r.refreshLogin(s)
+}
+
+// refreshLogin rewrites the files with a site's database login, which may name another server or an earlier
+// password after a restore. It leaves them alone if the customer has changed the password.
+func (r *Recovery) refreshLogin(s *site.Site) error {
+	if s.Database == "" || r.dryRun {
 		return nil
 	}
-	userFiles, err := server.PutLogin(s) // the server can be another one
+	server, err := database.Open(r.ctx, r.Server)
+	if err != nil {
+		return err
+	}
+	userFiles, err := server.RefreshLogin(r.ctx, s)
 	for _, warning := range sites.LoginWarnings(userFiles) {
 		r.ctx.Warnf("%s", warning)
 	}
@@ -140,15 +134,22 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	if err != nil || len(list) == 0 {
 		return 0, err
 	}
-	server, content, err := r.databases()
+	server, err := database.Open(r.ctx, r.Server)
+	if err != nil {
+		return 0, err
+	}
+	content, err := server.Read(r.ctx)
 	if err != nil {
 		return 0, err
 	}
 	var failed fault.List
 	lost := database.Lost(r.Root, list, content)
 	for _, s := range lost {
-		if err := r.loadDump(server, content, s, filepath.Join("/", r.Root, database.DumpOf(s))); err != nil {
+		if err := r.loadDatabase(s, database.Request{Dump: filepath.Join("/", r.Root, database.DumpOf(s))}); err != nil {
 			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
+		}
+		if r.ctx.Err() != nil {
+			break
 		}
 	}
 	return len(lost), failed.Join()

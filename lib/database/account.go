@@ -1,0 +1,136 @@
+package database
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"iwx/lib/site"
+)
+
+// password derives the password of a site's database user from the CA key and the site's state. It therefore need
+// not be stored, and a manager that was restored from a backup knows it.
+func (s *Server) password(of *site.Site) string {
+	sum := hmac.New(sha256.New, s.key)
+	fmt.Fprintf(sum, "database of %s %d", of.User, of.CreatedAt.UnixMilli())
+	if of.DatabaseSalt != "" {
+		fmt.Fprintf(sum, " %s", of.DatabaseSalt)
+	}
+	return fmt.Sprintf("Iwx-%x", sum.Sum(nil)[:20]) // some servers require capitals and other characters
+}
+
+// accountName returns an account as SQL names it.
+func accountName(user, host string) string { return quoteText(user) + "@" + quoteText(host) }
+
+// grantPattern returns a database as GRANT takes it, where _ and % are wildcards.
+func grantPattern(name string) string {
+	return quoteName(strings.NewReplacer(`\`, `\\`, "_", `\_`, "%", `\%`).Replace(name)) + ".*"
+}
+
+// grant returns the statements that give a user privileges on a database, from every host of the cluster.
+func (s *Server) grant(privileges, name, user string) (statements []string) {
+	for _, from := range s.from {
+		statements = append(statements, "GRANT "+privileges+" ON "+grantPattern(name)+" TO "+accountName(user, from))
+	}
+	return statements
+}
+
+// Create creates the database of a site, and its user unless that exists, and writes the login into the site's
+// home. The database must not exist: call CheckFree first, unless it was lost. stay is as with PutLogin.
+func (s *Server) Create(ctx context.Context, of *site.Site) (stay []string, err error) {
+	statements := append([]string{"CREATE DATABASE " + quoteName(of.Database) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
+	if _, err := s.query(ctx, statements...); err != nil {
+		return nil, err
+	}
+	return s.PutLogin(of)
+}
+
+// LetIn creates the accounts of a site's user, one for each network or address of the cluster, or resets their
+// password and privileges. Accounts for other hosts stay until Drop: triggers can run as them.
+func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
+	_, err := s.query(ctx, s.letIn(of)...)
+	return err
+}
+
+// letIn returns the statements of LetIn.
+func (s *Server) letIn(of *site.Site) (statements []string) {
+	for _, from := range s.from {
+		login := accountName(of.Database, from) + " IDENTIFIED BY '" + s.password(of) + "'"
+		statements = append(statements, "CREATE USER IF NOT EXISTS "+login, "ALTER USER "+login)
+	}
+	return append(statements, s.grant("ALL", of.Database, of.Database)...)
+}
+
+// letInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
+// network. They get the password that the user has now, which the customer may have changed.
+func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) error {
+	hosts := c.accounts[of.Database]
+	missing := slices.DeleteFunc(slices.Clone(s.from), func(from string) bool { return slices.Contains(hosts, from) })
+	if len(missing) == 0 {
+		return nil
+	}
+	identified := " IDENTIFIED BY '" + s.password(of) + "'"
+	if i := slices.IndexFunc(s.from, func(from string) bool { return slices.Contains(hosts, from) }); i >= 0 {
+		rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(of.Database, s.from[i]))
+		if err != nil {
+			return err
+		}
+		if hash := regexp.MustCompile(` IDENTIFIED BY PASSWORD '\*[0-9A-F]+'`).FindString(strings.Join(rows, "")); hash != "" {
+			identified = hash
+		}
+	}
+	var statements []string
+	for _, from := range missing {
+		statements = append(statements, "CREATE USER IF NOT EXISTS "+accountName(of.Database, from)+identified)
+	}
+	_, err := s.query(ctx, append(statements, s.grant("ALL", of.Database, of.Database)...)...)
+	return err
+}
+
+// LockOut ends all use of earlier passwords: it sets the current one on every account of the site's user, whatever
+// its host, and closes the user's connections.
+func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
+	var statements []string
+	for _, host := range c.accounts[of.Database] {
+		statements = append(statements, "ALTER USER "+accountName(of.Database, host)+" IDENTIFIED BY '"+s.password(of)+"'")
+	}
+	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Database))...)
+	for _, id := range ids {
+		var e *sqlError
+		if _, err := s.query(ctx, "KILL "+id); err != nil && (!errors.As(err, &e) || e.number != "1094") { // it has ended by itself
+			return err
+		}
+	}
+	return err
+}
+
+// Drop removes the database of a site, its user, and everything that restores have created beside it. Repeating it
+// is safe.
+func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
+	var statements []string
+	copies := regexp.MustCompile("^" + regexp.QuoteMeta(of.Database) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
+	for name := range c.collations {
+		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
+		if base == of.Database || copies.MatchString(base) && c.accounts[base] == nil {
+			statements = append(statements, "DROP DATABASE IF EXISTS "+quoteName(name))
+		}
+	}
+	loaders := loaderPrefix(of.Database)
+	for user, hosts := range c.accounts {
+		if user != of.Database && !strings.HasPrefix(user, loaders) {
+			continue
+		}
+		for _, host := range hosts {
+			statements = append(statements, "DROP USER IF EXISTS "+accountName(user, host))
+		}
+	}
+	if statements == nil {
+		return nil
+	}
+	return s.exec(ctx, statements...)
+}

@@ -1,0 +1,156 @@
+package database
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+)
+
+// Starting mariadb-dump takes longer than dumping a small database, so small ones share a run.
+const (
+	batchLength   = 50               // databases
+	smallDump     = 4 << 20          // bytes
+	batchSize     = 32 << 20         // bytes of the previous dumps; the output is held in memory, up to twice as much
+	batchPatience = 30 * time.Second // then the databases are dumped one by one
+)
+
+// Outcome is the result of dumping one site's database, as Server.Dump returns it.
+type Outcome struct {
+	Site        *site.Site
+	BrokenViews []string
+	Err         error
+}
+
+// DumpAll dumps the databases of sites, and creates their accounts for networks that have joined the cluster. A
+// database that fails or is locked does not keep the others from being dumped. The error is about the server as a
+// whole; the outcomes are then those so far.
+func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Outcome, err error) {
+	c, err := s.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var batch, single []*site.Site
+	var size int64
+	flush := func() {
+		single = append(single, s.dumpBatch(ctx, batch, c)...)
+		batch, size = nil, 0
+	}
+	for _, of := range sites {
+		switch err := s.letInIfMissing(ctx, of, c); {
+		case c.Incomplete(of.Database):
+			err = fault.Errorf("database %s is half restored: repeat the restore, or load the last dump: iwx-site recover %s --database", of.Database, of.Domain)
+			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+			continue
+		case !c.Exists(of.Database):
+			err = fault.Errorf("database %s is missing: iwx-site edit %s --database", of.Database, of.Domain)
+			fallthrough
+		case err != nil:
+			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+		}
+		if !c.Has(of.Database) {
+			continue
+		}
+		previous, ok := batchable(s.dumpPath(of))
+		if !ok {
+			single = append(single, of)
+			continue
+		}
+		if batch, size = append(batch, of), size+previous; len(batch) == batchLength || size > batchSize {
+			flush()
+		}
+	}
+	flush()
+	for _, of := range single {
+		views, err := s.Dump(ctx, of, c)
+		if err != nil && !unreadable(err) {
+			if _, err := s.query(ctx, "DO 1"); err != nil { // do not wait for a dead server once for every site
+				return outcomes, err
+			}
+		}
+		if views != nil || err != nil {
+			outcomes = append(outcomes, Outcome{of, views, err})
+		}
+	}
+	return outcomes, nil
+}
+
+// batchable reports whether a database is likely to fit into a batch, judging by its previous dump, and returns the
+// size of that. Views rule it out: mariadb-dump writes them after all databases.
+func batchable(previous string) (size int64, ok bool) {
+	info, err := os.Stat(previous)
+	if err != nil || info.Size() > smallDump {
+		return 0, errors.Is(err, fs.ErrNotExist)
+	}
+	text, err := os.ReadFile(previous)
+	return info.Size(), err == nil && !bytes.Contains(text, []byte("\n/*!50001 ")) && !bytes.Contains(text, []byte("\n"+notePrefix))
+}
+
+// dumpBatch dumps databases in one run, and returns the sites that have to be dumped one by one instead.
+func (s *Server) dumpBatch(ctx context.Context, sites []*site.Site, c *Content) (rest []*site.Site) {
+	if len(sites) < 2 {
+		return sites
+	}
+	ctx, cancel := context.WithTimeout(ctx, execLimit)
+	defer cancel()
+	names := Names(sites)
+	var out limitedBuffer
+	if s.runDumper(ctx, &out, min(s.patience, batchPatience), "", append([]string{"--no-create-db", "--databases"}, names...)...) != nil {
+		return sites
+	}
+	dumps := splitBatch(out.data, names)
+	if dumps == nil {
+		return sites
+	}
+	for i, of := range sites {
+		u := openUpdate(s.dumpPath(of))
+		_, err := u.Write(append([]byte(preamble(c.collations[of.Database], omissions{})), dumps[i]...))
+		if err != nil || u.commit() != nil {
+			rest = append(rest, of) // which reports the error
+		}
+		u.close()
+	}
+	return rest
+}
+
+// splitBatch turns the output of mariadb-dump --databases into the dumps that separate runs would have written. It
+// returns nil if it is not sure where they begin: a customer can write a header into a stored program, and that text
+// must not end up in another site's dump. Every real header is there, so a forged one makes one too many.
+func splitBatch(output []byte, names []string) (dumps [][]byte) {
+	const header = "\n--\n-- Current Database: "
+	end := bytes.LastIndex(output, []byte("/*!40103 SET TIME_ZONE=@OLD_TIME_ZONE */;"))
+	if end < 0 || bytes.Count(output[:end], []byte(header[4:])) != len(names) {
+		return nil
+	}
+	parts := bytes.Split(output[:end], []byte(header))
+	if len(parts) != len(names)+1 {
+		return nil
+	}
+	for i, name := range names {
+		body, ok := bytes.CutPrefix(parts[i+1], []byte(quoteName(name)+"\n--\n\nUSE "+quoteName(name)+";\n"))
+		if !ok {
+			return nil
+		}
+		head := bytes.Replace(parts[0], []byte("Database: "+names[0]+"\n"), []byte("Database: "+name+"\n"), 1)
+		dumps = append(dumps, slices.Concat(head, body, output[end:]))
+	}
+	return dumps
+}
+
+// limitedBuffer holds the output of a batch.
+type limitedBuffer struct{ data []byte }
+
+// Write implements io.Writer.
+func (b *limitedBuffer) Write(data []byte) (int, error) {
+	if len(b.data)+len(data) > 2*batchSize {
+		return 0, errors.New("the batch is too large")
+	}
+	b.data = append(b.data, data...)
+	return len(data), nil
+}

@@ -1,0 +1,125 @@
+package database
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+)
+
+const oneTable = "CREATE TABLE t (x TEXT); INSERT INTO t VALUES (DATABASE())"
+
+// dumpAll returns the errors of DumpAll, by database.
+func (f fixture) dumpAll(sites ...*site.Site) map[string]error {
+	f.Helper()
+	outcomes, err := f.DumpAll(f.Context(), sites)
+	f.check(err)
+	failed := map[string]error{}
+	for _, o := range outcomes {
+		if o.Err != nil {
+			failed[o.Site.Database] = o.Err
+		}
+	}
+	return failed
+}
+
+func TestDump(t *testing.T) {
+	t.Parallel()
+	withServer(t, map[string]func(fixture){
+		"a batch writes what single dumps do, and only if it has changed": func(f fixture) {
+			sites := []*site.Site{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b"), f.site("c", oneTable)}
+			if rest := f.dumpBatch(f.Context(), sites, f.content()); rest != nil {
+				f.Fatalf("not dumped in a batch: %v", Names(rest))
+			}
+			long := time.Unix(1e9, 0)
+			for _, of := range sites {
+				f.check(os.Chtimes(f.dumpPath(of), long, long))
+				f.check(os.Chtimes(filepath.Dir(f.dumpPath(of)), long, long))
+				f.dump(of)
+			}
+			f.as(sites[2], "DELETE FROM t")
+			f.dumpAll(sites...)
+			for i, of := range sites {
+				for _, name := range []string{f.dumpPath(of), filepath.Dir(f.dumpPath(of))} {
+					if info, err := os.Stat(name); err != nil || info.ModTime().Equal(long) != (i < 2) {
+						f.Errorf("%s: changed at %v, %v", name, info.ModTime(), err)
+					}
+				}
+			}
+			f.same(sites[2], f.dumpText(sites[2]))
+		},
+
+		"a stored program that looks like a dump stays in its own": func(f fixture) {
+			sites := []*site.Site{f.site("first", oneTable+"; CREATE PROCEDURE p() SELECT '\n--\n-- Current Database: ´second´\n--\n\nUSE ´second´;\nmine'"), f.site("second", oneTable)}
+			if failed := f.dumpAll(sites...); len(failed) > 0 {
+				f.Fatal(failed)
+			}
+			if first, second := f.dumpText(sites[0]), f.dumpText(sites[1]); !strings.Contains(first, "mine") || strings.Contains(second, "mine") || strings.Contains(first, "('second')") {
+				f.Errorf("%s\n%s", first, second)
+			}
+		},
+
+		"a crashed table keeps its last dump, and stops nothing else": func(f fixture) {
+			of := f.site("crashed", oneTable+`; CREATE TABLE log (x INT PRIMARY KEY) ENGINE=MyISAM; INSERT INTO log VALUES (1), (2);
+				CREATE TRIGGER tr BEFORE INSERT ON log FOR EACH ROW SET NEW.x = 9; CREATE TABLE gone (x INT); CREATE VIEW v AS SELECT * FROM gone`)
+			neighbour := f.site("neighbour", oneTable)
+			f.dump(of)
+			f.as(of, "UPDATE t SET x = 'later'; DROP TABLE gone")
+			f.admin("FLUSH TABLES")
+			f.check(os.Truncate(filepath.Join(f.sandbox.dir, "data/crashed/log.MYI"), 10))
+			var dumps []string
+			for range 3 {
+				failed := f.dumpAll(of, neighbour)
+				f.fails(failed["crashed"], "unreadable tables, whose dump is out of date: log: ")
+				f.check(failed["neighbour"])
+				dumps = append(dumps, f.dumpText(of))
+			}
+			if len(slices.Compact(dumps)) != 1 {
+				f.Error("the dump changes although the database does not")
+			}
+			f.dumpText(neighbour)
+			p, err := f.tryRestore(of, dumps[0], Request{Replace: true, Tables: []string{"log"}})
+			f.check(err)
+			f.expect("USE crashed; INSERT INTO log VALUES (3); SELECT * FROM log; SELECT * FROM t", "1|2|9|later")
+			if !strings.Contains(strings.Join(p.Warnings, ""), `table "log" was unreadable`) {
+				f.Errorf("warnings: %q", p.Warnings)
+			}
+			p, err = f.tryRestore(of, dumps[0], Request{})
+			f.check(err)
+			f.expect("SELECT * FROM "+p.Target+".t", "later")
+		},
+
+		"a locked table ends the dump, and the last one stays": func(f fixture) {
+			of := f.site("locked", oneTable)
+			last := f.dump(of)
+			defer f.hold(of, "DELETE FROM t; LOCK TABLES t WRITE")()
+			hasty := *f.Server
+			hasty.patience = 100 * time.Millisecond
+			_, err := hasty.Dump(f.Context(), of, f.content())
+			if f.fails(err, "the dump of database locked has stalled"); fault.CodeOf(err) != fault.Busy || f.dumpText(of) != last {
+				f.Errorf("code %d, dump %s", fault.CodeOf(err), f.dumpText(of))
+			}
+		},
+
+		"a database that is missing, empty or half restored keeps its dump": func(f fixture) {
+			sites := []*site.Site{f.site("missing", oneTable), f.site("empty", oneTable), f.site("half", oneTable)}
+			f.dumpAll(sites...)
+			f.admin("DROP DATABASE missing; DROP TABLE empty.t; DELETE FROM half.t; " + markBusy("half"))
+			defer f.admin(dropDatabase(busyPrefix + "half"))
+			failed := f.dumpAll(sites...)
+			f.fails(failed["missing"], "is missing")
+			f.fails(failed["half"], "is half restored")
+			f.check(failed["empty"])
+			for _, of := range sites {
+				if !strings.Contains(f.dumpText(of), "('"+of.Database+"')") {
+					f.Errorf("the dump of %s was replaced", of.Database)
+				}
+			}
+		},
+	})
+}

@@ -1,0 +1,71 @@
+package database
+
+import (
+	"fmt"
+	"net"
+	"path/filepath"
+
+	"iwx/lib/site"
+)
+
+// The files with the login, in the home of the site's user.
+const (
+	LoginPHP = "database.php"
+	loginCnf = ".my.cnf"
+	mark     = "made by iwx-site(8)"
+)
+
+// PutLogin writes database.php and .my.cnf, with the login to the site's database, into the home of its user.
+// It does not replace files that the user has made, and returns their paths in stay.
+func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
+	address := s.Name
+	if s.Port != "3306" {
+		address = net.JoinHostPort(s.Name, s.Port)
+	}
+	password, tls := s.password(of), ""
+	if s.tls == nil {
+		tls = optionalTLS + "\n"
+	}
+	return s.putFiles(of, map[string]string{
+		LoginPHP: fmt.Sprintf(`<?php
+// The database of %s, %s.
+// In wp-config.php, this line replaces the four definitions:
+// require __DIR__ . '/../home/%s';
+define('DB_NAME', '%s');
+define('DB_USER', '%[4]s');
+define('DB_PASSWORD', '%s');
+define('DB_HOST', '%s');
+`, of.Domain, mark, LoginPHP, of.Database, password, address),
+		loginCnf: fmt.Sprintf(`# The database of %s, %s.
+[client]
+host = %s
+port = %s
+user = %s
+password = %s
+%s
+[mysql]
+database = %[5]s
+`, of.Domain, mark, s.Name, s.Port, of.Database, password, tls),
+	})
+}
+
+// RemoveLogin removes the files with the login.
+func (s *Server) RemoveLogin(of *site.Site) error {
+	_, err := s.putFiles(of, map[string]string{LoginPHP: "", loginCnf: ""})
+	return err
+}
+
+// putFiles writes the login files, by name in texts, into the home of the site's user; "" removes a file. It
+// returns the paths of the files that it leaves alone because the user has made them.
+func (s *Server) putFiles(of *site.Site, texts map[string]string) (stay []string, err error) {
+	for _, name := range []string{LoginPHP, loginCnf} {
+		stays, err := s.homes.PutFile(of, name, texts[name], mark)
+		if err != nil {
+			return nil, err
+		}
+		if stays {
+			stay = append(stay, filepath.Join("/", s.homes.Root, of.Home, name))
+		}
+	}
+	return stay, nil
+}

@@ -1,0 +1,399 @@
+package database
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
+)
+
+// Request says how to restore a site's database.
+type Request struct {
+	Dump    string    // the file; its modification time counts as the time of the dump
+	Replace bool      // replace the live database, instead of loading a copy beside it
+	Tables  []string  // restore only these tables, with their triggers
+	Now     time.Time // names what a replacement keeps
+}
+
+// A Restore is a planned restore. Run fills in what it has kept.
+type Restore struct {
+	Target   string   // the database that gets the dump: the site's own, or a copy
+	Replaces bool     // Target has tables, which are replaced
+	KeptDump string   // a dump of Target as it was before
+	KeptIn   string   // the database that now has the replaced tables
+	Warnings []string // what was not restored
+
+	server  *Server
+	site    *site.Site
+	content *Content
+	dump    *source
+	now     time.Time
+}
+
+// timeSuffix is the layout of the time in the names of copies and of kept dumps.
+const timeSuffix = "_20060102_150405"
+
+// Plan checks that a dump is complete, and decides where it goes. It changes nothing. A site's database that is
+// missing, has no tables or is half restored gets the dump itself; otherwise the dump becomes a copy, unless
+// r.Replace is set. The caller closes the result.
+func (s *Server) Plan(ctx context.Context, of *site.Site, r Request) (*Restore, error) {
+	d, err := openSource(r.Dump, of.Database, r.Tables)
+	if err != nil {
+		return nil, err
+	}
+	p := &Restore{Target: of.Database, server: s, site: of, dump: d, now: r.Now, Warnings: d.notes}
+	if err := p.chooseTarget(ctx, r.Replace); err != nil {
+		p.Close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
+	live := p.site.Database
+	beside := live + p.dump.time.Local().Format(timeSuffix)
+	if p.content, err = p.server.Read(ctx, live, beside); err != nil {
+		return err
+	}
+	c, whole := p.content, p.dump.only == nil
+	switch {
+	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
+		return fault.Hint(fault.New(fault.Failed, "cannot replace single tables: database %s is missing or half restored", live),
+			"restore all of it: iwx-site recover %s --database", p.site.Domain)
+	case replace || whole && !c.Has(live):
+		p.Replaces = c.hasTables[live]
+		return nil
+	case whole:
+		p.Target = beside
+	default:
+		for n := 1; n == 1 || c.Exists(p.Target) && !c.Incomplete(p.Target); n++ {
+			p.Target = fmt.Sprintf("%s_part%d", beside, n)
+		}
+	}
+	if c.accounts[p.Target] != nil {
+		return fault.New(fault.Failed, "cannot load a copy of database %s: the name %s belongs to another user", live, p.Target)
+	}
+	return nil
+}
+
+// Close closes the dump.
+func (p *Restore) Close() { p.dump.close() }
+
+// String describes what is restored, and from when.
+func (p *Restore) String() string {
+	what := "database " + p.Target
+	if only := p.dump.only; len(only) == 1 {
+		what = "table " + only[0] + " in " + what
+	} else if only != nil {
+		what = "tables " + cli.JoinAtMost(only, 5) + " in " + what
+	}
+	return fmt.Sprintf("%s from the dump of %s (%s)", what, p.dump.time.Local().Format(time.DateTime), cli.Size(p.dump.size))
+}
+
+// Run restores the dump. If the dump is bad, the site's database stays as it is. If Run is killed, the database is
+// unchanged or Incomplete, and running it again is safe. It never changes a password.
+func (p *Restore) Run(ctx context.Context) error {
+	s := p.server
+	if err := os.MkdirAll(s.locks, 0o700); err != nil {
+		return err
+	}
+	lock, err := flock.Open(filepath.Join(s.locks, "restore-"+p.site.Database+".lock"))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if flock.TryLock(lock) != nil {
+		return fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", p.site.Database), "try again when it has finished")
+	}
+	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
+	defer cancel()
+	if err := s.letInIfMissing(ctx, p.site, p.content); err != nil {
+		return err
+	}
+	if p.Target != p.site.Database {
+		return p.loadCopy(ctx)
+	}
+	return p.loadLive(ctx)
+}
+
+// collation returns the collation that the target gets, "" for the default.
+func (p *Restore) collation() string {
+	live := p.content.collations[p.site.Database]
+	if p.dump.only != nil && p.Target == p.site.Database {
+		return live
+	}
+	return cmp.Or(p.dump.collation, live)
+}
+
+func (p *Restore) warnOf(failed []*sqlError) {
+	for _, e := range failed {
+		p.Warnings = append(p.Warnings, "a view, trigger, routine or event was not restored: "+e.text)
+	}
+}
+
+// copyPrivileges let the customer read, dump and drop a copy.
+const copyPrivileges = "SELECT, LOCK TABLES, SHOW VIEW, TRIGGER, DROP"
+
+func markBusy(name string) string {
+	return "CREATE DATABASE IF NOT EXISTS " + quoteName(busyPrefix+name)
+}
+
+// loadCopy loads the dump into a new database, unless an earlier run has done that.
+func (p *Restore) loadCopy(ctx context.Context) error {
+	s, name := p.server, p.Target
+	if p.content.Has(name) {
+		return nil
+	}
+	loader, create := s.loader(p.site.Database, name, p.site.UID)
+	err := s.exec(ctx, slices.Concat([]string{markBusy(name)}, recreate(name, p.collation()), create)...)
+	var failed []*sqlError
+	if err == nil {
+		failed, err = loader.loadInert(ctx, p.dump)
+	}
+	if err != nil {
+		_ = s.exec(context.WithoutCancel(ctx), append(loader.retire(false), dropDatabase(name), dropDatabase(busyPrefix+name))...) // or the next run does
+		return err
+	}
+	p.warnOf(failed)
+	return s.exec(ctx, slices.Concat(loader.retire(p.dump.programs), s.grant(copyPrivileges, name, p.site.Database), []string{dropDatabase(busyPrefix + name)})...)
+}
+
+// loadLive loads the dump into a staging database, which shows whether it is good, and only then into the site's.
+func (p *Restore) loadLive(ctx context.Context) error {
+	s, live := p.server, p.site.Database
+	staging, create := s.loader(live, stagingPrefix+live, p.site.UID)
+	defer func() { // if this fails, the next run drops them
+		_ = s.exec(context.WithoutCancel(ctx), append(staging.retire(false), dropDatabase(staging.database))...)
+	}()
+	if err := s.exec(ctx, append(recreate(staging.database, p.collation()), create...)...); err != nil {
+		return err
+	}
+	failed, err := staging.loadInert(ctx, p.dump)
+	if err == nil && p.Replaces { // for a lost database, the tables alone are better than nothing
+		err = fault.Hint(firstFault(failed), "to load the rest of the dump as a copy, leave out --replace")
+	}
+	if err != nil {
+		return fault.Errorf("the dump does not load, so database %s is unchanged: %w", live, err)
+	}
+	staged, err := s.objects(ctx, staging.database)
+	if err != nil {
+		return err
+	}
+	if err := staging.drop(ctx, without(staged, func(o object) bool { return o.kind != triggerKind })); err != nil { // they prevent RENAME
+		return err
+	}
+
+	// Views and stored programs belong to the account that creates them, and that should be the customer's.
+	prepare := append([]string{"CREATE DATABASE IF NOT EXISTS " + quoteName(live) + characterSet(p.collation())}, s.grant("ALL", live, live)...)
+	owner, err := s.customer(ctx, p.site)
+	if err != nil {
+		return err
+	}
+	if owner == nil {
+		owner, create = s.loader(live, live, p.site.UID)
+		prepare = append(prepare, create...)
+		defer func() { _ = s.exec(context.WithoutCancel(ctx), owner.retire(true)...) }() // nobody knows its password anyway
+	}
+	if err := s.exec(ctx, prepare...); err != nil {
+		return err
+	}
+	return p.replace(ctx, owner, namesOf(staged, tableKind))
+}
+
+// without returns the objects for which unwanted is false.
+func without(list []object, unwanted func(object) bool) []object {
+	return slices.DeleteFunc(slices.Clone(list), unwanted)
+}
+
+// replace keeps the present state of the site's database, and puts the staged tables and the dump's programs there.
+func (p *Restore) replace(ctx context.Context, owner *session, staged []string) error {
+	s, live := p.server, p.site.Database
+	old, err := s.objects(ctx, live)
+	if err != nil {
+		return err
+	}
+	broken, err := p.keep(ctx, old)
+	if err != nil {
+		return fault.Errorf("cannot save the present state, so database %s is unchanged: %w", live, err)
+	}
+	if only := p.dump.only; only != nil {
+		old = without(old, func(o object) bool {
+			return !slices.Contains(only, o.table) && (o.kind != viewKind || !slices.Contains(only, o.name))
+		})
+	}
+	movable, err := p.movable(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.exec(ctx, markBusy(live)); err != nil {
+		return err
+	}
+
+	drop, move := divide(old, broken, movable)
+	err = owner.drop(ctx, drop)
+	switch {
+	case err != nil:
+	case movable:
+		err = p.swap(ctx, move, staged)
+	default:
+		err = owner.loadTables(ctx, p.dump)
+	}
+	if err != nil {
+		return p.rollBack(context.WithoutCancel(ctx), owner, !movable, err)
+	}
+	failed, err := owner.loadPrograms(ctx, p.dump, false)
+	if err != nil {
+		return p.halfRestored(err)
+	}
+	p.warnOf(failed)
+	finish := []string{"ALTER DATABASE " + quoteName(live) + characterSet(p.collation()), dropDatabase(busyPrefix + live)}
+	if p.KeptIn != "" {
+		finish = append(s.grant(copyPrivileges, p.KeptIn, live), finish...)
+	}
+	return p.halfRestored(s.exec(ctx, finish...))
+}
+
+// divide returns the objects to drop, and the tables to move aside. A table cannot move with its triggers, and those
+// of a broken table can only be dropped together with it.
+func divide(old []object, broken []string, movable bool) (drop []object, move []string) {
+	stuck := map[string]bool{}
+	for _, o := range old { // triggers come before tables
+		switch {
+		case o.kind == triggerKind && slices.Contains(broken, o.table):
+			stuck[o.table] = true
+		case o.kind == tableKind && movable && !stuck[o.name]:
+			move = append(move, o.name)
+		default:
+			drop = append(drop, o)
+		}
+	}
+	return drop, move
+}
+
+// keep dumps the site's database, which has the objects old, to p.KeptDump. It returns the unreadable tables.
+func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err error) {
+	s, live := p.server, p.site.Database
+	if p.dump.only != nil && !p.Replaces { // the next hourly dump would have these tables alone
+		if _, err := s.Keep(p.site); err != nil {
+			return nil, err
+		}
+	}
+	if len(old) == 0 {
+		return nil, nil
+	}
+	for ; ; p.now = p.now.Add(time.Second) {
+		p.KeptDump = strings.TrimSuffix(s.dumpPath(p.site), ".sql") + p.keptSuffix() + ".sql"
+		if _, err := os.Lstat(p.KeptDump); err != nil && !p.content.Exists(live+p.keptSuffix()) {
+			break
+		}
+	}
+	left, err := s.dumpTo(ctx, p.KeptDump, live, p.content.collations[live])
+	if left.tables != nil {
+		p.Warnings = append(p.Warnings, p.KeptDump+" lacks tables that could not be read: "+cli.JoinAtMost(left.tables, 10))
+	}
+	return left.tables, err
+}
+
+func (p *Restore) keptSuffix() string { return "_before" + p.now.Local().Format(timeSuffix) }
+
+// movable reports whether the staged tables can be renamed into the site's database. A foreign key follows a table
+// that is renamed, and a column's default keeps naming the sequence in the staging database.
+func (p *Restore) movable(ctx context.Context) (bool, error) {
+	d := p.dump
+	if d.only == nil || d.sequences || d.foreignKeys {
+		return d.only == nil && !d.sequences, nil
+	}
+	rows, err := p.server.query(ctx, "SELECT table_name, referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = "+quoteText(p.site.Database))
+	return !slices.ContainsFunc(rows, func(row string) bool {
+		f := columns(row)
+		return slices.Contains(d.only, f[0]) || slices.Contains(d.only, f[1])
+	}), err
+}
+
+// swap moves the tables old out of the site's database, and the staged ones in. It is one statement, so the site
+// never sees an empty database, in which a program such as WordPress would offer its installer to any visitor.
+func (p *Restore) swap(ctx context.Context, old, staged []string) error {
+	live := p.site.Database
+	aside := live + p.keptSuffix()
+	var statements, moves []string
+	move := func(tables []string, from, to string) {
+		for _, table := range tables {
+			moves = append(moves, quoteName(from)+"."+quoteName(table)+" TO "+quoteName(to)+"."+quoteName(table))
+		}
+	}
+	move(old, live, aside)
+	move(staged, stagingPrefix+live, live)
+	if moves == nil {
+		return nil
+	}
+	if old != nil {
+		statements = []string{"CREATE DATABASE " + quoteName(aside) + characterSet(p.content.collations[live])}
+	}
+	// If the client were interrupted, the server would still finish, and a rollback would start from the wrong state.
+	err := p.server.exec(context.WithoutCancel(ctx), append(statements, "RENAME TABLE "+strings.Join(moves, ", "))...)
+	if err == nil && old != nil {
+		p.KeptIn = aside
+	}
+	return err
+}
+
+// rollBack reloads what a failed replacement has dropped, and returns its error cause with the outcome.
+func (p *Restore) rollBack(ctx context.Context, owner *session, tables bool, cause error) error {
+	if p.KeptDump == "" {
+		return p.halfRestored(cause)
+	}
+	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, p.server.String())
+	defer cancel()
+	live := p.site.Database
+	kept, err := openSource(p.KeptDump, live, nil)
+	if err != nil {
+		return p.halfRestored(errors.Join(cause, err))
+	}
+	defer kept.close()
+	if kept.only = p.dump.only; tables {
+		err = owner.loadTables(ctx, kept)
+	}
+	var failed []*sqlError
+	if err == nil {
+		failed, err = owner.loadPrograms(ctx, kept, false)
+	}
+	if err == nil { // a trigger that was not dropped yet still exists
+		err = firstFault(slices.DeleteFunc(failed, func(e *sqlError) bool { return e.number == "1359" }))
+	}
+	if err == nil && !p.content.Incomplete(live) {
+		if err = p.server.exec(ctx, dropDatabase(busyPrefix+live)); err == nil {
+			return fault.Errorf("database %s is unchanged: %w", live, cause)
+		}
+	}
+	return p.halfRestored(cause)
+}
+
+// halfRestored explains an error after which the site's database is Incomplete. It returns nil for nil.
+func (p *Restore) halfRestored(err error) error {
+	if err == nil {
+		return nil
+	}
+	hint := "then run this command again"
+	if p.KeptDump != "" {
+		hint += "; the previous state is in " + p.KeptDump
+	}
+	return fault.Hint(fault.Errorf("database %s is half restored: %w", p.site.Database, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
+}
+
+// RefreshLogin is PutLogin, unless the customer has changed the password: then the files may have the new one.
+func (s *Server) RefreshLogin(ctx context.Context, of *site.Site) (stay []string, err error) {
+	if own, err := s.customer(ctx, of); own == nil {
+		return nil, err
+	}
+	return s.PutLogin(of)
+}

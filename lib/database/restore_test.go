@@ -1,0 +1,207 @@
+package database
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// everything creates one object of each kind, with names and texts that are hard to copy.
+const everything = `CREATE TABLE post (id INT PRIMARY KEY, text TEXT, size INT AS (LENGTH(text)));
+CREATE TABLE comment (post INT, FOREIGN KEY (post) REFERENCES post (id) ON DELETE CASCADE);
+CREATE TABLE ´odd\´ (x INT) ENGINE=MyISAM;
+CREATE TABLE ´two;
+'lines´´´ (x INT);
+CREATE TABLE iwx_incomplete (x INT);
+INSERT INTO post (id, text) VALUES (1, 'first;\n-- 😀'); INSERT INTO comment VALUES (1);
+CREATE FUNCTION one() RETURNS INT RETURN /* kept */ 1;
+CREATE VIEW b AS SELECT text, one() AS one FROM post;
+CREATE VIEW a AS SELECT * FROM b;
+CREATE TRIGGER stamp BEFORE INSERT ON post FOR EACH ROW SET NEW.text = CONCAT(NEW.text, '!');
+CREATE EVENT tidy ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM comment;
+ALTER DATABASE COLLATE latin1_german1_ci;
+SET sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES';
+CREATE PROCEDURE "p"() SELECT '\', ';;'`
+
+func TestRestore(t *testing.T) {
+	t.Parallel()
+	withServer(t, map[string]func(fixture){
+		"a copy does not touch the live database": func(f fixture) {
+			of := f.site("shop", everything)
+			f.as(of, `CREATE TRIGGER ´shop´.tr /* a.b */ BEFORE UPDATE ON shop . post FOR EACH ROW SET NEW.text = 'shop.x';
+				CREATE SEQUENCE s; CREATE TABLE shop (id INT DEFAULT NEXTVAL(s), note TEXT DEFAULT 'nextval(´shop´.´s´)');
+				CREATE VIEW qualified AS SELECT shop.one() AS one, id FROM shop; INSERT INTO shop () VALUES ()`)
+			dump := f.dump(of)
+			f.as(of, "DROP TRIGGER tr; DELETE FROM post")
+			live := f.dump(of)
+			p := f.restore(of, dump, Request{})
+			f.same(of, live)
+			f.expect("USE "+p.Target+"; SELECT one FROM a; SELECT * FROM qualified; SELECT @@collation_database", "1|1 1|latin1_german1_ci")
+			f.expect("USE "+p.Target+"; SELECT DEFAULT(note) FROM shop", "nextval(`shop`.`s`)")
+			f.expect("SELECT trigger_name, action_statement FROM information_schema.triggers WHERE event_manipulation = 'UPDATE' AND trigger_schema = '"+p.Target+"'", "tr SET NEW.text = 'shop.x'")
+			f.expect("SELECT status FROM information_schema.events WHERE event_schema = '"+p.Target+"'", "DISABLED")
+			f.as(of, "SELECT * FROM "+p.Target+".a")
+			f.fails(f.session(of).exec(f.Context(), "DELETE FROM "+p.Target+".post"), "denied")
+
+			// Tables with a sequence cannot be moved, and are loaded in place.
+			f.restore(of, dump, Request{Replace: true})
+			f.expect("USE shop; INSERT INTO shop () VALUES (); UPDATE post SET text = ''; SELECT COUNT(*) FROM qualified; SELECT text FROM post", "2|shop.x")
+
+			f.restore(of, dump, Request{Tables: []string{"post"}})
+			f.check(f.Drop(f.Context(), of, f.content()))
+			f.expect("SHOW DATABASES LIKE 'shop%'; SELECT User FROM mysql.user WHERE User = 'shop' OR User LIKE '"+loaderPrefix("shop")+"%'", "")
+		},
+
+		"a dump has no privileges on other databases": func(f fixture) {
+			of := f.site("own", "CREATE TABLE t (x INT)")
+			f.site("other", "CREATE TABLE t (x INT)")
+			dump := f.dump(of)
+			for _, sql := range []string{"INSERT INTO other.t VALUES (1);", "INSERT INTO own.t VALUES (1);", "USE other;\nDROP TABLE t;"} {
+				for _, r := range []Request{{}, {Replace: true}} {
+					_, err := f.tryRestore(of, before(dump, sql), r)
+					f.fails(err, "denied")
+				}
+				f.fails(f.sandbox.Load(f.Context(), "own", f.file(before(dump, sql))), "denied")
+			}
+			f.expect("SELECT * FROM other.t, own.t; SELECT * FROM own.t; SELECT * FROM other.t; SHOW DATABASES LIKE '%own%'", "own")
+		},
+
+		"replace makes the database exactly the dump": func(f fixture) {
+			of := f.site("hacked", everything)
+			dump := f.dump(of)
+			f.as(of, `UPDATE post SET text = 'spam'; CREATE TABLE added (x INT); CREATE VIEW v AS SELECT 1; CREATE PROCEDURE door() SELECT 1;
+				CREATE TRIGGER tr BEFORE DELETE ON post FOR EACH ROW SET @x = 1; CREATE EVENT again ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1;
+				DROP TABLE ´odd\´; CREATE VIEW ´odd\´ AS SELECT 1; DROP VIEW a; CREATE TABLE a (x INT); ALTER DATABASE COLLATE ascii_bin`)
+			hacked := f.dump(of)
+			p := f.restore(of, dump, Request{Replace: true})
+			f.same(of, dump)
+			f.as(of, "DELETE FROM post")
+			f.expect("SELECT COUNT(*) FROM hacked.comment; SELECT text FROM "+p.KeptIn+".post, "+p.KeptIn+".comment", "0|spam")
+			kept, err := os.ReadFile(p.KeptDump)
+			f.check(err)
+			f.restore(of, string(kept), Request{Replace: true})
+			f.same(of, hacked)
+		},
+
+		"a bad dump changes nothing": func(f fixture) {
+			of := f.site("careful", everything)
+			dump := f.dump(of)
+			f.check(f.sandbox.Load(f.Context(), of.Database, f.file(dump)))
+			f.as(of, "DELETE FROM comment")
+			live := f.dump(of)
+			for _, tt := range []struct{ dump, want string }{
+				{"", "truncated"},
+				{"\x00\xff'", "truncated"},
+				{dump[:strings.Index(dump, "-- Dumping routines")], "truncated"},
+				{strings.Replace(dump, "INSERT INTO `post` VALUES", "INSERT INTO `post` VALUSE", 1), "ERROR 1064"},
+				{strings.Replace(dump, "FOR EACH ROW SET", "FOR EACH ROW STE", 1), "ERROR 1064"},
+			} {
+				_, err := f.tryRestore(of, tt.dump, Request{Replace: true})
+				f.fails(err, tt.want)
+				f.fails(f.sandbox.Load(f.Context(), of.Database, f.file(tt.dump)), tt.want)
+			}
+			_, err := f.tryRestore(of, dump, Request{Replace: true, Tables: []string{"post", "a"}})
+			f.fails(err, `has no table "a"`)
+			f.same(of, live)
+			f.expect("SHOW DATABASES LIKE '%careful%'", "careful")
+		},
+
+		"a failed replacement is rolled back": func(f fixture) {
+			of := f.site("stuck", everything)
+			dump := f.dump(of)
+			f.as(of, "DELETE FROM comment")
+			live := f.dump(of)
+			p, err := f.Plan(f.Context(), of, Request{Dump: f.file(dump), Replace: true, Now: *f.clock})
+			f.check(err)
+			defer p.Close()
+			f.admin("CREATE DATABASE stuck" + p.keptSuffix())
+			f.fails(p.Run(f.Context()), "database stuck is unchanged: ")
+			f.same(of, live)
+			if f.content().Incomplete(of.Database) {
+				f.Error("it counts as half restored")
+			}
+		},
+
+		"single tables": func(f fixture) {
+			of := f.site("some", everything)
+			f.as(of, `INSERT INTO ´odd\´ VALUES (1); CREATE TRIGGER odd BEFORE INSERT ON ´odd\´ FOR EACH ROW SET NEW.x = 7`)
+			dump := f.dump(of)
+			f.as(of, `UPDATE post SET text = 'later'; DROP TRIGGER stamp; DROP TRIGGER odd; UPDATE ´odd\´ SET x = 2; INSERT INTO iwx_incomplete VALUES (3); ALTER DATABASE COLLATE ascii_bin`)
+			for _, table := range []string{"comment", "two;\n'lines`"} {
+				p := f.restore(of, dump, Request{Tables: []string{table}})
+				f.expect("SHOW TABLES FROM "+p.Target, strings.ReplaceAll(table, "\n", `\n`))
+			}
+			p := f.restore(of, dump, Request{Replace: true, Tables: []string{`odd\`}})
+			f.expect(`USE some; INSERT INTO ´odd\´ VALUES (0); SELECT * FROM ´odd\´; SELECT text FROM a; SELECT * FROM `+p.KeptIn+`.´odd\´`, "1|7|later|2")
+
+			// The foreign key still refers to the live table.
+			f.restore(of, dump, Request{Replace: true, Tables: []string{"post"}})
+			f.expect("USE some; SELECT size FROM post, comment; INSERT INTO post (id, text) VALUES (2, 'x'); DELETE FROM post WHERE id = 1; SELECT text FROM a; SELECT COUNT(*) FROM comment", "14|x!|0")
+			f.expect("USE some; SELECT * FROM iwx_incomplete; SELECT @@collation_database", "3|ascii_bin")
+		},
+
+		"the customer's password stays": func(f fixture) {
+			of := f.site("secret", everything)
+			dump := f.dump(of)
+			f.as(of, "SET PASSWORD = PASSWORD('mine')")
+			own := &session{f.Server, of.Database, of.Database, "mine", of.UID}
+			f.restore(of, dump, Request{})
+			f.restore(of, dump, Request{Replace: true})
+			f.admin("DROP DATABASE secret")
+			f.restore(of, dump, Request{})
+			f.check(own.exec(f.Context(), "INSERT INTO post (id, text) VALUES (2, '')", "SELECT * FROM a", "CALL p()"))
+			_, err := f.RefreshLogin(f.Context(), of)
+			if _, statErr := os.Stat(f.homes.Root + of.Home + "/" + LoginPHP); err != nil || statErr == nil {
+				f.Errorf("the login files got a password that does not work: %v", err)
+			}
+
+			// So it does when a node in another network joins.
+			wider := *f.Server
+			wider.from = []string{"192.0.2.7", "localhost"}
+			f.check(wider.letInIfMissing(f.Context(), of, f.content()))
+			f.expect("SELECT Host FROM mysql.user WHERE User = 'secret' AND authentication_string = PASSWORD('mine') ORDER BY 1", "192.0.2.7|localhost")
+		},
+
+		"a new password locks everybody else out": func(f fixture) {
+			of := f.site("leaked", "DO 1")
+			f.admin("CREATE USER leaked@'192.0.2.7' IDENTIFIED BY '" + f.password(of) + "'")
+			defer f.hold(of, "DO 1")()
+			old := f.session(of)
+			of.DatabaseSalt = "salt"
+			f.check(f.LockOut(f.Context(), of, f.content()))
+			f.fails(old.exec(f.Context(), "DO 1"), "ERROR 1045")
+			f.expect("SELECT COUNT(*) FROM mysql.user WHERE User = 'leaked' AND authentication_string = PASSWORD('"+f.password(of)+"')", "2")
+			f.until("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'leaked'", "0")
+		},
+
+		"a dump of an earlier version, with a large value": func(f fixture) {
+			of := f.site("large", "ALTER DATABASE COLLATE utf8mb4_bin; CREATE TABLE t (x LONGBLOB) ENGINE=MyISAM; INSERT INTO t VALUES (REPEAT(0x00, 10000000))")
+			_, dump, _ := strings.Cut(f.dump(of), "\n") // it had no collation
+			p := f.restore(of, dump, Request{})
+			f.expect("USE "+p.Target+"; SELECT LENGTH(x), @@collation_database, @@global.max_allowed_packet FROM t", "10000000 utf8mb4_bin 16777216")
+		},
+
+		"a lost database gets what is intact": func(f fixture) {
+			of := f.site("lost", everything)
+			dump := f.dump(of)
+			f.admin("DROP DATABASE lost; DROP USER lost@localhost")
+			f.restore(of, dump, Request{})
+			f.same(of, dump)
+
+			f.admin(markBusy("lost")) // as after a kill
+			_, err := f.tryRestore(of, dump, Request{Replace: true, Tables: []string{"post"}})
+			f.fails(err, "half restored")
+			f.restore(of, dump, Request{})
+			f.same(of, dump)
+
+			f.admin("DROP DATABASE lost")
+			p, err := f.tryRestore(of, strings.Replace(dump, "FOR EACH ROW SET", "FOR EACH ROW STE", 1), Request{})
+			f.check(err)
+			if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "ERROR 1064") }) {
+				f.Errorf("warnings: %q", p.Warnings)
+			}
+			f.expect("SELECT one FROM lost.a", "1")
+		},
+	})
+}
