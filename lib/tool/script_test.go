@@ -36,6 +36,7 @@
 //	mail ROOT ADDR       start a dovecot and a postfix
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
+//	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority_test.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
@@ -160,6 +161,7 @@ func TestScripts(t *testing.T) {
 			"authority": authority,
 
 			"suggest-renewal": suggestRenewal,
+			"formerimap":      formerIMAP,
 			"unrecorded":      unrecorded,
 
 			"fill": fill,

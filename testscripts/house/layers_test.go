@@ -36,7 +36,7 @@ func layers() [][]string {
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
-		{"lib/mail", "lib/mail/accountlist", "lib/mail/mailserver"},
+		{"lib/mail", "lib/mail/accountlist", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
 		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators
@@ -82,6 +82,7 @@ func drivers() map[string]string {
 		"github.com/miekg/dns":                     "lib/dns/bind lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/authority",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
+		"github.com/emersion/go-imap":              "lib/mail/mailimport",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm",
 		"modernc.org/sqlite":                       "lib/state",
 		"mvdan.cc/sh/v3":                           "lib/queue",

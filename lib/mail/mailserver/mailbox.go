@@ -44,6 +44,12 @@ func makeDirs(ctx context.Context, dirs ...string) error {
 	return nil
 }
 
+// MakeHome creates the directory of an account if it is missing, and returns it.
+func MakeHome(ctx context.Context, root, account string) (string, error) {
+	dir := home(root, account)
+	return dir, makeDirs(ctx, filepath.Dir(dir), dir)
+}
+
 // SetAside moves away what a former owner of an address has left: mail, filters and the vacation reply. It returns
 // the new place, or "" if there was nothing.
 func SetAside(root, account string, now time.Time) (string, error) {

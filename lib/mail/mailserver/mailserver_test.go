@@ -88,22 +88,6 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestQuote: a password for another server arrives there as it was typed.
-func TestQuote(t *testing.T) {
-	for _, tt := range []struct {
-		text string
-		v24  bool
-		want string
-	}{
-		{`a%b"c\d`, false, `"a%b\"c\\d"`}, {`a%b"c\d`, true, `"a%b\"c\\d"`},
-		{"a%{user}", false, `"a%{user}"`}, {"a%{user}", true, `"a%%{user}"`},
-	} {
-		if is := quote(tt.text, tt.v24); is != tt.want {
-			t.Errorf("%s, %v: %s", tt.text, tt.v24, is)
-		}
-	}
-}
-
 // TestApply: the installed Dovecot and Postfix accept the configuration. A second run finds nothing to do,
 // and Remove restores the files.
 func TestApply(t *testing.T) {

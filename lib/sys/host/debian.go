@@ -51,7 +51,6 @@ func debian() *Family {
 			Config: "/etc/bind/named.conf", Include: "/etc/bind/named.conf.local", Dir: "/etc/bind",
 			Zones: "/var/lib/bind/iwx", Copies: "/var/cache/bind/iwx", RNDC: "/etc/bind/rndc.conf",
 		},
-		Authorities: "/etc/ssl/certs/ca-certificates.crt",
 	}
 }
 

@@ -60,6 +60,5 @@ func enterpriseLinux() *Family {
 			Config: "/etc/named.conf", Include: "/etc/named.conf", Dir: "/etc/named",
 			Zones: "/var/named/iwx", Copies: "/var/named/slaves/iwx", RNDC: "/etc/rndc.conf",
 		},
-		Authorities: "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
 	}
 }

@@ -23,8 +23,6 @@ type Family struct {
 	Web         []WebServer
 	PHP         []PHP // where versions of PHP-FPM are
 	DNS         NameServer
-
-	Authorities string // file with the certificates of the authorities that programs trust
 }
 
 // Families returns all families. The first one stands for unknown distributions.

@@ -2,49 +2,70 @@ package mailtool
 
 import (
 	"cmp"
-	"net"
-	"net/url"
+	"fmt"
 	"strings"
 
 	"iwx/lib/cli"
-	"iwx/lib/mail/mailserver"
+	"iwx/lib/mail/mailimport"
 	"iwx/lib/sys/fault"
 )
 
 type importVerb struct {
-	User    string `placeholder:"NAME" help:"The user name there, if it is not the address."`
-	Address string `arg:"" complete:"account" help:"The account that gets the mail."`
-	Server  string `arg:"" help:"The other server, such as imap.example.net, or imap://HOST for one without TLS."`
+	User        string `placeholder:"NAME" help:"User name on the other server (default: the address)."`
+	StartTLS    bool   `name:"starttls" help:"Connect to port 143 and use STARTTLS."`
+	Fingerprint string `placeholder:"SHA256" help:"Accept only the certificate with this fingerprint, even if it is self-signed."`
+	Address     string `arg:"" complete:"account" help:"The account that gets the mail."`
+	Source      string `arg:"" complete:"file" help:"An IMAP server, such as imap.example.net, or the path of a Maildir or mdbox."`
 }
 
-// Run copies the mail of an account on another server. It can be repeated until others send the mail here.
+// Run copies the mail that an account lacks from another server or a directory.
 func (v *importVerb) Run(c *cli.Context, m *mailboxes) error {
 	a, err := m.account(v.Address)
 	if err != nil {
 		return err
 	}
-	text := v.Server
-	if !strings.Contains(text, "://") {
-		text = "imaps://" + text
-	}
-	server, err := url.Parse(text)
-	if err != nil || server.Hostname() == "" || server.Scheme != "imaps" && server.Scheme != "imap" || strings.Trim(server.Path, "/") != "" || server.User != nil {
-		return fault.Hint(fault.New(fault.Usage, "%q is not an IMAP server", v.Server), "write it as imap.example.net, imap.example.net:993 or imap://imap.example.net")
-	}
-	from := mailserver.Source{Host: server.Hostname(), Port: cmp.Or(server.Port(), "993"), User: cmp.Or(v.User, a.Name), Plain: server.Scheme == "imap"}
-	if from.Plain {
-		from.Port = cmp.Or(server.Port(), "143")
-	}
-	if from.Password, err = readSecret(c, "password of "+from.User+" at "+from.Host); err != nil {
+	source, err := v.source(c, a.Name)
+	if err != nil {
 		return err
 	}
-	if from.Password == "" {
-		return fault.New(fault.Usage, "the password is empty")
+	done, progress := c.AnnounceIfSlow("copying mail from "+source.String()), c.Progress()
+	result, err := mailimport.Run(c, m.Root, a.Name, source, func(copied, total int) {
+		if copied%20 == 0 {
+			progress.Show(fmt.Sprintf("%d of %d messages", copied, total))
+		}
+	})
+	progress.Clear()
+	done()
+	if err == nil || result.Copied > 0 {
+		c.Notef("copied %s to %s; %d already there", cli.Count(result.Copied, "message", "messages"), a.Name, result.Present)
 	}
-	defer c.AnnounceIfSlow("copying mail from " + net.JoinHostPort(from.Host, from.Port))()
-	if err := mailserver.Import(c, m.Root, a.Name, from); err != nil {
-		return err
+	if result.Deleted > 0 {
+		c.Notef("skipped %s deleted here after an earlier import; to copy those too, remove %s", cli.Count(result.Deleted, "message", "messages"), result.Ledger)
 	}
-	c.Notef("%s has the mail of %s at %s; repeat this until others send the mail here", a.Name, from.User, from.Host)
-	return nil
+	if result.Shared != nil {
+		c.Warnf("skipped shared folders: %s", cli.JoinAtMost(result.Shared, 5))
+	}
+	return cmp.Or(err, result.Problems.Join())
+}
+
+// source returns where the mail comes from. For a server, it reads the password.
+func (v *importVerb) source(c *cli.Context, account string) (mailimport.Source, error) {
+	if strings.HasPrefix(v.Source, "/") || strings.HasPrefix(v.Source, ".") {
+		if v.User+v.Fingerprint != "" || v.StartTLS {
+			return nil, fault.New(fault.Usage, "--user, --starttls and --fingerprint are for a server, and %s is a path", v.Source)
+		}
+		return mailimport.FindDirectory(v.Source)
+	}
+	server, err := mailimport.ParseServer(v.Source, v.StartTLS, v.Fingerprint)
+	if err != nil {
+		return nil, err
+	}
+	server.User = cmp.Or(v.User, account)
+	if server.Password, err = readSecret(c, fmt.Sprintf("password of %s at %s", server.User, server)); err != nil {
+		return nil, err
+	}
+	if server.Password == "" {
+		return nil, fault.New(fault.Usage, "the password is empty")
+	}
+	return server, nil
 }

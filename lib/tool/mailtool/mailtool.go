@@ -29,7 +29,8 @@ func Tool() cli.Tool {
 				iwx-mail add --from shadow --domain example.org`,
 			"rename": `iwx-mail rename ann@example.org ann.other@example.org`,
 			"import": `iwx-mail import ann@example.org imap.former.example <password
-				iwx-mail import ann@example.org imap.former.example --user ann1`,
+				iwx-mail import ann@example.org imap.former.example --user ann1 --starttls
+				iwx-mail import ann@example.org /var/vmail/example.org/ann`,
 			"vacation": `echo 'I am back on Monday.' | iwx-mail vacation ann@example.org
 				iwx-mail vacation ann@example.org --end`,
 			"edit": `iwx-mail edit ann@example.org --quota 10G
@@ -55,7 +56,7 @@ type grammar struct {
 	Resume   resumeVerb   `cmd:"" help:"Take suspend back."`
 	Vacation vacationVerb `cmd:"" help:"Set or end an automatic vacation reply."`
 	Delete   deleteVerb   `cmd:"" help:"Delete an account."`
-	Import   importVerb   `cmd:"" help:"Copy the mail of an account on another server."`
+	Import   importVerb   `cmd:"" help:"Copy mail from another server or from a directory."`
 	Check    checkVerb    `cmd:"" help:"Check what others find of a domain, and send messages through all servers."`
 	Log      logVerb      `cmd:"" help:"Show what became of messages."`
 	Queue    queueVerb    `cmd:"" help:"Show the messages that wait, and why."`
