@@ -149,6 +149,11 @@ func (s *Store) MailDomains(ctx context.Context) ([]string, error) {
 	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`)
 }
 
+// MailAddress returns an account or alias, nil if there is none of that name.
+func (s *Store) MailAddress(ctx context.Context, name string) (*mail.Address, error) {
+	return first(getAll(ctx, s, object[mail.Address], `SELECT address FROM mail_address WHERE name = ?`, name))
+}
+
 // changeMail runs change, and gives the mail another revision.
 func (s *Store) changeMail(ctx context.Context, change func(*tx) error) error {
 	return s.update(ctx, func(t *tx) error {

@@ -36,7 +36,7 @@ func layers() [][]string {
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
-		{"lib/mail", "lib/mail/accountlist", "lib/mail/mailserver", "lib/mail/mailimport"},
+		{"lib/mail", "lib/mail/accountlist", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
 		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators
@@ -57,6 +57,8 @@ func layers() [][]string {
 		{"lib/ops/setup", "lib/ops/takeover"},
 		// the daemon
 		{"lib/queued"},
+		// password changes for webmail
+		{"lib/ops/mailpassword"},
 		// the tools
 		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs

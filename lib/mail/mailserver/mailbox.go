@@ -126,8 +126,11 @@ func Usage(ctx context.Context, root string, accounts []string) (map[string]int6
 	return used, fault.WithStderr(err)
 }
 
+// PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
+func PlacesAt(root string) Places { return (&Applier{Root: root}).places() }
+
 // Config returns the path of dovecot.conf below a root directory.
-func Config(root string) string { return filepath.Join("/", (&Applier{Root: root}).places().config()) }
+func Config(root string) string { return filepath.Join("/", PlacesAt(root).config()) }
 
 // Schemes returns the password schemes that the installed Dovecot can check.
 func Schemes(ctx context.Context, root string) ([]string, error) {

@@ -2,7 +2,6 @@ package mailserver
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -25,13 +24,8 @@ func SetVacation(ctx context.Context, root, account, text string) error {
 	if err != nil {
 		return err
 	}
-	for _, dir := range []string{filepath.Dir(filepath.Dir(path)), filepath.Dir(path)} {
-		if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
-			return err
-		}
-		if err := os.Chown(dir, int(owner.UID), int(owner.GID)); err != nil {
-			return err
-		}
+	if _, err := MakeHome(ctx, root, account); err != nil {
+		return err
 	}
 	return atomicfile.WriteAs(path, []byte(vacationRule(text)), 0o600, int(owner.UID), int(owner.GID))
 }

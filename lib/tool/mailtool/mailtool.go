@@ -27,7 +27,9 @@ func Tool() cli.Tool {
 				echo '{BLF-CRYPT}$2y$05$…' | iwx-mail add eve@example.org --hash
 				iwx-mail add --from accounts.csv
 				iwx-mail add --from shadow --domain example.org`,
-			"rename": `iwx-mail rename ann@example.org ann.other@example.org`,
+			"autoconfig":       `iwx-mail autoconfig example.org`,
+			"password-service": `systemctl enable --now iwx-mail-password`,
+			"rename":           `iwx-mail rename ann@example.org ann.other@example.org`,
 			"import": `iwx-mail import ann@example.org imap.former.example <password
 				iwx-mail import ann@example.org imap.former.example --user ann1 --starttls
 				iwx-mail import ann@example.org /var/vmail/example.org/ann`,
@@ -44,22 +46,24 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Domain   domainVerbs  `cmd:"" help:"The domains with mailboxes."`
-	Add      addVerb      `cmd:"" help:"Create one or more accounts."`
-	Alias    aliasVerbs   `cmd:"" help:"Manage aliases, whose mail goes to other addresses."`
-	List     listVerb     `cmd:"" help:"List accounts and aliases."`
-	Show     showVerb     `cmd:"" help:"Show an address and the settings for a mail client."`
-	Edit     editVerb     `cmd:"" help:"Change an account's limits and forwards."`
-	Rename   renameVerb   `cmd:"" help:"Rename an account; the old address becomes an alias."`
-	Passwd   passwdVerb   `cmd:"" help:"Change an account's password."`
-	Suspend  suspendVerb  `cmd:"" help:"Let nobody log in to an account. Mail still arrives."`
-	Resume   resumeVerb   `cmd:"" help:"Take suspend back."`
-	Vacation vacationVerb `cmd:"" help:"Set or end an automatic vacation reply."`
-	Delete   deleteVerb   `cmd:"" help:"Delete an account."`
-	Import   importVerb   `cmd:"" help:"Copy mail from another server or from a directory."`
-	Check    checkVerb    `cmd:"" help:"Check what others find of a domain, and send messages through all servers."`
-	Log      logVerb      `cmd:"" help:"Show what became of messages."`
-	Queue    queueVerb    `cmd:"" help:"Show the messages that wait, and why."`
+	Domain          domainVerbs         `cmd:"" help:"The domains with mailboxes."`
+	Add             addVerb             `cmd:"" help:"Create one or more accounts."`
+	Alias           aliasVerbs          `cmd:"" help:"Manage aliases, whose mail goes to other addresses."`
+	List            listVerb            `cmd:"" help:"List accounts and aliases."`
+	Show            showVerb            `cmd:"" help:"Show an address and the settings for a mail client."`
+	Edit            editVerb            `cmd:"" help:"Change an account's limits and forwards."`
+	Rename          renameVerb          `cmd:"" help:"Rename an account; the old address becomes an alias."`
+	Passwd          passwdVerb          `cmd:"" help:"Change an account's password."`
+	Suspend         suspendVerb         `cmd:"" help:"Let nobody log in to an account. Mail still arrives."`
+	Resume          resumeVerb          `cmd:"" help:"Take suspend back."`
+	Vacation        vacationVerb        `cmd:"" help:"Set or end an automatic vacation reply."`
+	Delete          deleteVerb          `cmd:"" help:"Delete an account."`
+	Import          importVerb          `cmd:"" help:"Copy mail from another server or from a directory."`
+	Autoconfig      autoconfigVerb      `cmd:"" help:"Publish the settings for mail clients on a domain's web site."`
+	PasswordService passwordServiceVerb `cmd:"" help:"Let webmail change passwords; systemd runs this."`
+	Check           checkVerb           `cmd:"" help:"Check what others find of a domain, and send messages through all servers."`
+	Log             logVerb             `cmd:"" help:"Show what became of messages."`
+	Queue           queueVerb           `cmd:"" help:"Show the messages that wait, and why."`
 }
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.

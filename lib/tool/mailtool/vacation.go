@@ -11,7 +11,7 @@ import (
 )
 
 type vacationVerb struct {
-	End     bool   `help:"End it."`
+	End     bool   `help:"Stop replying."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 
@@ -27,7 +27,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 			return fault.Hint(fault.New(fault.Failed, "Dovecot's Sieve is not installed"), "%s", host.FamilyOf(m.Root).Install(host.Sieve))
 		}
 		if c.IsTerminal(c.Stdin) {
-			c.Notef("type the answer; end it with ctrl-d on a line of its own")
+			c.Notef("type the reply, and finish with Ctrl-D on a line of its own")
 		}
 		const most = 64 << 10 // bytes
 		read, _, err := c.ReadInput("-", most)
@@ -35,7 +35,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 		if text = string(read); strings.TrimSpace(text) == "" || !utf8.ValidString(text) {
-			return fault.Hint(fault.New(fault.Usage, "the answer is empty, or no text in UTF-8"), "to end the answers: iwx-mail vacation %s --end", a.Name)
+			return fault.Hint(fault.New(fault.Usage, "the reply is empty or not UTF-8"), "to stop replying: iwx-mail vacation %s --end", a.Name)
 		}
 	}
 	return mailserver.SetVacation(c, m.Root, a.Name, text)
