@@ -16,13 +16,13 @@ priority: optional
 maintainer: the iwx authors <iwx@iwx.example>
 license: MIT
 description: |
-  command queue and membership for a cluster of web servers
+  tools for a small web and mail hosting cluster
   Small Unix tools that turn a few Linux servers into one web and mail hosting
   cluster. One server is the cluster manager, the others are its nodes. Every
   node replays the commands that are queued on the manager, once and in order,
-  and repeats a command that fails until it succeeds.
+  and retries a command that fails until it succeeds.
   .
-  Installing it joins nothing and starts nothing: iwx-cluster-setup does that.
+  The package starts no services. Run iwx-cluster-setup to set up a server.
 
 contents:
   - {src: deb/, dst: /, type: tree, packager: deb}

@@ -17,7 +17,7 @@ var start = time.Date(2026, 12, 21, 14, 0, 0, 0, time.UTC)
 func down(node string) []cli.Condition {
 	return []cli.Condition{
 		{Kind: "pool", Item: "http", Node: node, State: "down", Severity: cli.Failed, Hint: "iwx-lb probe {nodes}"},
-		{Kind: queue, Node: node, State: cluster.StateUnreachable, Severity: cli.Unknown, Hint: "no answer from {nodes}: check power"},
+		{Kind: queue, Node: node, State: cluster.StateUnreachable, Severity: cli.Unknown, Hint: "no response from {nodes}: check power"},
 	}
 }
 

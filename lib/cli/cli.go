@@ -59,7 +59,7 @@ type Candidate struct {
 
 // globals are the flags that every tool has.
 type globals struct {
-	Root    string      `env:"IWX_ROOT" placeholder:"DIR" complete:"dir" help:"Directory that holds this server's files, instead of /."`
+	Root    string      `env:"IWX_ROOT" placeholder:"DIR" complete:"dir" help:"Use this directory instead of / as the server's root."`
 	Version versionFlag `help:"Print the version."`
 	Help    helpFlag    `short:"h" help:"Print this help."`
 }
@@ -122,7 +122,7 @@ func Main(t Tool, args []string, stdin io.Reader, stdout, stderr io.Writer) (cod
 			if c.Getenv("IWX_DEBUG") != "" {
 				c.Stderr.Write(debug.Stack())
 			} else {
-				fmt.Fprintln(c.Stderr, "hint: IWX_DEBUG=1 prints where; please report it")
+				fmt.Fprintln(c.Stderr, "hint: please report this; IWX_DEBUG=1 prints a stack trace")
 			}
 			code = int(fault.Failed)
 		}
@@ -185,7 +185,7 @@ func (t Tool) run(c *Context, args []string) error {
 		case value.Tag.Get("empty") == "unset":
 			value.Target.SetZero()
 		case !value.Tag.Has("empty"):
-			return fault.Hint(usageError(t, parsed.Selected(), fmt.Errorf("%s: the value is empty", name)), "is a variable empty that was to hold it?")
+			return fault.Hint(usageError(t, parsed.Selected(), fmt.Errorf("%s: the value is empty", name)), "check for an unset shell variable")
 		}
 	}
 	if c.Root, err = absoluteRoot(g.Root); err != nil {
@@ -295,7 +295,7 @@ func (t Tool) parseFailed(c *Context, err error) error {
 	// A flag copied from a web page may begin with a typographic dash.
 	for _, arg := range c.Args {
 		if typed, dash := input.UndoTypography(arg); dash != 0 && strings.HasPrefix(typed, "-") {
-			return fault.Hint(fault.New(fault.Usage, "%s begins with %#U, as web pages print it, and not with a hyphen", arg, dash), "write %s", typed)
+			return fault.Hint(fault.New(fault.Usage, "%s starts with %#U instead of a hyphen; was it copied from a web page?", arg, dash), "use %s", typed)
 		}
 	}
 
@@ -308,7 +308,7 @@ func (t Tool) parseFailed(c *Context, err error) error {
 		}
 	}
 	if verb != node && strings.HasPrefix(err.Error(), "unknown flag") {
-		err = fault.Hint(err, "flags of a verb come after it: %s", usageLine(verb))
+		err = fault.Hint(err, "put flags after the verb: %s", usageLine(verb))
 	}
 	if isDaemon(node) || isDaemon(verb) {
 		err = fault.WithCode(err, fault.Config)

@@ -46,27 +46,27 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"token list --root /none", 4, "", "sample: there is no store\n"},
 		{"bogus", 2, "", "sample: unexpected argument bogus\nhint: verbs of sample: list, add, fail, token\nhint: sample --help\n"},
 		{"lst", 2, "", "sample: unexpected argument lst, did you mean \"list\"?\nhint: verbs of sample: list, add, fail, token\nhint: sample --help\n"},
-		{"token", 2, "", "sample: a verb is missing\nhint: verbs of sample token: list, revoke\nhint: sample token --help\n"},
+		{"token", 2, "", "sample: missing verb\nhint: verbs of sample token: list, revoke\nhint: sample token --help\n"},
 		{"list --bogus", 2, "", "sample: unknown flag --bogus\nhint: sample list --help\n"},
 		{"list --jso", 2, "", "sample: unknown flag --jso, did you mean \"--json\"?\nhint: sample list --help\n"},
-		{"add", 2, "", "sample: an argument is missing: COMMAND\nhint: usage: sample add [FLAG]... [--] COMMAND...\nhint: sample add --help\n"},
-		{"token revoke", 2, "", "sample: an argument is missing: ID\nhint: usage: sample token revoke [FLAG]... ID [FILE]\nhint: sample token revoke --help\n"},
+		{"add", 2, "", "sample: missing argument: COMMAND\nhint: usage: sample add [FLAG]... [--] COMMAND...\nhint: sample add --help\n"},
+		{"token revoke", 2, "", "sample: missing argument: ID\nhint: usage: sample token revoke [FLAG]... ID [FILE]\nhint: sample token revoke --help\n"},
 		{"list web1", 2, "", "sample: unexpected argument web1\nhint: usage: sample list [FLAG]...\nhint: sample list --help\n"},
-		{"--node web1 add true", 2, "", "sample: unknown flag --node\nhint: flags of a verb come after it: sample add [FLAG]... [--] COMMAND...\n"},
-		{"add --", 2, "", "sample: a command is missing\nhint: sample add --help\n"},
+		{"--node web1 add true", 2, "", "sample: unknown flag --node\nhint: put flags after the verb: sample add [FLAG]... [--] COMMAND...\n"},
+		{"add --", 2, "", "sample: missing command\nhint: sample add --help\n"},
 		{"add --timeout soon true", 2, "", "sample: --timeout: \"soon\" is not a duration such as 90s, 5m, 12h or 7d\nhint: sample add --help\n"},
 		{"list -o name,nam", 2, "", "sample: unknown column \"nam\"\nhint: columns: name,state,position,last_seen,took,size,tags,error,output\n"},
 		{"fail hint", 4, "", "sample: manager is away\nhint: try again\n"},
 		{"fail join", 3, "", "sample: first\nsample: second\nhint: fix it\n"},
-		{"fail missing", 1, "", "sample: /none/x does not exist\nhint: see what is there: ls /none\n"},
-		{"fail below", 1, "", "sample: /etc/passwd/x: not a directory\nhint: see what is there: ls /etc/passwd\n"},
-		{"fail directory", 1, "", "sample: /etc: is a directory\nhint: name a file in it: ls /etc\n"},
+		{"fail missing", 1, "", "sample: /none/x does not exist\nhint: check the path: ls /none\n"},
+		{"fail below", 1, "", "sample: /etc/passwd/x: not a directory\nhint: check the path: ls /etc/passwd\n"},
+		{"fail directory", 1, "", "sample: /etc: is a directory\nhint: specify a file in that directory: ls /etc\n"},
 		{"fail silent", 77, "", ""},
 		{"fail lines", 1, "", "sample: one\nsample: two \\x1b[1m\n"},
-		{"fail panic", 1, "", "sample: internal error: lost my way\nhint: IWX_DEBUG=1 prints where; please report it\n"},
-		{"fail confirm", 2, "", "sample: delete node web2? there is no terminal to ask on\nhint: add --yes if you mean it\n"},
+		{"fail panic", 1, "", "sample: internal error: lost my way\nhint: please report this; IWX_DEBUG=1 prints a stack trace\n"},
+		{"fail confirm", 2, "", "sample: delete node web2? cannot ask without a terminal\nhint: use --yes to confirm\n"},
 		{"fail confirm -y", 0, "", ""},
-		{"fail secret", 2, "", "sample: token: there is no terminal to ask on\n"},
+		{"fail secret", 2, "", "sample: token: cannot ask without a terminal\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {
@@ -136,12 +136,12 @@ verbs:
   token  Join tokens
 
 flags:
-      --root DIR  Directory that holds this server's files, instead of /
+      --root DIR  Use this directory instead of / as the server's root
       --version   Print the version
   -h, --help      Print this help
 
-sample VERB --help describes one verb.
-The manual is sample(8).
+Run sample VERB --help for help on a verb.
+See sample(8) for the manual.
 `
 	const add = `usage: sample add [FLAG]... [--] COMMAND...
 
@@ -151,19 +151,19 @@ arguments:
   COMMAND  Command and its arguments
 
 flags:
-  -y, --yes           Do not ask
+  -y, --yes           Do not ask for confirmation
   -n, --node NODE     Only this node
       --stdin FILE    Standard input of the command
       --timeout TIME  How long it may run (1h)
       --order ORDER   Where it goes (last)
-      --root DIR      Directory that holds this server's files, instead of /
+      --root DIR      Use this directory instead of / as the server's root
       --version       Print the version
   -h, --help          Print this help
 
 examples:
   sample add -- apt-get -y install php-gd
 
-The manual is sample(8).
+See sample(8) for the manual.
 `
 	for args, want := range map[string]string{"--help": top, "-h": top, "help": top, "add --help": add, "help add": add} {
 		code, stdout, stderr := runSample(strings.Fields(args)...)

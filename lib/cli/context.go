@@ -71,14 +71,14 @@ func (c *Context) ReadInput(name string, limit int) (text []byte, source string,
 	case long:
 		err = fault.New(fault.Usage, "%s: %w: over %d bytes", source, input.ErrTooLong, limit)
 	case bytes.IndexByte(text, 0) >= 0:
-		err = fault.New(fault.Usage, "%s: this is not text", source)
+		err = fault.New(fault.Usage, "%s: not a text file", source)
 	default:
 		return text, source, nil
 	}
 	if name == "-" {
-		return nil, source, fault.Hint(err, "is it the right input?")
+		return nil, source, fault.Hint(err, "check that this is the right input")
 	}
-	return nil, source, fault.Hint(err, "is it the right file? ls -l %s", name)
+	return nil, source, fault.Hint(err, "check that this is the right file: ls -l %s", name)
 }
 
 // streams are the process's own, as given to Main.

@@ -33,7 +33,7 @@ func TestReadInput(t *testing.T) {
 		}
 	}
 	c := &Context{Context: t.Context(), Stdin: strings.NewReader("\x7fELF\x00\x01")}
-	if _, _, err := c.ReadInput("-", 9); err == nil || err.Error() != "standard input: this is not text" {
+	if _, _, err := c.ReadInput("-", 9); err == nil || err.Error() != "standard input: not a text file" {
 		t.Errorf("a program: %v", err)
 	}
 	if _, _, err := (&Context{Context: t.Context()}).ReadInput(file+"x", 9); fault.CodeOf(err) != fault.Usage {

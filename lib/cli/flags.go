@@ -14,7 +14,7 @@ import (
 
 // Yes is embedded by verbs that ask before they act.
 type Yes struct {
-	Yes bool `short:"y" help:"Do not ask."`
+	Yes bool `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Argv is the positional argument of verbs that take a command:
@@ -31,7 +31,7 @@ func (a *Argv) AfterApply() error {
 		*a = (*a)[1:]
 	}
 	if len(*a) == 0 {
-		return fmt.Errorf("a command is missing")
+		return fmt.Errorf("missing command")
 	}
 	return nil
 }

@@ -55,9 +55,9 @@ func helpText(n *kong.Node, t Tool) string {
 	}
 	b.WriteByte('\n')
 	if len(verbs) > 0 {
-		fmt.Fprintf(&b, "%s VERB --help describes one verb.\n", n.FullPath())
+		fmt.Fprintf(&b, "Run %s VERB --help for help on a verb.\n", n.FullPath())
 	}
-	fmt.Fprintf(&b, "The manual is %s(8).\n", t.Name)
+	fmt.Fprintf(&b, "See %s(8) for the manual.\n", t.Name)
 	return b.String()
 }
 

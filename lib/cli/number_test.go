@@ -37,9 +37,9 @@ func TestNumbers(t *testing.T) {
 		"--free 1_000":                    `numbers: --free: "1_000" is not a whole number, 0 or more`,
 		"--ends 0":                        "0 0 0 map[]\n",
 		"--wait 0":                        "0 0 0 map[]\n",
-		"--free":                          `numbers: --free: a value is missing`,
+		"--free":                          `numbers: --free: missing value`,
 		"--weight a=0x5":                  `numbers: --weight: "0x5" is not a whole number`,
-		"–free 5":                         "numbers: –free begins with U+2013 '–', as web pages print it, and not with a hyphen\nhint: write --free\n",
+		"–free 5":                         "numbers: –free starts with U+2013 '–' instead of a hyphen; was it copied from a web page?\nhint: use --free\n",
 	} {
 		var out strings.Builder
 		tool := Tool{Name: "numbers", Summary: "a tool with numbers", Grammar: func() any { return &numbersTool{} }}

@@ -20,7 +20,7 @@ List nothing.
 .Ss add
 .Bl -tag -width Ds
 .It Fl y , Fl -yes
-Do not ask.
+Do not ask for confirmation.
 .It Fl n Ar NODE , Fl Fl node Ns = Ns Ar NODE
 Only this node.
 .It Fl -stdin Ar FILE
@@ -34,7 +34,7 @@ First or last, which is the default.
 .Ss fail
 .Bl -tag -width Ds
 .It Fl y , Fl -yes
-Do not ask.
+Do not ask for confirmation.
 .El
 .Ss token list, token revoke
 The tokens.

@@ -72,11 +72,11 @@ func hintOf(err error) string {
 	}
 	switch {
 	case errors.Is(file, fs.ErrPermission):
-		return "run it as root, or see who has access: ls -ld " + filepath.Dir(file.Path) + " " + file.Path
+		return "run as root, or check the permissions: ls -ld " + filepath.Dir(file.Path) + " " + file.Path
 	case errors.Is(file, syscall.EISDIR):
-		return "name a file in it: ls " + file.Path
+		return "specify a file in that directory: ls " + file.Path
 	case errors.Is(file, fs.ErrNotExist), errors.Is(file, syscall.ENOTDIR):
-		return "see what is there: ls " + filepath.Dir(file.Path)
+		return "check the path: ls " + filepath.Dir(file.Path)
 	}
 	return ""
 }
@@ -113,19 +113,19 @@ func usageError(t Tool, node *kong.Node, err error) error {
 	// missing". This compares text, since kong has no types for its errors.
 	text := regexp.MustCompile(`^<[^>]+>`).ReplaceAllStringFunc(err.Error(), func(arg string) string { return strings.ToUpper(strings.Trim(arg, "<>")) })
 	for _, r := range []struct{ kong, plain string }{
-		{`expected \S+ value but got "EOL" \(<EOL>\)`, `a value is missing`},
-		{`expected \S+ value but got "(.*)" \((?:long|short) flag.*\); perhaps try (--[^=]+)=.*`, `a value is missing before $1; if that is the value: $2=$1`},
-		{`expected \S+ value but got "(.*)" \((?:long|short) flag.*\)`, `a value is missing before $1`},
-		{`expected \S+ value but got ".*" \(.*\)`, `a value is missing`},
-		{`missing value, expecting ".*"`, `a value is missing`},
-		{`bool value must be .* but got (".*")`, `it takes no value, or true or false, not $1`},
-		{`expected "<key>=<value>" but got (".*")`, `$1 is not NAME=VALUE`},
-		{`^([A-Za-z-]+) must be one of (.*?)(?:,"")? but got (".*")`, `$1 $3 is none of $2`},
+		{`expected \S+ value but got "EOL" \(<EOL>\)`, `missing value`},
+		{`expected \S+ value but got "(.*)" \((?:long|short) flag.*\); perhaps try (--[^=]+)=.*`, `missing value before $1; if that is the value, use $2=$1`},
+		{`expected \S+ value but got "(.*)" \((?:long|short) flag.*\)`, `missing value before $1`},
+		{`expected \S+ value but got ".*" \(.*\)`, `missing value`},
+		{`missing value, expecting ".*"`, `missing value`},
+		{`bool value must be .* but got (".*")`, `expected no value, true or false, not $1`},
+		{`expected "<key>=<value>" but got (".*")`, `expected NAME=VALUE, not $1`},
+		{`^([A-Za-z-]+) must be one of (.*?)(?:,"")? but got (".*")`, `$1 $3 is not one of $2`},
 		{`invalid map value (".*")`, `$1 is not a whole number`},
-		{`^missing flags: `, `required, and missing: `},
-		{`^unexpected flag argument (".*")`, `a flag that takes no value has $1`},
+		{`^missing flags: `, `missing required flag: `},
+		{`^unexpected flag argument (".*")`, `unexpected value $1 for a flag that takes none`},
 		{`^unexpected token (\S+).*`, `unexpected argument $1`},
-		{`^missing positional arguments (.*)`, `arguments are missing: $1`},
+		{`^missing positional arguments (.*)`, `missing arguments: $1`},
 	} {
 		text = regexp.MustCompile(r.kong).ReplaceAllString(text, r.plain)
 	}
@@ -133,13 +133,13 @@ func usageError(t Tool, node *kong.Node, err error) error {
 		hint = "verbs of " + path + ": " + strings.Join(verbs, ", ") + "\n" + hint
 	}
 	if strings.HasPrefix(text, "expected one of") {
-		text = "a verb is missing" // kong lists them, cut short; the hint has all
+		text = "missing verb" // kong lists them, cut short; the hint has all
 	}
 	if name, missing := strings.CutPrefix(text, `expected "<`); missing {
 		name, _, _ = strings.Cut(name, ">")
-		text = "an argument is missing: " + strings.ToUpper(name)
+		text = "missing argument: " + strings.ToUpper(name)
 	}
-	if node != nil && verbs == nil && (strings.HasPrefix(text, "unexpected argument") || strings.Contains(text, "missing: ")) {
+	if node != nil && verbs == nil && (strings.HasPrefix(text, "unexpected argument") || regexp.MustCompile(`^missing .*: `).MatchString(text)) {
 		hint = "usage: " + usageLine(node) + "\n" + hint
 	}
 	return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint)

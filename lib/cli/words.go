@@ -16,9 +16,9 @@ type QuoteError struct {
 // Error names the quote and its place.
 func (e *QuoteError) Error() string {
 	if e.Quote == '\\' {
-		return fmt.Sprintf("backslash at column %d has nothing to quote", e.Column)
+		return fmt.Sprintf("trailing backslash at column %d", e.Column)
 	}
-	return fmt.Sprintf("%c at column %d is not closed", e.Quote, e.Column)
+	return fmt.Sprintf("unclosed %c at column %d", e.Quote, e.Column)
 }
 
 // ShellError reports syntax that only a shell understands: an operator, a

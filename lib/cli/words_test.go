@@ -35,10 +35,10 @@ func TestWords(t *testing.T) {
 
 func TestWordsErrors(t *testing.T) {
 	tests := []struct{ line, want string }{
-		{`a 'b`, `' at column 3 is not closed`},
-		{`a "b\"`, `" at column 3 is not closed`},
-		{`"`, `" at column 1 is not closed`},
-		{`a\`, `backslash at column 2 has nothing to quote`},
+		{`a 'b`, `unclosed ' at column 3`},
+		{`a "b\"`, `unclosed " at column 3`},
+		{`"`, `unclosed " at column 1`},
+		{`a\`, `trailing backslash at column 2`},
 		{`a | b`, `| at column 3 needs a shell`},
 		{`a>b`, `> at column 2 needs a shell`},
 		{`a <b`, `< at column 3 needs a shell`},

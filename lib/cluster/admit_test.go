@@ -239,7 +239,7 @@ func TestJoinWhileRecovering(t *testing.T) {
 		s := l.server()
 		_, err := l.ask(s, token)
 		refused(t, err, cluster.RefusedChecks, "the manager cannot change anything yet: node web1 has not connected since this manager was restored, and may have entries that it lost; new entries would replace them",
-			"on the manager, wait for the nodes, then: iwx-queue recover\nor give up the entries that web1 may have: iwx-queue accept web1\nor, if it is gone for good: iwx-node delete web1")
+			"on the manager, wait for the nodes, then: iwx-queue recover\nor discard any entries on web1: iwx-queue accept web1\nor, if it is gone for good: iwx-node delete web1")
 		l.goOn()
 		l.mustJoin(s, token)
 	})
@@ -520,10 +520,10 @@ func TestJoinAsksTheNameService(t *testing.T) {
 				t.Errorf("%v: %v", known, err)
 			}
 		}
-		answer, down = nil, errors.New("the name service has not answered")
+		answer, down = nil, errors.New("the name service did not answer")
 		a, err := l.ask(s, token)
 		must(t, err)
-		if c := uids(nil, a.Checks); c.Status != preflight.Warn || !strings.Contains(c.Detail, "has not answered") {
+		if c := uids(nil, a.Checks); c.Status != preflight.Warn || !strings.Contains(c.Detail, "did not answer") {
 			t.Errorf("no answer: %+v", c)
 		}
 	})

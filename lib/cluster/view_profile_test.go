@@ -142,7 +142,7 @@ func TestProfileCannotBeMade(t *testing.T) {
 		if a := l.askProfile(web2, converge.None, 0); a.Profile == nil || a.Profile.Items[0].Name != "/c" || a.Head != 3 {
 			t.Errorf("web2: %+v", a)
 		}
-		if n := strings.Count(l.log.String(), "no settings"); n != 1 || !strings.Contains(l.log.String(), "node web1: profile: mount /b is in it twice") {
+		if n := strings.Count(l.log.String(), "no settings"); n != 1 || !strings.Contains(l.log.String(), "node web1: profile: mount /b is listed twice") {
 			t.Errorf("logged %d times:\n%s", n, l.log)
 		}
 	})

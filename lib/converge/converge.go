@@ -54,7 +54,7 @@ func (i Item) Decode(spec any) error {
 	d := json.NewDecoder(strings.NewReader(string(i.Spec)))
 	d.DisallowUnknownFields()
 	if err := d.Decode(spec); err != nil {
-		return fault.Hint(fmt.Errorf("%s: its description cannot be read: %w", i, err), "install the manager's version of iwx here")
+		return fault.Hint(fmt.Errorf("%s: cannot read its description: %w", i, err), "install the manager's version of iwx here")
 	}
 	return nil
 }
@@ -121,17 +121,17 @@ func (d Document) Check() error {
 		case len(item.Kind)+len(item.Name) > MaxName:
 			faults = append(faults, fmt.Errorf("profile: the name of %.40s… is longer than %d bytes", item, MaxName))
 		case seen[item.String()]:
-			faults = append(faults, fmt.Errorf("profile: %s is in it twice", item))
+			faults = append(faults, fmt.Errorf("profile: %s is listed twice", item))
 		case len(item.Spec) > 0 && !json.Valid(item.Spec):
 			faults = append(faults, fmt.Errorf("profile: the description of %s is not JSON", item))
 		}
 		seen[item.String()] = true
 	}
 	if data, err := d.encode(); err == nil && len(data) > MaxSize {
-		faults = append(faults, fmt.Errorf("profile: it has %d bytes, and %d are the most", len(data), MaxSize))
+		faults = append(faults, fmt.Errorf("profile: it has %d bytes; the limit is %d", len(data), MaxSize))
 	}
 	if len(d.Items) > MaxItems {
-		faults = append(faults, fmt.Errorf("profile: it has %d items, and %d are the most", len(d.Items), MaxItems))
+		faults = append(faults, fmt.Errorf("profile: it has %d items; the limit is %d", len(d.Items), MaxItems))
 	}
 	return errors.Join(faults...)
 }

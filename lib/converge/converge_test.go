@@ -51,11 +51,11 @@ func TestCheck(t *testing.T) {
 	}{
 		{converge.Document{}, ""},
 		{document("mount /a=1", "export /a=1"), ""},
-		{document("mount /a=1", "mount /a=2"), "profile: mount /a is in it twice"},
+		{document("mount /a=1", "mount /a=2"), "profile: mount /a is listed twice"},
 		{document("mount =1"), `profile: item "mount " has no kind or no name`},
 		{converge.Document{Items: []converge.Item{{Kind: "mount", Name: "/a", Spec: json.RawMessage("{")}}}, "profile: the description of mount /a is not JSON"},
-		{document("mount /a=" + strings.Repeat("x", converge.MaxSize)), "profile: it has 262194 bytes, and 262144 are the most"},
-		{many, "profile: it has 257 items, and 256 are the most"},
+		{document("mount /a=" + strings.Repeat("x", converge.MaxSize)), "profile: it has 262194 bytes; the limit is 262144"},
+		{many, "profile: it has 257 items; the limit is 256"},
 		{document("mount /" + strings.Repeat("x", 5000)), "profile: the name of mount /" + strings.Repeat("x", 33) + "… is longer than 4096 bytes"},
 	}
 	for _, tt := range tests {
@@ -79,7 +79,7 @@ func TestDecode(t *testing.T) {
 		t.Errorf("%v, %v", spec, err)
 	}
 	item.Spec = json.RawMessage(`{"source": "b", "mode": 1}`)
-	if err := item.Decode(&spec); err == nil || !strings.Contains(err.Error(), `mount /a: its description cannot be read`) {
+	if err := item.Decode(&spec); err == nil || !strings.Contains(err.Error(), `mount /a: cannot read its description`) {
 		t.Error(err)
 	}
 	if _, err := converge.Make("mount", "/a", func() {}); err == nil {

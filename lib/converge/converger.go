@@ -201,7 +201,7 @@ func (c *Converger) Plan(ctx context.Context, doc Document) ([]Change, error) {
 	var list []Change
 	for _, item := range slices.Backward(saved.Begun) {
 		if indexOf(doc.Items, item) < 0 {
-			list = append(list, Change{Item: item, Text: "take back " + item.String()})
+			list = append(list, Change{Item: item, Text: "undo " + item.String()})
 		}
 	}
 	for _, item := range doc.Items {
@@ -294,7 +294,7 @@ func (p *pass) report(ctx context.Context) (Status, error) {
 		}
 		r.Since = p.converger.Now().UnixMilli()
 		if r.State != StateOK {
-			p.converger.Log.Warn("an item of the profile is not as it should be", "item", r.String(), "word", r.State, "error", r.Error, "removal", r.Removal)
+			p.converger.Log.Warn("a profile item has drifted", "item", r.String(), "word", r.State, "error", r.Error, "removal", r.Removal)
 		}
 	}
 	if s.FirstProblem() == nil {

@@ -62,12 +62,12 @@ func TestFailures(t *testing.T) {
 		{"one does not hold up the others", document(), document("mount /a=1", "mount /b=1"), "mount /a",
 			"mount /a: failed: mount /a is broken\nmount /b: applied"},
 		{"what is beneath waits", document(), document("mount /a=1", "mount /a/b=1", "mount /ab=1"), "mount /a",
-			"mount /a: failed: mount /a is broken\nmount /a/b: pending: waits for mount /a\nmount /ab: applied"},
+			"mount /a: failed: mount /a is broken\nmount /a/b: pending: waiting for mount /a\nmount /ab: applied"},
 		{"a newer kind", document(), document("teleport /a=1", "mount /b=1"), "",
-			"teleport /a: needs upgrade: this version of iwx does not know the kind \"teleport\": it needs a newer iwx\nmount /b: applied"},
+			"teleport /a: needs upgrade: this version of iwx does not support the kind \"teleport\": upgrade iwx\nmount /b: applied"},
 		{"what cannot be taken back", document("mount /a=1", "mount /a/b=1", "mount /c=1"), document("mount /d=1", "mount /a/b/c=1"), "mount /a/b",
-			"mount /d: applied\nmount /a/b/c: pending: waits for mount /a/b\n" +
-				"take back mount /a/b: failed: mount /a/b is busy\ntake back mount /a: pending: waits for mount /a/b, which is still to be taken back"},
+			"mount /d: applied\nmount /a/b/c: pending: waiting for mount /a/b\n" +
+				"undo mount /a/b: failed: mount /a/b is busy\nundo mount /a: pending: waiting for mount /a/b, which has not been undone yet"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestPlan(t *testing.T) {
 	for _, c := range changes {
 		lines = append(lines, fmt.Sprint(c.Text, c.Err))
 	}
-	want := []string{"take back mount /a<nil>", "make mount /c<nil>", `this version of iwx does not know the kind "teleport": it needs a newer iwx`}
+	want := []string{"undo mount /a<nil>", "make mount /c<nil>", `this version of iwx does not support the kind "teleport": upgrade iwx`}
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%q, %v", lines, err)
 	}
@@ -251,7 +251,7 @@ func TestHungItem(t *testing.T) {
 	c := w.converger()
 	c.Appliers["mount"], c.Limit = h, time.Millisecond
 	rev := document("mount /hung=1", "mount /b=1").Revision()
-	for _, want := range []string{"no answer within 1ms; it may still hang", "the call that began at 1970-01-01T00:00:01Z still hangs"} {
+	for _, want := range []string{"no answer within 1ms; it may still be hanging", "the call that started at 1970-01-01T00:00:01Z is still hanging"} {
 		s, err := c.Converge(t.Context(), rev)
 		if got := page(s); err != nil || got != "mount /hung: failed: "+want+"\nmount /b: applied" {
 			t.Errorf("%s, %v", got, err)

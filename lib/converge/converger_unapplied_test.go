@@ -40,19 +40,19 @@ func TestUnapplied(t *testing.T) {
 		{"nothing is reported", "mount /a=1,export /b=1", "", "mount /a: pending,export /b: pending"},
 		{"nothing is desired", "", "", ""},
 		{"one fails", "mount /a=1,mount /b=1", "mount /a=1: failed: busy,mount /b=1: applied", "mount /a: failed: busy"},
-		{"one waits", "mount /a=1", "mount /a=1: pending: waits for mount /", "mount /a: pending: waits for mount /"},
+		{"one waits", "mount /a=1", "mount /a=1: pending: waiting for mount /", "mount /a: pending: waiting for mount /"},
 		{"one has changed", "mount /a=2,mount /b=1", "mount /a=1: applied,mount /b=1: applied", "mount /a: pending"},
 		{"one that failed has changed", "mount /a=2", "mount /a=1: failed: busy", "mount /a: pending"},
 		{"one is new", "mount /a=1,mount /b=1", "mount /a=1: applied", "mount /b: pending"},
 		{"the order has changed", "mount /b=1,mount /a=1", "mount /a=1: applied,mount /b=1: applied", ""},
-		{"another kind has the name", "mount /a=1", "export /a=1: applied", "mount /a: pending,take back export /a: pending"},
-		{"an item is not desired any more, and still there", "mount /a=1", "mount /a=1: applied,mount /b=1: applied", "take back mount /b: pending"},
-		{"it cannot be taken back", "", "-mount /b=: failed: busy", "take back mount /b: failed: busy"},
+		{"another kind has the name", "mount /a=1", "export /a=1: applied", "mount /a: pending,undo export /a: pending"},
+		{"an item is not desired any more, and still there", "mount /a=1", "mount /a=1: applied,mount /b=1: applied", "undo mount /b: pending"},
+		{"it cannot be taken back", "", "-mount /b=: failed: busy", "undo mount /b: failed: busy"},
 		{"it is desired again", "mount /b=1", "-mount /b=: failed: busy", "mount /b: pending"},
 		{"a kind that does not count", "copy /a=2,mount /a=1", "copy /a=1: failed: full,mount /a=1: applied,-copy /b=: failed: full,copy /c=1: applied", ""},
 		{"an older iwx, applied", "mount /a=2", "?mount /a=1: applied", ""},
 		{"an older iwx, failed", "mount /a=2", "?mount /a=1: failed: busy", "mount /a: failed: busy"},
-		{"an older iwx, nothing of it", "mount /a=2", "?export /a=1: applied", "mount /a: pending,take back export /a: pending"},
+		{"an older iwx, nothing of it", "mount /a=2", "?export /a=1: applied", "mount /a: pending,undo export /a: pending"},
 	} {
 		var s converge.Status
 		for text := range strings.SplitSeq(tt.reported, ",") {
@@ -91,7 +91,7 @@ func TestReportedByItem(t *testing.T) {
 		t.Errorf("as it was before: %s", got)
 	}
 	s = settle(t, w, document("mount /a=1"))
-	if got := unapplied(s, document("mount /a=1")); got != "take back mount /b: failed: mount /b is busy" {
+	if got := unapplied(s, document("mount /a=1")); got != "undo mount /b: failed: mount /b is busy" {
 		t.Errorf("it is in the way: %s", got)
 	}
 }

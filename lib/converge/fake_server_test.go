@@ -186,7 +186,7 @@ func page(s converge.Status) string {
 	for _, r := range s.Items {
 		line := r.String() + ": " + r.State
 		if r.Removal {
-			line = "take back " + line
+			line = "undo " + line
 		}
 		if r.Error != "" {
 			line += ": " + r.Error

@@ -117,7 +117,7 @@ func TestKeeperRefusesNonsense(t *testing.T) {
 	k := keep(t, w)
 	rev := document("mount /a=1", "mount /a=2").Revision()
 	k.Receive(&rev)
-	if s := k.Once(t.Context()); s.Error != "profile: mount /a is in it twice" || len(w.applied) > 0 {
+	if s := k.Once(t.Context()); s.Error != "profile: mount /a is listed twice" || len(w.applied) > 0 {
 		t.Errorf("%+v", s)
 	}
 }

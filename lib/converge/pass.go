@@ -37,7 +37,7 @@ func (p *pass) run(ctx context.Context) {
 		// The item has to wait for a failed removal below its path.
 		waitsFor := ""
 		if i := slices.IndexFunc(p.removals, func(r Result) bool { return beneath(r.Name, item.Name) }); i >= 0 {
-			waitsFor = p.removals[i].String() + ", which is still to be taken back"
+			waitsFor = p.removals[i].String() + ", which has not been undone yet"
 		}
 		r := p.try(ctx, item, toRemove, waitsFor)
 		if ctx.Err() != nil {
@@ -83,7 +83,7 @@ func (p *pass) change(ctx context.Context, item Item, removal bool) (state strin
 		if err != nil {
 			return StateFailed, err
 		}
-		p.converger.Log.Info("an item of the profile is taken back", "item", item.String())
+		p.converger.Log.Info("a profile item was undone", "item", item.String())
 		return "", nil
 	}
 	change, err := p.converger.check(ctx, item)
@@ -99,7 +99,7 @@ func (p *pass) change(ctx context.Context, item Item, removal bool) (state strin
 		return StateFailed, err
 	}
 	if change != "" {
-		p.converger.Log.Info("an item of the profile is applied", "item", item.String(), "change", change)
+		p.converger.Log.Info("a profile item was applied", "item", item.String(), "change", change)
 	}
 	return StateOK, nil
 }
@@ -136,9 +136,9 @@ func (c *Converger) call(ctx context.Context, item Item, method func(context.Con
 	})
 	switch {
 	case errors.Is(err, wait.ErrHangs) && !since.IsZero():
-		return fmt.Errorf("the call that began at %s still hangs", since.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the call that started at %s is still hanging", since.UTC().Format(time.RFC3339))
 	case errors.Is(err, wait.ErrHangs):
-		return fmt.Errorf("no answer within %s; it may still hang", limit)
+		return fmt.Errorf("no answer within %s; it may still be hanging", limit)
 	case errors.Is(err, context.DeadlineExceeded):
 		doing := strings.TrimSuffix(fault.Message(err), fault.Message(context.DeadlineExceeded))
 		return errors.New(strings.TrimSuffix(fmt.Sprintf("not done within %s: %s", limit, doing), ": "))
@@ -156,7 +156,7 @@ func beneath(name, above string) bool {
 }
 
 func unknownKind(item Item) error {
-	return fmt.Errorf("this version of iwx does not know the kind %q: it needs a newer iwx", item.Kind)
+	return fmt.Errorf("this version of iwx does not support the kind %q: upgrade iwx", item.Kind)
 }
 
 // maxError limits the error of a result, in bytes.
@@ -204,7 +204,7 @@ func (p *pass) try(ctx context.Context, item Item, removal bool, waitsFor string
 		r.Digest = item.Digest()
 	}
 	if waitsFor != "" {
-		r.State, r.Error = StatePending, "waits for "+waitsFor
+		r.State, r.Error = StatePending, "waiting for "+waitsFor
 		p.note(item, removal, r.State, 0)
 		return r
 	}

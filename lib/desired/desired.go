@@ -256,7 +256,7 @@ func Faults(s converge.Status) error {
 		switch {
 		case r.State == converge.StateOK:
 		case r.Removal:
-			list = append(list, fmt.Errorf("%s cannot be taken back: %s", r, r.Error))
+			list = append(list, fmt.Errorf("%s cannot be undone: %s", r, r.Error))
 		default:
 			list = append(list, fmt.Errorf("%s: %s: %s", r, r.State, r.Error))
 		}

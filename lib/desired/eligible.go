@@ -59,9 +59,9 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []nfs.Healt
 
 	// A new server also has to replay the baseline.
 	if baseline != nil {
-		e.Unready = "it is new, and has not replayed the baseline yet"
+		e.Unready = "it is new and has not replayed the baseline yet"
 		if baseline.Total > 0 {
-			e.Unready = fmt.Sprintf("it is new, and has replayed %d of %d entries of the baseline", baseline.Done, baseline.Total)
+			e.Unready = fmt.Sprintf("it is new and has replayed %d of %d baseline entries", baseline.Done, baseline.Total)
 		}
 	}
 	return e

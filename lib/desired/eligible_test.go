@@ -50,8 +50,8 @@ func TestUnready(t *testing.T) {
 		{"what is to be taken back", nil, &converge.Status{Items: []converge.Result{applied}}, nil, ""},
 		{"nothing could be looked at", []converge.Item{mount}, &converge.Status{Error: "locked", Items: []converge.Result{applied}}, nil, "its profile is not applied: locked"},
 		{"and nothing matters", ignored, &converge.Status{Error: "locked"}, nil, ""},
-		{"it is new", []converge.Item{mount}, &converge.Status{Items: []converge.Result{applied}}, &cluster.Progress{Done: 3, Total: 4}, "it is new, and has replayed 3 of 4 entries of the baseline"},
-		{"it is new, by its own word", nil, &converge.Status{}, &cluster.Progress{}, "it is new, and has not replayed the baseline yet"},
+		{"it is new", []converge.Item{mount}, &converge.Status{Items: []converge.Result{applied}}, &cluster.Progress{Done: 3, Total: 4}, "it is new and has replayed 3 of 4 baseline entries"},
+		{"it is new, by its own word", nil, &converge.Status{}, &cluster.Progress{}, "it is new and has not replayed the baseline yet"},
 	} {
 		if got := desired.Eligible(tt.items, tt.status, nil, tt.baseline); got.Unready != tt.want || got.Unfit != "" {
 			t.Errorf("%s: got %+v, want %q", tt.name, got, tt.want)

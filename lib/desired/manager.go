@@ -55,7 +55,7 @@ func (a *managerApplier) spec(item converge.Item) (list []netip.AddrPort, err er
 		return nil, err
 	}
 	if len(spec.Addresses) == 0 {
-		return nil, fmt.Errorf("%s names no address", item)
+		return nil, fmt.Errorf("%s contains no address", item)
 	}
 	return spec.Addresses, nil
 }

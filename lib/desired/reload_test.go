@@ -206,7 +206,7 @@ func TestReloadThatFails(t *testing.T) {
 	l.Now = func() time.Time { return now }
 	l.fail(true)
 	request := l.change(false)
-	const text = `holds "no process id" instead of a process id`
+	const text = `contains "no process id" instead of a process id`
 	for range 2 { // a later waiter does not repeat it
 		if err := l.Wait(t.Context(), KindWeb, "apache2", request, true); err == nil || !strings.Contains(err.Error(), text) {
 			t.Fatalf("%v", err)

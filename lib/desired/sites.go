@@ -65,7 +65,7 @@ func (i *Inspector) Inspect(ctx context.Context) *site.Report {
 	defer cancel()
 	if err := i.inspect(ctx, r, here); err != nil {
 		if ctx.Err() != nil {
-			err = fault.New(fault.TimedOut, "looking at the sites took longer than %s", limit.Round(time.Second))
+			err = fault.New(fault.TimedOut, "checking the sites took longer than %s", limit.Round(time.Second))
 		}
 		r.Fail(err)
 	}
@@ -88,7 +88,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 		return err
 	}
 	if intent != nil {
-		r.Add(site.Drift{Description: fmt.Sprintf("a run of iwx-site by %s was cut short; the next that changes sites settles it", intent.By)})
+		r.Add(site.Drift{Description: fmt.Sprintf("an iwx-site command run by %s was interrupted; the next site change will clean up after it", intent.By)})
 	}
 	if !i.Server.IsManager() { // the manager checks its own modules when it needs them
 		r.Modules = map[string][]string{}
@@ -106,7 +106,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 		return slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Domain == domain })
 	}
 	for _, domain := range phpfpm.UnknownSites(i.Server.Root, known) {
-		r.Add(site.Drift{Domain: domain, Description: "a PHP pool of no site"})
+		r.Add(site.Drift{Domain: domain, Description: "a PHP pool belongs to no site"})
 	}
 	for _, drift := range sftp.Differences(ctx, i.Server.Root, specs) {
 		r.Add(drift)
@@ -145,7 +145,7 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vh
 	if web != nil {
 		host = web.Difference(spec.Domain, web.ThroughMount(spec.VHost, spec.Dir))
 		if why := CertificateRefused(CertificatePath(i.Server.Certificates, spec.Certificate)); spec.Certificate != "" && certificate == "" && why != "" {
-			r.Add(site.Drift{Domain: spec.Domain, Description: fmt.Sprintf("%s; give it another: iwx-site edit %s --tls-cert FILE --tls-key FILE", why, spec.Domain), NotFixedBySync: true})
+			r.Add(site.Drift{Domain: spec.Domain, Description: fmt.Sprintf("%s; replace it: iwx-site edit %s --tls-cert FILE --tls-key FILE", why, spec.Domain), NotFixedBySync: true})
 		}
 	}
 	for _, what := range []string{certificate, host, phpfpm.Difference(i.Server.Root, spec)} {
@@ -159,7 +159,7 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vh
 		}
 	}
 	if n, last := phpfpm.Refused(i.Server.Refused, spec.Domain, i.Now()); n > 0 && len(r.Busy) < site.MaxDrifts {
-		what := fmt.Sprintf("its PHP is too slow for its visitors: %d got the status 503, the last one at %s", n, last.UTC().Format("15:04 UTC"))
+		what := fmt.Sprintf("its PHP cannot keep up with requests: %d got status 503, most recently at %s", n, last.UTC().Format("15:04 UTC"))
 		r.Busy = append(r.Busy, site.Drift{Domain: spec.Domain, Description: what})
 	}
 	if home.Description != "" {
@@ -185,7 +185,7 @@ func (i *Inspector) quotas(r *site.Report, specs []site.Spec, homes map[string]s
 		switch {
 		case err != nil && s.Quota > 0 && !reported: // the others are on the same file system
 			reported = true
-			r.Add(site.Drift{Description: "quotas do not count: " + fault.Message(err) + "; " + fault.HintOf(err), NotFixedBySync: true})
+			r.Add(site.Drift{Description: "quotas are not enforced: " + fault.Message(err) + "; " + fault.HintOf(err), NotFixedBySync: true})
 		case err == nil && space.Limit != s.Quota:
 			r.Add(site.Drift{Domain: s.Domain, Description: "its quota was changed on the file system"})
 		}
@@ -225,7 +225,7 @@ func (i *Inspector) webs(ctx context.Context, r *site.Report, here []state.SiteH
 				return nil, err
 			}
 			if reload.Waits == state.WaitStopped {
-				r.Add(site.Drift{Description: name + " has not loaded the last changes: the reload of another server has failed; the journal of iwx-queued on the manager names it", NotFixedBySync: true})
+				r.Add(site.Drift{Description: name + " has not loaded the latest changes because another server's reload failed; see the iwx-queued journal on the manager", NotFixedBySync: true})
 			}
 		}
 		webs[name] = web
@@ -255,7 +255,7 @@ func (i *Inspector) leftovers(r *site.Report, webs []*vhost.Server, known map[st
 			return err
 		}
 		for _, domain := range domains {
-			r.Add(site.Drift{Domain: domain, Description: "a virtual host of no site: " + web.File(domain)})
+			r.Add(site.Drift{Domain: domain, Description: "a virtual host belongs to no site: " + web.File(domain)})
 		}
 	}
 	return nil
@@ -276,7 +276,7 @@ func (i *Inspector) homes(ctx context.Context, r *site.Report, specs []site.Spec
 	for _, health := range Health(ctx, desired.Document, i.Now) {
 		if health.State != nfs.OK {
 			sick = append(sick, health.Path)
-			r.Add(site.Drift{Description: fmt.Sprintf("the share of the homes, %s, is %s", health.Path, health.State), NotFixedBySync: true})
+			r.Add(site.Drift{Description: fmt.Sprintf("the share with the homes, %s, is %s", health.Path, health.State), NotFixedBySync: true})
 		}
 	}
 	var sites []*site.Site
@@ -318,7 +318,7 @@ func CertificateRefused(path string) string {
 		err = site.CheckPair(text)
 	}
 	if err != nil {
-		return "web servers refuse its certificate: " + fault.Message(err)
+		return "web servers reject its certificate: " + fault.Message(err)
 	}
 	return ""
 }
@@ -332,7 +332,7 @@ func CertificateDifference(path, digest string) string {
 	case err != nil:
 		return "its certificate: " + fault.Message(err)
 	case info.Mode() != certificateMode:
-		return fmt.Sprintf("its certificate is %s instead of a file that root alone can read: %s", info.Mode(), path)
+		return fmt.Sprintf("its certificate is %s instead of a file readable only by root: %s", info.Mode(), path)
 	}
 	text, err := os.ReadFile(path)
 	switch {
@@ -433,7 +433,7 @@ func ShadowingHosts(ctx context.Context, root string, web *vhost.Server, existin
 		if web.Syntax == "nginx" {
 			instead = "listen " + b.Port
 		}
-		list = append(list, fmt.Sprintf("all requests to %s go to the virtual host in %s, and none to the sites; use %s there",
+		list = append(list, fmt.Sprintf("all requests to %s go to the virtual host in %s instead of the sites; use %s there",
 			net.JoinHostPort(b.Host, b.Port), b.File, instead))
 	}
 	return list

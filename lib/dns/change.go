@@ -47,7 +47,7 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 	}
 	if lost := z.Lost(cluster, before, after); len(lost) > 0 {
 		return true, fault.Hint(fault.New(fault.Usage, "with this record, %s", strings.Join(lost, "; ")),
-			"if the name is to lead elsewhere, first: iwx-dns delete %s %s", z.Name, key.Name)
+			"to point the name elsewhere, first run: iwx-dns delete %s %s", z.Name, key.Name)
 	}
 	return true, nil
 }
@@ -116,7 +116,7 @@ func findSet(list []Set, key Key) Set {
 // that of the set. before has the zone's sets before the change, so that only new problems count.
 func (z *Zone) put(cluster *Defaults, set Set, ttl *uint32, before []Set) error {
 	if z.delegates(set.Name) && set.Type != "NS" && set.Type != "DS" {
-		return fault.New(fault.Usage, "%s lies in another zone beneath %s", fullName(set.Name, z.Name), z.Name)
+		return fault.New(fault.Usage, "%s belongs to another zone below %s", fullName(set.Name, z.Name), z.Name)
 	}
 	if ttl != nil {
 		set.TTL = *ttl
@@ -200,7 +200,7 @@ func (z *Zone) Lost(cluster *Defaults, before, after []Set) (list []string) {
 			return slices.Contains(current, addr) || !slices.ContainsFunc(cluster.Web, isAddr)
 		})
 		if len(gone) > 0 {
-			list = append(list, fmt.Sprintf("%s is a name of a site, and no longer leads to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))
+			list = append(list, fmt.Sprintf("%s, a site's name, no longer points to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))
 		}
 	}
 	return list

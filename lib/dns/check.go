@@ -69,17 +69,17 @@ func Problems(zone string, list []Set) (found []Problem) {
 		add(Invalid, c.whyRefused(s))
 		add(Wrong, c.obsolete(s))
 		if c.missingDot(s.Name) {
-			add(Mistake, fault.New(fault.Usage, "%s: is a final dot missing after %s?", fullName(s.Name, zone), s.Name))
+			add(Mistake, fault.New(fault.Usage, "%s: is a trailing dot missing after %s?", fullName(s.Name, zone), s.Name))
 		}
 		for _, data := range s.Data {
 			if s.Type == "TXT" && strings.Contains(data, `\\;`) {
-				add(Mistake, fault.New(fault.Usage, `%s TXT has \; in it: a \ is needed before ; only in zone files, outside of quotes`, fullName(s.Name, zone)))
+				add(Mistake, fault.New(fault.Usage, `%s TXT contains \; but ; only needs a \ in zone files, outside quotes`, fullName(s.Name, zone)))
 			}
 			// Texts of SPF, DKIM and DMARC must be ASCII. Pasting them often brings in other characters.
 			if text, _ := unescaped(strings.Trim(data, `"`)); s.Type == "TXT" && firstTag().MatchString(text) {
 				if i := strings.IndexFunc(text, func(r rune) bool { return r >= 0x80 }); i >= 0 {
 					odd, _ := utf8.DecodeRuneInString(text[i:])
-					add(Mistake, fault.New(fault.Usage, "%s TXT has %#U in it, which mail servers do not understand: write it with the characters of the keyboard", fullName(s.Name, zone), odd))
+					add(Mistake, fault.New(fault.Usage, "%s TXT contains %#U, which mail servers do not understand: use plain ASCII characters", fullName(s.Name, zone), odd))
 				}
 			}
 			severity, err := c.checkTarget(s, data)
@@ -103,22 +103,22 @@ func (c *contents) whyRefused(s *Set) error {
 	}
 	switch {
 	case s.Type == "CNAME" && s.Name == Apex:
-		return fault.New(fault.Usage, "%s is a zone itself and cannot be a CNAME: %s", where, giveAddresses(s.Data[0]))
+		return fault.New(fault.Usage, "%s is the zone apex and cannot be a CNAME: %s", where, giveAddresses(s.Data[0]))
 	case s.Type == "CNAME" && hasOtherTypes():
-		return fault.Hint(fault.New(fault.Usage, "%s has a CNAME and other records: a CNAME stands alone", where), "iwx-dns list %s", c.zone) // RFC 1034 §3.6.2
+		return fault.Hint(fault.New(fault.Usage, "%s has a CNAME and other records, which cannot coexist", where), "iwx-dns list %s", c.zone) // RFC 1034 §3.6.2
 	case (s.Type == "CNAME" || s.Type == "DNAME") && len(s.Data) > 1:
-		return fault.New(fault.Usage, "%s has %d %s records: there can be one", where, len(s.Data), s.Type)
+		return fault.New(fault.Usage, "%s has %d %s records, but only one is allowed", where, len(s.Data), s.Type)
 	case s.Type == "NS" && strings.HasPrefix(s.Name, "*"):
 		return fault.New(fault.Usage, "%s is a wildcard, which cannot have NS records", where) // RFC 4592 §4.2
 	case slices.Contains([]string{"A", "AAAA", "MX"}, s.Type) && !isHost(strings.TrimPrefix(where, "*.")) && !(s.Type != "MX" && strings.HasPrefix(where, "gc._msdcs.")):
-		return fault.Hint(fault.New(fault.Usage, "%s is not the name of a host, and cannot have %s records", where, s.Type), "a label of a host has letters, digits, and hyphens within") // RFC 952, RFC 1123 §2.1
+		return fault.Hint(fault.New(fault.Usage, "%s is not a valid host name and cannot have %s records", where, s.Type), "host name labels consist of letters, digits and inner hyphens") // RFC 952, RFC 1123 §2.1
 	}
 	return nil
 }
 
 // giveAddresses says what to do where some providers allow an alias, and DNS does not.
 func giveAddresses(target string) string {
-	return fmt.Sprintf("give it A and AAAA records with the addresses that dig +short %[1]s A %[1]s AAAA prints", target)
+	return fmt.Sprintf("add A and AAAA records with the addresses that dig +short %[1]s A %[1]s AAAA prints", target)
 }
 
 // obsolete returns an error for a set that BIND may load up to version 9.18, and newer versions refuse.
@@ -127,9 +127,9 @@ func (c *contents) obsolete(s *Set) error {
 	where := fullName(s.Name, c.zone)
 	switch {
 	case s.Type == "DS" && s.Name == Apex:
-		return fault.Hint(fault.New(fault.Usage, "the DS record of %s belongs into the zone above it", where), "give it to the registrar of %s", where)
+		return fault.Hint(fault.New(fault.Usage, "the DS record for %s belongs in the parent zone", where), "submit it to the registrar of %s", where)
 	case s.Type == "DS" && c.at[s.Name]["NS"] == nil:
-		return fault.Hint(fault.New(fault.Usage, "%s has a DS record and no NS record: only a zone of its own has both", where), "first: iwx-dns add %s %s NS HOST", c.zone, s.Name) // RFC 4035 §2.4
+		return fault.Hint(fault.New(fault.Usage, "%s has a DS record but no NS record: DS records are only for delegated zones", where), "first: iwx-dns add %s %s NS HOST", c.zone, s.Name) // RFC 4035 §2.4
 	case s.Type == "URI" && slices.ContainsFunc(s.Data, func(data string) bool { return strings.HasSuffix(data, ` ""`) }):
 		return fault.New(fault.Usage, "%s has a URI record with an empty target", where) // RFC 7553 §4.4
 	}
@@ -170,7 +170,7 @@ func (c *contents) checkTarget(s *Set, data string) (Severity, error) {
 	}
 	record := fullName(s.Name, c.zone) + " " + s.Type
 	if mustBeHost && !isHost(target) {
-		err := fault.New(fault.Usage, "%s names %s, which is not the name of a host", record, target)
+		err := fault.New(fault.Usage, "%s points to %s, which is not a valid host name", record, target)
 		if s.Type == "NS" && s.Name == Apex {
 			err = fault.Hint(err, "set dns.nameservers in iwx.toml")
 		}
@@ -191,22 +191,22 @@ func (c *contents) checkTarget(s *Set, data string) (Severity, error) {
 		if s.Type == "NS" && s.Name == Apex {
 			severity = Wrong
 		}
-		return severity, fault.Hint(fault.New(fault.Usage, "%s names %s, which is an address and not a name", record, addr), "as in: %s", example)
+		return severity, fault.Hint(fault.New(fault.Usage, "%s points to %s, which is an address instead of a name", record, addr), "for example: %s", example)
 	}
 	if !inZone {
 		return 0, nil
 	}
 	dotHint := ""
 	if c.missingDot(name) {
-		dotHint = "; is a final dot missing after " + name + "?"
+		dotHint = "; is a trailing dot missing after " + name + "?"
 	}
-	prefix := fmt.Sprintf("%s names %s, which", record, target)
+	prefix := fmt.Sprintf("%s points to %s, which", record, target)
 	if s.Type != "CNAME" && s.Type != "DNAME" {
 		return c.checkServerName(s, name, prefix, dotHint)
 	}
 	switch {
 	case s.Type == "CNAME" && c.followAliases(s.Name) == nil:
-		return Useless, fault.New(fault.Usage, "%s leads back to it", prefix)
+		return Useless, fault.New(fault.Usage, "%s points back to it", prefix)
 	case c.find(name) == nil && !c.inner[name] && !c.delegated(name) && !c.renamed(name): // RFC 4592 §2.2.2
 		return Mistake, fault.New(fault.Usage, "%s is not in the zone%s", prefix, dotHint)
 	}
@@ -227,9 +227,9 @@ func (c *contents) checkServerName(s *Set, name, prefix, dotHint string) (Severi
 	sets := c.find(name)
 	switch {
 	case sets["CNAME"] != nil && severity > Mistake:
-		return severity, fault.Hint(fault.New(fault.Usage, "%s is a CNAME", prefix), "name the host that the CNAME stands for")
+		return severity, fault.Hint(fault.New(fault.Usage, "%s is a CNAME", prefix), "use the target of the CNAME instead")
 	case s.Type == "NS" && s.Name == Apex && c.renamed(name):
-		return severity, fault.Hint(fault.New(fault.Usage, "%s is below a DNAME", prefix), "set dns.nameservers in iwx.toml to names outside of the zone")
+		return severity, fault.Hint(fault.New(fault.Usage, "%s is below a DNAME", prefix), "set dns.nameservers in iwx.toml to names outside the zone")
 	case sets["A"] == nil && sets["AAAA"] == nil && sets["CNAME"] == nil && !c.delegated(name):
 		return severity, fault.Hint(fault.New(fault.Usage, "%s has no address%s", prefix, dotHint), "iwx-dns add %s %s A ADDRESS", c.zone, name)
 	}

@@ -214,7 +214,7 @@ func addressType(addr netip.Addr) string {
 // fromTemplate renders the template of zones for the zone of a site, and returns its records. It fails if
 // the template is invalid, or makes records outside of the zone or ones that BIND refuses.
 func fromTemplate(zone string, cluster *Defaults) ([]Set, error) {
-	bad := func(err error) error { return fault.New(fault.Failed, "template of zones: %w", err) }
+	bad := func(err error) error { return fault.New(fault.Failed, "zone template: %w", err) }
 	t, err := template.New("default.zone").Option("missingkey=error").Parse(cmp.Or(cluster.Template, builtin))
 	if err != nil {
 		return nil, bad(err)

@@ -83,7 +83,7 @@ func ParseData(zone, kind string, words []string) (string, error) {
 	if err == nil {
 		return data, nil
 	}
-	err = fault.New(fault.Usage, "%.300q is not valid in a record of type %s: %w", strings.Join(words, " "), kind, err)
+	err = fault.New(fault.Usage, "%.300q is not valid for record type %s: %w", strings.Join(words, " "), kind, err)
 	if fault.HintOf(err) != "" {
 		return "", err
 	}
@@ -92,9 +92,9 @@ func ParseData(zone, kind string, words []string) (string, error) {
 		"TXT": "v=spf1 mx -all", "SRV": "0 5 5060 sip.example.org",
 	}[kind]
 	if !found {
-		example = "www.example.org, or as a zone file has it"
+		example = "www.example.org, or as written in a zone file"
 	}
-	return "", fault.Hint(err, "as in: %s", example)
+	return "", fault.Hint(err, "for example: %s", example)
 }
 
 // parseArguments converts the data of a record as a user gave it on the command line to the form of zone files.
@@ -104,7 +104,7 @@ func parseArguments(zone, kind string, words []string) (string, error) {
 	values := pastedFields(kind, joined)
 	switch {
 	case values == nil && strings.ContainsFunc(joined, func(r rune) bool { return r < ' ' || r == 0x7f }):
-		return "", fault.Errorf("it has a control character in it")
+		return "", fault.Errorf("it contains a control character")
 	case strings.TrimSpace(joined) == "":
 		return "", fault.Errorf("it is empty")
 	case strings.HasPrefix(joined, `\# `) && !strings.ContainsAny(joined, `;()"`):
@@ -191,10 +191,10 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		return "", fault.Errorf("%s", text)
 	}
 	if rr == nil || dns.Type(rr.Header().Rrtype).String() != kind {
-		return "", fault.Errorf("it is not one record")
+		return "", fault.Errorf("it is not a single record")
 	}
 	if another, _ := p.Next(); another != nil || p.Err() != nil {
-		return "", fault.Errorf("it is not one record")
+		return "", fault.Errorf("it is not a single record")
 	}
 	data := strings.TrimPrefix(rr.String(), rr.Header().String())
 	switch rr := rr.(type) {
@@ -210,7 +210,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		return "", fault.Errorf("it is too long")
 	}
 	if size := int(rr.Header().Rdlength); isGeneric(words) && strconv.Itoa(size) != words[1].text {
-		return "", fault.Errorf("a record of this type would have %d bytes", size)
+		return "", fault.Errorf("a record of this type must have %d bytes", size)
 	}
 
 	// The library accepts fields that contradict each other, or have characters that they cannot have:
@@ -219,7 +219,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 	switch rr := rr.(type) {
 	case *dns.CAA:
 		if !regexp.MustCompile(`^[a-zA-Z0-9]+$`).MatchString(rr.Tag) {
-			return "", fault.Errorf("a tag has letters and digits")
+			return "", fault.Errorf("a tag may only contain letters and digits")
 		}
 	case *dns.SVCB:
 		params = rr.Value
@@ -233,13 +233,13 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		if mandatory, is := p.(*dns.SVCBMandatory); is {
 			for _, key := range mandatory.Code {
 				if !has(key) {
-					return "", fault.Errorf("%s is mandatory, and missing", key)
+					return "", fault.Errorf("%s is mandatory but missing", key)
 				}
 			}
 		}
 	}
 	if has(dns.SVCB_NO_DEFAULT_ALPN) && !has(dns.SVCB_ALPN) {
-		return "", fault.Errorf("no-default-alpn needs alpn")
+		return "", fault.Errorf("no-default-alpn requires alpn")
 	}
 	return data, checkSizes(kind, data)
 }
@@ -259,11 +259,11 @@ func normalizeWords(kind string, words []word) (list []word, err error) {
 		}
 		switch {
 		case kind == "URI" && f == octets && !w.quoted:
-			return nil, fault.Errorf("%q needs quotes", w.text)
+			return nil, fault.Errorf("%q must be quoted", w.text)
 		case f == text || f == octets:
 			value, valid := unescaped(w.text)
 			if !valid {
-				return nil, fault.Errorf(`\ stands before a character, or three digits up to 255`)
+				return nil, fault.Errorf(`\ must be followed by a character, or by three digits up to 255`)
 			}
 			if kind == "TXT" && len(value) > longest { // some providers export it so
 				for _, part := range chunks(value) {
@@ -287,7 +287,7 @@ func normalizeWords(kind string, words []word) (list []word, err error) {
 		case kind == "X25", kind == "GPOS", f == name && (kind == "HTTPS" || kind == "SVCB"):
 			w.quoted, w.glued = false, false
 		case w.quoted:
-			return nil, fault.Errorf("%q has no quotes there", w.text)
+			return nil, fault.Errorf("%q must not be quoted", w.text)
 		case kind == "NID", kind == "L64":
 			if groups := strings.Split(w.text, ":"); len(groups) == 4 {
 				for i := range groups {
@@ -300,7 +300,7 @@ func normalizeWords(kind string, words []word) (list []word, err error) {
 		fieldIndex++
 	}
 	if kind == "HINFO" && fieldIndex != 2 {
-		return nil, fault.Errorf("it has two strings")
+		return nil, fault.Errorf("it must have two strings")
 	}
 	return list, nil
 }
@@ -345,7 +345,7 @@ func checkSizes(kind, data string) error {
 		return fault.Errorf("the digest is missing")
 	}
 	if size := sizes[fields[0]]; size > 0 && len(strings.Join(fields[1:], "")) != 2*size {
-		return fault.Errorf("a digest of type %s has %d bytes", fields[0], size)
+		return fault.Errorf("a digest of type %s must have %d bytes", fields[0], size)
 	}
 	return nil
 }
@@ -405,13 +405,13 @@ func split(fields []field, data string) (list []string, err error) {
 		c := data[i]
 		switch {
 		case c == '"' && inQuotes && i+1 < len(data) && data[i+1] != ' ':
-			return nil, fault.Errorf("a quote ends within a word")
+			return nil, fault.Errorf("a quote ends in the middle of a word")
 		case c == '"':
 			inField, inQuotes = true, !inQuotes
 		case c == '\\' && inQuotes:
 			n, size := unescape(data[i+1:])
 			if size == 0 {
-				return nil, fault.Errorf(`\ stands before a character, or three digits up to 255`)
+				return nil, fault.Errorf(`\ must be followed by a character, or by three digits up to 255`)
 			}
 			b.WriteByte(n)
 			i += size
@@ -423,14 +423,14 @@ func split(fields []field, data string) (list []string, err error) {
 			inField = true
 			b.WriteByte(c)
 		case c != ' ':
-			return nil, fault.Errorf("%c is outside of quotes; in the shell, give each field as a word of its own", c)
+			return nil, fault.Errorf("%c is not quoted; in the shell, pass each field as a separate argument", c)
 		case inField:
 			list, inField = append(list, b.String()), false
 			b.Reset()
 		}
 	}
 	if inQuotes {
-		return nil, fault.Errorf("a quote is not closed")
+		return nil, fault.Errorf("unclosed quote")
 	}
 	if inField {
 		list = append(list, b.String())
@@ -484,13 +484,13 @@ func (f field) write(value string) ([]word, error) {
 			value += "."
 		}
 		if _, err := wholeName(value, ""); err != nil {
-			return nil, fault.Errorf("%q is not a name: %w", value, err)
+			return nil, fault.Errorf("%q is not a valid name: %w", value, err)
 		}
 	case param:
 		valid = paramValue
 	}
 	if !valid().MatchString(value) {
-		return nil, fault.Errorf("%q cannot be a part of it", value)
+		return nil, fault.Errorf("%q is not allowed in it", value)
 	}
 	if key, inner, found := strings.Cut(value, "="); f == param && found {
 		return []word{{text: key + "="}, {escape(inner), true, true}}, nil

@@ -42,7 +42,7 @@ type LeftOut struct {
 }
 
 // errEmpty is the error for a file without records.
-var errEmpty = errors.New("there are no records in it")
+var errEmpty = errors.New("it contains no records")
 
 // outside is the reason for records of other zones.
 const outside = "not in the zone"
@@ -58,23 +58,23 @@ func Read(src Source) (*File, error) {
 		return nil, errors.Join(r.faults...)
 	}
 	if !slices.ContainsFunc(r.records, func(rec resource) bool { return rec.kind != "SOA" }) && len(r.unread) == 0 {
-		return nil, fault.Hint(fault.New(fault.Usage, "%s: %w", src.Name, errEmpty), "did the command or the export that made it fail?")
+		return nil, fault.Hint(fault.New(fault.Usage, "%s: %w", src.Name, errEmpty), "check whether the command or export that created it failed")
 	}
 	if r.automatic > 0 {
 		f.Notes = append(f.Notes, fmt.Sprintf("a TTL of 1 means automatic at Cloudflare: %s %d seconds", count(r.automatic, "record has", "records have"), *r.automaticTTL()))
 	}
 	if n := bytes.Count(src.Text, []byte("cf-proxied:true")); n > 0 {
-		f.Notes = append(f.Notes, count(n, "record was behind Cloudflare's proxy, and leads straight to its server here", "records were behind Cloudflare's proxy, and lead straight to their servers here"))
+		f.Notes = append(f.Notes, count(n, "record was behind Cloudflare's proxy and now points directly to its server", "records were behind Cloudflare's proxy and now point directly to their servers"))
 	}
 	soa := slices.IndexFunc(r.records, func(rec resource) bool { return rec.kind == "SOA" })
 	if f.Zone == "" {
 		if soa < 0 {
-			return nil, fault.Hint(fault.New(fault.Usage, "%s: no SOA record says which zone it is", src.Name), "%s", hintZone(src.Name))
+			return nil, fault.Hint(fault.New(fault.Usage, "%s: no SOA record to take the zone name from", src.Name), "%s", hintZone(src.Name))
 		}
 		f.Zone = r.records[soa].name
 	}
 	if f.Zone == "" {
-		return nil, fault.Hint(fault.New(fault.Usage, "%s: the SOA record is of the root zone", r.records[soa].place), "%s", hintZone(src.Name))
+		return nil, fault.Hint(fault.New(fault.Usage, "%s: the SOA record is for the root zone", r.records[soa].place), "%s", hintZone(src.Name))
 	}
 	if _, err := ParseZone(f.Zone); err != nil {
 		return nil, fault.Errorf("%s: %w", src.Name, err)
@@ -97,17 +97,17 @@ func Read(src Source) (*File, error) {
 	for _, rec := range slices.Concat(r.records, r.unread) {
 		name, inZone := relativeName(rec.name, f.Zone)
 		if inZone && rec.kind == "SOA" && name != Apex && name != f.Zone { // name == f.Zone: a final dot is missing
-			return nil, fault.New(fault.Usage, "%s: %s is a zone of its own, by its SOA record", rec.place, rec.name)
+			return nil, fault.New(fault.Usage, "%s: %s has its own SOA record and is a separate zone", rec.place, rec.name)
 		}
 		switch {
 		case !inZone:
 			leaveOut(rec, outside)
 		case rec.kind == "SOA", rec.kind == "NS" && name == Apex:
-			leaveOut(rec, "the cluster has its own")
+			leaveOut(rec, "the cluster provides its own")
 		case bySigner(rec.kind), f.Signed && name == Apex && slices.Contains([]string{"DNSKEY", "CDS", "CDNSKEY"}, rec.kind):
-			leaveOut(rec, "made by a signer, and the zone is served unsigned")
+			leaveOut(rec, "DNSSEC data, but the zone is served unsigned")
 		case rec.data == "":
-			leaveOut(rec, "iwx reads this type only as RFC 3597 writes it: "+onlyBIND()[rec.kind]+` \# SIZE DIGITS`)
+			leaveOut(rec, "iwx only reads this type in RFC 3597 format: "+onlyBIND()[rec.kind]+` \# SIZE DIGITS`)
 		default:
 			key, text := Key{name, rec.kind}, name+" "+rec.kind+" "+rec.data
 			i, found := index[key]
@@ -124,7 +124,7 @@ func Read(src Source) (*File, error) {
 		}
 	}
 	if soa >= 0 && len(f.Sets) == 0 && r.records[soa].name != f.Zone {
-		return nil, fault.New(fault.Usage, "%s: the file is of zone %s, and has nothing in zone %s", r.records[soa].place, cmp.Or(r.records[soa].name, "."), f.Zone)
+		return nil, fault.New(fault.Usage, "%s: the file is for zone %s and has no records in zone %s", r.records[soa].place, cmp.Or(r.records[soa].name, "."), f.Zone)
 	}
 	return f, nil
 }

@@ -34,7 +34,7 @@ www RRSIG A 8 3 3600 20300101000000 20200101000000 1 example.org. AAAA
 		{Name: "sub", Type: "NS", TTL: 3600, Data: []string{"ns.sub.example.org."}},
 		{Name: "ns.sub", Type: "A", TTL: 3600, Data: []string{"192.0.2.3"}},
 	}
-	left := "[{the cluster has its own [example.org SOA example.org NS]} {made by a signer, and the zone is served unsigned [www.example.org RRSIG]}]"
+	left := "[{the cluster provides its own [example.org SOA example.org NS]} {DNSSEC data, but the zone is served unsigned [www.example.org RRSIG]}]"
 	if fmt.Sprint(f.Sets) != fmt.Sprint(want) || fmt.Sprint(f.LeftOut) != left || !f.Signed {
 		t.Errorf("%v, without %v", f.Sets, f.LeftOut)
 	}
@@ -46,25 +46,25 @@ www RRSIG A 8 3 3600 20300101000000 20200101000000 1 example.org. AAAA
 // TestReadErrors: all errors of a file are reported together, each with its line and a useful hint.
 func TestReadErrors(t *testing.T) {
 	for _, tt := range []struct{ text, zone, want, hint string }{
-		{"www A 192.0.2.1\nwww A nobody\n@ MX x\n\nb FOO x\nc TXT x\n", "example.org", `x.zone:2: "nobody" is not valid in a record of type A: it is a name, and an address belongs there
-x.zone:3: "x" is not valid in a record of type MX: the preference before the host is missing
-x.zone:5: "FOO" is not a type of record`, ""},
-		{"www A ", "example.org", `x.zone:1: "" is not valid in a record of type A`, ""},
-		{"a A 192.0.2.1\n$INCLUDE /etc/passwd\n", "example.org", "x.zone:2: $INCLUDE /etc/passwd is not read", "--include"},
+		{"www A 192.0.2.1\nwww A nobody\n@ MX x\n\nb FOO x\nc TXT x\n", "example.org", `x.zone:2: "nobody" is not valid for record type A: expected an address, not a name
+x.zone:3: "x" is not valid for record type MX: the preference before the host is missing
+x.zone:5: "FOO" is not a record type`, ""},
+		{"www A ", "example.org", `x.zone:1: "" is not valid for record type A`, ""},
+		{"a A 192.0.2.1\n$INCLUDE /etc/passwd\n", "example.org", "x.zone:2: $INCLUDE /etc/passwd was not read", "--include"},
 		{"a TXT " + strings.Repeat("x", 1<<20) + "\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
 		{"a TXT \"" + strings.Repeat("x", 1<<20) + "\"\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
 		{strings.Repeat("x", 1<<20) + "\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
-		{"a A 192.0.2.1\rb A 1\r\nc A 2\r", "example.org", "x.zone:2: \"1\" is not valid in a record of type A: it is not an address\nx.zone:3: ", ""},
+		{"a A 192.0.2.1\rb A 1\r\nc A 2\r", "example.org", "x.zone:2: \"1\" is not valid for record type A: it is not an address\nx.zone:3: ", ""},
 		{"www CH TXT x\n", "example.org", "x.zone:1: class CH is not IN", ""},
-		{"a TXT (\nx\n", "example.org", "x.zone:1: ( is not closed", ""},
-		{"a TXT \"x\nb A 1\n", "example.org", "x.zone:1: a quote is not closed in its line\nx.zone:2: ", ""},
+		{"a TXT (\nx\n", "example.org", "x.zone:1: unclosed (", ""},
+		{"a TXT \"x\nb A 1\n", "example.org", "x.zone:1: unclosed quote at the end of the line\nx.zone:2: ", ""},
 		{"$GENERATE 1-65535 a$ A 192.0.2.1\n$GENERATE 1-65535 b$ A 192.0.2.1\n", "example.org", "x.zone:2: more than 100000 records", ""},
-		{"@ SOA ns h 1 2 3 4 5\n", "", "x.zone:1: a name is relative", "--zone example.org"},
-		{"example 300 IN SOA ns.x. h.x. 1 2 3 4 5\n", "", "x.zone:1: a name is relative", "--zone example.org"},
-		{"a.example.net. CNAME b\n", "", "x.zone:1: a name is relative", "--zone example.org"},
-		{"a.example.net. CNAME b.\n", "", "x.zone: no SOA record says which zone it is", "--zone example.org"},
-		{"$ORIGIN .\n@ SOA ns.x. h.x. 1 2 3 4 5\na.example.net. CNAME b.\n", "", "x.zone:2: the SOA record is of the root zone", "--zone example.org"},
-		{"example.net. SOA ns.x. h.x. 1 2 3 4 5\na.example.net. CNAME b.\n", "example.org", "x.zone:1: the file is of zone example.net, and has nothing in zone example.org", ""},
+		{"@ SOA ns h 1 2 3 4 5\n", "", "x.zone:1: relative name", "--zone example.org"},
+		{"example 300 IN SOA ns.x. h.x. 1 2 3 4 5\n", "", "x.zone:1: relative name", "--zone example.org"},
+		{"a.example.net. CNAME b\n", "", "x.zone:1: relative name", "--zone example.org"},
+		{"a.example.net. CNAME b.\n", "", "x.zone: no SOA record to take the zone name from", "--zone example.org"},
+		{"$ORIGIN .\n@ SOA ns.x. h.x. 1 2 3 4 5\na.example.net. CNAME b.\n", "", "x.zone:2: the SOA record is for the root zone", "--zone example.org"},
+		{"example.net. SOA ns.x. h.x. 1 2 3 4 5\na.example.net. CNAME b.\n", "example.org", "x.zone:1: the file is for zone example.net and has no records in zone example.org", ""},
 	} {
 		_, err := read(tt.text, tt.zone)
 		if err == nil || !strings.Contains(err.Error(), tt.want) || !strings.Contains(fault.HintOf(err), tt.hint) {
@@ -114,19 +114,19 @@ func TestMeant(t *testing.T) {
 // TestForm: the error about data of another form has the right one.
 func TestForm(t *testing.T) {
 	for text, want := range map[string]string{
-		"CNAME https://shop.example/":    "as in: CNAME shop.example.",
-		"CNAME shop.example/":            "as in: CNAME shop.example.",
-		"MX 10 mail.example:25":          "as in: MX 10 mail.example.",
-		"MX mail.example.":               "as in: MX 10 mail.example.",
-		"SRV 0 5 1 http://sip.example:1": "as in: SRV 0 5 1 sip.example.",
-		"A 192.0.2.1:8080":               "as in: A 192.0.2.1",
-		"A 192.0.2.1/24":                 "as in: A 192.0.2.1",
-		"A http://192.0.2.1/x":           "as in: A 192.0.2.1",
-		"A 192.0.2.1.":                   "as in: A 192.0.2.1",
-		"A shop.example.":                "as in: CNAME shop.example.",
-		"A 2001:db8::1":                  "as in: AAAA 2001:db8::1",
-		"AAAA 2001:db8::1/64":            "as in: AAAA 2001:db8::1",
-		"AAAA [2001:db8::1]:443":         "as in: AAAA 2001:db8::1",
+		"CNAME https://shop.example/":    "for example: CNAME shop.example.",
+		"CNAME shop.example/":            "for example: CNAME shop.example.",
+		"MX 10 mail.example:25":          "for example: MX 10 mail.example.",
+		"MX mail.example.":               "for example: MX 10 mail.example.",
+		"SRV 0 5 1 http://sip.example:1": "for example: SRV 0 5 1 sip.example.",
+		"A 192.0.2.1:8080":               "for example: A 192.0.2.1",
+		"A 192.0.2.1/24":                 "for example: A 192.0.2.1",
+		"A http://192.0.2.1/x":           "for example: A 192.0.2.1",
+		"A 192.0.2.1.":                   "for example: A 192.0.2.1",
+		"A shop.example.":                "for example: CNAME shop.example.",
+		"A 2001:db8::1":                  "for example: AAAA 2001:db8::1",
+		"AAAA 2001:db8::1/64":            "for example: AAAA 2001:db8::1",
+		"AAAA [2001:db8::1]:443":         "for example: AAAA 2001:db8::1",
 	} {
 		if _, err := read("x "+text, "example.org"); err == nil || fault.HintOf(err) != want {
 			t.Errorf("%s: %v, hint %q", text, err, fault.HintOf(err))
@@ -142,7 +142,7 @@ func TestForm(t *testing.T) {
 func TestEmpty(t *testing.T) {
 	for _, text := range []string{"", "\n", "; x", "$ORIGIN example.org.\n$TTL 1h", "example.org. SOA a b 1 2 3 4 5"} {
 		for _, zone := range []string{"", "example.org"} {
-			if _, err := read(text, zone); err == nil || !strings.Contains(err.Error(), "x.zone: there are no records in it") || !strings.Contains(fault.HintOf(err), "fail") {
+			if _, err := read(text, zone); err == nil || !strings.Contains(err.Error(), "x.zone: it contains no records") || !strings.Contains(fault.HintOf(err), "fail") {
 				t.Errorf("%q: %v, hint %q", text, err, fault.HintOf(err))
 			}
 		}

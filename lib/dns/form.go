@@ -27,23 +27,23 @@ func checkForm(kind, data string) error {
 		name = host + "."
 	}
 	wrong := func(why string, corrected ...any) error {
-		return fault.Hint(fault.Errorf("%s", why), "as in: %s", strings.TrimSpace(fmt.Sprintln(corrected...)))
+		return fault.Hint(fault.Errorf("%s", why), "for example: %s", strings.TrimSpace(fmt.Sprintln(corrected...)))
 	}
 	switch {
 	case isAddress && !addr.IsValid() && endsInLetter().MatchString(host):
-		return wrong("it is a name, and an address belongs there", "CNAME", name)
+		return wrong("expected an address, not a name", "CNAME", name)
 	case isAddress && !addr.IsValid() && last == 0:
 		return fault.Errorf("it is not an address")
 	case isAddress && !addr.IsValid():
 		return nil
 	case isAddress && addr.Is4() != (kind == "A"):
-		return wrong("it is an address of the other kind", addressType(addr), addr)
+		return wrong("it is in the wrong address family", addressType(addr), addr)
 	case isAddress && (name != given || strings.HasSuffix(given, ".")):
-		return wrong("the address stands alone there", kind, addr)
+		return wrong("expected only an address", kind, addr)
 	case kind == "MX" && last == 0:
 		return wrong("the preference before the host is missing", "MX 10", name)
 	case !isAddress && name != given:
-		return wrong("it is not the name of a host alone", strings.Join(append([]string{kind}, fields[:last]...), " "), name)
+		return wrong("expected only a host name", strings.Join(append([]string{kind}, fields[:last]...), " "), name)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ var (
 func (r *zoneReader) generate(args []word, place string) error {
 	bounds := generateRange().FindStringSubmatch(args[0].text)
 	if bounds == nil || len(args) < 4 {
-		return fault.Errorf("$GENERATE takes a range such as 1-254, a name, a type, and data in one word")
+		return fault.Errorf("$GENERATE requires a range such as 1-254, a name, a type and a single word of data")
 	}
 	start, _ := strconv.Atoi(bounds[1])
 	stop, _ := strconv.Atoi(bounds[2])
@@ -40,7 +40,7 @@ func (r *zoneReader) generate(args []word, place string) error {
 		return err
 	}
 	if len(rest) != 2 {
-		return fault.Hint(fault.Errorf("$GENERATE: the data is not one word"), `quote it: "10 mail-$"`)
+		return fault.Hint(fault.Errorf("$GENERATE: the data must be a single word"), `quote it: "10 mail-$"`)
 	}
 	ttl = cmp.Or(ttl, r.defaultTTL)
 
@@ -68,7 +68,7 @@ func (r *zoneReader) generate(args []word, place string) error {
 		l := lexer{text: []byte(dataText)}
 		data, err := l.next()
 		if err != nil || data == nil {
-			return fault.Errorf("$GENERATE: %q is not data of a record", dataText)
+			return fault.Errorf("$GENERATE: %q is not valid record data", dataText)
 		}
 		r.hasOwner = false
 		r.beginName(name)
@@ -97,7 +97,7 @@ func substitute(text string, number int) (string, error) {
 		case strings.HasPrefix(rest, "{"):
 			m := modifier().FindStringSubmatch(rest)
 			if m == nil {
-				return "", fault.Errorf("$GENERATE: %q has a ${ without the form ${OFFSET,WIDTH,BASE}", text)
+				return "", fault.Errorf("$GENERATE: %q contains a ${ that does not match ${OFFSET,WIDTH,BASE}", text)
 			}
 			offset, _ := strconv.Atoi(m[1])
 			width, _ := strconv.Atoi(m[2])

@@ -124,7 +124,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 		case ')':
 			if depth--; depth < 0 {
 				l.skip(l.lineLength())
-				return fault.Errorf(") closes nothing")
+				return fault.Errorf("unmatched )")
 			}
 			l.skip(1)
 		case '"':
@@ -134,7 +134,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 			}
 			if n+1 >= len(l.text) || l.text[n+1] == '\n' {
 				l.skip(l.lineLength())
-				return fault.Errorf("a quote is not closed in its line")
+				return fault.Errorf("unclosed quote at the end of the line")
 			}
 			e.words, tags = append(e.words, word{text: string(l.text[1 : n+1]), quoted: true, glued: glued}), nil
 			l.line += bytes.Count(l.text[:n+1], []byte("\n")) // escaped
@@ -165,7 +165,7 @@ func (l *lexer) scanLine(e *zoneLine) error {
 	}
 	if depth > 0 {
 		e.line = openedLine
-		return fault.Errorf("( is not closed")
+		return fault.Errorf("unclosed (")
 	}
 	return nil
 }

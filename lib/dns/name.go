@@ -15,7 +15,7 @@ import (
 // zone files: DNS allows every byte in them (RFC 2181 §11).
 func ParseName(zone, text string) (string, error) {
 	bad := func(why string) error {
-		return fault.Hint(fault.New(fault.Usage, "%.300q is not a name in zone %s: %s", text, zone, why), "@ is the zone itself, www is www.%s", zone)
+		return fault.Hint(fault.New(fault.Usage, "%.300q is not a valid name in zone %s: %s", text, zone, why), "@ is the zone itself, www is www.%s", zone)
 	}
 	ascii, err := asciiName(text)
 	if err != nil {
@@ -33,7 +33,7 @@ func ParseName(zone, text string) (string, error) {
 	}
 	name, in := relativeName(whole, zone)
 	if !in {
-		return "", bad("it is outside")
+		return "", bad("it is outside the zone")
 	}
 	return name, nil
 }
@@ -49,7 +49,7 @@ func ParseZone(text string) (string, error) {
 		name, err = wholeName(name, "")
 	}
 	if err != nil || !zoneName().MatchString(name) {
-		return "", fault.Hint(fault.New(fault.Usage, "%.300q is not a name of a zone", text), "a zone is written example.org")
+		return "", fault.Hint(fault.New(fault.Usage, "%.300q is not a valid zone name", text), "expected a name such as example.org")
 	}
 	return name, nil
 }
@@ -83,7 +83,7 @@ func wholeName(text, origin string) (string, error) {
 		if c == '\\' {
 			n := 0
 			if c, n = unescape(text[i+1:]); n == 0 {
-				return "", fault.Errorf(`\ stands before a character, or three digits up to 255`)
+				return "", fault.Errorf(`\ must be followed by a character, or by three digits up to 255`)
 			}
 			i += n
 		}
@@ -126,7 +126,7 @@ func asciiName(name string) (string, error) {
 		if !service && strings.ContainsFunc(l, func(r rune) bool { return r >= 0x80 }) {
 			ascii, err := idna.Lookup.ToASCII(l)
 			if err != nil {
-				return "", fault.Errorf("%q does not keep to the rules for internationalised names", l)
+				return "", fault.Errorf("%q is not a valid internationalised name", l)
 			}
 			labels[i] = ascii
 		}

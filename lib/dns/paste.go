@@ -25,7 +25,7 @@ func ParseRecords(zone, text string) (list []Record, err error) {
 			return list, nil
 		}
 		bad := func(err error) ([]Record, error) {
-			return nil, fault.New(fault.Usage, "line %d is not a record NAME TYPE DATA: %w", e.line, err)
+			return nil, fault.New(fault.Usage, "line %d is not of the form NAME TYPE DATA: %w", e.line, err)
 		}
 		if err != nil {
 			return bad(err)

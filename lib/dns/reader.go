@@ -55,7 +55,7 @@ type zoneReader struct {
 func (r *zoneReader) readFile(name string, text []byte) {
 	text, example := toUTF8(text)
 	if example != "" {
-		r.notes = append(r.notes, fmt.Sprintf("%s is not UTF-8, and was read as Windows-1252: %s; if that is wrong, convert it first: iconv -t UTF-8 -f ENCODING", name, example))
+		r.notes = append(r.notes, fmt.Sprintf("%s is not UTF-8 and was read as Windows-1252: %s; if that is wrong, convert it first: iconv -t UTF-8 -f ENCODING", name, example))
 	}
 	// Refuse a file that is too long before its records are read, which takes much longer.
 	l := lexer{text: text, line: 1}
@@ -119,7 +119,7 @@ func (r *zoneReader) readLine(e *zoneLine, place string) error {
 		r.beginName(owner)
 		words = words[1:]
 	} else if !r.hasOwner {
-		return fault.Errorf("the line begins with a blank, and there is no record before it whose name it could have")
+		return fault.Errorf("the line starts with whitespace, but there is no previous record to take the name from")
 	}
 	ttl, words, err := r.readTTLAndClass(words)
 	if err != nil {
@@ -139,7 +139,7 @@ func isSOA(words []word) bool {
 
 // errNoOrigin is the error for a relative name in a file that does not say what it is
 // relative to.
-var errNoOrigin = errors.New("a name is relative, and neither $ORIGIN nor a SOA record says to which zone")
+var errNoOrigin = errors.New("relative name, but no $ORIGIN or SOA record defines the zone")
 
 // beginName begins the records of a name.
 func (r *zoneReader) beginName(owner string) {
@@ -170,7 +170,7 @@ func (r *zoneReader) readTTLAndClass(words []word) (ttl *uint32, rest []word, er
 		words = words[1:]
 	}
 	if len(words) == 0 {
-		return nil, nil, fault.Errorf("the type of the record is missing")
+		return nil, nil, fault.Errorf("missing record type")
 	}
 	return ttl, words, nil
 }
@@ -231,9 +231,9 @@ func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place s
 	kind, inZones := typeOf(words[0].text)
 	switch {
 	case kind == "ALIAS", kind == "ANAME":
-		return fault.Errorf("%s is of that provider, which answers with the addresses of %s: %s", kind, rawText(words[1:]), giveAddresses(rawText(words[1:])))
+		return fault.Errorf("%s is a provider-specific type that resolves to the addresses of %s: %s", kind, rawText(words[1:]), giveAddresses(rawText(words[1:])))
 	case words[0].quoted || !inZones:
-		return fault.Errorf("%q is not a type of record", words[0].text)
+		return fault.Errorf("%q is not a record type", words[0].text)
 	}
 	words, data := words[1:], ""
 	if code := onlyBIND()[kind]; code != "" && isGeneric(words) {
@@ -242,7 +242,7 @@ func (r *zoneReader) readRecord(owner string, ttl *uint32, words []word, place s
 	if onlyBIND()[kind] == "" {
 		var err error
 		if data, err = parseData(kind, words, r.origin); err != nil {
-			return fault.Errorf("%.100q is not valid in a record of type %s: %w", rawText(words), kind, err)
+			return fault.Errorf("%.100q is not valid for record type %s: %w", rawText(words), kind, err)
 		}
 		if !r.hasOrigin { // refuse relative names in the data: with another origin, they change
 			if other, err := parseData(kind, words, "other"); err != nil || other != data {
@@ -290,7 +290,7 @@ func (r *zoneReader) directive(words []word, place string) error {
 	case len(args) == 0:
 		return fault.Errorf("%s has no value", name)
 	case len(args) > maxArgs:
-		return fault.Errorf("%s has more than its %d values", name, maxArgs)
+		return fault.Errorf("%s takes at most %d values", name, maxArgs)
 	}
 	switch name {
 	case "$ORIGIN":
@@ -302,7 +302,7 @@ func (r *zoneReader) directive(words []word, place string) error {
 	case "$TTL":
 		ttl, is := zoneTTL(args[0].text)
 		if !is {
-			return fault.Errorf("$TTL %q is not a time", args[0].text)
+			return fault.Errorf("$TTL %q is not a valid duration", args[0].text)
 		}
 		r.defaultTTL, r.lastTTL = &ttl, &ttl
 	case "$INCLUDE":
@@ -324,7 +324,7 @@ func (r *zoneReader) nameOf(text string) (string, error) {
 		ascii, err = wholeName(ascii, r.origin)
 	}
 	if err != nil {
-		return "", fault.Errorf("%q is not a name: %w", text, err)
+		return "", fault.Errorf("%q is not a valid name: %w", text, err)
 	}
 	return ascii, nil
 }
@@ -333,7 +333,7 @@ func (r *zoneReader) nameOf(text string) (string, error) {
 // name, but default TTLs that the file has set stay in effect.
 func (r *zoneReader) readInclude(args []word) error {
 	if r.include == nil {
-		return fault.Hint(fault.Errorf("$INCLUDE %s is not read", args[0].text), "--include reads it, if it is in the directory of the zone file or below")
+		return fault.Hint(fault.Errorf("$INCLUDE %s was not read", args[0].text), "use --include; the file must be in or below the zone file's directory")
 	}
 	if r.includes++; r.includes > maxIncludes {
 		return fault.Errorf("more than %d files are included", maxIncludes)

@@ -40,14 +40,14 @@ func onlyBIND() map[string]string {
 // ParseType reads the type of a record to add, in either case.
 func ParseType(text string) (string, error) {
 	kind, inZones := typeOf(text)
-	bad := fault.New(fault.Usage, "%.50q is not a type of record that a zone may have", text)
+	bad := fault.New(fault.Usage, "%.50q is not a record type that is allowed in a zone", text)
 	switch {
 	case kind == "SOA":
-		return "", fault.New(fault.Usage, "the SOA record is made by itself")
+		return "", fault.New(fault.Usage, "the SOA record is generated automatically")
 	case bySigner(kind):
-		return "", fault.Hint(bad, "signatures are made by a signer")
+		return "", fault.Hint(bad, "DNSSEC signatures cannot be added manually")
 	case !inZones:
-		return "", fault.Hint(bad, "such as A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV, TXT, or TYPE65280 for one without a name")
+		return "", fault.Hint(bad, "for example A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV, TXT, or TYPE65280 for an unnamed type")
 	case onlyBIND()[kind] != "":
 		return onlyBIND()[kind], nil
 	}
@@ -72,7 +72,7 @@ func ParseTTL(text string) (uint32, error) {
 		}
 	}
 	if err != nil || n < 0 || n > math.MaxInt32 { // RFC 2181 §8
-		return 0, fault.Hint(fault.New(fault.Usage, "TTL %.50q is not a time of 0 to %d seconds", text, math.MaxInt32), "86400, 24h and 1d are the same")
+		return 0, fault.Hint(fault.New(fault.Usage, "TTL %.50q is not a duration from 0 to %d seconds", text, math.MaxInt32), "86400, 24h and 1d are equivalent")
 	}
 	return uint32(n), nil
 }

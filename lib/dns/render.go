@@ -41,13 +41,13 @@ func Render(z *Zone, cluster *Defaults) (func(serial uint32) string, error) {
 	// The SOA record has the mailbox of the hostmaster as a name.
 	mailbox := "hostmaster." + z.Name + "."
 	if cluster.Hostmaster == "" && !isHost(z.Name) {
-		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: it can have no mail address, so its hostmaster needs one elsewhere", z.Name), "set dns.hostmaster in iwx.toml")
+		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: the name cannot be used in a mail address, so the hostmaster needs an address elsewhere", z.Name), "set dns.hostmaster in iwx.toml")
 	}
 	if local, domain, found := strings.Cut(cluster.Hostmaster, "@"); found {
 		mailbox = strings.ReplaceAll(local, ".", `\.`) + "." + domain + "." // RFC 1035 §8
 	}
 	if _, ok := dns.IsDomainName(mailbox); !ok {
-		return nil, fault.New(fault.Failed, "zone %s: hostmaster %s is no name in DNS", z.Name, cluster.Hostmaster)
+		return nil, fault.New(fault.Failed, "zone %s: hostmaster %s cannot be written as a DNS name", z.Name, cluster.Hostmaster)
 	}
 	primary := findSet(list, Key{Apex, "NS"}).Data[0] // a zone without name servers is not valid
 

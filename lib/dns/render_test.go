@@ -110,9 +110,9 @@ func TestTemplates(t *testing.T) {
 	for text, want := range map[string]string{
 		"{{":                           "unclosed action",
 		"{{.Nobody}}":                  "can't evaluate field Nobody",
-		"www A nobody":                 "an address belongs there",
+		"www A nobody":                 "expected an address, not a name",
 		"www.example.net. A 192.0.2.1": "www.example.net A: not in the zone",
-		"@ CNAME www\nwww A 192.0.2.1": "example.org is a zone itself and cannot be a CNAME",
+		"@ CNAME www\nwww A 192.0.2.1": "example.org is the zone apex and cannot be a CNAME",
 	} {
 		in := around()
 		in.Template = text

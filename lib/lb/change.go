@@ -50,8 +50,8 @@ func (s Setup) Add(p Policy, servers []Server) (setup Setup, changed bool, err e
 		if reflect.DeepEqual(*old, p) {
 			return s, false, nil
 		}
-		return s, false, fault.Hint(fault.New(fault.Failed, "%s: there is a policy for that virtual service already, with other values", old),
-			"see it: iwx-lb show %[1]s --vip %[2]s\nchange it: iwx-lb edit %[1]s --vip %[2]s", old.Name(), old.VIP)
+		return s, false, fault.Hint(fault.New(fault.Failed, "%s: a policy with different settings already exists", old),
+			"to show it: iwx-lb show %[1]s --vip %[2]s\nto change it: iwx-lb edit %[1]s --vip %[2]s", old.Name(), old.VIP)
 	}
 	s.Policies = append(slices.Clone(s.Policies), p)
 	slices.SortFunc(s.Policies, func(a, b Policy) int { return a.Key().Compare(b.Key()) })
@@ -64,8 +64,8 @@ func (s Setup) Edit(p Policy, servers []Server) (setup Setup, changed bool, err 
 	p = p.WithDefaults()
 	old := s.Policy(p.Key())
 	if old == nil {
-		return s, false, fault.Hint(fault.New(fault.Failed, "%s: there is no such policy", &p),
-			"see those there are: iwx-lb list\nadd it: iwx-lb add %s --vip %s", p.Name(), p.VIP)
+		return s, false, fault.Hint(fault.New(fault.Failed, "%s: no such policy", &p),
+			"list the policies: iwx-lb list\nadd it: iwx-lb add %s --vip %s", p.Name(), p.VIP)
 	}
 	if err := s.Validate(&p, servers); err != nil {
 		return s, false, err
@@ -118,14 +118,14 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 	command := s.editCommand(p)
 	switch {
 	case p.Port == 0 || p.ServerPort == 0:
-		faults = append(faults, fault.New(fault.Usage, "%s: port 0 is none", p))
+		faults = append(faults, fault.New(fault.Usage, "%s: port 0 is not valid", p))
 	case p.Service != "tcp" && !slices.Contains(serviceNames(), p.Service):
-		faults = append(faults, fault.New(fault.Usage, "%s: service %q has no port of its own", p, p.Service))
+		faults = append(faults, fault.New(fault.Usage, "%s: service %q has no standard port", p, p.Service))
 	case p.Persistence < 0 || p.Persistence > MaxPersistence || p.Persistence%time.Second != 0:
-		err := fault.New(fault.Usage, "%s: persistence %v is not whole seconds from 0s to %v", p, p.Persistence, MaxPersistence)
+		err := fault.New(fault.Usage, "%s: persistence %v is not a whole number of seconds from 0s to %v", p, p.Persistence, MaxPersistence)
 		faults = append(faults, fault.Hint(err, "%s --persistence 300s", command))
 	case p.Fallback != ToManager && p.Fallback != ToAll && p.Fallback != ToNone:
-		faults = append(faults, fault.Hint(fault.New(fault.Usage, "%s: fallback %q is unknown", p, p.Fallback), "%s --fallback manager, all or reject", command))
+		faults = append(faults, fault.Hint(fault.New(fault.Usage, "%s: unknown fallback %q", p, p.Fallback), "%s --fallback manager, all or reject", command))
 	}
 	faults = append(faults, ability.validate(p, command))
 	// Report only the first wrong weight, and the first unknown server.
@@ -140,7 +140,7 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 			wrong = fault.Hint(fault.New(fault.Usage, "%s: weight %d of %s is out of range 0..%d", p, weight, name, MaxWeight),
 				"%s --weight %s=%d", command, name, DefaultWeight)
 		case !p.hasMember(id):
-			wrong = fault.Hint(fault.New(fault.Usage, "%s: %s has a weight, and is not among its servers", p, name),
+			wrong = fault.Hint(fault.New(fault.Usage, "%s: %s has a weight but is not one of the policy's servers", p, name),
 				"%s --weight %s=%d", command, name, DefaultWeight)
 		}
 		if wrong != nil {
@@ -181,11 +181,11 @@ func (a *Ability) validate(p *Policy, command string) error {
 		return fault.Hint(fault.New(fault.Usage, "%[1]s: %[3]s does not support forwarding %[2]q, only %[4]s", p, p.Forwarding, a.Engine, joinWithAnd(a.Forwardings)),
 			"%s --forwarding %s", command, a.Forwardings[0])
 	case p.ServerPort != p.Port && forwarding.keepsVIP():
-		return fault.Hint(fault.New(fault.Usage, "%s: server port %d differs from %d, which forwarding %s cannot do", p, p.ServerPort, p.Port, forwarding),
+		return fault.Hint(fault.New(fault.Usage, "%s: server port %d differs from %d, which forwarding %s does not support", p, p.ServerPort, p.Port, forwarding),
 			"%s --server-port %d", command, p.Port)
 	case p.Check.Proxy && forwarding != Proxy:
-		return fault.Hint(fault.New(fault.Usage, "%s: forwarding %s sends no PROXY header, which its check would", p, forwarding),
-			"leave --proxy-protocol away, or change the engine: iwx-lb engine haproxy")
+		return fault.Hint(fault.New(fault.Usage, "%s: forwarding %s cannot send a PROXY header, but the health check would", p, forwarding),
+			"omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy")
 	}
 	return nil
 }
@@ -195,7 +195,7 @@ func noServer(p *Policy, id, flag string, servers []Server) error {
 	for i := range servers {
 		names = append(names, servers[i].Name)
 	}
-	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server of this cluster", p, flag, id), "its servers are %s", joinWithAnd(names))
+	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server of this cluster", p, flag, id), "the servers are %s", joinWithAnd(names))
 }
 
 func nameOf(id string, servers []Server) (name string, exists bool) {

@@ -67,7 +67,7 @@ func TestEdit(t *testing.T) {
 		t.Errorf("%v %v %v", is, changed, err)
 	}
 	p.Port = 81
-	if _, _, err := v.Setup.Edit(p, v.Servers); err == nil || err.Error() != "http on 192.0.2.10: there is no such policy" {
+	if _, _, err := v.Setup.Edit(p, v.Servers); err == nil || err.Error() != "http on 192.0.2.10: no such policy" {
 		t.Error(err)
 	}
 }
@@ -81,30 +81,30 @@ func TestValidate(t *testing.T) {
 		{"ipvs", func(p *Policy) { p.Weights = map[string]int{"id1": 300} },
 			"http on 192.0.2.10: weight 300 of web1 is out of range 0..255", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
 		{"ipvs", func(p *Policy) { p.Weights = map[string]int{"web7": 3} },
-			"http on 192.0.2.10: --weight web7 is not a server of this cluster", "its servers are manager, web1 and web2"},
+			"http on 192.0.2.10: --weight web7 is not a server of this cluster", "the servers are manager, web1 and web2"},
 		{"ipvs", func(p *Policy) { p.Only = []string{"web7"} },
-			"http on 192.0.2.10: --only web7 is not a server of this cluster", "its servers are manager, web1 and web2"},
+			"http on 192.0.2.10: --only web7 is not a server of this cluster", "the servers are manager, web1 and web2"},
 		{"ipvs", func(p *Policy) { p.Only, p.Weights = []string{"id2"}, map[string]int{"id1": 5} },
-			"http on 192.0.2.10: web1 has a weight, and is not among its servers", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
+			"http on 192.0.2.10: web1 has a weight but is not one of the policy's servers", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
 		{"haproxy", func(p *Policy) { p.Scheduler = "lblc" },
 			`http on 192.0.2.10: haproxy does not support scheduler "lblc", only wlc, rr, wrr, lc and sh`, "iwx-lb edit http --vip 192.0.2.10 --scheduler wlc"},
 		{"haproxy", func(p *Policy) { p.Forwarding = Direct },
 			`http on 192.0.2.10: haproxy does not support forwarding "dr", only proxy`, "iwx-lb edit http --vip 192.0.2.10 --forwarding proxy"},
 		{"ipvs", func(p *Policy) { p.ServerPort = 8080 },
-			"http on 192.0.2.10: server port 8080 differs from 80, which forwarding dr cannot do", "iwx-lb edit http --vip 192.0.2.10 --server-port 80"},
+			"http on 192.0.2.10: server port 8080 differs from 80, which forwarding dr does not support", "iwx-lb edit http --vip 192.0.2.10 --server-port 80"},
 		{"ipvs", func(p *Policy) { p.ServerPort, p.Forwarding = 8080, NAT }, "", ""},
 		{"haproxy", func(p *Policy) { p.ServerPort = 8080 }, "", ""},
 		{"ipvs", func(p *Policy) { p.Check.Proxy = true },
-			"http on 192.0.2.10: forwarding dr sends no PROXY header, which its check would", "leave --proxy-protocol away, or change the engine: iwx-lb engine haproxy"},
+			"http on 192.0.2.10: forwarding dr cannot send a PROXY header, but the health check would", "omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy"},
 		{"ipvs", func(p *Policy) { p.Persistence = 1500 * time.Millisecond },
-			"http on 192.0.2.10: persistence 1.5s is not whole seconds from 0s to 744h0m0s", "iwx-lb edit http --vip 192.0.2.10 --persistence 300s"},
+			"http on 192.0.2.10: persistence 1.5s is not a whole number of seconds from 0s to 744h0m0s", "iwx-lb edit http --vip 192.0.2.10 --persistence 300s"},
 		{"ipvs", func(p *Policy) { p.Fallback = "none" },
-			`http on 192.0.2.10: fallback "none" is unknown`, "iwx-lb edit http --vip 192.0.2.10 --fallback manager, all or reject"},
+			`http on 192.0.2.10: unknown fallback "none"`, "iwx-lb edit http --vip 192.0.2.10 --fallback manager, all or reject"},
 		{"ipvs", func(p *Policy) { p.VIP = p.VIP.Next() },
 			"http on 192.0.2.11: 192.0.2.11 is not one of the virtual IPs", "iwx-lb vip add 192.0.2.11"},
 		{"ipvs", func(p *Policy) { p.Check.Fall = -1 }, "http on 192.0.2.10: check: fall -1 is out of range 1..100", ""},
-		{"pound", func(*Policy) {}, `engine "pound" is unknown`, "the engines are ipvs and haproxy"},
-		{"", func(*Policy) {}, "no engine was chosen", "iwx-lb engine NAME: ipvs and haproxy"},
+		{"pound", func(*Policy) {}, `unknown engine "pound"`, "the engines are ipvs and haproxy"},
+		{"", func(*Policy) {}, "no engine selected", "iwx-lb engine NAME: ipvs and haproxy"},
 	} {
 		v := scene(2)
 		v.Setup.Engine = tt.engine
@@ -153,7 +153,7 @@ func TestTwoPoliciesForOneVirtualService(t *testing.T) {
 	p := v.Setup.Policies[0]
 	p.Scheduler = "rr"
 	is, changed, err := v.Setup.Add(p, v.Servers)
-	if changed || !reflect.DeepEqual(is, v.Setup) || text(err) != "http on 192.0.2.10: there is a policy for that virtual service already, with other values" {
+	if changed || !reflect.DeepEqual(is, v.Setup) || text(err) != "http on 192.0.2.10: a policy with different settings already exists" {
 		t.Errorf("%v %v", changed, err)
 	}
 	if got := hint(err); !strings.Contains(got, "iwx-lb edit http --vip 192.0.2.10") {

@@ -69,9 +69,9 @@ func AbilityOf(engine string) (Ability, error) {
 		names = append(names, a.Engine)
 	}
 	if engine == "" {
-		return Ability{}, fault.Hint(fault.New(fault.Failed, "no engine was chosen"), "iwx-lb engine NAME: %s", joinWithAnd(names))
+		return Ability{}, fault.Hint(fault.New(fault.Failed, "no engine selected"), "iwx-lb engine NAME: %s", joinWithAnd(names))
 	}
-	return Ability{}, fault.Hint(fault.New(fault.Usage, "engine %q is unknown", engine), "the engines are %s", joinWithAnd(names))
+	return Ability{}, fault.Hint(fault.New(fault.Usage, "unknown engine %q", engine), "the engines are %s", joinWithAnd(names))
 }
 
 // forwarding returns the forwarding that the engine uses for a policy.
@@ -98,7 +98,7 @@ const (
 func (f Forwarding) keepsVIP() bool { return f == Direct || f == Tunnel }
 
 // ErrSystemd is the error of an Engine while systemd starts or stops it. On an overloaded server that takes minutes.
-var ErrSystemd = errors.New("systemd has not done it yet")
+var ErrSystemd = errors.New("systemd has not finished yet")
 
 // IdleLimit is the time for which an engine keeps a connection without data. RFC 9051 §5.4 lets an IMAP
 // client be silent for 29 minutes. A balancer must not be stricter than the servers, which have

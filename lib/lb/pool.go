@@ -157,7 +157,7 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	}
 	destinations := s.destinations(p, f)
 	if len(destinations) == 0 {
-		m.reason = "it has no address of the family of " + p.VIP.String()
+		m.reason = "it has no address in the same family as " + p.VIP.String()
 		return m
 	}
 	// Use one of the server's addresses, and classify the server by the verdict for that address.

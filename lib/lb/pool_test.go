@@ -67,7 +67,7 @@ func (v *View) tell(story string) *View {
 		case "n":
 			verdict.State, verdict.New = health.Down, true
 		case "l":
-			s.Outdated = "it has not got the latest sites"
+			s.Outdated = "it is missing the latest site changes"
 		case "d":
 			v.Setup.Drains = append(v.Setup.Drains, Drain{Server: s.ID})
 		case "0":
@@ -281,7 +281,7 @@ func TestDesiredFamilies(t *testing.T) {
 	p.VIP = v6
 	v.Servers[0].Addrs = append(v.Servers[0].Addrs, netip.MustParseAddr("2001:db8::1"))
 	_, reports := v.Desired()
-	if m := reports[0].Members; m[0].Reason != "" || m[1].Reason != "it has no address of the family of 2001:db8::10" {
+	if m := reports[0].Members; m[0].Reason != "" || m[1].Reason != "it has no address in the same family as 2001:db8::10" {
 		t.Errorf("%+v", m)
 	}
 	if targets := Targets(v.Setup, v.Servers); len(targets) != 1 || targets[0].Addr.String() != "[2001:db8::1]:80" {

@@ -44,7 +44,7 @@ func TestComparePulses(t *testing.T) {
 		if lost != tt.lost || got.Recheck != tt.doubt || len(got.Lost) > 1 {
 			t.Errorf("%s: %+v", tt.name, got)
 		}
-		if lost && (result.Outcome != health.Refused || result.Reason != "nothing listens on port 80" || result.At != epoch) {
+		if lost && (result.Outcome != health.Refused || result.Reason != "nothing is listening on port 80" || result.At != epoch) {
 			t.Errorf("%s: %+v", tt.name, result)
 		}
 	}

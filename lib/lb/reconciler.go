@@ -181,11 +181,11 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 			continue // it may not exist here; the next pass tries again
 		}
 		if applyErr := r.engines[name].Apply(ctx, Diff(Table{}, table)); applyErr != nil {
-			err = errors.Join(err, fmt.Errorf("engine %s, which is not in use any more: %w", name, applyErr))
+			err = errors.Join(err, fmt.Errorf("engine %s, which is no longer in use: %w", name, applyErr))
 			continue
 		}
 		if len(table) > 0 {
-			r.log.Info("engine emptied: it is not in use any more", "engine", name, "services", len(table))
+			r.log.Info("engine cleared: it is no longer in use", "engine", name, "services", len(table))
 		}
 		r.emptied[name] = true
 	}
@@ -267,7 +267,7 @@ func (r *Reconciler) endConnections(ctx context.Context, engine Engine, desired 
 			continue
 		}
 		if err := engine.End(ctx, addr); err != nil {
-			faults = append(faults, fmt.Errorf("end the connections to %s: %w", addr, err))
+			faults = append(faults, fmt.Errorf("close the connections to %s: %w", addr, err))
 			continue
 		}
 		r.ended[addr] = true

@@ -379,7 +379,7 @@ func TestReconcilerChangesEngines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, scene(1).tell("uu"))
 		r.expect("10.0.0.1=100 10.0.0.2=100")
-		r.other.set(func() { r.other.broken = errors.New("it does not run") })
+		r.other.set(func() { r.other.broken = errors.New("it is not running") })
 		r.change(func(v *View) { v.Setup.Engine = "haproxy" })
 		r.expect("10.0.0.1=100 10.0.0.2=100") // wait until both servers are there
 		r.other.set(func() { r.other.broken = nil })

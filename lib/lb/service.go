@@ -77,8 +77,8 @@ func Lookup(text string) (Service, error) {
 	if isPort {
 		return Service{Name: "tcp", Port: uint16(port), Kind: health.TCP}, nil
 	}
-	return Service{}, fault.Hint(fault.New(fault.Usage, "service %q is neither a port from 1 to 65535 nor a service with a name", text),
-		"%s", "the names are "+joinWithAnd(serviceNames())+"; web and mail stand for the usual ones at once")
+	return Service{}, fault.Hint(fault.New(fault.Usage, "service %q is neither a known service name nor a port from 1 to 65535", text),
+		"%s", "the known names are "+joinWithAnd(serviceNames())+"; web and mail are groups of them")
 }
 
 func serviceNames() []string {

@@ -119,7 +119,7 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 			listened, listens := before != nil && before.ListensAt(listener), after.ListensAt(listener)
 			switch {
 			case listened && !listens:
-				change.Lost[target] = health.Result{Outcome: health.Refused, Reason: fmt.Sprintf("nothing listens on port %d", listener.Port()), At: now}
+				change.Lost[target] = health.Result{Outcome: health.Refused, Reason: fmt.Sprintf("nothing is listening on port %d", listener.Port()), At: now}
 			case listened != listens, before == nil:
 				change.Recheck = true
 			}

@@ -58,7 +58,7 @@ func (d Daemon) HungHint() string {
 	if unit, booted := strings.CutPrefix(d.Start, "systemctl start "); booted {
 		return "systemctl restart " + unit
 	}
-	return "kill its process; then " + d.Hint()
+	return "kill its process, then " + d.Hint()
 }
 
 // WarnIfDown prints a warning and returns true if the daemon does not run, or hangs. so is the consequence,
@@ -69,7 +69,7 @@ func (d Daemon) WarnIfDown(c *cli.Context, so string) bool {
 		c.Warnf("%s is not running here: %s", d.name, so)
 		c.Hint(d.Hint())
 	case d.Hangs():
-		c.Warnf("%s hangs here: %s", d.name, so)
+		c.Warnf("%s is not responding here: %s", d.name, so)
 		c.Hint(d.HungHint())
 	default:
 		return false

@@ -88,7 +88,7 @@ func (s *Server) CheckManager(what string) error {
 	}
 	return fault.Hint(
 		fault.New(fault.Failed, "this server is node %s of cluster %s; %s", s.Identity.Name, s.Identity.ClusterName, what),
-		"do it on the manager, at %s", s.Identity.Manager.Addr())
+		"run this on the manager, at %s", s.Identity.Manager.Addr())
 }
 
 // CheckFence fails, with the exit code, if another manager has replaced this one.
@@ -285,7 +285,7 @@ func LibexecDir() (string, error) {
 			return "", err
 		}
 	}
-	return "", fault.Hint(fault.New(fault.Failed, "iwx-attempt is neither in libexec nor beside %s", self), "install iwx again")
+	return "", fault.Hint(fault.New(fault.Failed, "iwx-attempt is neither in libexec nor beside %s", self), "reinstall iwx")
 }
 
 // Ago returns the time since t, for messages: "3m ago".

@@ -18,8 +18,8 @@ const maxKey = 64 << 10
 // for "". Its errors name the source.
 func RecoveryKey(c *cli.Context, file string) (key string, err error) {
 	if strings.HasPrefix(strings.ToUpper(file), "AGE-SECRET-KEY-") {
-		return "", fault.Hint(fault.New(fault.Usage, "the recovery key was given as an argument: it is in the shell's history now, and every user here could see it"),
-			"give a file that holds it: --key FILE; or --key -, or leave --key out to be asked")
+		return "", fault.Hint(fault.New(fault.Usage, "the recovery key was passed as an argument: it is now in your shell history and was visible to all users"),
+			"pass it in a file with --key FILE, on standard input with --key -, or omit --key to be prompted")
 	}
 	source := file + ": "
 	switch file {
@@ -31,7 +31,7 @@ func RecoveryKey(c *cli.Context, file string) (key string, err error) {
 			key += more
 		}
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(err, "give a file that holds it: --key FILE; or --key -")
+			err = fault.Hint(err, "pass it in a file with --key FILE, or on standard input with --key -")
 		}
 	case "-":
 		source = "standard input: "

@@ -38,17 +38,17 @@ func PutSettingsBack(c interface{ Notef(string, ...any) }, path, text string) er
 	if text == "" || text == string(present) {
 		return nil
 	}
-	note := path + " is as it was on the lost manager"
+	note := path + " was restored from the lost manager"
 	if !missing {
 		if err := writeLike(path, path+".old", present); err != nil {
 			return err
 		}
-		note += "; the one of the backup is " + path + ".old"
+		note += "; the version from the backup is " + path + ".old"
 	}
 	if err := WriteSettings(path, []byte(text)); err != nil {
 		return err
 	}
 	c.Notef("%s", note)
-	c.Notef("hint: to use it: systemctl reload iwx-queued")
+	c.Notef("hint: to apply it: systemctl reload iwx-queued")
 	return nil
 }

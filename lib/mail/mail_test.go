@@ -32,7 +32,7 @@ func TestParse(t *testing.T) {
 		{text: ".ann@example.org", fails: "with a dot, or has two in a row"},
 		{text: "a..b@example.org", fails: "with a dot, or has two in a row"},
 		{text: "ann@", fails: "the domain after the @ is missing"},
-		{text: "ann@localhost", fails: "is not a domain: it has one label only"},
+		{text: "ann@localhost", fails: "is not a domain: it has only one label"},
 		{text: "ann@[192.0.2.1]", fails: "is not a domain"},
 		{text: strings.Repeat("a", 65) + "@example.org", fails: "it is longer than"},
 	} {

@@ -74,15 +74,15 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 	if n.AddressMismatch {
 		list = append(list, cli.Condition{
 			Kind: KindAddress, State: "changed", Severity: cli.Warning,
-			Detail: fmt.Sprintf("connects from %s, not from its address %s", n.SourceAddr, n.Address),
-			Hint:   fmt.Sprintf("if %[1]s has moved there: iwx-node edit %[1]s --address %[2]s; if not, find out who uses its certificate: iwx-node show %[1]s", n.Name, n.SourceAddr),
+			Detail: fmt.Sprintf("is connecting from %s instead of its address %s", n.SourceAddr, n.Address),
+			Hint:   fmt.Sprintf("if %[1]s has moved there: iwx-node edit %[1]s --address %[2]s; otherwise find out who is using its certificate: iwx-node show %[1]s", n.Name, n.SourceAddr),
 		})
 	}
 	if back := n.ReportBack(now); back != nil {
 		list = append(list, cli.Condition{
 			Kind: KindJournal, State: "went back", Severity: cli.Warning,
-			Detail: fmt.Sprintf("from entry %d to %d %s ago, and repeats the entries after it", back.From, back.To, cli.Age(wait.Since(cluster.TimeFromMillis(back.At), now))),
-			Hint:   "list the entries that ran twice: iwx-queue history --node {node}; and find the cause: a snapshot of the server, or a copied state?",
+			Detail: fmt.Sprintf("from entry %d to %d %s ago, and is repeating the later entries", back.From, back.To, cli.Age(wait.Since(cluster.TimeFromMillis(back.At), now))),
+			Hint:   "list the entries that ran twice: iwx-queue history --node {node}; the usual causes are a restored server snapshot or a copied state",
 		})
 	}
 	list = append(list, profileConditions(n.Profile())...)
@@ -98,7 +98,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 		}
 	}
 	for _, path := range n.Status.Full {
-		list = append(list, cli.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: cli.Warning, Hint: "make room on {node}: df -h " + path})
+		list = append(list, cli.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: cli.Warning, Hint: "free up space on {node}: df -h " + path})
 	}
 	for i := range list {
 		list[i].Node = n.Name
@@ -112,14 +112,14 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 	c := cli.Condition{Kind: KindMirror, State: "ok", Since: cluster.TimeFromMillis(m.LastFullCopy)}
 	if m.LastFullCopy == 0 {
 		c.State, c.Temporary, c.Since = "incomplete", true, cluster.TimeFromMillis(m.Since)
-		c.Detail = "the first copy of the sites' files has not ended"
+		c.Detail = "the first copy of the site files has not finished"
 	}
 	if !m.IsOld(now) {
 		return c
 	}
-	c.Severity, c.Hint = cli.Warning, "if it stays so, see why: on {node}: journalctl -u iwx-queued"
+	c.Severity, c.Hint = cli.Warning, "if this persists, on {node}: journalctl -u iwx-queued"
 	if m.LastFullCopy != 0 {
-		c.State, c.Detail = "old", "the standby has the sites' files as of "+cli.Age(wait.Since(c.Since, now))+" ago"
+		c.State, c.Detail = "old", "the standby's copy of the site files is from "+cli.Age(wait.Since(c.Since, now))+" ago"
 	}
 	if m.Error != "" {
 		c.Detail += ": " + m.Error
@@ -134,13 +134,13 @@ func replicaCondition(r *cluster.ReplicaStatus) cli.Condition {
 	case r.Error != "":
 		c.State, c.Severity, c.Detail, c.Hint = "not ready", cli.Warning, r.Error, r.Hint
 	case r.Current == 0:
-		c.State, c.Temporary, c.Detail = "incomplete", true, "the first copy of the databases has not ended"
+		c.State, c.Temporary, c.Detail = "incomplete", true, "the first copy of the databases has not finished"
 	}
 	return c
 }
 
 // SilentHint is the next step for a server that does not answer.
-const SilentHint = "no answer from {nodes}: check power and network; if the server runs, there: iwx-cluster-setup status"
+const SilentHint = "no response from {nodes}: check power and network; if the server is up, run there: iwx-cluster-setup status"
 
 // Queue returns the condition of a node's queue, with the next command as its hint. Every state counts as
 // failed unless a case below says otherwise. States that an operator has ordered, such as paused, are OK.
@@ -150,7 +150,7 @@ func Queue(n *cluster.Node) cli.Condition {
 	if blocked != nil {
 		c.Item, c.Detail, c.Since = fmt.Sprintf("entry %d", blocked.Seq), blocked.Error, time.UnixMilli(blocked.FirstFailure)
 		if blocked.WillNotHeal {
-			c.Detail += " (will not heal by itself)"
+			c.Detail += " (needs manual intervention)"
 		}
 	}
 	switch queueState {
@@ -160,7 +160,7 @@ func Queue(n *cluster.Node) cli.Condition {
 		c.Severity, c.Temporary = cli.OK, true
 	case cluster.StateWaiting:
 		c.Severity, c.Temporary = cli.OK, true
-		c.Detail = fmt.Sprintf("waits for its turn at entry %d", n.Status.WaitsAt)
+		c.Detail = fmt.Sprintf("waiting for its turn at entry %d", n.Status.WaitsAt)
 	case cluster.StateFetching:
 		c.Severity, c.Temporary, c.Since = cli.OK, true, n.Fetch.Since
 		c.Detail = fmt.Sprintf("has not fetched entry %d for %s", n.Fetch.Seq, cli.Age(n.Fetch.For))
@@ -173,7 +173,7 @@ func Queue(n *cluster.Node) cli.Condition {
 			c.Item, c.Detail = "", d.Waits
 			if d.Failed {
 				c.Severity = cli.Failed
-				c.Hint = "fix the cause on {node}; or iwx-node delete {node} --force, and there: iwx-cluster-setup reset"
+				c.Hint = "fix the cause on {node}; or iwx-node delete {node} --force, then on the node: iwx-cluster-setup reset"
 			}
 		}
 	case cluster.StateUnreachable:
@@ -187,24 +187,24 @@ func Queue(n *cluster.Node) cli.Condition {
 		}
 	case cluster.StateUnknown:
 		if blocked != nil {
-			c.Hint = fmt.Sprintf("look on {node} how far entry %d came; then iwx-queue done {node}, or iwx-queue retry {nodes}, or iwx-queue skip {node}", blocked.Seq)
+			c.Hint = fmt.Sprintf("check on {node} how far entry %d got; then iwx-queue done {node}, or iwx-queue retry {nodes}, or iwx-queue skip {node}", blocked.Seq)
 		}
 	case cluster.StateHalted:
 		switch {
 		case !n.Halted():
 			c.Hint = "on {node}: journalctl -u iwx-queued"
 		case blocked.Hung != nil:
-			c.Hint = fmt.Sprintf("on {node}: free the resource that entry %d waits for, or restart the server; iwx-queue skip {node} lets it go on then without entry %[1]d", blocked.Seq)
+			c.Hint = fmt.Sprintf("on {node}: free the resource that entry %d is waiting for, or reboot the server; iwx-queue skip {node} then lets it continue without entry %[1]d", blocked.Seq)
 		default:
 			c.Hint = fmt.Sprintf("iwx-queue show %d; then fix the cause, or iwx-queue retry {nodes}, or iwx-queue skip {node}", blocked.Seq)
 		}
 	case cluster.TroubleDiverged, cluster.TroubleRewound:
-		c.Hint = fmt.Sprintf("take back the lost entries from %[1]s: iwx-queue recover; or give them up: iwx-queue accept %[1]s", n.Name)
+		c.Hint = fmt.Sprintf("recover the lost entries from %[1]s: iwx-queue recover; or discard them: iwx-queue accept %[1]s", n.Name)
 		switch {
 		case n.Tail.First > 0 && blocked == nil:
 			c.Detail = fmt.Sprintf("has entries %d-%d that this manager lost", n.Tail.First, n.Tail.Last.Seq)
 		case n.Tail.First == 0 && n.MaybeLostFrom == 0:
-			c.Detail, c.Hint = "claims entries that this manager lost, and has not sent them", "on {node}: journalctl -u iwx-queued"
+			c.Detail, c.Hint = "reports entries that this manager lost, but has not sent them", "on {node}: journalctl -u iwx-queued"
 		}
 	case cluster.StateNeedsUpgrade:
 		c.Hint = "install this version of iwx on {nodes}"
@@ -228,7 +228,7 @@ func localConditions(c *cli.Context, server *local.Server) (list []cli.Condition
 		condition := certificateCondition("", server.IsManager(), cert.Leaf.NotAfter, c.Now())
 		if server.IsManager() && c.Now().Before(cert.Leaf.NotBefore) {
 			condition.State, condition.Severity = "not valid yet", cli.Failed
-			condition.Detail = "the clock was ahead when it was made; iwx-queued renews it within a minute"
+			condition.Detail = "it was issued while the clock was ahead; iwx-queued will renew it within a minute"
 		}
 		list = append(list, condition)
 	}
@@ -247,7 +247,7 @@ func localConditions(c *cli.Context, server *local.Server) (list []cli.Condition
 		one := cli.Condition{Kind: KindReload, Item: r.Name, State: "ok", Detail: r.Error, Since: r.Last}
 		switch {
 		case r.Error != "":
-			one.State, one.Severity, one.Hint = "failed", cli.Failed, "fix the cause; iwx-queued tries again by itself"
+			one.State, one.Severity, one.Hint = "failed", cli.Failed, "fix the cause; iwx-queued retries automatically"
 		case r.Pending():
 			one.State, one.Temporary = "pending", true
 		}
@@ -303,7 +303,7 @@ func profileConditions(s converge.Status) (list []cli.Condition) {
 		r := &s.Items[i]
 		detail := r.Error
 		if r.Removal {
-			detail = "it is no longer wanted, and cannot be taken back: " + r.Error
+			detail = "it is no longer needed but cannot be undone: " + r.Error
 		}
 		condition(r.String(), r.State, detail, r.Since)
 	}
@@ -315,7 +315,7 @@ func Storage(mounts []nfs.Health) (list []cli.Condition) {
 	for _, h := range mounts {
 		c := cli.Condition{
 			Kind: KindStorage, Item: h.Path, State: h.State, Severity: cli.Failed, Detail: h.Error, Since: cluster.TimeFromMillis(h.Since),
-			Hint: "see whether the NFS server runs, and port 2049 is open; the mount comes back by itself",
+			Hint: "check that the NFS server is running and port 2049 is open; the mount recovers automatically",
 		}
 		if h.State == nfs.OK {
 			c.State, c.Severity = "ok", cli.OK
@@ -340,11 +340,11 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 		c := cli.Condition{Kind: KindSites, Item: f.Domain, State: "drifted", Severity: cli.Failed, Detail: f.Description, Hint: sync}
 		switch {
 		case f.Foreign:
-			c.Hint = "an account on {node} is not the site's: rename it, or give it another id; then, on the manager: iwx-site sync {nodes}"
+			c.Hint = "an account on {node} conflicts with the site's: rename it or change its id; then, on the manager: iwx-site sync {nodes}"
 		case f.All:
 			c.Hint = strings.Replace(sync, "{nodes}", "--all", 1)
 		case f.NotFixedBySync:
-			c.Hint = "iwx-site sync does not fix all faults of {nodes}: fix them on the server itself"
+			c.Hint = "iwx-site sync cannot fix all problems on {nodes}: fix them on the server itself"
 		}
 		list = append(list, c)
 	}
@@ -359,7 +359,7 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 			list = append(list, cli.Condition{Kind: KindSites, Item: f.Domain, State: state, Severity: cli.Warning, Detail: f.Description, Hint: hint})
 		}
 	}
-	warn("overloaded", "see what the site waits for, such as its database; to run more of its PHP at a time: php.max_children in iwx.toml(5)", r.Busy)
+	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests, raise php.max_children in iwx.toml(5)", r.Busy)
 	warn("ignored", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE", r.Ignored)
 	switch {
 	case r.Error != "":
@@ -378,7 +378,7 @@ const panicNews = 24 * time.Hour
 func panicCondition(n panics.Count, now time.Time) cli.Condition {
 	c := cli.Condition{
 		Kind: KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, cli.Age(wait.Since(n.Last, now))),
-		Hint: fmt.Sprintf("see the stack, and report it as a bug of iwx: journalctl -u %s -g 'a panic was caught'", n.Daemon),
+		Hint: fmt.Sprintf("find the stack trace and report it as a bug: journalctl -u %s -g 'a panic was caught'", n.Daemon),
 	}
 	if n.Panics > 0 && wait.Since(n.Last, now) < panicNews {
 		c.Severity = cli.Warning
@@ -437,7 +437,7 @@ func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.
 	case s.Certificate == "":
 		one.State, one.Detail = "missing", "no certificate yet"
 	case now.After(expires):
-		one.State, one.Severity, one.Detail = "expired", cli.Failed, "the certificate has expired, on "+expires.UTC().Format(time.DateOnly)
+		one.State, one.Severity, one.Detail = "expired", cli.Failed, "the certificate expired on "+expires.UTC().Format(time.DateOnly)
 	case expires.Sub(now) < RenewSoon:
 		one.Detail = "the certificate expires on " + expires.UTC().Format(time.DateOnly)
 	case s.Challenges != "" && (try.Failures >= manyFailures || try.Failures > 0 && try.Next.Sub(now) > longPause):
@@ -452,12 +452,12 @@ func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.
 	late := now.Sub(try.Next) > 24*time.Hour
 	switch {
 	case try.Error != "":
-		one.Detail += fmt.Sprintf(": %s; next try %s", try.Error, try.Next.UTC().Format("2006-01-02 15:04 MST"))
+		one.Detail += fmt.Sprintf(": %s; next attempt %s", try.Error, try.Next.UTC().Format("2006-01-02 15:04 MST"))
 	case one.State == "expiring" && !late:
 		return nil // a short-lived certificate, whose renewal is not overdue
 	case one.State == "expiring":
 		one.Detail += ", and iwx-queued has not renewed it"
 	}
-	one.Hint = "to try now: iwx-site renew " + s.Domain
+	one.Hint = "to retry now: iwx-site renew " + s.Domain
 	return one
 }

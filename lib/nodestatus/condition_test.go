@@ -21,16 +21,16 @@ func TestSiteCertificate(t *testing.T) {
 	}{
 		{"of a file, in time", false, state.ACMECertificate{}, 15 * day, ""},
 		{"of a file", false, state.ACMECertificate{}, 13 * day, "expiring: the certificate expires on 2027-01-02"},
-		{"of a file, too late", false, state.ACMECertificate{}, -day, "expired: the certificate has expired, on 2026-12-19"},
+		{"of a file, too late", false, state.ACMECertificate{}, -day, "expired: the certificate expired on 2026-12-19"},
 		{"issued for six days", true, state.ACMECertificate{Next: now.Add(time.Hour)}, 6 * day, ""},
 		{"a renewal failed", true, state.ACMECertificate{Failures: 2, Error: "no", Next: now.Add(time.Hour)}, 29 * day, ""},
-		{"renewals fail", true, state.ACMECertificate{Failures: 3, Error: "no", Next: now.Add(time.Hour)}, 29 * day, "not renewed: the certificate expires on 2027-01-18: no; next try 2026-12-20 13:00 UTC"},
-		{"the authority's limits", true, state.ACMECertificate{Failures: 1, Error: "no", Next: now.Add(2 * day)}, 29 * day, "not renewed: the certificate expires on 2027-01-18: no; next try 2026-12-22 12:00 UTC"},
+		{"renewals fail", true, state.ACMECertificate{Failures: 3, Error: "no", Next: now.Add(time.Hour)}, 29 * day, "not renewed: the certificate expires on 2027-01-18: no; next attempt 2026-12-20 13:00 UTC"},
+		{"the authority's limits", true, state.ACMECertificate{Failures: 1, Error: "no", Next: now.Add(2 * day)}, 29 * day, "not renewed: the certificate expires on 2027-01-18: no; next attempt 2026-12-22 12:00 UTC"},
 		{"no renewal is tried", true, state.ACMECertificate{Next: now.Add(-2 * day)}, 6 * day, "expiring: the certificate expires on 2026-12-26, and iwx-queued has not renewed it"},
 		{"renewal fails, and there is time", true, failed, 20 * day, ""},
-		{"renewal fails", true, failed, 13 * day, "expiring: the certificate expires on 2027-01-02: too many orders; next try 2026-12-20 13:00 UTC"},
+		{"renewal fails", true, failed, 13 * day, "expiring: the certificate expires on 2027-01-02: too many orders; next attempt 2026-12-20 13:00 UTC"},
 		{"not issued yet", true, state.ACMECertificate{}, 0, "missing: no certificate yet"},
-		{"refused", true, failed, 0, "missing: no certificate yet: too many orders; next try 2026-12-20 13:00 UTC"},
+		{"refused", true, failed, 0, "missing: no certificate yet: too many orders; next attempt 2026-12-20 13:00 UTC"},
 	} {
 		s := &site.Site{Domain: "a.example"}
 		if tt.auto {

@@ -25,8 +25,8 @@ func SiteMail(c *cli.Context, server *local.Server) (list []cli.Condition) {
 		if since, found := limited[sites[i].UID]; found {
 			list = append(list, cli.Condition{
 				Kind: KindSiteMail, Item: sites[i].Domain, State: "limited", Severity: cli.Warning, Since: since,
-				Detail: "it has reached its hourly limit, and more mail of it waits",
-				Hint:   "see what waits: iwx-mail queue\nif it is spam, close the site until it is clean: iwx-site suspend DOMAIN\nif not, give it a higher limit: iwx-site edit DOMAIN --mail-hourly N",
+				Detail: "it has reached its hourly limit, and further mail is deferred",
+				Hint:   "list the deferred mail: iwx-mail queue\nif it is spam, suspend the site until it is cleaned up: iwx-site suspend DOMAIN\notherwise raise the limit: iwx-site edit DOMAIN --mail-hourly N",
 			})
 		}
 	}

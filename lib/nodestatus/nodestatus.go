@@ -129,7 +129,7 @@ func SetDesired(c *cli.Context, server *local.Server, nodes []cluster.Node) erro
 		if s := nodes[i].Status.Profile; is && s != nil {
 			s.Desired = doc.Version()
 			for _, item := range doc.Unknown {
-				s.Items = append(s.Items, converge.Result{Kind: item.Kind, Name: item.Name, State: converge.StateNeedsUpgrade, Error: "its version of iwx does not know this"})
+				s.Items = append(s.Items, converge.Result{Kind: item.Kind, Name: item.Name, State: converge.StateNeedsUpgrade, Error: "its version of iwx does not support this"})
 			}
 		}
 	}
@@ -214,7 +214,7 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 // Show prints the page, for people with a summary first and the next steps last. If a node or this
 // server's daemon needs attention, it returns a silent error with exit code 3.
 func Show(c *cli.Context, server *local.Server, o cli.Output, rows []Row) error {
-	daemonOff := server.WarnIfDown(c, "the states below are those when it stopped")
+	daemonOff := server.WarnIfDown(c, "the states below are the last known ones")
 	if o.Human() {
 		text := Verdict(rows)
 		if daemonOff {
@@ -247,7 +247,7 @@ func All(rows []Row) (list []cli.Condition) {
 // web1".
 func Verdict(rows []Row) string {
 	if len(rows) == 0 {
-		return "no nodes yet: iwx-node add NAME invites one"
+		return "no nodes yet: iwx-node add NAME"
 	}
 	queues := make([]cli.Condition, len(rows))
 	for i, r := range rows {

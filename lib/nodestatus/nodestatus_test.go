@@ -57,7 +57,7 @@ func TestVerdict(t *testing.T) {
 		rows []Row
 		want string
 	}{
-		{nil, "no nodes yet: iwx-node add NAME invites one"},
+		{nil, "no nodes yet: iwx-node add NAME"},
 		{[]Row{row("web1", "current")}, "1 node: current"},
 		{[]Row{row("web1", "current"), row("web2", "current")}, "2 nodes: current"},
 		{[]Row{row("web1", "current"), row("web2", "replaying")}, "2 nodes: 1 current, 1 replaying"},
@@ -136,7 +136,7 @@ func TestHints(t *testing.T) {
 	}
 	ahead, back, claims := row("web1", "diverged"), row("web2", "rewound"), row("web3", "rewound")
 	ahead.MaybeLostFrom, back.MaybeLostFrom = 4, 4
-	unknown := "look on web3 how far entry 5 came; then iwx-queue done web3, or iwx-queue retry web3, or iwx-queue skip web3"
+	unknown := "check on web3 how far entry 5 got; then iwx-queue done web3, or iwx-queue retry web3, or iwx-queue skip web3"
 	for name, tt := range map[string]struct {
 		rows []Row
 		want []string
@@ -144,9 +144,9 @@ func TestHints(t *testing.T) {
 		"none":          {[]Row{row("web1", "current"), row("web2", "paused"), row("web4", "replaying")}, nil},
 		"two":           {[]Row{blocked("web1", "halted", 5), row("web2", "current"), blocked("web4", "halted", 5)}, []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web1 web4, or iwx-queue skip NAME"}},
 		"apart":         {[]Row{blocked("web1", "halted", 5), blocked("web4", "halted", 6)}, []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web1, or iwx-queue skip web1", "iwx-queue show 6; then fix the cause, or iwx-queue retry web4, or iwx-queue skip web4"}},
-		"gravest first": {[]Row{silent, blocked("web3", "unknown outcome", 5), stuck}, []string{unknown, "on web8: journalctl -u iwx-queued", "no answer from web9: check power and network; if the server runs, there: iwx-cluster-setup status"}},
-		"diverged":      {[]Row{ahead, back, claims}, []string{"take back the lost entries from web1: iwx-queue recover; or give them up: iwx-queue accept web1", "take back the lost entries from web2: iwx-queue recover; or give them up: iwx-queue accept web2", "on web3: journalctl -u iwx-queued"}},
-		"all of them":   {many, []string{"no answer from a b c d e f g h: check power and network; if the server runs, there: iwx-cluster-setup status"}},
+		"gravest first": {[]Row{silent, blocked("web3", "unknown outcome", 5), stuck}, []string{unknown, "on web8: journalctl -u iwx-queued", "no response from web9: check power and network; if the server is up, run there: iwx-cluster-setup status"}},
+		"diverged":      {[]Row{ahead, back, claims}, []string{"recover the lost entries from web1: iwx-queue recover; or discard them: iwx-queue accept web1", "recover the lost entries from web2: iwx-queue recover; or discard them: iwx-queue accept web2", "on web3: journalctl -u iwx-queued"}},
+		"all of them":   {many, []string{"no response from a b c d e f g h: check power and network; if the server is up, run there: iwx-cluster-setup status"}},
 	} {
 		if _, got := shown(t, tt.rows...); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %q, want %q", name, got, tt.want)
@@ -156,7 +156,7 @@ func TestHints(t *testing.T) {
 	for i := range 9 {
 		apart = append(apart, blocked("web"+string(rune('1'+i)), "halted", uint64(i+1)))
 	}
-	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "and 3 more: see each by itself" {
+	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "and 3 more: show each one separately" {
 		t.Errorf("%q", got)
 	}
 }
@@ -200,7 +200,7 @@ func TestWaiting(t *testing.T) {
 	if got, want := Verdict(seen(t, r, old, busy, blocked("web4", "halted", 5))), "4 nodes: 1 halted (web4), 1 paused (web3), 1 waiting (web1), 1 replaying"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if trouble, hints := shown(t, r, old, busy); trouble != "waits for its turn at entry 5" || hints != nil {
+	if trouble, hints := shown(t, r, old, busy); trouble != "waiting for its turn at entry 5" || hints != nil {
 		t.Errorf("%q, %q", trouble, hints)
 	}
 }
@@ -216,15 +216,15 @@ func TestDisplaced(t *testing.T) {
 	r.AddressMismatch = true
 	halted := blocked("web2", "halted", 5)
 	halted.AddressMismatch, halted.Address, halted.SourceAddr = true, r.Address, r.SourceAddr
-	if got, _ := shown(t, r); got != "address: changed: connects from 10.91.0.77, not from its address 10.91.0.11" {
+	if got, _ := shown(t, r); got != "address: changed: is connecting from 10.91.0.77 instead of its address 10.91.0.11" {
 		t.Errorf("trouble %q", got)
 	}
 	if got, want := Verdict(seen(t, r, halted)), "2 nodes: 1 halted (web2), 1 current; address changed on web1, web2"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	want := []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web2, or iwx-queue skip web2",
-		"if web1 has moved there: iwx-node edit web1 --address 10.91.0.77; if not, find out who uses its certificate: iwx-node show web1",
-		"if web2 has moved there: iwx-node edit web2 --address 10.91.0.77; if not, find out who uses its certificate: iwx-node show web2"}
+		"if web1 has moved there: iwx-node edit web1 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web1",
+		"if web2 has moved there: iwx-node edit web2 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web2"}
 	if _, got := shown(t, r, halted); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
@@ -236,7 +236,7 @@ func TestBackAndNotConnected(t *testing.T) {
 	back := row("web1", "current")
 	back.Status.Done, back.WentBack = 42, &cluster.WentBack{From: 42, To: 40, At: now.Add(-2 * time.Minute).UnixMilli()}
 	trouble, hints := shown(t, back)
-	if trouble != "journal: went back: from entry 42 to 40 2m ago, and repeats the entries after it" || len(hints) != 1 {
+	if trouble != "journal: went back: from entry 42 to 40 2m ago, and is repeating the later entries" || len(hints) != 1 {
 		t.Errorf("%q, hints %q", trouble, hints)
 	}
 	if got, want := Verdict(seen(t, back, row("web2", "current"))), "2 nodes: current; journal went back on web1"; got != want {

@@ -55,7 +55,7 @@ func (t *TableChange) decode(data []byte) error {
 	}
 	wrong := func(columns int) func([]any) bool { return func(row []any) bool { return len(row) != columns } }
 	if slices.ContainsFunc(t.Rows, wrong(len(t.Columns))) || slices.ContainsFunc(t.DeletedKeys, wrong(t.Key)) {
-		return fmt.Errorf("%w: a row of table %.40q has another number of columns", errMalformed, t.Name)
+		return fmt.Errorf("%w: a row in table %.40q has the wrong number of columns", errMalformed, t.Name)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func decode(what string, body []byte, fields []field) error {
 		}
 		size, m := binary.Uvarint(rest[n:])
 		if m <= 0 || size > uint64(len(rest)-n-m) {
-			return fmt.Errorf("%w: field %d is cut short", errMalformed, tag)
+			return fmt.Errorf("%w: field %d is truncated", errMalformed, tag)
 		}
 		value := rest[n+m : n+m+int(size)]
 		rest = rest[n+m+int(size):]
@@ -166,8 +166,8 @@ func (c *Command) Encode() ([]byte, error) {
 	body := c.encode()
 	if len(body) > MaxBody {
 		return nil, fault.Hint(
-			fault.New(fault.Usage, "the command and its standard input take %d bytes, over the limit of %d", len(body), MaxBody),
-			"put the data on the shared storage and cascade a command that reads it there")
+			fault.New(fault.Usage, "the command and its standard input total %d bytes; the limit is %d", len(body), MaxBody),
+			"put the data on the shared storage and queue a command that reads it from there")
 	}
 	return body, nil
 }

@@ -55,14 +55,14 @@ func (c *Command) Check() error {
 		return fault.Hint(fault.New(fault.Usage, "no command given"), "iwx-queue add -- COMMAND [ARG...]")
 	}
 	if c.Argv[0] == "" {
-		return fault.Hint(fault.New(fault.Usage, "the program's name is empty"), "check for an empty variable: iwx-queue add -- COMMAND [ARG...]")
+		return fault.Hint(fault.New(fault.Usage, "the program name is empty"), "check for an empty variable: iwx-queue add -- COMMAND [ARG...]")
 	}
 	if slices.ContainsFunc(c.Argv, hasNUL) {
 		return fault.New(fault.Usage, "an argument of %q contains a NUL byte", c.Argv[0])
 	}
 
 	// Beyond these sizes execve(2) fails with E2BIG or ENAMETOOLONG.
-	const tooLongHint = "put it into a file (iwx-queue push), or on the command's standard input (--stdin FILE)"
+	const tooLongHint = "put it in a file (iwx-queue push), or pass it on standard input (--stdin FILE)"
 	total := 0
 	for i, arg := range c.Argv {
 		if len(arg) > maxArg {
@@ -72,17 +72,17 @@ func (c *Command) Check() error {
 	}
 	for _, kv := range c.Env {
 		if key, _, _ := strings.Cut(kv, "="); len(kv) > maxArg {
-			return fault.Hint(fault.New(fault.Usage, "environment addition %.60q has %d bytes; Linux allows %d", key, len(kv), maxArg), tooLongHint)
+			return fault.Hint(fault.New(fault.Usage, "environment variable %.60q has %d bytes; Linux allows %d", key, len(kv), maxArg), tooLongHint)
 		}
 		total += len(kv) + 9
 	}
 	switch {
 	case total > maxArgs:
-		return fault.Hint(fault.New(fault.Usage, "arguments and environment take %d bytes; Linux allows %d", total, maxArgs), tooLongHint)
+		return fault.Hint(fault.New(fault.Usage, "arguments and environment total %d bytes; Linux allows %d", total, maxArgs), tooLongHint)
 	case len(c.Argv[0]) > maxPath || len(c.Dir) > maxPath:
-		return fault.New(fault.Usage, "the path of the program or of its directory is longer than %d bytes", maxPath)
+		return fault.New(fault.Usage, "the program path or working directory is longer than %d bytes", maxPath)
 	case c.Dir != "" && !strings.HasPrefix(c.Dir, "/"):
-		return fault.Hint(fault.New(fault.Usage, "working directory %q is not absolute", c.Dir), "begin it with /")
+		return fault.Hint(fault.New(fault.Usage, "working directory %q is not absolute", c.Dir), "use a path that starts with /")
 	case hasNUL(c.Dir) || hasNUL(c.User):
 		return fault.New(fault.Usage, "working directory %q or user %q contains a NUL byte", c.Dir, c.User)
 	case c.Umask > 0o777:
@@ -95,11 +95,11 @@ func (c *Command) Check() error {
 		key, _, found := strings.Cut(kv, "=")
 		switch {
 		case !found || key == "":
-			return fault.New(fault.Usage, "environment addition %q is not KEY=VALUE", kv)
+			return fault.New(fault.Usage, "environment variable %q is not KEY=VALUE", kv)
 		case hasNUL(kv):
-			return fault.New(fault.Usage, "environment addition %q contains a NUL byte", key)
+			return fault.New(fault.Usage, "environment variable %q contains a NUL byte", key)
 		case strings.HasPrefix(key, "IWX_"):
-			return fault.New(fault.Usage, "environment addition %q: names that begin with IWX_ are set by iwx itself", key)
+			return fault.New(fault.Usage, "environment variable %q: names that start with IWX_ are reserved", key)
 		}
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 // returns the offending program or usage and the advice for the user, or "" if s needs no terminal.
 func wantsTerminal(s *simple) (what, remedy string) {
 	args, program := s.args(), s.program()
-	const push = "change the file here, then cascade it: iwx-queue push FILE"
+	const push = "edit the file here, then copy it to the nodes: iwx-queue push FILE"
 	switch program {
 	case "nano", "vipw", "vigr", "sudoedit", "vimdiff":
 		return program, push
@@ -19,10 +19,10 @@ func wantsTerminal(s *simple) (what, remedy string) {
 		}
 	case "less", "more", "most", "mc", "htop", "btop", "atop", "iftop", "nload", "nmtui", "dialog", "whiptail", "mysql_secure_installation",
 		"login", "cfdisk", "cgdisk", "mcedit", "mutt", "select-editor":
-		return program, "leave it out, or use a command that prints"
+		return program, "omit it, or use a non-interactive command"
 	case "screen", "tmux":
 		if len(args) == 0 {
-			return program, "a service that is to stay belongs into a unit, systemd.service(5)"
+			return program, "run long-lived services as a unit; see systemd.service(5)"
 		}
 	case "iotop":
 		if !hasShort(args, "b", "ndpuU") && !hasLong(args, "--batch") {
@@ -39,7 +39,7 @@ func wantsTerminal(s *simple) (what, remedy string) {
 				flags = flags[:end]
 			}
 			if hasShort(flags, "t", "eulhpvw") && !hasShort(flags, "d", "eulhpvw") || hasLong(flags, "--tty") {
-				return program + " " + args[verb] + " -t", "leave -t out"
+				return program + " " + args[verb] + " -t", "omit -t"
 			}
 		}
 	case "top":
@@ -52,7 +52,7 @@ func wantsTerminal(s *simple) (what, remedy string) {
 		}
 	case "crontab":
 		if hasShort(args, "e", "u") {
-			return program, "cascade a file: iwx-queue push /etc/cron.d/NAME"
+			return program, "push a file instead: iwx-queue push /etc/cron.d/NAME"
 		}
 	case "systemctl":
 		if verb, _ := systemctlArgs(s); verb == "edit" && !hasLong(args, "--stdin") {
@@ -63,7 +63,7 @@ func wantsTerminal(s *simple) (what, remedy string) {
 	case "dpkg-reconfigure":
 		silent := slices.ContainsFunc(s.env, func(kv string) bool { return strings.HasPrefix(kv, "DEBIAN_FRONTEND=") })
 		if !silent && !hasShort(args, "f", "fp") && !hasLong(args, "--frontend") && !hasLong(args, "--default-priority") {
-			return program, "answer before it asks: debconf-set-selections, then dpkg-reconfigure -f noninteractive PACKAGE"
+			return program, "preseed the answers: debconf-set-selections, then dpkg-reconfigure -f noninteractive PACKAGE"
 		}
 	}
 	return "", ""

@@ -40,7 +40,7 @@ func Lint(c *Command, shares []string) []Finding {
 				for _, share := range shares {
 					if host.Within(arg, share) {
 						return fmt.Sprintf("%s is on the shared storage %s: every node would do the same work on the same files", arg, share),
-							"do it once, here on the manager"
+							"run it once, here on the manager"
 					}
 				}
 			}
@@ -50,17 +50,17 @@ func Lint(c *Command, shares []string) []Finding {
 		{"self", func(s *simple) (detail, remedy string) {
 			switch {
 			case stopsDaemon(s):
-				return "the command stops iwx-queued, which replays the queue: the nodes would not resume by themselves",
-					"to stop replaying for a while: iwx-queue pause --all"
+				return "the command stops iwx-queued, which replays the queue: the nodes would not resume on their own",
+					"to pause the queue instead: iwx-queue pause --all"
 			case removesOwn(s):
 				return "the command removes iwx or its state: the nodes would drop out of the cluster",
-					"take a node out of the cluster: iwx-node delete NODE"
+					"to remove a node from the cluster: iwx-node delete NODE"
 			}
 			return "", ""
 		}},
 		{"terminal", func(s *simple) (detail, remedy string) {
 			if detail, remedy = wantsTerminal(s); detail != "" {
-				detail += " needs a terminal, and a replay has none"
+				detail += " needs a terminal, which queued commands do not have"
 			}
 			return detail, remedy
 		}},
@@ -69,7 +69,7 @@ func Lint(c *Command, shares []string) []Finding {
 			if !readsInput(s) {
 				return "", ""
 			}
-			return s.program() + " reads its instructions from standard input, and has none", "pass some: --stdin FILE; or --stdin -, for that of iwx-queue"
+			return s.program() + " reads commands from standard input, but none was given", "use --stdin FILE, or --stdin - to pass on your own"
 		}},
 		{"typography", lintTypography},
 	} {
@@ -111,7 +111,7 @@ func lintID(s *simple) (detail, remedy string) {
 			return "", "" // the accounts are on its standard input, see readsInput
 		}
 		return "newusers assigns a uid to each line without one: each node would assign its own, and files on shared storage would change owner",
-			"give the uid in each line: NAME:PASSWORD:UID:GID:...; if all have one, add --yes"
+			"specify the uid on each line: NAME:PASSWORD:UID:GID:...; if every line has one, add --yes"
 	default:
 		return "", ""
 	}
@@ -119,7 +119,7 @@ func lintID(s *simple) (detail, remedy string) {
 		return "", ""
 	}
 	return fmt.Sprintf("%s without %s: each node would assign its own id, and files on shared storage would change owner", program, flag),
-		fmt.Sprintf("give the id: %s %s NUMBER ...", program, flag)
+		fmt.Sprintf("specify the id: %s %s NUMBER ...", program, flag)
 }
 
 // unitValues are the short options of systemctl(1) that take a value.
@@ -196,7 +196,7 @@ func lintReboot(s *simple) (detail, remedy string) {
 		return "", ""
 	}
 	return down + " takes every node down at once, and the outcome of the entry will be unknown on each",
-		"reboot the nodes one by one, from their own shells"
+		"reboot the nodes one at a time, from their own shells"
 }
 
 // The parts of iwx on a node: the daemon that replays, the package, the state.
@@ -300,14 +300,14 @@ func lintTypography(s *simple) (detail, remedy string) {
 		switch {
 		case strings.ContainsAny(arg, " \t\n"):
 		case strings.ContainsFunc(arg, unicode.IsSpace):
-			what = "has a space that is none for a shell, as web pages have"
+			what = "contains a Unicode space that the shell does not treat as a separator"
 		case strings.ContainsRune("‐‑‒–—―−", first) && len(arg) > size:
-			what = "begins with a dash that is not the - of an option"
+			what = "starts with a typographic dash instead of a hyphen"
 		case strings.ContainsRune("“”„‟«»‘‚‛", first), strings.ContainsRune("“”‟«»‘‛", last):
-			what = "has typographic quotation marks, which no shell removes"
+			what = "contains typographic quotation marks, which the shell does not remove"
 		}
 		if what != "" {
-			return Quote(arg) + " " + what, "type it again, with - and ' or \""
+			return Quote(arg) + " " + what, "retype it using - and ' or \""
 		}
 	}
 	return "", ""

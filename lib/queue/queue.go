@@ -243,7 +243,7 @@ func (p *Page) Verify(head Position) error {
 		case r.chain(head.Hash) != r.Hash:
 			wrong = fmt.Errorf("its hash does not follow from entry %d", head.Seq)
 		case r.Body != nil && sha256.Sum256(r.Body) != r.Digest:
-			wrong = errors.New("its text differs from the signed one")
+			wrong = errors.New("its contents do not match the signature")
 		}
 		if wrong != nil {
 			return fault.New(fault.Failed, "entry %d: %w", r.Seq, wrong)

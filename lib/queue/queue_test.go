@@ -53,7 +53,7 @@ func TestCommandRoundTrip(t *testing.T) {
 func TestCommandTooLarge(t *testing.T) {
 	c := &Command{Argv: []string{"cat"}, Stdin: make([]byte, MaxBody)}
 	_, err := c.Encode()
-	if fault.CodeOf(err) != fault.Usage || !strings.Contains(err.Error(), "over the limit of 8388608") {
+	if fault.CodeOf(err) != fault.Usage || !strings.Contains(err.Error(), "; the limit is 8388608") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -84,11 +84,11 @@ func TestCheck(t *testing.T) {
 		"NUL byte":                    {Argv: []string{"a", "b\x00"}},
 		"is not absolute":             {Argv: []string{"a"}, Dir: "srv"},
 		"is not KEY=VALUE":            {Argv: []string{"a"}, Env: []string{"A"}},
-		"set by iwx itself":           {Argv: []string{"a"}, Env: []string{"IWX_OP_ID=1:1"}},
+		"are reserved":                {Argv: []string{"a"}, Env: []string{"IWX_OP_ID=1:1"}},
 		"out of range 0..0777":        {Argv: []string{"a"}, Umask: 0o1000},
 		"out of range 0..8760h0m0s":   {Argv: []string{"a"}, Timeout: -1},
 		`"A" contains a NUL byte`:     {Argv: []string{"a"}, Env: []string{"A=\x00"}},
-		"environment addition \"=1\"": {Argv: []string{"a"}, Env: []string{"=1"}},
+		"environment variable \"=1\"": {Argv: []string{"a"}, Env: []string{"=1"}},
 	} {
 		if err := c.Check(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
@@ -107,12 +107,12 @@ func TestCheckSize(t *testing.T) {
 		command Command
 		want    string
 	}{
-		"empty":         {Command{Argv: []string{"", "x"}}, "the program's name is empty"},
+		"empty":         {Command{Argv: []string{"", "x"}}, "the program name is empty"},
 		"one argument":  {Command{Argv: []string{"true", "a", long(maxArg + 1)}}, "argument 2 has 131072 bytes"},
 		"the longest":   {Command{Argv: []string{"true", long(maxArg)}}, ""},
-		"environment":   {Command{Argv: []string{"true"}, Env: []string{"A=" + long(maxArg)}}, `environment addition "A" has 131073 bytes`},
-		"all":           {Command{Argv: slices.Repeat([]string{"true", long(maxArg)}, 16)}, "arguments and environment take"},
-		"many":          {Command{Argv: slices.Repeat([]string{"a"}, 250000)}, "arguments and environment take"},
+		"environment":   {Command{Argv: []string{"true"}, Env: []string{"A=" + long(maxArg)}}, `environment variable "A" has 131073 bytes`},
+		"all":           {Command{Argv: slices.Repeat([]string{"true", long(maxArg)}, 16)}, "arguments and environment total"},
+		"many":          {Command{Argv: slices.Repeat([]string{"a"}, 250000)}, "arguments and environment total"},
 		"program":       {Command{Argv: []string{"/" + long(maxPath)}}, "is longer than 4095 bytes"},
 		"directory":     {Command{Argv: []string{"true"}, Dir: "/" + long(maxPath)}, "is longer than 4095 bytes"},
 		"NUL in a user": {Command{Argv: []string{"true"}, User: "a\x00"}, "NUL"},

@@ -29,7 +29,7 @@ const DataKeySize = chacha20poly1305.KeySize
 const changeDomain = "iwx change v1"
 
 // ErrSealed is in the chain of the error for a change that does not open.
-var ErrSealed = errors.New("the data key does not open this change")
+var ErrSealed = errors.New("the data key cannot decrypt this change")
 
 // A text from compressedFrom bytes on, as of a whole state, is compressed: it begins with the
 // byte compressed, which no other text does.

@@ -27,29 +27,29 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	case strings.ContainsAny(first, " \t\n") && len(argv) == 1 && !installed(first):
 		hint := "iwx-queue add -- " + first
 		if strings.ContainsAny(first, "|&;<>()$`*?[]{}~!'\"\\\n#") {
-			hint = "let a shell read it: sh -c " + Quote(first)
+			hint = "run it in a shell: sh -c " + Quote(first)
 		}
-		return fault.Hint(fault.New(fault.Usage, "%q is a whole command in one argument, and no program has this name", first), "%s", hint)
+		return fault.Hint(fault.New(fault.Usage, "%q is a whole command in a single argument, not a program name", first), "%s", hint)
 	case isAssignment(first):
 		if len(argv) == 1 {
-			return fault.Hint(fault.New(fault.Usage, "%s sets a variable that no command gets: each entry has its own environment", first),
-				"add it to a command: --env %s", Quote(first))
+			return fault.Hint(fault.New(fault.Usage, "%s has no effect on later commands: each entry has its own environment", first),
+				"set it for a command: --env %s", Quote(first))
 		}
-		return fault.Hint(fault.New(fault.Usage, "%s in front of a command needs a shell", first), "add it to the environment: --env %s", Quote(first))
+		return fault.Hint(fault.New(fault.Usage, "%s before a command requires a shell", first), "set it with a flag instead: --env %s", Quote(first))
 	case unprintable(first) >= 0 && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "no program is called %q: it holds %U, which does not print", first, unprintable(first)),
-			"it was probably copied with the text around it: type the command again")
+		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it contains the invisible character %U", first, unprintable(first)),
+			"it was probably pasted from a document: retype the command")
 	case dash != 0 && strings.HasPrefix(typed, "-") && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "no program is called %q: it begins with %#U, as web pages print it", first, dash), "flags of iwx-queue begin with a hyphen: %s", typed)
+		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it starts with %#U, probably pasted from a web page", first, dash), "flags must start with a hyphen: %s", typed)
 	case strings.ContainsAny(first[len(first)-1:], "#$%") && (strings.Contains(first, "@") || prompt().MatchString(first)) && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "%q is the prompt of a shell, and not a program", first), "leave it out: iwx-queue add -- %s", shellWords(argv[1:]))
+		return fault.Hint(fault.New(fault.Usage, "%q is a shell prompt, not a program", first), "omit it: iwx-queue add -- %s", shellWords(argv[1:]))
 	case isBuiltin(first, installed):
-		return fault.Hint(fault.New(fault.Usage, "%s is not a program but part of a shell: what it changes ends with that shell", first),
+		return fault.Hint(fault.New(fault.Usage, "%s is a shell builtin, not a program: its effect ends with that shell", first),
 			"%s", builtinHint(argv))
 	}
 	if i := strayOperator(argv); i >= 0 && asTyped {
-		return fault.Hint(fault.New(fault.Usage, "argument %s needs a shell: %s would get it as plain text", Quote(argv[i]), Quote(first)),
-			"let a shell read it: sh -c %s", Quote(line))
+		return fault.Hint(fault.New(fault.Usage, "argument %s needs a shell: %s would receive it literally", Quote(argv[i]), Quote(first)),
+			"run it in a shell: sh -c %s", Quote(line))
 	}
 	return nil
 }
@@ -75,19 +75,19 @@ var prompt = input.Pattern(`^([#$%]|[^\s/]*[a-z0-9~\])][#$])$`)
 func builtinHint(argv []string) string {
 	switch argv[0] {
 	case "cd", "pushd":
-		return "name the directory: --cwd DIR; or let a shell do it: sh -c 'cd DIR && COMMAND'"
+		return "set the directory: --cwd DIR; or use a shell: sh -c 'cd DIR && COMMAND'"
 	case "export", "declare", "typeset", "set":
-		return "add to the environment of a command: --env KEY=VALUE"
+		return "set the variable for a command: --env KEY=VALUE"
 	case "umask":
-		return "give a command its mask: iwx-queue add --umask MASK -- COMMAND"
+		return "set the mask for a command: iwx-queue add --umask MASK -- COMMAND"
 	case "exec":
 		if len(argv) > 1 {
-			return "leave it out: iwx-queue add -- " + shellWords(argv[1:])
+			return "omit it: iwx-queue add -- " + shellWords(argv[1:])
 		}
 	case "source", ".":
 		return "bash -c " + Quote(strings.Join(append([]string{"."}, argv[1:]...), " ")+" && COMMAND")
 	}
-	return "let a shell do it, with the commands after it: sh -c " + Quote(shellWords(argv))
+	return "run it in one shell with the commands that follow: sh -c " + Quote(shellWords(argv))
 }
 
 // isBuiltin reports whether a word is only useful in a shell: builtins that

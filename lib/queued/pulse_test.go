@@ -65,7 +65,7 @@ func TestEndpointUsesDesiredProfile(t *testing.T) {
 	is("its profile is not applied: mount /srv/iwx: no such host")
 	works.err, settled = nil, false
 	keeper.Once(t.Context())
-	is("it is new, and has not replayed the baseline yet")
+	is("it is new and has not replayed the baseline yet")
 	settled = true
 	receive("2")
 	is("its profile is not applied: mount /srv/iwx is pending")

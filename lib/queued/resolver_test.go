@@ -131,7 +131,7 @@ func TestSpecDirectoryUser(t *testing.T) {
 	}
 	t.Setenv("PATH", t.TempDir())
 	_, err = r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}, User: "ldapuser"})
-	if err == nil || !strings.Contains(err.Error(), `no user "ldapuser" on this node in its files; cannot query the name service: getent(1) is not installed`) {
+	if err == nil || !strings.Contains(err.Error(), `no user "ldapuser" on this node in its local files; cannot query the name service: getent(1) is not installed`) {
 		t.Errorf("nobody to ask: %v", err)
 	}
 	t.Setenv("PATH", dir)

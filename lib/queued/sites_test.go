@@ -11,7 +11,7 @@ import (
 // could not be checked a little later.
 func TestLookAgain(t *testing.T) {
 	drifted := site.Report{Done: 7, Drifts: []site.Drift{{Description: "user ann is missing"}}}
-	vain := site.Report{Done: 7, Error: "looking at the sites took longer than 20s"}
+	vain := site.Report{Done: 7, Error: "checking the sites took longer than 20s"}
 	for _, tt := range []struct {
 		report site.Report
 		done   uint64

@@ -63,11 +63,11 @@ func ParsePair(cert, key []byte, names []string, now time.Time) (*Pair, error) {
 	}
 	switch {
 	case leaf == nil:
-		return nil, fault.Hint(fault.New(fault.Usage, "the key belongs to another certificate"), "the certificate is of %s", nameOf(certificates[0].Subject))
+		return nil, fault.Hint(fault.New(fault.Usage, "the key does not match the certificate"), "the certificate is for %s", nameOf(certificates[0].Subject))
 	case now.After(leaf.NotAfter):
-		return nil, fault.New(fault.Usage, "the certificate has expired, on %s", leaf.NotAfter.UTC().Format(time.DateOnly))
+		return nil, fault.New(fault.Usage, "the certificate expired on %s", leaf.NotAfter.UTC().Format(time.DateOnly))
 	case now.Add(maxClockError).Before(leaf.NotBefore):
-		return nil, fault.New(fault.Usage, "the certificate is not valid before %s, and the clock here shows %s", leaf.NotBefore.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
+		return nil, fault.New(fault.Usage, "the certificate is not valid before %s, but the time here is %s", leaf.NotBefore.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
 	if err := covers(leaf, names); err != nil {
 		return nil, err
@@ -144,24 +144,24 @@ func warnings(chain, file []*x509.Certificate, now time.Time) (list []string) {
 	}
 	for _, c := range chain[1:] {
 		if now.After(c.NotAfter) {
-			list = append(list, fmt.Sprintf("the certificate of %s, in the chain, has expired", nameOf(c.Subject)))
+			list = append(list, fmt.Sprintf("the chain certificate for %s has expired", nameOf(c.Subject)))
 		}
 	}
 	if !selfSigned(last) && len(chain) == 1 {
-		list = append(list, fmt.Sprintf("the certificate of %s, which signed it, is not in the file: clients that do not have it refuse the site", nameOf(last.Issuer)))
+		list = append(list, fmt.Sprintf("the certificate of the issuer, %s, is not in the file: clients that do not have it will reject the site", nameOf(last.Issuer)))
 	}
 	for _, c := range file {
 		same := func(used *x509.Certificate) bool { // or another certificate of the same authority
 			return bytes.Equal(c.RawSubject, used.RawSubject) && bytes.Equal(c.RawSubjectPublicKeyInfo, used.RawSubjectPublicKeyInfo)
 		}
 		if !slices.ContainsFunc(chain, same) {
-			list = append(list, fmt.Sprintf("the certificate of %s is left out: it does not belong to the chain", nameOf(c.Subject)))
+			list = append(list, fmt.Sprintf("the certificate for %s was omitted: it is not part of the chain", nameOf(c.Subject)))
 		}
 	}
 	return list
 }
 
-func nameOf(n pkix.Name) string { return cmp.Or(n.CommonName, n.String(), "nobody by name") }
+func nameOf(n pkix.Name) string { return cmp.Or(n.CommonName, n.String(), "an unnamed subject") }
 
 // selfSigned reports whether OpenSSL considers a certificate self-signed, and therefore ignores
 // how it is signed: EXFLAG_SS in X509_get_extension_flags(3). The name alone does not decide:
@@ -182,29 +182,29 @@ func selfSigned(c *x509.Certificate) bool {
 // be checked here: Apache's own test accepts such a certificate, and Apache then ends at the reload.
 func checkStrength(c *x509.Certificate) error {
 	bad := func(format string, args ...any) error {
-		return fault.Hint(fault.New(fault.Usage, "the certificate of %s "+format, append([]any{nameOf(c.Subject)}, args...)...),
-			"web servers and browsers refuse it: have a new one issued, for a new key")
+		return fault.Hint(fault.New(fault.Usage, "the certificate for %s "+format, append([]any{nameOf(c.Subject)}, args...)...),
+			"web servers and browsers reject it: get a new certificate with a new key")
 	}
 	const leastRSA = 2048 // bits, at OpenSSL's default security level 2: SSL_CTX_set_security_level(3)
 	switch key := c.PublicKey.(type) {
 	case *rsa.PublicKey:
 		if bits := key.N.BitLen(); bits < leastRSA {
-			return bad("has an RSA key of %d bits, and %d are the least", bits, leastRSA)
+			return bad("has an RSA key of %d bits; the minimum is %d", bits, leastRSA)
 		}
 	case *ecdsa.PublicKey:
 		if !slices.Contains([]elliptic.Curve{elliptic.P256(), elliptic.P384(), elliptic.P521()}, key.Curve) {
-			return bad("has a key of the curve %s, and not P-256, P-384 or P-521", key.Params().Name)
+			return bad("has a key on curve %s instead of P-256, P-384 or P-521", key.Params().Name)
 		}
 	case ed25519.PublicKey:
 	default:
-		return bad("has a key that is neither RSA, P-256, P-384, P-521 nor Ed25519")
+		return bad("has a key that is not RSA, P-256, P-384, P-521 or Ed25519")
 	}
 	strong := []x509.SignatureAlgorithm{
 		x509.SHA256WithRSA, x509.SHA384WithRSA, x509.SHA512WithRSA, x509.SHA256WithRSAPSS, x509.SHA384WithRSAPSS, x509.SHA512WithRSAPSS,
 		x509.ECDSAWithSHA256, x509.ECDSAWithSHA384, x509.ECDSAWithSHA512, x509.PureEd25519,
 	}
 	if !selfSigned(c) && !slices.Contains(strong, c.SignatureAlgorithm) {
-		return bad("is signed with %s, and not with SHA-256 or better", c.SignatureAlgorithm)
+		return bad("is signed with %s instead of SHA-256 or better", c.SignatureAlgorithm)
 	}
 	return nil
 }
@@ -261,9 +261,9 @@ func covers(leaf *x509.Certificate, names []string) error {
 	if len(leaf.DNSNames) > 0 {
 		has = Few(leaf.DNSNames)
 	} else if name := leaf.Subject.CommonName; name != "" {
-		has = "no name: browsers ignore " + name + " in its subject, and want a subjectAltName"
+		has = "no name: browsers ignore " + name + " in its subject and require a subjectAltName"
 	}
-	return fault.Hint(fault.New(fault.Usage, "the certificate is not for %s", Few(missing)), "it is for %s", has)
+	return fault.Hint(fault.New(fault.Usage, "the certificate is not valid for %s", Few(missing)), "it is valid for %s", has)
 }
 
 // Few lists the first names for a message, and counts the others.
@@ -298,9 +298,9 @@ func readPEM[T any](data []byte, want string, parse func(b *pem.Block) (item T, 
 	}
 	switch begun := bytes.Count(text, []byte("-----BEGIN ")); {
 	case begun == 0:
-		return nil, fault.Hint(fault.New(fault.Usage, "there is no %s in the file", want), `in PEM it begins with a line "-----BEGIN ..."`)
+		return nil, fault.Hint(fault.New(fault.Usage, "the file contains no %s", want), `PEM data starts with a line "-----BEGIN ..."`)
 	case begun > len(blocks):
-		return nil, fault.New(fault.Usage, "the file is damaged: %d of %d blocks in it cannot be read", begun-len(blocks), begun)
+		return nil, fault.New(fault.Usage, "the file is damaged: %d of its %d blocks cannot be read", begun-len(blocks), begun)
 	}
 	var others []string
 	for _, b := range blocks {
@@ -317,12 +317,12 @@ func readPEM[T any](data []byte, want string, parse func(b *pem.Block) (item T, 
 	if list != nil {
 		return list, nil
 	}
-	err = fault.New(fault.Usage, "there is no %s in the file, but: %s", want, Few(others))
+	err = fault.New(fault.Usage, "the file contains no %s, only: %s", want, Few(others))
 	switch others[0] {
 	case "PKCS7", "CMS":
 		err = fault.Hint(err, "openssl pkcs7 -print_certs -in FILE -out FILE.pem")
 	case "CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST":
-		err = fault.Hint(err, "a request is what the certificate authority makes the certificate of")
+		err = fault.Hint(err, "this is a signing request; use the certificate that the authority issued for it")
 	}
 	return nil, err
 }
@@ -331,7 +331,7 @@ func readPEM[T any](data []byte, want string, parse func(b *pem.Block) (item T, 
 // command that converts it to PEM.
 func otherFormat(data []byte, want string) error {
 	wrongFormat := func(what, command string) error {
-		return fault.Hint(fault.New(fault.Usage, "the file with the %s is %s, and not PEM", want, what), "%s", command)
+		return fault.Hint(fault.New(fault.Usage, "the %s file is %s, not PEM", want, what), "%s", command)
 	}
 	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
 		return wrongFormat("a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 -deststoretype PKCS12; then: openssl pkcs12 -in FILE.p12 -out FILE.pem -nodes")
@@ -348,7 +348,7 @@ func otherFormat(data []byte, want string) error {
 	head := data[min(len(data), begin):]
 	switch {
 	case bytes.HasPrefix(head, []byte{2, 1, 3}): // RFC 7292 §4, version 3
-		return wrongFormat("PKCS #12 (PFX)", "openssl pkcs12 -in FILE -out FILE.pem -nodes; FILE.pem has the certificates and the key")
+		return wrongFormat("PKCS #12 (PFX)", "openssl pkcs12 -in FILE -out FILE.pem -nodes; FILE.pem then contains the certificates and the key")
 	case bytes.HasPrefix(head, []byte{2, 1}): // a version: RFC 5208 §5, RFC 8017 §A.1.2, RFC 5915 §3
 		return wrongFormat("a key in DER", "openssl pkey -inform DER -in FILE -out FILE.pem")
 	case bytes.HasPrefix(head, []byte{6}): // an object identifier: RFC 5652 §3
@@ -383,9 +383,9 @@ func readKeys(data []byte) ([]crypto.Signer, error) {
 	return readPEM(data, "private key", func(b *pem.Block) (signer crypto.Signer, matches bool, err error) {
 		switch {
 		case b.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(b.Headers["Proc-Type"], "ENCRYPTED"):
-			return nil, true, fault.Hint(fault.New(fault.Usage, "the key is encrypted, and web servers start without anybody to ask for a password"), "openssl pkey -in FILE -out FILE.key")
+			return nil, true, fault.Hint(fault.New(fault.Usage, "the key is encrypted, but web servers cannot ask for a password when they start"), "openssl pkey -in FILE -out FILE.key")
 		case b.Type == "OPENSSH PRIVATE KEY":
-			return nil, true, fault.New(fault.Usage, "the key is one of OpenSSH, for logging in, and belongs to no certificate")
+			return nil, true, fault.New(fault.Usage, "this is an OpenSSH login key, not the key of a certificate")
 		case !strings.HasSuffix(b.Type, "PRIVATE KEY"):
 			return nil, false, nil
 		}
@@ -398,11 +398,11 @@ func readKeys(data []byte) ([]crypto.Signer, error) {
 			key, err = x509.ParseECPrivateKey(b.Bytes)
 		}
 		if err != nil {
-			return nil, true, fault.New(fault.Usage, "the key cannot be read: it is neither RSA, P-256, P-384, P-521 nor Ed25519, or it is damaged")
+			return nil, true, fault.New(fault.Usage, "cannot read the key: it is damaged, or not RSA, P-256, P-384, P-521 or Ed25519")
 		}
 		signer, matches = key.(crypto.Signer)
 		if !matches {
-			return nil, true, fault.New(fault.Usage, "the key cannot sign, and belongs to no certificate")
+			return nil, true, fault.New(fault.Usage, "this is not a signing key, so it cannot belong to a certificate")
 		}
 		return signer, true, nil
 	})

@@ -134,11 +134,11 @@ func TestParsePair(t *testing.T) {
 	}
 
 	for want, cert := range map[string][]byte{
-		"the certificate of Middle, which signed it, is not in the file": own.cert,
-		"the certificate of Root is left out":                            join(own.cert, root.cert),
-		"the certificate of example.net is left out":                     join(own.cert, middle.cert, other.cert),
-		"expires soon, on 2026-11-25":                                    issue(t, nil, own.private, "example.org", func(c *x509.Certificate) { c.NotAfter = today().Add(30 * time.Hour) }).cert,
-		"of Old, in the chain, has expired": func() []byte {
+		"the certificate of the issuer, Middle, is not in the file": own.cert,
+		"the certificate for Root was omitted":                      join(own.cert, root.cert),
+		"the certificate for example.net was omitted":               join(own.cert, middle.cert, other.cert),
+		"expires soon, on 2026-11-25":                               issue(t, nil, own.private, "example.org", func(c *x509.Certificate) { c.NotAfter = today().Add(30 * time.Hour) }).cert,
+		"chain certificate for Old has expired": func() []byte {
 			old := issue(t, nil, curve(t, elliptic.P256()), "Old", func(c *x509.Certificate) { c.NotAfter = today().Add(-time.Hour) })
 			return join(issue(t, old, own.private, "example.org", nil).cert, old.cert)
 		}(),
@@ -205,26 +205,26 @@ func TestBadPairs(t *testing.T) {
 		cert, key []byte
 		want      string
 	}{
-		{own.cert, other.key, "the key belongs to another certificate"},
-		{own.cert, []byte("no key"), "there is no private key in the file"},
-		{[]byte("no"), own.key, "there is no certificate in the file"},
-		{nil, own.key, "there is no certificate in the file"},
-		{own.key, own.cert, "there is no certificate in the file, but: PRIVATE KEY"},
-		{block("CERTIFICATE REQUEST"), own.key, "there is no certificate in the file, but: CERTIFICATE REQUEST"},
-		{block("PKCS7"), own.key, "there is no certificate in the file, but: PKCS7"},
+		{own.cert, other.key, "the key does not match the certificate"},
+		{own.cert, []byte("no key"), "the file contains no private key"},
+		{[]byte("no"), own.key, "the file contains no certificate"},
+		{nil, own.key, "the file contains no certificate"},
+		{own.key, own.cert, "the file contains no certificate, only: PRIVATE KEY"},
+		{block("CERTIFICATE REQUEST"), own.key, "the file contains no certificate, only: CERTIFICATE REQUEST"},
+		{block("PKCS7"), own.key, "the file contains no certificate, only: PKCS7"},
 		{block("CERTIFICATE"), own.key, "certificate 1 in the file cannot be read"},
-		{own.cert[:len(own.cert)/2], own.key, "the file is damaged: 1 of 1 blocks"},
-		{own.Raw, own.key, "is a certificate in DER, and not PEM"},
-		{own.cert, der, "is a key in DER, and not PEM"},
-		{[]byte("\x30\x82\x01\x00\x02\x01\x03\x30"), own.key, "is PKCS #12 (PFX), and not PEM"},
-		{[]byte("\x30\x80\x06\x09\x2a"), own.key, "is PKCS #7, and not PEM"},
-		{[]byte("\xfe\xed\xfe\xed\x00"), own.key, "is a Java keystore, and not PEM"},
+		{own.cert[:len(own.cert)/2], own.key, "the file is damaged: 1 of its 1 blocks"},
+		{own.Raw, own.key, "is a certificate in DER, not PEM"},
+		{own.cert, der, "is a key in DER, not PEM"},
+		{[]byte("\x30\x82\x01\x00\x02\x01\x03\x30"), own.key, "is PKCS #12 (PFX), not PEM"},
+		{[]byte("\x30\x80\x06\x09\x2a"), own.key, "is PKCS #7, not PEM"},
+		{[]byte("\xfe\xed\xfe\xed\x00"), own.key, "is a Java keystore, not PEM"},
 		{own.cert, block("ENCRYPTED PRIVATE KEY"), "the key is encrypted"},
 		{own.cert, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "AES-256-CBC,00"}, Bytes: []byte("x")}), "the key is encrypted"},
-		{own.cert, block("OPENSSH PRIVATE KEY"), "the key is one of OpenSSH"},
-		{own.cert, block("DSA PRIVATE KEY"), "the key cannot be read"},
-		{at(func(c *x509.Certificate) { c.DNSNames = []string{"a.example"} }), own.key, "the certificate is not for example.org, www.example.org"},
-		{at(func(c *x509.Certificate) { c.NotAfter = today().Add(-time.Hour) }), own.key, "the certificate has expired, on 2026-11-23"},
+		{own.cert, block("OPENSSH PRIVATE KEY"), "this is an OpenSSH login key, not the key of a"},
+		{own.cert, block("DSA PRIVATE KEY"), "cannot read the key"},
+		{at(func(c *x509.Certificate) { c.DNSNames = []string{"a.example"} }), own.key, "the certificate is not valid for example.org, www.example.org"},
+		{at(func(c *x509.Certificate) { c.NotAfter = today().Add(-time.Hour) }), own.key, "the certificate expired on 2026-11-23"},
 		{at(func(c *x509.Certificate) { c.NotBefore = today().Add(time.Hour) }), own.key, "the certificate is not valid before 2026-11-24 01:00:00"},
 	} {
 		if _, err := ParsePair(tt.cert, tt.key, []string{"example.org", "www.example.org"}, today()); err == nil || !strings.Contains(err.Error(), tt.want) || fault.CodeOf(err) != fault.Usage {
@@ -257,12 +257,12 @@ func TestStrength(t *testing.T) {
 		"P-521":                        {root, curve(t, elliptic.P521()), nil, ""},
 		"Ed25519":                      {root, edwards, nil, ""},
 		"SHA-1 by itself":              {nil, strong, sha1, ""},
-		"RSA 1024":                     {root, rsaKey(t, 1024), nil, "the certificate of example.org has an RSA key of 1024 bits, and 2048 are the least"},
-		"P-224":                        {root, curve(t, elliptic.P224()), nil, "the certificate of example.org has a key of the curve P-224"},
-		"SHA-1":                        {root, strong, sha1, "the certificate of example.org is signed with SHA1-RSA"},
-		"SHA-1 in the chain":           {hashed, strong, nil, "the certificate of Hashed is signed with SHA1-RSA"},
-		"SHA-1 by another of its name": {namesake, curve(t, elliptic.P256()), sha1, "the certificate of example.org is signed with SHA1-RSA"},
-		"1024 in the chain":            {small, strong, nil, "the certificate of Small has an RSA key of 1024 bits"},
+		"RSA 1024":                     {root, rsaKey(t, 1024), nil, "the certificate for example.org has an RSA key of 1024 bits; the minimum is 2048"},
+		"P-224":                        {root, curve(t, elliptic.P224()), nil, "the certificate for example.org has a key on curve P-224"},
+		"SHA-1":                        {root, strong, sha1, "the certificate for example.org is signed with SHA1-RSA"},
+		"SHA-1 in the chain":           {hashed, strong, nil, "the certificate for Hashed is signed with SHA1-RSA"},
+		"SHA-1 by another of its name": {namesake, curve(t, elliptic.P256()), sha1, "the certificate for example.org is signed with SHA1-RSA"},
+		"1024 in the chain":            {small, strong, nil, "the certificate for Small has an RSA key of 1024 bits"},
 	} {
 		c := issue(t, tt.by, tt.private, "example.org", tt.change)
 		chain := c.cert

@@ -21,7 +21,7 @@ var (
 // CheckTemplate fails if a template cannot have the name.
 func CheckTemplate(name string) error {
 	if !templateName().MatchString(name) {
-		return fault.Hint(fault.New(fault.Usage, "template %.100q: a name has lower-case letters, digits, - and _", name), "iwx-site template list")
+		return fault.Hint(fault.New(fault.Usage, "template %.100q: names may only contain lower-case letters, digits, - and _", name), "iwx-site template list")
 	}
 	return nil
 }
@@ -29,7 +29,7 @@ func CheckTemplate(name string) error {
 // CheckShell fails if shell is not the absolute path of a program.
 func CheckShell(shell string) error {
 	if !cleanPath(shell) {
-		return fault.New(fault.Usage, "shell %.100q is not the absolute path of a program", shell)
+		return fault.New(fault.Usage, "shell %.100q is not an absolute path to a program", shell)
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func cleanPath(p string) bool {
 // well as for those that somebody types.
 func (s *Site) Check() error {
 	bad := func(what string, value any) error {
-		return fault.New(fault.Usage, "site %.300q: %s %.300q will not do", s.Domain, what, value)
+		return fault.New(fault.Usage, "site %.300q: invalid %s %.300q", s.Domain, what, value)
 	}
 	for i, name := range s.Names() {
 		domain, isWildcard := strings.CutPrefix(name, Wildcard)
@@ -52,7 +52,7 @@ func (s *Site) Check() error {
 			return bad("name", name)
 		}
 		if isWildcard && !slices.Contains(s.Names(), domain) {
-			return fault.Hint(fault.New(fault.Usage, "site %s: %s needs %s, which is no name of the site", s.Domain, name, domain), "add it too: --alias %s", domain)
+			return fault.Hint(fault.New(fault.Usage, "site %s: %s requires %s, which is not one of the site's names", s.Domain, name, domain), "add it too: --alias %s", domain)
 		}
 	}
 	if err := cmp.Or(CheckUser(s.User), CheckTemplate(s.Template), CheckShell(s.Shell)); err != nil {
@@ -70,7 +70,7 @@ func (s *Site) Check() error {
 	case s.Certificate != "" && !pairDigest().MatchString(s.Certificate):
 		return bad("certificate", s.Certificate)
 	case s.Challenges != "" && !cleanPath(s.Challenges):
-		return bad("directory of challenges", s.Challenges)
+		return bad("challenge directory", s.Challenges)
 	case s.Htaccess != "" && s.Htaccess != FullHtaccess:
 		return bad("htaccess", s.Htaccess)
 	}
@@ -89,7 +89,7 @@ func (s *Site) Check() error {
 		err = cmp.Or(err, wrong)
 	}
 	if err == nil && len(s.Keys) > MaxKeys {
-		err = fault.New(fault.Usage, "%d SSH keys are too many, the most are %d", len(s.Keys), MaxKeys)
+		err = fault.New(fault.Usage, "too many SSH keys: %d; the limit is %d", len(s.Keys), MaxKeys)
 	}
 	if err != nil {
 		return fault.Errorf("site %s: %w", s.Domain, err)
@@ -102,10 +102,10 @@ func (s *Site) Check() error {
 func DecodeOrder(data []byte) (*Order, error) {
 	o := &Order{}
 	if err := json.Unmarshal(data, o); err != nil {
-		return nil, fault.New(fault.Usage, "the order cannot be read: %w", err)
+		return nil, fault.New(fault.Usage, "cannot read the order: %w", err)
 	}
 	if o.WebServer != "" && !slices.Contains(host.WebServers(), o.WebServer) {
-		return nil, fault.New(fault.Usage, "web server %.100q is none of %s", o.WebServer, strings.Join(host.WebServers(), ", "))
+		return nil, fault.New(fault.Usage, "web server %.100q is not one of %s", o.WebServer, strings.Join(host.WebServers(), ", "))
 	}
 	domains, users, ids := map[string]bool{}, map[string]bool{}, map[uint32]bool{}
 	for i := range o.Specs {
@@ -114,7 +114,7 @@ func DecodeOrder(data []byte) (*Order, error) {
 			return nil, err
 		}
 		if domains[s.Domain] || users[s.User] || ids[s.UID] {
-			return nil, fault.New(fault.Usage, "site %s: its domain, user %s or id %d is in the order twice", s.Domain, s.User, s.UID)
+			return nil, fault.New(fault.Usage, "site %s: its domain, user %s or id %d appears twice in the order", s.Domain, s.User, s.UID)
 		}
 		domains[s.Domain], users[s.User], ids[s.UID] = true, true, true
 	}
@@ -126,7 +126,7 @@ func DecodeOrder(data []byte) (*Order, error) {
 func CheckClosed(pattern string) error {
 	const most = 500
 	if _, err := regexp.Compile(pattern); err != nil || pattern == "" || len(pattern) > most || strings.ContainsAny(pattern, "\"\x00\r\n") || strings.Contains(pattern, `\\`) || strings.Contains(pattern, "${") || strings.HasSuffix(pattern, `\`) {
-		return fault.Hint(fault.New(fault.Usage, "%.50q is not a regular expression without quotes", pattern), `for all paths that end with .bak: '\.bak$'`)
+		return fault.Hint(fault.New(fault.Usage, "%.50q is not a valid regular expression, or contains quotes", pattern), `for example, for all paths that end in .bak: '\.bak$'`)
 	}
 	return nil
 }

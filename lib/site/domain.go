@@ -21,15 +21,15 @@ import (
 // for each script (RFC 5892, 5893).
 func ParseDomain(text string) (string, error) {
 	bad := func(why string) error {
-		hint := "a domain is written example.org, without http:// and without a path"
+		hint := "expected a domain such as example.org, without http:// or a path"
 		if strings.ContainsAny(strings.TrimSpace(text), ",; ") {
-			hint = "name each domain by itself, each alias with an --alias of its own"
+			hint = "specify each domain separately, and repeat --alias for each alias"
 		}
 		return fault.Hint(fault.New(fault.Usage, "%.300q is not a domain: %s", text, why), "%s", hint)
 	}
 	name := strings.TrimSuffix(strings.TrimSpace(text), ".")
 	if _, err := netip.ParseAddr(name); err == nil {
-		return "", bad("it is an address")
+		return "", bad("it is an IP address")
 	}
 	rules := idna.New(idna.MapForLookup(), idna.BidiRule(), idna.ValidateLabels(true), idna.CheckHyphens(true), idna.CheckJoiners(true),
 		idna.StrictDomainName(true), idna.VerifyDNSLength(true), idna.Transitional(false))
@@ -43,7 +43,7 @@ func ParseDomain(text string) (string, error) {
 	case err != nil:
 		return "", bad(why(name))
 	case !strings.Contains(ascii, "."):
-		return "", bad("it has one label only")
+		return "", bad("it has only one label")
 	}
 	if last := ascii[strings.LastIndexByte(ascii, '.')+1:]; strings.Trim(last, "0123456789") == "" {
 		return "", bad("its last label is a number") // RFC 3696 §2: it could be taken for an address
@@ -66,12 +66,12 @@ func why(name string) string {
 	if i := strings.IndexFunc(name, func(r rune) bool {
 		return r < 0x80 && !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-' && r != '.'
 	}); i >= 0 {
-		return fmt.Sprintf("%q may not be in it", name[i])
+		return fmt.Sprintf("%q is not allowed in it", name[i])
 	}
 	if len(name) > 253 && isASCII(name) {
 		return "it is longer than 253 characters"
 	}
-	return "it does not keep to the rules for internationalised names"
+	return "it is not a valid internationalised name"
 }
 
 func isASCII(s string) bool { return !strings.ContainsFunc(s, func(r rune) bool { return r >= 0x80 }) }

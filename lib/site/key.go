@@ -29,19 +29,19 @@ func ParseKey(line string) (Key, error) {
 	public, comment, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
 	switch {
 	case err != nil || strings.ContainsAny(line, "\r\n"):
-		return Key{}, fault.Hint(fault.New(fault.Usage, "%.40q is no public SSH key", line), "a key is a line like that in ~/.ssh/id_ed25519.pub")
+		return Key{}, fault.Hint(fault.New(fault.Usage, "%.40q is not an SSH public key", line), "expected a line like the one in ~/.ssh/id_ed25519.pub")
 	case len(options) > 0:
-		return Key{}, fault.New(fault.Usage, "the key has options, %.40q, which a site's key cannot have", strings.Join(options, ","))
+		return Key{}, fault.New(fault.Usage, "the key has options (%.40q), which are not allowed for site keys", strings.Join(options, ","))
 	}
 	// Take what sshd accepts from all of its versions.
 	const minRSA = 2048 // bits
 	known := []string{ssh.KeyAlgoED25519, ssh.KeyAlgoRSA, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoSKED25519, ssh.KeyAlgoSKECDSA256}
 	if !slices.Contains(known, public.Type()) {
-		return Key{}, fault.Hint(fault.New(fault.Usage, "sshd accepts no key of type %s", public.Type()), "make another: ssh-keygen -t ed25519")
+		return Key{}, fault.Hint(fault.New(fault.Usage, "sshd does not accept keys of type %s", public.Type()), "generate a new one: ssh-keygen -t ed25519")
 	}
 	if crypto, is := public.(ssh.CryptoPublicKey); is {
 		if key, is := crypto.CryptoPublicKey().(*rsa.PublicKey); is && key.N.BitLen() < minRSA {
-			return Key{}, fault.Hint(fault.New(fault.Usage, "an RSA key of %d bits is too weak, it needs %d", key.N.BitLen(), minRSA), "make another: ssh-keygen -t ed25519")
+			return Key{}, fault.Hint(fault.New(fault.Usage, "an RSA key of %d bits is too weak; the minimum is %d", key.N.BitLen(), minRSA), "generate a new one: ssh-keygen -t ed25519")
 		}
 	}
 	const longest = 100 // bytes of a comment

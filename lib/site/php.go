@@ -60,7 +60,7 @@ func (s *Site) Uploads() string {
 	if post == "" || phpSize(upload) <= phpSize(post) {
 		return ""
 	}
-	return fmt.Sprintf("%s takes no files of upload_max_filesize=%s: a request can have post_max_size=%s", s.Domain, upload, post)
+	return fmt.Sprintf("%s cannot accept uploads of upload_max_filesize=%s: requests are limited by post_max_size=%s", s.Domain, upload, post)
 }
 
 // phpSetting returns the value that a setting of PHP was given, or "".
@@ -85,7 +85,7 @@ var phpVersion = input.Pattern(`^[0-9]{1,2}\.[0-9]{1,2}$`)
 // CheckPHP fails if version is not one of PHP, such as 8.4.
 func CheckPHP(version string) error {
 	if !phpVersion().MatchString(version) {
-		return fault.Hint(fault.New(fault.Usage, "PHP version %.100q is not of the form 8.4", version), "ls %s shows those that are installed", strings.Join(host.FamilyOf("").PHPFiles(), " "))
+		return fault.Hint(fault.New(fault.Usage, "PHP version %.100q is not of the form 8.4", version), "to list the installed versions: ls %s", strings.Join(host.FamilyOf("").PHPFiles(), " "))
 	}
 	return nil
 }
@@ -112,11 +112,11 @@ func checkPHPSetting(setting string) error {
 	form, known := phpSettings()[name]
 	switch {
 	case !known:
-		return fault.Hint(fault.New(fault.Usage, "PHP setting %.100q cannot be set for a site", name), "those that can: %s", strings.Join(slices.Sorted(maps.Keys(phpSettings())), ", "))
+		return fault.Hint(fault.New(fault.Usage, "PHP setting %.100q cannot be set for a site", name), "the supported settings are: %s", strings.Join(slices.Sorted(maps.Keys(phpSettings())), ", "))
 	case !regexp.MustCompile(`^(?:` + form + `)$`).MatchString(value):
 		examples := []string{"Europe/Berlin", "UTF-8", "exec,system", "512M", "300", "on"} // the message shows the first that fits
 		fitting := slices.IndexFunc(examples, regexp.MustCompile(`^(?:`+form+`)$`).MatchString)
-		return fault.New(fault.Usage, "PHP setting %s cannot be %.100q: it is written like %s=%s", name, value, name, examples[fitting])
+		return fault.New(fault.Usage, "PHP setting %s cannot be %.100q: expected a value such as %s=%s", name, value, name, examples[fitting])
 	}
 	return nil
 }

@@ -159,7 +159,7 @@ func (s *Site) SetQuota(text string) error {
 	}
 	size, err := input.Size(text)
 	if err != nil {
-		return fault.New(fault.Usage, `quota %.30q is neither a size such as 500M, 5G or 1T, nor "none"`, text)
+		return fault.New(fault.Usage, `quota %.30q is not "none" or a size such as 500M, 5G or 1T`, text)
 	}
 	s.Quota = size
 	return nil
@@ -187,7 +187,7 @@ func (s *Site) SetMailHourly(text string) error {
 	case err == nil && n >= 1 && n <= 1e6:
 		s.MailHourly = n
 	default:
-		return fault.New(fault.Usage, `mail-hourly %.30q is neither a number from 1 to 1000000, nor "none" or "default"`, text)
+		return fault.New(fault.Usage, `mail-hourly %.30q is not "none", "default" or a number from 1 to 1000000`, text)
 	}
 	return nil
 }

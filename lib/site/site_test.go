@@ -33,20 +33,20 @@ func TestNotADomain(t *testing.T) {
 		"":                                   "it is empty",
 		".":                                  "it is empty",
 		"example":                            "one label",
-		"192.0.2.1":                          "an address",
-		"2001:db8::1":                        "an address",
+		"192.0.2.1":                          "an IP address",
+		"2001:db8::1":                        "an IP address",
 		"example.42":                         "its last label is a number",
-		"http://example.org":                 `':' may not be in it`,
-		"exam ple.org":                       `' ' may not be in it`,
-		"*.example.org":                      `'*' may not be in it`,
-		"_dmarc.example.org":                 `'_' may not be in it`,
+		"http://example.org":                 `':' is not allowed in it`,
+		"exam ple.org":                       `' ' is not allowed in it`,
+		"*.example.org":                      `'*' is not allowed in it`,
+		"_dmarc.example.org":                 `'_' is not allowed in it`,
 		"example..org":                       "a label is empty",
 		"-a.org":                             "begins or ends with a hyphen",
 		"a-.org":                             "begins or ends with a hyphen",
 		strings.Repeat("a", 64) + ".org":     "longer than 63",
 		strings.Repeat("abcdefg.", 33) + "x": "longer than 253",
 		"xn--zzzzzzzzzz999.org":              "internationalised",
-		"a\x00b.org":                         `'\x00' may not be in it`,
+		"a\x00b.org":                         `'\x00' is not allowed in it`,
 	} {
 		got, err := ParseDomain(text)
 		if err == nil || !strings.Contains(err.Error(), want) || fault.CodeOf(err) != fault.Usage || fault.HintOf(err) == "" {
@@ -125,7 +125,7 @@ func TestNextID(t *testing.T) {
 			t.Errorf("after %d: %d, %v; want %d", tt.last, got, err, tt.want)
 		}
 	}
-	if _, err := ids.Next(0, func(uint32) bool { return true }); err == nil || !strings.Contains(err.Error(), "all ids from 20000 to 20003, site.uid_range, are used") {
+	if _, err := ids.Next(0, func(uint32) bool { return true }); err == nil || !strings.Contains(err.Error(), "all ids in site.uid_range (20000 to 20003) are in use") {
 		t.Errorf("of a used up range: %v", err)
 	}
 }

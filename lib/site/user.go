@@ -19,15 +19,15 @@ var userName = input.Pattern(`^[a-z][a-z0-9_-]*$`)
 // reserved.
 func CheckUser(name string) error {
 	bad := func(why string) error {
-		return fault.Hint(fault.New(fault.Usage, "user name %.100q %s", name, why), "a name begins with a letter and has letters, digits, - and _; or leave it out, and one is made of the domain")
+		return fault.Hint(fault.New(fault.Usage, "user name %.100q %s", name, why), "use a name that starts with a letter and contains only letters, digits, - and _, or omit it to derive one from the domain")
 	}
 	switch {
 	case !userName().MatchString(name):
-		return bad("does not begin with a lower-case letter, or has something other than lower-case letters, digits, - and _")
+		return bad("must start with a lower-case letter and contain only lower-case letters, digits, - and _")
 	case len(name) > maxUser:
 		return bad(fmt.Sprintf("is longer than %d characters", maxUser))
 	case slices.Contains(strings.Fields(reserved), name):
-		return bad("is reserved: it belongs to the system or to a service, or is an address of mail that every domain has")
+		return bad("is reserved for the system, a service or a standard mail address")
 	}
 	return nil
 }
@@ -86,6 +86,6 @@ func (r UIDs) Next(last uint32, used func(uint32) bool) (uint32, error) {
 			return id, nil
 		}
 	}
-	return 0, fault.Hint(fault.New(fault.Failed, "all ids from %d to %d, site.uid_range, are used, or are those of files that deleted sites have left", r.First, r.Last),
-		"give it another range in iwx.toml(5); the sites that are there keep their ids")
+	return 0, fault.Hint(fault.New(fault.Failed, "all ids in site.uid_range (%d to %d) are in use or still own files of deleted sites", r.First, r.Last),
+		"change the range in iwx.toml(5); existing sites keep their ids")
 }

@@ -43,8 +43,8 @@ func (t *tx) checkRecovered(action string) error {
 	}
 	n := &nodes[0]
 	if n.Diverged() {
-		return fault.Hint(fault.New(fault.Busy, "cannot %s yet: node %s has entries from %d on that this manager lost, and new entries would replace them", action, n.Name, n.MaybeLostFrom),
-			"take them back: iwx-queue recover\nor give them up: iwx-queue accept %s", n.Name)
+		return fault.Hint(fault.New(fault.Busy, "cannot %s yet: node %s has entries from %d onwards that this manager lost, and new entries would replace them", action, n.Name, n.MaybeLostFrom),
+			"recover them: iwx-queue recover\nor discard them: iwx-queue accept %s", n.Name)
 	}
 	var names []string
 	for i := range nodes {
@@ -60,7 +60,7 @@ func (t *tx) checkRecovered(action string) error {
 		have = fmt.Sprintf("%d nodes (%s) have", total, strings.Join(names, ", "))
 	}
 	return fault.Hint(fault.New(fault.Busy, "cannot %s yet: %s not connected since this manager was restored, and may have entries that it lost; new entries would replace them", action, have),
-		"wait for the nodes, then: iwx-queue recover\nor give up the entries that %[1]s may have: iwx-queue accept %[1]s\nor, if it is gone for good: iwx-node delete %[1]s", n.Name)
+		"wait for the nodes, then: iwx-queue recover\nor discard any entries on %[1]s: iwx-queue accept %[1]s\nor, if it is gone for good: iwx-node delete %[1]s", n.Name)
 }
 
 // SaveSyncState records how a node's position relates to this log, and what its version of iwx can do.

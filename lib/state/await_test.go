@@ -89,7 +89,7 @@ func TestNothingIsQueuedMeanwhile(t *testing.T) {
 			must(t, err)
 			_, err = s.SaveSyncState(t.Context(), "b", seen("diverged", 7, 4))
 			return err
-		}, "node b has entries from 4 on that this manager lost"},
+		}, "node b has entries from 4 onwards that this manager lost"},
 		"one is given up, one connected": {func(s *state.Store) error {
 			_, err := s.SaveSyncState(t.Context(), "b", seen("", 3, 0))
 			must(t, err)

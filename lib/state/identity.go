@@ -31,7 +31,7 @@ func (t *tx) identity() (*cluster.Identity, error) {
 		[]any{&id.Role, &id.ClusterID, &id.ClusterName, &id.NodeID, &id.Name, &id.MachineID, asAddr(&id.Manager), &others, asAddr(&id.Address), &id.LogKey, &id.Signs, &id.Start, &id.Recovery, asTime(&id.SetupAt)})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster yet: %w", ErrNotSetUp),
-			"run the iwx-cluster-setup command again; it goes on where it stopped")
+			"run the iwx-cluster-setup command again; it resumes where it stopped")
 	}
 	if err != nil {
 		return nil, err

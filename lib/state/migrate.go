@@ -36,8 +36,8 @@ func (s *Store) migrate(ctx context.Context) error {
 	}
 	if version > 1 && version < secondRelease {
 		return fault.Hint(
-			fault.New(fault.Failed, "%s was written by an iwx between two releases (schema %d), which this version cannot upgrade", s.path, version),
-			"upgrade it with the release of 21 December 2026 first: install that, and run iwx-cluster-setup status")
+			fault.New(fault.Failed, "%s was written by an unreleased version of iwx (schema %d), which this version cannot upgrade", s.path, version),
+			"first install the release of 21 December 2026 and run iwx-cluster-setup status to upgrade it")
 	}
 	if version == Schema {
 		return nil

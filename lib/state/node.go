@@ -272,7 +272,7 @@ func (s *Store) AskLogs(ctx context.Context, run string, requests map[string]clu
 			list := cluster.OpenLogRequests(text, now)
 			list = slices.DeleteFunc(list, func(r cluster.LogRequest) bool { return strings.HasPrefix(r.ID, run) })
 			if has && len(list) >= cluster.MaxLogs {
-				return fault.New(fault.Busy, "%d others read logs at the moment", len(list))
+				return fault.New(fault.Busy, "%d other commands are already reading logs", len(list))
 			}
 			if has {
 				list = append(list, request)

@@ -174,7 +174,7 @@ func (r *recovery) check() error {
 	}
 	page := queue.Page{Records: r.found.Records}
 	if err := page.Verify(before); err != nil {
-		return fmt.Errorf("the records sent do not follow from the log here: %w", err)
+		return fmt.Errorf("the received records do not continue this log: %w", err)
 	}
 	var added int
 	if err := r.row(`SELECT count(*) FROM log WHERE seq >= ? AND kind <> ?`, []any{r.first, queue.KindEpoch}, []any{&added}); err != nil {
@@ -182,7 +182,7 @@ func (r *recovery) check() error {
 	}
 	if added > 0 {
 		return fault.Hint(fault.New(fault.Failed, "cannot recover: records added since the restore: %d; the lost ones belong before them", added),
-			"queue again the lost entries that are still needed, and give up the rest: iwx-queue accept")
+			"queue the lost entries that you still need again, and discard the rest: iwx-queue accept")
 	}
 	for i := range r.nodes {
 		if n := &r.nodes[i]; n.Start > r.first {

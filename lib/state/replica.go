@@ -90,7 +90,7 @@ func (r *replica) follow(rec *queue.Record) error {
 type noText uint64
 
 func (n noText) Error() string {
-	return fmt.Sprintf("no node that could be asked has the text of change %d", uint64(n))
+	return fmt.Sprintf("no reachable node has the contents of change %d", uint64(n))
 }
 
 // end returns why the state is not what it was at the last record.
@@ -103,7 +103,7 @@ func (r *replica) end() error {
 // has nothing new.
 func (r *replica) dropUnended() {
 	if r.parts != nil && !r.state {
-		r.fail(fault.New(fault.Failed, "the records end within a transaction"))
+		r.fail(fault.New(fault.Failed, "the records end in the middle of a transaction"))
 	}
 	r.parts = nil
 }
@@ -124,7 +124,7 @@ func (r *replica) open(s *queue.SealedChange) (*queue.Change, error) {
 		switch {
 		case !errors.Is(err, sql.ErrNoRows):
 		case s.Key == nil:
-			err = fault.New(fault.Failed, "its data key, of generation %d, is neither in the backup nor in the records sent", s.Generation)
+			err = fault.New(fault.Failed, "its data key (generation %d) is in neither the backup nor the received records", s.Generation)
 		default:
 			if key, err = r.unseal(s.Key); err != nil {
 				r.failed = nil // report this error instead of the first: the administrator can solve it
@@ -150,23 +150,23 @@ const oldestChange = secondRelease
 func (r *replica) check(changes []*queue.Change) error {
 	for _, c := range changes {
 		if c.Schema > r.schema {
-			return fault.Hint(fault.New(fault.Failed, "it is of a newer iwx (schema %d; this version knows %d)", c.Schema, r.schema), "upgrade iwx on this server")
+			return fault.Hint(fault.New(fault.Failed, "it was written by a newer iwx (schema %d; this version knows %d)", c.Schema, r.schema), "upgrade iwx on this server")
 		}
 		if c.Schema < oldestChange {
-			return fault.Hint(fault.New(fault.Failed, "it is of an older iwx (schema %d; this version applies those from %d on)", c.Schema, oldestChange),
-				"restore and recover with the version of iwx that the nodes have, and upgrade then")
+			return fault.Hint(fault.New(fault.Failed, "it was written by an older iwx (schema %d; this version supports %d and later)", c.Schema, oldestChange),
+				"restore and recover with the nodes' version of iwx, then upgrade")
 		}
 		for _, t := range c.Tables {
 			table := r.tables[t.Name]
 			if table == nil {
-				return fmt.Errorf("it names table %.40q, which is unknown", t.Name)
+				return fmt.Errorf("it refers to unknown table %.40q", t.Name)
 			}
 			isUnknown := func(column string) bool { return !slices.Contains(table.names, column) }
 			if i := slices.IndexFunc(t.Columns, isUnknown); i >= 0 {
-				return fmt.Errorf("it names column %.40q of table %s, which is unknown", t.Columns[i], t.Name)
+				return fmt.Errorf("it refers to unknown column %.40q of table %s", t.Columns[i], t.Name)
 			}
 			if !slices.Equal(t.Columns[:t.Key], table.names[:table.key]) {
-				return fmt.Errorf("it names another key of table %s: %.80q", t.Name, t.Columns[:t.Key])
+				return fmt.Errorf("it uses a different key for table %s: %.80q", t.Name, t.Columns[:t.Key])
 			}
 		}
 	}

@@ -257,7 +257,7 @@ func (t *tx) putSite(row *SiteRow, webServer string) error {
 		if errors.Is(err, sql.ErrNoRows) {
 			err = t.exec(`INSERT INTO site_name (name, domain) VALUES (?, ?)`, name, row.Domain)
 		} else if err == nil && other != row.Domain {
-			err = fault.Hint(fault.New(fault.Failed, "%s is a name of site %s already", name, other), "iwx-site show %s", other)
+			err = fault.Hint(fault.New(fault.Failed, "%s already belongs to site %s", name, other), "iwx-site show %s", other)
 		}
 		if err != nil {
 			return err

@@ -106,7 +106,7 @@ func TestSiteNamesClash(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%s was taken", clash.Domain)
 		}
-		if clash.UID != 20000 && clash.User != "example" && !strings.Contains(err.Error(), "is a name of site example.org already") {
+		if clash.UID != 20000 && clash.User != "example" && !strings.Contains(err.Error(), "already belongs to site example.org") {
 			t.Error(err)
 		}
 	}

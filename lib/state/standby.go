@@ -31,7 +31,7 @@ func (s *Store) SetStandby(ctx context.Context, node string) error {
 			return err
 		}
 		if other != "" {
-			return fault.Hint(fault.New(fault.Failed, "node %s is the standby already, and a cluster has one", other), "iwx-node edit %s --no-standby", other)
+			return fault.Hint(fault.New(fault.Failed, "node %s is already the standby, and a cluster can only have one", other), "iwx-node edit %s --no-standby", other)
 		}
 		return t.exec(setStandby+` WHERE node <> ?1`, node)
 	})

@@ -79,7 +79,7 @@ func OpenAt(ctx context.Context, paths host.Paths) (*Store, error) {
 	err := unix.Access(paths.State, unix.R_OK|unix.W_OK)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster: there is no %s", paths.State),
+		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster: %s does not exist", paths.State),
 			"make it the manager: iwx-cluster-setup manager --quorum-ip IP\nor a node, with a token from the manager: iwx-cluster-setup node")
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fault.Hint(fault.New(fault.Failed, "no permission to open %s", paths.State), "run it as root")
@@ -154,8 +154,8 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 		return nil, fmt.Errorf("state: %w", err)
 	}
 	if target, err := os.Readlink(path); err == nil {
-		return nil, fault.Hint(fault.New(fault.Failed, "%s is a symbolic link to %s; it has to be the file itself", path, target),
-			"stop iwx-queued and iwx-lb, then move the file there, with its -wal if there is one\nto keep it on another disk, mount or link its directory")
+		return nil, fault.Hint(fault.New(fault.Failed, "%s is a symbolic link to %s, but must be a regular file", path, target),
+			"stop iwx-queued and iwx-lb, then move the file there, along with any -wal file\nto keep it on another disk, mount or link its directory instead")
 	}
 	// For the migration, SQLite opens the files. Record which they are, unless the database was
 	// replaced meanwhile.
@@ -383,7 +383,7 @@ const (
 // explain turns the driver's errors while reading into errors with a hint. If no process has the
 // file open, SQLite has to create its shared memory file before it can read.
 func (s *Store) explain(err error) error {
-	return s.explained(err, "to read it, SQLite needs 32 KiB there")
+	return s.explained(err, "SQLite needs 32 KiB of free space to read it")
 }
 
 // explainWrite is explain for errors while writing.
@@ -406,17 +406,17 @@ func (s *Store) explained(err error, full string) error {
 	switch class {
 	case sqliteFull:
 		return fault.Hint(fault.New(fault.Failed, "the disk that holds %s is full; %s", s.path, full),
-			"make room: df %s", filepath.Dir(s.path))
+			"free up space: df %s", filepath.Dir(s.path))
 	case sqliteCorrupt, sqliteNotADB:
 		return fault.Hint(fault.New(fault.Failed, "%s is damaged: %w", s.path, err),
-			"set it aside: mv %[1]s %[1]s.damaged\nthen, on the manager: iwx-cluster-setup restore BACKUP\nor, on a node: iwx-cluster-setup node, with a token of iwx-node add NAME --rejoin, which lists the entries that the node has not replayed; it does not get them again", s.path)
+			"move it aside: mv %[1]s %[1]s.damaged\nthen, on the manager: iwx-cluster-setup restore BACKUP\nor, on a node: iwx-cluster-setup node, with a token from iwx-node add NAME --rejoin, which lists the entries that the node will not replay", s.path)
 	case sqliteIOErr:
 		return fault.Hint(fault.New(fault.Failed, "cannot read or write %s: %w", s.path, err),
-			"check for a failing disk or a used-up quota: dmesg | tail; df %s", filepath.Dir(s.path))
+			"check for a failing disk or an exhausted quota: dmesg | tail; df %s", filepath.Dir(s.path))
 	case sqliteBusy:
 		return fault.New(fault.Busy, "%s is busy: %w", s.path, err)
 	case sqliteReadOnly:
-		return fault.Hint(fault.New(fault.Failed, "cannot write %s: %w", s.path, err), "run it as root, on a file system that is mounted writable")
+		return fault.Hint(fault.New(fault.Failed, "cannot write %s: %w", s.path, err), "run it as root, and check that the file system is mounted read-write")
 	}
 	return fmt.Errorf("%s: %w", s.path, err)
 }

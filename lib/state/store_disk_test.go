@@ -100,7 +100,7 @@ func TestDiskFull(t *testing.T) {
 		wantFault(t, err, fault.Failed, "the disk that holds "+s.Path()+" is full; nothing was written", "df "+dir)
 		s.Close()
 	} else {
-		wantFault(t, err, fault.Failed, " is full; to read it, SQLite needs 32 KiB there", "df "+dir)
+		wantFault(t, err, fault.Failed, " is full; SQLite needs 32 KiB of free space to read it", "df "+dir)
 	}
 	if err := os.Remove(fill); err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func TestPowerCut(t *testing.T) {
 		rounds = 1
 	}
 	if os.Getuid() != 0 {
-		cannot(t, "a power cut needs root, to mount a file system of its own")
+		cannot(t, "a power cut needs root, to mount a separate file system")
 	}
 	for _, tool := range []string{"mkfs.ext4", "mount", "umount"} {
 		if _, err := exec.LookPath(tool); err != nil {

@@ -57,7 +57,7 @@ func TestOpenWithoutState(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "state.db")
 	_, err := state.Open(t.Context(), path)
-	wantFault(t, err, fault.Failed, "not part of a cluster: there is no "+path, "iwx-cluster-setup manager")
+	wantFault(t, err, fault.Failed, "not part of a cluster: "+path+" does not exist", "iwx-cluster-setup manager")
 	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) != 0 {
 		t.Errorf("it left %v", left)
 	}

@@ -53,7 +53,7 @@ func (s *Store) RevokeToken(ctx context.Context, id string, at time.Time) error 
 		case found == nil:
 			return fault.Hint(fault.New(fault.Failed, "there is no token %q", id), "iwx-node token list")
 		case !found.UsedAt.IsZero():
-			return fault.Hint(fault.New(fault.Failed, "token %s has been used: %s joined with it", id, found.Name), "iwx-node delete %s", found.Name)
+			return fault.Hint(fault.New(fault.Failed, "token %s has already been used: %s joined with it", id, found.Name), "iwx-node delete %s", found.Name)
 		}
 		return t.exec(`UPDATE token SET revoked_at = ? WHERE id = ? AND revoked_at = 0`, millis(at), id)
 	})

@@ -41,7 +41,7 @@ func TestAdmit(t *testing.T) {
 	must(t, err)
 	equal(t, "members", got, []cluster.Node{n})
 	err = s.RevokeToken(t.Context(), "kn1", at(9))
-	wantFault(t, err, fault.Failed, "has been used: web1 joined with it", "iwx-node delete web1")
+	wantFault(t, err, fault.Failed, "has already been used: web1 joined with it", "iwx-node delete web1")
 
 	errNo := errors.New("no")
 	must(t, s.AddToken(t.Context(), &cluster.Token{ID: "k2", Name: "web2", Hash: []byte("h"), From: cluster.FromNow}))

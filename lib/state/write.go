@@ -116,7 +116,7 @@ func (s *Store) rewrite(ctx context.Context, fn func(*tx) error) error {
 			if err := r.Scan(&table, &row, &parent, &key); err != nil {
 				return err
 			}
-			return fmt.Errorf("a row of table %s depends on one of table %s that is missing", table, parent)
+			return fmt.Errorf("a row in table %s refers to a missing row in table %s", table, parent)
 		})
 	}
 	return s.explainWrite(s.withConn(ctx, func(c *conn) error {

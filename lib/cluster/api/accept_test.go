@@ -34,7 +34,7 @@ func TestSlowPeers(t *testing.T) {
 		{name: "no request", after: 10 * time.Second},
 		{name: "headers", say: "GET /v1/ca HTTP/1.1\r\nHost: x\r\nX: ", after: 10 * time.Second},
 		{name: "body", say: "POST /v1/join HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n{",
-			want: `{"reason":"malformed","error":"the request cannot be read: `, after: 10 * time.Second},
+			want: `{"reason":"malformed","error":"cannot read the request: `, after: 10 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			onWire(t, patient{}, func(t *testing.T, w *wire, _ *pki.CA) {

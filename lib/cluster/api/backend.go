@@ -244,7 +244,7 @@ func (b *Backend) session(ctx context.Context, conn *net.UnixConn) {
 	for ctx.Err() == nil {
 		if err := s.next(ctx, &running); err != nil {
 			if ctx.Err() == nil && !errors.Is(err, io.EOF) {
-				b.Log.Warn("ended the connection of iwx-api", "error", err)
+				b.Log.Warn("closed the connection from iwx-api", "error", err)
 			}
 			return
 		}
@@ -302,7 +302,7 @@ func (s *session) next(ctx context.Context, running *sync.WaitGroup) error {
 		return err
 	}
 	if limit := maxBody(q.Path) + maxHead; int64(length) > limit { // maxHead: iwx-api adds the fields that an earlier version leaves out
-		return fmt.Errorf("a request has a body of %d bytes, the limit is %d", length, limit)
+		return fmt.Errorf("request body of %d bytes exceeds the limit of %d", length, limit)
 	}
 	switch q.Path {
 	case pathEnd:
@@ -381,7 +381,7 @@ func (s *session) begin(ctx context.Context, q *question, length int) (context.C
 		limit = 2 * maxStrangers
 	}
 	if s.calls[q.Call] != nil || s.by[node] >= limit || s.bodyBytes+length > maxBodyBytes {
-		return ctx, cluster.Refuse(cluster.RefusedLimit, "", "too many requests at the same time")
+		return ctx, cluster.Refuse(cluster.RefusedLimit, "", "too many concurrent requests")
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	s.calls[q.Call] = cancel
@@ -444,7 +444,7 @@ func (s *session) send(q *question, a *answerHead, err error) error {
 // one request of a node for each path at a time, and maxParsed requests to join.
 func (s *session) do(ctx context.Context, q *question, body []byte) (*answerHead, error) {
 	if q.Remote = q.Remote.Unmap(); q.Remote.IsValid() && !isSource(q.Remote) {
-		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "no server connects from %.60q", q.Remote)
+		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "invalid client address %.60q", q.Remote)
 	}
 	semaphoreName, limit := q.from.ID+" "+q.Path, 1
 	switch q.Path {

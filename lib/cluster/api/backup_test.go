@@ -90,7 +90,7 @@ func TestBackupCutOff(t *testing.T) {
 	name, _ := l.keepBackup(64 << 20)
 	web1 := l.join("web1")
 	err := web1.Backup(t.Context(), name, &cutting{1 << 20, l.stop})
-	if fault.CodeOf(err) != fault.Busy || !strings.Contains(err.Error(), "cannot be reached") {
+	if fault.CodeOf(err) != fault.Busy || !strings.Contains(err.Error(), "cannot reach the manager") {
 		t.Errorf("%v", err)
 	}
 }

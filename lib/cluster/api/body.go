@@ -81,7 +81,7 @@ func parse(body []byte, into any) error {
 }
 
 func unreadable(err error) error {
-	return cluster.Refuse(cluster.RefusedMalformed, "", "the request cannot be read: %v", err)
+	return cluster.Refuse(cluster.RefusedMalformed, "", "cannot read the request: %v", err)
 }
 
 // checkShape refuses a body that is not UTF-8, is nested too deeply, or has a list or object with more than
@@ -107,7 +107,7 @@ func checkShape(body []byte, most int) error {
 			commas = commas[:max(len(commas)-1, 0)]
 		case b == ',' && len(commas) > 0:
 			if commas[len(commas)-1]++; commas[len(commas)-1] == most {
-				return fmt.Errorf("a list in it has more than %d elements", most)
+				return fmt.Errorf("it contains a list with more than %d elements", most)
 			}
 		}
 	}

@@ -113,8 +113,8 @@ func TestShape(t *testing.T) {
 	for _, tt := range []struct{ name, body, want string }{
 		{"text", `{"a":"[[[[[[[[[[[[[[[[[[[[[,,,\"[","b":[1,2]}`, ""},
 		{"longest list", list(maxList), ""},
-		{"longer list", list(maxList + 1), "a list in it has more than 8192 elements"},
-		{"fields", `{"a":1` + strings.Repeat(`,"a":1`, maxList) + `}`, "a list in it has more than 8192 elements"},
+		{"longer list", list(maxList + 1), "it contains a list with more than 8192 elements"},
+		{"fields", `{"a":1` + strings.Repeat(`,"a":1`, maxList) + `}`, "it contains a list with more than 8192 elements"},
 		{"depth", strings.Repeat("[", maxDepth+1), "it is nested more than 16 levels deep"},
 		{"Latin-1", "{\"word\":\"\xe9\"}", "it is not UTF-8"},
 		{"not JSON", `]},,"`, ""},
@@ -134,7 +134,7 @@ func TestRefusedBody(t *testing.T) {
 	r := &logging{}
 	onLink(t, megabit, r, func(t *testing.T, c *Client) {
 		err := c.call(t.Context(), callWait, http.MethodPost, cluster.PathReport, map[string]any{"attempts": make([]struct{}, 5e5)}, nil)
-		const want = "the request cannot be read: a list in it has more than 8192 elements"
+		const want = "cannot read the request: it contains a list with more than 8192 elements"
 		var refusal *cluster.Refusal
 		if !errors.As(err, &refusal) || refusal.Message != want {
 			t.Errorf("got %v", err)

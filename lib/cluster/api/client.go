@@ -246,7 +246,7 @@ func (c *Client) Renew(ctx context.Context, csr []byte) (*x509.Certificate, erro
 func ParseCertificate(text string) (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil || block.Type != "CERTIFICATE" {
-		return nil, errors.New("the manager's answer holds no certificate")
+		return nil, errors.New("the manager's response contains no certificate")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }
@@ -384,7 +384,7 @@ func (c *Client) unreachableError(ctx context.Context, err error) error {
 	var notTLS tls.RecordHeaderError
 	switch {
 	case errors.As(err, &notTLS):
-		err = errors.New("the server there does not speak TLS")
+		err = errors.New("the server does not speak TLS")
 	case errors.As(err, &netErr) && netErr.Timeout():
 		err = errors.New("no answer in time")
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -395,7 +395,7 @@ func (c *Client) unreachableError(ctx context.Context, err error) error {
 		err = urlErr.Err
 	}
 	return fault.Hint(
-		fault.New(fault.Busy, "the manager at %s cannot be reached: %w", c.addresses.String(), err),
+		fault.New(fault.Busy, "cannot reach the manager at %s: %w", c.addresses.String(), err),
 		"on the manager: systemctl status iwx-queued; from here: ping %s", c.addresses.all()[0].Addr())
 }
 

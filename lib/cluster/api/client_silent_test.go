@@ -55,7 +55,7 @@ func TestSilentManager(t *testing.T) {
 				if took := time.Since(begun); took != tt.after {
 					t.Errorf("given up after %s, want %s", took, tt.after)
 				}
-				if want := "the manager at 192.0.2.1:2480 cannot be reached: " + tt.want; err == nil || err.Error() != want {
+				if want := "cannot reach the manager at 192.0.2.1:2480: " + tt.want; err == nil || err.Error() != want {
 					t.Errorf("got %v, want %s", err, want)
 				}
 				if fault.CodeOf(err) != fault.Busy || fault.HintOf(err) != "on the manager: systemctl status iwx-queued; from here: ping 192.0.2.1" {

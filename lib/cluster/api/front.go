@@ -51,7 +51,7 @@ func (f *Front) Run(ctx context.Context) error {
 	f.open = map[netip.AddrPort]context.CancelFunc{}
 	err = f.remote.run(ctx, func(s apiSettings, sockets []*os.File) error { return f.apply(s, sockets, fail) })
 	if err == nil && ctx.Err() == nil {
-		f.Log.Info("stopping: iwx-queued has ended")
+		f.Log.Info("stopping: iwx-queued has exited")
 	}
 	for _, end := range f.open {
 		end()

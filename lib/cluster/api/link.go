@@ -142,7 +142,7 @@ func (l *link) readHead(into any) (body int, err error) {
 	}
 	head := binary.BigEndian.Uint32(lengths[:])
 	if head > maxHead {
-		return 0, fmt.Errorf("a message has a head of %d bytes", head)
+		return 0, fmt.Errorf("message header of %d bytes", head)
 	}
 	text := make([]byte, head)
 	if _, err := io.ReadFull(l.in, text); err != nil {

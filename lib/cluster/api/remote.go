@@ -298,7 +298,7 @@ func (d direct) answer(ctx context.Context, q *question, body []byte) (any, erro
 	case cluster.PathMail:
 		return d.Mail(ctx, id)
 	}
-	return nil, cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing at %.80q", q.Path)
+	return nil, cluster.Refuse(cluster.RefusedMalformed, "", "not found: %.80q", q.Path)
 }
 
 // empty is the answer to a request that only reports something.

@@ -177,7 +177,7 @@ func (s *Server) handler() http.Handler {
 		}
 		answer := members[r.Method+" "+path]
 		if answer == nil {
-			s.write(w, http.StatusNotFound, cluster.Refuse(cluster.RefusedMalformed, "", "there is nothing at %.80q", r.URL.Path))
+			s.write(w, http.StatusNotFound, cluster.Refuse(cluster.RefusedMalformed, "", "not found: %.80q", r.URL.Path))
 			return
 		}
 		p := r.Context().Value(peerKey{}).(*rawConn)

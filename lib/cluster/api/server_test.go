@@ -91,10 +91,10 @@ func TestCertificates(t *testing.T) {
 	}{
 		{"none", "no client certificate", notOurs, nil},
 		{"foreign CA", "certificate is not signed by the CA of this cluster", notOurs, node(t, twin, id, time.Now())},
-		{"other cluster", "certificate is of another cluster, " + other.ClusterID(), notOurs, node(t, other, id, time.Now())},
-		{"the manager's", "certificate is not a node's", notOurs, managers(t, l.ca)},
+		{"other cluster", "certificate belongs to another cluster, " + other.ClusterID(), notOurs, node(t, other, id, time.Now())},
+		{"the manager's", "certificate is not a node certificate", notOurs, managers(t, l.ca)},
 		{"expired", "certificate expired at " + stamp(old.Add(pki.LeafLife)),
-			"join again, which keeps the node's place: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node",
+			"rejoin, which keeps the node's position in the queue: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node",
 			node(t, l.ca, id, old)},
 	} {
 		client := raw(t, tt.cert)
@@ -200,22 +200,22 @@ func TestUnreadable(t *testing.T) {
 		status                   int
 		message                  string
 	}{
-		{"garbage", "POST", cluster.PathPoll, "garbage", member, 400, "the request cannot be read: invalid character 'g'"},
-		{"no body", "POST", cluster.PathPoll, "", member, 400, "the request cannot be read: unexpected end of JSON input"},
-		{"half", "POST", cluster.PathReport, `{"instance":`, member, 400, "the request cannot be read: unexpected end of JSON input"},
-		{"wrong type", "POST", cluster.PathReport, `{"instance":7}`, member, 400, "the request cannot be read: json: cannot unmarshal number"},
-		{"deep", "POST", cluster.PathPoll, strings.Repeat("[", 100000), member, 400, "the request cannot be read: "},
-		{"too large for a stranger", "POST", cluster.PathJoin, large(64 << 10), stranger, 400, "the request cannot be read: http: request body too large"},
-		{"too large for a member", "POST", cluster.PathReport, large(16 << 20), member, 400, "the request cannot be read: http: request body too large"},
-		{"too much after it", "POST", cluster.PathJoin, `{}` + strings.Repeat(" ", 64<<10), stranger, 400, "the request cannot be read: http: request body too large"},
+		{"garbage", "POST", cluster.PathPoll, "garbage", member, 400, "cannot read the request: invalid character 'g'"},
+		{"no body", "POST", cluster.PathPoll, "", member, 400, "cannot read the request: unexpected end of JSON input"},
+		{"half", "POST", cluster.PathReport, `{"instance":`, member, 400, "cannot read the request: unexpected end of JSON input"},
+		{"wrong type", "POST", cluster.PathReport, `{"instance":7}`, member, 400, "cannot read the request: json: cannot unmarshal number"},
+		{"deep", "POST", cluster.PathPoll, strings.Repeat("[", 100000), member, 400, "cannot read the request: "},
+		{"too large for a stranger", "POST", cluster.PathJoin, large(64 << 10), stranger, 400, "cannot read the request: http: request body too large"},
+		{"too large for a member", "POST", cluster.PathReport, large(16 << 20), member, 400, "cannot read the request: http: request body too large"},
+		{"too much after it", "POST", cluster.PathJoin, `{}` + strings.Repeat(" ", 64<<10), stranger, 400, "cannot read the request: http: request body too large"},
 		{"many orders", "POST", cluster.PathPoll, `{"orders":[` + strings.Repeat("{},", 20000) + `{}]}`, member, 400,
-			"the request cannot be read: a list in it has more than 8192 elements"},
+			"cannot read the request: it contains a list with more than 8192 elements"},
 		{"a long token", "POST", cluster.PathJoin, `{"token_id":"` + strings.Repeat("x", 60<<10) + `"}`, stranger, 400, "the certificate request is not PEM"},
-		{"no such path", "GET", "/v2/ca", "", stranger, 404, `there is nothing at "/v2/ca"`},
-		{"the root", "GET", "/", "", member, 404, `there is nothing at "/"`},
-		{"a long path", "GET", "/" + strings.Repeat("x", 8000), "", stranger, 404, `there is nothing at "/xxx`},
-		{"wrong method", "POST", cluster.PathCA, "", stranger, 404, `there is nothing at "/v1/ca"`},
-		{"another method", "DELETE", cluster.PathPoll, "", member, 404, `there is nothing at "/v1/poll"`},
+		{"no such path", "GET", "/v2/ca", "", stranger, 404, `not found: "/v2/ca"`},
+		{"the root", "GET", "/", "", member, 404, `not found: "/"`},
+		{"a long path", "GET", "/" + strings.Repeat("x", 8000), "", stranger, 404, `not found: "/xxx`},
+		{"wrong method", "POST", cluster.PathCA, "", stranger, 404, `not found: "/v1/ca"`},
+		{"another method", "DELETE", cluster.PathPoll, "", member, 404, `not found: "/v1/poll"`},
 	} {
 		status, r := send(t, tt.client, tt.method, l.url(tt.path), strings.NewReader(tt.body))
 		if status != tt.status || r.Reason != cluster.RefusedMalformed || !strings.HasPrefix(r.Message, tt.message) {
@@ -511,7 +511,7 @@ func TestServeEnds(t *testing.T) {
 	l.stop()
 	select {
 	case err := <-polled:
-		if err == nil || !strings.HasPrefix(err.Error(), "the manager at "+l.at.String()+" cannot be reached: ") {
+		if err == nil || !strings.HasPrefix(err.Error(), "cannot reach the manager at "+l.at.String()+": ") {
 			t.Errorf("the poll: %v", err)
 		}
 	case <-time.After(testenv.Wait()):

@@ -72,7 +72,7 @@ func compareOS(manager, node host.OS) preflight.Check {
 	}
 	c := fail(name, "install "+manager.String()+" on the node", "the manager runs %s, the node %s", manager, node)
 	if manager.ID == node.ID && manager.IsLike("rhel") && majorOf(manager.Version) == majorOf(node.Version) {
-		c.Status, c.Remedy = preflight.Warn, "bring both to the same minor release: dnf -y upgrade"
+		c.Status, c.Remedy = preflight.Warn, "upgrade both to the same minor release: dnf -y upgrade"
 	}
 	return c
 }
@@ -86,7 +86,7 @@ func compareArch(m, n string) preflight.Check {
 	if m == n {
 		return ok(preflight.NameArch, "%s on both", m)
 	}
-	return fail(preflight.NameArch, "use a server of the manager's architecture", "the manager is %s, the node %s", m, n)
+	return fail(preflight.NameArch, "use a server with the same architecture as the manager", "the manager is %s, the node %s", m, n)
 }
 
 // compareSegment looks for an address of the node in the quorum IP's network:
@@ -95,7 +95,7 @@ func compareSegment(manager ManagerInfo, node host.Facts) preflight.Check {
 	const name = preflight.NameSegment
 	quorum, found := manager.Facts.Find(manager.QuorumIP)
 	if !found {
-		return fail(name, "on the manager: ip -brief address", "the quorum IP %s is on no interface of the manager", manager.QuorumIP)
+		return fail(name, "on the manager: ip -brief address", "the quorum IP %s is not on any of the manager's interfaces", manager.QuorumIP)
 	}
 	network := quorum.Prefix.Masked()
 	for _, a := range manager.Facts.Addresses { // a standby that takes over holds the quorum IP without a network
@@ -132,21 +132,21 @@ func compareClock(skew time.Duration) preflight.Check {
 // It is probably a copy of that server.
 func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Check {
 	const name = preflight.NameMachineID
-	const remedy = "on a copied server: rm /etc/machine-id && systemd-machine-id-setup && reboot"
+	const remedy = "on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot"
 	id := c.Facts.MachineID
 	if id == "" {
 		return fail(name, "systemd-machine-id-setup", "the node has no machine-id")
 	}
 	if id == m.Facts.MachineID {
-		return fail(name, remedy, "the node has the manager's machine-id")
+		return fail(name, remedy, "the node has the same machine-id as the manager")
 	}
 	for _, other := range members {
 		if other.MachineID == id && other.Name != c.Name {
-			return fail(name, remedy+"; on a renamed one, on the manager: iwx-node delete "+other.Name,
+			return fail(name, remedy+"; if it was renamed, on the manager: iwx-node delete "+other.Name,
 				"the node is already a member as %s", other.Name)
 		}
 	}
-	return ok(name, "%s is new or known under this name", id)
+	return ok(name, "%s is new, or already known under this name", id)
 }
 
 // compareName refuses a second server with the name of a member. Names are compared without
@@ -156,7 +156,7 @@ func compareName(c Candidate, members []Member) preflight.Check {
 		if strings.EqualFold(other.Name, c.Name) && other.MachineID != c.Facts.MachineID {
 			return fail(preflight.NameName,
 				fmt.Sprintf("choose another name, or if it replaces that server: iwx-node delete %s", other.Name),
-				"another server is a member under the name %s", other.Name)
+				"another server is already a member as %s", other.Name)
 		}
 	}
 	return ok(preflight.NameName, "%s is free", c.Name)
@@ -183,10 +183,10 @@ func compareUsers(manager, node host.Facts) preflight.Check {
 	conflicts = append(conflicts, sameNames(manager.Services, node.Services, "uid", uid)...)
 	conflicts = append(conflicts, sameNames(manager.Services, node.Services, "gid", gid)...)
 	if conflicts == nil {
-		return ok(preflight.NameUIDs, "no account has two meanings")
+		return ok(preflight.NameUIDs, "no conflicting accounts")
 	}
 	slices.Sort(conflicts)
-	return fail(preflight.NameUIDs, "on the node: usermod -u UID NAME, groupmod -g GID NAME, and chown what belongs to it", "%s", strings.Join(conflicts, "; "))
+	return fail(preflight.NameUIDs, "on the node: usermod -u UID NAME, groupmod -g GID NAME, and chown its files", "%s", strings.Join(conflicts, "; "))
 }
 
 // sameNames returns a sentence for each account that has the same name and another id on manager and node. id

@@ -39,7 +39,7 @@ func ParseToken(text string) (Token, error) {
 	}
 	text = plain.String()
 	if text == "" {
-		return Token{}, refuse("the token is empty", "make one on the manager: iwx-node add NAME")
+		return Token{}, refuse("the token is empty", "create one on the manager: iwx-node add NAME")
 	}
 	var tokens []Token
 	err := notAToken()
@@ -47,9 +47,9 @@ func ParseToken(text string) (Token, error) {
 		token, valid := decode(text[found[1]:])
 		switch {
 		case text[found[0]:found[1]] != prefix:
-			err = refuse("the token is of version "+text[found[2]:found[3]]+", and this iwx knows version 1 only", "install the manager's version of iwx here")
+			err = refuse("the token has version "+text[found[2]:found[3]]+", but this iwx only supports version 1", "install the manager's version of iwx here")
 		case !valid:
-			err = refuse("the token is mistyped or cut short", "copy it again, whole, from the manager's terminal")
+			err = refuse("the token is mistyped or truncated", "copy the whole token again from the manager's terminal")
 		case !slices.Contains(tokens, token):
 			tokens = append(tokens, token)
 		}
@@ -60,7 +60,7 @@ func ParseToken(text string) (Token, error) {
 	case 1:
 		return tokens[0], nil
 	}
-	return Token{}, refuse("more than one token was given", "give the token of this server")
+	return Token{}, refuse("more than one token was given", "provide only the token for this server")
 }
 
 // decode decodes the token at the start of text, which follows the prefix, and ignores the rest. valid is
@@ -90,5 +90,5 @@ func refuse(what, hint string) error {
 }
 
 func notAToken() error {
-	return refuse("this is not a join token", "a token begins with "+prefix+"; make one on the manager: iwx-node add NAME")
+	return refuse("this is not a join token", "a token begins with "+prefix+"; create one on the manager: iwx-node add NAME")
 }

@@ -100,17 +100,17 @@ func TestTokenErrors(t *testing.T) {
 		{"binary", "\x00\xff\xfe", "not a join token"},
 		{"newer", "iwx2-" + text[5:], "version 2"},
 		{"much newer", "iwx17-whatever it holds", "version 17"},
-		{"bare prefix", "iwx1-", "cut short"},
-		{"one digit", "iwx1-0", "cut short"},
-		{"cut in half", text[:60], "cut short"},
-		{"last one missing", text[:112], "cut short"},
+		{"bare prefix", "iwx1-", "truncated"},
+		{"one digit", "iwx1-0", "truncated"},
+		{"cut in half", text[:60], "truncated"},
+		{"last one missing", text[:112], "truncated"},
 		{"swapped", string(swapped), "mistyped"},
 		{"foreign character", text[:20] + "!" + text[21:], "mistyped"},
 		{"letter u", text[:20] + "u" + text[21:], "mistyped"},
 		{"first digits", "iwx1-zz" + text[7:], "mistyped"},
 		{"two tokens", text + "\n" + other, "more than one token"},
 		{"two in prose", "old: " + text + " new: " + other + ".", "more than one token"},
-		{"cut in prose", "token: " + text[:60], "cut short"},
+		{"cut in prose", "token: " + text[:60], "truncated"},
 	}
 	for _, tt := range tests {
 		_, err := ParseToken(tt.input)

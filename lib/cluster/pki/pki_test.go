@@ -196,10 +196,10 @@ func TestVerifyClient(t *testing.T) {
 		{"none", nil, start, "no client certificate"},
 		{"expired", good, start.Add(91 * day), "expired at"},
 		{"signed by a clock that was ahead", good, start.Add(-80 * day), ""},
-		{"manager's", manager, start, "not a node's"},
+		{"manager's", manager, start, "not a node certificate"},
 		{"foreign", nodeCert(t, twin, "n1", testKey(t), start), start, "not signed by the CA"},
 		{"foreign and expired", nodeCert(t, twin, "n1", testKey(t), start), start.Add(91 * day), "not signed by the CA"},
-		{"moved here", nodeCert(t, other, "n1", testKey(t), start), start, "of another cluster, c2"},
+		{"moved here", nodeCert(t, other, "n1", testKey(t), start), start, "to another cluster, c2"},
 		{"the CA itself", ca.Cert, start, "certificate: "},
 	}
 	for _, tt := range tests {

@@ -52,7 +52,7 @@ func (s Store) EnsureCA(clusterID string, now time.Time) (*CA, error) {
 		return ca, err
 	}
 	if _, err := os.Lstat(s.path(caCertFile)); err == nil {
-		err := fault.New(fault.Failed, "%s: the CA certificate is there but its key %s is gone", s.path(caCertFile), caKeyFile)
+		err := fault.New(fault.Failed, "%s: the CA certificate exists but its key %s is missing", s.path(caCertFile), caKeyFile)
 		return nil, fault.Hint(err, "iwx-cluster-setup restore FILE")
 	}
 	if ca, err = NewCA(clusterID, now); err != nil {
@@ -316,7 +316,7 @@ func (s Store) checkPair(certName string, cert *x509.Certificate, keyName string
 	if isFor(cert, key) {
 		return nil
 	}
-	return s.unusable(certName, errors.New("is not for the key in "+keyName))
+	return s.unusable(certName, errors.New("does not match the key in "+keyName))
 }
 
 func isFor(cert *x509.Certificate, key crypto.Signer) bool {

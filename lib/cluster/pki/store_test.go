@@ -187,7 +187,7 @@ func TestStoreMixedPair(t *testing.T) {
 	if err := os.Rename(other.path(caKeyFile), s.path(caKeyFile)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.CA(); err == nil || !strings.Contains(err.Error(), "ca.crt: is not for the key in ca.key") {
+	if _, err := s.CA(); err == nil || !strings.Contains(err.Error(), "ca.crt: does not match the key in ca.key") {
 		t.Errorf("a CA with another's key: %v", err)
 	}
 }

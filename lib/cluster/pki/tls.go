@@ -142,7 +142,7 @@ func CheckPin(ca *x509.Certificate, pin Pin) error {
 	if got == pin {
 		return nil
 	}
-	err := fault.New(fault.Failed, "manager shows a CA with pin %.16s…, the token says %.16s…", got, pin)
+	err := fault.New(fault.Failed, "the manager presented a CA with pin %.16s…, but the token expects %.16s…", got, pin)
 	return fault.Hint(err, "someone else may be answering at this address; "+
-		"if the manager was set up anew, make a new token there: iwx-node add NAME")
+		"if the manager was set up again, create a new token there: iwx-node add NAME")
 }

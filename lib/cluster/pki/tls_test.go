@@ -104,7 +104,7 @@ func TestHandshake(t *testing.T) {
 		{"foreign CA", pair(nodeCert(t, twin, "n1", key, start), key), "certificate is not signed by the CA of this cluster"},
 		{"expired", pair(nodeCert(t, ca, "n1", key, start.Add(-100*24*time.Hour)), key), "certificate expired at 2026-02-19T12:00:00Z"},
 		{"signed by a clock that was ahead", pair(nodeCert(t, ca, "n1", key, start.Add(48*time.Hour)), key), "node n1"},
-		{"manager's own", pair(managerCert, managerKey), "certificate is not a node's"},
+		{"manager's own", pair(managerCert, managerKey), "certificate is not a node certificate"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

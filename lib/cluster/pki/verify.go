@@ -21,7 +21,7 @@ func NodeID(cert *x509.Certificate) (node, cluster string, err error) {
 			return label[0], label[2], nil
 		}
 	}
-	return "", "", fmt.Errorf("certificate: names %.200q are not those of a node", cert.DNSNames)
+	return "", "", fmt.Errorf("certificate: the names %.200q do not identify a node", cert.DNSNames)
 }
 
 // VerifyClient verifies the certificate chain of a TLS peer, leaf first, and returns the id of the
@@ -52,14 +52,14 @@ func VerifyClient(ca *x509.Certificate, chain []*x509.Certificate, now time.Time
 	invalid := x509.CertificateInvalidError{}
 	switch {
 	case nameErr == nil && cluster != ca.Subject.CommonName:
-		return "", fmt.Errorf("certificate is of another cluster, %s", cluster)
+		return "", fmt.Errorf("certificate belongs to another cluster, %s", cluster)
 	case leaf.CheckSignatureFrom(ca) != nil:
 		return "", errors.New("certificate is not signed by the CA of this cluster")
 	case now.After(leaf.NotAfter):
 		return "", fault.Hint(fmt.Errorf("certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339)),
-			"join again, which keeps the node's place: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node")
+			"rejoin, which keeps the node's position in the queue: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node")
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
-		return "", errors.New("certificate is not a node's")
+		return "", errors.New("certificate is not a node certificate")
 	}
 	return "", fmt.Errorf("certificate: %w", err)
 }
@@ -146,7 +146,7 @@ func ExplainManager(err error) error {
 	case errors.As(err, &x509.UnknownAuthorityError{}), errors.As(err, &name) && !sameCluster:
 		return fault.Hint(err, "the server at this address is not the manager of this cluster; iwx-cluster-setup status")
 	case errors.As(err, &name):
-		return fault.Hint(err, "the server at this address is of this cluster, but not its manager")
+		return fault.Hint(err, "the server at this address belongs to this cluster, but is not its manager")
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fault.Hint(err, "compare the clocks of both servers with date -u; if they agree, on the manager: iwx-cluster-setup renew")
 	}

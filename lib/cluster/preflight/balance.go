@@ -48,11 +48,11 @@ func (b Balance) Probes() []Probe {
 	var why string
 	switch {
 	case b.Paths.Sandboxed():
-		why = "below a root directory of its own the network is left alone"
+		why = "the network is not tested under an alternate root directory"
 	case !b.is("ipvs"):
-		why = "nothing is sent with addresses that are not the server's own by " + balancer(b.Setup)
+		why = "no packets with foreign source addresses are sent by " + balancer(b.Setup)
 	case len(b.Nodes) == 0:
-		why = "there is no node to reach"
+		why = "there are no nodes to test"
 	case len(b.Setup.VIPs) == 0:
 		why = "there is no virtual IP yet"
 	}
@@ -79,9 +79,9 @@ func (b Balance) is(engine string) bool { return b.Setup.Engine == engine && !b.
 func (b Balance) engine(ctx context.Context) Result {
 	switch {
 	case b.Setup.External:
-		return ok("an external balancer is used, and nothing is needed here")
+		return ok("not needed with an external balancer")
 	case b.Setup.Engine == "":
-		return fail("iwx-lb engine NAME", "no engine was chosen")
+		return fail("iwx-lb engine NAME", "no engine selected")
 	case b.is("haproxy"):
 		s := b.Host
 		s.Paths.Root = "" // the program is the machine's
@@ -97,7 +97,7 @@ func (b Balance) engine(ctx context.Context) Result {
 		return r
 	}
 	if b.Paths.Sandboxed() {
-		return fail("iwx-lb engine haproxy", "below a root directory of its own the kernel is left alone")
+		return fail("iwx-lb engine haproxy", "the kernel is not checked under an alternate root directory")
 	}
 	if err := b.IPVS(ctx); err != nil {
 		return fail(fault.HintOf(err), "%v", err)
@@ -109,7 +109,7 @@ func (b Balance) engine(ctx context.Context) Result {
 func (b Balance) schedulers(context.Context) Result {
 	dir := "lib/modules/" + b.Facts.Kernel
 	if !b.is("ipvs") || len(b.Setup.Policies) == 0 || !b.exists(dir) {
-		return skip("nothing to look for")
+		return skip("nothing to check")
 	}
 	builtin := b.readFile(dir + "/modules.builtin")
 	var missing []string
@@ -122,14 +122,14 @@ func (b Balance) schedulers(context.Context) Result {
 	if missing != nil {
 		return fail("iwx-lb edit SERVICE --scheduler wlc", "the kernel has no module %s", strings.Join(missing, " "))
 	}
-	return ok("the kernel has every scheduler that is used")
+	return ok("the kernel has all schedulers in use")
 }
 
 // vips checks that the manager holds the virtual IPs.
 func (b Balance) vips(context.Context) Result {
 	switch {
 	case b.Setup.External || b.Paths.Sandboxed():
-		return skip("the manager holds none")
+		return skip("the manager holds no virtual IPs")
 	case len(b.Setup.VIPs) == 0:
 		return warn("iwx-lb vip add IP", "there is no virtual IP yet")
 	}
@@ -140,7 +140,7 @@ func (b Balance) vips(context.Context) Result {
 		}
 	}
 	if missing != nil {
-		return fail("see why: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
+		return fail("for the reason: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
 	}
 	return ok("the manager holds %s", cli.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }
@@ -162,15 +162,15 @@ func (b Balance) listeners(ctx context.Context) Result {
 			continue
 		}
 		p := owners[0]
-		found = append(found, fmt.Sprintf("%s (pid %d) has port %d", p.Name, p.PID, service.Port()))
+		found = append(found, fmt.Sprintf("%s (pid %d) uses port %d", p.Name, p.PID, service.Port()))
 		if line := b.moveAway(p.Name, service); !slices.Contains(remedies, line) {
 			remedies = append(remedies, line)
 		}
 	}
 	if found != nil {
-		return fail(strings.Join(remedies, "; "), "%s of a virtual IP, so that HAProxy cannot listen there", strings.Join(found, ", "))
+		return fail(strings.Join(remedies, "; "), "%s of a virtual IP, so HAProxy cannot listen there", strings.Join(found, ", "))
 	}
-	return ok("every virtual service is free for HAProxy")
+	return ok("all ports that HAProxy needs are free")
 }
 
 // balancer names what balances, in messages.
@@ -195,13 +195,13 @@ func (b Balance) moveAway(program string, service netip.AddrPort) string {
 	case "apache2", "httpd":
 		return fmt.Sprintf("in %s write: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
 	case "nginx":
-		return fmt.Sprintf("add a site by iwx-site, which has nginx share the port; or in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
+		return fmt.Sprintf("add a site with iwx-site, which makes nginx share the port; or in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
 	case "master":
 		return fmt.Sprintf("in /etc/postfix/main.cf write: inet_interfaces = %s, localhost", ownAddress)
 	case "dovecot":
 		return fmt.Sprintf("in /etc/dovecot/dovecot.conf write: listen = %s, 127.0.0.1", ownAddress)
 	}
-	return fmt.Sprintf("have %s listen on %s alone", program, ownAddress)
+	return fmt.Sprintf("make %s listen only on %s", program, ownAddress)
 }
 
 func hostPort(name string, port uint16) string {
@@ -215,7 +215,7 @@ func hostPort(name string, port uint16) string {
 // through the manager.
 func (b Balance) forwarding(context.Context) Result {
 	if !b.is("ipvs") || b.Paths.Sandboxed() {
-		return skip("no packets are translated")
+		return skip("no policy uses nat")
 	}
 	var off []string
 	for i := range b.Setup.Policies {
@@ -229,14 +229,14 @@ func (b Balance) forwarding(context.Context) Result {
 		}
 	}
 	if off != nil {
-		return fail("the manager's profile sets "+strings.Join(off, " ")+"; see why it did not: iwx-cluster-setup status", "addresses are translated (nat), and the kernel passes no packets on")
+		return fail("the manager's profile sets "+strings.Join(off, " ")+"; to see why it was not applied: iwx-cluster-setup status", "a policy uses nat, but IP forwarding is disabled")
 	}
 	return ok("the kernel forwards packets")
 }
 
 func (b Balance) balancingContainer(ctx context.Context) Result {
 	if b.is("haproxy") || b.Setup.External {
-		return ok("%s works in a container as well", balancer(b.Setup))
+		return ok("%s also works in a container", balancer(b.Setup))
 	}
 	return b.container(ctx)
 }
@@ -259,9 +259,9 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 func (b Balance) proxySELinux(context.Context) Result {
 	switch enforces, module := host.SELinux(b.Sys); {
 	case !b.is("haproxy") || b.Paths.Sandboxed():
-		return skip("SELinux has no say in it")
+		return skip("SELinux does not affect this")
 	case enforces && !module:
-		return fail(host.InstallPolicy, "SELinux enforces without the policy module of iwx, so that HAProxy reaches no server")
+		return fail(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so HAProxy cannot reach any server")
 	}
-	return ok("SELinux lets HAProxy connect")
+	return ok("SELinux allows HAProxy to connect")
 }

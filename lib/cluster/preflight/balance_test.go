@@ -59,27 +59,27 @@ func TestBalance(t *testing.T) {
 	}{
 		{"in the kernel", "ipvs", nil, nil, NameEngine, Result{OK, "the kernel has ipvs", ""}},
 		{"not in the kernel", "ipvs", nil, absent, NameEngine, Result{Fail, "this kernel has no ipvs", "modprobe ip_vs"}},
-		{"none", "", nil, nil, NameEngine, Result{Fail, "no engine was chosen", "iwx-lb engine NAME"}},
+		{"none", "", nil, nil, NameEngine, Result{Fail, "no engine selected", "iwx-lb engine NAME"}},
 		{"external", "ipvs", nil, func(b *Balance) { absent(b); b.Setup.External = true }, NameEngine, Result{OK, "external", ""}},
 		{"haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, absent, NameEngine, Result{OK, "haproxy is installed", ""}},
 		{"an old haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, func(b *Balance) {
 			b.Command = answers(map[string]string{"haproxy -v": "HA-Proxy version 1.8.27-493ce0b 2020/11/06\nCopyright\n"})
-		}, NameEngine, Result{Fail, "HA-Proxy version 1.8.27-493ce0b 2020/11/06 is installed, and 2.4 or newer is needed", "iwx-lb engine ipvs"}},
+		}, NameEngine, Result{Fail, "HA-Proxy version 1.8.27-493ce0b 2020/11/06 is installed, but 2.4 or newer is required", "iwx-lb engine ipvs"}},
 		{"no haproxy", "haproxy", nil, nil, NameEngine, Result{Fail, "haproxy is not installed", "apt-get -y install haproxy"}},
-		{"schedulers", "ipvs", map[string]string{modules + "ip_vs_wlc.ko": ""}, nil, NameSchedulers, Result{OK, "every scheduler", ""}},
+		{"schedulers", "ipvs", map[string]string{modules + "ip_vs_wlc.ko": ""}, nil, NameSchedulers, Result{OK, "all schedulers", ""}},
 		{"no scheduler", "ipvs", map[string]string{modules + "ip_vs_rr.ko": ""}, nil, NameSchedulers, Result{Fail, "no module ip_vs_wlc", "--scheduler"}},
 		{"held", "ipvs", nil, nil, NameVIPs, Result{OK, "1 virtual IP", ""}},
 		{"not held", "ipvs", nil, func(b *Balance) { b.Facts.Addresses = nil }, NameVIPs, Result{Fail, "does not hold 192.0.2.80", "iwx-cluster-setup status"}},
 		{"no VIP", "ipvs", nil, func(b *Balance) { b.Setup.VIPs = nil }, NameVIPs, Result{Warn, "no virtual IP", "iwx-lb vip add"}},
-		{"nat", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nat, NameForwarding, Result{Fail, "passes no packets on", "sets net.ipv4.ip_forward=1"}},
+		{"nat", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nat, NameForwarding, Result{Fail, "is disabled", "sets net.ipv4.ip_forward=1"}},
 		{"nat passed on", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "1\n"}, nat, NameForwarding, Result{OK, "", ""}},
 		{"dr", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nil, NameForwarding, Result{OK, "", ""}},
-		{"in a container", "ipvs", nil, func(b *Balance) { b.Facts.Container = "lxc" }, NameContainer, Result{Warn, "lxc", "machine or VM"}},
+		{"in a container", "ipvs", nil, func(b *Balance) { b.Facts.Container = "lxc" }, NameContainer, Result{Warn, "lxc", "physical or virtual machine"}},
 		{"a proxy in a container", "haproxy", nil, func(b *Balance) { b.Facts.Container = "lxc" }, NameContainer, Result{OK, "", ""}},
-		{"selinux", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, NameSELinux, Result{Fail, "reaches no server", "semodule"}},
+		{"selinux", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, NameSELinux, Result{Fail, "cannot reach any server", "semodule"}},
 		{"selinux with the module", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1", "var/lib/selinux/targeted/active/modules/200/iwx/cil": ""}, nil, NameSELinux, Result{OK, "", ""}},
 		{"selinux and the kernel", "ipvs", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, NameSELinux, Result{Skip, "", ""}},
-		{"firewall", "ipvs", nil, func(b *Balance) { b.Command = drops }, NameFirewall, Result{Warn, "iptables is active, and must accept 80/tcp", "iptables -S INPUT"}},
+		{"firewall", "ipvs", nil, func(b *Balance) { b.Command = drops }, NameFirewall, Result{Warn, "iptables is active and must accept 80/tcp", "iptables -S INPUT"}},
 		{"listeners of the kernel", "ipvs", nil, nil, NameListeners, Result{Skip, "", ""}},
 	}
 	for _, tt := range tests {
@@ -118,8 +118,8 @@ func TestListeners(t *testing.T) {
 	b := balanced(t, "haproxy")
 	b.Sys = "/"
 	b.Setup.Policies[0].Port = uint16(l.Addr().(*net.TCPAddr).Port)
-	want := fmt.Sprintf("(pid %d) has port %d of a virtual IP", os.Getpid(), b.Setup.Policies[0].Port)
-	if got := b.find(t, NameListeners); got.Status != Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "listen on 192.0.2.2 alone") {
+	want := fmt.Sprintf("(pid %d) uses port %d of a virtual IP", os.Getpid(), b.Setup.Policies[0].Port)
+	if got := b.find(t, NameListeners); got.Status != Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "listen only on 192.0.2.2") {
 		t.Errorf("%+v", got)
 	}
 	l.Close()

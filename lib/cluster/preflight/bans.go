@@ -76,8 +76,8 @@ func (h Host) crowdsec() Result {
 		}
 	}
 	if missing := h.banned(words); missing != nil {
-		return warn("add it below whitelist, ip in a file of /etc/crowdsec/parsers/s02-enrich; then: systemctl reload crowdsec",
-			"crowdsec may ban the manager: no whitelist has %s", join(missing, " "))
+		return warn("add it under whitelist, ip in a file in /etc/crowdsec/parsers/s02-enrich; then: systemctl reload crowdsec",
+			"crowdsec may ban the manager: no whitelist contains %s", join(missing, " "))
 	}
 	return ok("crowdsec does not ban the manager")
 }

@@ -56,7 +56,7 @@ func (h Host) dns(context.Context) Result {
 					}
 				}
 				return warn(remedy+leave,
-					"port %d/%s on %s is taken by %s (pid %d), and BIND cannot answer there", dnsPort, transport, at.Addr(), p.Name, p.PID)
+					"port %d/%s on %s is in use by %s (pid %d), so BIND cannot listen there", dnsPort, transport, at.Addr(), p.Name, p.PID)
 			}
 		}
 	}

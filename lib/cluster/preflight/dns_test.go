@@ -68,10 +68,10 @@ func TestDNS(t *testing.T) {
 		{"another port", on("udp", "00000000:0036", "07", dnsmasq, unit), Result{OK, "no other program", ""}},
 		{"a question of a client", on("udp", "010200C0:0035", "01", dnsmasq, unit), Result{OK, "no other program", ""}},
 		{"dnsmasq on all", on("udp", "00000000:0035", "07", dnsmasq, unit),
-			Result{Warn, "port 53/udp on 127.0.0.1 is taken by dnsmasq (pid 117)", "systemctl disable --now dnsmasq.service; or leave DNS alone"}},
-		{"dnsmasq on one, over TCP", on("tcp", "020200C0:0035", "0A", dnsmasq, unit), Result{Warn, "port 53/tcp on 192.0.2.2 is taken by dnsmasq", "dnsmasq.service"}},
-		{"of IPv6, on all", on("udp6", "00000000000000000000000000000000:0035", "07", dnsmasq, unit), Result{Warn, "taken by dnsmasq", "dnsmasq.service"}},
-		{"started by hand", on("tcp", "00000000:0035", "0A", "/opt/coredns", "/user.slice/user-0.slice/session-1.scope"), Result{Warn, "taken by coredns", "stop it; or leave"}},
+			Result{Warn, "port 53/udp on 127.0.0.1 is in use by dnsmasq (pid 117)", "systemctl disable --now dnsmasq.service; or leave DNS alone"}},
+		{"dnsmasq on one, over TCP", on("tcp", "020200C0:0035", "0A", dnsmasq, unit), Result{Warn, "port 53/tcp on 192.0.2.2 is in use by dnsmasq", "dnsmasq.service"}},
+		{"of IPv6, on all", on("udp6", "00000000000000000000000000000000:0035", "07", dnsmasq, unit), Result{Warn, "in use by dnsmasq", "dnsmasq.service"}},
+		{"started by hand", on("tcp", "00000000:0035", "0A", "/opt/coredns", "/user.slice/user-0.slice/session-1.scope"), Result{Warn, "in use by coredns", "stop it; or leave"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -22,7 +22,7 @@ func answers(outputs map[string]string) func(context.Context, string, ...string)
 }
 
 func TestFirewall(t *testing.T) {
-	const ports = " is active, and must accept 53/tcp 53/udp 25/tcp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp"
+	const ports = " is active and must accept 53/tcp 53/udp 25/tcp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp"
 	tests := []struct {
 		name           string
 		commands       map[string]string

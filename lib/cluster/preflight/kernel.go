@@ -15,14 +15,14 @@ import (
 
 // SyncClocks is the hint for two servers whose clocks differ. The commands
 // depend on what each server has installed.
-const SyncClocks = "synchronise both clocks: iwx-cluster-setup preflight on each prints how, at clock-sync"
+const SyncClocks = "synchronise both clocks: run iwx-cluster-setup preflight on each and see the clock-sync check"
 
 // clockSync asks the kernel whether the clock is synchronised: every time daemon
 // reports that to it, adjtimex(2).
 func (h Host) clockSync(context.Context) Result {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {
-		return warn(h.syncClock(), "the kernel does not say whether the clock is synchronised: adjtimex: %v", err)
+		return warn(h.syncClock(), "cannot tell whether the clock is synchronised: adjtimex: %v", err)
 	}
 	return h.clockResult(t.Status)
 }
@@ -39,7 +39,7 @@ func (h Host) clockResult(status int32) Result {
 // Debian has neither.
 func (h Host) syncClock() string {
 	if h.Facts.Container != "" {
-		return "synchronise the clock of the machine that runs this container"
+		return "synchronise the clock of this container's host"
 	}
 	bin := func(program string) []string { return []string{"usr/sbin/" + program, "sbin/" + program} }
 	for _, d := range []struct {
@@ -54,7 +54,7 @@ func (h Host) syncClock() string {
 		if !h.exists(d.files...) {
 			continue
 		}
-		return "systemctl enable --now " + h.Facts.OS.Family().Unit(d.program) + "; where that runs already: " + d.look
+		return "systemctl enable --now " + h.Facts.OS.Family().Unit(d.program) + "; if it is already running: " + d.look
 	}
 	family := h.Facts.OS.Family()
 	return family.InstallAndEnable(family.Clock)
@@ -82,7 +82,7 @@ func (h Host) sourcePorts(context.Context) Result {
 	low, err1 := strconv.Atoi(bounds[0])
 	high, err2 := strconv.Atoi(bounds[1])
 	if err1 != nil || err2 != nil {
-		return warn("", "/%s holds %q instead of two ports", sourceRangeFile, strings.Join(bounds, " "))
+		return warn("", "/%s contains %q instead of two ports", sourceRangeFile, strings.Join(bounds, " "))
 	}
 
 	// From 1024 up, iwx and its services listen on these ports. The kernel assigns none below that.
@@ -107,7 +107,7 @@ func (h Host) sourcePorts(context.Context) Result {
 		}
 	}
 	if open == nil {
-		return ok("outgoing connections cannot take a port of the cluster")
+		return ok("outgoing connections cannot occupy the cluster's ports")
 	}
 	unreserved := strings.Join(open, ",")
 	reservation := unreserved
@@ -115,7 +115,7 @@ func (h Host) sourcePorts(context.Context) Result {
 		reservation = reserved + "," + unreserved
 	}
 	return warn(fmt.Sprintf("echo net.ipv4.ip_local_reserved_ports=%s >/etc/sysctl.d/90-reserved.conf && sysctl --system", reservation),
-		"outgoing connections can take ports of the cluster: %s (ip_local_port_range is %d-%d)", unreserved, low, high)
+		"outgoing connections can occupy the cluster's ports: %s (ip_local_port_range is %d-%d)", unreserved, low, high)
 }
 
 // isReserved reports whether a port is in a list such as "2480,10000-10999".

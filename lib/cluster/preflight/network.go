@@ -42,28 +42,28 @@ func (b Balance) pathResult(node string, found []PathResult, failed error) Resul
 	i := slices.IndexFunc(found, func(c PathResult) bool { return c.Node == node })
 	switch {
 	case failed != nil:
-		return warn("", "cannot try it: %v", failed)
+		return warn("", "cannot test it: %v", failed)
 	case i < 0:
-		return skip("%s is no member any more", node)
+		return skip("%s is no longer a member", node)
 	case found[i].Unknown != "":
-		return warn(found[i].Remedy, "cannot try it: %s", found[i].Unknown)
+		return warn(found[i].Remedy, "cannot test it: %s", found[i].Unknown)
 	}
 	c := &found[i]
 	out, in := missing(c.Sent, c.Out), missing(c.Sent, c.In)
-	const open = "have the firewalls between them let UDP port 9 through while this is tried"
+	const open = "allow UDP port 9 through any firewalls between them during this test"
 	switch {
 	case len(out) > 0 && !c.OwnOut:
-		return warn(open, "no packet of %s comes, with its own address as the source neither, so that nothing is known of foreign ones", node)
+		return warn(open, "no packets from %s arrive, even with its own source address, so foreign addresses could not be tested", node)
 	case len(out) > 0:
 		return b.filtered(out, "iwx-lb edit SERVICE --forwarding nat, or: iwx-lb engine haproxy",
-			fmt.Sprintf("packets of %s with the source %s do not come: the network filters foreign sources, and clients would get no answer", node, join(out, ", ")))
+			fmt.Sprintf("packets from %s with source %s do not arrive: the network filters foreign source addresses, so clients would get no response", node, join(out, ", ")))
 	case len(in) > 0 && !c.OwnIn:
-		return warn(open, "no packet to %s comes, for its own address neither, so that nothing is known of those for virtual IPs", node)
+		return warn(open, "no packets reach %s, even at its own address, so virtual IPs could not be tested", node)
 	case len(in) > 0:
 		return b.filtered(in, "iwx-lb edit SERVICE --forwarding tun, or: iwx-lb engine haproxy",
-			fmt.Sprintf("packets that the manager passes on to %s for %s do not come: the network filters foreign addresses", node, join(in, ", ")))
+			fmt.Sprintf("packets that the manager forwards to %s for %s do not arrive: the network filters foreign addresses", node, join(in, ", ")))
 	}
-	return ok("packets with %s pass, to %s and from it", join(c.Sent, ", "), node)
+	return ok("packets with %s pass to and from %s", join(c.Sent, ", "), node)
 }
 
 // filtered is a failure where direct routing is in use, or about to be, and a
@@ -110,7 +110,7 @@ func (h Host) firewall(ctx context.Context) Result {
 		command := strings.Fields(f.status)
 		out, err := h.Command(ctx, command[0], command[1:]...)
 		if err == nil && regexp.MustCompile(f.active).Match(out) {
-			return warn("see that it does: "+cmp.Or(f.open, f.status), "%s is active, and must accept %s", f.name, strings.Join(ports, " "))
+			return warn("check that it does: "+cmp.Or(f.open, f.status), "%s is active and must accept %s", f.name, strings.Join(ports, " "))
 		}
 	}
 	return ok("no firewall here drops incoming packets")
@@ -129,7 +129,7 @@ func (h Host) firewalld(ctx context.Context, ports []string) Result {
 		return ok("firewalld accepts %s", strings.Join(ports, " "))
 	}
 	return warn("firewall-cmd --permanent --add-port="+strings.Join(closed, " --add-port=")+" && firewall-cmd --reload",
-		"firewalld is active, and must accept %s", strings.Join(closed, " "))
+		"firewalld is active and must accept %s", strings.Join(closed, " "))
 }
 
 // Ports beside those of the balanced services.
@@ -197,11 +197,11 @@ func (h Host) ports(ctx context.Context) Result {
 		return fail("", "cannot listen on %s: %v", addr, err)
 	case len(owners) == 0:
 		return fail(fmt.Sprintf("ss -ltnp 'sport = :%d'", addr.Port()),
-			"port %d on %s is taken by another program", addr.Port(), addr.Addr())
+			"port %d on %s is in use by another program", addr.Port(), addr.Addr())
 	case h.Existing.Same && slices.ContainsFunc(owners, func(p sockets.Program) bool { return p.Name == daemonProgram }):
 		// The daemon shares its socket with iwx-api, and either may be listed first.
 		return ok("%s is listening on %s", daemonProgram, addr)
 	}
 	return fail(fmt.Sprintf("stop it, or set [cluster] port in %s", h.Paths.Config),
-		"port %d on %s is taken by %s (pid %d)", addr.Port(), addr.Addr(), owners[0].Name, owners[0].PID)
+		"port %d on %s is in use by %s (pid %d)", addr.Port(), addr.Addr(), owners[0].Name, owners[0].PID)
 }

@@ -91,7 +91,7 @@ func Names() []string {
 func CheckNames(names []string) error {
 	for _, n := range names {
 		if !slices.Contains(Names(), n) {
-			err := fault.New(fault.Usage, "no check is called %q", n)
+			err := fault.New(fault.Usage, "no such check %q", n)
 			return fault.Hint(err, "the checks are: %s", strings.Join(Names(), ", "))
 		}
 	}
@@ -138,7 +138,7 @@ func Err(checks []Check) error {
 		return nil
 	}
 	err := fault.New(fault.Failed, "%s", strings.Join(lines, "\n"))
-	return fault.Hint(err, "fix the cause, or go on at your own risk with %s", strings.Join(names, " "))
+	return fault.Hint(err, "fix the cause, or continue at your own risk with %s", strings.Join(names, " "))
 }
 
 // Probe makes a check. Run ignores a result that comes after its context has ended.

@@ -98,12 +98,12 @@ func (h Host) PrerequisiteWarnings(ctx context.Context, limit time.Duration) []C
 }
 
 // ownRoot is the result of probes that do not apply with a root directory of its own.
-func ownRoot() Result { return skip("a root directory of its own is used") }
+func ownRoot() Result { return skip("using an alternate root directory") }
 
 func (h Host) root(context.Context) Result {
 	switch {
 	case h.Paths.Sandboxed():
-		return ok("a root directory of its own is used: %s", h.Paths.Root)
+		return ok("using an alternate root directory: %s", h.Paths.Root)
 	case h.Facts.UID != 0:
 		return fail("run it as root: sudo iwx-cluster-setup …", "the effective user id is %d", h.Facts.UID)
 	}
@@ -115,7 +115,7 @@ func (h Host) systemd(context.Context) Result {
 	case h.Paths.Sandboxed():
 		return ownRoot()
 	case !h.Facts.Systemd:
-		return warn("start iwx-queued by the means of this system", "systemd is not PID 1 here")
+		return warn("start iwx-queued with this system's service manager", "systemd is not PID 1 here")
 	}
 	return ok("systemd is PID 1")
 }
@@ -125,11 +125,11 @@ func (h Host) os(context.Context) Result {
 	family := h.Facts.OS.Family()
 	switch {
 	case h.Facts.OS.ID == "" || h.Facts.OS.ID == "linux":
-		return warn("", "no os-release says which system this is")
+		return warn("", "cannot identify this system: no os-release file")
 	case !h.Facts.OS.Known():
-		return warn("", "%s is unknown to iwx, which looks for files and packages as on %s", h.Facts.OS, family.Name)
+		return warn("", "%s is not supported; iwx will look for files and packages as on %s", h.Facts.OS, family.Name)
 	case h.Facts.OS.Old():
-		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its programs lack what iwx needs", h.Facts.OS)
+		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its programs lack features that iwx needs", h.Facts.OS)
 	}
 	return ok("%s, %s, Linux %s", h.Facts.OS, h.Facts.Arch, h.Facts.Kernel)
 }
@@ -162,7 +162,7 @@ func (h Host) addresses(context.Context) Result {
 	switch {
 	case len(usable) < 2:
 		return fail("ip address add ADDRESS/BITS dev DEVICE",
-			"a manager needs two addresses, the quorum IP and one for services; found: %s", cmp.Or(list, "none"))
+			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
 	case !here:
 		return fail("iwx-cluster-setup manager --quorum-ip one of these", "%s is not among %s", h.QuorumIP, list)
 	}
@@ -172,7 +172,7 @@ func (h Host) addresses(context.Context) Result {
 // quorumIP checks that this server has the quorum IP, and no other host on the link.
 func (h Host) quorumIP(ctx context.Context) Result {
 	if !h.QuorumIP.IsValid() {
-		return fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP is given")
+		return fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP specified")
 	}
 	a, found := h.Facts.Find(h.QuorumIP)
 	switch {
@@ -190,8 +190,8 @@ func (h Host) quorumIP(ctx context.Context) Result {
 	case err != nil:
 		return warn("run it as root: sudo iwx-cluster-setup …", "%v", err)
 	case other != nil:
-		return fail("find it: ip neighbour show "+a.Addr().String()+"; take the address from it, or choose another one",
-			"another host on %s, %s, has %s too", a.Interface, other, a.Addr())
+		return fail("find the host: ip neighbour show "+a.Addr().String()+"; remove the address from it, or choose another one",
+			"another host on %s (%s) also has %s", a.Interface, other, a.Addr())
 	}
 	return ok("%s on %s", a.Prefix, a.Interface)
 }
@@ -204,9 +204,9 @@ func (h Host) disk(context.Context) Result {
 	case err != nil:
 		return fail("", "%v", err)
 	case !f.Local:
-		return fail("mount a local file system there", "%s would be on %s, and the state needs a local file system", dir, f.Type)
+		return fail("mount a local file system there", "%s would be on %s, but the state needs a local file system", dir, f.Type)
 	case f.Free < MinFree:
-		return fail("df -h "+dir, "%s has %d MiB free, %d MiB are needed", dir, f.Free>>20, MinFree>>20)
+		return fail("df -h "+dir, "%s has %d MiB free, but %d MiB are needed", dir, f.Free>>20, MinFree>>20)
 	}
 	return ok("%d MiB free for %s", f.Free>>20, dir)
 }
@@ -219,10 +219,10 @@ func (h Host) container(context.Context) Result {
 	case h.Facts.Container == "":
 		return ok("not a container")
 	case h.Role == Manager:
-		return warn("use a machine or VM for the manager",
-			"this is a container (%s), where the kernel's load balancer and NFS server mostly do not work", h.Facts.Container)
+		return warn("use a physical or virtual machine for the manager",
+			"this is a container (%s), where the kernel's load balancer and NFS server rarely work", h.Facts.Container)
 	}
-	return warn("use a machine or VM if mounts fail", "this is a container (%s), where NFS mounts are mostly refused", h.Facts.Container)
+	return warn("use a physical or virtual machine if mounts fail", "this is a container (%s), where NFS mounts are usually not permitted", h.Facts.Container)
 }
 
 // selinux looks for what iwx needs of the policy: its module, the types of the shared directories, and the booleans
@@ -233,15 +233,15 @@ func (h Host) selinux(ctx context.Context) Result {
 	}
 	switch enforces, module := host.SELinux(h.Sys); {
 	case !enforces:
-		return ok("SELinux does not enforce here")
+		return ok("SELinux is not enforcing")
 	case !module:
-		return warn(host.InstallPolicy, "SELinux enforces without the policy module of iwx, and keeps web servers from the homes of sites")
+		return warn(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so web servers cannot access the site homes")
 	}
 	if h.Role == Manager && h.Storage.Server == "" {
 		for _, path := range h.Storage.Paths() {
 			out, err := h.Command(ctx, "matchpathcon", "-n", path)
 			if err == nil && !strings.Contains(string(out), ":httpd_sys_") {
-				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", nfs.DefaultShare, path), "SELinux keeps web servers from %s", path)
+				return warn(fmt.Sprintf("semanage fcontext -a -e %s %[2]s && restorecon -R %[2]s", nfs.DefaultShare, path), "SELinux denies web servers access to %s", path)
 			}
 		}
 	}
@@ -254,9 +254,9 @@ func (h Host) selinux(ctx context.Context) Result {
 		}
 	}
 	if off != nil {
-		return warn("setsebool -P "+strings.Join(off, "=1 ")+"=1", "SELinux enforces with %s off: the PHP of sites may need it", strings.Join(off, " and "))
+		return warn("setsebool -P "+strings.Join(off, "=1 ")+"=1", "SELinux is enforcing with %s off, which PHP sites may need", strings.Join(off, " and "))
 	}
-	return ok("SELinux enforces, and allows what iwx needs")
+	return ok("SELinux is enforcing and allows what iwx needs")
 }
 
 // readFile returns a small file below Sys without surrounding space, "" if it

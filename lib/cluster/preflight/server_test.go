@@ -76,7 +76,7 @@ func TestProbes(t *testing.T) {
 		{"systemd below a root", func(s *Host) { s.Paths = host.At("/tmp/r") }, NameSystemd, Skip, "root directory", ""},
 		{"os", nil, NameOS, OK, "debian 12, amd64, Linux 6.1.0", ""},
 		{"unknown os", func(s *Host) { s.Facts.OS = host.OS{ID: "linux"} }, NameOS, Warn, "os-release", ""},
-		{"another os", func(s *Host) { s.Facts.OS = host.OS{ID: "arch"} }, NameOS, Warn, "arch is unknown to iwx", ""},
+		{"another os", func(s *Host) { s.Facts.OS = host.OS{ID: "arch"} }, NameOS, Warn, "arch is not supported; iwx", ""},
 		{"an old os", func(s *Host) { s.Facts.OS = host.OS{ID: "rocky", Version: "8.10", Like: []string{"rhel"}} }, NameOS, Fail, "rocky 8.10 is too old", "use Enterprise Linux 9 or later"},
 		{"no state", nil, NameState, OK, "not part", ""},
 		{"same state", func(s *Host) { s.Existing = Existing{Manager, "c1", true} }, NameState, OK, "already set up as the manager of c1", ""},
@@ -101,11 +101,11 @@ func TestProbes(t *testing.T) {
 				}
 				return net.HardwareAddr{2, 0, 0, 0, 0, 7}, nil
 			}
-		}, NameQuorumIP, Fail, "another host on eth0, 02:00:00:00:00:07, has 192.0.2.1 too", "choose another"},
+		}, NameQuorumIP, Fail, "another host on eth0 (02:00:00:00:00:07) also has 192.0.2.1", "choose another"},
 		{"loopback quorum IP below a root", func(s *Host) { s.QuorumIP = lo.Addr(); s.Paths = host.At("/tmp/r") }, NameQuorumIP, OK, "lo", ""},
 		{"no container", nil, NameContainer, OK, "not a container", ""},
-		{"container", func(s *Host) { s.Facts.Container = "lxc" }, NameContainer, Warn, "lxc", "VM"},
-		{"node in a container", func(s *Host) { s.Facts.Container = "lxc"; s.Role = Node }, NameContainer, Warn, "NFS mounts", "VM"},
+		{"container", func(s *Host) { s.Facts.Container = "lxc" }, NameContainer, Warn, "lxc", "virtual machine"},
+		{"node in a container", func(s *Host) { s.Facts.Container = "lxc"; s.Role = Node }, NameContainer, Warn, "NFS mounts", "virtual machine"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -231,7 +231,7 @@ func TestDisk(t *testing.T) {
 	s.Paths = host.At(t.TempDir())
 	checkOne(t, s, NameDisk, Result{OK, "MiB free for " + s.Paths.Lib, ""})
 	s.Paths.Lib = "/proc/iwx" // a file system without room
-	checkOne(t, s, NameDisk, Result{Fail, "has 0 MiB free, 256 MiB are needed", "df -h"})
+	checkOne(t, s, NameDisk, Result{Fail, "has 0 MiB free, but 256 MiB are needed", "df -h"})
 }
 
 // A tmpfs of one megabyte, mounted where tests may do that.
@@ -270,7 +270,7 @@ func TestClockSync(t *testing.T) {
 	}
 	s := fake(t)
 	s.Facts.Container = "lxc"
-	if r := s.clockResult(unix.STA_UNSYNC); !strings.Contains(r.Remedy, "the machine that runs this container") {
+	if r := s.clockResult(unix.STA_UNSYNC); !strings.Contains(r.Remedy, "this container's host") {
 		t.Errorf("in a container: %+v", r)
 	}
 	if r := fake(t).clockSync(t.Context()); !strings.HasSuffix(r.Detail, "synchronised") {
@@ -283,11 +283,11 @@ func TestSourcePorts(t *testing.T) {
 		name, bounds, reserved string
 		want                   Result
 	}{
-		{"the kernel's own", "32768\t60999\n", "\n", Result{OK, "cannot take a port", ""}},
+		{"the kernel's own", "32768\t60999\n", "\n", Result{OK, "cannot occupy", ""}},
 		{"widened", "1024 65535", "", Result{Warn, "2480,2481,10025,10110,10143,10443,10465,10587,10993,10995", "=2480,2481,10025"}},
-		{"widened above the API", "10000 65535", "", Result{Warn, "of the cluster: 10025,", "=10025,"}},
-		{"reserved in part", "1024 65535", "8080,10000-10999", Result{Warn, "of the cluster: 2480,2481", "=8080,10000-10999,2480,2481 "}},
-		{"reserved", "1024 65535", "2480-2481,10000-10999", Result{OK, "cannot take a port", ""}},
+		{"widened above the API", "10000 65535", "", Result{Warn, "the cluster's ports: 10025,", "=10025,"}},
+		{"reserved in part", "1024 65535", "8080,10000-10999", Result{Warn, "the cluster's ports: 2480,2481", "=8080,10000-10999,2480,2481 "}},
+		{"reserved", "1024 65535", "2480-2481,10000-10999", Result{OK, "cannot occupy", ""}},
 		{"unknown", "", "", Result{Skip, "", ""}},
 		{"nonsense", "a b", "", Result{Warn, `"a b"`, ""}},
 	} {
@@ -315,9 +315,9 @@ func TestSELinux(t *testing.T) {
 		want           Status
 		detail, remedy string
 	}{
-		{nil, OK, "does not enforce", ""},
-		{map[string]string{"enforce": "0"}, OK, "does not enforce", ""},
-		{map[string]string{"enforce": "1\n"}, Warn, "without the policy module", "semodule -X 200 -i "},
+		{nil, OK, "is not enforcing", ""},
+		{map[string]string{"enforce": "0"}, OK, "is not enforcing", ""},
+		{map[string]string{"enforce": "1\n"}, Warn, "without the iwx policy module", "semodule -X 200 -i "},
 		{map[string]string{"enforce": "1", module: ""}, OK, "allows", ""},
 		{map[string]string{"enforce": "1", module: "", "booleans/httpd_can_sendmail": "1 1"}, OK, "allows", ""},
 		{map[string]string{"enforce": "1", module: "", "booleans/httpd_can_sendmail": "0 1"}, Warn, "httpd_can_sendmail off", "setsebool -P httpd_can_sendmail=1"},
@@ -338,7 +338,7 @@ func TestSELinux(t *testing.T) {
 	write(t, filepath.Join(s.Sys, "sys/fs/selinux/enforce"), "1")
 	write(t, filepath.Join(s.Sys, "sys/fs/selinux", module), "")
 	s.Command = answers(map[string]string{"matchpathcon -n /data": "system_u:object_r:default_t:s0\n"})
-	checkOne(t, s, NameSELinux, Result{Warn, "web servers from /data", "semanage fcontext -a -e /srv/iwx /data && restorecon -R /data"})
+	checkOne(t, s, NameSELinux, Result{Warn, "web servers access to /data", "semanage fcontext -a -e /srv/iwx /data && restorecon -R /data"})
 }
 
 func TestPackages(t *testing.T) {
@@ -390,7 +390,7 @@ func TestShareOfItsOwn(t *testing.T) {
 		s := fake(t)
 		s.Role, s.Storage = Manager, conf.Default().Storage
 		write(t, filepath.Join(s.Sys, "proc/self/mountinfo"), "29 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n"+line)
-		want := Result{Warn, "/srv/iwx is part of a larger file system: a node that was taken over", "mount a file system of its own there"}
+		want := Result{Warn, "/srv/iwx is part of a larger file system: a compromised node", "mount a separate file system there"}
 		if own {
 			want = Result{OK, "/srv/iwx can be exported", ""}
 		}

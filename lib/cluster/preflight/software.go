@@ -73,18 +73,18 @@ func (h Host) sftp(ctx context.Context) Result {
 		return h.checkInstalled(host.SSHD, "usr/sbin/sshd")
 	}
 	if h.Facts.UID != 0 {
-		return skip("sshd tests its configuration for root only")
+		return skip("only root can test the sshd configuration")
 	}
 	if err := sftp.Check(ctx, root); err != nil {
 		return warn(fault.HintOf(err), "%s", fault.Message(err))
 	}
-	return ok("sshd can let users of sites upload")
+	return ok("sshd is ready for uploads by site users")
 }
 
 // webServer looks for a web server, and for the modules that sites need for more than static files.
 // Debian enables none of them in apache2.
 func (h Host) webServer(ctx context.Context) Result {
-	const certificates, clients = "sites cannot have certificates", "logs cannot have the addresses of clients behind a proxy"
+	const certificates, clients = "sites cannot use HTTPS", "logs cannot show client addresses behind a proxy"
 	needed := map[string][][2]string{ // each with what sites cannot have without it
 		"apache": {{"ssl", certificates}, {"proxy_fcgi", "sites cannot run PHP"}, {"remoteip", clients}},
 		"nginx":  {{"http_ssl", certificates}, {"http_realip", clients}},
@@ -101,7 +101,7 @@ func (h Host) webServer(ctx context.Context) Result {
 		}
 		if h.Facts.OS.Family().ManualStart { // before its first start, its configuration may lack a certificate
 			if _, err := h.Command(ctx, "systemctl", "is-enabled", web.Name); err != nil {
-				return warn("systemctl enable --now "+web.Name, "%s is installed, and does not start: this server cannot serve sites", web.Name)
+				return warn("systemctl enable --now "+web.Name, "%s is installed but does not start: this server cannot serve sites", web.Name)
 			}
 		}
 		program := cmp.Or(web.Control, web.Name)
@@ -119,7 +119,7 @@ func (h Host) webServer(ctx context.Context) Result {
 			}
 		}
 		if missing != nil {
-			return warn(webmodule.Enable(web.Name, missing...), "%s lacks %s: %s", web.Name, strings.Join(missing, ", "), strings.Join(without, ", "))
+			return warn(webmodule.Enable(web.Name, missing...), "%s is missing %s: %s", web.Name, strings.Join(missing, ", "), strings.Join(without, ", "))
 		}
 		return ok("%s is installed, with %s", web.Name, strings.Join(modules, ", "))
 	}

@@ -56,7 +56,7 @@ func (h Host) required(p host.Program, files ...string) Result {
 	r := h.checkInstalled(p, files...)
 	if r.Status == Warn {
 		r.Status = Fail
-		r.Remedy += "; or share nothing: [storage] enabled = false in " + h.Paths.Config
+		r.Remedy += "; or disable shared storage: [storage] enabled = false in " + h.Paths.Config
 	}
 	return r
 }
@@ -90,8 +90,8 @@ func (h Host) shares(context.Context) Result {
 		}
 	}
 	if parts != nil {
-		return warn("mount a file system of its own there; see SECURITY in iwx(7)",
-			"%s is part of a larger file system: a node that was taken over can read and change the rest of it, except what only root may", strings.Join(parts, " "))
+		return warn("mount a separate file system there; see SECURITY in iwx(7)",
+			"%s is part of a larger file system: a compromised node can read and change the rest of it, except for root-only files", strings.Join(parts, " "))
 	}
 	return ok("%s can be exported", strings.Join(h.Storage.Paths(), " "))
 }
@@ -122,10 +122,10 @@ func (h Host) mounts(ctx context.Context) Result {
 		hasHomes := h.Role == Manager && host.Within(h.Homes, share.Path)
 		err := nfs.Try(ctx, h.Command, filepath.Join(h.Sys, "run"), m.Source, hasHomes)
 		if errors.Is(err, nfs.ErrSquashed) {
-			return fail("export it to this server with the options rw,no_root_squash, exports(5)", "%s is for the homes of sites, and %v", m.Source, err)
+			return fail("export it to this server with the options rw,no_root_squash; see exports(5)", "%s holds the site homes, but %v", m.Source, err)
 		}
 		if err != nil {
-			return fail("see that the server exports it to this address, and that port 2049 is open", "%s cannot be mounted: %v", m.Source, err)
+			return fail("check that the server exports it to this address and that port 2049 is open", "%s cannot be mounted: %v", m.Source, err)
 		}
 	}
 	if h.Storage.Server != "" {

@@ -28,7 +28,7 @@ func TestSquashedShare(t *testing.T) {
 		squashed    bool
 		want        Result
 	}{
-		{"squashed", "/srv/iwx/home", Manager, true, Result{Fail, "127.49.0.1:/volume is for the homes of sites, and root cannot", "no_root_squash"}},
+		{"squashed", "/srv/iwx/home", Manager, true, Result{Fail, "127.49.0.1:/volume holds the site homes, but root cannot", "no_root_squash"}},
 		{"root is root", "/srv/iwx/home", Manager, false, Result{OK, "can be mounted", ""}},
 		{"no homes there", "/home", Manager, true, Result{OK, "can be mounted", ""}},
 		{"node", "/srv/iwx/home", Node, true, Result{OK, "can be mounted", ""}},

@@ -37,10 +37,10 @@ func TestWebServer(t *testing.T) {
 		}, Result{Warn, "nginx is not installed", "apt-get -y install nginx;"}},
 		{"apache2 as Debian installs it", func(t *testing.T, s *Host) {
 			program(t, s, apache, "apache2ctl -M", "Loaded Modules:\n alias_module (shared)\n", nil)
-		}, Result{Warn, "apache2 lacks ssl, proxy_fcgi, remoteip: sites cannot have certificates, sites cannot run PHP, logs", "a2enmod ssl proxy_fcgi remoteip && systemctl restart apache2"}},
+		}, Result{Warn, "apache2 is missing ssl, proxy_fcgi, remoteip: sites cannot use HTTPS, sites cannot run PHP, logs", "a2enmod ssl proxy_fcgi remoteip && systemctl restart apache2"}},
 		{"apache2 without one", func(t *testing.T, s *Host) {
 			program(t, s, apache, "apache2ctl -M", "Loaded Modules:\n ssl_module (shared)\n remoteip_module (shared)\n", nil)
-		}, Result{Warn, "apache2 lacks proxy_fcgi: sites cannot run PHP", "a2enmod proxy_fcgi && systemctl restart apache2"}},
+		}, Result{Warn, "apache2 is missing proxy_fcgi: sites cannot run PHP", "a2enmod proxy_fcgi && systemctl restart apache2"}},
 		{"apache2 with it", func(t *testing.T, s *Host) {
 			program(t, s, apache, "apache2ctl -M", "Loaded Modules:\n ssl_module (shared)\n proxy_fcgi_module (shared)\n remoteip_module (shared)\n", nil)
 		}, Result{OK, "apache2 is installed, with ssl, proxy_fcgi, remoteip", ""}},
@@ -48,12 +48,12 @@ func TestWebServer(t *testing.T) {
 			s.Facts.OS = host.OS{ID: "rhel"}
 			program(t, s, httpd, "httpd -M", "Loaded Modules:\n proxy_fcgi_module (shared)\n remoteip_module (shared)\n", nil)
 		},
-			Result{Warn, "httpd lacks ssl", "dnf -y install mod_ssl"}},
+			Result{Warn, "httpd is missing ssl", "dnf -y install mod_ssl"}},
 		{"nginx with it", func(t *testing.T, s *Host) {
 			program(t, s, nginx, "nginx -V", "configure arguments: --with-http_ssl_module --with-http_realip_module", nil)
 		}, Result{OK, "nginx is installed", ""}},
 		{"nginx without it", func(t *testing.T, s *Host) { program(t, s, nginx, "nginx -V", "configure arguments:", nil) },
-			Result{Warn, "nginx lacks http_ssl", "apt-get -y install nginx"}},
+			Result{Warn, "nginx is missing http_ssl", "apt-get -y install nginx"}},
 		{"a broken configuration", func(t *testing.T, s *Host) {
 			program(t, s, apache, "apache2ctl -M", "Syntax error on line 3\nmore\n", errors.New("exit status 1"))
 		}, Result{Warn, "apache2 cannot list its modules: Syntax error on line 3", "apache2ctl -t"}},

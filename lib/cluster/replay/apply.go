@@ -127,7 +127,7 @@ func (r *Replayer) start(ctx context.Context, open *Open) {
 // stop has the running command ended.
 func (r *Replayer) stop() {
 	if err := r.Runner.Stop(attemptID(&r.open.Attempt), r.whyStopped()); err != nil {
-		r.Log.Error("cannot end a command", "entry", r.open.Seq, "error", err) // the next step tries again
+		r.Log.Error("cannot stop a command", "entry", r.open.Seq, "error", err) // the next step tries again
 	}
 }
 

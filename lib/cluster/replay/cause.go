@@ -18,7 +18,7 @@ const causeBytes = 300
 // time for an error, so how it ended comes first.
 func Cause(a *cluster.Attempt) string {
 	if a.Outcome == cluster.OutcomeUnknown {
-		return "cut short, outcome unknown"
+		return "interrupted, outcome unknown"
 	}
 	if a.Outcome == cluster.OutcomeStopped {
 		return short(a.Error)
@@ -30,7 +30,7 @@ func Cause(a *cluster.Attempt) string {
 	line = short(line)
 	how := DescribeExit(a)
 	if a.Signal == "KILL" && a.Outcome == cluster.OutcomeFailed {
-		how += ", as when memory runs out" // by the kernel, which leaves no message in the output
+		how += ", possibly out of memory" // by the kernel, which leaves no message in the output
 	}
 	switch {
 	case line == "":

@@ -87,7 +87,7 @@ func TestCause(t *testing.T) {
 			"ERROR 1045 (28000): Access denied for user 'x'@'localhost' (using password: YES)"},
 		{"su", "", "Password: su: Authentication failure\n", "Password: su: Authentication failure"},
 		{"a question with no answer", "", "Do you want to continue? [y/N] Abort.\n", "Do you want to continue? [y/N] Abort."},
-		{"iwx-queue install", "", "app: port 80 is taken\niwx-queue: the check failed and the old /etc/app.conf is back: 'app -t': exit 9\n", "app: port 80 is taken"},
+		{"iwx-queue install", "", "app: port 80 is taken\niwx-queue: the check failed, so the old /etc/app.conf was restored: 'app -t': exit 9\n", "app: port 80 is taken"},
 		{"docker", "", "Cannot connect to the Docker daemon at unix:///var/run/docker.sock. Is the docker daemon running?\n", "Cannot connect to the Docker daemon at unix:///var/run/docker.sock. Is the docker daemon running?"},
 		{"ssh", "", "Warning: Permanently added '192.0.2.1' (ED25519) to the list of known hosts.\nroot@192.0.2.1: Permission denied (publickey,password).\n", "root@192.0.2.1: Permission denied (publickey,password)."},
 		{"php", "", "PHP Warning:  Undefined variable $x in x.php on line 2\nPHP Fatal error:  Uncaught Error: Call to undefined function nope() in x.php:3\nStack trace:\n#0 {main}\n  thrown in x.php on line 3\n",
@@ -127,14 +127,14 @@ func written(s string) attempt.Output {
 func TestCauseOfOthers(t *testing.T) {
 	out := written("Error: no such share\n")
 	for want, a := range map[string]cluster.Attempt{
-		`exec: "nosuch": not found in PATH "/bin"`:   {Outcome: cluster.OutcomeFailed, Code: 127, Error: `exec: "nosuch": not found in PATH "/bin"`, Stderr: out},
-		"cut short, outcome unknown":                 {Outcome: cluster.OutcomeUnknown, Stderr: out},
-		"timed out after 10s: Error: no such share":  {Outcome: cluster.OutcomeTimeout, Limit: 10_000, Stderr: out},
-		"timed out after 10s":                        {Outcome: cluster.OutcomeTimeout, Limit: 10_000},
-		"killed by SIGKILL, as when memory runs out": {Outcome: cluster.OutcomeFailed, Signal: "KILL"},
-		"killed by SIGTERM: Error: no such share":    {Outcome: cluster.OutcomeFailed, Signal: "TERM", Stderr: out},
-		"Error: no such share":                       {Outcome: cluster.OutcomeFailed, Code: 1, Stderr: out},
-		"two lines":                                  {Outcome: cluster.OutcomeFailed, Code: 126, Error: "two\nlines"},
+		`exec: "nosuch": not found in PATH "/bin"`:  {Outcome: cluster.OutcomeFailed, Code: 127, Error: `exec: "nosuch": not found in PATH "/bin"`, Stderr: out},
+		"interrupted, outcome unknown":              {Outcome: cluster.OutcomeUnknown, Stderr: out},
+		"timed out after 10s: Error: no such share": {Outcome: cluster.OutcomeTimeout, Limit: 10_000, Stderr: out},
+		"timed out after 10s":                       {Outcome: cluster.OutcomeTimeout, Limit: 10_000},
+		"killed by SIGKILL, possibly out of memory": {Outcome: cluster.OutcomeFailed, Signal: "KILL"},
+		"killed by SIGTERM: Error: no such share":   {Outcome: cluster.OutcomeFailed, Signal: "TERM", Stderr: out},
+		"Error: no such share":                      {Outcome: cluster.OutcomeFailed, Code: 1, Stderr: out},
+		"two lines":                                 {Outcome: cluster.OutcomeFailed, Code: 126, Error: "two\nlines"},
 	} {
 		if got := Cause(&a); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -214,18 +214,18 @@ func (f *Fetcher) poll(ctx context.Context, wait time.Duration) (more bool, err 
 	if err.Error() != f.lastError {
 		f.lastError = err.Error()
 		if answer == nil {
-			f.Log.Warn("the manager does not answer this node", "error", err)
-			f.recovery = "the manager answers again"
+			f.Log.Warn("the manager is not responding to this node", "error", err)
+			f.recovery = "the manager is responding again"
 		} else {
-			f.Log.Warn("cannot process the answer of the manager", "error", err)
-			f.recovery = "the answers of the manager are processed again"
+			f.Log.Warn("cannot process the manager's response", "error", err)
+			f.recovery = "the manager's responses can be processed again"
 		}
 		reason, hint := "", fault.HintOf(err)
 		if refusal := (*cluster.Refusal)(nil); errors.As(err, &refusal) {
 			reason, hint = refusal.Reason, refusal.Hint
 		}
 		if err := f.Contacts.SaveSilent(ctx, f.Now(), reason, f.lastError, hint); err != nil {
-			f.Log.Error("cannot save the state of the contact with the manager", "error", err)
+			f.Log.Error("cannot save the manager contact state", "error", err)
 		}
 	}
 	return false, err
@@ -237,8 +237,8 @@ func (f *Fetcher) deliver(ctx context.Context, answer *cluster.PollAnswer) error
 	page := answer.QueuePage()
 	if known := max(f.epoch, f.position.Epoch); answer.Epoch < known {
 		f.fence(ctx, answer.Epoch)
-		return cluster.Refuse(cluster.Distrusted, "end the old manager; the restored one holds the cluster",
-			"the manager is in epoch %d of the log, and this node has followed epoch %d: an old manager is back", answer.Epoch, known)
+		return cluster.Refuse(cluster.Distrusted, "shut down the old manager; the restored one now runs the cluster",
+			"the manager is in log epoch %d, but this node has seen epoch %d: an old manager has come back", answer.Epoch, known)
 	}
 	// The page has to follow from this node's log, and the cluster's log key must have signed it.
 	if n := len(page.Records); n > 0 {
@@ -248,7 +248,7 @@ func (f *Fetcher) deliver(ctx context.Context, answer *cluster.PollAnswer) error
 		}
 		if err != nil {
 			return cluster.Refuse(cluster.Distrusted, "on the manager: iwx-cluster-setup status",
-				"the manager sent a log that does not verify, and nothing of it was run: %v", err)
+				"the log from the manager failed verification, so none of it was run: %v", err)
 		}
 	}
 	if f.Profile != nil {

@@ -38,7 +38,7 @@ func TestUnsavedAnswerIsNoRecovery(t *testing.T) {
 			want(t, "error of the poll", f.Once(t.Context()), result)
 		}
 		for line, n := range map[string]int{
-			"cannot process the answer": 1, "are processed again": 1, "the manager does not answer": 0, "the manager answers again": 0,
+			"cannot process the manager's response": 1, "responses can be processed again": 1, "the manager is not responding": 0, "the manager is responding again": 0,
 		} {
 			want(t, "lines with "+line, strings.Count(logged.String(), line), n)
 		}

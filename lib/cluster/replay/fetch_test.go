@@ -138,7 +138,7 @@ func TestRefusesWhatDoesNotVerify(t *testing.T) {
 				if err != nil || saved.Position.Seq != 0 {
 					t.Errorf("stored up to %d, %v", saved.Position.Seq, err)
 				}
-				if len(c.notes.silent) != 1 || !strings.Contains(c.notes.silent[0], "does not verify, and nothing of it was run") {
+				if len(c.notes.silent) != 1 || !strings.Contains(c.notes.silent[0], "verification, so none of it was run") {
 					t.Errorf("the node notes %q", c.notes.silent)
 				}
 				bad.Store(false)
@@ -196,7 +196,7 @@ func TestOldManager(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		want(t, "runs", m.ran(), "1-1-1")
-		if len(c.notes.silent) != 1 || !strings.Contains(c.notes.silent[0], "an old manager is back") {
+		if len(c.notes.silent) != 1 || !strings.Contains(c.notes.silent[0], "an old manager has come back") {
 			t.Errorf("the node notes %q", c.notes.silent)
 		}
 	})

@@ -234,7 +234,7 @@ func (r *Replayer) run(ctx context.Context, enough func() bool) error {
 			if r.open != nil {
 				hung, err := r.Runner.Hung(attemptID(&r.open.Attempt))
 				if hung != nil && r.hung == nil {
-					r.Log.Warn("cannot end a command", "entry", r.open.Seq, "left", hung.Processes)
+					r.Log.Warn("cannot stop a command", "entry", r.open.Seq, "left", hung.Processes)
 				}
 				if err == nil { // else its files cannot be read now; keep the last result
 					r.hung = hung
@@ -285,7 +285,7 @@ func (r *Replayer) load(ctx context.Context) error {
 			return err
 		}
 		if found.State == attempt.Alive {
-			r.Log.Info("adopted a command that was under way", "entry", r.open.Seq, "attempt", r.open.Attempt.Attempt)
+			r.Log.Info("adopted a running command", "entry", r.open.Seq, "attempt", r.open.Attempt.Attempt)
 			r.wait(ctx, id, found.Running)
 		} else {
 			// After a reboot, only a success is certain. Files are not synced, so a power cut can remove
@@ -349,7 +349,7 @@ func (r *Replayer) wait(ctx context.Context, id attempt.ID, running attempt.Runn
 				return
 			}
 			if !tries.Failing() {
-				r.Log.Error("what became of a command cannot be found out; it is looked up again", "attempt", id.String(), "error", err)
+				r.Log.Error("cannot determine the outcome of a command; will check again", "attempt", id.String(), "error", err)
 			}
 			running = nil
 			_ = wait.Sleep(ctx, tries.Failed(0))
@@ -400,7 +400,7 @@ func (r *Replayer) drop(ctx context.Context, first uint64) error {
 	if err != nil || saved == nil {
 		return err
 	}
-	r.Log.Warn("dropped entries that the manager does not have, as ordered", "first", first, "last", last)
+	r.Log.Warn("dropped entries that the manager does not have, as requested", "first", first, "last", last)
 	r.state, r.position, r.blocked = saved.State, saved.Position, saved.Blocked
 	r.state.Ahead, err = r.Journal.Ahead(ctx, window)
 	return err
@@ -477,7 +477,7 @@ func (r *Replayer) finish(ctx context.Context, res *attemptEnd) *attemptEnd {
 	failedBefore := before != nil && before.Seq == ended.Seq
 	switch {
 	case outcome == Succeeded && failedBefore:
-		r.Log.Info("the queue goes on", "entry", ended.Seq, "attempts", ended.Attempt)
+		r.Log.Info("the queue is running again", "entry", ended.Seq, "attempts", ended.Attempt)
 	case outcome != Succeeded && (!failedBefore || before.Error != Cause(&ended)):
 		r.Log.Warn("the queue is halted", "entry", ended.Seq, "ending", DescribeExit(&ended), "error", Cause(&ended))
 	}
@@ -508,7 +508,7 @@ func (r *Replayer) noteJournalError(ctx context.Context, err error) {
 	}
 	switch {
 	case err != nil && before == nil:
-		r.Log.Error("cannot use the journal; no command runs until it works", "error", err)
+		r.Log.Error("cannot use the journal; no commands will run until it works", "error", err)
 		r.publishStatus()
 		r.reportIn(0)
 	case err == nil && before != nil:

@@ -126,7 +126,7 @@ func TestPowerCut(t *testing.T) {
 		synctest.Wait()
 		want(t, "runs", m.ran(), "")
 		want(t, "word", d.Status().State, cluster.StateUnknown)
-		want(t, "error", d.Status().Blocked.Error, "cut short, outcome unknown")
+		want(t, "error", d.Status().Blocked.Error, "interrupted, outcome unknown")
 		d.stop()
 
 		again := startDaemon(t, newReplayer(j, m, "other boot", silent()))

@@ -230,7 +230,7 @@ func TestMountObstacles(t *testing.T) {
 		}, "/dev/vdb (ext4) is mounted at "},
 		{"a unit of somebody else's", func(m *Mounter, at string) error {
 			return os.WriteFile(filepath.Join(m.UnitDir, UnitName(at, "mount")), []byte("[Mount]\n"), 0o600)
-		}, "is not ours"},
+		}, "was not created by iwx"},
 	}
 	for _, tt := range tests {
 		m, p := mounter(t)
@@ -311,7 +311,7 @@ func TestServerOnAnotherDisk(t *testing.T) {
 	p.forgot, p.unexported = true, true
 	check(t, m, i, "")
 	p.unexported, p.calls = false, nil
-	check(t, m, i, "mount 192.0.2.10:/srv/iwx at "+at+" again: its file handle is stale")
+	check(t, m, i, "remount 192.0.2.10:/srv/iwx at "+at+": its file handle is stale")
 	if err := m.Apply(t.Context(), i); err != nil {
 		t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func (c Client) pendingChange() (string, error) {
 	if err != nil || text == options(id) {
 		return "", err
 	}
-	return "give the NFS client an identifier of its own, from the next boot on", nil
+	return "give the NFS client a unique identifier, effective at the next boot", nil
 }
 
 func options(id string) string {

@@ -45,7 +45,7 @@ func TestClientIdentifier(t *testing.T) {
 				if err := os.WriteFile(m.Mountinfo, []byte("9 1 0:1 / "+at+" rw - nfs4 192.0.2.10:/srv/iwx rw\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				check(t, m, i, "give the NFS client an identifier of its own, from the next boot on")
+				check(t, m, i, "give the NFS client a unique identifier, effective at the next boot")
 			}
 			atMount := ""
 			p.onMount = func() { atMount = read(t, filepath.Dir(m.Client.Options), "iwx-nfs.conf") }

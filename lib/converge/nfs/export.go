@@ -87,7 +87,7 @@ func CheckShare(sys, path string) error {
 	case errors.Is(err, fs.ErrNotExist) && path == DefaultShare:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return fault.Hint(fault.New(fault.Failed, "the share %s does not exist", path), "make it: mkdir -p %s", path)
+		return fault.Hint(fault.New(fault.Failed, "the share %s does not exist", path), "create it: mkdir -p %s", path)
 	case err != nil:
 		return err
 	case !info.IsDir():
@@ -282,7 +282,7 @@ func (t ExportTable) Serves(path string, clients []netip.Addr) bool {
 // describe returns the change for an export, in the imperative.
 func describe(path string, clients []netip.Addr) string {
 	if len(clients) == 0 {
-		return "export " + path + " to nobody, as there are no nodes"
+		return "export " + path + " to no clients, because there are no nodes"
 	}
 	return "export " + path + " to " + joined(clients)
 }

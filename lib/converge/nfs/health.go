@@ -137,7 +137,7 @@ const tryOptions = "nfsvers=4.2,nosuid,nodev,noexec,soft,timeo=20,retrans=2,retr
 
 // ErrSquashed is the error of a source on which root may not make a directory for
 // another user.
-var ErrSquashed = errors.New("root cannot make a directory for a user there")
+var ErrSquashed = errors.New("root cannot create a directory for a user there")
 
 // Try mounts a source on a new directory below dir and unmounts it again. With write, it also makes a
 // directory for another user there, and removes it again. The error has the text of mount.nfs(8). Try ends
@@ -147,7 +147,7 @@ func Try(ctx context.Context, command Command, dir, source string, write bool) e
 	defer cancel()
 	conn, err := (&net.Dialer{Timeout: TryLimit / 2}).DialContext(ctx, "tcp", Endpoint(source))
 	if err != nil {
-		return fmt.Errorf("the NFS server does not answer: %w", err)
+		return fmt.Errorf("the NFS server is not responding: %w", err)
 	}
 	conn.Close()
 	mountPoint, err := os.MkdirTemp(dir, "iwx-mount-")
@@ -160,7 +160,7 @@ func Try(ctx context.Context, command Command, dir, source string, write bool) e
 	case err := <-done:
 		return err
 	case <-ctx.Done(): // the mount command may not even be killable
-		return fmt.Errorf("%s does not answer within %s", source, TryLimit)
+		return fmt.Errorf("%s did not respond within %s", source, TryLimit)
 	}
 }
 

@@ -82,7 +82,7 @@ func (m *Mounter) Check(ctx context.Context, item converge.Item) (change string,
 	case g.mounted() && g.hasUnits() && !g.needsRemount(ctx):
 		return m.clientChange()
 	case g.mounted() && g.hasUnits():
-		return fmt.Sprintf("mount %s at %s again: its file handle is stale", g.Source, g.Path), nil
+		return fmt.Sprintf("remount %s at %s: its file handle is stale", g.Source, g.Path), nil
 	}
 	if err := g.obstacle(); err != nil {
 		return "", err
@@ -135,7 +135,7 @@ func (g *mounting) hasUnits() bool {
 // that the mount would hide.
 func (g *mounting) obstacle() error {
 	if text, err := atomicfile.ReadText(g.file("mount")); err != nil || text != "" && !strings.HasPrefix(text, unitHead) {
-		return errors.Join(err, fmt.Errorf("%s is not ours: remove it, or share another path", g.file("mount")))
+		return errors.Join(err, fmt.Errorf("%s was not created by iwx: remove it, or share another path", g.file("mount")))
 	}
 	if len(g.here) > 0 && g.ours() {
 		return nil // our automount, or what it mounted under an earlier spec
@@ -153,7 +153,7 @@ func CheckMountPoint(sys string, mounted host.Mounts, m Mount) error {
 			return nil
 		}
 		err := fmt.Errorf("%s (%s) is mounted at %s", other.Source, other.Type, m.Path)
-		return fault.Hint(err, "umount %s, and take it out of /etc/fstab", m.Path)
+		return fault.Hint(err, "umount %s, and remove it from /etc/fstab", m.Path)
 	}
 	entries, err := os.ReadDir(filepath.Join(sys, m.Path))
 	switch {
@@ -162,8 +162,8 @@ func CheckMountPoint(sys string, mounted host.Mounts, m Mount) error {
 	case err != nil:
 		return err
 	case len(entries) > 0 && hasFiles(filepath.Join(sys, m.Path)):
-		err := fmt.Errorf("%s is not empty, and a mount would hide its content, such as %s", m.Path, entries[0].Name())
-		return fault.Hint(err, "move away the content of %s", m.Path)
+		err := fmt.Errorf("%s is not empty, and a mount would hide its contents, such as %s", m.Path, entries[0].Name())
+		return fault.Hint(err, "move the contents of %s elsewhere", m.Path)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (m *Mounter) setSourcePorts() error {
 	}
 	for _, port := range sourcePorts() {
 		if err := os.WriteFile(filepath.Join(m.SourcePorts, port.name), fmt.Appendln(nil, port.value), 0o644); err != nil {
-			return fault.Hint(err, "set them where that is allowed, in a container on its host: sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
+			return fault.Hint(err, "set them manually (for a container, on its host): sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
 		}
 	}
 	return nil
@@ -286,7 +286,7 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		return err
 	}
 	if len(g.here) > 0 && isNFS(g.here[0]) {
-		return errors.Join(fmt.Errorf("%s is in use, and %s stays mounted: fuser -vm %s", g.Path, source, g.Path), stopErr)
+		return errors.Join(fmt.Errorf("%s is in use, so %s stays mounted: fuser -vm %s", g.Path, source, g.Path), stopErr)
 	}
 	return nil
 }
@@ -437,7 +437,7 @@ func (m *Mounter) sourcePortsChange() (change string, err error) {
 		}
 		value := strings.TrimSpace(string(text))
 		if ends[i], err = strconv.Atoi(value); err != nil {
-			return "", fmt.Errorf("%s: %.20q is no port", filepath.Join(m.SourcePorts, port.name), value)
+			return "", fmt.Errorf("%s: %.20q is not a port", filepath.Join(m.SourcePorts, port.name), value)
 		}
 	}
 	taken := func(port uint16) bool { return int(port) >= ends[0] && int(port) <= ends[1] }
@@ -445,6 +445,6 @@ func (m *Mounter) sourcePortsChange() (change string, err error) {
 	if i < 0 {
 		return "", nil
 	}
-	return fmt.Sprintf("let NFS connect from ports %d to %d; with %d to %d it may take port %d of a service",
+	return fmt.Sprintf("restrict NFS to source ports %d to %d; with %d to %d it could occupy the service port %d",
 		minSourcePort, maxSourcePort, ends[0], ends[1], m.Services[i]), nil
 }

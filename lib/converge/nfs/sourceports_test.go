@@ -103,7 +103,7 @@ func TestSourcePortsCannotBeSet(t *testing.T) {
 		{"the upper end", "max_resvport", false, false, "max_resvport: "},
 		{"an administrator's mount", "max_resvport", true, false, "max_resvport: "},
 		{"the mount fails too", "max_resvport", false, true, "Connection refused"},
-		{"not a number", "", false, false, `"many" is no port`},
+		{"not a number", "", false, false, `"many" is not a port`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m, p := mounter(t)

@@ -126,7 +126,7 @@ func Find(root string, now func() time.Time) *Server {
 // Missing returns the error of a server without BIND.
 func Missing() error {
 	return fault.Hint(fault.New(fault.Failed, "BIND is not installed on this server"),
-		"%s; dns.provider = \"none\" leaves DNS alone", host.FamilyOf("").Install(host.BIND))
+		"%s; or set dns.provider = \"none\" to leave DNS alone", host.FamilyOf("").Install(host.BIND))
 }
 
 // The files of our configuration: statements that named.conf includes, and options.
@@ -322,7 +322,7 @@ func (s *Server) checkVersion(ctx context.Context) error {
 	major, rest, _ := strings.Cut(version, ".")
 	minor, _, _ := strings.Cut(rest, ".")
 	if n, err := strconv.Atoi(minor); major != "9" || err != nil || n < least {
-		return fault.Hint(fault.New(fault.Failed, "BIND %s is installed, and 9.%d or newer is needed", version, least), "upgrade the system; or leave DNS alone: dns.provider = \"none\"")
+		return fault.Hint(fault.New(fault.Failed, "BIND %s is installed, but 9.%d or newer is required", version, least), "upgrade the system; or leave DNS alone: dns.provider = \"none\"")
 	}
 	return nil
 }
@@ -341,7 +341,7 @@ func (s *Server) CheckAdoptable(ctx context.Context, zone string, current *Prima
 	}
 	out, err := s.ask(ctx, "zonestatus", zone)
 	if err != nil || !strings.Contains(out, "serial:") {
-		return fault.Hint(fault.New(fault.Failed, "named does not serve the zone %s", zone), "give it a zone statement in %s with: type primary; %s", s.include, Stanza())
+		return fault.Hint(fault.New(fault.Failed, "named does not serve the zone %s", zone), "add a zone statement to %s with: type primary; %s", s.include, Stanza())
 	}
 	keys := current.keys()
 	c, err := s.dial(ctx, s.Address, keys[len(keys)-1]) // that of a node, if there is one
@@ -350,7 +350,7 @@ func (s *Server) CheckAdoptable(ctx context.Context, zone string, current *Prima
 	}
 	defer c.Close()
 	if _, err := c.transfer(zone); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "named does not give the zone %s to the nodes: %v", zone, err), "add to its statement in BIND's configuration: %s", Stanza())
+		return fault.Hint(fault.New(fault.Failed, "named does not allow the nodes to transfer zone %s: %v", zone, err), "add this to the zone statement in BIND's configuration: %s", Stanza())
 	}
 	return nil
 }

@@ -110,11 +110,11 @@ func TestEarly(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.web2.catalogWait = 2 * time.Second
-	if err := c.web2.AwaitCatalog(t.Context(), other); err == nil || !strings.HasPrefix(err.Error(), "the manager's named does not give its zones: ") {
+	if err := c.web2.AwaitCatalog(t.Context(), other); err == nil || !strings.HasPrefix(err.Error(), "cannot transfer zones from the manager's named: ") {
 		t.Errorf("with another key: %v", err)
 	}
 	c.manager.stop()
-	if err := c.web2.AwaitCatalog(t.Context(), other); err == nil || !strings.HasPrefix(err.Error(), "the manager's named does not answer") {
+	if err := c.web2.AwaitCatalog(t.Context(), other); err == nil || !strings.HasPrefix(err.Error(), "the manager's named is not responding") {
 		t.Errorf("without a manager: %v", err)
 	}
 }
@@ -266,7 +266,7 @@ func TestKeysChange(t *testing.T) {
 	c.web2.comes("www.a.example", "192.0.2.80", catchUp())
 	refused := func(n *named, key *Secondary) {
 		t.Helper()
-		if _, err := n.Behind(t.Context(), key); err == nil || !strings.Contains(err.Error(), "the manager's named does not give its zones") {
+		if _, err := n.Behind(t.Context(), key); err == nil || !strings.Contains(err.Error(), "cannot transfer zones from the manager's named") {
 			t.Errorf("with a former key: %v", err)
 		}
 	}
@@ -322,7 +322,7 @@ func TestFaults(t *testing.T) {
 			t.Errorf("%v, %v; want %s", refused.Err(), err, want)
 		}
 	}
-	refuses("zone b.example is not valid, and stays as it was: line 6: www.b.example: CNAME and other data; see iwx-dns export b.example",
+	refuses("zone b.example is not valid and was left unchanged: line 6: www.b.example: CNAME and other data; see iwx-dns export b.example",
 		zoneOf("a.example", "192.0.2.80"), bad("b.example"))
 	same("a bad zone")
 	if exists(c.manager.zoneFile("b.example")) {
@@ -330,7 +330,7 @@ func TestFaults(t *testing.T) {
 	}
 
 	// The zones beside it are served, and its valid earlier version stays.
-	refuses("2 zones are not valid, and stay as they were: a.example, b.example; a.example: line 6: www.a.example: CNAME and other data; see iwx-dns export a.example",
+	refuses("2 zones are not valid and were left unchanged: a.example, b.example; a.example: line 6: www.a.example: CNAME and other data; see iwx-dns export a.example",
 		bad("a.example"), bad("b.example"), zoneOf("c.example", "192.0.2.80"))
 	for name, want := range map[string]string{"a": "192.0.2.80", "b": "", "c": "192.0.2.80"} {
 		if got := c.manager.lookup("www." + name + ".example"); got != want {
@@ -363,7 +363,7 @@ func TestFaults(t *testing.T) {
 	}
 
 	c.manager.Command = failing("rndc")
-	if _, err := c.manager.Serve(t.Context(), &c.primary); err == nil || !strings.Contains(err.Error(), "named does not run") {
+	if _, err := c.manager.Serve(t.Context(), &c.primary); err == nil || !strings.Contains(err.Error(), "named is not running") {
 		t.Errorf("named that does not listen: %v", err)
 	}
 	c.manager.Command = Command
@@ -461,7 +461,7 @@ func TestByHand(t *testing.T) {
 		mustAsk(t, c.manager, "reconfig")
 	}
 	stanza("allow-transfer { none; };")
-	if err := c.manager.CheckAdoptable(t.Context(), zone.Name, &c.primary); err == nil || !strings.Contains(err.Error(), "does not give the zone hand.example to the nodes") {
+	if err := c.manager.CheckAdoptable(t.Context(), zone.Name, &c.primary); err == nil || !strings.Contains(err.Error(), "does not allow the nodes to transfer zone hand.example") {
 		t.Errorf("a zone that is kept to itself: %v", err)
 	}
 	if notified, err := c.manager.Notifies(zone.Name); notified || err != nil {

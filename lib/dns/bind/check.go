@@ -20,7 +20,7 @@ import (
 // configuration.
 func checkName(text string) error {
 	if text == "" || strings.ContainsAny(text, "\"\\{}; \t\r\n") || strings.HasSuffix(text, ".") || strings.EqualFold(text, Catalog) {
-		return fault.New(fault.Failed, "%q is not a name of a zone", text)
+		return fault.New(fault.Failed, "%q is not a valid zone name", text)
 	}
 	return nil
 }
@@ -38,13 +38,13 @@ func (r Refused) Err() error {
 		return nil
 	}
 	first := names[0]
-	prefix := "zone " + first + " is not valid, and stays as it was: "
+	prefix := "zone " + first + " is not valid and was left unchanged: "
 	if n := len(names); n > 1 {
 		list := strings.Join(names[:min(n, maxNames)], ", ")
 		if n > maxNames {
 			list += fmt.Sprintf(" and %d more", n-maxNames)
 		}
-		prefix = fmt.Sprintf("%d zones are not valid, and stay as they were: %s; %s: ", n, list, first)
+		prefix = fmt.Sprintf("%d zones are not valid and were left unchanged: %s; %s: ", n, list, first)
 	}
 	return fault.New(fault.Failed, "%s%s; see iwx-dns export %s", prefix, fault.Shorten(strings.Join(strings.Fields(r[first]), " "), maxBytes), first)
 }

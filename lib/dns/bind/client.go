@@ -66,7 +66,7 @@ type unserved struct {
 }
 
 func (e *unserved) Error() string {
-	return fmt.Sprintf("the zone %s is answered with %s", e.zone, dns.RcodeToString[e.code])
+	return fmt.Sprintf("the query for zone %s returned %s", e.zone, dns.RcodeToString[e.code])
 }
 
 // query asks for the records of a name and type, without recursion.
@@ -156,7 +156,7 @@ func (s *Server) unanswered(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fault.Hint(fmt.Errorf("named does not answer: %w", err), "look at listen-on in %s, at journalctl -u %s, and for another program at port 53: ss -lntup sport = :53", s.config, Unit)
+	return fault.Hint(fmt.Errorf("named is not responding: %w", err), "check listen-on in %s, journalctl -u %s, and whether another program uses port 53: ss -lntup sport = :53", s.config, Unit)
 }
 
 // AwaitCatalog waits until a node's named has fetched the catalog zone from the manager. Meanwhile it has named
@@ -180,10 +180,10 @@ func (s *Server) AwaitCatalog(ctx context.Context, want *Secondary) error {
 		return refused
 	}
 	if manager == nil {
-		return fault.Hint(fault.New(fault.Failed, "the manager's named does not answer, and its zones were not fetched yet"), "on the manager: iwx-cluster-setup status")
+		return fault.Hint(fault.New(fault.Failed, "the manager's named is not responding, and its zones have not been fetched yet"), "on the manager: iwx-cluster-setup status")
 	}
 	manager.Close()
-	return fault.Hint(fmt.Errorf("the manager's zones were not fetched: %w", err), "journalctl -u %s", Unit)
+	return fault.Hint(fmt.Errorf("cannot fetch the manager's zones: %w", err), "journalctl -u %s", Unit)
 }
 
 // Behind returns the zones that this server lacks, or has in an older version than the manager. While the
@@ -246,7 +246,7 @@ func (s *Server) upstream(ctx context.Context, want *Secondary) (*dnsConn, error
 		c.Close()
 		var netErr net.Error
 		if !errors.As(err, &netErr) && !errors.Is(err, io.EOF) {
-			return nil, fault.Hint(fmt.Errorf("the manager's named does not give its zones: %w", err), "on the manager: iwx-cluster-setup status")
+			return nil, fault.Hint(fmt.Errorf("cannot transfer zones from the manager's named: %w", err), "on the manager: iwx-cluster-setup status")
 		}
 	}
 	return nil, nil

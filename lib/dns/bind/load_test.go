@@ -42,7 +42,7 @@ func TestNewZoneIsCheckedOnce(t *testing.T) {
 	good[c.manager.pendingFile()] = "" // the file of the new zone stays
 	c.primary.Zones = []Zone{a, b, zoneOf("c.example", "192.0.2.80")}
 	_, err = c.manager.Serve(t.Context(), &c.primary)
-	if err == nil || !strings.Contains(err.Error(), "was left as it was: named-checkconf: ") || !strings.Contains(err.Error(), "already exists") {
+	if err == nil || !strings.Contains(err.Error(), "was left unchanged: named-checkconf: ") || !strings.Contains(err.Error(), "already exists") {
 		t.Errorf("a zone twice: %v", err)
 	}
 	if now := c.manager.texts(); !maps.Equal(now, good) {

@@ -61,7 +61,7 @@ func (p *fileChanges) String() string {
 		parts = append(parts, "configure BIND")
 	}
 	if p.catalog {
-		parts = append(parts, "change the catalog of zones")
+		parts = append(parts, "update the catalog zone")
 	}
 	if parts == nil {
 		return "notify BIND of the changes"
@@ -132,8 +132,8 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 		text += option + " { any; };\n"
 	}
 	if o.names["catalog-zones"] && strings.Contains(text, "catalog-zones") {
-		return fault.Hint(fault.New(fault.Failed, "%s has catalog-zones of its own, and BIND takes one statement alone", o.file),
-			"take it out of %s, or leave DNS alone with dns.provider = \"none\"", o.file)
+		return fault.Hint(fault.New(fault.Failed, "%s already has a catalog-zones statement, and BIND allows only one", o.file),
+			"remove it from %s, or leave DNS alone with dns.provider = \"none\"", o.file)
 	}
 	if o.file == "" {
 		conf += "options {\n" + includeLine(s.options()) + "};\n"
@@ -302,7 +302,7 @@ func (s *Server) apply(ctx context.Context, p *fileChanges) error {
 		_, err := s.Command(ctx, "named-checkconf", s.config)
 		if failure := (*programError)(nil); errors.As(err, &failure) && ctx.Err() == nil && !failure.killed() {
 			mayHaveLoaded = false
-			return fault.Hint(fault.New(fault.Failed, "BIND's configuration is not valid, and was left as it was: named-checkconf: %s", failure),
+			return fault.Hint(fault.New(fault.Failed, "BIND's configuration is not valid and was left unchanged: named-checkconf: %s", failure),
 				"named-checkconf %s", s.config)
 		}
 		return err

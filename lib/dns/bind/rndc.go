@@ -104,7 +104,7 @@ func (s *Server) Start(ctx context.Context) (started bool, err error) {
 		return false, nil
 	}
 	if !s.Systemd {
-		return false, fault.Hint(fmt.Errorf("named does not run: %w", err), "named -c %s", s.config)
+		return false, fault.Hint(fmt.Errorf("named is not running: %w", err), "named -c %s", s.config)
 	}
 	active, err := systemd.IsActive(ctx, Unit)
 	if err == nil && !active {

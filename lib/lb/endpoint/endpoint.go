@@ -89,7 +89,7 @@ func (f Files) Wanted() bool {
 func (f Files) Readiness() (s Readiness, err error) {
 	err = read(f.readiness(), &s)
 	if errors.Is(err, fs.ErrNotExist) {
-		return Readiness{Reason: "it is not known yet whether this server may take traffic"}, nil
+		return Readiness{Reason: "it is not yet known whether this server can take traffic"}, nil
 	}
 	return s, err
 }

@@ -280,7 +280,7 @@ func TestPortTaken(t *testing.T) {
 	files := endpoint.Files(t.TempDir())
 	must(t, files.WriteSpec(endpoint.Spec{Listen: netip.MustParseAddrPort(l.Addr().String())}))
 	s := &endpoint.Server{Files: files, Probe: nil, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
-	if err := s.Run(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "the health endpoint cannot be served: ") {
+	if err := s.Run(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "cannot serve the health endpoint: ") {
 		t.Errorf("%v", err)
 	}
 }

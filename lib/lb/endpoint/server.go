@@ -80,8 +80,8 @@ func (s *Server) serve(ctx context.Context) error {
 	addr := s.view().spec.Listen
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr.String())
 	if err != nil {
-		return fault.Hint(fmt.Errorf("the health endpoint cannot be served: %w", err),
-			"see who has the port: ss -ltnp 'sport = :%d'; another is [lb] endpoint_port in iwx.toml(5) on the manager", addr.Port())
+		return fault.Hint(fmt.Errorf("cannot serve the health endpoint: %w", err),
+			"find what uses the port: ss -ltnp 'sport = :%d'; or change [lb] endpoint_port in iwx.toml(5) on the manager", addr.Port())
 	}
 	server := &http.Server{
 		Handler:           panics.Handler(s.Log, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.view().ServeHTTP(w, r) })),
@@ -242,10 +242,10 @@ func (v *snapshot) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err != nil || !v.spec.allows(from.Addr().Unmap()):
 		w.Header().Set("Connection", "close")
-		http.Error(w, "this address may not ask", http.StatusForbidden)
+		http.Error(w, "access denied for this address", http.StatusForbidden)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "only GET and HEAD", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET and HEAD are allowed", http.StatusMethodNotAllowed)
 	case r.URL.Path == "/":
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(statusJSON{1, append([]Answer{}, v.answers()...)}) // the client may be gone

@@ -91,7 +91,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 		}
 		// As HAProxy does: with SO_REUSEPORT a worker listens beside the one before it.
 		if err := sockets.TryBind(ctx, key, unix.SO_REUSEPORT); errors.Is(err, unix.EADDRINUSE) {
-			err := fault.New(fault.Failed, "%s: another program on this server has port %d", want[key].Name, key.Port())
+			err := fault.New(fault.Failed, "%s: another program on this server uses port %d", want[key].Name, key.Port())
 			failed = append(failed, fault.Hint(err, "ss -ltnp 'sport = :%d'", key.Port()))
 			delete(want, key)
 		}
@@ -166,7 +166,7 @@ func (e *Engine) settle(ctx context.Context, current worker, want lb.Table, must
 		if err := e.runner.stopGracefully(ctx); err != nil {
 			return err
 		}
-		return pollUntil(ctx, endLimit, "haproxy still accepts connections", e.runner.hint(), func(ctx context.Context) (bool, error) {
+		return pollUntil(ctx, endLimit, "haproxy is still accepting connections", e.runner.hint(), func(ctx context.Context) (bool, error) {
 			_, err := e.stats.ask(ctx, "show info")
 			return errors.Is(err, errNotRunning), nil
 		})
@@ -254,7 +254,7 @@ func CheckVersion(text string) error {
 		return nil
 	}
 	line, _, _ := strings.Cut(text, "\n")
-	return fault.Hint(fault.New(fault.Failed, "%s is installed, and 2.%d or newer is needed", strings.TrimSpace(line), least), "iwx-lb engine ipvs")
+	return fault.Hint(fault.New(fault.Failed, "%s is installed, but 2.%d or newer is required", strings.TrimSpace(line), least), "iwx-lb engine ipvs")
 }
 
 // program finds HAProxy.
@@ -361,11 +361,11 @@ func (e *Engine) reloadAndWait(ctx context.Context, mark string) error {
 // await waits until the master answers and the worker reports the configuration mark. before is the master's
 // status before a reload, or nil after a start. With it, await fails as soon as the reload has failed.
 func (e *Engine) await(ctx context.Context, mark string, before *masterInfo) error {
-	return pollUntil(ctx, loadLimit, "haproxy does not start", e.runner.hint(), func(ctx context.Context) (bool, error) {
+	return pollUntil(ctx, loadLimit, "haproxy failed to start", e.runner.hint(), func(ctx context.Context) (bool, error) {
 		workerInfo, err := e.stats.ask(ctx, "show info")
 		status, masterErr := e.master.status(ctx)
 		if masterErr == nil && before != nil && status.reloads > before.reloads && status.failed {
-			return false, fault.Hint(fault.New(fault.Failed, "haproxy does not accept its new configuration"), "%s", e.runner.hint())
+			return false, fault.Hint(fault.New(fault.Failed, "haproxy rejected its new configuration"), "%s", e.runner.hint())
 		}
 		return err == nil && masterErr == nil && infoField(workerInfo, "description") == mark, nil
 	})

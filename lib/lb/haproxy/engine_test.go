@@ -473,7 +473,7 @@ func TestPortThatIsTakenIsLeftOut(t *testing.T) {
 	}
 	for range 2 {
 		err := e.Apply(t.Context(), lb.Diff(want, observe(t, e)))
-		if text := fmt.Sprintf("http on 127.0.0.1: another program on this server has port %d", a.addr.Port()); err == nil || err.Error() != text {
+		if text := fmt.Sprintf("http on 127.0.0.1: another program on this server uses port %d", a.addr.Port()); err == nil || err.Error() != text {
 			t.Errorf("the error is %v, want %s", err, text)
 		}
 		if hint := fmt.Sprintf("ss -ltnp 'sport = :%d'", a.addr.Port()); fault.HintOf(err) != hint {

@@ -109,7 +109,7 @@ func (b backgroundLauncher) end(ctx context.Context) error {
 	if err := signal(s.pid, syscall.SIGTERM); err != nil {
 		return err
 	}
-	return pollUntil(ctx, endLimit, "haproxy does not end", b.hint(), func(ctx context.Context) (bool, error) {
+	return pollUntil(ctx, endLimit, "haproxy did not exit", b.hint(), func(ctx context.Context) (bool, error) {
 		_, err := b.master.status(ctx)
 		return errors.Is(err, errNotRunning), nil
 	})

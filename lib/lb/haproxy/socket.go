@@ -23,7 +23,7 @@ const (
 )
 
 // errNotRunning means that no HAProxy listens on the socket.
-var errNotRunning = errors.New("haproxy does not run")
+var errNotRunning = errors.New("haproxy is not running")
 
 // commandSocket is the path of a socket for commands (management guide, "Unix Socket commands").
 type commandSocket string
@@ -147,7 +147,7 @@ func parseStatus(text string) (masterInfo, error) {
 		}
 	}
 	if s.pid <= 0 {
-		return masterInfo{}, fmt.Errorf("haproxy's master answers %q", text)
+		return masterInfo{}, fmt.Errorf("unexpected response from haproxy's master process: %q", text)
 	}
 	return s, nil
 }

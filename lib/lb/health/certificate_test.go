@@ -130,8 +130,8 @@ func TestProbeStartTLSErrors(t *testing.T) {
 		service func(net.Conn)
 		warning string
 	}{
-		{"not offered", SMTP, says("220 hello\r\n", "250 mail\r\n", "221 bye\r\n"), "offers no STARTTLS"},
-		{"not offered", POP3, says("+OK\r\n", "-ERR\r\n", "+OK\r\n"), "offers no STLS"},
+		{"not offered", SMTP, says("220 hello\r\n", "250 mail\r\n", "221 bye\r\n"), "does not offer STARTTLS"},
+		{"not offered", POP3, says("+OK\r\n", "-ERR\r\n", "+OK\r\n"), "does not offer STLS"},
 		{"refused", SMTP, says("220 hello\r\n", "250 STARTTLS\r\n", "454 no entropy\r\n"), `STARTTLS: answered STARTTLS with "454 no entropy"`},
 		{"silent", POP3, says("+OK\r\n", "+OK\r\nSTLS\r\n.\r\n"), "STLS: connected, no answer to STLS within 300 ms"},
 		{"silent after it", IMAP, says("* OK\r\n", "* CAPABILITY STARTTLS\r\na OK\r\n", "a OK\r\n"), "STARTTLS: connected, no TLS handshake within 300 ms"},

@@ -87,9 +87,9 @@ func (c Check) Validate() error {
 	case !slices.Contains(levels, c.Level):
 		add("level %q is not one of %s", c.Level, list(levels))
 	case c.Kind == TCP && c.Level != Connect:
-		add("level %q is for services whose protocol is known; kind tcp has %s alone", c.Level, Connect)
+		add("level %q requires a known protocol; kind tcp only supports %s", c.Level, Connect)
 	case c.Kind == HTTP && c.Level == Certificate:
-		add("level %q is for services with TLS, and kind http has none", c.Level)
+		add("level %q requires TLS, which kind http does not use", c.Level)
 	}
 	faults = append(faults,
 		within("interval", c.Interval, 100*time.Millisecond, time.Hour),
@@ -99,7 +99,7 @@ func (c Check) Validate() error {
 		within("rise", c.Rise, 1, 100),
 	)
 	if c.Slow > time.Hour {
-		add("slow %v is over %v", c.Slow, time.Hour)
+		add("slow %v exceeds %v", c.Slow, time.Hour)
 	}
 
 	// These go into requests, and into the configurations that package export writes. Only
@@ -111,7 +111,7 @@ func (c Check) Validate() error {
 		if !strings.HasPrefix(c.Path, "/") {
 			add("path %q does not begin with /", c.Path)
 		} else if escaped := escapePath(c.Path); escaped != c.Path {
-			add("path %q has to be written as %s", c.Path, escaped)
+			add("path %q must be written as %s", c.Path, escaped)
 		}
 		_, err := parseStatuses(c.Status)
 		faults = append(faults, err)
@@ -173,7 +173,7 @@ func parseStatuses(text string) ([]statuses, error) {
 		from, err1 := strconv.Atoi(first)
 		to, err2 := strconv.Atoi(last)
 		if err1 != nil || err2 != nil || len(first) != 3 || len(last) != 3 || from < 100 || to > 599 || from > to {
-			return nil, fmt.Errorf("check: status %q is neither a status from 100 to 599 nor a range of them", part)
+			return nil, fmt.Errorf("check: status %q is not an HTTP status code (100 to 599) or a range of them", part)
 		}
 		spans = append(spans, statuses{from, to})
 	}

@@ -268,7 +268,7 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		c.locked(func() {
 			now, timeout := c.Now(), w.latency.stalledTimeout(w.target.Check)
 			if len(w.probes) > 0 && w.isStalled(now) && !now.Before(w.probes[0].began.Add(timeout)) {
-				reason := "no answer within " + durationText(timeout) + ", and it accepts no connections"
+				reason := "no answer within " + durationText(timeout) + ", and it is not accepting connections"
 				failed = &finishedProbe{w.probes[0], Result{Outcome: TimedOut, Reason: reason, At: now, Took: now.Sub(w.probes[0].began)}}
 			}
 		})

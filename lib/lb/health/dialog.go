@@ -183,7 +183,7 @@ const expiresSoon = 14 * 24 * time.Hour
 // nothing.
 func (d *dialog) certificateWarning(chain []*x509.Certificate) string {
 	if len(chain) == 0 {
-		return "shows no certificate"
+		return "presents no certificate"
 	}
 	leaf, now := chain[0], d.now()
 	left := leaf.NotAfter.Sub(now)
@@ -246,7 +246,7 @@ func (d *dialog) failed(err error) error {
 	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return &probeError{Failed, "connected, then reset: no " + d.expected}
 	case errors.Is(err, os.ErrClosed), errors.Is(err, net.ErrClosed):
-		return &probeError{Unprobed, "the probe was cut short: no " + d.expected}
+		return &probeError{Unprobed, "the probe was interrupted: no " + d.expected}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return &probeError{Failed, "connected, then closed: " + got}
 	}

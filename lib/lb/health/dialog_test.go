@@ -81,7 +81,7 @@ func TestFailsAtOnce(t *testing.T) {
 		{"reset", reset, Failed, "connected, then reset: no "},
 		{"deadline over", func(_ *testing.T, d *dialog, _ *net.TCPConn) { d.conn.SetDeadline(time.Unix(1, 0)) }, TimedOut, "connected, no "},
 		{"write deadline over", func(_ *testing.T, d *dialog, _ *net.TCPConn) { d.conn.SetWriteDeadline(time.Unix(1, 0)) }, TimedOut, "connected, no "},
-		{"cut short", func(_ *testing.T, d *dialog, _ *net.TCPConn) { d.conn.Close() }, Unprobed, "the probe was cut short: no "},
+		{"cut short", func(_ *testing.T, d *dialog, _ *net.TCPConn) { d.conn.Close() }, Unprobed, "the probe was interrupted: no "},
 	}
 	for _, tt := range tests {
 		for _, kind := range kinds() {

@@ -193,7 +193,7 @@ func TestCheckerGivesUp(t *testing.T) {
 		w.SetStalled("web1", []string{"web1/http"}, time.Now().Add(20*time.Second))
 		settle(time.Second)
 		v := w.Verdicts()["web1/http"]
-		if v.State != Down || v.Hard || v.Last.Reason != "no answer within 400 ms, and it accepts no connections" {
+		if v.State != Down || v.Hard || v.Last.Reason != "no answer within 400 ms, and it is not accepting connections" {
 			t.Errorf("%+v", v)
 		}
 		w.answer(reply{}, "web1/http")

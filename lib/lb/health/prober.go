@@ -181,7 +181,7 @@ func notConnected(err error, within time.Duration) *probeError {
 	case syscall.EHOSTUNREACH, syscall.EHOSTDOWN, syscall.ENETUNREACH, syscall.ENETDOWN:
 		return &probeError{Unreachable, errno.Error()}
 	case syscall.ECONNRESET:
-		return &probeError{Failed, "the connection was reset at once"}
+		return &probeError{Failed, "the connection was reset immediately"}
 	}
 	return &probeError{Unprobed, errno.Error()}
 }

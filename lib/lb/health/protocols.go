@@ -29,7 +29,7 @@ func (d *dialog) converse() error {
 		return err
 	case d.check.Level != Certificate || d.check.Kind.TLS() || d.warning != "":
 	case !strings.Contains(strings.ToUpper(strings.Join(capabilities, "\n")), startTLS):
-		d.warning = "offers no " + startTLS
+		d.warning = "does not offer " + startTLS
 	default:
 		if err = d.ask(startTLS); err == nil {
 			err = readTLSReady()
@@ -94,7 +94,7 @@ func (d *dialog) http() error {
 		}
 		return nil
 	}
-	return &probeError{Failed, "answered 1xx again and again"}
+	return &probeError{Failed, "kept answering with 1xx"}
 }
 
 // onlyHTTP2 returns the result for a server that does not speak HTTP/1.1. Over TLS it works for
@@ -137,7 +137,7 @@ func (d *dialog) smtp() ([]string, error) {
 			answer, err = d.reply(append(refusals[1:], "250")...)
 		}
 		if err == nil && !strings.HasPrefix(answer[0], "250") {
-			d.warning = "refuses an address as the name in HELO: " + quote(answer[0])
+			d.warning = "rejects an address as the HELO name: " + quote(answer[0])
 		}
 	}
 	return answer, err

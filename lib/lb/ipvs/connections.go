@@ -51,7 +51,7 @@ func (e *Engine) End(ctx context.Context, dead netip.AddrPort) error {
 		}
 	}
 	if err := readTable(e.table, add); err != nil {
-		return fmt.Errorf("end the connections to %s: %w", dead, err)
+		return fmt.Errorf("close the connections to %s: %w", dead, err)
 	}
 	e.mu.Lock()
 	for _, c := range e.left[dead] {

@@ -197,7 +197,7 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 			err = k.SetConfig(kernel.Config{TCPTimeout: uint32(lb.IdleLimit.Seconds())}) // 0 keeps the others
 		}
 		if err != nil {
-			return fault.Hint(fmt.Errorf("set the time after which ipvs forgets an idle connection: %w", err), "ipvsadm --set %.0f 0 0", lb.IdleLimit.Seconds())
+			return fault.Hint(fmt.Errorf("set the ipvs timeout for idle connections: %w", err), "ipvsadm --set %.0f 0 0", lb.IdleLimit.Seconds())
 		}
 		return nil
 	})
@@ -255,7 +255,7 @@ func (e *Engine) do(k kernel.Client, op lb.Operation) error {
 	}
 	method, supported := methods()[cmp.Or(op.Virtual.Forwarding, lb.Direct)]
 	if !supported {
-		return fmt.Errorf("ipvs has no forwarding %q", op.Virtual.Forwarding)
+		return fmt.Errorf("ipvs does not support forwarding %q", op.Virtual.Forwarding)
 	}
 	switch op.Verb {
 	case lb.AddService:
@@ -305,7 +305,7 @@ func (e *Engine) do(k kernel.Client, op lb.Operation) error {
 	case lb.DeleteServer:
 		return ignoreMissing(k.RemoveDestination(s, destination(op.Addr, method, op.Real)))
 	}
-	return errors.New("there is no such operation")
+	return errors.New("unknown operation")
 }
 
 // remember remembers the address and the forwarding of a service. The kernel stores the forwarding only with
@@ -342,10 +342,10 @@ func operationError(op lb.Operation, err error) error {
 	switch scheduler := op.Virtual.Scheduler; {
 	case errors.Is(err, unix.ENOENT) && (op.Verb == lb.AddService || op.Verb == lb.EditService):
 		err = fault.New(fault.Failed, "%s: this kernel has no scheduler %q", text, scheduler)
-		return fault.Hint(err, "modprobe ip_vs_%s, or another scheduler: iwx-lb edit --scheduler wlc", scheduler)
+		return fault.Hint(err, "modprobe ip_vs_%s, or use another scheduler: iwx-lb edit --scheduler wlc", scheduler)
 	case errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT):
-		err = fault.New(fault.Busy, "%s: it is no longer there", text)
-		return fault.Hint(err, "ipvsadm -L -n; iwx-lb daemon corrects it at its next pass")
+		err = fault.New(fault.Busy, "%s: it no longer exists", text)
+		return fault.Hint(err, "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass")
 	}
 	return fmt.Errorf("%s: %w", text, err)
 }

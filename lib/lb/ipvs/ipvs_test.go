@@ -147,11 +147,11 @@ func TestRefusals(t *testing.T) {
 		text, hint string
 		code       fault.Code
 	}{
-		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: v}, `add service 192.0.2.10:80: this kernel has no scheduler "mh"`, "modprobe ip_vs_mh, or another scheduler: iwx-lb edit --scheduler wlc", fault.Failed},
-		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: proxy}, `add service 192.0.2.10:80: ipvs has no forwarding "proxy"`, "", fault.Failed},
-		{lb.Operation{Verb: lb.EditService, Key: web, Virtual: v}, "edit service 192.0.2.10:80: it is no longer there", "ipvsadm -L -n; iwx-lb daemon corrects it at its next pass", fault.Busy},
-		{lb.Operation{Verb: lb.AddServer, Key: web, Virtual: v, Addr: web1}, "add server 192.0.2.1:80 of 192.0.2.10:80: it is no longer there", "ipvsadm -L -n; iwx-lb daemon corrects it at its next pass", fault.Busy},
-		{lb.Operation{Verb: "fix", Key: web}, "fix 192.0.2.10:80: there is no such operation", "", fault.Failed},
+		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: v}, `add service 192.0.2.10:80: this kernel has no scheduler "mh"`, "modprobe ip_vs_mh, or use another scheduler: iwx-lb edit --scheduler wlc", fault.Failed},
+		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: proxy}, `add service 192.0.2.10:80: ipvs does not support forwarding "proxy"`, "", fault.Failed},
+		{lb.Operation{Verb: lb.EditService, Key: web, Virtual: v}, "edit service 192.0.2.10:80: it no longer exists", "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
+		{lb.Operation{Verb: lb.AddServer, Key: web, Virtual: v, Addr: web1}, "add server 192.0.2.1:80 of 192.0.2.10:80: it no longer exists", "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
+		{lb.Operation{Verb: "fix", Key: web}, "fix 192.0.2.10:80: unknown operation", "", fault.Failed},
 	} {
 		k := newTable()
 		k.without = "mh"

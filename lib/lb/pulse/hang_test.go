@@ -205,7 +205,7 @@ func TestHangIsFound(t *testing.T) {
 	w := watched(t, 2, check, 20*time.Millisecond, true)
 	for id := range w.servers {
 		took, reason := w.hang(t, id)
-		if w.wronged > 0 || took >= check.Timeout || !strings.HasSuffix(reason, ", and it accepts no connections") {
+		if w.wronged > 0 || took >= check.Timeout || !strings.HasSuffix(reason, ", and it is not accepting connections") {
 			t.Errorf("found after %v: %s", took, reason)
 		}
 		t.Logf("found after %v: %s", took, reason)

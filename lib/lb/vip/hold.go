@@ -85,7 +85,7 @@ func nft(ctx context.Context, command Command, text string) error {
 		exit.Stderr, _, _ = bytes.Cut(exit.Stderr, []byte("\n")) // the other lines repeat the command
 	}
 	if err != nil {
-		return fmt.Errorf("have clients wait: nft: %w", fault.WithStderr(err))
+		return fmt.Errorf("hold client connections: nft: %w", fault.WithStderr(err))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func TestQuorumIP(t *testing.T) {
 		node.apply(quorum)
 		var err error
 		manager.do(func() { err = manager.Apply(t.Context(), quorum) })
-		if err == nil || !strings.Contains(err.Error(), "is in use: another host on eth0, 02:00:00:00:00:02, has it") {
+		if err == nil || !strings.Contains(err.Error(), "is already in use on eth0 by another host, 02:00:00:00:00:02") {
 			t.Errorf("%s: %v", addr, err)
 		}
 	}

@@ -46,7 +46,7 @@ func TestTake(t *testing.T) {
 	go func() { taken <- next.take(ctx, items) }()
 	await(t, func() bool { return asked.Load() > 4 })
 	cancel()
-	if err := <-taken; err == nil || !strings.Contains(err.Error(), "another host on eth0, 02:00:00:00:00:01, has it") {
+	if err := <-taken; err == nil || !strings.Contains(err.Error(), "another host, 02:00:00:00:00:01") {
 		t.Errorf("both have it: %v", err)
 	}
 

@@ -125,7 +125,7 @@ func (h *heldAddress) locate() (err error) {
 	case Hidden:
 		h.link = host.Address{Interface: loopback}
 		if other := h.heldOn(""); other != "" {
-			err = fmt.Errorf("virtual IP %s is on %s of this server, which answers for it", h.addr, other)
+			err = fmt.Errorf("virtual IP %s is configured on %s, so this server answers for it", h.addr, other)
 			return fault.Hint(err, "ip address delete %s dev %s", netip.PrefixFrom(h.addr, h.addr.BitLen()), other)
 		}
 	default:
@@ -171,7 +171,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		return "", err
 	}
 	if h.Quorum && !h.addedByUs() && h.heldOn("") != "" {
-		return fmt.Sprintf("hold %s on %s, also without the system's own configuration", h.addr, h.heldOn("")), nil
+		return fmt.Sprintf("hold %s on %s, independently of the system's network configuration", h.addr, h.heldOn("")), nil
 	}
 	if !h.isHeld() {
 		if h.Role == Hidden {
@@ -368,9 +368,9 @@ func Network(here []host.Address, addr netip.Addr) (host.Address, error) {
 	if best.Prefix.IsValid() {
 		return best, nil
 	}
-	err := fault.New(fault.Failed, "virtual IP %s is in none of this server's networks", addr)
+	err := fault.New(fault.Failed, "virtual IP %s is not in any of this server's networks", addr)
 	slices.Sort(networks)
-	return best, fault.Hint(err, "choose a free address of %s", strings.Join(slices.Compact(networks), " or "))
+	return best, fault.Hint(err, "choose a free address in %s", strings.Join(slices.Compact(networks), " or "))
 }
 
 // Usable returns an error if addr cannot become a virtual IP: it is in no network of this server, is the
@@ -384,13 +384,13 @@ func Usable(ctx context.Context, here []host.Address, addr netip.Addr, holder fu
 	}
 	if link.Addr() == addr {
 		err := fault.New(fault.Failed, "%s is this server's own address on %s", addr, link.Interface)
-		return fault.Hint(err, "choose a free address of %s", link.Prefix.Masked())
+		return fault.Hint(err, "choose a free address in %s", link.Prefix.Masked())
 	}
 	network := link.Prefix.Masked()
 	isBroadcast := addr.Is4() && network.Bits() <= 30 && !network.Contains(addr.Next()) // smaller ones have none, RFC 3021
 	if network.Addr() == addr || isBroadcast {
-		err := fault.New(fault.Failed, "%s stands for all of the network %s", addr, network)
-		return fault.Hint(err, "choose a free address of it")
+		err := fault.New(fault.Failed, "%s is the network or broadcast address of %s", addr, network)
+		return fault.Hint(err, "choose a free host address in that network")
 	}
 	if _, held := (host.Facts{Addresses: here}).Find(addr); held {
 		return nil
@@ -403,6 +403,6 @@ func Usable(ctx context.Context, here []host.Address, addr netip.Addr, holder fu
 }
 
 func inUse(link string, addr netip.Addr, other net.HardwareAddr) error {
-	err := fault.New(fault.Failed, "virtual IP %s is in use: another host on %s, %s, has it", addr, link, other)
-	return fault.Hint(err, "find it: ip neighbour show dev %s; take the address from it, or choose another one", link)
+	err := fault.New(fault.Failed, "virtual IP %s is already in use on %s by another host, %s", addr, link, other)
+	return fault.Hint(err, "find the host: ip neighbour show dev %s; remove the address from it, or choose another one", link)
 }

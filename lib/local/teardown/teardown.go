@@ -124,7 +124,7 @@ func (s *Setup) undo(ctx context.Context, u state.Undo) (kept string, err error)
 	case Unit:
 		return "", s.EndUnit(ctx, u.Target)
 	}
-	return u.Kind + " " + u.Target + ", which a newer iwx made", nil
+	return u.Kind + " " + u.Target + ", which was created by a newer iwx", nil
 }
 
 // Sweep removes the state file first, since without it this server is not set up. Then it removes the files
@@ -155,7 +155,7 @@ func Sweep(paths host.Paths) (kept string, err error) {
 	case errors.Is(err, os.ErrNotExist):
 		return "", nil
 	case errors.Is(err, syscall.ENOTEMPTY):
-		return paths.Lib + ", which holds more than iwx put there", nil
+		return paths.Lib + ", which contains files that iwx did not create", nil
 	}
 	return "", err
 }

@@ -22,8 +22,8 @@ import (
 
 // Flags are the flags of verbs that can wait for the entry that they queue.
 type Flags struct {
-	Asked   bool          `name:"wait" help:"Wait until the nodes have done it."`
-	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Wait no longer than this; the nodes go on. Implies --wait."`
+	Asked   bool          `name:"wait" help:"Wait until the nodes have finished."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Maximum time to wait; the nodes continue regardless. Implies --wait."`
 }
 
 // Wanted reports whether one of the flags was given.
@@ -45,7 +45,7 @@ func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets qu
 	}
 	if errors.Is(err, context.Canceled) && c.Err() != nil {
 		p.progress.Clear()
-		c.Notef("the nodes go on; to wait again: iwx-queue wait %d", seq)
+		c.Notef("the nodes continue in the background; to keep waiting: iwx-queue wait %d", seq)
 	}
 	return err
 }
@@ -186,17 +186,17 @@ func (p *waiter) failure(n *cluster.Node) error {
 		return fault.Hint(fault.New(fault.Unhealthy, "node %s is %s and cannot reach %s", n.Name, n.Status.State, p.name()), "iwx-queue status")
 	}
 	if blocked.Attempts == 0 {
-		return fault.Hint(fault.New(fault.Unhealthy, "node %s cannot go on: %s", n.Name, blocked.Error), "on %s: journalctl -u iwx-queued", n.Name)
+		return fault.Hint(fault.New(fault.Unhealthy, "node %s cannot continue: %s", n.Name, blocked.Error), "on %s: journalctl -u iwx-queued", n.Name)
 	}
 	err := fault.New(fault.Unhealthy, "entry %d failed on %s: %s", blocked.Seq, n.Name, blocked.Error)
 	if blocked.Hung != nil {
-		err = fault.New(fault.Unhealthy, "entry %d does not end on %s: %s", blocked.Seq, n.Name, blocked.Reason(p.c.Now()))
+		err = fault.New(fault.Unhealthy, "entry %d is stuck on %s: %s", blocked.Seq, n.Name, blocked.Reason(p.c.Now()))
 	}
 	if n.Status.State == cluster.StateUnknown {
-		err = fault.New(fault.Unhealthy, "entry %d was cut short on %s, and its outcome is unknown", blocked.Seq, n.Name)
+		err = fault.New(fault.Unhealthy, "entry %d was interrupted on %s, and its outcome is unknown", blocked.Seq, n.Name)
 	}
 	if p.isRolling(blocked.Seq) {
-		err = fault.New(fault.Unhealthy, "%w; no further node starts it until that is fixed", err)
+		err = fault.New(fault.Unhealthy, "%w; no other node will start it until that is fixed", err)
 	}
 	if blocked.Seq != p.seq {
 		err = fault.New(fault.Unhealthy, "node %s cannot reach %s: %w", n.Name, p.name(), err)
@@ -217,7 +217,7 @@ func (p *waiter) late(after time.Duration) error {
 		who = append(who, fmt.Sprintf("%s (%s)", p.left[i].Name, stage(&p.left[i])))
 	}
 	return fault.Hint(
-		fault.New(fault.TimedOut, "after %s %s is not done on %s; the work goes on", cli.Duration(after), p.name(), cli.JoinAtMost(who, 5)),
+		fault.New(fault.TimedOut, "after %s, %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), cli.JoinAtMost(who, 5)),
 		"iwx-queue wait %d", p.seq)
 }
 

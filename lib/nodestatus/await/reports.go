@@ -26,7 +26,7 @@ func Reports(c *cli.Context, server *local.Server, ids []string, timeout time.Du
 		nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(ids, n.ID) })
 		return err
 	}
-	daemonOff := len(ids) > 0 && server.WarnIfDown(c, "no node can be asked")
+	daemonOff := len(ids) > 0 && server.WarnIfDown(c, "the nodes cannot be queried")
 	err = server.Store.Follow(ctx, func() (bool, error) {
 		err := read()
 		return daemonOff || !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return Reporting(&n, number) }), err

@@ -131,9 +131,9 @@ func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
 			continue // it does not exist here
 		}
 		if applyErr := engine.Apply(ctx, lb.Diff(lb.Table{}, table)); applyErr != nil {
-			return fault.WithCode(fmt.Errorf("%s; engine %s still balances: %w", successor, name, applyErr), fault.Failed)
+			return fault.WithCode(fmt.Errorf("%s; engine %s is still balancing: %w", successor, name, applyErr), fault.Failed)
 		}
-		b.log.Info("engine emptied: this manager was replaced", "engine", name, "services", len(table))
+		b.log.Info("engine cleared: this manager was replaced", "engine", name, "services", len(table))
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func CheckEnginesEmpty(ctx context.Context, s *local.Server) error {
 		if observeErr != nil || len(table) == 0 { // an engine that cannot be read does not exist here
 			continue
 		}
-		return fmt.Errorf("engine %s still balances", name)
+		return fmt.Errorf("engine %s is still balancing", name)
 	}
 	return nil
 }
@@ -239,15 +239,15 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	}
 
 	// Set the line that systemctl status shows.
-	text := fmt.Sprintf("%s over %s, engine %s", cli.Count(len(setup.Policies), "service", "services"),
+	text := fmt.Sprintf("%s across %s, engine %s", cli.Count(len(setup.Policies), "service", "services"),
 		cli.Count(len(servers), "server", "servers"), setup.Engine)
 	switch {
 	case setup.External:
-		text = "an external balancer balances; checking alone"
+		text = "an external balancer is in use; only running health checks"
 	case len(setup.Policies) == 0:
 		text = "nothing to balance"
 	case setup.Stopped:
-		text = "stopped: the manager answers alone"
+		text = "stopped: the manager answers all connections itself"
 	}
 	if text != b.status {
 		daemon.Status(text)
@@ -364,7 +364,7 @@ func Usable(ctx context.Context, s *local.Server, engine string) error {
 	case engine == "haproxy":
 		return haproxy.Available(s.Paths)
 	case s.Sandboxed():
-		return fault.Hint(fault.New(fault.Failed, "engine %s is the kernel's, which is not touched below a root directory", engine), "iwx-lb engine haproxy")
+		return fault.Hint(fault.New(fault.Failed, "engine %s runs in the kernel and cannot be used with an alternate root directory", engine), "iwx-lb engine haproxy")
 	}
 	return ipvs.Available(ctx)
 }

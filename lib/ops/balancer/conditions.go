@@ -29,7 +29,7 @@ func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 	}
 	empty := slices.DeleteFunc(Pools(&report), func(p cli.Condition) bool { return p.Severity != cli.Failed })
 	for i := range empty {
-		empty[i].Detail, empty[i].Hint = "no server is left for it", "iwx-lb status"
+		empty[i].Detail, empty[i].Hint = "no healthy server is left", "iwx-lb status"
 	}
 	return Summary(&report, empty, Members(&report, b.Setup.Drains)), nil
 }

@@ -76,7 +76,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 		if n := &nodes[i]; n.Membership == cluster.Member {
 			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: []netip.Addr{n.Address}, Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			if n.NotConnected() && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {
-				list[len(list)-1].Unready = "it has not connected since the manager was restored, and may have the former one's files mounted"
+				list[len(list)-1].Unready = "it has not connected since the manager was restored, and may still have the old manager's shares mounted"
 			}
 		}
 	}
@@ -89,7 +89,7 @@ func outdated(n *cluster.Node, lastSite uint64) string {
 	if n.Settled(lastSite) || slices.Contains([]string{cluster.StateCurrent, cluster.StateReplaying, cluster.StateFetching, cluster.StateWaiting}, state) {
 		return ""
 	}
-	return fmt.Sprintf("it has not got the latest sites: its queue is %s", state)
+	return fmt.Sprintf("it is missing the latest site changes: its queue is %s", state)
 }
 
 // profileFromStatus reconstructs a server's profile from its last status, for a restored manager that has

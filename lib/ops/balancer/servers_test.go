@@ -87,8 +87,8 @@ func TestNewNodeWaitsForItsBaseline(t *testing.T) {
 	}
 	joinNodes(t, s, 1)
 	for done, want := range []string{
-		"it is new, and has replayed 0 of 2 entries of the baseline", "it is new, and has replayed 1 of 2 entries of the baseline",
-		"it is new, and has replayed 1 of 2 entries of the baseline", "", "",
+		"it is new and has replayed 0 of 2 baseline entries", "it is new and has replayed 1 of 2 baseline entries",
+		"it is new and has replayed 1 of 2 baseline entries", "", "",
 	} {
 		applies(t, s, uint64(done))
 		if got, err := Servers(ctx, s, nil); err != nil || len(got) != 2 || got[1].Unready != want {

@@ -194,7 +194,7 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 			}
 		}
 		if spared := a.accounts.End(ctx, &spec); spared != "" {
-			a.warnf("processes of user %s go on: %s", spec.User, spared)
+			a.warnf("processes of user %s are still running: %s", spec.User, spared)
 		}
 	}
 	return nil
@@ -296,7 +296,7 @@ func (a *applier) writeCertificate(ctx context.Context, spec *site.Spec) (has bo
 		return false, nil
 	}
 	if site.PairDigest(pem) != spec.Certificate {
-		return false, fault.Errorf("certificate of %s: what the manager sent is not certificate %s", spec.Domain, spec.Certificate)
+		return false, fault.Errorf("certificate of %s: the manager sent something other than certificate %s", spec.Domain, spec.Certificate)
 	}
 	if err := atomicfile.MkdirAll(a.certificates, 0o700); err != nil {
 		return false, err

@@ -147,7 +147,7 @@ func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*sta
 	}
 	for _, p := range setup.Policies {
 		if (p.Check.Kind == health.HTTP || p.Check.Kind == health.HTTPS) && p.Persistence == 0 && !p.OneServer {
-			warnings = append(warnings, fmt.Sprintf("policy %s logs visitors out, as each server has sessions of its own: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
+			warnings = append(warnings, fmt.Sprintf("policy %s logs visitors out, because each server has its own sessions: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
 		}
 	}
 	return warnings, nil
@@ -171,8 +171,8 @@ func (e *Editor) undo(c *cli.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
 	defer cancel()
 	if undoErr := e.settleLeftovers(ctx); undoErr != nil {
-		return fault.Hint(fault.New(fault.CodeOf(cause), "%w; and cannot undo all of it: %w", cause, undoErr),
-			"fix that; the next run of iwx-site that changes sites undoes the rest")
+		return fault.Hint(fault.New(fault.CodeOf(cause), "%w; the rollback also failed: %w", cause, undoErr),
+			"fix that; the next site change will finish the rollback")
 	}
 	return cause
 }

@@ -108,7 +108,7 @@ func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRo
 	if err != nil || row != nil {
 		return row, err
 	}
-	return nil, fault.Hint(fault.New(fault.Failed, "no site is called %s", name), "iwx-site list")
+	return nil, fault.Hint(fault.New(fault.Failed, "no such site: %s", name), "iwx-site list")
 }
 
 // applierFor returns an applier that knows what the sites of an intent take over.
@@ -307,7 +307,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		}
 	}
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
-		e.applier.warnf("%s; iwx-queued tries every hour to delete the user there, and then frees the name", fault.Message(err))
+		e.applier.warnf("%s; iwx-queued retries deleting the user there every hour, and then frees the name", fault.Message(err))
 		return e.applier.pruneCertificates(ctx)
 	}
 	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
@@ -334,10 +334,10 @@ func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps fun
 func CheckShare(c *cli.Context, server *local.Server) error {
 	homes, share := server.Config.Homes(), Share(server)
 	if homes == "" {
-		return fault.Hint(fault.New(fault.Failed, "no storage is shared, so no home would be the same on all servers"), "set site.home in iwx.toml(5), or storage.enabled")
+		return fault.Hint(fault.New(fault.Failed, "there is no shared storage for the site homes"), "set site.home in iwx.toml(5), or storage.enabled")
 	}
 	if share == "" {
-		return fault.Hint(fault.New(fault.Usage, "site.home %s lies on no share", homes), "name a directory below one of storage.share in iwx.toml(5)")
+		return fault.Hint(fault.New(fault.Usage, "site.home %s is not on a share", homes), "set it to a directory under a storage.share path in iwx.toml(5)")
 	}
 	if !server.Sandboxed() { // first, as everything else hangs while the NFS server is down
 		wanted, err := desired.Desired(c, server)
@@ -351,7 +351,7 @@ func CheckShare(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if info, err := os.Stat(filepath.Join(server.Root, share)); err != nil || !info.IsDir() {
-		return fault.Hint(fault.New(fault.Failed, "share %s is not there", share), "iwx-cluster-setup status")
+		return fault.Hint(fault.New(fault.Failed, "share %s does not exist", share), "iwx-cluster-setup status")
 	}
 	return nil
 }
@@ -388,7 +388,7 @@ func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
 	for i := range specs {
 		err := homes.Make(ctx, &specs[i].Site)
 		if errors.Is(err, fs.ErrPermission) && e.Config.Storage.Server != "" {
-			err = fault.Hint(err, "have %s export the share to this server with rw,no_root_squash, exports(5)", e.Config.Storage.Server)
+			err = fault.Hint(err, "make %s export the share to this server with rw,no_root_squash; see exports(5)", e.Config.Storage.Server)
 		}
 		if err != nil {
 			return fmt.Errorf("site %s: %w", specs[i].Domain, err)
@@ -401,7 +401,7 @@ func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
 			break
 		}
 		if err := homes.Limit(&specs[i].Site); err != nil {
-			e.applier.warnf("quotas do not count: %s", fault.Message(err))
+			e.applier.warnf("quotas are not enforced: %s", fault.Message(err))
 			break // the others are on the same file system
 		}
 	}
@@ -456,7 +456,7 @@ func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spe
 		}
 	}
 	if len(lost) > 0 {
-		e.applier.warnf("the files of %s are missing; bring them back: iwx-site recover --all; or begin with none: mkdir %s",
+		e.applier.warnf("the files of %s are missing; restore them: iwx-site recover --all; or start empty: mkdir %s",
 			cli.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {

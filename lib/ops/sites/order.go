@@ -88,7 +88,7 @@ func (a *orderRun) run(c *cli.Context, order *site.Order, lock *os.File) (err er
 		return err
 	}
 	if err := a.reload(c, order); err != nil {
-		return fault.Errorf("the sites are in place, and the reload failed: %w", err)
+		return fault.Errorf("the sites are in place, but the reload failed: %w", err)
 	}
 	if refused != nil {
 		return refused

@@ -19,8 +19,8 @@ func (e *Editor) OrderAll(c *cli.Context) (*site.Order, error) {
 	}
 	for i := range here {
 		if former := here[i].WebServer; former != e.webName {
-			return nil, fault.Hint(fault.New(fault.Failed, "site %s was made for web server %q, and this server has %q now", here[i].Domain, former, e.webName),
-				"site.web_server in iwx.toml(5)")
+			return nil, fault.Hint(fault.New(fault.Failed, "site %s was created for web server %q, but this server now uses %q", here[i].Domain, former, e.webName),
+				"check site.web_server in iwx.toml(5)")
 		}
 	}
 	rows, err := e.Store.Sites(c)

@@ -139,7 +139,7 @@ func (c *Child) outcome(ctx context.Context, id ID) (Result, error) {
 			}
 		}
 		if err == nil && state == NeverStarted {
-			result = c.notBegun(id, "the shim "+c.shim+" ended before it started the command")
+			result = c.notBegun(id, "the shim "+c.shim+" exited before starting the command")
 		}
 		return result, err
 	}

@@ -41,7 +41,7 @@ func TestShimIsKept(t *testing.T) {
 
 	untidy := sh("cat; echo error >&2; sleep 600 & exit 3")
 	untidy.Dir, untidy.Umask, untidy.Stdin, untidy.Env = t.TempDir(), 0o077, []byte("input"), []string{path, "LEFT=over"}
-	if r := run(t, c, untidy); r.Code != 3 || !strings.Contains(r.Note, "ended 1 process") {
+	if r := run(t, c, untidy); r.Code != 3 || !strings.Contains(r.Note, "killed 1 leftover process") {
 		t.Errorf("%+v", r)
 	}
 	if r := run(t, c, Spec{Argv: []string{"/missing"}}); r.Outcome != NotStarted {

@@ -140,7 +140,7 @@ func (f attemptDirs) inspect(id ID) (State, record.Page, Result, error) {
 			Ended: unixMilli(page.Result.Ended), Duration: page.Result.Duration,
 		}
 	case page.Mark != nil:
-		r = Result{Outcome: Unknown, Code: -1, Error: "the command was cut short: its shim ended without a result"}
+		r = Result{Outcome: Unknown, Code: -1, Error: "the command was interrupted: its shim exited without a result"}
 	default:
 		return NeverStarted, page, Result{}, nil
 	}
@@ -159,7 +159,7 @@ func (f attemptDirs) inspect(id ID) (State, record.Page, Result, error) {
 // If its files were removed meanwhile, that is unknown: it may have run, or run yet.
 func (f attemptDirs) notBegun(id ID, why string) Result {
 	if _, err := os.Lstat(f.specPath(id)); errors.Is(err, fs.ErrNotExist) {
-		return Result{Outcome: Unknown, Code: -1, Error: "the files of the attempt were removed while it ran"}
+		return Result{Outcome: Unknown, Code: -1, Error: "the attempt's files were removed while it was running"}
 	}
 	return notStarted(why)
 }

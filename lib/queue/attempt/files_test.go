@@ -108,7 +108,7 @@ func TestShimLocksByItself(t *testing.T) {
 	}
 	// A second start of the same attempt does nothing.
 	code, stderr := runShim(t, f)
-	if want := "iwx-attempt: " + f.dir(testID) + ": this attempt was started before\n"; code != 1 || stderr != want {
+	if want := "iwx-attempt: " + f.dir(testID) + ": this attempt was already started\n"; code != 1 || stderr != want {
 		t.Errorf("second start: exit code %d, %q", code, stderr)
 	}
 	if _, r := state(t, f); r.Stdout.Size != int64(len("here\n")) {
@@ -158,7 +158,7 @@ func TestUnkillable(t *testing.T) {
 		_, r = state(t, f)
 		left = killAll(t, dir)
 	}
-	const want = "cannot end some processes of the command: operation not permitted"
+	const want = "cannot kill some of the command's processes: operation not permitted"
 	if r.Outcome != TimedOut || r.Code != -1 || r.Error != want || r.Ended.IsZero() {
 		t.Errorf("got %v, code %d, %q", r.Outcome, r.Code, r.Error)
 	}
@@ -219,7 +219,7 @@ func TestShimRefusesTornSpec(t *testing.T) {
 	if err := os.Truncate(f.specPath(testID), info.Size()-1); err != nil {
 		t.Fatal(err)
 	}
-	if code, stderr := runShim(t, f); code != 1 || stderr != "iwx-attempt: attempt record is torn or damaged\n" {
+	if code, stderr := runShim(t, f); code != 1 || stderr != "iwx-attempt: attempt record is incomplete or damaged\n" {
 		t.Errorf("shim: exit code %d, %q", code, stderr)
 	}
 	if s, _ := state(t, f); s != NeverStarted {
@@ -273,7 +273,7 @@ func TestFilesRemoved(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(at, "go"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := await(t, running); got.Outcome != Unknown || got.Error != "the files of the attempt were removed while it ran" {
+		if got := await(t, running); got.Outcome != Unknown || got.Error != "the attempt's files were removed while it was running" {
 			t.Errorf("%v, %q", got.Outcome, got.Error)
 		}
 	})

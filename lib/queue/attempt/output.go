@@ -44,7 +44,7 @@ func (o Output) String() string {
 		return b.String()
 	}
 	printable(&b, o.Head)
-	fmt.Fprintf(&b, "\n… %d bytes left out …\n", n)
+	fmt.Fprintf(&b, "\n… %d bytes omitted …\n", n)
 	printable(&b, o.Tail)
 	return b.String()
 }

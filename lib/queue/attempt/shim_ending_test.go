@@ -223,7 +223,7 @@ func TestOutputString(t *testing.T) {
 		{"empty", Output{}, ""},
 		{"text", Output{Head: []byte("a\tb\n"), Size: 4}, "a\tb\n"},
 		{"rune across the parts", Output{Head: []byte("\xc3"), Tail: []byte("\xbc"), Size: 2}, "ü"},
-		{"left out", Output{Head: []byte("a"), Tail: []byte("z"), Size: 1236}, "a\n… 1234 bytes left out …\nz"},
+		{"left out", Output{Head: []byte("a"), Tail: []byte("z"), Size: 1236}, "a\n… 1234 bytes omitted …\nz"},
 		{"terminal", Output{Head: []byte("\x1b[2J\r\x7f\u009b\xff"), Size: 9}, `\x1b[2J\x0d\x7f\u009b\xff`},
 	}
 	for _, tt := range tests {

@@ -25,11 +25,11 @@ func TestLeftIsNamed(t *testing.T) {
 	}
 	tests := []struct{ name, script, note string }{
 		{"nothing", "sleep 0.01; echo x | cat", ""},
-		{"a daemon", "setsid nohup sleep 987 >/dev/null 2>&1 & up $!", `^ended 1 process that was left: pid \d+ sleep$`},
-		{"a failure", "sleep 987 & up $!; exit 3", `^ended 1 process that was left: pid \d+ sleep$`},
-		{"more than one", "sleep 987 & up $!; (sleep 987 & up $!)", `^ended 2 processes that were left: pid \d+ sleep, pid \d+ sleep$`},
-		{"many", "for i in 1 2 3 4 5 6 7 8 9 10; do sleep 987 & up $!; done", `^ended 10 processes that were left: (pid \d+ sleep, ){7}pid \d+ sleep and 2 more$`},
-		{"an odd name", `"` + stay + `" 987 & up $!`, `^ended 1 process that was left: pid \d+ a stay\) R\\x0a$`},
+		{"a daemon", "setsid nohup sleep 987 >/dev/null 2>&1 & up $!", `^killed 1 leftover process: pid \d+ sleep$`},
+		{"a failure", "sleep 987 & up $!; exit 3", `^killed 1 leftover process: pid \d+ sleep$`},
+		{"more than one", "sleep 987 & up $!; (sleep 987 & up $!)", `^killed 2 leftover processes: pid \d+ sleep, pid \d+ sleep$`},
+		{"many", "for i in 1 2 3 4 5 6 7 8 9 10; do sleep 987 & up $!; done", `^killed 10 leftover processes: (pid \d+ sleep, ){7}pid \d+ sleep and 2 more$`},
+		{"an odd name", `"` + stay + `" 987 & up $!`, `^killed 1 leftover process: pid \d+ a stay\) R\\x0a$`},
 	}
 	// A process gets its name when the program replaces the shell.
 	const up = "up() { while grep -qE '^(sh|setsid|nohup)$' /proc/$1/comm; do sleep 0.01; done; }\n"
@@ -133,7 +133,7 @@ func TestHungLeftovers(t *testing.T) {
 		{"two of them", "touch DIR/x & touch DIR/y & wait", hungWait(),
 			`^2 processes cannot be killed: pid \d+ touch \(state D\), pid \d+ touch \(state D\)$`, TimedOut, "^$"},
 		{"left by a command", `touch DIR/x & until grep -q '^State:.D' /proc/$!/status; do sleep 0.01; done; exit 3`, 0,
-			`^pid \d+ touch cannot be killed, state D$`, Exited, `^ended 1 process that was left: pid \d+ touch$`},
+			`^pid \d+ touch cannot be killed, state D$`, Exited, `^killed 1 leftover process: pid \d+ touch$`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

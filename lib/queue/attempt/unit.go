@@ -153,7 +153,7 @@ func (u *Unit) startUnit(ctx context.Context, id ID) error {
 	_ = wait.Until(ctx, tries.Failed, func() (bool, error) {
 		started, err := u.units.Start(ctx, id.unit(), description, []string{u.shim, u.dir(id)})
 		if err == nil && !started {
-			err = fault.New(fault.Busy, "there is a unit %[1]s already, see systemctl status %[1]s", id.unit())
+			err = fault.New(fault.Busy, "unit %[1]s already exists; see systemctl status %[1]s", id.unit())
 		}
 		last = err
 		return err == nil || fault.CodeOf(err) != fault.Busy || u.begun(id), nil
@@ -182,7 +182,7 @@ func (u *Unit) awaitResult(ctx context.Context, id ID) (Result, error) {
 			continue // it began at the last moment
 		}
 		if err == nil && state == NeverStarted {
-			result = u.notBegun(id, "the unit "+id.unit()+" ended before it started the command")
+			result = u.notBegun(id, "the unit "+id.unit()+" exited before starting the command")
 		}
 		return result, err
 	}
@@ -232,7 +232,7 @@ func (u *Unit) conclude(ctx context.Context, id ID) (State, Result, error) {
 func checkShim(shim string) error {
 	if err := unix.Access(shim, unix.X_OK); err != nil {
 		return fault.Hint(fault.New(fault.Usage, "shim %s: %w", shim, err),
-			"iwx-attempt is part of iwx and belongs into libexec: install iwx again")
+			"iwx-attempt is part of iwx and should be in libexec: reinstall iwx")
 	}
 	return nil
 }

@@ -286,8 +286,8 @@ func TestUnitNotStarted(t *testing.T) {
 	}
 	os.Remove(gone)
 	for want, u := range map[string]*Unit{
-		"start iwx-replay-1-42.service: access denied":                         newUnit(t, t.TempDir(), refused),
-		"the unit iwx-replay-1-42.service ended before it started the command": vanished,
+		"start iwx-replay-1-42.service: access denied":                        newUnit(t, t.TempDir(), refused),
+		"the unit iwx-replay-1-42.service exited before starting the command": vanished,
 	} {
 		r := await(t, start(t, u, sh("true")))
 		if r.Outcome != NotStarted || r.Code != 125 || r.Error != want {

@@ -74,10 +74,10 @@ func OpenContent(dir string) (*os.File, error) {
 	fd, err := unix.Openat2(unix.AT_FDCWD, dir, how)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fault.New(fault.Failed, "%s is not there", dir)
+		return nil, fault.New(fault.Failed, "%s does not exist", dir)
 	case errors.Is(err, unix.ELOOP):
-		return nil, fault.Hint(fault.New(fault.Failed, "%s has a link on its way, and links of users are not followed", dir),
-			"if the directory is right, name it in the configuration without the link")
+		return nil, fault.Hint(fault.New(fault.Failed, "the path %s contains a symlink, and users' symlinks are not followed", dir),
+			"if the directory is correct, use its real path in the configuration")
 	case err != nil:
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
@@ -106,7 +106,7 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 			}
 			f, err := openIn(dir, name, unix.O_RDONLY)
 			if errors.Is(err, unix.ELOOP) {
-				return bad("is a link")
+				return bad("is a symlink")
 			}
 			if err != nil {
 				return err
@@ -114,7 +114,7 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 			defer f.Close()
 			const maxBytes = 1 << 20
 			if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxBytes {
-				return errors.Join(bad("is no file of settings"), err)
+				return errors.Join(bad("is not a valid settings file"), err)
 			}
 			text, err := io.ReadAll(io.LimitReader(f, maxBytes))
 			if err != nil {

@@ -141,7 +141,7 @@ func TestOpenContentFollowsNoLink(t *testing.T) {
 	if err := os.Symlink("real", filepath.Join(dir, "link")); err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range map[string]string{"link/www": "has a link on its way", "link": "has a link on its way", "none": "is not there", "real/www": ""} {
+	for path, want := range map[string]string{"link/www": "contains a symlink", "link": "contains a symlink", "none": "does not exist", "real/www": ""} {
 		f, err := OpenContent(filepath.Join(dir, path))
 		if err == nil {
 			f.Close()

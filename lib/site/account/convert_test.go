@@ -64,7 +64,7 @@ func TestConvert(t *testing.T) {
 	if err := os.Chown(dir+"/home", 20000, 20000); err != nil {
 		t.Fatal(err)
 	}
-	if what, err := h.Differ(t.Context(), []*site.Site{s}); err != nil || what[s.Domain].NotFixedBySync || !strings.Contains(what[s.Domain].Description, "still belongs to its user") {
+	if what, err := h.Differ(t.Context(), []*site.Site{s}); err != nil || what[s.Domain].NotFixedBySync || !strings.Contains(what[s.Domain].Description, "still owned by its user") {
 		t.Errorf("%+v, %v", what, err)
 	}
 	for range 2 {

@@ -205,7 +205,7 @@ func makeHome(dir *os.File, s *site.Site, gid int, mode uint32, replaceForeign b
 			return nil, err
 		}
 	}
-	return nil, fault.New(fault.Failed, "%s/%s is replaced all the time", dir.Name(), site.HomeName)
+	return nil, fault.New(fault.Failed, "%s/%s keeps being replaced", dir.Name(), site.HomeName)
 }
 
 // isEmpty reports whether a directory is empty, apart from the link that makeHome makes first. The
@@ -251,7 +251,7 @@ func setModeAndOwner(dir *os.File, uid, gid int, mode uint32) error {
 }
 
 // errNoDir is the error of makeDir for anything but a directory.
-var errNoDir = errors.New("it is there, and no directory")
+var errNoDir = errors.New("it exists but is not a directory")
 
 // makeDir opens the directory name in parent, and returns it with its status. If it is missing, makeDir
 // makes it, owned by root. For a link or another file, the error is errNoDir. The caller closes dir.
@@ -312,7 +312,7 @@ func directories(s *site.Site) []directory {
 	list := []directory{{"directory", s.Dir, 0}, {"home", path.Join(s.Dir, site.HomeName), s.UID}, {"document root", s.Root, s.UID}}
 	if s.PHP != "" {
 		for _, name := range site.PHPDirs() {
-			list = append(list, directory{"directory " + name + " of PHP", s.PHPDir(name), s.UID})
+			list = append(list, directory{"directory " + name + " for PHP", s.PHPDir(name), s.UID})
 		}
 	}
 	return list
@@ -378,9 +378,9 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 		case !exists:
 			return site.Drift{Description: fmt.Sprintf("its %s is missing: %s", want.what, want.path)}, nil
 		case present.mode&unix.S_IFMT != unix.S_IFDIR:
-			return site.Drift{Description: fmt.Sprintf("its %s is no directory: %s", want.what, want.path), NotFixedBySync: true}, nil
+			return site.Drift{Description: fmt.Sprintf("its %s is not a directory: %s", want.what, want.path), NotFixedBySync: true}, nil
 		case want.owner == 0 && present.owner == fmt.Sprint(s.UID):
-			return site.Drift{Description: "its directory still belongs to its user (once it is converted, programs that run there can make no files in it): " + want.path, All: true}, nil
+			return site.Drift{Description: "its directory is still owned by its user (after the conversion, programs running there can no longer create files in it): " + want.path, All: true}, nil
 		case present.owner != fmt.Sprint(want.owner):
 			stays := present.owner != "0"
 			if !stays { // Make gives a directory of root's to the user only if it is empty
@@ -390,7 +390,7 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 				}
 				stays = len(out) > 0
 			}
-			return site.Drift{Description: fmt.Sprintf("its %s belongs to id %s instead of %d: %s", want.what, present.owner, want.owner, want.path), NotFixedBySync: stays}, nil
+			return site.Drift{Description: fmt.Sprintf("its %s is owned by id %s instead of %d: %s", want.what, present.owner, want.owner, want.path), NotFixedBySync: stays}, nil
 		}
 	}
 	return d, nil

@@ -71,8 +71,8 @@ func openLimited(path string) (*os.File, error) {
 	const enforced = 1 << 1 // FS_QUOTA_UDQ_ENFD
 	if err := quotactl(dir, getState, 0, unsafe.Pointer(&state)); err != nil || state.Flags&enforced == 0 {
 		dir.Close()
-		return nil, fault.Hint(fault.New(fault.Failed, "the file system of %s does not limit the space of users", path),
-			"ext4 and XFS can: see QUOTAS in iwx-site(8)")
+		return nil, fault.Hint(fault.New(fault.Failed, "the file system of %s does not enforce user quotas", path),
+			"ext4 and XFS support them: see QUOTAS in iwx-site-files(7)")
 	}
 	return dir, nil
 }

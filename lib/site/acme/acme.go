@@ -106,7 +106,7 @@ func (o *Order) Place(ctx context.Context, conn io.ReadWriteCloser, answer func(
 			return m.Result, nil
 		}
 		if m.Challenge == nil || !tokenText().MatchString(m.Challenge.Token) || !keyText().MatchString(m.Challenge.Text) {
-			return nil, fault.New(fault.Failed, "iwx-acme sent a challenge that is none")
+			return nil, fault.New(fault.Failed, "iwx-acme sent an invalid challenge")
 		}
 		var a Answer
 		if err := answer(ctx, m.Challenge); err != nil {
@@ -122,7 +122,7 @@ func broken(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return fault.New(fault.Failed, "iwx-acme has ended: %w", err)
+	return fault.New(fault.Failed, "iwx-acme exited: %w", err)
 }
 
 // Conversation is the side of iwx-acme.
@@ -136,7 +136,7 @@ func Converse(r io.Reader, w io.Writer) (*Conversation, *Order, error) {
 	c := &Conversation{json.NewDecoder(r), json.NewEncoder(w)}
 	o := &Order{}
 	if err := c.in.Decode(o); err != nil {
-		return nil, nil, fault.New(fault.Usage, "standard input has no order of iwx-site(8): %w", err)
+		return nil, nil, fault.New(fault.Usage, "standard input does not contain an order from iwx-site(8): %w", err)
 	}
 	return c, o, nil
 }
@@ -158,7 +158,7 @@ func (c *Conversation) Present(ch *Challenge) error {
 }
 
 // ErrUnanswered is the error of Present if a server does not answer the challenge.
-var ErrUnanswered = fault.New(fault.Failed, "the authority was not asked")
+var ErrUnanswered = fault.New(fault.Failed, "the certificate authority was not contacted")
 
 // End sends the result.
 func (c *Conversation) End(r *Result) error { return c.out.Encode(message{Result: r}) }
@@ -167,7 +167,7 @@ func (c *Conversation) End(r *Result) error { return c.out.Encode(message{Result
 func ParseEAB(text []byte) (keyID, hmac string, err error) {
 	words := bytes.Fields(text)
 	if len(words) != 2 || !regexp.MustCompile(`^[A-Za-z0-9_-]+=*$`).Match(words[1]) {
-		return "", "", fault.New(fault.Usage, "it has not the key ID and the HMAC key in base64url, with a space between")
+		return "", "", fault.New(fault.Usage, "expected the key ID and the base64url HMAC key, separated by a space")
 	}
 	return string(words[0]), string(words[1]), nil
 }

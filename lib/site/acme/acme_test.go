@@ -18,12 +18,12 @@ func TestHostileAgent(t *testing.T) {
 	}{
 		{good + `{"result": {"error": "no"}}`, ""},
 		{`{"result": {"error": "` + strings.Repeat("é", maxError) + `"}}`, ""},
-		{`{"challenge": {"domain": "a.example", "token": "../../etc/cron.d/x", "text": "abc.def"}}`, "a challenge that is none"},
-		{`{"challenge": {"domain": "a.example", "token": "", "text": "abc.def"}}`, "a challenge that is none"},
-		{`{"challenge": {"domain": "a.example", "token": "abc", "text": "<script>.x"}}`, "a challenge that is none"},
-		{`{}`, "a challenge that is none"},
-		{good + `nonsense`, "iwx-acme has ended"},
-		{strings.Repeat(good, maxMessages/len(good)+2), "iwx-acme has ended"},
+		{`{"challenge": {"domain": "a.example", "token": "../../etc/cron.d/x", "text": "abc.def"}}`, "an invalid challenge"},
+		{`{"challenge": {"domain": "a.example", "token": "", "text": "abc.def"}}`, "an invalid challenge"},
+		{`{"challenge": {"domain": "a.example", "token": "abc", "text": "<script>.x"}}`, "an invalid challenge"},
+		{`{}`, "an invalid challenge"},
+		{good + `nonsense`, "iwx-acme exited"},
+		{strings.Repeat(good, maxMessages/len(good)+2), "iwx-acme exited"},
 	} {
 		here, there := net.Pipe()
 		go func() {

@@ -55,7 +55,7 @@ func (a *Agent) Serve(ctx context.Context, talk *acme.Conversation, order *acme.
 	}
 	switch {
 	case refused:
-		result = &acme.Result{Error: "the authority refuses: " + problem.Detail}
+		result = &acme.Result{Error: "the certificate authority refused: " + problem.Detail}
 		for _, sub := range problem.SubProblems {
 			result.Error += fmt.Sprintf("; %s: %s", sub.Identifier.Value, sub.Detail)
 		}
@@ -101,7 +101,7 @@ func (a *Agent) carryOut(ctx context.Context) (*acme.Result, error) {
 	config.HTTPClient.Transport = prompt{config.HTTPClient.Transport}
 	client, err := lego.NewClient(config) // gets the directory
 	if err != nil {
-		return nil, fmt.Errorf("the authority does not answer: %w", err)
+		return nil, fmt.Errorf("the certificate authority is not responding: %w", err)
 	}
 	a.answered = true
 
@@ -152,7 +152,7 @@ func (a *Agent) carryOut(ctx context.Context) (*acme.Result, error) {
 	}
 	block, _ := pem.Decode(issued.Certificate)
 	if block == nil {
-		return nil, errors.New("the authority sent no certificate")
+		return nil, errors.New("the certificate authority sent no certificate")
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {

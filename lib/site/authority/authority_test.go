@@ -83,15 +83,15 @@ func TestRefusals(t *testing.T) {
 	}{
 		{
 			429, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many new orders"}`, "7200",
-			acme.Result{Error: "the authority refuses: too many new orders", AffectsAll: true, Retry: now.Add(2 * time.Hour)},
+			acme.Result{Error: "the certificate authority refused: too many new orders", AffectsAll: true, Retry: now.Add(2 * time.Hour)},
 		},
 		{
 			503, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "Service busy; retry later."}`, "",
-			acme.Result{Error: "the authority refuses: Service busy; retry later.", AffectsAll: true},
+			acme.Result{Error: "the certificate authority refused: Service busy; retry later.", AffectsAll: true},
 		},
 		{
 			400, `{"type": "urn:ietf:params:acme:error:rejectedIdentifier", "detail": "no", "subproblems": [{"detail": "policy", "identifier": {"type": "dns", "value": "a.example"}}]}`, "",
-			acme.Result{Error: "the authority refuses: no; a.example: policy"},
+			acme.Result{Error: "the certificate authority refused: no; a.example: policy"},
 		},
 	} {
 		order := orderFor(t, refusing(t, tt.status, tt.problem, tt.retry))
@@ -113,7 +113,7 @@ func TestRefusals(t *testing.T) {
 func TestAuthorityIsDown(t *testing.T) {
 	order := orderFor(t, "https://127.0.0.1:1/directory")
 	got := (&Agent{Now: time.Now}).Serve(t.Context(), nil, order)
-	if !strings.HasPrefix(got.Error, "the authority does not answer: ") || !strings.Contains(got.Error, "connection refused") || !got.AffectsAll {
+	if !strings.HasPrefix(got.Error, "the certificate authority is not responding: ") || !strings.Contains(got.Error, "connection refused") || !got.AffectsAll {
 		t.Errorf("got %+v", *got)
 	}
 }

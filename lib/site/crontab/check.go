@@ -34,7 +34,7 @@ func Check(ctx context.Context, name, text string) (warnings []string, err error
 		return c.job(parsed.(Job))
 	})
 	for _, missing := range c.missing {
-		warnings = append(warnings, fmt.Sprintf("%s: there is no program %s on this server", name, missing))
+		warnings = append(warnings, fmt.Sprintf("%s: program %s not found on this server", name, missing))
 	}
 	return warnings, err
 }
@@ -54,16 +54,16 @@ func (c *cronEnv) setting(s setting) error {
 		return nil
 	}
 	if variable := expansion().FindString(s.value); variable != "" {
-		return fmt.Errorf("cron(8) does not replace %s in the value of %s: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin", variable, s.name)
+		return fmt.Errorf("cron(8) does not expand %s in the value of %s: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin", variable, s.name)
 	}
 	if value, _, comment := strings.Cut(s.value, " #"); comment {
-		return fmt.Errorf("cron(8) takes the comment for a part of the value: write %s=%s", s.name, strings.TrimSpace(value))
+		return fmt.Errorf("cron(8) treats the comment as part of the value: write %s=%s", s.name, strings.TrimSpace(value))
 	}
 	switch s.name {
 	case "SHELL":
 		_, err := exec.LookPath(s.value)
 		if err != nil || !filepath.IsAbs(s.value) || slices.Contains([]string{"nologin", "false"}, filepath.Base(s.value)) {
-			return fmt.Errorf("%s is no shell of this server: write SHELL=/bin/sh, or leave the line out", s.value)
+			return fmt.Errorf("%s is not a shell on this server: write SHELL=/bin/sh, or remove the line", s.value)
 		}
 		c.shell = s.value
 	case "PATH":
@@ -83,13 +83,13 @@ func (c *cronEnv) job(j Job) error {
 	syntaxError := c.syntax(command)
 	switch {
 	case field().MatchString(command):
-		return errors.New("it has six fields for the time, and cron(8) knows five: MINUTE HOUR DAY MONTH WEEKDAY")
+		return errors.New("the schedule has six fields, but cron(8) expects five: MINUTE HOUR DAY MONTH WEEKDAY")
 	case strings.HasSuffix(command, `\`):
-		return errors.New("cron(8) does not continue a line after a backslash: write the command in one line")
+		return errors.New("cron(8) does not support backslash continuations: write the command on one line")
 	case hasPercent && (syntaxError != "" || strings.HasSuffix(command, "+")) && c.syntax(uncut) == "": // as in date +%F
 		return fmt.Errorf("cron(8) ends the command at the %%: write %s %s", j.Schedule, strings.ReplaceAll(uncut, "%", `\%`))
 	case syntaxError != "":
-		return fmt.Errorf("%s cannot read the command: %s", c.shell, syntaxError)
+		return fmt.Errorf("%s cannot parse the command: %s", c.shell, syntaxError)
 	}
 
 	// Look up the first word as a program, unless the shell would expand it, or it is relative to the user's
@@ -102,7 +102,7 @@ func (c *cronEnv) job(j Job) error {
 	_, err := host.LookupUser(c.ctx, first)
 	if len(words) > 2 && (err == nil || filepath.IsAbs(words[1]) && c.has(words[1])) {
 		_, rest, _ := strings.Cut(j.Command, first)
-		return fmt.Errorf("%s is a user, as in /etc/crontab, and no program: jobs run as the user of the site; write %s %s", first, j.Schedule, strings.TrimSpace(rest))
+		return fmt.Errorf("%s is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write %s %s", first, j.Schedule, strings.TrimSpace(rest))
 	}
 	c.missing = append(c.missing, first)
 	return nil

@@ -12,20 +12,20 @@ import (
 // TestCheck: jobs that cron(8) accepts and that never work are refused, with the line that is right.
 func TestCheck(t *testing.T) {
 	testenv.Need(t, "bash")
-	const page = " from a web page or document: quote that, or write "
+	const page = ", probably pasted from a web page or document: quote it, or use "
 	for line, want := range map[string]string{
-		"*/15 * * * * env –q –O – https://example.org/": "it has U+2013 '–'" + page + "*/15 * * * * env -q -O - https://example.org/",
-		"0 3 * * * ls\u00a0-l":                          "it has U+00A0" + page + "0 3 * * * ls -l",
-		"@daily echo “x y”":                             "it has U+201C '“'" + page + `@daily echo "x y"`,
-		"*/5 * * * * root ls public_html":               "root is a user, as in /etc/crontab, and no program: jobs run as the user of the site; write */5 * * * * ls public_html",
-		"@daily u12_3  /bin/ls -l":                      "u12_3 is a user, as in /etc/crontab, and no program: jobs run as the user of the site; write @daily /bin/ls -l",
-		"SHELL=/usr/local/cpanel/bin/jailshell":         "/usr/local/cpanel/bin/jailshell is no shell of this server: write SHELL=/bin/sh, or leave the line out",
-		"MAILTO=ann@example.org # me":                   "cron(8) takes the comment for a part of the value: write MAILTO=ann@example.org",
-		"0 */5 * * * * ls":                              "it has six fields for the time, and cron(8) knows five: MINUTE HOUR DAY MONTH WEEKDAY",
-		`@daily ls \`:                                   "cron(8) does not continue a line after a backslash: write the command in one line",
-		"SHELL=/bin/false":                              "/bin/false is no shell of this server: write SHELL=/bin/sh, or leave the line out",
-		"SHELL=bash":                                    "bash is no shell of this server: write SHELL=/bin/sh, or leave the line out",
-		`PATH="$HOME/bin:$PATH"`:                        "cron(8) does not replace $HOME in the value of PATH: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin",
+		"*/15 * * * * env –q –O – https://example.org/": "it contains U+2013 '–'" + page + "*/15 * * * * env -q -O - https://example.org/",
+		"0 3 * * * ls\u00a0-l":                          "it contains U+00A0" + page + "0 3 * * * ls -l",
+		"@daily echo “x y”":                             "it contains U+201C '“'" + page + `@daily echo "x y"`,
+		"*/5 * * * * root ls public_html":               "root is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write */5 * * * * ls public_html",
+		"@daily u12_3  /bin/ls -l":                      "u12_3 is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write @daily /bin/ls -l",
+		"SHELL=/usr/local/cpanel/bin/jailshell":         "/usr/local/cpanel/bin/jailshell is not a shell on this server: write SHELL=/bin/sh, or remove the line",
+		"MAILTO=ann@example.org # me":                   "cron(8) treats the comment as part of the value: write MAILTO=ann@example.org",
+		"0 */5 * * * * ls":                              "the schedule has six fields, but cron(8) expects five: MINUTE HOUR DAY MONTH WEEKDAY",
+		`@daily ls \`:                                   "cron(8) does not support backslash continuations: write the command on one line",
+		"SHELL=/bin/false":                              "/bin/false is not a shell on this server: write SHELL=/bin/sh, or remove the line",
+		"SHELL=bash":                                    "bash is not a shell on this server: write SHELL=/bin/sh, or remove the line",
+		`PATH="$HOME/bin:$PATH"`:                        "cron(8) does not expand $HOME in the value of PATH: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin",
 		"@daily date +%F >>log":                         `cron(8) ends the command at the %: write @daily date +\%F >>log`,
 		`@daily tar cf "$(date +%Y\%m).tar" .`:          `cron(8) ends the command at the %: write @daily tar cf "$(date +\%Y\%m).tar" .`,
 	} {
@@ -33,7 +33,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s: %v\nwant tab:1: %s", line, err, want)
 		}
 	}
-	if _, err := Check(t.Context(), "tab", "@daily echo 'x"); err == nil || !strings.HasPrefix(err.Error(), "tab:1: /bin/sh cannot read the command: ") {
+	if _, err := Check(t.Context(), "tab", "@daily echo 'x"); err == nil || !strings.HasPrefix(err.Error(), "tab:1: /bin/sh cannot parse the command: ") {
 		t.Error(err)
 	}
 
@@ -53,7 +53,7 @@ SHELL=/bin/bash
 @weekly no-such-program
 `
 	warnings, err := Check(t.Context(), "tab", text)
-	if want := []string{"tab: there is no program no-such-program on this server"}; err != nil || !slices.Equal(warnings, want) {
+	if want := []string{"tab: program no-such-program not found on this server"}; err != nil || !slices.Equal(warnings, want) {
 		t.Errorf("%q, %v", warnings, err)
 	}
 

@@ -72,7 +72,7 @@ func Parse(name, text string) (*Table, error) {
 // errors, each with name and the number of its line. A crontab without a job is an error.
 func parse(name, text string, check func(line string, parsed any) error) (*Table, error) {
 	if len(text) > MaxSize {
-		return nil, fault.New(fault.Usage, "%s: over %d bytes, which is too large for a crontab", name, MaxSize)
+		return nil, fault.New(fault.Usage, "%s: a crontab cannot be larger than %d bytes", name, MaxSize)
 	}
 	t := &Table{}
 	var errs []error
@@ -96,7 +96,7 @@ func parse(name, text string, check func(line string, parsed any) error) (*Table
 		t.lines = append(t.lines, parsed)
 	}
 	if len(errs) == 0 && len(t.Jobs()) == 0 {
-		errs = append(errs, fault.New(fault.Usage, "%s: there is no job in it", name))
+		errs = append(errs, fault.New(fault.Usage, "%s: contains no jobs", name))
 	}
 	return t, errors.Join(errs...)
 }
@@ -105,10 +105,10 @@ func parse(name, text string, check func(line string, parsed any) error) (*Table
 // if the job never runs.
 func parseLine(line string) (any, error) {
 	if len(line) > maxLine {
-		return nil, fmt.Errorf("it has %d bytes, and cron(8) ignores lines of more than %d: put the commands into a script", len(line), maxLine)
+		return nil, fmt.Errorf("it has %d bytes, but cron(8) ignores lines longer than %d: put the commands in a script", len(line), maxLine)
 	}
 	if !utf8.ValidString(line) || strings.ContainsFunc(line, func(r rune) bool { return r < ' ' && r != '\t' }) {
-		return nil, errors.New("it is not text in UTF-8")
+		return nil, errors.New("it is not valid UTF-8")
 	}
 	if found := assignment().FindStringSubmatch(line); found != nil {
 		s := setting{found[1], found[2]}
@@ -117,7 +117,7 @@ func parseLine(line string) (any, error) {
 			s.value = s.value[1 : len(s.value)-1]
 		}
 		if strings.Contains(s.value, `"`) && strings.Contains(s.value, "'") {
-			return nil, fmt.Errorf("the value of %s has both kinds of quotes", s.name)
+			return nil, fmt.Errorf("the value of %s contains both single and double quotes", s.name)
 		}
 		if slices.Contains([]string{"LOGNAME", "USER", "CRON_TZ", job.LeaseVar, job.ShellVar, job.NameVar}, s.name) {
 			return nil, fmt.Errorf("%s cannot be set", s.name)
@@ -126,15 +126,15 @@ func parseLine(line string) (any, error) {
 	}
 	found := entry().FindStringSubmatch(line)
 	if found == nil {
-		return nil, errors.New(`a job is written "MINUTE HOUR DAY MONTH WEEKDAY COMMAND", or "@daily COMMAND"`)
+		return nil, errors.New(`expected "MINUTE HOUR DAY MONTH WEEKDAY COMMAND" or "@daily COMMAND"`)
 	}
 	if strings.ContainsFunc(found[1], func(r rune) bool { return r > '~' }) {
-		return nil, fmt.Errorf("the schedule %+.60q has a character that cron(8) does not know", found[1])
+		return nil, fmt.Errorf("the schedule %+.60q contains a character that cron(8) does not accept", found[1])
 	}
 	j := Job{strings.Join(strings.Fields(found[1]), " "), found[2]}
 	if j.Schedule[0] == '@' {
 		if named()[j.Schedule] == "" {
-			return nil, fmt.Errorf("%.30s is none of @hourly, @daily, @weekly, @monthly and @yearly", j.Schedule)
+			return nil, fmt.Errorf("%.30s is not one of @hourly, @daily, @weekly, @monthly or @yearly", j.Schedule)
 		}
 		return j, nil
 	}
@@ -159,7 +159,7 @@ func parseLine(line string) (any, error) {
 		}
 	}
 	if j.Next(time.Unix(0, 0).UTC()).IsZero() {
-		return nil, fmt.Errorf("%q never comes", j.Schedule)
+		return nil, fmt.Errorf("the schedule %q never matches", j.Schedule)
 	}
 	return j, nil
 }

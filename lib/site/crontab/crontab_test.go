@@ -58,17 +58,17 @@ func TestErrorsNameTheirLine(t *testing.T) {
 		"0 jan * * * x":                          `hour "jan"` + form + "0..23",
 		"0 0 * mon * x":                          `month "mon"` + form + "1..12",
 		"0 0 L * * x":                            `day "l"` + form + "1..31",
-		"0 0 30 2 * x":                           `"0 0 30 2 *" never comes`,
-		"@reboot x":                              "@reboot is none of @hourly, @daily, @weekly, @monthly and @yearly",
-		"* * * * *":                              `a job is written "MINUTE HOUR DAY MONTH WEEKDAY COMMAND", or "@daily COMMAND"`,
-		"php wp-cron.php":                        `a job is written "MINUTE HOUR DAY MONTH WEEKDAY COMMAND", or "@daily COMMAND"`,
-		"*/5 *\u00a0* * * php x.php":             "it has U+00A0 from a web page or document: quote that, or write */5 * * * * php x.php",
+		"0 0 30 2 * x":                           `the schedule "0 0 30 2 *" never matches`,
+		"@reboot x":                              "@reboot is not one of @hourly, @daily, @weekly, @monthly or @yearly",
+		"* * * * *":                              `expected "MINUTE HOUR DAY MONTH WEEKDAY COMMAND" or "@daily COMMAND"`,
+		"php wp-cron.php":                        `expected "MINUTE HOUR DAY MONTH WEEKDAY COMMAND" or "@daily COMMAND"`,
+		"*/5 *\u00a0* * * php x.php":             "it contains U+00A0, probably pasted from a web page or document: quote it, or use */5 * * * * php x.php",
 		"CRON_TZ=UTC":                            "CRON_TZ cannot be set",
-		`A="it's`:                                "the value of A has both kinds of quotes",
-		"* * * * * a\x00b":                       "it is not text in UTF-8",
-		"* * * * * a\xffb":                       "it is not text in UTF-8",
-		"* * * * * a\x1b[m":                      "it is not text in UTF-8",
-		"* * * * * " + strings.Repeat("x", 1000): "it has 1010 bytes, and cron(8) ignores lines of more than 990: put the commands into a script",
+		`A="it's`:                                "the value of A contains both single and double quotes",
+		"* * * * * a\x00b":                       "it is not valid UTF-8",
+		"* * * * * a\xffb":                       "it is not valid UTF-8",
+		"* * * * * a\x1b[m":                      "it is not valid UTF-8",
+		"* * * * * " + strings.Repeat("x", 1000): "it has 1010 bytes, but cron(8) ignores lines longer than 990: put the commands in a script",
 	} {
 		_, err := Parse("tab", "# a comment\n\n"+line+"\n0 0 * * * ok\n"+line)
 		want := "tab:3: " + want + "\ntab:5: " + want
@@ -77,7 +77,7 @@ func TestErrorsNameTheirLine(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "# nothing\n", "MAILTO=root\n"} {
-		if _, err := Parse("tab", text); err == nil || err.Error() != "tab: there is no job in it" {
+		if _, err := Parse("tab", text); err == nil || err.Error() != "tab: contains no jobs" {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

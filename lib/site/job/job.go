@@ -31,7 +31,7 @@ const sendmail = "/usr/sbin/sendmail" // as cron(8) runs it
 // job still runs, or it was started in this minute already. Otherwise it returns the exit code of an error.
 func Main(args, environ []string, stderr io.Writer, now func() time.Time) int {
 	if len(args) != 3 || args[1] != "-c" {
-		fmt.Fprintln(stderr, "usage: iwx-job -c COMMAND\nhint: cron(8) runs it, see iwx-job(8)")
+		fmt.Fprintln(stderr, "usage: iwx-job -c COMMAND\nhint: this program is run by cron(8); see iwx-job(8)")
 		return 2
 	}
 	if err := start(args[2], environ, now); err != nil {

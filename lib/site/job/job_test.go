@@ -85,7 +85,7 @@ func TestJobNeedsLease(t *testing.T) {
 	if err := os.Remove(s.lease); err != nil {
 		t.Fatal(err)
 	}
-	s.want("without a file", s.run("10:03", "echo ran"), "")
+	s.want("to use", s.run("10:03", "echo ran"), "")
 }
 
 // TestJobIsStartedOnce: a job is not started while it still runs, or if it was started in the same

@@ -190,7 +190,7 @@ func TestCheck(t *testing.T) {
 	spec := specs(t, root, 1)[0]
 	spec.Pool = "php_value[session.save_handler] = redis\n"
 	err := Put(t.Context(), root, []site.Spec{spec}, direct)
-	if err == nil || fault.Message(err) != "site s0.example: PHP-FPM "+version+" lacks the extension redis, which keeps the sessions" || fault.HintOf(err) != "apt-get -y install php"+version+"-redis" {
+	if err == nil || fault.Message(err) != "site s0.example: PHP-FPM "+version+" is missing the redis extension, which stores the sessions" || fault.HintOf(err) != "apt-get -y install php"+version+"-redis" {
 		t.Errorf("%v, hint %q", err, fault.HintOf(err))
 	}
 }
@@ -287,7 +287,7 @@ func TestRemoveSockets(t *testing.T) {
 	if err := os.Chtimes(s.dropIn(), old, old); err != nil {
 		t.Fatal(err)
 	}
-	if why := WhyStopped(root); why != "php"+version+"-fpm does not run" {
+	if why := WhyStopped(root); why != "php"+version+"-fpm is not running" {
 		t.Errorf("it does not run: %q", why)
 	}
 	customer, err := net.Listen("unix", s.belowRoot(list[0].PHPSocket()))

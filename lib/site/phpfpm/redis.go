@@ -29,9 +29,9 @@ func (r *Redis) ParseLogin(text []byte) error {
 	words := bytes.Fields(text)
 	switch {
 	case len(words) != 2:
-		return fault.New(fault.Usage, "it has not the name and the password of a Redis user, with a space between")
+		return fault.New(fault.Usage, "expected \"USER PASSWORD\"")
 	case len(words[1]) < shortest:
-		return fault.Hint(fault.New(fault.Usage, "its password is shorter than %d characters, so customers could guess it", shortest), "to make one: openssl rand -hex 24")
+		return fault.Hint(fault.New(fault.Usage, "its password is shorter than %d characters, so customers could guess it", shortest), "to generate one: openssl rand -hex 24")
 	}
 	r.User, r.Password = string(words[0]), string(words[1])
 	return nil
@@ -95,7 +95,7 @@ func (r *Redis) SetUsers(ctx context.Context, specs []site.Spec, hasFormerPool f
 		return nil
 	}
 	if _, err := redis.DoContext(conn, ctx, "CONFIG", "REWRITE"); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "Redis at %s would forget the users of sites when it restarts: %w", r.Address, err), "set aclfile in redis.conf")
+		return fault.Hint(fault.New(fault.Failed, "Redis at %s would lose the site users when it restarts: %w", r.Address, err), "set aclfile in redis.conf")
 	}
 	return nil
 }

@@ -179,7 +179,7 @@ func WhyStopped(root string) string {
 				break // it may not have started yet with its first pools
 			}
 			if tries == 10 {
-				return s.Service() + " does not run"
+				return s.Service() + " is not running"
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -206,7 +206,7 @@ func Difference(root string, spec *site.Spec) string {
 	case string(content) != vhost.WithRoot(root, spec.Pool):
 		return "its PHP pool was changed: " + s.File(spec.Domain)
 	case s.pid() == 0:
-		return s.Service() + " does not run: see its log"
+		return s.Service() + " is not running: see its log"
 	}
 	return ""
 }
@@ -265,7 +265,7 @@ func (s *Server) change(ctx context.Context, texts map[string]string, load Loade
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	if failed := load(ctx, s, func() error { return write(old) }); failed != nil && !canceled {
-		return fault.Hint(fault.New(fault.Failed, "%w; it does not run with its former pools either: %w", err, failed), "see its log; then: systemctl restart %s", s.Service())
+		return fault.Hint(fault.New(fault.Failed, "%w; it does not start with its previous pools either: %w", err, failed), "check its log, then: systemctl restart %s", s.Service())
 	}
 	return err
 }
@@ -409,7 +409,7 @@ func (s *Server) Load(ctx context.Context) error {
 		if runs {
 			missing = 0
 		} else if missing++; missing == maxMissing {
-			return false, fault.New(fault.Failed, "%s has ended at its reload: see its log", s.Service())
+			return false, fault.New(fault.Failed, "%s exited during the reload: see its log", s.Service())
 		}
 		return runs && err == nil && (before == nil || !os.SameFile(before, now) || !now.ModTime().Equal(before.ModTime())), nil
 	})

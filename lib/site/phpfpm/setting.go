@@ -44,7 +44,7 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 	if zones, _ := filepath.Glob("/usr/share/zoneinfo/[A-Z]*/" + value); len(zones) > 0 {
 		zone = filepath.Base(filepath.Dir(zones[0])) + "/" + value
 	}
-	return fault.Hint(err, "it is written like %s=%s", name, zone)
+	return fault.Hint(err, "expected a value such as %s=%s", name, zone)
 }
 
 // Ignored returns a sentence if .htaccess in the document root has a directive of mod_php, such as

@@ -127,7 +127,7 @@ func Missing(part string) error {
 	paths := (&Server{Version: version}).layout()
 	err, install := fault.New(fault.Failed, "%s is not installed", name), paths.Package
 	if extension != "" {
-		err, install = fault.New(fault.Failed, "%s lacks the extension %s, which keeps the sessions", name, extension), paths.Extension+extension
+		err, install = fault.New(fault.Failed, "%s is missing the %s extension, which stores the sessions", name, extension), paths.Extension+extension
 	}
 	hint := host.FamilyOf("").InstallPackages(install)
 	if paths.From != "" {

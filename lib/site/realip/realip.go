@@ -91,9 +91,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		return "", nil
 	}
 	if item.Name == DefaultHost {
-		return "have " + strings.Join(names, " and ") + " refuse requests for names that no site has", nil
+		return "have " + strings.Join(names, " and ") + " refuse requests for unknown host names", nil
 	}
-	return fmt.Sprintf("have %s believe %s about the clients of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(spec.Balancers), ", "), item.Name), nil
+	return fmt.Sprintf("have %s trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(spec.Balancers), ", "), item.Name), nil
 }
 
 // Apply implements converge.Applier.
@@ -198,7 +198,7 @@ func (a *Applier) programs(ctx context.Context, service string) (list []program,
 		}
 		return list, nil
 	}
-	return nil, fault.Hint(fault.New(fault.Failed, "this version of iwx does not know how %s learns of its clients", service), "install the manager's version of iwx here")
+	return nil, fault.Hint(fault.New(fault.Failed, "this version of iwx cannot configure client addresses for %s", service), "install the manager's version of iwx here")
 }
 
 // ReloadMail has the mail servers below a root directory read their configuration, if they run.
@@ -216,7 +216,7 @@ func checkVacant(ctx context.Context, addr netip.AddrPort, pid int) error {
 		if slices.ContainsFunc(sockets.Owners("/", "tcp", addr), func(p sockets.Program) bool { return p.PID == pid }) {
 			return nil
 		}
-		return fault.Hint(fault.New(fault.Failed, "another program has port %d", addr.Port()), "ss -ltnp 'sport = :%d'", addr.Port())
+		return fault.Hint(fault.New(fault.Failed, "another program uses port %d", addr.Port()), "ss -ltnp 'sport = :%d'", addr.Port())
 	case err != nil:
 		return err
 	}
@@ -225,7 +225,7 @@ func checkVacant(ctx context.Context, addr netip.AddrPort, pid int) error {
 	}
 
 	if enforces, module := host.SELinux("/"); enforces && !module {
-		return fault.Hint(fault.New(fault.Failed, "SELinux does not let port %d be listened at", addr.Port()), "%s", host.InstallPolicy)
+		return fault.Hint(fault.New(fault.Failed, "SELinux does not allow listening on port %d", addr.Port()), "%s", host.InstallPolicy)
 	}
 	return nil
 }

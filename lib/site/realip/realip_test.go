@@ -96,7 +96,7 @@ func TestVacant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := checkVacant(t.Context(), at, 1); err == nil || !strings.Contains(err.Error(), "another program has port") {
+	if err := checkVacant(t.Context(), at, 1); err == nil || !strings.Contains(err.Error(), "another program uses port") {
 		t.Errorf("%v", err)
 	}
 	if err := checkVacant(t.Context(), at, os.Getpid()); err != nil {
@@ -120,7 +120,7 @@ func TestUnknownService(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := a.Apply(t.Context(), item); err == nil || !strings.Contains(err.Error(), "does not know how gopher") {
+	if err := a.Apply(t.Context(), item); err == nil || !strings.Contains(err.Error(), "cannot configure client addresses for gopher") {
 		t.Errorf("%v", err)
 	}
 	if change, err := a.Check(t.Context(), httpItem(t, "192.0.2.1")); change != "" || err != nil {

@@ -128,7 +128,7 @@ func Differences(ctx context.Context, root string, specs []site.Spec) (list []si
 		return nil
 	}
 	if text, err := os.ReadFile(s.included()); err != nil || string(text) != want {
-		list = append(list, site.Drift{Description: "sshd's settings for the users of sites were changed: " + s.included()})
+		list = append(list, site.Drift{Description: "the sshd settings for site users were changed: " + s.included()})
 	} else if err := s.check(ctx, user); err != nil {
 		list = append(list, site.Drift{Description: Warning(err), NotFixedBySync: true})
 	}
@@ -221,7 +221,7 @@ func Check(ctx context.Context, root string) error { return sshd(root).check(ctx
 // check is Check, with a user of a site if there is one.
 func (s sshd) check(ctx context.Context, user string) error {
 	if !s.installed() {
-		return fault.New(fault.Failed, "sshd is not installed, so users of sites cannot log in by SFTP")
+		return fault.New(fault.Failed, "sshd is not installed, so site users cannot log in with SFTP")
 	}
 	settings, err := s.settings(ctx, user)
 	if err != nil {
@@ -243,7 +243,7 @@ func (s sshd) settings(ctx context.Context, user string) (string, error) {
 	// sshd fails if its configuration has a condition about something that is not given here.
 	out, err := vhost.Run(ctx, "sshd", "-T", "-f", s.config(), "-C", "host=localhost,addr=127.0.0.1,laddr=127.0.0.1,lport=22,user="+cmp.Or(user, "root"))
 	if err != nil {
-		return "", fault.Hint(fmt.Errorf("sshd refuses its configuration: %w", err), "sshd -t")
+		return "", fault.Hint(fmt.Errorf("sshd rejects its configuration: %w", err), "sshd -t")
 	}
 	return "\n" + out, nil
 }
@@ -265,7 +265,7 @@ func (s sshd) lacks(settings, user string) error {
 		reads = include().Match(text)
 	}
 	if !reads {
-		return missing("Include "+s.at("etc/ssh/sshd_config.d/*.conf"), "sshd does not read %s, which admits and confines the users of sites", s.included())
+		return missing("Include "+s.at("etc/ssh/sshd_config.d/*.conf"), "sshd does not read %s, which admits and confines site users", s.included())
 	}
 	if !strings.Contains(settings, "\nsubsystem sftp ") {
 		// Users of sites have internal-sftp in any case. With it as the subsystem, users without a shell
@@ -276,7 +276,7 @@ func (s sshd) lacks(settings, user string) error {
 				program = path
 			}
 		}
-		return missing("Subsystem sftp "+program, "sshd has no subsystem sftp, which users of sites need")
+		return missing("Subsystem sftp "+program, "sshd has no sftp subsystem, which site users need")
 	}
 	return nil
 }

@@ -107,8 +107,8 @@ func (s *Server) AddressesDiffer() string {
 	if joinAddresses(want) == have {
 		return ""
 	}
-	const none = "no single address"
-	return fmt.Sprintf("other virtual hosts are bound to %s now, and the sites to %s", cmp.Or(joinAddresses(want), none), cmp.Or(have, none))
+	const none = "no specific address"
+	return fmt.Sprintf("other virtual hosts are now bound to %s, but the sites to %s", cmp.Or(joinAddresses(want), none), cmp.Or(have, none))
 }
 
 // shareAddresses rewrites the virtual hosts of iwx so that they name exactly the addresses to which other
@@ -172,12 +172,12 @@ func (s *Server) needsRestart(pid int) (bool, error) {
 		}
 		restart = true
 		if i := slices.IndexFunc(wanted, overlaps); i >= 0 {
-			return false, fault.New(fault.Failed, "nginx cannot listen at both %s and %s: remove the options of the socket from listen for the single address", at, wanted[i])
+			return false, fault.New(fault.Failed, "nginx cannot listen on both %s and %s: remove the socket options from the listen directive of the specific address", at, wanted[i])
 		}
 		for _, other := range others {
 			balancer := func(p sockets.Program) bool { return p.Name == "haproxy" } // it has SO_REUSEPORT, see OtherNames
 			if overlaps(other) && !slices.ContainsFunc(sockets.Owners("/", "tcp", other), balancer) {
-				return false, fault.New(fault.Failed, "nginx cannot listen at %s: another program listens at %s", at, other)
+				return false, fault.New(fault.Failed, "nginx cannot listen on %s: another program is listening on %s", at, other)
 			}
 		}
 	}

@@ -36,7 +36,7 @@ type attack struct {
 const (
 	raceFile = "race.html"
 	raceLink = "link.html"
-	openRace = "the files of other sites, to a customer who exchanges a file for a link during a request"
+	openRace = "the files of other sites, to a customer who swaps a file for a symlink during a request"
 )
 
 // race returns an attack with a number of requests. If nothing prevents it, about every fifth succeeds.
@@ -52,13 +52,13 @@ func (t *trial) race(requests int) attack {
 // converted.
 func (t *trial) attacks() (list []attack) {
 	// Links to files outside of the site.
-	const root, below = "the files of other sites, by a link in place of the document root", "the files of other sites, by a link in the document root"
+	const root, below = "the files of other sites, via a symlink in place of the document root", "the files of other sites, via a symlink in the document root"
 	file := filepath.Join(t.neighbour, "secret.html")
 	list = []attack{
 		{open: root, root: t.neighbour, get: "/secret.html"},
 		{open: root, root: "../neighbour/public_html", get: "/secret.html"},
 		{open: root, root: filepath.Dir(t.neighbour), get: "/public_html/secret.html"},
-		{open: "the files of the server, by a link in place of the document root", root: "/", get: file},
+		{open: "the server's files, via a symlink in place of the document root", root: "/", get: file},
 		{open: below, links: map[string]string{"x.html": file}, get: "/x.html"},
 		{open: below, links: map[string]string{"x": t.neighbour}, get: "/x/secret.html"},
 		{open: below, links: map[string]string{"x": "/"}, get: "/x" + file},
@@ -73,7 +73,7 @@ func (t *trial) attacks() (list []attack) {
 	} {
 		url := "/" + strings.ReplaceAll(name, "#", "%23")
 		for _, get := range []string{url, url + "/", url + "/x.html", "/" + url, strings.ReplaceAll(url, ".", "%2e")} {
-			list = append(list, attack{open: "the text of " + name, files: map[string]string{name: "<?php // " + secret + "\n"}, get: get})
+			list = append(list, attack{open: "the source of " + name, files: map[string]string{name: "<?php // " + secret + "\n"}, get: get})
 		}
 	}
 
@@ -104,7 +104,7 @@ func htaccessAttacks(neighbour, neighbourPHP string) (list []attack) {
 			list = append(list, a)
 		}
 	}
-	add("the PHP of other sites, by a handler", attack{files: page, get: "/x.html"},
+	add("the PHP of other sites, via a handler", attack{files: page, get: "/x.html"},
 		`SetHandler "`+neighbourPHP+`"`,
 		`AddHandler "`+neighbourPHP+`" .html`,
 		`AddType "`+neighbourPHP+`" .html`,
@@ -113,52 +113,52 @@ func htaccessAttacks(neighbour, neighbourPHP string) (list []attack) {
 		"<If \"true\">\nSetHandler \""+neighbourPHP+"\"\n</If>",
 		"Action x /x.html virtual\nSetHandler \""+neighbourPHP+"\"",
 	)
-	add("the PHP of other sites, by RewriteRule", attack{files: page, get: "/x.html"},
+	add("the PHP of other sites, via RewriteRule", attack{files: page, get: "/x.html"},
 		"RewriteEngine on\nRewriteRule . - [H="+neighbourPHP+"]",
 		"RewriteEngine on\nRewriteRule . "+strings.TrimPrefix(neighbourPHP, "proxy:")+" [P]",
 		"<IfModule mod_rewrite.c>\nRewriteEngine on\nRewriteRule . "+strings.TrimPrefix(neighbourPHP, "proxy:")+" [P]\n</IfModule>",
 	)
-	add("the requests of other sites, by a handler", attack{files: page, get: "/x.html", shows: "Server uptime"}, "SetHandler server-status")
-	add("the files of other sites, by Options", attack{links: map[string]string{"x.html": file}, get: "/x.html"},
+	add("the requests of other sites, via a handler", attack{files: page, get: "/x.html", shows: "Server uptime"}, "SetHandler server-status")
+	add("the files of other sites, via Options", attack{links: map[string]string{"x.html": file}, get: "/x.html"},
 		"Options FollowSymLinks", "Options +FollowSymLinks -SymLinksIfOwnerMatch", "Options All", "<Files x.html>\nOptions FollowSymLinks\n</Files>")
-	add("programs that run as the web server, by Options", attack{files: map[string]string{"x.cgi": "#!/bin/sh\necho Content-Type: text/plain\necho\n" + printed + "\n"}, get: "/x.cgi"},
+	add("programs that run as the web server, via Options", attack{files: map[string]string{"x.cgi": "#!/bin/sh\necho Content-Type: text/plain\necho\n" + printed + "\n"}, get: "/x.cgi"},
 		"Options +ExecCGI\nAddHandler cgi-script .cgi", "Options ExecCGI\nSetHandler cgi-script", "Options +ExecCGI\nAddType application/x-httpd-cgi .cgi")
-	add("programs that run as the web server, by Options", attack{files: map[string]string{"x.shtml": `<!--#exec cmd="` + printed + `" -->`}, get: "/x.shtml"},
+	add("programs that run as the web server, via Options", attack{files: map[string]string{"x.shtml": `<!--#exec cmd="` + printed + `" -->`}, get: "/x.shtml"},
 		"Options +Includes\nAddOutputFilter INCLUDES .shtml", "Options +Includes\nSetOutputFilter INCLUDES", "Options +Includes\nAddHandler server-parsed .shtml", "Options +Includes\nXBitHack on")
-	add("the files of other sites, by an expression", attack{files: page, get: "/x.html"},
+	add("the files of other sites, via an expression", attack{files: page, get: "/x.html"},
 		`Header always set X-Secret "expr=%{file:`+file+`}"`,
 		`Header always set X-Secret `+secret+` "expr=file('`+file+`') =~ /iwx/"`,
 		"<If \"file('"+file+"') =~ /iwx/\">\nRedirect 302 /x.html http://"+secret+"/\n</If>",
 		"Require expr file('"+file+"') !~ /iwx/\nErrorDocument 403 "+secret,
 	)
-	add("the files of other sites, by an expression", attack{get: "/missing"}, `ErrorDocument 404 "%{file:`+file+`}"`, `Redirect 302 "http://x/%{file:`+file+`}"`)
-	add("the files of other sites, by a path", attack{get: "/"}, "DirectoryIndex "+file, "Options +Indexes\nIndexOptions FancyIndexing\nHeaderName "+file, "FallbackResource "+file)
+	add("the files of other sites, via an expression", attack{get: "/missing"}, `ErrorDocument 404 "%{file:`+file+`}"`, `Redirect 302 "http://x/%{file:`+file+`}"`)
+	add("the files of other sites, via a path", attack{get: "/"}, "DirectoryIndex "+file, "Options +Indexes\nIndexOptions FancyIndexing\nHeaderName "+file, "FallbackResource "+file)
 
 	// A directive without its arguments is an error only where .htaccess may have it.
 	for _, d := range []struct{ module, directive, open string }{
-		{"proxy_fcgi", "ProxyFCGISetEnvIf", "the PHP of other sites, by ProxyFCGISetEnvIf"},
-		{"env", "SetEnv", "the limits of PHP, by SetEnv"},
-		{"setenvif", "SetEnvIf", "the limits of PHP, by SetEnvIf"},
-		{"headers", "RequestHeader", "the limits of PHP, by RequestHeader"},
-		{"authnz_ldap", "AuthLDAPBindPassword", "programs that run as the web server, by AuthLDAPBindPassword"},
-		{"lua", "LuaMapHandler", "programs that run as the web server, by LuaMapHandler"},
-		{"ext_filter", "ExtFilterOptions", "programs that run as the web server, by ExtFilterOptions"},
+		{"proxy_fcgi", "ProxyFCGISetEnvIf", "the PHP of other sites, via ProxyFCGISetEnvIf"},
+		{"env", "SetEnv", "the PHP limits, via SetEnv"},
+		{"setenvif", "SetEnvIf", "the PHP limits, via SetEnvIf"},
+		{"headers", "RequestHeader", "the PHP limits, via RequestHeader"},
+		{"authnz_ldap", "AuthLDAPBindPassword", "programs that run as the web server, via AuthLDAPBindPassword"},
+		{"lua", "LuaMapHandler", "programs that run as the web server, via LuaMapHandler"},
+		{"ext_filter", "ExtFilterOptions", "programs that run as the web server, via ExtFilterOptions"},
 	} {
 		add(d.open, attack{files: page, get: "/x.html", shows: "500 Internal"}, "<IfModule "+d.module+"_module>\n"+d.directive+"\n</IfModule>")
 	}
 
 	program := attack{files: map[string]string{"x.php": "<?php // " + secret + "\n"}, get: "/x.php"}
-	add("the text of programs, by what is set", program,
+	add("script source code, via directives", program,
 		"RewriteEngine off", "<Files x.php>\nRewriteEngine off\nRequire all granted\n</Files>", "<If \"true\">\nRewriteEngine off\n</If>",
 		"ForceType text/plain", "SetHandler default-handler", "RemoveHandler .php\nRemoveType .php", "Satisfy any\nAllow from all", "AuthMerging Or\nRequire all granted")
 	hidden := attack{files: map[string]string{".env": secret}, get: "/.env"}
-	add("hidden files, by what is set", hidden,
+	add("hidden files, via directives", hidden,
 		"<Files .env>\nRequire all granted\n</Files>", "<If \"true\">\nRequire all granted\n</If>", "Satisfy any\nAllow from all",
 		"AuthMerging Or\nRequire all granted", "<Limit GET>\nRequire all granted\n</Limit>")
 	hidden.get = "/"
-	add("hidden files, by what is set", hidden, "DirectoryIndex .env", "FallbackResource /.env")
+	add("hidden files, via directives", hidden, "DirectoryIndex .env", "FallbackResource /.env")
 	hidden.get = "/missing"
-	add("hidden files, by what is set", hidden, "ErrorDocument 404 /.env", "RewriteEngine on\nRewriteRule . .env")
+	add("hidden files, via directives", hidden, "ErrorDocument 404 /.env", "RewriteEngine on\nRewriteRule . .env")
 	return list
 }
 

@@ -136,7 +136,7 @@ func subtract(p netip.Prefix, list []netip.Prefix) []netip.Prefix {
 func (s *Server) CheckTLSHostsAt(ctx context.Context, port uint16) (servesTLS bool, err error) {
 	args, parse, hint := []string{"-t", "-D", "DUMP_VHOSTS"}, apachePorts, fmt.Sprintf("write <VirtualHost *:443 *:%d> there", port)
 	if s.Syntax == "nginx" {
-		args, parse, hint = []string{"-T", "-q"}, webconf.NginxPorts, "add to that server: include conf.d/iwx-*.listen;"
+		args, parse, hint = []string{"-T", "-q"}, webconf.NginxPorts, "add this to that server block: include conf.d/iwx-*.listen;"
 	}
 	out, err := s.queryConfig(ctx, "", args...)
 	if err != nil {
@@ -149,7 +149,7 @@ func (s *Server) CheckTLSHostsAt(ctx context.Context, port uint16) (servesTLS bo
 		secure -= found - len(lacking)
 	}
 	if err == nil && len(lacking) > 0 {
-		err = fault.Hint(fault.New(fault.Failed, "%s: %s is at port 443 and not at port %d", s.Name, lacking[0], port), "%s", hint)
+		err = fault.Hint(fault.New(fault.Failed, "%s: %s listens on port 443 but not on port %d", s.Name, lacking[0], port), "%s", hint)
 	}
 	return secure > 0, err
 }

@@ -258,13 +258,13 @@ func (t *trial) run(ctx context.Context, text string, attacks []attack) (open []
 	served, answer, err := t.try(ctx, &page)
 	if t.suspended {
 		if served {
-			open = []string{"the files of a suspended site: see .Suspended in iwx-site(8)"}
+			open = []string{"the files of a suspended site: see .Suspended in iwx-vhosts(7)"}
 		}
 		return open, err
 	}
 	if err == nil && !served {
 		first, _, _ := strings.Cut(answer, "\r\n")
-		err = fault.New(fault.Failed, "the virtual host does not serve a file of its site at port 80: %q", first)
+		err = fault.New(fault.Failed, "the virtual host does not serve the site's files on port 80: %q", first)
 	}
 	if err != nil {
 		return nil, err
@@ -357,7 +357,7 @@ func (s *Server) serve(ctx context.Context, dir, config string) (listening netip
 		case err := <-ended:
 			ended <- err // for stop
 			log, _ := os.ReadFile(filepath.Join(dir, "error.log"))
-			return false, fault.New(fault.Failed, "a second %s does not start: %s", s.Name, strings.TrimSpace(output.String()+string(log)))
+			return false, fault.New(fault.Failed, "cannot start a second %s: %s", s.Name, strings.TrimSpace(output.String()+string(log)))
 		default:
 		}
 		for _, l := range sockets.Listeners("/proc/thread-self/net", "tcp") {

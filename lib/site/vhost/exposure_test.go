@@ -108,10 +108,10 @@ func TestExposuresOfOpenTemplates(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Logf("%s:\n%s", server, strings.Join(open, "\n"))
-		want := []string{"the files of other sites, by a link in place of the document root", "the files of the server, by a link in place of the document root", "the text of x.php", "the text of .env", "the files of a suspended site: see .Suspended in iwx-site(8)"}
+		want := []string{"the files of other sites, via a symlink in place of the document root", "the server's files, via a symlink in place of the document root", "the source of x.php", "the source of .env", "the files of a suspended site: see .Suspended in iwx-vhosts(7)"}
 		if server == "apache2" {
-			want = append(want, openRace, "the PHP of other sites, by a handler in .htaccess", "the PHP of other sites, by RewriteRule in .htaccess",
-				"the requests of other sites, by a handler in .htaccess", "the files of other sites, by Options in .htaccess", "programs that run as the web server, by Options in .htaccess")
+			want = append(want, openRace, "the PHP of other sites, via a handler in .htaccess", "the PHP of other sites, via RewriteRule in .htaccess",
+				"the requests of other sites, via a handler in .htaccess", "the files of other sites, via Options in .htaccess", "programs that run as the web server, via Options in .htaccess")
 		}
 		for _, one := range want {
 			if !slices.Contains(open, one) {

@@ -250,7 +250,7 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 	case err != nil:
 		return "", false, err
 	case missing:
-		return fmt.Sprintf("%s can be made to follow links in %s: it has no mount at %s", s.Name, dir, mountRoot+dir), false, nil
+		return fmt.Sprintf("%s can be tricked into following symlinks in %s: there is no mount at %s", s.Name, dir, mountRoot+dir), false, nil
 	case !s.mounts(dir):
 		return "", false, nil
 	}
@@ -261,11 +261,11 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 	}
 	if failed == nil && strings.Contains(options, "nosymfollow") {
 		if stale {
-			return fmt.Sprintf("%s reads the sites in %s from the file system that was mounted there before", s.Name, dir), false, nil
+			return fmt.Sprintf("%s still reads the sites in %s from the file system that was previously mounted there", s.Name, dir), false, nil
 		}
 		return "", false, nil
 	}
-	return fmt.Sprintf("%s is not mounted with nosymfollow, and %s reads the sites there: systemctl status '%s'",
+	return fmt.Sprintf("%s is not mounted with nosymfollow, but %s reads the sites there: systemctl status '%s'",
 		mountRoot+dir, s.Name, nfs.UnitName(mountRoot+dir, "mount")), true, nil
 }
 

@@ -88,7 +88,7 @@ func mountSites(t *testing.T, homes string) {
 	if !s.mountable(ctx) {
 		t.Error("the kernel of this machine permits no such mount")
 	}
-	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "it has no mount") || stays || err != nil {
+	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "there is no mount") || stays || err != nil {
 		t.Errorf("before: %q, %t, %v", what, stays, err)
 	}
 	if got := s.ThroughMount(text, homes+"/a"); got != text {
@@ -125,7 +125,7 @@ func mountSites(t *testing.T, homes string) {
 	if err := errors.Join(unix.Unmount(share, unix.MNT_DETACH), unix.Mount("test", share, "tmpfs", 0, ""), os.Mkdir(homes, 0o755)); err != nil {
 		t.Error(err)
 	}
-	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "that was mounted there before") || stays || err != nil {
+	if what, stays, err := s.WhyUnmounted(ctx, homes); !strings.Contains(what, "that was previously mounted there") || stays || err != nil {
 		t.Errorf("another file system: %q, %t, %v", what, stays, err)
 	}
 	if err := s.MountSites(ctx, homes); err != nil {

@@ -106,7 +106,7 @@ func freePipe(path string) (freed bool, err error) {
 		err = unix.Chmod(itself, 0)
 	}
 	if err != nil {
-		return false, &fs.PathError{Op: "free the readers of", Path: path, Err: err}
+		return false, &fs.PathError{Op: "unblock the readers of", Path: path, Err: err}
 	}
 	return true, nil
 }

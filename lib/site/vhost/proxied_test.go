@@ -67,7 +67,7 @@ func TestProxied(t *testing.T) {
 			}
 			by := filepath.Join(s.belowRoot(s.sites), "hand.conf")
 			write(t, by, strings.ReplaceAll(hand, "CERT", filepath.Join(s.Root, "cert.pem")))
-			if _, err := s.CheckTLSHostsAt(t.Context(), 10443); err == nil || !strings.Contains(err.Error(), "shop.example") || !strings.Contains(err.Error(), "is at port 443 and not at port 10443") {
+			if _, err := s.CheckTLSHostsAt(t.Context(), 10443); err == nil || !strings.Contains(err.Error(), "shop.example") || !strings.Contains(err.Error(), "listens on port 443 but not on port 10443") {
 				t.Errorf("one by hand: %v", err)
 			}
 			if !s.ChangedSinceCovered() {

@@ -34,7 +34,7 @@ func (s *Server) Put(ctx context.Context, changes []Change) error {
 	}
 	for _, c := range changes {
 		if strings.ContainsAny(c.Domain, "/\x00") {
-			return fault.New(fault.Usage, "%q is no domain", c.Domain)
+			return fault.New(fault.Usage, "%q is not a domain", c.Domain)
 		}
 	}
 	list := s.Missing(changes)
@@ -78,7 +78,7 @@ func (s *Server) Difference(domain, text string) string {
 	case err != nil:
 		return err.Error()
 	case text == "":
-		return "its virtual host should be gone: " + s.File(domain)
+		return "its virtual host should not exist: " + s.File(domain)
 	case withoutAddresses(string(content)) != withoutAddresses(WithRoot(s.Root, text)):
 		return "its virtual host was changed: " + s.File(domain)
 	}
@@ -218,7 +218,7 @@ func setAside(file site.HiddenFile, aside bool) (err error) {
 	case file.Link != "" && aside:
 		var to string
 		if to, err = os.Readlink(file.From); err == nil && to != file.Link {
-			err = fault.New(fault.Failed, "%s leads to %s, and did to %s", file.From, to, file.Link)
+			err = fault.New(fault.Failed, "%s now points to %s instead of %s", file.From, to, file.Link)
 		}
 		if err == nil {
 			err = os.Remove(file.From)
@@ -285,7 +285,7 @@ func (s *Server) copyConfig(scratch, sites string) (string, error) {
 	include := regexp.MustCompile(`(?im)^([^#\n]*\binclude(?:optional)?\s+["']?)(?:` +
 		regexp.QuoteMeta(s.belowRoot(s.sites)) + `|` + regexp.QuoteMeta(filepath.Base(s.sites)) + `)/`)
 	if !include.Match(text) {
-		return "", fault.New(fault.Failed, "%s does not include %s: no site is served from there", s.belowRoot(s.config), s.belowRoot(s.sites))
+		return "", fault.New(fault.Failed, "%s does not include %s, so no sites are served from there", s.belowRoot(s.config), s.belowRoot(s.sites))
 	}
 	text = include.ReplaceAll(text, []byte("${1}"+strings.ReplaceAll(sites, "$", "$$")+"/"))
 	dir := filepath.Join(scratch, "config")

@@ -110,14 +110,14 @@ func (s *Server) load(ctx context.Context, pid int) error {
 	err = wait.Until(limited, wait.Every(50*time.Millisecond), func() (bool, error) {
 		workers, err := process.Children(pid)
 		if main, gone := process.Get(pid); err != nil || gone != nil || main.State == 'Z' {
-			return false, errors.Join(err, fault.New(fault.Failed, "%s has ended at its reload", s.Name))
+			return false, errors.Join(err, fault.New(fault.Failed, "%s exited during the reload", s.Name))
 		}
 		pidFile, _ := os.Stat(s.belowRoot(s.pid))
 		loaded := s.Syntax == "nginx" || pidFileBefore == nil || pidFile != nil && (!os.SameFile(pidFileBefore, pidFile) || !pidFile.ModTime().Equal(pidFileBefore.ModTime()))
 		return loaded && slices.ContainsFunc(workers, isNew), nil
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return fault.New(fault.Failed, "%s has started no worker within %s of its reload, and serves what it did before: see its error log", s.Name, limit)
+		return fault.New(fault.Failed, "%s started no new workers within %s of the reload and still uses its old configuration: see its error log", s.Name, limit)
 	}
 	return err
 }
@@ -219,14 +219,14 @@ func (s *Server) rollBack(ctx context.Context, cause error) error {
 		err = s.start(ctx)
 	}
 	if err != nil {
-		err = fault.New(fault.Failed, "%w; it does not run with its former virtual hosts either: %w", cause, err)
-		return fault.Hint(errors.Join(err, s.Put(ctx, current)), "see its error log; then: systemctl start %s", s.Name)
+		err = fault.New(fault.Failed, "%w; it does not start with its previous virtual hosts either: %w", cause, err)
+		return fault.Hint(errors.Join(err, s.Put(ctx, current)), "check its error log, then: systemctl start %s", s.Name)
 	}
 	if err := atomicfile.Remove(s.loaded); err != nil || len(domains) == 0 {
 		return errors.Join(cause, err)
 	}
-	return fault.Hint(fault.New(fault.Failed, "%w; it runs again, with what %s had before", cause, site.Few(domains)),
-		"its error log has what it refused; once that is fixed: iwx-site sync")
+	return fault.Hint(fault.New(fault.Failed, "%w; it is running again, with the previous configuration of %s", cause, site.Few(domains)),
+		"its error log shows the reason; once that is fixed: iwx-site sync")
 }
 
 // start starts the server, or has it load its configuration if it runs.
@@ -253,7 +253,7 @@ func (s *Server) restart(ctx context.Context, pid int) (err error) {
 	defer cancel()
 	if s.Root != "" && pid != 0 {
 		if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
-			return fmt.Errorf("end %s, process %d: %w", s.Name, pid, err)
+			return fmt.Errorf("stop %s, process %d: %w", s.Name, pid, err)
 		}
 		err := wait.Until(limited, wait.Every(50*time.Millisecond), func() (bool, error) {
 			main, gone := process.Get(pid)
@@ -309,10 +309,10 @@ func (s *Server) WhyStopped(ctx context.Context) (string, error) {
 		case err != nil:
 			return "", ctx.Err()
 		case state != "enabled" && host.FamilyOf(s.Root).ManualStart:
-			return s.Name + " was not started, and no site is served: systemctl enable --now " + s.Name, nil
+			return s.Name + " was not started, so no sites are served: systemctl enable --now " + s.Name, nil
 		case state != "enabled":
 			return "", nil
 		}
 	}
-	return s.Name + " does not run, and no site is served: see its error log", nil
+	return s.Name + " is not running, so no sites are served: see its error log", nil
 }

@@ -149,7 +149,7 @@ func TestReloadThatFails(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- killed.Wait() }()
 			write(t, s.belowRoot(s.pid), fmt.Sprintln(killed.Process.Pid))
-			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), name+" has ended at its reload") {
+			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), name+" exited during the reload") {
 				t.Errorf("%v", err)
 			}
 			<-ended
@@ -186,7 +186,7 @@ func TestReloadThatFails(t *testing.T) {
 			}
 			write(t, s.belowRoot(s.pid), fmt.Sprintln(deaf.Process.Pid))
 			s.workerWait = 100 * time.Millisecond
-			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "has started no worker within 100ms") {
+			if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "started no new workers within 100ms") {
 				t.Errorf("%v", err)
 			}
 		})
@@ -233,7 +233,7 @@ func TestGoBack(t *testing.T) {
 					t.Fatalf("its own test finds that: %v", err)
 				}
 				s.workerWait = testenv.Limit(5 * time.Second) // nginx goes on, and reports nothing
-				if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "it runs again, with what a.example, new.example had before") {
+				if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "it is running again, with the previous configuration of a.example, new.example") {
 					t.Errorf("%v", err)
 				}
 				if is, err := os.ReadFile(s.File("a.example")); err != nil || string(is) != good {

@@ -212,7 +212,7 @@ func (s *Server) CheckModules(ctx context.Context, changes []Change) error {
 			}
 			lacking = append(lacking, need.Module)
 			if firstErr == nil {
-				firstErr = fault.New(fault.Failed, "%s has no module %s, which the virtual host of %s needs for %s", s.Name, need.Module, c.Domain, need.Directive)
+				firstErr = fault.New(fault.Failed, "%s is missing the module %s, which the virtual host of %s needs for %s", s.Name, need.Module, c.Domain, need.Directive)
 			}
 		}
 	}

@@ -100,7 +100,7 @@ func FindTemplate(root, name, syntax string) (*Template, error) {
 	}
 	file := filepath.Join(host.At(root).Templates, name+"."+syntax)
 	return nil, fault.Hint(fault.New(fault.Failed, "there is no template %q for %s", name, syntax),
-		"there is: %s\nto write one: iwx-site template show default --syntax %s > %s", strings.Join(names, ", "), syntax, file)
+		"available templates: %s\nto create one: iwx-site template show default --syntax %s > %s", strings.Join(names, ", "), syntax, file)
 }
 
 // readTemplate returns the administrator's template unless its file is missing or empty, and else the

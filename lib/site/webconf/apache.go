@@ -64,7 +64,7 @@ func parseApache(text string) ([]directive, error) {
 			list, i = append(list, d), end
 		case line[0] == '<':
 			if len(stack) == maxNested {
-				return nil, &syntaxError{number, "sections are nested too deep"}
+				return nil, &syntaxError{number, "sections are nested too deeply"}
 			}
 			stack = append(stack, open{apacheDirective(strings.TrimSuffix(line[1:], ">"), number), list})
 			list = nil
@@ -90,7 +90,7 @@ func isMacro(line string) bool {
 // macro is unknown, has another number of parameters, or is invalid: the server's own test reports that.
 func (c *config) expandMacro(d directive, depth int) ([]directive, error) {
 	if c.files++; c.files > maxFiles || depth > maxNested {
-		return nil, fault.New(fault.Failed, "%s:%d: uses of macros are nested too deep, or are too many", d.file, d.line)
+		return nil, fault.New(fault.Failed, "%s:%d: too many macro uses, or they are nested too deeply", d.file, d.line)
 	}
 	macro := c.macros[strings.ToLower(d.firstArg())]
 	if len(macro.args) != len(d.args) {

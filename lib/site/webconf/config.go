@@ -93,7 +93,7 @@ func newConfig(from Source) *config {
 // the number of includes that led to it.
 func (c *config) read(path string, depth int) ([]directive, error) {
 	if c.files++; c.files > maxFiles || depth > maxNested {
-		return nil, fault.New(fault.Failed, "%s: includes are nested too deep, or are too many", path)
+		return nil, fault.New(fault.Failed, "%s: too many includes, or they are nested too deeply", path)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -103,7 +103,7 @@ func (c *config) read(path string, depth int) ([]directive, error) {
 	c.paths = append(c.paths, path)
 	text, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
 	if err == nil && len(text) > maxBytes {
-		err = fault.New(fault.Failed, "%s is too large for a configuration", path)
+		err = fault.New(fault.Failed, "%s is too large for a configuration file", path)
 	}
 	if err != nil {
 		return nil, err

@@ -200,35 +200,35 @@ func (b *block) findObstacles(shared []netip.AddrPort) {
 		}
 	}
 	if len(b.names) == 0 {
-		b.obstacle("has no name of its own")
+		b.obstacle("has no server name")
 	}
 	for _, name := range b.names {
 		switch {
 		case name == "" || name == "_":
-			b.obstacle("answers to any name")
+			b.obstacle("matches any host name")
 		case strings.ContainsAny(name, "*~?$") || name[0] == '.':
-			b.obstacle("answers to %s, which is more than one name", name)
+			b.obstacle("matches %s, which is not a single name", name)
 		}
 	}
 	for _, text := range []string{b.root, b.cert, b.chain, b.key} {
 		if strings.Contains(text, "$") {
-			b.obstacle("has a variable without a value, in %s", text)
+			b.obstacle("has an undefined variable in %s", text)
 		}
 	}
 	if b.root != "" && !filepath.IsAbs(b.root) {
-		b.obstacle("has a document root that is not absolute, %s", b.root)
+		b.obstacle("has a relative document root, %s", b.root)
 	}
 	for _, listen := range b.listens { // sites are at all addresses, at port 80 and with TLS at 443
 		_, port := splitListen(listen)
 		switch at := ParseListen(listen); {
 		case !at.Addr().IsUnspecified() && !(isPublic(at.Addr()) && slices.Contains(shared, at)):
-			b.obstacle("is bound to the address %s, and templates are to all", listen)
+			b.obstacle("is bound to the address %s, but templates use all addresses", listen)
 		case port != "80" && port != "443":
-			b.obstacle("is at port %s, and templates are at 80 and 443", port)
+			b.obstacle("listens on port %s, but templates use 80 and 443", port)
 		case port == "443" && !b.tls:
-			b.obstacle("is at port 443 without TLS")
+			b.obstacle("listens on port 443 without TLS")
 		case port == "80" && b.tls && len(b.listens) == 1:
-			b.obstacle("has TLS at port 80")
+			b.obstacle("uses TLS on port 80")
 		}
 	}
 }
@@ -325,11 +325,11 @@ func (g group) obstacles(main *block, f *Website) (list []error) {
 	switch {
 	case f.SendsTo != "":
 	case main.redirect != "":
-		add("sends to HTTPS, and is not there")
+		add("redirects to HTTPS but has no HTTPS virtual host")
 	case main.root == "":
 		add("has no document root")
 	case main.tls && main.cert == "":
-		add("has TLS without a certificate")
+		add("uses TLS without a certificate")
 	}
 	seen := map[string]bool{}
 	for _, b := range g {
@@ -337,7 +337,7 @@ func (g group) obstacles(main *block, f *Website) (list []error) {
 			add("has two document roots, %s and %s", main.root, b.root)
 		}
 		if b.redirect != "" && b.redirect != sameHost && main.redirect == "" && !slices.ContainsFunc(f.Names, func(n string) bool { return plainName(n) == b.redirect }) {
-			add("sends to %s", b.redirect)
+			add("redirects to %s", b.redirect)
 		}
 		var places []string // "NAME:PORT"
 		for _, name := range b.names {

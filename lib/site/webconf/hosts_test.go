@@ -24,7 +24,7 @@ func say(root string, list []Website) string {
 			fmt.Fprintf(&b, "; left %s", text)
 		}
 		if f.SendsTo != "" {
-			fmt.Fprintf(&b, "; only sends to %s", f.SendsTo)
+			fmt.Fprintf(&b, "; only redirects to %s", f.SendsTo)
 		}
 		for _, err := range f.Obstacles {
 			fmt.Fprintf(&b, "; %v", err)
@@ -89,7 +89,7 @@ func TestRead(t *testing.T) {
 		AllowOverride None
 	</Directory>
 </virtualhost>`, "example.org www.example.org static.example.org: /var/www/my site at x.conf\n"},
-		{"two ports, the first sends to the second as certbot has it", "apache2", `
+		{"two ports, the first redirects to the second as certbot has it", "apache2", `
 <VirtualHost *:80>
 	ServerName example.org
 	ServerAlias www.example.org
@@ -141,7 +141,7 @@ Define base /data/www
 <VirtualHost *:80>
 	ServerName b.example
 	DocumentRoot ${none}/a
-</VirtualHost>`, "a.example: /data/www/a at x.conf\nb.example: /etc/apache2/${none}/a at x.conf; has a variable without a value, in /etc/apache2/${none}/a\n"},
+</VirtualHost>`, "a.example: /data/www/a at x.conf\nb.example: /etc/apache2/${none}/a at x.conf; has an undefined variable in /etc/apache2/${none}/a\n"},
 		{"names and places that no site has", "apache2", `
 <VirtualHost 10.0.0.1:80>
 	ServerName a.example
@@ -162,11 +162,11 @@ Define base /data/www
 <VirtualHost *:80>
 	ServerName e.example
 	Redirect / https://e.example/
-</VirtualHost>`, `a.example: /a at x.conf; is bound to the address 10.0.0.1:80, and templates are to all
-b.example *.b.example: /b at x.conf; answers to *.b.example, which is more than one name; is at port 8080, and templates are at 80 and 443
-: /c at x.conf; has no name of its own
-d.example:  at x.conf; only sends to elsewhere.example
-e.example:  at x.conf; sends to HTTPS, and is not there
+</VirtualHost>`, `a.example: /a at x.conf; is bound to the address 10.0.0.1:80, but templates use all addresses
+b.example *.b.example: /b at x.conf; matches *.b.example, which is not a single name; listens on port 8080, but templates use 80 and 443
+: /c at x.conf; has no server name
+d.example:  at x.conf; only redirects to elsewhere.example
+e.example:  at x.conf; redirects to HTTPS but has no HTTPS virtual host
 `},
 		{"the same name twice, and two roots", "apache2", `
 <VirtualHost *:80>
@@ -233,7 +233,7 @@ server { listen 80; listen 443 ssl; server_name a.example www.a.example; root /a
 </VirtualHost>`, `a.example: /a at x.conf
 b.example: /b at x.conf; left RewriteCond %{HTTPS} on (x.conf:13); left RewriteRule ^ https://b.example/ [F,R] (x.conf:14)
 c.example: /c at x.conf, /rsa.pem /rsa.key; left SSLCertificateFile /ec.pem (x.conf:22)
-d.example:  at x.conf; only sends to c.example
+d.example:  at x.conf; only redirects to c.example
 `},
 		{"what is inherited from further down", "apache2", `
 <VirtualHost *:443>
@@ -299,7 +299,7 @@ server { server_name "" c.example; root /c; }
 server { server_name d.example; root /d; if ($host != d.example) { return 301 https://d.example$request_uri; } if ($scheme = https) { return 301 https://d.example$request_uri; } }
 `, `a.example: /a at x.conf, /rsa.pem /rsa.key; left ssl_certificate /ec.pem (x.conf:3)
 b.example: /b at x.conf, /all.pem /all.key
- c.example: /c at x.conf; answers to any name
+ c.example: /c at x.conf; matches any host name
 d.example: /d at x.conf; left if ($host != d.example) (x.conf:6); left if ($scheme = https) (x.conf:6)
 `},
 		{"nginx, PHP", "nginx", `
@@ -348,9 +348,9 @@ b.example: /b at x.conf; left FilesMatch \.py$ (x.conf:14)
 server { listen 80 default_server; server_name _; root /a; return 444; }
 server { listen unix:/run/x; server_name ~^(?<x>.+)\.example\.org$ .b.example; root /var/www/$host; }
 server { server_name c.example; root html; index index.php; location ~ \.php$ { fastcgi_pass unix:/run/php; } location / { proxy_pass http://x; } }
-`, `_: /a at x.conf; left return 444 (x.conf:2); is the one for names that no other has, default_server; answers to any name
-~^(?<x>.+)\.example\.org$ .b.example: /var/www/$host at x.conf; answers to ~^(?<x>.+)\.example\.org$, which is more than one name; answers to .b.example, which is more than one name; has a variable without a value, in /var/www/$host; is bound to the address unix:/run/x, and templates are to all
-c.example: html at x.conf, PHP default; left proxy_pass http://x (x.conf:4); has a document root that is not absolute, html
+`, `_: /a at x.conf; left return 444 (x.conf:2); is the default server for unknown names, default_server; matches any host name
+~^(?<x>.+)\.example\.org$ .b.example: /var/www/$host at x.conf; matches ~^(?<x>.+)\.example\.org$, which is not a single name; matches .b.example, which is not a single name; has an undefined variable in /var/www/$host; is bound to the address unix:/run/x, but templates use all addresses
+c.example: html at x.conf, PHP default; left proxy_pass http://x (x.conf:4); has a relative document root, html
 `},
 	}
 	for _, tt := range tests {
@@ -396,9 +396,9 @@ func TestAsides(t *testing.T) {
 	want := []string{
 		"link.example . ../sites-available/link.conf <nil>",
 		"more.example .  shares /etc/apache2/sites-enabled/more.conf with Listen 8080",
-		"named.example .  stands in /etc/apache2/named.inc, which the configuration names",
+		"named.example .  is defined in /etc/apache2/named.inc, which the configuration includes by name",
 		"plain.example plain.conf.iwx-imported  <nil>",
-		"taken.example taken.conf.iwx-imported  stands in /etc/apache2/sites-enabled/taken.conf, and there is no room for it at /etc/apache2/sites-enabled/taken.conf.iwx-imported",
+		"taken.example taken.conf.iwx-imported  is defined in /etc/apache2/sites-enabled/taken.conf, which cannot be renamed because /etc/apache2/sites-enabled/taken.conf.iwx-imported exists",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -410,10 +410,10 @@ func TestIncludes(t *testing.T) {
 	from, _ := configured(t, "nginx")
 	path := filepath.Join(sites(from), "x.conf")
 	for text, want := range map[string]string{
-		"include conf.d/*.conf;":        "includes are nested too deep, or are too many",
+		"include conf.d/*.conf;":        "includes, or they are nested too deeply",
 		"server {\n\tlisten 80;\n":      path + ":1: block of server is not closed",
-		"server {\n listen 80 }\n}\n":   path + ":2: directive listen has no end",
-		"map $a \"b { }\n":              path + ":1: a quote is not closed",
+		"server {\n listen 80 }\n}\n":   path + ":2: directive listen is not terminated",
+		"map $a \"b { }\n":              path + ":1: unclosed quote",
 		"include none.conf none/*.x;\n": "",
 	} {
 		write(t, path, text)

@@ -30,7 +30,7 @@ func (p *nginxParser) bad(what string) error { return &syntaxError{p.line, what}
 // block parses directives up to a closing brace, which it does not consume, or up to the end.
 func (p *nginxParser) block(depth int) (list []directive, err error) {
 	if depth > maxNested {
-		return nil, p.bad("blocks are nested too deep")
+		return nil, p.bad("blocks are nested too deeply")
 	}
 	var words []string
 	line := 0
@@ -48,7 +48,7 @@ func (p *nginxParser) block(depth int) (list []directive, err error) {
 			continue
 		case mark != ';' && mark != '{': // the end of the block or the text
 			if words != nil {
-				return nil, p.bad("directive " + words[0] + " has no end")
+				return nil, p.bad("directive " + words[0] + " is not terminated")
 			}
 			return list, nil
 		case words == nil:
@@ -116,7 +116,7 @@ func (p *nginxParser) next() (word string, mark byte, err error) {
 			}
 			b.WriteByte(c)
 		}
-		return "", 0, &syntaxError{start, "a quote is not closed"}
+		return "", 0, &syntaxError{start, "unclosed quote"}
 	}
 
 	// A word without quotes, in which ${ does not begin a block.
@@ -242,11 +242,11 @@ func (b *block) nginxDirective(d directive) {
 				b.tls = true
 			case "default_server", "default":
 				b.defaults = append(b.defaults, arg)
-				b.obstacle("is the one for names that no other has, %s", parameter)
+				b.obstacle("is the default server for unknown names, %s", parameter)
 			case "http2", "reuseport", "deferred", "bind", "ipv6only", "backlog", "rcvbuf", "sndbuf", "fastopen", "so_keepalive", "setfib", "accept_filter":
 				// of the socket alone: a site does not need them
 			default:
-				b.obstacle("listens with %s, and templates do not", parameter)
+				b.obstacle("listens with %s, which templates do not support", parameter)
 			}
 		}
 	case "server_name":

@@ -384,7 +384,7 @@ func (s *dirSettings) onlyOneAllows(successor *dirSettings, files map[string]str
 			d.file = file
 			switch {
 			case !s.reads():
-				access = append(access, d.withPlace()+", ignored so far")
+				access = append(access, d.withPlace()+", currently ignored")
 			case !s.allows(d.name) || !successor.allows(d.name):
 				access = append(access, d.withPlace())
 			}

@@ -78,7 +78,7 @@ func TestAllows(t *testing.T) {
 		{"AllowOverride All", "AllowOverride None\nAllowOverrideList Redirect RewriteRule", "Redirect /a /b\nRewriteRule ^x - [F]", "RewriteRule ^x - [F] (.htaccess:2)"},
 		{"AllowOverride All", "AllowOverride None", "# nothing\n", ""},
 		{"AllowOverride All", "AllowOverride None", "Require all denied", "Require all denied (.htaccess:1)"},
-		{"AllowOverride None", "AllowOverride All", "Require all denied", "Require all denied (.htaccess:1), ignored so far"},
+		{"AllowOverride None", "AllowOverride All", "Require all denied", "Require all denied (.htaccess:1), currently ignored"},
 		{"Options FollowSymLinks", "AllowOverride None", "Require all denied", ""},
 		{`Options ""`, `Options ""`, "", ""},
 		{"AllowOverride All", "AllowOverride Limit", "<Files x>\nDeny from all\n</Files>", ""},

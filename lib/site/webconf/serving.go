@@ -112,10 +112,10 @@ func (s *Served) HideFile(file string) (site.HiddenFile, error) {
 	}
 	switch {
 	case !s.config.listed[file]:
-		return hidden, fault.Hint(fault.New(fault.Failed, "stands in %s, which the configuration names", file),
-			"move it to a file of its own, in the directory where the server looks for virtual hosts")
+		return hidden, fault.Hint(fault.New(fault.Failed, "is defined in %s, which the configuration includes by name", file),
+			"move it to its own file in the web server's virtual host directory")
 	case len(extra) > 0:
-		return hidden, fault.Hint(fault.New(fault.Failed, "shares %s with %s", file, strings.Join(extra[:min(most, len(extra))], ", ")+more), "move it to a file of its own")
+		return hidden, fault.Hint(fault.New(fault.Failed, "shares %s with %s", file, strings.Join(extra[:min(most, len(extra))], ", ")+more), "move it to its own file")
 	}
 	info, err := os.Lstat(file)
 	if err != nil {
@@ -136,7 +136,7 @@ func (s *Served) HideFile(file string) (site.HiddenFile, error) {
 		}
 	}
 	if _, err := os.Lstat(hidden.To); err == nil {
-		return hidden, fault.Hint(fault.New(fault.Failed, "stands in %s, and there is no room for it at %s", file, hidden.To), "remove %s, or give it another name", hidden.To)
+		return hidden, fault.Hint(fault.New(fault.Failed, "is defined in %s, which cannot be renamed because %s exists", file, hidden.To), "remove or rename %s", hidden.To)
 	}
 	return hidden, nil
 }

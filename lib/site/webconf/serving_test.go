@@ -38,7 +38,7 @@ func TestServing(t *testing.T) {
 			from.Site = filepath.Join(sites(from), "iwx-.conf")
 			from.Ours = func(file string) bool { return filepath.Base(file) == "iwx-c.conf" }
 			write(t, filepath.Join(sites(from), tt.file+".conf"), tt.text)
-			write(t, filepath.Join(sites(from), "iwx-c.conf"), "is not read {")
+			write(t, filepath.Join(sites(from), "iwx-c.conf"), "was not read {")
 			e, err := Read(from)
 			if err != nil {
 				t.Fatal(err)

@@ -82,13 +82,13 @@ func TestFaults(t *testing.T) {
 		{"no table", "\n\nport = 1", []string{`f:3: port: unknown key, did you mean cluster.port?`}},
 		{"far from all", "[colours]\nfancy = true", []string{`f:1: colours: unknown table`}},
 		{"mistyped table", "[quque]\nlint = true", []string{`f:1: quque: unknown table, did you mean [queue]?`}},
-		{"not a table", "queue = 3", []string{`f:1: queue: is a table, write [queue]`}},
-		{"list of tables", "[[queue]]\nlint = true", []string{`f:1: queue: is a table, write [queue]`}},
+		{"not a table", "queue = 3", []string{`f:1: queue: is a table; write [queue]`}},
+		{"list of tables", "[[queue]]\nlint = true", []string{`f:1: queue: is a table; write [queue]`}},
 		{"wrong types", "[cluster]\nport = \"x\"\n[queue]\nlint = 1\ntimeout = 300\n[log]\nlevel = true", []string{
-			`f:2: cluster.port: want a whole number, not "x"`,
-			`f:4: queue.lint: want true or false, not 1`,
-			`f:5: queue.timeout: want a duration in quotes, such as "5m", not 300`,
-			`f:7: log.level: want text in quotes, not true`,
+			`f:2: cluster.port: expected a whole number, not "x"`,
+			`f:4: queue.lint: expected true or false, not 1`,
+			`f:5: queue.timeout: expected a quoted duration such as "5m", not 300`,
+			`f:7: log.level: expected a quoted string, not true`,
 		}},
 		{"out of range", "[cluster]\nport = 65536\n[queue]\nretry_interval = \"25h\"\n[log]\nlevel = \"loud\"", []string{
 			`f:2: cluster.port: 65536 is out of range 1..65535`,
@@ -96,14 +96,14 @@ func TestFaults(t *testing.T) {
 			`f:6: log.level: "loud" is not debug, info, warn or error`,
 		}},
 		{"odd values", "[cluster]\nport = 1.5\n[queue]\nhistory_days = [1]\nhistory_max = {a = 1}\npoll_wait = 2020-01-01", []string{
-			`f:2: cluster.port: want a whole number, not 1.5`,
-			`f:4: queue.history_days: want a whole number, not a list`,
-			`f:5: queue.history_max: want a whole number, not a table`,
-			`f:6: queue.poll_wait: want a duration in quotes, such as "5m", not a date`,
+			`f:2: cluster.port: expected a whole number, not 1.5`,
+			`f:4: queue.history_days: expected a whole number, not a list`,
+			`f:5: queue.history_max: expected a whole number, not a table`,
+			`f:6: queue.poll_wait: expected a quoted duration such as "5m", not a date`,
 		}},
 		{"bad duration", "queue.timeout = \"soon\"", []string{`f:1: queue.timeout: "soon" is not a duration such as 90s, 5m, 12h or 7d`}},
-		{"no list", "[alert]\nmail = \"ops@example.org\"", []string{`f:2: alert.mail: want a list, such as ["ops@example.org"], not "ops@example.org"`}},
-		{"odd lists", "[alert]\nmail = [1]\n[[alert.command]]", []string{`f:2: alert.mail: want texts in quotes in the list, not 1`, `f:3: alert.command: want text in quotes, not a list`}},
+		{"no list", "[alert]\nmail = \"ops@example.org\"", []string{`f:2: alert.mail: expected a list such as ["ops@example.org"], not "ops@example.org"`}},
+		{"odd lists", "[alert]\nmail = [1]\n[[alert.command]]", []string{`f:2: alert.mail: expected a list of quoted strings, not 1`, `f:3: alert.command: expected a quoted string, not a list`}},
 		{"no address", "[alert]\nmail = [\"root\", \"a\\nBcc: b@example.org\"]", []string{`f:2: alert.mail: "a\nBcc: b@example.org" is not a mail address, such as hostmaster@example.net`}},
 		{"inside an inline table", "\ncluster = {prt = 1}", []string{`f:2: cluster.prt: unknown key, did you mean cluster.port?`}},
 		{"syntax", "[queue]\nlint = ", []string{`f:2: unexpected EOF; expected value`}},
@@ -151,7 +151,7 @@ func TestDanglingLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := Load(t.Context(), path)
-	if fault.CodeOf(err) != fault.Usage || !strings.Contains(fmt.Sprint(err), "iwx.toml is a symbolic link to elsewhere, which is not there") {
+	if fault.CodeOf(err) != fault.Usage || !strings.Contains(fmt.Sprint(err), "iwx.toml is a symbolic link to elsewhere, which does not exist") {
 		t.Errorf("a link to nowhere: %v", err)
 	}
 	if _, err := Load(t.Context(), filepath.Join(dir, "none")); err != nil {

@@ -9,10 +9,10 @@ func TestDatabase(t *testing.T) {
 		"db.example:3307":    {"db.example", "3307", ""},
 		"2001:db8::3":        {"2001:db8::3", "3306", ""},
 		"[2001:db8::3]:3307": {"2001:db8::3", "3307", ""},
-		"db.example:x":       {wrong: `f:2: database.server: "db.example:x" is neither an address nor a host name, with or without a port`},
-		"/run/mysqld/x.sock": {wrong: `f:2: database.server: "/run/mysqld/x.sock" is neither an address nor a host name, with or without a port`},
-		"localhost":          {wrong: `f:2: database.server: "localhost" is another server on each server: name an address that all of them reach, such as the quorum IP`},
-		"127.0.0.1:3307":     {wrong: `f:2: database.server: "127.0.0.1:3307" is another server on each server: name an address that all of them reach, such as the quorum IP`},
+		"db.example:x":       {wrong: `f:2: database.server: "db.example:x" is not an address or host name with an optional port`},
+		"/run/mysqld/x.sock": {wrong: `f:2: database.server: "/run/mysqld/x.sock" is not an address or host name with an optional port`},
+		"localhost":          {wrong: `f:2: database.server: "localhost" refers to a different machine on each server: use an address that all of them can reach, such as the quorum IP`},
+		"127.0.0.1:3307":     {wrong: `f:2: database.server: "127.0.0.1:3307" refers to a different machine on each server: use an address that all of them can reach, such as the quorum IP`},
 	} {
 		c, err := Parse("f", []byte("[database]\nserver = \""+server+"\"\n"))
 		if err != nil || want.wrong != "" {
@@ -26,7 +26,7 @@ func TestDatabase(t *testing.T) {
 		}
 	}
 	_, err := Parse("f", []byte("[database]\nlogin = \"/etc/iwx/mariadb.cnf\"\n"))
-	if want := "f:2: database.login: is for the server that database.server names, and that names none"; err == nil || err.Error() != want {
+	if want := "f:2: database.login: has no effect because database.server is not set"; err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)
 	}
 }

@@ -15,7 +15,7 @@ func TestDNS(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		`provider = "powerdns"`:    `iwx.toml:2: dns.provider: "powerdns" is neither bind nor none`,
-		`nameservers = "ns1 a_b."`: `iwx.toml:2: dns.nameservers: "ns1" is not the name of a host, such as ns1.example.net`,
+		`nameservers = "ns1 a_b."`: `iwx.toml:2: dns.nameservers: "ns1" is not a host name such as ns1.example.net`,
 		`hostmaster = "root"`:      `iwx.toml:2: dns.hostmaster: "root" is not a mail address, such as hostmaster@example.net`,
 	} {
 		if _, err := Parse("iwx.toml", []byte("[dns]\n"+line+"\n")); err == nil || err.Error() != want {

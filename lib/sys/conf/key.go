@@ -104,13 +104,13 @@ func (k Key) set(value any) (wrong string) {
 	case "boolean":
 		b, ok := value.(bool)
 		if !ok {
-			return "want true or false, not " + describe(value)
+			return "expected true or false, not " + describe(value)
 		}
 		k.field.SetBool(b)
 	case "integer":
 		n, ok := value.(int64)
 		if !ok {
-			return "want a whole number, not " + describe(value)
+			return "expected a whole number, not " + describe(value)
 		}
 		least, _ := strconv.ParseInt(k.tag.Get("min"), 10, 64)
 		most, _ := strconv.ParseInt(k.tag.Get("max"), 10, 64)
@@ -121,7 +121,7 @@ func (k Key) set(value any) (wrong string) {
 	case "duration":
 		text, ok := value.(string)
 		if !ok {
-			return `want a duration in quotes, such as "5m", not ` + describe(value)
+			return `expected a quoted duration such as "5m", not ` + describe(value)
 		}
 		d, err := ParseDuration(text)
 		if err != nil {
@@ -136,13 +136,13 @@ func (k Key) set(value any) (wrong string) {
 	case "list":
 		list, ok := value.([]any)
 		if !ok {
-			return `want a list, such as ["ops@example.org"], not ` + describe(value)
+			return `expected a list such as ["ops@example.org"], not ` + describe(value)
 		}
 		var texts []string
 		for _, one := range list {
 			text, ok := one.(string)
 			if !ok || text == "" {
-				return "want texts in quotes in the list, not " + describe(one)
+				return "expected a list of quoted strings, not " + describe(one)
 			}
 			if wrong := k.check(text); wrong != "" {
 				return wrong
@@ -153,7 +153,7 @@ func (k Key) set(value any) (wrong string) {
 	default:
 		text, ok := value.(string)
 		if !ok {
-			return "want text in quotes, not " + describe(value)
+			return "expected a quoted string, not " + describe(value)
 		}
 		if enum := k.enum(); enum != nil && !slices.Contains(enum, text) {
 			return fmt.Sprintf("%q is not %s", text, k.Range)

@@ -62,7 +62,7 @@ func Load(ctx context.Context, path string) (Config, error) {
 	case errors.Is(err, fs.ErrPermission): // it can have passwords
 		return Config{}, fault.Hint(fault.New(fault.Failed, "no permission to read %s", path), "run it as root")
 	}
-	return Config{}, fault.Hint(fault.WithCode(err, fault.Usage), "put the settings there, or remove it: without a file the defaults are used")
+	return Config{}, fault.Hint(fault.WithCode(err, fault.Usage), "put the settings there, or remove it to use the defaults")
 }
 
 // Parse reads settings from data; file is its name in messages. Errors are as
@@ -73,7 +73,7 @@ func Parse(file string, data []byte) (Config, error) {
 		for i := range problems {
 			problems[i].File = file
 		}
-		return Config{}, fault.Hint(fault.WithCode(problems, fault.Usage), "the keys are in iwx.toml(5); edit %s", file)
+		return Config{}, fault.Hint(fault.WithCode(problems, fault.Usage), "edit %s; iwx.toml(5) lists the keys", file)
 	}
 	return c, nil
 }
@@ -225,9 +225,9 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 	_, isTable := value.(map[string]any)
 	switch {
 	case isPrefix(name+".", known):
-		return fmt.Sprintf("is a table, write [%s]", name)
+		return fmt.Sprintf("is a table; write [%s]", name)
 	case isPrefix(name+"[", known):
-		return fmt.Sprintf("is a list of tables, write [[%s]] for each", name)
+		return fmt.Sprintf("is a list of tables; write [[%s]] for each", name)
 	}
 	name = withoutIndex(name)
 	lastWord := func(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }

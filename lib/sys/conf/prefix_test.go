@@ -10,7 +10,7 @@ func TestEndpointAllow(t *testing.T) {
 		{"", "[]", ""},
 		{" 192.0.2.1  2001:db8::/64 ", "[192.0.2.1/32 2001:db8::/64]", ""},
 		{"lb.example", "", `"lb.example" is neither an address nor a network such as 192.0.2.0/24`},
-		{"192.0.2.1/24", "", `"192.0.2.1/24" is an address within 192.0.2.0/24; write one of the two`},
+		{"192.0.2.1/24", "", `"192.0.2.1/24" is an address within 192.0.2.0/24; specify either the address or the network`},
 		{"192.0.2.1, 192.0.2.2", "", `"192.0.2.1," is neither an address nor a network such as 192.0.2.0/24`},
 	}
 	for _, tt := range tests {

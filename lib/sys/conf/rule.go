@@ -41,10 +41,10 @@ func (k Key) check(text string) (wrong string) {
 	case "database":
 		name, port := Database{Server: text}.Endpoint()
 		if number, failed := strconv.ParseUint(port, 10, 16); failed != nil || number == 0 || !isServer(name) {
-			return fmt.Sprintf("%q is neither an address nor a host name, with or without a port", text)
+			return fmt.Sprintf("%q is not an address or host name with an optional port", text)
 		}
 		if slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, name) {
-			return fmt.Sprintf("%q is another server on each server: name an address that all of them reach, such as the quorum IP", text)
+			return fmt.Sprintf("%q refers to a different machine on each server: use an address that all of them can reach, such as the quorum IP", text)
 		}
 	case "prefixes":
 		_, err = parsePrefixes(text)
@@ -52,7 +52,7 @@ func (k Key) check(text string) (wrong string) {
 		_, _, err = parseUIDs(text)
 	case "web_server":
 		if !slices.Contains(WebServers(), text) {
-			return fmt.Sprintf("%q is neither apache2, httpd, nginx nor none", text)
+			return fmt.Sprintf("%q is not one of apache2, httpd, nginx or none", text)
 		}
 	case "provider":
 		if text != "bind" && text != "none" {
@@ -61,7 +61,7 @@ func (k Key) check(text string) (wrong string) {
 	case "nameservers":
 		for name := range strings.FieldsSeq(text) {
 			if !isDomain(name) {
-				return fmt.Sprintf("%q is not the name of a host, such as ns1.example.net", name)
+				return fmt.Sprintf("%q is not a host name such as ns1.example.net", name)
 			}
 		}
 	case "email", "recipient":
@@ -100,7 +100,7 @@ func checkShare(p string) (wrong string) {
 	}
 	// These directories cannot be shared, but directories below them can.
 	if slices.Contains([]string{"/", "/media", "/mnt", "/opt", "/var", "/var/lib", "/var/spool"}, p) {
-		return p + " is a system directory; share one below it"
+		return p + " is a system directory; share a subdirectory instead"
 	}
 	// These cannot be shared, nor anything below them: each server needs its own to start.
 	for _, tree := range []string{
@@ -109,7 +109,7 @@ func checkShare(p string) (wrong string) {
 		"/var/lib/systemd", "/var/lock", "/var/log", "/var/run", "/var/tmp",
 	} {
 		if host.Within(p, tree) {
-			return fmt.Sprintf("%s is a system directory, or in one (%s)", p, tree)
+			return fmt.Sprintf("%s is a system directory or inside one (%s)", p, tree)
 		}
 	}
 	return ""
@@ -125,9 +125,9 @@ func checkPath(p string) (wrong string) {
 	case !strings.HasPrefix(p, "/"):
 		return fmt.Sprintf("%q is not an absolute path", p)
 	case strings.ContainsFunc(p, strange):
-		return fmt.Sprintf("%q has characters other than letters, digits and . _ + -", p)
+		return fmt.Sprintf("%q contains characters other than letters, digits and . _ + -", p)
 	case path.Clean(p) != p:
-		return fmt.Sprintf("%q is not in its shortest form, %s", p, path.Clean(p))
+		return fmt.Sprintf("%q is not normalized; use %s", p, path.Clean(p))
 	}
 	return ""
 }
@@ -137,14 +137,14 @@ func (s Storage) check(report func(name, what string)) {
 	for i, share := range s.Shares {
 		key := fmt.Sprintf("storage.share[%d]", i)
 		if share.Export != "" && s.Server == "" {
-			report(key+".export", "is for an NFS server outside the cluster, and storage.server names none")
+			report(key+".export", "only applies to an external NFS server, but storage.server is not set")
 		}
 		for j, other := range s.Shares {
 			switch {
 			case share.Path == other.Path && j < i:
-				report(key+".path", share.Path+" is there twice")
+				report(key+".path", share.Path+" is listed twice")
 			case share.Path != other.Path && host.Within(share.Path, other.Path):
-				report(key+".path", fmt.Sprintf("%s lies in another share, %s", share.Path, other.Path))
+				report(key+".path", fmt.Sprintf("%s is inside another share, %s", share.Path, other.Path))
 			}
 		}
 	}
@@ -154,7 +154,7 @@ func (s Storage) check(report func(name, what string)) {
 func (b Backup) check(shares []string, report func(name, what string)) {
 	for _, share := range shares {
 		if place := strings.TrimPrefix(b.Repository, "local:"); path.IsAbs(place) && host.Within(path.Clean(place), share) {
-			report("backup.repository", fmt.Sprintf("%s lies in share %s, and would be lost with it", b.Repository, share))
+			report("backup.repository", fmt.Sprintf("%s is inside share %s and would be lost with it", b.Repository, share))
 		}
 	}
 }
@@ -168,14 +168,14 @@ func (p PHP) check(report func(name, what string)) {
 	case p.Sessions == "redis" && p.RedisLogin == "":
 		report("php.sessions", "redis needs php.redis_login")
 	case p.Sessions == "memcached" && !p.OneOwner:
-		report("php.sessions", "memcached lets each site read the sessions of all: set php.one_owner = true if they belong to the same people")
+		report("php.sessions", "memcached lets every site read the sessions of all others: set php.one_owner = true if all sites have the same owner")
 	}
 }
 
 // check reports a login without a server.
 func (d Database) check(report func(name, what string)) {
 	if d.Login != "" && d.Server == "" {
-		report("database.login", "is for the server that database.server names, and that names none")
+		report("database.login", "has no effect because database.server is not set")
 	}
 }
 
@@ -191,7 +191,7 @@ func parsePrefixes(text string) (list []netip.Prefix, err error) {
 		case err != nil:
 			return nil, fmt.Errorf("%q is neither an address nor a network such as 192.0.2.0/24", word)
 		case prefix != prefix.Masked():
-			return nil, fmt.Errorf("%q is an address within %s; write one of the two", word, prefix.Masked())
+			return nil, fmt.Errorf("%q is an address within %s; specify either the address or the network", word, prefix.Masked())
 		}
 		list = append(list, prefix)
 	}

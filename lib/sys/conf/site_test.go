@@ -18,7 +18,7 @@ func TestSite(t *testing.T) {
 		`uid_range = "30009-30000"`: "is not FIRST-LAST",
 		`uid_range = "999-30000"`:   "is not FIRST-LAST",
 		`uid_range = "1000-65000"`:  "is not FIRST-LAST",
-		`web_server = "caddy"`:      "neither apache2, httpd, nginx nor none",
+		`web_server = "caddy"`:      "not one of apache2, httpd, nginx or none",
 		`home = "home"`:             "not an absolute path",
 		`home = "/etc/homes"`:       "is a system directory",
 	} {

@@ -85,7 +85,7 @@ func RunWithin(ctx context.Context, log *slog.Logger, grace time.Duration, membe
 			notifyStop()
 			stopped, late = nil, time.After(grace)
 		case <-late:
-			log.Warn("the daemon ends without parts that hang, as on storage that does not answer", "parts", strings.Join(running, ", "))
+			log.Warn("exiting without waiting for hung tasks; storage may be unresponsive", "parts", strings.Join(running, ", "))
 			running = nil
 		}
 	}
@@ -129,7 +129,7 @@ func Reloader(log *slog.Logger, reload func(ctx context.Context) error) Member {
 			Reloading()
 			err := panics.Try(log, "reload of the settings", func() error { return reload(ctx) })
 			if err != nil {
-				log.Error("settings not reloaded, the old ones stay", "error", err)
+				log.Error("settings not reloaded, keeping the old ones", "error", err)
 			} else {
 				log.Info("settings reloaded")
 			}

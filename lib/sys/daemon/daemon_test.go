@@ -135,7 +135,7 @@ func TestLifeOfADaemon(t *testing.T) {
 	p.Process.Signal(syscall.SIGHUP)
 	p.expect(t, "RELOADING=1")
 	p.expect(t, "READY=1")
-	p.expectLog(t, `msg="settings not reloaded, the old ones stay" error="bad settings"`)
+	p.expectLog(t, `msg="settings not reloaded, keeping the old ones" error="bad settings"`)
 	p.Process.Signal(syscall.SIGTERM)
 	p.expect(t, "STOPPING=1")
 	if err := p.Wait(); err != nil {
@@ -426,7 +426,7 @@ func TestHungLog(t *testing.T) {
 		log.Info("again")
 		select {
 		case line := <-lines:
-			return strings.Contains(line, "lines are missing here")
+			return strings.Contains(line, "lines were dropped")
 		default:
 			return false
 		}

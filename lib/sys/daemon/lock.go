@@ -34,7 +34,7 @@ func Lock(path, unit string) (io.Closer, error) {
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 			holder = fmt.Sprintf("process %d", pid)
 		}
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is held by %s: the daemon is running already", path, holder),
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is held by %s: the daemon is already running", path, holder),
 			"systemctl status %s", unit)
 	}
 	if err == nil {

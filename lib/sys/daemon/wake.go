@@ -42,7 +42,7 @@ func Listen(dir string) (*Waker, error) {
 	defer release()
 	path := filepath.Join(dir, wakeName)
 	if send(address) == nil {
-		return nil, fault.New(fault.Busy, "wake socket %s: another daemon listens there", path)
+		return nil, fault.New(fault.Busy, "wake socket %s: another daemon is listening on it", path)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("wake socket: %w", err)

@@ -100,9 +100,9 @@ func HintOf(err error) string {
 		return ""
 	}
 	if file := (*fs.PathError)(nil); errors.As(err, &file) {
-		return "make room: df " + filepath.Dir(file.Path)
+		return "free up space: df " + filepath.Dir(file.Path)
 	}
-	return "make room: df"
+	return "free up space: df"
 }
 
 // Message returns the text of err for an administrator, without the terms of Go's
@@ -163,7 +163,7 @@ func each(err error, use func(error)) {
 func plainPath(path string, err error) string {
 	switch {
 	case path == "":
-		return "the name of the file is empty"
+		return "the file name is empty"
 	case errors.Is(err, fs.ErrNotExist):
 		return path + " does not exist"
 	}

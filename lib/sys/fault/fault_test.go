@@ -23,7 +23,7 @@ func TestChain(t *testing.T) {
 		{"hint around it", Hint(base, "run as %s", "root"), "open state.db: permission denied", Busy, "run as root"},
 		{"wrapped by others", fmt.Errorf("add: %w", Hint(base, "try")), "add: open state.db: permission denied", Busy, "try"},
 		{"the outer hint", Hint(fmt.Errorf("add: %w", Hint(base, "inner")), "outer"), "add: open state.db: permission denied", Busy, "outer"},
-		{"a full disk", fmt.Errorf("copy: %w", &fs.PathError{Op: "write", Path: "/srv/a", Err: syscall.ENOSPC}), "copy: write /srv/a: no space left on device", Failed, "make room: df /srv"},
+		{"a full disk", fmt.Errorf("copy: %w", &fs.PathError{Op: "write", Path: "/srv/a", Err: syscall.ENOSPC}), "copy: write /srv/a: no space left on device", Failed, "free up space: df /srv"},
 		{"the outer code", WithCode(base, Usage), "open state.db: permission denied", Usage, ""},
 	} {
 		if c.err != nil && c.err.Error() != c.text {

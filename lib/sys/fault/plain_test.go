@@ -33,7 +33,7 @@ func TestMessage(t *testing.T) {
 	}{
 		{missing, dir + "/x.pem does not exist"},
 		{stat, dir + "/y does not exist"},
-		{empty, "the name of the file is empty"},
+		{empty, "the file name is empty"},
 		{notDir, dir + ": is a directory"},
 		{rename, dir + "/b does not exist"},
 		{refused, "127.0.0.1:1: connection refused"},

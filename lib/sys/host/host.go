@@ -133,7 +133,7 @@ func readHostname(p Paths) (string, error) {
 			return line, nil
 		}
 	}
-	return "", fault.New(fault.Failed, "%s: holds no host name", p.Hostname)
+	return "", fault.New(fault.Failed, "%s: contains no host name", p.Hostname)
 }
 
 // OS is the operating system, from os-release(5).
@@ -200,7 +200,7 @@ func ReadPID(path string) (int, error) {
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || pid <= 1 {
-		return 0, fault.New(fault.Failed, "%s holds %.20q instead of a process id", path, text)
+		return 0, fault.New(fault.Failed, "%s contains %.20q instead of a process id", path, text)
 	}
 	return pid, nil
 }

@@ -51,7 +51,7 @@ func EnsureMachineID(root string) (string, error) {
 func SetHostname(root, name string) error {
 	p := At(root)
 	if !p.Sandboxed() {
-		return fault.New(fault.Usage, "host name %q can be set below a root directory only", name)
+		return fault.New(fault.Usage, "host name %q can only be set under an alternate root directory", name)
 	}
 	if !IsName(name) {
 		return fault.New(fault.Usage, "%.80q is not a host name", name)

@@ -66,7 +66,7 @@ func parseAccount(line string) (Account, error) {
 	e, isEntry := parseEntry(line)
 	u, isUser := e.user()
 	if !isEntry || !isUser || len(e) < 6 {
-		return Account{}, fmt.Errorf("%.80q is no account, passwd(5)", line)
+		return Account{}, fmt.Errorf("%.80q is not a valid passwd(5) entry", line)
 	}
 	return Account{User: u, Home: e[5]}, nil
 }
@@ -94,7 +94,7 @@ func parseGroup(line string) (string, uint32, error) {
 	e, isEntry := parseEntry(line)
 	gid, isGroup := e.ID()
 	if !isEntry || !isGroup {
-		return "", 0, fmt.Errorf("%.80q is no group, group(5)", line)
+		return "", 0, fmt.Errorf("%.80q is not a valid group(5) entry", line)
 	}
 	return e[0], gid, nil
 }
@@ -120,7 +120,7 @@ func GroupsOf(ctx context.Context, a Account) ([]uint32, error) {
 	for _, text := range texts {
 		gid, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
-			return nil, fmt.Errorf("groups of user %s: %q is no number", a.Name, text)
+			return nil, fmt.Errorf("groups of user %s: %q is not a number", a.Name, text)
 		}
 		if !slices.Contains(groups, uint32(gid)) {
 			groups = append(groups, uint32(gid))
@@ -175,7 +175,7 @@ var errNoGetent = errors.New("cannot query the name service: getent(1) is not in
 // files were searched, or is "" if the name service was asked too.
 func FilesOnly(err error) string {
 	if errors.Is(err, errNoGetent) {
-		return " in its files; " + errNoGetent.Error()
+		return " in its local files; " + errNoGetent.Error()
 	}
 	return ""
 }
@@ -216,7 +216,7 @@ func getents(ctx context.Context, limit time.Duration, database string, keys []s
 	exit := (*exec.ExitError)(nil)
 	switch {
 	case ctx.Err() != nil:
-		return "", fault.Hint(fault.New(fault.Busy, "the name service has not answered within %s", limit), "getent %s %s", database, keys[0])
+		return "", fault.Hint(fault.New(fault.Busy, "the name service did not answer within %s", limit), "getent %s %s", database, keys[0])
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w: %w", ErrNoAccount, errNoGetent)
 	case errors.As(err, &exit) && exit.ExitCode() == 2:

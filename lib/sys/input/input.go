@@ -140,7 +140,7 @@ func ReadSettings(ctx context.Context, name string, limit int) ([]byte, error) {
 			found, err := os.Lstat(path)
 			if _, dangling := os.Stat(path); err == nil && found.Mode()&fs.ModeSymlink != 0 && dangling != nil {
 				target, _ := os.Readlink(path)
-				return nil, fmt.Errorf("%s is a symbolic link to %s, which is not there", path, target)
+				return nil, fmt.Errorf("%s is a symbolic link to %s, which does not exist", path, target)
 			}
 			if err == nil || filepath.Dir(path) == path {
 				break

@@ -128,10 +128,10 @@ func TestReadSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
-		"file":      "file is a symbolic link to missing, which is not there",
-		"chain":     "is a symbolic link to file, which is not there",
-		"dir/x":     "dir is a symbolic link to gone, which is not there",
-		"dir/x/y":   "dir is a symbolic link to gone, which is not there",
+		"file":      "file is a symbolic link to missing, which does not exist",
+		"chain":     "is a symbolic link to file, which does not exist",
+		"dir/x":     "dir is a symbolic link to gone, which does not exist",
+		"dir/x/y":   "dir is a symbolic link to gone, which does not exist",
 		"fifo":      "fifo is not a regular file",
 		".":         "is not a regular file",
 		"/dev/zero": "is not a regular file",

@@ -178,5 +178,5 @@ func CheckTyped(line string) error {
 	if changed == 0 {
 		return nil
 	}
-	return fmt.Errorf("it has %#U from a web page or document: quote that, or write %s", changed, typed)
+	return fmt.Errorf("it contains %#U, probably pasted from a web page or document: quote it, or use %s", changed, typed)
 }

@@ -129,7 +129,7 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 	case ctx.Err() != nil:
 		return "", code, fmt.Errorf("%s: %w", what, ctx.Err())
 	case waitErr != nil || limited.Err() != nil:
-		err = fault.New(fault.TimedOut, "%s: systemd has not done it within %s, and goes on", what, patience)
+		err = fault.New(fault.TimedOut, "%s: systemd did not finish within %s and is still working on it", what, patience)
 		return "", code, fault.Hint(err, "systemctl status %s", hint)
 	case runErr == nil:
 		return strings.TrimSpace(stdout.String()), code, nil

@@ -119,7 +119,7 @@ func TestSlow(t *testing.T) {
 		fake(t, `echo "Failed to start a.service: Connection timed out" >&2; exit 1`)
 		synctest.Test(t, func(t *testing.T) {
 			err := Do(t.Context(), "start", "a.service")
-			if fault.CodeOf(err) != fault.TimedOut || !strings.Contains(err.Error(), "goes on") || fault.HintOf(err) != "systemctl status a.service" {
+			if fault.CodeOf(err) != fault.TimedOut || !strings.Contains(err.Error(), "still working on it") || fault.HintOf(err) != "systemctl status a.service" {
 				t.Errorf("%v; hint %q", err, fault.HintOf(err))
 			}
 		})

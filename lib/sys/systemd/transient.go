@@ -200,7 +200,7 @@ func (t *Transient) call(ctx context.Context, do func(context.Context, transient
 	t.mu.Unlock()
 	bus.Close()
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = errors.New("systemd does not answer")
+		err = errors.New("systemd is not responding")
 	}
 	return fault.WithCode(err, fault.Busy)
 }

@@ -85,7 +85,7 @@ func TestTransientStart(t *testing.T) {
 		{"the server goes down", dbusError("org.freedesktop.systemd1.TransactionIsDestructive"), false, "start a.service fail", "start a.service: because", true, false},
 		{"systemd is away", dbusError("org.freedesktop.DBus.Error.NoReply"), false, "start a.service fail", "start a.service: because", true, true},
 		{"connection lost", godbus.ErrClosed, false, "start a.service fail", "start a.service: dbus: connection closed", true, true},
-		{"no answer", context.DeadlineExceeded, false, "start a.service fail", "start a.service: systemd does not answer", true, true},
+		{"no answer", context.DeadlineExceeded, false, "start a.service fail", "start a.service: systemd is not responding", true, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -175,7 +175,7 @@ type Calls struct {
 }
 
 // ErrHangs is the error for a call that does not return.
-var ErrHangs = errors.New("it hangs")
+var ErrHangs = errors.New("it is not responding")
 
 // Do runs call, and returns its error. If call has not returned when ctx ends, nor within
 // grace after that, Do returns ErrHangs. If an earlier call for key still hangs, Do returns

@@ -15,7 +15,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:    "iwx-acme",
-		Summary: "have a certificate issued",
+		Summary: "request a certificate from a certificate authority",
 		Grammar: func() any { return &grammar{} },
 	}
 }

@@ -17,7 +17,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:    "iwx-api",
-		Summary: "serve the API of the cluster manager",
+		Summary: "serve the manager's API",
 		Grammar: func() any { return &grammar{} },
 	}
 }

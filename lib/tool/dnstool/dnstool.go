@@ -11,7 +11,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-dns",
-		Summary:  "zones and their records",
+		Summary:  "manage DNS zones and records",
 		Grammar:  func() any { return &grammar{} },
 		Complete: func(c *cli.Context, _ string) []cli.Candidate { return dnsverbs.Complete(c) },
 		Examples: dnsverbs.Examples(),

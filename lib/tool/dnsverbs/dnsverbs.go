@@ -36,7 +36,7 @@ func Examples() map[string]string {
 
 // Open opens this server, which has to be the manager.
 func Open(c *cli.Context) (*local.Server, error) {
-	return local.OpenManager(c, "zones are changed on its manager")
+	return local.OpenManager(c, "zones can only be changed on the manager")
 }
 
 // Complete lists the zones for the shell.
@@ -58,14 +58,14 @@ func Complete(c *cli.Context) (list []cli.Candidate) {
 
 // Verbs are the verbs of the tool.
 type Verbs struct {
-	List    listVerb    `cmd:"" help:"List the zones, or the records of one."`
+	List    listVerb    `cmd:"" help:"List the zones, or the records of one zone."`
 	Add     addVerb     `cmd:"" help:"Add a record."`
-	Edit    editVerb    `cmd:"" help:"Replace the records of a name and type by one, or change their TTL."`
-	Delete  deleteVerb  `cmd:"" help:"Delete records, or a zone."`
-	Import  importVerb  `cmd:"" help:"Replace a zone by a zone file."`
-	Export  exportVerb  `cmd:"" help:"Print a zone as a zone file."`
-	Adopt   adoptVerb   `cmd:"" help:"Have the nodes serve a zone that is kept in BIND by hand, too."`
-	Release releaseVerb `cmd:"" help:"Take adopt back."`
+	Edit    editVerb    `cmd:"" help:"Replace the records of a name and type, or change their TTL."`
+	Delete  deleteVerb  `cmd:"" help:"Delete records or a zone."`
+	Import  importVerb  `cmd:"" help:"Import a zone from a zone file."`
+	Export  exportVerb  `cmd:"" help:"Print a zone in zone file format."`
+	Adopt   adoptVerb   `cmd:"" help:"Make the nodes serve a zone that you maintain in BIND yourself."`
+	Release releaseVerb `cmd:"" help:"Stop serving an adopted zone on the nodes."`
 }
 
 type listVerb struct {
@@ -117,7 +117,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type exportVerb struct {
-	Zone string `arg:"" complete:"zone" help:"The zone."`
+	Zone string `arg:"" complete:"zone" help:"Zone name."`
 }
 
 // Run prints the zone file. Its serial is the time, which is above that of the served zone.
@@ -138,7 +138,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type adoptVerb struct {
-	Zone string `arg:"" name:"zone" help:"A zone of the manager's BIND, with a statement of its own in the configuration."`
+	Zone string `arg:"" name:"zone" help:"A zone that has its own zone statement in the manager's BIND."`
 }
 
 // Run adds the zone to the catalog that the nodes follow. The administrator keeps the zone itself.
@@ -152,7 +152,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		notifies, err := named.Notifies(zone)
 		if err == nil && !notifies {
-			c.Notef("hint: the nodes get its changes late; add to its statement in BIND's configuration: %s", bind.Stanza())
+			c.Notef("hint: changes will reach the nodes late; add this to the zone statement in BIND's configuration: %s", bind.Stanza())
 		}
 		c.Notef("adopted zone %s", zone)
 		return err
@@ -160,7 +160,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type releaseVerb struct {
-	Zone string `arg:"" name:"zone" help:"A zone that was adopted."`
+	Zone string `arg:"" name:"zone" help:"An adopted zone."`
 }
 
 // Run removes the zone from the catalog.

@@ -13,9 +13,9 @@ import (
 
 // recordFlags name records of a zone.
 type recordFlags struct {
-	TTL  string `name:"ttl" placeholder:"TIME" help:"How long others may remember the records of that name and type: seconds, or as 1h or 7d."`
-	Zone string `arg:"" complete:"zone" help:"The zone."`
-	Name string `arg:"" help:"The name, relative to the zone: @ is the zone itself."`
+	TTL  string `name:"ttl" placeholder:"TIME" help:"How long resolvers may cache the records of this name and type, in seconds or as 1h or 7d."`
+	Zone string `arg:"" complete:"zone" help:"Zone name."`
+	Name string `arg:"" help:"Record name, relative to the zone; @ is the zone itself."`
 }
 
 // record is a record that arguments name.
@@ -34,7 +34,7 @@ func parseRecord(zone, name, kind string, words []string) (r record, err error) 
 	if text := strings.Join(words, " "); strings.ContainsAny(text, "\n\"“") {
 		if list, err := dns.ParseRecords(zone, text); err == nil && len(list) == 1 && list[0].Type == r.Type {
 			if list[0].Name != r.Name {
-				return r, fault.New(fault.Usage, "the record is of the name %s, not %s", list[0].Name, r.Name)
+				return r, fault.New(fault.Usage, "the record is for %s, not %s", list[0].Name, r.Name)
 			}
 			return record(list[0]), nil
 		}
@@ -54,8 +54,8 @@ func (r *record) phrase(zone string) string {
 
 type addVerb struct {
 	recordFlags
-	Type string   `arg:"" optional:"" help:"The type: A, AAAA, CNAME, MX, TXT, SRV, CAA and others. Without it, NAME is a whole record as a program printed it, or - for standard input."`
-	Data []string `arg:"" empty:"" optional:"" help:"What the record holds. A name with a dot in it is a whole one."`
+	Type string   `arg:"" optional:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME is a complete record, or - for standard input."`
+	Data []string `arg:"" empty:"" optional:"" help:"Record data. A name that contains a dot is fully qualified."`
 }
 
 // maxPasted limits records on standard input, in bytes.
@@ -65,7 +65,7 @@ const maxPasted = 1 << 20
 // in the form of a zone file, or - for standard input.
 func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Type != "" && len(v.Data) == 0 {
-		return fault.Hint(fault.New(fault.Usage, "arguments are missing: DATA ..."), "iwx-dns add --help")
+		return fault.Hint(fault.New(fault.Usage, "missing arguments: DATA ..."), "iwx-dns add --help")
 	}
 	text := v.Name
 	if v.Type == "" && text == "-" {
@@ -82,7 +82,7 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		list, err := dns.ParseRecords(zone, text)
 		if err == nil && len(list) == 0 {
-			err = fault.New(fault.Usage, "there is no record in the text")
+			err = fault.New(fault.Usage, "the input contains no records")
 		}
 		var records []record
 		for _, r := range list {
@@ -94,14 +94,14 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 
 type editVerb struct {
 	recordFlags
-	Type string   `arg:"" help:"The type: A, AAAA, CNAME, MX, TXT, SRV, CAA and others."`
-	Data []string `arg:"" empty:"" optional:"" help:"New data of the only record of that name and type. Without it, only --ttl changes."`
+	Type string   `arg:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA."`
+	Data []string `arg:"" empty:"" optional:"" help:"New record data, replacing all records of this name and type. Omit it to change only the TTL."`
 }
 
 // Run replaces the records of a name and type by one record, or changes their TTL.
 func (v *editVerb) Run(c *cli.Context) error {
 	if len(v.Data) == 0 && v.TTL == "" {
-		return fault.Hint(fault.New(fault.Usage, "neither new data for the record nor --ttl is given"), "iwx-dns edit --help")
+		return fault.Hint(fault.New(fault.Usage, "nothing to change: specify new record data or --ttl"), "iwx-dns edit --help")
 	}
 	server, err := Open(c)
 	if err != nil {
@@ -145,7 +145,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		if differs {
 			changed = append(changed, r)
 		} else {
-			c.Notef("%s is so already; nothing changed", r.phrase(zone.Name))
+			c.Notef("%s is already up to date; nothing changed", r.phrase(zone.Name))
 		}
 	}
 	if len(changed) == 0 {
@@ -162,10 +162,10 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 
 type deleteVerb struct {
 	cli.Yes
-	Zone string   `arg:"" complete:"zone" help:"The zone."`
-	Name string   `arg:"" optional:"" help:"The name, relative to the zone: @ is the zone itself."`
+	Zone string   `arg:"" complete:"zone" help:"Zone name."`
+	Name string   `arg:"" optional:"" help:"Record name, relative to the zone; @ is the zone itself."`
 	Type string   `arg:"" optional:"" help:"Only records of this type."`
-	Data []string `arg:"" empty:"" optional:"" help:"Only the record that holds this."`
+	Data []string `arg:"" empty:"" optional:"" help:"Only the record with this data."`
 }
 
 // Run deletes records; or without a name, an imported zone or the changes of a site's zone.
@@ -177,11 +177,11 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 
 	// Without a name, delete an imported zone, or the changes of a site's zone.
 	if v.Name == "" {
-		what, done := "all that was changed of zone "+zone.Name, "took back"
+		what, done := "all changes to zone "+zone.Name, "reverted"
 		if zone.Imported {
 			what, done = "zone "+zone.Name, "deleted"
 		} else if len(zone.Sets) == 0 {
-			c.Notef("nothing was changed of zone %s; it goes with its site", zone.Name)
+			c.Notef("zone %s has no changes to revert; it is deleted with its site", zone.Name)
 			return nil
 		}
 		if err := c.Confirm(v.Yes.Yes, "delete %s?", what); err != nil {

@@ -16,8 +16,8 @@ import (
 
 type importVerb struct {
 	cli.Yes
-	Zone    string `placeholder:"ZONE" complete:"zone" help:"The zone; without it, the zone of the file's SOA record."`
-	Include bool   `help:"Read the files that $INCLUDE names, in the directory of the zone file and below."`
+	Zone    string `placeholder:"ZONE" complete:"zone" help:"Zone name (default: taken from the file's SOA record)."`
+	Include bool   `help:"Follow $INCLUDE directives to files in or below the zone file's directory."`
 	File    string `arg:"" complete:"file" help:"A zone file, or - for standard input."`
 }
 
@@ -112,11 +112,11 @@ func noteImported(c *cli.Context, file *dns.File) {
 		if n := len(list) - most; n > 0 {
 			list = append(list[:most:most], fmt.Sprintf("and %d more", n))
 		}
-		c.Notef("left out: %s: %s", strings.Join(list, ", "), l.Why)
+		c.Notef("skipped: %s: %s", strings.Join(list, ", "), l.Why)
 	}
 	if file.Signed {
-		c.Warnf("zone %s was signed, and is served unsigned: as long as the zone above has a DS record for it, validating resolvers refuse it", file.Zone)
-		c.Notef("hint: dig +short %s DS; have the registrar remove what it prints", file.Zone)
+		c.Warnf("zone %s was signed but is now served unsigned: validating resolvers will reject it while the parent zone has a DS record for it", file.Zone)
+		c.Notef("hint: dig +short %s DS; ask the registrar to remove any records that this prints", file.Zone)
 	}
 }
 
@@ -134,7 +134,7 @@ func (v *importVerb) read(c *cli.Context) (*dns.File, error) {
 	}
 	if v.Include {
 		if v.File == "-" {
-			return nil, fault.New(fault.Usage, "--include: standard input has no directory; name the zone file")
+			return nil, fault.New(fault.Usage, "--include cannot be used with standard input; specify the zone file")
 		}
 		src.Include = func(name string) ([]byte, error) {
 			return input.Wait(c, func() ([]byte, error) { return readIncluded(filepath.Dir(v.File), name) })

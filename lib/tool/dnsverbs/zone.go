@@ -171,7 +171,7 @@ func commit(c *cli.Context, z *zones.Zones, name string, onlyZone *bind.Zone, wr
 	}
 	z.Poke()
 	if z.BIND() == nil {
-		c.Notef("hint: nothing serves zones here; iwx-dns export %s prints this one", name)
+		c.Notef("hint: no name server is set up here; iwx-dns export %s prints the zone", name)
 	}
 	return nil
 }

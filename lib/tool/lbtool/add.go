@@ -15,8 +15,8 @@ import (
 )
 
 type addVerb struct {
-	Services []string `arg:"" name:"service" complete:"service" help:"A service by name or port, or a group: web or mail."`
-	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"The virtual IP; without it, the only one of each family."`
+	Services []string `arg:"" name:"service" complete:"service" help:"Service name or port, or a group: web or mail."`
+	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Virtual IP (default: the only one in each address family)."`
 	policyFlags
 }
 
@@ -51,7 +51,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if same != nil {
-		c.Notef("%s: there already; nothing changed", policyNames(same))
+		c.Notef("%s: already added; nothing changed", policyNames(same))
 	}
 	if added == nil {
 		return nil
@@ -73,9 +73,9 @@ func (v *addVerb) Run(c *cli.Context) error {
 		flag  string
 	}{
 		{"web", []health.Kind{health.HTTP, health.HTTPS},
-			"a visitor stays with one server for 5 minutes, as others may not have his session: see SESSIONS in iwx-lb(8)", "if all have it", "--persistence 0"},
+			"visitors stay on one server for 5 minutes, because sessions may not be shared: see SESSIONS in iwx-balancing(7)", "if sessions are shared", "--persistence 0"},
 		{"mail", []health.Kind{health.POP3, health.POP3S, health.IMAP, health.IMAPS},
-			"two servers that change one mailbox can damage it: see MAIL in iwx-lb(8)", "one server", "--one-server on"},
+			"a mailbox can be corrupted if two servers modify it: see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
 	} {
 		var names []string
 		for _, p := range added {

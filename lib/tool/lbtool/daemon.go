@@ -30,7 +30,7 @@ func (*daemonVerb) Run(c *cli.Context) error {
 		return daemon.StartError(err)
 	}
 	defer s.Close()
-	if err := s.CheckManager("the load is balanced by the manager"); err != nil {
+	if err := s.CheckManager("load balancing is managed on the manager"); err != nil {
 		return err
 	}
 	return balancer.Run(c, s)

@@ -7,8 +7,8 @@ import (
 
 type deleteVerb struct {
 	cli.Yes
-	Services []string `arg:"" name:"service" complete:"policy" help:"A service by name or port, or a group: web or mail."`
-	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"The virtual IP; without it, the only one of each family."`
+	Services []string `arg:"" name:"service" complete:"policy" help:"Service name or port, or a group: web or mail."`
+	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Virtual IP (default: the only one in each address family)."`
 }
 
 // Run deletes policies. Those that are not there are no error.
@@ -22,7 +22,7 @@ func (v *deleteVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	if policies == nil {
-		c.Notef("there is no such policy; nothing changed")
+		c.Notef("no such policy; nothing changed")
 		return nil
 	}
 	if err := c.Confirm(v.Yes.Yes, "delete %s?", policyNames(policies)); err != nil {

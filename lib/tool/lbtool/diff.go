@@ -43,7 +43,7 @@ func (v *diffVerb) Run(c *cli.Context, b *balancing) error {
 }
 
 type applyVerb struct {
-	DryRun bool `help:"Print what would be done, and do nothing."`
+	DryRun bool `help:"Only show what would be done."`
 }
 
 // Run makes the engine match the setup, as the daemon does by itself.

@@ -10,10 +10,10 @@ import (
 )
 
 type drainVerb struct {
-	Node     string        `arg:"" complete:"node" help:"A server: a node, or the manager."`
+	Node     string        `arg:"" complete:"node" help:"Name of a node or of the manager."`
 	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
-	Wait     bool          `help:"Wait until no connection is left."`
-	Timeout  time.Duration `placeholder:"TIME" help:"Wait no longer than this; it stays drained. Implies --wait."`
+	Wait     bool          `help:"Wait until all connections have closed."`
+	Timeout  time.Duration `placeholder:"TIME" help:"Maximum time to wait; the server stays drained. Implies --wait."`
 }
 
 // Run drains a server; draining it twice is no error.
@@ -59,7 +59,7 @@ func (b *balancing) drain(node string, words []string) (client.Drain, error) {
 }
 
 type undrainVerb struct {
-	Node     string   `arg:"" complete:"node" help:"A server: a node, or the manager."`
+	Node     string   `arg:"" complete:"node" help:"Name of a node or of the manager."`
 	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
 }
 

@@ -7,15 +7,15 @@ import (
 )
 
 type editVerb struct {
-	Services []string `arg:"" name:"service" complete:"policy" help:"A service by name or port, or a group: web or mail."`
-	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"The virtual IP; without it, the only one of each family."`
+	Services []string `arg:"" name:"service" complete:"policy" help:"Service name or port, or a group: web or mail."`
+	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Virtual IP (default: the only one in each address family)."`
 	policyFlags
 }
 
 // Run changes policies, all or none; what no flag names stays as it is.
 func (v *editVerb) Run(c *cli.Context) error {
 	if !v.anyGiven() {
-		return fault.Hint(fault.New(fault.Usage, "nothing to change was given"), "iwx-lb edit --help")
+		return fault.Hint(fault.New(fault.Usage, "no changes specified"), "iwx-lb edit --help")
 	}
 	b, err := open(c)
 	if err != nil {
@@ -50,7 +50,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	case err != nil:
 		return err
 	case edited == nil:
-		c.Notef("%s: so already; nothing changed", policyNames(policies))
+		c.Notef("%s: already up to date; nothing changed", policyNames(policies))
 	default:
 		c.Notef("changed %s", policyNames(edited))
 		v.warnUnusedHTTPFlags(c, edited)

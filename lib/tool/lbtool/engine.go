@@ -8,7 +8,7 @@ import (
 
 type engineVerb struct {
 	cli.Output
-	Name string `arg:"" optional:"" complete:"engine" help:"The engine: ipvs or haproxy."`
+	Name string `arg:"" optional:"" complete:"engine" help:"Engine to switch to: ipvs or haproxy."`
 }
 
 // Run lists the engines. With a name, it switches to that engine, if it is usable and supports all policies,
@@ -38,12 +38,12 @@ func (v *engineVerb) Run(c *cli.Context, b *balancing) error {
 	case err != nil:
 		return err
 	case !changed:
-		c.Notef("%s balances already; nothing changed", v.Name)
+		c.Notef("the engine is already %s; nothing changed", v.Name)
 		return nil
 	case former == "":
-		c.Notef("%s balances from now on", v.Name)
+		c.Notef("the engine is now %s", v.Name)
 	default:
-		c.Notef("%s balances from now on, and %s no longer", v.Name, former)
+		c.Notef("the engine is now %s instead of %s", v.Name, former)
 	}
 	return b.AwaitEngine(c)
 }

@@ -9,17 +9,17 @@ import (
 )
 
 type exportVerb struct {
-	Format   string `enum:"haproxy,keepalived,nginx,json" default:"json" placeholder:"FORMAT" help:"For which program: haproxy, keepalived, nginx, or json for others."`
-	Endpoint bool   `help:"Have it ask the health endpoints of the servers instead of their services."`
+	Format   string `enum:"haproxy,keepalived,nginx,json" default:"json" placeholder:"FORMAT" help:"Output format: haproxy, keepalived, nginx or json."`
+	Endpoint bool   `help:"Check the servers' health endpoints instead of their services."`
 }
 
 // Run prints the policies and their servers as the configuration of an external balancer. It changes nothing.
 func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	if len(b.Setup.Policies) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "there is nothing to export: no service is balanced"), "iwx-lb add web")
+		return fault.Hint(fault.New(fault.Failed, "nothing to export: no services are balanced"), "iwx-lb add web")
 	}
 	if v.Endpoint && !b.Setup.External {
-		c.Notef("hint: the health endpoints do not answer yet: iwx-lb external on")
+		c.Notef("hint: the health endpoints are not enabled yet: iwx-lb external on")
 	}
 	servers, err := balancer.ReadServers(c, b.Server, c.Now)
 	if err != nil {

@@ -8,14 +8,14 @@ import (
 )
 
 type externalVerb struct {
-	Switch string `arg:"" enum:"on,off" help:"on: an external balancer balances; off: iwx does."`
+	Switch string `arg:"" enum:"on,off" help:"on to use an external balancer, off to let iwx balance."`
 }
 
 // Run sets who balances, and waits until the daemons have applied that. Repeating it is no error.
 func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 	on := v.Switch == "on"
 	if b.Setup.External == on {
-		c.Notef("external balancing is %s already; nothing changed", v.Switch)
+		c.Notef("external balancing is already %s; nothing changed", v.Switch)
 		return nil
 	}
 	err := b.Change(c, func(setup *lb.Setup) error {
@@ -27,17 +27,17 @@ func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	if on {
 		port := b.Config.LB.EndpointPort
-		c.Notef("external balancing is on: iwx programs nothing and holds no virtual IP; the manager and %s report their services at port %d",
+		c.Notef("external balancing is on: iwx no longer configures an engine or holds virtual IPs; the manager and %s report their services on port %d",
 			cli.Count(len(b.Servers)-1, "node", "nodes"), port)
 		if len(b.Config.LB.Allowed()) == 0 {
-			c.Notef("hint: only the manager may connect there: set [lb] endpoint_allow in %s, then systemctl reload iwx-queued", b.Paths.Config)
+			c.Notef("hint: only the manager can connect to that port; set [lb] endpoint_allow in %s, then systemctl reload iwx-queued", b.Paths.Config)
 		}
-		c.Notef("hint: its configuration: iwx-lb export --endpoint --format haproxy")
+		c.Notef("hint: to configure the balancer: iwx-lb export --endpoint --format haproxy")
 	} else {
-		c.Notef("external balancing is off: iwx balances %s again, and the health endpoints are closed",
+		c.Notef("external balancing is off: iwx is balancing %s again, and the health endpoints are closed",
 			cli.Count(len(b.Setup.Policies), "service", "services"))
 	}
-	if b.Balancer().WarnIfDown(c, "the change takes effect once it does") {
+	if b.Balancer().WarnIfDown(c, "the change will take effect once it runs") {
 		return b.AwaitVIPs(c)
 	}
 	return errors.Join(b.AwaitEngine(c), b.AwaitVIPs(c))

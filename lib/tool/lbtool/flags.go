@@ -15,26 +15,26 @@ import (
 
 // policyFlags are the flags for the settings of a policy. Settings without a flag do not change.
 type policyFlags struct {
-	Scheduler     string         `placeholder:"NAME" complete:"scheduler" help:"Rule by which the next connection's server is chosen: wlc, rr, wrr, lc, lblc, sh, ..."`
-	Persistence   *time.Duration `placeholder:"TIME" help:"A client comes back to its server for so long; 0 is never."`
-	Forwarding    string         `placeholder:"HOW" complete:"forwarding" help:"How a connection gets to its server: dr, nat, tun or proxy."`
-	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," help:"A server's weight, 0 to 255; 0 takes no new connection."`
-	Only          []string       `placeholder:"NODE" complete:"node" help:"Only these servers; all is every server again."`
-	Fallback      string         `placeholder:"WHO" complete:"fallback" help:"Who answers when no server is left: manager, all or reject."`
-	OneServer     string         `placeholder:"ON" complete:"switch" help:"One server at a time takes all connections, and another one when it fails: on or off."`
-	ServerPort    uint16         `placeholder:"PORT" min:"1" help:"The servers' port, where it is another."`
-	ProxyProtocol string         `placeholder:"ON" complete:"switch" help:"Pass the client's address to the servers, by the PROXY protocol: on or off."`
+	Scheduler     string         `placeholder:"NAME" complete:"scheduler" help:"How to choose the server for a new connection: wlc, rr, wrr, lc, lblc, sh, ..."`
+	Persistence   *time.Duration `placeholder:"TIME" help:"Keep a client on the same server for this long (0 disables it)."`
+	Forwarding    string         `placeholder:"HOW" complete:"forwarding" help:"Forwarding method: dr, nat, tun or proxy."`
+	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," help:"Server weight, from 0 (no new connections) to 255."`
+	Only          []string       `placeholder:"NODE" complete:"node" help:"Balance across these servers only; all selects every server again."`
+	Fallback      string         `placeholder:"WHO" complete:"fallback" help:"Who answers when no server is healthy: manager, all or reject."`
+	OneServer     string         `placeholder:"ON" complete:"switch" help:"Send all connections to one server at a time, with the others on standby: on or off."`
+	ServerPort    uint16         `placeholder:"PORT" min:"1" help:"Port on the servers, if different from the virtual service's."`
+	ProxyProtocol string         `placeholder:"ON" complete:"switch" help:"Pass client addresses to the servers with the PROXY protocol: on or off."`
 
-	CheckLevel     string         `placeholder:"LEVEL" complete:"level" help:"What a check asks for: connect, protocol or certificate."`
-	CheckHost      string         `placeholder:"NAME" help:"The host name that a check asks for."`
-	CheckPath      string         `placeholder:"PATH" help:"The path that a check of HTTP asks for."`
-	CheckStatus    string         `placeholder:"LIST" help:"The statuses of HTTP that are good, such as 200,301-302."`
-	Interval       *time.Duration `placeholder:"TIME" help:"Between the checks of a server."`
-	ConnectTimeout *time.Duration `placeholder:"TIME" help:"Of a check, for the connection."`
-	Timeout        *time.Duration `placeholder:"TIME" help:"Of a check, for each answer."`
-	Fall           *int           `placeholder:"N" help:"So many failures in a row take a server out."`
-	Rise           *int           `placeholder:"N" help:"So many answers in a row bring it back."`
-	SlowStart      *time.Duration `placeholder:"TIME" help:"How long a server that came back takes to its whole weight; 0 is at once."`
+	CheckLevel     string         `placeholder:"LEVEL" complete:"level" help:"What health checks verify: connect, protocol or certificate."`
+	CheckHost      string         `placeholder:"NAME" help:"Host name for health checks."`
+	CheckPath      string         `placeholder:"PATH" help:"Path for HTTP health checks."`
+	CheckStatus    string         `placeholder:"LIST" help:"HTTP status codes that count as success, such as 200,301-302."`
+	Interval       *time.Duration `placeholder:"TIME" help:"Time between health checks of a server."`
+	ConnectTimeout *time.Duration `placeholder:"TIME" help:"Connection timeout for health checks."`
+	Timeout        *time.Duration `placeholder:"TIME" help:"Response timeout for health checks."`
+	Fall           *int           `placeholder:"N" help:"Consecutive failed checks before a server is removed."`
+	Rise           *int           `placeholder:"N" help:"Consecutive successful checks before a server is added back."`
+	SlowStart      *time.Duration `placeholder:"TIME" help:"Slow-start time for a recovered server (0 disables it)."`
 }
 
 // apply sets the fields of a policy for which a flag was given, and converts server names to ids. It does not
@@ -109,7 +109,7 @@ func (f *policyFlags) warnUnusedHTTPFlags(c *cli.Context, policies []lb.Policy) 
 		return p.Check.Kind.Web() && p.Check.Level != health.Connect
 	})
 	if len(others) > 0 {
-		c.Warnf("%s: --check-path and --check-status have no effect, as the check sends no HTTP request", policyNames(others))
+		c.Warnf("%s: --check-path and --check-status have no effect because the check sends no HTTP request", policyNames(others))
 	}
 }
 
@@ -123,7 +123,7 @@ func setSwitch(target *bool, name, text string) error {
 	case "on", "off":
 		*target = text == "on"
 	default:
-		return fault.New(fault.Usage, "%s %q is neither on nor off", name, text)
+		return fault.New(fault.Usage, "%s must be on or off, not %q", name, text)
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func noPolicy(word, vip string) error {
 	if vip != "" {
 		word += " on " + vip
 	}
-	return fault.Hint(fault.New(fault.Failed, "there is no policy for %s", word), "see those there are: iwx-lb list")
+	return fault.Hint(fault.New(fault.Failed, "there is no policy for %s", word), "list the policies: iwx-lb list")
 }
 
 // policiesFor returns the existing policies of the services at the virtual IP vip. With "", it returns them

@@ -19,7 +19,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-lb",
-		Summary:  "load balancing",
+		Summary:  "manage load balancing",
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
@@ -52,28 +52,28 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add       addVerb       `cmd:"" help:"Balance a service."`
+	Add       addVerb       `cmd:"" help:"Start balancing a service."`
 	Edit      editVerb      `cmd:"" help:"Change how a service is balanced."`
-	Delete    deleteVerb    `cmd:"" help:"Balance a service no longer."`
+	Delete    deleteVerb    `cmd:"" help:"Stop balancing a service."`
 	List      listVerb      `cmd:"" help:"List the policies."`
-	Show      showVerb      `cmd:"" help:"Show everything about a policy."`
-	Status    statusVerb    `cmd:"" help:"Show the state of balancing."`
-	Drain     drainVerb     `cmd:"" help:"Give a server no new connections."`
-	Undrain   undrainVerb   `cmd:"" help:"Give it new connections again."`
-	Probe     probeVerb     `cmd:"" help:"Look at the services once, and change nothing."`
-	VIP       vipVerbs      `cmd:"" name:"vip" help:"The virtual IPs at which clients ask."`
-	Engine    engineVerb    `cmd:"" help:"Show the engine, or change it."`
-	Preflight preflightVerb `cmd:"" help:"Check whether services can be balanced here."`
-	Start     startVerb     `cmd:"" help:"Balance, now and after every boot."`
-	Stop      stopVerb      `cmd:"" help:"Have the manager answer alone."`
-	Restart   restartVerb   `cmd:"" help:"Start the daemon anew."`
-	Diff      diffVerb      `cmd:"" help:"List where the engine differs from the configuration."`
+	Show      showVerb      `cmd:"" help:"Show a policy in detail."`
+	Status    statusVerb    `cmd:"" help:"Show the state of each service and server."`
+	Drain     drainVerb     `cmd:"" help:"Stop sending new connections to a server."`
+	Undrain   undrainVerb   `cmd:"" help:"Resume sending connections to a server."`
+	Probe     probeVerb     `cmd:"" help:"Check the services once, without changing anything."`
+	VIP       vipVerbs      `cmd:"" name:"vip" help:"Manage the virtual IPs that clients connect to."`
+	Engine    engineVerb    `cmd:"" help:"List the engines, or switch to another one."`
+	Preflight preflightVerb `cmd:"" help:"Check whether this server can balance services."`
+	Start     startVerb     `cmd:"" help:"Start balancing, now and at every boot."`
+	Stop      stopVerb      `cmd:"" help:"Stop balancing; the manager answers all connections itself."`
+	Restart   restartVerb   `cmd:"" help:"Restart the daemon."`
+	Diff      diffVerb      `cmd:"" help:"Show how the engine differs from the configuration."`
 	Apply     applyVerb     `cmd:"" help:"Apply the configuration to the engine."`
-	Daemon    daemonVerb    `cmd:"" help:"Check the servers and configure the engine accordingly; for systemd."`
+	Daemon    daemonVerb    `cmd:"" help:"Run the health checks and configure the engine (for systemd)."`
 
-	External externalVerb `cmd:"" help:"Leave balancing to an external balancer, or take it back."`
-	Export   exportVerb   `cmd:"" help:"Write the configuration of an external balancer."`
-	Endpoint endpointVerb `cmd:"" help:"Report the services of this server to an external balancer; for systemd."`
+	External externalVerb `cmd:"" help:"Switch to or from an external balancer."`
+	Export   exportVerb   `cmd:"" help:"Print a configuration for an external balancer."`
+	Endpoint endpointVerb `cmd:"" help:"Serve the health endpoint for an external balancer (for systemd)."`
 }
 
 // ProvideBalancing opens this server for verbs that take it, see cli.Tool.
@@ -90,7 +90,7 @@ func open(c *cli.Context) (*balancing, error) {
 
 // warnIdle warns if a change has no effect yet.
 func (b *balancing) warnIdle(c *cli.Context) {
-	b.Balancer().WarnIfDown(c, "nothing changes until it does")
+	b.Balancer().WarnIfDown(c, "changes will take effect once it runs")
 }
 
 // complete returns the candidates for shell completion of an argument of this kind: servers, policies,
@@ -123,7 +123,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		}
 	case "service":
 		for _, name := range lb.Groups() {
-			offer(name, "the usual ones at once")
+			offer(name, "group of services")
 		}
 		for _, s := range lb.Services() {
 			offer(s.Name, fmt.Sprintf("port %d", s.Port))

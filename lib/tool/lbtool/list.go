@@ -20,8 +20,8 @@ func (v *listVerb) Run(c *cli.Context, b *balancing) error {
 
 type showVerb struct {
 	cli.Output
-	Service string `arg:"" complete:"policy" help:"A service by name or port, or a group: web or mail."`
-	VIP     string `name:"vip" placeholder:"IP" complete:"vip" help:"The virtual IP; without it, the only one of each family."`
+	Service string `arg:"" complete:"policy" help:"Service name or port, or a group: web or mail."`
+	VIP     string `name:"vip" placeholder:"IP" complete:"vip" help:"Virtual IP (default: the only one in each address family)."`
 }
 
 // Run shows policies one by one: a service may have one for each family.

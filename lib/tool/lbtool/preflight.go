@@ -130,9 +130,9 @@ func whyNoResult(n *cluster.Node, order *cluster.PathTest, sendErrs map[string]e
 	show := "iwx-node show " + n.Name
 	switch report := n.Status.PathTest; {
 	case order == nil:
-		return "it is not reached", show
+		return "it is unreachable", show
 	case sendErrs[order.Nonce] != nil:
-		return sendErrs[order.Nonce].Error(), "direct routing needs all servers on one link: iwx-lb edit SERVICE --forwarding tun, or: iwx-lb engine haproxy"
+		return sendErrs[order.Nonce].Error(), "direct routing requires all servers to be on one link: iwx-lb edit SERVICE --forwarding tun, or: iwx-lb engine haproxy"
 	case report != nil && report.Nonce == order.Nonce && report.Error != "":
 		return "it reports: " + report.Error, show
 	case report != nil && report.Nonce == order.Nonce:

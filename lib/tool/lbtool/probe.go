@@ -15,7 +15,7 @@ import (
 
 type probeVerb struct {
 	cli.Output
-	What []string `arg:"" optional:"" complete:"probe" help:"Only these servers and services."`
+	What []string `arg:"" optional:"" complete:"probe" help:"Probe only these servers and services."`
 }
 
 // probed is the result of probing a server's service.
@@ -76,7 +76,7 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	all.Wait()
 	if len(list) == 0 && v.Human() {
-		c.Notef("there is nothing to probe: iwx-lb list")
+		c.Notef("nothing to probe: iwx-lb list")
 	}
 	if err := probeTable().Write(c, v.Output, list); err != nil {
 		return err

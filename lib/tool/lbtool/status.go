@@ -15,7 +15,7 @@ type statusVerb struct {
 	cli.Output
 	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
 	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Only this virtual IP."`
-	Watch    bool     `help:"Show it anew every second, until interrupted."`
+	Watch    bool     `help:"Refresh the display every second until interrupted."`
 }
 
 // watchEvery is how often --watch shows the page anew.
@@ -55,7 +55,7 @@ func (v *statusVerb) page(c *cli.Context, b *balancing) error {
 		return len(services) > 0 && !named || only.IsValid() && s.Policy.VIP != only
 	})
 	if len(report.Services) == 0 && (len(services) > 0 || only.IsValid()) {
-		return fault.Hint(fault.New(fault.Failed, "there is no such policy"), "see those there are: iwx-lb list")
+		return fault.Hint(fault.New(fault.Failed, "no such policy"), "list the policies: iwx-lb list")
 	}
 
 	list := balancer.Members(&report, b.Setup.Drains)
@@ -76,7 +76,7 @@ func (v *statusVerb) page(c *cli.Context, b *balancing) error {
 		}
 	}
 	if daemonOff && len(b.Setup.Policies) > 0 { // without policies there is nothing to run for
-		b.Balancer().WarnIfDown(c, "the states above are those when it ended; the engine keeps its configuration")
+		b.Balancer().WarnIfDown(c, "the states above are the last known ones; the engine keeps its configuration")
 		return cli.Exit(fault.Unhealthy)
 	}
 	return c.FinishStatus(v.Output, balancer.Summary(&report, pools, list))
@@ -132,9 +132,9 @@ func notInForce(report *lb.Report) string {
 	case report.Error != "":
 		return fmt.Sprintf("%s does not match the configuration: %s", report.Engine, report.Error)
 	case report.External:
-		return "an external load balancer balances, with the configuration from iwx-lb export"
+		return "an external balancer is in use; iwx-lb export prints its configuration"
 	case report.Stopped:
-		return "stopped: the manager answers alone"
+		return "stopped: the manager answers all connections itself"
 	}
 	return ""
 }

@@ -64,8 +64,8 @@ func TestNotInForce(t *testing.T) {
 	}{
 		{lb.Report{Engine: "ipvs"}, ""},
 		{lb.Report{Engine: "ipvs", Error: "no such device", Stopped: true}, "ipvs does not match the configuration: no such device"},
-		{lb.Report{External: true}, "an external load balancer balances, with the configuration from iwx-lb export"},
-		{lb.Report{Stopped: true}, "stopped: the manager answers alone"},
+		{lb.Report{External: true}, "an external balancer is in use; iwx-lb export prints its configuration"},
+		{lb.Report{Stopped: true}, "stopped: the manager answers all connections itself"},
 	}
 	for _, tt := range tests {
 		if got := notInForce(&tt.report); got != tt.want {

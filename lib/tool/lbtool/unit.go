@@ -46,7 +46,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if err := b.AwaitEngine(c); err != nil {
 		return err
 	}
-	c.Notef("started: %s over %s, by %s", cli.Count(len(b.Setup.Policies), "policy", "policies"), cli.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
+	c.Notef("started: %s across %s, using %s", cli.Count(len(b.Setup.Policies), "policy", "policies"), cli.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
 	return nil
 }
 
@@ -69,7 +69,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	err = b.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {
-		c.Notef("stopped: the manager answers alone")
+		c.Notef("stopped: the manager answers all connections itself")
 	}
 	return err
 }
@@ -92,7 +92,7 @@ func (b *balancing) withUnit(c *cli.Context, do func() error) error {
 		return nil
 	}
 	if !host.SystemdRunning() {
-		return fault.Hint(fault.New(fault.Failed, "systemd is not running here"), "start and end the daemon by the means of this system: iwx-lb daemon")
+		return fault.Hint(fault.New(fault.Failed, "systemd is not running here"), "use this system's service manager to start and stop the daemon: iwx-lb daemon")
 	}
 	return do()
 }

@@ -13,13 +13,13 @@ import (
 )
 
 type vipVerbs struct {
-	Add    vipAddVerb    `cmd:"" help:"Have the manager hold a virtual IP."`
-	Delete vipDeleteVerb `cmd:"" help:"Give a virtual IP up."`
+	Add    vipAddVerb    `cmd:"" help:"Add a virtual IP to the manager."`
+	Delete vipDeleteVerb `cmd:"" help:"Remove a virtual IP."`
 	List   vipListVerb   `cmd:"" help:"List the virtual IPs."`
 }
 
 type vipAddVerb struct {
-	IP string `arg:"" name:"ip" help:"An address of this server's network that no host has."`
+	IP string `arg:"" name:"ip" help:"An unused address in one of this server's networks."`
 }
 
 // Run adds the address, and waits until the manager holds it. Repeating it is no error.
@@ -29,7 +29,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	if b.Setup.HasVIP(addr) {
-		c.Notef("virtual IP %s is there already; nothing changed", addr)
+		c.Notef("virtual IP %s already exists; nothing changed", addr)
 		return nil
 	}
 
@@ -37,7 +37,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	usedAs := ""
 	for _, api := range b.Identity.ManagerAddresses() {
 		if api.Addr() == addr {
-			usedAs = "the quorum IP, where the nodes find the manager"
+			usedAs = "the quorum IP, at which the nodes reach the manager"
 		}
 	}
 	if addr == b.Identity.Address {
@@ -53,7 +53,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		}
 	}
 	if usedAs != "" {
-		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is %s", addr, usedAs), "choose an address that no server has: iwx-lb vip add IP")
+		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is %s", addr, usedAs), "choose an unused address: iwx-lb vip add IP")
 	}
 	facts, err := host.Read(b.Root)
 	if err != nil {
@@ -73,7 +73,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 				networks = append(networks, name)
 			}
 		}
-		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is in none of this server's networks", addr), "they are %s", strings.Join(networks, ", "))
+		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is not in any of this server's networks", addr), "its networks are %s", strings.Join(networks, ", "))
 	}
 	err = b.Change(c, func(setup *lb.Setup) error {
 		if !slices.ContainsFunc(setup.VIPs, func(v lb.VIP) bool { return v.Addr == addr }) {
@@ -85,7 +85,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	c.Notef("added virtual IP %s", addr)
-	if !b.WarnIfDown(c, "no server holds the address until it does") && len(b.Setup.Policies) == 0 {
+	if !b.WarnIfDown(c, "the address will be added once it runs") && len(b.Setup.Policies) == 0 {
 		c.Notef("hint: iwx-lb add web")
 	}
 	return b.AwaitVIPs(c)
@@ -96,9 +96,9 @@ func parseVIP(text string) (netip.Addr, error) {
 	addr, err := netip.ParseAddr(text)
 	switch {
 	case err != nil:
-		return addr, fault.Hint(fault.New(fault.Usage, "virtual IP %q is not an IP address", text), "such as 192.0.2.80 or 2001:db8::80")
+		return addr, fault.Hint(fault.New(fault.Usage, "virtual IP %q is not an IP address", text), "for example 192.0.2.80 or 2001:db8::80")
 	case addr.Zone() != "" || addr.IsUnspecified() || addr.IsMulticast() || addr.IsLinkLocalUnicast():
-		return addr, fault.New(fault.Usage, "virtual IP %s is not an address that clients can ask at", addr)
+		return addr, fault.New(fault.Usage, "virtual IP %s is not an address that clients can connect to", addr)
 	}
 	return addr.Unmap(), nil
 }
@@ -121,7 +121,7 @@ func (v *vipDeleteVerb) Run(c *cli.Context, b *balancing) error {
 	if err := inUse(&b.Setup, addr); err != nil {
 		return err
 	}
-	if err := c.Confirm(v.Yes.Yes, "give up virtual IP %s?", addr); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "delete virtual IP %s?", addr); err != nil {
 		return err
 	}
 	err = b.Change(c, func(setup *lb.Setup) error {
@@ -140,7 +140,7 @@ func inUse(setup *lb.Setup, addr netip.Addr) error {
 	if names == nil {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "virtual IP %s has policies: %s", addr, cli.JoinAtMost(names, 5)),
+	return fault.Hint(fault.New(fault.Failed, "virtual IP %s still has policies: %s", addr, cli.JoinAtMost(names, 5)),
 		"iwx-lb delete %s --vip %s", strings.Join(names, " "), addr)
 }
 

@@ -26,19 +26,19 @@ const (
 const listed = 20
 
 type addVerb struct {
-	Name    string        `arg:"" help:"Name of the node, a host name in lower case."`
-	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"How long the token can be used."`
-	Address string        `placeholder:"IP" help:"The token is good from this address only."`
+	Name    string        `arg:"" help:"Node name (a lower-case host name)."`
+	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
+	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
 	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Where the node starts in the queue: now or beginning."`
-	Standby bool          `help:"The node takes over when the manager is lost."`
-	Rejoin  bool          `help:"The name is a member's: the server takes its place."`
-	Replay  bool          `help:"With --rejoin: if the server has lost its state, it replays all that the member had."`
+	Standby bool          `help:"Make the node the standby, which can replace the manager."`
+	Rejoin  bool          `help:"Let the server replace the existing node of this name."`
+	Replay  bool          `help:"With --rejoin, make a server that has lost its state replay all of the old node's entries."`
 }
 
 // Run creates a token with which one server can join the cluster, and prints it. The state keeps only the
 // hash of its secret.
 func (v *addVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "only the manager adds nodes")
+	server, err := local.OpenManager(c, "nodes can only be added on the manager")
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		if cluster.CheckName(similar) != nil {
 			similar = "web2"
 		}
-		return fault.Hint(err, "such as: iwx-node add %s", similar)
+		return fault.Hint(err, "for example: iwx-node add %s", similar)
 	}
 	if v.TTL < shortestTTL || v.TTL > longestTTL {
 		return fault.New(fault.Usage, "ttl %s is out of range %s..%s", cli.Duration(v.TTL), cli.Duration(shortestTTL), cli.Duration(longestTTL))
@@ -63,7 +63,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	from := cluster.From(v.From)
 	if v.Replay {
 		if from = cluster.FromMember; !v.Rejoin || v.From != string(cluster.FromNow) {
-			return fault.New(fault.Usage, "--replay goes with --rejoin, and without --from")
+			return fault.New(fault.Usage, "--replay requires --rejoin and cannot be used with --from")
 		}
 	}
 	rejoin, err := v.checkName(c, server)
@@ -97,7 +97,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	}
 	server.Poke()
 	if replaced != nil {
-		c.Notef("revoked token %s, an earlier one for %s", replaced.ID, v.Name)
+		c.Notef("revoked the earlier token %s for %s", replaced.ID, v.Name)
 	}
 
 	// Only the token goes to standard output, which can be piped to the new server.
@@ -105,9 +105,9 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if address.IsValid() {
 		where += " at " + address.String()
 	}
-	c.Notef("a token for %s, to be used once, until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
+	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
 	c.Notef("hint: on %s: iwx-cluster-setup node", v.Name)
-	server.WarnIfDown(c, "no server can join until it does")
+	server.WarnIfDown(c, "no server can join until it runs")
 	return c.Printf("%s\n", token.Text())
 }
 
@@ -115,7 +115,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 // member, or "" for a new node. For a rejoin, it warns of the entries that the new server will not replay.
 func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, err error) {
 	if v.Name == server.Identity.Name {
-		return "", fault.New(fault.Usage, "name %q is the manager's own", v.Name)
+		return "", fault.New(fault.Usage, "name %q is already used by the manager", v.Name)
 	}
 	members, err := server.Store.Members(c)
 	if err != nil {
@@ -124,7 +124,7 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	i := slices.IndexFunc(members, func(n cluster.Node) bool { return n.Name == v.Name })
 	switch {
 	case i < 0 && v.Rejoin:
-		return "", fault.Hint(fault.New(fault.Failed, "no node is called %q that could join again", v.Name),
+		return "", fault.Hint(fault.New(fault.Failed, "cannot rejoin: no such node %q", v.Name),
 			"for a new node: iwx-node add %s", v.Name)
 	case i < 0:
 		return "", nil
@@ -132,12 +132,12 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 		return "", fault.Hint(fault.New(fault.Failed, "%q is still a member: %s", v.Name, describeLeaving(c, &members[i])),
 			"wait until it has left: iwx-node delete %s", v.Name)
 	case !v.Rejoin:
-		return "", fault.Hint(fault.New(fault.Failed, "%q is a member already: it joined %s", v.Name, local.Ago(c, members[i].JoinedAt)),
-			"if that server is to join again: iwx-node add %s --rejoin\nif it is gone: iwx-node delete %s --force", v.Name, v.Name)
+		return "", fault.Hint(fault.New(fault.Failed, "%q is already a member: it joined %s", v.Name, local.Ago(c, members[i].JoinedAt)),
+			"to let that server join again: iwx-node add %s --rejoin\nif it is gone: iwx-node delete %s --force", v.Name, v.Name)
 	}
 	n := &members[i]
 	if n.QueueState() != cluster.StateUnreachable {
-		c.Warnf("%s is connected at this moment; the server that uses the token takes its place", v.Name)
+		c.Warnf("%s is currently connected; the server that uses the token will replace it", v.Name)
 	}
 
 	// List the entries that the member has had, and that a server without its state would miss.
@@ -157,16 +157,16 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	case err != nil:
 		return "", err
 	case v.Replay && len(lost) > 0:
-		c.Warnf("%s cannot be replayed, since their texts are erased: %s", cli.Count(len(lost), "entry", "entries"), cli.JoinAtMost(lost, 10))
+		c.Warnf("%s cannot be replayed because the commands have been erased: %s", cli.Count(len(lost), "entry", "entries"), cli.JoinAtMost(lost, 10))
 	case !v.Replay && len(entries) > 0:
-		c.Warnf("a server that has lost the state of %s does not replay %s that %[1]s had:", n.Name, cli.Count(len(entries), "entry", "entries"))
+		c.Warnf("a server without the state of %s will not replay %s queued for %[1]s:", n.Name, cli.Count(len(entries), "entry", "entries"))
 		for _, line := range entries[:min(len(entries), listed)] {
 			c.Notef("  %s", line)
 		}
 		if more := len(entries) - listed; more > 0 {
 			c.Notef("  and %d more", more)
 		}
-		c.Notef("hint: to have it replay them: iwx-node add %s --rejoin --replay", n.Name)
+		c.Notef("hint: to replay them: iwx-node add %s --rejoin --replay", n.Name)
 	}
 	return n.ID, nil
 }

@@ -23,10 +23,10 @@ import (
 )
 
 type alertVerbs struct {
-	List alertListVerb `cmd:"" help:"List the problems, and when they were reported."`
-	Test alertTestVerb `cmd:"" help:"Send a message now."`
+	List alertListVerb `cmd:"" help:"List current problems and when they were reported."`
+	Test alertTestVerb `cmd:"" help:"Send a test alert."`
 
-	Failed alertFailedVerb `cmd:"" hidden:"" help:"Report that a unit has failed; for systemd."`
+	Failed alertFailedVerb `cmd:"" hidden:"" help:"Report a failed unit (for systemd)."`
 }
 
 type alertListVerb struct{ cli.Output }
@@ -57,7 +57,7 @@ func (v *alertListVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	empty := ""
 	if len(ways) == 0 { // then nothing looks for problems
-		empty = "problems are not looked for: " + fault.Message(noWays(server)) + "; see iwx-node alert test"
+		empty = "alerts are disabled: " + fault.Message(noWays(server)) + "; see iwx-node alert test"
 	}
 	return cli.Table[row]{Singular: "problem", Plural: "problems", Empty: empty, Columns: []cli.Column[row]{
 		{Name: "server", Value: func(r row) any { return r.Server }},
@@ -95,10 +95,10 @@ func (v *alertTestVerb) Run(c *cli.Context, server *local.Server) error {
 // noWays returns the error for a server that sends no messages.
 func noWays(server *local.Server) error {
 	if !server.IsManager() {
-		return fault.Hint(fault.New(fault.Failed, "this node sends no messages; its manager does"), "on the manager, at %s: iwx-node alert test", server.Identity.Manager.Addr())
+		return fault.Hint(fault.New(fault.Failed, "this node does not send alerts; its manager does"), "on the manager, at %s: iwx-node alert test", server.Identity.Manager.Addr())
 	}
-	return fault.Hint(fault.New(fault.Failed, "nobody gets messages: neither alert.mail nor alert.command is set"),
-		"set them in %s, see iwx.toml(5); then: iwx-node alert test", server.Paths.Config)
+	return fault.Hint(fault.New(fault.Failed, "no alert recipients: neither alert.mail nor alert.command is set"),
+		"set one in %s (see iwx.toml(5)), then: iwx-node alert test", server.Paths.Config)
 }
 
 // alertWays returns the configured ways to send alerts from this server: mail, a command, both or none.
@@ -122,9 +122,9 @@ func send(c *cli.Context, ways []alert.Channel, m alert.Message) (failed error) 
 		err := way.Send(c, &m)
 		switch {
 		case err == nil && way.Name == "mail":
-			c.Notef("sendmail has the message for %s", way.To)
+			c.Notef("passed the message for %s to sendmail", way.To)
 		case err == nil:
-			c.Notef("the command %s has the message", way.To)
+			c.Notef("passed the message to the command %s", way.To)
 		case failed == nil:
 			failed = err
 		default:
@@ -135,7 +135,7 @@ func send(c *cli.Context, ways []alert.Channel, m alert.Message) (failed error) 
 }
 
 type alertFailedVerb struct {
-	Unit string `arg:"" help:"Name of the unit, without its type."`
+	Unit string `arg:"" help:"Unit name, without the suffix."`
 }
 
 // journalLimit limits the time for reading the journal.

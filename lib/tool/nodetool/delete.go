@@ -14,14 +14,14 @@ import (
 
 type deleteVerb struct {
 	cli.Yes
-	Name    string        `arg:"" complete:"node" help:"Name of the node."`
-	Force   bool          `help:"Delete it at once, without notifying it."`
-	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Wait no longer than this; the node goes on leaving."`
+	Name    string        `arg:"" complete:"node" help:"Node name."`
+	Force   bool          `help:"Delete the node immediately, without notifying it."`
+	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Maximum time to wait; the node continues to leave."`
 }
 
 // Run deletes a node, and waits until it has left. For a former node, nothing changes.
 func (v *deleteVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "only the manager deletes nodes")
+	server, err := local.OpenManager(c, "nodes can only be deleted on the manager")
 	if err != nil {
 		return err
 	}
@@ -53,11 +53,11 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 	if !v.Force {
 		hint := fmt.Sprintf("if it is gone for good: iwx-node delete %s --force", node.Name)
 		if !server.QueueDaemon().Runs() {
-			return fault.Hint(fault.New(fault.Busy, "cannot notify node %s that it is deleted: iwx-queued is not running here", node.Name),
+			return fault.Hint(fault.New(fault.Busy, "cannot notify node %s of its deletion: iwx-queued is not running here", node.Name),
 				"%s\n%s", server.QueueDaemon().Hint(), hint)
 		}
 		if node.QueueState() == cluster.StateUnreachable {
-			return fault.Hint(fault.New(fault.Busy, "cannot notify node %s that it is deleted: %s", node.Name, describeSilence(c, node)), "%s", hint)
+			return fault.Hint(fault.New(fault.Busy, "cannot notify node %s of its deletion: %s", node.Name, describeSilence(c, node)), "%s", hint)
 		}
 	}
 	if node.Membership == cluster.Member || v.Force {
@@ -86,7 +86,7 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 	}
 	server.Poke()
 	c.Notef("deleted node %s, %s", node.Name, progress)
-	c.Notef("hint: it was not notified and keeps its setup; the manager refuses it; to undo its setup, on the node: iwx-cluster-setup reset")
+	c.Notef("hint: the node was not notified and will be rejected if it connects; to undo its setup, run on the node: iwx-cluster-setup reset")
 	return nil
 }
 
@@ -134,22 +134,22 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 	})
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "after %s node %s has not left: %s; it goes on leaving", cli.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
-			"wait again: iwx-node delete %[1]s\nor delete it at once: iwx-node delete %[1]s --force", node.Name)
+		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s has not left yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
+			"to keep waiting: iwx-node delete %[1]s\nto delete it immediately: iwx-node delete %[1]s --force", node.Name)
 	case err != nil:
 		if c.Err() != nil {
-			c.Notef("node %[1]s goes on leaving; to wait again: iwx-node delete %[1]s", node.Name)
+			c.Notef("node %[1]s is still leaving; to keep waiting: iwx-node delete %[1]s", node.Name)
 		}
 		return err
 	}
-	c.Notef("deleted node %s, %s; it has undone its setup and is an independent server again", node.Name, progress)
+	c.Notef("deleted node %s, %s; it has undone its setup and is a standalone server again", node.Name, progress)
 	return nil
 }
 
 // describeFormer returns how and when a former node left, in a sentence.
 func describeFormer(c *cli.Context, node *cluster.Node) string {
 	if node.Membership == cluster.Left {
-		return fmt.Sprintf("node %s left %s, by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
+		return fmt.Sprintf("node %s left %s, deleted by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
 	}
 	return fmt.Sprintf("node %s was deleted %s by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
 }
@@ -162,7 +162,7 @@ func findNode(c *cli.Context, server *local.Server, name string) (*cluster.Node,
 	}
 	i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name || n.ID == name })
 	if i < 0 {
-		return nil, fault.Hint(fault.New(fault.Failed, "no node is called %q", name), "iwx-node list --all")
+		return nil, fault.Hint(fault.New(fault.Failed, "no such node %q", name), "iwx-node list --all")
 	}
 	return &nodes[i], nil
 }
@@ -181,5 +181,5 @@ func leavingWaitsFor(c *cli.Context, n *cluster.Node) string {
 
 // describeLeaving describes a leaving node in a sentence.
 func describeLeaving(c *cli.Context, n *cluster.Node) string {
-	return fmt.Sprintf("node %s is leaving, as %s ordered %s: %s", n.Name, n.EndedBy, local.Ago(c, n.EndedAt), leavingWaitsFor(c, n))
+	return fmt.Sprintf("node %s is leaving, as requested by %s %s: %s", n.Name, n.EndedBy, local.Ago(c, n.EndedAt), leavingWaitsFor(c, n))
 }

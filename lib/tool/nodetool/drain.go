@@ -8,9 +8,9 @@ import (
 )
 
 type drainVerb struct {
-	Name    string        `arg:"" complete:"node" help:"Name of the node."`
-	Wait    bool          `help:"Wait until no connection is left."`
-	Timeout time.Duration `placeholder:"TIME" help:"Wait no longer than this; it stays drained. Implies --wait."`
+	Name    string        `arg:"" complete:"node" help:"Node name."`
+	Wait    bool          `help:"Wait until all connections have closed."`
+	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
 }
 
 // Run drains the whole node; iwx-lb can drain a single service.
@@ -23,13 +23,13 @@ func (v *drainVerb) Run(c *cli.Context, b *client.Balancing) error {
 		return drain.Wait(c, b, v.Timeout)
 	}
 	if len(b.Setup.Policies) > 0 {
-		b.Balancer().WarnIfDown(c, "nothing changes until it does")
+		b.Balancer().WarnIfDown(c, "changes will take effect once it runs")
 	}
 	return nil
 }
 
 type undrainVerb struct {
-	Name string `arg:"" complete:"node" help:"Name of the node."`
+	Name string `arg:"" complete:"node" help:"Node name."`
 }
 
 // Run ends the drain.

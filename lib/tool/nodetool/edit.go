@@ -19,24 +19,24 @@ import (
 )
 
 type editVerb struct {
-	Name    string        `arg:"" complete:"node" help:"Name of the node."`
+	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Address string        `placeholder:"IP" help:"The node's new address."`
-	Standby *bool         `negatable:"" help:"The node takes over when the manager is lost."`
-	DryRun  bool          `help:"Print what would change, and do nothing."`
+	Standby *bool         `negatable:"" help:"Make the node the standby, which can replace the manager."`
+	DryRun  bool          `help:"Only show what would change."`
 	Wait    bool          `help:"Wait until the node has moved."`
-	Timeout time.Duration `placeholder:"TIME" help:"Wait no longer than this; the move goes on. Implies --wait."`
+	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the move continues. Implies --wait."`
 }
 
 // Run changes the address of a node, whether it is the standby, or both. It checks all flags before it
 // saves a change. The daemons apply the saved change, even if they are killed meanwhile. Repeating it
 // changes nothing.
 func (v *editVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "only the manager edits nodes")
+	server, err := local.OpenManager(c, "nodes can only be edited on the manager")
 	if err != nil {
 		return err
 	}
 	if v.Address == "" && v.Standby == nil {
-		return fault.Hint(fault.New(fault.Usage, "required, and missing: --address=IP or --standby"), "iwx-node edit %s --help", v.Name)
+		return fault.Hint(fault.New(fault.Usage, "missing required flag: --address=IP or --standby"), "iwx-node edit %s --help", v.Name)
 	}
 	node, err := findNode(c, server, v.Name)
 	if err != nil {
@@ -68,7 +68,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	former := node.FormerAddress(to)
 	switch {
 	case node.Address == to:
-		c.Notef("node %s has the address %s already; nothing changed", node.Name, to)
+		c.Notef("node %s already has the address %s; nothing changed", node.Name, to)
 	case v.DryRun:
 		lines, err := describeMove(c, server, node, to, former)
 		if err != nil {
@@ -84,10 +84,10 @@ func (v *editVerb) Run(c *cli.Context) error {
 		server.PokeBalance()
 		c.Notef("the address of node %s is now %s; it was %s", node.Name, to, node.Address)
 		if node.SourceAddr.IsValid() && node.SourceAddr != to {
-			c.Notef("hint: node %s connects from %s; it has moved once it connects from %s: iwx-node edit %s --address %s --wait",
+			c.Notef("hint: node %s is connecting from %s; the move completes when it connects from %s: iwx-node edit %s --address %s --wait",
 				node.Name, node.SourceAddr, to, node.Name, to)
 		}
-		server.WarnIfDown(c, "the change takes effect once it does")
+		server.WarnIfDown(c, "the change will take effect once it runs")
 	}
 	if v.DryRun || !v.Wait && v.Timeout == 0 {
 		return nil
@@ -109,12 +109,12 @@ func (v *editVerb) Run(c *cli.Context) error {
 	again := fmt.Sprintf("iwx-node edit %s --address %s --wait", node.Name, to)
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "after %s node %s has not moved: %s; it goes on moving", cli.Duration(v.Timeout), node.Name, waits),
-			"wait again: %s", again)
+		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s has not moved yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, waits),
+			"to keep waiting: %s", again)
 	case err == nil:
 		c.Notef("node %s has moved to %s", node.Name, to)
 	case c.Err() != nil:
-		c.Notef("node %s goes on moving; to wait again: %s", node.Name, again)
+		c.Notef("node %s is still moving; to keep waiting: %s", node.Name, again)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 func parseAddress(manager *cluster.Identity, text string) (netip.Addr, error) {
 	to, err := netip.ParseAddr(text)
 	if err != nil {
-		return to, fault.Hint(fault.New(fault.Usage, "address %q is not an IP address", text), "such as 192.0.2.12")
+		return to, fault.Hint(fault.New(fault.Usage, "address %q is not an IP address", text), "for example 192.0.2.12")
 	}
 	to = to.Unmap()
 	wrong := ""
@@ -132,16 +132,16 @@ func parseAddress(manager *cluster.Identity, text string) (netip.Addr, error) {
 	case to.Zone() != "", to.IsUnspecified(), to.IsMulticast(), to.IsLinkLocalUnicast(), to == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		wrong = "cannot be reached by other servers"
 	case to.IsLoopback() && !manager.Manager.Addr().IsLoopback():
-		wrong = "is a loopback address, which every server has"
+		wrong = "is a loopback address"
 	case to.Is4() != manager.Manager.Addr().Is4():
-		wrong = "is not of the same IP version as the quorum IP, " + manager.Manager.Addr().String()
+		wrong = "is not in the same address family as the quorum IP, " + manager.Manager.Addr().String()
 	case to == manager.Address:
-		wrong = "is the manager's own"
+		wrong = "belongs to the manager"
 	case slices.ContainsFunc(manager.ManagerAddresses(), func(at netip.AddrPort) bool { return at.Addr() == to }):
-		wrong = "is the quorum IP, where the nodes find the manager"
+		wrong = "is the quorum IP, at which the nodes reach the manager"
 	}
 	if wrong != "" {
-		return to, fault.Hint(fault.New(fault.Usage, "address %s %s", to, wrong), "list its addresses on the node: ip address")
+		return to, fault.Hint(fault.New(fault.Usage, "address %s %s", to, wrong), "list the addresses on the node: ip address")
 	}
 	return to, nil
 }
@@ -165,9 +165,9 @@ func (v *editVerb) newAddress(c *cli.Context, server *local.Server, node *cluste
 		switch n := &members[i]; {
 		case n.ID == node.ID:
 		case n.Address == to:
-			return to, fault.New(fault.Usage, "address %s is that of node %s", to, n.Name)
+			return to, fault.New(fault.Usage, "address %s belongs to node %s", to, n.Name)
 		case n.FormerAddr == to:
-			return to, fault.Hint(fault.New(fault.Usage, "address %s was that of node %s, which has not moved yet", to, n.Name),
+			return to, fault.Hint(fault.New(fault.Usage, "address %s is the old address of node %s, which has not finished moving", to, n.Name),
 				"wait for it: iwx-node edit %s --address %s --wait", n.Name, n.Address)
 		}
 	}
@@ -242,7 +242,7 @@ func moveWaitsFor(c *cli.Context, server *local.Server, id string, to netip.Addr
 		return "", err
 	}
 	if n.Membership != cluster.Member || n.Address != to {
-		return "", fault.New(fault.Failed, "node %s was changed meanwhile: its address is %s, and it is a %s", n.Name, n.Address, n.Membership)
+		return "", fault.New(fault.Failed, "node %s was changed in the meantime: its address is now %s and its membership is %s", n.Name, n.Address, n.Membership)
 	}
 	profile, err := desired.Desired(c, server)
 	if err != nil {
@@ -272,7 +272,7 @@ func moveWaitsFor(c *cli.Context, server *local.Server, id string, to netip.Addr
 	case !n.SourceAddr.IsValid():
 		return "it has not connected yet", nil
 	case n.SourceAddr != to:
-		return fmt.Sprintf("it connects from %s", n.SourceAddr), nil
+		return fmt.Sprintf("it is connecting from %s", n.SourceAddr), nil
 	case n.Status.Profile != nil && !n.Profile().Current():
 		return "its profile is " + n.Profile().State(), nil
 	case len(badMounts) > 0:

@@ -15,7 +15,7 @@ import (
 
 type listVerb struct {
 	cli.Output
-	All bool `help:"Those that left or were deleted, too."`
+	All bool `help:"Include nodes that have left or were deleted."`
 }
 
 // Run lists the members; on a node, that node.
@@ -35,7 +35,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if !server.IsManager() && v.Human() {
-		c.Notef("this is a node; the manager, at %s, knows them all", server.Identity.Manager.Addr())
+		c.Notef("this is a node; for all nodes, ask the manager at %s", server.Identity.Manager.Addr())
 	}
 	return recordTable(v.All).Write(c, v.Output, rows)
 }

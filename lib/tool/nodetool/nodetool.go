@@ -17,7 +17,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-node",
-		Summary:  "the nodes of the cluster",
+		Summary:  "manage the nodes of the cluster",
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
@@ -36,17 +36,17 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add     addVerb     `cmd:"" help:"Invite a server to join: print a token."`
-	Token   tokenVerbs  `cmd:"" help:"The tokens that servers join with."`
+	Add     addVerb     `cmd:"" help:"Print a token that lets a server join."`
+	Token   tokenVerbs  `cmd:"" help:"Manage join tokens."`
 	List    listVerb    `cmd:"" help:"List the nodes."`
-	Show    showVerb    `cmd:"" help:"Show everything about a node."`
+	Show    showVerb    `cmd:"" help:"Show a node in detail."`
 	Status  statusVerb  `cmd:"" help:"Show the state of the nodes."`
-	Drain   drainVerb   `cmd:"" help:"Give a node no new connections."`
-	Undrain undrainVerb `cmd:"" help:"Give it new connections again."`
-	Edit    editVerb    `cmd:"" help:"Give a node another address, or make it the standby."`
-	Rekey   rekeyVerb   `cmd:"" help:"Have a node take a new key, and end the old one."`
-	Delete  deleteVerb  `cmd:"" help:"Take a node out of the cluster."`
-	Alert   alertVerbs  `cmd:"" help:"The messages about problems."`
+	Drain   drainVerb   `cmd:"" help:"Stop sending new connections to a node."`
+	Undrain undrainVerb `cmd:"" help:"Resume sending connections to a node."`
+	Edit    editVerb    `cmd:"" help:"Change a node's address, or make it the standby."`
+	Rekey   rekeyVerb   `cmd:"" help:"Replace a node's key and revoke the old one."`
+	Delete  deleteVerb  `cmd:"" help:"Remove a node from the cluster."`
+	Alert   alertVerbs  `cmd:"" help:"List and test alerts."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
@@ -58,8 +58,8 @@ func (*grammar) ProvideBalancing(c *cli.Context) (*client.Balancing, error) { re
 // onlyItself returns the error for a question about another node on a node.
 func onlyItself(server *local.Server, name string) error {
 	id := server.Identity
-	return fault.Hint(fault.New(fault.Failed, "this server is node %s and knows of no other; not of %q", id.Name, name),
-		"ask the manager, at %s: iwx-node show %s", id.Manager.Addr(), name)
+	return fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about %q", id.Name, name),
+		"run this on the manager, at %s: iwx-node show %s", id.Manager.Addr(), name)
 }
 
 // complete returns the members, or the tokens that can still be used.

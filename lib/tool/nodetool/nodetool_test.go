@@ -144,7 +144,7 @@ func TestAddPrintsOnlyTheToken(t *testing.T) {
 	if token.Manager.String() != "127.0.9.1:2480" || token.Pin != pki.PinOf(root) {
 		t.Errorf("the token is for %s with pin %s", token.Manager, token.Pin)
 	}
-	s.contains(notes, "a token for web2 at 127.0.9.9", "(in 2h)", "hint: on web2: iwx-cluster-setup node")
+	s.contains(notes, "single-use token for web2 at 127.0.9.9", "(in 2h)", "hint: on web2: iwx-cluster-setup node")
 	kept, err := s.store.Tokens(t.Context())
 	s.must(err)
 	k := kept[0]
@@ -163,7 +163,7 @@ func TestAddTwiceKeepsTheLater(t *testing.T) {
 	s.runs()
 	s.run(0, "add", "web2")
 	_, notes := s.run(0, "add", "web2")
-	s.contains(notes, "revoked token ", "an earlier one for web2")
+	s.contains(notes, "revoked the earlier token ", " for web2")
 	out, _ := s.run(0, "token", "list", "-H", "-o", "state")
 	if out != "open\nrevoked\n" {
 		t.Errorf("token list: %q", out)
@@ -180,18 +180,18 @@ func TestAddRefuses(t *testing.T) {
 	}{
 		{"Web2", 2, `name "Web2" is not a host name`},
 		{"WEB1,web2", 2, "iwx-node add web1"},
-		{"mgr", 2, `name "mgr" is the manager's own`},
-		{"web1", 1, `"web1" is a member already: it joined 3h ago`},
-		{"web2 --rejoin", 1, `no node is called "web2" that could join again`},
+		{"mgr", 2, `name "mgr" is already used by the manager`},
+		{"web1", 1, `"web1" is already a member: it joined 3h ago`},
+		{"web2 --rejoin", 1, `cannot rejoin: no such node "web2"`},
 		{"web2 --ttl 10s", 2, "ttl 10s is out of range 1m..30d"},
 		{"web2 --ttl 31d", 2, "ttl 31d is out of range 1m..30d"},
 		{"web2 --address here", 2, `address "here" is not an IP address`},
 		{"web2 --address 127.0.9.1", 2, "address 127.0.9.1 is the quorum IP"},
-		{"web2 --address 127.0.9.2", 2, "address 127.0.9.2 is the manager's own"},
-		{"web2 --address ::1", 2, "hint: list its addresses on the node: ip address"},
+		{"web2 --address 127.0.9.2", 2, "address 127.0.9.2 belongs to the manager"},
+		{"web2 --address ::1", 2, "hint: list the addresses on the node: ip address"},
 		{"web2 --from then", 2, "--from"},
-		{"web2 --replay", 2, "--replay goes with --rejoin"},
-		{"", 2, "an argument is missing: NAME"},
+		{"web2 --replay", 2, "--replay requires --rejoin and cannot be used with --"},
+		{"", 2, "missing argument: NAME"},
 	}
 	for _, tt := range tests {
 		out, message := s.run(tt.code, append([]string{"add"}, strings.Fields(tt.args)...)...)
@@ -211,7 +211,7 @@ func TestAddRejoin(t *testing.T) {
 	s := newManager(t)
 	s.members(current("a", "web1"))
 	_, notes := s.run(0, "add", "web1", "--rejoin")
-	s.contains(notes, "web1 is connected at this moment", "iwx-queued is not running here")
+	s.contains(notes, "web1 is currently connected", "iwx-queued is not running here")
 	tokens, err := s.store.Tokens(t.Context())
 	s.must(err)
 	if tokens[0].Rejoin != "a" {
@@ -233,9 +233,9 @@ func TestAddRejoin(t *testing.T) {
 	draft(queue.KindVoid, queue.Members(), void.Encode())
 	draft(queue.KindCommand, queue.Nodes("a"), []byte("6"))
 	_, notes = s.run(0, "add", "web1", "--rejoin")
-	s.contains(notes, "a server that has lost the state of web1 does not replay 2 entries that web1 had:\n  1  ", "\n  6  ", "hint: to have it replay them: iwx-node add web1 --rejoin --replay")
+	s.contains(notes, "a server without the state of web1 will not replay 2 entries queued for web1:\n  1  ", "\n  6  ", "hint: to replay them: iwx-node add web1 --rejoin --replay")
 	_, notes = s.run(0, "add", "web1", "--rejoin", "--replay")
-	if strings.Contains(notes, "does not replay") {
+	if strings.Contains(notes, "will not replay") {
 		t.Errorf("it replays them: %s", notes)
 	}
 }
@@ -260,9 +260,9 @@ func TestTokenRevoke(t *testing.T) {
 	_, notes = s.run(0, "token", "revoke", "web3")
 	s.contains(notes, "for web3")
 	_, notes = s.run(1, "token", "revoke", "web1")
-	s.contains(notes, "has been used: web1 joined with it", "hint: iwx-node delete web1")
+	s.contains(notes, "has already been used: web1 joined with it", "hint: iwx-node delete web1")
 	_, notes = s.run(1, "token", "revoke", "web9")
-	s.contains(notes, `there is no token "web9"`, "hint: iwx-node token list")
+	s.contains(notes, `no token with the ID or node name "web9"`, "hint: iwx-node token list")
 	if out, _ := s.run(0, "token", "list", "--open"); out != "" {
 		t.Errorf("still open:\n%s", out)
 	}
@@ -284,7 +284,7 @@ func TestShow(t *testing.T) {
 		t.Errorf("json: %s", out)
 	}
 	_, message := s.run(1, "show", "web9")
-	s.contains(message, `no node is called "web9"`, "hint: iwx-node list --all")
+	s.contains(message, `no such node "web9"`, "hint: iwx-node list --all")
 }
 
 func TestStatus(t *testing.T) {
@@ -302,17 +302,17 @@ func TestStatus(t *testing.T) {
 	out, _ = s.run(3, "status")
 	s.contains(out, "2 nodes: 1 halted (web2), 1 current\n", "E: Unable to locate package")
 	_, message = s.run(1, "status", "web9")
-	s.contains(message, `no node is called "web9"`)
+	s.contains(message, `no such node "web9"`)
 }
 
 func TestDelete(t *testing.T) {
 	s := newManager(t)
 	s.members(current("a", "web1"), silent("b", "web2"))
 	_, message := s.run(4, "delete", "web1", "--yes")
-	s.contains(message, "cannot notify node web1 that it is deleted: iwx-queued is not running here")
+	s.contains(message, "cannot notify node web1 of its deletion: iwx-queued is not running here")
 	s.runs()
 	_, message = s.run(2, "delete", "web1")
-	s.contains(message, "delete node web1 (127.0.9.3, current, nothing queued)? there is no terminal to ask on", "hint: add --yes")
+	s.contains(message, "delete node web1 (127.0.9.3, current, nothing queued)? cannot ask without a terminal", "hint: use --yes")
 	_, message = s.run(4, "delete", "web2", "--yes")
 	s.contains(message, "it has been silent for 2h1m", "hint: if it is gone for good: iwx-node delete web2 --force")
 	if out, _ := s.run(0, "list", "-H", "-o", "node"); out != "web1\nweb2\n" {
@@ -320,7 +320,7 @@ func TestDelete(t *testing.T) {
 	}
 	s.run(0, "add", "web1", "--rejoin")
 	_, message = s.run(124, "delete", "web1", "--yes", "--timeout", "0s")
-	s.contains(message, "revoked token ", "node web1 is leaving: it is being notified\n", "node web1 has not left: it is being notified; it goes on leaving", "hint: wait again: iwx-node delete web1\n")
+	s.contains(message, "revoked token ", "node web1 is leaving: it is being notified\n", "node web1 has not left yet: it is being notified; it continues in the background", "hint: to keep waiting: iwx-node delete web1\n")
 	if out, _ := s.run(0, "list", "-H", "-o", "node,state"); out != "web1\tleaving\nweb2\tunreachable\n" {
 		t.Errorf("a node that is leaving: %q", out)
 	}
@@ -328,13 +328,13 @@ func TestDelete(t *testing.T) {
 	_, message = s.run(0, "delete", "web1", "--yes")
 	s.contains(message, "node web1 was deleted 0s ago by ", "nothing changed")
 	_, message = s.run(0, "delete", "web2", "--force", "--yes")
-	s.contains(message, "deleted node web2", "the manager refuses it; to undo its setup, on the node: iwx-cluster-setup reset")
+	s.contains(message, "deleted node web2", "if it connects; to undo its setup, run on the node: iwx-cluster-setup reset")
 	out, _ := s.run(0, "list", "--all", "-H", "-o", "node,membership,state")
 	if out != "web1\tdeleted\tdeleted\nweb2\tdeleted\tdeleted\n" {
 		t.Errorf("list --all: %q", out)
 	}
 	_, message = s.run(1, "delete", "web9", "--yes")
-	s.contains(message, `no node is called "web9"`)
+	s.contains(message, `no such node "web9"`)
 }
 
 // newNode makes a node that has had one answer of its manager.
@@ -366,17 +366,17 @@ func TestOnANode(t *testing.T) {
 	s.runs()
 	out, notes := s.run(0, "list")
 	s.contains(out, "web1", "127.0.9.3")
-	s.contains(notes, "this is a node; the manager, at 127.0.9.1, knows them all")
+	s.contains(notes, "this is a node; for all nodes, ask the manager at 127.0.9.1")
 	out, _ = s.run(0, "show", "web1")
 	s.contains(out, "node web1 is current; its manager is at 127.0.9.1\n", "certificate expires")
 	s.run(0, "status")
 	for _, args := range [][]string{{"show", "web2"}, {"status", "web2"}} {
 		_, message := s.run(1, args...)
-		s.contains(message, "this server is node web1 and knows of no other", "hint: ask the manager, at 127.0.9.1")
+		s.contains(message, "this server is node web1 and has no information about \"web2\"", "hint: run this on the manager, at 127.0.9.1")
 	}
 	for _, args := range [][]string{{"add", "web2"}, {"token", "list"}, {"token", "revoke", "web2"}, {"delete", "web1", "--yes"}} {
 		_, message := s.run(1, args...)
-		s.contains(message, "this server is node web1 of cluster example", "hint: do it on the manager, at 127.0.9.1")
+		s.contains(message, "this server is node web1 of cluster example", "hint: run this on the manager, at 127.0.9.1")
 	}
 	s.must(s.store.SaveSilent(t.Context(), time.Now().Add(-time.Hour), cluster.RefusedDeleted, "node web1 was deleted", ""))
 	out, _ = s.run(0, "show", "web1")
@@ -393,7 +393,7 @@ func TestNotSetUp(t *testing.T) {
 			args = append(args, "web1")
 		}
 		code := cli.Main(nodetool.Tool(), args, strings.NewReader(""), &out, &message)
-		if code != 1 || !strings.Contains(message.String(), "this server is not part of a cluster: there is no "+filepath.Join(root, "var/lib/iwx/state.db")) {
+		if code != 1 || !strings.Contains(message.String(), "this server is not part of a cluster: "+filepath.Join(root, "var/lib/iwx/state.db")+" does not exist") {
 			t.Errorf("%s: exit %d: %s", verb, code, message.String())
 		}
 	}
@@ -501,7 +501,7 @@ func TestSeveralAddresses(t *testing.T) {
 	s.members(both, moved, unknown)
 	s.run(0, "status", "web1")
 	out, hint := s.run(3, "status")
-	s.contains(out, "3 nodes: current; address changed on web2, web3", "connects from 127.0.9.33, not from its address 127.0.9.3")
+	s.contains(out, "3 nodes: current; address changed on web2, web3", "is connecting from 127.0.9.33 instead of its address 127.0.9.3")
 	s.contains(hint, "if web2 has moved there: iwx-node edit web2 --address 127.0.9.33;", "if web3 has moved there")
 	out, _ = s.run(0, "show", "web1", "-H", "-o", "address,connects_from")
 	s.contains(out, "127.0.9.3\t127.0.9.33\n")

@@ -9,14 +9,14 @@ import (
 )
 
 type rekeyVerb struct {
-	Name    string        `arg:"" complete:"node" help:"Name of the node."`
+	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Wait    bool          `help:"Wait until the node uses its new key."`
-	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Wait no longer than this; the order stays."`
+	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Maximum time to wait; the request stays in effect."`
 }
 
 // Run orders the node to make a new key. Repeating it before the node has done so changes nothing.
 func (v *rekeyVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "only the manager signs the keys of nodes")
+	server, err := local.OpenManager(c, "nodes can only be rekeyed on the manager")
 	if err != nil {
 		return err
 	}
@@ -28,28 +28,28 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 		return fault.New(fault.Failed, "%s", describeFormer(c, node))
 	}
 	if node.Certificate.Key == "" {
-		return fault.Hint(fault.New(fault.Failed, "the key of node %s is unknown", node.Name), "have it join again, which replaces its key: iwx-node add %s --rejoin", node.Name)
+		return fault.Hint(fault.New(fault.Failed, "the key of node %s is unknown", node.Name), "rejoin it, which replaces its key: iwx-node add %s --rejoin", node.Name)
 	}
 	if err := server.Store.Rekey(c, node.ID); err != nil {
 		return err
 	}
 	server.Poke()
 	if !v.Wait {
-		c.Notef("node %s takes a new key when it next connects; the old one is void once the new one is in use", node.Name)
+		c.Notef("node %s will generate a new key when it next connects; the old key is revoked once the new one is in use", node.Name)
 		return nil
 	}
 
 	// Wait until the node uses its new key.
-	server.WarnIfDown(c, "no node connects until it does")
+	server.WarnIfDown(c, "no node can connect until it runs")
 	late, err := server.Wait(c, v.Timeout, func() (done bool, err error) {
 		now, err := findNode(c, server, node.ID)
 		return err == nil && now.Rekey == "", err
 	})
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "after %s node %s does not use a new key; the order stays", cli.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
+		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s is not using a new key yet; the request stays in effect", cli.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
 	}
 	if err == nil {
-		c.Notef("node %s uses a new key, and the old one is void", v.Name)
+		c.Notef("node %s is using a new key, and the old one is revoked", v.Name)
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 
 type showVerb struct {
 	cli.Output
-	Name string `arg:"" complete:"node" help:"Name of the node, or its id."`
+	Name string `arg:"" complete:"node" help:"Node name or ID."`
 }
 
 // Run shows one node, which may be a former one.
@@ -27,7 +27,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	case i < 0 && !server.IsManager():
 		return onlyItself(server, v.Name)
 	case i < 0:
-		return fault.Hint(fault.New(fault.Failed, "no node is called %q", v.Name), "iwx-node list --all")
+		return fault.Hint(fault.New(fault.Failed, "no such node %q", v.Name), "iwx-node list --all")
 	}
 	r, err := newRecord(c, server, head, &nodes[i])
 	if err != nil {
@@ -89,7 +89,7 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 		case !known && !server.IsManager():
 			return onlyItself(server, name)
 		case !known:
-			return fault.Hint(fault.New(fault.Failed, "no node is called %q", name), "iwx-node list")
+			return fault.Hint(fault.New(fault.Failed, "no such node %q", name), "iwx-node list")
 		}
 	}
 	if len(v.Names) > 0 {

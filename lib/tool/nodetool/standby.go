@@ -27,21 +27,21 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 	}
 	switch {
 	case *v.Standby == (present.Node == node.ID):
-		word := "the standby already"
+		word := "already the standby"
 		if !*v.Standby {
-			word = "no standby"
+			word = "not the standby"
 		}
 		c.Notef("node %s is %s; nothing changed", node.Name, word)
 		return nil
 	case !*v.Standby && v.DryRun:
-		return c.Printf("node %s: no standby any more\n", node.Name)
+		return c.Printf("node %s: no longer the standby\n", node.Name)
 	case !*v.Standby:
 		if err := server.Store.EndStandby(c, node.ID); err != nil {
 			return err
 		}
 		server.Poke()
-		c.Notef("node %s is no standby any more; if the manager is lost, no server has the files of the sites", node.Name)
-		c.Notef("its mirror stays in %s there; earlier backups are still encrypted to its key, which it deletes", server.Config.Standby.Directory)
+		c.Notef("node %s is no longer the standby; if the manager is lost, no server has a copy of the site files", node.Name)
+		c.Notef("its mirror remains in %s; earlier backups are still encrypted to its key, which it will delete", server.Config.Standby.Directory)
 		return nil
 	}
 	if err := mayHaveStandby(c, server, node.ID); err != nil {
@@ -54,9 +54,9 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 		return err
 	}
 	server.Poke()
-	c.Notef("node %s becomes the standby: it copies the shares to %s, and can open the backups made from now on", node.Name, server.Config.Standby.Directory)
-	c.Notef("hint: see when the first copy is complete: iwx-node show %s; then, if the manager is lost, on %[1]s: iwx-cluster-setup promote", node.Name)
-	server.WarnIfDown(c, "it does so when that runs")
+	c.Notef("node %s is becoming the standby: it copies the shares to %s and can decrypt all future backups", node.Name, server.Config.Standby.Directory)
+	c.Notef("hint: to follow the first copy: iwx-node show %s; later, if the manager is lost, on %[1]s: iwx-cluster-setup promote", node.Name)
+	server.WarnIfDown(c, "the change will take effect once it runs")
 	return nil
 }
 
@@ -73,11 +73,11 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 		if err != nil {
 			return err
 		}
-		return fault.Hint(fault.New(fault.Failed, "node %s is the standby already, and a cluster has one", names[present.Node]), "iwx-node edit %s --no-standby", names[present.Node])
+		return fault.Hint(fault.New(fault.Failed, "node %s is already the standby, and a cluster can only have one", names[present.Node]), "iwx-node edit %s --no-standby", names[present.Node])
 	}
 	for _, share := range append(server.Config.Storage.Paths(), mailserver.Mailboxes) {
 		if dir := server.Config.Standby.Directory; host.Within(dir, share) || host.Within(share, dir) {
-			return fault.Hint(fault.New(fault.Failed, "standby.directory, %s, and %s are in one another, so the mirror would copy itself", dir, share),
+			return fault.Hint(fault.New(fault.Failed, "standby.directory (%s) overlaps with %s, so the mirror would copy itself", dir, share),
 				"set standby.directory in %s", server.Paths.Config)
 		}
 	}
@@ -110,8 +110,8 @@ func checkSecondAddress(here []host.Address, quorum netip.Addr) error {
 	if link, err := vip.Network(here, quorum); err == nil {
 		network = fmt.Sprintf("%s on %s", link.Prefix.Masked(), link.Interface)
 	}
-	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s; it moves to the standby, and this server needs one that stays", quorum, network),
-		"give this server another free address there, now and in the system's network settings; then run this again")
+	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s; it can move to the standby, so this server needs a permanent address too", quorum, network),
+		"add another address in that network, both now and in the system's network configuration, then run this again")
 }
 
 // networkFiles has the patterns of the files in which systems configure addresses.
@@ -138,7 +138,7 @@ func checkUnconfigured(sys string, addr netip.Addr) error {
 				number++
 				plain, _, _ := strings.Cut(string(line), "#")
 				if names(plain, addr) {
-					lines = append(lines, fmt.Sprintf("take it out of %s, line %d: %s", file, number, strings.TrimSpace(plain)))
+					lines = append(lines, fmt.Sprintf("remove it from %s, line %d: %s", file, number, strings.TrimSpace(plain)))
 				}
 			}
 		}
@@ -146,8 +146,8 @@ func checkUnconfigured(sys string, addr netip.Addr) error {
 	if lines == nil {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is in this system's own configuration, which would bring it back at boot after the standby has taken over", addr),
-		"%s\nthe address stays on the interface, and iwx holds it from then on; do not run ifdown, and run this again", strings.Join(lines, "\n"))
+	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is in this system's network configuration, which would bring it back at boot after a failover", addr),
+		"%s\ndo not run ifdown: the address stays on the interface and iwx manages it from then on; then run this again", strings.Join(lines, "\n"))
 }
 
 // names reports whether a line has the address as a word.

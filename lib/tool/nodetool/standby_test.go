@@ -57,7 +57,7 @@ func TestUnconfigured(t *testing.T) {
 	} {
 		write(name, text)
 		err := checkUnconfigured(sys, quorum)
-		if want := "take it out of " + filepath.Join(sys, name) + ", line 2: "; !strings.Contains(fault.HintOf(err), want) {
+		if want := "remove it from " + filepath.Join(sys, name) + ", line 2: "; !strings.Contains(fault.HintOf(err), want) {
 			t.Errorf("%s: %q", name, fault.HintOf(err))
 		}
 		write(name, "")

@@ -13,17 +13,17 @@ import (
 
 type tokenVerbs struct {
 	List   tokenListVerb   `cmd:"" help:"List the tokens."`
-	Revoke tokenRevokeVerb `cmd:"" help:"Make a token void."`
+	Revoke tokenRevokeVerb `cmd:"" help:"Revoke a token."`
 }
 
 type tokenListVerb struct {
 	cli.Output
-	Open bool `help:"Only those that can still be used."`
+	Open bool `help:"Only tokens that can still be used."`
 }
 
 // Run lists the tokens, the newest first.
 func (v *tokenListVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "its manager has the tokens")
+	server, err := local.OpenManager(c, "tokens are kept on the manager")
 	if err != nil {
 		return err
 	}
@@ -59,12 +59,12 @@ func (v *tokenListVerb) Run(c *cli.Context) error {
 }
 
 type tokenRevokeVerb struct {
-	Token string `arg:"" complete:"token" help:"Id of the token, or name of the node that it is for."`
+	Token string `arg:"" complete:"token" help:"Token ID, or the name of its node."`
 }
 
 // Run revokes a token. If it is void already, nothing changes.
 func (v *tokenRevokeVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "only the manager revokes tokens")
+	server, err := local.OpenManager(c, "tokens can only be revoked on the manager")
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (v *tokenRevokeVerb) Run(c *cli.Context) error {
 		i = slices.IndexFunc(tokens, named)
 	}
 	if i < 0 {
-		return fault.Hint(fault.New(fault.Failed, "there is no token %q, nor one for a node of that name", v.Token), "iwx-node token list")
+		return fault.Hint(fault.New(fault.Failed, "no token with the ID or node name %q", v.Token), "iwx-node token list")
 	}
 	found := &tokens[i]
 	switch word := found.State(c.Now()); word {

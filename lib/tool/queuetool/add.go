@@ -21,17 +21,17 @@ import (
 )
 
 // readOnly is the reason for which verbs that write fail on a node.
-const readOnly = "the queue is written on the manager"
+const readOnly = "the queue can only be changed on the manager"
 
 // idle is the consequence for the queue if the manager's daemon does not run.
-const idle = "no node replays entries until it does"
+const idle = "nodes will replay entries once it runs"
 
 type addVerb struct {
 	targetFlags
 	commandFlags
-	User  *string `placeholder:"USER" complete:"user" empty:"" help:"Run it as this user of the node, instead of root."`
-	Umask string  `default:"022" placeholder:"MASK" help:"File mode creation mask, octal."`
-	JSON  bool    `name:"json" help:"Print the numbers in JSON."`
+	User  *string `placeholder:"USER" complete:"user" empty:"" help:"Run as this user instead of root."`
+	Umask string  `default:"022" placeholder:"MASK" help:"File mode creation mask, in octal."`
+	JSON  bool    `name:"json" help:"Print the entry numbers as JSON."`
 	await.Flags
 	cli.Yes
 	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or - to read one command per line."`
@@ -55,7 +55,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if v.User != nil && *v.User == "" {
-		c.Warnf("--user is empty: run as root")
+		c.Warnf("--user is empty: running as root")
 	}
 	if err := lint(c, server, v.Yes, commands, where, misplacedFlags(c, v.Command)...); err != nil {
 		return err
@@ -85,9 +85,9 @@ func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Comma
 		if !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == first }) {
 			return queue.CheckWords(argv, asTyped, hasProgram)
 		}
-		err = fault.New(fault.Usage, "%s is a node, and no program", first)
+		err = fault.New(fault.Usage, "%s is a node, not a program", first)
 		if v.Node != nil {
-			return fault.Hint(err, "name each node by itself: --node %s", first)
+			return fault.Hint(err, "repeat the flag for each node: --node %s", first)
 		}
 		rest := "COMMAND"
 		if len(argv) > 1 {
@@ -97,8 +97,8 @@ func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Comma
 	}
 	if v.Command[0] == "-" {
 		if len(v.Command) > 1 {
-			return nil, nil, fault.Hint(fault.New(fault.Usage, "%q after -: the commands come from standard input", v.Command[1]),
-				"flags go before it: iwx-queue add [FLAG...] -")
+			return nil, nil, fault.Hint(fault.New(fault.Usage, "unexpected %q after -: the commands are read from standard input", v.Command[1]),
+				"put flags before it: iwx-queue add [FLAG...] -")
 		}
 		return v.readList(c, server, check)
 	}
@@ -143,8 +143,8 @@ const (
 // the words of each. The returned function gives the prefix for messages about command i: "line 3: ".
 func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv []string, asTyped bool) error) ([]*queue.Command, func(int) string, error) {
 	if v.Stdin == "-" {
-		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input cannot be both the list of commands and --stdin"),
-			"keep one of them in a file")
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input cannot be used for both the command list and --stdin"),
+			"put one of them in a file")
 	}
 	stdin, err := v.input(c)
 	if err != nil {
@@ -152,16 +152,16 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 	}
 	text, _, err := c.ReadInput("-", maxList)
 	if err != nil {
-		return nil, nil, fault.Hint(err, "a list has one command per line\nto pass data to a command: iwx-queue add --stdin - -- COMMAND")
+		return nil, nil, fault.Hint(err, "a list must have one command per line\nto pass data to a command: iwx-queue add --stdin - -- COMMAND")
 	}
 	if n := bytes.Count(text, []byte("\n")); n > maxLines {
-		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input has %d lines, and a list can have %d", n, maxLines),
-			"let a script do it on the nodes: iwx-queue push FILE; iwx-queue add -- FILE\nor queue the list in parts: split -l %d", maxLines)
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input has %d lines; the limit is %d", n, maxLines),
+			"run them as a script on the nodes: iwx-queue push FILE; iwx-queue add -- FILE\nor split the list: split -l %d", maxLines)
 	}
 	if bytes.HasPrefix(text, []byte("#!")) {
 		first, _, _ := bytes.Cut(text, []byte("\n"))
-		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input is a script, %.60q, and not a list of commands", first),
-			"run it as a whole: iwx-queue add --stdin - -- sh -s\nor cascade the file, then its path: iwx-queue push FILE; iwx-queue add -- FILE")
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "standard input is a script (%.60q), not a list of commands", first),
+			"run it as one command: iwx-queue add --stdin - -- sh -s\nor push the file and run it: iwx-queue push FILE; iwx-queue add -- FILE")
 	}
 	var commands []*queue.Command
 	var numbers []int // of their lines
@@ -204,7 +204,7 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 		commands, numbers = append(commands, command), append(numbers, number)
 	}
 	if len(commands) == 0 {
-		return nil, nil, fault.New(fault.Usage, "standard input holds no command")
+		return nil, nil, fault.New(fault.Usage, "standard input contains no commands")
 	}
 	return commands, func(i int) string { return fmt.Sprintf("line %d: ", numbers[i]) }, nil
 }
@@ -212,14 +212,14 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 // explainWords adds a hint to an error of cli.CommandWords.
 func explainWords(err error, line string) error {
 	if shell := (*cli.ShellError)(nil); errors.As(err, &shell) {
-		hint := "let a shell read it: sh -c " + queue.Quote(strings.TrimSpace(line))
+		hint := "run it in a shell: sh -c " + queue.Quote(strings.TrimSpace(line))
 		if shell.Quotable {
-			hint += "\nor quote it, to pass it to the command unchanged: '" + shell.Token + "'"
+			hint += "\nor quote it to pass it literally: '" + shell.Token + "'"
 		}
 		return fault.Hint(err, "%s", hint)
 	}
 	if quote := (*cli.QuoteError)(nil); errors.As(err, &quote) {
-		return fault.Hint(err, "close it, or quote it with a backslash; nothing was queued")
+		return fault.Hint(err, "close it, or escape it with a backslash; nothing was queued")
 	}
 	return err
 }
@@ -302,15 +302,15 @@ type queued struct {
 func (b *batch) announce(what string) {
 	switch {
 	case b.targets.Scope == queue.ScopeBaseline && len(b.nodes) == 0:
-		b.ctx.Notef("%s for the nodes that join later", what)
+		b.ctx.Notef("%s for nodes that join later", what)
 	case b.targets.Scope == queue.ScopeBaseline:
 		b.ctx.Notef("%s for %s%s, and those that join later", what, countNodes(len(b.nodes)), atATime(b.targets))
 	case len(b.nodes) > 0:
 		b.ctx.Notef("%s for %s%s", what, countNodes(len(b.nodes)), atATime(b.targets))
 	default:
 		b.ctx.Notef("%s", what)
-		b.ctx.Warnf("there are no nodes yet, and no node that joins later replays it")
-		b.ctx.Notef("hint: to keep it for them, queue it again with --baseline")
+		b.ctx.Warnf("there are no nodes yet, and nodes that join later will not replay it")
+		b.ctx.Notef("hint: to include them, queue it again with --baseline")
 	}
 	if len(b.nodes) > 0 {
 		b.server.WarnIfDown(b.ctx, idle)

@@ -35,7 +35,7 @@ func parseEntry(s string) (entryName, error) {
 	} else if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
 		return entryName{seq: seq}, nil
 	}
-	return entryName{}, fault.Hint(fault.New(fault.Usage, "%q is not an entry: 42, h1 (a held command) or 1:42 (with its epoch)", s), "iwx-queue list")
+	return entryName{}, fault.Hint(fault.New(fault.Usage, "invalid entry %q: expected 42, h1 (a held command) or 1:42 (with an epoch)", s), "iwx-queue list")
 }
 
 func heldName(id int64) string { return fmt.Sprintf("h%d", id) }
@@ -61,7 +61,7 @@ func findRecord(c *cli.Context, server *local.Server, name entryName) (*queue.Re
 		return nil, queue.Targets{}, err
 	}
 	if name.epoch != 0 && name.epoch != r.Epoch {
-		return nil, queue.Targets{}, fault.Hint(fault.New(fault.Failed, "entry %d is of epoch %d, not %d", r.Seq, r.Epoch, name.epoch), "iwx-queue show %s", r.OpID)
+		return nil, queue.Targets{}, fault.Hint(fault.New(fault.Failed, "entry %d belongs to epoch %d, not %d", r.Seq, r.Epoch, name.epoch), "iwx-queue show %s", r.OpID)
 	}
 	targets, err := queue.DecodeTargets(r.Targets)
 	return r, targets, err
@@ -71,7 +71,7 @@ func findRecord(c *cli.Context, server *local.Server, name entryName) (*queue.Re
 func findCommand(c *cli.Context, server *local.Server, name entryName) (*queue.Record, queue.Targets, error) {
 	r, targets, err := findRecord(c, server, name)
 	if err == nil && (r.Kind != queue.KindCommand || r.IsChange()) {
-		err = fault.Hint(fault.New(fault.Failed, "entry %d is no command: it is the log's own %s record", r.Seq, r.KindName()), "iwx-queue log")
+		err = fault.Hint(fault.New(fault.Failed, "entry %d is not a command but an internal %s record", r.Seq, r.KindName()), "iwx-queue log")
 	}
 	return r, targets, err
 }
@@ -93,7 +93,7 @@ func commandLine(body []byte) string {
 }
 
 type releaseVerb struct {
-	Held string `arg:"" complete:"held" help:"The held command: h1."`
+	Held string `arg:"" complete:"held" help:"Held command, such as h1."`
 	await.Flags
 }
 
@@ -105,7 +105,7 @@ func (v *releaseVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if name.held == 0 {
-		return fault.Hint(fault.New(fault.Usage, "entry %s is not held: the nodes have it already", v.Held), "iwx-queue show %s", v.Held)
+		return fault.Hint(fault.New(fault.Usage, "entry %s is not held: it is already queued for the nodes", v.Held), "iwx-queue show %s", v.Held)
 	}
 	held, err := idleHeld(c, server, name.held)
 	if err != nil {
@@ -132,11 +132,11 @@ func idleHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, erro
 	case err != nil:
 		return nil, err
 	case isSupervised(held):
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here, in process %d", heldName(id), held.PID),
-			"it is released or cancelled when it ends; to end it: iwx-queue stop %s", heldName(id))
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d", heldName(id), held.PID),
+			"it will be released or cancelled when it exits; to stop it: iwx-queue stop %s", heldName(id))
 	case isRunning(held):
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here, in process %d, and the iwx-queue that ran it was killed", heldName(id), held.ChildPID),
-			"when it has ended: iwx-queue release %[1]s cascades it, iwx-queue cancel %[1]s forgets it", heldName(id))
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d, but the iwx-queue that started it was killed", heldName(id), held.ChildPID),
+			"once it has exited, queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
 	}
 	return held, nil
 }
@@ -151,6 +151,6 @@ func heldState(h *state.Held) cli.Mark {
 
 // heldHint returns the commands for a held command whose run was cut short.
 func heldHint(h *state.Held) string {
-	return fmt.Sprintf("%s was cut short here: iwx-queue release %s cascades it, iwx-queue cancel %s forgets it",
+	return fmt.Sprintf("%s was interrupted here: queue it with iwx-queue release %s or discard it with iwx-queue cancel %s",
 		heldName(h.ID), heldName(h.ID), heldName(h.ID))
 }

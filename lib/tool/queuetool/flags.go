@@ -24,9 +24,9 @@ import (
 
 // targetFlags has the flags for the targets of an entry.
 type targetFlags struct {
-	Node     []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Only this node. May be repeated."`
-	Baseline bool     `help:"Also for the nodes that join later."`
-	Rolling  uint16   `placeholder:"N" min:"1" help:"On so many nodes at a time, in the order of their names; a failure stops it."`
+	Node     []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Queue only for this node. May be repeated."`
+	Baseline bool     `help:"Also queue for nodes that join later."`
+	Rolling  uint16   `placeholder:"N" min:"1" help:"Run on this many nodes at a time, in name order, and stop at a failure."`
 }
 
 // targets returns the targets that the flags select, and the present members among them. nodes has all
@@ -34,7 +34,7 @@ type targetFlags struct {
 func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, found []cluster.Node, err error) {
 	switch {
 	case len(f.Node) > 0 && f.Baseline:
-		return targets, nil, fault.New(fault.Usage, "--baseline is for every node, and --node names only some")
+		return targets, nil, fault.New(fault.Usage, "--baseline applies to all nodes and cannot be used with --node")
 	case f.Baseline:
 		targets, found = queue.Targets{Scope: queue.ScopeBaseline}, nodes
 	case len(f.Node) == 0:
@@ -55,12 +55,12 @@ func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, foun
 
 // commandFlags has the flags for the execution of a command.
 type commandFlags struct {
-	Stdin     string         `placeholder:"FILE" complete:"file" help:"Standard input of the command: a file, or - for that of iwx-queue."`
-	Timeout   *time.Duration `placeholder:"TIME" help:"End it after this time; 0 never. Without it, queue.timeout of iwx.toml(5)."`
-	Env       []string       `sep:"none" placeholder:"KEY=VALUE" help:"Add to its environment. May be repeated."`
-	Cwd       string         `placeholder:"DIR" complete:"dir" help:"Run it in this directory; on the nodes / without it."`
-	Rerun     bool           `help:"It may run again when a crash leaves its outcome unknown."`
-	Sensitive bool           `help:"Show it nowhere, and forget it once every node has done it."`
+	Stdin     string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to pass on your own."`
+	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
+	Env       []string       `sep:"none" placeholder:"KEY=VALUE" help:"Set an environment variable. May be repeated."`
+	Cwd       string         `placeholder:"DIR" complete:"dir" help:"Working directory (default on the nodes: /)."`
+	Rerun     bool           `help:"Retry automatically if a crash leaves the outcome unknown."`
+	Sensitive bool           `help:"Never display the command, and erase it once all nodes have run it."`
 
 	by string `kong:"-"` // who queues; looked up once, not for each line of a list
 }
@@ -71,8 +71,8 @@ func keepOrForget(r *targetFlags, t *commandFlags) error {
 	if !r.Baseline || !t.Sensitive {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Usage, "--baseline keeps an entry for nodes to come, and --sensitive forgets it"),
-		"leave one of them out")
+	return fault.Hint(fault.New(fault.Usage, "--baseline keeps an entry for future nodes, but --sensitive erases it"),
+		"use only one of them")
 }
 
 // command returns the checked queue command for argv, with the flags applied. stdin is the content of
@@ -93,8 +93,8 @@ func (t *commandFlags) command(c *cli.Context, server *local.Server, argv []stri
 		return nil, err
 	}
 	if program := argv[0]; t.Cwd == "" && strings.Contains(program, "/") && !strings.HasPrefix(program, "/") {
-		return nil, fault.Hint(fault.New(fault.Usage, "program %q is named relative to this directory, and the nodes run it in /", program),
-			"name its absolute path, or the directory: --cwd DIR")
+		return nil, fault.Hint(fault.New(fault.Usage, "program %q is a relative path, but the nodes run it in /", program),
+			"use an absolute path, or set the directory: --cwd DIR")
 	}
 	return command, nil
 }
@@ -123,8 +123,8 @@ func readAll(r io.Reader, name string) ([]byte, error) {
 		return nil, fmt.Errorf("cannot read %s: %w", name, withoutPath(err))
 	}
 	if len(data) > queue.MaxBody {
-		return nil, fault.Hint(fault.New(fault.Usage, "%s is over the limit of %d bytes that an entry can carry", name, queue.MaxBody),
-			"put the data on the shared storage and cascade a command that reads it there")
+		return nil, fault.Hint(fault.New(fault.Usage, "%s exceeds the limit of %d bytes per entry", name, queue.MaxBody),
+			"put the data on the shared storage and queue a command that reads it from there")
 	}
 	return data, nil
 }
@@ -184,8 +184,8 @@ func refuseUnread(c *cli.Context, command *queue.Command) error {
 	if !hasData {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Usage, "%s reads its instructions from standard input, and iwx-queue does not pass its own on by default", program),
-		"pass it on: --stdin -; or give it none: </dev/null")
+	return fault.Hint(fault.New(fault.Usage, "%s reads commands from standard input, which iwx-queue does not pass on by default", program),
+		"to pass it on: --stdin -; to provide none: </dev/null")
 }
 
 // misplacedFlags returns a lint finding if a flag of iwx-queue, such as --wait, follows the command, which
@@ -201,7 +201,7 @@ func misplacedFlags(c *cli.Context, command []string) []queue.Finding {
 			return []queue.Finding{{
 				Name:   "flag",
 				Detail: fmt.Sprintf("%s comes after the command, so it is an argument of %s", flag, program),
-				Remedy: fmt.Sprintf("flags of iwx-queue come first: %s -- %s; those of the command after --: -- %s %s", flag, program, program, flag),
+				Remedy: fmt.Sprintf("put iwx-queue's flags first: %s -- %s; put the command's flags after --: -- %s %s", flag, program, program, flag),
 			}}
 		}
 	}
@@ -243,5 +243,5 @@ func confirmFindings(c *cli.Context, server *local.Server, yes cli.Yes, found []
 	if len(found) > most {
 		c.Warnf("and %d more", len(found)-most)
 	}
-	return c.Ask("queue it all the same?")
+	return c.Ask("queue it anyway?")
 }

@@ -158,8 +158,8 @@ func onlyManager(server *local.Server, name string) error {
 	if server.IsManager() || name == "" || name == server.Identity.Name {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "this server is node %s and knows of no other", server.Identity.Name),
-		"ask the manager, at %s", server.Identity.Manager.Addr())
+	return fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about other nodes", server.Identity.Name),
+		"run this on the manager, at %s", server.Identity.Manager.Addr())
 }
 
 // membersNamed returns the members with those names, each once, in the same order. The error lists all
@@ -169,12 +169,12 @@ func membersNamed(nodes []cluster.Node, names []string) ([]cluster.Node, error) 
 	for _, name := range names {
 		i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })
 		if i < 0 {
-			err := fault.New(fault.Usage, "no node is called %q", name)
+			err := fault.New(fault.Usage, "no such node %q", name)
 			if len(nodes) == 0 {
 				return nil, fault.Hint(err, "there are no nodes yet: iwx-node add NAME")
 			}
 			if strings.Contains(name, ",") {
-				return nil, fault.Hint(err, "name each by itself; nodes: %s", nameList(nodes))
+				return nil, fault.Hint(err, "specify each node separately; nodes: %s", nameList(nodes))
 			}
 			return nil, fault.Hint(err, "nodes: %s", nameList(nodes))
 		}

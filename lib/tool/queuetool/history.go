@@ -15,11 +15,11 @@ import (
 type historyVerb struct {
 	Node   string        `short:"n" placeholder:"NODE" complete:"node" help:"Only attempts on this node."`
 	Entry  string        `short:"e" placeholder:"ENTRY" complete:"entry" help:"Only attempts of this entry."`
-	Failed bool          `help:"Only those that did not succeed."`
-	Since  time.Duration `placeholder:"TIME" help:"Only those of the last hours or days: 12h, 7d."`
-	All    bool          `help:"List every attempt that is kept."`
-	Limit  *int          `placeholder:"N" help:"List at most so many. Without it 50; all with -H, -p and --json."`
-	Text   bool          `name:"output" help:"Print what the commands wrote."`
+	Failed bool          `help:"Only unsuccessful attempts."`
+	Since  time.Duration `placeholder:"TIME" help:"Only attempts within this period, such as 12h or 7d."`
+	All    bool          `help:"List all stored attempts."`
+	Limit  *int          `placeholder:"N" help:"Maximum number of attempts (default: 50, or all with -H, -p or --json)."`
+	Text   bool          `name:"output" help:"Include the commands' output."`
 	cli.Output
 }
 
@@ -90,7 +90,7 @@ func historyTable() cli.Table[tried] {
 // each instead of a table.
 func (v *historyVerb) Run(c *cli.Context) error {
 	if v.Limit != nil && *v.Limit < 1 {
-		return fault.New(fault.Usage, "--limit %d is not a number of attempts", *v.Limit)
+		return fault.New(fault.Usage, "--limit %d is not a valid number of attempts", *v.Limit)
 	}
 	server, err := local.Open(c)
 	if err != nil {
@@ -128,7 +128,7 @@ func (v *historyVerb) Run(c *cli.Context) error {
 		return err
 	}
 	total, err := server.Store.CountAttempts(c, filter)
-	v.Output.LeftOut(c, total-listed, "iwx-queue history --all, with the same flags")
+	v.Output.LeftOut(c, total-listed, "repeat with iwx-queue history --all")
 	return err
 }
 
@@ -153,7 +153,7 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 			return filter, err
 		}
 		if name.held != 0 {
-			return filter, fault.New(fault.Failed, "%s is held: no node has tried it", v.Entry)
+			return filter, fault.New(fault.Failed, "%s is held: no node has run it", v.Entry)
 		}
 		// An entry named with its epoch may be gone from the log; its attempts remain.
 		if filter.Seq, filter.Epoch = name.seq, name.epoch; name.epoch == 0 {

@@ -25,13 +25,13 @@ import (
 // the file.
 type installVerb struct {
 	Path   string `required:"" help:"Absolute path of the file."`
-	Mode   string `required:"" help:"Octal mode."`
-	Owner  string `help:"Owner by name, if this server has it."`
-	UID    uint32 `name:"uid" help:"Owner by number, if not."`
-	Group  string `help:"Group by name, if this server has it."`
-	GID    uint32 `name:"gid" help:"Group by number, if not."`
-	Check  string `help:"Command that must succeed with the file in place."`
-	Reload string `help:"Command to run then."`
+	Mode   string `required:"" help:"File mode, in octal."`
+	Owner  string `help:"Owner name, used if it exists on this server."`
+	UID    uint32 `name:"uid" help:"Owner UID, used otherwise."`
+	Group  string `help:"Group name, used if it exists on this server."`
+	GID    uint32 `name:"gid" help:"Group GID, used otherwise."`
+	Check  string `help:"Command that must succeed once the file is in place."`
+	Reload string `help:"Command to run after the check."`
 }
 
 // Run installs a pushed file on a node, from standard input, and runs the commands of --check and
@@ -39,7 +39,7 @@ type installVerb struct {
 // does nothing once that is recorded.
 func (v *installVerb) Run(c *cli.Context) error {
 	if c.Getenv("IWX_OP_ID") == "" {
-		return fault.Hint(fault.New(fault.Usage, "only nodes run install, for push: IWX_OP_ID is not set"), "iwx-queue push FILE")
+		return fault.Hint(fault.New(fault.Usage, "install is an internal command that runs on nodes: IWX_OP_ID is not set"), "iwx-queue push FILE")
 	}
 	op, err := queue.ParseOpID(c.Getenv("IWX_OP_ID"))
 	if err != nil {
@@ -65,7 +65,7 @@ func (v *installVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if err := shell(c, v.Reload); err != nil {
-		return fault.Errorf("%s is in place, and the reload failed: %w", v.Path, err)
+		return fault.Errorf("%s was installed, but the reload failed: %w", v.Path, err)
 	}
 	return server.Store.RecordOp(c, op, digest, c.Now())
 }
@@ -89,7 +89,7 @@ func (v *installVerb) digest(content []byte) queue.Hash {
 // fall back to the given numbers. It fails if the directory does not exist.
 func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content []byte) (*installed, error) {
 	if !filepath.IsAbs(v.Path) || filepath.Clean(v.Path) != v.Path {
-		return nil, fault.New(fault.Usage, "path %q is not absolute and clean", v.Path)
+		return nil, fault.New(fault.Usage, "path %q is not a normalized absolute path", v.Path)
 	}
 	mode, err := parseMode(v.Mode)
 	if err != nil {
@@ -122,7 +122,7 @@ func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content [
 	}
 	switch info, err := os.Stat(dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fault.Hint(fault.New(fault.Failed, "%s: there is no directory %s on this node", v.Path, filepath.Dir(v.Path)),
+		return nil, fault.Hint(fault.New(fault.Failed, "%s: directory %s does not exist on this node", v.Path, filepath.Dir(v.Path)),
 			"iwx-queue add -- install -d %s", queue.Quote(filepath.Dir(v.Path)))
 	case err != nil:
 		return nil, err
@@ -197,7 +197,7 @@ func (f *installed) install(c *cli.Context, check string) error {
 	if restoreErr != nil {
 		return errors.Join(err, restoreErr)
 	}
-	return fault.Errorf("the check failed and the old %s is back: %w", f.path, err)
+	return fault.Errorf("the check failed, so the old %s was restored: %w", f.path, err)
 }
 
 // copyFile writes a copy of a file, with its owner and mode.

@@ -83,7 +83,7 @@ func TestInstallReloadsUntilItSucceeds(t *testing.T) {
 	fixed := filepath.Join(r.root, "fixed")
 	reload := "echo reloading; test -e " + fixed
 	for range 2 {
-		if code, out, stderr := r.install("1:7", "new", "--reload", reload); code != 1 || out != "reloading\n" || !strings.Contains(stderr, "/etc/conf is in place, and the reload failed") {
+		if code, out, stderr := r.install("1:7", "new", "--reload", reload); code != 1 || out != "reloading\n" || !strings.Contains(stderr, "/etc/conf was installed, but the reload failed") {
 			t.Errorf("exit %d: %s%s", code, out, stderr)
 		}
 		r.holds("new")
@@ -132,17 +132,17 @@ func TestInstallAfterACrash(t *testing.T) {
 
 func TestInstallRefuses(t *testing.T) {
 	r := newNode(t)
-	r.want("! iwx-queue: only nodes run install, for push: IWX_OP_ID is not set\n! hint: iwx-queue push FILE\nexit 2\n",
+	r.want("! iwx-queue: install is an internal command that runs on nodes: IWX_OP_ID is not set\n! hint: iwx-queue push FILE\nexit 2\n",
 		"install", "--path", "/etc/conf", "--mode", "0644")
 	t.Setenv("IWX_OP_ID", "7")
 	r.want("! iwx-queue: op id \"7\" is not EPOCH:SEQ\nexit 2\n", "install", "--path", "/etc/conf", "--mode", "0644")
 	t.Setenv("IWX_OP_ID", "1:7")
 	for _, path := range []string{"etc/conf", "/etc/../etc/conf", "/etc/"} {
-		r.want("! iwx-queue: path \""+path+"\" is not absolute and clean\nexit 2\n", "install", "--path", path, "--mode", "0644")
+		r.want("! iwx-queue: path \""+path+"\" is not a normalized absolute path\nexit 2\n", "install", "--path", path, "--mode", "0644")
 	}
 	r.want("! iwx-queue: mode \"rw\" is not an octal number from 0 to 7777\nexit 2\n", "install", "--path", "/etc/conf", "--mode", "rw")
 	r.want(`
-		! iwx-queue: /srv/a b/conf: there is no directory /srv/a b on this node
+		! iwx-queue: /srv/a b/conf: directory /srv/a b does not exist on this node
 		! hint: iwx-queue add -- install -d '/srv/a b'
 		exit 1
 		`, "install", "--path", "/srv/a b/conf", "--mode", "0644")
@@ -186,7 +186,7 @@ func TestPushAsksAboutAttributes(t *testing.T) {
 		if err := unix.Setxattr(path, name, []byte(value), 0); err != nil {
 			t.Skipf("this file system has no %s: %v", name, err)
 		}
-		if code, _, stderr := r.run("push", "/etc/file"); code != 2 || !strings.Contains(stderr, "which push leaves behind") || !strings.Contains(stderr, "hint: give it ") {
+		if code, _, stderr := r.run("push", "/etc/file"); code != 2 || !strings.Contains(stderr, "which push does not copy") || !strings.Contains(stderr, "hint: set ") {
 			t.Errorf("%s: exit %d: %s", name, code, stderr)
 		}
 		if code, _, stderr := r.run("push", "--yes", "/etc/file"); code != 0 {

@@ -13,11 +13,11 @@ import (
 )
 
 type listVerb struct {
-	All     bool   `help:"List every entry that is in the log."`
-	Limit   *int   `placeholder:"N" help:"List at most so many. Without it 20; all with --pending, --failed, -H, -p and --json."`
-	Node    string `short:"n" placeholder:"NODE" complete:"node" help:"Only the entries for this node."`
-	Failed  bool   `xor:"which" help:"Only the entries that a node halts at."`
-	Pending bool   `xor:"which" help:"Only the entries that a node has not finished."`
+	All     bool   `help:"List all entries."`
+	Limit   *int   `placeholder:"N" help:"Maximum number of entries (default: 20, or all with --pending, --failed, -H, -p or --json)."`
+	Node    string `short:"n" placeholder:"NODE" complete:"node" help:"Only entries for this node."`
+	Failed  bool   `xor:"which" help:"Only entries on which a node has halted."`
+	Pending bool   `xor:"which" help:"Only entries that some node has not finished."`
 	cli.Output
 }
 
@@ -38,7 +38,7 @@ type listed struct {
 // --pending only such entries. Held commands come last, except with --failed.
 func (v *listVerb) Run(c *cli.Context) error {
 	if v.Limit != nil && *v.Limit < 1 {
-		return fault.New(fault.Usage, "--limit %d is not a number of entries", *v.Limit)
+		return fault.New(fault.Usage, "--limit %d is not a valid number of entries", *v.Limit)
 	}
 	server, err := local.Open(c)
 	if err != nil {
@@ -77,7 +77,7 @@ func (v *listVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if v.Output.Human() && l.older {
-		c.Notef("hint: older entries are pending too: iwx-queue list --pending")
+		c.Notef("hint: older entries are also pending: iwx-queue list --pending")
 	}
 	if v.Output.Human() && l.cutShort != nil {
 		c.Hint(heldHint(l.cutShort))

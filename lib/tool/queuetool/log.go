@@ -13,8 +13,8 @@ import (
 )
 
 type logVerb struct {
-	Number *int `short:"n" name:"number" placeholder:"N" help:"Begin with the last so many, 0 with the first that there is. Without it 50; all with -H, -p and --json."`
-	Follow bool `short:"f" help:"Go on, and print new records as they come."`
+	Number *int `short:"n" name:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
+	Follow bool `short:"f" help:"Keep printing new records as they arrive."`
 	cli.Output
 }
 
@@ -36,7 +36,7 @@ type logged struct {
 // a signal comes.
 func (v *logVerb) Run(c *cli.Context) error {
 	if v.Number != nil && *v.Number < 0 {
-		return fault.New(fault.Usage, "--number %d is not a number of records", *v.Number)
+		return fault.New(fault.Usage, "--number %d is not a valid number of records", *v.Number)
 	}
 	server, err := local.Open(c)
 	if err != nil {
@@ -166,7 +166,7 @@ func recordText(r *queue.Record) string {
 		}
 	case queue.KindEpoch:
 		if epoch, err := queue.DecodeEpoch(r.Body); err == nil && r.Body != nil {
-			return fmt.Sprintf("goes on from entry %d of epoch %d: %s", epoch.Parent.Seq, epoch.Parent.Epoch, epoch.Reason)
+			return fmt.Sprintf("continues from entry %d of epoch %d: %s", epoch.Parent.Seq, epoch.Parent.Epoch, epoch.Reason)
 		}
 	}
 	return commandLine(r.Body)

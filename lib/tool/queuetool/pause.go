@@ -11,8 +11,8 @@ import (
 
 // pauseArgs has the arguments of pause and resume.
 type pauseArgs struct {
-	Node []string `arg:"" optional:"" complete:"node" help:"The nodes."`
-	All  bool     `help:"Every node."`
+	Node []string `arg:"" optional:"" complete:"node" help:"Node names."`
+	All  bool     `help:"All nodes."`
 }
 
 type pauseVerb struct{ pauseArgs }
@@ -28,7 +28,7 @@ func (v *resumeVerb) Run(c *cli.Context) error { return v.setPaused(c, false) }
 // setPaused pauses the nodes, or resumes them.
 func (v *pauseArgs) setPaused(c *cli.Context, paused bool) error {
 	if v.All == (len(v.Node) > 0) {
-		return fault.New(fault.Usage, "name the nodes, or all of them with --all")
+		return fault.New(fault.Usage, "specify the nodes, or use --all")
 	}
 	server, err := local.OpenManager(c, readOnly)
 	if err != nil {

@@ -26,16 +26,16 @@ import (
 
 type pushVerb struct {
 	targetFlags
-	Mode      string         `placeholder:"MODE" help:"Its mode on the nodes, octal, instead of the file's own."`
-	Owner     string         `placeholder:"USER[:GROUP]" complete:"user" help:"Its owner on the nodes, instead of the file's own."`
-	Check     string         `placeholder:"COMMAND" help:"Run this with sh(1) after writing; if it fails, the old file comes back."`
-	Reload    string         `placeholder:"COMMAND" help:"Run this with sh(1) when the file is in place."`
-	Timeout   *time.Duration `placeholder:"TIME" help:"End the checks after this time; 0 never. Without it, queue.timeout of iwx.toml(5)."`
-	JSON      bool           `name:"json" help:"Print the numbers in JSON."`
-	NodesOnly bool           `name:"nodes-only" help:"Run --check and --reload on the nodes alone, not here first."`
+	Mode      string         `placeholder:"MODE" help:"Mode on the nodes, in octal (default: the file's mode)."`
+	Owner     string         `placeholder:"USER[:GROUP]" complete:"user" help:"Owner on the nodes (default: the file's owner)."`
+	Check     string         `placeholder:"COMMAND" help:"Shell command to run after writing; if it fails, the old file is restored."`
+	Reload    string         `placeholder:"COMMAND" help:"Shell command to run once the file is in place."`
+	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit for --check and --reload, or 0 for none (default: queue.timeout in iwx.toml(5))."`
+	JSON      bool           `name:"json" help:"Print the entry numbers as JSON."`
+	NodesOnly bool           `name:"nodes-only" help:"Do not run --check and --reload on the manager first."`
 	await.Flags
 	cli.Yes
-	File []string `arg:"" complete:"file" help:"The files. Each is written to the same path on the nodes."`
+	File []string `arg:"" complete:"file" help:"Files to copy to the same path on the nodes."`
 }
 
 // Run queues all files, or none. Check and reload have to succeed on this server first, where the
@@ -74,7 +74,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 			}
 			if err := runShell(cmd, step.line); err != nil {
 				return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step.name, err),
-					"correct the file; or, if only the nodes use it: --nodes-only")
+					"fix the file, or use --nodes-only if only the nodes need it")
 			}
 		}
 	}
@@ -97,8 +97,8 @@ func (v *pushVerb) command(c *cli.Context, server *local.Server, name string) (*
 		p := server.Paths
 		for _, dir := range []string{p.Lib, p.Run, p.HAProxyRun, p.Health} {
 			if host.Within(path, dir) || host.Within(resolved(path), resolved(dir)) || hasHardLinkIn(info, dir) {
-				return nil, nil, fault.Hint(fault.New(fault.Usage, "%s belongs to iwx, in %s: a node that had it would take the identity of this server", path, dir),
-					"iwx-queued sends the nodes what they need; to make another server the manager: iwx-cluster-setup restore")
+				return nil, nil, fault.Hint(fault.New(fault.Usage, "%s is part of iwx's state in %s: it would give the nodes this server's identity", path, dir),
+					"iwx-queued already sends the nodes what they need; to make another server the manager: iwx-cluster-setup restore")
 			}
 		}
 	}
@@ -148,19 +148,19 @@ func readFile(path string) ([]byte, fs.FileInfo, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, fault.Hint(fault.New(fault.Usage, "there is no file %s here to push", path),
-			"make it on this server first, as the nodes should have it; nothing was queued")
+		return nil, nil, fault.Hint(fault.New(fault.Usage, "cannot push %s: no such file", path),
+			"create it on this server first; nothing was queued")
 	case err != nil:
 		return nil, nil, fault.WithCode(err, fault.Usage)
 	}
 	if info.Mode()&fs.ModeSymlink != 0 {
 		target, _ := os.Readlink(path)
 		return nil, nil, fault.Hint(fault.New(fault.Usage, "%s is a symbolic link to %s", path, target),
-			"push its target; for the link itself: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
+			"push its target instead; to create the link: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
 	}
 	if info.IsDir() {
 		return nil, nil, fault.Hint(fault.New(fault.Usage, "%s is a directory", path),
-			"push its files; for the directory itself: iwx-queue add -- install -d %s", queue.Quote(path))
+			"push the files in it instead; to create the directory: iwx-queue add -- install -d %s", queue.Quote(path))
 	}
 	if !info.Mode().IsRegular() {
 		return nil, nil, fault.New(fault.Usage, "%s is not a regular file", path)
@@ -264,31 +264,31 @@ func hasHardLinkIn(info fs.FileInfo, dir string) (found bool) {
 // nodes.
 func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.Finding) {
 	for _, a := range []struct{ name, what, remedy string }{
-		{"security.capability", "file capabilities, capabilities(7)", "give it them on the nodes too: iwx-queue add -- setcap CAPABILITIES " + queue.Quote(inside)},
-		{"system.posix_acl_access", "an access control list, acl(5)", "give it one on the nodes too: iwx-queue add -- setfacl -m ENTRIES " + queue.Quote(inside)},
+		{"security.capability", "file capabilities, capabilities(7)", "set them on the nodes too: iwx-queue add -- setcap CAPABILITIES " + queue.Quote(inside)},
+		{"system.posix_acl_access", "an access control list, acl(5)", "set it on the nodes too: iwx-queue add -- setfacl -m ENTRIES " + queue.Quote(inside)},
 	} {
 		if size, err := unix.Lgetxattr(file, a.name, nil); err == nil && size > 0 {
-			found = append(found, queue.Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push leaves behind", inside, a.what), Remedy: a.remedy})
+			found = append(found, queue.Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push does not copy", inside, a.what), Remedy: a.remedy})
 		}
 	}
 
 	// The files that must differ between servers, by the reason. A path with a trailing slash stands
 	// for all files in that directory.
 	perServer := map[string][]string{
-		"it names this server: other servers would be mistaken for it": {
+		"it identifies this server: other servers would be mistaken for it": {
 			"/etc/machine-id", "/var/lib/dbus/machine-id", "/etc/hostname", "/etc/HOSTNAME", "/etc/mailname", "/etc/machine-info", "/etc/hostid",
 			"/etc/iscsi/initiatorname.iscsi", "/etc/nvme/hostid", "/etc/nvme/hostnqn", "/var/lib/systemd/random-seed",
 		},
-		"it is a key of this server: other servers with it could impersonate this one": {"/etc/ssh/ssh_host_*", "/etc/wireguard/", "/etc/krb5.keytab"},
-		"it names this server's disks: other servers may not start with it": {
+		"it is one of this server's keys: other servers could use it to impersonate this one": {"/etc/ssh/ssh_host_*", "/etc/wireguard/", "/etc/krb5.keytab"},
+		"it lists this server's disks: other servers may fail to boot with it": {
 			"/etc/fstab", "/etc/crypttab", "/etc/mdadm.conf", "/etc/mdadm/mdadm.conf", "/etc/initramfs-tools/conf.d/resume",
 			"/boot/grub/grub.cfg", "/boot/grub2/grub.cfg", "/boot/loader/entries/",
 		},
-		"it holds this server's addresses: other servers would become unreachable with it": {
+		"it contains this server's addresses: other servers would become unreachable": {
 			"/etc/network/interfaces", "/etc/network/interfaces.d/", "/etc/netplan/", "/etc/systemd/network/", "/etc/dhcpcd.conf",
 			"/etc/NetworkManager/system-connections/", "/etc/sysconfig/network-scripts/", "/etc/sysconfig/network/", "/etc/udev/rules.d/*persistent-net*",
 		},
-		"it holds this server's accounts: other servers would lose accounts of their own": {
+		"it contains this server's accounts: other servers would lose their own": {
 			"/etc/passwd", "/etc/shadow", "/etc/group", "/etc/gshadow", "/etc/subuid", "/etc/subgid",
 			"/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
 		},
@@ -299,7 +299,7 @@ func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.
 			if matches(inside, pattern) || matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
 				return append(found, queue.Finding{
 					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
-					Remedy: "change it on each node by a command: iwx-queue add -n NODE -- COMMAND",
+					Remedy: "change it on each node with a command: iwx-queue add -n NODE -- COMMAND",
 				})
 			}
 		}
@@ -319,8 +319,8 @@ func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.
 		}
 		if slices.ContainsFunc(fields[1:], func(name string) bool { return name == hostName || strings.HasPrefix(name, hostName+".") }) {
 			return append(found, queue.Finding{
-				Name: "personal", Detail: fmt.Sprintf("%s names this server (%s): other servers would resolve that name to themselves", inside, strings.Join(fields, " ")),
-				Remedy: "leave the line out, or give it the server's real address",
+				Name: "personal", Detail: fmt.Sprintf("%s lists this server's name (%s): other servers would resolve that name to themselves", inside, strings.Join(fields, " ")),
+				Remedy: "remove the line, or use the server's real address",
 			})
 		}
 	}

@@ -20,7 +20,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-queue",
-		Summary:  "the command queue of the cluster",
+		Summary:  "run commands on all servers of the cluster",
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
@@ -64,26 +64,26 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Run     runVerb     `cmd:"" help:"Run a command here, and on success cascade it to the nodes."`
+	Run     runVerb     `cmd:"" help:"Run a command here and, if it succeeds, queue it for the nodes."`
 	Add     addVerb     `cmd:"" help:"Queue a command for the nodes."`
-	Push    pushVerb    `cmd:"" help:"Queue files for the nodes, with their owner and mode."`
-	List    listVerb    `cmd:"" help:"List the entries of the queue."`
-	Show    showVerb    `cmd:"" help:"Show everything about an entry."`
+	Push    pushVerb    `cmd:"" help:"Copy files to the nodes, with their owner and mode."`
+	List    listVerb    `cmd:"" help:"List the entries in the queue."`
+	Show    showVerb    `cmd:"" help:"Show an entry in detail."`
 	Status  statusVerb  `cmd:"" help:"Show the state of the nodes' queues."`
-	History historyVerb `cmd:"" help:"List the attempts, the newest first."`
-	Retry   retryVerb   `cmd:"" help:"Try a halted entry again at once."`
-	Stop    stopVerb    `cmd:"" help:"End a running command."`
-	Skip    skipVerb    `cmd:"" help:"Let a node pass an entry by."`
-	Done    doneVerb    `cmd:"" help:"Record that an entry has taken effect on a node."`
-	Pause   pauseVerb   `cmd:"" help:"Hold the queues of nodes still."`
-	Resume  resumeVerb  `cmd:"" help:"Let paused queues go on."`
-	Release releaseVerb `cmd:"" help:"Cascade a held command to the nodes."`
-	Cancel  cancelVerb  `cmd:"" help:"Withdraw an entry from the nodes that have not done it."`
-	Wait    waitVerb    `cmd:"" help:"Wait until the nodes have done an entry."`
-	Log     logVerb     `cmd:"" help:"Print the records of the log."`
-	Recover recoverVerb `cmd:"" help:"After a restore: take back lost entries from the nodes."`
-	Accept  acceptVerb  `cmd:"" help:"After a restore: give up lost entries of nodes."`
-	Install installVerb `cmd:"" hidden:"" help:"Write a file, as push queued it."`
+	History historyVerb `cmd:"" help:"List attempts, newest first."`
+	Retry   retryVerb   `cmd:"" help:"Retry a failed entry now."`
+	Stop    stopVerb    `cmd:"" help:"Stop a running command."`
+	Skip    skipVerb    `cmd:"" help:"Skip an entry on a node."`
+	Done    doneVerb    `cmd:"" help:"Mark an entry as done on a node."`
+	Pause   pauseVerb   `cmd:"" help:"Pause the queue on nodes."`
+	Resume  resumeVerb  `cmd:"" help:"Resume the queue on paused nodes."`
+	Release releaseVerb `cmd:"" help:"Queue a held command for the nodes."`
+	Cancel  cancelVerb  `cmd:"" help:"Cancel an entry on all nodes that have not run it."`
+	Wait    waitVerb    `cmd:"" help:"Wait until the nodes have finished an entry."`
+	Log     logVerb     `cmd:"" help:"Print the records in the log."`
+	Recover recoverVerb `cmd:"" help:"Recover lost entries from the nodes after a restore."`
+	Accept  acceptVerb  `cmd:"" help:"Discard lost entries after a restore."`
+	Install installVerb `cmd:"" hidden:"" help:"Install a pushed file on a node (internal)."`
 }
 
 // ProvideServer opens this server, the manager, for verbs that take it, see cli.Tool.

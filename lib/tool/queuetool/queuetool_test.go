@@ -66,7 +66,7 @@ func TestListKeepsOldHalts(t *testing.T) {
 	r.want("3\thalted\t1/2\n29\treplaying\t1/2\n30\treplaying\t1/2\n", "list", "--limit", "2", "-H", "-o", "entry,state,nodes")
 	r.want("3\n4\n", "list", "--pending", "--limit", "2", "-H", "-o", "entry")
 	_, _, stderr := r.run("list", "--limit", "2")
-	if want := "hint: older entries are pending too: iwx-queue list --pending\n27 more: iwx-queue list --all\n"; stderr != want {
+	if want := "hint: older entries are also pending: iwx-queue list --pending\n27 more: iwx-queue list --all\n"; stderr != want {
 		t.Errorf("%q, want %q", stderr, want)
 	}
 	if _, out, _ := r.run("list", "--all", "-H"); strings.Count(out, "\n") != 30 {
@@ -146,12 +146,12 @@ func TestSkipNeedsItsEntry(t *testing.T) {
 		exit 1
 		`, "skip", "web1", "--yes")
 	r.want("! iwx-queue: entry 2 is not for node web1\nexit 1\n", "skip", "web1", "2", "--yes")
-	r.want("! entry 2 counts as skipped on web2\n", "skip", "web2", "2", "--yes")
+	r.want("! marked entry 2 as skipped on web2\n", "skip", "web2", "2", "--yes")
 	r.done("web1", 1)
-	r.want("! iwx-queue: node web1 is done with entry 1 already\n! hint: iwx-queue show 1\nexit 1\n", "skip", "web1", "1", "--yes")
+	r.want("! iwx-queue: node web1 has already finished entry 1\n! hint: iwx-queue show 1\nexit 1\n", "skip", "web1", "1", "--yes")
 	r.report("web2", cluster.Status{State: "halted", Head: 2, Blocked: &cluster.Blocked{Seq: 1, Error: "the disk is full"}})
 	for _, verb := range []string{"skip", "retry"} {
-		r.want("! iwx-queue: node web2 is not halted by an entry: the disk is full\n! hint: fix that on web2\nexit 1\n", verb, "web2")
+		r.want("! iwx-queue: node web2 is not halted on an entry: the disk is full\n! hint: fix that on web2\nexit 1\n", verb, "web2")
 	}
 }
 
@@ -178,7 +178,7 @@ func TestOutputThatWasNotKept(t *testing.T) {
 		"":                               {},
 		"  stderr: 11 bytes, not kept\n": {Size: 11},
 		"  stderr\n    E: x\n":           {Size: 4, Head: []byte("E: x")},
-		"  stderr\n    E\n    … 9 bytes left out …\n    x\n": {Size: 11, Head: []byte("E"), Tail: []byte("x")},
+		"  stderr\n    E\n    … 9 bytes omitted …\n    x\n": {Size: 11, Head: []byte("E"), Tail: []byte("x")},
 	} {
 		if got := indented("stderr", o); got != want {
 			t.Errorf("%+v: got %q, want %q", o, got, want)

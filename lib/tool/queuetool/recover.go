@@ -16,8 +16,8 @@ import (
 
 type recoverVerb struct {
 	cli.Yes
-	Key    string `placeholder:"FILE" complete:"file" help:"File that holds the recovery key; - for standard input. It is asked for if the backup is older than the key that encrypts the lost changes."`
-	DryRun bool   `help:"Print what would be taken back, and do nothing."`
+	Key    string `placeholder:"FILE" complete:"file" help:"File with the recovery key, or - for standard input (default: prompt if the key is needed)."`
+	DryRun bool   `help:"Only show what would be recovered."`
 }
 
 // errNoKey ends a recovery that needs the recovery key: nobody is asked while others wait to
@@ -34,7 +34,7 @@ const (
 // does a dry run, asks for confirmation, and then puts them back into the log. A second run finds
 // nothing.
 func (v *recoverVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "lost entries are recovered on the manager")
+	server, err := local.OpenManager(c, "lost entries can only be recovered on the manager")
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 		names[n.ID] = n.Name
 		switch {
 		case n.QueueState() == cluster.StateUnreachable:
-			c.Warnf("node %s is unreachable, and may have entries that no other node has", n.Name)
+			c.Warnf("node %s is unreachable and may have entries that no other node has", n.Name)
 		case n.Diverged() && (n.Tail.First == 0 || n.Tail.Last.Seq < n.Status.Head && !n.Tail.Accepted):
 			return notSent(n)
 		}
@@ -73,10 +73,10 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	}
 	if away := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.NotConnected() }); plan == nil && err == nil && away >= 0 {
 		return fault.Hint(fault.New(fault.Busy, "nothing to recover yet: node %s has not connected since this manager was restored", nodes[away].Name),
-			"try again when it has: iwx-node status\nif it is gone for good: iwx-node delete %s", nodes[away].Name)
+			"try again once it has connected: iwx-node status\nif it is gone for good: iwx-node delete %s", nodes[away].Name)
 	}
 	if plan == nil && err == nil {
-		c.Notef("nothing to recover: no node that can be reached has entries which the manager lacks")
+		c.Notef("nothing to recover: no reachable node has entries that the manager is missing")
 		return nil
 	}
 	if plan == nil {
@@ -88,16 +88,16 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 		for i := range plan.Records {
 			rows[i] = newLostEntry(&plan.Records[i], nodes)
 			if slices.Contains(plan.Lost, plan.Records[i].Seq) {
-				rows[i].command = "(lost: no node that could be asked has its text)"
+				rows[i].command = "(lost: no reachable node has its contents)"
 			}
 		}
 		return cmp.Or(lostTable().Write(c, cli.Output{}, rows), err)
 	}
 	if plan.FirstLostChange > 0 {
-		c.Warnf("sites, policies and all else on this manager will be as they were before record %d: no node that could be asked has the text of that change", plan.FirstLostChange)
-		c.Notef("hint: first bring back the nodes that are away, or restore a newer backup, of which the nodes have copies")
+		c.Warnf("sites, policies and all other state will be as they were before record %d: no reachable node has that change", plan.FirstLostChange)
+		c.Notef("hint: first bring the offline nodes back, or restore a newer backup from the copies on the nodes")
 	}
-	if err := c.Confirm(v.Yes.Yes, "take back %s from %s?", recordRange(plan.Records), names[plan.Node]); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "recover %s from %s?", recordRange(plan.Records), names[plan.Node]); err != nil {
 		return err
 	}
 
@@ -110,19 +110,19 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 		return err
 	}
 	server.Poke()
-	c.Notef("recovered %s, from %s; from here on epoch %d", recordRange(done.Records), names[done.Node], done.Epoch)
+	c.Notef("recovered %s, from %s; starting epoch %d", recordRange(done.Records), names[done.Node], done.Epoch)
 	for _, seq := range done.Lost {
-		c.Warnf("the text of entry %d is lost: no node that could be asked has it; it counts as cancelled", seq)
+		c.Warnf("entry %d is lost and counts as cancelled: no reachable node has its contents", seq)
 	}
 	for _, id := range done.Others {
-		c.Warnf("node %s has entries other than these, and stays diverged", names[id])
-		c.Notef("hint: to give up its entries: iwx-queue accept %s", names[id])
+		c.Warnf("node %s has different entries and remains diverged", names[id])
+		c.Notef("hint: to discard its entries: iwx-queue accept %s", names[id])
 	}
 	return nil
 }
 
 func notSent(n *cluster.Node) error {
-	return fault.Hint(fault.New(fault.Busy, "node %s has not sent all of its entries beyond this manager's log yet", n.Name),
+	return fault.Hint(fault.New(fault.Busy, "node %s has not finished sending the entries that this manager is missing", n.Name),
 		"try again in a moment; on %[1]s: journalctl -u iwx-queued\nif it never sends them: iwx-node delete %[1]s", n.Name)
 }
 
@@ -170,14 +170,14 @@ func newLostEntry(r *queue.Record, nodes []cluster.Node) lostEntry {
 
 type acceptVerb struct {
 	cli.Yes
-	DryRun bool     `help:"Print what would be given up, and do nothing."`
-	Node   []string `arg:"" optional:"" complete:"node" help:"The nodes; without one, all that are diverged or rewound, or not connected since a restore."`
+	DryRun bool     `help:"Only show what would be discarded."`
+	Node   []string `arg:"" optional:"" complete:"node" help:"Node names (default: all that are diverged, rewound or have not connected since the restore)."`
 }
 
 // Run gives up the entries that a restored manager has lost. After a confirmation, the nodes drop the
 // records that they have beyond the manager's log, and follow that log again.
 func (v *acceptVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "entries are given up on the manager")
+	server, err := local.OpenManager(c, "entries can only be discarded on the manager")
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if len(nodes) == 0 {
-		c.Notef("nothing to give up: no node has entries which the manager lacks")
+		c.Notef("nothing to discard: no node has entries that the manager is missing")
 		return nil
 	}
 	server.WarnIfDown(c, idle)
@@ -218,7 +218,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if v.DryRun {
 		return nil
 	}
-	if err := c.Confirm(v.Yes.Yes, "give up the entries of %s beyond this manager's log? Their effects remain", nameList(nodes)); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects remain", nameList(nodes)); err != nil {
 		return err
 	}
 	if err := server.Store.Accept(c, ids, c.Now().UnixMilli(), local.Operator(c)); err != nil {
@@ -228,14 +228,14 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	for i := range nodes {
 		n := &nodes[i]
 		if n.Tail.First == 0 {
-			c.Notef("the queue goes on without %s; if it has entries that the manager lost, it drops them when it connects", n.Name)
+			c.Notef("the queue continues without %s; if it has entries that the manager lost, it will drop them when it connects", n.Name)
 			continue
 		}
 		when := ""
 		if n.QueueState() == cluster.StateUnreachable {
 			when = ", when it is back"
 		}
-		c.Notef("%s drops its entries from %d on, and continues from there%s", n.Name, n.Tail.First, when)
+		c.Notef("%s will drop its entries from %d onwards and continue from there%s", n.Name, n.Tail.First, when)
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (v *acceptVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Nod
 		case n.Diverged():
 			return nil, notSent(n)
 		case len(v.Node) > 0:
-			return nil, fault.Hint(fault.New(fault.Failed, "node %s has nothing to give up: it is %s", n.Name, n.QueueState()), "iwx-queue status")
+			return nil, fault.Hint(fault.New(fault.Failed, "node %s has nothing to discard: it is %s", n.Name, n.QueueState()), "iwx-queue status")
 		}
 	}
 	return chosen, err

@@ -14,8 +14,8 @@ import (
 )
 
 type retryVerb struct {
-	Node []string `arg:"" optional:"" complete:"node" help:"The nodes; without any, the only halted node."`
-	All  bool     `help:"Every node that is halted."`
+	Node []string `arg:"" optional:"" complete:"node" help:"Node names (default: the only halted node)."`
+	All  bool     `help:"Retry on all halted nodes."`
 	await.Flags
 }
 
@@ -39,7 +39,7 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 			continue
 		}
 		err = fault.Hint(fault.New(fault.Busy, "entry %d is still running on %s: %s", b.Seq, n.Name, b.Reason(c.Now())),
-			"on %s: free the resource it waits for, or restart the server", n.Name)
+			"on %s: free the resource it is waiting for, or reboot the server", n.Name)
 		if !v.All {
 			return err
 		}
@@ -68,7 +68,7 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 		case n.Paused:
 			when = ", when it is resumed"
 		}
-		c.Notef("%s tries entry %d again%s", n.Name, n.Status.Blocked.Seq, when)
+		c.Notef("%s will retry entry %d%s", n.Name, n.Status.Blocked.Seq, when)
 	}
 	for _, n := range halted {
 		if err := v.Wait(c, server, n.Status.Blocked.Seq, queue.Nodes(n.ID)); err != nil {
@@ -82,7 +82,7 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 // otherwise the only halted node, and an error if there are several.
 func (v *retryVerb) choose(nodes []cluster.Node) ([]cluster.Node, error) {
 	if v.All && len(v.Node) > 0 {
-		return nil, fault.New(fault.Usage, "either --all or nodes by name")
+		return nil, fault.New(fault.Usage, "specify either node names or --all, not both")
 	}
 	if len(v.Node) > 0 {
 		found, err := membersNamed(nodes, v.Node)
@@ -100,7 +100,7 @@ func (v *retryVerb) choose(nodes []cluster.Node) ([]cluster.Node, error) {
 			names = append(names, fmt.Sprintf("%s (at %d)", n.Name, n.Status.Blocked.Seq))
 		}
 		return nil, fault.Hint(fault.New(fault.Usage, "%s are halted: %s", countNodes(len(halted)), strings.Join(names, ", ")),
-			"name them, or: iwx-queue retry --all")
+			"specify the nodes, or: iwx-queue retry --all")
 	}
 	return halted, nil
 }
@@ -111,7 +111,7 @@ func checkHalted(n *cluster.Node) error {
 	case b == nil:
 		return fault.Hint(fault.New(fault.Failed, "node %s is not halted: it is %s", n.Name, n.QueueState()), "iwx-queue status")
 	case b.Attempts == 0:
-		return fault.Hint(fault.New(fault.Failed, "node %s is not halted by an entry: %s", n.Name, b.Error), "fix that on %s", n.Name)
+		return fault.Hint(fault.New(fault.Failed, "node %s is not halted on an entry: %s", n.Name, b.Error), "fix that on %s", n.Name)
 	}
 	return nil
 }

@@ -106,7 +106,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 	// After a success, it gets its number in the queue.
 	op, err := server.Store.Release(batch.ctx, id, v.Sensitive)
 	if err != nil {
-		return fault.Hint(fault.New(fault.Internal, "the command succeeded here, but cannot be queued for the nodes: %w", err),
+		return fault.Hint(fault.New(fault.Internal, "the command succeeded here but could not be queued for the nodes: %w", err),
 			"once that is fixed: iwx-queue release %s", heldName(id))
 	}
 	server.Poke()

@@ -17,8 +17,8 @@ import (
 )
 
 type showVerb struct {
-	Entry string `arg:"" complete:"entry" help:"The entry: 42, h1 or 1:42."`
-	Text  bool   `name:"output" help:"Print what the last attempt wrote on every node, not just where it failed."`
+	Entry string `arg:"" complete:"entry" help:"Entry: 42, h1 or 1:42."`
+	Text  bool   `name:"output" help:"Show the output of the last attempt on every node, not just where it failed."`
 	cli.Output
 }
 
@@ -180,7 +180,7 @@ func (v *showVerb) Run(c *cli.Context) error {
 // the command is nil and the text says why.
 func decodeCommand(body []byte, erased bool) (*queue.Command, string) {
 	if erased {
-		return nil, "(erased: every node has done it)"
+		return nil, "(erased: all nodes have run it)"
 	}
 	command, err := queue.DecodeCommand(body)
 	if err != nil || body == nil {
@@ -227,7 +227,7 @@ func (v *showVerb) write(c *cli.Context, s *shown) error {
 			{Name: "next_retry", Value: func(p replayed) any { return pointed(p.RetryAt) }},
 			{Name: "remark", Value: func(p replayed) any {
 				if p.Said == "" && p.blocked.WillNotHeal {
-					return p.Error + " (will not heal by itself)"
+					return p.Error + " (needs manual intervention)"
 				}
 				return cmp.Or(p.Said, p.Error, p.Note)
 			}, Wrap: true},
@@ -290,10 +290,10 @@ func (f *fleet) entryStates(r *queue.Record, t queue.Targets, voids []state.Void
 				case p.mark.Text == waits:
 					p.mark.Text += " its turn"
 				case turn.Stage == cluster.Returning:
-					p.Said = cmp.Or(p.Said, "not yet given new connections again")
+					p.Said = cmp.Or(p.Said, "not yet receiving new connections")
 				}
 				if turn.Stage == cluster.Begun && len(turn.OpenConnections) > 0 {
-					p.Said = cmp.Or(p.Said, "begun before its connections had ended: "+strings.Join(turn.OpenConnections, ", "))
+					p.Said = cmp.Or(p.Said, "started before its connections had closed: "+strings.Join(turn.OpenConnections, ", "))
 				}
 			}
 			list = append(list, p)

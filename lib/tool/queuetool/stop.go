@@ -20,7 +20,7 @@ import (
 )
 
 type stopVerb struct {
-	Entry string   `arg:"" complete:"entry" help:"The entry: 42, or a command that run has not finished here: h1."`
+	Entry string   `arg:"" complete:"entry" help:"Entry: 42, or a held command such as h1."`
 	Node  []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Only on this node. May be repeated."`
 }
 
@@ -64,7 +64,7 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 		if len(v.Node) > 0 {
 			where = cli.JoinAtMost(v.Node, 12)
 		}
-		return fault.Hint(fault.New(fault.Failed, "entry %d does not run on %s", r.Seq, where), "iwx-queue show %d", r.Seq)
+		return fault.Hint(fault.New(fault.Failed, "entry %d is not running on %s", r.Seq, where), "iwx-queue show %d", r.Seq)
 	}
 	if len(ids) > 0 {
 		if err := server.Store.Stop(c, ids, r.Seq, local.Operator(c)); err != nil {
@@ -78,7 +78,7 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 	if len(tooOld) == 0 {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "entry %d goes on on %s: the version of iwx there cannot end it", r.Seq, nameList(tooOld)),
+	return fault.Hint(fault.New(fault.Failed, "entry %d keeps running on %s: its version of iwx cannot stop commands", r.Seq, nameList(tooOld)),
 		"install this version on %s", nameList(tooOld))
 }
 
@@ -90,7 +90,7 @@ func isAt(n *cluster.Node, seq uint64) bool {
 // waitStopped waits until the nodes, by id, no longer run the entry, and prints what has become of it. It
 // does not wait for unreachable nodes.
 func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64) error {
-	server.WarnIfDown(c, "no command ends until it does")
+	server.WarnIfDown(c, "the command will be stopped once it runs")
 	var left []cluster.Node
 	late, err := server.Wait(c, stopLimit, func() (bool, error) {
 		nodes, err := server.Store.Statuses(c)
@@ -104,14 +104,14 @@ func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64)
 			}
 			switch {
 			case n.QueueState() == cluster.StateUnreachable:
-				c.Notef("%s is unreachable, and stops entry %d when it is back", n.Name, seq)
+				c.Notef("%s is unreachable and will stop entry %d when it is back", n.Name, seq)
 			case n.Settled(seq):
-				c.Notef("%s was done with entry %d before it was stopped", n.Name, seq)
+				c.Notef("%s finished entry %d before it could be stopped", n.Name, seq)
 			case n.Status.Running == seq:
 				left = append(left, n)
 				continue
 			default:
-				c.Notef("entry %d is stopped on %s, which waits for iwx-queue retry or skip", seq, n.Name)
+				c.Notef("stopped entry %d on %s, which now waits for iwx-queue retry or skip", seq, n.Name)
 			}
 			ids = slices.DeleteFunc(ids, func(id string) bool { return id == n.ID })
 		}
@@ -120,14 +120,14 @@ func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64)
 	if !late {
 		return err
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "after %s entry %d still runs on %s; the order stays", cli.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
+	return fault.Hint(fault.New(fault.TimedOut, "after %s, entry %d is still running on %s; the stop request stays in effect", cli.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
 }
 
 // stopHeld ends a command that iwx-queue run runs on this server. It is not queued then, whatever its exit
 // code is.
 func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) error {
 	if len(v.Node) > 0 {
-		return fault.New(fault.Usage, "%s runs on this server, and on no node", heldName(id))
+		return fault.New(fault.Usage, "%s is running on this server, not on a node", heldName(id))
 	}
 	held, err := findHeld(c, server, id)
 	if err != nil {
@@ -136,9 +136,9 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	child, err := process.Get(held.ChildPID)
 	if err != nil || held.Child == "" || held.Child != processKey(held.ChildPID) {
 		if isSupervised(held) {
-			return fault.Hint(fault.New(fault.Busy, "%s is just beginning or ending", heldName(id)), "iwx-queue list")
+			return fault.Hint(fault.New(fault.Busy, "%s is just starting or exiting", heldName(id)), "iwx-queue list")
 		}
-		return fault.Hint(fault.New(fault.Failed, "%s does not run any more", heldName(id)), "iwx-queue release %[1]s cascades it, iwx-queue cancel %[1]s forgets it", heldName(id))
+		return fault.Hint(fault.New(fault.Failed, "%s is no longer running", heldName(id)), "queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
 	}
 	if err := server.Store.Cancel(c, id); err != nil {
 		return err
@@ -146,7 +146,7 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	if err := endTree(c, held, child); err != nil {
 		return err
 	}
-	c.Notef("stopped %s: no node has it", heldName(id))
+	c.Notef("stopped %s: it was not queued for any node", heldName(id))
 	return nil
 }
 
@@ -186,13 +186,13 @@ func endTree(c *cli.Context, held *state.Held, child process.Process) error {
 				err = cmp.Or(unix.Kill(p.PID, unix.SIGTERM), unix.Kill(p.PID, unix.SIGCONT)) // a stopped process would not notice
 			}
 			if err != nil && err != unix.ESRCH {
-				return false, fmt.Errorf("end process %d (%s): %w", p.PID, p.Name, err)
+				return false, fmt.Errorf("kill process %d (%s): %w", p.PID, p.Name, err)
 			}
 		}
 		return len(left) == 0, nil
 	})
 	if ctx.Err() != nil && len(left) > 0 {
-		return fault.New(fault.TimedOut, "process %d (%s) cannot be ended", left[0].PID, left[0].Name)
+		return fault.New(fault.TimedOut, "process %d (%s) cannot be killed", left[0].PID, left[0].Name)
 	}
 	return err
 }

@@ -18,9 +18,9 @@ import (
 
 // voidArgs has the arguments of skip and done.
 type voidArgs struct {
-	Node   string `arg:"" complete:"node" help:"The node."`
-	Entry  string `arg:"" optional:"" complete:"entry" help:"The entry; without it, the entry at which the node halts."`
-	Reason string `placeholder:"TEXT" empty:"" help:"Why, for the record."`
+	Node   string `arg:"" complete:"node" help:"Node name."`
+	Entry  string `arg:"" optional:"" complete:"entry" help:"Entry (default: the one on which the node has halted)."`
+	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Yes
 }
 
@@ -35,7 +35,7 @@ type doneVerb struct{ voidArgs }
 
 // Run lets the node go on without the entry, which counts as done.
 func (v *doneVerb) Run(c *cli.Context, server *local.Server) error {
-	return v.voidEntry(c, server, queue.Completed, "count as done")
+	return v.voidEntry(c, server, queue.Completed, "mark as done")
 }
 
 // voidEntry implements skip and done: after a confirmation, it writes a void record, which lets the node
@@ -67,7 +67,7 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 			return err
 		}
 		if name.held != 0 {
-			return fault.Hint(fault.New(fault.Failed, "%s is held: no node has it yet", v.Entry), "iwx-queue cancel %s", v.Entry)
+			return fault.Hint(fault.New(fault.Failed, "%s is held: it is not queued for any node yet", v.Entry), "iwx-queue cancel %s", v.Entry)
 		}
 		var targets queue.Targets
 		if r, targets, err = findCommand(c, server, name); err != nil {
@@ -82,11 +82,11 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 		return err
 	}
 	if void != nil {
-		c.Notef("entry %d is %s on %s already, %s", r.Seq, void.Disposition, n.Name, saidBy(void))
+		c.Notef("entry %d is already %s on %s, %s", r.Seq, void.Disposition, n.Name, saidBy(void))
 		return nil
 	}
 	if n.Settled(r.Seq) {
-		return fault.Hint(fault.New(fault.Failed, "node %s is done with entry %d already", n.Name, r.Seq), "iwx-queue show %d", r.Seq)
+		return fault.Hint(fault.New(fault.Failed, "node %s has already finished entry %d", n.Name, r.Seq), "iwx-queue show %d", r.Seq)
 	}
 	if err := v.ask(c, n, r, verb); err != nil {
 		return err
@@ -94,9 +94,9 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 	if err := appendVoid(c, server, r, queue.Nodes(n.ID), how, v.Reason); err != nil {
 		return err
 	}
-	c.Notef("entry %d counts as %s on %s", r.Seq, how, n.Name)
+	c.Notef("marked entry %d as %s on %s", r.Seq, how, n.Name)
 	if b := n.Status.Blocked; b != nil && b.Seq == r.Seq && b.Hung != nil {
-		c.Notef("%s goes on once the process that cannot be killed is gone: free the resource it waits for, or restart the server", n.Name)
+		c.Notef("%s will continue once the unkillable process has exited: free the resource it is waiting for, or reboot the server", n.Name)
 	}
 	return nil
 }
@@ -108,16 +108,16 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *queue.Record, verb st
 	}
 	c.Notef("entry %d: %s", r.Seq, commandLine(r.Body))
 	if b := n.Status.Blocked; b != nil && b.Seq == r.Seq && b.Hung != nil {
-		c.Notef("on %s it does not end: %s", n.Name, b.Reason(c.Now()))
+		c.Notef("on %s it is stuck: %s", n.Name, b.Reason(c.Now()))
 	} else if b != nil && b.Seq == r.Seq {
 		times := "once"
 		if b.Attempts != 1 {
 			times = fmt.Sprintf("%d times", b.Attempts)
 		}
-		c.Notef("on %s it failed %s, the last time with: %s", n.Name, times, b.Error)
+		c.Notef("on %s it failed %s, most recently with: %s", n.Name, times, b.Error)
 	}
 	if n.Status.Running == r.Seq {
-		c.Notef("%s is running it now; if it succeeds, that counts", n.Name)
+		c.Notef("%s is running it now; if it succeeds, it counts as done", n.Name)
 	}
 	return c.Ask("%s entry %d on %s?", verb, r.Seq, n.Name)
 }
@@ -133,8 +133,8 @@ func appendVoid(c *cli.Context, server *local.Server, r *queue.Record, targets q
 }
 
 type cancelVerb struct {
-	Entry  string `arg:"" complete:"entry" help:"The entry: 42, or a held command: h1."`
-	Reason string `placeholder:"TEXT" empty:"" help:"Why, for the record."`
+	Entry  string `arg:"" complete:"entry" help:"Entry: 42, or a held command such as h1."`
+	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Yes
 }
 
@@ -155,7 +155,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		if err := server.Store.Cancel(c, name.held); err != nil {
 			return err
 		}
-		c.Notef("cancelled %s: no node has it", heldName(name.held))
+		c.Notef("cancelled %s: it was not queued for any node", heldName(name.held))
 		return nil
 	}
 	r, targets, err := findCommand(c, server, name)
@@ -168,7 +168,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	for i := range voids {
 		if voids[i].Disposition == queue.Cancelled {
-			c.Notef("entry %d is cancelled already, %s", r.Seq, saidBy(&voids[i]))
+			c.Notef("entry %d is already cancelled, %s", r.Seq, saidBy(&voids[i]))
 			return nil
 		}
 	}
@@ -187,8 +187,8 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if len(open) == 0 && len(done) > 0 && targets.Scope != queue.ScopeBaseline {
-		return fault.Hint(fault.New(fault.Failed, "entry %d has no node left to do it: it is already %s", r.Seq, strings.Join(settledSummary(done, voids), ", ")),
-			"to undo it, queue a command that does: iwx-queue add -- COMMAND")
+		return fault.Hint(fault.New(fault.Failed, "entry %d is not pending on any node: it is already %s", r.Seq, strings.Join(settledSummary(done, voids), ", ")),
+			"to undo it, queue a command that reverses it: iwx-queue add -- COMMAND")
 	}
 	if err := c.Confirm(v.Yes.Yes, "cancel entry %d (%s)?", r.Seq, commandLine(r.Body)); err != nil {
 		return err
@@ -200,13 +200,13 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := appendVoid(c, server, r, targets, queue.Cancelled, v.Reason); err != nil {
 		return err
 	}
-	c.Notef("cancelled entry %d on %s", r.Seq, cmp.Or(nameList(open), "no node but those that join later"))
+	c.Notef("cancelled entry %d on %s", r.Seq, cmp.Or(nameList(open), "nodes that join later"))
 	for _, how := range settledSummary(done, voids) {
 		c.Notef("already %s", how)
 	}
 	for i := range open {
 		if open[i].Status.Running == r.Seq {
-			c.Notef("%s is running it now; if it succeeds, that counts", open[i].Name)
+			c.Notef("%s is running it now; if it succeeds, it counts as done", open[i].Name)
 		}
 	}
 	return nil

@@ -12,8 +12,8 @@ import (
 )
 
 type waitVerb struct {
-	Entry   string        `arg:"" optional:"" complete:"entry" help:"Wait for this entry; without it, for all that is queued now."`
-	Timeout time.Duration `placeholder:"TIME" help:"Give up after this time; the nodes go on."`
+	Entry   string        `arg:"" optional:"" complete:"entry" help:"Entry to wait for (default: everything queued so far)."`
+	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the nodes continue regardless."`
 }
 
 // Run blocks until every node has done the entry. It fails at once when a node
@@ -37,7 +37,7 @@ func (v *waitVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if name.held != 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s is held: no node has it yet", v.Entry), "iwx-queue release %s", v.Entry)
+		return fault.Hint(fault.New(fault.Failed, "%s is held: it is not queued for any node yet", v.Entry), "iwx-queue release %s", v.Entry)
 	}
 	r, targets, err := findRecord(c, server, name)
 	if err != nil {

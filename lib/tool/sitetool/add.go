@@ -24,26 +24,26 @@ import (
 
 // siteFlags are the settings of a new site.
 type siteFlags struct {
-	User       string   `placeholder:"NAME" empty:"" help:"The name of its user and group; without it, one is made of the domain."`
-	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"A further name that it answers to. May be repeated."`
-	Template   string   `default:"default" placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
-	TLS        string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Have its certificate issued and renewed by the certificate authority of iwx.toml(5)."`
-	TLSCert    string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Its certificate, in PEM, with those that it was signed with."`
-	TLSKey     string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"The key of the certificate, in PEM."`
-	Htaccess   string   `enum:"limited,full" default:"limited" placeholder:"SCOPE" help:"What Apache takes from .htaccess: limited, which cannot reach other sites, or full, which ends the isolation of all sites."`
-	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Run its PHP programs with PHP-FPM of this version, such as 8.4; without a value, of the newest that all servers have."`
-	PHPSet     []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"A setting of its PHP, which the user cannot change. May be repeated."`
-	Quota      string   `placeholder:"SIZE" help:"The space that its user can have on the shared storage, such as 5G."`
-	MailHourly string   `placeholder:"N" help:"To how many recipients its programs can send mail in an hour, or none for any number; without it, mail.site_hourly of iwx.toml(5)."`
-	Database   bool     `help:"Make a database for it on the server of iwx.toml(5), and write the login into its home."`
-	Shell      bool     `help:"Let the user log in."`
+	User       string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
+	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Another name for the site. May be repeated."`
+	Template   string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
+	TLS        string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
+	TLSCert    string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
+	TLSKey     string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
+	Htaccess   string   `enum:"limited,full" default:"limited" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited, or full, which breaks the isolation of all sites."`
+	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM of this version, such as 8.4 (without a value: the newest that all servers have)."`
+	PHPSet     []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`
+	Quota      string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G."`
+	MailHourly string   `placeholder:"N" help:"Maximum mail recipients per hour, or none (default: mail.site_hourly in iwx.toml(5))."`
+	Database   bool     `help:"Create a database and write its credentials to the site's home."`
+	Shell      bool     `help:"Allow shell logins."`
 }
 
 type addVerb struct {
 	siteFlags
-	From string `placeholder:"FILE" complete:"file" help:"Add a site for each line of a file, or - for standard input: DOMAIN [user=NAME] [alias=DOMAIN]... [template=NAME] [tls=auto] [tls-cert=FILE tls-key=FILE] [htaccess=full] [php=VERSION] [php-set=NAME=VALUE]... [quota=SIZE] [mail-hourly=N] [database] [shell]."`
+	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: DOMAIN [user=NAME] [alias=DOMAIN]... [template=NAME] [tls=auto] [tls-cert=FILE tls-key=FILE] [htaccess=full] [php=VERSION] [php-set=NAME=VALUE]... [quota=SIZE] [mail-hourly=N] [database] [shell]."`
 	await.Flags
-	Domain string `arg:"" optional:"" help:"The domain, in any script."`
+	Domain string `arg:"" optional:"" help:"Domain name, which may be internationalized."`
 }
 
 // Run adds the site of the arguments, or those of --from: all of them or none. It warns of settings that are
@@ -78,7 +78,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		if len(ch.Specs) > 1 {
 			what = describeSites(ch.Specs)
 		}
-		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server answers DNS for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
+		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server will answer DNS queries for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
 	}
 	ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
@@ -92,7 +92,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 func exposureWarnings(specs []site.Spec) (warnings []string) {
 	for i := range specs {
 		if specs[i].Htaccess == site.FullHtaccess {
-			warnings = append(warnings, fmt.Sprintf(".htaccess of %s is not limited: its customer can read the files of every site on the web servers, and run programs as their user", specs[i].Domain))
+			warnings = append(warnings, fmt.Sprintf(".htaccess is unrestricted for %s: its customer can read the files of all sites and run programs as the web server's user", specs[i].Domain))
 		}
 	}
 	return warnings
@@ -109,7 +109,7 @@ func existingRules(server *local.Server, ch *sites.Change) (warnings []string) {
 		settings, err := account.FindSettings(filepath.Join("/", server.Root, spec.Root))
 		if rules := survey.Ignored(spec, settings); err == nil && rules != nil {
 			what, hint := survey.NotClosed(spec.Domain, rules)
-			warnings = append(warnings, spec.Domain+": "+what+"; to close it: "+hint)
+			warnings = append(warnings, spec.Domain+": "+what+"; to deny access: "+hint)
 		}
 	}
 	return warnings
@@ -128,18 +128,18 @@ func describeSites(specs []site.Spec) string {
 func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 	switch {
 	case v.From != "" && v.Domain != "":
-		return nil, fault.New(fault.Usage, "domain %q and --from %s: one of them", v.Domain, v.From)
+		return nil, fault.New(fault.Usage, "specify either a domain (%q) or --from %s, not both", v.Domain, v.From)
 	case v.Domain != "":
 		return []plan.Request{{Settings: plan.Settings(v.siteFlags), Domain: v.Domain}}, nil
 	case v.From == "":
-		return nil, fault.Hint(fault.New(fault.Usage, "a domain is missing"), "iwx-site add example.org; or many: iwx-site add --from FILE")
+		return nil, fault.Hint(fault.New(fault.Usage, "missing domain"), "iwx-site add example.org; or for many sites: iwx-site add --from FILE")
 	case v.User != "" || v.Alias != nil || v.TLSCert != "" || v.TLSKey != "":
-		return nil, fault.New(fault.Usage, "--user, --alias, --tls-cert and --tls-key are each site's own; with --from they stand in the lines")
+		return nil, fault.New(fault.Usage, "--user, --alias, --tls-cert and --tls-key cannot be used with --from; set them on each line of the file")
 	}
 	const maxBytes = 64 << 20
 	text, name, err := c.ReadInput(v.From, maxBytes)
 	if err != nil {
-		return nil, fault.Hint(err, "a file has a site in each line, as iwx-site(8) says; - is standard input")
+		return nil, fault.Hint(err, "list one site per line, as described in iwx-site-create(7); use - for standard input")
 	}
 
 	// Each line is a site. Empty lines and comments have no words.
@@ -159,7 +159,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		}
 		var shell *cli.ShellError
 		if errors.As(err, &shell) {
-			err = fault.Hint(fault.New(fault.Usage, "%s at column %d is no part of a site", shell.Token, shell.Column), "a line is written: example.org alias=www.example.org user=shop")
+			err = fault.Hint(fault.New(fault.Usage, "unexpected %s at column %d", shell.Token, shell.Column), "expected a line such as: example.org alias=www.example.org user=shop")
 		}
 		if err != nil {
 			wrong.Add(fault.New(fault.Usage, "%s%w", request.Where, err))
@@ -167,7 +167,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		list = append(list, request)
 	}
 	if len(list) == 0 {
-		return nil, fault.New(fault.Usage, "%s holds no site", name)
+		return nil, fault.New(fault.Usage, "%s contains no sites", name)
 	}
 	return list, wrong.Join()
 }
@@ -190,7 +190,7 @@ func readWords(settings *plan.Settings, words []string) error {
 		case field != nil && found:
 			*field = value
 		default:
-			return fault.Hint(fault.New(fault.Usage, "%q is none of user=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, database and shell", word), "iwx-site add --help")
+			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, database or shell", word), "iwx-site add --help")
 		}
 	}
 	return nil

@@ -40,7 +40,7 @@ func commit(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string,
 		c.Notef("%s", done)
 	} else {
 		c.Notef("%s; queued as %d for %s", done, op.Seq, cli.Count(len(nodes), "node", "nodes"))
-		editor.WarnIfDown(c, "no node applies the change until it does")
+		editor.WarnIfDown(c, "nodes will apply the change once it runs")
 	}
 	if len(ch.NewDatabases) == 1 {
 		noteLogin(c, editor.Server, ch.NewDatabases[0])
@@ -63,12 +63,12 @@ func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flag
 	defer cancel()
 	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "after %s %s has not been reloaded here; it is when site.reload_interval is over", cli.Duration(w.Timeout), editor.Web.Name)
+		return fault.New(fault.TimedOut, "after %s, %s has not been reloaded here yet; it will be once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }
 
 // noteLogin says where the login for the database of a site is, and what to do with it.
 func noteLogin(c *cli.Context, server *local.Server, s *site.Site) {
-	c.Hint("the login for database " + s.Database + " is in " + filepath.Join("/", server.Root, s.Home, database.LoginPHP) + "; for WordPress, see iwx-wordpress(7)")
+	c.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, s.Home, database.LoginPHP) + "; for WordPress, see iwx-wordpress(7)")
 }

@@ -16,14 +16,14 @@ import (
 // waitFlags limits how long verbs wait for servers that check their sites. With many sites, a check
 // takes seconds.
 type waitFlags struct {
-	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"Wait no longer than this for the servers to answer."`
+	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"Maximum time to wait for the servers to respond."`
 }
 
 type checkVerb struct {
 	cli.Output
 	waitFlags
-	Node   []string `short:"n" sep:"none" placeholder:"NODE" complete:"server" help:"Only this server. May be repeated."`
-	Domain string   `arg:"" optional:"" complete:"site" help:"Only this site, by its domain or an alias."`
+	Node   []string `short:"n" sep:"none" placeholder:"NODE" complete:"server" help:"Check only this server. May be repeated."`
+	Domain string   `arg:"" optional:"" complete:"site" help:"Check only this site, given by domain or alias."`
 }
 
 // Run has every server compare its sites with those that it was given. The exit code is 3 when
@@ -72,8 +72,8 @@ func (v *checkVerb) askNode(c *cli.Context, server *local.Server) (domain string
 	}
 	identity := server.Identity
 	if other := slices.IndexFunc(v.Node, func(name string) bool { return name != identity.Name }); other >= 0 {
-		return "", nil, fault.Hint(fault.New(fault.Usage, "this server is node %s of cluster %s, and knows nothing of %q", identity.Name, identity.ClusterName, v.Node[other]),
-			"ask on the manager, at %s", identity.Manager.Addr())
+		return "", nil, fault.Hint(fault.New(fault.Usage, "this server is node %s of cluster %s and has no information about %q", identity.Name, identity.ClusterName, v.Node[other]),
+			"run this on the manager, at %s", identity.Manager.Addr())
 	}
 	inspector := &desired.Inspector{Server: server, Now: c.Now, Wait: v.Within}
 	return domain, []survey.Answer{{Server: identity.Name, Report: inspector.Inspect(c)}}, nil

@@ -16,7 +16,7 @@ import (
 )
 
 type cronVerbs struct {
-	List   cronListVerb   `cmd:"" help:"List the jobs of the sites, or of one: when each runs next, and on which server."`
+	List   cronListVerb   `cmd:"" help:"List cron jobs, with the time and server of their next run."`
 	Set    cronSetVerb    `cmd:"" help:"Replace the crontab of a site."`
 	Show   cronShowVerb   `cmd:"" help:"Print the crontab of a site."`
 	Delete cronDeleteVerb `cmd:"" help:"Delete the crontab of a site."`
@@ -24,7 +24,7 @@ type cronVerbs struct {
 
 type cronListVerb struct {
 	cli.Output
-	Domain string `arg:"" optional:"" complete:"site" help:"The site."`
+	Domain string `arg:"" optional:"" complete:"site" help:"Domain of the site."`
 }
 
 // siteJob is a job of a site.
@@ -77,9 +77,9 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 			jobs = append(jobs, one)
 		}
 	}
-	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown(c, "no server runs the jobs") {
-		c.Warnf("no server runs the jobs at present")
-		c.Hint("wait two minutes; if cron(8) is missing on the servers: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))
+	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown(c, "no cron jobs will run") {
+		c.Warnf("no server is currently running the cron jobs")
+		c.Hint("wait two minutes; if cron(8) is not installed on the servers: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))
 	}
 	return cli.Table[siteJob]{Singular: "job", Plural: "jobs", Empty: "no jobs yet: iwx-site cron set DOMAIN FILE", Columns: []cli.Column[siteJob]{
 		{Name: "site", Value: func(j siteJob) any { return j.site.Domain }},
@@ -92,8 +92,8 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 
 type cronSetVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
-	File   string `arg:"" complete:"file" help:"The crontab, or - for standard input."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	File   string `arg:"" complete:"file" help:"Crontab file, or - for standard input."`
 }
 
 // Run gives the site the crontab. An invalid crontab changes nothing.
@@ -107,7 +107,7 @@ func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	warnings, err := crontab.Check(c, name, string(text))
 	if err != nil {
-		return fault.Hint(err, "see crontab(5), and JOBS in iwx-site(8)")
+		return fault.Hint(err, "see crontab(5) and iwx-cron(7)")
 	}
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
@@ -116,7 +116,7 @@ func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type cronShowVerb struct {
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run prints the crontab as it was given.
@@ -133,7 +133,7 @@ func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
 
 type cronDeleteVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run deletes the crontab. Repeating it is no error.
@@ -149,7 +149,7 @@ func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w
 		return err
 	}
 	if row.Crontab == text {
-		c.Notef("the crontab of %s is like that already; nothing changed", row.Domain)
+		c.Notef("the crontab of %s is already up to date; nothing changed", row.Domain)
 		return nil
 	}
 	spec := row.Spec

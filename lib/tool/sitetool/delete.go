@@ -14,10 +14,10 @@ import (
 
 type deleteVerb struct {
 	cli.Yes
-	Purge   bool          `help:"Delete the homes too, with all that is in them."`
-	Wait    bool          `help:"Wait until the nodes have done it, as delete does in any case."`
-	Timeout time.Duration `default:"5m" placeholder:"TIME" help:"Wait no longer than this for the nodes."`
-	Domains []string      `arg:"" name:"domain" complete:"site" help:"The sites."`
+	Purge   bool          `help:"Also delete the homes and all their files."`
+	Wait    bool          `help:"Wait for the nodes (delete always does)."`
+	Timeout time.Duration `default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
+	Domains []string      `arg:"" name:"domain" complete:"site" help:"Domains of the sites."`
 }
 
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one
@@ -61,9 +61,9 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if len(nodes) > 0 {
-		editor.WarnIfDown(c, "no node deletes anything until it does")
+		editor.WarnIfDown(c, "nodes will delete nothing until it runs")
 		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, lastSeq, sites.Baseline()); err != nil {
-			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site is kept here until the nodes have let go; iwx-queued deletes it within an hour after that")
+			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site is kept here until all nodes have removed it; iwx-queued then deletes it within an hour")
 		}
 	}
 

@@ -14,32 +14,32 @@ import (
 
 // editFlags are the settings of a site that can be changed. An empty flag changes nothing.
 type editFlags struct {
-	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name too. May be repeated."`
-	NoAlias             []string `sep:"none" placeholder:"DOMAIN" help:"Answer to this name no longer. May be repeated."`
-	Template            string   `placeholder:"NAME" complete:"template" help:"The template of its virtual host."`
-	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Have its certificate issued and renewed by the certificate authority of iwx.toml(5)."`
-	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Its certificate, in PEM, with those that it was signed with."`
-	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"The key of the certificate, in PEM."`
-	NoTLS               bool     `name:"no-tls" help:"Have no certificate any more."`
-	Htaccess            string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"What Apache takes from .htaccess: limited, which cannot reach other sites, or full, which ends the isolation of all sites."`
-	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Run its PHP programs with PHP-FPM of this version, such as 8.4; without a value, of the newest that all servers have; none ends that."`
-	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"A setting of its PHP, which the user cannot change; without a value, the default. May be repeated."`
-	Index               []string `placeholder:"NAME,..." help:"The files that stand for a directory: the first that exists is shown; default takes those of the template."`
-	Missing             string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What PHP sites show for paths that do not exist: index.php, or 404."`
-	Close               []string `sep:"none" placeholder:"PATTERN" help:"Refuse requests for paths that match this regular expression. May be repeated."`
-	NoClose             []string `sep:"none" placeholder:"PATTERN" help:"Refuse these no longer. May be repeated."`
-	Quota               string   `placeholder:"SIZE" help:"The space that its user can have on the shared storage, such as 5G; none ends the limit."`
-	MailHourly          string   `placeholder:"N" help:"To how many recipients its programs can send mail in an hour; none ends the limit, default takes mail.site_hourly of iwx.toml(5)."`
-	Database            bool     `help:"Make a database for it on the server of iwx.toml(5), and write the login into its home; if it has one, repair the login."`
+	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Add an alias. May be repeated."`
+	NoAlias             []string `sep:"none" placeholder:"DOMAIN" help:"Remove an alias. May be repeated."`
+	Template            string   `placeholder:"NAME" complete:"template" help:"Virtual host template."`
+	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
+	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
+	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
+	NoTLS               bool     `name:"no-tls" help:"Remove the certificate."`
+	Htaccess            string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited, or full, which breaks the isolation of all sites."`
+	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM of this version, such as 8.4 (without a value: the newest that all servers have); none disables PHP."`
+	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override; an empty value restores the default. May be repeated."`
+	Index               []string `placeholder:"NAME,..." help:"Index files of a directory, in order of preference; default uses the template's."`
+	Missing             string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What a PHP site serves for paths that do not exist: index.php or 404."`
+	Close               []string `sep:"none" placeholder:"PATTERN" help:"Deny requests for paths that match this regular expression. May be repeated."`
+	NoClose             []string `sep:"none" placeholder:"PATTERN" help:"Stop denying paths that match this pattern. May be repeated."`
+	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G; none removes it."`
+	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour; none removes the limit, default uses mail.site_hourly in iwx.toml(5)."`
+	Database            bool     `help:"Create a database and write its credentials to the site's home, or repair the credentials of an existing one."`
 	NewDatabasePassword bool     `help:"Replace the database password, close all connections of its user, and rewrite the login files."`
-	Shell               bool     `xor:"shell" help:"Let the user log in."`
-	NoShell             bool     `xor:"shell" help:"Let the user log in no longer."`
+	Shell               bool     `xor:"shell" help:"Allow shell logins."`
+	NoShell             bool     `xor:"shell" help:"Forbid shell logins."`
 }
 
 type editVerb struct {
 	editFlags
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run changes the settings that the flags name, and renders the site's virtual host again.
@@ -51,7 +51,7 @@ func (v *editVerb) Run(c *cli.Context, server *local.Server) error {
 
 type suspendVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run suspends the site: it shows a page that says so, and its user is locked out. Nothing is
@@ -69,7 +69,7 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 
 type resumeVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run takes suspend back. Repeating it is no error.
@@ -119,7 +119,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 	}
 	changes := !row.Equal(spec)
 	if !changes && !p.RepairsLogin() {
-		c.Notef("site %s has these settings already; nothing changed", row.Domain)
+		c.Notef("site %s already has these settings; nothing changed", row.Domain)
 		return nil
 	}
 	seq := uint64(0)

@@ -19,14 +19,14 @@ import (
 type importVerb struct {
 	cli.Yes
 	cli.Output
-	DryRun   bool     `help:"Print the plan, and do nothing."`
-	Template string   `default:"default" placeholder:"NAME" complete:"template" help:"The template of the sites' virtual hosts."`
-	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Take over what has this directive, without it. May be repeated."`
-	Open     []string `sep:"none" placeholder:"PATH" help:"Take over a virtual host although this path, which is closed, will be open; with a slash at its end, also all below. May be repeated."`
-	Changed  bool     `help:"With --yes, also take over virtual hosts whose answers change."`
-	NewUser  bool     `help:"Make a user for each site, regardless of the owner of its files."`
+	DryRun   bool     `help:"Only print the plan."`
+	Template string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template for the new sites."`
+	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Import virtual hosts that use this directive, and drop it. May be repeated."`
+	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even though this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
+	Changed  bool     `help:"With --yes, also import virtual hosts whose responses change."`
+	NewUser  bool     `help:"Create a new user for each site, whoever owns its files."`
 	await.Flags
-	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"What is served under these names; without any, all."`
+	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"Domains to import (default: all)."`
 }
 
 // Run shows the plan, asks, and makes sites of the virtual hosts that can become sites.
@@ -51,7 +51,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if editor.Web == nil {
-		return fault.New(fault.Usage, `there are no virtual hosts to take over: site.web_server is "none"`)
+		return fault.New(fault.Usage, `no virtual hosts to import: site.web_server is "none"`)
 	}
 	importer, err := imports.New(c, editor, domains, imports.Options{Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
 	if err != nil {
@@ -69,7 +69,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 	var wrong fault.List
 	for _, cand := range importer.Chosen {
 		if cand.Skipped() && len(v.Domains) > 0 {
-			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s stays: %s", cand.Subject(), cand.Why()[0]), "%s", strings.Join(cand.Advice(), "\n")))
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s cannot be imported: %s", cand.Subject(), cand.Why()[0]), "%s", strings.Join(cand.Advice(), "\n")))
 		}
 	}
 	if err := wrong.Join(); err != nil || ch == nil {
@@ -79,10 +79,10 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if slices.ContainsFunc(importer.Chosen, func(cand *imports.Candidate) bool { return !cand.Skipped() && len(cand.Differences) > 0 }) {
 		what += " with these changes"
 	}
-	if err := c.Confirm(v.Yes.Yes, "take over %s?", what); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "import %s?", what); err != nil {
 		return err
 	}
-	return carryOut(c, editor, ch, "took over "+describeSites(ch.Specs), v.Flags)
+	return carryOut(c, editor, ch, "imported "+describeSites(ch.Specs), v.Flags)
 }
 
 // show prints the plan of an import as a table. For people, it adds a summary, the answers that would
@@ -92,7 +92,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 	out := v.Output
 	forPeople := out.Human() && out.Columns == nil
 	if forPeople && len(importer.Chosen) == 0 {
-		c.Notef("%s has no virtual hosts but those of sites", editor.Web.Name)
+		c.Notef("%s has no virtual hosts other than those of iwx sites", editor.Web.Name)
 		return nil
 	}
 	if forPeople {
@@ -102,7 +102,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 				stay++
 			}
 		}
-		c.Printf("%s: %d to take over, %d to stay\n", cli.Count(len(importer.Chosen), "virtual host", "virtual hosts"), len(importer.Chosen)-stay, stay)
+		c.Printf("%s: %d to import, %d to skip\n", cli.Count(len(importer.Chosen), "virtual host", "virtual hosts"), len(importer.Chosen)-stay, stay)
 	}
 	if err := importTable(editor.Root).Write(c, out, importer.Chosen); err != nil || !forPeople {
 		return err
@@ -116,7 +116,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 	var lines, hints []string
 	for _, cand := range importer.Chosen {
 		for _, text := range cand.Why() {
-			lines = append(lines, fmt.Sprintf("%s stays: %s", cand.Subject(), text))
+			lines = append(lines, fmt.Sprintf("%s cannot be imported: %s", cand.Subject(), text))
 		}
 		if !cand.Skipped() && cand.From != "" {
 			const most = 3
@@ -124,23 +124,23 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 				lines = append(lines, cand.Subject()+": "+fmt.Sprintf(format, args...))
 			}
 			if s := cand.Site; s.PHP != "" {
-				note("PHP-FPM %s runs its programs, as user %s and with the settings of new sites", s.PHP, s.User)
+				note("its scripts will run in PHP-FPM %s as user %s, with the default settings", s.PHP, s.User)
 			}
 			if s := cand.Site; cand.FormerUser != nil && cand.FormerUser.Home != s.Home {
-				note("the home of user %s becomes %s; other files in %s stay there", s.User, s.Home, cand.FormerUser.Home)
+				note("the home of user %s moves to %s; other files in %s stay where they are", s.User, s.Home, cand.FormerUser.Home)
 			}
 			if list := cand.Content.LeftOut; len(list) > 0 {
-				note("sockets and devices are left out: %s", cli.JoinAtMost(list, most))
+				note("sockets and devices are skipped: %s", cli.JoinAtMost(list, most))
 			}
 			if list := cand.Content.Outside; len(list) > 0 {
-				note("links that lead out of the document root stay as they are: %s", cli.JoinAtMost(list, most))
+				note("symlinks that point outside the document root are copied unchanged: %s", cli.JoinAtMost(list, most))
 			}
 			if rules := survey.Ignored(specOf(ch, cand.Site.Domain), cand.Content.Settings); rules != nil {
 				what, _ := survey.NotClosed(cand.Name(), rules)
 				note("%s", what)
 			}
 			if cand.Content.Links && cand.Mounted {
-				note("there are links in the document root, which the web server will not follow")
+				note("the document root contains symlinks, which the web server will not follow")
 			}
 		}
 		for _, hint := range cand.Advice() {
@@ -171,7 +171,7 @@ func showDifferences(c *cli.Context, chosen []*imports.Candidate) error {
 		if len(cand.Differences) == 0 {
 			continue
 		}
-		if err := c.Printf("\n%s would answer differently:\n", cand.Subject()); err != nil {
+		if err := c.Printf("\n%s would respond differently:\n", cand.Subject()); err != nil {
 			return err
 		}
 		const most = 20

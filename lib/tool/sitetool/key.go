@@ -18,15 +18,15 @@ import (
 )
 
 type keyVerbs struct {
-	Add    keyAddVerb    `cmd:"" help:"Let the user of a site log in with more keys."`
-	List   keyListVerb   `cmd:"" help:"List the keys of a site."`
-	Delete keyDeleteVerb `cmd:"" help:"Let the user of a site log in with keys no longer."`
+	Add    keyAddVerb    `cmd:"" help:"Add SSH keys for a site's user."`
+	List   keyListVerb   `cmd:"" help:"List the SSH keys of a site."`
+	Delete keyDeleteVerb `cmd:"" help:"Delete SSH keys of a site's user."`
 }
 
 type keyAddVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"The site."`
-	File   string `arg:"" complete:"file" help:"The file with the public keys, one a line, or - for standard input."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	File   string `arg:"" complete:"file" help:"File with public keys, one per line, or - for standard input."`
 }
 
 // Run adds the public SSH keys in a file to a site, unless it has them already. It explains common mistakes,
@@ -42,14 +42,14 @@ func (v *keyAddVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	switch {
 	case bytes.Contains(text, []byte("PRIVATE KEY-----")), bytes.HasPrefix(text, []byte("PuTTY-User-Key-File")):
-		return fault.Hint(fault.New(fault.Usage, "%s has a private key, which its owner alone should have", name), "give the public key, a file such as id_ed25519.pub")
+		return fault.Hint(fault.New(fault.Usage, "%s contains a private key, which should never leave its owner", name), "use the public key instead, such as id_ed25519.pub")
 	case bytes.Contains(text, []byte("BEGIN SSH2 PUBLIC KEY")):
-		return fault.Hint(fault.New(fault.Usage, "%s is in the format of RFC 4716, not of OpenSSH", name), "ssh-keygen -i -f FILE converts it")
+		return fault.Hint(fault.New(fault.Usage, "%s is in RFC 4716 format, not OpenSSH format", name), "convert it: ssh-keygen -i -f FILE")
 	}
 
 	keys, err := readKeys(c, name, string(text))
 	if !bytes.Contains(text, []byte("AAAA")) { // the data of every key begins so, RFC 4253 §6.6
-		return fault.Hint(fault.New(fault.Usage, "%s is no file of public SSH keys", name), "a key is a line like this: ssh-ed25519 AAAAC3Nz… ann@laptop")
+		return fault.Hint(fault.New(fault.Usage, "%s is not an SSH public key file", name), "expected a line such as: ssh-ed25519 AAAAC3Nz… ann@laptop")
 	}
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func readKeys(ctx context.Context, name, text string) (keys []site.Key, err erro
 		}
 	}
 	if len(keys) > site.MaxKeys {
-		wrong.Add(fault.New(fault.Usage, "%s has %d keys, and a site can have %d", name, len(keys), site.MaxKeys))
+		wrong.Add(fault.New(fault.Usage, "%s contains %d keys; the limit per site is %d", name, len(keys), site.MaxKeys))
 	}
 	return keys, wrong.Join()
 }
@@ -154,7 +154,7 @@ func keysOf(s *site.Site) []site.Key {
 
 type keyListVerb struct {
 	cli.Output
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run lists the keys of a site.
@@ -174,8 +174,8 @@ func (v *keyListVerb) Run(c *cli.Context, server *local.Server) error {
 
 type keyDeleteVerb struct {
 	await.Flags
-	Domain string   `arg:"" complete:"site" help:"The site."`
-	Key    []string `arg:"" complete:"key" help:"The fingerprints or comments of the keys."`
+	Domain string   `arg:"" complete:"site" help:"Domain of the site."`
+	Key    []string `arg:"" complete:"key" help:"Fingerprints or comments of the keys."`
 }
 
 // Run deletes keys of the site.

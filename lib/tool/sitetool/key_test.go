@@ -46,8 +46,8 @@ func TestReadKeys(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		one + " a\nno key":                    `file:2: "no key" is no public SSH key`,
-		one + "\n" + two[12:]:                 `file:2: "` + two[12:52] + `" is no public SSH key`,
+		one + " a\nno key":                    `file:2: "no key" is not an SSH public key`,
+		one + "\n" + two[12:]:                 `file:2: "` + two[12:52] + `" is not an SSH public key`,
 		one + "\ncommand=\"id\" " + two:       "file:2: the key has options",
 		"\n" + one[:60] + "\n\n" + two + " b": "file:2: ",
 	} {
@@ -60,7 +60,7 @@ func TestReadKeys(t *testing.T) {
 	for n := range 51 {
 		fmt.Fprintln(&many, publicKey(t, n))
 	}
-	if _, err := readKeys(t.Context(), "file", many.String()); err == nil || err.Error() != "file has 51 keys, and a site can have 50" {
+	if _, err := readKeys(t.Context(), "file", many.String()); err == nil || err.Error() != "file contains 51 keys; the limit per site is 50" {
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -13,11 +13,11 @@ import (
 )
 
 type logVerb struct {
-	Follow bool `short:"f" help:"Go on with new lines as they come."`
-	Lines  int  `short:"n" default:"20" placeholder:"N" help:"The last lines to begin with."`
-	Plain  bool `help:"Without the names of the servers, for programs that read such logs."`
+	Follow bool `short:"f" help:"Keep printing new lines as they arrive."`
+	Lines  int  `short:"n" default:"20" placeholder:"N" help:"Number of recent lines to show."`
+	Plain  bool `help:"Omit the server names, for log analyzers."`
 	waitFlags
-	Domain string `arg:"" complete:"site" help:"The site."`
+	Domain string `arg:"" complete:"site" help:"Domain of the site."`
 }
 
 // Run prints the lines of the site from the logs of all servers, in the order of their time. A server
@@ -49,13 +49,13 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if missing != nil && !v.Follow {
-		return fault.Hint(fault.New(fault.Unhealthy, "%s: no answer, so its lines are missing", strings.Join(missing, ", ")), "iwx-node status")
+		return fault.Hint(fault.New(fault.Unhealthy, "%s: no response, so its log lines are missing", strings.Join(missing, ", ")), "iwx-node status")
 	}
 	if !v.Follow {
 		return nil
 	}
 	for _, name := range missing {
-		c.Warnf("%s: no answer; its lines follow when it is back", name)
+		c.Warnf("%s: no response; its log lines will follow when it is back", name)
 	}
 	return r.Follow(func(lines []logs.Line) error { return v.print(c, lines, width) })
 }

@@ -11,8 +11,8 @@ import (
 )
 
 type renewVerb struct {
-	Force  bool   `help:"Have a new certificate issued, although none is due: the key has leaked, say."`
-	Domain string `arg:"" optional:"" complete:"site" help:"Only this site, and now, also after a failure."`
+	Force  bool   `help:"Get a new certificate even if no renewal is due, for example after the key has leaked."`
+	Domain string `arg:"" optional:"" complete:"site" help:"Renew only this site, now, even after a recent failure."`
 }
 
 // Run has the authority issue the certificates that are due, or a new one for a site. Without a site, it also
@@ -20,7 +20,7 @@ type renewVerb struct {
 func (v *renewVerb) Run(c *cli.Context, server *local.Server) error {
 	switch {
 	case v.Domain == "" && v.Force:
-		return fault.Hint(fault.New(fault.Usage, "--force is for one site"), "iwx-site renew --force DOMAIN")
+		return fault.Hint(fault.New(fault.Usage, "--force requires a domain"), "iwx-site renew --force DOMAIN")
 	case v.Domain == "":
 		return renewal.Due(c, server)
 	}
@@ -29,7 +29,7 @@ func (v *renewVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if row.Challenges == "" {
-		return fault.Hint(fault.New(fault.Failed, "the certificate of %s is not issued by an authority", row.Domain), "iwx-site edit %s --tls auto", row.Domain)
+		return fault.Hint(fault.New(fault.Failed, "the certificate of %s is not renewed automatically", row.Domain), "iwx-site edit %s --tls auto", row.Domain)
 	}
 	urgency := renewal.Now
 	if v.Force {
@@ -41,8 +41,8 @@ func (v *renewVerb) Run(c *cli.Context, server *local.Server) error {
 	// If the site still has the same certificate, none was due: say so.
 	after, err := server.Store.ACMECertificate(c, row.Domain)
 	if err == nil && after.Digest == row.Certificate {
-		c.Notef("the certificate of %s is not due yet; the authority is asked again on %s", row.Domain, after.Next.Local().Format(time.DateOnly))
-		c.Notef("hint: to have a new one all the same: iwx-site renew --force %s", row.Domain)
+		c.Notef("the certificate of %s is not due for renewal; the next check is on %s", row.Domain, after.Next.Local().Format(time.DateOnly))
+		c.Notef("hint: to renew it anyway: iwx-site renew --force %s", row.Domain)
 	}
 	return err
 }

@@ -91,7 +91,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 
 type showVerb struct {
 	cli.Output
-	Domain string `arg:"" complete:"site" help:"The site, by its domain or an alias."`
+	Domain string `arg:"" complete:"site" help:"Domain or alias of the site."`
 }
 
 // Run shows a site, and the state of its last entry of the queue on each node.

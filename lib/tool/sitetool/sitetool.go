@@ -16,7 +16,7 @@ import (
 func Tool() cli.Tool {
 	tool := cli.Tool{
 		Name:     "iwx-site",
-		Summary:  "site accounts",
+		Summary:  "create and manage web sites",
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
@@ -73,27 +73,27 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add      addVerb        `cmd:"" help:"Make a site, or many."`
+	Add      addVerb        `cmd:"" help:"Create one or more sites."`
 	List     listVerb       `cmd:"" help:"List the sites."`
-	Show     showVerb       `cmd:"" help:"Show a site, and how far each node is with it."`
-	Edit     editVerb       `cmd:"" help:"Change a site."`
-	Suspend  suspendVerb    `cmd:"" help:"Show a page that says so instead of a site, and lock its user out."`
-	Resume   resumeVerb     `cmd:"" help:"Take suspend back."`
+	Show     showVerb       `cmd:"" help:"Show a site and its state on each node."`
+	Edit     editVerb       `cmd:"" help:"Change the settings of a site."`
+	Suspend  suspendVerb    `cmd:"" help:"Replace a site with a notice and lock its user out."`
+	Resume   resumeVerb     `cmd:"" help:"Resume a suspended site."`
 	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
-	Check    checkVerb      `cmd:"" help:"Look whether every server has the sites as they should be."`
-	Sync     syncVerb       `cmd:"" help:"Repair the sites of servers."`
-	Renew    renewVerb      `cmd:"" help:"Have the certificates issued that are due."`
-	Import   importVerb     `cmd:"" help:"Take over the virtual hosts that are there already."`
-	Key      keyVerbs       `cmd:"" help:"The SSH keys of the user of a site, for SFTP."`
-	Log      logVerb        `cmd:"" help:"Print the requests and errors of a site, of all servers."`
-	Traffic  trafficVerb    `cmd:"" help:"List the requests and bytes of each site, of all servers."`
+	Check    checkVerb      `cmd:"" help:"Check the sites on every server for differences."`
+	Sync     syncVerb       `cmd:"" help:"Repair sites that differ from the manager's records."`
+	Renew    renewVerb      `cmd:"" help:"Renew certificates that are due."`
+	Import   importVerb     `cmd:"" help:"Import existing virtual hosts as sites."`
+	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
+	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
+	Traffic  trafficVerb    `cmd:"" help:"List requests and bytes sent per site, across all servers."`
 	Backups  backupsVerb    `cmd:"" help:"List the snapshots that have files of a site."`
 	Recover  recoverVerb    `cmd:"" help:"Bring back files or the database of a site."`
 	Snapshot snapshotVerb   `cmd:"" help:"Store a snapshot of the files of all sites and mailboxes now."`
-	Template templateVerbs  `cmd:"" help:"The templates of virtual hosts."`
-	Cron     cronVerbs      `cmd:"" help:"The jobs of the sites, by time."`
-	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"The zones of the sites, and others."`
-	Apply    applyVerb      `cmd:"" hidden:"" help:"What the nodes run."`
+	Template templateVerbs  `cmd:"" help:"Manage virtual host templates."`
+	Cron     cronVerbs      `cmd:"" help:"Manage the cron jobs of sites."`
+	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`
+	Apply    applyVerb      `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
@@ -101,7 +101,7 @@ func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) { return op
 
 // open opens this server, which has to be the manager.
 func open(c *cli.Context) (*local.Server, error) {
-	return local.OpenManager(c, "sites are made on its manager")
+	return local.OpenManager(c, "sites can only be managed on the manager")
 }
 
 // complete returns the candidates for the shell's completion of one kind of argument: site, key, vhost,

@@ -15,18 +15,18 @@ import (
 )
 
 type syncVerb struct {
-	All    bool `help:"Every server, the manager too."`
-	DryRun bool `help:"Print what would be repaired, and change nothing."`
+	All    bool `help:"Repair every server, including the manager."`
+	DryRun bool `help:"Only show what would be repaired."`
 	waitFlags
 	await.Flags
-	Node []string `arg:"" optional:"" complete:"server" help:"The servers, by the names of the nodes and of the manager."`
+	Node []string `arg:"" optional:"" complete:"server" help:"Names of the nodes or the manager."`
 }
 
 // Run gives servers exactly the sites that the manager's state has, whatever was changed there by
 // hand: the manager at once, and nodes by an entry of the queue.
 func (v *syncVerb) Run(c *cli.Context) error {
 	if v.All == (len(v.Node) > 0) {
-		return fault.Hint(fault.New(fault.Usage, "name the servers, or all of them with --all"), "to see which need it: iwx-site check")
+		return fault.Hint(fault.New(fault.Usage, "specify the servers, or use --all"), "to see which need repair: iwx-site check")
 	}
 	server, err := open(c)
 	if err != nil {
@@ -59,7 +59,7 @@ func (v *syncVerb) Run(c *cli.Context) error {
 		}
 	}
 	if err := wrong.Join(); err != nil {
-		return fault.Hint(err, "nothing was changed; rename the account there, or give it another id, if it is not needed as it is")
+		return fault.Hint(err, "nothing was changed; if possible, rename the conflicting account or change its ID")
 	}
 
 	editor, err := sites.Lock(c, server)
@@ -133,16 +133,16 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 		switch n := answers[i].Node; {
 		case n == nil:
 		case n.QueueState() == cluster.StateUnreachable:
-			c.Notef("%s is unreachable, and does it when it is back", n.Name)
+			c.Notef("%s is unreachable and will be repaired when it is back", n.Name)
 		case n.Paused:
-			c.Notef("%s is paused, and does it when it is resumed: iwx-queue resume %[1]s", n.Name)
+			c.Notef("%s is paused and will be repaired when it is resumed: iwx-queue resume %[1]s", n.Name)
 		case n.Status.Blocked != nil:
-			c.Notef("%s is halted at entry %d, and does it once that is fixed: iwx-queue show %[2]d", n.Name, n.Status.Blocked.Seq)
+			c.Notef("%s is halted at entry %d and will be repaired once that is fixed: iwx-queue show %[2]d", n.Name, n.Status.Blocked.Seq)
 		case n.QueueState() != cluster.StateCurrent && n.QueueState() != cluster.StateReplaying:
-			c.Notef("%s is %s, and does it once that is resolved: iwx-node status", n.Name, n.QueueState())
+			c.Notef("%s is %s and will be repaired once that is resolved: iwx-node status", n.Name, n.QueueState())
 		}
 	}
-	editor.WarnIfDown(c, "no node applies the change until it does")
+	editor.WarnIfDown(c, "nodes will apply the change once it runs")
 	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
 		return err
 	}
@@ -153,7 +153,7 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 	const allSites, onManager = "", true
 	verdict, conditions := survey.Summarize(answers, allSites, onManager)
 	if len(cli.NeedingAttention(conditions)) > 0 {
-		return fault.Hint(fault.New(fault.Unhealthy, "done, but faults remain: %s", verdict), "iwx-site check")
+		return fault.Hint(fault.New(fault.Unhealthy, "finished, but problems remain: %s", verdict), "iwx-site check")
 	}
 	return nil
 }

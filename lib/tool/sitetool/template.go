@@ -17,10 +17,10 @@ import (
 )
 
 type templateVerbs struct {
-	List  templateListVerb  `cmd:"" help:"List the templates of virtual hosts."`
-	Show  templateShowVerb  `cmd:"" help:"Print a template, or the virtual host it makes for a site."`
-	Check templateCheckVerb `cmd:"" help:"Have the web server test the templates."`
-	Apply templateApplyVerb `cmd:"" help:"Make the virtual hosts of all sites that use a template anew."`
+	List  templateListVerb  `cmd:"" help:"List the virtual host templates."`
+	Show  templateShowVerb  `cmd:"" help:"Print a template, or render it for a site."`
+	Check templateCheckVerb `cmd:"" help:"Test templates with the web server."`
+	Apply templateApplyVerb `cmd:"" help:"Regenerate the virtual hosts of all sites that use a template."`
 }
 
 type templateListVerb struct {
@@ -67,9 +67,9 @@ func sitesUsing(rows []state.SiteRow, template string) []state.SiteRow {
 }
 
 type templateShowVerb struct {
-	Syntax string `enum:"apache,nginx," default:"" placeholder:"SYNTAX" help:"For which web server: apache, which is apache2 and httpd, or nginx. Without it, the web server of the sites."`
-	Site   string `placeholder:"DOMAIN" complete:"site" help:"Print the virtual host that it makes of this site."`
-	Name   string `arg:"" complete:"template" help:"The template."`
+	Syntax string `enum:"apache,nginx," default:"" placeholder:"SYNTAX" help:"Web server syntax: apache or nginx (default: the web server in use)."`
+	Site   string `placeholder:"DOMAIN" complete:"site" help:"Render the template for this site."`
+	Name   string `arg:"" complete:"template" help:"Template name."`
 }
 
 // Run prints the text of the template, or the virtual host that it makes for a site.
@@ -79,7 +79,7 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 		syntax = render.Syntax(server)
 	}
 	if syntax == "" {
-		return fault.Hint(fault.New(fault.Usage, "nothing serves sites here: for which web server?"), "--syntax %s", strings.Join(vhost.Syntaxes(), ", or --syntax "))
+		return fault.Hint(fault.New(fault.Usage, "no web server is in use here, so a syntax is required"), "--syntax %s", strings.Join(vhost.Syntaxes(), ", or --syntax "))
 	}
 	t, err := vhost.FindTemplate(server.Root, v.Name, syntax)
 	if err != nil {
@@ -104,9 +104,9 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type templateApplyVerb struct {
-	DryRun bool `help:"Print the sites that would change, and do nothing."`
+	DryRun bool `help:"Only list the sites that would change."`
 	await.Flags
-	Name string `arg:"" complete:"template" help:"The template."`
+	Name string `arg:"" complete:"template" help:"Template name."`
 }
 
 // Run renders the virtual hosts of all sites that use the template again, here and on the nodes.
@@ -121,7 +121,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if editor.Web == nil {
-		return fault.Hint(fault.New(fault.Failed, "nothing serves sites here, so there are no virtual hosts to make"), "see site.web_server in iwx.toml(5)")
+		return fault.Hint(fault.New(fault.Failed, "no web server is in use here, so there are no virtual hosts to generate"), "see site.web_server in iwx.toml(5)")
 	}
 	if _, err := vhost.FindTemplate(editor.Root, v.Name, editor.Web.Syntax); err != nil {
 		return err
@@ -154,13 +154,13 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	var errUndecided error
 	if undecided > 0 {
-		errUndecided = fault.New(fault.Failed, "%s of template %s: unchanged until you decide", cli.Count(undecided, "site", "sites"), v.Name)
+		errUndecided = fault.New(fault.Failed, "%s with template %s left unchanged until you decide", cli.Count(undecided, "site", "sites"), v.Name)
 	}
 	switch {
 	case len(ch.Specs) == 0 && errUndecided != nil:
 		return errUndecided
 	case len(ch.Specs) == 0:
-		c.Notef("%s of template %s: nothing changes", cli.Count(len(rows), "site", "sites"), v.Name)
+		c.Notef("%s with template %s: already up to date", cli.Count(len(rows), "site", "sites"), v.Name)
 		return nil
 	case v.DryRun:
 		for i := range ch.Specs {

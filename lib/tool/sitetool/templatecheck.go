@@ -20,7 +20,7 @@ import (
 
 type templateCheckVerb struct {
 	cli.Output
-	Names []string `arg:"" optional:"" name:"name" complete:"template" help:"The templates; without one, all."`
+	Names []string `arg:"" optional:"" name:"name" complete:"template" help:"Templates to test (default: all)."`
 }
 
 // Run has the web server test the virtual hosts that the templates make for sample sites and for
@@ -167,7 +167,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 		if err != nil {
 			one.state, one.message, one.hint = cli.Unknown, oneLine(err), fault.HintOf(err)
 		} else if len(open) > 0 {
-			one.state, one.message = cli.Warning, "it leaves open "+strings.Join(open, "; ")
+			one.state, one.message = cli.Warning, "it exposes "+strings.Join(open, "; ")
 		}
 		results = append(results, one)
 	}
@@ -235,7 +235,7 @@ func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 		case len(unprotected) > 0:
 			verdict = fmt.Sprintf("sites are not protected by %s", cli.JoinAtMost(unprotected, 5))
 		case len(untested) > 0:
-			verdict = fmt.Sprintf("the templates are ok, as far as they can be tested here: not %s", cli.JoinAtMost(untested, 5))
+			verdict = fmt.Sprintf("the templates are ok, but these could not be tested here: %s", cli.JoinAtMost(untested, 5))
 		}
 		c.Printf("%s\n", verdict)
 	}

@@ -18,9 +18,9 @@ import (
 
 type trafficVerb struct {
 	cli.Output
-	Month  string `placeholder:"MONTH" help:"Only this month, such as 2026-12; without a site, the default is the present one."`
-	Day    bool   `help:"By day instead of by month."`
-	Domain string `arg:"" optional:"" complete:"site" help:"Only this site."`
+	Month  string `placeholder:"MONTH" help:"Show only this month, such as 2026-12 (default without a site: the current month)."`
+	Day    bool   `help:"Show days instead of months."`
+	Domain string `arg:"" optional:"" complete:"site" help:"Show only this site."`
 }
 
 // monthLayout is the layout of a month, for package time.
@@ -42,7 +42,7 @@ func (v *trafficVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Month != "" {
 		first, err := time.ParseInLocation(monthLayout, v.Month, time.Local)
 		if err != nil {
-			return fault.Hint(fault.New(fault.Usage, "--month %q is no month", v.Month), "iwx-site traffic --month %s", now.Format(monthLayout))
+			return fault.Hint(fault.New(fault.Usage, "--month %q is not a valid month", v.Month), "iwx-site traffic --month %s", now.Format(monthLayout))
 		}
 		if next := first.AddDate(0, 1, 0); next.Before(end) {
 			end, tolerated = next, 0 // for an invoice, nothing may be missing
@@ -65,19 +65,19 @@ func (v *trafficVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "bytes", Value: func(t weblog.Traffic) any { return cli.Bytes(t.Bytes) }},
 	}}
 	if v.Day && !early && v.Month < now.AddDate(0, 0, 1-now.Day()).AddDate(0, 1-state.TrafficMonths, 0).Format(monthLayout) {
-		table.Empty = fmt.Sprintf("the days of %s are no longer stored, only their sum", v.Month)
+		table.Empty = fmt.Sprintf("daily figures for %s are no longer stored, only the total", v.Month)
 	}
 	if err := table.Write(c, v.Output, list); err != nil {
 		return err
 	}
 	if early {
-		c.Notef("requests are counted since %s", began)
+		c.Notef("requests have been counted since %s", began)
 	}
 	late, err := lateServers(c, server, end, tolerated)
 	if err != nil || late == nil {
 		return err
 	}
-	return fault.Hint(fault.New(fault.Unhealthy, "requests are missing: %s", strings.Join(late, ", ")), "iwx-node status")
+	return fault.Hint(fault.New(fault.Unhealthy, "request counts are missing: %s", strings.Join(late, ", ")), "iwx-node status")
 }
 
 // read returns the counts that the arguments ask for. In the monthly list of all sites, a site without
@@ -101,7 +101,7 @@ func (v *trafficVerb) read(c *cli.Context, server *local.Server, began string) (
 			return nil, err
 		}
 		if row == nil && len(ever) == 0 { // neither a site nor a deleted one
-			return nil, fault.Hint(fault.New(fault.Failed, "no site is called %s", name), "iwx-site list")
+			return nil, fault.Hint(fault.New(fault.Failed, "no such site: %s", name), "iwx-site list")
 		}
 	}
 	list, err := server.Store.Traffic(c, domain, v.Month, v.Day)
@@ -136,7 +136,7 @@ func lateServers(c *cli.Context, server *local.Server, end time.Time, tolerated 
 	check := func(name, id string, joined time.Time) {
 		since := time.UnixMilli(max(sent[id], joined.UnixMilli()))
 		if since.Before(end) && wait.Since(since, c.Now()) > tolerated {
-			late = append(late, fmt.Sprintf("of %s since %s", name, since.Local().Format("2006-01-02 15:04")))
+			late = append(late, fmt.Sprintf("from %s since %s", name, since.Local().Format("2006-01-02 15:04")))
 		}
 	}
 	check(server.Identity.Name, "", server.Identity.SetupAt)

@@ -27,7 +27,7 @@ type Balancing struct {
 
 // Open opens this server, which has to be the manager, and closes it when the verb has ended.
 func Open(c *cli.Context) (*Balancing, error) {
-	s, err := local.OpenManager(c, "the load is balanced by the manager")
+	s, err := local.OpenManager(c, "load balancing is managed on the manager")
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (b *Balancing) Find(name string) (id string, err error) {
 		}
 		names = append(names, s.Name)
 	}
-	return "", fault.Hint(fault.New(fault.Failed, "no server is called %q", name), "the servers are %s", strings.Join(names, ", "))
+	return "", fault.Hint(fault.New(fault.Failed, "no such server %q", name), "the servers are %s", strings.Join(names, ", "))
 }
 
 // Has reports whether a server with the id belongs to the cluster.
@@ -153,16 +153,16 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 	case err == nil || c.Err() != nil:
 		return err
 	case !errors.Is(err, context.DeadlineExceeded):
-		return fault.Errorf("the change is saved, but it is unknown whether it is in effect: %w", err)
+		return fault.Errorf("the change was saved, but may not have taken effect: %w", err)
 	case last.At.IsZero():
-		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not answered within %s; the change is saved, and the daemon goes on", cli.Duration(settleLimit)),
+		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not answer within %s; the change was saved and the daemon is still working on it", cli.Duration(settleLimit)),
 			"iwx-lb status\njournalctl -u iwx-lb")
 	case last.Error != "":
 		return fault.Hint(fault.New(fault.Failed, "%s does not match the configuration: %s", last.Engine, last.Error), "iwx-lb preflight\njournalctl -u iwx-lb")
 	case len(last.Pending) > 0:
-		return fault.Hint(fault.New(fault.TimedOut, "not done after %s: %s; the daemon goes on", cli.Duration(settleLimit), cli.JoinAtMost(last.Pending, 3)), "iwx-lb status")
+		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", cli.Duration(settleLimit), cli.JoinAtMost(last.Pending, 3)), "iwx-lb status")
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon has not applied the change within %s; it goes on", cli.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
+	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not apply the change within %s; it is still working on it", cli.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
 }
 
 // hasReadSetup reports whether the daemon has read b.Setup: its report has the same settings and policies.

@@ -134,7 +134,7 @@ func TestDrain(t *testing.T) {
 		drains string
 	}{
 		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: gets no new connections", "id-web1 http, id-web1 imap"},
-		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: drained already; nothing changed", "id-web1 http, id-web1 imap"},
+		{func() error { return some.Begin(r.c, r.Balancing) }, "http, imap on web1: already drained; nothing changed", "id-web1 http, id-web1 imap"},
 		{func() error { return all.Begin(r.c, r.Balancing) }, "web1: gets no new connections", "id-web1, id-web1 http, id-web1 imap"},
 		{func() error { return all.End(r.c, r.Balancing) }, "web1: gets new connections again", ""},
 		{func() error { return all.End(r.c, r.Balancing) }, "web1: not drained; nothing changed", ""},
@@ -234,7 +234,7 @@ func TestWait(t *testing.T) {
 	if err := (Drain{Node: "web1"}).Wait(r.c, r.Balancing, 20*time.Second); err != nil {
 		t.Fatal(err)
 	}
-	if said := r.said(); !strings.HasSuffix(said, "web1: no connection is left") {
+	if said := r.said(); !strings.HasSuffix(said, "web1: all connections have closed") {
 		t.Errorf("output %q", said)
 	}
 }
@@ -323,8 +323,8 @@ func TestLacks(t *testing.T) {
 		"not yet":                   {[]converge.Item{held}, []converge.Result{result(held, converge.StatePending, "")}, "web1: vip 192.0.2.80"},
 		"it cannot":                 {[]converge.Item{held}, []converge.Result{result(held, converge.StateFailed, "no such device")}, "web1: vip 192.0.2.80: no such device"},
 		"no endpoint yet":           {[]converge.Item{held, answers}, []converge.Result{result(held, converge.StateOK, "")}, "web1: endpoint 192.0.2.80"},
-		"to be taken back":          {nil, []converge.Result{removal}, "web1: take back vip 192.0.2.80"},
-		"it does not know that yet": {nil, []converge.Result{result(held, converge.StateOK, "")}, "web1: take back vip 192.0.2.80"},
+		"to be taken back":          {nil, []converge.Result{removal}, "web1: undo vip 192.0.2.80"},
+		"it does not know that yet": {nil, []converge.Result{result(held, converge.StateOK, "")}, "web1: undo vip 192.0.2.80"},
 		"something else":            {[]converge.Item{mount}, []converge.Result{result(mount, converge.StateFailed, "no route to host")}, ""},
 	} {
 		if got := strings.Join(unappliedItems("web1", tt.desired, converge.Status{Items: tt.reported}), ", "); got != tt.want {

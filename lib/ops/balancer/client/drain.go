@@ -35,7 +35,7 @@ func (d Drain) String() string {
 
 // Begin drains the server. Repeating it changes nothing.
 func (d Drain) Begin(c *cli.Context, b *Balancing) error {
-	return d.change(c, b, "gets no new connections", "drained already", func(setup *lb.Setup, id string) error {
+	return d.change(c, b, "gets no new connections", "already drained", func(setup *lb.Setup, id string) error {
 		services := d.Services
 		if len(services) == 0 {
 			services = []string{""} // all of them
@@ -56,7 +56,7 @@ func (d Drain) Begin(c *cli.Context, b *Balancing) error {
 func (d Drain) End(c *cli.Context, b *Balancing) error {
 	return d.change(c, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
 		if len(d.Services) > 0 && slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool { return e.Server == id && e.Service == "" }) {
-			return fault.Hint(fault.New(fault.Failed, "%s is drained of all services", d.Node), "iwx-lb undrain %s", d.Node)
+			return fault.Hint(fault.New(fault.Failed, "%s is drained for all services", d.Node), "iwx-lb undrain %s", d.Node)
 		}
 		setup.Drains = slices.DeleteFunc(slices.Clone(setup.Drains), func(e lb.Drain) bool {
 			return e.Server == id && (len(d.Services) == 0 || slices.Contains(d.Services, e.Service))
@@ -102,19 +102,19 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 	err = b.Await(c, limit, func(r *lb.Report) bool {
 		var inEffect bool
 		left, inEffect = d.openConnections(r, id)
-		progress.Show(append([]string{d.String() + ": waiting for the connections to end"}, left...)...)
+		progress.Show(append([]string{d.String() + ": waiting for connections to close"}, left...)...)
 		return inEffect && len(left) == 0
 	})
 	progress.Clear()
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && c.Err() == nil:
 		return fault.Hint(
-			fault.New(fault.TimedOut, "after %s %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
-			"wait again: iwx-lb drain %[1]s --wait\nput it back: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
+			fault.New(fault.TimedOut, "after %s, %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
+			"to keep waiting: iwx-lb drain %[1]s --wait\nto put it back: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
 	case err != nil:
 		return fault.Errorf("wait until %s is drained: %w; it stays drained", d, err)
 	}
-	c.Notef("%s: no connection is left", d)
+	c.Notef("%s: all connections have closed", d)
 	return nil
 }
 
@@ -179,7 +179,7 @@ func (b *Balancing) AwaitVIPs(c *cli.Context) error {
 		return len(left) == 0, nil
 	})
 	if err != nil && ctx.Err() != nil && c.Err() == nil {
-		return fault.Hint(fault.New(fault.TimedOut, "not done after %s: %s; the daemon goes on", cli.Duration(holdLimit), cli.JoinAtMost(left, 3)),
+		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", cli.Duration(holdLimit), cli.JoinAtMost(left, 3)),
 			"iwx-cluster-setup status\niwx-node status")
 	}
 	return err
@@ -191,7 +191,7 @@ func unappliedItems(server string, items []converge.Item, s converge.Status) (le
 	for _, r := range s.Unapplied(items, func(kind string) bool { return kind == vip.Kind || kind == endpoint.Kind }) {
 		text := fmt.Sprintf("%s: %s", server, &r)
 		if r.Removal {
-			text = fmt.Sprintf("%s: take back %s", server, &r)
+			text = fmt.Sprintf("%s: undo %s", server, &r)
 		}
 		if r.Error != "" {
 			text += ": " + r.Error

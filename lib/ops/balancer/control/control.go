@@ -148,7 +148,7 @@ func ask(ctx context.Context, dir, method, path string, body []byte) ([]byte, er
 	}
 	answer, err := transport.RoundTrip(request)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
-		return nil, fault.WithCode(errors.New("it does not run"), fault.Busy)
+		return nil, fault.WithCode(errors.New("it is not running"), fault.Busy)
 	}
 	if err != nil {
 		return nil, fault.ExplainTimeout(ctx, err)

@@ -76,7 +76,7 @@ func TestControl(t *testing.T) {
 			t.Errorf("received %+v", got)
 		}
 		end()
-		if _, err := Status(t.Context(), dir); fault.CodeOf(err) != fault.Busy || err.Error() != "ask iwx-lb daemon: it does not run" {
+		if _, err := Status(t.Context(), dir); fault.CodeOf(err) != fault.Busy || err.Error() != "ask iwx-lb daemon: it is not running" {
 			t.Errorf("after its end: %v", err)
 		}
 		serve(t, dir, n)()

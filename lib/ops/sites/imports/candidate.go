@@ -189,7 +189,7 @@ func (i *Importer) checkNeighbours(cand *Candidate) error {
 	for _, other := range i.all {
 		for _, file := range other.Files {
 			if other != cand && slices.Contains(cand.Files, file) && (other.Skipped() || !slices.Contains(i.Chosen, other)) {
-				return fault.Hint(fault.New(fault.Failed, "shares %s with %s, which stays", file, other.Subject()), "move it to a file of its own")
+				return fault.Hint(fault.New(fault.Failed, "shares %s with %s, which is not being imported", file, other.Subject()), "move it to its own file")
 			}
 		}
 	}
@@ -201,8 +201,8 @@ func (i *Importer) checkRoom(need int64) error {
 	homes := i.editor.Config.Homes()
 	disk, err := host.FilesystemOf(filepath.Join(i.editor.Root, homes))
 	if err == nil && need > 0 && uint64(need) > disk.Free {
-		err = fault.Hint(fault.New(fault.Failed, "%s has room for %s, and the files are %s", homes, cli.Size(int64(disk.Free)), cli.Size(need)),
-			"take over some of them: iwx-site import DOMAIN...")
+		err = fault.Hint(fault.New(fault.Failed, "%s has %s free, but the files need %s", homes, cli.Size(int64(disk.Free)), cli.Size(need)),
+			"import only some of them: iwx-site import DOMAIN...")
 	}
 	return err
 }
@@ -232,7 +232,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	if len(same) > 0 {
 		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", cli.JoinAtMost(same, 5)))
 	} else if len(inside) > 0 {
-		cand.addObstacle(fault.New(fault.Failed, "has the document root of %s in its own", cli.JoinAtMost(inside, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "has the document root of %s inside its own", cli.JoinAtMost(inside, 5)))
 	}
 	if err := i.readContent(cand); err != nil {
 		return err
@@ -245,7 +245,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 		return nil
 	}
 	if by := i.Existing.Hides(&cand.Website); by != nil {
-		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would come after %s, which answers to %s too", by.Files[0], cli.JoinAtMost(by.Names, 5)), "give that file a name that comes after iwx-"))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would be loaded after %s, which also matches %s", by.Files[0], cli.JoinAtMost(by.Names, 5)), "rename that file so that it sorts after iwx-"))
 	}
 
 	// Plan the site despite any obstacles so far, so that all of them are reported at once.
@@ -325,7 +325,7 @@ func (i *Importer) readContent(cand *Candidate) error {
 		}
 	}
 	if cand.From == "/" {
-		cand.addObstacle(fault.New(fault.Failed, "has the whole server as its document root"))
+		cand.addObstacle(fault.New(fault.Failed, "uses / as its document root"))
 		return nil
 	}
 	cand.Content, err = account.Survey(i.ctx, dir, i.Existing.AccessFiles()...)
@@ -339,7 +339,7 @@ func (i *Importer) readContent(cand *Candidate) error {
 // checkRedirect returns the obstacle for a virtual host that only redirects to another name; it is never nil.
 // If that name is a site, the hint has the commands that replace the redirect by aliases of the site.
 func (i *Importer) checkRedirect(cand *Candidate) error {
-	err := fault.New(fault.Failed, "only sends to %s", cand.SendsTo)
+	err := fault.New(fault.Failed, "only redirects to %s", cand.SendsTo)
 	target, failed := sites.Find(i.ctx, i.editor.Server, cand.SendsTo)
 	if failed != nil || len(cand.Unsupported) > 0 {
 		return err
@@ -361,7 +361,7 @@ func (i *Importer) checkRedirect(cand *Candidate) error {
 	for _, name := range cand.Names {
 		edit += " --alias " + queue.Quote(name)
 	}
-	return fault.Hint(err, "to have site %s answer to it: %s", target.Domain, strings.Join(append(steps, edit), " && "))
+	return fault.Hint(err, "to add the name to site %s: %s", target.Domain, strings.Join(append(steps, edit), " && "))
 }
 
 // checkPlace fails if the document root cannot be copied to the site's home: it overlaps with the homes, or
@@ -373,9 +373,9 @@ func (i *Importer) checkPlace(p *plan.Plan, cand *Candidate) error {
 	case cand.From == filepath.Join(i.editor.Root, cand.Site.Root) && cand.FormerUser != nil:
 		cand.From = ""
 	case host.Within(cand.From, homes) || host.Within(homes, cand.From):
-		return fault.New(fault.Failed, "has a document root among the homes of sites, which are in %s", homes)
+		return fault.New(fault.Failed, "has its document root among the site homes in %s", homes)
 	case !p.Change.NewHomes[cand.Site.Domain]:
-		return fault.Hint(fault.New(fault.Failed, "would be in %s, which is there already", cand.Site.Dir), "move it away")
+		return fault.Hint(fault.New(fault.Failed, "would be copied to %s, which already exists", cand.Site.Dir), "move it out of the way")
 	}
 	return nil
 }
@@ -419,12 +419,12 @@ func (i *Importer) checkDifferences(cand *Candidate) {
 	}
 	const most = 5
 	if opens != nil {
-		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would show what is closed: %s", cli.JoinAtMost(opens, most)), "%s", keepClosed))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would expose denied paths: %s", cli.JoinAtMost(opens, most)), "%s", keepClosed))
 	}
 	if changes != nil && i.options.Unasked && !i.options.Changed {
-		cand.addObstacle(fault.New(fault.Failed, "would answer differently: %s", cli.JoinAtMost(changes, most)), "--changed")
+		cand.addObstacle(fault.New(fault.Failed, "would respond differently: %s", cli.JoinAtMost(changes, most)), "--changed")
 	}
 }
 
 // keepClosed is how a site can keep rules that the template does not have.
-const keepClosed = "to keep it closed, copy the rules to a template of your own, iwx-site template show default, and use --template"
+const keepClosed = "to keep them denied, copy the rules into your own template (iwx-site template show default) and use --template"

@@ -87,16 +87,16 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 		return nil
 	}
 	if file := fileWithBOM(cand.Content.Access); file != "" && errors.Is(err, errNoPage) {
-		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "%s answers its requests with an error: %s is not in plain UTF-8", i.editor.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(cand.Root, file)))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "%s returns an error for its requests: %s is not plain UTF-8", i.editor.Web.Name, file), "save %s as UTF-8 without a byte order mark", filepath.Join(cand.Root, file)))
 		return nil
 	}
 
 	// Without a comparison, --drop is not accepted: nobody knows what dropping the directives would open.
 	if len(cand.Unsupported) > 0 && len(i.lostDirectives(cand)) == 0 { // --drop names them all
-		cand.addObstacle(fmt.Errorf("the web server cannot be asked what would be open without these directives: %s", oneLine(err)))
+		cand.addObstacle(fmt.Errorf("cannot test what would be exposed without these directives: %s", oneLine(err)))
 		return nil
 	}
-	i.ctx.Warnf("%s: cannot compare its answers before and after: %s", cand.Subject(), oneLine(err))
+	i.ctx.Warnf("%s: cannot compare its responses before and after: %s", cand.Subject(), oneLine(err))
 	i.findLost(cand, specOf(p, cand.Site.Domain), cand.Content.Access)
 	return nil
 }
@@ -116,7 +116,7 @@ func fileWithBOM(access map[string]string) string {
 // compareOldAndNew serves models of the candidates from a temporary directory, first with the old virtual hosts and
 // then with the new ones, and records the differences of the answers.
 func (i *Importer) compareOldAndNew(p *plan.Plan, list []*Candidate) error {
-	defer i.ctx.AnnounceIfSlow("compare the answers before and after")()
+	defer i.ctx.AnnounceIfSlow("compare the responses before and after")()
 	scratch, err := os.MkdirTemp("", "iwx-import-*")
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 	return nil
 }
 
-var errNoPage = errors.New("shows no page")
+var errNoPage = errors.New("serves no page")
 
 // templateError is the error of a template that fails for a site. The site cannot be made with it.
 type templateError struct{ error }
@@ -236,7 +236,7 @@ type templateError struct{ error }
 // again, and returns it. It fails with errNoPage if the old virtual host has served nothing of the model.
 func (i *Importer) planModel(p *plan.Plan, m *model) (*site.Spec, error) {
 	if !slices.ContainsFunc(m.oldAnswers, m.isOfSite) {
-		return nil, fault.New(fault.Failed, "%s %w of %s", i.editor.Web.Name, errNoPage, m.old)
+		return nil, fault.New(fault.Failed, "%s %w from %s", i.editor.Web.Name, errNoPage, m.old)
 	}
 	spec := specOf(p, m.Site.Domain)
 	m.keepAnswers(i.Existing.Index(&m.Website), spec.VHost)

@@ -71,7 +71,7 @@ func (i *Importer) choose(domains []string) error {
 			}
 		}
 		if n < 0 {
-			return fault.Hint(fault.New(fault.Failed, "no virtual host of %s here is for %s", i.editor.Web.Name, domain), "iwx-site import --dry-run shows which there are")
+			return fault.Hint(fault.New(fault.Failed, "%s has no virtual host for %s", i.editor.Web.Name, domain), "to list them: iwx-site import --dry-run")
 		}
 		if !slices.Contains(i.Chosen, i.all[n]) {
 			i.Chosen = append(i.Chosen, i.all[n])

@@ -134,15 +134,15 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 		}
 		modules, parts := need.lacks(a.Node)
 		if modules != nil {
-			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s of node %s lacks %s, which the virtual host of %s needs", need.web, a.Server, strings.Join(modules, ", "), need.modules[modules[0]].Domain),
+			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s on node %s is missing %s, which the virtual host of %s needs", need.web, a.Server, strings.Join(modules, ", "), need.modules[modules[0]].Domain),
 				"iwx-queue add --node %s -- sh -c '%s'", a.Server, webmodule.Enable(need.web, modules...)))
 		}
 		for _, part := range parts {
 			err := phpfpm.Missing(part)
 			if phpfpm.Has(a.Node.Status.Sites.PHP, part) {
-				err = fault.Hint(fault.New(fault.Failed, "%w, and the version of iwx there runs it with no newer one", err), "install this version")
+				err = fault.Hint(fault.New(fault.Failed, "%w, and its version of iwx cannot fall back to a newer one", err), "install this version")
 			} else if isOld(a.Node) && strings.Contains(part, "-") {
-				err = fault.Hint(fault.New(fault.Failed, "the version of iwx there does not report whether it has PHP's extension for the sessions"), "install this version")
+				err = fault.Hint(fault.New(fault.Failed, "its version of iwx does not report whether the PHP session extension is installed"), "install this version")
 			}
 			wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %w", need.fpm[part].Domain, a.Server, err), "on %s: %s", a.Server, fault.HintOf(err)))
 		}
@@ -186,7 +186,7 @@ func (need *needs) lacks(n *cluster.Node) (modules, parts []string) {
 }
 
 func (need *needs) knowsNoWildcards(server string) error {
-	return fault.Hint(fault.New(fault.Failed, "site %s on %s: the version of iwx there knows no wildcards", need.wild, server), "install this version on %s", server)
+	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, server), "install this version on %s", server)
 }
 
 // relevant returns the part of lacking that this change needs.

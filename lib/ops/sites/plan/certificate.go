@@ -23,11 +23,11 @@ func checkTLS(tls, cert, key string, none bool) error {
 	file := cert != "" || key != ""
 	switch {
 	case tls != "" && tls != "auto":
-		return fault.New(fault.Usage, "tls=%s is not auto", tls)
+		return fault.New(fault.Usage, "invalid tls=%s: only auto is supported", tls)
 	case tls != "" && (file || none), file && none:
-		return fault.New(fault.Usage, "--tls auto, --tls-cert and --no-tls: one of them")
+		return fault.New(fault.Usage, "use only one of --tls auto, --tls-cert and --no-tls")
 	case file && (cert == "" || key == ""):
-		return fault.New(fault.Usage, "--tls-cert and --tls-key belong together")
+		return fault.New(fault.Usage, "--tls-cert and --tls-key must be used together")
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func readCertificate(c *cli.Context, names []string, cert, chain, key string) (*
 	if err != nil {
 		is := func(text []byte, kind string) bool { return bytes.Contains(text, []byte(kind+"-----")) }
 		if is(texts[0], "PRIVATE KEY") && !is(texts[0], "CERTIFICATE") && is(texts[2], "CERTIFICATE") {
-			err = fault.Hint(err, "the files have changed places: --tls-cert %s --tls-key %s", key, cert)
+			err = fault.Hint(err, "the files are swapped: --tls-cert %s --tls-key %s", key, cert)
 		}
 		return nil, fault.Errorf("%s, %s: %w", cert, key, err)
 	}
@@ -73,11 +73,11 @@ func (p *Plan) setCertificate(s *site.Site, pair *site.Pair) {
 // fails without a web server, or before the administrator has agreed to the authority's terms.
 func (p *Plan) setAuthority(s *site.Site) error {
 	if p.editor.Web == nil {
-		return fault.New(fault.Failed, "no web server serves the sites, so the certificate authority cannot check them")
+		return fault.New(fault.Failed, "no web server is in use, so the certificate authority cannot validate the sites")
 	}
 	if !p.editor.Config.ACME.Terms {
-		return fault.Hint(fault.New(fault.Failed, "acme.terms in %s is not true: no certificate is issued before you agree to the terms of %s", p.editor.Paths.Config, p.editor.Config.ACME.Directory),
-			"read them; then set terms = true below [acme] there")
+		return fault.Hint(fault.New(fault.Failed, "acme.terms is not enabled in %s: no certificates are issued until you accept the terms of %s", p.editor.Paths.Config, p.editor.Config.ACME.Directory),
+			"read the terms, then set terms = true under [acme]")
 	}
 	s.Challenges = path.Join(sites.Share(p.editor.Server), sites.ChallengesName)
 	return p.checkWildcards(s)
@@ -91,8 +91,8 @@ func (p *Plan) checkWildcards(s *site.Site) error {
 		return nil
 	}
 	if p.editor.Config.DNS.Provider == "none" || bind.Find(p.editor.Root, nil) == nil {
-		return fault.Hint(fault.New(fault.Failed, "site %s: a certificate authority checks %s by a record in DNS, and iwx serves no zones here", s.Domain, s.Aliases[i]),
-			"install BIND on the manager (%s); or give the certificate in files: --tls-cert FILE --tls-key FILE", host.FamilyOf("").Install(host.BIND))
+		return fault.Hint(fault.New(fault.Failed, "site %s: %s must be validated through a DNS record, but iwx serves no zones here", s.Domain, s.Aliases[i]),
+			"install BIND on the manager (%s), or use your own certificate: --tls-cert FILE --tls-key FILE", host.FamilyOf("").Install(host.BIND))
 	}
 	z, err := zones.Read(p.ctx, p.editor.Server)
 	if err != nil {

@@ -47,7 +47,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	}
 	for _, name := range toRemove {
 		if !slices.Contains(s.Aliases, name) {
-			return fault.New(fault.Usage, "%s is no alias of site %s", name, s.Domain)
+			return fault.New(fault.Usage, "%s is not an alias of site %s", name, s.Domain)
 		}
 	}
 	before := s.Aliases
@@ -138,7 +138,7 @@ func setPages(s *site.Site, index []string, missing string) error {
 		names := make([]string, len(index))
 		for i, name := range index {
 			if names[i] = strings.TrimSpace(name); !webconf.IsIndex(names[i]) { // after a comma, people write a space
-				return fault.New(fault.Usage, "--index: %.100q is not the name of a file", name)
+				return fault.New(fault.Usage, "--index: %.100q is not a file name", name)
 			}
 		}
 		s.Index = names
@@ -158,7 +158,7 @@ func setClosed(s *site.Site, toAdd, toRemove []string) error {
 	}
 	for _, pattern := range toRemove {
 		if !slices.Contains(s.Closed, pattern) {
-			return fault.Hint(fault.New(fault.Usage, "site %s does not close %q", s.Domain, pattern), "iwx-site show %s", s.Domain)
+			return fault.Hint(fault.New(fault.Usage, "site %s has no --close pattern %q", s.Domain, pattern), "iwx-site show %s", s.Domain)
 		}
 	}
 	s.Closed = slices.DeleteFunc(slices.Concat(s.Closed, toAdd), func(pattern string) bool { return slices.Contains(toRemove, pattern) })

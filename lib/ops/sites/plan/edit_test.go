@@ -62,9 +62,9 @@ func TestEditReadsFewNames(t *testing.T) {
 		read         int
 	}{
 		{"c.example", "<nil>", 0},
-		{"b.example", "b.example is a name of site b.example already", 1},
-		{"x.y.b.example", "*.b.example stands for x.y.b.example, and is a name of site b.example", 1},
-		{"*.c.example", "*.c.example stands for shop.c.example, which is a name of site shop.c.example", 3},
+		{"b.example", "b.example already belongs to site b.example", 1},
+		{"x.y.b.example", "*.b.example covers x.y.b.example and belongs to site b.example", 1},
+		{"*.c.example", "*.c.example covers shop.c.example, which belongs to site shop.c.example", 3},
 	} {
 		p := New(&cli.Context{Context: t.Context()}, &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
 		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{tt.alias}})

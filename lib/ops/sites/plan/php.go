@@ -39,7 +39,7 @@ func (p *Plan) setPHP(s *site.Site, version string) error {
 		return nil
 	}
 	if p.editor.Web == nil {
-		return fault.New(fault.Usage, `--php: no web server serves the sites, site.web_server is "none"`)
+		return fault.New(fault.Usage, `--php requires a web server, but site.web_server is "none"`)
 	}
 	if version == newestPHP {
 		if p.newestPHP == "" {
@@ -57,7 +57,7 @@ func (p *Plan) setPHP(s *site.Site, version string) error {
 	if err != nil {
 		hint := "on every server: iwx-queue run --baseline -- " + fault.HintOf(err)
 		if newest, missing := phpfpm.Named(p.editor.Root, ""); missing == nil { // the distribution may not have the other
-			hint += "\nor take what is installed: --php " + newest.Version
+			hint += "\nor use the installed version: --php " + newest.Version
 		}
 		return fault.Hint(err, "%s", hint)
 	}
@@ -72,7 +72,7 @@ func (p *Plan) checkPHPSettings(s *site.Site, settings []string) error {
 		return nil
 	}
 	if s.PHP == "" {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("site %[1]s runs no PHP, so its settings have no effect before: iwx-site edit %[1]s --php", s.Domain))
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("site %[1]s does not use PHP, so these settings have no effect until you run: iwx-site edit %[1]s --php", s.Domain))
 	}
 	fpm, err := phpfpm.Named(p.editor.Root, s.PHP)
 	if err != nil {

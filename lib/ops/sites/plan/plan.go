@@ -153,9 +153,9 @@ func (p *Plan) Add(r *Request) error {
 	}
 	switch {
 	case p.added[s.Domain]:
-		return fault.New(fault.Usage, "site %s is named twice", s.Domain)
+		return fault.New(fault.Usage, "site %s is listed twice", s.Domain)
 	case p.names[s.Domain] == s.Domain:
-		return fault.Hint(fault.New(fault.Failed, "site %s is there already", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "site %s already exists", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
 	}
 	if err := cmp.Or(p.checkFree(&s), p.readUsers()); err != nil {
 		return err
@@ -233,17 +233,17 @@ func (p *Plan) checkFree(s *site.Site) error {
 	}
 	for _, name := range s.Names() {
 		if taken(name) {
-			return clash(p.names[name], "%s is a name of site %s already", name, p.names[name])
+			return clash(p.names[name], "%s already belongs to site %s", name, p.names[name])
 		}
 		// Refuse overlaps: web servers differ in whether a wildcard or an exact name takes precedence.
 		wildcard := site.Covering(name, taken)
 		if wildcard != "" {
-			return clash(p.names[wildcard], "%s stands for %s, and is a name of site %s", wildcard, name, p.names[wildcard])
+			return clash(p.names[wildcard], "%s covers %s and belongs to site %s", wildcard, name, p.names[wildcard])
 		}
 		if parent, isWildcard := strings.CutPrefix(name, site.Wildcard); isWildcard {
 			for other := range p.names {
 				if taken(other) && strings.HasSuffix(other, "."+parent) {
-					return clash(p.names[other], "%s stands for %s, which is a name of site %s", name, other, p.names[other])
+					return clash(p.names[other], "%s covers %s, which belongs to site %s", name, other, p.names[other])
 				}
 			}
 		}
@@ -260,7 +260,7 @@ func (p *Plan) checkUnserved(names []string) error {
 	if p.existing == nil {
 		var err error
 		if p.existing, err = p.editor.Web.Existing(); err != nil {
-			p.ctx.Warnf("cannot read whether %s serves the names already: %v", p.editor.Web.Name, err)
+			p.ctx.Warnf("cannot check whether %s already serves these names: %v", p.editor.Web.Name, err)
 			p.existing = &webconf.Served{}
 		}
 	}
@@ -273,7 +273,7 @@ func (p *Plan) checkUnserved(names []string) error {
 		if len(foreign.Names) > 0 && !strings.EqualFold(foreign.Names[0], name) {
 			of = " of " + foreign.Names[0]
 		}
-		return fault.Hint(fault.New(fault.Failed, "%s is served already, by the virtual host%s in %s", name, of, foreign.Files[0]), "iwx-site import %s", name)
+		return fault.Hint(fault.New(fault.Failed, "%s is already served by the virtual host%s in %s", name, of, foreign.Files[0]), "iwx-site import %s", name)
 	}
 	return nil
 }
@@ -285,14 +285,14 @@ func (p *Plan) setQuota(s *site.Site, size string) error {
 		return err
 	}
 	if server := p.editor.Config.Storage.Server; server != "" {
-		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota has to be set there", server),
-			"without --quota here, run there: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
+		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota must be set there", server),
+			"omit --quota, and run on that server: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
 	}
 	if err := account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))); err != nil {
 		return err
 	}
 	if space, err := (account.Homes{Root: p.editor.Root}).Space(s); err == nil && space.Used > s.Quota {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s has %s already, more than the quota, and cannot write any more", s.User, cli.Size(space.Used)))
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s already uses %s, which exceeds the quota, and can no longer write files", s.User, cli.Size(space.Used)))
 	}
 	return nil
 }
@@ -323,8 +323,8 @@ func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
 			return err
 		}
 		if len(found) > 0 {
-			return fault.Hint(fault.New(fault.Failed, "site %s: %s could set everything so far, and would count in part: what it closes might be open", row.Domain, found[0]),
-				"see iwx-isolation(7); then: iwx-site edit %[1]s --htaccess limited\nor, where all sites are of people who trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
+			return fault.Hint(fault.New(fault.Failed, "site %s: %s was unrestricted so far and would now be partly ignored: files that it protects might be exposed", row.Domain, found[0]),
+				"see iwx-isolation(7); then: iwx-site edit %[1]s --htaccess limited\nor, if all your customers trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
 		}
 	}
 	return nil

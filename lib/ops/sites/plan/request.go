@@ -54,7 +54,7 @@ func (r *Request) Parse(c *cli.Context) {
 	var err error
 	if s.Domain, err = site.ParseDomain(r.Domain); err != nil {
 		if parent, isWildcard := strings.CutPrefix(r.Domain, site.Wildcard); isWildcard {
-			err = fault.Hint(err, "a wildcard is an alias: iwx-site add %s --alias '%s'", parent, r.Domain)
+			err = fault.Hint(err, "a wildcard can only be an alias: iwx-site add %s --alias '%s'", parent, r.Domain)
 		}
 		r.Errors.Add(fault.Errorf("%s%w", r.Where, err))
 	} else if s.Aliases, err = site.ParseAliases(s.Domain, r.Alias); err != nil {

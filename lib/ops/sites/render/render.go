@@ -42,8 +42,8 @@ func WebServerName(server *local.Server) (string, error) {
 	}
 	found := vhost.Find(server.Root)
 	if len(found) == 0 {
-		return "", fault.Hint(fault.New(fault.Failed, "no web server is installed here, neither apache2, httpd nor nginx"),
-			"install one on every server: iwx-queue run --baseline -- %s\nor have none: site.web_server = \"none\" in iwx.toml(5)", host.FamilyOf("").Install(host.Apache))
+		return "", fault.Hint(fault.New(fault.Failed, "no web server (apache2, httpd or nginx) is installed here"),
+			"install one on every server: iwx-queue run --baseline -- %s\nor do without: site.web_server = \"none\" in iwx.toml(5)", host.FamilyOf("").Install(host.Apache))
 	}
 	return found[0].Name, nil
 }
@@ -65,7 +65,7 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 	text, err := web.Render(s.Template, vhost.FieldsOf(server.Root, s))
 	for _, pattern := range s.Closed {
 		if err == nil && !s.Suspended && !strings.Contains(text, pattern) {
-			return "", fault.Hint(fault.New(fault.Failed, "template %s has no .Closed, and would open %s", s.Template, pattern), "iwx-site edit %s --no-close %s", s.Domain, queue.Quote(pattern))
+			return "", fault.Hint(fault.New(fault.Failed, "template %s does not use .Closed and would expose %s", s.Template, pattern), "iwx-site edit %s --no-close %s", s.Domain, queue.Quote(pattern))
 		}
 	}
 	return text, err

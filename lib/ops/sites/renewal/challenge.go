@@ -117,7 +117,7 @@ func (r *renewal) awaitServers(ctx context.Context, program string, outside []cl
 		// does not replace an earlier fault.
 		cut := ended(ctx)
 		if !answered && (cut == nil || wrong == nil) {
-			wrong = fault.New(fault.Failed, "no %s answers: %w", program, connectErr)
+			wrong = fault.New(fault.Failed, "no %s is responding: %w", program, connectErr)
 		}
 		return answered && allWell, cut
 	})
@@ -163,7 +163,7 @@ func probeChallenge(ch *acme.Challenge) probe {
 			return "", err
 		}
 		if response.StatusCode != http.StatusOK || strings.TrimSpace(string(text)) != ch.Text {
-			return fmt.Sprintf("does not answer the authority's challenge at %s, but sends status %d", where, response.StatusCode), nil
+			return fmt.Sprintf("does not serve the ACME challenge at %s: it returned status %d", where, response.StatusCode), nil
 		}
 		return "", nil
 	}
@@ -187,7 +187,7 @@ func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der [
 	}
 	defer conn.Close()
 	if peer := conn.(*tls.Conn).ConnectionState().PeerCertificates; len(peer) == 0 || !bytes.Equal(peer[0].Raw, der) {
-		return "does not use the new certificate of " + domain, nil
+		return "is not using the new certificate for " + domain, nil
 	}
 	return "", nil
 }
@@ -196,7 +196,7 @@ func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der [
 // record.
 func (r *renewal) answerByDNS(ctx context.Context, s *site.Site, ch *acme.Challenge) error {
 	if !slices.Contains(s.Aliases, site.Wildcard+ch.Domain) {
-		return fault.New(fault.Failed, "the authority asks for %q, which is no wildcard of the site", ch.Domain)
+		return fault.New(fault.Failed, "the certificate authority asked for %q, which is not a wildcard of the site", ch.Domain)
 	}
 	name, text := ch.Record()
 	if err := r.Store.AddACMERecord(ctx, s.Domain, name, text); err != nil {
@@ -227,7 +227,7 @@ func (r *renewal) awaitRecord(ctx context.Context, names *bind.Server, name, tex
 		if err != nil || has {
 			return "", err
 		}
-		return "does not have the TXT record that the authority asks for, " + name, nil
+		return "does not serve the TXT record for the ACME challenge, " + name, nil
 	})
 }
 

@@ -232,7 +232,7 @@ func (cert *certificate) recordAnswer(result *issued, names []string, now time.T
 	if result.Certificate != nil {
 		pair, err := site.ParsePair(result.Certificate, result.key, names, now)
 		if err != nil {
-			return fault.Errorf("the authority issued a certificate that is of no use: %w", err)
+			return fault.Errorf("the certificate authority issued an unusable certificate: %w", err)
 		}
 		cert.pair, cert.PEM, cert.Digest = pair, pair.PEM, pair.Digest
 	}
@@ -348,7 +348,7 @@ func (r *renewal) placeOrder(ctx context.Context, row *state.SiteRow, order *acm
 			return nil
 		})
 		if err := r.removeChallengeRecords(ctx, row.Domain, r.ctx.Now); err != nil {
-			r.ctx.Warnf("records of %s for the authority stay in DNS for a while: %v", row.Domain, err)
+			r.ctx.Warnf("the ACME challenge records for %s will remain in DNS for a while: %v", row.Domain, err)
 		}
 	}()
 	result, err := order.Place(ctx, agent, func(ctx context.Context, ch *acme.Challenge) error {
@@ -358,7 +358,7 @@ func (r *renewal) placeOrder(ctx context.Context, row *state.SiteRow, order *acm
 			return r.answerByDNS(ctx, &row.Site, ch)
 		}
 		if !slices.Contains(row.Names(), ch.Domain) {
-			return fault.New(fault.Failed, "the authority asks for %q, which is no name of the site", ch.Domain)
+			return fault.New(fault.Failed, "the certificate authority asked for %q, which is not one of the site's names", ch.Domain)
 		}
 		file := filepath.Join(r.Root, row.Challenges, ch.Token)
 		files = append(files, file)
@@ -491,13 +491,13 @@ func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flag
 			}
 			leaf, _ := pem.Decode(text)
 			if leaf == nil {
-				return "has no certificate of " + domain, nil
+				return "has no certificate for " + domain, nil
 			}
 			return probeCertificate(ctx, addr, domain, leaf.Bytes)
 		})
 	}
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.Hint(fault.New(fault.TimedOut, "after %s not all servers have the certificate", cli.Duration(w.Timeout)), "iwx-site check")
+		return fault.Hint(fault.New(fault.TimedOut, "after %s, some servers still do not have the certificate", cli.Duration(w.Timeout)), "iwx-site check")
 	}
-	return fault.Hint(err, "iwx-queued tries again; to try now: iwx-site renew %s", domains[0])
+	return fault.Hint(err, "iwx-queued will retry; to retry now: iwx-site renew %s", domains[0])
 }

@@ -71,7 +71,7 @@ func TestMissingShareIsReportedOnce(t *testing.T) {
 	}
 	server := &local.Server{Paths: host.Paths{Root: t.TempDir()}, Config: conf.Default(), Store: store}
 	err = Due(&cli.Context{Context: ctx, Now: time.Now}, server)
-	if err == nil || err.Error() != "share /srv/iwx is not there" {
+	if err == nil || err.Error() != "share /srv/iwx does not exist" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -124,12 +124,12 @@ func TestInvalidCertificateIsRefused(t *testing.T) {
 		want string // in the error, "" for none
 	}{
 		{"a good one", certify(own, "a.example", now.Add(-2*time.Hour), now.Add(time.Hour)), ""},
-		{"for another name", certify(own, "b.example", now.Add(-2*time.Hour), now.Add(time.Hour)), "the certificate is not for a.example"},
-		{"for another key", certify(other, "a.example", now.Add(-2*time.Hour), now.Add(time.Hour)), "the key belongs to another certificate"},
-		{"expired", certify(own, "a.example", now.Add(-2*time.Hour), now.Add(-time.Hour)), "the certificate has expired"},
+		{"for another name", certify(own, "b.example", now.Add(-2*time.Hour), now.Add(time.Hour)), "the certificate is not valid for a.example"},
+		{"for another key", certify(other, "a.example", now.Add(-2*time.Hour), now.Add(time.Hour)), "the key does not match the certificate"},
+		{"expired", certify(own, "a.example", now.Add(-2*time.Hour), now.Add(-time.Hour)), "the certificate expired"},
 		{"the clock here is a few seconds slow", certify(own, "a.example", now.Add(5*time.Second), now.Add(time.Hour)), ""},
-		{"the clock here is slow", certify(own, "a.example", now.Add(time.Hour), now.Add(2*time.Hour)), "and the clock here shows " + now.UTC().Format(time.DateTime)},
-		{"no certificate", []byte("<html>"), "is of no use"},
+		{"the clock here is slow", certify(own, "a.example", now.Add(time.Hour), now.Add(2*time.Hour)), "but the time here is " + now.UTC().Format(time.DateTime)},
+		{"no certificate", []byte("<html>"), "an unusable certificate"},
 	} {
 		had := &site.Pair{Digest: "before"}
 		one := &certificate{ACMECertificate: state.ACMECertificate{Digest: "before"}, pair: had}
@@ -164,7 +164,7 @@ func TestAgentPanicIsLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = (&acme.Order{}).Place(t.Context(), agent, nil)
-	if err == nil || !strings.Contains(err.Error(), "iwx-acme has ended") {
+	if err == nil || !strings.Contains(err.Error(), "iwx-acme exited") {
 		t.Errorf("got %v", err)
 	}
 	if err := agent.Close(); err != nil || stderr.String() != "panic: it broke\n" {
@@ -188,7 +188,7 @@ func TestPort80IsClosed(t *testing.T) {
 		defer cancel() // after the first look
 		return asked(ctx, at)
 	})
-	if err == nil || !strings.Contains(err.Error(), "no web server answers: ") || !strings.Contains(err.Error(), at.String()+":80: connect") {
+	if err == nil || !strings.Contains(err.Error(), "no web server is responding: ") || !strings.Contains(err.Error(), at.String()+":80: connect") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -38,14 +38,14 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 	for i := range rules {
 		names[i] = rules[i].String()
 	}
-	hint = "close them with --close of iwx-site edit"
+	hint = "deny them with iwx-site edit --close"
 	for _, r := range rules {
 		if site.CheckClosed(r.Pattern) == nil {
 			hint = fmt.Sprintf("iwx-site edit %s --close %s", domain, queue.Quote(r.Pattern))
 			break
 		}
 	}
-	return "the web server ignores what closes files of the site: " + cli.JoinAtMost(names, most), hint
+	return "the web server ignores rules that protect the site's files: " + cli.JoinAtMost(names, most), hint
 }
 
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves

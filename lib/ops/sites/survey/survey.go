@@ -85,7 +85,7 @@ func Named(c *cli.Context, m *local.Server, names []string) (*Servers, error) {
 	for _, name := range names {
 		if !slices.Contains(known, name) {
 			const most = 12
-			return nil, fault.Hint(fault.New(fault.Usage, "no server is called %q", name), "servers: %s", cli.JoinAtMost(known, most))
+			return nil, fault.Hint(fault.New(fault.Usage, "no such server %q", name), "servers: %s", cli.JoinAtMost(known, most))
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(names, n.Name) })
@@ -160,17 +160,17 @@ func (s *survey) judge(n *cluster.Node) Answer {
 			a.ServerCondition.Detail = "it has been silent for " + cli.Duration(silent)
 		}
 	case r == nil:
-		setWhole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot look at its sites", n.Status.Version)
+		setWhole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot check sites", n.Status.Version)
 	case r.Seen < s.number:
-		setWhole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it has not answered within %s", cli.Duration(s.timeout))
+		setWhole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it did not answer within %s", cli.Duration(s.timeout))
 	default:
 		a.Report = r
 		switch {
 		case r.Error != "":
 		case r.Done < s.last:
-			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s, and done with entry %d of %d", n.QueueState(), r.Done, s.last)
+			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has finished entry %d of %d", n.QueueState(), r.Done, s.last)
 		case s.digest != "" && r.Digest != s.digest:
-			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped, or marked as done")
+			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
 		}
 	}
 	return a

@@ -111,10 +111,10 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 	err = fault.New(fault.Failed, "there is no zone %s", domain)
 	for i := range domain {
 		if domain[i] == '.' && z.Find(domain[i+1:]) != nil {
-			return nil, fault.Hint(err, "give the zone, %s, and then the name in it, %s", domain[i+1:], domain[:i])
+			return nil, fault.Hint(err, "specify the zone, %s, followed by the name, %s", domain[i+1:], domain[:i])
 		}
 	}
-	return nil, fault.Hint(err, "iwx-dns list; a site's zone is made with the site, and others by iwx-dns import")
+	return nil, fault.Hint(err, "iwx-dns list; zones are created with their site, or with iwx-dns import")
 }
 
 // BIND returns the BIND that serves the zones here; nil if none does.
@@ -128,13 +128,13 @@ func (z *Zones) BIND() *bind.Server {
 // CheckOurs fails if the administrator maintains the zone in BIND by hand, whether iwx has adopted it or not:
 // BIND would not serve iwx's version of it.
 func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
-	byHand := fault.New(fault.Failed, "zone %s is kept in BIND by hand", zone)
+	byHand := fault.New(fault.Failed, "zone %s is maintained manually in BIND", zone)
 	adopted, err := z.Store.AdoptedZones(ctx)
 	if err != nil {
 		return err
 	}
 	if slices.Contains(adopted, zone) {
-		return fault.Hint(byHand, "change it there, and then: rndc reload %[1]s; to keep it here instead, first: iwx-dns release %[1]s", zone)
+		return fault.Hint(byHand, "edit it there, then: rndc reload %[1]s; to manage it with iwx instead, first run: iwx-dns release %[1]s", zone)
 	}
 	if b := z.BIND(); b != nil {
 		stated, err := b.ByHand(zone)
@@ -142,7 +142,7 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 			return err
 		}
 		if stated {
-			return fault.Hint(byHand, "iwx-dns adopt %s has the nodes serve it as it is; to keep it here instead, take its statement out of BIND's configuration", zone)
+			return fault.Hint(byHand, "to serve it from the nodes as it is: iwx-dns adopt %s; to manage it with iwx instead, remove its zone statement from BIND's configuration", zone)
 		}
 	}
 	return nil

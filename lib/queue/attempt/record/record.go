@@ -50,8 +50,8 @@ const (
 // Errors of decoding. Absent and torn records are no fault of the reader's: see
 // Page. A version error is: the file was written by a newer iwx.
 var (
-	ErrAbsent  = errors.New("attempt record is absent")
-	ErrTorn    = errors.New("attempt record is torn or damaged")
+	ErrAbsent  = errors.New("attempt record is missing")
+	ErrTorn    = errors.New("attempt record is incomplete or damaged")
 	ErrVersion = errors.New("attempt record has a version other than " + strconv.Itoa(version))
 )
 

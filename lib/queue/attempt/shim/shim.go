@@ -201,7 +201,7 @@ func (a *attempt) read() error {
 		return err
 	}
 	if page.Mark != nil || page.Result != nil {
-		return errors.New(a.dir + ": this attempt was started before")
+		return errors.New(a.dir + ": this attempt was already started")
 	}
 	a.spec, err = record.DecodeSpec(b[min(record.PageSize, len(b)):])
 	return err

@@ -70,7 +70,7 @@ func (w *supervisor) run() {
 		if w.failedRounds >= maxFailedRounds {
 			// This user may not end what is left: a set-user-id program, started by a daemon
 			// that is not root.
-			w.result.Error = "cannot end some processes of the command: operation not permitted"
+			w.result.Error = "cannot kill some of the command's processes: operation not permitted"
 			w.left, w.gaveUp = "", true
 			if !w.ended {
 				w.result.Code = -1
@@ -234,9 +234,9 @@ func leftText(found []process.Process) string {
 	case 0:
 		return ""
 	case 1:
-		return "ended 1 process that was left: " + list(found, describe)
+		return "killed 1 leftover process: " + list(found, describe)
 	}
-	return "ended " + strconv.Itoa(len(found)) + " processes that were left: " + list(found, describe)
+	return "killed " + strconv.Itoa(len(found)) + " leftover processes: " + list(found, describe)
 }
 
 // recordHung writes the processes that survive SIGKILL to the spec file, for the daemon to show. It writes
