@@ -47,14 +47,14 @@ www RRSIG A 8 3 3600 20300101000000 20200101000000 1 example.org. AAAA
 func TestReadErrors(t *testing.T) {
 	for _, tt := range []struct{ text, zone, want, hint string }{
 		{"www A 192.0.2.1\nwww A nobody\n@ MX x\n\nb FOO x\nc TXT x\n", "example.org", `x.zone:2: "nobody" is not valid for record type A: expected an address, not a name
-x.zone:3: "x" is not valid for record type MX: the preference before the host is missing
+x.zone:3: "x" is not valid for record type MX: missing preference before the host name
 x.zone:5: "FOO" is not a record type`, ""},
 		{"www A ", "example.org", `x.zone:1: "" is not valid for record type A`, ""},
 		{"a A 192.0.2.1\n$INCLUDE /etc/passwd\n", "example.org", "x.zone:2: $INCLUDE /etc/passwd was not read", "--include"},
 		{"a TXT " + strings.Repeat("x", 1<<20) + "\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
 		{"a TXT \"" + strings.Repeat("x", 1<<20) + "\"\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
 		{strings.Repeat("x", 1<<20) + "\nb A 1\n", "example.org", "x.zone:1: the record is too long\nx.zone:2: ", ""},
-		{"a A 192.0.2.1\rb A 1\r\nc A 2\r", "example.org", "x.zone:2: \"1\" is not valid for record type A: it is not an address\nx.zone:3: ", ""},
+		{"a A 192.0.2.1\rb A 1\r\nc A 2\r", "example.org", "x.zone:2: \"1\" is not valid for record type A: it is not an IP address\nx.zone:3: ", ""},
 		{"www CH TXT x\n", "example.org", "x.zone:1: class CH is not IN", ""},
 		{"a TXT (\nx\n", "example.org", "x.zone:1: unclosed (", ""},
 		{"a TXT \"x\nb A 1\n", "example.org", "x.zone:1: unclosed quote at the end of the line\nx.zone:2: ", ""},

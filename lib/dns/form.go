@@ -33,7 +33,7 @@ func checkForm(kind, data string) error {
 	case isAddress && !addr.IsValid() && endsInLetter().MatchString(host):
 		return wrong("expected an address, not a name", "CNAME", name)
 	case isAddress && !addr.IsValid() && last == 0:
-		return fault.Errorf("it is not an address")
+		return fault.Errorf("it is not an IP address")
 	case isAddress && !addr.IsValid():
 		return nil
 	case isAddress && addr.Is4() != (kind == "A"):
@@ -41,7 +41,7 @@ func checkForm(kind, data string) error {
 	case isAddress && (name != given || strings.HasSuffix(given, ".")):
 		return wrong("expected only an address", kind, addr)
 	case kind == "MX" && last == 0:
-		return wrong("the preference before the host is missing", "MX 10", name)
+		return wrong("missing preference before the host name", "MX 10", name)
 	case !isAddress && name != given:
 		return wrong("expected only a host name", strings.Join(append([]string{kind}, fields[:last]...), " "), name)
 	}

@@ -51,7 +51,7 @@ func (t *TableChange) decode(data []byte) error {
 		return err
 	}
 	if t.Name == "" || t.Key < 1 || t.Key > len(t.Columns) {
-		return fmt.Errorf("%w: table %.40q with %d columns, %d of them its key", errMalformed, t.Name, len(t.Columns), t.Key)
+		return fmt.Errorf("%w: table %.40q with %d columns, %d of them in its key", errMalformed, t.Name, len(t.Columns), t.Key)
 	}
 	wrong := func(columns int) func([]any) bool { return func(row []any) bool { return len(row) != columns } }
 	if slices.ContainsFunc(t.Rows, wrong(len(t.Columns))) || slices.ContainsFunc(t.DeletedKeys, wrong(t.Key)) {

@@ -126,7 +126,7 @@ func (c *claim) busy(err error) error {
 		return err
 	}
 	return fault.Hint(fault.New(fault.Busy, "another process has been opening %s for %s", c.names[0], agreeWait),
-		"see who holds %[1]s: fuser -v %[1]s", c.file.Name())
+		"find the process that holds %[1]s: fuser -v %[1]s", c.file.Name())
 }
 
 // close releases the claim, after the state is closed.

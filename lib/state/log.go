@@ -265,7 +265,7 @@ func (s *Store) Record(ctx context.Context, seq uint64) (*queue.Record, error) {
 		return t.records(`SELECT `+recordColumns+` FROM log WHERE seq = ?`, []any{seq})
 	}))
 	if r == nil && err == nil {
-		err = fault.Hint(fault.New(fault.Failed, "there is no entry %d in the queue", seq), "iwx-queue list --all")
+		err = fault.Hint(fault.New(fault.Failed, "no such entry %d in the queue", seq), "iwx-queue list --all")
 	}
 	return r, err
 }

@@ -181,7 +181,7 @@ func (r *recovery) check() error {
 		return err
 	}
 	if added > 0 {
-		return fault.Hint(fault.New(fault.Failed, "cannot recover: records added since the restore: %d; the lost ones belong before them", added),
+		return fault.Hint(fault.New(fault.Failed, "cannot recover: records added since the restore: %d; the lost ones would have to come before them", added),
 			"queue the lost entries that you still need again, and discard the rest: iwx-queue accept")
 	}
 	for i := range r.nodes {

@@ -114,7 +114,7 @@ func TestRecordsFitAPage(t *testing.T) {
 		equal(t, "records in a page", len(list), c.want)
 	}
 	_, err = s.Record(t.Context(), 4)
-	wantFault(t, err, fault.Failed, "there is no entry 4", "iwx-queue list")
+	wantFault(t, err, fault.Failed, "no such entry 4", "iwx-queue list")
 	p, err := s.PositionAt(t.Context(), 4)
 	must(t, err)
 	equal(t, "position of what is not there", p, queue.Position{})

@@ -51,7 +51,7 @@ func (s *Store) RevokeToken(ctx context.Context, id string, at time.Time) error 
 		case err != nil:
 			return err
 		case found == nil:
-			return fault.Hint(fault.New(fault.Failed, "there is no token %q", id), "iwx-node token list")
+			return fault.Hint(fault.New(fault.Failed, "no such token %q", id), "iwx-node token list")
 		case !found.UsedAt.IsZero():
 			return fault.Hint(fault.New(fault.Failed, "token %s has already been used: %s joined with it", id, found.Name), "iwx-node delete %s", found.Name)
 		}

@@ -29,7 +29,7 @@ func TestTokens(t *testing.T) {
 	must(t, err)
 	equal(t, "revoked at", list[0].RevokedAt, at(30)) // the first time counts
 	err = s.RevokeToken(t.Context(), "k9", at(40))
-	wantFault(t, err, fault.Failed, `there is no token "k9"`, "iwx-node token list")
+	wantFault(t, err, fault.Failed, `no such token "k9"`, "iwx-node token list")
 }
 
 func TestAdmit(t *testing.T) {

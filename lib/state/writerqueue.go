@@ -98,5 +98,5 @@ func unlock(f lockFile) {
 func (f lockFile) busy() error {
 	return fault.Hint(
 		fault.New(fault.Busy, "another process has been writing to the state for %s", writeWait),
-		"see who holds %[1]s: fuser -v %[1]s", f.file.Name())
+		"find the process that holds %[1]s: fuser -v %[1]s", f.file.Name())
 }

@@ -46,7 +46,7 @@ type Store struct{ Dir string }
 func (s Store) EnsureCA(clusterID string, now time.Time) (*CA, error) {
 	ca, err := s.CA()
 	if err == nil && ca.ClusterID() != clusterID {
-		return nil, fault.New(fault.Failed, "%s: is the CA of cluster %s, not %s", s.path(caCertFile), ca.ClusterID(), clusterID)
+		return nil, fault.New(fault.Failed, "%s: this is the CA of cluster %s, not %s", s.path(caCertFile), ca.ClusterID(), clusterID)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return ca, err

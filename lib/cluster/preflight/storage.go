@@ -131,5 +131,5 @@ func (h Host) mounts(ctx context.Context) Result {
 	if h.Storage.Server != "" {
 		return ok("%s can be mounted from %s", strings.Join(h.Storage.Paths(), " "), h.Storage.Server)
 	}
-	return ok("no other mounts or files are at %s", strings.Join(h.Storage.Paths(), " "))
+	return ok("nothing else is mounted or stored at %s", strings.Join(h.Storage.Paths(), " "))
 }

@@ -205,7 +205,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 			// named has the zone. If DNS still does not show it, named hides it from this server.
 			if dnsErr == nil {
 				if current, err := c.serial(ctx, w.zone); err != nil || current != serial {
-					dnsErr = errors.New("it serves the zone to others")
+					dnsErr = errors.New("it only serves the zone to other clients")
 				}
 			}
 			return nil

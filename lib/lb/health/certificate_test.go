@@ -96,8 +96,8 @@ func TestProbeCertificate(t *testing.T) {
 		{"good for any name", "mail.example", -day, 90 * day, "", ""},
 		{"of an address", "192.0.2.1", -day, 90 * day, "192.0.2.1", ""},
 		{"a wildcard", "*.example", -day, 90 * day, "mail.example", ""},
-		{"another name", "www.example", -day, 90 * day, "mail.example", "certificate is not for mail.example, but for www.example"},
-		{"no name", "", -day, 90 * day, "mail.example", "certificate is not for mail.example, but for no name"},
+		{"another name", "www.example", -day, 90 * day, "mail.example", "certificate is not valid for mail.example, only for www.example"},
+		{"no name", "", -day, 90 * day, "mail.example", "certificate is not valid for mail.example, only for no name"},
 		{"expired", "mail.example", -90 * day, -3*day - time.Hour, "mail.example", "certificate expired 3 days ago"},
 		{"just expired", "mail.example", -90 * day, -time.Hour - time.Minute, "mail.example", "certificate expired 1 hour ago"},
 		{"expires soon", "mail.example", -87 * day, 3*day + time.Hour, "mail.example", "certificate expires in 3 days"},
@@ -135,7 +135,7 @@ func TestProbeStartTLSErrors(t *testing.T) {
 		{"refused", SMTP, says("220 hello\r\n", "250 STARTTLS\r\n", "454 no entropy\r\n"), `STARTTLS: answered STARTTLS with "454 no entropy"`},
 		{"silent", POP3, says("+OK\r\n", "+OK\r\nSTLS\r\n.\r\n"), "STLS: connected, no answer to STLS within 300 ms"},
 		{"silent after it", IMAP, says("* OK\r\n", "* CAPABILITY STARTTLS\r\na OK\r\n", "a OK\r\n"), "STARTTLS: connected, no TLS handshake within 300 ms"},
-		{"no TLS", SMTP, says("220 hello\r\n", "250 STARTTLS\r\n", "220 go on\r\n", "what?\r\n"), `STARTTLS: does not speak TLS: it began with "what?"`},
+		{"no TLS", SMTP, says("220 hello\r\n", "250 STARTTLS\r\n", "220 go on\r\n", "what?\r\n"), `STARTTLS: does not speak TLS: it started with "what?"`},
 	} {
 		t.Run(string(tt.kind)+" "+tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -156,7 +156,7 @@ func (d *dialog) handshake() error {
 	if err := conn.Handshake(); err != nil {
 		var record tls.RecordHeaderError
 		if errors.As(err, &record) {
-			return &probeError{Failed, "does not speak TLS: it began with " + quote(string(record.RecordHeader[:]))}
+			return &probeError{Failed, "does not speak TLS: it started with " + quote(string(record.RecordHeader[:]))}
 		}
 		alert, isAlert := strings.CutPrefix(err.Error(), "remote error: tls: ")
 		switch {
@@ -200,7 +200,7 @@ func (d *dialog) certificateWarning(chain []*x509.Certificate) string {
 		if len(names) == 0 {
 			names = []string{"no name"}
 		}
-		return fmt.Sprintf("certificate is not for %s, but for %s", d.check.Host, quoteBare(strings.Join(names, ", ")))
+		return fmt.Sprintf("certificate is not valid for %s, only for %s", d.check.Host, quoteBare(strings.Join(names, ", ")))
 	case left < min(expiresSoon, leaf.NotAfter.Sub(leaf.NotBefore)/6):
 		return "certificate expires in " + days(left)
 	}

@@ -202,7 +202,7 @@ func TestCheckerGivesUp(t *testing.T) {
 		if v := w.Verdicts()["web1/http"]; v.State != Starting {
 			t.Errorf("when it goes on: %+v", v)
 		}
-		if strings.Contains(w.log.String(), "cut short") {
+		if strings.Contains(w.log.String(), "was interrupted") {
 			t.Error(w.log.String())
 		}
 	})

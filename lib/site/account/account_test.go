@@ -57,13 +57,13 @@ func TestUserComesAndGoes(t *testing.T) {
 		t.Error(got)
 	}
 	s.Shell, s.Suspended = "/bin/bash", true
-	differs(t, a, s, "user ann has shell /usr/sbin/nologin instead of /bin/bash", "user ann is not locked out, and its site is suspended")
+	differs(t, a, s, "user ann has shell /usr/sbin/nologin instead of /bin/bash", "user ann is not locked, although its site is suspended")
 	ensure(t, a, s)
 	if got := line(t, a, "shadow", "ann"); !strings.HasPrefix(got, "ann:!:") || !strings.HasSuffix(got, ":1:") {
 		t.Error(got)
 	}
 	s.Suspended = false
-	differs(t, a, s, "user ann expires on day 1 of shadow(5), and its site is not suspended")
+	differs(t, a, s, "user ann expires on day 1 in shadow(5), although its site is not suspended")
 	ensure(t, a, s)
 	if got := line(t, a, "passwd", "ann") + line(t, a, "shadow", "ann"); !strings.Contains(got, "/bin/bash") || strings.HasSuffix(got, ":1:") {
 		t.Error(got)
@@ -157,8 +157,8 @@ func TestForeignAccountStays(t *testing.T) {
 		spec site.Spec
 		want string
 	}{
-		{spec("ann", 20000), "user ann exists already, with id 1001:1001 instead of 20000"},
-		{spec("bob", 1001), "id 1001 of user bob belongs to user ann already"},
+		{spec("ann", 20000), "user ann already exists with id 1001:1001 instead of 20000"},
+		{spec("bob", 1001), "id 1001 of user bob already belongs to user ann"},
 	} {
 		if err := a.Ensure(t.Context(), tt.spec); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v, want %q", err, tt.want)

@@ -86,17 +86,17 @@ func (db *Database) find(spec *site.Spec) (passwdEntry, error) {
 	e, id := db.read(spec.User), fmt.Sprint(spec.UID)
 	switch other := db.otherWithID(spec.User, id); {
 	case e.found && (e.uid != id || e.gid != id):
-		return e, errForeign("user %s exists already, with id %s:%s instead of %s", spec.User, e.uid, e.gid, id)
+		return e, errForeign("user %s already exists with id %s:%s instead of %s", spec.User, e.uid, e.gid, id)
 	case e.group != "" && e.groupGID != id:
-		return e, errForeign("group %s exists already, with id %s instead of %s", spec.User, e.groupGID, id)
+		return e, errForeign("group %s already exists with id %s instead of %s", spec.User, e.groupGID, id)
 	case other != "":
-		return e, errForeign("id %s of user %s belongs to %s already", id, spec.User, other)
+		return e, errForeign("id %s of user %s already belongs to %s", id, spec.User, other)
 	}
 	return e, nil
 }
 
 func errForeign(format string, args ...any) error {
-	return fault.Hint(fault.New(fault.Failed, format, args...), "rename it, or give it another id, if it is not needed as it is")
+	return fault.Hint(fault.New(fault.Failed, format, args...), "if possible, rename the conflicting account or change its ID")
 }
 
 // read returns the account with a name, and the group with that name, without checking their ids: find does
@@ -157,9 +157,9 @@ func (e *passwdEntry) differences(spec *site.Spec) (list []difference) {
 		list = append(list, difference{"--shell", spec.Shell, fmt.Sprintf("has shell %s instead of %s", e.shell, spec.Shell)})
 	}
 	if want := expiry(spec); e.expires != want {
-		what := "is not locked out, and its site is suspended"
+		what := "is not locked, although its site is suspended"
 		if !spec.Suspended {
-			what = fmt.Sprintf("expires on day %s of shadow(5), and its site is not suspended", e.expires)
+			what = fmt.Sprintf("expires on day %s in shadow(5), although its site is not suspended", e.expires)
 		}
 		list = append(list, difference{"--expiredate", want, what})
 	}

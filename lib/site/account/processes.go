@@ -25,7 +25,7 @@ func (a Accounts) End(ctx context.Context, spec *site.Spec) (spared string) {
 	case spec.UID < a.UIDs.First || spec.UID > a.UIDs.Last:
 		return fmt.Sprintf("id %s is not in site.uid_range", id)
 	case isAncestor(spec.UID):
-		return "this command is one of them"
+		return "this command is running as that user"
 	}
 	const limit = 5 * time.Second // a process may wait for a dead NFS server, or a service may start it again
 	ctx, cancel := context.WithTimeout(ctx, limit)

@@ -53,7 +53,7 @@ func TestEnd(t *testing.T) {
 	start(20000, "ulimit -u 50; f() { while :; do sleep 0.01 & wait; done; }; f & f & f & echo ready; wait")
 	bob := start(20001, "echo ready; sleep 1000")
 	if os.Getenv("IWX_END") != "by" {
-		if why := a.End(t.Context(), &victim); why != "this command is one of them" || len(processesOf(20000)) < 3 {
+		if why := a.End(t.Context(), &victim); why != "this command is running as that user" || len(processesOf(20000)) < 3 {
 			t.Errorf("%q, and left are %v", why, processesOf(20000))
 		}
 		return

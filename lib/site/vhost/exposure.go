@@ -63,7 +63,7 @@ func (s *Server) Exposures(ctx context.Context, template *Template) (open []stri
 // text to append to the virtual host, and the attacks.
 func (s *Server) runTrial(ctx context.Context, template *Template, mounted bool, plan func(*trial) (extraConfig string, attacks []attack)) (open []string, err error) {
 	const limit = time.Minute // a request takes about a millisecond
-	ctx, cancel := fault.WithTimeout(ctx, limit, "attacking a site of template "+template.Name)
+	ctx, cancel := fault.WithTimeout(ctx, limit, "running attack tests on template "+template.Name)
 	defer cancel()
 	scratch, err := os.MkdirTemp("", "iwx-trial-*")
 	if err != nil {

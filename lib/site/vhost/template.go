@@ -99,7 +99,7 @@ func FindTemplate(root, name, syntax string) (*Template, error) {
 		}
 	}
 	file := filepath.Join(host.At(root).Templates, name+"."+syntax)
-	return nil, fault.Hint(fault.New(fault.Failed, "there is no template %q for %s", name, syntax),
+	return nil, fault.Hint(fault.New(fault.Failed, "no such template %q for %s", name, syntax),
 		"available templates: %s\nto create one: iwx-site template show default --syntax %s > %s", strings.Join(names, ", "), syntax, file)
 }
 

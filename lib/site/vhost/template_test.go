@@ -23,7 +23,7 @@ func TestTemplates(t *testing.T) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
-	if _, err := s.Render("none", Fields{}); err == nil || !strings.Contains(err.Error(), `no template "none" for nginx`) {
+	if _, err := s.Render("none", Fields{}); err == nil || !strings.Contains(err.Error(), `no such template "none" for nginx`) {
 		t.Error(err)
 	}
 }
@@ -67,7 +67,7 @@ func TestEmptyTemplate(t *testing.T) {
 		t.Errorf("%d templates, %v", len(list), err)
 	}
 	for _, name := range []string{"shop", "link", "other"} {
-		if _, err := FindTemplate(root, name, "apache"); err == nil || !strings.Contains(err.Error(), "there is no template") {
+		if _, err := FindTemplate(root, name, "apache"); err == nil || !strings.Contains(err.Error(), "no such template") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

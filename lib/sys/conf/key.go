@@ -190,7 +190,7 @@ func ParseDuration(text string) (time.Duration, error) { return input.Duration(t
 // later version reaches servers that did not change it.
 func DefaultFile() []byte {
 	var b strings.Builder
-	b.WriteString("# Settings of iwx, see iwx.toml(5). Every key is shown with its default.\n")
+	b.WriteString("# iwx settings; see iwx.toml(5). Every key is shown with its default.\n")
 	b.WriteString("# Changes take effect with: systemctl reload iwx-queued\n")
 	c, last := oneOfEach(), ""
 	for _, k := range keys(&c) {

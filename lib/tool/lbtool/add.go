@@ -122,7 +122,7 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 			return nil, err
 		}
 		if !b.Setup.HasVIP(addr) {
-			return nil, fault.Hint(fault.New(fault.Failed, "there is no virtual IP %s", addr), "iwx-lb vip add %[1]s", addr)
+			return nil, fault.Hint(fault.New(fault.Failed, "no such virtual IP %s", addr), "iwx-lb vip add %[1]s", addr)
 		}
 		vips = []netip.Addr{addr}
 	} else {
@@ -130,7 +130,7 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 			vips = append(vips, vip.Addr)
 		}
 		if vips == nil {
-			return nil, fault.Hint(fault.New(fault.Failed, "there is no virtual IP yet"), "iwx-lb vip add IP")
+			return nil, fault.Hint(fault.New(fault.Failed, "no virtual IPs yet"), "iwx-lb vip add IP")
 		}
 		if err := checkOnePerFamily(vips, "virtual IP"); err != nil {
 			return nil, err

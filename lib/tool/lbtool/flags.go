@@ -209,7 +209,7 @@ func noPolicy(word, vip string) error {
 	if vip != "" {
 		word += " on " + vip
 	}
-	return fault.Hint(fault.New(fault.Failed, "there is no policy for %s", word), "list the policies: iwx-lb list")
+	return fault.Hint(fault.New(fault.Failed, "no policy for %s", word), "list the policies: iwx-lb list")
 }
 
 // policiesFor returns the existing policies of the services at the virtual IP vip. With "", it returns them

@@ -115,7 +115,7 @@ func (v *vipDeleteVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	if !b.Setup.HasVIP(addr) {
-		c.Notef("there is no virtual IP %s; nothing changed", addr)
+		c.Notef("no such virtual IP %s; nothing changed", addr)
 		return nil
 	}
 	if err := inUse(&b.Setup, addr); err != nil {

@@ -108,7 +108,7 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 	if err := z.CheckOurs(ctx, domain); err != nil {
 		return nil, err
 	}
-	err = fault.New(fault.Failed, "there is no zone %s", domain)
+	err = fault.New(fault.Failed, "no such zone %s", domain)
 	for i := range domain {
 		if domain[i] == '.' && z.Find(domain[i+1:]) != nil {
 			return nil, fault.Hint(err, "specify the zone, %s, followed by the name, %s", domain[i+1:], domain[:i])
