@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -107,12 +108,31 @@ const idleSeconds = 300
 // the manager has closed the connection.
 const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
 
-// vanished is rsync's exit code if files were deleted while it ran.
-const vanished = 24
+// Exit codes of rsync.
+const (
+	partial  = 23 // some files were not copied
+	vanished = 24 // files were deleted while it ran
+)
 
-// copy runs rsync(1), with extra options, to make the directory to a copy of one of the manager's shares.
-// rsync talks to the manager through the connection from m.Open, and compares times to the nanosecond.
+// errTooDeep means that rsync has copied everything except paths that are longer than the kernel allows.
+var errTooDeep = errors.New("some paths are too long")
+
+// copy makes the directory to a copy of one of the manager's shares, with extra options for rsync(1). Any customer can
+// create a path that rsync cannot copy. rsync then skips its deletions, so copy runs it again to ignore that error.
 func (m *Mirror) copy(ctx context.Context, share, to string, options []string) error {
+	err := m.rsync(ctx, share, to, options)
+	if errors.Is(err, errTooDeep) {
+		err = m.rsync(ctx, share, to, append(slices.Clone(options), "--ignore-errors"))
+	}
+	if errors.Is(err, errTooDeep) {
+		return nil // the snapshots report these paths
+	}
+	return err
+}
+
+// rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
+// nanosecond.
+func (m *Mirror) rsync(ctx context.Context, share, to string, options []string) error {
 	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
@@ -133,10 +153,12 @@ func (m *Mirror) copy(ctx context.Context, share, to string, options []string) e
 	}
 	defer own.Close()
 	defer other.Close()
-	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
+	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
 	cmd := exec.CommandContext(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
 	output := &lastOutput{}
-	cmd.Stderr, cmd.ExtraFiles = output, []*os.File{other}
+	verdict := &complaints{}
+	both := io.MultiWriter(output, verdict)
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = both, both, []*os.File{other}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
@@ -155,9 +177,34 @@ func (m *Mirror) copy(ctx context.Context, share, to string, options []string) e
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if cmd.ProcessState.ExitCode() == partial && verdict.tooDeep && !verdict.other {
+			return errTooDeep
+		}
 		return fmt.Errorf("rsync: %w: %s", err, output)
 	}
 	return nil
+}
+
+// complaints sorts the lines that rsync prints.
+type complaints struct {
+	tooDeep, other bool
+	rest           string // without a newline yet
+}
+
+// Write implements io.Writer.
+func (c *complaints) Write(p []byte) (int, error) {
+	lines := strings.Split(c.rest+string(p), "\n")
+	for _, line := range lines[:len(lines)-1] {
+		begins := func(start string) bool { return strings.HasPrefix(line, start) }
+		switch {
+		case begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
+			c.tooDeep = true
+		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "IO error encountered", "rsync error: some files"}, begins):
+			c.other = true
+		}
+	}
+	c.rest = lines[len(lines)-1]
+	return len(p), nil
 }
 
 // Priority is that of rsync.

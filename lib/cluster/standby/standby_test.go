@@ -105,6 +105,23 @@ func TestMirror(t *testing.T) {
 	}
 }
 
+// TestLongPath: a customer's path that rsync cannot copy neither fails the mirror nor stops its deletions.
+func TestLongPath(t *testing.T) {
+	s := newShare(t)
+	must(t, os.WriteFile(filepath.Join(s.path, "old"), nil, 0o640))
+	_, err := s.Run(t.Context(), s.spec)
+	must(t, err)
+	root, err := os.OpenRoot(s.path)
+	must(t, err)
+	defer root.Close()
+	must(t, errors.Join(root.Remove("old"), root.MkdirAll(strings.Repeat(strings.Repeat("d", 200)+"/", 22), 0o755)))
+	_, err = s.Run(t.Context(), s.spec)
+	must(t, err)
+	if _, err := os.Lstat(filepath.Join(standby.Files(s.spec.Directory, "/srv/iwx"), "old")); !os.IsNotExist(err) {
+		t.Errorf("a deleted file is still there: %v", err)
+	}
+}
+
 // TestSameSecond: a file that changes twice in a second, and keeps its size, is copied twice.
 func TestSameSecond(t *testing.T) {
 	s := newShare(t)
