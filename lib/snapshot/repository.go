@@ -1,222 +1,181 @@
-// Package snapshot stores snapshots of the files of sites and mailboxes in a repository of restic(1),
-// and reads them. No other package runs restic.
+// Package snapshot keeps snapshots of sites, mailboxes and the manager's state in a restic(1) repository. No other
+// package runs restic. It works with restic 0.14 and later.
 //
-// The password of the repository is the file with the key of the cluster's CA. Every backup of the
-// manager has had this file since the setup, so anybody who can restore the manager can open the
-// repository, on any machine:
+// The repository has two passwords. The manager uses its CA key, pki/ca.key. The other is the public half of the
+// recovery key, which iwx never shows and no node has. So the recovery key alone opens the repository, and then the
+// state backup in it:
 //
-//	age -d -i recovery.key iwx.backup | tar -xv pki/ca.key
-//	restic -r REPOSITORY --password-file pki/ca.key snapshots
+//	restic -r REPOSITORY --password-command 'age-keygen -y recovery.key' snapshots
+//
+// Reading takes no lock in the repository, so it works when that is full or read-only. A lock file on the manager
+// keeps readers and pruning apart instead.
 package snapshot
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/site"
-	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
-
-// Source returns what a snapshot contains: the paths of those shares and mailboxes that exist, and root, the
-// directory that they are below (--root, or /).
-func Source(server *local.Server) (root string, paths []string) {
-	root = filepath.Join("/", server.Root)
-	for _, path := range append(server.Config.Storage.Paths(), mailserver.Mailboxes) {
-		if _, err := os.Stat(filepath.Join(root, path)); err == nil {
-			paths = append(paths, path)
-		}
-	}
-	return root, paths
-}
-
-// LostSites returns the sites whose files are missing on the manager.
-func LostSites(ctx context.Context, server *local.Server) ([]*site.Site, error) {
-	rows, err := server.Store.Sites(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var sites []*site.Site
-	for i := range rows {
-		if !rows[i].Deleted {
-			sites = append(sites, &rows[i].Site)
-		}
-	}
-	return account.Homes{Root: server.Root}.Lost(ctx, sites)
-}
 
 // Repository is the repository of a cluster.
 type Repository struct {
-	Location string // as restic takes it
+	Location string // for messages: without its password
+
+	location string // as restic takes it
 	settings conf.Backup
-	cluster  string
-	password string // file
-	cache    string
-	login    []string // variables of the environment
+	root     string   // the directory that the paths in snapshots are below: --root, or /
+	cluster  string   // the host name of its snapshots; "" if it is not known yet
+	caKey    string   // file; "" on a server that has only the recovery key
+	recovery string   // the public half of the recovery key
+	cache    string   // directory
+	login    []string // environment variables
+	lock     *os.File
+	version  []int // of restic, once known
 }
 
-// maxLogin limits the file that backup.environment names, in bytes.
-const maxLogin = 64 << 10
-
-// Open returns the repository that the settings name. It does not connect to it.
+// Open returns the repository that the settings name. It waits while old snapshots are being removed, but does not
+// connect to the repository. The caller closes it.
 func Open(ctx context.Context, server *local.Server) (*Repository, error) {
 	settings := server.Config.Backup
 	if settings.Repository == "" {
-		return nil, fault.Hint(fault.New(fault.Failed, "there are no snapshots of files: backup.repository is not set in %s", server.Paths.Config),
-			"name a place that is not on this server's disks: iwx.toml(5)")
+		return nil, fault.Hint(fault.New(fault.Failed, "there are no snapshots: backup.repository is not set in %s", server.Paths.Config),
+			"set it to a place outside this server: iwx-backup(7)")
 	}
 	r := &Repository{
-		Location: settings.Repository, settings: settings, cluster: server.Identity.ClusterName,
-		password: pki.Store{Dir: server.PKI}.CAKeyFile(), cache: server.Cache,
+		location: settings.Repository, settings: settings, root: filepath.Join("/", server.Root), cluster: server.Identity.ClusterName,
+		caKey: pki.Store{Dir: server.PKI}.CAKeyFile(), recovery: server.Identity.Recovery, cache: server.Cache,
 	}
-	if filepath.IsAbs(r.Location) {
-		r.Location = filepath.Join(server.Root, r.Location)
+	if filepath.IsAbs(r.location) {
+		r.location = filepath.Join(r.root, r.location)
 	}
 	if settings.Environment != "" {
-		text, err := input.ReadFile(ctx, filepath.Join("/", server.Root, settings.Environment), maxLogin)
-		if err != nil {
-			return nil, fault.Errorf("backup.environment: %w", err)
-		}
-		for line := range strings.Lines(string(input.Text(text))) {
-			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-				name, value, _ := strings.Cut(strings.TrimPrefix(line, "export "), "=")
-				if n := len(value) - 1; n > 0 && value[0] == value[n] && strings.ContainsAny(value[:1], `"'`) { // as in a script
-					value = value[1:n]
-				}
-				r.login = append(r.login, name+"="+value)
-			}
-		}
+		settings.Environment = filepath.Join(r.root, settings.Environment)
 	}
-	return r, atomicfile.MkdirAll(r.cache, 0o700)
+	return r, r.open(ctx, settings.Environment)
 }
 
-// ByHand returns a command of restic for an administrator.
-func (r *Repository) ByHand(command string) string {
-	return "restic -r " + r.Location + " --password-file " + r.password + " " + command
+// OpenWithKey returns the repository at location for a server that is not set up. recovery is the public half of the
+// recovery key, environment a file with the login or "", and cache a temporary directory.
+func OpenWithKey(ctx context.Context, location, environment, recovery, cache string) (*Repository, error) {
+	r := &Repository{location: location, settings: conf.Default().Backup, recovery: recovery, cache: cache}
+	return r, r.open(ctx, environment)
 }
 
-// endLimit is how long restic may take to remove its lock from the repository after an interrupt.
-const endLimit = 30 * time.Second
+func (r *Repository) open(ctx context.Context, environment string) (err error) {
+	r.Location = Redact(r.location)
+	if environment != "" {
+		if err := r.readLogin(ctx, environment); err != nil {
+			return err
+		}
+	}
+	if err := atomicfile.MkdirAll(r.cache, 0o700); err != nil {
+		return err
+	}
+	if r.lock, err = flock.Open(filepath.Join(r.cache, "lock")); err != nil {
+		return err
+	}
+	if err = r.await(ctx, flock.TryShare, "wait until old snapshots are removed"); err != nil {
+		r.Close()
+	}
+	return err
+}
 
-// restic runs restic(1) with args in dir, and passes its standard output to read, unless that is nil. It
-// returns the lines of restic's standard error, none after exit code 0. A snapshot that lacks unreadable
-// files is no error: the lines name these files.
-func (r *Repository) restic(ctx context.Context, dir string, read func(io.Reader) error, args ...string) (*messages, error) {
-	cmd := exec.CommandContext(ctx, "restic", append([]string{"--password-file", r.password, "--cache-dir", r.cache}, args...)...)
-	// The location can have a login, which customers would read in a command line.
-	cmd.Dir, cmd.Env = dir, append(append(os.Environ(), "RESTIC_REPOSITORY="+r.Location), r.login...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = endLimit
-	m := &messages{}
-	cmd.Stderr = m
-	out, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if errors.Is(err, exec.ErrNotFound) {
-		return m, fault.Hint(fault.New(fault.Failed, "restic(1), which stores the files, is not installed here"), "apt-get install restic; or from EPEL: dnf install restic")
-	}
+// Close lets other processes prune the repository.
+func (r *Repository) Close() { r.lock.Close() }
+
+// await takes the lock file with try, which is flock.TryShare or flock.TryLock.
+func (r *Repository) await(ctx context.Context, try func(*os.File) error, step string) error {
+	defer wait.AnnounceIfSlow(ctx, step)()
+	return wait.Until(ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
+		err := try(r.lock)
+		if errors.Is(err, flock.ErrTaken) {
+			return false, nil
+		}
+		return true, err
+	})
+}
+
+// maxLogin limits the file with the login, in bytes.
+const maxLogin = 64 << 10
+
+// readLogin reads environment variables from a file, which may be part of a shell script. It may repeat the
+// repository's location to add a password, but must not name another one.
+func (r *Repository) readLogin(ctx context.Context, file string) error {
+	text, err := input.ReadFile(ctx, file, maxLogin)
 	if err != nil {
-		return m, err
+		return fault.Errorf("the repository's login: %w", err)
 	}
-	var readErr error
-	if read != nil {
-		readErr = read(bufio.NewReader(out))
+	userinfo := regexp.MustCompile(`://[^/]*@`)
+	place := func(location string) string {
+		return strings.TrimRight(userinfo.ReplaceAllString(location, "://"), "/")
 	}
-	_, _ = io.Copy(io.Discard, out) // until it ends
-	err = cmd.Wait()
-	switch {
-	case ctx.Err() != nil:
-		return m, fault.ExplainTimeout(ctx, ctx.Err())
-	case err == nil:
-		m = &messages{} // nothing is missing: ssh(1) writes the banners of servers there too
-	case cmd.ProcessState.ExitCode() != incomplete:
-		return m, r.explain(err, m)
-	}
-	return m, readErr
-}
-
-// incomplete is the exit code of restic for a snapshot that lacks files which could not be read.
-const incomplete = 3
-
-// explain returns the error for a failed run, with the next command where that is known. restic has had
-// exit codes of its own for these errors only since version 0.17.
-func (r *Repository) explain(err error, m *messages) error {
-	text := m.String()
-	has := func(part string) bool { return strings.Contains(text, part) }
-	switch {
-	case has("already locked"):
-		_, who, _ := strings.Cut(text, "already locked")
-		who, _, _ = strings.Cut(strings.TrimPrefix(who, " exclusively"), "\n")
-		return fault.Hint(fault.New(fault.Busy, "repository %s is locked%s", r.Location, who),
-			"try again when that has ended; if that server is gone: %s", r.ByHand("unlock --remove-all"))
-	case has("wrong password"):
-		return fault.Hint(fault.New(fault.Failed, "repository %s has another password than this cluster's", r.Location), "it is of another cluster: name another in backup.repository of iwx.toml(5)")
-	case has("Is there a repository"), has("repository does not exist"):
-		return fault.Hint(fault.New(fault.Failed, "there is no repository at %s", r.Location), "see whether its disk is mounted, or its server can be reached: %s", r.ByHand("snapshots"))
-	case text == "":
-		text = err.Error()
-	}
-	return fault.Hint(fault.New(fault.Failed, "repository %s: %s", r.Location, text), "see what restic says: %s", r.ByHand("snapshots"))
-}
-
-// messages collects the first lines that restic writes to its standard error. It leaves out that files
-// have disappeared while they were read, as those of running programs do.
-type messages struct {
-	rest  []byte // without a newline yet
-	lines []string
-}
-
-const maxMessages = 10
-
-// Write implements io.Writer.
-func (m *messages) Write(data []byte) (int, error) {
-	m.rest = append(m.rest, data...)
-	for {
-		line, rest, found := bytes.Cut(m.rest, []byte("\n"))
-		if !found {
-			return len(data), nil
+	for line := range strings.Lines(string(input.Text(text))) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
 		}
-		m.add(string(line))
-		m.rest = rest
-	}
-}
-
-// add keeps a line of restic's standard error, unless it is empty, is about a file that has disappeared, or
-// there are maxMessages already.
-func (m *messages) add(line string) {
-	// With --json, versions since 0.17 write their last error as an object too.
-	var last struct {
-		Type    string `json:"message_type"`
-		Message string `json:"message"`
-	}
-	if json.Unmarshal([]byte(line), &last) == nil && last.Type == "exit_error" {
-		for text := range strings.Lines(last.Message) {
-			m.add(text)
+		name, value, _ := strings.Cut(strings.TrimPrefix(line, "export "), "=")
+		if n := len(value) - 1; n > 0 && value[0] == value[n] && strings.ContainsAny(value[:1], `"'`) {
+			value = value[1:n]
 		}
-		return
+		switch {
+		case name != "RESTIC_REPOSITORY":
+			r.login = append(r.login, name+"="+value)
+		case place(value) == place(r.location):
+			r.location = value
+		case value != r.settings.Repository:
+			return fault.Hint(fault.New(fault.Usage, "%s sets RESTIC_REPOSITORY to %s, but the repository is %s", file, Redact(value), r.Location),
+				"remove that line, and name the repository that has your snapshots in backup.repository: iwx.toml(5)")
+		}
 	}
-	text, fatal := strings.CutPrefix(strings.TrimSpace(line), "Fatal: ")
-	vanished := !fatal && strings.Contains(text, "no such file or directory")
-	if text != "" && !vanished && len(m.lines) < maxMessages {
-		m.lines = append(m.lines, text)
-	}
+	return nil
 }
 
-// String returns the messages, one on each line.
-func (m *messages) String() string { return strings.Join(m.lines, "\n") }
+// environ returns restic's environment. The location and the password go there, since customers can read a command
+// line. Variables that would select another repository or password are dropped.
+func (r *Repository) environ(withRecoveryKey bool) []string {
+	env := slices.DeleteFunc(slices.Concat(os.Environ(), r.login), func(v string) bool {
+		return strings.HasPrefix(v, "RESTIC_REPOSITORY") || strings.HasPrefix(v, "RESTIC_PASSWORD") || strings.HasPrefix(v, "RESTIC_KEY_HINT")
+	})
+	env = append(env, "RESTIC_REPOSITORY="+r.location, "RESTIC_CACHE_DIR="+r.cache, "RESTIC_PROGRESS_FPS=0.02")
+	if withRecoveryKey || r.caKey == "" {
+		return append(env, "RESTIC_PASSWORD="+r.recovery)
+	}
+	hint, _ := os.ReadFile(r.hintFile())
+	return append(env, "RESTIC_PASSWORD_FILE="+r.caKey, "RESTIC_KEY_HINT="+string(hint))
+}
+
+// Redact replaces the passwords in the location of a repository, or in a message that quotes one.
+func Redact(text string) string {
+	text = regexp.MustCompile(`(://[^:/@\s]*:)\S*@`).ReplaceAllString(text, "${1}***@")
+	return regexp.MustCompile(`(?i)(,\w*(pass|password|secret|key|token)=)[^,:\s]*`).ReplaceAllString(text, "${1}***") // rclone
+}
+
+// ByHand returns a restic command for an administrator.
+func (r *Repository) ByHand(command string) string {
+	if r.caKey == "" {
+		return "restic -r " + r.Location + " --password-command 'age-keygen -y recovery.key' " + command
+	}
+	return "restic -r " + r.Location + " --password-file " + r.caKey + " " + command
+}
+
+// directory returns the path of a repository on a local file system, or "".
+func (r *Repository) directory() string {
+	if dir := strings.TrimPrefix(r.location, "local:"); filepath.IsAbs(dir) {
+		return dir
+	}
+	return ""
+}

@@ -50,6 +50,12 @@ groups:
         annotations:
           summary: No snapshot has succeeded yet
           next: "on the manager: iwx-site snapshot"
+      - alert: IwxVerifyOld
+        expr: time() - iwx_verify_timestamp_seconds > 3 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The snapshots were last verified {{ $value | humanizeDuration }} ago
+          next: "on the manager: iwx-site verify --daily"
       - alert: IwxSnapshotOld
         expr: time() - iwx_snapshot_timestamp_seconds > 4 * 3600
         labels: {severity: warning}

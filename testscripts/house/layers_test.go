@@ -36,7 +36,7 @@ func layers() [][]string {
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
-		{"lib/mail", "lib/mail/accountlist", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
+		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
 		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators
@@ -49,12 +49,12 @@ func layers() [][]string {
 		{"lib/database", "lib/snapshot"},
 		// the desired and the observed state
 		{"lib/desired", "lib/nodestatus", "lib/nodestatus/await", "lib/nodestatus/logs"},
-		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/setup", "lib/ops/takeover"},
+		// changing the sites of a cluster
+		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

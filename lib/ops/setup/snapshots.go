@@ -18,49 +18,91 @@ import (
 const (
 	snapshotLate      = 4 * time.Hour      // for an hourly snapshot of files
 	firstSnapshotLate = 7 * 24 * time.Hour // for the first one, which stores all files
+	verifyLate        = 3 * 24 * time.Hour // for the daily verification
 )
 
-// reportFiles reports sites that have lost their files, and snapshots that fail or are late.
+// reportFiles reports sites and mailboxes that are missing, and the state of the snapshots.
 func (r *inspection) reportFiles() error {
 	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
 	defer cancel()
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {
 		r.add("files", "unknown", cli.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
-		r.add("files", "missing", cli.Failed, LostFiles(lost), "bring them back: iwx-site recover --all")
+		r.add("files", "missing", cli.Failed, LostFiles(lost), "restore them: iwx-site recover --all")
 	}
-	repository := r.Config.Backup.Repository
-	if repository == "" {
-		dumps, err := r.Store.LastSnapshot(r.ctx, "")
-		if !dumps.FailedAt.IsZero() {
-			r.add("snapshot", "failed", cli.Failed, "databases are as of an earlier dump: "+dumps.Error, "iwx-site snapshot")
-		}
+	last, err := r.Store.LastSnapshot(r.ctx, r.Config.Backup.Repository)
+	if err != nil {
 		return err
+	}
+	if last.Repository == "" {
+		if !last.FailedAt.IsZero() {
+			r.add("snapshot", "failed", cli.Failed, "not all databases were dumped: "+last.Error, "iwx-site snapshot")
+		}
+		r.Own = append(r.Own, cli.Condition{Kind: "repository", State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
+		return nil
 	}
 	if since, err := r.Store.MailLost(r.ctx); err != nil {
 		return err
 	} else if !since.IsZero() {
-		r.add("files", "missing", cli.Failed, LostMail, "bring them back: iwx-site recover --mail")
+		r.add("files", "missing", cli.Failed, LostMail, LostMailHint)
 	}
-	last, err := r.Store.LastSnapshot(r.ctx, repository)
-	r.Snapshot = last.At
-	hint := "make one: iwx-site snapshot"
+	r.reportSnapshot(last)
+	return r.reportVerification(last)
+}
+
+// withTimer adds to a hint how to see why a unit has not run.
+func (r *inspection) withTimer(hint, unit string) string {
 	if r.EnablesUnits() {
-		hint += "\nsee why there was none: systemctl status iwx-snapshot.timer; journalctl -u iwx-snapshot"
+		hint += "\ncheck the timer: systemctl status " + unit + ".timer; journalctl -u " + unit
 	}
-	since := "there is none yet"
+	return hint
+}
+
+// reportSnapshot reports the worst that is wrong with the last snapshot.
+func (r *inspection) reportSnapshot(last state.Snapshot) {
+	r.Snapshot = last.At
+	hint, since := r.withTimer("take one: iwx-site snapshot", "iwx-snapshot"), "there is none yet"
 	if !last.At.IsZero() {
-		since = "the last one was made " + local.Ago(r.ctx, last.At)
+		since = "the last one was taken " + local.Ago(r.ctx, last.At)
 	}
 	switch {
-	case err != nil:
-		return err
-	case !last.FailedAt.IsZero() && last.FailedAt.Equal(last.At):
-		r.add("snapshot", "in part", cli.Warning, last.Error, "iwx-site snapshot")
-	case !last.FailedAt.IsZero():
+	case !last.FailedAt.IsZero() && !last.FailedAt.Equal(last.At):
 		r.add("snapshot", "failed", cli.Failed, since+": "+last.Error, hint)
 	case r.isSnapshotLate(last):
 		r.add("snapshot", "overdue", cli.Warning, since, hint)
+	case !last.FailedAt.IsZero():
+		r.add("snapshot", "in part", cli.Warning, last.Error, "iwx-site snapshot")
+	}
+}
+
+// reportVerification reports what iwx-site verify has found, or that it no longer runs.
+func (r *inspection) reportVerification(last state.Snapshot) error {
+	list, err := r.Store.Verifications(r.ctx, last.Repository)
+	if err != nil || len(list) == 0 {
+		return err
+	}
+	whole := list[0] // every run records this one
+	var damage []string
+	for _, v := range list {
+		if v.Result == state.VerifiedDamaged && v.Detail != "" {
+			damage = append(damage, v.Detail)
+		}
+		if v.Part > 0 && (r.Verified.IsZero() || wait.NewestFirst(v.At, r.Verified, r.ctx.Now()) < 0) {
+			r.Verified = v.At
+		}
+	}
+	const hint = "iwx-site verify"
+	switch {
+	case len(damage) > 0:
+		r.add("verify", "damaged", cli.Failed, cli.JoinAtMost(damage, 3), hint)
+	case whole.Result == state.VerifiedFailed:
+		r.add("verify", "failed", cli.Failed, whole.Detail, hint)
+	case wait.Since(whole.At, r.ctx.Now()) > verifyLate:
+		r.add("verify", "overdue", cli.Warning, "the snapshots have not been verified for "+cli.Age(wait.Since(whole.At, r.ctx.Now())), r.withTimer(hint+" --daily", "iwx-verify"))
+	case whole.Result == state.VerifiedRepaired:
+		r.add("verify", "repaired", cli.Warning, whole.Detail, "check the repository's disk; the next verification clears this: "+hint+" --daily")
+	case whole.Detail != "":
+		r.Own = append(r.Own, cli.Condition{Kind: "verify", State: "in part", Advice: true, Detail: whole.Detail})
 	}
 	return nil
 }
@@ -92,5 +134,9 @@ func LostFiles(lost []*site.Site) string {
 	return "the files of " + cli.Count(len(lost), "site", "sites") + " are missing: " + cli.JoinAtMost(names, 10)
 }
 
-// LostMail is the message of restore and status about missing mailboxes.
-const LostMail = "the mailboxes of the lost manager are missing"
+// The message about missing mailboxes, and the next steps.
+const (
+	LostMail     = "the mailboxes are missing"
+	LostMailHint = "if their disk is not mounted, mount it, then: iwx-site snapshot\nif they are lost, restore them: iwx-site recover --mail\n" +
+		"to accept them as they are: touch " + snapshot.MailMarker + "; iwx-site snapshot"
+)

@@ -46,6 +46,7 @@ type Status struct {
 	Head     uint64
 	Backup   time.Time // the newest one on this server
 	Snapshot time.Time // the newest one of files
+	Verified time.Time // when snapshots were last verified
 	Profile  converge.Status
 	Exports  any // what a manager exports
 }

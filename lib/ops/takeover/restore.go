@@ -28,6 +28,8 @@ type RestoreOptions struct {
 	Force   bool       // replace the state of this cluster's manager
 	Yes     bool       // do not ask before that
 	DryRun  bool
+
+	repository string // the location that the backup is from; "" for a file
 }
 
 // restore is a run of Restore.
@@ -53,6 +55,9 @@ func Restore(here *setup.Host, file io.Reader, key string, o RestoreOptions) err
 		return fmt.Errorf("%s: %w", o.File, err)
 	}
 	defer u.close()
+	if err := u.useRepository(here, o.repository); err != nil {
+		return err
+	}
 	path, _ := filepath.Abs(o.File)
 	r := &restore{here, restoreFacts{RestoreOptions: o, Here: here.Identity, Was: u.identity, End: u.head.Seq, Doomed: filepath.Dir(path) == filepath.Clean(here.Backups)}, u}
 	if here.Identity != nil && here.IsManager() && !o.Force {
@@ -154,13 +159,20 @@ func (r *restore) finish() error {
 		r.Notef("its name in the cluster stays that of the lost manager, %s, which the zones have", r.Identity.Name)
 	}
 	r.PrintStart()
-	r.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
-	r.Hint("before you queue anything, take back the entries that nodes have: iwx-queue recover; or give them up: iwx-queue accept")
+	nodes, err := r.Store.Members(r.Ctx)
+	if err != nil {
+		return err
+	}
+	if len(nodes) > 0 {
+		r.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
+		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or give them up: iwx-queue accept")
+		r.Hint("remove each node that is lost too: iwx-node delete " + nodes[0].Name)
+	}
 	serveSites(r.Host)
 	err = warnOfLostSites(r.Host)
 	if r.backup.mailLost {
 		r.Warnf("%s", setup.LostMail)
-		r.Hint("bring them back: iwx-site recover --mail; or from your own backup")
+		r.Hint("restore them: iwx-site recover --mail; or copy them from your own backup")
 	}
 	return cmp.Or(err, r.Store.SetTakeover(r.Ctx, state.Takeover{Phase: string(Done), Backup: r.backup.Manifest.Created}))
 }

@@ -121,3 +121,52 @@ func renameNew(from string, dir int, name string) error {
 	}
 	return unix.Renameat(unix.AT_FDCWD, from, dir, name)
 }
+
+// Exchange swaps files or directories of a site with their counterparts in aside, a directory in the site's
+// directory. names are relative to both, and may be missing in one of them. It follows no link and deletes
+// nothing, so an interruption only leaves some of them unswapped.
+func (h Homes) Exchange(s *site.Site, aside string, names []string) error {
+	dir, err := os.OpenFile(filepath.Join("/", h.Root, s.Dir), os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	for _, name := range names {
+		if err := exchange(dir, path.Dir(name), path.Join(aside, path.Dir(name)), path.Base(name)); err != nil {
+			return &fs.PathError{Op: "replace", Path: filepath.Join(dir.Name(), name), Err: err}
+		}
+	}
+	return nil
+}
+
+// exchange swaps the entries called name of two directories below top.
+func exchange(top *os.File, liveDir, asideDir, name string) error {
+	live, err := openIn(top, liveDir, unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer live.Close()
+	aside, err := openIn(top, asideDir, unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer aside.Close()
+	l, a := int(live.Fd()), int(aside.Fd())
+	err = unix.Renameat2(l, name, a, name, unix.RENAME_EXCHANGE)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // one is missing, or this is NFS
+		const parked = ".iwx-replaced"
+		rename := func(from int, old string, to int, name string) error {
+			if err := unix.Renameat(from, old, to, name); !errors.Is(err, unix.ENOENT) {
+				return err
+			}
+			return nil
+		}
+		if err = rename(l, name, a, parked); err == nil {
+			err = rename(a, name, l, name)
+		}
+		if err == nil {
+			err = rename(a, parked, a, name)
+		}
+	}
+	return errors.Join(err, live.Sync(), aside.Sync())
+}

@@ -35,7 +35,7 @@ func counter(name, help string, labels ...string) metric {
 // label has a value for each site or entry, of which there can be thousands.
 type metrics struct {
 	info, records, attempts, state, pending, seen, failed, conditions           metric
-	backup, snapshot, mirror, certificate                                       metric
+	backup, snapshot, verify, mirror, certificate                               metric
 	balancer, up, weight, checked, checkTime, connections, otherConns, sessions metric
 }
 
@@ -54,6 +54,7 @@ func newMetrics() metrics {
 		mirror:      gauge("mirror_timestamp_seconds", "When the last complete copy of the shares on the standby began.", "server"),
 		backup:      gauge("backup_timestamp_seconds", "When the manager made its last backup."),
 		snapshot:    gauge("snapshot_timestamp_seconds", "When the last snapshot of the sites' files began."),
+		verify:      gauge("verify_timestamp_seconds", "When the snapshots were last verified."),
 
 		balancer:    gauge("lb_up", "Whether iwx-lb daemon answers, and its engine has what it should."),
 		up:          gauge("lb_server_up", "Whether a server works, by its checks.", "service", "server"),
@@ -161,6 +162,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 		return err
 	}
 	sendTime(c.snapshot, snapshot.At)
+	sendTime(c.verify, status.Verified)
 
 	// The virtual services.
 	balancing, err := c.server.Store.Balancing(c.ctx)

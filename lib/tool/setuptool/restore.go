@@ -5,25 +5,40 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
 
 type restoreVerb struct {
 	cli.Yes
-	File    string   `arg:"" complete:"file" help:"The backup."`
-	Key     string   `placeholder:"FILE" complete:"file" help:"File that holds the recovery key; - for standard input. Without it, the key is asked for."`
-	Address ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, beside the quorum IP."`
-	Ignore  []string `placeholder:"CHECK" complete:"check" help:"Go on although this check fails."`
-	Force   bool     `help:"Also on a server that is this cluster's manager: entries queued since the backup are given up."`
-	DryRun  bool     `help:"Verify the backup, make the checks, print what would be done, and do nothing."`
+	File        string   `arg:"" optional:"" complete:"file" help:"The backup file."`
+	Repository  string   `placeholder:"LOCATION" help:"Restore from the newest snapshot in this repository instead of a file."`
+	Environment string   `placeholder:"FILE" complete:"file" help:"File with the repository's login, as for backup.environment."`
+	At          string   `placeholder:"TIME" help:"Use the last snapshot up to this time, such as 'yesterday 14:30'."`
+	Key         string   `placeholder:"FILE" complete:"file" help:"File with the recovery key, or - for standard input (default: prompt for it)."`
+	Address     ip       `placeholder:"IP" complete:"address" help:"With --root, this server's own address."`
+	Ignore      []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
+	Force       bool     `help:"Restore even if this server is the cluster's manager; entries queued since the backup are lost."`
+	DryRun      bool     `help:"Verify the backup and run the checks, but change nothing."`
 }
 
 // Run makes this server the manager that the backup was made of. Nothing is
 // touched before all of the backup has been verified.
 func (v *restoreVerb) Run(c *cli.Context) error {
+	const hint = "iwx-cluster-setup restore FILE\niwx-cluster-setup restore --repository LOCATION"
+	switch {
+	case (v.File == "") == (v.Repository == ""):
+		return fault.Hint(fault.New(fault.Usage, "specify either a backup file or --repository"), hint)
+	case v.Repository == "" && v.Environment+v.At != "":
+		return fault.Hint(fault.New(fault.Usage, "--environment and --at need --repository"), hint)
+	}
 	here, err := setup.Open(c)
 	if err != nil {
 		return err
+	}
+	options := takeover.RestoreOptions{File: v.File, Address: v.Address.Addr, Ignore: v.Ignore, Force: v.Force, DryRun: v.DryRun, Yes: v.Yes.Yes}
+	if v.Repository != "" {
+		return v.fromRepository(c, here, options)
 	}
 	file, err := input.Open(c, v.File) // before somebody looks for the key
 	if err != nil {
@@ -34,7 +49,19 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return takeover.Restore(here, file, key, takeover.RestoreOptions{
-		File: v.File, Address: v.Address.Addr, Ignore: v.Ignore, Force: v.Force, DryRun: v.DryRun, Yes: v.Yes.Yes,
-	})
+	return takeover.Restore(here, file, key, options)
+}
+
+func (v *restoreVerb) fromRepository(c *cli.Context, here *setup.Host, options takeover.RestoreOptions) (err error) {
+	from := takeover.Repository{Location: v.Repository, Environment: v.Environment}
+	if v.At != "" {
+		if from.At, err = input.Time(v.At, c.Now().Local()); err != nil {
+			return fault.New(fault.Usage, "--at: %w", err)
+		}
+	}
+	key, err := local.RecoveryKey(c, v.Key)
+	if err != nil {
+		return err
+	}
+	return takeover.RestoreFromRepository(here, from, key, options)
 }

@@ -33,7 +33,8 @@ func Tool() cli.Tool {
 			"backup": `iwx-cluster-setup backup
 				iwx-cluster-setup backup /root/cluster.backup
 				iwx-cluster-setup backup - | ssh backup@store.example 'cat > cluster.backup'`,
-			"restore": `iwx-cluster-setup restore /root/cluster.backup --key recovery.key`,
+			"restore": `iwx-cluster-setup restore /root/cluster.backup --key recovery.key
+				iwx-cluster-setup restore --repository sftp:backup@store.example:/srv/iwx --key recovery.key`,
 			"promote": `iwx-cluster-setup promote --dry-run
 				iwx-cluster-setup promote
 				iwx-cluster-setup promote --fenced`,

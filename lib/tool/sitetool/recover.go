@@ -1,78 +1,122 @@
 package sitetool
 
 import (
-	"time"
+	"cmp"
 
 	"iwx/lib/cli"
+	"iwx/lib/database"
 	"iwx/lib/local"
+	"iwx/lib/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/recovery"
+	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
 
 type recoverVerb struct {
-	All      bool   `help:"All sites whose files or databases are missing."`
-	Mail     bool   `help:"The mailboxes: what is missing in them, also deleted messages."`
-	Database bool   `help:"The database instead of the files. If there is one, it stays, and the other comes beside it."`
-	At       string `placeholder:"TIME" help:"As they were at that time, such as 'yesterday 14:30'; without it, the newest that there are."`
-	Path     string `placeholder:"PATH" help:"Only this file or directory, below the directory of the site."`
-	To       string `placeholder:"DIR" help:"The new name of what is brought back."`
-	DryRun   bool   `help:"Print what would be brought back, and do nothing."`
-	Domain   string `arg:"" optional:"" complete:"site" help:"The site."`
+	All      bool     `help:"Restore all sites, databases and mailboxes that are missing."`
+	Mail     bool     `help:"Restore missing and deleted messages in all mailboxes."`
+	Mailbox  string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
+	Folder   string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
+	Database bool     `help:"Restore the database instead of the files, as a copy if it still exists."`
+	Table    []string `placeholder:"NAME" sep:"none" help:"Restore only this table of the database. May be repeated."`
+	Dump     string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace has kept in the site's directory."`
+	Replace  bool     `help:"Replace the live files and database, and keep their current state aside."`
+	At       string   `placeholder:"TIME" help:"Use the last snapshot up to this time, such as 'yesterday 14:30' (default: the newest)."`
+	Path     string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
+	To       string   `placeholder:"DIR" help:"Restore the files under this new name."`
+	User     string   `placeholder:"NAME" help:"Read from the home of this user, even if it was another site's."`
+	DryRun   bool     `help:"Print what would be restored, and change nothing."`
+	Domain   string   `arg:"" optional:"" complete:"site" help:"The site, which may have been deleted."`
 }
 
-// Run restores data from the snapshots: the files or the database of one site, those of all sites that have
-// lost theirs (--all), or the mailboxes (--mail).
-func (v *recoverVerb) Run(c *cli.Context, server *local.Server) error {
-	modes := 0
-	for _, is := range []bool{v.All, v.Mail, v.Domain != ""} {
-		if is {
-			modes++
-		}
+// Run restores one site or a part of it, everything that is missing, or mail.
+func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
+	if err := v.check(); err != nil {
+		return err
 	}
-	if v.Database && (v.Domain == "" || v.Path != "" || v.To != "") {
-		return fault.Hint(fault.New(fault.Usage, "--database is for one site, without --path and --to"), "iwx-site recover DOMAIN --database\niwx-site recover --all")
-	}
-	if modes != 1 || v.Domain == "" && (v.Path != "" || v.To != "") {
-		return fault.Hint(fault.New(fault.Usage, "name one site, or --all sites that have lost their files, or --mail"), "iwx-site recover DOMAIN\niwx-site recover --all")
-	}
-	var row *state.SiteRow
-	var err error
-	if v.Domain != "" {
-		if row, err = findFormer(c, server, v.Domain); err != nil {
-			return err
-		}
-	}
-	var until time.Time
-	switch {
-	case v.At != "":
-		if until, err = input.Time(v.At, c.Now().Local()); err != nil {
+	options := recovery.Options{User: v.User, DryRun: v.DryRun}
+	if v.At != "" {
+		if options.At, err = input.Time(v.At, c.Now().Local()); err != nil {
 			return fault.New(fault.Usage, "--at: %w", err)
 		}
-	case v.Mail: // later snapshots have only the mail that has arrived since the loss
-		if until, err = server.Store.MailLost(c); err != nil {
+	}
+	r := recovery.New(c, server, options)
+	switch {
+	case v.All:
+		return r.All(v.Mail)
+	case v.Mailbox != "":
+		address, err := mail.ParseOwn(v.Mailbox)
+		if err != nil {
+			return err
+		}
+		return r.Mail(address, v.Folder)
+	case v.Mail:
+		return r.Mail("", "")
+	}
+
+	s, former, err := findSite(c, server, v.Domain)
+	switch {
+	case err != nil:
+		return err
+	case former == nil, v.To != "":
+	case v.Path != "" || v.isDatabase():
+		return fault.Hint(fault.New(fault.Failed, "site %s was deleted", s.Domain),
+			"restore the whole site: iwx-site recover %[1]s\nor copy files elsewhere: iwx-site recover %[1]s --path PATH --to /root/%[1]s", s.Domain)
+	default:
+		var hadHome bool
+		if s, hadHome, err = r.Revive(former); err != nil || !hadHome || v.At == "" && !v.Replace {
 			return err
 		}
 	}
-	r := recovery.New(c, server, v.DryRun)
 	switch {
-	case v.All:
-		return r.All(until)
-	case v.Database:
-		return r.Database(&row.Site, until)
-	case v.Mail:
-		return r.Mail(until)
+	case v.isDatabase():
+		return r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
+	case v.Replace:
+		return r.Replace(s, v.Path)
 	}
-	return r.Files(&row.Site, v.Path, v.To, until)
+	return r.Files(s, v.Path, v.To)
 }
 
-// findFormer is sites.Find, and says how to get the files of a deleted site.
-func findFormer(c *cli.Context, server *local.Server, name string) (*state.SiteRow, error) {
-	row, err := sites.Find(c, server, name)
-	if err != nil && fault.HintOf(err) != "" {
-		err = fault.Hint(err, "iwx-site list\nif it was deleted, add it again with the same user, and then bring its files back: iwx-site add %s", name)
+func (v *recoverVerb) isDatabase() bool { return v.Database || v.Table != nil || v.Dump != "" }
+
+// check fails if the flags do not go together.
+func (v *recoverVerb) check() error {
+	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
+	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
+	switch {
+	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
+		return usage("--database, --table and --dump need a site, and take neither --path nor --to", "iwx-site recover DOMAIN --database\niwx-site recover --all")
+	case v.Dump != "" && v.At+v.User != "":
+		return usage("--dump reads no snapshot, and takes neither --at nor --user", "omit one of them")
+	case v.Folder != "" && v.Mailbox == "":
+		return usage("--folder needs --mailbox", "iwx-site recover --mailbox ADDRESS --folder NAME")
+	case (v.Domain != "") == (v.All || isMail), v.All && v.Mailbox != "":
+		return usage("specify either a site, --all, --mail or --mailbox", "iwx-site recover DOMAIN\niwx-site recover --all")
+	case v.Domain == "" && (v.Replace || cmp.Or(v.Path, v.To, v.User) != ""):
+		return usage("--replace, --path, --to and --user need a site", "iwx-site recover DOMAIN --replace")
+	case v.Replace && v.To != "":
+		return usage("--replace restores in place, and takes no --to", "omit one of them")
+	case v.User != "":
+		return site.CheckUser(v.User)
 	}
-	return row, err
+	return nil
+}
+
+// findSite returns the site with a name, or else the deleted site with that domain, which is then also former.
+func findSite(c *cli.Context, server *local.Server, name string) (s *site.Site, former *state.FormerSite, err error) {
+	row, missing := sites.Find(c, server, name)
+	if missing == nil {
+		return &row.Site, nil, nil
+	}
+	domain, err := site.ParseDomain(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if former, err = server.Store.FormerSite(c, domain); former == nil {
+		return nil, nil, cmp.Or(err, missing)
+	}
+	return &former.Site, former, nil
 }

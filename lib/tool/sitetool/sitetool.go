@@ -48,10 +48,10 @@ func Tool() cli.Tool {
 				iwx-site traffic --day example.org`,
 			"backups": `iwx-site backups example.org
 				iwx-site backups example.org --path public_html/index.html`,
-			"recover": `iwx-site recover example.org
-				iwx-site recover example.org --at 'yesterday 14:30' --path public_html/images
-				iwx-site recover example.org --path public_html --to public_html.old
-				iwx-site recover example.org --database
+			"recover": `iwx-site recover example.org --at 'yesterday 14:30' --replace
+				iwx-site recover example.org --path public_html/images
+				iwx-site recover example.org --table wp_posts --at '2 days ago'
+				iwx-site recover --mailbox ann@example.org --folder Sent
 				iwx-site recover --all`,
 			"template list": `iwx-site template list
 				iwx-site template list -H -o name,sites`,
@@ -87,9 +87,10 @@ type grammar struct {
 	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
 	Traffic  trafficVerb    `cmd:"" help:"List requests and bytes sent per site, across all servers."`
-	Backups  backupsVerb    `cmd:"" help:"List the snapshots that have files of a site."`
-	Recover  recoverVerb    `cmd:"" help:"Bring back files or the database of a site."`
-	Snapshot snapshotVerb   `cmd:"" help:"Store a snapshot of the files of all sites and mailboxes now."`
+	Backups  backupsVerb    `cmd:"" help:"List the snapshots that contain a site."`
+	Recover  recoverVerb    `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Snapshot snapshotVerb   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	Verify   verifyVerb     `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 	Template templateVerbs  `cmd:"" help:"Manage virtual host templates."`
 	Cron     cronVerbs      `cmd:"" help:"Manage the cron jobs of sites."`
 	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`

@@ -12,3 +12,12 @@ type snapshotVerb struct{}
 func (*snapshotVerb) Run(c *cli.Context, server *local.Server) error {
 	return recovery.Snapshot(c, server)
 }
+
+type verifyVerb struct {
+	Daily bool `help:"Verify only today's share, as the timer does; 28 runs cover everything."`
+}
+
+// Run verifies the snapshots.
+func (v *verifyVerb) Run(c *cli.Context, server *local.Server) error {
+	return recovery.Verify(c, server, v.Daily)
+}

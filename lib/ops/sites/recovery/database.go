@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"path/filepath"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
@@ -41,33 +40,37 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 	return failed.Join()
 }
 
-// Database restores the database of a site from a dump. If until is zero, it uses the dump in the site's
-// home, if there is one. Otherwise it uses the newest dump in the snapshots up to that time.
-func (r *Recovery) Database(s *site.Site, until time.Time) error {
-	if s.Database == "" {
-		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "make one: iwx-site edit %s --database", s.Domain)
+// Database restores the database of a site as request says. request.Dump names a file, absolute or in the site's
+// directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
+func (r *Recovery) Database(s *site.Site, request database.Request) error {
+	switch {
+	case s.Database == "":
+		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
+	case request.Dump != "":
+		request.Dump = r.absolute(s, request.Dump)
+		// Root must not read through a customer's link.
+		if dir := filepath.Dir(request.Dump); dir != r.onDisk(s.Dir) {
+			if err := onlyRoot(dir); err != nil {
+				return fault.Hint(err, "copy the dump to /root first")
+			}
+		}
+		return r.loadDatabase(s, request)
+	case r.At.IsZero() && r.User == "" && r.exists(database.DumpOf(s)):
+		request.Dump = r.onDisk(database.DumpOf(s))
+		return r.loadDatabase(s, request)
 	}
-	from := database.DumpOf(s)
-	if until.IsZero() && r.exists(from) {
-		return r.loadDatabase(s, database.Request{Dump: filepath.Join("/", r.Root, from)})
-	}
-	if err := r.openSnapshots(until); err != nil {
-		return err
-	}
-	found, err := r.newestCopy(from)
+	found, _, err := r.newest(s, database.DumpName)
 	if err != nil {
 		return err
-	}
-	if found == nil {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has a dump of database %s", r.before, s.Database), "see what there is: iwx-site backups %s --path %s", s.Domain, database.DumpName)
 	}
 	parent, err := r.homes.MakeParent(s)
 	if err != nil {
 		return err
 	}
-	return r.restore(found, from, parent, func(stage string) error {
-		return r.loadDatabase(s, database.Request{Dump: filepath.Join(stage, from)})
-	})
+	return r.restore(parent, func(stage staged) error {
+		request.Dump = stage.path(found.Path)
+		return r.loadDatabase(s, request)
+	}, found)
 }
 
 // loadDatabase restores a site's database as request says, and reports the result; a dry run only describes it.
@@ -83,9 +86,9 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	}
 	defer restore.Close()
 	switch {
-	case r.dryRun && restore.Replaces:
+	case r.DryRun && restore.Replaces:
 		return r.ctx.Printf("would replace %s, and keep the present state\n", restore)
-	case r.dryRun:
+	case r.DryRun:
 		return r.ctx.Printf("would restore %s\n", restore)
 	}
 	ended := r.ctx.AnnounceIfSlow("restore " + restore.String())
@@ -113,7 +116,7 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 // refreshLogin rewrites the files with a site's database login, which may name another server or an earlier
 // password after a restore. It leaves them alone if the customer has changed the password.
 func (r *Recovery) refreshLogin(s *site.Site) error {
-	if s.Database == "" || r.dryRun {
+	if s.Database == "" || r.DryRun {
 		return nil
 	}
 	server, err := database.Open(r.ctx, r.Server)

@@ -1,410 +1,239 @@
-// Package recovery stores snapshots of the files and databases of sites, and of the mailboxes, and brings them back. Package
-// history has the repository.
+// Package recovery takes snapshots of sites, databases and mailboxes, verifies them, and restores from them. Package
+// snapshot runs restic, and package database runs MariaDB.
+//
+// Every restore goes through a stage, a directory that only root can enter, and then renames the files into place.
+// So a failure leaves the live data as it was, and nothing is ever overwritten: what a rollback replaces is kept.
 package recovery
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/sites"
-	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
-// Recovery brings files and databases back from the snapshots.
+// Options apply to all restores of a Recovery.
+type Options struct {
+	At     time.Time // use no later snapshot; zero for any
+	User   string    // read a site's files from the home of this user, whichever site had it then
+	DryRun bool      // only print what would be restored
+}
+
+// Recovery restores from the snapshots.
 type Recovery struct {
 	*local.Server
+	Options
 	ctx        *cli.Context
 	homes      account.Homes
-	repository *snapshot.Repository
-	snapshots  []snapshot.Snapshot // that can be used, the newest first
-	has        int                 // place in snapshots of the one that had the last path
-	before     string              // " before TIME", or ""
-	dryRun     bool
+	repository *snapshot.Repository // nil before open
+	snapshots  []snapshot.Snapshot  // up to At, the newest first
 }
 
-// New returns a recovery. A dry run prints what would be brought back.
-func New(c *cli.Context, server *local.Server, dryRun bool) *Recovery {
-	return &Recovery{Server: server, ctx: c, homes: account.Homes{Root: server.Root}, dryRun: dryRun}
+// New returns a Recovery, which does not connect to the repository until it needs a snapshot.
+func New(c *cli.Context, server *local.Server, options Options) *Recovery {
+	return &Recovery{Server: server, Options: options, ctx: c, homes: account.Homes{Root: server.Root}}
 }
 
-// Files restores the path given, in the directory of a site, from the newest snapshot up to the time until;
-// zero means any time. to is the destination. With "", the files return to their place if that is free, and
-// otherwise go beside it.
-func (r *Recovery) Files(s *site.Site, given, to string, until time.Time) error {
-	if err := r.openSnapshots(until); err != nil {
-		return err
-	}
-	what, err := PathIn(r.Server, s, given)
-	if err != nil {
-		return err
-	}
-	return r.restorePath(s, what, to)
-}
-
-// openSnapshots opens the repository, and lists its snapshots in r.snapshots. Unless until is zero, it keeps
-// only those up to that time. It fails if none is left.
-func (r *Recovery) openSnapshots(until time.Time) (err error) {
-	if r.repository, err = snapshot.Open(r.ctx, r.Server); err != nil {
-		return err
-	}
-	defer r.ctx.AnnounceIfSlow("read " + r.repository.Location)()
-	if r.snapshots, err = r.repository.Snapshots(r.ctx, r.ctx.Now()); err != nil {
-		return err
-	}
-	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has no snapshots yet", r.repository.Location), "make one: iwx-site snapshot")
-	}
-	if until.IsZero() {
+// connect opens the repository and lists its snapshots, once.
+func (r *Recovery) connect() (err error) {
+	if r.repository != nil {
 		return nil
 	}
-	oldest := r.snapshots[len(r.snapshots)-1]
-	r.before = " before " + timeText(until)
-	r.snapshots = slices.DeleteFunc(r.snapshots, func(s snapshot.Snapshot) bool { return s.Time.After(until) })
-	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "there is no snapshot%s: the oldest is of %s", r.before, timeText(oldest.Time)), "to have that one: --at '%s'", timeText(oldest.Time))
-	}
-	return nil
-}
-
-// timeText returns a time as tables have it, and as --at takes it.
-func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
-
-// newestCopy returns the copy of a path in the newest snapshot that has it, or nil. A search is slow in a
-// snapshot that has the path, and quick in the others. So it searches in batches: first the snapshots that
-// lacked the previous path, then the one that had it (r.has), then batches of older ones that double in size.
-func (r *Recovery) newestCopy(path string) (*snapshot.Copy, error) {
-	from, to := 0, r.has
-	for more := 1; from < len(r.snapshots); more *= 2 {
-		copies, err := r.repository.Copies(r.ctx, path, r.snapshots[from:to]...)
-		if err != nil {
-			return nil, err
-		}
-		if len(copies) > 0 {
-			r.has = slices.IndexFunc(r.snapshots, func(s snapshot.Snapshot) bool { return s.ID == copies[0].ID })
-			return &copies[0], nil
-		}
-		from, to = to, min(to+max(more/2, 1), len(r.snapshots))
-	}
-	return nil, nil
-}
-
-// restorePath restores the path what, relative to the directory of a site, from its newest snapshot to the
-// destination to. With "" as destination, it uses the original place if that is free, and otherwise a new
-// directory recovered-TIME in the site's directory. It never overwrites anything.
-func (r *Recovery) restorePath(s *site.Site, what, to string) error {
-	from := path.Join(s.Dir, what)
-	found, err := r.newestCopy(from)
+	repository, err := snapshot.Open(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
-	if found == nil && what == "." {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has %s", r.before, from),
-			"put the files of your own backup there, or begin with none: mkdir %s; then: iwx-site sync --all", path.Join("/", r.Root, s.Dir))
-	}
-	if found == nil {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has %s", r.before, from), "paths begin in %s, such as public_html/index.html; see what there is: iwx-site backups %s", s.Dir, s.Domain)
-	}
-	if to != "" && !host.Within(r.absolute(s, to), path.Join("/", r.Root, s.Dir)) {
-		return r.restoreOutside(s, found, from, r.absolute(s, to))
-	}
-
-	// Choose the destination (place), and the part of the restored tree that moves there (moved). Both are
-	// relative to the directory of the site.
-	place, moved := what, what
-	switch {
-	case to != "":
-		if place, err = filepath.Rel(path.Join("/", r.Root, s.Dir), r.absolute(s, to)); err != nil {
-			return err
-		}
-	case r.exists(path.Join(s.Dir, what)):
-		moved = "."
-		place = "recovered-" + found.Time.Local().Format("20060102-150405")
-		for n := 2; r.exists(path.Join(s.Dir, place)); n++ {
-			place = fmt.Sprintf("recovered-%s.%d", found.Time.Local().Format("20060102-150405"), n)
-		}
-	}
-	at := path.Join("/", r.Root, s.Dir, place)
-	taken := fault.Hint(fault.New(fault.Failed, "%s is there already", at), "choose a new name: --to NAME; or leave --to out")
-	if to != "" && r.exists(path.Join(s.Dir, place)) {
-		return taken
-	}
-	if r.dryRun {
-		return r.printPlan(found, from, at)
-	}
-	parent, err := r.homes.MakeParent(s)
-	if err != nil {
-		return err
-	}
-	first, last := r.Config.Site.UIDs()
-	err = r.restore(found, from, parent, func(stage string) error {
-		return r.homes.PutBack(filepath.Join(stage, s.Dir, moved), s, place, site.UIDs{First: first, Last: last})
-	})
-	switch {
-	case errors.Is(err, fs.ErrExist):
-		return taken
-	case errors.Is(err, fs.ErrNotExist) && what != ".":
-		return fault.Hint(fault.New(fault.Failed, "%s is missing, too", path.Dir(at)), "bring that back: iwx-site recover %s --path %s", s.Domain, queue.Quote(path.Dir(place)))
-	case err != nil:
-		return err
-	}
-	r.ctx.Notef("%s: %s, %s, of %s", at, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), timeText(found.Time))
-	if place != what && to == "" {
-		if what == "." {
-			what = site.RootName
-		}
-		r.ctx.Hint(fmt.Sprintf("to copy them over the present ones, as the site's user: runuser -u %s -- cp -rT --preserve=timestamps %s %s",
-			s.User, queue.Quote(path.Join(at, what)), queue.Quote(path.Join("/", r.Root, s.Dir, what))))
-	}
-	return nil
-}
-
-// absolute returns the path that --to names.
-func (r *Recovery) absolute(s *site.Site, to string) string {
-	if !path.IsAbs(to) {
-		return path.Join("/", r.Root, s.Dir, to)
-	}
-	return path.Clean(to)
-}
-
-func (r *Recovery) exists(name string) bool {
-	_, err := os.Lstat(path.Join("/", r.Root, name))
-	return !errors.Is(err, fs.ErrNotExist)
-}
-
-func (r *Recovery) printPlan(found *snapshot.Copy, from, to string) error {
-	return r.ctx.Printf("would bring back %s of %s, %s, %s, to %s\n", from, timeText(found.Time), cli.Count(found.Files, "file", "files"), cli.Size(found.Size), to)
-}
-
-// restoreOutside restores the path from, of the snapshot copy found, to the new path to outside the site's
-// directory. Only root may be able to change the directories above to: another user could redirect the files
-// with a link.
-func (r *Recovery) restoreOutside(s *site.Site, found *snapshot.Copy, from, to string) error {
-	if err := onlyRoot(path.Dir(to)); err != nil {
-		return fault.Hint(err, "choose a directory in /root, or a name in the directory of the site: --to old")
-	}
-	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
-		return fault.Hint(fault.New(fault.Failed, "%s is there already", to), "choose a new name")
-	}
-	if r.dryRun {
-		return r.printPlan(found, from, to)
-	}
-	err := r.restore(found, from, path.Dir(to), func(stage string) error { return atomicfile.RenameNew(filepath.Join(stage, from), to) })
-	if err == nil {
-		r.ctx.Notef("%s: %s, %s, of %s; they belong to id %d", to, cli.Count(found.Files, "file", "files"), cli.Size(found.Size), timeText(found.Time), s.UID)
+	r.ctx.Cleanup(repository.Close)
+	defer r.ctx.AnnounceIfSlow("read " + repository.Location)()
+	if r.snapshots, err = repository.Snapshots(r.ctx, r.ctx.Now()); err == nil {
+		r.repository = repository
 	}
 	return err
 }
 
-// onlyRoot fails if another user than root could replace a part of the path by a link.
-func onlyRoot(dir string) error {
-	for at := dir; ; at = path.Dir(at) {
-		info, err := os.Lstat(at)
-		if err != nil {
-			return err
-		}
-		owner := info.Sys().(*syscall.Stat_t).Uid
-		if !info.IsDir() || owner != 0 || info.Mode().Perm()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0 {
-			return fault.New(fault.Failed, "root does not write to %s: others can change %s", dir, at)
-		}
-		if at == "/" {
-			return nil
-		}
-	}
-}
-
-// restore extracts the path from, of the snapshot copy found, into a temporary directory inside near, and
-// calls place to move the files from there. It fails beforehand if the disk lacks room.
-func (r *Recovery) restore(found *snapshot.Copy, from, near string, place func(stage string) error) error {
-	disk, err := host.FilesystemOf(near)
-	if err != nil {
+// open is connect, and fails unless there is a snapshot up to r.At.
+func (r *Recovery) open() (err error) {
+	if err := r.connect(); err != nil {
 		return err
 	}
-	if disk.Free < uint64(found.Size) {
-		return fault.Hint(fault.New(fault.Failed, "no room for %s: it has %s, and the disk that holds %s has %s left", from, cli.Size(found.Size), near, cli.Size(int64(disk.Free))), "make room: df %s", near)
+	if len(r.snapshots) == 0 {
+		return fault.Hint(fault.New(fault.Failed, "%s has no snapshots yet", r.repository.Location), "take one: iwx-site snapshot")
 	}
-	stage, err := snapshot.NewStage(near)
+	list, err := snapshot.Until(r.snapshots, r.At)
+	if err == nil {
+		r.snapshots = list
+	}
+	return err
+}
+
+// timeText returns a time as tables show it, and as --at takes it.
+func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
+
+// notFound returns the error that no snapshot has something.
+func (r *Recovery) notFound(what string) error {
+	if r.At.IsZero() {
+		return fault.New(fault.Failed, "no snapshot has %s", what)
+	}
+	return fault.New(fault.Failed, "no snapshot before %s has %s", timeText(r.At), what)
+}
+
+// origin says where, and since when, the snapshots have the files of a site.
+type origin struct {
+	dir   string
+	since time.Time // before that, dir may have been another site's
+}
+
+func (o origin) has(c snapshot.Copy) bool { return !c.Time.Before(o.since) }
+
+// own returns those of the snapshots in which the directory is the site's.
+func (o origin) own(list []snapshot.Snapshot) []snapshot.Snapshot {
+	return slices.DeleteFunc(slices.Clone(list), func(s snapshot.Snapshot) bool { return s.Time.Before(o.since) })
+}
+
+// originOf returns the origin of a site's files.
+func (r *Recovery) originOf(s *site.Site) (origin, error) {
+	if r.User != "" {
+		return origin{dir: path.Join(path.Dir(s.Dir), r.User)}, nil
+	}
+	former, err := r.Store.FormerSiteOfUser(r.ctx, s.User)
+	if former != nil && former.Domain == s.Domain {
+		return origin{s.Dir, former.Since}, nil
+	}
+	return origin{s.Dir, s.CreatedAt}, err
+}
+
+// newest returns the newest copy of what, a path relative to the directory of a site. dir is that directory in the
+// snapshot.
+func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir string, err error) {
+	o, err := r.originOf(s)
+	if err == nil {
+		err = r.open()
+	}
+	if err != nil {
+		return found, "", err
+	}
+	from := path.Join(o.dir, what)
+	own := o.own(r.snapshots)
+	defer r.ctx.AnnounceIfSlow("search the snapshots for " + from)()
+	copies, err := r.repository.Newest(r.ctx, []string{from}, own, o.has)
+	if err != nil || len(copies) > 0 {
+		return copies[from], o.dir, err
+	}
+	hint := "list the snapshots of the site: iwx-site backups " + s.Domain
+	if what != "." {
+		hint = "paths are relative to " + s.Dir + ", as in public_html/index.html; " + hint
+	}
+	if len(own) < len(r.snapshots) {
+		hint += "\nto search snapshots that are older than the site, name their user: --user " + s.User
+	}
+	return found, "", fault.Hint(r.notFound(from), "%s", hint)
+}
+
+// Backups returns the copies of a path in the directory of a site, the newest first, with the path in the snapshots and
+// the repository's location.
+func (r *Recovery) Backups(s *site.Site, given string) (copies []snapshot.Copy, from, location string, err error) {
+	what, err := pathIn(r.Server, s, given)
+	if err != nil {
+		return nil, "", "", err
+	}
+	o, err := r.originOf(s)
+	if err == nil {
+		err = r.connect()
+	}
+	if err != nil {
+		return nil, "", "", err
+	}
+	from = path.Join(o.dir, what)
+	defer r.ctx.AnnounceIfSlow("search the snapshots for " + from)()
+	copies, err = r.repository.Copies(r.ctx, []string{from}, o.own(r.snapshots)...)
+	return copies, from, r.repository.Location, err
+}
+
+// onDisk returns the path of a file of this server, with --root.
+func (r *Recovery) onDisk(name ...string) string {
+	return filepath.Join(append([]string{"/", r.Root}, name...)...)
+}
+
+func (r *Recovery) exists(name ...string) bool {
+	_, err := os.Lstat(r.onDisk(name...))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// describe returns the size and the time of a copy.
+func describe(c snapshot.Copy) string {
+	return cli.Count(c.Files, "file", "files") + ", " + cli.Size(c.Size) + ", from " + timeText(c.Time)
+}
+
+func (r *Recovery) printPlan(c snapshot.Copy, to string) error {
+	return r.ctx.Printf("would restore %s (%s) to %s\n", c.Path, describe(c), to)
+}
+
+// errDamaged is wrapped by the error about files that a restore had to leave out.
+var errDamaged = errors.New("the repository is damaged")
+
+// staged is the result of extracting copies from a snapshot.
+type staged struct {
+	root    string // the paths of the copies are below it
+	damaged error  // names the files that are missing because the repository is damaged
+}
+
+func (s staged) path(name ...string) string {
+	return filepath.Join(append([]string{s.root}, name...)...)
+}
+
+// restore extracts copies, all from one snapshot, into a stage in the directory near, and calls place to move them from
+// there. It fails beforehand if the disk has no room. It places what is intact, and then returns the damage as an error.
+func (r *Recovery) restore(near string, place func(staged) error, copies ...snapshot.Copy) error {
+	var paths []string
+	var size int64
+	for _, c := range copies {
+		paths, size = append(paths, c.Path), size+c.Size
+	}
+	what := cli.JoinAtMost(paths, 2)
+	stage, err := snapshot.NewStage(near) // first, since it frees the space of interrupted restores
 	if err != nil {
 		return err
 	}
 	defer stage.Remove()
-	defer r.ctx.AnnounceIfSlow("bring back " + from)()
-	files := filepath.Join(stage.Dir, "files") // restic may change the mode of this directory
-	if err := r.repository.Restore(r.ctx, found.Snapshot, from, files); err != nil {
-		return err
-	}
-	return place(files)
-}
-
-// All restores the files and databases of all sites that have lost them. It first makes the users and virtual
-// hosts, which a manager on a new server lacks, so that each site is served as soon as its files are back.
-func (r *Recovery) All(until time.Time) error {
-	lost, err := snapshot.LostSites(r.ctx, r.Server)
+	disk, err := host.FilesystemOf(near)
 	if err != nil {
 		return err
 	}
-	if len(lost) == 0 {
-		databases, err := r.restoreLostDatabases()
-		if databases == 0 && err == nil {
-			r.ctx.Notef("nothing to bring back: all sites have their files")
-		}
-		return err
+	if disk.Free < uint64(size) {
+		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, and the disk of %s has %s free", what, cli.Size(size), near, cli.Size(int64(disk.Free))),
+			"free some space: df %s", near)
 	}
-	if err := r.openSnapshots(until); err != nil {
-		return err
-	}
-	var failed fault.List
-	if !r.dryRun {
-		if err := r.repair(sites.WithoutHomes); err != nil {
-			failed.Add(fault.Hint(fault.Errorf("this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
-		}
-	}
-	for _, s := range lost {
-		if err := r.restorePath(s, ".", ""); err != nil { // all of it, to its own place
-			if r.ctx.Err() != nil {
-				return err
-			}
-			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
-		}
-	}
-	if !r.dryRun && len(failed) == 0 {
-		failed.Add(r.repair(sites.WithHomes))
-	}
-	if _, err := r.restoreLostDatabases(); err != nil {
-		failed.Add(err)
-	}
-	return failed.Join()
-}
-
-// repair makes the sites on this server what the state says, with their homes or without.
-func (r *Recovery) repair(homes bool) error {
-	defer r.ctx.AnnounceIfSlow("make the users and virtual hosts of the sites")()
-	editor, err := sites.Lock(r.ctx, r.Server)
+	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target
+	done := r.ctx.AnnounceIfSlow("restore " + what)
+	skipped, err := r.repository.Restore(r.ctx, copies[0].Snapshot, paths, result.root)
+	done()
 	if err != nil {
 		return err
 	}
-	defer editor.Unlock() // others can change sites while files are copied
-	return editor.Repair(r.ctx, homes)
-}
-
-// Mail restores the messages and folders that are missing in the mailboxes, from the newest snapshot up to
-// the time until; zero means any time. Mail that has arrived since then stays.
-func (r *Recovery) Mail(until time.Time) error {
-	if err := r.openSnapshots(until); err != nil {
+	if len(skipped.TooDeep) > 0 {
+		r.ctx.Warnf("cannot restore %s: the path is too long", fault.Shorten(skipped.TooDeep[0], 120))
+	}
+	if len(skipped.Damaged) > 0 {
+		result.damaged = fault.Hint(fault.New(fault.Failed, "%w, so the snapshot from %s lacks %s: %s",
+			errDamaged, timeText(copies[0].Time), cli.Count(len(skipped.Damaged), "file", "files"), cli.JoinAtMost(skipped.Damaged, 20)),
+			"repair the repository: iwx-site verify\nor try an older snapshot: --at TIME")
+		if len(paths) == 1 && slices.Contains(skipped.Damaged, paths[0]) {
+			return result.damaged
+		}
+	}
+	if err := place(result); err != nil {
 		return err
 	}
-	found, err := r.newestCopy(mailserver.Mailboxes)
-	if err != nil {
-		return err
-	}
-	if found == nil && r.before != "" {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot%s has mailboxes", r.before), "to take the present ones for complete: iwx-site recover --mail --at '%s'", timeText(r.ctx.Now()))
-	}
-	if found == nil {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot has mailboxes"), "iwx-mail list")
-	}
-	to := path.Join("/", r.Root, mailserver.Mailboxes)
-	if r.dryRun {
-		return r.printPlan(found, mailserver.Mailboxes, to)
-	}
-	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	moved := 0
-	err = r.restore(found, mailserver.Mailboxes, to, func(stage string) (err error) {
-		moved, err = merge(filepath.Join(stage, mailserver.Mailboxes), to)
-		return err
-	})
-	if err == nil {
-		err = r.Store.MailRecovered(r.ctx)
-	}
-	if err == nil {
-		r.ctx.Notef("%s: brought back %s of %s", to, cli.Count(moved, "missing file or directory", "missing files and directories"), timeText(found.Time))
-	}
-	return err
-}
-
-// merge moves the files and directories in from that are missing in to, recursively, and returns how many it
-// moved. It overwrites nothing, and skips a message that the mailbox has under another name.
-func merge(from, to string) (moved int, err error) {
-	entries, err := os.ReadDir(from)
-	present := messagesIn(to)
-	for _, e := range entries {
-		if present[messageID(e.Name())] {
-			continue
-		}
-		source, target := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
-		switch err := atomicfile.RenameNew(source, target); {
-		case err == nil:
-			moved++
-		case !errors.Is(err, fs.ErrExist):
-			return moved, err
-		case e.IsDir():
-			if info, err := os.Lstat(target); err != nil || !info.IsDir() {
-				continue
-			}
-			more, err := merge(source, target)
-			if moved += more; err != nil {
-				return moved, err
-			}
-		}
-	}
-	return moved, err
-}
-
-// messagesIn returns the ids of the messages in both cur and new of a Maildir folder, if dir is one of these
-// two; else none. A message that is read or flagged moves from new to cur and changes its name, but keeps its
-// id.
-func messagesIn(dir string) map[string]bool {
-	there := map[string]bool{}
-	if name := filepath.Base(dir); name == "cur" || name == "new" {
-		for _, other := range []string{"cur", "new"} {
-			files, _ := os.ReadDir(filepath.Join(filepath.Dir(dir), other))
-			for _, f := range files {
-				there[messageID(f.Name())] = true
-			}
-		}
-	}
-	return there
-}
-
-// messageID returns the part of a message's file name that stays.
-func messageID(name string) string {
-	id, _, _ := strings.Cut(name, ":")
-	return id
-}
-
-// PathIn converts a path from the command line, absolute or relative, to one relative to the directory of the
-// site. It fails if the path is outside that directory, and suggests one in the document root.
-func PathIn(server *local.Server, s *site.Site, given string) (string, error) {
-	name := given
-	for _, dir := range []string{path.Join("/", server.Root, s.Dir), s.Dir} {
-		if path.IsAbs(name) && host.Within(path.Clean(name), dir) {
-			name = strings.TrimPrefix(strings.TrimPrefix(path.Clean(name), dir), "/")
-		}
-	}
-	if name = path.Clean(name); path.IsAbs(name) || name == ".." || strings.HasPrefix(name, "../") {
-		likely := strings.TrimPrefix(path.Clean("/"+given), "/") // the path of a URL, say
-		if !host.Within(likely, site.RootName) {
-			likely = path.Join(site.RootName, likely)
-		}
-		return "", fault.Hint(fault.New(fault.Usage, "%s is not in the directory of site %s, %s", given, s.Domain, s.Dir), "--path %s", queue.Quote(likely))
-	}
-	return name, nil
+	return result.damaged
 }

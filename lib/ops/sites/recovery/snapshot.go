@@ -2,60 +2,69 @@ package recovery
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster/backup"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/panics"
 )
 
-// Snapshot dumps the databases of the sites, and stores a snapshot of the files of all sites and mailboxes if a
-// repository is configured. It records the result in the state, for the status. With a repository, a failed dump
-// is only a warning, and the snapshot is still made. systemd runs it every hour.
+// Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
+// manager's state. Once a day it also removes expired snapshots. It records the result for the status. systemd runs it
+// every hour.
 func Snapshot(c *cli.Context, server *local.Server) error {
 	dumpErr := dumpDatabases(c, server)
 	if server.Config.Backup.Repository == "" {
-		c.Notef("no snapshot of files is made: backup.repository is not set in %s", server.Paths.Config)
-		if err := noteDumps(c, server, dumpErr); err != nil {
-			return err
-		}
-		return dumpErr
+		c.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
+		return errors.Join(dumpErr, noteDumps(c, server, dumpErr))
 	}
 	last, err := server.Store.LastSnapshot(c, server.Config.Backup.Repository)
 	if err != nil {
 		return err
 	}
-	began := c.Now()
-	last.Began = began
-	if err := server.Store.SetSnapshot(c, last); err != nil {
-		return err
-	}
-	warning, err := makeSnapshot(c, server, last)
+	run := &snapshotRun{Server: server, ctx: c, record: last}
+	run.record.Began = c.Now()
 	if dumpErr != nil {
-		warning = strings.TrimPrefix(warning+"; databases are as of an earlier dump: "+fault.Message(dumpErr), "; ")
+		run.warn("not all databases were dumped: " + fault.Message(dumpErr))
 	}
-	if c.Err() != nil {
+	if err = run.take(); c.Err() != nil {
 		return err
 	}
-	result := state.Snapshot{Repository: last.Repository, At: began, Began: began}
-	if err != nil {
-		result = state.Snapshot{Repository: last.Repository, At: last.At, FailedAt: began, Error: fault.Message(err), Began: began}
-	} else if warning != "" {
-		result.FailedAt, result.Error = began, warning
-		c.Warnf("%s", errors.New(warning)) // as an error, its lines are joined by semicolons
+
+	record := run.record
+	record.FailedAt, record.Error = time.Time{}, strings.Join(run.warnings, "; ")
+	if err == nil {
+		record.At = record.Began
+	} else {
+		record.Error = fault.Message(err)
 	}
-	if failed := server.Store.SetSnapshot(c, result); err == nil {
-		err = failed
+	if record.Error != "" {
+		record.FailedAt = record.Began
 	}
-	return err
+	if err = errors.Join(err, server.Store.SetSnapshot(c, record)); err != nil {
+		return err
+	}
+	verified, err := server.Store.Verifications(c, record.Repository)
+	if err != nil || len(verified) > 0 {
+		return err
+	}
+	// Start the clock, so that the status notices if verification never runs.
+	return server.Store.SetVerifications(c, record.Repository, []state.Verification{{Part: whole, At: record.Began, Result: state.VerifiedOK}})
 }
 
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
-// nil. It is for a manager without a snapshot repository.
+// nil. It is for a manager without a repository.
 func noteDumps(c *cli.Context, server *local.Server, dumpErr error) error {
 	last, err := server.Store.LastSnapshot(c, "")
 	if err != nil || dumpErr == nil && last.FailedAt.IsZero() {
@@ -68,53 +77,138 @@ func noteDumps(c *cli.Context, server *local.Server, dumpErr error) error {
 	return server.Store.SetSnapshot(c, result)
 }
 
-// makeSnapshot stores a snapshot; last describes the previous one. A complete snapshot also removes old ones,
-// if it is the first of its day, or follows a run with a warning or an error. The warning is set if files could
-// not be read, or old snapshots could not be removed.
-func makeSnapshot(c *cli.Context, server *local.Server, last state.Snapshot) (warning string, err error) {
-	repository, err := snapshot.Open(c, server)
-	if err != nil {
-		return "", err
-	}
-	root, paths := snapshot.Source(server)
-	if len(paths) == 0 {
-		return "", fault.Hint(fault.New(fault.Failed, "there are no files to store: this server has no share"), "iwx-cluster-setup status")
-	}
-	ended := c.AnnounceIfSlow("store a snapshot in " + repository.Location)
-	saved, err := repository.Save(c, root, paths, last.At.IsZero())
-	ended()
-	if err != nil {
-		return "", err
-	}
-	c.Notef("stored %s, %s, in %s: %s new, in %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), repository.Location,
-		cli.Size(saved.Stored), cli.Duration(time.Duration(saved.Duration*float64(time.Second))))
-	if saved.Unread != "" {
-		return "the snapshot is not complete: " + saved.Unread, nil
-	}
+// snapshotRun is one run of Snapshot with a repository.
+type snapshotRun struct {
+	*local.Server
+	ctx        *cli.Context
+	repository *snapshot.Repository
+	record     state.Snapshot // of the previous run, apart from Began
+	warnings   []string       // for the status
+}
 
-	// While files are missing here, the old snapshots are the only ones that have them.
-	lost, err := snapshot.LostSites(c, server)
+func (r *snapshotRun) warn(text string) {
+	r.warnings = append(r.warnings, text)
+	r.ctx.Warnf("%s", errors.New(text)) // as an error, its lines are joined by semicolons
+}
+
+func (r *snapshotRun) take() (err error) {
+	partial, err := r.isPartial()
+	if err == nil {
+		err = r.Store.SetSnapshot(r.ctx, r.record)
+	}
 	if err != nil {
-		return "", err
+		return err
+	}
+	if r.repository, err = snapshot.Open(r.ctx, r.Server); err != nil {
+		return err
+	}
+	defer r.repository.Close()
+	if err := r.backUpState(); err != nil {
+		r.warn("the snapshot has no fresh backup of the manager's state: " + fault.Message(err))
+	}
+	mayPrune := !partial && !r.Config.Backup.AppendOnly
+
+	saved, err := r.save(partial)
+	if errors.Is(err, snapshot.ErrFull) && mayPrune && r.prune() == nil {
+		saved, err = r.save(partial)
+	}
+	if err != nil {
+		return err
+	}
+	r.ctx.Notef("stored %s, %s, in %s: %s new, in %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), r.repository.Location,
+		cli.Size(saved.Stored), cli.Duration(time.Duration(saved.Duration*float64(time.Second))))
+	if len(saved.TooDeep) > 0 {
+		r.warn("the snapshot lacks files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
+	}
+	if len(saved.Unread) > 0 {
+		r.warn("the snapshot lacks files that could not be read, so no old snapshot is removed: " + strings.Join(saved.Unread, ", "))
+		return nil
+	}
+	day := func(t time.Time) string { return t.Local().Format(time.DateOnly) }
+	if mayPrune && day(r.record.Pruned) != day(r.record.Began) {
+		if err := r.prune(); err != nil && !errors.Is(err, snapshot.ErrInUse) { // the next run tries again
+			r.warn("old snapshots were not removed: " + fault.Message(err))
+			r.ctx.Hint(fault.HintOf(err))
+		}
+	}
+	return nil
+}
+
+// isPartial reports whether sites or mailboxes are missing. Then only the old snapshots have them.
+func (r *snapshotRun) isPartial() (bool, error) {
+	lost, err := snapshot.LostSites(r.ctx, r.Server)
+	if err != nil {
+		return false, err
 	}
 	if len(lost) > 0 {
-		c.Warnf("files of %s are missing, so no old snapshot is removed", cli.JoinAtMost(site.Domains(lost), 3))
-		return "", nil
+		r.ctx.Warnf("the files of %s are missing, so no old snapshot is removed", cli.JoinAtMost(site.Domains(lost), 3))
 	}
-	if since, err := server.Store.MailLost(c); err != nil || !since.IsZero() {
-		if err == nil {
-			c.Warnf("the mailboxes of the lost manager are missing, so no old snapshot is removed")
-			c.Hint("bring them back: iwx-site recover --mail")
+	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.record.Began)
+	if mailLost {
+		r.ctx.Warnf("%s, so no old snapshot is removed", setup.LostMail)
+		r.ctx.Hint(setup.LostMailHint)
+	}
+	return len(lost) > 0 || mailLost, err
+}
+
+// newStage returns a stage for temporary files of the manager.
+func newStage(server *local.Server) (*snapshot.Stage, error) {
+	work := filepath.Join("/", server.Root, snapshot.Work)
+	if err := atomicfile.MkdirAll(work, 0o700); err != nil {
+		return nil, err
+	}
+	return snapshot.NewStage(work)
+}
+
+// backUpState writes the backup of the manager's state that goes into the snapshot.
+func (r *snapshotRun) backUpState() error {
+	stage, err := newStage(r.Server)
+	if err != nil {
+		return err
+	}
+	defer stage.Remove()
+	b, err := setup.Wrap(r.ctx, r.Server).CollectBackup(stage.Dir)
+	if err != nil {
+		return err
+	}
+	file := filepath.Join(stage.Dir, filepath.Base(snapshot.StateBackup))
+	if err := backup.WriteFile(file, b.Recipients, b.Manifest, b.Files); err != nil {
+		return err
+	}
+	return os.Rename(file, filepath.Join("/", r.Root, snapshot.StateBackup))
+}
+
+// save runs restic. A first snapshot can take days, and systemd starts no other run until it ends, so save keeps dumping
+// the databases every hour.
+func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
+	defer r.ctx.AnnounceIfSlow("store a snapshot in " + r.repository.Location)()
+	var dumps sync.WaitGroup
+	defer dumps.Wait()
+	done := make(chan struct{})
+	defer close(done)
+	dumps.Go(func() {
+		for hourly := time.Tick(time.Hour); ; {
+			select {
+			case <-done:
+				return
+			case <-hourly:
+				if err := panics.Catch(func() error { return dumpDatabases(r.ctx, r.Server) }); err != nil {
+					r.ctx.Warnf("not all databases were dumped: %s", err)
+				}
+			}
 		}
-		return "", err
+	})
+	if err := r.repository.Prepare(r.ctx, r.record.At.IsZero()); err != nil {
+		return nil, err
 	}
-	// Only a run without a fault is sure to have done the removal of its day.
-	if last.FailedAt.IsZero() && last.At.Local().YearDay() == c.Now().Local().YearDay() {
-		return "", nil
+	return r.repository.Save(r.ctx, snapshot.Source(r.Server), partial)
+}
+
+func (r *snapshotRun) prune() error {
+	defer r.ctx.AnnounceIfSlow("remove old snapshots from " + r.repository.Location)()
+	err := r.repository.Prune(r.ctx, r.ctx.Now())
+	if err == nil {
+		r.record.Pruned = r.record.Began
 	}
-	defer c.AnnounceIfSlow("remove old snapshots from " + repository.Location)()
-	if err := repository.Forget(c); err != nil {
-		return "old snapshots are not removed: " + fault.Message(err), nil
-	}
-	return "", nil
+	return err
 }

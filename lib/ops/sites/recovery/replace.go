@@ -1,0 +1,136 @@
+package recovery
+
+import (
+	"errors"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/database"
+	"iwx/lib/site"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+)
+
+// Replace rolls back the path given, in the directory of a site; for the whole site, also its database. What it
+// replaces goes to a new directory replaced-TIME. It changes nothing unless all files are intact and the dump loads.
+// After an interruption, running it again completes the rollback.
+func (r *Recovery) Replace(s *site.Site, given string) error {
+	what, err := pathIn(r.Server, s, given)
+	if err != nil {
+		return err
+	}
+	if what != "." && !r.exists(s.Dir, what) {
+		return r.Files(s, what, "")
+	}
+	found, dir, err := r.newest(s, what)
+	if err != nil {
+		return err
+	}
+	withDatabase := what == "." && s.Database != ""
+	if r.DryRun {
+		err := r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, what), found.Path, describe(found))
+		if err == nil && withDatabase {
+			err = r.planDatabase(s, found, dir)
+		}
+		return err
+	}
+	parent, err := r.homes.MakeParent(s)
+	if err != nil {
+		return err
+	}
+	return r.restore(parent, func(stage staged) error {
+		if stage.damaged != nil {
+			return fault.Hint(fault.Errorf("nothing was replaced: %w", stage.damaged), "%s\nor omit --replace to get the intact files", fault.HintOf(stage.damaged))
+		}
+		if !r.exists(s.Dir) {
+			if err := r.putBack(stage.path(dir), s, "."); err != nil {
+				return err
+			}
+			r.ctx.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
+			return r.replaceDatabase(s, r.onDisk(database.DumpOf(s)))
+		}
+		if withDatabase {
+			if err := r.replaceDatabase(s, stage.path(dir, database.DumpName)); err != nil {
+				return err
+			}
+		}
+		aside, err := r.swapIn(s, stage.path(dir), what)
+		if err != nil {
+			return fault.Hint(err, "no file is lost; run the command again to complete the rollback")
+		}
+		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, what), describe(found), r.onDisk(s.Dir, aside))
+		if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
+			r.ctx.Warnf("with these, the site is over its quota of %s and cannot write: move or delete them", cli.Size(s.Quota))
+		}
+		return r.refreshLogin(s)
+	}, found)
+}
+
+// planDatabase prints what a rollback to a copy of the site's directory dir would do to the database.
+func (r *Recovery) planDatabase(s *site.Site, found snapshot.Copy, dir string) error {
+	dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, database.DumpName)}, found.Snapshot)
+	switch {
+	case err != nil:
+		return err
+	case len(dumps) == 0:
+		return r.ctx.Printf("would leave database %s as it is: the snapshot has no dump of it\n", s.Database)
+	}
+	return r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", s.Database, cli.Size(dumps[0].Size))
+}
+
+// replaceDatabase replaces the database of a site, if it has one, with the file dump.
+func (r *Recovery) replaceDatabase(s *site.Site, dump string) error {
+	if s.Database == "" {
+		return nil
+	}
+	if _, err := os.Lstat(dump); errors.Is(err, os.ErrNotExist) {
+		r.ctx.Warnf("database %s stays as it is: the snapshot has no dump of it", s.Database)
+		return nil
+	}
+	return r.loadDatabase(s, database.Request{Dump: dump, Replace: true})
+}
+
+// swapIn replaces what, a path in the directory of a site, with its counterpart in the staged directory from. It
+// moves from into the site's directory first, and returns its name there: after the swap it has the previous files.
+func (r *Recovery) swapIn(s *site.Site, from, what string) (aside string, err error) {
+	names := []string{what}
+	if what == "." {
+		if names, err = rollbackNames(from, r.onDisk(s.Dir)); err != nil {
+			return "", err
+		}
+	}
+	aside = r.freeName(s, replacedPrefix, r.ctx.Now())
+	if err := r.putBack(from, s, aside); err != nil {
+		return "", err
+	}
+	return aside, r.homes.Exchange(s, aside, names)
+}
+
+// rollbackNames returns the entries that a rollback swaps between the staged and the live directory of a site. Dumps and
+// the results of earlier restores stay, and their staged copies are deleted. So do the directories that the site needs,
+// if the snapshot is too old to have them.
+func rollbackNames(staged, live string) (names []string, err error) {
+	for _, dir := range []string{staged, live} {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range entries {
+			name := e.Name()
+			isDump, _ := path.Match(strings.TrimSuffix(database.DumpName, ".sql")+"*.sql", name)
+			switch {
+			case isDump || strings.HasPrefix(name, recoveredPrefix) || strings.HasPrefix(name, replacedPrefix):
+				if err := os.RemoveAll(path.Join(staged, name)); err != nil {
+					return nil, err
+				}
+			case dir == staged || name != site.HomeName && name != site.PHPName:
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}

@@ -1,0 +1,61 @@
+package recovery
+
+import (
+	"errors"
+
+	"iwx/lib/database"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+)
+
+// Revive restores a deleted site: its settings, its files if its home was purged, and its database. It returns the
+// site, and whether it still had its home.
+func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool, err error) {
+	// Plan without the lock first, since the files may take hours.
+	editor, err := sites.Look(r.ctx, r.Server)
+	if err == nil {
+		err = sites.CheckShare(r.ctx, r.Server)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	change, err := plan.Revive(r.ctx, editor, former)
+	if err != nil {
+		return nil, false, err
+	}
+	s, hadHome = &change.Specs[0].Site, !change.NewHomes[former.Domain]
+	var damaged error
+	if !hadHome {
+		if damaged = r.Files(s, "", ""); damaged != nil && !r.exists(s.Dir) {
+			return nil, false, fault.Errorf("site %s was deleted with its files: %w", s.Domain, damaged)
+		}
+	}
+	if r.DryRun {
+		what := "its settings"
+		if s.Database != "" {
+			what += " and database " + s.Database
+		}
+		return s, hadHome, r.ctx.Printf("would add site %s again, as user %s, with %s\n", s.Domain, s.User, what)
+	}
+
+	if editor, err = sites.Lock(r.ctx, r.Server); err != nil {
+		return nil, false, err
+	}
+	defer editor.Unlock()
+	if change, err = plan.Revive(r.ctx, editor, former); err != nil {
+		return nil, false, err
+	}
+	if _, err := editor.Commit(r.ctx, change, false); err != nil {
+		return nil, false, err
+	}
+	editor.Unlock()
+	s = &change.Specs[0].Site
+	r.ctx.Notef("added site %s again, with its former settings", s.Domain)
+	if s.Database != "" && r.exists(database.DumpOf(s)) {
+		err = r.loadDatabase(s, database.Request{Dump: r.onDisk(database.DumpOf(s))})
+	}
+	return s, hadHome, errors.Join(err, damaged)
+}

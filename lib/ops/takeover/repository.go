@@ -1,0 +1,108 @@
+package takeover
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"iwx/lib/cluster/backup"
+	"iwx/lib/ops/setup"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+)
+
+// Repository says where to find a state backup among the snapshots.
+type Repository struct {
+	Location    string    // as restic(1) takes it
+	Environment string    // file with its login, or ""
+	At          time.Time // use no later snapshot; zero for any
+}
+
+// RestoreFromRepository is Restore with the state backup of the newest snapshot in which that is intact. The recovery
+// key opens both.
+func RestoreFromRepository(here *setup.Host, from Repository, key string, v RestoreOptions) (err error) {
+	recipient, err := backup.Recipient(key)
+	if err != nil {
+		return err
+	}
+	if scheme, _, found := strings.Cut(from.Location, ":"); !found || strings.Contains(scheme, "/") {
+		if from.Location, err = filepath.Abs(from.Location); err != nil {
+			return err
+		}
+	}
+	repository, err := snapshot.OpenWithKey(here.Ctx, from.Location, from.Environment, recipient, here.Cache)
+	if err != nil {
+		return err
+	}
+	stage, err := snapshot.NewStage(here.Cache)
+	if err == nil {
+		defer stage.Remove()
+		err = fetchBackup(here, repository, from.At, stage.Dir)
+	}
+	repository.Close()
+	if err != nil {
+		return err
+	}
+	file, err := os.Open(filepath.Join(stage.Dir, "files", snapshot.StateBackup))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	v.File, v.repository = "the backup in "+repository.Location, from.Location
+	return Restore(here, file, key, v)
+}
+
+// fetchBackup restores snapshot.StateBackup below the directory files in dir.
+func fetchBackup(here *setup.Host, repository *snapshot.Repository, at time.Time, dir string) error {
+	defer here.AnnounceIfSlow("read " + repository.Location)()
+	list, err := repository.Snapshots(here.Ctx, here.Now())
+	if err != nil {
+		return err
+	}
+	const hint = "restore from a backup file instead: iwx-cluster-setup restore FILE"
+	if list = slices.DeleteFunc(list, func(s snapshot.Snapshot) bool { return !s.HasState() }); len(list) == 0 {
+		return fault.Hint(fault.New(fault.Failed, "no snapshot in %s has a backup of the manager", repository.Location), hint)
+	}
+	if list, err = snapshot.Until(list, at); err != nil {
+		return err
+	}
+	for _, s := range list {
+		if _, err := repository.Restore(here.Ctx, s, []string{snapshot.StateBackup}, filepath.Join(dir, "files")); err != nil && !snapshot.IsDamage(err) {
+			return err
+		}
+		if !setup.IsMissing(filepath.Join(dir, "files", snapshot.StateBackup)) {
+			return nil
+		}
+		here.Warnf("the backup in the snapshot from %s is damaged; trying an older one", s.Time.Local().Format(time.DateTime))
+	}
+	return fault.Hint(fault.New(fault.Failed, "all backups of the manager in %s are damaged", repository.Location), hint)
+}
+
+// useRepository sets backup.repository in the settings of a backup to the location that it was read from, which may
+// be a copy or have a new address. The files have to come from there too.
+func (u *unpacked) useRepository(here *setup.Host, location string) error {
+	old := u.config.Backup.Repository
+	if filepath.IsAbs(location) {
+		location = filepath.Join("/", strings.TrimPrefix(location, here.Root))
+	}
+	if location == "" || strings.TrimRight(location, "/") == strings.TrimRight(old, "/") {
+		return nil
+	}
+	text, err := os.ReadFile(u.Path(setup.BackupConfig))
+	if err != nil {
+		return err
+	}
+	for _, quoted := range []string{strconv.Quote(old), "'" + old + "'"} {
+		if bytes.Contains(text, []byte(quoted)) {
+			here.Notef("backup.repository changes from %s to %s", snapshot.Redact(old), snapshot.Redact(location))
+			u.config.Backup.Repository = location
+			return os.WriteFile(u.Path(setup.BackupConfig), bytes.ReplaceAll(text, []byte(quoted), []byte(strconv.Quote(location))), 0o600)
+		}
+	}
+	here.Warnf("backup.repository is still %s; correct it in %s before you restore the sites", snapshot.Redact(old), here.Paths.Config)
+	return nil
+}

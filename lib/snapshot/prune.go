@@ -1,0 +1,82 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/wait"
+)
+
+// Expired returns the snapshots that the settings no longer keep; list is sorted with the newest first. It keeps
+//
+//   - all from the last keep_hourly hours, and those that seem to be from the future;
+//   - the newest complete one of each of the last keep_daily days and keep_weekly weeks that have one.
+//
+// So snapshots that fail or are partial never displace good ones. restic's own policy cannot express that.
+func Expired(list []Snapshot, keep conf.Backup, now time.Time) (expired []Snapshot) {
+	days, weeks := map[string]bool{}, map[string]bool{}
+	first := func(periods map[string]bool, most int, period string) bool {
+		if periods[period] || len(periods) == most {
+			return false
+		}
+		periods[period] = true
+		return true
+	}
+	for i, s := range list {
+		age := wait.Since(s.Time, now)
+		if age == wait.Long {
+			continue
+		}
+		kept := i == 0 || age <= time.Duration(keep.KeepHourly)*time.Hour
+		if !s.Partial() {
+			kept = first(days, keep.KeepDaily, s.Time.Local().Format(time.DateOnly)) || kept
+			kept = first(weeks, keep.KeepWeekly, fmt.Sprint(s.Time.Local().ISOWeek())) || kept
+		}
+		if !kept {
+			expired = append(expired, s)
+		}
+	}
+	return expired
+}
+
+// ErrInUse is the error of Prune while another process on this server uses the repository.
+var ErrInUse = errors.New("the repository is in use")
+
+// Prune removes expired snapshots and the data that no snapshot needs. It also works in a full repository, as long
+// as restic can write its lock there.
+func (r *Repository) Prune(ctx context.Context, now time.Time) (err error) {
+	defer func() { err = errors.Join(err, r.await(ctx, flock.TryShare, "wait until old snapshots are removed")) }()
+	if err := flock.TryLock(r.lock); err != nil {
+		return ErrInUse
+	}
+	list, err := r.Snapshots(ctx, now)
+	if err != nil {
+		return err
+	}
+	if expired := Expired(list, r.settings, now); len(expired) > 0 {
+		args := []string{"forget"}
+		for _, s := range expired {
+			args = append(args, s.ID)
+		}
+		if err := r.command(ctx, args...); err != nil {
+			return err
+		}
+	}
+
+	// restic writes new packs and a new index before it deletes anything. Without room, do without the packs, and as
+	// a last resort delete the index first. If that is interrupted, Repair rebuilds the index from the packs.
+	if err = r.command(ctx, "prune"); errors.Is(err, ErrFull) {
+		err = r.command(ctx, "prune", "--max-repack-size", "0")
+	}
+	if errors.Is(err, ErrFull) && failedWith(err, "<index/", "/index/") {
+		var config struct{ ID string }
+		if err = r.decode(ctx, &config, "cat", "config", "--no-lock"); err == nil {
+			err = r.command(ctx, "prune", "--unsafe-recover-no-free-space", config.ID)
+		}
+	}
+	return err
+}

@@ -1,0 +1,158 @@
+package snapshot
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"iwx/lib/database"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+)
+
+// Saved describes a new snapshot.
+type Saved struct {
+	ID       string  `json:"snapshot_id"`
+	Files    int     `json:"total_files_processed"`
+	Size     int64   `json:"total_bytes_processed"`
+	Stored   int64   `json:"data_added"`     // bytes that were new to the repository, before compression
+	Duration float64 `json:"total_duration"` // seconds
+
+	// The first few files that it lacks. Files that were deleted while restic ran do not count.
+	Unread  []string `json:"-"` // could not be read, each with the reason: older snapshots may have the only copy
+	TooDeep []string `json:"-"` // their paths are longer than the kernel allows: no snapshot has them
+}
+
+// partialTag marks a snapshot that was taken while sites or mailboxes were missing.
+const partialTag = "partial"
+
+// Save takes a snapshot of the paths. A partial snapshot never replaces a complete one, see Expired.
+func (r *Repository) Save(ctx context.Context, paths []string, partial bool) (*Saved, error) {
+	options := []string{"--host", r.cluster}
+	if partial {
+		options = append(options, "--tag", partialTag)
+	}
+	saved, err := r.backup(ctx, relative(paths), options...)
+	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
+		saved, err = r.backup(ctx, relative(paths), append(options, "--force")...)
+	}
+	return saved, err
+}
+
+// relative returns paths relative to the root directory, so that --root does not become part of them.
+func relative(paths []string) (list []string) {
+	for _, path := range paths {
+		list = append(list, strings.TrimPrefix(path, "/"))
+	}
+	return list
+}
+
+func (r *Repository) backup(ctx context.Context, paths []string, options ...string) (*Saved, error) {
+	var saved, skipped Saved
+	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", "." + database.DumpName + ".*.tmp"}, options...)
+	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: r.root, stderr: skipped.skip, stdout: func(out io.Reader) error {
+		for lines := json.NewDecoder(out); ; {
+			var line Saved
+			if lines.Decode(&line) != nil {
+				return nil
+			}
+			if line.ID != "" {
+				saved = line
+			}
+		}
+	}})
+	const incomplete = 3 // the exit code for a snapshot that lacks files
+	if f, ok := errors.AsType[*failure](err); ok && f.code == incomplete {
+		err = nil
+	}
+	saved.Unread, saved.TooDeep = skipped.Unread, skipped.TooDeep
+	return &saved, err
+}
+
+// skip records a file that restic has left out, if line reports one.
+func (s *Saved) skip(line string) bool {
+	var report struct {
+		Type         string `json:"message_type"`
+		During, Item string
+		Error        struct {
+			Message string // since 0.17
+			Err     any    // before: the errno, if restic has not wrapped it
+		}
+	}
+	if json.Unmarshal([]byte(line), &report) != nil || report.Type != "error" {
+		return false
+	}
+	reason := report.Error.Message
+	if errno, ok := report.Error.Err.(float64); ok {
+		reason = syscall.Errno(errno).Error()
+	} else if _, err := os.Lstat(report.Item); reason == "" && err != nil {
+		reason = err.Error()
+	}
+	reason = reason[strings.LastIndex(reason, ":")+1:]
+	is := func(errno syscall.Errno) bool { return strings.HasSuffix(reason, errno.Error()) }
+	const most, longest = 5, 120
+	switch name := fault.Shorten(report.Item, longest); {
+	case report.During == "scan", is(syscall.ENOENT), is(syscall.ENOTDIR):
+	case is(syscall.ENAMETOOLONG):
+		s.TooDeep = append(s.TooDeep[:min(len(s.TooDeep), most-1)], name)
+	default:
+		s.Unread = append(s.Unread[:min(len(s.Unread), most-1)], strings.TrimSuffix(name+": "+strings.TrimSpace(reason), ": "))
+	}
+	return true
+}
+
+// Prepare makes the repository ready for snapshots, unless an earlier call has. With create, it creates a missing
+// repository. Otherwise that is an error, since its disk may just not be mounted.
+func (r *Repository) Prepare(ctx context.Context, create bool) error {
+	if _, err := os.Stat(r.hintFile()); err == nil && !create {
+		return nil
+	}
+	err := r.AddRecoveryKey(ctx)
+	if create && errors.Is(err, ErrMissing) {
+		if err = r.command(ctx, "init"); err == nil {
+			err = r.addKey(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	// restic spends half a second on each key that it tries, so note which one is the manager's.
+	var keys []struct {
+		ID      string
+		Current bool
+	}
+	err = r.decode(ctx, &keys, "key", "list", "--json")
+	for _, key := range keys {
+		if key.Current {
+			return atomicfile.Write(r.hintFile(), []byte(key.ID), 0o600)
+		}
+	}
+	return err
+}
+
+// hintFile returns the file with the id of the manager's key in this repository. It exists once Prepare has succeeded.
+func (r *Repository) hintFile() string {
+	return filepath.Join(r.cache, fmt.Sprintf("key-%.8x", sha256.Sum256([]byte(r.location+r.recovery))))
+}
+
+// AddRecoveryKey makes sure that the recovery key opens the repository. Repeating it is safe.
+func (r *Repository) AddRecoveryKey(ctx context.Context) error {
+	err := r.restic(ctx, call{args: []string{"cat", "config", "--no-lock"}, recoveryKey: true})
+	if errors.Is(err, ErrWrongPassword) {
+		return r.addKey(ctx)
+	}
+	return err
+}
+
+func (r *Repository) addKey(ctx context.Context) error {
+	// restic reads the new password from standard input if that is not a terminal.
+	return r.restic(ctx, call{args: []string{"key", "add", "--user", "recovery-key", "--host", r.cluster}, stdin: r.recovery + "\n"})
+}

@@ -1,0 +1,48 @@
+package snapshot
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+)
+
+// Work is the directory for temporary files on the manager. It is not in restic's cache, which restic never backs up.
+const Work = "/var/cache/iwx-snapshot"
+
+// StateBackup is the path of the encrypted backup of the manager's state, on the manager and in every snapshot.
+const StateBackup = Work + "/cluster.backup"
+
+// MailMarker is an empty file among the mailboxes. It is missing at the mount point of a disk that is not mounted, even
+// after Dovecot has created new mailboxes there.
+const MailMarker = mailserver.Mailboxes + "/.iwx-snapshot"
+
+// Source returns the paths that a snapshot contains: those of the shares, the mailboxes and the state backup, if they
+// exist.
+func Source(server *local.Server) (paths []string) {
+	for _, path := range append(server.Config.Storage.Paths(), mailserver.Mailboxes, StateBackup) {
+		if _, err := os.Stat(filepath.Join("/", server.Root, path)); err == nil {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// LostSites returns the sites whose files are missing on the manager.
+func LostSites(ctx context.Context, server *local.Server) ([]*site.Site, error) {
+	rows, err := server.Store.Sites(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var sites []*site.Site
+	for i := range rows {
+		if !rows[i].Deleted {
+			sites = append(sites, &rows[i].Site)
+		}
+	}
+	return account.Homes{Root: server.Root}.Lost(ctx, sites)
+}
