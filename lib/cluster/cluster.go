@@ -89,6 +89,7 @@ const (
 	PathBackup  = "/v1/backup/"      // and the name of the file
 	PathSite    = "/v1/certificate/" // and the digest of a site's certificate
 	PathMail    = "/v1/mail"
+	PathGuard   = "/v1/mail/guard"
 	PathMirror  = "/v1/mirror"
 	PathSwitch  = "/v1/switch"
 )
@@ -342,4 +343,5 @@ type Registration struct {
 	SharesKey    bool        // SyncState.SharesKey
 	Proves       bool        // SyncState.Proves, at one time
 	Mail         bool        // SyncState.Mail
+	MailRelay    bool        // SyncState.MailRelay
 }

@@ -75,6 +75,7 @@ type SyncState struct {
 	SharesKey bool // it has an earlier version, in which all nodes sign zone transfers with one key
 	Proves    bool // it signs its requests, see Manager.checkProof
 	Mail      bool // its version can have mail servers
+	MailRelay bool // and they relay to the manager with its certificate
 }
 
 // updateSyncState saves how the node's position relates to this log, at the first poll of its daemon and
@@ -85,7 +86,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 	if n.Membership != Member {
 		return nil
 	}
-	state := SyncState{Seen: m.Now(), Received: from.Seq, SharesKey: !req.OwnKey, Proves: req.Nonce != "", Mail: req.Mail}
+	state := SyncState{Seen: m.Now(), Received: from.Seq, SharesKey: !req.OwnKey, Proves: req.Nonce != "", Mail: req.Mail, MailRelay: req.MailRelay}
 	if from != v.head {
 		var err error
 		if state.Trouble, _, err = m.whyDiverged(ctx, v, from); err != nil {
@@ -93,7 +94,7 @@ func (m *Manager) updateSyncState(ctx context.Context, id string, p *presence, r
 		}
 	}
 	state.MaybeLostFrom = m.awaited(v, &n, from, state.Trouble, req.Sig)
-	changed, err := m.saveSyncState(ctx, id, p, fmt.Sprint(req.Instance, state.Trouble, state.MaybeLostFrom, state.SharesKey, state.Proves, state.Mail), state)
+	changed, err := m.saveSyncState(ctx, id, p, fmt.Sprint(req.Instance, state.Trouble, state.MaybeLostFrom, state.SharesKey, state.Proves, state.Mail, state.MailRelay), state)
 	if err != nil || !changed {
 		return err
 	}

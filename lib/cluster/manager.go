@@ -17,6 +17,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/lb/health"
 	"iwx/lib/mail"
+	"iwx/lib/mail/guard"
 	"iwx/lib/queue"
 	"iwx/lib/sys/host"
 )
@@ -98,6 +99,7 @@ type Manager struct {
 	SiteCertificate func(ctx context.Context, digest string) ([]byte, error)
 
 	MailDirectory func(ctx context.Context) (*mail.Directory, error) // nil: there is no mail
+	Guard         *guard.Service                                     // answers the mail servers of the nodes; nil: there is none
 
 	// Profiles returns the profile of each member, by node id. Every Refresh calls it.
 	// nil: there are none.
@@ -328,6 +330,17 @@ func (m *Manager) Mail(ctx context.Context, id string) (*mail.Directory, error) 
 		return &mail.Directory{}, nil
 	}
 	return m.MailDirectory(ctx)
+}
+
+// MailGuard answers a question of a node's mail servers about a login or a mailbox.
+func (m *Manager) MailGuard(ctx context.Context, id string, q *guard.Question) (*guard.Answer, error) {
+	if _, err := m.view.Load().member(id); err != nil {
+		return nil, err
+	}
+	if m.Guard == nil || q.Kind != guard.Allow && q.Kind != guard.Report && q.Kind != guard.Quota {
+		return nil, Refuse(RefusedMalformed, "", "cannot answer the mail question %.40q", q.Kind)
+	}
+	return m.Guard.Answer(ctx, q), nil
 }
 
 // CurrentIdentity returns the manager's present identity, with the addresses of its API.

@@ -211,6 +211,7 @@ type PollRequest struct {
 	OwnKey     bool     `json:"own_key,omitempty"` // the node can sign transfers of zones with a key of its own
 	Jobs       bool     `json:"jobs,omitempty"`    // the node can run the jobs of sites now
 	Mail       bool     `json:"mail,omitempty"`    // the node can have mail servers
+	MailRelay  bool     `json:"relay,omitempty"`   // and they can relay to the manager with its certificate
 	Stops      bool     `json:"stops,omitempty"`   // the node follows Orders.StopSeq, and returns it in Orders
 	Nonce      string   `json:"nonce,omitempty"`   // the manager signs its answer for this request, see Signed
 	Wait       int64    `json:"wait_ms"`

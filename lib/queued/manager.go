@@ -24,6 +24,8 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
+	"iwx/lib/mail/guard"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/queue"
 	"iwx/lib/site/job"
@@ -107,6 +109,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 		Version: cli.Version, Now: c.Now, Log: d.log,
 		Profiles: m.profiles, OpenBackup: desired.Shelf(d.Server).Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail, Mirror: m.mirror,
+		Guard: &guard.Service{Now: c.Now, Log: d.log},
 	}
 
 	// Pass the state of a node's listening sockets on to iwx-lb daemon, if that runs. That delays the
@@ -197,6 +200,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "watch", Run: m.watch},
 		daemon.Member{Name: "pools", Run: m.pools.run},
 		daemon.Member{Name: "jobs", Run: m.jobs.run},
+		daemon.Member{Name: "mail guard", Run: func(ctx context.Context) error { return mailserver.RunGuard(ctx, m.Root, m.rules.Guard) }},
 		daemon.Member{Name: "lease", Run: func(ctx context.Context) error { return m.jobs.renew(ctx, m.rules) }},
 		daemon.Member{Name: "mounts", Run: mounts.Run},
 		daemon.Member{Name: "certificates", Run: m.renewDueCertificates},

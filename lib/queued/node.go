@@ -195,6 +195,7 @@ func (n *nodeDaemon) serve() error {
 		daemon.Member{Name: "path tests", Run: n.pathTests.run},
 		daemon.Member{Name: "jobs", Run: n.jobs.run},
 		daemon.Member{Name: "logs", Run: n.logs.run},
+		daemon.Member{Name: "mail guard", Run: n.relayMailGuard},
 		daemon.Member{Name: "traffic", Run: func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // then it knows the epoch
 				return nil

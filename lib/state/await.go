@@ -105,7 +105,7 @@ func (s *Store) SaveSyncState(ctx context.Context, id string, state cluster.Sync
 		if err != nil {
 			return err
 		}
-		mailChanged, err := t.changes(`UPDATE node SET serves_mail = ?1 WHERE id = ?2 AND serves_mail <> ?1`, state.Mail, id)
+		mailChanged, err := t.changes(`UPDATE node SET serves_mail = ?1 + ?2 WHERE id = ?3 AND serves_mail <> ?1 + ?2`, state.Mail, state.MailRelay, id)
 		if err != nil {
 			return err
 		}

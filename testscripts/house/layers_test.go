@@ -36,7 +36,7 @@ func layers() [][]string {
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
-		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
+		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
 		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators

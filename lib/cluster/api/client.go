@@ -24,6 +24,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/mail"
+	"iwx/lib/mail/guard"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/sockets"
 )
@@ -182,6 +183,12 @@ func (c *Client) Certificate(ctx context.Context, digest string) ([]byte, error)
 func (c *Client) Mail(ctx context.Context) (*mail.Directory, error) {
 	answer := &mail.Directory{}
 	return answer, c.brief(ctx, http.MethodGet, cluster.PathMail, nil, answer)
+}
+
+// MailGuard relays a question of this node's mail servers.
+func (c *Client) MailGuard(ctx context.Context, q *guard.Question) (*guard.Answer, error) {
+	answer := &guard.Answer{}
+	return answer, c.brief(ctx, http.MethodPost, cluster.PathGuard, q, answer)
 }
 
 // Join asks to join the cluster with a token.

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/mail/guard"
 )
 
 // question is the head of a message to iwx-queued. The body of the message is the request's.
@@ -297,6 +298,8 @@ func (d direct) answer(ctx context.Context, q *question, body []byte) (any, erro
 		return d.Certificate(ctx, id, q.Name)
 	case cluster.PathMail:
 		return d.Mail(ctx, id)
+	case cluster.PathGuard:
+		return with(body, func(r *guard.Question) (any, error) { return d.MailGuard(ctx, id, r) })
 	}
 	return nil, cluster.Refuse(cluster.RefusedMalformed, "", "not found: %.80q", q.Path)
 }

@@ -37,6 +37,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/mail"
+	"iwx/lib/mail/guard"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -68,6 +69,7 @@ type Rules interface {
 	Backup(ctx context.Context, id, name string) (f *os.File, size int64, err error)
 	Certificate(ctx context.Context, node, digest string) (*cluster.SiteCertificate, error)
 	Mail(ctx context.Context, id string) (*mail.Directory, error)
+	MailGuard(ctx context.Context, id string, q *guard.Question) (*guard.Answer, error)
 	OpenMirror(ctx context.Context, id string, shown *x509.Certificate, req *cluster.MirrorRequest) (*os.File, error)
 }
 
@@ -157,7 +159,7 @@ func (s *Server) handler() http.Handler {
 	}
 	for _, path := range []string{
 		cluster.PathPoll, cluster.PathReport, cluster.PathPulse, cluster.PathReload, cluster.PathRenew,
-		cluster.PathFence, cluster.PathTail, cluster.PathLeave, cluster.PathTraffic,
+		cluster.PathFence, cluster.PathTail, cluster.PathLeave, cluster.PathTraffic, cluster.PathGuard,
 	} {
 		members["POST "+path] = s.answers(s.relay)
 	}

@@ -179,6 +179,7 @@ func (f *Fetcher) poll(ctx context.Context, wait time.Duration) (more bool, err 
 		Logs:       true,
 		OwnKey:     true,
 		Mail:       true,
+		MailRelay:  true,
 		Stops:      true,
 		Wait:       wait.Milliseconds(),
 	}

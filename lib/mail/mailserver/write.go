@@ -49,6 +49,9 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 	if err := atomicfile.Write(s.userScript(), []byte(userScript), 0o644); err != nil {
 		return err
 	}
+	if err := s.writeEndpoints(); err != nil {
+		return err
+	}
 	if s.spec.HasMailboxes {
 		if err := s.makeMailboxes(ctx); err != nil {
 			return err
@@ -206,4 +209,12 @@ func keyFirst(text []byte) []byte {
 		}
 	}
 	return append(key, chain...)
+}
+
+// writeIfChanged writes a file unless it already has this content.
+func writeIfChanged(path, text string, mode fs.FileMode) error {
+	if is, err := os.ReadFile(path); err == nil && string(is) == text {
+		return nil
+	}
+	return atomicfile.Write(path, []byte(text), mode)
 }

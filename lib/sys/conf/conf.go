@@ -138,6 +138,11 @@ type Mail struct {
 	SiteHourly int `toml:"site_hourly" default:"200" min:"0" max:"1000000" doc:"Maximum recipients per hour for mail sent by a site's programs. Further mail is deferred. 0 means no limit."`
 
 	SendmailOnly bool `toml:"sendmail_only" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to SMTP ports on any host."`
+
+	AccountHourly int      `toml:"account_hourly" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, which only raises an alert in a cluster that had mail before this setting existed."`
+	MessageMiB    int      `toml:"message_mib" default:"50" min:"1" max:"1024" doc:"Maximum size of a message in MiB. Encoding adds a third to the size of attachments."`
+	BackupMX      []string `toml:"backup_mx" doc:"Nodes that are published as backup MX, so that mail is accepted while the manager is down."`
+	SRSDomain     string   `toml:"srs_domain" default:"" doc:"Domain with mailboxes that appears in the envelope sender of forwarded mail. Empty: the domain of the manager's host name if that has mailboxes, or else the first one."`
 }
 
 // ACME is the [acme] table.

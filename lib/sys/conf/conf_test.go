@@ -37,7 +37,7 @@ func TestDefaults(t *testing.T) {
 		Site:    Site{UIDRange: "20000-29999", ReloadInterval: 5 * time.Second},
 		ACME:    ACME{Directory: "https://acme-v02.api.letsencrypt.org/directory"},
 		PHP:     PHP{MaxChildren: 10, Sessions: "files"},
-		Mail:    Mail{SiteHourly: 200},
+		Mail:    Mail{SiteHourly: 200, AccountHourly: -1, MessageMiB: 50},
 		Alert:   Alert{Repeat: 24 * time.Hour, Delay: time.Minute},
 		Log:     Log{Level: "info"},
 	}

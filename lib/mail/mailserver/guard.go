@@ -1,0 +1,68 @@
+package mailserver
+
+import (
+	"context"
+	"encoding/json"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"iwx/lib/mail/guard"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Guard returns where Dovecot asks whether a login may proceed. The port is privileged, so no site can take it over.
+func (s *Spec) Guard() netip.AddrPort { return netip.AddrPortFrom(s.loopback(), 287) }
+
+// The sockets at which Postfix asks whether a mailbox has room: Dovecot's on the manager, and the guard's on a node.
+const (
+	managerQuota = "private/iwx-quota"
+	nodeQuota    = "private/iwx-node-quota"
+)
+
+// endpoints returns the file that tells the daemon where its guard has to listen.
+func (p Places) endpoints() string { return filepath.Join(p.Dovecot, "iwx/guard") }
+
+func (s *server) writeEndpoints() error {
+	at := guard.Endpoints{Logins: s.spec.Guard(), Quota: filepath.Join(s.Queue, nodeQuota)}
+	if s.spec.HasMailboxes {
+		at.Quota = filepath.Join(s.Queue, managerQuota)
+	}
+	text, err := json.Marshal(at)
+	if err != nil {
+		return err
+	}
+	return writeIfChanged(s.endpoints(), string(text), 0o644)
+}
+
+// GuardEndpoints returns where the guard of the server below root listens; the zero value if it has no mail.
+func GuardEndpoints(root string) (at guard.Endpoints) {
+	text, _ := atomicfile.ReadText((&Applier{Root: root}).places().endpoints())
+	_ = json.Unmarshal([]byte(text), &at)
+	return at
+}
+
+// RunGuard runs the service whenever the server below root has mail, until ctx ends.
+func RunGuard(ctx context.Context, root string, service *guard.Service) error {
+	const poll = 2 * time.Second
+	reported := ""
+	for wait.Sleep(ctx, poll) == nil {
+		at := GuardEndpoints(root)
+		if !at.Logins.IsValid() {
+			continue
+		}
+		current, stop := context.WithCancel(ctx)
+		go panics.Catch(func() error {
+			defer stop()
+			return wait.Until(current, wait.Every(poll), func() (bool, error) { return GuardEndpoints(root) != at, nil })
+		})
+		if err := service.Serve(current, at); err != nil && ctx.Err() == nil && err.Error() != reported {
+			reported = err.Error()
+			service.Log.Warn("cannot limit password guessing", "error", err)
+		}
+		stop()
+	}
+	return nil
+}

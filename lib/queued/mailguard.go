@@ -1,0 +1,32 @@
+package queued
+
+import (
+	"context"
+
+	"iwx/lib/cluster/api"
+	"iwx/lib/mail/guard"
+	"iwx/lib/mail/mailserver"
+)
+
+// relayMailGuard runs a node's mail guard, which relays its questions to the manager.
+func (d *daemonBase) relayMailGuard(ctx context.Context) error {
+	var client *api.Client
+	disconnect := func() {
+		if client != nil {
+			client.Close()
+			client = nil
+		}
+	}
+	defer disconnect()
+	return mailserver.RunGuard(ctx, d.Root, &guard.Service{Now: d.ctx.Now, Log: d.log, Manager: func(ctx context.Context, q *guard.Question) (a *guard.Answer, err error) {
+		if client == nil {
+			if client, err = d.ManagerClient(ctx, d.creds, d.ctx.Now); err != nil {
+				return nil, err
+			}
+		}
+		if a, err = client.MailGuard(ctx, q); err != nil {
+			disconnect() // the manager may have moved
+		}
+		return a, err
+	}})
+}
