@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -75,7 +76,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		{"web", []health.Kind{health.HTTP, health.HTTPS},
 			"visitors stay on one server for 5 minutes, because sessions may not be shared: see SESSIONS in iwx-balancing(7)", "if sessions are shared", "--persistence 0"},
 		{"mail", []health.Kind{health.POP3, health.POP3S, health.IMAP, health.IMAPS},
-			"a mailbox can be corrupted if two servers modify it: see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
+			"unless iwx-mail manages it, a mailbox can be corrupted if two servers modify it: see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
 	} {
 		var names []string
 		for _, p := range added {
@@ -112,6 +113,13 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 	services, err := servicesOf(v.Services)
 	if err != nil {
 		return nil, err
+	}
+	domains, err := b.Store.MailDomains(c)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(v.Services, "4190") && (len(domains) == 0 || !mailserver.Sieve(c)) {
+		services = slices.DeleteFunc(services, func(s lb.Service) bool { return s == manageSieve() })
 	}
 
 	// The virtual IP that was named, or the only one of each family.

@@ -147,6 +147,10 @@ func setIfNotNil[T any](target, value *T) {
 // anyGiven reports whether a flag was given.
 func (f *policyFlags) anyGiven() bool { return !reflect.ValueOf(*f).IsZero() }
 
+// manageSieve returns the port at which users edit their mail filters. It belongs to the group mail, but add includes it
+// only if iwx-mail serves it.
+func manageSieve() lb.Service { return lb.Service{Name: "tcp", Port: 4190, Kind: health.TCP} }
+
 // servicesOf returns the services that words name: "http", "8080", or a group,
 // each once.
 func servicesOf(words []string) ([]lb.Service, error) {
@@ -159,6 +163,9 @@ func servicesOf(words []string) ([]lb.Service, error) {
 				return nil, err
 			}
 			services = []lb.Service{one}
+		}
+		if word == "mail" {
+			services = append(services, manageSieve())
 		}
 		for _, s := range services {
 			if !slices.ContainsFunc(list, func(t lb.Service) bool { return t.Port == s.Port }) {
