@@ -19,6 +19,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
+	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -118,7 +119,7 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 		Template:    template,
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
 		Servers: []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.ownAddress()}}},
-		Web:     c.reachedAt("http", "https"), Mail: c.reachedAt("smtp"),
+		Web:     c.reachedAt("http", "https"), Mail: c.mailAddresses(),
 	}
 	for i := range c.Members {
 		if n := &c.Members[i]; n.Membership == cluster.Member && n.Address.IsValid() {
@@ -155,6 +156,14 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 	}
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.Compact(list)
+}
+
+// mailAddresses returns where mail arrives. With HAProxy, nothing listens at a virtual IP that does not balance SMTP.
+func (c *Cluster) mailAddresses() []netip.Addr {
+	if c.Balancing.Engine == "haproxy" && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
+		return []netip.Addr{c.ownAddress()}
+	}
+	return c.reachedAt("smtp")
 }
 
 // Primary returns the configuration of the manager's BIND with all zones rendered, nil if BIND is

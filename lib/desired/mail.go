@@ -2,13 +2,17 @@ package desired
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/pki"
 	"iwx/lib/converge"
+	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
@@ -33,6 +37,17 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 		addresses = []netip.Addr{n.Address}
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
+		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
+		spec.CertifiedNodes = slices.DeleteFunc(c.senders(), func(p netip.Prefix) bool {
+			return slices.ContainsFunc(c.Members, func(n cluster.Registration) bool {
+				return !n.MailRelay && slices.Contains([]netip.Addr{n.Address, n.FormerAddr, n.SourceAddr}, p.Addr())
+			})
+		})
+	}
+	if n == nil {
+		spec.MessageMiB, spec.Proxy = c.Config.Mail.MessageMiB, c.mailProxy(lb.ManagerID, c.Identity.Address)
+	} else if n.MailRelay {
+		spec.MessageMiB, spec.Proxy, spec.Certified = c.Config.Mail.MessageMiB, c.mailProxy(n.ID, n.Address), true
 	}
 
 	if c.Config.Mail.SendmailOnly {
@@ -44,6 +59,9 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	spec.Local = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
 	if c.Sandboxed {
 		spec.Local = []netip.Prefix{netip.PrefixFrom(addresses[0], addresses[0].BitLen())}
+		if n == nil { // Dovecot connects from there
+			spec.Local = append(spec.Local, netip.MustParsePrefix("127.0.0.1/32"))
+		}
 	}
 	switch {
 	case c.Sandboxed:
@@ -52,6 +70,44 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 		spec.Listen = append(addresses, netip.AddrFrom4([4]byte{127, 0, 0, 1}))
 	}
 	profile.add(converge.Make(mailserver.Kind, "mailboxes", spec))
+}
+
+// mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it.
+func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailserver.Proxy {
+	first, last := c.Config.Site.UIDs()
+	p := &mailserver.Proxy{Addr: addr, Balancers: c.ownAddresses(), SiteUIDs: fmt.Sprintf("%d-%d", first, last)}
+	if c.Balancing.External {
+		p.Balancers = append(p.Balancers, c.Config.LB.TrustedProxies()...)
+	}
+	if len(c.Balancing.ProxiedServices(id)) == 0 || !addr.IsValid() {
+		return nil
+	}
+	for _, service := range lb.Group("mail") {
+		if port := service.ProxyPort(); port != 0 {
+			p.Ports = append(p.Ports, port)
+		}
+	}
+	return p
+}
+
+// mailIdentity returns what a server's mail programs use of its keys.
+func mailIdentity(s *local.Server) (id mailserver.Identity, err error) {
+	keys := pki.Store{Dir: s.PKI}
+	encode := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
+	if s.IsManager() {
+		ca, err := keys.Root()
+		if err != nil {
+			return id, err
+		}
+		secret, err := keys.LogKey()
+		return mailserver.Identity{Certificate: encode("CERTIFICATE", ca.Raw), Issuer: ca.Subject.CommonName, Secret: secret}, err
+	}
+	own, err := keys.Certificate()
+	if err != nil {
+		return id, err
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(own.PrivateKey)
+	return mailserver.Identity{Certificate: append(encode("PRIVATE KEY", key), encode("CERTIFICATE", own.Certificate[0])...)}, err
 }
 
 // senders returns the addresses from which the nodes send mail through the manager. It leaves out those of an
@@ -68,7 +124,7 @@ func (c *Cluster) senders() (list []netip.Prefix) {
 
 // mailApplier returns the applier of mailserver.Kind.
 func mailApplier(s *local.Server, now func() time.Time) *mailserver.Applier {
-	return &mailserver.Applier{Root: s.Root, Directory: func(ctx context.Context) (*mail.Directory, error) {
+	return &mailserver.Applier{Root: s.Root, Identity: func() (mailserver.Identity, error) { return mailIdentity(s) }, Directory: func(ctx context.Context) (*mail.Directory, error) {
 		if s.IsManager() {
 			return s.Store.Mail(ctx)
 		}

@@ -1,6 +1,11 @@
 package nodestatus
 
 import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -8,11 +13,40 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// KindSiteMail is the kind of the conditions of SiteMail.
-const KindSiteMail = "site mail"
+// The kinds of the conditions of Mail.
+const (
+	KindSiteMail    = "site mail"
+	KindAccountMail = "account mail"
+	KindMailLimit   = "mail limit"
+	KindHeldMail    = "held mail"
+)
 
-// SiteMail returns a condition for each site that has reached its hourly limit of mail. Only the manager can tell.
-func SiteMail(c *cli.Context, server *local.Server) (list []cli.Condition) {
+// manyHeld is the number of held messages from which they are a warning instead of a note.
+const manyHeld = 1000
+
+// Mail returns the conditions of the cluster's mail. Only the manager can tell.
+func Mail(c *cli.Context, server *local.Server) []cli.Condition {
+	list := limitedSenders(c, server)
+	for _, u := range mailserver.Loads(c, server.Root) {
+		if u.Used*5 >= u.Limit*4 {
+			list = append(list, cli.Condition{
+				Kind: KindMailLimit, Item: u.What, State: "nearly reached", Severity: cli.Warning,
+				Detail: fmt.Sprintf("%d of %d are in use", u.Used, u.Limit), Hint: u.Raise,
+			})
+		}
+	}
+	if count := mailserver.HeldCount(server.Root); count > 0 {
+		held := cli.Condition{Kind: KindHeldMail, State: "held", Detail: cli.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
+		if count >= manyHeld {
+			held.Severity, held.Advice, held.Hint = cli.Warning, false, "iwx-mail release, or iwx-mail discard"
+		}
+		list = append(list, held)
+	}
+	return list
+}
+
+// limitedSenders returns a condition for each site and account that has reached its hourly limit.
+func limitedSenders(c *cli.Context, server *local.Server) (list []cli.Condition) {
 	limited, err := mailserver.Limited(server.Root, c.Now())
 	var sites []state.SiteRow
 	if err == nil && len(limited) > 0 {
@@ -22,11 +56,20 @@ func SiteMail(c *cli.Context, server *local.Server) (list []cli.Condition) {
 		return []cli.Condition{{Kind: KindSiteMail, State: "unknown", Severity: cli.Unknown, Detail: fault.Message(err)}}
 	}
 	for i := range sites {
-		if since, found := limited[sites[i].UID]; found {
+		if since, found := limited[fmt.Sprint(sites[i].UID)]; found {
 			list = append(list, cli.Condition{
 				Kind: KindSiteMail, Item: sites[i].Domain, State: "limited", Severity: cli.Warning, Since: since,
 				Detail: "it has reached its hourly limit, and further mail is deferred",
-				Hint:   "list the deferred mail: iwx-mail queue\nif it is spam, suspend the site until it is cleaned up: iwx-site suspend DOMAIN\notherwise raise the limit: iwx-site edit DOMAIN --mail-hourly N",
+				Hint:   "see what it has sent: iwx-mail queue\nif that is spam: iwx-site suspend DOMAIN, then iwx-mail discard DOMAIN\nif not: iwx-mail release DOMAIN, and raise its limit: iwx-site edit DOMAIN --mail-hourly N",
+			})
+		}
+	}
+	for _, account := range slices.Sorted(maps.Keys(limited)) {
+		if strings.Contains(account, "@") {
+			list = append(list, cli.Condition{
+				Kind: KindAccountMail, Item: account, State: "limited", Severity: cli.Warning, Since: limited[account],
+				Detail: "it has exceeded its hourly limit, and its password may have been stolen",
+				Hint:   "see what it has sent: iwx-mail log ADDRESS\nif that is spam: iwx-mail suspend ADDRESS, then iwx-mail discard ADDRESS\nif not: iwx-mail release ADDRESS, and raise its limit: iwx-mail edit ADDRESS --hourly N",
 			})
 		}
 	}

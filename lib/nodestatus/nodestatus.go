@@ -58,7 +58,7 @@ func OfManager(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 		return nil, err
 	}
 	certificates, err := SiteCertificates(c, server, "")
-	return slices.Concat(otherConditions(n, c.Now()), localConditions(c, server), certificates, SiteMail(c, server)), err
+	return slices.Concat(otherConditions(n, c.Now()), localConditions(c, server), certificates, Mail(c, server)), err
 }
 
 // ownStatus sets the status of this server's profile and mounts.

@@ -114,7 +114,7 @@ func service(ts *testscript.TestScript, root, at string, cmd *exec.Cmd) {
 			ts.Fatalf("%s ended: %s", cmd.Args[0], said.String())
 		default:
 		}
-		conn, err := net.Dial("tcp", at)
+		conn, err := net.Dial(map[bool]string{true: "unix", false: "tcp"}[filepath.IsAbs(at)], at)
 		if err != nil {
 			return false
 		}

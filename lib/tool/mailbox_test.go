@@ -85,13 +85,9 @@ func rspamd(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: rspamd ROOT ADDR")
 	}
-	root, addr := ts.MkAbs(args[0]), args[1]
+	root := ts.MkAbs(args[0])
 	layOut(ts, args, "etc/rspamd/override.d/options.inc", "dns {\n  nameserver = [\"ADDR:53\"];\n}\nfilters = \"dkim\";\nurl_tld = \"ROOT/run/rspamd/suffixes\";\ndisable_hyperscan = true;\nenable_test_patterns = true;\ngtube_patterns = \"all\";\ncontrol_socket = \"ROOT/run/rspamd/control mode=0600\";\n", "run/rspamd")
-	layOut(ts, args, "run/rspamd/suffixes", "example\norg\n") // it would compile all of them for a minute
-	layOut(ts, args, "etc/rspamd/override.d/worker-proxy.inc", "bind_socket = \"ADDR:11332\";\nupstream \"local\" {\n  default = yes;\n  self_scan = yes;\n}\n")
-	for _, worker := range []string{"normal", "controller"} {
-		layOut(ts, args, "etc/rspamd/override.d/worker-"+worker+".inc", "enabled = false;\n")
-	}
+	layOut(ts, args, "run/rspamd/suffixes", "example\norg\n")                           // it would compile all of them for a minute
 	for _, module := range []string{"asn", "fuzzy_check", "phishing", "rbl", "surbl"} { // they ask servers elsewhere
 		layOut(ts, args, "etc/rspamd/override.d/"+module+".conf", "enabled = false;\n")
 	}
@@ -102,6 +98,15 @@ func rspamd(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	dir := filepath.Join(root, "run/rspamd")
 	ts.Check(os.Chown(dir, uid, 0))
-	service(ts, root, addr+":11332", exec.Command("rspamd", "-f", "-c", "/etc/rspamd/rspamd.conf", "-u", "_rspamd", "-g", "_rspamd",
+	service(ts, root, filepath.Join(root, "spool/iwx-milter/socket"), exec.Command("rspamd", "-f", "-c", "/etc/rspamd/rspamd.conf", "-u", "_rspamd", "-g", "_rspamd",
 		"--var=LOCAL_CONFDIR="+filepath.Join(root, "etc/rspamd"), "--var=DBDIR="+dir, "--var=RUNDIR="+dir, "--var=LOGDIR="+dir))
+}
+
+// postsrsd runs a postsrsd with the settings that iwx-mail has written below a root directory.
+func postsrsd(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: postsrsd ROOT ADDR")
+	}
+	root := ts.MkAbs(args[0])
+	service(ts, root, args[1]+":10001", exec.Command("sh", "-c", `. etc/default/postsrsd && exec postsrsd -d "$SRS_DOMAIN" -s "$SRS_SECRET" -l "$SRS_LISTEN_ADDR"`))
 }

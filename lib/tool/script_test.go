@@ -37,6 +37,7 @@
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
+//	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority_test.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
@@ -157,6 +158,7 @@ func TestScripts(t *testing.T) {
 			"mail":      mail,
 			"freshmail": freshMail,
 			"rspamd":    rspamd,
+			"postsrsd":  postsrsd,
 			"named":     named,
 			"authority": authority,
 

@@ -85,6 +85,7 @@ func drivers() map[string]string {
 		"github.com/go-acme/lego":                  "lib/site/authority",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",
+		"blitiri.com.ar/go/spf":                    "lib/tool/mailtool",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm",
 		"modernc.org/sqlite":                       "lib/state",
 		"mvdan.cc/sh/v3":                           "lib/queue",

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"iwx/lib/sys/sockets"
 )
 
 // The limits on password guessing, as documented in iwx-mail(8).
@@ -181,7 +179,7 @@ func (l *logins) clear(q *Question, now time.Time) (count int) {
 	l.lock(now)
 	defer l.mu.Unlock()
 	for p := range l.tries {
-		if p.login == q.Login || q.Client.IsValid() && p.client == sockets.Source(q.Client.Unmap()) {
+		if p.login == q.Login || q.Client.IsValid() && p.client == q.pair().client {
 			l.forget(p)
 			count++
 		}

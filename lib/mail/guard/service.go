@@ -45,7 +45,9 @@ type Question struct {
 
 func (q *Question) pair() pair {
 	const longest = 254 // RFC 5321 §4.5.3.1
-	return pair{sockets.Source(q.Client.Unmap()), strings.ToLower(q.Login[:min(len(q.Login), longest)])}
+	addr := q.Client.Unmap()
+	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // a subscriber has a whole IPv6 network
+	return pair{client, strings.ToLower(q.Login[:min(len(q.Login), longest)])}
 }
 
 // Answer is the reply to a Question.

@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io/fs"
@@ -22,6 +23,7 @@ import (
 type Applier struct {
 	Root      string                                             // "" for the server itself
 	Directory func(ctx context.Context) (*mail.Directory, error) // from the manager
+	Identity  func() (Identity, error)                           // nil: the server has none
 }
 
 // Check implements converge.Applier.
@@ -41,11 +43,24 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() {
 		return "give Dovecot and Postfix the present mail addresses", nil
 	}
-	if a.Root == "" && !isClosed(ctx, s.spec.SendmailOnly) {
-		return "open or close SMTP to the programs of sites", nil
+	if is, _ := os.ReadFile(s.clusterCertificate()); !bytes.Equal(is, s.identity.Certificate) {
+		return "give Postfix this server's renewed certificate", nil
 	}
-	if a.Root == "" && s.filter && !s.answers(ctx) {
+	if a.Root != "" { // the rest concerns the whole machine
+		return "", nil
+	}
+	if s.spec.HasMailboxes {
+		s.dovecot.raiseInotify() // a reboot resets it
+	}
+	switch {
+	case !isClosed(ctx, s.spec.SendmailOnly):
+		return "open or close SMTP to the programs of sites", nil
+	case !s.spec.Proxy.isGuarded(ctx):
+		return "restrict the PROXY protocol ports to the balancers", nil
+	case s.filter && !s.answers(ctx):
 		return "start rspamd, which signs mail", nil
+	case !s.srsRuns(ctx):
+		return "start postsrsd, which rewrites the senders of forwarded mail", nil
 	}
 	return "", nil
 }
@@ -89,16 +104,29 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
-	before, _ := atomicfile.ReadText(s.config())
-	changed, err := s.configure(ctx)
+	srs, err := s.writeSRS(d)
 	if err != nil {
 		return err
 	}
-	if changed || secured || interrupted != nil {
-		restart := interrupted != nil || protocols(before) != protocols(DovecotConf(s.Places, s.spec, s.dovecot))
-		if err := a.load(ctx, restart); err != nil {
-			return err
+	var companions error // reported last: mail passes or waits without them
+	if a.Root == "" {    // first, so that Postfix finds them at their new addresses
+		if filter || s.filter && !s.answers(ctx) {
+			companions = startFilter(ctx, filter)
 		}
+		if s.srs && (srs || interrupted != nil) || !s.srsRuns(ctx) {
+			companions = errors.Join(companions, startSRS(ctx))
+		}
+	}
+	need, err := s.configure(ctx, d)
+	if err != nil {
+		return err
+	}
+	need.dovecot = need.dovecot || secured // Postfix notices a new table of certificates by itself
+	if interrupted != nil {
+		need = reloads{true, true, true, true}
+	}
+	if err := a.load(ctx, need); err != nil {
+		return err
 	}
 	if err := s.resume(ctx); err != nil {
 		return err
@@ -109,12 +137,10 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if a.Root != "" { // it is the network of another server
 		return nil
 	}
-	// These come last: mail passes without them too.
-	err = closeSMTP(ctx, s.spec.SendmailOnly)
-	if filter || s.filter && !s.answers(ctx) {
-		err = errors.Join(err, startFilter(ctx, filter))
+	if s.spec.HasMailboxes {
+		s.dovecot.raiseInotify()
 	}
-	return err
+	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.spec.Proxy.guard(ctx))
 }
 
 // Former ends the names of the copies of originals.
@@ -179,34 +205,30 @@ func (s *server) endNode(ctx context.Context, root string) error {
 	return err
 }
 
-// protocols returns the line of dovecot.conf that has them.
-func protocols(text string) string {
-	_, text, _ = strings.Cut("\n"+text, "\nprotocols")
-	line, _, _ := strings.Cut(text, "\n")
-	return line
-}
-
-// load has the programs use the configuration. On a server itself, it also starts them, again if restart is
-// true: a reload of Dovecot does not add protocols.
-func (a *Applier) load(ctx context.Context, restart bool) error {
-	if a.Root != "" {
-		return realip.ReloadMail(ctx, a.Root)
+// load has the programs use their new configuration. On a real server, it also starts them.
+func (a *Applier) load(ctx context.Context, need reloads) (err error) {
+	if a.Root == "" && (need.dovecot || need.postfix) {
+		err = systemd.Do(ctx, "start", "postfix.service") // its first start creates the directory for Dovecot's sockets
+		if err == nil {
+			err = systemd.KeepRunning(ctx, "dovecot.service", "postfix.service")
+		}
+		if err == nil && need.restartPostfix {
+			need.postfix, err = false, systemd.Do(ctx, "restart", "postfix.service")
+		}
+		if err == nil && need.restartDovecot {
+			need.dovecot, err = false, systemd.Do(ctx, "restart", "dovecot.service")
+		}
+		if err != nil {
+			return fault.Hint(err, "journalctl -u dovecot -u postfix")
+		}
 	}
-	units := []string{"postfix.service"} // a reload of Postfix does not change where it listens
-	if restart {
-		units = append(units, "dovecot.service")
+	if need.postfix {
+		err = realip.ReloadPostfix(ctx, a.Root)
 	}
-	err := systemd.Do(ctx, "start", "postfix.service") // its first start makes the directory for Dovecot's sockets
-	if err == nil {
-		err = systemd.KeepRunning(ctx, "dovecot.service", "postfix.service")
+	if need.dovecot {
+		err = errors.Join(err, realip.ReloadDovecot(ctx, a.Root))
 	}
-	if err == nil {
-		err = systemd.Do(ctx, "restart", units...)
-	}
-	if err != nil || restart {
-		return fault.Hint(err, "journalctl -u dovecot -u postfix")
-	}
-	return realip.ReloadMail(ctx, "")
+	return err
 }
 
 // Remove implements converge.Applier. The mailboxes stay.
@@ -220,11 +242,11 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 			return err
 		}
 	}
-	if err := realip.ReloadMail(ctx, a.Root); err != nil {
+	if err := errors.Join(realip.ReloadPostfix(ctx, a.Root), realip.ReloadDovecot(ctx, a.Root)); err != nil {
 		return err
 	}
 	if a.Root == "" {
-		if err := closeSMTP(ctx, ""); err != nil {
+		if err := errors.Join(closeSMTP(ctx, ""), (*Proxy)(nil).guard(ctx)); err != nil {
 			return err
 		}
 	}
@@ -238,6 +260,13 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 		return err
 	} else if found && a.Root == "" {
 		if err := startFilter(ctx, true); err != nil {
+			return err
+		}
+	}
+	if found, err := p.restoreSRS(); err != nil {
+		return err
+	} else if found && a.Root == "" && p.hasSRS() {
+		if err := startSRS(ctx); err != nil {
 			return err
 		}
 	}

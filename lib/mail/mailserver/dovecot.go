@@ -12,12 +12,14 @@ import (
 
 // Places are where the files of a server are. On a server of its own, they begin with the root directory.
 type Places struct {
+	Etc       string // "/etc"
 	Dovecot   string // configuration, "/etc/dovecot"
 	Postfix   string // "/etc/postfix"
 	Rspamd    string // "/etc/rspamd"
-	Counts    string // "/var/lib/rspamd/iwx", see limit.lua
+	Counts    string // "/var/lib/rspamd/iwx", see policy.lua
 	Queue     string // "/var/spool/postfix"
 	Mailboxes string
+	Hostname  string // Postfix's myhostname
 }
 
 // Accounts returns Dovecot's password file, which begins with the revision.
@@ -32,6 +34,9 @@ func (p Places) Certificate(host string) string {
 	return filepath.Join(p.Dovecot, "iwx", host+".pem")
 }
 
+// clusterCertificate returns the file with Identity.Certificate.
+func (p Places) clusterCertificate() string { return filepath.Join(p.Postfix, "iwx/cluster.pem") }
+
 // dovecotConf is dovecot.conf for a Spec. .New is for Dovecot 2.4, else 2.3.
 var dovecotConf = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Parse(`{{if .New}}dovecot_config_version = 2.4.0
@@ -41,6 +46,36 @@ protocols = imap pop3{{if .HasMailboxes}} lmtp{{end}}{{if .Sieve}} sieve{{end}}
 {{if .Listen}}listen ={{range .Listen}} {{.}}{{end}}
 {{end}}# A reload, as for a new certificate, ends no connection.
 shutdown_clients = no
+
+# The limits follow from the server's memory. A login process serves many connections: by default, each TLS or proxied
+# connection would keep one of 100.
+default_client_limit = {{.Clients}}
+default_vsz_limit = 1G
+mail_max_userip_connections = 100
+{{range .Logins}}service {{.}}-login {
+  {{if $.New}}restart_request_count = unlimited{{else}}service_count = 0{{end}}
+  client_limit = 1000
+  process_limit = {{$.LoginProcesses}}
+{{if eq . "imap"}}  process_min_avail = {{$.LoginWorkers}}
+{{end}}}
+{{end}}service imap {
+  process_limit = {{.Sessions}}
+}
+service pop3 {
+  process_limit = {{.POP3}}
+}
+
+# iwx-queued throttles password guessing. Dovecot's own penalty would delay everyone at the guesser's address.
+auth_policy_server_url = http://{{.Guard}}/
+auth_policy_hash_nonce = iwx
+auth_policy_hash_truncate = 0
+auth_policy_check_after_auth = no
+service anvil {
+  unix_listener anvil-auth-penalty {
+    mode = 0
+  }
+}
+
 auth_mechanisms = plain login
 ssl = yes
 {{if .New}}ssl_server_cert_file = {{.Certificate ""}}
@@ -115,7 +150,8 @@ protocol imap {
   mail_plugins = $mail_plugins imap_quota
 }
 {{end}}{{if .Sieve}}
-# Spam goes into Junk, then the rules of the account count, then its vacation notice.
+# Spam goes into Junk, then the rules of the account count, then its vacation notice. The filter
+# identifies the account behind a redirect or a reply by its envelope sender.
 submission_host = {{.Submission}}
 {{if .New}}protocol lmtp {
   mail_plugins {
@@ -123,6 +159,8 @@ submission_host = {{.Submission}}
   }
 }
 sieve_redirect_envelope_from = recipient
+sieve_notify_mailto_envelope_from = recipient
+sieve_vacation_send_from_recipient = yes
 sieve_script spam {
   type = before
   path = {{.Rules}}
@@ -144,6 +182,8 @@ plugin {
   sieve_before = {{.Rules}}
   sieve_after = ~/vacation.sieve
   sieve_redirect_envelope_from = recipient
+  sieve_notify_mailto_envelope_from = recipient
+  sieve_vacation_send_from_recipient = yes
 }
 {{end}}
 {{end}}# If a mailbox is full, mail for it waits. Its owner gets a message before.
@@ -220,6 +260,15 @@ func (s *Spec) Submission() string {
 type Features struct {
 	New   bool // version 2.4 or later, else 2.3
 	Sieve bool // with Sieve and ManageSieve
+	Capacity
+}
+
+// Logins returns the protocols that have a login service.
+func (f Features) Logins() []string {
+	if f.Sieve {
+		return []string{"imap", "pop3", "managesieve"}
+	}
+	return []string{"imap", "pop3"}
 }
 
 // DovecotConf returns dovecot.conf.
@@ -255,6 +304,9 @@ func PasswordFile(d *mail.Directory, s *Spec, v24 bool) string {
 		switch {
 		case !s.HasMailboxes:
 			extra = fmt.Sprintf("proxy=y host=%s starttls=any-cert", s.Manager)
+			if v24 { // with TLS, 2.4.1 can keep a multiplexed reply until the client's next command
+				extra += " proxy_no_multiplex=y"
+			}
 		case a.Quota != 0 && v24:
 			extra = fmt.Sprintf("userdb_quota_storage_size=%dB", a.Quota)
 		case a.Quota != 0:

@@ -7,14 +7,12 @@ import (
 	"io/fs"
 	"maps"
 	"net"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -29,9 +27,33 @@ func SignerInstalled() bool {
 	return err == nil
 }
 
-// milter returns the address of rspamd, where it listens by itself.
-func (s *Spec) milter() string {
-	return netip.AddrPortFrom(s.loopback(), 11332).String()
+// rspamd listens only on Unix sockets in Postfix's queue directory. On a TCP port, any site could have it sign a message,
+// or read the history of all mail.
+const (
+	milterSocket     = "iwx-milter/socket"
+	controllerSocket = "iwx-controller/socket"
+)
+
+// Controller returns the socket of rspamd's controller, to which the group mail may connect.
+func (p Places) Controller() string { return filepath.Join(p.Queue, controllerSocket) }
+
+// makeSocketDirs creates the directories that decide who can connect to rspamd.
+func (s *server) makeSocketDirs(ctx context.Context) error {
+	rspamd, err := host.LookupUser(ctx, "_rspamd")
+	if err != nil {
+		return err
+	}
+	for socket, client := range map[string]string{milterSocket: "postfix", controllerSocket: "mail"} {
+		_, group, err := host.LookupGroup(ctx, client)
+		if err != nil {
+			return err
+		}
+		dir := filepath.Join(s.Queue, filepath.Dir(socket))
+		if err := errors.Join(atomicfile.MkdirAll(dir, 0o750), os.Chown(dir, int(rspamd.UID), int(group))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Key returns the file with the key that signs the mail of a domain.
@@ -49,16 +71,20 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
 	return map[string]string{
-		"rspamd.lua": head + "-- Rules in Lua belong into rspamd.local.lua.\n" + fmt.Sprintf("local sites, counts = %q, %q\n", p.sites(), p.Counts) + limitRule, // Lua skips a first line with #
+		"rspamd.lua": head + "-- Rules in Lua belong into rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts = %q, %q\n", p.senders(), p.Counts) + policyRules, // Lua skips a first line with #
 
-		// The domain of the sender must be that in From. Postfix has checked the sender of people who log in, but not
-		// that of programs on the servers.
-		"dkim_signing.conf": head + fmt.Sprintf("path = %q;\nselector = %q;\nuse_esld = false;\nallow_username_mismatch = true;\nsign_local = false;\nsign_networks = [\"127.0.0.1\", \"::1\"];\n",
-			p.Key("$domain"), mail.Selector),
+		"dkim_signing.conf": head + "sign_condition = \"return function(task) return iwx_signature(task) end\";\n",
 
-		// Mail that a node has accepted comes from the address in its Received header.
-		"external_relay.conf": head + "enabled = true;\nrules {\n  IWX_NODE {\n    strategy = \"local\";\n  }\n}\n",
-		"options.inc":         head + "local_addrs = [" + nodes.String() + "\"127.0.0.0/8\", \"::1\"];\n",
+		// By default, a sender that the domain's own policy calls forged stays below the threshold for spam.
+		"policies_group.conf": head + "symbols {\n  DMARC_POLICY_REJECT {\n    weight = 10.0;\n  }\n  DMARC_POLICY_QUARANTINE {\n    weight = 8.0;\n  }\n}\n",
+
+		"worker-proxy.inc": head + fmt.Sprintf("bind_socket = \"%s mode=0666\";\ncount = %d;\nupstream \"local\" {\n  default = yes;\n  self_scan = yes;\n}\n",
+			filepath.Join(p.Queue, milterSocket), localCapacity(true).Scanners()),
+		"worker-controller.inc": head + fmt.Sprintf("bind_socket = \"%s mode=0666\";\n", p.Controller()),
+		"worker-normal.inc":     head + "enabled = false;\n",
+
+		// A larger message would pass unchecked.
+		"options.inc": head + "local_addrs = [" + nodes.String() + "\"127.0.0.0/8\", \"::1\"];\n" + fmt.Sprintf("max_message = %d;\n", s.messageSize()+1<<20),
 
 		// Refused, it would return from the node to a sender that is mostly forged.
 		"actions.conf": head + "reject = null;\ngreylist = null;\n",
@@ -87,8 +113,11 @@ func (s *server) writeFilter() (changed bool, err error) {
 	if !s.filter {
 		return s.removeFilter()
 	}
-	if changed, err = s.restore(formerLimit); err != nil {
-		return changed, err
+	for _, name := range formerFiles() {
+		found, err := s.restore(name)
+		if changed = changed || found; err != nil {
+			return changed, err
+		}
 	}
 	for path, text := range s.filterFiles() {
 		if is, err := os.ReadFile(path); err == nil && !strings.HasPrefix(string(is), head) {
@@ -107,8 +136,8 @@ func (s *server) writeFilter() (changed bool, err error) {
 	return changed, nil
 }
 
-// formerLimit is a file in local.d that earlier versions made: a limit that takes Redis.
-const formerLimit = "ratelimit.conf"
+// formerFiles returns the files in local.d that only earlier versions wrote.
+func formerFiles() []string { return []string{"ratelimit.conf", "external_relay.conf"} }
 
 // restore puts the administrator's file back in the place of one of iwx in local.d, if there is one.
 func (p Places) restore(name string) (found bool, err error) {
@@ -125,7 +154,7 @@ func (p Places) restore(name string) (found bool, err error) {
 
 // removeFilter restores the former configuration of rspamd, and reports whether there is any of iwx.
 func (p Places) removeFilter() (found bool, err error) {
-	for _, name := range append(slices.Collect(maps.Keys(FilterConf(p, &Spec{}))), formerLimit) {
+	for _, name := range append(slices.Collect(maps.Keys(FilterConf(p, &Spec{}))), formerFiles()...) {
 		restored, err := p.restore(name)
 		if found = found || restored; err != nil {
 			return found, err
@@ -178,7 +207,12 @@ func startFilter(ctx context.Context, changed bool) error {
 
 // answers reports whether rspamd runs.
 func (s *server) answers(ctx context.Context) bool {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.spec.milter())
+	return accepts(ctx, "unix", filepath.Join(s.Queue, milterSocket))
+}
+
+// accepts reports whether a program listens at an address.
+func accepts(ctx context.Context, network, address string) bool {
+	conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
 	if err == nil {
 		conn.Close()
 	}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +15,6 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/site/weblog"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/input"
 )
 
@@ -33,12 +31,29 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 		parsed, err := mail.Parse(address)
 		return r.Address == "" || err == nil && parsed == r.Address
 	}
-	if r.Mail == Queued {
+	switch r.Mail {
+	case CountQueued, ReleaseQueued, DiscardQueued: // the answer is one Count
+		count, err := Act(ctx, root, r.Mail, r.Address)
+		if err != nil {
+			return nil, err
+		}
+		return page([]Count{count}, r, func(Count) time.Time { return now })
+	case Queued:
+		p := (&Applier{Root: root}).places()
 		list, err := Queue(ctx, root)
 		if err != nil {
 			return nil, err
 		}
-		slices.SortStableFunc(list, func(a, b Waiting) int { return a.Since.Compare(b.Since) })
+		shown := list
+		if !r.Whole { // read only the messages that can be on this page
+			const shortest = 60 // bytes of a record
+			from, _ := strconv.Atoi(r.After)
+			shown = list[min(max(from, 0), len(list)):]
+			shown = shown[:min(len(shown), weblog.PageSize/shortest)]
+		}
+		if err := p.describe(ctx, shown); err != nil {
+			return nil, err
+		}
 		return page(list, r, func(w Waiting) time.Time { return w.Since })
 	}
 	// All pages are of the same part of the log, so that a record keeps its number.
@@ -52,7 +67,7 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 	}
 	list, err := Log(ctx, root, since, now, func(d *Delivery) bool {
 		passed := d.State == "sent" && (d.hop || node && strings.Contains(d.Reason, " queued as "))
-		return !passed && (is(d.From) || is(d.To))
+		return !passed && (is(d.From) || is(d.To) || d.alias != "" && is(d.alias))
 	})
 	if err != nil {
 		return nil, err
@@ -98,10 +113,11 @@ type Delivery struct {
 	ID     string    `json:"id,omitempty"` // of the message in Postfix's queue; "" if it was refused
 	From   string    `json:"from"`         // the sender of a bounce is ""
 	To     string    `json:"to"`
-	State  string    `json:"state"`  // "sent", "deferred", "bounced" or "refused"
+	State  string    `json:"state"`  // "sent", "deferred", "bounced", "refused", "held" or "discarded"
 	Reason string    `json:"reason"` // what the next server or program said
 
-	hop bool // only from a program on the manager to its filter
+	hop   bool   // only a step within the manager
+	alias string // through which it was forwarded
 }
 
 // The lines of Postfix's log that matter here.
@@ -110,6 +126,7 @@ var (
 	logFrom   = input.Pattern(`^from=<([^>]*)>, size=`)
 	logStatus = input.Pattern(`^to=<([^>]*)>,(?: orig_to=<([^>]*)>,)? .*?status=(\w+) \((.*)\)$`)
 	logReject = input.Pattern(`^reject: \w+ from \S+: (.*?); (?:from=<([^>]*)> )?to=<([^>]*)>`)
+	logOrder  = input.Pattern(`^(?:milter-header-)?(hold|reject): header .*; from=<([^>]*)> to=<([^>]*)> .*?>: (.*)$`)
 )
 
 // Log returns what became of the messages in the log of the server's Postfix, from the oldest on, as far as wanted returns
@@ -148,9 +165,8 @@ func Log(ctx context.Context, root string, since, now time.Time, wanted func(*De
 }
 
 // parseLog reads a log whose lines have no year.
-func parseLog(r io.Reader, now time.Time, wanted func(*Delivery) bool) (list []Delivery, err error) {
-	senders := map[string]string{} // of the messages in the queue
-	waits := map[string]int{}      // place in list of a message that waits, for a recipient
+func parseLog(r io.Reader, now time.Time, wanted func(*Delivery) bool) ([]Delivery, error) {
+	h := &history{wanted: wanted, messages: map[string]*message{}}
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
@@ -165,67 +181,94 @@ func parseLog(r io.Reader, now time.Time, wanted func(*Delivery) bool) (list []D
 		if at.After(now.AddDate(0, 0, 1)) {
 			at = at.AddDate(-1, 0, 0)
 		}
-		program, id, text := line[2], line[3], line[4]
-		if text == "removed" {
-			delete(senders, id)
-		} else if from := logFrom().FindStringSubmatch(text); from != nil {
-			senders[id] = from[1]
-		} else if refused := logReject().FindStringSubmatch(text); refused != nil {
-			if d := (Delivery{At: at, From: refused[2], To: refused[3], State: "refused", Reason: refused[1]}); wanted(&d) {
-				list = append(list, d)
-			}
-		} else if status := logStatus().FindStringSubmatch(text); status != nil {
-			d := Delivery{At: at, ID: id, From: senders[id], To: status[1], State: status[3], Reason: status[4], hop: strings.HasPrefix(program, ownHop+"/")}
-			if status[2] != "" {
-				d.To = status[2] // as the sender wrote it
-			}
-			key := id + " " + status[1]
-			i, again := waits[key]
-			if delete(waits, key); !again {
-				if !wanted(&d) {
-					continue
-				}
-				i, list = len(list), append(list, d)
-			}
-			if list[i] = d; d.State == "deferred" {
-				waits[key] = i
-			}
-		}
+		h.read(at, line[2], line[3], line[4])
 	}
-	return slices.DeleteFunc(list, func(d Delivery) bool { return !wanted(&d) }), lines.Err() // one has waited, and was passed on
+	return slices.DeleteFunc(h.list, func(d Delivery) bool { return d.State == "" || !wanted(&d) }), lines.Err() // it has waited, and was passed on
 }
 
-// Waiting is a message in Postfix's queue, for one recipient.
-type Waiting struct {
-	ID     string    `json:"id"`
-	Since  time.Time `json:"since"`
-	From   string    `json:"from"`
-	To     string    `json:"to"`
-	Reason string    `json:"reason,omitempty"` // why the last attempt failed; "" before the first one
+// history collects the deliveries in a log.
+type history struct {
+	wanted   func(*Delivery) bool
+	list     []Delivery
+	messages map[string]*message // in the queue, by ID
 }
 
-// Queue returns the messages that wait on this server.
-func Queue(ctx context.Context, root string) (list []Waiting, err error) {
-	out, err := command.Output(ctx, "postqueue", "-c", filepath.Join("/", root, "etc/postfix"), "-j")
-	if err != nil {
-		return nil, err
+// message is what the log has said so far about a queued message.
+type message struct {
+	from  string
+	alias string
+	open  map[string]int // places in the list of the recipients that wait; "" for a hold, which applies to all
+}
+
+func (h *history) message(id string) *message {
+	if h.messages[id] == nil {
+		h.messages[id] = &message{open: map[string]int{}}
 	}
-	for line := range strings.Lines(out) {
-		var m struct {
-			ID         string `json:"queue_id"`
-			Arrival    int64  `json:"arrival_time"`
-			Sender     string `json:"sender"`
-			Recipients []struct {
-				Address string `json:"address"`
-				Reason  string `json:"delay_reason"`
-			} `json:"recipients"`
+	return h.messages[id]
+}
+
+// read takes one line of the log.
+func (h *history) read(at time.Time, program, id, text string) {
+	if text == "removed" {
+		if strings.HasSuffix(program, "/postsuper") {
+			h.close(id, at, "discarded", "by the administrator")
 		}
-		if err := json.Unmarshal([]byte(line), &m); err != nil {
-			return nil, fmt.Errorf("postqueue: %w", err)
+		delete(h.messages, id)
+	} else if strings.HasSuffix(text, "expired, returned to sender") {
+		h.close(id, at, "bounced", "expired in the queue")
+	} else if from := logFrom().FindStringSubmatch(text); from != nil {
+		h.message(id).from = originalSender(from[1])
+	} else if order := logOrder().FindStringSubmatch(text); order != nil {
+		d := Delivery{At: at, ID: id, From: originalSender(order[2]), State: map[string]string{"hold": "held", "reject": "refused"}[order[1]], Reason: order[4]}
+		d.To, _ = forwardedAlias(order[3])
+		h.add(d, "")
+	} else if refused := logReject().FindStringSubmatch(text); refused != nil {
+		if d := (Delivery{At: at, From: refused[2], To: refused[3], State: "refused", Reason: refused[1]}); h.wanted(&d) {
+			h.list = append(h.list, d)
 		}
-		for _, to := range m.Recipients {
-			list = append(list, Waiting{m.ID, time.Unix(m.Arrival, 0), m.Sender, to.Address, to.Reason})
+	} else if status := logStatus().FindStringSubmatch(text); status != nil {
+		m := h.message(id)
+		d := Delivery{At: at, ID: id, From: m.from, To: status[1], State: status[3], Reason: status[4], hop: strings.HasPrefix(program, ownHop+"/"), alias: m.alias}
+		if alias, internal := forwardedAlias(status[2]); internal {
+			d.alias = alias
+		} else if status[2] != "" {
+			d.To = status[2] // as the sender wrote it
 		}
+		if alias, internal := forwardedAlias(status[1]); internal {
+			d.To, d.hop = alias, true
+			if next, found := strings.CutPrefix(d.Reason, "forwarded as "); found {
+				h.message(next).alias = alias
+			}
+		}
+		if i, released := m.open[""]; released {
+			h.list[i].State = ""
+			delete(m.open, "")
+		}
+		h.add(d, status[1])
 	}
-	return list, nil
+}
+
+// add adds a delivery, in the place of an earlier attempt for the same recipient.
+func (h *history) add(d Delivery, recipient string) {
+	open := h.message(d.ID).open
+	i, again := open[recipient]
+	if delete(open, recipient); !again {
+		if !h.wanted(&d) {
+			return
+		}
+		i, h.list = len(h.list), append(h.list, d)
+	}
+	if h.list[i] = d; d.State == "deferred" || d.State == "held" {
+		open[recipient] = i
+	}
+}
+
+// close gives all waiting recipients of a message their final state.
+func (h *history) close(id string, at time.Time, state, why string) {
+	open := h.message(id).open
+	for _, i := range open {
+		d := &h.list[i]
+		d.At, d.State, d.Reason = at, state, why+": "+d.Reason
+	}
+	clear(open)
 }

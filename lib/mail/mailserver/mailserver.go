@@ -42,4 +42,19 @@ type Spec struct {
 	SiteHourly int `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
 
 	SendmailOnly string `json:"sendmail_only,omitempty"` // ids of the users that cannot connect to SMTP, "20000-29999"
+
+	// Only servers that announce cluster.Registration.MailRelay get the following.
+	Certified      bool           `json:"certified,omitempty"`       // on a node: the manager recognizes its certificate
+	CertifiedNodes []netip.Prefix `json:"certified_nodes,omitempty"` // on the manager: the Nodes that have to show theirs
+	AccountHourly  int            `json:"account_hourly,omitempty"`  // conf.Mail.AccountHourly, on the manager
+	SRSDomain      string         `json:"srs_domain,omitempty"`      // conf.Mail.SRSDomain, on the manager
+	MessageMiB     int            `json:"message_mib,omitempty"`     // conf.Mail.MessageMiB
+	Proxy          *Proxy         `json:"proxy,omitempty"`           // nil: no mail port expects the PROXY protocol
+}
+
+// Identity is what the mail servers use of the cluster's keys.
+type Identity struct {
+	Certificate []byte // in PEM: the cluster's CA on the manager, and on a node its own key and certificate
+	Issuer      string // the CA's common name, on the manager
+	Secret      []byte // the same on every manager that the cluster will have
 }

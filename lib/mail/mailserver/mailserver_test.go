@@ -52,7 +52,7 @@ func TestPasswordFile(t *testing.T) {
 	}{
 		"2.3":  {manager(), false, "::::::userdb_quota_rule=*:bytes=5368709120\n"},
 		"2.4":  {manager(), true, "::::::userdb_quota_storage_size=5368709120B\n"},
-		"node": {node(), true, "::::::proxy=y host=192.0.2.1 starttls=any-cert\n"},
+		"node": {node(), true, "::::::proxy=y host=192.0.2.1 starttls=any-cert proxy_no_multiplex=y\n"},
 	} {
 		text := PasswordFile(directory(), tt.spec, tt.v24)
 		lines := strings.SplitAfter(text, "\n")
@@ -65,25 +65,25 @@ func TestPasswordFile(t *testing.T) {
 // TestTables: an alias may be used as a sender by the accounts behind it. Mail for the server's own users
 // is not mixed with that for a domain of the same name. No target is a command or a file.
 func TestTables(t *testing.T) {
-	tables := Places{}.Tables(directory(), manager(), []string{"example.org"})
+	tables := Places{}.Tables(directory(), manager(), []string{"example.org"}, false)
 	for name, want := range map[string]string{
 		"domains":   "example.org OK\n",
 		"addresses": "ann@example.org ann@example.org\nbob@example.org bob@example.org\ninfo@example.org ann@example.org\nout@example.org out@example.org\npostmaster@example.org postmaster@example.org\nabuse@example.org abuse@example.org\nroot@example.org root@example.org\n",
-		"aliases":   "info@example.org ann@example.org,info=example.org@localhost\nout@example.org out=example.org@localhost\npostmaster@example.org root@localhost\nabuse@example.org root@localhost\nroot@example.org root@localhost\n",
+		"aliases":   "info@example.org ann@example.org,info=example.org@forward.iwx.invalid\nout@example.org out=example.org@forward.iwx.invalid\npostmaster@example.org root@localhost\nabuse@example.org root@localhost\nroot@example.org root@localhost\n",
 		"forwards":  "info=example.org bob@elsewhere.example\nowner-info=example.org postmaster@example.org\nout=example.org bob@elsewhere.example\nowner-out=example.org postmaster@example.org\n",
-		"transport": "example.org :\nann@example.org :\nbob@example.org :\ninfo@example.org :\nout@example.org :\n",
+		"transport": "forward.iwx.invalid iwx:[127.0.0.1]:11325\nexample.org :\nann@example.org :\nbob@example.org :\ninfo@example.org :\nout@example.org :\n",
 		"here":      "localhost OK\n",
-		"senders":   "shop postmaster@example.org\n",
+		"senders":   "many@many.example postmaster@many.example\nshop postmaster@example.org\nshop@example.org postmaster@example.org\n",
 		"logins":    "many *\nshop shop @example.org @www.example.org\n",
 	} {
 		if tables[name] != want {
 			t.Errorf("%s:\n%s", name, tables[name])
 		}
 	}
-	if direct := (Places{}).Tables(directory(), node(), nil)["transport"]; direct != "ops@elsewhere.example iwx-direct:\n" {
+	if direct := (Places{}).Tables(directory(), node(), nil, false)["transport"]; direct != "ops@elsewhere.example iwx-direct:\n" {
 		t.Errorf("past the manager:\n%s", direct)
 	}
-	if here := (Places{}).Tables(directory(), node(), []string{"web1.example", "localhost"})["here"]; here != "localhost OK\nweb1.example OK\n" {
+	if here := (Places{}).Tables(directory(), node(), []string{"web1.example", "localhost"}, false)["here"]; here != "localhost OK\nweb1.example OK\n" {
 		t.Errorf("here:\n%s", here)
 	}
 }
@@ -95,7 +95,7 @@ func TestApply(t *testing.T) {
 	testenv.Need(t, "dovecot", "postfix", "postmap", "openssl")
 	routes := map[string]string{ // a smart host stays, but not on a node
 		"manager": "smtp relay encrypt yes hash:ROOT/etc/postfix/iwx/transport inline:{{example.org=error}}",
-		"node":    "smtp relay encrypt no hash:ROOT/etc/postfix/iwx/transport",
+		"node":    "relay relay encrypt no hash:ROOT/etc/postfix/iwx/transport",
 	}
 	for name, spec := range map[string]*Spec{"manager": manager(), "node": node()} {
 		a := &Applier{Root: t.TempDir(), Directory: func(ctx context.Context) (*mail.Directory, error) { return directory(), nil }}
@@ -148,7 +148,7 @@ func TestApply(t *testing.T) {
 		if out, err := command.Output(t.Context(), "postfix", "-c", a.places().Postfix, "check"); err != nil {
 			t.Errorf("%s: %s %v", name, out, err)
 		}
-		if out, err := a.places().postconf(t.Context(), "-M"); err != nil || strings.Count(out, " inet ") != 3 || strings.Contains(out, "smtps ") || strings.Contains(out, "127.0.0.1:587 ") {
+		if out, err := a.places().postconf(t.Context(), "-M"); err != nil || strings.Count(out, "submission") != 4 || strings.Contains(out, "smtps ") || strings.Contains(out, "127.0.0.1:587 ") {
 			t.Errorf("%s: two entries for a port: %v\n%s", name, err, out)
 		}
 		if here, err := os.ReadFile(a.places().Table("here")); string(here) != "host.example OK\nlocalhost OK\nold.example OK\n" {

@@ -1,137 +1,18 @@
 package mailserver
 
 import (
-	"crypto/sha256"
+	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"iwx/lib/mail"
 )
 
-// Table returns the file of a table of Postfix, without the ending that postmap adds.
-func (p Places) Table(name string) string { return filepath.Join(p.Postfix, "iwx", name) }
-
-// The names of tables with special files.
-const (
-	certificates = "certificates" // has the content of files
-	logins       = "logins"       // sendmail(1) reads it for all users
-)
-
-// Tables returns the tables of Postfix, by name. names are those for which mail is for the server's own users.
-func (p Places) Tables(d *mail.Directory, s *Spec, names []string) map[string]string {
-	var domains, addresses, aliases, forwards, transport, senders, own, here, files strings.Builder
-	route := "OK"
-	if !s.HasMailboxes { // see MainCF
-		route = fmt.Sprintf("FILTER relay:[%s]:25", s.Manager)
-	}
-	for _, domain := range d.Domains {
-		fmt.Fprintf(&domains, "%s %s\n", domain, route)
-		fmt.Fprintf(&transport, "%s :\n", domain) // as without any transport_maps
-	}
-	if !s.HasMailboxes {
-		transport.Reset()
-		_, outside := split(s.Alerts, d.Domains)
-		for _, address := range outside {
-			if strings.Contains(address, "@") { // else it is a user of this server
-				fmt.Fprintf(&transport, "%s %s:\n", address, direct)
-			}
-		}
-	}
-
-	// Who may send as an address: the account itself, and those that get the mail of an alias. An alias
-	// for others only is its own login, which nobody has.
-	accounts := map[string]bool{}
-	for i := range d.Addresses {
-		accounts[d.Addresses[i].Name] = !d.Addresses[i].IsAlias()
-	}
-	for i := range d.Addresses {
-		a := &d.Addresses[i]
-		logins := slices.DeleteFunc(slices.Clone(a.To), func(to string) bool { return !accounts[to] })
-		if len(logins) == 0 {
-			logins = []string{a.Name}
-		}
-		fmt.Fprintf(&addresses, "%s %s\n", a.Name, strings.Join(logins, ","))
-		if s.HasMailboxes {
-			fmt.Fprintf(&transport, "%s :\n", a.Name)
-		}
-		if a.IsAlias() {
-			// Mail that goes on to others leaves with a sender of this domain: theirs refuse that of the first one, whose
-			// SPF record does not have this server. local(8) does so for an alias with an owner.
-			inside, outside := split(a.To, d.Domains)
-			if len(outside) > 0 {
-				name := strings.Replace(a.Name, "@", "=", 1)
-				inside = append(inside, name+"@localhost")
-				if outside = slices.DeleteFunc(outside, func(to string) bool { return !mail.IsPlain(to) }); len(outside) > 0 {
-					fmt.Fprintf(&forwards, "%s %s\nowner-%s postmaster@%s\n", name, strings.Join(outside, ","), name, mail.Domain(a.Name))
-				}
-			}
-			fmt.Fprintf(&aliases, "%s %s\n", a.Name, strings.Join(inside, ","))
-		} else if _, all := accounts["@"+mail.Domain(a.Name)]; all { // else that would get its mail
-			fmt.Fprintf(&aliases, "%[1]s %[1]s\n", a.Name)
-		}
-	}
-
-	// Mail for root and other users of the server, unless the name is a domain with mailboxes.
-	names = append([]string{"localhost"}, names...)
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if !slices.Contains(d.Domains, name) {
-			fmt.Fprintf(&here, "%s OK\n", name)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(d.Certificates)) {
-		fmt.Fprintf(&files, "# %x\n%s %s\n", sha256.Sum256(d.Certificates[name]), name, p.Certificate(name))
-	}
-
-	// A site's programs send mail as its user at the server's name, to which nobody can answer, or with an address
-	// of the site. The table cannot have patterns: a site that answers to all names of a domain can use any address.
-	for _, user := range slices.Sorted(maps.Keys(d.Senders)) {
-		names := d.Senders[user]
-		if slices.Contains(d.Domains, names[0]) {
-			fmt.Fprintf(&senders, "%s postmaster@%s\n", user, names[0])
-		}
-		if slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "*") }) {
-			fmt.Fprintf(&own, "%s *\n", user)
-		} else {
-			fmt.Fprintf(&own, "%s %[1]s @%s\n", user, strings.Join(names, " @"))
-		}
-	}
-
-	// RFC 5321 §4.5.1 and RFC 2142 §4 demand the first two addresses. The third gets the mail of cron on a
-	// server whose mail has the name of the domain.
-	for _, domain := range d.Domains {
-		for _, name := range []string{"postmaster@" + domain, "abuse@" + domain, "root@" + domain} {
-			if _, exists := accounts[name]; !exists {
-				fmt.Fprintf(&addresses, "%[1]s %[1]s\n", name)
-				fmt.Fprintf(&aliases, "%s root@localhost\n", name)
-			}
-		}
-	}
-	return map[string]string{
-		"domains": domains.String(), "addresses": addresses.String(), "aliases": aliases.String(), "forwards": forwards.String(), "transport": transport.String(), "senders": senders.String(),
-		logins: own.String(), "here": here.String(), certificates: files.String(),
-	}
-}
-
-// split returns the addresses in the domains, and the others.
-func split(list, domains []string) (inside, outside []string) {
-	for _, address := range list {
-		if slices.Contains(domains, mail.Domain(address)) {
-			inside = append(inside, address)
-		} else {
-			outside = append(outside, address)
-		}
-	}
-	return inside, outside
-}
-
-// MainCF returns the settings of main.cf that iwx makes, as postconf(1) prints them. The others stay.
+// MainCF returns the settings of main.cf that iwx manages, as postconf(1) prints them. The others are left alone.
 // kind is the type of the tables.
-func MainCF(p Places, s *Spec, kind string) []string {
+func MainCF(p Places, s *Spec, kind string, srs bool) []string {
 	table := func(name string) string { return kind + ":" + p.Table(name) }
 	list := []string{
 		"mydestination = " + table("here"),
@@ -139,15 +20,19 @@ func MainCF(p Places, s *Spec, kind string) []string {
 		"recipient_delimiter = " + mail.Separator,
 		"smtpd_sasl_type = dovecot",
 		"smtpd_sasl_path = private/iwx-auth",
+		"smtpd_sasl_authenticated_header = yes", // carries the login to the manager, see policy.lua
 		"smtpd_sender_login_maps = " + table("addresses"),
 		"smtpd_tls_chain_files = " + p.Certificate(""),
-		"smtpd_tls_cert_file =", // beside the chain, each smtpd would warn of the distribution's own
+		"smtpd_tls_cert_file =", // next to the chain, the distribution's would make each smtpd log a warning
 		"smtpd_tls_key_file =",
 		"tls_server_sni_maps = " + table(certificates),
 		"smtpd_tls_security_level = may",
+		"smtputf8_enable = no", // Dovecot's LMTP lacks it, so mail with raw UTF-8 in a header would bounce
 		"virtual_alias_domains =",
-		"message_size_limit = 52428800",
-		"mailbox_size_limit = 0", // of the server's own users; it must not be less
+		fmt.Sprint("message_size_limit = ", s.messageSize()),
+		"mailbox_size_limit = 0", // of the server's own users; it must not be smaller
+		// The default also has relay_domains, which would claim the subdomains of every mail domain.
+		"parent_domain_matches_subdomains = debug_peer_list,fast_flush_domains,mynetworks,permit_mx_backup_networks,qmqpd_authorized_clients,smtpd_access_maps",
 	}
 	if len(s.Listen) > 0 && !s.alike() {
 		list = append(list, "inet_interfaces = "+join(s.Listen))
@@ -155,48 +40,95 @@ func MainCF(p Places, s *Spec, kind string) []string {
 		list = append(list, "inet_interfaces = all")
 	}
 	if s.HasMailboxes {
-		return append(list,
-			// A node whose address the manager does not know yet keeps its mail, and tries again.
-			"smtpd_relay_restrictions = permit_mynetworks, defer_unauth_destination",
-			"virtual_mailbox_domains = "+table("domains"),
-			"virtual_mailbox_maps = "+table("addresses"),
-			"virtual_alias_maps = "+table("aliases"),
-			"virtual_transport = lmtp:unix:private/iwx-lmtp",
-			"expand_owner_alias = yes",
-		)
+		return append(list, managerCF(p, s, table, srs)...)
 	}
-	return append(list,
-		// All mail goes through the manager, and waits here while that is down. It gets signed there if it arrives at
-		// the port for users, so mail from others goes to the port for servers: the table of domains says so.
-		fmt.Sprintf("relayhost = [%s]:587", s.Manager),
-		"queue_run_delay = 30s", // by default, it would arrive up to 70 minutes after the manager is back
+	return append(list, nodeCF(p, s, table)...)
+}
+
+func managerCF(p Places, s *Spec, table func(string) string, srs bool) []string {
+	aliases := table("aliases")
+	if srs {
+		aliases = fmt.Sprintf("pipemap:{regexp:%s,%s} %s", p.Table("srs"), s.srsTable(srsReverse), aliases)
+	}
+	return []string{
+		// Sites share their node's address, so only the node's certificate proves that its Postfix is the client. A node
+		// that the manager does not know yet keeps its mail and tries again.
+		"smtpd_relay_restrictions = check_client_access " + table("nodes") + ", permit_mynetworks, defer_unauth_destination",
+		"smtpd_tls_ask_ccert = yes",
+		"smtpd_tls_CAfile = " + p.clusterCertificate(),
+		"smtpd_tls_CApath =",
+		"tls_append_default_CA = no",
+		"virtual_mailbox_domains = " + table("domains"),
+		"virtual_mailbox_maps = " + table("addresses"),
+		"virtual_alias_maps = " + aliases,
+		"virtual_transport = lmtp:unix:private/iwx-lmtp",
+		"expand_owner_alias = yes",
+	}
+}
+
+// nodeCF has a node pass all mail to the manager, and keep it while the manager is down.
+func nodeCF(p Places, s *Spec, table func(string) string) []string {
+	return []string{
+		"relayhost = " + s.relayhost(),
+		"queue_run_delay = 30s", // by default, mail would arrive up to 70 minutes after the manager is back
 		"minimal_backoff_time = 30s",
 		"maximal_backoff_time = 30s",
 		"smtp_tls_security_level = encrypt",
+		"smtp_tls_chain_files = " + p.clusterCertificate(),
 		"relay_transport = relay",
-		"default_transport = smtp",
-		"smtpd_relay_restrictions = permit_mynetworks, check_recipient_access "+table("domains")+", reject_unauth_destination",
-		"relay_domains = "+table("domains"),
-		"relay_recipient_maps = "+table("addresses"),
+		"default_transport = relay",
+		// The table of domains sends inbound mail to port 25, whatever relayhost says. A node cannot verify an SRS
+		// address, so it accepts one only from the null sender, to whom a refusal causes no backscatter.
+		"smtpd_relay_restrictions = permit_mynetworks, check_recipient_access " + table("domains") + ", reject_unauth_destination, " +
+			"check_policy_service { unix:" + nodeQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }, " +
+			"check_sender_access inline:{<>=OK}, check_recipient_access regexp:" + p.Table("srs-bounces"),
+		"relay_domains = " + table("domains"),
+		"relay_recipient_maps = " + table("addresses") + " regexp:" + p.Table("srs"),
 		"smtp_tls_wrappermode = no",
-		"transport_maps = "+table("transport"), // others, and the next two, would win over relay_domains
+		"transport_maps = " + table("transport"), // other maps, and the next two, would win over relay_domains
 		"virtual_mailbox_domains =",
 		"virtual_alias_maps =",
-	)
+	}
 }
 
-// Milter returns the value for smtpd_milters that has Postfix ask rspamd. While that does not answer, mail
-// passes unsigned: Check finds that, and has it started again.
-func Milter(s *Spec) string {
-	return "{ inet:" + s.milter() + ", default_action=accept }"
+// relayhost returns where a node sends its own mail. A manager of an earlier version trusts its address at port 587.
+func (s *Spec) relayhost() string {
+	if s.Certified {
+		return fmt.Sprintf("[%s]:25", s.Manager)
+	}
+	return fmt.Sprintf("[%s]:587", s.Manager)
 }
 
-// replaced has settings of the manager that change only if they have a certain value. Others are the administrator's,
-// such as those for a smart host.
-var replaced = []struct{ name, is, by string }{
-	{"default_transport", "error", "smtp"}, // Debian's "Local only"
-	{"relay_transport", "error", "relay"},
-	{"smtp_tls_security_level", "", "may"},
+// messageSize returns the size limit of a message in bytes.
+func (s *Spec) messageSize() int64 { return int64(cmp.Or(s.MessageMiB, 50)) << 20 }
+
+// milter is the entry of smtpd_milters for rspamd. While rspamd does not answer, mail passes unsigned, until Check
+// notices and has it restarted.
+const milter = "{ unix:" + milterSocket + ", default_action=accept }"
+
+// formerMilter returns the entry that earlier versions made.
+func (s *Spec) formerMilter() string {
+	return "{ inet:" + netip.AddrPortFrom(s.loopback(), 11332).String() + ", default_action=accept }"
+}
+
+// replacement is a setting that iwx changes only while it has a certain value. Any other is the administrator's choice.
+type replacement struct{ name, is, by string }
+
+func (s *server) replacements() []replacement {
+	list := []replacement{
+		{"default_process_limit", "100", fmt.Sprint(s.dovecot.SMTP())},
+		{"smtpd_forbid_bare_newline", "no", "yes"},                              // SMTP smuggling; versions that lack it have no value
+		{"notify_classes", "resource, software", "resource, software, 2bounce"}, // or undeliverable bounces are discarded
+	}
+	if !s.spec.HasMailboxes {
+		return list
+	}
+	return append(list, []replacement{
+		{"default_transport", "error", "smtp"}, // Debian's "Local only"
+		{"relay_transport", "error", "relay"},
+		{"smtp_tls_security_level", "", "may"},
+		{"delay_warning_time", "0h", "4h"},
+	}...)
 }
 
 // networks returns a list for mynetworks, which has IPv6 addresses in brackets.
@@ -226,9 +158,47 @@ func (s *Spec) alike() bool {
 	return len(s.Listen) > 0 && s.Listen[0].IsLoopback()
 }
 
-// MasterCF returns the entries of master.cf that iwx makes, by name: for mail programs, which log in, and for programs
-// on the manager.
-func MasterCF(p Places, s *Spec) map[string]string {
+// internalHop are the options of a transport within the cluster, to which the settings for a smart host do not apply.
+const internalHop = " -o smtp_sasl_auth_enable=no -o smtp_tls_policy_maps= -o smtp_fallback_relay="
+
+// MasterCF returns the entries of master.cf that iwx manages, by name.
+func MasterCF(p Places, s *Spec, srs bool) map[string]string {
+	entries := submissionEntries(s)
+	entries[userService+"/unix"] = userService + " unix - n n - 0 spawn user=nobody argv=/bin/sh " + p.userScript()
+	if !s.HasMailboxes {
+		// Postfix bounces mail if the server at port 25 has its own name, and often all servers have the same one.
+		const rename = " -o myhostname=node.iwx.invalid"
+		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay" + rename + internalHop
+
+		// If this server may not connect to others, the manager can still send the message.
+		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_helo_name=" + p.Hostname + rename + " -o smtp_fallback_relay=" + s.relayhost()
+		return entries
+	}
+
+	// What programs on the manager send reaches the filter like that of the nodes' programs: with its final sender
+	// and a line that names the user, and it waits in the queue if the filter defers it. Everything else happens
+	// afterwards, once: copies, aliases and the settings for outgoing mail.
+	at := s.loopback().String()
+	const noCopies = " -o always_bcc= -o sender_bcc_maps= -o recipient_bcc_maps="
+	entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup -o content_filter=iwx:[" + at + "]:587 -o receive_override_options=no_header_body_checks,no_milters"
+	entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps=" + noCopies
+	entries["iwx/unix"] = "iwx unix - - n - - smtp -o syslog_name=" + ownHop + " -o smtp_bind_address=" + at +
+		" -o smtp_tls_security_level=may -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks=" + internalHop
+
+	// The second pass of forwarded mail, see forwardDomain.
+	listener, forwarded, rewrite := fmt.Sprint(at, ":", forwardPort), "regexp:"+p.Table("forwarded"), ""
+	if srs {
+		rewrite = s.srsTable(srsForward)
+	}
+	entries[listener+"/inet"] = listener + " inet n - n - - smtpd -o syslog_name=postfix/forward -o cleanup_service_name=iwx-forward -o smtpd_tls_security_level=none" +
+		" -o smtpd_milters= -o content_filter= -o message_size_limit=0 -o smtpd_client_restrictions= -o smtpd_helo_restrictions= -o smtpd_sender_restrictions= -o smtpd_recipient_restrictions="
+	entries["iwx-forward/unix"] = "iwx-forward unix n - n - 0 cleanup -o virtual_alias_maps=" + forwarded + " -o message_size_limit=0 -o header_checks=regexp:" + p.Table("spam") +
+		" -o mime_header_checks= -o nested_header_checks= -o sender_canonical_classes=envelope_sender -o sender_canonical_maps=" + rewrite + noCopies
+	return entries
+}
+
+// submissionEntries returns the entries of master.cf for mail clients, which log in.
+func submissionEntries(s *Spec) map[string]string {
 	at := []string{""}
 	if s.alike() {
 		at = nil
@@ -236,41 +206,27 @@ func MasterCF(p Places, s *Spec) map[string]string {
 			at = append(at, addr.String()+":")
 		}
 	}
-	entries := map[string]string{userService + "/unix": userService + " unix - n n - 0 spawn user=nobody argv=/bin/sh " + p.userScript()}
-	if !s.HasMailboxes {
-		// Postfix returns mail to its sender if the server at port 25 has its own name. Often all servers have the same.
-		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay -o myhostname=node.iwx.invalid"
-
-		// If this server may not connect to others, the manager can still send the message.
-		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_fallback_relay=[" + s.Manager.String() + "]:587"
-	}
+	entries := map[string]string{}
 	for name, tls := range map[string]string{"submission": "smtpd_tls_security_level=encrypt", "submissions": "smtpd_tls_wrappermode=yes"} {
-		senders, others := "", "reject"
+		trusted, others := "", "reject"
 		if s.HasMailboxes && name == "submission" {
-			// The nodes send their users' mail here. The filter takes it for that of a user who has logged in. A node
-			// whose address the manager does not know yet tries again.
-			senders, others = "permit_mynetworks,", "defer -o milter_macro_defaults=auth_authen=node"
+			// The manager's own programs arrive here, as do nodes of an earlier version, which have no other proof than
+			// their address. The filter sees them as the login "node". An unknown node tries again.
+			uncertified := slices.DeleteFunc(slices.Clone(s.Nodes), func(p netip.Prefix) bool { return slices.Contains(s.CertifiedNodes, p) })
+			trusted = "permit_mynetworks,"
+			others = "defer -o milter_macro_defaults=auth_authen=node -o mynetworks=" + strings.ReplaceAll(networks(slices.Concat(s.Local, uncertified)), " ", ",")
 		}
 		for _, at := range at {
-			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_sasl_auth_enable=yes" +
-				" -o smtpd_client_restrictions= -o smtpd_sender_restrictions=" + senders + "reject_sender_login_mismatch" +
-				" -o smtpd_recipient_restrictions= -o smtpd_relay_restrictions=" + senders + "permit_sasl_authenticated," + others
+			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=yes" +
+				" -o local_header_rewrite_clients=permit_inet_interfaces,permit_sasl_authenticated" + // adds a missing Message-ID and Date
+				" -o smtpd_client_restrictions= -o smtpd_sender_restrictions=" + trusted + "reject_sender_login_mismatch" +
+				" -o smtpd_recipient_restrictions= -o smtpd_relay_restrictions=" + trusted + "permit_sasl_authenticated," + others
 		}
-	}
-	if s.HasMailboxes {
-		// What programs on this server send gets to the filter as that of the nodes' programs does: with its final
-		// sender and a line that names the user, and if the filter is against it, it waits in the queue. The rest happens
-		// after that, once: there are no copies before, nor the settings for mail that leaves.
-		at := s.loopback().String()
-		entries["pickup/unix"] = "pickup unix n - n 60 1 pickup -o cleanup_service_name=iwx-cleanup -o content_filter=iwx:[" + at + "]:587 -o receive_override_options=no_header_body_checks,no_milters"
-		entries["iwx-cleanup/unix"] = "iwx-cleanup unix n - n - 0 cleanup -o virtual_alias_maps= -o always_bcc= -o sender_bcc_maps= -o recipient_bcc_maps="
-		entries["iwx/unix"] = "iwx unix - - n - - smtp -o syslog_name=" + ownHop + " -o smtp_bind_address=" + at +
-			" -o smtp_tls_security_level=may -o smtp_tls_wrappermode=no -o smtp_generic_maps= -o smtp_header_checks= -o smtp_fallback_relay="
 	}
 	return entries
 }
 
-// userService is the service that names the user whose program sends a message by SMTP.
+// userService is the service that identifies the sender of a message; see smtp-user.sh.
 const userService = "iwx-user"
 
 // nameUser is the value for smtpd_data_restrictions that has Postfix ask it. Twice, since a milter does not get the
@@ -280,10 +236,10 @@ const (
 	askUser  = "check_policy_service { unix:private/" + userService + ", default_action=DUNNO }"
 )
 
-// direct is the service with which a node sends mail past the manager: the message that this does not answer.
+// direct is the transport with which a node bypasses the manager, for the alert that the manager is down.
 const direct = "iwx-direct"
 
-// ownHop is the name in the log for mail on its way from programs on the manager to the filter.
+// ownHop is the name in the log for mail that the manager's Postfix passes to itself.
 const ownHop = "postfix/iwx"
 
 // loopback returns the address at which programs of this server find its services.

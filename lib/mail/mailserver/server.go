@@ -3,7 +3,6 @@ package mailserver
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,9 +25,11 @@ type server struct {
 	filter   bool   // rspamd signs mail and marks spam
 	libexec  string // Dovecot's directory with programs
 	tables   string // type of Postfix's tables, "hash"
-	hostname string // of the server's own mail
+	srs      bool   // postsrsd rewrites the senders of forwarded mail
+	identity Identity
 
-	submitters string // group of sendmail(1)
+	submitters    string // group of sendmail(1)
+	checksSenders bool   // sendmail(1) checks the envelope sender: Postfix 3.6 and later
 }
 
 // lacks returns the error for a missing program.
@@ -65,13 +66,28 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 	s.dovecot.New = version >= "2.4"
 	s.dovecot.Sieve = hasSieve(s.libexec)
 	s.filter = s.spec.HasMailboxes && SignerInstalled()
-	out, err := s.postconf(ctx, "-h", "queue_directory", "default_database_type", "myhostname", "setgid_group")
-	if values := strings.Fields(out); err == nil && len(values) == 4 {
-		s.Queue, s.tables, s.hostname, s.submitters = values[0], values[1], values[2], values[3]
-	} else if err == nil {
-		err = fmt.Errorf("postconf: unexpected values %q", out)
+	s.srs = s.spec.HasMailboxes && s.hasSRS()
+	s.dovecot.Capacity = localCapacity(s.spec.HasMailboxes)
+	if a.Identity != nil {
+		if s.identity, err = a.Identity(); err != nil {
+			return nil, err
+		}
 	}
+	values, err := s.values(ctx, "queue_directory", "default_database_type", "myhostname", "setgid_group", "local_login_sender_maps")
+	s.Queue, s.tables, s.Hostname, s.submitters = values["queue_directory"], values["default_database_type"], values["myhostname"], values["setgid_group"]
+	_, s.checksSenders = values["local_login_sender_maps"]
 	return s, err
+}
+
+// values returns settings of Postfix with their variables expanded. Those that its version lacks are left out.
+func (p Places) values(ctx context.Context, names ...string) (map[string]string, error) {
+	out, err := p.postconf(ctx, append([]string{"-x"}, names...)...)
+	values := map[string]string{}
+	for line := range strings.Lines(out) {
+		name, value, _ := strings.Cut(line, " =")
+		values[name] = strings.TrimSpace(value)
+	}
+	return values, err
 }
 
 // Sieve reports whether Dovecot has Sieve and ManageSieve, which Debian has in one package.
@@ -87,7 +103,7 @@ func hasSieve(libexec string) bool {
 
 func (a *Applier) places() Places {
 	at := func(path string) string { return filepath.Join(a.Root, path) }
-	return Places{Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Counts: at("/var/lib/rspamd/iwx"), Mailboxes: at(Mailboxes)}
+	return Places{Etc: at("/etc"), Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Counts: at("/var/lib/rspamd/iwx"), Mailboxes: at(Mailboxes)}
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {
@@ -102,16 +118,19 @@ func (p Places) config() string { return filepath.Join(p.Dovecot, "dovecot.conf"
 
 // changes returns the arguments of postconf that change main.cf and master.cf to what they should be.
 func (s *server) changes(ctx context.Context) (list [][]string, err error) {
-	want := MainCF(s.Places, s.spec, s.tables)
-	if s.spec.HasMailboxes {
-		for _, setting := range replaced {
-			value, err := s.postconf(ctx, "-h", setting.name)
-			if err != nil {
-				return nil, err
-			}
-			if kind, _, _ := strings.Cut(value, ":"); kind == setting.is {
-				want = append(want, setting.name+" = "+setting.by)
-			}
+	want := MainCF(s.Places, s.spec, s.tables, s.srs)
+	var replaceable []string
+	for _, setting := range s.replacements() {
+		replaceable = append(replaceable, setting.name)
+	}
+	values, err := s.values(ctx, replaceable...)
+	if err != nil {
+		return nil, err
+	}
+	for _, setting := range s.replacements() {
+		value, known := values[setting.name]
+		if kind, _, _ := strings.Cut(value, ":"); known && kind == setting.is {
+			want = append(want, setting.name+" = "+setting.by)
 		}
 	}
 	shared, err := s.shared(ctx)
@@ -140,7 +159,7 @@ func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 	if out, err = s.postconf(ctx, "-M"); err != nil {
 		return nil, err
 	}
-	services := MasterCF(s.Places, s.spec)
+	services := MasterCF(s.Places, s.spec, s.srs)
 	if others := rivals(out, services); others != nil {
 		list = append(list, append([]string{"-MX"}, others...))
 	}
@@ -163,28 +182,32 @@ const anySender = "static:*"
 // shared returns the settings that have a value of iwx beside those of the administrator.
 func (s *server) shared(ctx context.Context) (list []string, err error) {
 	type setting struct{ name, own string }
-	transport, own := s.tables+":"+s.Table("transport"), s.tables+":"+s.Table(logins)
-	settings := []setting{{"local_login_sender_maps", own}, {"sender_canonical_maps", s.tables + ":" + s.Table("senders")}, {"smtpd_milters", Milter(s.spec)}, {"non_smtpd_milters", Milter(s.spec)}, {"smtpd_data_restrictions", nameUser}}
+	table := func(name string) string { return s.tables + ":" + s.Table(name) }
+	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", milter}, {"non_smtpd_milters", milter}, {"smtpd_data_restrictions", nameUser}}
 	if s.spec.HasMailboxes {
-		settings = append(settings, setting{"transport_maps", transport}, setting{"alias_maps", s.tables + ":" + s.Table("forwards")})
+		settings = append(settings, setting{"transport_maps", table("transport")}, setting{"alias_maps", table("forwards")}, setting{"milter_header_checks", "regexp:" + s.Table("filtered")})
+	}
+	var names []string
+	for _, setting := range settings {
+		names = append(names, setting.name)
+	}
+	values, err := s.values(ctx, names...)
+	if err != nil {
+		return nil, err
 	}
 	for _, setting := range settings {
-		value, err := s.postconf(ctx, "-x", "-h", setting.name)
-		if err != nil {
-			return nil, err
-		}
-		others := strings.Trim(strings.Replace(value, setting.own, "", 1), " ,")
+		value, known := values[setting.name]
+		others := strings.Trim(strings.NewReplacer(setting.own, "", s.spec.formerMilter(), "").Replace(value), " ,")
 		switch {
-		case setting.own == transport && others != "":
-			value = setting.own + " " + others // the first one wins
-		case setting.own == transport, setting.own == Milter(s.spec) && !s.filter:
+		case !known:
+			continue
+		case setting.name == "transport_maps":
+			value = strings.TrimSpace(setting.own + " " + others) // the first one wins
+		case setting.own == milter && !s.filter:
 			value = others
-		case setting.own == own: // before the default, with which all others can use any sender
-			if value == "" { // Postfix before 3.6
-				continue
-			}
+		case setting.name == "local_login_sender_maps": // before the default, with which all others can use any sender
 			others, all := strings.CutSuffix(others, anySender)
-			if value = strings.TrimSpace(strings.TrimSpace(others) + " " + own); all {
+			if value = strings.TrimSpace(strings.TrimSpace(others) + " " + setting.own); all {
 				value += " " + anySender
 			}
 		default:

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 )
@@ -56,6 +57,24 @@ if header :is "X-Spam" "Yes" {
 `
 }
 
+// suspendedRule returns the end of the script, which files the mail of suspended accounts. That cancels the implicit
+// keep, so their own scripts do not run: a thief may have left a redirect there.
+func suspendedRule(d *mail.Directory) string {
+	var recipients []string
+	for i := range d.Addresses {
+		if a := &d.Addresses[i]; a.Suspended {
+			recipients = append(recipients, fmt.Sprintf("%q, %q", a.Name, strings.Replace(a.Name, "@", mail.Separator+"*@", 1)))
+		}
+	}
+	if recipients == nil {
+		return ""
+	}
+	return `if allof (envelope :matches "to" [` + strings.Join(recipients, ", ") + `], not header :is "X-Spam" "Yes") {
+  fileinto "INBOX";
+}
+`
+}
+
 // clients returns a list of Sieve with the addresses as Postfix writes those of its clients in a line Received.
 func clients(addresses []netip.Addr) string {
 	list := []string{`"[]"`} // a list cannot be empty
@@ -71,8 +90,8 @@ func clients(addresses []netip.Addr) string {
 }
 
 // writeRules writes the script, and compiles it: the accounts cannot.
-func (s *server) writeRules(ctx context.Context) error {
-	text := rules(s.spec)
+func (s *server) writeRules(ctx context.Context, d *mail.Directory) error {
+	text := rules(s.spec) + suspendedRule(d)
 	if is, _ := atomicfile.ReadText(s.Rules()); is == text {
 		return nil
 	}

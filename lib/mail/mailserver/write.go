@@ -46,8 +46,13 @@ func (s *server) writeCertificates(d *mail.Directory) (changed bool, err error) 
 
 // writeData writes the scripts, keys, tables and accounts, which Postfix, Dovecot and rspamd read again without a reload.
 func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
-	if err := atomicfile.Write(s.userScript(), []byte(userScript), 0o644); err != nil {
+	if err := errors.Join(s.writeUserScript(ctx, d), writeIfChanged(s.clusterCertificate(), string(s.identity.Certificate), 0o600)); err != nil {
 		return err
+	}
+	for name, text := range patterns() {
+		if err := writeIfChanged(s.Table(name), text, 0o644); err != nil {
+			return err
+		}
 	}
 	if err := s.writeEndpoints(); err != nil {
 		return err
@@ -61,7 +66,7 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 		}
 	}
 	if s.filter {
-		if err := errors.Join(s.writeKeys(ctx, d.Keys), s.writeLimits(ctx, d.Sites)); err != nil {
+		if err := errors.Join(s.writeKeys(ctx, d.Keys), s.writeSenders(ctx, d), s.makeSocketDirs(ctx)); err != nil {
 			return err
 		}
 	}
@@ -69,7 +74,7 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 	if err != nil {
 		return err
 	}
-	for name, text := range s.Tables(d, s.spec, names) {
+	for name, text := range s.Tables(d, s.spec, names, s.srs) {
 		if err := s.writeTable(ctx, name, text); err != nil {
 			return err
 		}
@@ -103,7 +108,7 @@ func (s *server) names(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	out, err := command.Output(ctx, "postconf", "-c", dir, "-x", "-h", "mydestination")
-	names := strings.FieldsFunc(strings.ToLower(s.hostname+" "+out), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' })
+	names := strings.FieldsFunc(strings.ToLower(s.Hostname+" "+out), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' })
 	return slices.DeleteFunc(names, func(name string) bool { return strings.ContainsAny(name, ":/!{}[]$") }), err // tables, files and patterns
 }
 
@@ -161,41 +166,57 @@ func (s *server) writeTable(ctx context.Context, name, text string) error {
 	return os.Rename(next, path) // the last: it says that the table is complete
 }
 
-// configure writes the configuration of Dovecot, and sets the parameters of Postfix that differ. If
-// Dovecot refuses its own, the former one stays.
-func (s *server) configure(ctx context.Context) (changed bool, err error) {
+// reloads says what the programs need in order to use a new configuration.
+type reloads struct {
+	dovecot, postfix               bool
+	restartDovecot, restartPostfix bool
+}
+
+// configure writes Dovecot's configuration and sets the Postfix parameters that differ. If Dovecot rejects the new
+// configuration, the former one stays.
+func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads, err error) {
 	was, err := os.ReadFile(s.config())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+		return need, err
 	}
 	if text := DovecotConf(s.Places, s.spec, s.dovecot); string(was) != text {
-		changed = true
+		// A reload neither adds protocols nor restarts anvil, which has the client limit.
+		need.dovecot = true
+		need.restartDovecot = setting(string(was), "protocols") != setting(text, "protocols") || setting(string(was), "default_client_limit") != setting(text, "default_client_limit")
 		if err := atomicfile.Write(s.config(), []byte(text), 0o644); err != nil {
-			return false, err
+			return need, err
 		}
 		if _, err := command.Output(ctx, "doveconf", "-n", "-c", s.config()); err != nil {
 			if was != nil {
 				err = errors.Join(err, atomicfile.Write(s.config(), was, 0o644))
 			}
-			return false, err
+			return need, err
 		}
 	}
 	if s.dovecot.Sieve && s.spec.HasMailboxes {
-		if err := s.writeRules(ctx); err != nil {
-			return changed, err
+		if err := s.writeRules(ctx, d); err != nil {
+			return need, err
 		}
 	}
 	list, err := s.changes(ctx)
 	if err != nil {
-		return changed, err
+		return need, err
 	}
 	for _, args := range list {
-		changed = true
+		need.postfix = true
+		need.restartPostfix = need.restartPostfix || slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "inet_interfaces ") })
 		if _, err := s.postconf(ctx, args...); err != nil {
-			return true, err
+			return need, err
 		}
 	}
-	return changed, nil
+	return need, nil
+}
+
+// setting returns the value of a top-level setting in dovecot.conf.
+func setting(text, name string) string {
+	_, text, _ = strings.Cut("\n"+text, "\n"+name+" =")
+	value, _, _ := strings.Cut(text, "\n")
+	return value
 }
 
 // keyFirst returns a certificate and its key, in PEM, in the order that Postfix needs.

@@ -201,10 +201,11 @@ func (a *Applier) programs(ctx context.Context, service string) (list []program,
 	return nil, fault.Hint(fault.New(fault.Failed, "this version of iwx cannot configure client addresses for %s", service), "install the manager's version of iwx here")
 }
 
-// ReloadMail has the mail servers below a root directory read their configuration, if they run.
-func ReloadMail(ctx context.Context, root string) error {
-	return errors.Join(postfix{root: root}.Reload(ctx), dovecot{root: root}.Reload(ctx))
-}
+// ReloadPostfix reloads the Postfix below a root directory, if it runs.
+func ReloadPostfix(ctx context.Context, root string) error { return postfix{root: root}.Reload(ctx) }
+
+// ReloadDovecot reloads the Dovecot below a root directory, if it runs.
+func ReloadDovecot(ctx context.Context, root string) error { return dovecot{root: root}.Reload(ctx) }
 
 // checkVacant fails if a program could not listen at addr, because another has the port or SELinux forbids
 // it. Some programs end when a reload gives them such an address. pid is the program's own process, which

@@ -2,29 +2,50 @@ package sockets
 
 import (
 	"bufio"
+	"iter"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
 )
 
+// established yields the fields of the established connections in tables of /proc/self/net; see Listeners.
+func established(tables ...string) iter.Seq[[]string] {
+	return func(yield func([]string) bool) {
+		for _, name := range tables {
+			table, err := os.Open("/proc/self/net/" + name)
+			if err != nil {
+				continue
+			}
+			defer table.Close()
+			for lines := bufio.NewScanner(table); lines.Scan(); {
+				if field := strings.Fields(lines.Text()); len(field) >= 10 && field[3] == "01" && !yield(field) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Connected returns the local end of every established TCP connection.
+func Connected() (list []netip.AddrPort) {
+	for field := range established("tcp", "tcp6") {
+		if at, err := parseAddress(field[1]); err == nil {
+			list = append(list, at)
+		}
+	}
+	return list
+}
+
 // PeerUser returns the UID of the local process at the other end of an IPv4 TCP connection. found is false if the peer
 // is on another machine or has closed its end.
 func PeerUser(conn net.Conn) (uid uint32, found bool) {
-	table, err := os.Open("/proc/self/net/tcp")
-	if err != nil {
-		return 0, false
-	}
-	defer table.Close()
-	const established = "01"
-	for lines := bufio.NewScanner(table); lines.Scan(); {
-		field := strings.Fields(lines.Text()) // see Listeners
-		if len(field) < 10 || field[3] != established {
-			continue
-		}
+	peer, own := conn.RemoteAddr().String(), conn.LocalAddr().String()
+	for field := range established("tcp") {
 		from, _ := parseAddress(field[1])
 		to, _ := parseAddress(field[2])
-		if from.String() == conn.RemoteAddr().String() && to.String() == conn.LocalAddr().String() {
+		if from.String() == peer && to.String() == own {
 			id, err := strconv.ParseUint(field[7], 10, 32)
 			return uint32(id), err == nil
 		}

@@ -172,35 +172,6 @@ func (v *passwdVerb) Run(c *cli.Context, m *mailboxes) error {
 	return mailserver.Kick(c, m.Root, a.Name)
 }
 
-type suspendVerb struct {
-	Address string `arg:"" complete:"account" help:"The account."`
-}
-
-// Run lets nobody log in to an account, and ends its connections.
-func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
-	a, err := m.account(v.Address)
-	if err != nil {
-		return err
-	}
-	if err := m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = true }); err != nil {
-		return err
-	}
-	return mailserver.Kick(c, m.Root, a.Name)
-}
-
-type resumeVerb struct {
-	Address string `arg:"" complete:"account" help:"The account."`
-}
-
-// Run takes suspend back.
-func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
-	a, err := m.account(v.Address)
-	if err != nil {
-		return err
-	}
-	return m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = false })
-}
-
 type deleteVerb struct {
 	cli.Yes
 	Purge   bool   `help:"Also delete the mailbox and all mail in it."`

@@ -15,14 +15,16 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
 type checkVerb struct {
 	cli.Output
-	Within time.Duration `name:"timeout" default:"1m" placeholder:"TIME" help:"Wait no longer than this for messages to arrive."`
-	Domain string        `arg:"" complete:"domain" help:"The domain."`
+	Within  time.Duration `name:"timeout" default:"1m" placeholder:"TIME" help:"How long to wait for the test messages."`
+	Outside string        `placeholder:"DOMAIN" help:"Also test outgoing port 25 against this domain's MX, and the resolver against a blocklist."`
+	Domain  string        `arg:"" complete:"domain" help:"The domain."`
 }
 
 // Run checks the mail of a domain: its DNS records, and that a message which any server accepts can be read
@@ -40,13 +42,30 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults}
-	d.checkNames(c)
-	if !mailserver.SignerInstalled() {
-		d.add("filter", "missing", cli.Warning, "rspamd is not installed: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail", host.FamilyOf(d.mailboxes.Root).InstallAndEnable(host.Rspamd))
-	}
-	if err := d.checkServers(c, v.Within); err != nil {
+	outgoing, err := mailserver.FindOutgoing(c, m.Root)
+	if err != nil {
 		return err
+	}
+	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: m.backupServers(c, defaults.Servers)}
+	d.checkNames(c)
+	if v.Outside != "" {
+		other, err := site.ParseDomain(v.Outside)
+		if err != nil {
+			return err
+		}
+		d.checkOutside(c, other, c.Now)
+	}
+	family := host.FamilyOf(m.Root)
+	if !mailserver.SignerInstalled() {
+		d.add("filter", "missing", cli.Warning, noFilter, family.InstallAndEnable(host.Rspamd))
+	}
+	if !mailserver.HasSRS(m.Root) && d.forwardsOutside() {
+		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is told instead of the sender", family.InstallPackages("postsrsd"))
+	}
+	if !d.sendOnly() {
+		if err := d.checkServers(c, v.Within); err != nil {
+			return err
+		}
 	}
 	worst := cli.NeedingAttention(d.list)
 	if v.Human() {
@@ -73,7 +92,21 @@ type domainChecker struct {
 	domain    string
 	resolver  resolver
 	defaults  *dns.Defaults
+	outgoing  *mailserver.Outgoing
+	backups   []dns.Host
 	list      []cli.Condition
+}
+
+func (d *domainChecker) sendOnly() bool {
+	return slices.Contains(d.mailboxes.directory.SendOnly, d.domain)
+}
+
+// forwardsOutside reports whether an address of the domain forwards mail to another server.
+func (d *domainChecker) forwardsOutside() bool {
+	directory := d.mailboxes.directory
+	return slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool {
+		return mail.Domain(a.Name) == d.domain && slices.ContainsFunc(a.Targets(), func(to string) bool { return !slices.Contains(directory.Domains, mail.Domain(to)) })
+	})
 }
 
 func (d *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
@@ -92,47 +125,75 @@ func (d *domainChecker) addDNSResult(item string, err error, severity cli.Severi
 	d.add(item, severity.String(), severity, detail, hint)
 }
 
-// checkNames checks the DNS records for the mail of the domain: the address of its mail host, MX, SPF, DKIM
-// and DMARC, and the reverse names of the addresses from which mail leaves.
-func (d *domainChecker) checkNames(ctx context.Context) {
+// checkInbound checks the records by which others find the domain's mail servers. addrs are those of its mail host.
+func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hint string) {
 	host := mail.Host(d.domain)
-	hint := fmt.Sprintf("iwx-mail domain add %s adds the records that are missing, or prints all", d.domain)
-	addrs, err := d.resolver.addresses(ctx, host)
-	if missing := (*net.DNSError)(nil); errors.As(err, &missing) {
-		d.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("no name server says what others find of %s: %s", d.domain, missing.Err), "see whether the name server in /etc/resolv.conf answers: getent hosts "+host)
-		return
-	}
+	foreign := slices.IndexFunc(addrs, func(a netip.Addr) bool {
+		return !slices.Contains(d.defaults.Mail, a) && !slices.ContainsFunc(d.defaults.Servers, func(s dns.Host) bool { return slices.Contains(s.Addrs, a) })
+	})
 	detail := ""
 	switch {
 	case len(addrs) == 0:
-		detail = "mail programs and other servers do not find " + host + ": it has no address"
-	case !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(d.defaults.Mail, a) }) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate):
-		detail = fmt.Sprintf("%s leads to %s, which is not this cluster", host, addrs[0])
+		detail = host + " has no address, so mail clients and other servers cannot find it"
+	case foreign >= 0 && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) && (addrs[foreign].Is4() || !slices.Contains(d.outgoing.Sources, addrs[foreign])):
+		detail = fmt.Sprintf("%s resolves to %s, where this cluster does not accept mail", host, addrs[foreign])
 	}
-	d.addDNSResult("address", err, cli.Failed, detail, hint)
+	d.addDNSResult("address", nil, cli.Failed, detail, hint)
 
 	servers, err := d.resolver.mx(ctx, d.domain)
 	detail = ""
 	if len(servers) == 0 {
-		detail = "others do not know where to send mail for " + d.domain + ": it has no MX record"
-	} else if !slices.Contains(servers, host) {
+		detail = d.domain + " has no MX record"
+	} else if !slices.Contains(servers, host) && !d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) {
 		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
 	}
 	d.addDNSResult("MX", err, cli.Failed, detail, hint)
-
-	// Mail leaves from the manager's public addresses. Behind NAT, assume those of the mail host.
-	outbound := slices.DeleteFunc(slices.Clone(d.defaults.Servers[0].Addrs), func(a netip.Addr) bool { return a.IsPrivate() })
-	if len(outbound) == 0 {
-		outbound = addrs
+	for _, node := range d.backups {
+		detail = ""
+		if !slices.ContainsFunc(servers, func(name string) bool {
+			addrs, _ := d.resolver.addresses(ctx, name)
+			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == backupHost(node.Name)+"."+d.domain
+		}) {
+			detail = "no MX record of " + d.domain + " leads to " + node.Name
+		}
+		d.addDNSResult("backup MX "+node.Name, err, cli.Warning, detail, hint)
 	}
-	policy, err := d.resolver.spfRecords(ctx, d.domain)
-	detail = ""
-	for _, addr := range outbound {
-		lookups := 0
+}
+
+// checkNames checks the domain's DNS records for mail, and those of the addresses from which mail leaves.
+func (d *domainChecker) checkNames(ctx context.Context) {
+	host, flag := mail.Host(d.domain), ""
+	if d.sendOnly() {
+		flag = "--send-only "
+	}
+	hint := fmt.Sprintf("iwx-mail domain add %s%s adds the missing records, or prints them", flag, d.domain)
+	addrs, err := d.resolver.addresses(ctx, host)
+	if err != nil {
+		if failed := (*net.DNSError)(nil); errors.As(err, &failed) {
+			err = errors.New(failed.Err)
+		}
+		d.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
+		return
+	}
+	if !d.sendOnly() {
+		d.checkInbound(ctx, addrs, hint)
+	} else {
+		servers, err := d.resolver.mx(ctx, d.domain)
+		detail := ""
+		if d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) {
+			detail = "the MX record of " + d.domain + " points to this cluster, which does not accept its mail"
+		}
+		d.addDNSResult("MX", err, cli.Failed, detail, "iwx-mail domain add "+d.domain)
+		addrs, _ = d.resolver.addresses(ctx, d.outgoing.HELO) // the mail host is another provider's
+	}
+
+	sources, detail := d.publicSources(addrs), ""
+	if len(sources) == 0 {
+		err = errors.New("cannot tell from which public address mail leaves")
+	}
+	for _, addr := range sources {
 		if err == nil && detail == "" {
-			var result spfResult
-			result, err = d.resolver.spf(ctx, d.domain, addr, &lookups)
-			detail = result.objection(addr, len(policy))
+			detail, err = d.resolver.spfObjection(ctx, d.domain, d.outgoing.HELO, addr)
 		}
 	}
 	d.addDNSResult("SPF", err, cli.Failed, detail, hint)
@@ -143,23 +204,24 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	detail = ""
 	switch {
 	case keyErr != nil:
-		detail = "the domain has no key yet, so its mail leaves without a signature"
+		detail = "the domain has no key yet, so its mail leaves unsigned"
 	case len(keys) == 0:
-		detail = "others cannot check the signature of mail: " + name + " has no TXT record"
+		detail = "signatures cannot be verified: " + name + " has no TXT record"
 	case len(keys) > 1 || !sameKey(keys[0], want):
-		detail = "others find the signature of mail wrong: the record " + name + " has another key"
+		detail = "signatures fail verification: the record " + name + " has a different key"
 	}
 	d.addDNSResult("DKIM", err, cli.Failed, detail, hint)
 
-	policy, err = d.resolver.txt(ctx, "_dmarc."+d.domain, "v=DMARC1")
+	policy, err := d.resolver.txt(ctx, "_dmarc."+d.domain, "v=DMARC1")
 	detail = ""
 	if len(policy) != 1 {
-		detail = fmt.Sprintf("Google and Yahoo want one DMARC record of a sender, and _dmarc.%s has %d", d.domain, len(policy))
+		detail = fmt.Sprintf("Google and Yahoo require exactly one DMARC record, and _dmarc.%s has %d", d.domain, len(policy))
 	}
 	d.addDNSResult("DMARC", err, cli.Warning, detail, hint)
-	for _, addr := range outbound {
+	for _, addr := range sources {
 		d.checkReverse(ctx, addr)
 	}
+	d.checkHELO(ctx, sources)
 }
 
 // sameKey compares the public keys in two DKIM records, which may have other tags and spaces: RFC 6376 §3.2.
@@ -173,20 +235,4 @@ func sameKey(published, want string) bool {
 		return ""
 	}
 	return key(published) == key(want)
-}
-
-// checkReverse checks the name of an address from which mail leaves. Large providers refuse mail from an
-// address whose name does not lead back to it.
-func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
-	names, err := d.resolver.reverseNames(ctx, addr)
-	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
-	for _, name := range names {
-		back, _ := d.resolver.addresses(ctx, name)
-		if slices.Contains(back, addr) {
-			detail = ""
-			break
-		}
-		detail = fmt.Sprintf("large providers refuse mail from %s: its reverse name %s does not lead back to it", addr, name)
-	}
-	d.addDNSResult("reverse name", err, cli.Failed, detail, fmt.Sprintf("where you rent the server, set the reverse name of %s to %s", addr, mail.Host(d.domain)))
 }

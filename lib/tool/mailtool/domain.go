@@ -1,6 +1,7 @@
 package mailtool
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -16,32 +17,37 @@ import (
 )
 
 type domainVerbs struct {
-	Add    domainAddVerb    `cmd:"" help:"Let a domain have mailboxes, and give it the records for mail."`
+	Add    domainAddVerb    `cmd:"" help:"Add a mail domain, and create or print its DNS records."`
 	List   domainListVerb   `cmd:"" help:"List the domains."`
 	Delete domainDeleteVerb `cmd:"" help:"Delete a domain with its addresses."`
 }
 
 type domainAddVerb struct {
 	cli.Yes
-	Domain string `arg:"" help:"The domain, such as example.org."`
+	SendOnly bool   `help:"Only sign the domain's mail; its mailboxes are elsewhere."`
+	Domain   string `arg:"" help:"The domain, such as example.org."`
 }
 
-// Run lets a domain have mailboxes: it makes its DKIM key, updates the mail server, and adds or prints its
-// DNS records. The first domain replaces the mail configuration of every server, so Run asks for a
-// confirmation.
+// Run adds a domain, or switches it between send-only and mailboxes. It creates its DKIM key, updates the mail server,
+// and adds or prints its DNS records. The first domain replaces the mail configuration of every server, so Run asks
+// for confirmation.
 func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	domain, err := site.ParseDomain(v.Domain)
 	if err != nil {
 		return err
 	}
-	known := slices.Contains(m.directory.Domains, domain)
-	if known {
-		c.Notef("%s has mailboxes already", domain)
-		if m.directory.Keys[domain] != "" { // else it gets its key for DKIM below
-			return m.addRecords(c, domain)
+	known, wasSendOnly := m.hasDomain(domain), slices.Contains(m.directory.SendOnly, domain)
+	switch {
+	case known && wasSendOnly == v.SendOnly:
+		c.Notef("%s is already a mail domain", domain)
+		if m.directory.Keys[domain] != "" { // otherwise it gets its DKIM key below
+			return m.addRecords(c, domain, v.SendOnly)
 		}
-	}
-	if len(m.directory.Domains) == 0 {
+	case known && v.SendOnly:
+		if err := c.Confirm(v.Yes.Yes, "stop accepting mail for %s, and deliver it by its MX record?", domain); err != nil {
+			return err
+		}
+	case m.checkHasMail() != nil:
 		found, err := mailserver.Found(c, m.Root)
 		if err != nil {
 			return err
@@ -57,7 +63,11 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	if err := m.Store.AddMailDomain(c, domain, key); err != nil {
+	add := m.Store.AddMailDomain
+	if v.SendOnly {
+		add = m.Store.AddSendOnlyDomain
+	}
+	if err := add(c, domain, key); err != nil {
 		return err
 	}
 	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
@@ -66,14 +76,16 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		return err
 	}
-	m.directory.Keys[domain] = key
+	m.directory.Keys[domain] = cmp.Or(m.directory.Keys[domain], key)
 	if !mailserver.SignerInstalled() {
-		c.Warnf("rspamd is not installed here: mail leaves without a signature, sites can send without a limit, and spam arrives as other mail")
+		c.Warnf("%s", noFilter)
 		c.Hint(host.FamilyOf(m.Root).InstallAndEnable(host.Rspamd))
 	}
 	m.WarnIfDown(c, "the nodes get the change when it runs")
-	return m.addRecords(c, domain)
+	return m.addRecords(c, domain, v.SendOnly)
 }
+
+const noFilter = "rspamd is not installed: mail leaves unsigned, senders have no hourly limit, and spam is not filtered"
 
 type domainListVerb struct {
 	cli.Output
@@ -83,28 +95,28 @@ type domainListVerb struct {
 type domainRow struct {
 	name              string
 	accounts, aliases int
+	sendOnly          bool
 }
 
 // Run lists the domains.
 func (v *domainListVerb) Run(c *cli.Context, m *mailboxes) error {
-	var rows []domainRow
-	for _, domain := range m.directory.Domains {
-		row := domainRow{name: domain}
-		for i := range m.directory.Addresses {
-			switch a := &m.directory.Addresses[i]; {
-			case mail.Domain(a.Name) != domain:
-			case a.IsAlias():
-				row.aliases++
-			default:
-				row.accounts++
-			}
+	accounts, aliases := map[string]int{}, map[string]int{}
+	for i := range m.directory.Addresses {
+		if a := &m.directory.Addresses[i]; a.IsAlias() {
+			aliases[mail.Domain(a.Name)]++
+		} else {
+			accounts[mail.Domain(a.Name)]++
 		}
-		rows = append(rows, row)
+	}
+	var rows []domainRow
+	for _, domain := range slices.Sorted(slices.Values(slices.Concat(m.directory.Domains, m.directory.SendOnly))) {
+		rows = append(rows, domainRow{domain, accounts[domain], aliases[domain], slices.Contains(m.directory.SendOnly, domain)})
 	}
 	return cli.Table[domainRow]{Singular: "domain", Plural: "domains", Empty: "no domains yet: iwx-mail domain add example.org", Columns: []cli.Column[domainRow]{
 		{Name: "domain", Value: func(r domainRow) any { return r.name }},
 		{Name: "accounts", Value: func(r domainRow) any { return r.accounts }},
 		{Name: "aliases", Value: func(r domainRow) any { return r.aliases }},
+		{Name: "send_only", Value: func(r domainRow) any { return r.sendOnly }, Detail: len(m.directory.SendOnly) == 0},
 	}}.Write(c, v.Output, rows)
 }
 

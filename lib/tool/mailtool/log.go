@@ -16,14 +16,14 @@ import (
 
 // askFlags are embedded by the verbs that ask all servers.
 type askFlags struct {
-	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"Wait no longer than this for the servers to answer."`
+	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"How long to wait for the servers to answer."`
 }
 
 type logVerb struct {
 	cli.Output
 	askFlags
-	Lines   int    `short:"n" default:"20" placeholder:"N" help:"Only the last ones; 0 for all."`
-	Address string `arg:"" optional:"" complete:"address" help:"Only messages from or to this address."`
+	Lines   int    `short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
+	Address string `arg:"" optional:"" complete:"address" help:"Show only messages from or to this address."`
 }
 
 // Run lists the last deliveries in the mail logs of all servers, with their results.
@@ -47,7 +47,7 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	type row = messageTrace[mailserver.Delivery]
 	state := func(r row) any {
-		level, known := map[string]cli.Level{"sent": cli.Good, "deferred": cli.Warn}[r.is.State]
+		level, known := map[string]cli.Level{"sent": cli.Good, "deferred": cli.Warn, "held": cli.Warn}[r.is.State]
 		if !known {
 			level = cli.Bad
 		}
@@ -74,9 +74,8 @@ type messageTrace[T any] struct {
 // server does not answer within limit or cannot read its log, the list is incomplete, and missing is the
 // error to return after printing it.
 func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time.Duration) (list []messageTrace[T], missing, err error) {
-	// Without any domain, the mail server may not be installed, or is the administrator's own.
-	if len(m.directory.Domains) == 0 {
-		return nil, nil, fault.Hint(fault.New(fault.Failed, "no domain has mailboxes in this cluster"), "iwx-mail domain add example.org")
+	if err := m.checkHasMail(); err != nil {
+		return nil, nil, err
 	}
 	request.Domain = "-" // for which earlier versions of iwx find nothing
 	r, err := logs.Open(c, m.Server, request)
@@ -106,27 +105,13 @@ func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time
 	return list, missing, nil
 }
 
+// checkHasMail fails without any domain: the mail server may then be missing, or the administrator's own.
+func (m *mailboxes) checkHasMail() error {
+	if len(m.directory.Domains)+len(m.directory.SendOnly) == 0 {
+		return fault.Hint(fault.New(fault.Failed, "no domain has mailboxes in this cluster"), "iwx-mail domain add example.org")
+	}
+	return nil
+}
+
 // sender returns the sender of a message, which a notice of the mail server itself does not have.
 func sender(address string) string { return cmp.Or(address, "mail server") }
-
-type queueVerb struct {
-	cli.Output
-	askFlags
-}
-
-// Run shows the messages that wait.
-func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
-	list, missing, err := ask[mailserver.Waiting](c, m, weblog.Request{Mail: mailserver.Queued}, v.Within)
-	if err != nil {
-		return err
-	}
-	type row = messageTrace[mailserver.Waiting]
-	return cmp.Or(cli.Table[row]{Singular: "message", Plural: "messages", Empty: "no messages wait", Columns: []cli.Column[row]{
-		{Name: "since", Head: "AGE", Value: func(r row) any { return r.is.Since }},
-		{Name: "server", Value: func(r row) any { return r.server }},
-		{Name: "from", Value: func(r row) any { return sender(r.is.From) }},
-		{Name: "to", Value: func(r row) any { return r.is.To }},
-		{Name: "reason", Value: func(r row) any { return cmp.Or(r.is.Reason, "not tried yet") }, Wrap: true},
-		{Name: "id", Value: func(r row) any { return r.is.ID }, Detail: true},
-	}}.Write(c, v.Output, list), missing)
-}

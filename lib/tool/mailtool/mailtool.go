@@ -21,7 +21,11 @@ func Tool() cli.Tool {
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
-			"domain add": `iwx-mail domain add example.org`,
+			"domain add": `iwx-mail domain add example.org
+				iwx-mail domain add shop.example --send-only`,
+			"release": `iwx-mail release ann@example.org`,
+			"discard": `iwx-mail discard shop.example
+				iwx-mail discard --spam`,
 			"add": `iwx-mail add ann@example.org
 				iwx-mail add bob@example.org --quota 5G <password
 				echo '{BLF-CRYPT}$2y$05$…' | iwx-mail add eve@example.org --hash
@@ -46,7 +50,7 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Domain          domainVerbs         `cmd:"" help:"The domains with mailboxes."`
+	Domain          domainVerbs         `cmd:"" help:"Manage mail domains."`
 	Add             addVerb             `cmd:"" help:"Create one or more accounts."`
 	Alias           aliasVerbs          `cmd:"" help:"Manage aliases, whose mail goes to other addresses."`
 	List            listVerb            `cmd:"" help:"List accounts and aliases."`
@@ -54,16 +58,20 @@ type grammar struct {
 	Edit            editVerb            `cmd:"" help:"Change an account's limits and forwards."`
 	Rename          renameVerb          `cmd:"" help:"Rename an account; the old address becomes an alias."`
 	Passwd          passwdVerb          `cmd:"" help:"Change an account's password."`
-	Suspend         suspendVerb         `cmd:"" help:"Let nobody log in to an account. Mail still arrives."`
-	Resume          resumeVerb          `cmd:"" help:"Take suspend back."`
+	Suspend         suspendVerb         `cmd:"" help:"Block an account's logins, sending and redirects. Mail still arrives."`
+	Resume          resumeVerb          `cmd:"" help:"Resume a suspended account."`
 	Vacation        vacationVerb        `cmd:"" help:"Set or end an automatic vacation reply."`
 	Delete          deleteVerb          `cmd:"" help:"Delete an account."`
 	Import          importVerb          `cmd:"" help:"Copy mail from another server or from a directory."`
 	Autoconfig      autoconfigVerb      `cmd:"" help:"Publish the settings for mail clients on a domain's web site."`
 	PasswordService passwordServiceVerb `cmd:"" help:"Let webmail change passwords; systemd runs this."`
-	Check           checkVerb           `cmd:"" help:"Check what others find of a domain, and send messages through all servers."`
-	Log             logVerb             `cmd:"" help:"Show what became of messages."`
-	Queue           queueVerb           `cmd:"" help:"Show the messages that wait, and why."`
+	Check           checkVerb           `cmd:"" help:"Check a domain's DNS records, and send test messages through all servers."`
+	Log             logVerb             `cmd:"" help:"Show what happened to recent messages."`
+	Queue           queueVerb           `cmd:"" help:"List deferred and held messages, with the reason."`
+	Release         releaseVerb         `cmd:"" help:"Deliver the queued mail of an account or a site now."`
+	Discard         discardVerb         `cmd:"" help:"Delete the queued mail of an account or a site."`
+	Failures        failuresVerb        `cmd:"" help:"List recent failed logins and blocked clients."`
+	Unblock         unblockVerb         `cmd:"" help:"Forget the failed logins of an account or a client."`
 }
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.

@@ -1,6 +1,7 @@
 package mailtool
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"os"
@@ -8,11 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
 )
 
 // dnsRecord is a DNS record that a domain needs for mail.
@@ -22,36 +25,85 @@ type dnsRecord struct {
 	data string
 }
 
-// records returns the DNS records that a domain needs for mail. key is its DKIM key. Mail arrives at the
-// addresses inbound, and leaves from outbound.
-func records(domain, key string, inbound, outbound []netip.Addr) ([]dnsRecord, error) {
+// addressType returns the type of the record for an address.
+func addressType(addr netip.Addr) string {
+	return map[bool]string{true: "A", false: "AAAA"}[addr.Is4()]
+}
+
+// spfTerms returns the SPF mechanisms for the outgoing addresses. Behind NAT, others see the router's instead.
+func spfTerms(outgoing []netip.Addr) (terms string) {
+	for _, addr := range outgoing {
+		if addr.IsGlobalUnicast() && !addr.IsPrivate() {
+			terms += map[bool]string{true: " ip4:", false: " ip6:"}[addr.Is4()] + addr.String()
+		}
+	}
+	return terms
+}
+
+// backupHost returns the name of a backup MX, relative to each domain.
+func backupHost(node string) string { return "mx-" + strings.ReplaceAll(node, ".", "-") }
+
+// records returns the DNS records that a domain needs for mail. key is its DKIM key. Mail arrives at the addresses
+// inbound, which a send-only domain lacks, or else at the backups, and leaves from outgoing.
+func records(domain, key string, inbound, outgoing []netip.Addr, backups []dns.Host) ([]dnsRecord, error) {
 	signature, err := mail.KeyRecord(key)
 	if err != nil {
 		return nil, err
 	}
-	host := mail.Host(domain) + "."
-	spf := "v=spf1 mx"
-	for _, addr := range outbound {
-		if addr.IsGlobalUnicast() && !addr.IsPrivate() { // else others see the address of a router
-			spf += map[bool]string{true: " ip4:", false: " ip6:"}[addr.Is4()] + addr.String()
-		}
+	sending := []dnsRecord{
+		{dns.Apex, "TXT", "v=spf1 mx" + spfTerms(outgoing) + " ~all"},
+		{mail.Selector + "._domainkey", "TXT", signature},
+		{"_dmarc", "TXT", "v=DMARC1; p=none"}, // RFC 7489 §6.3; Google and Yahoo require one
 	}
+	if len(inbound) == 0 {
+		return sending, nil
+	}
+	host := mail.Host(domain) + "."
 	var list []dnsRecord
 	for _, addr := range inbound { // first, since an MX record needs it
-		list = append(list, dnsRecord{"mail", map[bool]string{true: "A", false: "AAAA"}[addr.Is4()], addr.String()})
+		list = append(list, dnsRecord{"mail", addressType(addr), addr.String()})
 	}
-	return append(list,
-		dnsRecord{dns.Apex, "MX", "10 " + host},
-		dnsRecord{dns.Apex, "TXT", spf + " ~all"},
-		dnsRecord{mail.Selector + "._domainkey", "TXT", signature},
-		dnsRecord{"_dmarc", "TXT", "v=DMARC1; p=none"},           // RFC 7489 §6.3; Google and Yahoo want any
+	list = append(list, dnsRecord{dns.Apex, "MX", "10 " + host})
+	for _, node := range backups {
+		name := backupHost(node.Name)
+		list = append(list, dnsRecord{name, addressType(node.Addrs[0]), node.Addrs[0].String()}, dnsRecord{dns.Apex, "MX", "20 " + name + "." + domain + "."})
+	}
+	return append(append(list, sending...),
 		dnsRecord{"_imaps._tcp", "SRV", "0 1 993 " + host},       // RFC 6186
 		dnsRecord{"_submissions._tcp", "SRV", "0 1 465 " + host}, // RFC 8314
 	), nil
 }
 
+// backupServers returns the nodes in mail.backup_mx.
+func (m *mailboxes) backupServers(c *cli.Context, servers []dns.Host) (list []dns.Host) {
+	for _, name := range m.Config.Mail.BackupMX {
+		if i := slices.IndexFunc(servers, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
+			list = append(list, servers[i])
+		} else {
+			c.Warnf("mail.backup_mx in iwx.toml names %q, which is not a server of this cluster", name)
+		}
+	}
+	return list
+}
+
+// noticeForeignMX warns if the public DNS sends a domain's mail elsewhere. A name server that does not answer at once
+// is not waited for.
+func (m *mailboxes) noticeForeignMX(c *cli.Context, domain string, defaults *dns.Defaults) {
+	limited, cancel := context.WithTimeout(c, 3*time.Second)
+	defer cancel()
+	r := m.resolver()
+	if hosts, err := r.mx(limited, domain); err == nil && len(hosts) > 0 && !r.leadsHere(limited, domain, hosts, defaults) {
+		warnForeignMX(c, domain, hosts, "change its MX record as shown")
+	}
+}
+
+func warnForeignMX(c *cli.Context, domain string, hosts []string, change string) {
+	c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", domain, strings.Join(hosts, ", "))
+	c.Hint(fmt.Sprintf("if its mailboxes stay there: iwx-mail domain add --send-only %s\nto move them here: %s", domain, change))
+}
+
 // addRecords adds the records of a domain to its zone, or prints them if iwx does not serve it.
-func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
+func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) error {
 	cluster, err := desired.Load(c, m.Server)
 	if err != nil {
 		return err
@@ -64,21 +116,35 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
 	if err != nil {
 		return err
 	}
-	list, err := records(domain, m.directory.Keys[domain], defaults.Mail, defaults.Servers[0].Addrs)
+	outgoing, err := mailserver.FindOutgoing(c, m.Root)
 	if err != nil {
 		return err
 	}
+	inbound := defaults.Mail
+	if sendOnly {
+		inbound = nil
+	}
+	list, err := records(domain, m.directory.Keys[domain], inbound, outgoing.Sources, m.backupServers(c, defaults.Servers))
+	if err != nil {
+		return err
+	}
+	terms := spfTerms(outgoing.Sources)
 
 	// Find the most specific zone that contains the domain.
 	slices.SortFunc(zones, func(a, b dns.Zone) int { return len(b.Name) - len(a.Name) })
 	i := slices.IndexFunc(zones, func(z dns.Zone) bool { return domain == z.Name || strings.HasSuffix(domain, "."+z.Name) })
 	if cluster.DNS == nil || i < 0 {
 		// Print them for the web forms of providers: without the quotes and final dots of a zone file.
-		c.Notef("add these records where the DNS of %s is kept; @ is the domain itself:", domain)
+		c.Notef("add these records at the DNS provider of %s (@ is the domain itself):", domain)
 		for _, r := range list {
 			if err := c.Printf("%-18s %-5s %s\n", r.name, r.kind, strings.TrimSuffix(r.data, ".")); err != nil {
 				return err
 			}
+		}
+		if !sendOnly {
+			m.noticeForeignMX(c, domain, defaults)
+		} else if terms != "" {
+			c.Notef("if it already has an SPF record, only add%s to that", terms)
 		}
 		return nil
 	}
@@ -105,11 +171,25 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string) error {
 			continue
 		}
 		// Keep other existing records. A TXT record counts only if it is of the same kind, such as "v=spf1".
-		if at >= 0 && (r.kind != "TXT" || slices.ContainsFunc(sets[at].Data, func(is string) bool { return sameKind(unquote(is), r.data) })) {
-			if r.kind == "MX" && !slices.Contains(sets[at].Data, r.data) {
-				c.Warnf("mail for %s goes elsewhere: its MX record is %s", domain, strings.Join(sets[at].Data, ", "))
-				c.Hint(fmt.Sprintf("to have it here: iwx-dns edit %s %s MX %s", zone.Name, name, r.data))
+		var existing []string
+		if at >= 0 {
+			existing = sets[at].Data
+		}
+		switch own := "10 " + mail.Host(domain) + "."; {
+		case existing == nil:
+		case r.kind == "TXT":
+			if i := slices.IndexFunc(existing, func(is string) bool { return sameKind(unquote(is), r.data) }); i >= 0 {
+				if sendOnly && isSPF(r.data) && !strings.Contains(unquote(existing[i]), terms) {
+					c.Warnf("the SPF record of %s may not allow this cluster: add%s to it", domain, terms)
+				}
+				continue
 			}
+		case r.kind == "MX" && !slices.Contains(existing, own):
+			if r.data == own {
+				warnForeignMX(c, domain, existing, fmt.Sprintf("iwx-dns edit %s %s MX %s", zone.Name, name, own))
+			}
+			continue
+		case r.kind != "MX" || slices.Contains(existing, r.data):
 			continue
 		}
 		if err := m.changeRecord(c, "add", zone.Name, name, r); err != nil {

@@ -1,7 +1,6 @@
 package mailtool
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,20 +11,16 @@ import (
 	"strings"
 	"time"
 
+	"blitiri.com.ar/go/spf"
+
+	"iwx/lib/dns"
+	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
 // resolver looks up DNS records as other mail servers do. A name without records is no error.
-type resolver struct{ dnsClient }
-
-// dnsClient is the part of net.Resolver that resolver uses.
-type dnsClient interface {
-	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
-	LookupMX(ctx context.Context, name string) ([]*net.MX, error)
-	LookupTXT(ctx context.Context, name string) ([]string, error)
-	LookupAddr(ctx context.Context, addr string) ([]string, error)
-}
+type resolver struct{ spf.DNSResolver }
 
 // resolver returns the server's DNS resolver. With --root, it uses the first name server in etc/resolv.conf
 // below that directory.
@@ -59,12 +54,11 @@ func lookUp[T any](ctx context.Context, name string, find func(ctx context.Conte
 	return list, err
 }
 
-func (r resolver) addresses(ctx context.Context, name string) ([]netip.Addr, error) {
-	list, err := lookUp(ctx, name+".", func(ctx context.Context, name string) ([]netip.Addr, error) {
-		return r.LookupNetIP(ctx, "ip", name)
-	})
-	for i := range list {
-		list[i] = list[i].Unmap()
+func (r resolver) addresses(ctx context.Context, name string) (list []netip.Addr, err error) {
+	found, err := lookUp(ctx, name+".", r.LookupIPAddr)
+	for _, ip := range found {
+		addr, _ := netip.AddrFromSlice(ip.IP)
+		list = append(list, addr.Unmap())
 	}
 	return list, err
 }
@@ -104,157 +98,34 @@ func isSPF(text string) bool {
 	return strings.EqualFold(version, "v=spf1")
 }
 
-// spfRecords returns the SPF records of a domain.
-func (r resolver) spfRecords(ctx context.Context, domain string) ([]string, error) {
-	list, err := r.txt(ctx, domain, "")
-	return slices.DeleteFunc(list, func(text string) bool { return !isSPF(text) }), err
-}
-
-// spfResult is the result of an SPF check of an address: RFC 7208 §2.6.
-type spfResult string
-
-// objection returns why other mail servers would object to mail from addr with this SPF result; "" if they
-// accept it. records is the number of the domain's SPF records.
-func (r spfResult) objection(addr netip.Addr, records int) string {
-	switch {
-	case records == 0:
-		return "Google and Yahoo refuse mail without an SPF record"
-	case records > 1:
-		return fmt.Sprintf("others ignore SPF if a domain has %d records for it: keep one", records)
-	case r == "pass":
-		return ""
-	case r == "permerror":
-		return "others cannot use the SPF record: it has a mistake, or needs more than 10 lookups"
+// leadsHere reports whether one of a domain's mail servers is this cluster.
+func (r resolver) leadsHere(ctx context.Context, domain string, hosts []string, cluster *dns.Defaults) bool {
+	own := slices.Clone(cluster.Mail)
+	for _, server := range cluster.Servers {
+		own = append(own, server.Addrs...)
 	}
-	return fmt.Sprintf("the SPF record does not allow mail from %s (%s)", addr, string(r))
+	return slices.ContainsFunc(hosts, func(host string) bool {
+		addrs, _ := r.addresses(ctx, host)
+		return slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(own, a) }) ||
+			host == mail.Host(domain) && (len(addrs) == 0 || slices.ContainsFunc(own, netip.Addr.IsPrivate)) // behind NAT, only the name can tell
+	})
 }
 
-// maxLookups limits the terms that need DNS, and the MX records of one term (RFC 7208 §4.6.4).
-const maxLookups = 10
-
-// errPermanent means that a mechanism makes its record unusable.
-var errPermanent = errors.New("permerror")
-
-// errUnjudged means that the result depends on a term that spf does not evaluate.
-var errUnjudged = errors.New("cannot judge the SPF record: its result depends on a macro, or on exists or ptr")
-
-// spf evaluates the SPF record of a domain for the address of a sender (RFC 7208 §4). lookups counts the terms
-// that need DNS, also in included records. It fails if a lookup fails (temperror), and with errUnjudged.
-func (r resolver) spf(ctx context.Context, domain string, addr netip.Addr, lookups *int) (spfResult, error) {
-	records, err := r.spfRecords(ctx, domain)
-	if err != nil {
+// spfObjection returns why other servers would object to a domain's mail from addr under its SPF record, or "" if they
+// would not. It fails if a name server does.
+func (r resolver) spfObjection(ctx context.Context, domain, helo string, addr netip.Addr) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second) // RFC 7208 §4.6.4
+	defer cancel()
+	switch result, err := spf.CheckHostWithSender(addr.AsSlice(), helo, "postmaster@"+domain, spf.WithContext(ctx), spf.WithResolver(r.DNSResolver)); result {
+	case spf.Pass:
+		return "", nil
+	case spf.TempError:
 		return "", err
+	case spf.None:
+		return "Google and Yahoo refuse mail without an SPF record", nil
+	case spf.PermError:
+		return fmt.Sprintf("the SPF record is invalid: %v", err), nil
+	default:
+		return fmt.Sprintf("the SPF record does not allow mail from %s (%s)", addr, result), nil
 	}
-	if len(records) != 1 {
-		return "permerror", nil
-	}
-	// A mechanism that is not judged may match or not. That is all the same if the rest gives its result too.
-	var possible []spfResult
-	conclude := func(result spfResult, err error) (spfResult, error) {
-		if err == nil && slices.ContainsFunc(possible, func(other spfResult) bool { return other != result }) {
-			return "", errUnjudged
-		}
-		return result, err
-	}
-	redirect := ""
-	for _, term := range strings.Fields(strings.ToLower(records[0]))[1:] {
-		if name, found := strings.CutPrefix(term, "redirect="); found {
-			redirect = name
-			continue
-		}
-		// The qualifier before a mechanism is the result if that matches.
-		result := spfResult("pass")
-		if i := strings.IndexByte("+-~?", term[0]); i >= 0 {
-			result, term = []spfResult{"pass", "fail", "softfail", "neutral"}[i], term[1:]
-		}
-		switch matches, err := r.matchMechanism(ctx, domain, term, addr, lookups); {
-		case errors.Is(err, errUnjudged):
-			possible = append(possible, result)
-		case errors.Is(err, errPermanent):
-			return conclude("permerror", nil)
-		case err != nil:
-			return "", err
-		case matches:
-			return conclude(result, nil)
-		}
-	}
-
-	// No mechanism has matched: only now a redirect counts.
-	if redirect == "" {
-		return conclude("neutral", nil)
-	}
-	if *lookups++; *lookups > maxLookups {
-		return conclude("permerror", nil)
-	}
-	if strings.Contains(redirect, "%") {
-		return "", errUnjudged
-	}
-	return conclude(r.spf(ctx, redirect, addr, lookups))
-}
-
-// matchMechanism reports whether addr matches a mechanism in the SPF record of a domain (RFC 7208 §5). It adds
-// its DNS lookups to lookups. It fails with errPermanent if they exceed the limit, or an included record is unusable.
-func (r resolver) matchMechanism(ctx context.Context, domain, mechanism string, addr netip.Addr, lookups *int) (matches bool, err error) {
-	// The form is KIND[:TARGET][/IPV4-LENGTH][//IPV6-LENGTH]. Only ip6 has its length after one slash.
-	rest, length6, _ := strings.Cut(mechanism, "//")
-	rest, length, _ := strings.Cut(rest, "/")
-	kind, target, _ := strings.Cut(rest, ":")
-	target = cmp.Or(target, domain)
-
-	if slices.Contains([]string{"a", "mx", "include", "exists", "ptr"}, kind) {
-		if *lookups++; *lookups > maxLookups {
-			return false, errPermanent
-		}
-		if kind == "exists" || kind == "ptr" || strings.Contains(target, "%") { // a macro, §7
-			return false, errUnjudged
-		}
-	}
-	var hosts []string
-	switch kind {
-	case "all":
-		return true, nil
-	case "ip4", "ip6":
-		network, err := netip.ParseAddr(target)
-		return err == nil && inNetwork(addr, network, length), nil
-	case "include":
-		included, err := r.spf(ctx, target, addr, lookups)
-		if included == "permerror" {
-			err = errPermanent
-		}
-		return included == "pass", err
-	case "a":
-		hosts = []string{target}
-	case "mx":
-		if hosts, err = r.mx(ctx, target); err != nil {
-			return false, err
-		}
-		if len(hosts) > maxLookups {
-			return false, errPermanent
-		}
-	}
-
-	// Compare addr with the addresses of the hosts, by the prefix length for its family.
-	if addr.Is6() {
-		length = length6
-	}
-	for _, host := range hosts {
-		addrs, err := r.addresses(ctx, host)
-		if err != nil {
-			return false, err
-		}
-		if slices.ContainsFunc(addrs, func(network netip.Addr) bool { return inNetwork(addr, network, length) }) {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
-// inNetwork reports whether addr is in the network with a prefix length such as "24". Without a length, the two
-// addresses must be equal. An invalid length matches nothing.
-func inNetwork(addr, network netip.Addr, length string) bool {
-	if length == "" {
-		return addr == network
-	}
-	prefix, err := netip.ParsePrefix(network.String() + "/" + length)
-	return err == nil && prefix.Contains(addr)
 }

@@ -14,6 +14,7 @@ import (
 	"net/textproto"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -79,7 +80,7 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 			}
 		}
 		if t.untrusted != nil {
-			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail programs warn at %s: %v", server.Name, t.untrusted),
+			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail clients distrust the certificate at %s: %v", server.Name, t.untrusted),
 				fmt.Sprintf("iwx-site edit %s --alias %s --tls auto, if that is a site", d.domain, t.host))
 		}
 	})
@@ -94,12 +95,24 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 	return errors.Join(err, c.Err())
 }
 
-// eachServer runs check for all servers in parallel, each with its own time limit. check adds its results to
+// entrances returns the servers, and the virtual IPs at which the world is told to connect.
+func (d *domainChecker) entrances() []dns.Host {
+	list := slices.Clone(d.defaults.Servers)
+	for _, addr := range d.defaults.Mail {
+		if !slices.ContainsFunc(list, func(server dns.Host) bool { return slices.Contains(server.Addrs, addr) }) {
+			list = append(list, dns.Host{Name: addr.String(), Addrs: []netip.Addr{addr}})
+		}
+	}
+	return list
+}
+
+// eachServer runs check for all entrances in parallel, each with its own time limit. check adds its results to
 // the checker found, and eachServer appends them to d.list in the order of the servers.
 func (d *domainChecker) eachServer(ctx context.Context, limit time.Duration, check func(ctx context.Context, found *domainChecker, server dns.Host)) error {
-	found, failed := make([]domainChecker, len(d.defaults.Servers)), make([]error, len(d.defaults.Servers))
+	servers := d.entrances()
+	found, failed := make([]domainChecker, len(servers)), make([]error, len(servers))
 	var all sync.WaitGroup
-	for i, server := range d.defaults.Servers {
+	for i, server := range servers {
 		if len(server.Addrs) == 0 {
 			continue
 		}
@@ -122,7 +135,11 @@ func (d *domainChecker) eachServer(ctx context.Context, limit time.Duration, che
 // serverCheck adds the result of a check of a server.
 func (d *domainChecker) serverCheck(item, server, what string, err error) {
 	if err != nil {
-		d.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Message(err)), "iwx-node status")
+		hint := "iwx-node status"
+		if _, notAddress := netip.ParseAddr(server); notAddress == nil {
+			hint = "iwx-lb status mail; to balance the mail ports: iwx-lb add mail"
+		}
+		d.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Message(err)), hint)
 		return
 	}
 	d.add(item+" "+server, "ok", cli.OK, "", "")

@@ -96,9 +96,9 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 		rows = slices.DeleteFunc(rows, func(r nodestatus.Row) bool { return !slices.Contains(v.Names, r.Name) })
 	}
 	if v.Human() && server.IsManager() && len(v.Names) == 0 {
-		for _, site := range nodestatus.SiteMail(c, server) {
-			c.Warnf("%s", site.Describe(c.Now()))
-			c.Hint(site.Hint)
+		for _, condition := range cli.NeedingAttention(nodestatus.Mail(c, server)) {
+			c.Warnf("%s", condition.Describe(c.Now()))
+			c.Hint(condition.Hint)
 		}
 	}
 	return nodestatus.Show(c, server, v.Output, rows)

@@ -1,0 +1,274 @@
+-- These rules decide who has sent a message, whether it is signed, and whether it has to wait. They give Postfix its
+-- orders in header lines, for milter_header_checks. The variables senders and counts are set above.
+local util = require "rspamd_util"
+local log = require "rspamd_logger"
+local rspamd_ip = require "rspamd_ip"
+local hour = 3600 -- seconds
+local batch = 50 -- recipients that Postfix sends at once: its default_destination_recipient_limit
+
+-- directory returns the file of senders as tables: directory().account["ann@example.org"] is the rest of the line that
+-- begins with these two words. The file's first line changes with its content.
+local loaded, version
+local function directory()
+  local file = assert(io.open(senders))
+  local first = file:read("*l")
+  if first ~= version then
+    local tables = { option = {}, server = {}, key = {}, site = {}, account = {}, address = {} }
+    for line in file:lines() do
+      local kind, name, rest = line:match("^(%S+) (%S+) ?(.*)")
+      tables[kind][name] = rest
+    end
+    loaded, version = tables, first
+  end
+  file:close()
+  return loaded
+end
+
+-- mailbox returns the address of one of rspamd's address tables in lower case without +extension, and its domain.
+local function mailbox(address)
+  local user, domain = ((address or {}).addr or ""):lower():match("^([^+]*).*@([^@]-)%.?$")
+  if user then
+    return user .. "@" .. domain, domain
+  end
+end
+
+-- received parses the first Received line, which the cluster's Postfix that accepted the message has written. The raw
+-- value is used, since a client could hide text in an encoded HELO name.
+local function received(task)
+  local line = ((task:get_header_full("Received") or {})[1] or {}).value or ""
+  local helo, client, comments = line:match("^from (%S+) (%b())(.-)%sby%s")
+  if not helo then
+    return { uid = line:match("^by %S+ %([^()]*, from userid (%d+)%)") }
+  end
+  local host, ip = client:match("^%((%S+) %[(%S-)%]")
+  return { helo = helo, host = host, ip = ip and ip:gsub("^IPv6:", ""), login = comments:match("%(Authenticated sender: (%S+)%)") }
+end
+
+-- origin returns who has sent a message: a login, a uid, or the ip of a stranger whom a node has served. Anyone can write
+-- a Received line, so the login or uid in one counts only if the client is known to be one of the cluster's Postfixes.
+local function origin(task, d)
+  local user = task:get_user()
+  if user and user ~= "node" then
+    return { login = user, connected = true }
+  end
+  local ip = tostring(task:get_from_ip() or "")
+  local server = d.server[ip] or ip:match("^127%.") and d.server["127.*"]
+  if not server then
+    return {}
+  end
+  local first = received(task)
+  if user and not first.uid and not first.login and first.ip then
+    return { unnamed = true } -- a node of an earlier version does not pass on the login
+  end
+  if server == "local" or user or tostring(task:get_request_header("TLS-Cert-Issuer") or "") == d.option.issuer then
+    return first
+  end
+  return { helo = first.helo, host = first.host, ip = first.ip }
+end
+
+-- take counts recipients for a site or an account, and returns false if they exceed its limit. Several processes count,
+-- so each count is a file with four numbers, which iwx reads too: when the hour began, the recipients since then, and
+-- when the limit was first and last exceeded.
+local function take(id, limit, recipients)
+  local path, now = counts .. "/" .. id, os.time()
+  assert(io.open(path, "a")):close()
+  local lock = util.lock_file(path)
+  local file = assert(io.open(path, "r+"))
+  local began, count, since, last = file:read("*a"):match("(%d+) (%-?%d+) (%d+) (%d+)")
+  began, count, since, last = tonumber(began or 0), tonumber(count or 0), tonumber(since or 0), tonumber(last or 0)
+  if now < began or now >= began + hour then
+    began, count = now, 0
+  end
+  local fits = count + recipients <= limit or count == 0 and recipients <= batch -- a lower limit stops no message for ever
+  if fits then
+    count = count + recipients
+  else
+    if now < last or now >= last + hour then
+      since = now
+    end
+    last = now
+  end
+  file:seek("set")
+  file:write(("%-50s\n"):format(table.concat({ began, count, since, last }, " "))) -- as long as what it replaces
+  file:close()
+  util.unlock_file(lock)
+  return fits
+end
+
+-- over_limit counts a message, and returns the reason if it exceeds a limit.
+local function over_limit(task, id, name, limit)
+  if tonumber(limit) == 0 then
+    return
+  end
+  local done, fits = pcall(take, id, tonumber(limit), #(task:get_recipients("smtp") or {}))
+  if not done then
+    log.errx(task, "the mail of %s is not limited: %s", name, fits)
+  elseif not fits then
+    return name .. " has reached its limit of " .. limit .. " recipients an hour"
+  end
+end
+
+local function order(task, what, reason)
+  task:set_milter_reply({ add_headers = { ["X-Iwx-" .. what] = { value = reason, order = 1 } } })
+end
+
+-- key returns the closest domain with a DKIM key that is name or contains it.
+local function key(d, name)
+  while name and not d.key[name] do
+    name = name:match("^[^.]*%.(.*)")
+  end
+  return name
+end
+
+local function sign(task, domain)
+  if domain then
+    task:get_mempool():set_variable("iwx_sign", domain)
+  end
+end
+
+-- iwx_signature is the sign_condition of dkim_signing.
+function iwx_signature(task)
+  local domain = task:get_mempool():get_variable("iwx_sign")
+  return domain and { domain = domain, selector = directory().option.selector, key = directory().key[domain] }
+end
+
+-- author returns the From address and its domain, if the message has exactly one.
+local function author(task)
+  local from = task:get_from("mime") or {}
+  if #from == 1 and #(task:get_header_full("From") or {}) == 1 then
+    return mailbox(from[1])
+  end
+end
+
+-- owners returns the logins that may send as an address, between commas.
+local function owners(d, address, domain)
+  return "," .. (d.address[address] or d.address["@" .. domain] or "") .. ","
+end
+
+local function owns(d, login, address, domain)
+  return address and owners(d, address, domain):find("," .. login .. ",", 1, true)
+end
+
+-- foreign returns a From address that belongs to another of the cluster's domains than the login's, and is not the login's.
+local function foreign(task, d, login)
+  for _, header in ipairs(task:get_header_full("From") or {}) do
+    for _, from in ipairs(util.parse_mail_address(header.value, task:get_mempool()) or {}) do
+      local address, domain = mailbox(from)
+      if address and d.key[domain] and domain ~= login:match("@(.*)") and not owns(d, login, address, domain) then
+        return address
+      end
+    end
+  end
+end
+
+-- admit holds the mail of an account that is suspended or over its limit.
+local function admit(task, d, login)
+  local limit, state = (d.account[login] or ""):match("(%d+) (%S+)")
+  if state == "suspended" then
+    return order(task, "Hold", login .. " is suspended")
+  end
+  local reason = limit and over_limit(task, login, login, limit)
+  if reason and state ~= "alert" then
+    order(task, "Hold", reason)
+  end
+end
+
+local function from_account(task, d, login, connected)
+  task:set_user(login)
+  local other = foreign(task, d, login)
+  if other then
+    -- A node has accepted the message already, and could not return it to the null sender.
+    local returnable = connected or mailbox((task:get_from("smtp") or {})[1])
+    return order(task, returnable and "Refuse" or "Hold", login .. " may not send as " .. other:gsub("[^!-~]", "?"))
+  end
+  local address, domain = author(task)
+  if owns(d, login, address, domain) then
+    sign(task, key(d, domain))
+  end
+  admit(task, d, login)
+end
+
+-- from_sieve handles redirects and automatic replies. Scripts choose the From address, but Dovecot makes the recipient
+-- of the original message their envelope sender.
+local function from_sieve(task, d)
+  local redirected = task:get_header("X-Sieve-Redirected-From")
+  local sender, sender_domain = mailbox((task:get_from("smtp") or {})[1])
+  local login = sender and owners(d, sender, sender_domain):match("^,([^,]+)") or redirected and redirected:lower():match("[^<>%s]+")
+  if not login then
+    return
+  end
+  task:set_user(login)
+  local address, domain = author(task)
+  if not redirected and owns(d, login, address, domain) then
+    sign(task, key(d, domain))
+  end
+  admit(task, d, login)
+end
+
+local function from_site(task, d, uid, sendmail)
+  local site, limit, names = d.site[uid]:match("(%S+) (%d+)( .*)")
+  local reason = over_limit(task, uid, site, limit)
+  if reason then
+    return task:set_pre_result({ action = "soft reject", message = reason, module = "iwx" })
+  end
+  local _, domain = author(task)
+  if not domain then
+    return
+  end
+  local own = (names .. " "):find(" " .. domain .. " ", 1, true)
+  for parent in names:gmatch(" %*(%S+)") do
+    own = own or domain:sub(-#parent) == parent
+  end
+  if own then
+    sign(task, key(d, domain) or key(d, site))
+  elseif sendmail and d.option.checked and not names:find("*", 1, true) then
+    -- sendmail(1) has checked the envelope sender, so the administrator has granted the site this domain.
+    local _, sender_domain = mailbox((task:get_from("smtp") or {})[1])
+    sign(task, (sender_domain == domain and d.key[domain]) and domain)
+  end
+end
+
+-- from_system handles root and the daemons, which may use any address.
+local function from_system(task, d, null_allowed)
+  local _, domain = author(task)
+  local _, sender_domain = mailbox((task:get_from("smtp") or {})[1])
+  if domain and (sender_domain == domain or null_allowed and not sender_domain) then
+    sign(task, key(d, domain))
+  end
+end
+
+-- from_stranger has the checks judge the client of a node instead of the node.
+local function from_stranger(task, sender)
+  local ip = rspamd_ip.from_string(sender.ip)
+  if ip and ip:is_valid() then
+    task:set_from_ip(ip)
+    task:set_helo(sender.helo)
+    task:set_hostname(sender.host == "unknown" and "[" .. sender.ip .. "]" or sender.host)
+  end
+end
+
+rspamd_config:register_symbol({
+  name = "IWX_SENDER",
+  type = "prefilter",
+  priority = 20, -- before all checks of the client
+  callback = function(task)
+    local d = directory()
+    local sender = origin(task, d)
+    if sender.login then
+      from_account(task, d, sender.login:lower(), sender.connected)
+    elseif sender.uid == d.option.sieve and task:has_header("X-Sieve") then
+      from_sieve(task, d)
+    elseif sender.uid then
+      task:set_user("uid " .. sender.uid)
+      if d.site[sender.uid] then
+        from_site(task, d, sender.uid, not task:get_header("Received"):find("(SMTP,", 1, true))
+      else
+        from_system(task, d, true)
+      end
+    elseif sender.unnamed then
+      from_system(task, d, false)
+    elseif sender.ip then
+      from_stranger(task, sender)
+    end
+  end,
+})

@@ -1,0 +1,246 @@
+package mailserver
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/mail"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/input"
+)
+
+// Waiting is a message in Postfix's queue, for one recipient.
+type Waiting struct {
+	ID     string    `json:"id"`
+	Since  time.Time `json:"since"`
+	From   string    `json:"from"`
+	To     string    `json:"to"`
+	Reason string    `json:"reason,omitempty"` // why it is held, or why the last attempt failed; "" before the first one
+	Held   bool      `json:"held,omitempty"`   // it is not tried until it is released
+	Owner  string    `json:"owner,omitempty"`  // the account or UID that sent it; "" for inbound mail
+}
+
+// Spam selects held spam, in the place of an owner.
+const Spam = "spam"
+
+// Matches reports whether a selector means this message. A selector is an Owner, Spam, or "#" and a queue ID.
+func (w *Waiting) Matches(selector string) bool {
+	return selector == w.Owner || selector == "#"+w.ID || selector == Spam && w.Held && w.Reason == heldSpam
+}
+
+// Queue returns the messages that wait on the server below root, oldest first, without what describe adds.
+func Queue(ctx context.Context, root string) (list []Waiting, err error) {
+	p := (&Applier{Root: root}).places()
+	out, err := command.Output(ctx, "postqueue", "-c", p.Postfix, "-j")
+	if err != nil {
+		return nil, err
+	}
+	for line := range strings.Lines(out) {
+		var m struct {
+			Queue      string `json:"queue_name"`
+			ID         string `json:"queue_id"`
+			Arrival    int64  `json:"arrival_time"`
+			Sender     string `json:"sender"`
+			Recipients []struct {
+				Address string `json:"address"`
+				Reason  string `json:"delay_reason"`
+			} `json:"recipients"`
+		}
+		if err := json.Unmarshal([]byte(line), &m); err != nil {
+			return nil, fmt.Errorf("postqueue: %w", err)
+		}
+		for _, to := range m.Recipients {
+			list = append(list, Waiting{ID: m.ID, Since: time.Unix(m.Arrival, 0), From: originalSender(m.Sender), To: to.Address, Reason: to.Reason, Held: m.Queue == "hold"})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Waiting) int { return a.Since.Compare(b.Since) })
+	return list, nil
+}
+
+// describe adds what only the messages themselves say: their owner, and why they are held.
+func (p Places) describe(ctx context.Context, list []Waiting) error {
+	var ids []string
+	for i := range list {
+		ids = append(ids, list[i].ID)
+	}
+	heads, err := p.readHeads(ctx, slices.Compact(ids))
+	for i := range list {
+		w, h := &list[i], heads[list[i].ID]
+		alias, forwarded := forwardedAlias(w.To)
+		if w.Owner = h.owner; forwarded {
+			w.To = alias
+		}
+		switch {
+		case !w.Held:
+		case forwarded && h.spam:
+			w.Reason = heldSpam
+		case h.hold != "":
+			w.Reason = h.hold
+		default:
+			w.Reason = "on hold"
+		}
+	}
+	return err
+}
+
+// queuedHead is what the envelope and the header of a queued message say about it.
+type queuedHead struct {
+	owner string
+	hold  string // the filter's reason
+	spam  bool
+}
+
+var (
+	sentByUser    = input.Pattern(`^Received: by \S+ \([^()]*, from userid (\d+)\)`)
+	sentByClient  = input.Pattern(`^Received: from \S+ \(\S+ \[(?:IPv6:)?([^\]]*)\]\S*\)`)
+	sentByAccount = input.Pattern(`^Received: from \S+ \([^()]*\).*?\t\(Authenticated sender: (\S+)\)\tby `)
+	postcatStart  = input.Pattern(`(?m)^\*\*\* ENVELOPE RECORDS \S*?(\w+) \*\*\*$`)
+)
+
+// readHeads returns the heads of queued messages by ID, leaving out those that have left the queue meanwhile.
+func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedHead, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	trusted, err := p.postconf(ctx, "-h", "mynetworks")
+	if err != nil {
+		return nil, err
+	}
+	heads := map[string]queuedHead{}
+	for len(ids) > 0 && ctx.Err() == nil {
+		batch := ids[:min(len(ids), 500)]
+		out, failed := exec.CommandContext(ctx, "postcat", append([]string{"-c", p.Postfix, "-qeh"}, batch...)...).Output()
+		text := string(out)
+		starts := postcatStart().FindAllStringSubmatchIndex(text, -1)
+		for i, at := range starts {
+			end := len(text)
+			if i+1 < len(starts) {
+				end = starts[i+1][0]
+			}
+			heads[text[at[2]:at[3]]] = parseHead(text[at[1]:end], trusted)
+		}
+		done := len(batch)
+		if failed != nil { // postcat stops at the first missing file
+			done = min(len(starts)+1, done)
+		}
+		ids = ids[done:]
+	}
+	return heads, ctx.Err()
+}
+
+// parseHead reads what postcat prints for one message. The owner is in the Received line of the server that accepted
+// the message into the cluster: the first one, unless that records a hop from one of the trusted networks.
+func parseHead(text, trusted string) (h queuedHead) {
+	sender, following, hops, sieve := "", true, 0, false
+	for line := range strings.Lines(strings.ReplaceAll(text, "\n\t", "\t")) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		switch {
+		case name == "sender" && sender == "":
+			sender = value
+		case name == "X-Iwx-Hold" && h.hold == "":
+			h.hold = value
+		case name == "X-Spam":
+			h.spam = true
+		case name == "X-Sieve":
+			sieve = true
+		case name == "Received" && following:
+			following = false
+			if m := sentByUser().FindStringSubmatch(line); m != nil {
+				h.owner = m[1]
+			} else if m := sentByAccount().FindStringSubmatch(line); m != nil {
+				h.owner = strings.ToLower(m[1])
+			} else if m := sentByClient().FindStringSubmatch(line); m != nil && hops == 0 {
+				following = slices.ContainsFunc(strings.Fields(trusted), func(network string) bool { return inNetwork(m[1], network) })
+				hops++
+			}
+		}
+	}
+	if sieve && sender != "" {
+		if dovecot, err := user.Lookup("mail"); err == nil && h.owner == dovecot.Uid {
+			h.owner = mail.Base(sender)
+		}
+	}
+	return h
+}
+
+// inNetwork reports whether an address is in an entry of mynetworks.
+func inNetwork(address, network string) bool {
+	addr, _ := netip.ParseAddr(address)
+	prefix, _ := netip.ParsePrefix(strings.NewReplacer("[", "", "]", "").Replace(network))
+	return prefix.Contains(addr)
+}
+
+// The actions of Act. All but the last are also kinds of requests for Read.
+const (
+	CountQueued   = "count"
+	ReleaseQueued = "release"
+	DiscardQueued = "discard"
+	HoldQueued    = "hold"
+)
+
+// Count is the size of a selection of queued mail.
+type Count struct {
+	Messages   int `json:"messages"`
+	Recipients int `json:"recipients"`
+}
+
+// Act applies an action to the messages on this server that match a selector. Released messages are tried at once.
+func Act(ctx context.Context, root, action, selector string) (count Count, err error) {
+	p := (&Applier{Root: root}).places()
+	list, err := Queue(ctx, root)
+	if err == nil {
+		err = p.describe(ctx, list)
+	}
+	if err != nil || selector == "" {
+		return count, err
+	}
+	var ids []string
+	for i := range list {
+		if list[i].Matches(selector) {
+			ids = append(ids, list[i].ID)
+		}
+	}
+	count.Recipients, ids = len(ids), slices.Compact(ids)
+	if count.Messages = len(ids); ids == nil || action == CountQueued {
+		return count, nil
+	}
+	flag := map[string]string{ReleaseQueued: "-H", DiscardQueued: "-d", HoldQueued: "-h"}[action]
+	if err = p.postsuper(ctx, strings.Join(ids, "\n")+"\n", flag, "-"); err == nil && action == ReleaseQueued {
+		_, err = command.Output(ctx, "postqueue", "-c", p.Postfix, "-f")
+	}
+	return count, err
+}
+
+// HeldCount returns how many messages are on hold on the manager below root; 0 if its queue cannot be read.
+func HeldCount(root string) int {
+	socket := GuardEndpoints(root).Quota
+	if socket == "" {
+		return 0
+	}
+	files, _ := os.ReadDir(filepath.Join(strings.TrimSuffix(socket, managerQuota), "hold"))
+	return len(files)
+}
+
+// forwardedAlias returns the alias for which an internal address stands, see forwardDomain.
+func forwardedAlias(address string) (alias string, found bool) {
+	name, domain, _ := strings.Cut(address, "@")
+	name, _, _ = strings.Cut(name, mail.Separator)
+	if domain != forwardDomain && domain != "localhost" || !strings.Contains(name, "=") {
+		return address, false
+	}
+	return strings.Replace(name, "=", "@", 1), true
+}
+
+var srsAddress = input.Pattern(`^SRS0=[^=]*=[^=]*=([^=]+)=(.+)@[^@]+$`)
+
+// originalSender undoes SRS.
+func originalSender(address string) string { return srsAddress().ReplaceAllString(address, "$2@$1") }

@@ -1,0 +1,244 @@
+package mailserver
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/mail"
+)
+
+// Table returns the source file of a Postfix table; postmap adds an extension to it.
+func (p Places) Table(name string) string { return filepath.Join(p.Postfix, "iwx", name) }
+
+// The tables that need special handling.
+const (
+	certificates = "certificates" // holds the content of files
+	logins       = "logins"       // sendmail(1) reads it on behalf of any user
+)
+
+// tables collects the lines of Postfix's tables, by name.
+type tables map[string]*strings.Builder
+
+func (t tables) add(table, key string, value ...any) {
+	fmt.Fprintln(t[table], append([]any{key}, value...)...)
+}
+
+// Tables returns Postfix's tables by name. Mail for the given host names goes to the server's own users. srs says
+// whether postsrsd rewrites the senders of forwarded mail.
+func (p Places) Tables(d *mail.Directory, s *Spec, names []string, srs bool) map[string]string {
+	t := tables{}
+	for _, name := range []string{"domains", "addresses", "aliases", "forwards", "transport", "senders", "here", "nodes", logins, certificates} {
+		t[name] = &strings.Builder{}
+	}
+	book := newAddressBook(d)
+	t.addRoutes(book, s)
+	t.addAddresses(book, srs)
+	t.addSites(book)
+
+	// Mail for root and other users of the server, unless the name is a mail domain.
+	names = append([]string{"localhost"}, names...)
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if !book.receives[name] {
+			t.add("here", name, "OK")
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.Certificates)) {
+		t.add(certificates, "#", fmt.Sprintf("%x", sha256.Sum256(d.Certificates[name])))
+		t.add(certificates, name, p.Certificate(name))
+	}
+	texts := map[string]string{}
+	for name, text := range t {
+		texts[name] = text.String()
+	}
+	return texts
+}
+
+// addressBook is a directory with indexes.
+type addressBook struct {
+	*mail.Directory
+	receives  map[string]bool // by domain; false for a send-only one
+	addresses map[string]*mail.Address
+}
+
+func newAddressBook(d *mail.Directory) *addressBook {
+	b := &addressBook{d, map[string]bool{}, map[string]*mail.Address{}}
+	for _, domain := range d.SendOnly {
+		b.receives[domain] = false
+	}
+	for _, domain := range d.Domains {
+		b.receives[domain] = true
+	}
+	for i := range d.Addresses {
+		b.addresses[d.Addresses[i].Name] = &d.Addresses[i]
+	}
+	return b
+}
+
+// split separates the addresses whose mail arrives here from the others.
+func (b *addressBook) split(list []string) (inside, outside []string) {
+	for _, address := range list {
+		if b.receives[mail.Domain(address)] {
+			inside = append(inside, address)
+		} else {
+			outside = append(outside, address)
+		}
+	}
+	return inside, outside
+}
+
+// owners returns the logins that may send as an address: the account itself, or the accounts among an alias's
+// targets. An alias without any is its own login, which nobody has.
+func (b *addressBook) owners(a *mail.Address) string {
+	accounts := slices.DeleteFunc(slices.Clone(a.To), func(to string) bool { return b.addresses[to] == nil || b.addresses[to].IsAlias() })
+	if len(accounts) == 0 {
+		return a.Name
+	}
+	return strings.Join(accounts, ",")
+}
+
+// enclosing returns the closest mail domain that is name or contains it, or else name.
+func (b *addressBook) enclosing(name string) string {
+	for domain, more := name, true; more; _, domain, more = strings.Cut(domain, ".") {
+		if _, found := b.receives[domain]; found {
+			return domain
+		}
+	}
+	return name
+}
+
+// behindPostmaster returns the addresses that get the mail of any postmaster@.
+func (b *addressBook) behindPostmaster() map[string]bool {
+	found := map[string]bool{}
+	var visit func(string)
+	visit = func(name string) {
+		if a := b.addresses[name]; a != nil && !found[name] {
+			found[name] = true
+			for _, to := range a.Targets() {
+				visit(to)
+			}
+		}
+	}
+	for _, domain := range b.Domains {
+		visit("postmaster@" + domain)
+	}
+	return found
+}
+
+// addRoutes adds the domains, and where their mail goes.
+func (t tables) addRoutes(b *addressBook, s *Spec) {
+	if !s.HasMailboxes {
+		for _, domain := range b.Domains {
+			t.add("domains", domain, fmt.Sprintf("FILTER relay:[%s]:25", s.Manager)) // see nodeCF
+		}
+		_, outside := b.split(s.Alerts)
+		for _, address := range outside {
+			if strings.Contains(address, "@") { // otherwise it is a user of this server
+				t.add("transport", address, direct+":")
+			}
+		}
+		return
+	}
+	t.add("transport", forwardDomain, fmt.Sprintf("iwx:[%s]:%d", s.loopback(), forwardPort))
+	for _, domain := range b.Domains {
+		t.add("domains", domain, "OK")
+		t.add("transport", domain, ":") // overrides the administrator's transport_maps
+	}
+	for i := range b.Addresses {
+		if name := b.Addresses[i].Name; b.receives[mail.Domain(name)] {
+			t.add("transport", name, ":")
+		}
+	}
+	for _, node := range s.CertifiedNodes {
+		t.add("nodes", node.Addr().String(), "permit_tls_all_clientcerts, defer_unauth_destination")
+	}
+}
+
+// addAddresses adds the accounts, aliases and forwards.
+func (t tables) addAddresses(b *addressBook, srs bool) {
+	postmasters := b.behindPostmaster()
+	for i := range b.Addresses {
+		a := &b.Addresses[i]
+		domain := mail.Domain(a.Name)
+		t.add("addresses", a.Name, b.owners(a))
+		if !b.receives[domain] {
+			continue
+		}
+		var inside, outside []string
+		if !a.Suspended {
+			inside, outside = b.split(a.Targets())
+		}
+		if len(outside) > 0 {
+			name := strings.Replace(a.Name, "@", "=", 1)
+			inside = append(inside, name+"@"+forwardDomain)
+			if outside = slices.DeleteFunc(outside, func(to string) bool { return !mail.IsPlain(to) }); len(outside) > 0 {
+				t.add("forwards", name, strings.Join(outside, ","))
+			}
+			// Without SRS, local(8) makes the alias's owner the sender, since the original one would fail SPF. The
+			// owner gets the bounces, so it must not lead back to this alias.
+			switch {
+			case srs:
+			case !postmasters[a.Name]:
+				t.add("forwards", "owner-"+name, "postmaster@"+domain)
+			case b.addresses["root@"+domain] == nil:
+				t.add("forwards", "owner-"+name, "root@"+domain)
+			}
+		}
+		if !a.IsAlias() && (len(inside) > 0 || b.addresses["@"+domain] != nil) { // or a catch-all would get its mail
+			inside = append([]string{a.Name}, inside...)
+		}
+		if len(inside) > 0 {
+			t.add("aliases", a.Name, strings.Join(inside, ","))
+		}
+	}
+
+	// RFC 5321 §4.5.1 and RFC 2142 §4 require the first two addresses. The third gets cron's mail on a server that
+	// is named after the domain.
+	for _, domain := range b.Domains {
+		for _, name := range []string{"postmaster@" + domain, "abuse@" + domain, "root@" + domain} {
+			if b.addresses[name] == nil {
+				t.add("addresses", name, name)
+				t.add("aliases", name, "root@localhost")
+			}
+		}
+	}
+}
+
+// addSites adds the senders that each site may use, and redirects the bounces of its default senders: the bare user
+// name for sendmail(1), and USER@DOMAIN for PHP.
+func (t tables) addSites(b *addressBook) {
+	for _, user := range slices.Sorted(maps.Keys(b.Senders)) {
+		names := b.Senders[user]
+		domain := b.enclosing(names[0])
+		if _, found := b.receives[domain]; found {
+			t.add("senders", user, "postmaster@"+domain)
+		}
+		if php := user + "@" + names[0]; b.addresses[php] == nil && b.addresses["@"+names[0]] == nil {
+			t.add("senders", php, "postmaster@"+domain)
+		}
+		if hasWildcard(names) { // the table cannot hold patterns
+			t.add(logins, user, "*")
+		} else {
+			t.add(logins, user, user, "@"+strings.Join(names, " @"))
+		}
+	}
+}
+
+func hasWildcard(names []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "*") })
+}
+
+// patterns returns Postfix's regexp tables by name. They are the same in every cluster.
+func patterns() map[string]string {
+	return map[string]string{
+		"filtered":    "/^X-Iwx-Hold: (.*)/ HOLD $1\n/^X-Iwx-Refuse: (.*)/ REJECT $1\n", // see policy.lua
+		"spam":        "/^X-Spam:[[:space:]]*Yes/ HOLD " + heldSpam + "\n",
+		"forwarded":   `/^(.*)@` + strings.ReplaceAll(forwardDomain, ".", `\.`) + "$/ ${1}@localhost\n",
+		"srs":         "/^(SRS[01]=.*@.*)$/ $1\n",
+		"srs-bounces": "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",
+	}
+}

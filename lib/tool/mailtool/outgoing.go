@@ -1,0 +1,115 @@
+package mailtool
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/textproto"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/mail"
+	"iwx/lib/sys/fault"
+)
+
+// publicSources returns the addresses that others see mail come from. Behind NAT, those of the mail host are the best guess.
+func (d *domainChecker) publicSources(host []netip.Addr) (list []netip.Addr) {
+	for _, source := range d.outgoing.Sources {
+		if !source.IsPrivate() {
+			list = append(list, source)
+			continue
+		}
+		list = append(list, slices.DeleteFunc(slices.Clone(host), func(a netip.Addr) bool { return a.Is4() != source.Is4() })...)
+	}
+	return list
+}
+
+// checkReverse checks the reverse name of an outgoing address. Large providers refuse mail unless it resolves back
+// to the address.
+func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
+	names, err := d.resolver.reverseNames(ctx, addr)
+	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
+	for _, name := range names {
+		back, _ := d.resolver.addresses(ctx, name)
+		if slices.Contains(back, addr) {
+			detail = ""
+			break
+		}
+		detail = fmt.Sprintf("large providers refuse mail from %s: its reverse name %s does not resolve back to it", addr, name)
+	}
+	hint := fmt.Sprintf("at the server's provider, set the reverse name of %s to a name that resolves to it, ideally %s", addr, d.outgoing.HELO)
+	if addr.Is6() {
+		hint += "\nor send over IPv4 only: postconf inet_protocols=ipv4 && systemctl restart postfix"
+	}
+	d.addDNSResult("reverse name", err, cli.Failed, detail, hint)
+}
+
+// checkHELO checks that the name with which the manager greets other servers resolves to each outgoing address.
+func (d *domainChecker) checkHELO(ctx context.Context, sources []netip.Addr) {
+	name := d.outgoing.HELO
+	addrs, err := d.resolver.addresses(ctx, name)
+	detail := ""
+	if i := slices.IndexFunc(sources, func(a netip.Addr) bool { return !slices.Contains(addrs, a) }); !strings.Contains(name, ".") {
+		detail, err = "the HELO name "+name+" is not fully qualified", nil
+	} else if i >= 0 {
+		detail = fmt.Sprintf("the HELO name %s does not resolve to %s, which spam filters hold against mail", name, sources[i])
+	}
+	d.addDNSResult("HELO", err, cli.Warning, detail, "postconf smtp_helo_name=NAME && postfix reload, with a name such as "+mail.Host(d.domain)+" that resolves to the outgoing addresses")
+}
+
+// checkOutside tests what needs servers elsewhere: that each outgoing address reaches another domain's MX at port 25,
+// and that a blocklist answers this server's resolver.
+func (d *domainChecker) checkOutside(ctx context.Context, other string, now func() time.Time) {
+	hosts, err := d.resolver.mx(ctx, other)
+	var addrs []netip.Addr
+	if err == nil {
+		addrs, err = d.resolver.addresses(ctx, append(hosts, other)[0]) // RFC 5321 §5.1
+	}
+	if err == nil && len(addrs) == 0 {
+		err = fault.Errorf("%s has no mail server", other)
+	}
+	if err != nil {
+		d.addDNSResult("port 25", err, cli.Unknown, "", "")
+	}
+	for _, source := range d.outgoing.Sources {
+		i := slices.IndexFunc(addrs, func(a netip.Addr) bool { return a.Is4() == source.Is4() })
+		if i < 0 || d.outgoing.SmartHost {
+			continue
+		}
+		detail := ""
+		if err := greet(ctx, source, addrs[i], now); err != nil {
+			detail = fmt.Sprintf("mail from %s cannot reach %s: %s", source, other, fault.Message(err))
+		}
+		d.addDNSResult("port 25", nil, cli.Failed, detail, "ask the server's provider to open outgoing port 25, or set relayhost in Postfix")
+	}
+
+	// Every blocklist has this test entry (RFC 5782 §5). Spamhaus gives other answers to public resolvers.
+	listed, err := d.resolver.addresses(ctx, "2.0.0.127.zen.spamhaus.org")
+	detail := ""
+	if !slices.Contains(listed, netip.AddrFrom4([4]byte{127, 0, 0, 2})) {
+		detail = "Spamhaus does not answer this server's resolver, so rspamd misses much spam"
+	}
+	d.addDNSResult("blocklists", err, cli.Warning, detail, "run a recursive resolver such as unbound, and name it in /etc/resolv.conf")
+}
+
+// greet connects to an SMTP server and waits for its greeting. It sends no mail.
+func greet(ctx context.Context, source, server netip.Addr, now func() time.Time) error {
+	const limit = 20 * time.Second
+	dialer := net.Dialer{Timeout: limit, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
+	conn, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(server, 25).String())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(now().Add(limit)); err != nil {
+		return err
+	}
+	smtp := textproto.NewConn(conn)
+	if _, _, err := smtp.ReadResponse(220); err != nil {
+		return err
+	}
+	return smtp.PrintfLine("QUIT")
+}

@@ -1,0 +1,53 @@
+package mailtool
+
+import (
+	"errors"
+
+	"iwx/lib/cli"
+	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
+)
+
+type suspendVerb struct {
+	Address string `arg:"" complete:"account" help:"The account."`
+}
+
+// Run blocks an account's logins, sending and redirects, ends its connections, and holds what it has queued. The
+// manager holds whatever the nodes still pass on.
+func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
+	a, err := m.account(v.Address)
+	if err != nil {
+		return err
+	}
+	if err := m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = true }); err != nil {
+		return err
+	}
+	held, err := mailserver.Act(c, m.Root, mailserver.HoldQueued, a.Name)
+	noteHeld(c, a.Name, held)
+	return errors.Join(err, mailserver.Kick(c, m.Root, a.Name))
+}
+
+func noteHeld(c *cli.Context, account string, held mailserver.Count) {
+	if held.Messages > 0 {
+		c.Notef("%s has %s in the queue", account, cli.Count(held.Messages, "message", "messages"))
+		c.Hint("iwx-mail queue, then iwx-mail discard " + account + " or iwx-mail release " + account)
+	}
+}
+
+type resumeVerb struct {
+	Address string `arg:"" complete:"account" help:"The account."`
+}
+
+// Run resumes a suspended account. Its held mail stays held.
+func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
+	a, err := m.account(v.Address)
+	if err != nil {
+		return err
+	}
+	if err := m.changeAccount(c, a.Name, func(a *mail.Address) { a.Suspended = false }); err != nil {
+		return err
+	}
+	held, err := mailserver.Act(c, m.Root, mailserver.CountQueued, a.Name)
+	noteHeld(c, a.Name, held)
+	return err
+}
