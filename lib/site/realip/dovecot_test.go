@@ -82,7 +82,7 @@ func TestDovecotUpgrade(t *testing.T) {
 // TestReloadMissing: without mail servers, there is nothing to reload.
 func TestReloadMissing(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if err := ReloadMail(t.Context(), t.TempDir()); err != nil {
+	if err := ReloadDovecot(t.Context(), t.TempDir()); err != nil {
 		t.Error(err)
 	}
 }
