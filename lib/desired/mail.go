@@ -37,6 +37,7 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 		addresses = []netip.Addr{n.Address}
 	} else {
 		spec.Nodes, spec.FormerNodeAddr, spec.SiteHourly = c.senders(), c.ownAddress(), c.Config.Mail.SiteHourly
+		spec.Expiry = mailserver.Expiry{Junk: c.Config.Mail.ExpireJunk, Trash: c.Config.Mail.ExpireTrash}
 		spec.AccountHourly, spec.SRSDomain = c.Config.Mail.AccountHourly, c.Config.Mail.SRSDomain
 		spec.CertifiedNodes = slices.DeleteFunc(c.senders(), func(p netip.Prefix) bool {
 			return slices.ContainsFunc(c.Members, func(n cluster.Registration) bool {

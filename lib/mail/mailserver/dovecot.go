@@ -150,7 +150,7 @@ protocol imap {
   mail_plugins = $mail_plugins imap_quota
 }
 {{end}}{{if .Sieve}}
-# Spam goes into Junk, then the rules of the account count, then its vacation notice. The filter
+# Spam goes into Junk, other mail gets the vacation reply and then the account's rules. The filter
 # identifies the account behind a redirect or a reply by its envelope sender.
 submission_host = {{.Submission}}
 {{if .New}}protocol lmtp {
@@ -165,14 +165,14 @@ sieve_script spam {
   type = before
   path = {{.Rules}}
 }
+sieve_script vacation {
+  type = before
+  path = ~/vacation.sieve
+}
 sieve_script personal {
   type = personal
   path = ~/sieve
   active_path = ~/.dovecot.sieve
-}
-sieve_script vacation {
-  type = after
-  path = ~/vacation.sieve
 }
 {{else}}protocol lmtp {
   mail_plugins = $mail_plugins sieve
@@ -180,7 +180,7 @@ sieve_script vacation {
 plugin {
   sieve = file:~/sieve;active=~/.dovecot.sieve
   sieve_before = {{.Rules}}
-  sieve_after = ~/vacation.sieve
+  sieve_before2 = ~/vacation.sieve
   sieve_redirect_envelope_from = recipient
   sieve_notify_mailto_envelope_from = recipient
   sieve_vacation_send_from_recipient = yes
@@ -221,6 +221,7 @@ service lmtp {
   }
 }
 {{end}}
+{{.Users}}
 !include_try conf.d/99-iwx-*.conf
 !include_try local.conf
 `))
@@ -278,7 +279,8 @@ func DovecotConf(p Places, s *Spec, f Features) string {
 		Places
 		*Spec
 		Features
-	}{p, s, f})
+		Users string
+	}{p, s, f, usersConf(p, s, f)})
 	if err != nil {
 		panic(err) // the template does not fit its data
 	}
@@ -313,6 +315,9 @@ func PasswordFile(d *mail.Directory, s *Spec, v24 bool) string {
 			extra = fmt.Sprintf("userdb_quota_rule=*:bytes=%d", a.Quota)
 		}
 		fmt.Fprintf(&b, "%s:%s::::::%s\n", a.Name, hash, extra)
+		if strings.Contains(a.Name, "'") { // Dovecot 2.3 and 2.4.1 escape the name that they look up
+			fmt.Fprintf(&b, "%s:%s::::::%s\n", strings.ReplaceAll(a.Name, "'", `\'`), hash, extra)
+		}
 	}
 	return b.String()
 }

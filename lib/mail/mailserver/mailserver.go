@@ -41,6 +41,8 @@ type Spec struct {
 
 	SiteHourly int `json:"site_hourly,omitempty"` // conf.Mail.SiteHourly, on the manager
 
+	Expiry Expiry `json:"expiry,omitzero"` // on the manager
+
 	SendmailOnly string `json:"sendmail_only,omitempty"` // ids of the users that cannot connect to SMTP, "20000-29999"
 
 	// Only servers that announce cluster.Registration.MailRelay get the following.

@@ -53,7 +53,7 @@ func managerCF(p Places, s *Spec, table func(string) string, srs bool) []string 
 	return []string{
 		// Sites share their node's address, so only the node's certificate proves that its Postfix is the client. A node
 		// that the manager does not know yet keeps its mail and tries again.
-		"smtpd_relay_restrictions = check_client_access " + table("nodes") + ", permit_mynetworks, defer_unauth_destination",
+		"smtpd_relay_restrictions = check_client_access " + table("nodes") + ", permit_mynetworks, defer_unauth_destination, " + checkQuota,
 		"smtpd_tls_ask_ccert = yes",
 		"smtpd_tls_CAfile = " + p.clusterCertificate(),
 		"smtpd_tls_CApath =",

@@ -194,7 +194,7 @@ func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads
 		}
 	}
 	if s.dovecot.Sieve && s.spec.HasMailboxes {
-		if err := s.writeRules(ctx, d); err != nil {
+		if err := errors.Join(s.writeRules(ctx, d), s.writeLearning(ctx)); err != nil {
 			return need, err
 		}
 	}

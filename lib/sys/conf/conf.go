@@ -137,6 +137,9 @@ type DNS struct {
 type Mail struct {
 	SiteHourly int `toml:"site_hourly" default:"200" min:"0" max:"1000000" doc:"Maximum recipients per hour for mail sent by a site's programs. Further mail is deferred. 0 means no limit."`
 
+	ExpireJunk  time.Duration `toml:"expire_junk" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into Junk. 0 keeps it."`
+	ExpireTrash time.Duration `toml:"expire_trash" default:"0" min:"0" max:"3650d" doc:"Delete mail this long after it was put into Trash. 0 keeps it."`
+
 	SendmailOnly bool `toml:"sendmail_only" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to SMTP ports on any host."`
 
 	AccountHourly int      `toml:"account_hourly" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, which only raises an alert in a cluster that had mail before this setting existed."`

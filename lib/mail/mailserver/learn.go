@@ -1,0 +1,67 @@
+package mailserver
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+)
+
+// bayesConf is rspamd's classifier-bayes.conf. By default the classifier needs Redis, and is off without it.
+const bayesConf = head + `backend = "sqlite3";
+cache {
+  name = "sqlite3";
+  path = "${DBDIR}/learn_cache.sqlite";
+}
+statfile {
+  symbol = "BAYES_HAM";
+  path = "${DBDIR}/bayes.ham.sqlite";
+  spam = false;
+}
+statfile {
+  symbol = "BAYES_SPAM";
+  path = "${DBDIR}/bayes.spam.sqlite";
+  spam = true;
+}
+`
+
+// learnScript is the Sieve script for a message that a user moves into or out of Junk. To delete spam is not to call
+// it good mail, and mail clients have several names for their trash.
+const learnScript = `require ["copy", "environment", "imapsieve", "vnd.dovecot.pipe"];
+if environment :is "imap.mailbox" "Junk" {
+  pipe :copy "learn" ["spam"];
+} elsif not environment :matches "imap.mailbox" ["*Trash*", "*Deleted*", "*Junk*", "*Spam*"] {
+  pipe :copy "learn" ["ham"];
+}
+`
+
+func (p Places) learnRules() string   { return filepath.Join(p.Dovecot, "iwx/learn.sieve") }
+func (p Places) learnProgram() string { return filepath.Join(p.Dovecot, "iwx/bin/learn") }
+
+// writeLearning writes that script and the program that it runs, and compiles the script: the accounts cannot.
+func (s *server) writeLearning(ctx context.Context) error {
+	program := `#!/bin/sh
+# Written by iwx-mail(8): teaches rspamd a message as spam or ham. The move succeeds even without rspamd.
+PATH=/usr/bin:/bin
+rspamc --connect '` + s.Controller() + `' --timeout 5 "learn_$1" >/dev/null 2>&1
+exec cat >/dev/null
+`
+	if is, _ := atomicfile.ReadText(s.learnProgram()); is != program {
+		if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(s.learnProgram()), 0o755), atomicfile.Write(s.learnProgram(), []byte(program), 0o755)); err != nil {
+			return err
+		}
+	}
+	if is, _ := atomicfile.ReadText(s.learnRules()); is == learnScript {
+		return nil
+	}
+	if err := atomicfile.Write(s.learnRules(), []byte(learnScript), 0o644); err != nil {
+		return err
+	}
+	_, err := command.Output(ctx, "sievec", "-c", s.config(), s.learnRules())
+	if err != nil {
+		err = errors.Join(err, atomicfile.Remove(s.learnRules())) // the next run compiles it
+	}
+	return err
+}

@@ -1,0 +1,112 @@
+package mailserver
+
+import (
+	"path/filepath"
+	"strings"
+	"sync"
+	"text/template"
+	"time"
+)
+
+// Expiry says how long mail stays in two folders; 0 is forever.
+type Expiry struct {
+	Junk  time.Duration `json:"junk,omitempty"`
+	Trash time.Duration `json:"trash,omitempty"`
+}
+
+// checkQuota is the restriction that asks Dovecot whether a mailbox has room. Without an answer, mail is accepted and waits in the queue.
+const checkQuota = "check_policy_service { unix:" + managerQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }"
+
+// usersTemplate is the part of dovecot.conf for what users notice: logins, expiry, full mailboxes and learning.
+var usersTemplate = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("").Parse(`auth_username_chars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_@'&"
+{{if .New}}# Accounts from other servers keep their hashes, such as MD5-CRYPT.
+auth_allow_weak_schemes = yes
+{{end}}{{if .HasMailboxes}}{{range $folder, $seconds := .Expire}}{{if $seconds}}namespace inbox {
+  mailbox {{$folder}} {
+    autoexpunge = {{$seconds}}s
+  }
+}
+{{end}}{{end}}
+# Postfix defers mail for a full mailbox while the sender is still connected.
+service quota-status {
+  executable = quota-status -p postfix
+  unix_listener {{.QuotaSocket}} {
+    mode = 0600
+    user = postfix
+  }
+}
+{{if not .New}}plugin {
+{{end}}quota_status_success = DUNNO
+quota_status_nouser = DUNNO
+quota_status_overquota = "452 4.2.2 Mailbox is full"
+quota_status_toolarge = "452 4.2.2 Mailbox is full"
+{{if not .New}}}
+{{end}}{{if .Sieve}}
+# Mail that came through an alias has another address in its header. Lists and automatic mail still get no reply.
+{{if .New}}sieve_vacation_check_recipient = no
+{{else}}plugin {
+  sieve_vacation_dont_check_recipient = yes
+}
+{{end}}
+# rspamd learns from moves into and out of Junk.
+{{if .New}}protocol imap {
+  mail_plugins {
+    imap_sieve = yes
+  }
+}
+sieve_plugins {
+  sieve_imapsieve = yes
+  sieve_extprograms = yes
+}
+sieve_global_extensions {
+  vnd.dovecot.pipe = yes
+}
+sieve_pipe_bin_dir = {{.Programs}}
+mailbox Junk {
+  sieve_script learn-spam {
+    type = before
+    cause = copy
+    path = {{.Learn}}
+  }
+}
+imapsieve_from Junk {
+  sieve_script learn-ham {
+    type = before
+    cause = copy
+    path = {{.Learn}}
+  }
+}
+{{else}}protocol imap {
+  mail_plugins = $mail_plugins imap_sieve
+}
+plugin {
+  sieve_plugins = sieve_imapsieve sieve_extprograms
+  sieve_global_extensions = +vnd.dovecot.pipe
+  sieve_pipe_bin_dir = {{.Programs}}
+  imapsieve_mailbox1_name = Junk
+  imapsieve_mailbox1_causes = COPY
+  imapsieve_mailbox1_before = {{.Learn}}
+  imapsieve_mailbox2_name = *
+  imapsieve_mailbox2_from = Junk
+  imapsieve_mailbox2_causes = COPY
+  imapsieve_mailbox2_before = {{.Learn}}
+}
+{{end}}{{end}}{{end}}`))
+})
+
+// usersConf returns that part.
+func usersConf(p Places, s *Spec, f Features) string {
+	var b strings.Builder
+	err := usersTemplate().Execute(&b, map[string]any{
+		"New": f.New, "Sieve": f.Sieve, "HasMailboxes": s.HasMailboxes,
+		"Expire":      map[string]int64{"Junk": int64(s.Expiry.Junk / time.Second), "Trash": int64(s.Expiry.Trash / time.Second)},
+		"QuotaSocket": filepath.Join(p.Queue, managerQuota),
+		"Programs":    filepath.Dir(p.learnProgram()),
+		"Learn":       p.learnRules(),
+	})
+	if err != nil {
+		panic(err) // the template does not fit its data
+	}
+	return b.String()
+}
