@@ -1,5 +1,5 @@
 // Package lib is the guide for readers. It has no code: it describes the parts of a cluster, and
-// where its three most important decisions are made.
+// where its most important decisions are made.
 //
 // # The things
 //
@@ -26,6 +26,12 @@
 // A mail.Directory has the mail domains and addresses. The mailboxes are on the manager, and the nodes pass mail and
 // logins on to it. The standby is a node with a copy of the manager's files, standby.Mirror, and can replace it.
 //
+// # The layers
+//
+// sys and cli are the machine and the command line. queue, converge, lb, site, dns and mail have the rules and drivers;
+// cluster and alert what servers say to each other; state the only SQL. ops has the operations on a whole cluster, queued
+// the daemon, and tool only flags and printing. Each imports only what comes before it; CONTRIBUTING.md has the full map.
+//
 // # The decisions
 //
 // Whether a halted queue tries again is decided by replay.State.due, in lib/cluster/replay/step.go. State.Step calls
@@ -38,6 +44,12 @@
 //   - whether it has applied its profile, by desired.Eligible in lib/desired/eligible.go;
 //   - whether one of its services is broken although it answers the checks;
 //   - whether its sites may be outdated, because its queue does not replay.
+//
+// Whether the standby may replace the manager, and what it does next, is decided by takeover.Next, in
+// lib/ops/takeover/next.go: a pure function of the stored phase, the manager's answer and the age of the mirror. That
+// package's documentation lists the phases of a switchover and a failover, and the file of each.
+//
+// What needs attention is decided by setup.Conditions, in lib/ops/setup/status.go, for status, alerts and metrics alike.
 //
 // The virtual host of a site is written by vhost.Server.Put, in lib/site/vhost/put.go, from a template
 // that vhost.Server.Render fills in. What else has to happen so that a site changes on all servers, or on none, is in
