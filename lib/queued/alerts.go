@@ -131,9 +131,9 @@ func (m *managerDaemon) alerts() *alerts {
 // conditions returns the conditions that the status pages of iwx-cluster-setup and iwx-lb show. drained
 // reports whether the node of a name is drained for all services.
 func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
-	c, server := *m.ctx, *m.Server
-	c.Context, server.Config = ctx, *m.config.Load()
-	if _, list, err = setup.Conditions(&c, &server); err != nil {
+	c := *m.ctx
+	c.Context = ctx
+	if _, list, err = setup.Conditions(&c, m.current()); err != nil {
 		return nil, nil, err
 	}
 	balancing, err := m.Store.Balancing(ctx)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -53,13 +51,9 @@ func (m *managerDaemon) renewDueCertificates(ctx context.Context) error {
 
 // renewSites runs iwx-site renew.
 func (m *managerDaemon) renewSites(ctx context.Context) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
-	if err := m.toolCommand(ctx, filepath.Join(filepath.Dir(self), "iwx-site"), "renew").Run(); err != nil {
+	if err := m.toolCommand(ctx, "iwx-site", "renew").Run(); err != nil {
 		return fmt.Errorf("iwx-site renew: %w", err)
 	}
 	return nil

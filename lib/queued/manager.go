@@ -374,9 +374,9 @@ func (m *managerDaemon) showStatus(ctx context.Context) {
 
 // loadCluster reads everything that the profiles are made from, with the present settings.
 func (m *managerDaemon) loadCluster(id *cluster.Identity, members []cluster.Registration) (*desired.Cluster, error) {
-	server := *m.Server
-	server.Config, server.Identity = *m.config.Load(), id
-	return desired.LoadFor(m.ctx, &server, members)
+	server := m.current()
+	server.Identity = id
+	return desired.LoadFor(m.ctx, server, members)
 }
 
 // profiles returns the profiles of the nodes; it implements cluster.Manager's Profiles. It keeps what it has

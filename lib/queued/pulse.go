@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
@@ -108,17 +108,12 @@ type changingFacts struct {
 	log   *slog.Logger
 
 	changed wait.Signal
-	mu      sync.Mutex
-	latest  *host.Facts
+	latest  atomic.Pointer[host.Facts]
 	failed  string // the last logged error
 }
 
 // Facts implements replay.Facts.
-func (f *changingFacts) Facts() *host.Facts {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.latest
-}
+func (f *changingFacts) Facts() *host.Facts { return f.latest.Load() }
 
 // Changed implements replay.Facts.
 func (f *changingFacts) Changed() <-chan struct{} { return f.changed }
@@ -127,8 +122,6 @@ func (f *changingFacts) Changed() <-chan struct{} { return f.changed }
 // users and services, which only a join needs. It logs each error once.
 func (f *changingFacts) read() {
 	read, err := host.Read(f.root, f.given...)
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if err != nil {
 		if err.Error() != f.failed {
 			f.failed = err.Error()
@@ -138,11 +131,10 @@ func (f *changingFacts) read() {
 	}
 	f.failed = ""
 	read.Users, read.Services = nil, nil
-	if f.latest != nil && reflect.DeepEqual(*f.latest, read) {
-		return
+	if !reflect.DeepEqual(f.latest.Load(), &read) {
+		f.latest.Store(&read)
+		f.changed.Set()
 	}
-	f.latest = &read
-	f.changed.Set()
 }
 
 // run calls read at intervals until ctx is done.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime/debug"
 	"sync/atomic"
 	"syscall"
@@ -242,6 +243,20 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 // of a lost manager hangs, and in a promotion visitors wait for the standby's daemon to end.
 const nodeGrace = 3 * time.Second
 
+// current returns a copy of d.Server with the current settings.
+func (d *daemonBase) current() *local.Server {
+	here := *d.Server
+	here.Config = *d.config.Load()
+	return &here
+}
+
+// repeat calls tryLogged until ctx ends, with a pause that depends on the result.
+func (d *daemonBase) repeat(ctx context.Context, what string, pause func(err error) time.Duration, do func(context.Context) error) error {
+	for wait.Sleep(ctx, pause(d.tryLogged(ctx, what, do))) == nil {
+	}
+	return nil
+}
+
 // tryLogged calls do, and returns its error or panic. Unless ctx has ended, it also logs that, with the
 // message what.
 func (d *daemonBase) tryLogged(ctx context.Context, what string, do func(context.Context) error) error {
@@ -252,9 +267,12 @@ func (d *daemonBase) tryLogged(ctx context.Context, what string, do func(context
 	return err
 }
 
-// toolCommand returns the command to run another program of iwx, which logs to this daemon's log. When
+// toolCommand returns the command to run another program of iwx, by its path or the name of a tool, which logs to this daemon's log. When
 // ctx ends, it gets SIGTERM, and SIGKILL ten seconds later.
 func (d *daemonBase) toolCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
+	if self, err := os.Executable(); err == nil && !filepath.IsAbs(path) {
+		path = filepath.Join(filepath.Dir(self), path)
+	}
 	if d.Sandboxed() {
 		args = append(args, "--root", d.Root)
 	}

@@ -62,9 +62,7 @@ func (d *daemonBase) reloads(ctx context.Context) error {
 
 // limiter returns the limiter of reloads, with the present settings.
 func (d *daemonBase) limiter() desired.ReloadLimiter {
-	here := *d.Server
-	here.Config = *d.config.Load()
-	return desired.ReloadLimiter{Server: &here, Now: d.ctx.Now, Turn: d.turn}
+	return desired.ReloadLimiter{Server: d.current(), Now: d.ctx.Now, Turn: d.turn}
 }
 
 // turns asks the manager for this server's turn to reload.

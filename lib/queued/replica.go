@@ -14,12 +14,11 @@ import (
 	"iwx/lib/sys/panics"
 )
 
-// currentServer returns a copy of m.Server with the present settings and identity.
-func (m *managerDaemon) currentServer(ctx context.Context) (*local.Server, error) {
-	here := *m.Server
-	id, err := m.Store.Identity(ctx)
-	here.Config, here.Identity = *m.config.Load(), id
-	return &here, err
+// currentServer returns a copy of m.Server with the current settings and identity.
+func (m *managerDaemon) currentServer(ctx context.Context) (here *local.Server, err error) {
+	here = m.current()
+	here.Identity, err = m.Store.Identity(ctx)
+	return here, err
 }
 
 // servePrimary returns a connection on which database.Serve answers the standby about the manager's MariaDB.

@@ -31,10 +31,9 @@ type inspection struct {
 
 // handle handles the manager's order to check the sites. It does not wait for the check.
 func (i *inspection) handle(orders cluster.Orders) {
-	if i.asked.Swap(orders.SiteCheck) == orders.SiteCheck {
-		return
+	if i.asked.Swap(orders.SiteCheck) != orders.SiteCheck {
+		i.wake.Set()
 	}
-	i.wake.Set()
 }
 
 // extend adds the report to the node's status. An empty report, before the first check, shows that

@@ -158,14 +158,10 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	m.countRequests(ctx)
 
 	// Write the last backup.
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, backupLimit)
 	defer cancel()
-	err = wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
-		backup := m.toolCommand(ctx, filepath.Join(filepath.Dir(self), "iwx-cluster-setup"), "backup", "--force", file)
+	err := wait.Until(ctx, wait.Every(time.Second), func() (bool, error) {
+		backup := m.toolCommand(ctx, "iwx-cluster-setup", "backup", "--force", file)
 		err := backup.Run()
 		if backup.ProcessState.ExitCode() == int(fault.Busy) { // another backup is running
 			return false, nil

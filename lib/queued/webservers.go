@@ -7,7 +7,6 @@ import (
 
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
-	"iwx/lib/sys/wait"
 )
 
 // phpEvery is the interval in which the daemon looks for sites whose version of PHP was removed.
@@ -16,22 +15,19 @@ const phpEvery = 5 * time.Second
 // watchPHP moves sites whose version of PHP was removed to a newer PHP-FPM. It checks at intervals until ctx
 // ends.
 func (d *daemonBase) watchPHP(ctx context.Context) error {
-	for {
-		pause := phpEvery
-		err := d.tryLogged(ctx, "cannot run the sites whose version of PHP was removed", func(ctx context.Context) error {
-			sites, err := d.limiter().ReplacePHP(ctx)
-			if err == nil && sites > 0 {
-				d.log.Info("a newer PHP runs the sites whose version was removed", "sites", sites)
-			}
-			return err
-		})
+	pause := func(err error) time.Duration {
 		if err != nil {
-			pause = time.Minute
+			return time.Minute
 		}
-		if wait.Sleep(ctx, pause) != nil {
-			return nil
-		}
+		return phpEvery
 	}
+	return d.repeat(ctx, "cannot run the sites whose version of PHP was removed", pause, func(ctx context.Context) error {
+		sites, err := d.limiter().ReplacePHP(ctx)
+		if err == nil && sites > 0 {
+			d.log.Info("a newer PHP runs the sites whose version was removed", "sites", sites)
+		}
+		return err
+	})
 }
 
 // pipesPause is the time for which a customer can block workers of Apache with a named pipe. A
@@ -41,20 +37,16 @@ const pipesPause = time.Second
 // watchPipes frees workers of Apache that hang on a named pipe, until ctx ends. A request for a named pipe in
 // a site blocks a worker for ever, so one customer could stop all sites with some hundred requests.
 func (d *daemonBase) watchPipes(ctx context.Context) error {
-	_ = wait.Until(ctx, wait.Every(pipesPause), func() (bool, error) {
-		_ = d.tryLogged(ctx, "cannot free the workers of the web server", func(context.Context) (err error) {
-			for _, web := range vhost.Find(d.Root) {
-				paths, failed := web.FreeWorkers()
-				if len(paths) > 0 {
-					d.log.Warn("a named pipe has stopped workers of the web server: it is closed now", "program", web.Name, "path", paths[0], "workers", len(paths))
-				}
-				err = errors.Join(err, failed)
+	return d.repeat(ctx, "cannot free the workers of the web server", func(error) time.Duration { return pipesPause }, func(context.Context) (err error) {
+		for _, web := range vhost.Find(d.Root) {
+			paths, failed := web.FreeWorkers()
+			if len(paths) > 0 {
+				d.log.Warn("a named pipe has stopped workers of the web server: it is closed now", "program", web.Name, "path", paths[0], "workers", len(paths))
 			}
-			return err
-		})
-		return false, nil
+			err = errors.Join(err, failed)
+		}
+		return err
 	})
-	return nil
 }
 
 // limitBusySites refuses requests to sites whose PHP is too slow for them, until ctx ends.
@@ -69,27 +61,23 @@ func (d *daemonBase) limitBusySites(ctx context.Context) error {
 		logged[about] = now
 		return true
 	}
-	pause := func(time.Duration) time.Duration {
+	pause := func(error) time.Duration {
 		if limiter.Waiting() {
 			return time.Second / phpfpm.LimitsPerSecond
 		}
 		return time.Second
 	}
-	_ = wait.Until(ctx, pause, func() (bool, error) {
-		_ = d.tryLogged(ctx, "cannot limit the requests for PHP", func(context.Context) error {
-			refused, err := limiter.Limit()
-			for domain, n := range refused {
-				if mayLog(domain) {
-					d.log.Warn("the PHP of a site is too slow for its visitors: others get the status 503", "site", domain)
-				}
-				err = errors.Join(err, phpfpm.RecordRefusals(d.Refused, domain, n, d.ctx.Now()))
+	return d.repeat(ctx, "cannot limit the requests for PHP", pause, func(context.Context) error {
+		refused, err := limiter.Limit()
+		for domain, n := range refused {
+			if mayLog(domain) {
+				d.log.Warn("the PHP of a site is too slow for its visitors: others get the status 503", "site", domain)
 			}
-			if err != nil && !mayLog("") {
-				return nil
-			}
-			return err
-		})
-		return false, nil
+			err = errors.Join(err, phpfpm.RecordRefusals(d.Refused, domain, n, d.ctx.Now()))
+		}
+		if err != nil && !mayLog("") {
+			return nil
+		}
+		return err
 	})
-	return nil
 }

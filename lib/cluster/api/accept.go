@@ -61,11 +61,9 @@ func detectVanished(conn *net.TCPConn) {
 
 	// While the peer has not acknowledged an answer, the kernel sends no keep-alive, and would repeat
 	// the answer for a quarter of an hour: tcp(7), TCP_USER_TIMEOUT.
-	if raw, err := conn.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(vanishedAfter.Milliseconds()))
-		})
-	}
+	_ = sockets.Control(conn, func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(vanishedAfter.Milliseconds()))
+	})
 }
 
 const vanishedAfter = 25 * time.Second

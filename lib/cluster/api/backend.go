@@ -187,12 +187,10 @@ func (b *Backend) Serve(ctx context.Context, l *net.UnixListener) error {
 		// Refuse a process of a user who is not in Users.
 		var peer *unix.Ucred
 		if err == nil {
-			var raw syscall.RawConn
-			if raw, err = conn.SyscallConn(); err == nil {
-				var failed error
-				err = raw.Control(func(fd uintptr) { peer, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-				err = errors.Join(err, failed)
-			}
+			err = sockets.Control(conn, func(fd int) (err error) {
+				peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+				return err
+			})
 		}
 		if err == nil && !slices.Contains(b.Users, peer.Uid) {
 			err = fmt.Errorf("process %d belongs to user %d", peer.Pid, peer.Uid)
@@ -263,13 +261,7 @@ func (s *session) offers(ctx context.Context) {
 		var list []syscall.Conn
 		var err error
 		for _, l := range offer.listeners {
-			var raw syscall.RawConn
-			if raw, err = l.SyscallConn(); err != nil {
-				break
-			}
-			var failed error
-			err = raw.Control(func(fd uintptr) { failed = unix.Listen(int(fd), backlog) })
-			if err = errors.Join(err, failed); err != nil {
+			if err = sockets.Control(l, func(fd int) error { return unix.Listen(fd, backlog) }); err != nil {
 				break
 			}
 			list = append(list, l)

@@ -110,19 +110,13 @@ func rightsTo(files []syscall.Conn) (rights []byte, release func(), err error) {
 		}
 	}
 	for _, f := range files {
-		raw, err := f.SyscallConn()
-		if err == nil {
-			var failed error
-			err = raw.Control(func(fd uintptr) {
-				var duplicate int
-				if duplicate, failed = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); failed == nil {
-					copies = append(copies, duplicate)
-				}
-			})
+		err := sockets.Control(f, func(fd int) error {
+			duplicate, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 			if err == nil {
-				err = failed
+				copies = append(copies, duplicate)
 			}
-		}
+			return err
+		})
 		if err != nil {
 			release()
 			return nil, nil, err

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/sockets"
 )
 
 // A body may take any time while it makes progress: minBytes in each progressWait,
@@ -104,14 +106,7 @@ const lowWater = 16 << 10
 // limitUnsent limits the unsent data of a TCP connection to lowWater. It ignores other
 // connections.
 func limitUnsent(conn net.Conn) {
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
-		return
-	}
-	if raw, err := tcp.SyscallConn(); err == nil {
-		// If this fails, a peer that stopped reading a large answer is noticed later.
-		_ = raw.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, lowWater)
-		})
+	if tcp, ok := conn.(*net.TCPConn); ok { // if this fails, a peer that stopped reading a large answer is noticed later
+		_ = sockets.Control(tcp, func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, lowWater) })
 	}
 }

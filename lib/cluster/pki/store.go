@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ed25519"
 	"crypto/tls"
@@ -112,24 +113,23 @@ func (s Store) EnsureKey() (crypto.Signer, error) { return s.ensureKey(serverKey
 func (s Store) EnsureNextKey() (crypto.Signer, error) { return s.ensureKey(nextKeyFile) }
 
 // NewNextKey is EnsureNextKey with a new key: an earlier one may be in a copy of the disk.
-func (s Store) NewNextKey() (crypto.Signer, error) {
+func (s Store) NewNextKey() (crypto.Signer, error) { return s.newKey(nextKeyFile) }
+
+func (s Store) newKey(name string) (crypto.Signer, error) {
 	key, err := NewKey()
 	if err != nil {
 		return nil, err
 	}
-	return key, s.saveKey(nextKeyFile, key)
+	return key, s.saveKey(name, key)
 }
 
 // ensureKey returns the key in a file, and makes one if there is none.
 func (s Store) ensureKey(name string) (crypto.Signer, error) {
 	key, err := s.loadKey(name)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return key, err
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.newKey(name)
 	}
-	if key, err = NewKey(); err != nil {
-		return nil, err
-	}
-	return key, s.saveKey(name, key)
+	return key, err
 }
 
 // SaveCertificate stores this server's own certificate. It must be for the stored key, or for the
@@ -213,30 +213,12 @@ func (s Store) EnsureLogKey() (ed25519.PrivateKey, error) {
 
 // LogKey loads the key that signs the log.
 func (s Store) LogKey() (ed25519.PrivateKey, error) {
-	key, err := s.loadKey(logKeyFile)
-	if err != nil {
-		return nil, err
-	}
-	if k, ok := key.(ed25519.PrivateKey); ok {
-		return k, nil
-	}
-	return nil, s.unusable(logKeyFile, errors.New("not an Ed25519 key"))
+	return load[ed25519.PrivateKey](s, logKeyFile, keyBlock, x509.ParsePKCS8PrivateKey, "not an Ed25519 key")
 }
 
 // LogPublic loads the key that log signatures are verified with.
 func (s Store) LogPublic() (ed25519.PublicKey, error) {
-	der, err := s.load(logPublicFile, publicBlock)
-	if err != nil {
-		return nil, err
-	}
-	pub, err := x509.ParsePKIXPublicKey(der)
-	if err != nil {
-		return nil, s.unusable(logPublicFile, err)
-	}
-	if k, ok := pub.(ed25519.PublicKey); ok {
-		return k, nil
-	}
-	return nil, s.unusable(logPublicFile, errors.New("not an Ed25519 key"))
+	return load[ed25519.PublicKey](s, logPublicFile, publicBlock, x509.ParsePKIXPublicKey, "not an Ed25519 key")
 }
 
 // SaveLogPublic stores the key that log signatures are verified with.
@@ -250,21 +232,8 @@ func (s Store) SaveLogPublic(pub ed25519.PublicKey) error {
 
 func (s Store) path(name string) string { return filepath.Join(s.Dir, name) }
 
-// loadKey reads a private key.
 func (s Store) loadKey(name string) (crypto.Signer, error) {
-	der, err := s.load(name, keyBlock)
-	if err != nil {
-		return nil, err
-	}
-	key, err := x509.ParsePKCS8PrivateKey(der)
-	if err != nil {
-		return nil, s.unusable(name, err)
-	}
-	signer, ok := key.(crypto.Signer)
-	if !ok {
-		return nil, s.unusable(name, errors.New("not a signing key"))
-	}
-	return signer, nil
+	return load[crypto.Signer](s, name, keyBlock, x509.ParsePKCS8PrivateKey, "not a signing key")
 }
 
 func (s Store) saveKey(name string, key crypto.Signer) error {
@@ -275,33 +244,28 @@ func (s Store) saveKey(name string, key crypto.Signer) error {
 	return s.save(name, keyBlock, der)
 }
 
-// loadCert reads a certificate.
 func (s Store) loadCert(name string) (*x509.Certificate, error) {
-	der, err := s.load(name, certBlock)
-	if err != nil {
-		return nil, err
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, s.unusable(name, err)
-	}
-	return cert, nil
+	return load[*x509.Certificate](s, name, certBlock, func(der []byte) (any, error) { return x509.ParseCertificate(der) }, "")
 }
 
-// load returns the bytes of the first PEM block in a file, which has to be of the type block.
-func (s Store) load(name, block string) ([]byte, error) {
+// load parses the first PEM block in a file, which has to be of the type block. wrong is the error if that is not a T.
+func load[T any](s Store, name, block string, parse func(der []byte) (any, error), wrong string) (none T, err error) {
 	data, err := os.ReadFile(s.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fault.Hint(err, "iwx-cluster-setup status")
+		return none, fault.Hint(err, "iwx-cluster-setup status")
 	}
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	decoded, _ := pem.Decode(data)
 	if decoded == nil || decoded.Type != block {
-		return nil, s.unusable(name, errors.New("no PEM block "+block))
+		return none, s.unusable(name, errors.New("no PEM block "+block))
 	}
-	return decoded.Bytes, nil
+	parsed, err := parse(decoded.Bytes)
+	if value, is := parsed.(T); is && err == nil {
+		return value, nil
+	}
+	return none, s.unusable(name, cmp.Or(err, errors.New(wrong)))
 }
 
 func (s Store) save(name, block string, der []byte) error {

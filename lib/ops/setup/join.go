@@ -148,15 +148,14 @@ func (j *joining) save() error {
 	if manager, err := netip.ParseAddrPort(a.Manager); err == nil {
 		id.Manager = manager
 	}
-	for _, save := range []func() error{
-		func() error { return j.Keys.SaveRoot(j.ca) },
-		func() error { return j.Keys.SaveLogPublic(a.LogKey) },
-		func() error { return j.Keys.SaveCertificate(cert) },
-		func() error { return j.Store.SetIdentity(j.Ctx, id) },
-	} {
-		if err := save(); err != nil {
-			return err
-		}
+	if err := errors.Join(j.Keys.SaveRoot(j.ca), j.Keys.SaveLogPublic(a.LogKey)); err != nil {
+		return err
+	}
+	if err := j.Keys.SaveCertificate(cert); err != nil {
+		return err
+	}
+	if err := j.Store.SetIdentity(j.Ctx, id); err != nil {
+		return err
 	}
 	j.Identity = id
 	// If this server was a member, the manager may have refused it until now, and its daemon

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/cluster/pki"
@@ -26,11 +27,9 @@ type Step struct {
 // PrintSteps prints the steps that are not done.
 func (here *Host) PrintSteps(steps []Step) error {
 	for _, s := range steps {
-		done, err := s.done()
-		if err != nil {
+		if done, err := s.done(); err != nil {
 			return err
-		}
-		if !done {
+		} else if !done {
 			here.Printf("would %s\n", s.what)
 		}
 	}
@@ -74,14 +73,7 @@ func (here *Host) MakeDirectories() Step {
 	dirs := []string{here.PKI, here.Attempts, here.Run}
 	return Step{
 		what: "make the directories below " + here.Lib + " and " + here.Run,
-		done: func() (bool, error) {
-			for _, dir := range dirs {
-				if IsMissing(dir) {
-					return false, nil
-				}
-			}
-			return true, nil
-		},
+		done: func() (bool, error) { return !slices.ContainsFunc(dirs, IsMissing), nil },
 		do: func() error {
 			for _, dir := range dirs {
 				if err := here.MakeDir(dir, 0o700); err != nil {

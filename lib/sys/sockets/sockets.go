@@ -4,6 +4,7 @@
 package sockets
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -245,4 +246,15 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 		}
 	}
 	return d.Dialer.DialContext(ctx, network, address)
+}
+
+// Control calls do with the descriptor of conn.
+func Control(conn syscall.Conn, do func(fd int) error) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var failed error
+	err = raw.Control(func(fd uintptr) { failed = do(int(fd)) })
+	return cmp.Or(err, failed)
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/atomicfile"
@@ -29,7 +28,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if here.Identity.Role != cluster.RoleManager {
+	if !here.IsManager() {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", here.Description()),
 			"do it on the manager, at %s", here.Identity.Manager.Addr())
 	}

@@ -2,7 +2,6 @@ package setuptool
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -105,35 +104,25 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 // answers, whether the clocks agree, and whether it is in a network of this server. They share one
 // request, which anybody may send.
 func managerProbes(here *setup.Host, at netip.AddrPort) []preflight.Probe {
-	type answer struct {
-		ahead time.Duration
-		err   error
-	}
-	var once sync.Once
-	var a answer
-	ask := func(ctx context.Context) answer {
-		once.Do(func() {
-			var ca *x509.Certificate
-			ca, a.ahead, a.err = api.FetchCA(ctx, at, here.Address, here.Now)
-			if a.err == nil && ca == nil {
-				a.err = fault.New(fault.Failed, "%s has no CA", at)
-			}
-		})
-		return a
-	}
+	ask := sync.OnceValues(func() (ahead time.Duration, err error) {
+		ctx, cancel := context.WithTimeout(here.Ctx, setup.CheckLimit)
+		defer cancel()
+		_, ahead, err = api.FetchCA(ctx, at, here.Address, here.Now)
+		return ahead, err
+	})
 	return []preflight.Probe{
-		{Name: preflight.NamePorts, Run: func(ctx context.Context) preflight.Result {
-			if err := ask(ctx).err; err != nil {
+		{Name: preflight.NamePorts, Run: func(context.Context) preflight.Result {
+			if _, err := ask(); err != nil {
 				return preflight.Result{Status: preflight.Fail, Detail: fault.Message(err), Remedy: fault.HintOf(err)}
 			}
 			return preflight.Result{Status: preflight.OK, Detail: "the manager answers at " + at.String()}
 		}},
-		{Name: preflight.NameClock, Run: func(ctx context.Context) preflight.Result {
-			a := ask(ctx)
-			if a.err != nil {
+		{Name: preflight.NameClock, Run: func(context.Context) preflight.Result {
+			ahead, err := ask()
+			if err != nil {
 				return preflight.Result{Status: preflight.Skip, Detail: "the manager does not answer"}
 			}
-			return setup.ClockResult(a.ahead)
+			return setup.ClockResult(ahead)
 		}},
 		{Name: preflight.NameSegment, Run: func(context.Context) preflight.Result {
 			for _, a := range here.Facts.Addresses {
