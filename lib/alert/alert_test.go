@@ -142,7 +142,7 @@ entry 102: kein Gerät Bcc: all@example.org [2J
 next: iwx-queue show 102; then fix the cause, or iwx-queue retry web1
 
 Sent by mgr, cluster prod.
-All that is wrong now: iwx-cluster-setup status
+To list all current problems: iwx-cluster-setup status
 `
 	if m.Text != want || m.Subject != "[prod] web1: halted" || m.Server != "web1" || m.Verdict != "halted" {
 		t.Errorf("%+v", m)

@@ -60,7 +60,7 @@ func Write(cluster, from string, news []News, now time.Time) Message {
 		news[i].write(&b, now)
 		b.WriteString("\n")
 	}
-	fmt.Fprintf(&b, "Sent by %s, cluster %s.\nAll that is wrong now: iwx-cluster-setup status\n", oneLine(from), oneLine(cluster))
+	fmt.Fprintf(&b, "Sent by %s, cluster %s.\nTo list all current problems: iwx-cluster-setup status\n", oneLine(from), oneLine(cluster))
 	m.Text = b.String()
 	return m
 }
@@ -94,7 +94,7 @@ func (n *News) write(b *strings.Builder, now time.Time) {
 	}
 	fmt.Fprintln(b, oneLine(line))
 	if n.Say == flapping {
-		fmt.Fprintf(b, "It has changed %d times. The next message comes when it has stayed the same for %s.\n", n.Changes, cli.Age(steady))
+		fmt.Fprintf(b, "It has changed %d times. The next alert is sent once it has been stable for %s.\n", n.Changes, cli.Age(steady))
 	}
 	if n.Problem == nil {
 		return
@@ -150,6 +150,6 @@ func oneLine(text string) string {
 func Test(cluster, from string) Message {
 	return Message{
 		Subject: oneLine(fmt.Sprintf("[%s] %s: test", cluster, from)), Server: from, Verdict: "test",
-		Text: fmt.Sprintf("This is a test of the messages from %s, cluster %s.\nNothing is wrong.\n", from, cluster),
+		Text: fmt.Sprintf("This is a test alert from %s, cluster %s.\nNothing is wrong.\n", from, cluster),
 	}
 }

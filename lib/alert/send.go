@@ -63,7 +63,7 @@ func mail(ctx context.Context, to []string, m *Message) error {
 	if err != nil {
 		program = "/usr/sbin/sendmail" // a user's PATH may lack the directory
 		if _, err := os.Stat(program); err != nil {
-			return fault.Hint(fault.New(fault.Failed, "no mail can be sent: there is no sendmail(1) on this server"),
+			return fault.Hint(fault.New(fault.Failed, "cannot send mail: this server has no sendmail(1)"),
 				"install a mail server, such as: %s", host.FamilyOf("").InstallPackages("postfix"))
 		}
 	}

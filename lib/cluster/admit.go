@@ -164,7 +164,7 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 		return nil, err
 	}
 	if a.answer.Again {
-		m.Log.Info("a node that has joined was answered again", "node", a.answer.Name, "id", a.answer.NodeID, "remote", remote)
+		m.Log.Info("repeated the answer to a node that has already joined", "node", a.answer.Name, "id", a.answer.NodeID, "remote", remote)
 		return &a.answer, nil
 	}
 	m.Log.Info("a node has joined", "node", a.node.Name, "id", a.node.ID, "remote", remote, "serial", a.node.Certificate.Serial, "expires", a.node.Certificate.Expires)
@@ -217,7 +217,7 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 	// has to list that address, unless an operator has bound the token to it.
 	if _, has := a.req.Facts.Find(a.remote); !has && a.req.proved && !token.Address.IsValid() {
 		return nil, Refuse(RefusedChecks, fmt.Sprintf(hintNewToken+" --address %s", token.Name, a.remote),
-			"the server connects from %s, which is none of its addresses", a.remote)
+			"the server connects from %s, which is not one of its addresses", a.remote)
 	}
 	token.Proves = a.req.proved
 	return a.place(ctx, token, nodes, head)
@@ -242,7 +242,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 	}
 	checks = preflight.Ignore(checks, a.req.Ignore)
 	if preflight.Verdict(checks) == preflight.Fail {
-		refusal := Refuse(RefusedChecks, "", "the manager does not take this server as %s", token.Name)
+		refusal := Refuse(RefusedChecks, "", "the manager does not accept this server as %s", token.Name)
 		refusal.Checks = checks
 		return nil, refusal
 	}
@@ -299,14 +299,14 @@ func (a *admission) checkUnique(token *Token, nodes []Node) error {
 		switch {
 		case n.Membership == Leaving:
 			return Refuse(RefusedChecks, fmt.Sprintf("on the manager: iwx-node delete %s", n.Name),
-				"the server is, or has the name of, node %s, which has not left the cluster yet", n.Name)
+				"the server is node %s or has its name, and that node has not left the cluster yet", n.Name)
 		case sameMachine && n.Name != token.Name:
-			return Refuse(RefusedChecks, "on a copied server: rm /etc/machine-id && systemd-machine-id-setup && reboot",
-				"the server is a member already, as %s", n.Name)
+			return Refuse(RefusedChecks, "on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot",
+				"the server is already a member as %s", n.Name)
 		case sameMachine:
-			return Refuse(RefusedChecks, rejoin, "the server is a member already, as %s", n.Name)
+			return Refuse(RefusedChecks, rejoin, "the server is already a member as %s", n.Name)
 		}
-		return Refuse(RefusedChecks, rejoin, "another server is a member under the name %s", n.Name)
+		return Refuse(RefusedChecks, rejoin, "another server is already a member as %s", n.Name)
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func (a *admission) checkUnique(token *Token, nodes []Node) error {
 // again.
 func (a *admission) checkToken(token *Token) (again bool, err error) {
 	if token == nil {
-		return false, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager knows no token %.16q", a.req.TokenID)
+		return false, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager has no token %.16q", a.req.TokenID)
 	}
 	hint := fmt.Sprintf(hintNewToken, token.Name)
 	if !a.req.proved && !token.admits(a.req.Secret) {
@@ -328,7 +328,7 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 		wait.Since(token.UsedAt, a.now) < answerAgain && token.Answer != nil:
 		return true, nil
 	case !token.UsedAt.IsZero():
-		anew := fmt.Sprintf(hintNewToken+"\nif this is %[2]s, set up anew: iwx-node add %[2]s --rejoin", "NAME", token.Name)
+		anew := fmt.Sprintf(hintNewToken+"\nif this is %[2]s, reinstalled: iwx-node add %[2]s --rejoin", "NAME", token.Name)
 		return false, Refuse(RefusedToken, anew, "token %s was used at %s by %s", token.ID, stamp(token.UsedAt), token.UsedBy)
 	case !token.RevokedAt.IsZero():
 		return false, Refuse(RefusedToken, hint, "token %s was revoked at %s", token.ID, stamp(token.RevokedAt))
@@ -336,7 +336,7 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 		return false, Refuse(RefusedToken, hint, "token %s expired at %s", token.ID, stamp(token.ExpiresAt))
 	case token.Address.IsValid() && token.Address != a.remote:
 		return false, Refuse(RefusedToken, fmt.Sprintf("on the manager: iwx-node add %s --address %s", token.Name, a.remote),
-			"token %s is bound to %s, and this server comes from %s", token.ID, token.Address, a.remote)
+			"token %s is bound to %s, but this server connects from %s", token.ID, token.Address, a.remote)
 	}
 	return false, nil
 }

@@ -92,7 +92,7 @@ func TestJoinRefused(t *testing.T) {
 	for name, try := range map[string]func(t *testing.T, l *lab, s *server) (message, hint string, err error){
 		"unknown": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			_, err := l.ask(s, join.Token{ID: join.ID{1}})
-			return `the manager knows no token "0100000000000000"`, "on the manager: iwx-node add NAME", err
+			return `the manager has no token "0100000000000000"`, "on the manager: iwx-node add NAME", err
 		},
 		"wrong secret": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
@@ -113,7 +113,7 @@ func TestJoinRefused(t *testing.T) {
 			at := stamped()
 			time.Sleep(2 * time.Hour) // also expired, which does not matter here
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s was used at %s by %s", token.ID, at, first.remote), "on the manager: iwx-node add NAME\nif this is web1, set up anew: iwx-node add web1 --rejoin", err
+			return fmt.Sprintf("token %s was used at %s by %s", token.ID, at, first.remote), "on the manager: iwx-node add NAME\nif this is web1, reinstalled: iwx-node add web1 --rejoin", err
 		},
 		"revoked": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
@@ -140,7 +140,7 @@ func TestJoinRefused(t *testing.T) {
 		"bound": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", func(k *cluster.Token) { k.Address = addr(99) })
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s is bound to 127.0.0.99, and this server comes from %s", token.ID, s.remote),
+			return fmt.Sprintf("token %s is bound to 127.0.0.99, but this server connects from %s", token.ID, s.remote),
 				fmt.Sprintf("on the manager: iwx-node add web1 --address %s", s.remote), err
 		},
 		"its node is gone": func(t *testing.T, l *lab, s *server) (string, string, error) {
@@ -209,7 +209,7 @@ func TestJoinChecks(t *testing.T) {
 		s.req.Facts.OS.Version = "11"
 		s.req.Facts.Users[0].UID = 2001
 		_, err := l.ask(s, token)
-		refused(t, err, cluster.RefusedChecks, "the manager does not take this server as web1", "")
+		refused(t, err, cluster.RefusedChecks, "the manager does not accept this server as web1", "")
 		failed := failures(err)
 		if !slices.Equal(failed, []string{"os-version", "uids"}) {
 			t.Errorf("failed: %q", failed)
@@ -268,19 +268,19 @@ func TestJoinTaken(t *testing.T) {
 		copied := l.server()
 		copied.req.Facts.MachineID, copied.req.Ignore = first.req.Facts.MachineID, all
 		_, err := l.ask(copied, l.invite("web2", nil))
-		refused(t, err, cluster.RefusedChecks, "the server is a member already, as web1",
-			"on a copied server: rm /etc/machine-id && systemd-machine-id-setup && reboot")
+		refused(t, err, cluster.RefusedChecks, "the server is already a member as web1",
+			"on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot")
 
 		second := l.server()
 		second.req.Ignore = all
 		_, err = l.ask(second, l.invite("web1", nil))
-		refused(t, err, cluster.RefusedChecks, "another server is a member under the name web1", "on the manager: iwx-node add web1 --rejoin")
+		refused(t, err, cluster.RefusedChecks, "another server is already a member as web1", "on the manager: iwx-node add web1 --rejoin")
 
 		// The same server, with a token from before it joined.
 		again := l.server()
 		again.req.Facts.MachineID = first.req.Facts.MachineID
 		_, err = l.ask(again, l.invite("web1", nil))
-		refused(t, err, cluster.RefusedChecks, "the server is a member already, as web1", "on the manager: iwx-node add web1 --rejoin")
+		refused(t, err, cluster.RefusedChecks, "the server is already a member as web1", "on the manager: iwx-node add web1 --rejoin")
 
 		members, err := l.store.Members(t.Context())
 		must(t, err)
@@ -352,7 +352,7 @@ func TestJoinsAtOnce(t *testing.T) {
 				continue
 			}
 			refused(t, errs[i], cluster.RefusedToken, fmt.Sprintf("token %s was used at %s by %s", token.ID, stamped(), members[0].Address),
-				"on the manager: iwx-node add NAME\nif this is web1, set up anew: iwx-node add web1 --rejoin")
+				"on the manager: iwx-node add NAME\nif this is web1, reinstalled: iwx-node add web1 --rejoin")
 		}
 	})
 }

@@ -290,7 +290,7 @@ func (r *TrafficRequest) check() error {
 	b.length("counts of requests", len(r.Traffic), MaxTraffic)
 	for _, t := range r.Traffic {
 		if _, err := time.Parse(time.DateOnly, t.Day); err != nil {
-			b.refuse("counts of requests of %.20q, which is no day", t.Day)
+			b.refuse("request counts for %.20q, which is not a date", t.Day)
 		}
 		b.length("bytes in the name of a site", len(t.Domain), 253)
 		b.sizes("requests, or their bytes,", t.Requests, t.Bytes)

@@ -187,7 +187,7 @@ func TestForeignAttempts(t *testing.T) {
 				t.Errorf("entry %d ended %d ms from now", a.Seq, a.Ended-now)
 			}
 		}
-		if n := strings.Count(l.log.String(), "refused what a node sent"); n != 1 || !strings.Contains(l.log.String(), "attempt 1 at entry 2 of epoch 1, which is not in the log or not for this node") {
+		if n := strings.Count(l.log.String(), "refused a node's request"); n != 1 || !strings.Contains(l.log.String(), "attempt 1 at entry 2 of epoch 1, which is not in the log or not for this node") {
 			t.Errorf("logged %d times: %s", n, l.log)
 		}
 	})

@@ -44,20 +44,20 @@ func (m *Manager) Authenticate(ctx context.Context, id string, cert *x509.Certif
 	}
 	// Verify the certificate before it is saved: later requests trust it.
 	if signed, err := m.Signer.CheckNode(cert); err != nil || signed != id {
-		return Refuse(RefusedCert, "", "the certificate is not one of node %s: %v", n.Name, err)
+		return Refuse(RefusedCert, "", "the certificate does not belong to node %s: %v", n.Name, err)
 	}
 	if err := m.Store.UseCertificate(ctx, id, shown); err != nil {
 		return err
 	}
 	if rekeyed {
-		m.Log.Info("a node uses its new key, and the old one is void", "node", n.Name)
+		m.Log.Info("a node has switched to its new key; the old one is no longer valid", "node", n.Name)
 	}
 	return m.Refresh(ctx)
 }
 
 func refuseReplaced(node, serial string) error {
-	return Refuse(RefusedReplaced, "join again, which keeps the node's place: on the manager iwx-node add "+node+" --rejoin, then here iwx-cluster-setup node",
-		"the certificate with the serial %s is no longer valid: node %s has a newer one", serial, node)
+	return Refuse(RefusedReplaced, "rejoin, which keeps the node's position in the queue: on the manager iwx-node add "+node+" --rejoin, then here iwx-cluster-setup node",
+		"the certificate with serial %s is no longer valid: node %s has a newer one", serial, node)
 }
 
 // Renew signs a new certificate for a member, for the same key as in shown, its present one. Only a node that
@@ -80,7 +80,7 @@ func (m *Manager) Renew(ctx context.Context, id string, shown *x509.Certificate,
 	}
 	sameKey := key.(interface{ Equal(crypto.PublicKey) bool }).Equal(shown.PublicKey)
 	if !sameKey && n.Orders.Rekey != pki.PinOf(shown).String() {
-		err := Refuse(RefusedCert, "on the manager: iwx-node rekey "+n.Name, "the request is not for the key of node %s, which has no order to replace it", n.Name)
+		err := Refuse(RefusedCert, "on the manager: iwx-node rekey "+n.Name, "the request is not for the key of node %s, and no key change was ordered", n.Name)
 		m.Refused(id, err)
 		return nil, err
 	}

@@ -181,7 +181,7 @@ func (m *Manager) Tail(ctx context.Context, id string, remote netip.Addr, req *T
 	}
 	switch {
 	case !follows && first == 1:
-		return nil, Refuse(Distrusted, "", "the log of node %s is not of this cluster", n.Name)
+		return nil, Refuse(Distrusted, "", "the log of node %s does not belong to this cluster", n.Name)
 	case !follows:
 		return &TailAnswer{Next: first - min(first-1, tailStep)}, nil
 	case len(page.Records) > 0:

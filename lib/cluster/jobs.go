@@ -107,7 +107,7 @@ func (m *Manager) chooseJobServer() {
 		return
 	}
 	if next == "" {
-		m.Log.Info("no server can run the jobs of sites")
+		m.Log.Info("no server can run the sites' cron jobs")
 		return
 	}
 	name := m.Identity.Name
@@ -118,7 +118,7 @@ func (m *Manager) chooseJobServer() {
 		p.answerPoll()
 		p.mu.Unlock()
 	}
-	m.Log.Info("another server gets the jobs of sites", "server", name)
+	m.Log.Info("the sites' cron jobs move to another server", "server", name)
 }
 
 // nextHolder returns the server that gets the next lease, "" for none. ready lists those that can run jobs, in order of
@@ -140,7 +140,7 @@ func (m *Manager) LeaseJobs() time.Duration { return m.leaseJobs(lb.ManagerID, n
 func (m *Manager) leaseJobs(server string, from netip.Addr, asked time.Time) time.Duration {
 	lease, err := m.Jobs.lease(server, from, asked, m.Now())
 	if err != nil {
-		m.Log.Error("cannot record which server runs the jobs of sites; they do not run", "error", err)
+		m.Log.Error("cannot record which server runs the sites' cron jobs, so they will not run", "error", err)
 	}
 	return lease
 }

@@ -232,7 +232,7 @@ func (m *Manager) Refused(id string, why error) {
 	}
 	p.mu.Unlock()
 	if due {
-		m.Log.Warn("refused what a node sent", "node", m.view.Load().nodes[id].Name, "error", why)
+		m.Log.Warn("refused a node's request", "node", m.view.Load().nodes[id].Name, "error", why)
 	}
 }
 
@@ -287,7 +287,7 @@ func (m *Manager) Backup(_ context.Context, id, name string) (f *os.File, size i
 		f, size, err = m.OpenBackup(name)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = Refuse(RefusedMalformed, "make another on the manager: iwx-cluster-setup backup", "the manager has no backup %.120q", name)
+		err = Refuse(RefusedMalformed, "create a new one on the manager: iwx-cluster-setup backup", "the manager has no backup %.120q", name)
 	}
 	return f, size, err
 }

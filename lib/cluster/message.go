@@ -155,7 +155,7 @@ func (b *Blocked) Reason(now time.Time) string {
 	}
 	past := wait.Ago(TimeFromMillis(b.Hung.Since), now).Round(time.Second)
 	if b.Hung.TimedOut {
-		return fmt.Sprintf("over its time for %s; %s", past, b.Error)
+		return fmt.Sprintf("past its time limit for %s; %s", past, b.Error)
 	}
 	return fmt.Sprintf("ended %s ago; %s", past, b.Error)
 }

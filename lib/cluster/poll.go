@@ -118,11 +118,11 @@ func (m *Manager) checkRequest(ctx context.Context, id, instance string, remote 
 
 	// It is alive: refuse the second one.
 	text := fmt.Sprintf("at %s a second server, at %s, used the certificate of this node and was refused", stamp(m.Now()), remote)
-	m.Log.Warn("a second server uses a node's certificate", "node", m.view.Load().nodes[id].Name, "remote", remote, "incumbent", incumbent)
+	m.Log.Warn("a second server is using a node's certificate", "node", m.view.Load().nodes[id].Name, "remote", remote, "incumbent", incumbent)
 	if err := m.Store.SaveRefused(ctx, id, text); err != nil {
 		return nil, err
 	}
-	return nil, Refuse(RefusedClone, "on a copy of a server, remove the copied setup: iwx-cluster-setup reset --local; then join it with a token of its own",
+	return nil, Refuse(RefusedClone, "on a cloned server, remove the copied setup: iwx-cluster-setup reset --local; then join with a new token",
 		"another server, at %s, is using this node's certificate", incumbent)
 }
 
@@ -284,7 +284,7 @@ func (m *Manager) answer(ctx context.Context, v *view, id string, req *PollReque
 	if n.Membership == Leaving {
 		a.Profile = nil // it removes what it has applied
 		a.Orders.Trouble = TroubleLeaving
-		a.Orders.Detail = fmt.Sprintf("node %s is being deleted since %s, by %s", n.Name, stamp(n.EndedAt), n.EndedBy)
+		a.Orders.Detail = fmt.Sprintf("node %s is being deleted, as requested at %s by %s", n.Name, stamp(n.EndedAt), n.EndedBy)
 		return a, nil
 	}
 	from := req.Position.Queue()

@@ -18,7 +18,7 @@ func (l *lab) clone(s *server) *server {
 }
 
 // hintClone is the hint for a copy of a server.
-const hintClone = "on a copy of a server, remove the copied setup: iwx-cluster-setup reset --local; then join it with a token of its own"
+const hintClone = "on a cloned server, remove the copied setup: iwx-cluster-setup reset --local; then join with a new token"
 
 // TestClone: the first server proves in time that it is alive, and keeps its place.
 func TestClone(t *testing.T) {
@@ -54,7 +54,7 @@ func TestClone(t *testing.T) {
 				if got := l.node(s).Refused; got != want {
 					t.Errorf("noted %q, want %q", got, want)
 				}
-				if !strings.Contains(l.log.String(), `msg="a second server uses a node's certificate" node=web1`) {
+				if !strings.Contains(l.log.String(), `msg="a second server is using a node's certificate" node=web1`) {
 					t.Errorf("log: %s", l.log)
 				}
 			})

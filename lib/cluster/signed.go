@@ -93,7 +93,7 @@ func Verified[A any, P interface {
 	}
 	if s.Signature == nil {
 		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status\n"+
-			"if an earlier version of iwx was installed there, install the current one again, or have this node join again: iwx-node add NAME --rejoin",
+			"if iwx was downgraded there, reinstall the current version, or rejoin this node: iwx-node add NAME --rejoin",
 			"the manager's answer is ignored: it is not signed, but earlier answers were")
 	}
 	text := []byte(s.Text)
@@ -139,7 +139,7 @@ func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.C
 	}
 	id, err := m.Signer.CheckNode(shown)
 	if err == nil && id != n.ID {
-		err = fmt.Errorf("the certificate is that of another node")
+		err = fmt.Errorf("the certificate belongs to another node")
 	}
 	if err == nil {
 		if err := m.Authenticate(ctx, n.ID, shown); err != nil {
@@ -150,8 +150,8 @@ func (m *Manager) checkProof(ctx context.Context, n *Registration, shown *x509.C
 		}, proof)
 	}
 	if err != nil {
-		err := Refuse(RefusedCert, "try again; if an earlier version of iwx was installed on the node, install the current one again",
-			"the request is not proved to come from node %s: %v", n.Name, err)
+		err := Refuse(RefusedCert, "try again; if iwx was downgraded on the node, reinstall the current version",
+			"cannot verify that the request comes from node %s: %v", n.Name, err)
 		m.Refused(n.ID, err)
 		return err
 	}
@@ -238,7 +238,7 @@ func (t *Token) open(r *JoinRequest) (*JoinRequest, error) {
 		return nil, err
 	}
 	if err := json.Unmarshal([]byte(r.Text), plain); err != nil {
-		return nil, Refuse(RefusedMalformed, "", "the request cannot be read: %v", err)
+		return nil, Refuse(RefusedMalformed, "", "cannot read the request: %v", err)
 	}
 	plain.TokenID, plain.Begun, plain.proved = t.ID, r.Begun, true
 	return plain, nil

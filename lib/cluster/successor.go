@@ -44,7 +44,7 @@ func (s *Successor) String() string {
 }
 
 // ReplacedHint has the commands for a manager that was replaced.
-const ReplacedHint = "undo its setup: iwx-cluster-setup reset --force\nor, if there is no other manager, since this one was put back to an older state: iwx-cluster-setup restore BACKUP --force"
+const ReplacedHint = "undo its setup: iwx-cluster-setup reset --force\nor, if this server was rolled back and there is no other manager: iwx-cluster-setup restore BACKUP --force"
 
 // Err returns that as an error with the exit code and ReplacedHint, nil if there is none.
 func (s *Successor) Err(code fault.Code) error {
@@ -52,7 +52,7 @@ func (s *Successor) Err(code fault.Code) error {
 		return nil
 	}
 	if s.Switching() {
-		return fault.Hint(fault.New(code, "%s", s), "when that has ended, on the manager, which is then %s or still this server: iwx-cluster-setup status", s.Node)
+		return fault.Hint(fault.New(code, "%s", s), "when that has finished, run on the manager (%s, or still this server): iwx-cluster-setup status", s.Node)
 	}
 	return fault.Hint(fault.New(code, "%s", s), ReplacedHint)
 }
@@ -75,7 +75,7 @@ func (m *Manager) Fence(ctx context.Context, id string, req *TailRequest) error 
 	}
 	page := queuePage(req.Page, req.Sig)
 	if len(page.Records) == 0 {
-		return Refuse(RefusedMalformed, "", "the proof of a later epoch holds no record")
+		return Refuse(RefusedMalformed, "", "the proof of a later epoch contains no record")
 	}
 	last := page.Records[len(page.Records)-1].Position()
 	if last.Epoch <= v.epoch {

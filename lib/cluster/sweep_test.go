@@ -318,7 +318,7 @@ func TestNotAMember(t *testing.T) {
 		for _, tt := range []struct{ id, message, hint string }{
 			{deleted.id, gone, independent},
 			{left.id, "node web2 left the cluster at " + at, leave},
-			{"stranger", "the manager knows no node with the id stranger", leave},
+			{"stranger", "the manager has no node with id stranger", leave},
 		} {
 			for verb, call := range l.verbs(&server{id: tt.id, instance: "i", remote: addr(9)}) {
 				t.Log(verb)

@@ -201,11 +201,11 @@ func (v *view) member(id string) (Registration, error) {
 		hint := "leave this cluster: iwx-cluster-setup reset"
 		for _, other := range v.nodes {
 			if other.Membership == Member && other.MaybeLostFrom > 0 { // this one may have joined after the backup too
-				hint = "take back what the manager lost when it was restored, on the manager: iwx-queue recover\nif the node is unknown after that, " + hint
+				hint = "on the manager, recover what was lost in the restore: iwx-queue recover\nif the node is still unknown after that, " + hint
 				break
 			}
 		}
-		return n, Refuse(RefusedDeleted, hint, "the manager knows no node with the id %s", id)
+		return n, Refuse(RefusedDeleted, hint, "the manager has no node with id %s", id)
 	}
 	switch n.Membership {
 	case Member, Leaving:
@@ -258,7 +258,7 @@ func (m *Manager) profiles(id *Identity, members []Registration, old map[string]
 		text = err.Error()
 	}
 	if text != m.wrong && text != "" {
-		m.Log.Error("cannot make the nodes' profiles; they keep their present ones", "error", err)
+		m.Log.Error("cannot build the nodes' profiles; they keep their current ones", "error", err)
 	}
 	m.wrong = text
 	return next

@@ -46,7 +46,7 @@ func (a *alerts) run(ctx context.Context) error {
 		}
 		took, spec := wait.Stopwatch(), a.spec()
 		if !a.pause.Load() {
-			_ = a.tryLogged(ctx, "cannot look for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
+			_ = a.tryLogged(ctx, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
 		}
 		every := alertEvery
 		if spec.Delay > 0 {
@@ -106,13 +106,13 @@ func (a *alerts) send(ctx context.Context, way alert.Channel, memory *alert.Memo
 		return // the next daemon sends it
 	}
 	if err == nil {
-		a.log.Info("told the administrators", "way", way.Name, "subject", m.Subject)
+		a.log.Info("sent an alert", "way", way.Name, "subject", m.Subject)
 		alert.Say(memory.Told, news, a.ctx.Now())
 		memory.Error, memory.Hint, memory.FailedAt = "", "", time.Time{}
 		delete(a.tries, way.Name)
 		return
 	}
-	a.log.Error("cannot tell the administrators", "way", way.Name, "subject", m.Subject, "error", err)
+	a.log.Error("cannot send an alert", "way", way.Name, "subject", m.Subject, "error", err)
 	if memory.Error == "" {
 		memory.FailedAt = a.ctx.Now()
 	}
@@ -166,7 +166,7 @@ func (n *nodeDaemon) alerts() *alerts {
 		}
 		return []cli.Condition{{
 			Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: cli.Failed, Since: contact.SilentAt, Detail: contact.Error,
-			Hint: "check power and network of the manager; if it is lost: on the standby: iwx-cluster-setup promote",
+			Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-cluster-setup promote",
 		}}, nil, nil
 	}}
 }

@@ -26,7 +26,7 @@ func (m *managerDaemon) renewDueCertificates(ctx context.Context) error {
 	tries := wait.Backoff{First: time.Minute, Max: 15 * time.Minute}
 	for {
 		var pause time.Duration
-		err := m.tryLogged(ctx, "cannot renew the certificates of sites", func(ctx context.Context) (err error) {
+		err := m.tryLogged(ctx, "cannot renew site certificates", func(ctx context.Context) (err error) {
 			if pause, err = m.untilRenewal(ctx); err != nil || pause > 0 {
 				return err
 			}
@@ -65,7 +65,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 	const every = time.Hour
 	for wait.Sleep(ctx, wait.Jitter(every)) == nil {
 		deleted := false
-		_ = m.tryLogged(ctx, "cannot rotate the logs of PHP", func(ctx context.Context) error {
+		_ = m.tryLogged(ctx, "cannot rotate the PHP logs", func(ctx context.Context) error {
 			rows, err := m.Store.Sites(ctx)
 			if err != nil {
 				return err
@@ -82,7 +82,7 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 			return err
 		})
 		if deleted {
-			_ = m.tryLogged(ctx, "cannot finish the deletion of sites", m.renewSites)
+			_ = m.tryLogged(ctx, "cannot finish deleting sites", m.renewSites)
 		}
 	}
 	return nil

@@ -143,7 +143,7 @@ func (f *front) run(ctx context.Context) error {
 	tries := retryWaits()
 	for {
 		began := f.manager.ctx.Now()
-		err := f.manager.tryLogged(ctx, "iwx-api does not run, so nodes cannot connect", runAPI)
+		err := f.manager.tryLogged(ctx, "iwx-api is not running, so nodes cannot connect", runAPI)
 		took := f.manager.ctx.Now().Sub(began)
 		if took > frontWait {
 			tries.Reset()
@@ -173,7 +173,7 @@ func (f *front) unit(ctx context.Context) error {
 			return err
 		}
 	}
-	return fault.Hint(errors.New(local.APIUnit+" is not connected"), "see why: journalctl -u iwx-api")
+	return fault.Hint(errors.New(local.APIUnit+" is not connected"), "journalctl -u iwx-api")
 }
 
 // freeWait is how long listen retries while an address is in use: after iwx-queued was killed, its
@@ -194,8 +194,8 @@ func listen(ctx context.Context, at netip.AddrPort) (l *net.TCPListener, err err
 		return !errors.Is(err, unix.EADDRINUSE), nil
 	})
 	if err != nil {
-		return nil, fault.Hint(fmt.Errorf("the API cannot be served: %w", err),
-			"see who has the port: ss -ltnp 'sport = :%d'", at.Port())
+		return nil, fault.Hint(fmt.Errorf("cannot serve the API: %w", err),
+			"find the process that uses the port: ss -ltnp 'sport = :%d'", at.Port())
 	}
 	return l, nil
 }

@@ -45,7 +45,7 @@ func (j *cronJobs) Lease(end time.Duration) {
 		err = nil
 	}
 	if err != nil {
-		j.log.Error("cannot save until when this server runs the jobs of sites", "error", err)
+		j.log.Error("cannot save the lease for cron jobs", "error", err)
 	}
 }
 
@@ -61,7 +61,7 @@ func (j *cronJobs) run(ctx context.Context) error {
 	var hadLease bool
 	seen := int64(-1) // the version of the state in the crontabs; -1: unknown
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
-		err := j.tryLogged(ctx, "cannot write the crontabs of sites", func(ctx context.Context) error {
+		err := j.tryLogged(ctx, "cannot write the sites' crontabs", func(ctx context.Context) error {
 			hasLease := job.ReadLease(j.JobLease).Until > 0
 			current, err := version.Read(ctx)
 			if err != nil || seen >= 0 && hasLease == hadLease && (current == seen || !hasLease) {

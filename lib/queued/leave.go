@@ -86,7 +86,7 @@ func (l *leaving) leave(ctx context.Context) error {
 	var running uint64
 	err := wait.Until(limited, wait.Every(commandCheck), func() (bool, error) {
 		if running = l.node.replayer.Status().Running; running != 0 {
-			l.reportWait(false, "waits up to %[2]s for the command of entry %[1]d to end", running, commandWait)
+			l.reportWait(false, "waiting up to %[2]s for the command of entry %[1]d to finish", running, commandWait)
 		}
 		return running == 0, nil
 	})
@@ -109,9 +109,9 @@ func (l *leaving) leave(ctx context.Context) error {
 		if ctx.Err() != nil || status.Desired == none.Version && status.Current() {
 			return true, ctx.Err()
 		}
-		reason := cmp.Or(status.Error, "its profile is taken back")
+		reason := cmp.Or(status.Error, "removing its profile")
 		if item := status.FirstProblem(); item != nil {
-			reason = fmt.Sprintf("%s cannot be taken back: %s", item, item.Error)
+			reason = fmt.Sprintf("%s cannot be removed: %s", item, item.Error)
 		}
 		l.reportWait(true, "%s", reason)
 		return false, nil
@@ -124,12 +124,12 @@ func (l *leaving) leave(ctx context.Context) error {
 	return wait.Until(ctx, leaveTries().Failed, func() (bool, error) {
 		err := l.node.reporter.Once(ctx)
 		if err == nil {
-			_ = l.node.tryLogged(ctx, "cannot count the last requests for the sites", l.node.traffic.once)
+			_ = l.node.tryLogged(ctx, "cannot count the last site requests", l.node.traffic.once)
 			err = l.node.client.Leave(ctx)
 		}
 		knows := err == nil || cluster.ReasonOf(err) == cluster.RefusedDeleted
 		if !knows && ctx.Err() == nil {
-			l.node.log.Warn("cannot notify the manager that this node leaves", "error", err)
+			l.node.log.Warn("cannot notify the manager that this node is leaving", "error", err)
 		}
 		return knows, nil
 	})
@@ -149,7 +149,7 @@ func (d *daemonBase) holdMail(ctx context.Context) {
 	if held, err := mailserver.Hold(ctx, d.Root); err != nil {
 		d.log.Warn("Postfix may return messages to their senders", "error", err)
 	} else if held > 0 {
-		d.log.Warn("messages in the queue of Postfix are on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", "messages", held)
+		d.log.Warn("messages in the Postfix queue are on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", "messages", held)
 	}
 }
 

@@ -75,7 +75,7 @@ func (l *logs) run(ctx context.Context) error {
 			return nil
 		})
 		if err != nil {
-			l.log.Warn("cannot read logs of sites", "error", err)
+			l.log.Warn("cannot read site logs", "error", err)
 		}
 		if _, err := wait.For(ctx, l.wake, pause); err != nil {
 			return nil

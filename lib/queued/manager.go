@@ -186,7 +186,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	if err := m.served.Write(m.rules.Head()); err != nil {
 		return err
 	}
-	_ = m.tryLogged(ctx, "cannot make the manager's own profile", m.updateProfile) // the next poll tries again
+	_ = m.tryLogged(ctx, "cannot build the manager's own profile", m.updateProfile) // the next poll tries again
 	daemon.Ready()
 	mounts := desired.NewWatcher(m.Store, m.ctx.Now, m.log)
 	began := uint64(m.ctx.Now().UnixMilli())
@@ -267,7 +267,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 			return nil
 		})
 		if err == nil && pending {
-			err = m.tryLogged(ctx, "cannot apply a change of the state", m.applyChange)
+			err = m.tryLogged(ctx, "cannot apply a state change", m.applyChange)
 			pending = err != nil
 		}
 		if errors.Is(err, cluster.ErrWentBack) {

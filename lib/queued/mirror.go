@@ -37,12 +37,12 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	}
 	if saved.Recipient != req.Recipient {
 		if _, err := backup.Seal(req.Recipient, nil); err != nil || strings.ContainsRune(req.Recipient, ' ') {
-			return nil, cluster.Refuse(cluster.RefusedMalformed, "", "%.80q is not the key of a standby", req.Recipient)
+			return nil, cluster.Refuse(cluster.RefusedMalformed, "", "%.80q is not a standby key", req.Recipient)
 		}
 		if err := m.Store.SetStandbyKey(ctx, id, req.Recipient); err != nil {
 			return nil, err
 		}
-		m.log.Info("the standby has a key; backups and recorded changes are encrypted to it from now on", "recipient", req.Recipient)
+		m.log.Info("received the standby's key; backups and recorded changes are now encrypted to it too", "recipient", req.Recipient)
 	}
 	if req.Switch {
 		return m.yield(ctx, id)
@@ -67,7 +67,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	}
 	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
 		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
-			"the manager lacks the files of %s, which the mirror may have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
+			"the manager is missing the files of %s, which the mirror may still have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
 	}
 	priority := standby.Background
 	if m.switching.Load() {
@@ -139,7 +139,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 			return err
 		}
 		_, err = copier.Run(ctx, spec)
-		_ = n.tryLogged(ctx, "cannot check the replica of the databases", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &result) })
+		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &result) })
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
 		}

@@ -314,7 +314,7 @@ func (n *nodeDaemon) once(c context.Context) error {
 	if err := n.reporter.Once(ctx); err != nil {
 		return err
 	}
-	_ = n.tryLogged(ctx, "cannot count the requests for the sites", n.traffic.once) // the next run does
+	_ = n.tryLogged(ctx, "cannot count site requests", n.traffic.once) // the next run does
 	if err := queueError(n.replayer.Status()); err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func (t *pathTests) run(ctx context.Context) error {
 			}
 			report.Nonce = pathTest.Nonce
 			if t.node.Sandboxed() {
-				return fmt.Errorf("below a root directory of its own the network is left alone")
+				return fmt.Errorf("the network is not tested with --root")
 			}
 			facts, err := host.Read(t.node.Root)
 			if err != nil {
@@ -70,7 +70,7 @@ func (t *pathTests) run(ctx context.Context) error {
 		})
 		if err != nil {
 			report.Error = fault.Message(err)
-			t.node.log.Warn("cannot take part in a test of the network", "error", err)
+			t.node.log.Warn("cannot take part in a network test", "error", err)
 		}
 		t.report.Store(report)
 		t.node.replayer.WakeReporter()

@@ -53,7 +53,7 @@ func (p *pools) Participation(ctx context.Context) (map[string]lb.Participation,
 	idle := !p.since.IsZero() && now.Sub(p.since) >= idleAt
 	if idle && !p.warned {
 		p.warned = true
-		p.manager.log.Warn("iwx-lb daemon does not answer; nodes are not drained before their turn", "since", p.since)
+		p.manager.log.Warn("iwx-lb daemon is not responding; nodes will not be drained before their turn", "since", p.since)
 	}
 	return nil, idle, nil
 }

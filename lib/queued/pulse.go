@@ -125,7 +125,7 @@ func (f *changingFacts) read() {
 	if err != nil {
 		if err.Error() != f.failed {
 			f.failed = err.Error()
-			f.log.Warn("cannot read the facts about this server", "error", err)
+			f.log.Warn("cannot read this server's system information", "error", err)
 		}
 		return
 	}

@@ -47,7 +47,7 @@ func Run(c *cli.Context, once bool) error {
 	}
 	defer s.Close()
 	if s.IsManager() && once {
-		return fault.Hint(fault.New(fault.Usage, "this server is the manager, which replays nothing"),
+		return fault.Hint(fault.New(fault.Usage, "this server is the manager, which does not replay the queue"),
 			"iwx-queued --once is for nodes")
 	}
 	d, err := begin(c, s)
@@ -299,14 +299,14 @@ func (d *daemonBase) prune(ctx context.Context) error {
 			}
 			return err
 		})
-		d.tryLogged(ctx, "cannot remove the texts of old entries", func(ctx context.Context) error {
+		d.tryLogged(ctx, "cannot remove the contents of old entries", func(ctx context.Context) error {
 			n, err := d.Store.Forget(ctx, now.Sub(before), now)
 			if err == nil && n > 0 {
-				d.log.Info("removed the texts of old entries", "entries", n)
+				d.log.Info("removed the contents of old entries", "entries", n)
 			}
 			return err
 		})
-		d.tryLogged(ctx, "cannot sum up old requests for sites", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, now) })
+		d.tryLogged(ctx, "cannot aggregate old traffic counts", func(ctx context.Context) error { return d.Store.PruneTraffic(ctx, now) })
 		if wait.Sleep(ctx, pruneEvery) != nil {
 			return nil
 		}

@@ -35,7 +35,7 @@ func (d *daemonBase) reloads(ctx context.Context) error {
 			d.turn(ctx, *ended)
 		}
 		var next time.Duration
-		err := d.tryLogged(ctx, "cannot reload what was requested", func(ctx context.Context) (err error) {
+		err := d.tryLogged(ctx, "cannot perform the requested reloads", func(ctx context.Context) (err error) {
 			next, err = d.limiter().ReloadDue(ctx, func(r state.Reload) {
 				if r.Error != "" {
 					d.log.Error("a reload failed", "program", r.Name, "error", r.Error)

@@ -27,7 +27,7 @@ const (
 func (m *managerDaemon) watchReplaced(ctx context.Context) error {
 	for wait.Sleep(ctx, replacedCheck) == nil {
 		_ = m.tryLogged(ctx, "cannot check whether another manager has the quorum IP", m.checkReplaced)
-		_ = m.tryLogged(ctx, "cannot check whether a switch has failed", m.retryUndo)
+		_ = m.tryLogged(ctx, "cannot check whether a switchover has failed", m.retryUndo)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 	m.stopWrites(ctx)
 	m.holdMail(ctx)
 	if err := desired.TakeBack(ctx, m.Server, m.ctx.Now); err != nil {
-		return fault.WithCode(fmt.Errorf("%s; it still serves something: %w", successor, err), fault.Failed)
+		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
 	}
 	// A switch has stopped Postfix, maybe under an earlier daemon.
 	_ = m.tryLogged(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.controlMail(ctx, "start --no-block") })
@@ -92,7 +92,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
 		_ = m.delayClients(ctx, vip.Hold, lastRequests)
 		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {
-			m.log.Warn("cannot end the backups of this server", "error", err)
+			m.log.Warn("cannot disable this server's backup timer", "error", err)
 		}
 	}
 	return successor.Err(fault.Unhealthy)

@@ -40,14 +40,14 @@ func (m *managerDaemon) servePrimary(ctx context.Context) (*os.File, error) {
 
 // stopWrites has this manager's MariaDB refuse the writes of sites. In a switch, the standby checks that it does.
 func (m *managerDaemon) stopWrites(ctx context.Context) {
-	_ = m.tryLogged(ctx, "cannot make MariaDB read only", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot make MariaDB read-only", func(ctx context.Context) error {
 		here, err := m.currentServer(ctx)
 		if err != nil {
 			return err
 		}
 		done, err := database.SetReadOnly(ctx, here, true)
 		if done {
-			m.log.Info("MariaDB is read only")
+			m.log.Info("MariaDB is read-only")
 		}
 		return err
 	})
@@ -55,7 +55,7 @@ func (m *managerDaemon) stopWrites(ctx context.Context) {
 
 // allowWrites undoes stopWrites. If that fails, the standby reports it.
 func (m *managerDaemon) allowWrites(ctx context.Context) {
-	_ = m.tryLogged(ctx, "cannot have MariaDB take writes again", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot make MariaDB writable again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/4) // a hung MariaDB must not delay the sites without a database
 		defer cancel()
 		here, err := m.currentServer(ctx)
@@ -103,7 +103,7 @@ func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipi
 	if replicaErr != nil {
 		replica.Error, replica.Hint = fault.Message(replicaErr), fault.HintOf(replicaErr)
 		if ctx.Err() == nil && (status.Replica == nil || status.Replica.Error != replica.Error) {
-			n.log.Warn("the replica of the databases cannot take over", "error", replica.Error)
+			n.log.Warn("the database replica is not ready to take over", "error", replica.Error)
 		}
 	}
 	status.Replica = replica

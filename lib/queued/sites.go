@@ -79,9 +79,9 @@ func (i *inspection) once(ctx context.Context) {
 	case current.Error != "" && current.Error != previous.Error:
 		i.log.Error("cannot check the sites", "error", current.Error)
 	case current.Count() > 0 && current.Count() != previous.Count():
-		i.log.Warn("sites are not as they were applied", "faults", current.Count(), "first", current.Drifts[0].Description)
+		i.log.Warn("sites have drifted from their applied state", "faults", current.Count(), "first", current.Drifts[0].Description)
 	case current.Count() == 0 && previous.Count() > 0:
-		i.log.Info("the sites are as they were applied")
+		i.log.Info("the sites match their applied state again")
 	}
 }
 

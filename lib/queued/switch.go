@@ -66,7 +66,7 @@ func (m *managerDaemon) yield(ctx context.Context, id string) (*os.File, error) 
 
 // errSwitching returns the refusal of a manager whose last switch is neither undone nor complete.
 func errSwitching() error {
-	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, and try again", "the manager is still busy with another switch")
+	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, and try again", "the manager is still busy with another switchover")
 }
 
 // beginSwitch sets m.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
@@ -83,7 +83,7 @@ func (m *managerDaemon) beginSwitch(ctx context.Context) error {
 
 	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
 	if err := balancer.CheckEnginesEmpty(ctx, m.Server); err != nil && !m.Balancer().Runs() {
-		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon does not run", err)
+		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon is not running", err)
 	}
 	if !m.switching.CompareAndSwap(false, true) {
 		return errSwitching()
@@ -100,10 +100,10 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	ctx, cancel := context.WithTimeout(m.ctx, switchLimit)
 	defer cancel()
 	_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
-	m.log.Info("the standby takes over; no site is served until it has", "node", to.Name)
+	m.log.Info("the standby is taking over; no site is served until it has finished", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
-	err := m.tryLogged(ctx, "the standby has not taken over; this manager goes on", func(ctx context.Context) error {
+	err := m.tryLogged(ctx, "the standby has not taken over; this manager keeps serving", func(ctx context.Context) error {
 		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error { return m.endRole(ctx, to.Name) })
 	})
 	if err != nil {
@@ -114,7 +114,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	// The standby closes the connection when it can serve the sites, and only lacks the addresses.
 	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
 	_, _ = io.Copy(io.Discard, conn)
-	_ = m.tryLogged(ctx, "cannot give up the addresses yet", m.leaveAddresses)
+	_ = m.tryLogged(ctx, "cannot release the addresses yet", m.leaveAddresses)
 }
 
 // stopServing stops everything through which clients change the state, files or databases, and writes a last
@@ -126,10 +126,10 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	// Delay new connections, give the open ones a moment to end, and then delay these too.
 	delayErr := m.delayClients(ctx, vip.Hold, switchLimit)
 	if delayErr != nil {
-		m.log.Warn("clients are refused during the switch", "error", delayErr)
+		m.log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
 	if err := m.waitUntil(ctx, lastRequests, m.checkIdle); err != nil {
-		m.log.Info("connections are cut off", "error", err)
+		m.log.Info("cutting off open connections", "error", err)
 	}
 	if delayErr == nil {
 		delayErr = m.delayClients(ctx, vip.DelayClients, switchLimit)
@@ -144,7 +144,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	}
 	if !m.Sandboxed() {
 		if err := vip.DelayFiles(ctx, command.Run, switchLimit, to.Address); err != nil {
-			m.log.Warn("the nodes' access to files is refused during the switch", "error", err)
+			m.log.Warn("the nodes' file access will be refused during the switchover", "error", err)
 		}
 	}
 	// If clients are not delayed, remove the virtual IPs too: they reach this server's own programs there.
@@ -169,14 +169,14 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 		return true, err
 	})
 	if err != nil {
-		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "see why, there: journalctl -u iwx-queued")
+		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: journalctl -u iwx-queued")
 	}
 	return nil
 }
 
 // countRequests counts the requests for the sites since the last count, so that the last backup has them.
 func (m *managerDaemon) countRequests(ctx context.Context) {
-	_ = m.tryLogged(ctx, "cannot count the last requests for the sites", m.traffic.once)
+	_ = m.tryLogged(ctx, "cannot count the last site requests", m.traffic.once)
 }
 
 // stopChanges records the node named to as the coming successor. From then on the state takes no changes, and
@@ -220,7 +220,7 @@ func (m *managerDaemon) releaseItems(ctx context.Context, which func(converge.It
 			return err
 		}
 		if i := slices.IndexFunc(saved.Begun, which); i >= 0 {
-			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s is not taken back yet", saved.Begun[i]))
+			return cmp.Or(desired.Faults(m.keeper.Status()), fmt.Errorf("%s has not been removed yet", saved.Begun[i]))
 		}
 		return nil
 	})
@@ -235,7 +235,7 @@ func (m *managerDaemon) leaveAddresses(ctx context.Context) error {
 			err = vip.CutClients(ctx, command.Run, addresses, except...)
 		}
 		if err != nil {
-			m.log.Info("clients that are connected have to notice the switch by themselves", "error", err)
+			m.log.Info("cannot reset client connections; they will time out instead", "error", err)
 		}
 	}
 	return m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || item.Kind == vip.Kind })
@@ -350,7 +350,7 @@ func (m *managerDaemon) undoSwitch() {
 		defer cancel()
 		return m.controlMail(ctx, "start --no-block")
 	})
-	_ = m.tryLogged(ctx, "cannot serve again after a switch that has not taken place", func(ctx context.Context) error {
+	_ = m.tryLogged(ctx, "cannot resume service after a cancelled switchover", func(ctx context.Context) error {
 		if err := m.Store.EndSwitch(ctx); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ type traffic struct {
 
 // run counts now and then until ctx is done.
 func (t *traffic) run(ctx context.Context) error {
-	return t.repeat(ctx, "cannot count the requests for the sites", func(error) time.Duration { return wait.Jitter(trafficEvery) }, t.once)
+	return t.repeat(ctx, "cannot count site requests", func(error) time.Duration { return wait.Jitter(trafficEvery) }, t.once)
 }
 
 // once counts the requests in the logs of the sites, and sends the manager the counts that it lacks, in

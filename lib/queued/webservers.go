@@ -21,10 +21,10 @@ func (d *daemonBase) watchPHP(ctx context.Context) error {
 		}
 		return phpEvery
 	}
-	return d.repeat(ctx, "cannot run the sites whose version of PHP was removed", pause, func(ctx context.Context) error {
+	return d.repeat(ctx, "cannot run the sites whose PHP version was removed", pause, func(ctx context.Context) error {
 		sites, err := d.limiter().ReplacePHP(ctx)
 		if err == nil && sites > 0 {
-			d.log.Info("a newer PHP runs the sites whose version was removed", "sites", sites)
+			d.log.Info("moved sites whose PHP version was removed to a newer one", "sites", sites)
 		}
 		return err
 	})
@@ -37,11 +37,11 @@ const pipesPause = time.Second
 // watchPipes frees workers of Apache that hang on a named pipe, until ctx ends. A request for a named pipe in
 // a site blocks a worker for ever, so one customer could stop all sites with some hundred requests.
 func (d *daemonBase) watchPipes(ctx context.Context) error {
-	return d.repeat(ctx, "cannot free the workers of the web server", func(error) time.Duration { return pipesPause }, func(context.Context) (err error) {
+	return d.repeat(ctx, "cannot unblock web server workers", func(error) time.Duration { return pipesPause }, func(context.Context) (err error) {
 		for _, web := range vhost.Find(d.Root) {
 			paths, failed := web.FreeWorkers()
 			if len(paths) > 0 {
-				d.log.Warn("a named pipe has stopped workers of the web server: it is closed now", "program", web.Name, "path", paths[0], "workers", len(paths))
+				d.log.Warn("unblocked web server workers that were stuck on a named pipe", "program", web.Name, "path", paths[0], "workers", len(paths))
 			}
 			err = errors.Join(err, failed)
 		}
@@ -67,11 +67,11 @@ func (d *daemonBase) limitBusySites(ctx context.Context) error {
 		}
 		return time.Second
 	}
-	return d.repeat(ctx, "cannot limit the requests for PHP", pause, func(context.Context) error {
+	return d.repeat(ctx, "cannot limit PHP requests", pause, func(context.Context) error {
 		refused, err := limiter.Limit()
 		for domain, n := range refused {
 			if mayLog(domain) {
-				d.log.Warn("the PHP of a site is too slow for its visitors: others get the status 503", "site", domain)
+				d.log.Warn("a site's PHP cannot keep up; excess requests get status 503", "site", domain)
 			}
 			err = errors.Join(err, phpfpm.RecordRefusals(d.Refused, domain, n, d.ctx.Now()))
 		}

@@ -80,7 +80,7 @@ func OpenAt(ctx context.Context, paths host.Paths) (*Store, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster: %s does not exist", paths.State),
-			"make it the manager: iwx-cluster-setup manager --quorum-ip IP\nor a node, with a token from the manager: iwx-cluster-setup node")
+			"create a cluster: iwx-cluster-setup manager --quorum-ip IP\nor join one, with a token from its manager: iwx-cluster-setup node")
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fault.Hint(fault.New(fault.Failed, "no permission to open %s", paths.State), "run it as root")
 	case err != nil:

@@ -59,7 +59,7 @@ func TestRenewedCertificate(t *testing.T) {
 			must(t, err)
 			continue
 		}
-		refused(t, err, cluster.RefusedReplaced, "the certificate with the serial "+m.cert.Leaf.SerialNumber.Text(16)+" is no longer valid: node thief has a newer one")
+		refused(t, err, cluster.RefusedReplaced, "the certificate with serial "+m.cert.Leaf.SerialNumber.Text(16)+" is no longer valid: node thief has a newer one")
 		// An earlier version of iwx reads its new certificate when it connects anew.
 		res, err := raw(t, m.cert).Get(l.url(cluster.PathHello))
 		must(t, err)

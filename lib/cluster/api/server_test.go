@@ -481,7 +481,7 @@ func TestJoinRefused(t *testing.T) {
 	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.1.0",
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = stranger.Join(t.Context(), req)
-	r := refused(t, err, cluster.RefusedChecks, "the manager does not take this server as web1")
+	r := refused(t, err, cluster.RefusedChecks, "the manager does not accept this server as web1")
 	if len(r.Checks) != 8 {
 		t.Errorf("checks: %+v", r.Checks)
 	}

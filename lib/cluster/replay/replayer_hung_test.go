@@ -38,7 +38,7 @@ func TestHungCommand(t *testing.T) {
 			}
 			want(t, "word", []any{s.State, s.Running}, []any{cluster.StateHalted, 1})
 			want(t, "blocked", []any{s.Blocked.Seq, s.Blocked.Attempts, s.Blocked.RetryAt}, []any{1, 1, 0})
-			want(t, "reason", s.Blocked.Reason(began.Add(25*time.Second)), "over its time for 23s; pid 7 touch cannot be killed, state D")
+			want(t, "reason", s.Blocked.Reason(began.Add(25*time.Second)), "past its time limit for 23s; pid 7 touch cannot be killed, state D")
 		}
 		hung(d)
 		d.deliver(cluster.Orders{Retry: 1, RetrySeq: 1})
@@ -62,10 +62,10 @@ func TestReason(t *testing.T) {
 		return &cluster.Hung{Since: now.Add(-since).UnixMilli(), TimedOut: timedOut}
 	}
 	for want, b := range map[string]cluster.Blocked{
-		"E: no":                               {Error: "E: no"},
-		"over its time for 1h0m5s; pid 7 cat": {Error: "pid 7 cat", Hung: hung(true, time.Hour+5*time.Second)},
-		"ended 23s ago; pid 7 cat":            {Error: "pid 7 cat", Hung: hung(false, 23*time.Second)},
-		"over its time for 0s; pid 7 cat":     {Error: "pid 7 cat", Hung: hung(true, -time.Minute)}, // another clock
+		"E: no": {Error: "E: no"},
+		"past its time limit for 1h0m5s; pid 7 cat": {Error: "pid 7 cat", Hung: hung(true, time.Hour+5*time.Second)},
+		"ended 23s ago; pid 7 cat":                  {Error: "pid 7 cat", Hung: hung(false, 23*time.Second)},
+		"past its time limit for 0s; pid 7 cat":     {Error: "pid 7 cat", Hung: hung(true, -time.Minute)}, // another clock
 	} {
 		if got := b.Reason(now); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -78,7 +78,7 @@ type Applier struct{ Key Key }
 // Check implements converge.Applier.
 func (a Applier) Check(context.Context, converge.Item) (change string, err error) {
 	if _, err = a.Key.Recipient(); errors.Is(err, fs.ErrNotExist) {
-		return "make the key of the standby", nil
+		return "create the standby's key", nil
 	}
 	return "", err
 }

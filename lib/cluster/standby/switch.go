@@ -76,13 +76,13 @@ func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Handover, error) {
 		err = json.Unmarshal(line, &header)
 	}
 	if err == nil && header.Error != "" {
-		return nil, fault.Hint(fault.New(fault.Failed, "the manager goes on, since it cannot stop: %s", header.Error), "%s", header.Hint)
+		return nil, fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the manager cannot stop: %s", header.Error), "%s", header.Hint)
 	}
 	if err == nil {
 		_, err = io.CopyN(backup, h.in, header.Size)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the manager has broken off the switch, and goes on: %w", err)
+		return nil, fmt.Errorf("the manager aborted the switchover and keeps serving: %w", err)
 	}
 	return h, nil
 }

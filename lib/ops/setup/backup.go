@@ -62,7 +62,7 @@ func (here *Host) BackUpDaily() error {
 		return err
 	}
 	if config.Backup.Keep == 0 {
-		here.Notef("no backup is made: backup.keep is 0 in %s", here.Paths.Config)
+		here.Notef("no backup was made: backup.keep is 0 in %s", here.Paths.Config)
 		return nil
 	}
 
@@ -183,12 +183,12 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 		case err != nil:
 			why = fault.Message(err)
 		case !info.Mode().IsRegular():
-			why = "it is no regular file"
+			why = "it is not a regular file"
 		case len(name) > longest || strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }):
 			why = "its name is too long, or not ASCII"
 		}
 		if why != "" {
-			here.Warnf("the backup lacks %s: %s", path, why)
+			here.Warnf("the backup does not include %s: %s", path, why)
 			continue
 		}
 		if files, err = addFile(files, name, path); err != nil {
@@ -247,7 +247,7 @@ func (here *Host) copyState(path string) (m backup.Manifest, err error) {
 		case err != nil, complete:
 			return m, err
 		case here.Now().After(end):
-			return m, fault.Hint(fault.New(fault.Failed, "no backup is made: the log in %s ends at entry %d and lacks entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older one",
+			return m, fault.Hint(fault.New(fault.Failed, "no backup was made: the log in %s ends at entry %d and lacks entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older one",
 				here.State, m.HeadSeq, served.Seq, served.Epoch),
 				"check the queue: iwx-queue status; journalctl -u iwx-queued\nif this state is the right one: systemctl restart iwx-queued")
 		}

@@ -32,7 +32,7 @@ func (here *Host) RequireChecks(s preflight.Host, ignore []string) error {
 	if err := preflight.CheckNames(ignore); err != nil {
 		return err
 	}
-	ended := here.AnnounceIfSlow("check what iwx requires of this server")
+	ended := here.AnnounceIfSlow("run the preflight checks")
 	checks := preflight.Ignore(preflight.Run(here.Ctx, s.Probes(), CheckLimit), ignore)
 	ended()
 	here.PrintWarnings(checks)

@@ -98,10 +98,10 @@ func (here *Host) CheckSetUp() error {
 		return nil
 	case here.Begun:
 		return fault.Hint(fault.New(fault.Failed, "the setup of this server has not finished"),
-			"run the iwx-cluster-setup command again; it goes on where it stopped\nor undo it: iwx-cluster-setup reset")
+			"run the iwx-cluster-setup command again; it continues where it stopped\nor undo it: iwx-cluster-setup reset")
 	}
 	return fault.Hint(fault.New(fault.Failed, "this server is not part of a cluster"),
-		"make it the manager: iwx-cluster-setup manager --quorum-ip IP\nor a node, with a token from the manager: iwx-cluster-setup node")
+		"create a cluster: iwx-cluster-setup manager --quorum-ip IP\nor join one, with a token from its manager: iwx-cluster-setup node")
 }
 
 // ReadFacts reads here.Facts. With --root, the server has no interfaces of its own, so address and quorum
@@ -110,7 +110,7 @@ func (here *Host) CheckSetUp() error {
 func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 	if !here.Sandboxed() {
 		if address.IsValid() {
-			return fault.New(fault.Usage, "--address %s is for servers below a root directory; this one has its own", address)
+			return fault.New(fault.Usage, "--address %s only applies with --root", address)
 		}
 		here.Facts, err = host.Read(here.Root)
 		return err
@@ -121,7 +121,7 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 		address = here.Identity.Address
 	}
 	if !address.IsValid() {
-		return fault.Hint(fault.New(fault.Usage, "a server below a root directory has no address of its own"), "give it one: --address IP")
+		return fault.Hint(fault.New(fault.Usage, "with --root, the server's address must be given"), "add --address IP")
 	}
 	here.Address = address
 	if !quorum.IsValid() && here.Identity != nil && here.IsManager() {
@@ -210,7 +210,7 @@ func (here *Host) Lock() error {
 	}
 	dir.Close()
 	if errors.Is(err, flock.ErrTaken) {
-		return fault.Hint(fault.New(fault.Busy, "another iwx-cluster-setup is at work on this server"), "wait for it, then try again")
+		return fault.Hint(fault.New(fault.Busy, "another iwx-cluster-setup is running on this server"), "wait for it to finish, then try again")
 	}
 	return err
 }

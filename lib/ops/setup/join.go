@@ -23,7 +23,7 @@ import (
 func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer, error) {
 	// Connect to the manager, and check that it is the one which made the token. This sends no
 	// secret, and changes nothing here.
-	connected := here.AnnounceIfSlow("ask the manager at " + token.Manager.String())
+	connected := here.AnnounceIfSlow("contact the manager at " + token.Manager.String())
 	ca, ahead, err := api.FetchCA(here.Ctx, token.Manager, here.Address, here.Now)
 	connected()
 	if err != nil {

@@ -43,7 +43,7 @@ func (here *Host) managerStep(id *cluster.Identity) Step {
 			}
 			again := ""
 			if here.Begun {
-				again = "# A key that an earlier, unfinished setup showed is void.\n"
+				again = "# Any key shown by an earlier, unfinished setup is invalid.\n"
 			}
 			// The output has the form of a key file.
 			if err := here.Printf(`# The recovery key of cluster %s. It opens the cluster's backups, and nothing
@@ -150,6 +150,6 @@ func (here *Host) AwaitAPI(manager netip.AddrPort) error {
 // PrintStart prints how to start the daemon if systemd does not do it.
 func (here *Host) PrintStart() {
 	if !here.EnablesUnits() {
-		here.Notef("the daemon is not started here: %s", local.QueueDaemon(here.Paths).Start)
+		here.Notef("start the daemon yourself: %s", local.QueueDaemon(here.Paths).Start)
 	}
 }

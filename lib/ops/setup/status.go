@@ -114,7 +114,7 @@ func (r *inspection) collect() error {
 	case err != nil:
 		r.add("disk", "unknown", cli.Unknown, fault.Message(err), "")
 	case f.Free < minFree:
-		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk that holds %s has %s left", r.Lib, cli.Size(int64(f.Free))), "make room: df "+r.Lib)
+		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk holding %s has only %s free", r.Lib, cli.Size(int64(f.Free))), "free up space: df "+r.Lib)
 	}
 
 	// The newest backup, and on the manager whether the daily one is overdue.
@@ -127,11 +127,11 @@ func (r *inspection) collect() error {
 	if err == nil && r.IsManager() && r.Config.Backup.Keep != 0 {
 		since, what := wait.Since(r.Backup, r.ctx.Now()), "the last backup was made %s ago"
 		if r.Backup.IsZero() {
-			since, what = wait.Since(r.Identity.SetupAt, r.ctx.Now()), "no backup was made since the setup, %s ago"
+			since, what = wait.Since(r.Identity.SetupAt, r.ctx.Now()), "no backup has been made since setup, %s ago"
 		}
-		hint := "make one now, and every day from cron: iwx-cluster-setup backup"
+		hint := "back up now, and daily from cron: iwx-cluster-setup backup"
 		if r.EnablesUnits() {
-			hint = "make one: iwx-cluster-setup backup\nsee why there was none: systemctl status " + BackupTimer + "; journalctl -u iwx-backup"
+			hint = "back up now: iwx-cluster-setup backup\nfind out why it did not run: systemctl status " + BackupTimer + "; journalctl -u iwx-backup"
 		}
 		if since > backupLate {
 			r.add("backup", "overdue", cli.Warning, fmt.Sprintf(what, cli.Age(since)), hint)
@@ -193,7 +193,7 @@ func (r *inspection) reportManager() {
 	}
 	if size, err := r.Store.KeptByNodes(r.ctx); err == nil && size > state.MaxKept {
 		r.add("changes", "large", cli.Warning, fmt.Sprintf("this manager's state is so large that each node stores up to %s of its changes, more than %s", cli.Size(size), cli.Size(state.MaxKept)),
-			"see that /var/lib/iwx has room on all nodes; put some of the sites or zones on another cluster")
+			"make sure /var/lib/iwx has enough space on all nodes; move some sites or zones to another cluster")
 	}
 	if successor, err := r.Store.Successor(r.ctx); err == nil && successor != nil {
 		state, severity := "replaced", cli.Failed
@@ -207,8 +207,8 @@ func (r *inspection) reportManager() {
 		if err != nil {
 			missing = fault.Message(err)
 		}
-		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; not known yet to: %s", AddressNames(r.Identity.Others), missing),
-			"wait for the end: iwx-cluster-setup quorum-ip "+r.Identity.Manager.Addr().String())
+		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; waiting for: %s", AddressNames(r.Identity.Others), missing),
+			"wait for it to finish: iwx-cluster-setup quorum-ip "+r.Identity.Manager.Addr().String())
 	}
 }
 
@@ -248,7 +248,7 @@ func (r *inspection) askManager(own []cli.Condition) {
 		hint := fault.HintOf(err)
 		_, ahead, fetchErr := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now)
 		if fetchErr != nil {
-			hint += "\nif the quorum IP has moved, here: iwx-cluster-setup quorum-ip NEW"
+			hint += "\nif the quorum IP has moved, run here: iwx-cluster-setup quorum-ip NEW"
 		}
 		replace("does not answer", cli.Failed, fault.Message(err), hint)
 		if fetchErr == nil {

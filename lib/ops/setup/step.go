@@ -59,7 +59,7 @@ func (here *Host) TakeSteps(steps []Step) (changed bool, err error) {
 // stateStep makes the state file, in which the next steps note what they make.
 func (here *Host) stateStep() Step {
 	return Step{
-		what: "make the state file " + here.State,
+		what: "create the state file " + here.State,
 		done: func() (bool, error) { return here.Store != nil, nil },
 		do: func() (err error) {
 			here.Store, err = state.CreateAt(here.Ctx, here.Paths)
@@ -72,7 +72,7 @@ func (here *Host) stateStep() Step {
 func (here *Host) MakeDirectories() Step {
 	dirs := []string{here.PKI, here.Attempts, here.Run}
 	return Step{
-		what: "make the directories below " + here.Lib + " and " + here.Run,
+		what: "create the directories under " + here.Lib + " and " + here.Run,
 		done: func() (bool, error) { return !slices.ContainsFunc(dirs, IsMissing), nil },
 		do: func() error {
 			for _, dir := range dirs {
@@ -105,7 +105,7 @@ func (here *Host) NoteForReset(kind, target string) error {
 func (here *Host) configStep() Step {
 	path := here.Paths.Config
 	return Step{
-		what: "write " + path + " with every key at its default",
+		what: "write " + path + " with the default settings",
 		done: func() (bool, error) { return !IsMissing(path), nil },
 		do: func() error {
 			if err := here.MakeDir(filepath.Dir(path), 0o755); err != nil {
@@ -149,7 +149,7 @@ func (here *Host) UnitStep(units ...string) Step {
 // It keeps those of an earlier run.
 func (here *Host) keysStep() Step {
 	return Step{
-		what: "make the cluster's CA, the manager's certificate and the log key in " + here.PKI,
+		what: "create the cluster's CA, the manager's certificate and the log key in " + here.PKI,
 		done: func() (bool, error) {
 			for _, load := range []func() error{
 				func() error { _, err := here.Keys.CA(); return err },

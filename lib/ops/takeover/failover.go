@@ -29,8 +29,8 @@ func (p *promotion) openNewestBackup() error {
 			p.Warnf("%s: %v", kept.Name, err)
 		}
 	}
-	return fault.Hint(fault.New(fault.Failed, "none of the %s in %s can be opened by the standby: all are from before it became that, or damaged", cli.Count(len(list), "backup", "backups"), p.Backups),
-		"if the manager still answers, there: iwx-cluster-setup backup\nelse, with the recovery key, on a server that is no member: iwx-cluster-setup restore FILE")
+	return fault.Hint(fault.New(fault.Failed, "none of the %s in %s can be opened: all predate this standby or are damaged", cli.Count(len(list), "backup", "backups"), p.Backups),
+		"if the manager is still up, run there: iwx-cluster-setup backup\notherwise, with the recovery key, on a server outside the cluster: iwx-cluster-setup restore FILE")
 }
 
 // fenceLimit limits the command that switches the manager off.
@@ -41,14 +41,14 @@ const fenceLimit = 2 * time.Minute
 func (p *promotion) fence() error {
 	command := p.backup.config.Standby.Fence
 	if command == "" {
-		err := p.Ask("the manager at %s does not answer. If it still runs, it goes on changing files and databases that are lost then. Is it switched off, or cut from the network?", p.Identity.Manager)
+		err := p.Ask("the manager at %s does not answer. If it is still running, its further changes to files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(fault.New(fault.Usage, "the manager at %s does not answer, and may still run; there is no terminal to ask on", p.Identity.Manager),
-				"if it is off for certain: iwx-cluster-setup promote --fenced")
+			err = fault.Hint(fault.New(fault.Usage, "the manager at %s does not answer but may still be running, and there is no terminal to confirm on", p.Identity.Manager),
+				"if you are sure it is off: iwx-cluster-setup promote --fenced")
 		}
 		return err
 	}
-	ended := p.AnnounceIfSlow("switch the manager off: " + command)
+	ended := p.AnnounceIfSlow("fence the manager: " + command)
 	defer ended()
 	ctx, cancel := fault.WithTimeout(p.Ctx, fenceLimit, "the fence command")
 	defer cancel()
@@ -57,8 +57,8 @@ func (p *promotion) fence() error {
 	output, err := cmd.CombinedOutput()
 	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		text := strings.Join(strings.Fields(string(output)), " ")
-		return fault.Hint(fault.New(fault.Failed, "the manager may still run: the fence command %q failed: %v: %.300s", command, fault.ExplainTimeout(ctx, err), text),
-			"switch it off by hand, then: iwx-cluster-setup promote --fenced")
+		return fault.Hint(fault.New(fault.Failed, "the manager may still be running: the fence command %q failed: %v: %.300s", command, fault.ExplainTimeout(ctx, err), text),
+			"power it off manually, then: iwx-cluster-setup promote --fenced")
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (p *promotion) checkQuorum() error {
 		return err
 	}
 	if err := vip.Usable(p.Ctx, addresses, future.Manager.Addr(), host.ProbeAddress); err != nil {
-		return fault.Hint(fmt.Errorf("the quorum IP cannot be taken over: %w", err), "%s\nif the old manager has it, switch that off", fault.HintOf(err))
+		return fault.Hint(fmt.Errorf("cannot take over the quorum IP: %w", err), "%s\nif the old manager still has it, power that server off", fault.HintOf(err))
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (u *unpacked) verify(here *setup.Host) (err error) {
 	}
 	id := u.identity
 	if id.Role != cluster.RoleManager || id.ClusterID != ca.ClusterID() || id.ClusterID != u.Manifest.ClusterID || u.head.Seq != u.Manifest.HeadSeq {
-		return fault.Hint(fmt.Errorf("%w: its parts do not belong together", backup.ErrDamaged), "take an older backup")
+		return fault.Hint(fmt.Errorf("%w: its contents are inconsistent", backup.ErrDamaged), "use an older backup")
 	}
 	return nil
 }
@@ -310,13 +310,13 @@ func serveSites(here *setup.Host) {
 	if !has || err != nil {
 		return
 	}
-	defer here.AnnounceIfSlow("make the virtual hosts of the sites")()
+	defer here.AnnounceIfSlow("create the sites' virtual hosts")()
 	tool := "iwx-site"
 	if self, err := os.Executable(); err == nil {
 		tool = filepath.Join(filepath.Dir(self), tool)
 	}
 	if out, err := exec.CommandContext(here.Ctx, tool, "sync", "--root", filepath.Join("/", here.Root), here.Identity.Name).CombinedOutput(); err != nil {
-		here.Warnf("this server does not serve the sites yet: iwx-site sync %s: %s", here.Identity.Name, strings.TrimSpace(string(out)))
+		here.Warnf("this server is not serving the sites yet: iwx-site sync %s: %s", here.Identity.Name, strings.TrimSpace(string(out)))
 	}
 }
 

@@ -106,7 +106,7 @@ func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) err
 // awaitNodes waits up to --timeout until the other nodes have connected and sent the records that the backup
 // lacks. If the time runs out, it only warns.
 func (p *promotion) awaitNodes() error {
-	p.Notef("the sites are served from here on; waiting for the other nodes")
+	p.Notef("this server now serves the sites; waiting for the other nodes")
 	var waiting []string
 	late, err := p.Wait(p.Ctx, p.known.Timeout, func() (bool, error) {
 		nodes, err := p.Store.Statuses(p.Ctx)
@@ -119,7 +119,7 @@ func (p *promotion) awaitNodes() error {
 		return len(waiting) == 0, err
 	})
 	if late {
-		p.Warnf("not connected within %s: %s; entries for these alone may be lost", cli.Duration(p.known.Timeout), strings.Join(waiting, ", "))
+		p.Warnf("not connected within %s: %s; entries that only these nodes have may be lost", cli.Duration(p.known.Timeout), strings.Join(waiting, ", "))
 		p.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waiting, " "))
 	}
 	return err
@@ -152,11 +152,11 @@ func (p *promotion) merge() error {
 	}
 	switch {
 	case recovery == nil:
-		p.Notef("no change of the cluster was lost")
+		p.Notef("no configuration changes were lost")
 	case recovery.FirstLostChange > 0 || len(recovery.Lost) > 0:
-		p.Warnf("changes of the cluster are lost: no node that could be asked has the text of %s", cli.JoinAtMost(lostRecords(recovery), 10))
+		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", cli.JoinAtMost(lostRecords(recovery), 10))
 	default:
-		p.Notef("no change of the cluster was lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
+		p.Notef("no configuration changes were lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
 	}
 	return p.enter(Merged)
 }
@@ -173,7 +173,7 @@ func (p *promotion) finish() error {
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
 	p.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	p.Notef("the old manager, once it is on: iwx-cluster-setup reset --force, there; iwx-cluster-setup(8) has the commands that make it the next standby")
+	p.Notef("when the old manager is back, run there: iwx-cluster-setup reset --force; iwx-takeover(7) explains how to make it the next standby")
 	if err := p.enter(Done); err != nil {
 		return err
 	}

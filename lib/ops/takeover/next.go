@@ -120,13 +120,13 @@ func after(last Action, steps ...Step) Step {
 func nextInSwitchover(f Facts) Step {
 	switch {
 	case f.Missed:
-		return refuse("run it again: iwx-cluster-setup promote", "the manager does not answer any more")
+		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped answering")
 	case f.Fenced:
-		return refuse("to have it hand over: iwx-cluster-setup promote\nif it does not work any more, first, there: poweroff",
-			"the manager at %s answers, so it is not off; two managers would each change the cluster in their own way", f.Manager)
+		return refuse("for a switchover: iwx-cluster-setup promote\nif the manager is broken, first run there: poweroff",
+			"the manager at %s answers, so it is not off; a cluster must never have two managers", f.Manager)
 	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
-		return refuse("see whether it has, on the manager: iwx-node show "+f.Name+"\nto copy them now, and to go on then: iwx-cluster-setup promote --force",
-			"this server has not copied all files of the sites once, which can take hours")
+		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-cluster-setup promote --force",
+			"this server has not finished its first copy of the site files, which can take hours")
 	}
 	return after(f.Last,
 		step(CheckHost, "the manager answers, so this is a switchover"),
@@ -168,15 +168,15 @@ func nextInFailover(f Facts) Step {
 // judgeMirror refuses a failover without Force if the mirror may lack files: it is incomplete or old, or the
 // manager last answered more than longSilent ago.
 func judgeMirror(f Facts) Step {
-	const force = "\nto go on with what there is: iwx-cluster-setup promote --force"
+	const force = "\nto continue with the data that is here: iwx-cluster-setup promote --force"
 	silent := wait.Since(f.Seen, f.Now)
 	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || standby.IsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
 	switch {
 	case silent > longSilent && !f.Force:
-		return refuse("see on the other nodes when it last answered: iwx-cluster-setup status"+force,
-			"the manager last answered this server %s ago; if it worked for longer, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
+		return refuse("check on the other nodes when it last answered: iwx-cluster-setup status"+force,
+			"the manager last answered this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
 	case lacks && !f.Force:
-		return refuse("see whether the file system of the mirror is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())
+		return refuse("check that the mirror's file system is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())
 	case lacks:
 		return Step{Action: CheckHost, Reason: "--force accepts the mirror", Warning: f.describeFiles()}
 	}
@@ -194,11 +194,11 @@ func (f Facts) behind() time.Duration {
 func (f Facts) describeFiles() string {
 	switch {
 	case len(f.Spec.Shares) == 0:
-		return "the files of the sites are on the external server"
+		return "the site files are on the external server"
 	case f.Mirror.LastFullCopy.IsZero():
-		return "files of sites are missing: the first run of the mirror never ended"
+		return "site files are missing: the first run of the mirror never finished"
 	}
-	text := "files of sites as of " + stamp(f.Mirror.LastFullCopy)
+	text := "site files as of " + stamp(f.Mirror.LastFullCopy)
 	if slices.Equal(f.Spec.Shares, []string{mailserver.Mailboxes}) {
 		text = "mailboxes as of " + stamp(f.Mirror.LastFullCopy)
 	}
@@ -229,12 +229,12 @@ func nextRestore(f restoreFacts) Step {
 	case f.Here != nil && (f.Here.Role != cluster.RoleManager || f.Here.ClusterID != f.Was.ClusterID):
 		hint := "restore it on another server, or undo the setup of this one: iwx-cluster-setup reset"
 		if f.Doomed {
-			hint += "\nbefore that, put the backup elsewhere, since it would go, too: cp " + f.File + " /root/"
+			hint += "\nreset would delete the backup, so copy it first: cp " + f.File + " /root/"
 		}
-		return refuse(hint, "this server is %s, and the backup is of %s", setup.Describe(f.Here), setup.Describe(f.Was))
+		return refuse(hint, "this server is %s, but the backup is of %s", setup.Describe(f.Here), setup.Describe(f.Was))
 	case f.Here != nil && f.Phase == "" && !f.Force:
-		return refuse("give up its state and go back to the backup: iwx-cluster-setup restore --force",
-			"this server is the manager of this cluster already, at entry %d; the backup ends at %d", f.Head, f.End)
+		return refuse("discard its state and go back to the backup: iwx-cluster-setup restore --force",
+			"this server is already the manager of this cluster, at entry %d; the backup ends at %d", f.Head, f.End)
 	case f.Last == "":
 		return step(CheckHost, "this server must meet the requirements of a manager")
 	case f.DryRun:

@@ -134,8 +134,8 @@ func (p *promotion) unlock() {
 func (p *promotion) readStandby() (err error) {
 	p.key, err = standby.Key(p.StandbyKey).Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return fault.Hint(fault.New(fault.Failed, "node %s is not the standby: it has neither the key that opens the backups, nor the files of the sites", p.Identity.Name),
-			"on the standby: iwx-cluster-setup promote\nwithout one, with the recovery key, on a server that is no member: iwx-cluster-setup restore FILE")
+		return fault.Hint(fault.New(fault.Failed, "node %s is not the standby: it has neither the backup key nor the site files", p.Identity.Name),
+			"on the standby: iwx-cluster-setup promote\nif there is none, use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 	}
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func (p *promotion) readStandby() (err error) {
 	}
 	spec := standby.Of(saved.Desired.Items)
 	if spec == nil {
-		return fault.New(fault.Failed, "node %s is the standby no more", p.Identity.Name)
+		return fault.New(fault.Failed, "node %s is no longer the standby", p.Identity.Name)
 	}
 	spec.Directory = filepath.Join("/", p.Root, spec.Directory)
 	p.known.Spec, p.known.Seen = *spec, contact.AnsweredAt
@@ -235,7 +235,7 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 		return false, p.Ctx.Err()
 	}
 	if cluster.ReasonOf(err) != "" {
-		return false, fault.Hint(fmt.Errorf("the manager at %s answers, and refuses this server: %w", p.Identity.Manager, err), "%s", fault.HintOf(err))
+		return false, fault.Hint(fmt.Errorf("the manager at %s answers, but refuses this server: %w", p.Identity.Manager, err), "%s", fault.HintOf(err))
 	}
 	return err == nil, nil
 }
@@ -253,7 +253,7 @@ func (p *promotion) openBackup(path string) error {
 	}
 	if u.identity.ClusterID != p.Identity.ClusterID {
 		u.close()
-		return errors.New("it is of another cluster of that name")
+		return errors.New("it belongs to another cluster with the same name")
 	}
 	p.backup, p.held = u, append(p.held, u.close)
 	return nil
@@ -288,7 +288,7 @@ func (p *promotion) checkHost() (err error) {
 func (p *promotion) describe() error {
 	data := p.known.describeFiles()
 	if at := p.known.Mirror.Replica; !at.IsZero() {
-		data += "; the replica of the databases had everything at " + stamp(at) + ", and has what it has received since"
+		data += "; the database replica was up to date at " + stamp(at) + ", and may have received more since"
 	}
 	switch {
 	case p.IsManager():
@@ -316,7 +316,7 @@ func (p *promotion) stopDaemon() error {
 		return err
 	}
 	p.held = append(p.held, func() { lock.Close() })
-	const step = "stop the change of sites that runs here"
+	const step = "stop the site change that is running here"
 	defer p.AnnounceIfSlow(step)()
 	ctx, cancel := fault.WithTimeout(p.Ctx, attempt.KillAfter+time.Minute, step)
 	defer cancel()
@@ -375,6 +375,6 @@ func (p *promotion) dropOwnSettings() error {
 	if err := os.Rename(path, path+".old"); err != nil {
 		return err
 	}
-	p.Notef("the manager had no iwx.toml, so the defaults apply; this server's is now %s.old", path)
+	p.Notef("the manager had no iwx.toml, so the defaults apply; this server's file is now %s.old", path)
 	return atomicfile.SyncDir(filepath.Dir(path))
 }

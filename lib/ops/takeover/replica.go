@@ -21,7 +21,7 @@ import (
 // time in the state of the mirror. With managerStopped, it also fails if the manager's MariaDB still takes
 // writes. hasReplica is false, without an error, if the databases do not move with the manager.
 func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
-	defer p.AnnounceIfSlow("wait until the replica has all writes of the sites")()
+	defer p.AnnounceIfSlow("wait for the database replica to catch up")()
 	asked := p.Now()
 	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
 		return p.client.Mirror(p.Ctx, p.recipient, share, false)
@@ -38,7 +38,7 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 		return current, err
 	}
 	if managerStopped && !primary.ReadOnly() {
-		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still takes writes"), "see why, there: journalctl -u iwx-queued")
+		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still accepts writes"), "on the manager: journalctl -u iwx-queued")
 	}
 	p.known.Mirror.Replica = asked
 	return true, p.known.Mirror.Write(p.known.Spec.Directory)
@@ -51,11 +51,11 @@ func (p *promotion) checkReplica() (err error) {
 		return nil
 	}
 	if p.known.Force && p.Ctx.Err() == nil {
-		p.Warnf("the databases may not come along: %s", fault.Message(err))
+		p.Warnf("the databases may not be carried over: %s", fault.Message(err))
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "the manager goes on, since the databases would not come along: %s", fault.Message(err)),
-		"%s\nor go on with the dumps: on the manager: iwx-site snapshot; then here: iwx-cluster-setup promote --force", fault.HintOf(err))
+	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
+		"%s\nor use dumps instead: on the manager: iwx-site snapshot; then here: iwx-cluster-setup promote --force", fault.HintOf(err))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
@@ -86,9 +86,9 @@ func (p *promotion) promoteReplica() *databases {
 	wasReplica, err := database.ReplicaOf(p.Server).Promote(p.Ctx, p.known.Force)
 	switch {
 	case wasReplica && err == nil:
-		p.Notef("the replica of the databases is the primary now")
+		p.Notef("the database replica is now the primary")
 	case wasReplica:
-		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto go on without what it has not applied: iwx-cluster-setup promote --force")
+		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto continue without the unapplied changes: iwx-cluster-setup promote --force")
 	case err != nil && !d.current.IsZero():
 		d.failed = fault.Hint(err, "%s\nthen: iwx-cluster-setup promote", fault.HintOf(err))
 	}
@@ -129,7 +129,7 @@ func (d *databases) keepLaterDumps() {
 			continue
 		}
 		if _, err := database.KeepDump(d.Root, s); err != nil {
-			d.Warnf("the next dump of database %s replaces the last one of the old manager: %s", s.Database, fault.Message(err))
+			d.Warnf("the next dump of database %s will overwrite the old manager's last one: %s", s.Database, fault.Message(err))
 		}
 	}
 }
@@ -148,21 +148,21 @@ func (d *databases) report() {
 		}
 	}
 	if slices.Sort(later); later != nil {
-		why := "MariaDB here was no replica"
+		why := "this server's MariaDB was not a replica"
 		if !d.current.IsZero() {
-			why = "the replica last had everything at " + stamp(d.current)
+			why = "the replica was last up to date at " + stamp(d.current)
 		}
-		d.Warnf("%s; the last dump may have more than the database of: %s", why, cli.JoinAtMost(later, 10))
-		d.Hint("to load it beside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; it also stays in the site's directory, as database_TIME.sql")
+		d.Warnf("%s; the last dump may be newer than the database of: %s", why, cli.JoinAtMost(later, 10))
+		d.Hint("to load it alongside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
 	}
 	if d.failed != nil {
-		d.Warnf("the replica of the databases is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))
+		d.Warnf("the database replica is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))
 		d.Hint(fault.HintOf(d.failed))
 	}
 	d.reportDatabases(d.sites())
 	if d.listErr != nil {
-		d.Warnf("cannot read which sites have a database, so some may lack theirs, or have a later dump: %s", fault.Message(d.listErr))
-		d.Hint("see which lack theirs: iwx-site recover --all --dry-run")
+		d.Warnf("cannot read which sites have a database, so some databases may be missing or older than their dumps: %s", fault.Message(d.listErr))
+		d.Hint("list the missing ones: iwx-site recover --all --dry-run")
 	}
 }
 
@@ -184,10 +184,10 @@ func (d *databases) reportDatabases(sites []*site.Site) {
 	for i, s := range lost {
 		names[i] = s.Domain
 	}
-	d.Warnf("without their database: %s", cli.JoinAtMost(names, 10))
+	d.Warnf("the database is missing for: %s", cli.JoinAtMost(names, 10))
 	if err != nil {
 		d.Notef("%s", fault.Message(err))
 		d.Hint(fault.HintOf(err))
 	}
-	d.Notef("hint: to bring back the last dumps: iwx-site recover --all")
+	d.Notef("hint: to restore the last dumps: iwx-site recover --all")
 }

@@ -68,12 +68,14 @@ func Restore(here *setup.Host, file io.Reader, key string, o RestoreOptions) err
 	created := stamp(u.Manifest.Created)
 	return run(&r.known.Last, func() Step { return nextRestore(r.known) }, map[Action]func() error{
 		CheckHost: r.checkHost, Install: r.install, Finish: r.finish,
-		Confirm: func() error { return here.Ask("replace the state of %s by that of %s?", here.Description(), created) },
+		Confirm: func() error {
+			return here.Ask("replace the state of %s with the backup of %s?", here.Description(), created)
+		},
 		Describe: func() error {
 			return here.Printf("would become %s, as of %s, at entry %d\n", setup.Describe(u.identity), created, u.head.Seq)
 		},
 		Recheck: func() error {
-			here.Notef("this backup is restored already")
+			here.Notef("this backup has already been restored")
 			return r.startUnits()
 		},
 	})
@@ -118,7 +120,7 @@ func (r *restore) checkHost() error {
 	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
 	err := r.RequireChecks(s, r.known.Ignore)
 	if err == nil && r.backup.hasOwnSettings(r.Host) {
-		r.Warnf("the manager had no iwx.toml and used the defaults; this server's %s stays in force", r.Paths.Config)
+		r.Warnf("the manager had no iwx.toml and used the defaults; this server's %s stays in effect", r.Paths.Config)
 	}
 	return err
 }
@@ -153,10 +155,10 @@ func (r *restore) finish() error {
 	if err != nil {
 		return err
 	}
-	r.Notef("this server is now %s, as of %s: %s in the queue, and from here on epoch %d",
+	r.Notef("this server is now %s, as of %s: %s in the queue, continuing in epoch %d",
 		r.Description(), stamp(r.backup.Manifest.Created), cli.Count(r.known.End, "record", "records"), epoch)
 	if r.ShortName() != r.Identity.Name {
-		r.Notef("its name in the cluster stays that of the lost manager, %s, which the zones have", r.Identity.Name)
+		r.Notef("it keeps the lost manager's name in the cluster, %s, which the DNS zones use", r.Identity.Name)
 	}
 	r.PrintStart()
 	nodes, err := r.Store.Members(r.Ctx)
@@ -164,7 +166,7 @@ func (r *restore) finish() error {
 		return err
 	}
 	if len(nodes) > 0 {
-		r.Notef("a node that has later entries than these is now 'diverged', and runs nothing")
+		r.Notef("any node with newer entries is now 'diverged' and runs nothing")
 		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or give them up: iwx-queue accept")
 		r.Hint("remove each node that is lost too: iwx-node delete " + nodes[0].Name)
 	}

@@ -45,7 +45,7 @@ func (p *promotion) serve() error {
 	p.closeHandover()
 	_, err = p.TakeSteps([]setup.Step{p.UnitStep(units...)}) // last, as systemd's reload is slow
 	if err == nil && !p.QueueDaemon().Runs() {
-		err = fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued does not run, and the other nodes cannot connect"),
+		err = fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued is not running, so the other nodes cannot connect"),
 			"%s\nthen: iwx-cluster-setup promote", p.QueueDaemon().Hint())
 	}
 	return err
@@ -96,7 +96,7 @@ func (p *promotion) holdClients(balancing *lb.Setup) (release func()) {
 	const ssh = 22
 	_ = vip.Hold(p.Ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
 	return func() {
-		defer p.AnnounceIfSlow("wait until the engine balances")()
+		defer p.AnnounceIfSlow("wait for the load balancer")()
 		ctx, cancel := context.WithTimeout(p.Ctx, engineLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return p.balances(), nil })
@@ -153,6 +153,6 @@ func (p *promotion) takeAddresses(profile converge.Document) error {
 	if err := p.checkQuorum(); err != nil {
 		return err
 	}
-	p.Notef("%s; iwx-queued tries again", fault.Message(fmt.Errorf("not all addresses are here: %w", takeErr)))
+	p.Notef("%s; iwx-queued will retry", fault.Message(fmt.Errorf("not all addresses could be taken over: %w", takeErr)))
 	return nil
 }

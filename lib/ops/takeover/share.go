@@ -63,7 +63,7 @@ func (p *promotion) takeShares() error {
 		return nil
 	}
 	if err := systemd.EnableNow(p.Ctx, mounts...); err != nil {
-		return fault.Hint(fmt.Errorf("the files of the sites: %w", err), "fix the cause, then: iwx-cluster-setup promote")
+		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (p *promotion) unmountShares() error {
 			err = journal.End(p.Ctx, item)
 		}
 		if err != nil {
-			return fault.Hint(err, "end what uses it, then: iwx-cluster-setup promote")
+			return fault.Hint(err, "stop whatever is using it, then: iwx-cluster-setup promote")
 		}
 	}
 	return nil

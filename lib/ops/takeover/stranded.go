@@ -35,7 +35,7 @@ func ListStrandedFiles(here *setup.Host) error {
 	copied, now, count := cluster.TimeFromMillis(nodes[i].Status.Mirror.LastFullCopy), here.Now(), 0
 	shares := []string{mailserver.Mailboxes}
 	if config, err := conf.Load(here.Ctx, here.Paths.Config); err != nil {
-		here.Warnf("cannot look for files of sites that the standby does not have: %v", err)
+		here.Warnf("cannot look for site files that the standby does not have: %v", err)
 	} else if config.Storage.Server == "" {
 		shares = append(shares, config.Storage.Paths()...)
 	}
@@ -60,7 +60,7 @@ func ListStrandedFiles(here *setup.Host) error {
 		}
 	}
 	if count > 0 {
-		here.Warnf("%s changed here after %s, when %s last copied all; they stay here", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
+		here.Warnf("%s changed here after %s, when %s made its last full copy; they remain on this server", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (p *promotion) lockMirror() (err error) {
 	if p.recipient, err = backup.Recipient(p.key); err != nil {
 		return err
 	}
-	done := p.AnnounceIfSlow("wait until the daemon has copied the files of the sites")
+	done := p.AnnounceIfSlow("wait for the current run of the mirror")
 	err = wait.Until(p.Ctx, wait.Every(time.Second), func() (bool, error) {
 		lock, err := standby.Lock(p.known.Spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
@@ -65,7 +65,7 @@ func (p *promotion) copy(what string) (err error) {
 		return p.client.Mirror(ctx, p.recipient, share, full)
 	}}
 	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {
-		err = fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "see whether there is room: df "+p.known.Spec.Directory))
+		err = fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory))
 	}
 	return err
 }
@@ -76,15 +76,15 @@ func (p *promotion) copyMost() error {
 	var took time.Duration
 	for range 2 {
 		began := p.Now()
-		if err := p.copy("copy the files of the sites"); err != nil {
+		if err := p.copy("copy the site files"); err != nil {
 			return err
 		}
 		if took = p.Now().Sub(began); took <= longCopy {
 			return nil
 		}
 	}
-	return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: to copy only what has changed took %s, more than %s; the manager goes on", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
-		"when fewer files change and the servers have less to do: iwx-cluster-setup promote")
+	return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: copying only the changes took %s, more than %s; the manager keeps serving", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
+		"try again at a quieter time: iwx-cluster-setup promote")
 }
 
 // stopManager asks the manager to stop serving, and unpacks its last backup.
@@ -93,7 +93,7 @@ func (p *promotion) stopManager() error {
 	if err != nil {
 		return err
 	}
-	p.Notef("the manager hands over; visitors wait")
+	p.Notef("the manager is handing over; visitors have to wait")
 	name := p.Shelf().Path(p.Shelf().Name(at)) // if this run is killed later, the next one begins with it
 	conn, err := p.client.Switch(p.Ctx, p.recipient)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p *promotion) stopManager() error {
 	}
 	if p.handover, err = p.receiveLastBackup(conn, name); err != nil {
 		conn.Close()
-		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "see whether there is room: df "+p.Backups+"\nthen: iwx-cluster-setup promote"))
+		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "check the free space: df "+p.Backups+"\nthen: iwx-cluster-setup promote"))
 	}
 	return p.openBackup(name)
 }
@@ -135,7 +135,7 @@ func (p *promotion) copyRest() error {
 	}
 	if p.replica {
 		if _, err := p.awaitReplica(true); err != nil {
-			return fault.Hint(err, "%s\nthe manager goes on; then: iwx-cluster-setup promote", fault.HintOf(err))
+			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", fault.HintOf(err))
 		}
 	}
 	if p.backup.config.Storage.Server != "" {
@@ -148,8 +148,8 @@ func (p *promotion) copyRest() error {
 // so that the next run, if this one is killed, need not ask whether the manager is off.
 func (p *promotion) release() error {
 	if err := p.handover.Take(); err != nil {
-		return fault.Hint(fmt.Errorf("the manager at %s has not said whether it ended: %w", p.Identity.Manager, err),
-			"iwx-cluster-setup promote\nif that asks whether the manager is off, see there: iwx-cluster-setup status")
+		return fault.Hint(fmt.Errorf("the manager at %s did not confirm the handover: %w", p.Identity.Manager, err),
+			"iwx-cluster-setup promote\nif that asks whether the manager is off, check on the manager: iwx-cluster-setup status")
 	}
 	p.known.Mirror.Ended = p.Now()
 	_ = p.known.Mirror.Write(p.known.Spec.Directory) // without it, the next run asks whether the manager is off

@@ -41,29 +41,29 @@ type metrics struct {
 
 func newMetrics() metrics {
 	return metrics{
-		info:     gauge("info", "The cluster, and the version of iwx on the manager. Always 1.", "cluster", "version"),
-		records:  counter("queue_records_total", "Records in the log of the command queue."),
-		attempts: counter("attempts_total", "Runs of entries of the queue, on all nodes."),
+		info:     gauge("info", "Cluster name and the manager's iwx version. Always 1.", "cluster", "version"),
+		records:  counter("queue_records_total", "Records in the command queue's log."),
+		attempts: counter("attempts_total", "Attempts to run queue entries, across all nodes."),
 
-		state:       gauge("node_state", "The state of a node's queue, as iwx-node status has it. Always 1.", "node", "state"),
-		pending:     gauge("node_pending_records", "Records of the log that a node has to replay.", "node"),
+		state:       gauge("node_state", "State of a node's queue, as shown by iwx-node status. Always 1.", "node", "state"),
+		pending:     gauge("node_pending_records", "Log records that a node has yet to replay.", "node"),
 		seen:        gauge("node_last_seen_timestamp_seconds", "When the manager last heard from a node.", "node"),
-		failed:      gauge("node_failed_attempts", "Failed attempts at the entry at which a node has halted.", "node"),
-		conditions:  gauge("conditions", "What a server has, by how much it needs attention: ok, warning, unknown or failed.", "server", "kind", "severity"),
-		certificate: gauge("certificate_expiry_timestamp_seconds", "When the certificate expires with which a server takes part in the cluster.", "server"),
-		mirror:      gauge("mirror_timestamp_seconds", "When the last complete copy of the shares on the standby began.", "server"),
-		backup:      gauge("backup_timestamp_seconds", "When the manager made its last backup."),
-		snapshot:    gauge("snapshot_timestamp_seconds", "When the last snapshot of the sites' files began."),
+		failed:      gauge("node_failed_attempts", "Failed attempts at the entry that has halted a node.", "node"),
+		conditions:  gauge("conditions", "Number of a server's conditions, by kind and severity: ok, warning, unknown or failed.", "server", "kind", "severity"),
+		certificate: gauge("certificate_expiry_timestamp_seconds", "When a server's cluster certificate expires.", "server"),
+		mirror:      gauge("mirror_timestamp_seconds", "When the standby's last complete copy of the shares started.", "server"),
+		backup:      gauge("backup_timestamp_seconds", "When the manager's state was last backed up."),
+		snapshot:    gauge("snapshot_timestamp_seconds", "When the last successful snapshot started."),
 		verify:      gauge("verify_timestamp_seconds", "When the snapshots were last verified."),
 
-		balancer:    gauge("lb_up", "Whether iwx-lb daemon answers, and its engine has what it should."),
-		up:          gauge("lb_server_up", "Whether a server works, by its checks.", "service", "server"),
-		weight:      gauge("lb_server_weight", "Weight of a server in the engine; 0: it gets no new connections.", "service", "server"),
+		balancer:    gauge("lb_up", "Whether iwx-lb daemon is running and its engine matches the configuration."),
+		up:          gauge("lb_server_up", "Whether a server passes its health checks.", "service", "server"),
+		weight:      gauge("lb_server_weight", "A server's weight in the engine; at 0 it gets no new connections.", "service", "server"),
 		checked:     gauge("lb_check_timestamp_seconds", "When a server was last checked.", "service", "server"),
 		checkTime:   gauge("lb_check_duration_seconds", "How long the last check of a server took.", "service", "server"),
 		connections: gauge("lb_connections", "Established connections to a server.", "service", "server"),
-		otherConns:  gauge("lb_other_connections", "Connections to a server that open or close.", "service", "server"),
-		sessions:    counter("lb_sessions_total", "Connections that a server got; of HTTP without TLS, HAProxy counts the requests.", "service", "server"),
+		otherConns:  gauge("lb_other_connections", "Connections to a server that are opening or closing.", "service", "server"),
+		sessions:    counter("lb_sessions_total", "Connections sent to a server; for plain HTTP, HAProxy counts requests.", "service", "server"),
 	}
 }
 

@@ -55,7 +55,7 @@ type endpoint struct {
 func newEndpoint(c *cli.Context, server *local.Server, registry *prometheus.Registry, log *slog.Logger) (*endpoint, error) {
 	settings, keys := server.Config.Metrics, pki.Store{Dir: server.PKI}
 	if settings.Token == "" && settings.ClientCA == "" {
-		return nil, fault.Hint(fault.New(fault.Config, "metrics.listen is set in %s, and neither metrics.token nor metrics.client_ca: everybody could read the metrics", server.Paths.Config), "man iwx-metrics")
+		return nil, fault.Hint(fault.New(fault.Config, "metrics.listen is set in %s without metrics.token or metrics.client_ca: anyone could read the metrics", server.Paths.Config), "man iwx-metrics")
 	}
 	e := &endpoint{at: settings.Listen, log: log, metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError)})}
 	e.tls = &tls.Config{
@@ -77,7 +77,7 @@ func newEndpoint(c *cli.Context, server *local.Server, registry *prometheus.Regi
 		}
 		e.tls.ClientCAs, e.tls.ClientAuth = x509.NewCertPool(), tls.VerifyClientCertIfGiven
 		if !e.tls.ClientCAs.AppendCertsFromPEM(text) {
-			return nil, fault.New(fault.Config, "metrics.client_ca: %s has no certificate in PEM", path)
+			return nil, fault.New(fault.Config, "metrics.client_ca: %s contains no PEM certificate", path)
 		}
 	}
 	return e, nil
@@ -88,10 +88,10 @@ func newEndpoint(c *cli.Context, server *local.Server, registry *prometheus.Regi
 func readToken(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return "", fault.Hint(fmt.Errorf("metrics.token: %w", err), "make one: (umask 077; openssl rand -hex 32 >%s)", path)
+		return "", fault.Hint(fmt.Errorf("metrics.token: %w", err), "create one: (umask 077; openssl rand -hex 32 >%s)", path)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return "", fault.Hint(fault.New(fault.Config, "metrics.token: others than its owner can read %s", path), "chmod 600 %s", path)
+		return "", fault.Hint(fault.New(fault.Config, "metrics.token: other users can read %s", path), "chmod 600 %s", path)
 	}
 	text, err := os.ReadFile(path)
 	token := strings.TrimSpace(string(text))
@@ -105,7 +105,7 @@ func readToken(path string) (string, error) {
 func (e *endpoint) run(ctx context.Context) error {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", e.at)
 	if err != nil {
-		return fault.Hint(fmt.Errorf("metrics.listen: %w", err), "see who has the port: ss -ltnp")
+		return fault.Hint(fmt.Errorf("metrics.listen: %w", err), "find the process that uses the port: ss -ltnp")
 	}
 	server := &http.Server{
 		Handler: panics.Handler(e.log, e), TLSConfig: e.tls, ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug), // strangers cause most errors
@@ -157,7 +157,7 @@ func scrapeText(ca, cluster string, settings conf.Metrics) string {
 	login := "    authorization: {credentials_file: /etc/prometheus/iwx.token} # a copy of " + settings.Token + "\n"
 	files := ""
 	if settings.Token == "" {
-		login, files = "", "      cert_file: /etc/prometheus/iwx.crt # by an authority in "+settings.ClientCA+"\n      key_file: /etc/prometheus/iwx.key\n"
+		login, files = "", "      cert_file: /etc/prometheus/iwx.crt # issued by a CA in "+settings.ClientCA+"\n      key_file: /etc/prometheus/iwx.key\n"
 	}
 	return fmt.Sprintf(`scrape_configs:
   - job_name: iwx

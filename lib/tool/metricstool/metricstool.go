@@ -29,15 +29,15 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-metrics",
-		Summary:  "show the state of the cluster to Prometheus",
+		Summary:  "export cluster metrics to Prometheus",
 		Grammar:  func() any { return &grammar{} },
 		Examples: map[string]string{"": "systemctl enable --now iwx-metrics\niwx-metrics --once\niwx-metrics --scrape-config"},
 	}
 }
 
 type grammar struct {
-	Once         bool `xor:"what" help:"Print the metrics, and exit."`
-	ScrapeConfig bool `xor:"what" help:"Print the settings with which Prometheus reads them, and exit."`
+	Once         bool `xor:"what" help:"Print the metrics and exit."`
+	ScrapeConfig bool `xor:"what" help:"Print a scrape configuration for prometheus.yml and exit."`
 }
 
 // Daemon implements cli.Daemon.
@@ -54,7 +54,7 @@ func (g *grammar) Run(c *cli.Context) error {
 	if err != nil {
 		return daemon.StartError(err)
 	}
-	if err := server.CheckManager("the metrics of the cluster are on its manager"); err != nil {
+	if err := server.CheckManager("only the manager exports metrics"); err != nil {
 		return fault.WithCode(err, fault.Config) // a restart does not help
 	}
 	registry := prometheus.NewRegistry()

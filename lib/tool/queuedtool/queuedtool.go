@@ -10,14 +10,14 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-queued",
-		Summary:  "serve the command queue, or replay it",
+		Summary:  "serve the command queue on the manager, or replay it on a node",
 		Grammar:  func() any { return &grammar{} },
 		Examples: map[string]string{"": "systemctl enable --now iwx-queued\niwx-queued --once"},
 	}
 }
 
 type grammar struct {
-	Once bool `help:"Node: replay what is due, report it and exit; for cron."`
+	Once bool `help:"On a node: run the pending entries, report the results and exit (for cron)."`
 }
 
 // Daemon implements cli.Daemon.

@@ -27,7 +27,7 @@ func TestHung(t *testing.T) {
 	}
 	r.done("web2", 1)
 	r.hang("web1", 1, true)
-	const why = `over its time for 2\ds; pid 12524 touch cannot be killed, state D`
+	const why = `past its time limit for 2\ds; pid 12524 touch cannot be killed, state D`
 	for _, tt := range []struct {
 		args   string
 		code   int

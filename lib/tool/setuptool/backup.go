@@ -14,8 +14,8 @@ import (
 )
 
 type backupVerb struct {
-	File  string `arg:"" optional:"" complete:"file" help:"File to write; - for standard output. Without it, one more of the daily backups."`
-	Force bool   `help:"Replace the file if it is there."`
+	File  string `arg:"" optional:"" complete:"file" help:"Output file, or - for standard output (default: add a daily backup)."`
+	Force bool   `help:"Overwrite the file if it exists."`
 }
 
 // Run writes a backup of state, keys and settings as of one moment, while the
@@ -29,15 +29,15 @@ func (v *backupVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if !here.IsManager() {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager has a state to back up", here.Description()),
-			"do it on the manager, at %s", here.Identity.Manager.Addr())
+		return fault.Hint(fault.New(fault.Failed, "this server is %s; only the manager can be backed up", here.Description()),
+			"run this on the manager, at %s", here.Identity.Manager.Addr())
 	}
 	if v.File == "" {
 		return here.BackUpDaily()
 	}
 	if v.File == "-" {
 		if c.IsTerminal(c.Stdout) {
-			return fault.Hint(fault.New(fault.Usage, "a backup is not for a terminal"), "iwx-cluster-setup backup FILE")
+			return fault.Hint(fault.New(fault.Usage, "refusing to write a backup to a terminal"), "iwx-cluster-setup backup FILE")
 		}
 		return here.BackUp(func(b setup.Backup) (string, error) {
 			_, stdout, _ := c.Streams()
@@ -70,7 +70,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	case !info.Mode().IsRegular():
 		return fault.Hint(fault.New(fault.Usage, "%s is not a regular file", v.File), "iwx-cluster-setup backup - >%s", v.File)
 	case !v.Force:
-		return fault.Hint(fault.New(fault.Failed, "%s is there already", v.File), "choose another name, or replace it with --force")
+		return fault.Hint(fault.New(fault.Failed, "%s already exists", v.File), "choose another name, or overwrite it with --force")
 	}
 	return here.BackUp(func(b setup.Backup) (string, error) {
 		return v.File, backup.WriteFile(path, b.Recipients, b.Manifest, b.Files)

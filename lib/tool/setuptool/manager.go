@@ -11,11 +11,11 @@ import (
 )
 
 type managerVerb struct {
-	QuorumIP ip       `name:"quorum-ip" required:"" placeholder:"IP" complete:"address" help:"Address of this server that the nodes reach it by."`
-	Name     string   `placeholder:"NAME" help:"Name of the cluster; without it, the host name."`
-	Address  ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, beside the quorum IP."`
-	Ignore   []string `placeholder:"CHECK" complete:"check" help:"Go on although this check fails."`
-	DryRun   bool     `help:"Make the checks, print what would be done, and do nothing."`
+	QuorumIP ip       `name:"quorum-ip" required:"" placeholder:"IP" complete:"address" help:"Floating address at which nodes reach the manager."`
+	Name     string   `placeholder:"NAME" help:"Cluster name (default: the host name)."`
+	Address  ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, as distinct from the quorum IP."`
+	Ignore   []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
+	DryRun   bool     `help:"Run the checks and show what would be done, without doing it."`
 }
 
 // Run makes this server the manager of a new cluster. Only the recovery key goes to standard
@@ -37,10 +37,10 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		}
 	} else if existing.Role != id.Role || existing.ClusterName != id.ClusterName || existing.Manager.Addr() != id.Manager.Addr() {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become %s", here.Description(), setup.Describe(id)),
-			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
+			"show its setup: iwx-cluster-setup status\nundo its setup: iwx-cluster-setup reset")
 	} else if existing.Manager != id.Manager {
-		return fault.Hint(fault.New(fault.Failed, "this server is %s, and %s says port %d", here.Description(), here.Paths.Config, id.Manager.Port()),
-			"the nodes know the manager by its port: set [cluster] port to %d again", existing.Manager.Port())
+		return fault.Hint(fault.New(fault.Failed, "this server is %s, but %s sets port %d", here.Description(), here.Paths.Config, id.Manager.Port()),
+			"the nodes connect to the original port: set [cluster] port back to %d", existing.Manager.Port())
 	}
 	steps := here.ManagerSteps(id)
 	if v.DryRun {
@@ -63,14 +63,14 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		here.Notef("already %s", here.Description())
 		return nil
 	case before != nil:
-		here.Notef("the setup was not complete; it is now")
+		here.Notef("finished the incomplete setup")
 		return nil
 	}
 	here.Notef("this server is now %s", here.Description())
 	if name, why := here.Engine(here.Ctx); why != nil {
-		here.Notef("%s balances services: %v", name, why)
+		here.Notef("the load balancing engine is %s: %v", name, why)
 	} else {
-		here.Notef("%s balances services", name)
+		here.Notef("the load balancing engine is %s", name)
 	}
 	here.PrintStart()
 	here.Notef("next, for each node: iwx-node add NAME")

@@ -19,10 +19,10 @@ import (
 )
 
 type nodeVerb struct {
-	File    string   `arg:"" optional:"" complete:"file" help:"File that holds the token; - for standard input. Without it, the token is asked for."`
+	File    string   `arg:"" optional:"" complete:"file" help:"File containing the token, or - for standard input (default: prompt for it)."`
 	Address ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address."`
-	Ignore  []string `placeholder:"CHECK" complete:"check" help:"Go on although this check fails, here or on the manager."`
-	DryRun  bool     `help:"Make the checks, print what would be done, and do nothing."`
+	Ignore  []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails, here or on the manager."`
+	DryRun  bool     `help:"Run the checks and show what would be done, without doing it."`
 }
 
 // Run joins the cluster of the token.
@@ -36,7 +36,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	}
 	if here.Identity != nil && here.Identity.Role != cluster.RoleNode {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", here.Description()),
-			"see its setup: iwx-cluster-setup status\nundo that: iwx-cluster-setup reset")
+			"show its setup: iwx-cluster-setup status\nundo its setup: iwx-cluster-setup reset")
 	}
 	var token *join.Token // nil: ask for it later
 	if v.File != "" {
@@ -58,8 +58,8 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 			return err
 		}
 		if token != nil && token.Pin != pki.PinOf(root) {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, and the token is for another cluster, at %s", here.Description(), token.Manager),
-				"leave the one before joining the other: iwx-cluster-setup reset")
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, but the token is for another cluster, at %s", here.Description(), token.Manager),
+				"leave the current cluster first: iwx-cluster-setup reset")
 		}
 		contact, err := here.Store.Contact(c)
 		if err != nil {
@@ -82,7 +82,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	if token == nil {
 		text, err := c.Secret("token")
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(errors.New("no token was given, and there is no terminal to ask on"),
+			err = fault.Hint(errors.New("no token was given, and there is no terminal to prompt on"),
 				"from a file: iwx-cluster-setup node FILE\nfrom standard input: iwx-cluster-setup node -")
 			return fault.WithCode(err, fault.Usage)
 		} else if err != nil {
@@ -108,7 +108,7 @@ func (v *nodeVerb) repeatSetup(here *setup.Host) error {
 	}
 	changed, err := here.TakeSteps(steps)
 	if err == nil && changed {
-		here.Notef("the setup was not complete; it is now")
+		here.Notef("finished the incomplete setup")
 	} else if err == nil {
 		here.Notef("already a member: %s", here.Description())
 	}
@@ -124,15 +124,15 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 	here.PrintWarnings(answer.Checks)
 	here.Notef("this server is now %s", here.Description())
 	if answer.Left > 0 {
-		here.Notef("it does not replay the entries from before it joined: %s of the log up to %d, but for the baseline", cli.Count(answer.Left, "record", "records"), answer.Start-1)
+		here.Notef("apart from the baseline, it skips the entries from before it joined: %s, up to %d", cli.Count(answer.Left, "record", "records"), answer.Start-1)
 	}
 	if missed := answer.Missed; len(missed) > 0 {
 		list := make([]string, len(missed))
 		for i, seq := range missed {
 			list[i] = fmt.Sprint(seq)
 		}
-		here.Warnf("the node whose place it takes had %s that it does not replay: %s", cli.Count(len(missed), "entry", "entries"), cli.JoinAtMost(list, 10))
-		here.Notef("hint: on the manager, queue again what it needs: iwx-queue show %d", missed[0])
+		here.Warnf("the node it replaces had %s that will not be replayed: %s", cli.Count(len(missed), "entry", "entries"), cli.JoinAtMost(list, 10))
+		here.Notef("hint: on the manager, requeue the ones it needs: iwx-queue show %d", missed[0])
 	}
 	here.PrintStart()
 
@@ -151,7 +151,7 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 		})
 		ended()
 		if faults := desired.Faults(status); late && faults != nil {
-			here.Warnf("the profile is not applied yet: %v", faults)
+			here.Warnf("the profile has not been applied yet: %v", faults)
 			here.Notef("hint: fix the cause, then: iwx-cluster-setup profile")
 		}
 		if err != nil {
@@ -178,6 +178,6 @@ func checkArgument(arg string) error {
 	if token, err := join.ParseToken(arg); err == nil {
 		id = token.ID.String()
 	}
-	return fault.Hint(fault.New(fault.Usage, "a token was given as an argument: it is in the shell's history now, and every user here could see it"),
-		"on the manager: iwx-node token revoke %s; iwx-node add NAME\nhere: iwx-cluster-setup node, which asks for it; or node FILE, or node -", id)
+	return fault.Hint(fault.New(fault.Usage, "a token was given as an argument, so it is now in your shell history and was visible to other users"),
+		"on the manager: iwx-node token revoke %s; iwx-node add NAME\nhere: iwx-cluster-setup node, which prompts for it; or node FILE, or node -", id)
 }

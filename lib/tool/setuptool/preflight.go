@@ -23,16 +23,16 @@ import (
 
 type preflightVerb struct {
 	cli.Output
-	Role     string `placeholder:"ROLE" help:"The server's future role: manager or node. Without it, its present role; else a node, or with --quorum-ip a manager."`
-	QuorumIP ip     `name:"quorum-ip" placeholder:"IP" complete:"address" help:"Manager: the address at which nodes connect to it."`
-	Manager  string `placeholder:"ADDR" help:"Node: ask the manager at this address too, with its port if it is not the default."`
+	Role     string `placeholder:"ROLE" help:"Role to check for: manager or node (default: manager with --quorum-ip, otherwise the current role, or node)."`
+	QuorumIP ip     `name:"quorum-ip" placeholder:"IP" complete:"address" help:"For a manager: the address at which nodes will reach it."`
+	Manager  string `placeholder:"ADDR" help:"For a node: also test the connection to the manager at this IP[:PORT]."`
 	Address  ip     `placeholder:"IP" complete:"address" help:"With --root: the server's own address."`
 }
 
 // Run makes all checks and prints them. The exit code is 3 when one fails.
 func (v *preflightVerb) Run(c *cli.Context) error {
 	if v.Role != "" && v.Role != string(preflight.Manager) && v.Role != string(preflight.Node) {
-		return fault.New(fault.Usage, "--role %q is neither manager nor node", v.Role)
+		return fault.New(fault.Usage, "--role %q: expected manager or node", v.Role)
 	}
 	here, err := setup.OpenWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
@@ -90,7 +90,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 		if err != nil {
 			addr, err := netip.ParseAddr(v.Manager)
 			if err != nil {
-				return fault.New(fault.Usage, "--manager %q is not an IP address, with or without a port", v.Manager)
+				return fault.New(fault.Usage, "--manager %q: expected IP or IP:PORT", v.Manager)
 			}
 			at = netip.AddrPortFrom(addr, uint16(here.Config.Cluster.Port))
 		}
@@ -132,7 +132,7 @@ func managerProbes(here *setup.Host, at netip.AddrPort) []preflight.Probe {
 			}
 			return preflight.Result{
 				Status: preflight.Fail, Remedy: "give this server an address in the manager's network",
-				Detail: fmt.Sprintf("%s is in no network of this server", at.Addr()),
+				Detail: fmt.Sprintf("%s is not in any of this server's networks", at.Addr()),
 			}
 		}},
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 type profileVerb struct {
-	DryRun bool `help:"Print what would change, and do nothing."`
+	DryRun bool `help:"Show what would change, without changing it."`
 }
 
 // Run converges this server to its profile, as its daemon does all the time.
@@ -30,7 +30,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	}
 	if wanted.Version == "" {
 		c.Notef("this node has not received a profile from its manager yet")
-		here.WarnIfDown(c, "it receives none")
+		here.WarnIfDown(c, "it cannot receive one")
 		return nil
 	}
 
@@ -57,7 +57,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 		}
 	}
 	if err := desired.Faults(status); err != nil {
-		return fault.Hint(err, "fix the cause; the daemon tries again by itself, and this command at once")
+		return fault.Hint(err, "fix the cause; the daemon retries automatically, or run this command again")
 	}
 	c.Notef("profile %s is applied: %s", status.Desired, cli.Count(len(status.Items), "item", "items"))
 	return nil

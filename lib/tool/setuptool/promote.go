@@ -9,10 +9,10 @@ import (
 )
 
 type promoteVerb struct {
-	Fenced  bool          `help:"The manager is off for certain: do not ask."`
-	Force   bool          `help:"Go on although the mirror of the sites' files is incomplete or old, or the replica of the databases."`
-	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have later entries."`
-	DryRun  bool          `help:"Make the checks, print what would be done, and do nothing."`
+	Fenced  bool          `help:"Skip fencing: the manager is known to be powered off."`
+	Force   bool          `help:"Continue even if the file mirror or the database replica is incomplete or outdated."`
+	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
+	DryRun  bool          `help:"Run the checks and show what would be done, without doing it."`
 	Verbose bool          `help:"Print each step and the reason for it."`
 }
 

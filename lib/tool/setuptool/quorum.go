@@ -19,10 +19,10 @@ import (
 )
 
 type quorumVerb struct {
-	New     ip            `arg:"" complete:"address" help:"The new quorum IP, an address of the manager."`
-	Port    uint16        `placeholder:"PORT" min:"1" help:"Port of the API there; without it, the one it has."`
-	DropOld bool          `help:"Manager: stop answering at the old address now, even if a node does not know the new one."`
-	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Manager: wait no longer than this for the nodes; the move goes on."`
+	New     ip            `arg:"" complete:"address" help:"New quorum IP; it must be an address of the manager."`
+	Port    uint16        `placeholder:"PORT" min:"1" help:"API port (default: the current one)."`
+	DropOld bool          `help:"On the manager: stop using the old address now, even if some nodes do not know the new one."`
+	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"On the manager: how long to wait for the nodes; the move continues afterwards."`
 }
 
 // Run moves the cluster to another address of its manager. On a node it only changes the address at
@@ -47,10 +47,10 @@ func (v *quorumVerb) Run(c *cli.Context) error {
 	// On a node that has lost the manager, save its new address. The manager has to answer there,
 	// and accept this node.
 	if v.DropOld {
-		return fault.New(fault.Usage, "--drop-old is for the manager; this server is %s", here.Description())
+		return fault.New(fault.Usage, "--drop-old only applies to the manager; this server is %s", here.Description())
 	}
 	if to == id.Manager && !id.Moving() {
-		here.Notef("the manager is looked for at %s already", to)
+		here.Notef("this node already connects to the manager at %s", to)
 		return nil
 	}
 	if err := desired.CheckManager(c, here.Server, to, c.Now); err != nil {
@@ -60,7 +60,7 @@ func (v *quorumVerb) Run(c *cli.Context) error {
 		return err
 	}
 	here.Poke()
-	here.Notef("the manager is looked for at %s from now on", to)
+	here.Notef("this node now connects to the manager at %s", to)
 	return nil
 }
 
@@ -72,7 +72,7 @@ func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 	case v.DropOld:
 		return v.dropOld(here, to)
 	case to == id.Manager && !id.Moving():
-		here.Notef("the quorum IP is %s already", to)
+		here.Notef("the quorum IP is already %s", to)
 		return nil
 	case to != id.Manager:
 		if err := checkNewQuorumIP(here, to); err != nil {
@@ -86,7 +86,7 @@ func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 		}
 		id.Manager, id.Others = to, others
 		here.Poke()
-		here.Notef("the quorum IP is now %s; the manager goes on answering at %s until every node knows", to, setup.AddressNames(others))
+		here.Notef("the quorum IP is now %s; the manager keeps answering at %s until every node has switched", to, setup.AddressNames(others))
 
 		// Open tokens have the old address.
 		tokens, err := here.Store.Tokens(here.Ctx)
@@ -95,7 +95,7 @@ func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 		}
 		for i := range tokens {
 			if t := &tokens[i]; t.State(here.Now()) == cluster.TokenOpen {
-				here.Notef("the token for %s names the old address, and is good while that is served; a new one: iwx-node add %s", t.Name, t.Name)
+				here.Notef("the token for %s contains the old address, and only works until the move ends; for a new one: iwx-node add %s", t.Name, t.Name)
 			}
 		}
 	}
@@ -108,25 +108,25 @@ func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 			return false, err
 		}
 		if !id.Moving() {
-			here.Notef("every node knows the quorum IP %s, and the old one is answered no longer", id.Manager)
+			here.Notef("every node knows the quorum IP %s, and the old one is no longer in use", id.Manager)
 			return true, nil
 		}
 		unmoved, err := here.UnmovedNodes()
 		if err == nil && unmoved != missing && unmoved != "" {
-			here.Notef("not there yet: %s", unmoved)
+			here.Notef("waiting for: %s", unmoved)
 			missing = unmoved
 		}
 		return false, err
 	})
 	if errors.Is(here.Ctx.Err(), context.Canceled) && err != nil {
-		here.Notef("the move goes on; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
+		here.Notef("the move continues; to wait again: iwx-cluster-setup quorum-ip %s", v.New)
 	}
 	if !late {
 		return err
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "after %s the new quorum IP is not known to %s; the move goes on, and the manager answers at %s too",
+	return fault.Hint(fault.New(fault.TimedOut, "after %s the new quorum IP has not reached %s; the move continues, and the manager still answers at %s",
 		cli.Duration(v.Timeout), missing, setup.AddressNames(id.Others)),
-		"wait again: iwx-cluster-setup quorum-ip %[1]s\nor do without those nodes: iwx-cluster-setup quorum-ip %[1]s --drop-old", v.New)
+		"wait again: iwx-cluster-setup quorum-ip %[1]s\nor finish without those nodes: iwx-cluster-setup quorum-ip %[1]s --drop-old", v.New)
 }
 
 // dropOld ends a move of the quorum IP without waiting for the nodes: the manager then answers only at the
@@ -137,7 +137,7 @@ func (v *quorumVerb) dropOld(here *setup.Host, to netip.AddrPort) error {
 	case to != id.Manager:
 		return fault.Hint(fault.New(fault.Failed, "the quorum IP is %s, not %s", id.Manager, to), "move it first: iwx-cluster-setup quorum-ip %s", v.New)
 	case !id.Moving():
-		here.Notef("the manager answers at %s alone already", to)
+		here.Notef("the manager already answers only at %s", to)
 		return nil
 	}
 	missing, err := here.UnmovedNodes()
@@ -148,9 +148,9 @@ func (v *quorumVerb) dropOld(here *setup.Host, to netip.AddrPort) error {
 		return err
 	}
 	here.Poke()
-	here.Notef("the manager answers at %s alone", to)
+	here.Notef("the manager now answers only at %s", to)
 	if missing != "" {
-		here.Notef("these may not use the new address yet: %s; on them, if needed: iwx-cluster-setup quorum-ip %s", missing, v.New)
+		here.Notef("these nodes may not use the new address yet: %s; if needed, run on each: iwx-cluster-setup quorum-ip %s", missing, v.New)
 	}
 	return nil
 }
@@ -160,12 +160,12 @@ func checkNewQuorumIP(here *setup.Host, to netip.AddrPort) error {
 	id, addr := here.Identity, to.Addr()
 	switch {
 	case addr.Is4() != id.Manager.Addr().Is4():
-		return fault.New(fault.Usage, "%s is not of the same IP version as the present quorum IP, %s", addr, id.Manager.Addr())
+		return fault.New(fault.Usage, "%s is not the same IP version as the current quorum IP, %s", addr, id.Manager.Addr())
 	case addr == id.Address:
-		return fault.Hint(fault.New(fault.Usage, "%s is this server's own address; the quorum IP has to move to another machine, should this one fail", addr),
+		return fault.Hint(fault.New(fault.Usage, "%s is this server's own address; the quorum IP must be able to move to another machine if this one fails", addr),
 			"add another address first: ip address add IP/24 dev INTERFACE")
 	case !local.QueueDaemon(here.Paths).Runs():
-		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here: the manager would not answer at %s", addr), "%s", local.QueueDaemon(here.Paths).Hint())
+		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so the manager would not answer at %s", addr), "%s", local.QueueDaemon(here.Paths).Hint())
 	}
 	members, err := here.Store.Members(here.Ctx)
 	if err != nil {
@@ -190,15 +190,15 @@ func checkNewQuorumIP(here *setup.Host, to netip.AddrPort) error {
 			"ip -brief address; add it: ip address add %s/24 dev INTERFACE", to.Addr())
 	}
 	if other, err := host.ProbeAddress(here.Ctx, a.Interface, to.Addr()); err == nil && other != nil && !here.Sandboxed() {
-		return fault.Hint(fault.New(fault.Failed, "another host on %s, %s, has %s too", a.Interface, other, to.Addr()),
-			"take the address from it, or choose another one")
+		return fault.Hint(fault.New(fault.Failed, "another host on %s, %s, is already using %s", a.Interface, other, to.Addr()),
+			"remove the address from that host, or choose another one")
 	}
 	if slices.Contains(here.Identity.Others, to) {
 		return nil
 	}
 	l, err := net.Listen("tcp", to.String())
 	if err != nil {
-		return fault.Hint(fmt.Errorf("port %d of %s: %w", to.Port(), to.Addr(), err), "see who has it: ss -ltnp 'sport = :%d'", to.Port())
+		return fault.Hint(fmt.Errorf("port %d of %s: %w", to.Port(), to.Addr(), err), "find the process that uses it: ss -ltnp 'sport = :%d'", to.Port())
 	}
 	return l.Close()
 }

@@ -23,6 +23,6 @@ func (*renewVerb) Run(c *cli.Context) error {
 		return err
 	}
 	here.Poke()
-	c.Notef("the certificate of this server is renewed, until %s", cert.NotAfter.UTC().Format(time.RFC3339))
+	c.Notef("renewed this server's certificate; it is valid until %s", cert.NotAfter.UTC().Format(time.RFC3339))
 	return nil
 }

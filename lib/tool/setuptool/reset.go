@@ -22,9 +22,9 @@ const leaveLimit = 10 * time.Second
 
 type resetVerb struct {
 	cli.Yes
-	Local  bool `help:"Node: do not notify the manager, for a copy of a server that is to stay a node."`
-	Force  bool `help:"Also a manager that has nodes."`
-	DryRun bool `help:"Print what would be undone, and do nothing."`
+	Local  bool `help:"On a node: do not notify the manager. Use this on a clone, so that the original stays a node."`
+	Force  bool `help:"Reset a manager even if it still has nodes."`
+	DryRun bool `help:"Show what would be undone, without doing it."`
 }
 
 // Run undoes the setup of this server.
@@ -52,8 +52,8 @@ func (v *resetVerb) Run(c *cli.Context) error {
 			names = append(names, n.Name)
 		}
 		if names != nil {
-			return fault.Hint(fault.New(fault.Failed, "this manager has nodes, which would be left without one: %s", cli.JoinAtMost(names, 12)),
-				"take them out first, on each: iwx-cluster-setup reset\nor leave them behind: iwx-cluster-setup reset --force")
+			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", cli.JoinAtMost(names, 12)),
+				"remove them first by running on each: iwx-cluster-setup reset\nor abandon them: iwx-cluster-setup reset --force")
 		}
 	}
 	if v.DryRun {
@@ -121,7 +121,7 @@ func (v *resetVerb) reset(here *setup.Host) error {
 			return err
 		}
 		if err := desired.TakeBack(here.Ctx, here.Server, here.Now); err != nil {
-			return fault.Hint(err, "nothing else is undone yet; fix the cause and run it again: iwx-cluster-setup reset")
+			return fault.Hint(err, "nothing else has been undone yet; fix the cause and run it again: iwx-cluster-setup reset")
 		}
 	}
 
@@ -139,7 +139,7 @@ func (v *resetVerb) reset(here *setup.Host) error {
 		case errors.Is(here.Ctx.Err(), context.Canceled):
 			return here.Ctx.Err()
 		default:
-			here.Warnf("cannot notify the manager: %v; there: iwx-node delete %s", err, here.Identity.Name)
+			here.Warnf("cannot notify the manager: %v; on the manager, run: iwx-node delete %s", err, here.Identity.Name)
 		}
 	}
 
@@ -157,7 +157,7 @@ func (v *resetVerb) reset(here *setup.Host) error {
 		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
 	}
 	if here.Identity == nil {
-		here.Notef("the unfinished setup is undone")
+		here.Notef("the unfinished setup has been undone")
 	} else {
 		here.Notef("this server is no longer %s", here.Description())
 	}
@@ -165,13 +165,13 @@ func (v *resetVerb) reset(here *setup.Host) error {
 		here.Notef("left: %s", what)
 	}
 	if held > 0 {
-		here.Notef("left: %s in the queue of Postfix, on hold until this server is in a cluster with mail; to deliver them by its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
+		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
 	}
 	if running != 0 {
 		here.Notef("left: the command of entry %d, which may still be running", running)
 	}
 	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
-		here.Notef("not undone: changes by the cluster's commands, such as packages, users and files")
+		here.Notef("not undone: changes made by queued commands, such as packages, users and files")
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func TestForcedRestoreGoesToANewEpoch(t *testing.T) {
 			t.Errorf("epoch %d, head %v, want epoch %d and entry 2 (%v, %v)", epoch, head, want, err, err2)
 		}
 		stderr, err := r.restore(&restoreVerb{File: file, Key: key, Ignore: []string{"ports"}})
-		if err != nil || !strings.Contains(stderr, "restored already") {
+		if err != nil || !strings.Contains(stderr, "already been restored") {
 			t.Errorf("%v: %s", err, stderr)
 		}
 	}
@@ -132,7 +132,7 @@ func TestRestoreKeepsOwnSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if kept, _ := os.ReadFile(config); string(kept) != own || !strings.Contains(stderr, config+" stays in force") {
+	if kept, _ := os.ReadFile(config); string(kept) != own || !strings.Contains(stderr, config+" stays in effect") {
 		t.Errorf("iwx.toml has %q; standard error:\n%s", kept, stderr)
 	}
 }
@@ -151,7 +151,7 @@ func TestRestoreAgain(t *testing.T) {
 	}
 	defer db.Close()
 	v.Force = false
-	for _, tt := range [][2]string{{`UPDATE takeover SET phase = 'installed'`, "epoch 2"}, {`SELECT 1`, "restored already"}, {`DELETE FROM takeover`, "restored already"}} {
+	for _, tt := range [][2]string{{`UPDATE takeover SET phase = 'installed'`, "epoch 2"}, {`SELECT 1`, "already been restored"}, {`DELETE FROM takeover`, "already been restored"}} {
 		if _, err := db.Exec(tt[0]); err != nil {
 			t.Fatal(err)
 		}

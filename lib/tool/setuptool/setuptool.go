@@ -15,7 +15,7 @@ import (
 func Tool() cli.Tool {
 	return cli.Tool{
 		Name:     "iwx-cluster-setup",
-		Summary:  "make this server the manager or a node of a cluster",
+		Summary:  "set up this server as the manager or a node of a cluster",
 		Grammar:  func() any { return new(grammar) },
 		Complete: complete,
 		Examples: map[string]string{
@@ -45,17 +45,17 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Manager   managerVerb   `cmd:"" help:"Make this server the manager of a new cluster."`
-	Node      nodeVerb      `cmd:"" help:"Make this server a node, with a token from the manager."`
+	Manager   managerVerb   `cmd:"" help:"Create a new cluster with this server as its manager."`
+	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
 	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
-	Status    statusVerb    `cmd:"" help:"Report the setup of this server, and its problems."`
-	Profile   profileVerb   `cmd:"" help:"Converge this server to its profile now."`
-	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Move the cluster to another address of its manager."`
-	Renew     renewVerb     `cmd:"" help:"Renew the certificate of this server now."`
-	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager to a file."`
-	Restore   restoreVerb   `cmd:"" help:"Make this server the manager again, from a backup."`
-	Promote   promoteVerb   `cmd:"" help:"Make the standby the manager."`
-	Reset     resetVerb     `cmd:"" help:"Undo the setup of this server."`
+	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
+	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
+	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
+	Renew     renewVerb     `cmd:"" help:"Renew this server's certificate now."`
+	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
+	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
+	Promote   promoteVerb   `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
+	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
 }
 
 // complete returns the names of checks and the addresses of this server.

@@ -63,7 +63,7 @@ func (r *statusPage) summary(now time.Time) []cli.Mark {
 	case lines == nil:
 		verdict += ": all is well"
 	default:
-		verdict += ": not as it should be"
+		verdict += ": needs attention"
 	}
 	for _, c := range r.Own {
 		if c.Advice {

@@ -128,7 +128,7 @@ func TestPromoteBringsTheDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, stderr, err := r.run(r.node, r.nodes, &promoteVerb{Force: true})
-	wantError(t, err, "iwx-queued does not run")
+	wantError(t, err, "iwx-queued is not running")
 	if kept, _ := os.ReadFile(node.Config + ".old"); !setup.IsMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
 		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", setup.IsMissing(node.Config), kept, stderr)
 	}
