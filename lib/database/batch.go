@@ -29,8 +29,8 @@ type Outcome struct {
 }
 
 // DumpAll dumps the databases of sites, and creates their accounts for networks that have joined the cluster. A
-// database that fails or is locked does not keep the others from being dumped. The error is about the server as a
-// whole; the outcomes are then those so far.
+// database that fails or is locked does not keep the others from being dumped. It returns an outcome for each site
+// that has something to report. The error is about the server as a whole.
 func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Outcome, err error) {
 	c, err := s.Read(ctx)
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 			continue
 		}
 		previous, ok := batchable(s.dumpPath(of))
-		if !ok {
+		if !ok || c.marked[of.Database] {
 			single = append(single, of)
 			continue
 		}
@@ -78,7 +78,10 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 			outcomes = append(outcomes, Outcome{of, views, err})
 		}
 	}
-	return outcomes, nil
+	if s.login == "" { // it runs on the manager, set up as iwx-database(7) says
+		err = s.allowPurge(ctx)
+	}
+	return outcomes, err
 }
 
 // batchable reports whether a database is likely to fit into a batch, judging by its previous dump, and returns the

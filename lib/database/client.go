@@ -28,10 +28,11 @@ const (
 
 // Time limits.
 const (
-	askLimit  = time.Minute      // for a few quick statements
-	execLimit = 30 * time.Minute // for statements that drop or rename tables
-	dumpLimit = 12 * time.Hour   // for one dump, or one restore
-	slowDisk  = 5 * time.Minute  // to write what the client printed before it ended
+	askLimit   = time.Minute      // for a few quick statements
+	execLimit  = 30 * time.Minute // for statements that drop or rename tables
+	dumpLimit  = 12 * time.Hour   // for one dump, or one restore
+	stallLimit = 5 * time.Minute  // for a dump that writes nothing
+	slowDisk   = 5 * time.Minute  // to write what the client printed before it ended
 )
 
 // maxPacket lets the client send and read statements of 1 GiB, the most that a server can be set to accept.
@@ -191,6 +192,9 @@ func (e *sqlError) Error() string { return e.text }
 func (e *sqlError) denied() bool {
 	return slices.Contains([]string{"1044", "1142", "1143", "1227", "1370"}, e.number)
 }
+
+// stale reports whether a trigger names a column that was dropped later. It was already broken when it was dumped.
+func (e *sqlError) stale() bool { return e.number == "1054" }
 
 // sqlErrors returns the errors among the messages of a client.
 func sqlErrors(messages string) (list []*sqlError) {

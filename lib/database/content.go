@@ -2,7 +2,9 @@ package database
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,6 +13,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
 )
 
 // Prefixes of the databases that a restore creates for itself. No site's database has a dot in its name, and no site
@@ -20,11 +23,30 @@ const (
 	stagingPrefix = "iwx.load." // holds a dump until it is known to be good
 )
 
+// busyName returns the name of the database that marks another one as half restored.
+func busyName(name string) string {
+	if !plainName().MatchString(name) { // not a site's, and perhaps too long for a prefix
+		name = fmt.Sprintf("%.16x", sha256.Sum256([]byte(name)))
+	}
+	return busyPrefix + name
+}
+
+var plainName = input.Pattern(`^[a-z0-9_-]{1,55}$`)
+
+func markBusy(name string) string {
+	return "CREATE DATABASE IF NOT EXISTS " + quoteName(busyName(name))
+}
+
+// formerMark is the table with which earlier versions marked a database as half restored. A customer can have a
+// table of that name too.
+const formerMark = "iwx_incomplete"
+
 // Content is a list of the databases and accounts on a server.
 type Content struct {
 	server     *Server
 	collations map[string]string   // by database
 	hasTables  map[string]bool     // by database
+	marked     map[string]bool     // by database: it has the table formerMark
 	accounts   map[string][]string // by user: the hosts
 }
 
@@ -33,7 +55,7 @@ type Content struct {
 func (s *Server) Read(ctx context.Context, names ...string) (*Content, error) {
 	// MariaDB answers from directory listings as long as a query names one database, or needs only table names. A join
 	// of these tables takes quadratic time.
-	const tables, few = "SELECT DISTINCT 'tables', table_schema, '' FROM information_schema.tables", 50
+	const tables, few = "SELECT DISTINCT 'tables', table_schema, table_name = '" + formerMark + "' FROM information_schema.tables", 50
 	statements := []string{"SELECT 'database', schema_name, default_collation_name FROM information_schema.schemata", "SELECT 'account', User, Host FROM mysql.user"}
 	if len(names) == 0 || len(names) > few {
 		statements, names = append(statements, tables), nil
@@ -42,13 +64,13 @@ func (s *Server) Read(ctx context.Context, names ...string) (*Content, error) {
 		statements = append(statements, tables+" WHERE table_schema = "+quoteText(name))
 	}
 	rows, err := s.query(ctx, statements...)
-	c := &Content{server: s, collations: map[string]string{}, hasTables: map[string]bool{}, accounts: map[string][]string{}}
+	c := &Content{server: s, collations: map[string]string{}, hasTables: map[string]bool{}, marked: map[string]bool{}, accounts: map[string][]string{}}
 	for _, row := range rows {
 		switch f := columns(row); f[0] {
 		case "database":
 			c.collations[f[1]] = f[2]
 		case "tables":
-			c.hasTables[f[1]] = true
+			c.hasTables[f[1]], c.marked[f[1]] = true, c.marked[f[1]] || f[2] == "1"
 		case "account":
 			c.accounts[f[1]] = append(c.accounts[f[1]], f[2])
 		}
@@ -68,7 +90,7 @@ func Names(sites []*site.Site) (names []string) {
 func (c *Content) Has(name string) bool { return c.hasTables[name] && !c.Incomplete(name) }
 
 // Incomplete reports whether a restore of the database is running, or was killed after it began to change it.
-func (c *Content) Incomplete(name string) bool { return c.Exists(busyPrefix + name) }
+func (c *Content) Incomplete(name string) bool { return c.Exists(busyName(name)) }
 
 // Exists reports whether there is a database, with or without tables.
 func (c *Content) Exists(name string) bool { return c.collations[name] != "" }

@@ -59,7 +59,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		return nil, fault.Hint(fault.New(fault.Failed, "no database server is configured: database.server is not set in %s", here.Paths.Config),
 			"set it as iwx-database(7) describes; to run MariaDB on this server: %s", host.FamilyOf("").Install(host.MariaDBServer))
 	}
-	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: 5 * time.Minute}
+	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit}
 	s.Name, s.Port = settings.Endpoint()
 	var err error
 	if s.key, err = os.ReadFile(pki.Store{Dir: here.PKI}.CAKeyFile()); err != nil {

@@ -63,6 +63,13 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenVie
 	if !c.Has(of.Database) {
 		return nil, nil
 	}
+	if c.marked[of.Database] { // if the table is new, the database may be half restored, and the previous dump the only good one
+		if previous, err := openSource(s.dumpPath(of), of.Database, []string{formerMark}); err == nil {
+			previous.close()
+		} else if _, err := s.Keep(of); err != nil {
+			return nil, err
+		}
+	}
 	left, err := s.dumpTo(ctx, s.dumpPath(of), of.Database, c.collations[of.Database])
 	if err == nil && left.tables != nil {
 		err = fault.Hint(fault.Errorf("database %s has unreadable tables, whose dump is out of date: %s: %w", of.Database, cli.JoinAtMost(left.tables, 5), left.cause),

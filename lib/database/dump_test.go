@@ -94,6 +94,27 @@ func TestDump(t *testing.T) {
 			f.expect("SELECT * FROM "+p.Target+".t", "later")
 		},
 
+		"a table named like the mark of earlier versions is dumped": func(f fixture) {
+			of := f.site("marked", oneTable)
+			good := f.dump(of)
+			f.as(of, "DELETE FROM t; CREATE TABLE iwx_incomplete (x INT)")
+			for range 2 {
+				f.check(f.dumpAll(of)["marked"])
+			}
+			kept, _ := filepath.Glob(strings.TrimSuffix(f.dumpPath(of), ".sql") + "_*.sql")
+			if len(kept) != 1 || !strings.Contains(f.dumpText(of), "iwx_incomplete") {
+				f.Fatalf("kept %q, dump %s", kept, f.dumpText(of))
+			}
+			if text, err := os.ReadFile(kept[0]); string(text) != good {
+				f.Errorf("the last dump without the table: %s, %v", text, err)
+			}
+		},
+
+		"binary logs expire without a replica": func(f fixture) {
+			f.dumpAll()
+			f.expect("SHOW GLOBAL VARIABLES WHERE Variable_name = 'slave_connections_needed_for_purge' AND Value <> '0'", "")
+		},
+
 		"a locked table ends the dump, and the last one stays": func(f fixture) {
 			of := f.site("locked", oneTable)
 			last := f.dump(of)

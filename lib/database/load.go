@@ -113,22 +113,28 @@ func (d *source) feed(edit func(*statement) []byte) func(io.Writer) error {
 	}
 }
 
-// loadTables creates and fills the tables of a dump in the session's database.
-func (l *session) loadTables(ctx context.Context, d *source) error {
-	rows, err := l.server.query(ctx, "SELECT @@global.max_allowed_packet, @@version")
-	if err != nil || len(rows) != 1 {
-		return cmp.Or(err, fault.Errorf("%s did not report its settings", l.server))
-	}
-	limit, version, _ := strings.Cut(rows[0], "\t")
-
-	// A row grows to twice its size in a dump, and a session cannot raise its own limit. If the administrator may not
-	// raise it either, the load fails with the right hint.
-	if n, _ := strconv.Atoi(limit); d.longest+1024 > n {
-		if _, err := l.server.query(ctx, "SET GLOBAL max_allowed_packet = "+strconv.Itoa(maxStatement)); err == nil {
-			defer func() { _, _ = l.server.query(context.WithoutCancel(ctx), "SET GLOBAL max_allowed_packet = "+limit) }()
+// allowPacket lets new sessions send a statement of size bytes, until restore is called: a row grows to twice its
+// size in a dump, and a session cannot raise its own limit. If the administrator may not raise it either, loading
+// fails with the right hint. mysql reports that the server is not MariaDB.
+func (s *Server) allowPacket(ctx context.Context, size int) (restore func(), mysql bool, err error) {
+	rows, err := s.query(ctx, "SELECT @@global.max_allowed_packet, @@version")
+	limit, version, _ := strings.Cut(strings.Join(rows, ""), "\t")
+	restore = func() {}
+	if n, _ := strconv.Atoi(limit); err == nil && size+1024 > n {
+		if _, err := s.query(ctx, "SET GLOBAL max_allowed_packet = "+strconv.Itoa(maxStatement)); err == nil {
+			restore = func() { _, _ = s.query(context.WithoutCancel(ctx), "SET GLOBAL max_allowed_packet = "+limit) }
 		}
 	}
-	mysql := !strings.Contains(version, "MariaDB")
+	return restore, !strings.Contains(version, "MariaDB"), err
+}
+
+// loadTables creates and fills the tables of a dump in the session's database.
+func (l *session) loadTables(ctx context.Context, d *source) error {
+	restore, mysql, err := l.server.allowPacket(ctx, d.longest)
+	if err != nil {
+		return err
+	}
+	defer restore()
 	var generated generatedColumns
 	return l.run(ctx, d.feed(func(st *statement) []byte {
 		switch {
@@ -179,7 +185,7 @@ func (l *session) loadInert(ctx context.Context, d *source) ([]*sqlError, error)
 // is none: only the loader may not create it.
 func firstFault(failed []*sqlError) error {
 	for _, e := range failed {
-		if !e.denied() {
+		if !e.denied() && !e.stale() {
 			return e
 		}
 	}

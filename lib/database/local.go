@@ -3,7 +3,6 @@ package database
 import (
 	"bytes"
 	"context"
-	"encoding/hex"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -17,7 +16,7 @@ import (
 // atSocket returns the MariaDB of this server. Root reaches it at its socket, and never at the quorum IP, which may
 // have moved to another server.
 func atSocket(here *local.Server) *Server {
-	s := &Server{Name: here.Identity.Name, own: true}
+	s := &Server{Name: here.Identity.Name, own: true, from: []string{"localhost"}, patience: stallLimit}
 	if here.Sandboxed() {
 		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
@@ -25,12 +24,12 @@ func atSocket(here *local.Server) *Server {
 }
 
 // errAbsent is in the error of a server on which no MariaDB runs.
-var errAbsent = errors.New("MariaDB does not run")
+var errAbsent = errors.New("MariaDB is not running")
 
 // notRunningError returns the error for a server on which no MariaDB runs.
 func (s *Server) notRunningError() error {
 	return fault.Hint(fault.New(fault.Busy, "%w on %s", errAbsent, s.Name),
-		"there: systemctl start mariadb; if it is missing: %s, with the settings in iwx-wordpress(7)", host.FamilyOf("").Install(host.MariaDBServer))
+		"run there: systemctl start mariadb; to install it: %s, with the settings in iwx-database(7)", host.FamilyOf("").Install(host.MariaDBServer))
 }
 
 // unlogged keeps the statements of a session out of the binary log, and so from replicas.
@@ -55,7 +54,7 @@ func (s *Server) settings(ctx context.Context) (variables, error) {
 		vars[name] = value
 	}
 	if err == nil && !strings.Contains(vars["version"], "MariaDB") {
-		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "only the hourly dumps come along, see iwx-site(8)")
+		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "the standby has only the hourly dumps; see iwx-database(7)")
 	}
 	return vars, err
 }
@@ -90,8 +89,8 @@ func (s *Server) optionsError(lines []string) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s needs other settings: %s", s, strings.Join(lines, ", ")),
-		"set them there as iwx-wordpress(7) shows, then: systemctl restart mariadb")
+	return fault.Hint(fault.New(fault.Failed, "%s needs different settings: %s", s, strings.Join(lines, ", ")),
+		"set them there as iwx-database(7) shows, then: systemctl restart mariadb")
 }
 
 // replicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
@@ -118,13 +117,9 @@ type schema struct {
 	Name      string `json:"name"`
 	Collation string `json:"collation"`
 
-	used       bool // it has tables, routines or events
-	views      bool
-	incomplete bool
+	used  bool // it has tables, routines or events
+	views []string
 }
-
-// incomplete is the table that marks a database of an unfinished first copy.
-const incomplete = "iwx_incomplete"
 
 // isSystem reports whether a database is the server's own, or a directory such as lost+found.
 func isSystem(name string) bool {
@@ -134,29 +129,41 @@ func isSystem(name string) bool {
 // schemas lists the databases of the server, each with what it contains. The names of the system databases
 // (see isSystem) are returned separately.
 func (s *Server) schemas(ctx context.Context) (list []schema, system []string, err error) {
-	rows, err := s.query(ctx, // in hexadecimal, since the client changes tabs and backslashes
-		`SELECT HEX(schema_name), 'database', default_collation_name FROM information_schema.schemata ORDER BY 1`,
-		`SELECT DISTINCT HEX(table_schema), table_type, table_name = '`+incomplete+`' FROM information_schema.tables`,
-		`SELECT DISTINCT HEX(routine_schema), 'routine', 0 FROM information_schema.routines`,
-		`SELECT DISTINCT HEX(event_schema), 'event', 0 FROM information_schema.events`)
+	rows, err := s.queryWithin(ctx, execLimit,
+		"SELECT schema_name, 'database', default_collation_name FROM information_schema.schemata ORDER BY 1",
+		"SELECT table_schema, table_type, table_name FROM information_schema.tables",
+		"SELECT DISTINCT routine_schema, 'routine', '' FROM information_schema.routines",
+		"SELECT DISTINCT event_schema, 'event', '' FROM information_schema.events")
 
-	// A row has the name of a database, a kind, and the collation or whether the table is incomplete.
 	// The rows of kind "database" come first; each later row shows that its database is used.
 	index := map[string]int{}
 	for _, row := range rows {
-		fields := strings.Split(row, "\t")
-		name, _ := hex.DecodeString(fields[0])
-		switch i, known := index[fields[0]]; {
+		f := columns(row)
+		switch i, known := index[f[0]]; {
 		case known:
-			db := &list[i]
-			db.used, db.views, db.incomplete = true, db.views || fields[1] == "VIEW", db.incomplete || fields[2] == "1"
-		case fields[1] != "database":
-		case isSystem(string(name)):
-			system = append(system, string(name))
+			if list[i].used = true; f[1] == viewKind {
+				list[i].views = append(list[i].views, f[2])
+			}
+		case f[1] != "database":
+		case isSystem(f[0]):
+			system = append(system, f[0])
 		default:
-			index[fields[0]] = len(list)
-			list = append(list, schema{Name: string(name), Collation: fields[2]})
+			index[f[0]] = len(list)
+			list = append(list, schema{Name: f[0], Collation: f[2]})
 		}
 	}
 	return list, system, err
+}
+
+// allowPurge lets MariaDB 11.4 and later expire binary logs while no replica is connected. By default they never do,
+// and the disk of a manager without a standby fills up. A value that the administrator has chosen stays.
+func (s *Server) allowPurge(ctx context.Context) error {
+	rows, err := s.query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name = 'slave_connections_needed_for_purge' AND Value <> '0'")
+	if rows != nil {
+		rows, err = s.query(ctx, "SELECT 1 FROM information_schema.system_variables WHERE variable_name = 'SLAVE_CONNECTIONS_NEEDED_FOR_PURGE' AND global_value_origin IN ('COMPILE-TIME', 'AUTO')")
+	}
+	if rows != nil {
+		_, err = s.query(ctx, "SET GLOBAL slave_connections_needed_for_purge = 0")
+	}
+	return err
 }

@@ -24,7 +24,7 @@ func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
 	}
 	password, tls := s.password(of), ""
 	if s.tls == nil {
-		tls = optionalTLS + "\n"
+		tls = "\n[client-mariadb]\n" + optionalTLS + "\n"
 	}
 	return s.putFiles(of, map[string]string{
 		LoginPHP: fmt.Sprintf(`<?php

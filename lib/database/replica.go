@@ -21,7 +21,7 @@ import (
 // (mariadb.com/kb/en/gtid), and is read only.
 //
 // MariaDB itself has all that iwx knows of it. A replica is iwx's if it connects as replicaUser. A database is part of an
-// unfinished first copy if it has the table incomplete. All other databases are somebody else's, and stay as they are.
+// unfinished first copy if it is marked as half restored. All other databases are somebody else's, and stay as they are.
 type Replica struct {
 	server *Server
 	rooted bool // with a root directory of its own, no address moves to this server
@@ -33,7 +33,6 @@ func ReplicaOf(here *local.Server) *Replica { return &Replica{atSocket(here), he
 // Times of a replica.
 const (
 	CatchUp      = time.Minute            // the longest wait for it to apply what the primary had
-	copyPatience = 10 * time.Minute       // for a first copy that does not advance
 	replicaCheck = 200 * time.Millisecond // between two looks at it
 )
 
@@ -92,7 +91,7 @@ func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, cop
 		return false, err
 	}
 	if current, err = r.Check(ctx, p, limit); err == nil && p.ReadOnly() {
-		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read only, so the sites cannot write"), "on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
+		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
 	}
 	return current, err
 }
@@ -107,7 +106,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	}
 	s := r.server
 	if status["Master_User"] != replicaUser {
-		return false, cmp.Or(optionsErr, fault.Hint(fault.New(fault.Failed, "%s is no replica of the manager's", s), "see why, on the manager: iwx-node show %s", s.Name))
+		return false, cmp.Or(optionsErr, fault.Hint(fault.New(fault.Failed, "%s is not a replica of the manager's", s), "to see why, run on the manager: iwx-node show %s", s.Name))
 	}
 	var whyLate error
 	err = wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (done bool, err error) {
@@ -119,11 +118,11 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 		}
 		if status["Slave_IO_Running"] != "Yes" {
 			whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s cannot connect to the manager's MariaDB: %s", s.Name, cmp.Or(status["Last_IO_Error"], "no answer")),
-				"see whether a firewall closes port %s of %s; if its login is refused, %s", p.Port, p.Address, resetHint)
+				"check whether a firewall blocks port %s of %s; if its login is refused, %s", p.Port, p.Address, resetHint)
 			return false, nil
 		}
 		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, cli.Duration(limit)),
-			"see what it waits for, there: mariadb -e 'SHOW PROCESSLIST'; df -h /var/lib/mysql")
+			"to see what it is waiting for, run there: mariadb -e 'SHOW PROCESSLIST'; df -h /var/lib/mysql")
 		return r.hasApplied(ctx, p.Settings["gtid_binlog_pos"])
 	}))
 	if errors.Is(err, errLate) {
@@ -133,11 +132,11 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 }
 
 // resetHint is the hint for a replica that cannot go on.
-const resetHint = "to begin anew, there: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'"
+const resetHint = "to start over, run there: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'"
 
 // stoppedError returns the error for a replica of which a thread does not run. status is from replicaStatus.
 func (r *Replica) stoppedError(status map[string]string) error {
-	const start = "there: mariadb -e 'START SLAVE'"
+	const start = "run there: mariadb -e 'START SLAVE'"
 	if cause := cmp.Or(status["Last_SQL_Error"], status["Last_IO_Error"]); cause != "" {
 		cause, _, _ = strings.Cut(cause, " Query: ") // it can have a password, or the data of a site
 		return fault.Hint(fault.New(fault.Failed, "the replica on %s has stopped: %.300s", r.server.Name, cause), "fix the cause, then %s; or, %s", start, resetHint)
@@ -191,108 +190,9 @@ func (r *Replica) missingOptions(own variables, primary *primaryInfo) []string {
 		lines = append(lines, "slave_ddl_exec_mode = STRICT")
 	}
 	if id := primary.Settings["server_id"]; own["server_id"] == id {
-		lines = append(lines, "another server_id than "+id)
+		lines = append(lines, "a server_id other than "+id)
 	}
 	return lines
-}
-
-// classifyDatabases returns the names of the databases that have somebody else's data, and the statements
-// that drop those of an unfinished first copy. Empty databases are in neither list.
-func (r *Replica) classifyDatabases(ctx context.Context) (foreign, drops []string, err error) {
-	list, _, err := r.server.schemas(ctx)
-	for _, d := range list {
-		if d.incomplete {
-			drops = append(drops, "DROP DATABASE "+quoteName(d.Name))
-		} else if d.used {
-			foreign = append(foreign, d.Name)
-		}
-	}
-	return foreign, drops, err
-}
-
-// seed makes this server a replica: it loads a first copy from p, and starts replication. It refuses if
-// status shows other replication, or if the server has other data. If loading fails, it drops the copied
-// databases. It calls copying before it loads.
-func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string, copying func()) error {
-	s := r.server
-	if len(status) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which iwx has not set up", s, status["Master_Host"]), "if nothing needs that, %s", resetHint)
-	}
-	foreign, drops, err := r.classifyDatabases(ctx)
-	if err != nil {
-		return err
-	}
-	if foreign != nil {
-		return fault.Hint(fault.New(fault.Failed, "%s has databases that are no replica, and iwx does not overwrite them: %s", s, cli.JoinAtMost(foreign, 5)),
-			"drop each if nothing needs it, there: %s", s.ByHand("mariadb-admin", "drop", foreign[0]))
-	}
-	copying()
-	names, password, err := r.load(ctx, p, drops)
-	if err != nil {
-		if _, drops, _ = r.classifyDatabases(ctx); drops != nil {
-			_ = s.execLocally(ctx, drops...) // the disk may be full; if this fails too, the next run drops them
-		}
-		return err
-	}
-
-	// Mark the databases as complete, and start replication from the position that the dump has set.
-	var statements []string
-	if names != nil {
-		statements = []string{"DROP TABLE IF EXISTS " + strings.Join(names, "."+incomplete+", ") + "." + incomplete}
-	}
-	tls := 0
-	if p.Settings["have_ssl"] == "YES" {
-		tls = 1
-	}
-	return s.execLocally(context.WithoutCancel(ctx), append(statements, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
-		MASTER_SSL = %d, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 10`, p.Address, p.Port, replicaUser, password, tls), "START SLAVE")...)
-}
-
-// load asks the manager for a first copy, and pipes it into this server's MariaDB, after the statements
-// drops. It marks each database with the table incomplete, which the caller removes. It returns the quoted
-// names of the databases, and the password for replication.
-func (r *Replica) load(ctx context.Context, p *Primary, drops []string) (names []string, password string, err error) {
-	s := r.server
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	context.AfterFunc(ctx, func() { p.Close() })
-	stallTimer := time.AfterFunc(copyPatience, func() {
-		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has not advanced for %s", cli.Duration(copyPatience)),
-			"look for a locked table or a full disk, on the manager and on %s: mariadb -e 'SHOW PROCESSLIST'", s.Name))
-	})
-	defer stallTimer.Stop()
-	var managerErr error // comes before the client's error: that may only be about half a statement
-	next := func() (received part) {
-		if managerErr = p.in.Decode(&received); managerErr != nil {
-			managerErr = fmt.Errorf("the manager has broken off the first copy of the databases: %w", managerErr)
-		}
-		managerErr = cmp.Or(managerErr, received.err())
-		stallTimer.Reset(copyPatience)
-		return received
-	}
-	err = s.runClient(ctx, s.asAdmin(ctx, shell, "--connect-timeout=10", maxPacket, "--batch", "--binary-mode"), func(to io.Writer) error {
-		if _, err := io.WriteString(p.conn, "copy\n"); err != nil {
-			return err
-		}
-
-		// The first part lists the databases. The last one has the password, and no SQL.
-		received := next()
-		statements := append([]string{unlogged, "SET GLOBAL read_only = 1"}, drops...)
-		for _, d := range received.Databases {
-			name := quoteName(d.Name)
-			names = append(names, name)
-			statements = append(statements, "CREATE DATABASE IF NOT EXISTS "+name, "CREATE TABLE "+name+"."+incomplete+" (x INT)", "ALTER DATABASE "+name+" COLLATE "+quoteName(d.Collation))
-		}
-		received.SQL = append([]byte(strings.Join(statements, ";\n")+";\n"), received.SQL...)
-		for ; managerErr == nil && received.Password == ""; received = next() {
-			if _, err := to.Write(received.SQL); err != nil {
-				return err
-			}
-		}
-		password = received.Password
-		return nil
-	})
-	return names, password, cmp.Or(context.Cause(ctx), managerErr, err)
 }
 
 // Promote makes the replica a primary, after it has applied everything that it has received. If it cannot
@@ -345,7 +245,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string) error {
 		return r.hasApplied(ctx, status["Gtid_IO_Pos"])
 	}))
 	if errors.Is(err, errLate) {
-		return fault.New(fault.Busy, "the replica on %s still applies what it has received", s.Name)
+		return fault.New(fault.Busy, "the replica on %s is still applying what it has received", s.Name)
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func TestAskPrimary(t *testing.T) {
 		"":           "",
 		"127.0.0.30": "",
 		"127.0.0.11": "the sites reach their databases at 127.0.0.11, which stays with old",
-		"127.0.0.10": "MariaDB does not run on old",
+		"127.0.0.10": "MariaDB is not running on old",
 	} {
 		here := &local.Server{Paths: host.At(t.TempDir()), Identity: &cluster.Identity{
 			Name: "old", Address: netip.MustParseAddr("127.0.0.11"), Manager: netip.MustParseAddrPort("127.0.0.10:1"),

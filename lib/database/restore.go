@@ -144,10 +144,6 @@ func (p *Restore) warnOf(failed []*sqlError) {
 // copyPrivileges let the customer read, dump and drop a copy.
 const copyPrivileges = "SELECT, LOCK TABLES, SHOW VIEW, TRIGGER, DROP"
 
-func markBusy(name string) string {
-	return "CREATE DATABASE IF NOT EXISTS " + quoteName(busyPrefix+name)
-}
-
 // loadCopy loads the dump into a new database, unless an earlier run has done that.
 func (p *Restore) loadCopy(ctx context.Context) error {
 	s, name := p.server, p.Target
@@ -161,11 +157,11 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 		failed, err = loader.loadInert(ctx, p.dump)
 	}
 	if err != nil {
-		_ = s.exec(context.WithoutCancel(ctx), append(loader.retire(false), dropDatabase(name), dropDatabase(busyPrefix+name))...) // or the next run does
+		_ = s.exec(context.WithoutCancel(ctx), append(loader.retire(false), dropDatabase(name), dropDatabase(busyName(name)))...) // or the next run does
 		return err
 	}
 	p.warnOf(failed)
-	return s.exec(ctx, slices.Concat(loader.retire(p.dump.programs), s.grant(copyPrivileges, name, p.site.Database), []string{dropDatabase(busyPrefix + name)})...)
+	return s.exec(ctx, slices.Concat(loader.retire(p.dump.programs), s.grant(copyPrivileges, name, p.site.Database), []string{dropDatabase(busyName(name))})...)
 }
 
 // loadLive loads the dump into a staging database, which shows whether it is good, and only then into the site's.
@@ -256,7 +252,7 @@ func (p *Restore) replace(ctx context.Context, owner *session, staged []string) 
 		return p.halfRestored(err)
 	}
 	p.warnOf(failed)
-	finish := []string{"ALTER DATABASE " + quoteName(live) + characterSet(p.collation()), dropDatabase(busyPrefix + live)}
+	finish := []string{"ALTER DATABASE " + quoteName(live) + characterSet(p.collation()), dropDatabase(busyName(live))}
 	if p.KeptIn != "" {
 		finish = append(s.grant(copyPrivileges, p.KeptIn, live), finish...)
 	}
@@ -371,7 +367,7 @@ func (p *Restore) rollBack(ctx context.Context, owner *session, tables bool, cau
 		err = firstFault(slices.DeleteFunc(failed, func(e *sqlError) bool { return e.number == "1359" }))
 	}
 	if err == nil && !p.content.Incomplete(live) {
-		if err = p.server.exec(ctx, dropDatabase(busyPrefix+live)); err == nil {
+		if err = p.server.exec(ctx, dropDatabase(busyName(live))); err == nil {
 			return fault.Errorf("database %s is unchanged: %w", live, cause)
 		}
 	}

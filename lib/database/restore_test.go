@@ -182,6 +182,14 @@ func TestRestore(t *testing.T) {
 			f.expect("USE "+p.Target+"; SELECT LENGTH(x), @@collation_database, @@global.max_allowed_packet FROM t", "10000000 utf8mb4_bin 16777216")
 		},
 
+		"a trigger that was already broken does not prevent a restore": func(f fixture) {
+			of := f.site("stale", "CREATE TABLE t (x INT, y INT); CREATE TRIGGER tr BEFORE DELETE ON t FOR EACH ROW SET @y = OLD.y; ALTER TABLE t DROP y")
+			p, err := f.tryRestore(of, f.dump(of), Request{Replace: true})
+			if f.check(err); len(p.Warnings) != 1 {
+				f.Errorf("warnings: %q", p.Warnings)
+			}
+		},
+
 		"a lost database gets what is intact": func(f fixture) {
 			of := f.site("lost", everything)
 			dump := f.dump(of)
