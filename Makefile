@@ -23,7 +23,7 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
+.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -82,6 +82,10 @@ bench: build
 bench-large: build
 	$(GO) run ./testscripts/bench bin large
 
+# What a snapshot, a restore and a new database cost with 1,000 sites.
+bench-backups: build
+	$(GO) run ./testscripts/bench bin backups
+
 # What a cluster notices of thousands of hostile connections.
 bench-hostile: build
 	$(GO) run ./testscripts/bench bin hostile
@@ -102,6 +106,7 @@ quick-queue:
 	$(GO) run ./testscripts/bench $(BIN)
 	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) hostile
 	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) large
+	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) backups
 
 quick-lb:
 	$(AS_ROOT) $(GO) run ./testscripts/benchlb $(BIN)

@@ -12,6 +12,7 @@
 //	bench BINDIR starved
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
+//	bench BINDIR backups    (root)
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick].
 package main
@@ -40,14 +41,14 @@ func run(args []string) error {
 	if args[0] == "serve" { // the benchmark runs itself to provide the services that are checked
 		return serveServices(args[1])
 	}
-	if len(args) == 2 && slices.Contains([]string{"hostile", "large"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups"}, args[1]) {
 		return inOwnNetwork(args[0], args[1]+"-there")
 	}
 	if args[0] == "attack" { // and the hostile connections
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -79,6 +80,8 @@ func run(args []string) error {
 		return b.hostile()
 	case "large-there":
 		return b.large()
+	case "backups-there":
+		return b.backups()
 	}
 	b.versions()
 	if err := b.programs(); err != nil {
