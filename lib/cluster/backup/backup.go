@@ -94,7 +94,7 @@ func parseRecipients(text string) (list []age.Recipient, err error) {
 	for _, half := range strings.Fields(text) {
 		r, err := age.ParseX25519Recipient(half)
 		if err != nil {
-			return nil, fault.New(fault.Usage, "%.80q is not the public half of a recovery key (age1…)", half)
+			return nil, fault.New(fault.Usage, "%.80q is not a public recovery key (age1…)", half)
 		}
 		list = append(list, r)
 	}
@@ -142,7 +142,7 @@ func parseIdentity(text string) (*age.X25519Identity, error) {
 	case len(key) < length:
 		err = fault.New(fault.Usage, "%w: %d characters follow AGE-SECRET-KEY-1, instead of %d", ErrIncompleteKey, len(key), length)
 	case err != nil:
-		err = fault.New(fault.Usage, "the recovery key has a typing error: its checksum is wrong")
+		err = fault.New(fault.Usage, "the recovery key contains a typo: its checksum is wrong")
 	}
 	return id, fault.Hint(err, "compare each character with your copy")
 }
@@ -157,22 +157,22 @@ func CheckKey(text string) error {
 func notARecoveryKey() error {
 	err := fault.New(fault.Usage, "this is not a recovery key")
 	return fault.Hint(err, "a recovery key is one line that begins with AGE-SECRET-KEY-1; "+
-		"iwx-cluster-setup showed it when the manager was set up")
+		"iwx-cluster-setup printed it when the manager was set up")
 }
 
 // The ways in which a file is refused, for errors.Is.
 var (
 	ErrNotABackup = errors.New("not an iwx backup")
-	ErrTruncated  = errors.New("the backup is cut short")
+	ErrTruncated  = errors.New("the backup is truncated")
 	ErrDamaged    = errors.New("the backup is damaged")
-	ErrWrongKey   = errors.New("the recovery key does not open this backup")
-	ErrNewer      = errors.New("the backup is of a newer format")
+	ErrWrongKey   = errors.New("the recovery key cannot decrypt this backup")
+	ErrNewer      = errors.New("the backup has a newer format")
 )
 
 // check fails with ErrNewer for a manifest of a newer format, and with ErrDamaged for an invalid one.
 func (m *Manifest) check() error {
 	if m.Format > FormatVersion {
-		err := fmt.Errorf("%w: %d, this iwx knows %d", ErrNewer, m.Format, FormatVersion)
+		err := fmt.Errorf("%w: %d; this iwx supports %d", ErrNewer, m.Format, FormatVersion)
 		return fault.Hint(err, "install iwx %.40s or newer", m.Version)
 	}
 	if m.Format < 1 || len(m.Files) > maxFiles {
@@ -213,7 +213,7 @@ func (m *Manifest) marshal() ([]byte, error) {
 		return nil, err
 	}
 	if len(data) > maxManifest {
-		return nil, fmt.Errorf("manifest of %d bytes, at most %d", len(data), maxManifest)
+		return nil, fmt.Errorf("manifest of %d bytes exceeds the limit of %d", len(data), maxManifest)
 	}
 	return append(data, '\n'), nil
 }

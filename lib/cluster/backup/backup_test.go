@@ -300,7 +300,7 @@ func TestTypedKeys(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		strings.Replace(key, "GFP", "GPF", 1): "the recovery key has a typing error: its checksum is wrong",
+		strings.Replace(key, "GFP", "GPF", 1): "the recovery key contains a typo: its checksum is wrong",
 		key[:50]:                              "the recovery key is incomplete: 34 characters follow AGE-SECRET-KEY-1, instead of 58",
 		key + "Q":                             "",
 		"age1qqq":                             "this is not a recovery key",

@@ -69,7 +69,7 @@ func (c Copier) read(item converge.Item) (want Copy, err error) {
 	}
 	sum, err := hex.DecodeString(want.SHA256)
 	if err != nil || len(sum) != sha256.Size || want.Size < 1 || want.Size > maxCopy {
-		return want, fmt.Errorf("%s: size %d and SHA-256 %.80q are not those of a backup", item, want.Size, want.SHA256)
+		return want, fmt.Errorf("%s: invalid backup size %d or SHA-256 %.80q", item, want.Size, want.SHA256)
 	}
 	return want, nil
 }
@@ -141,8 +141,8 @@ func (c Copier) copy(ctx context.Context, want Copy) error {
 		return err
 	}
 	if disk.Free < uint64(want.Size)+freeLeft { // the disk also has the node's state
-		return fault.Hint(fmt.Errorf("no room for a copy of %s: it has %d bytes, and the disk that holds %s has %d left", want.File, want.Size, c.Shelf.Dir, disk.Free),
-			"make room: df %s", c.Shelf.Dir)
+		return fault.Hint(fmt.Errorf("not enough space for a copy of %s: it needs %d bytes, but the disk that holds %s has %d free", want.File, want.Size, c.Shelf.Dir, disk.Free),
+			"free up space: df %s", c.Shelf.Dir)
 	}
 	f, err := atomicfile.Create(c.Shelf.Path(want.File), 0o600)
 	if err != nil {
@@ -158,7 +158,7 @@ func (c Copier) copy(ctx context.Context, want Copy) error {
 		return fmt.Errorf("%s: the manager sent %d bytes of %d", want.File, want.Size-got.left, want.Size)
 	}
 	if sum := hex.EncodeToString(hash.Sum(nil)); sum != want.SHA256 {
-		return fmt.Errorf("%s: the file from the manager has SHA-256 %s instead of %s as in its profile", want.File, sum, want.SHA256)
+		return fmt.Errorf("%s: the file from the manager has SHA-256 %s, but the profile says %s", want.File, sum, want.SHA256)
 	}
 	return f.Commit()
 }
@@ -171,7 +171,7 @@ type bounded struct {
 
 func (b *bounded) Write(p []byte) (int, error) {
 	if int64(len(p)) > b.left {
-		return 0, errors.New("the manager sends more than the backup has")
+		return 0, errors.New("the manager sent more data than the backup contains")
 	}
 	n, err := b.w.Write(p)
 	b.left -= int64(n)

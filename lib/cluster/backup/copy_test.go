@@ -116,8 +116,8 @@ func TestCopyFails(t *testing.T) {
 	}{
 		{"cut off", "what is", nil, "the manager sent 7 bytes of 14"},
 		{"the network", "what", errors.New("the manager cannot be reached"), "cannot be reached"},
-		{"changed", "what is SEALED", nil, "as in its profile"},
-		{"too long", "what is sealed, and more", nil, "sends more than"},
+		{"changed", "what is SEALED", nil, "but the profile says"},
+		{"too long", "what is sealed, and more", nil, "sent more data than"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

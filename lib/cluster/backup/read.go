@@ -56,11 +56,11 @@ func Open(r io.Reader, identity, parent string) (*Opened, error) {
 	err = errors.Join(in.judge(err, m), os.RemoveAll(dir))
 	switch {
 	case errors.Is(err, ErrNotABackup):
-		err = fault.Hint(err, "backups are made on the manager: iwx-cluster-setup backup FILE")
+		err = fault.Hint(err, "create a backup on the manager: iwx-cluster-setup backup FILE")
 	case errors.Is(err, ErrTruncated), errors.Is(err, ErrDamaged):
-		err = fault.Hint(err, "copy the file again and compare its sha256sum with the original's, or take an older backup")
+		err = fault.Hint(err, "copy the file again and compare its sha256sum with the original's, or use an older backup")
 	case errors.Is(err, ErrWrongKey):
-		err = fault.Hint(err, "take the recovery key that was shown when this cluster's manager was set up")
+		err = fault.Hint(err, "use the recovery key that was printed when this cluster's manager was set up")
 	}
 	return nil, err
 }
@@ -233,7 +233,7 @@ func extractMember(archive *tar.Reader, root *os.Root, e Entry) error {
 		return err
 	}
 	if h.Name != e.Name || h.Size != e.Size || h.Typeflag != tar.TypeReg {
-		return fmt.Errorf("%w: %.120q where %s should be", ErrDamaged, h.Name, e.Name)
+		return fmt.Errorf("%w: found %.120q instead of %s", ErrDamaged, h.Name, e.Name)
 	}
 	if err := root.MkdirAll(path.Dir(e.Name), 0o700); err != nil {
 		return err
@@ -248,7 +248,7 @@ func extractMember(archive *tar.Reader, root *os.Root, e Entry) error {
 		return err
 	}
 	if hex.EncodeToString(h256.Sum(nil)) != e.SHA256 {
-		return fmt.Errorf("%w: %s does not have the SHA-256 of its manifest", ErrDamaged, e.Name)
+		return fmt.Errorf("%w: %s does not match the SHA-256 in the manifest", ErrDamaged, e.Name)
 	}
 	if err := f.Chmod(e.Mode); err != nil {
 		return err

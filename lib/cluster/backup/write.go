@@ -132,7 +132,7 @@ func writeMember(archive *tar.Writer, e Entry, f File, created time.Time) error 
 		return err // it names the file: the source or the backup
 	}
 	if n != e.Size || hex.EncodeToString(h.Sum(nil)) != e.SHA256 {
-		return fmt.Errorf("%s changed while it was backed up", e.Name)
+		return fmt.Errorf("%s changed while it was being backed up", e.Name)
 	}
 	return nil
 }

@@ -69,10 +69,10 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, with any files and snapshots that it left", s.Domain, name, former.Domain))
 	}
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
-		return fault.New(fault.Usage, "user %s is that of %s already, and a site has a user of its own", name, p.Change.Specs[i].Domain)
+		return fault.New(fault.Usage, "user %s already belongs to %s, and sites cannot share a user", name, p.Change.Specs[i].Domain)
 	}
 	if p.users[name] {
-		return fault.Hint(fault.New(fault.Failed, "user %s exists already, on this server or a node", name), "choose another name: --user NAME")
+		return fault.Hint(fault.New(fault.Failed, "user %s already exists on this server or a node", name), "choose another name: --user NAME")
 	}
 	p.setHome(s, name)
 
@@ -82,8 +82,8 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 	case err != nil:
 		return err
 	case found && (owner < p.uids.First || owner > p.uids.Last || p.ids[owner]):
-		return fault.Hint(fault.New(fault.Failed, "%s is there already, and belongs to id %d", s.Dir, owner),
-			"move it away, or choose another user: --user NAME")
+		return fault.Hint(fault.New(fault.Failed, "%s already exists and is owned by id %d", s.Dir, owner),
+			"move it out of the way, or choose another user: --user NAME")
 	case found:
 		s.UID = owner
 		return nil
@@ -194,7 +194,7 @@ func ownerOf(root, dir string) (uid uint32, found bool, err error) {
 // conflict on any node.
 func (p *Plan) CheckUser(u *account.Account) error {
 	cannot := func(format string, args ...any) error {
-		return fault.New(fault.Failed, "its document root belongs to user %s, %w", u.Name, fmt.Errorf(format, args...))
+		return fault.New(fault.Failed, "its document root is owned by user %s, %w", u.Name, fmt.Errorf(format, args...))
 	}
 	wrong := site.CheckUser(u.Name)
 	switch {
@@ -203,20 +203,20 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	case u.UID < p.uids.First || u.UID > p.uids.Last:
 		return cannot("whose id %d is not in site.uid_range %d-%d", u.UID, p.uids.First, p.uids.Last)
 	case !u.Alone:
-		return cannot("who has no group of the same name and id alone")
+		return cannot("who has no private group with the same name and id")
 	case u.Expires:
-		return cannot("whose account expires")
+		return cannot("whose account has an expiry date")
 	}
 	row, err := p.editor.Store.SiteOfUser(p.ctx, u.Name, u.UID)
 	if err != nil {
 		return err
 	}
 	if row != nil {
-		return cannot("who is that of site %s", row.Domain)
+		return cannot("who already belongs to site %s", row.Domain)
 	}
 	for i := range p.Change.Specs {
 		if p.Change.Specs[i].User == u.Name {
-			return cannot("as that of %s does, and a site has a user of its own", p.Change.Specs[i].Domain)
+			return cannot("as is that of %s, and sites cannot share a user", p.Change.Specs[i].Domain)
 		}
 	}
 
