@@ -135,7 +135,7 @@ func (b *Sandbox) Load(ctx context.Context, name, dump string) error {
 		err = firstFault(failed)
 	}
 	if e := (*sqlError)(nil); errors.As(err, &e) { // without the hints, which are about the cluster's server
-		err = fault.Errorf("the dump of database %s does not load: %w", name, e)
+		err = e
 	}
 	if dropErr := s.exec(ctx, append(loader.retire(false), dropDatabase(loader.database))...); err == nil {
 		return dropErr
