@@ -15,8 +15,7 @@ import (
 // Failures that callers tell apart, with errors.Is.
 var (
 	ErrFull          = errors.New("is full")
-	ErrMissing       = errors.New("there is no repository")
-	ErrWrongPassword = errors.New("does not open")
+	errWrongPassword = errors.New("does not open")
 	errDenied        = errors.New("does not allow changes")
 	errLocked        = errors.New("is locked")
 )
@@ -74,13 +73,13 @@ func (r *Repository) explain(cause error, text string) error {
 		f.error = fault.Hint(fault.New(fault.Busy, "repository %s %w%s", r.Location, errLocked, who),
 			"try again when that process has ended; if its server is gone: %s", r.ByHand("unlock --remove-all"))
 	case strings.Contains(text, "wrong password") && r.caKey == "":
-		f.error = fault.Hint(fault.New(fault.Failed, "the recovery key %w repository %s", ErrWrongPassword, r.Location),
+		f.error = fault.Hint(fault.New(fault.Failed, "the recovery key %w repository %s", errWrongPassword, r.Location),
 			"check that both belong to the same cluster\nif only an older iwx has written to the repository, restore from a backup file instead: iwx-backup(7)")
 	case strings.Contains(text, "wrong password"):
-		f.error = fault.Hint(fault.New(fault.Failed, "this cluster's key %w repository %s", ErrWrongPassword, r.Location),
+		f.error = fault.Hint(fault.New(fault.Failed, "this cluster's key %w repository %s", errWrongPassword, r.Location),
 			"it belongs to someone else; choose another location in backup.repository: iwx.toml(5)")
 	case containsAny(text, "repository does not exist", "Is there a repository") && containsAny(text, "no such file", "not exist", "404"):
-		f.error = fault.Hint(fault.New(fault.Failed, "%w at %s", ErrMissing, r.Location), "check the location, and that its disk is mounted")
+		f.error = fault.Hint(fault.New(fault.Failed, "there is no repository at %s", r.Location), "check the location, and that its disk is mounted")
 	case saysFull(text):
 		f.error = fault.Hint(fault.New(fault.Failed, "repository %s %w", r.Location, ErrFull),
 			"give it more space, or lower backup.keep_daily and backup.keep_weekly in iwx.toml(5); then: iwx-site snapshot")

@@ -119,10 +119,6 @@ func (r *Repository) readLogin(ctx context.Context, file string) error {
 	if err != nil {
 		return fault.Errorf("the repository's login: %w", err)
 	}
-	userinfo := regexp.MustCompile(`://[^/]*@`)
-	place := func(location string) string {
-		return strings.TrimRight(userinfo.ReplaceAllString(location, "://"), "/")
-	}
 	for line := range strings.Lines(string(input.Text(text))) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
@@ -134,7 +130,7 @@ func (r *Repository) readLogin(ctx context.Context, file string) error {
 		switch {
 		case name != "RESTIC_REPOSITORY":
 			r.login = append(r.login, name+"="+value)
-		case place(value) == place(r.location):
+		case SamePlace(value, r.location):
 			r.location = value
 		case value != r.settings.Repository:
 			return fault.Hint(fault.New(fault.Usage, "%s sets RESTIC_REPOSITORY to %s, but the repository is %s", file, Redact(value), r.Location),
@@ -156,6 +152,12 @@ func (r *Repository) environ(withRecoveryKey bool) []string {
 	}
 	hint, _ := os.ReadFile(r.hintFile())
 	return append(env, "RESTIC_PASSWORD_FILE="+r.caKey, "RESTIC_KEY_HINT="+string(hint))
+}
+
+// SamePlace reports whether two locations differ at most in their logins.
+func SamePlace(a, b string) bool {
+	userinfo := regexp.MustCompile(`://[^/]*@`)
+	return strings.TrimRight(userinfo.ReplaceAllString(a, "://"), "/") == strings.TrimRight(userinfo.ReplaceAllString(b, "://"), "/")
 }
 
 // Redact replaces the passwords in the location of a repository, or in a message that quotes one.

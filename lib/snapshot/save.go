@@ -115,7 +115,8 @@ func (r *Repository) Prepare(ctx context.Context, create bool) error {
 		return nil
 	}
 	err := r.AddRecoveryKey(ctx)
-	if create && errors.Is(err, ErrMissing) {
+	// Backends have many ways to say that the repository is missing. init fails harmlessly if it is not.
+	if create && failedWith(err, "Is there a repository", "repository does not exist") {
 		if err = r.command(ctx, "init"); err == nil {
 			err = r.addKey(ctx)
 		}
@@ -146,7 +147,7 @@ func (r *Repository) hintFile() string {
 // AddRecoveryKey makes sure that the recovery key opens the repository. Repeating it is safe.
 func (r *Repository) AddRecoveryKey(ctx context.Context) error {
 	err := r.restic(ctx, call{args: []string{"cat", "config", "--no-lock"}, recoveryKey: true})
-	if errors.Is(err, ErrWrongPassword) {
+	if errors.Is(err, errWrongPassword) {
 		return r.addKey(ctx)
 	}
 	return err

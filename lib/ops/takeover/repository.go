@@ -89,7 +89,7 @@ func (u *unpacked) useRepository(here *setup.Host, location string) error {
 	if filepath.IsAbs(location) {
 		location = filepath.Join("/", strings.TrimPrefix(location, here.Root))
 	}
-	if location == "" || strings.TrimRight(location, "/") == strings.TrimRight(old, "/") {
+	if location == "" || snapshot.SamePlace(location, old) && !strings.Contains(location, "@") || location == old {
 		return nil
 	}
 	text, err := os.ReadFile(u.Path(setup.BackupConfig))
