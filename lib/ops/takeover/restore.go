@@ -139,7 +139,15 @@ func (r *restore) install() error {
 }
 
 func (r *restore) startUnits() error {
-	_, err := r.TakeSteps([]setup.Step{r.UnitStep(local.DaemonUnit), r.UnitStep(setup.BackupTimer)})
+	steps := []setup.Step{r.UnitStep(local.DaemonUnit), r.UnitStep(setup.BackupTimer)}
+	balancing, err := r.Store.Balancing(r.Ctx)
+	if err != nil {
+		return err
+	}
+	if len(balancing.Policies) > 0 && !balancing.Stopped {
+		steps = append(steps, r.UnitStep(local.BalanceUnit))
+	}
+	_, err = r.TakeSteps(steps)
 	return err
 }
 
@@ -168,7 +176,7 @@ func (r *restore) finish() error {
 	if len(nodes) > 0 {
 		r.Notef("any node with newer entries is now 'diverged' and runs nothing")
 		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or give them up: iwx-queue accept")
-		r.Hint("remove each node that is lost too: iwx-node delete " + nodes[0].Name)
+		r.Hint("remove each node that is lost too: iwx-node delete --force " + nodes[0].Name)
 	}
 	serveSites(r.Host)
 	err = warnOfLostSites(r.Host)
