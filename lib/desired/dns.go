@@ -158,9 +158,10 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 	return slices.Compact(list)
 }
 
-// mailAddresses returns where mail arrives. With HAProxy, nothing listens at a virtual IP that does not balance SMTP.
+// mailAddresses returns where mail arrives. The mail servers of iwx-mail leave the virtual IPs to HAProxy, so
+// nothing listens there unless it balances SMTP.
 func (c *Cluster) mailAddresses() []netip.Addr {
-	if c.Balancing.Engine == "haproxy" && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
+	if c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
 		return []netip.Addr{c.ownAddress()}
 	}
 	return c.reachedAt("smtp")

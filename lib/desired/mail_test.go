@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"iwx/lib/cluster"
+	"iwx/lib/lb"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/conf"
 )
@@ -43,5 +44,38 @@ func TestSendmailOnly(t *testing.T) {
 				t.Errorf("%s: closed to %q, want %q: %v", name, spec.SendmailOnly, want, err)
 			}
 		}
+	}
+}
+
+// TestMailAddresses: with HAProxy, the MX leads to a virtual IP only if that balances SMTP.
+func TestMailAddresses(t *testing.T) {
+	own, vip := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.100")
+	for service, want := range map[string]netip.Addr{"http": own, "smtp": vip} {
+		c := &Cluster{Identity: &cluster.Identity{Address: own}, Mail: Mail{Revision: "r1"}}
+		c.Balancing.Engine, c.Balancing.Policies = "haproxy", []lb.Policy{{Service: service, VIP: vip}}
+		if got := c.mailAddresses(); len(got) != 1 || got[0] != want {
+			t.Errorf("%s is balanced: %v", service, got)
+		}
+	}
+}
+
+// TestCertifiedNodes: a node of an earlier version stays trusted by its address, and gets no field that it lacks.
+func TestCertifiedNodes(t *testing.T) {
+	config, err := conf.Parse("iwx.toml", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &Cluster{Identity: &cluster.Identity{Manager: netip.MustParseAddrPort("192.0.2.1:2480")}, Config: config, Mail: Mail{Revision: "r1"}, Members: []cluster.Registration{
+		{Address: netip.MustParseAddr("192.0.2.11"), Mail: true}, {Address: netip.MustParseAddr("192.0.2.12"), Mail: true, MailRelay: true},
+	}}
+	var profile items
+	var manager mailserver.Spec
+	c.addMail(&profile, nil, nil)
+	c.addMail(&profile, &c.Members[0], nil)
+	if err := profile.list[0].Decode(&manager); err != nil || fmt.Sprint(manager.CertifiedNodes) != "[192.0.2.12/32]" {
+		t.Errorf("%+v, %v", manager, err)
+	}
+	if got := string(profile.list[1].Spec); got != `{"manager":"192.0.2.1","local":["127.0.0.0/8","::1/128"],"revision":"r1"}` {
+		t.Error(got)
 	}
 }

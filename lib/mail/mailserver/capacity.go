@@ -2,10 +2,10 @@ package mailserver
 
 import (
 	"context"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -91,15 +91,16 @@ type Load struct {
 // privileges: it counts the sockets in /proc, whose entries for a port include proxied and not yet logged-in clients.
 func Loads(ctx context.Context, root string) []Load {
 	p := (&Applier{Root: root}).places()
-	at := GuardEndpoints(root).Logins
-	if !at.IsValid() {
+	if !GuardEndpoints(root).Logins.IsValid() {
 		return nil
 	}
-	open := connections(at.Addr(), root != "")
+	config, _ := atomicfile.ReadText(p.config())
+	open := connections(strings.Fields(setting(config, "listen")))
 	c := localCapacity(true)
 	local := filepath.Join(p.Dovecot, "local.conf")
-	setting := func(fallback int, program string, args ...string) int {
+	configured := func(fallback int, program string, args ...string) int {
 		out, _ := command.Output(ctx, program, args...)
+		out = strings.TrimSuffix(out, "\n}") // Dovecot 2.4 prints the whole section
 		if n, err := strconv.Atoi(out[strings.LastIndexByte(out, ' ')+1:]); err == nil && n > 0 {
 			return n
 		}
@@ -107,7 +108,7 @@ func Loads(ctx context.Context, root string) []Load {
 	}
 	var list []Load
 	if used := open(143, 993); used > 0 {
-		limit := setting(c.Sessions, "doveconf", "-c", p.config(), "service/imap/process_limit")
+		limit := configured(c.Sessions, "doveconf", "-c", p.config(), "service/imap/process_limit")
 		list = append(list, Load{"IMAP connections", used, limit, "add memory to the manager, or raise process_limit of service imap in " + local})
 		if instances := inotifyInstances(); instances > 0 && instances < limit {
 			list = append(list, Load{"inotify instances for IMAP", used, instances, "sysctl fs.inotify.max_user_instances=" + strconv.Itoa(limit)})
@@ -115,18 +116,18 @@ func Loads(ctx context.Context, root string) []Load {
 	}
 	list = append(list, Load{"POP3 connections", open(110, 995), c.POP3(), "add memory to the manager"})
 	if used := max(open(25), open(465), open(587)); used > 0 {
-		limit := setting(c.SMTP(), "postconf", "-c", p.Postfix, "-h", "default_process_limit")
+		limit := configured(c.SMTP(), "postconf", "-c", p.Postfix, "-h", "default_process_limit")
 		list = append(list, Load{"SMTP connections", used, limit, "postconf default_process_limit=N && postfix reload"})
 	}
 	return list
 }
 
 // connections returns a function that counts the connections to ports, including their PROXY protocol twins. If the
-// machine is shared with other servers, only those to this one's address count.
-func connections(own netip.Addr, shared bool) func(ports ...uint16) int {
+// server listens only at some addresses, the connections to others are HAProxy's.
+func connections(listen []string) func(ports ...uint16) int {
 	byPort := map[uint16]int{}
 	for _, at := range sockets.Connected() {
-		if !shared || at.Addr() == own {
+		if len(listen) == 0 || slices.Contains(listen, at.Addr().String()) {
 			byPort[at.Port()]++
 		}
 	}

@@ -81,13 +81,15 @@ func (p Places) senders() string { return filepath.Join(p.Rspamd, "iwx/senders")
 // defaultHourly is the limit of an account while mail.account_hourly is not set.
 const defaultHourly = 500
 
-// sendersFile returns the content of that file. sieve is the UID with which Dovecot sends mail.
-func (s *server) sendersFile(d *mail.Directory, sieve uint32) string {
+// sendersFile returns the content of that file. sieve and postfix are the UIDs with which Dovecot sends mail, and
+// postsuper(1) requeues it.
+func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 	var text strings.Builder
 	line := func(words ...any) { fmt.Fprintln(&text, words...) }
 	line("option issuer", cmp.Or(s.identity.Issuer, "none"))
 	line("option selector", mail.Selector)
 	line("option sieve", sieve)
+	line("option postfix", postfix)
 	if s.checksSenders {
 		line("option checked")
 	}
@@ -137,10 +139,14 @@ func (s *server) writeSenders(ctx context.Context, d *mail.Directory) error {
 	if err != nil {
 		return err
 	}
+	postfix, err := host.LookupUser(ctx, "postfix")
+	if err != nil {
+		return err
+	}
 	if err := errors.Join(atomicfile.MkdirAll(s.Counts, 0o755), os.Chown(s.Counts, int(rspamd.UID), int(rspamd.GID))); err != nil {
 		return err
 	}
-	return atomicfile.WriteAs(s.senders(), []byte(s.sendersFile(d, sieve.UID)), 0o640, 0, int(rspamd.GID))
+	return atomicfile.WriteAs(s.senders(), []byte(s.sendersFile(d, sieve.UID, postfix.UID)), 0o640, 0, int(rspamd.GID))
 }
 
 // Limited returns since when sites and accounts have been over their hourly limit, by the site's UID or the account's

@@ -34,11 +34,15 @@ end
 
 -- received parses the first Received line, which the cluster's Postfix that accepted the message has written. The raw
 -- value is used, since a client could hide text in an encoded HELO name.
-local function received(task)
-  local line = ((task:get_header_full("Received") or {})[1] or {}).value or ""
+local function received(task, postfix, n)
+  local line = ((task:get_header_full("Received") or {})[n] or {}).value or ""
   local helo, client, comments = line:match("^from (%S+) (%b())(.-)%sby%s")
   if not helo then
-    return { uid = line:match("^by %S+ %([^()]*, from userid (%d+)%)") }
+    local uid = line:match("^by %S+ %([^()]*, from userid (%d+)%)")
+    if uid and uid == postfix then -- it was requeued when this server became the manager
+      return received(task, postfix, n + 1)
+    end
+    return { uid = uid }
   end
   local host, ip = client:match("^%((%S+) %[(%S-)%]")
   return { helo = helo, host = host, ip = ip and ip:gsub("^IPv6:", ""), login = comments:match("%(Authenticated sender: (%S+)%)") }
@@ -56,8 +60,8 @@ local function origin(task, d)
   if not server then
     return {}
   end
-  local first = received(task)
-  if user and not first.uid and not first.login and first.ip then
+  local first = received(task, server == "local" and d.option.postfix, 1)
+  if user and server == "node" and not first.login and first.ip then
     return { unnamed = true } -- a node of an earlier version does not pass on the login
   end
   if server == "local" or user or tostring(task:get_request_header("TLS-Cert-Issuer") or "") == d.option.issuer then

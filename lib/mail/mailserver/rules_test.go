@@ -49,7 +49,7 @@ func TestAccountLimit(t *testing.T) {
 		want         string
 	}{{-1, 0, false, "500 hold"}, {-1, 0, true, "500 alert"}, {500, 0, true, "500 hold"}, {-1, 9, true, "9 hold"}, {0, 0, false, "0 hold"}, {50, -1, false, "0 hold"}} {
 		s := &server{spec: &Spec{AccountHourly: tt.setting}}
-		text := s.sendersFile(&mail.Directory{AlertOnly: tt.upgraded, Addresses: []mail.Address{{Name: "ann@a.example", Hourly: tt.own}}}, 8)
+		text := s.sendersFile(&mail.Directory{AlertOnly: tt.upgraded, Addresses: []mail.Address{{Name: "ann@a.example", Hourly: tt.own}}}, 8, 105)
 		if !strings.HasSuffix(text, "account ann@a.example "+tt.want+"\n") {
 			t.Errorf("%+v:\n%s", tt, text)
 		}

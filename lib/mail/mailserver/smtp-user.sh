@@ -12,12 +12,13 @@ check_login() {
   session="$client $from"
 }
 
+# The unit of Postfix may hide /proc/net.
 name_user() {
-  [ -r /proc/net/tcp ] || return
+  [ -r /proc/self/net/tcp ] || return
   if [ "$looked_up" != "$instance" ]; then
     looked_up=$instance
     user=$(awk -v from="$(printf ':%04X' "$from")" -v to="$(printf ':%04X' "$to")" \
-      '$4 == "01" && $2 ~ from "$" && $3 ~ to "$" { print $8; exit }' /proc/net/tcp /proc/net/tcp6)
+      '$4 == "01" && $2 ~ from "$" && $3 ~ to "$" { print $8; exit }' /proc/self/net/tcp /proc/self/net/tcp6)
   fi
   case $user:$to in
   "$postfix":*) ;; # an internal hop: the message names its sender already
