@@ -78,7 +78,7 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		// By default, a sender that the domain's own policy calls forged stays below the threshold for spam.
 		"policies_group.conf": head + "symbols {\n  DMARC_POLICY_REJECT {\n    weight = 10.0;\n  }\n  DMARC_POLICY_QUARANTINE {\n    weight = 8.0;\n  }\n}\n",
 
-		"classifier-bayes.conf": bayesConf,
+		bayesFile: bayesConf,
 
 		"worker-proxy.inc": head + fmt.Sprintf("bind_socket = \"%s mode=0666\";\ncount = %d;\nupstream \"local\" {\n  default = yes;\n  self_scan = yes;\n}\n",
 			filepath.Join(p.Queue, milterSocket), localCapacity(true).Scanners()),
@@ -98,6 +98,9 @@ func (s *server) filterFiles() map[string]string {
 	files := map[string]string{}
 	if s.filter {
 		for name, text := range FilterConf(s.Places, s.spec) {
+			if name == bayesFile && s.hasOwnBayes() {
+				continue
+			}
 			path := s.local(name)
 			if is, err := os.ReadFile(path); err != nil || string(is) != text {
 				files[path] = text

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"strings"
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 )
 
-// bayesConf is rspamd's classifier-bayes.conf. By default the classifier needs Redis, and is off without it.
+const bayesFile = "classifier-bayes.conf"
+
+// bayesConf is that file of rspamd. By default the classifier needs Redis, and is off without it.
 const bayesConf = head + `backend = "sqlite3";
 cache {
   name = "sqlite3";
@@ -26,6 +29,19 @@ statfile {
   spam = true;
 }
 `
+
+// hasOwnBayes reports whether the administrator has set up the classifier or Redis. bayesConf would discard what
+// it has learned.
+func (p Places) hasOwnBayes() bool {
+	for _, dir := range []string{"local.d", "override.d"} {
+		for _, name := range []string{bayesFile, "statistic.conf", "redis.conf"} {
+			if text, _ := atomicfile.ReadText(filepath.Join(p.Rspamd, dir, name)); text != "" && !strings.HasPrefix(text, head) {
+				return true
+			}
+		}
+	}
+	return false
+}
 
 // learnScript is the Sieve script for a message that a user moves into or out of Junk. To delete spam is not to call
 // it good mail, and mail clients have several names for their trash.
