@@ -18,8 +18,8 @@ type Address struct {
 	Suspended bool   `json:"suspended,omitempty"` // nobody can log in; mail still arrives
 	Hourly    int    `json:"hourly,omitempty"`    // recipients per hour; 0: the cluster's default, -1: unlimited
 
-	// Created is when the account got an empty mailbox; zero if that is not known. Older mail under its name
-	// belonged to someone else.
+	// Created is when the account got an empty mailbox or its present name; zero if that is not known. Older
+	// mail under this name belonged to someone else.
 	Created time.Time `json:"created,omitzero"`
 
 	// Forward lists addresses that get a copy of the account's mail. Unlike the targets of an alias, they cannot send

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
@@ -254,7 +255,7 @@ func (s *Store) AddMailAccounts(ctx context.Context, accounts []mail.Address, pr
 
 // RenameMailAccount renames an account, also among the targets of others, and makes its old name an alias. The new
 // name must be free, or an alias for the old one alone. move is called last, and cancels the change if it fails.
-func (s *Store) RenameMailAccount(ctx context.Context, from, to string, move func() error) error {
+func (s *Store) RenameMailAccount(ctx context.Context, from, to string, now time.Time, move func() error) error {
 	return s.changeMail(ctx, func(t *tx) error {
 		list, err := t.mailAddresses()
 		if err != nil {
@@ -267,7 +268,7 @@ func (s *Store) RenameMailAccount(ctx context.Context, from, to string, move fun
 		for _, a := range list {
 			switch targets := a.Targets(); {
 			case a.Name == from:
-				a.Name = to
+				a.Name, a.Created = to, now.UTC()
 			case a.Name != to && slices.Contains(targets, from):
 				targets[slices.Index(targets, from)] = to
 				slices.Sort(targets)

@@ -39,7 +39,7 @@ func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
 		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", a.Name), "iwx-mail queue shows why; try again when it has arrived")
 	}
 	var finish func() error
-	err = m.Store.RenameMailAccount(c, a.Name, name, func() (err error) {
+	err = m.Store.RenameMailAccount(c, a.Name, name, c.Now(), func() (err error) {
 		var former string
 		former, finish, err = mailserver.MoveMailbox(c, m.Root, a.Name, name, c.Now())
 		noteSetAside(c, name, former)
