@@ -164,31 +164,53 @@ func (r *Repository) storeAgain(ctx context.Context, paths []string, now time.Ti
 }
 
 // dropLostFiles removes the files whose data is still missing from the snapshots, and returns them. Until then,
-// restic refuses to prune. restic repair snapshots only cuts the missing parts out of them, so that they would be
-// restored as if they were whole.
+// restic refuses to prune. restic repair snapshots would only cut the missing parts out of such files, which would
+// then be restored as if they were whole. So it is left with the directories that are lost.
 func (r *Repository) dropLostFiles(ctx context.Context) (lost []string, err error) {
-	var (
-		damaged = regexp.MustCompile(`^\s+(file|dir) (".*"): (?:removed missing content|replaced with empty directory)`)
-		saved   = regexp.MustCompile(`^saved new snapshot ([0-9a-f]+)`)
-	)
-	files, pending := map[string][]string{}, []string(nil) // patterns by repaired snapshot
-	err = r.restic(ctx, call{args: []string{"repair", "snapshots", "--forget", "--host", r.cluster}, stdout: func(out io.Reader) error {
-		lines := bufio.NewScanner(out)
-		for lines.Scan() {
-			if found := damaged.FindStringSubmatch(lines.Text()); found != nil {
-				path, _ := strconv.Unquote(found[2])
-				if lost = append(lost, path); found[1] == "file" {
-					pending = append(pending, "--exclude="+patternBelow(path))
+	damage, err := r.check(ctx, "--with-cache")
+	if damage == nil {
+		return nil, err
+	}
+	excludes := map[string][]string{} // by snapshot
+	for blobs := range slices.Chunk(damage.blobs, maxArguments) {
+		err := r.findData(ctx, append([]string{"--blob"}, blobs...), func(use dataUse) {
+			lost, excludes[use.Snapshot] = append(lost, use.Path), append(excludes[use.Snapshot], "--exclude="+patternBelow(use.Path))
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	saved := "" // the last snapshot that repair has written
+	repair := func(args ...string) error {
+		report := regexp.MustCompile(`^(?:\s+dir (".*"): replaced with empty directory|saved new snapshot ([0-9a-f]+))`)
+		return r.restic(ctx, call{args: append([]string{"repair", "snapshots", "--forget"}, args...), stdout: func(out io.Reader) error {
+			lines := bufio.NewScanner(out)
+			for lines.Scan() {
+				if found := report.FindStringSubmatch(lines.Text()); found != nil && found[1] == "" {
+					saved = found[2]
+				} else if found != nil {
+					dir, _ := strconv.Unquote(found[1])
+					lost = append(lost, dir)
 				}
-			} else if found := saved.FindStringSubmatch(lines.Text()); found != nil && len(pending) > 0 {
-				files[found[1]], pending = pending, nil
+			}
+			return lines.Err()
+		}})
+	}
+	for id, options := range excludes {
+		rewrite := func(id string) error {
+			return r.command(ctx, append([]string{"rewrite", "--forget", id}, options...)...)
+		}
+		if err = rewrite(id); IsDamage(err) { // it has lost a directory too
+			saved = id
+			if err = repair(id); err == nil {
+				err = rewrite(saved)
 			}
 		}
-		return lines.Err()
-	}})
-	for id, options := range files {
-		err = errors.Join(err, r.command(ctx, append([]string{"rewrite", "--forget", id}, options...)...))
+		if err != nil {
+			return nil, err
+		}
 	}
+	err = repair("--host", r.cluster)
 	slices.Sort(lost)
 	return slices.Compact(lost), err
 }

@@ -57,7 +57,7 @@ func relative(paths []string) (list []string) {
 func (r *Repository) backup(ctx context.Context, paths []string, options ...string) (*Saved, error) {
 	var saved, skipped Saved
 	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", "." + database.DumpName + ".*.tmp"}, options...)
-	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: r.root, stderr: skipped.skip, stdout: func(out io.Reader) error {
+	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: r.root, stderr: func(line string) bool { return skipped.skip(r.root, line) }, stdout: func(out io.Reader) error {
 		for lines := json.NewDecoder(out); ; {
 			var line Saved
 			if lines.Decode(&line) != nil {
@@ -76,8 +76,8 @@ func (r *Repository) backup(ctx context.Context, paths []string, options ...stri
 	return &saved, err
 }
 
-// skip records a file that restic has left out, if line reports one.
-func (s *Saved) skip(line string) bool {
+// skip records a file that restic has left out, if line reports one. restic has run in root.
+func (s *Saved) skip(root, line string) bool {
 	var report struct {
 		Type         string `json:"message_type"`
 		During, Item string
@@ -88,6 +88,9 @@ func (s *Saved) skip(line string) bool {
 	}
 	if json.Unmarshal([]byte(line), &report) != nil || report.Type != "error" {
 		return false
+	}
+	if !filepath.IsAbs(report.Item) {
+		report.Item = filepath.Join(root, report.Item)
 	}
 	reason := report.Error.Message
 	if errno, ok := report.Error.Err.(float64); ok {

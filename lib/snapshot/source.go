@@ -2,8 +2,11 @@ package snapshot
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -20,6 +23,15 @@ const StateBackup = Work + "/cluster.backup"
 // MailMarker is an empty file among the mailboxes. It is missing at the mount point of a disk that is not mounted, even
 // after Dovecot has created new mailboxes there.
 const MailMarker = mailserver.Mailboxes + "/.iwx-snapshot"
+
+// HasMail reports whether dir, the directory of the mailboxes, has any. A new file system has none.
+func HasMail(dir string) (bool, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.IsDir() && e.Name() != "lost+found" && e.Name()[0] != '.' }), err
+}
 
 // Source returns the paths that a snapshot contains: those of the shares, the mailboxes and the state backup, if they
 // exist.

@@ -224,6 +224,7 @@ func TestDamage(t *testing.T) {
 				write(t, filepath.Join(share, name), text)
 			}
 			save(t, server, r)
+			save(t, server, r) // it shares the directory with the first
 			must(t, os.Remove(share+"/deleted"))
 			if !stillLive {
 				must(t, os.Remove(share+"/big: [1]"))
@@ -237,14 +238,14 @@ func TestDamage(t *testing.T) {
 			}
 
 			// restored returns the files that come back whole, and fails on others.
-			restored := func() (names []string, damaged []string) {
+			restored := func(snapshot int) (names []string, damaged []string) {
 				t.Helper()
 				list, err := r.Snapshots(t.Context(), time.Now())
-				if err != nil || len(list) != 1 {
+				if err != nil || len(list) != 2 {
 					t.Fatalf("%v, %v", list, err)
 				}
 				to := t.TempDir()
-				skipped, err := r.Restore(t.Context(), list[0], []string{"/srv/iwx"}, to)
+				skipped, err := r.Restore(t.Context(), list[snapshot], []string{"/srv/iwx"}, to)
 				must(t, err)
 				files, _ := os.ReadDir(to + "/srv/iwx")
 				for _, f := range files {
@@ -257,7 +258,7 @@ func TestDamage(t *testing.T) {
 				return names, skipped.Damaged
 			}
 			intact, bad := []string{"big", "deleted"}, []string{"/srv/iwx/big: [1]"}
-			if names, damaged := restored(); !slices.Equal(names, intact) || !slices.Equal(damaged, bad) {
+			if names, damaged := restored(0); !slices.Equal(names, intact) || !slices.Equal(damaged, bad) {
 				t.Errorf("restored %q, damaged %q", names, damaged)
 			}
 
@@ -273,7 +274,10 @@ func TestDamage(t *testing.T) {
 			must(t, err)
 			damage, err = r.Check(t.Context(), allParts())
 			must(t, err)
-			names, damaged := restored()
+			names, damaged := restored(0)
+			if older, _ := restored(1); !slices.Equal(older, names) {
+				t.Errorf("the older snapshot has %q, the newer %q", older, names)
+			}
 			switch {
 			case stillLive && (damage != nil || len(names) != 3 || lost != nil):
 				t.Errorf("not healed: %+v; restored %q, lost %q", damage, names, lost)

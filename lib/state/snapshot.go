@@ -11,7 +11,7 @@ type Snapshot struct {
 	At         time.Time // of the last one that succeeded; zero if none has
 	FailedAt   time.Time // of a later one that failed, or At if that had a warning; else zero
 	Error      string    // the error or warning
-	Began      time.Time // the last run, even if it has not ended
+	Began      time.Time // the last run, even if it has not ended; until one succeeds, the first
 	Pruned     time.Time // when expired snapshots were last removed
 	MailMarked bool      // the mailboxes' directory has had its marker file
 }
@@ -22,15 +22,18 @@ func (s *Store) SetSnapshot(ctx context.Context, n Snapshot) error {
 		n.Repository, millis(n.At), millis(n.FailedAt), n.Error, millis(n.Began), millis(n.Pruned), n.MailMarked)
 }
 
-// LastSnapshot returns the state of the snapshots in a repository. Only Repository is set if there was no
-// run.
+// LastSnapshot returns the state of the snapshots in a repository. If there was no run, only Repository and
+// MailMarked are set.
 func (s *Store) LastSnapshot(ctx context.Context, repository string) (Snapshot, error) {
 	row := func(n *Snapshot) []any {
 		return []any{&n.Repository, asTime(&n.At), asTime(&n.FailedAt), &n.Error, asTime(&n.Began), asTime(&n.Pruned), &n.MailMarked}
 	}
-	n, err := first(getAll(ctx, s, row, `SELECT repository, at, failed_at, error, began, pruned, mail_marked FROM snapshot WHERE repository = ?`, repository))
+	n, err := first(getAll(ctx, s, row, `SELECT repository, at, failed_at, error, began, pruned, mail_marked FROM snapshot`))
 	if n == nil {
 		return Snapshot{Repository: repository}, err
+	}
+	if n.Repository != repository {
+		return Snapshot{Repository: repository, MailMarked: n.MailMarked}, err
 	}
 	return *n, err
 }

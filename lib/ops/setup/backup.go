@@ -30,7 +30,7 @@ const (
 
 	backupRedis     = "redis_login"
 	backupEAB       = "eab"
-	backupLogin     = "restic"
+	BackupLogin     = "restic"
 	backupDatabase  = "database"
 	BackupTemplates = "templates"
 )
@@ -44,7 +44,7 @@ func (here *Host) PathOf(name string) string {
 		return filepath.Join("/", here.Root, here.Config.PHP.RedisLogin)
 	case name == backupEAB:
 		return filepath.Join("/", here.Root, here.Config.ACME.EAB)
-	case name == backupLogin:
+	case name == BackupLogin:
 		return filepath.Join("/", here.Root, here.Config.Backup.Environment)
 	case name == backupDatabase:
 		return filepath.Join("/", here.Root, here.Config.Database.Login)
@@ -167,7 +167,7 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 	if settings, err := conf.Load(here.Ctx, here.Paths.Config); err == nil {
 		here.Config = settings
 	}
-	others := []string{backupRedis, backupEAB, backupLogin, backupDatabase}
+	others := []string{backupRedis, backupEAB, BackupLogin, backupDatabase}
 	templates, _ := os.ReadDir(here.Templates)
 	for _, template := range templates {
 		others = append(others, BackupTemplates+"/"+template.Name())

@@ -205,8 +205,7 @@ func (u *unpacked) noteLostMail(here *setup.Host, dir string) error {
 	if err != nil || !slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool { return !a.IsAlias() }) {
 		return err // there were none
 	}
-	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || len(entries) > 0 {
+	if has, err := snapshot.HasMail(dir); has || err != nil {
 		return err
 	}
 	u.mailLost = true

@@ -52,7 +52,7 @@ func RestoreFromRepository(here *setup.Host, from Repository, key string, v Rest
 		return err
 	}
 	defer file.Close()
-	v.File, v.repository = "the backup in "+repository.Location, from.Location
+	v.File, v.repository = "the backup in "+repository.Location, from
 	return Restore(here, file, key, v)
 }
 
@@ -84,8 +84,20 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, at time.Time
 
 // useRepository sets backup.repository in the settings of a backup to the location that it was read from, which may
 // be a copy or have a new address. The files have to come from there too.
-func (u *unpacked) useRepository(here *setup.Host, location string) error {
-	old := u.config.Backup.Repository
+func (u *unpacked) useRepository(here *setup.Host, from Repository) error {
+	if from.Environment != "" { // the login may have changed too
+		login, err := os.ReadFile(from.Environment)
+		if err == nil {
+			err = os.WriteFile(u.Path(setup.BackupLogin), login, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(u.Manifest.Files, func(f backup.Entry) bool { return f.Name == setup.BackupLogin }) {
+			here.Warnf("the manager used no login for its repository; set backup.environment in %s before you restore the sites", here.Paths.Config)
+		}
+	}
+	old, location := u.config.Backup.Repository, from.Location
 	if filepath.IsAbs(location) {
 		location = filepath.Join("/", strings.TrimPrefix(location, here.Root))
 	}

@@ -29,7 +29,7 @@ type RestoreOptions struct {
 	Yes     bool       // do not ask before that
 	DryRun  bool
 
-	repository string // the location that the backup is from; "" for a file
+	repository Repository // that the backup is from; zero for a file
 }
 
 // restore is a run of Restore.

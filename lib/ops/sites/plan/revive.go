@@ -35,7 +35,7 @@ func (p *Plan) revive(former *state.FormerSite) error {
 		return err
 	}
 	if err := p.newUser(&s, s.User); err != nil {
-		return fault.Hint(err, "add it with another user, then restore its files: iwx-site add %[1]s; iwx-site recover %[1]s --user %[2]s --replace", s.Domain, s.User)
+		return fault.Hint(err, "restore only its files and its dump: iwx-site recover %[1]s --to /root/%[1]s", s.Domain)
 	}
 	if s.PHP != "" {
 		if err := p.setPHP(&s, s.PHP); err != nil {

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -171,12 +172,11 @@ func markMailboxes(server *local.Server) error {
 // checkMailboxes reports whether the mailboxes are missing, and records that in the state. marked says whether their
 // directory has had its marker; checkMailboxes creates that with the first mailbox.
 func checkMailboxes(c *cli.Context, server *local.Server, marked *bool, now time.Time) (lost bool, err error) {
-	entries, err := os.ReadDir(filepath.Join("/", server.Root, mailboxes))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	hasMail, err := snapshot.HasMail(filepath.Join("/", server.Root, mailboxes))
+	if err != nil {
 		return false, err
 	}
-	hasMarker := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == path.Base(snapshot.MailMarker) })
-	hasMail := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.IsDir() && e.Name() != "lost+found" && e.Name()[0] != '.' })
+	hasMarker := !setup.IsMissing(filepath.Join("/", server.Root, snapshot.MailMarker))
 	since, err := server.Store.MailLost(c)
 	switch {
 	case err != nil:

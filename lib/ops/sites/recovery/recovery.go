@@ -88,17 +88,20 @@ func (r *Recovery) notFound(what string) error {
 	return fault.New(fault.Failed, "no snapshot before %s has %s", timeText(r.At), what)
 }
 
-// origin says where, and since when, the snapshots have the files of a site.
+// origin says where and when the snapshots have the files of a site.
 type origin struct {
 	dir   string
 	since time.Time // before that, dir may have been another site's
+	until time.Time // from then on it is; zero if it still is this one's
 }
 
-func (o origin) has(c snapshot.Copy) bool { return !c.Time.Before(o.since) }
+func (o origin) has(c snapshot.Copy) bool {
+	return !c.Time.Before(o.since) && (o.until.IsZero() || c.Time.Before(o.until))
+}
 
 // own returns those of the snapshots in which the directory is the site's.
 func (o origin) own(list []snapshot.Snapshot) []snapshot.Snapshot {
-	return slices.DeleteFunc(slices.Clone(list), func(s snapshot.Snapshot) bool { return s.Time.Before(o.since) })
+	return slices.DeleteFunc(slices.Clone(list), func(s snapshot.Snapshot) bool { return !o.has(snapshot.Copy{Snapshot: s}) })
 }
 
 // originOf returns the origin of a site's files.
@@ -106,11 +109,17 @@ func (r *Recovery) originOf(s *site.Site) (origin, error) {
 	if r.User != "" {
 		return origin{dir: path.Join(path.Dir(s.Dir), r.User)}, nil
 	}
+	o := origin{dir: s.Dir, since: s.CreatedAt}
 	former, err := r.Store.FormerSiteOfUser(r.ctx, s.User)
-	if former != nil && former.Domain == s.Domain {
-		return origin{s.Dir, former.Since}, nil
+	if former == nil || former.Domain != s.Domain {
+		return o, err
 	}
-	return origin{s.Dir, s.CreatedAt}, err
+	o.since = former.Since
+	successor, err := r.Store.SiteOfUser(r.ctx, s.User, 0) // earlier versions gave a deleted site's user to others
+	if successor != nil && successor.Domain != s.Domain {
+		o.until = successor.CreatedAt
+	}
+	return o, err
 }
 
 // newest returns the newest copy of what, a path relative to the directory of a site. dir is that directory in the

@@ -14,15 +14,10 @@ import (
 // Revive restores a deleted site: its settings, its files if its home was purged, and its database. It returns the
 // site, and whether it still had its home.
 func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool, err error) {
-	// Plan without the lock first, since the files may take hours.
-	editor, err := sites.Look(r.ctx, r.Server)
-	if err == nil {
-		err = sites.CheckShare(r.ctx, r.Server)
-	}
-	if err != nil {
+	if err := sites.CheckShare(r.ctx, r.Server); err != nil {
 		return nil, false, err
 	}
-	change, err := plan.Revive(r.ctx, editor, former)
+	change, err := r.reserve(former)
 	if err != nil {
 		return nil, false, err
 	}
@@ -41,7 +36,8 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		return s, hadHome, r.ctx.Printf("would add site %s again, as user %s, with %s\n", s.Domain, s.User, what)
 	}
 
-	if editor, err = sites.Lock(r.ctx, r.Server); err != nil {
+	editor, err := sites.Lock(r.ctx, r.Server)
+	if err != nil {
 		return nil, false, err
 	}
 	defer editor.Unlock()
@@ -58,4 +54,26 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		err = r.loadDatabase(s, database.Request{Dump: r.onDisk(database.DumpOf(s))})
 	}
 	return s, hadHome, errors.Join(err, damaged)
+}
+
+// reserve plans the return of a site, and reserves its UID. Restoring the files may take hours, and other sites can be
+// added meanwhile.
+func (r *Recovery) reserve(former *state.FormerSite) (*sites.Change, error) {
+	if r.DryRun {
+		editor, err := sites.Look(r.ctx, r.Server)
+		if err != nil {
+			return nil, err
+		}
+		return plan.Revive(r.ctx, editor, former)
+	}
+	editor, err := sites.Lock(r.ctx, r.Server)
+	if err != nil {
+		return nil, err
+	}
+	defer editor.Unlock()
+	change, err := plan.Revive(r.ctx, editor, former)
+	if err == nil {
+		_, err = r.Store.ChangeSites(r.ctx, &state.SiteChange{LastUID: change.LastUID})
+	}
+	return change, err
 }

@@ -33,8 +33,10 @@ func Snapshot(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	run := &snapshotRun{Server: server, ctx: c, record: last}
-	run.record.Began = c.Now()
+	run := &snapshotRun{Server: server, ctx: c, record: last, began: c.Now()}
+	if !last.At.IsZero() || last.Began.IsZero() { // a first snapshot that is killed again and again must become overdue
+		run.record.Began = run.began
+	}
 	if dumpErr != nil {
 		run.warn("not all databases were dumped: " + fault.Message(dumpErr))
 	}
@@ -45,12 +47,12 @@ func Snapshot(c *cli.Context, server *local.Server) error {
 	record := run.record
 	record.FailedAt, record.Error = time.Time{}, strings.Join(run.warnings, "; ")
 	if err == nil {
-		record.At = record.Began
+		record.At = run.began
 	} else {
 		record.Error = fault.Message(err)
 	}
 	if record.Error != "" {
-		record.FailedAt = record.Began
+		record.FailedAt = run.began
 	}
 	if err = errors.Join(err, server.Store.SetSnapshot(c, record)); err != nil {
 		return err
@@ -60,7 +62,7 @@ func Snapshot(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	// Start the clock, so that the status notices if verification never runs.
-	return server.Store.SetVerifications(c, record.Repository, []state.Verification{{Part: whole, At: record.Began, Result: state.VerifiedOK}})
+	return server.Store.SetVerifications(c, record.Repository, []state.Verification{{Part: whole, At: run.began, Result: state.VerifiedOK}})
 }
 
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
@@ -70,7 +72,7 @@ func noteDumps(c *cli.Context, server *local.Server, dumpErr error) error {
 	if err != nil || dumpErr == nil && last.FailedAt.IsZero() {
 		return err
 	}
-	var result state.Snapshot
+	result := state.Snapshot{MailMarked: last.MailMarked}
 	if dumpErr != nil {
 		result.FailedAt, result.Error = c.Now(), fault.Message(dumpErr)
 	}
@@ -83,7 +85,8 @@ type snapshotRun struct {
 	ctx        *cli.Context
 	repository *snapshot.Repository
 	record     state.Snapshot // of the previous run, apart from Began
-	warnings   []string       // for the status
+	began      time.Time
+	warnings   []string // for the status
 }
 
 func (r *snapshotRun) warn(text string) {
@@ -125,7 +128,7 @@ func (r *snapshotRun) take() (err error) {
 		return nil
 	}
 	day := func(t time.Time) string { return t.Local().Format(time.DateOnly) }
-	if mayPrune && day(r.record.Pruned) != day(r.record.Began) {
+	if mayPrune && day(r.record.Pruned) != day(r.began) {
 		if err := r.prune(); err != nil && !errors.Is(err, snapshot.ErrInUse) { // the next run tries again
 			r.warn("old snapshots were not removed: " + fault.Message(err))
 			r.ctx.Hint(fault.HintOf(err))
@@ -143,7 +146,7 @@ func (r *snapshotRun) isPartial() (bool, error) {
 	if len(lost) > 0 {
 		r.ctx.Warnf("the files of %s are missing, so no old snapshot is removed", cli.JoinAtMost(site.Domains(lost), 3))
 	}
-	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.record.Began)
+	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.began)
 	if mailLost {
 		r.ctx.Warnf("%s, so no old snapshot is removed", setup.LostMail)
 		r.ctx.Hint(setup.LostMailHint)
@@ -208,7 +211,7 @@ func (r *snapshotRun) prune() error {
 	defer r.ctx.AnnounceIfSlow("remove old snapshots from " + r.repository.Location)()
 	err := r.repository.Prune(r.ctx, r.ctx.Now())
 	if err == nil {
-		r.record.Pruned = r.record.Began
+		r.record.Pruned = r.began
 	}
 	return err
 }
