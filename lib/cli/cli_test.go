@@ -64,9 +64,9 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"fail silent", 77, "", ""},
 		{"fail lines", 1, "", "sample: one\nsample: two \\x1b[1m\n"},
 		{"fail panic", 1, "", "sample: internal error: lost my way\nhint: please report this; IWX_DEBUG=1 prints a stack trace\n"},
-		{"fail confirm", 2, "", "sample: delete node web2? cannot ask without a terminal\nhint: use --yes to confirm\n"},
+		{"fail confirm", 2, "", "sample: delete node web2? cannot prompt without a terminal\nhint: use --yes to confirm\n"},
 		{"fail confirm -y", 0, "", ""},
-		{"fail secret", 2, "", "sample: token: cannot ask without a terminal\n"},
+		{"fail secret", 2, "", "sample: token: cannot prompt without a terminal\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {

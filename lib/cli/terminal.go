@@ -93,7 +93,7 @@ func (c *Context) Confirm(yes bool, format string, args ...any) error {
 func (c *Context) Ask(format string, args ...any) error {
 	question := fmt.Sprintf(format, c.oneLineArgs(args)...)
 	if !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr) {
-		return fault.Hint(fault.New(fault.Usage, "%s cannot ask without a terminal", question), "use --yes to confirm")
+		return fault.Hint(fault.New(fault.Usage, "%s cannot prompt without a terminal", question), "use --yes to confirm")
 	}
 	fmt.Fprintf(c.Stderr, "%s [y/N] ", question)
 	answer, err := c.readAnswer()
@@ -112,7 +112,7 @@ func (c *Context) Ask(format string, args ...any) error {
 func (c *Context) Secret(prompt string) (string, error) {
 	fd, ok := terminal(c.Stdin)
 	if !ok {
-		return "", fault.New(fault.Usage, "%s: cannot ask without a terminal", prompt)
+		return "", fault.New(fault.Usage, "%s: cannot prompt without a terminal", prompt)
 	}
 	before, err := term.GetState(fd)
 	if err != nil {

@@ -107,7 +107,7 @@ func (m *Manager) Join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest) (*JoinAnswer, error) {
 	block, _ := pem.Decode([]byte(req.CSR))
 	if block == nil {
-		return nil, Refuse(RefusedMalformed, "", "the certificate request is not PEM")
+		return nil, Refuse(RefusedMalformed, "", "the certificate request is not in PEM format")
 	}
 	key, err := pki.ParseCSR(block.Bytes)
 	if err != nil {
@@ -164,7 +164,7 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 		return nil, err
 	}
 	if a.answer.Again {
-		m.Log.Info("repeated the answer to a node that has already joined", "node", a.answer.Name, "id", a.answer.NodeID, "remote", remote)
+		m.Log.Info("resent the response to a node that has already joined", "node", a.answer.Name, "id", a.answer.NodeID, "remote", remote)
 		return &a.answer, nil
 	}
 	m.Log.Info("a node has joined", "node", a.node.Name, "id", a.node.ID, "remote", remote, "serial", a.node.Certificate.Serial, "expires", a.node.Certificate.Expires)
@@ -205,7 +205,7 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 				return nil, err
 			}
 		}
-		return nil, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, token.Name), "token %s has been used, and the node that joined with it is gone", token.ID)
+		return nil, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, token.Name), "token %s has already been used, and the node that joined with it no longer exists", token.ID)
 	}
 	if a.answer.Checks, err = a.compare(token, nodes); err != nil {
 		return nil, err
@@ -320,7 +320,7 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 	}
 	hint := fmt.Sprintf(hintNewToken, token.Name)
 	if !a.req.proved && !token.admits(a.req.Secret) {
-		return false, Refuse(RefusedToken, hint, "the secret of token %s is wrong", token.ID)
+		return false, Refuse(RefusedToken, hint, "incorrect secret for token %s", token.ID)
 	}
 	switch {
 	// The same key from the same address, soon after the join: the first answer was lost.

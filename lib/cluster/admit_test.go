@@ -98,13 +98,13 @@ func TestJoinRefused(t *testing.T) {
 			token := l.invite("web1", nil)
 			token.Secret[0]++
 			_, err := l.ask(s, token)
-			return "the secret of token " + token.ID.String() + " is wrong", "on the manager: iwx-node add web1", err
+			return "incorrect secret for token " + token.ID.String(), "on the manager: iwx-node add web1", err
 		},
 		"short secret": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			s.req.TokenID, s.req.Secret = token.ID.String(), token.Secret[:15]
 			_, err := l.Join(t.Context(), s.remote, s.req)
-			return "the secret of token " + token.ID.String() + " is wrong", "on the manager: iwx-node add web1", err
+			return "incorrect secret for token " + token.ID.String(), "on the manager: iwx-node add web1", err
 		},
 		"used": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
@@ -148,7 +148,7 @@ func TestJoinRefused(t *testing.T) {
 			l.mustJoin(s, token)
 			must(t, l.store.EndMembership(t.Context(), s.id, cluster.Deleted, "root", time.Now()))
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s has been used, and the node that joined with it is gone", token.ID), "on the manager: iwx-node add web1", err
+			return fmt.Sprintf("token %s has already been used, and the node that joined with it no longer exists", token.ID), "on the manager: iwx-node add web1", err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -182,8 +182,8 @@ func TestJoinMalformed(t *testing.T) {
 		forged := bytes.Clone(good.Bytes)
 		forged[len(forged)-1] ^= 1
 		for text, want := range map[string]string{
-			"":                  "the certificate request is not PEM",
-			"rubbish":           "the certificate request is not PEM",
+			"":                  "the certificate request is not in PEM format",
+			"rubbish":           "the certificate request is not in PEM format",
 			der([]byte("abc")):  "the certificate request: certificate request: ",
 			der(forged):         "the certificate request: certificate request is not signed by its own key: ",
 			der(l.ca.Cert.Raw):  "the certificate request: certificate request: ",

@@ -72,7 +72,7 @@ func (m *Manager) Renew(ctx context.Context, id string, shown *x509.Certificate,
 	}
 	block, _ := pem.Decode([]byte(req.CSR))
 	if block == nil {
-		return nil, Refuse(RefusedMalformed, "", "the certificate request is not PEM")
+		return nil, Refuse(RefusedMalformed, "", "the certificate request is not in PEM format")
 	}
 	key, err := pki.ParseCSR(block.Bytes)
 	if err != nil {

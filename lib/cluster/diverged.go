@@ -173,7 +173,7 @@ func (m *Manager) Tail(ctx context.Context, id string, remote netip.Addr, req *T
 	// locate removes from the page the records that both have, which may be all of them.
 	first, last := page.Records[0].Seq, page.Records[len(page.Records)-1].Position()
 	if err := pki.VerifyHead(m.Identity.LogKey, Head(m.Identity.ClusterID, last), req.Sig); err != nil {
-		return nil, Refuse(Distrusted, "", "the log of node %s up to entry %d: %v", n.Name, last.Seq, err)
+		return nil, Refuse(Distrusted, "", "invalid log from node %s up to entry %d: %v", n.Name, last.Seq, err)
 	}
 	tail, follows, err := m.locate(ctx, &n, page)
 	if err != nil {

@@ -193,7 +193,7 @@ func (m *Manager) Report(ctx context.Context, id string, remote netip.Addr, r *R
 	if r.Facts != nil {
 		text, err := json.Marshal(r.Facts)
 		if err == nil && len(text) > maxFacts {
-			m.Log.Warn("the facts of a node are too large and were ignored", "node", n.Name, "bytes", len(text), "limit", maxFacts)
+			m.Log.Warn("ignored a node's system information because it is too large", "node", n.Name, "bytes", len(text), "limit", maxFacts)
 		} else if err == nil {
 			err = m.Store.SaveFacts(ctx, id, m.Now(), *r.Facts)
 		}
@@ -338,7 +338,7 @@ func (m *Manager) MailGuard(ctx context.Context, id string, q *guard.Question) (
 		return nil, err
 	}
 	if m.Guard == nil || q.Kind != guard.Allow && q.Kind != guard.Report && q.Kind != guard.Quota {
-		return nil, Refuse(RefusedMalformed, "", "cannot answer the mail question %.40q", q.Kind)
+		return nil, Refuse(RefusedMalformed, "", "unsupported mail query %.40q", q.Kind)
 	}
 	return m.Guard.Answer(ctx, q), nil
 }

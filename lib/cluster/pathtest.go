@@ -42,7 +42,7 @@ func (t *PathTest) String() string {
 func ParsePathTest(text string) (*PathTest, error) {
 	words := strings.Fields(text)
 	if len(words) < 2 {
-		return nil, fmt.Errorf("trial %.80q: a time and a nonce were expected", text)
+		return nil, fmt.Errorf("trial %.80q: expected a timestamp and a nonce", text)
 	}
 	until, err := strconv.ParseInt(words[0], 10, 64)
 	if err != nil {

@@ -94,7 +94,7 @@ func Verified[A any, P interface {
 	if s.Signature == nil {
 		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status\n"+
 			"if iwx was downgraded there, reinstall the current version, or rejoin this node: iwx-node add NAME --rejoin",
-			"the manager's answer is ignored: it is not signed, but earlier answers were")
+			"ignoring the manager's response: it is not signed, but earlier responses were")
 	}
 	text := []byte(s.Text)
 	err := pki.VerifyAnswer(v.logKey, pki.Statement{ClusterID: v.cluster, NodeID: v.node, Asked: request.asked(), Text: text}, s.Signature)
@@ -103,7 +103,7 @@ func Verified[A any, P interface {
 		err = json.Unmarshal(text, answer)
 	}
 	if err != nil {
-		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "the manager's answer is ignored: %v", err)
+		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "ignoring the manager's response: %v", err)
 	}
 	if !v.signs.Load() {
 		if err := v.first(ctx); err != nil {
@@ -218,7 +218,7 @@ func (r *JoinRequest) Verified(got *JoinAnswer) (*JoinAnswer, error) {
 		err = json.Unmarshal([]byte(got.Text), answer)
 	}
 	if err != nil {
-		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "the manager's answer is ignored: %v", err)
+		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status", "ignoring the manager's response: %v", err)
 	}
 	answer.Signature = got.Signature
 	return answer, nil

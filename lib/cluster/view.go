@@ -40,7 +40,7 @@ type view struct {
 
 // ErrWentBack says that the log has become shorter. Only recover may shorten it, and that
 // begins an epoch: somebody replaced the state while the daemon ran.
-var ErrWentBack = errors.New("the log lacks entries that this manager has served: its state was replaced by an older one while it ran")
+var ErrWentBack = errors.New("the log is missing entries that this manager has served: its state was replaced by an older copy while it was running")
 
 // Refresh reads the state again and lets the polls see it. The daemon calls it at the start,
 // whenever a tool has written, and now and then.
@@ -108,7 +108,7 @@ func (m *Manager) loadView(ctx context.Context) error {
 	for id, n := range next.nodes {
 		before, known := old.nodes[id]
 		if back := n.WentBack; known && back != nil && (before.WentBack == nil || *before.WentBack != *back) {
-			m.Log.Warn("a node went back to an older state and repeats the entries after it", "node", n.Name, "was_at", back.From, "is_at", back.To)
+			m.Log.Warn("a node was rolled back to an older state and is replaying the later entries", "node", n.Name, "was_at", back.From, "is_at", back.To)
 		}
 	}
 	return nil
@@ -258,7 +258,7 @@ func (m *Manager) profiles(id *Identity, members []Registration, old map[string]
 		text = err.Error()
 	}
 	if text != m.wrong && text != "" {
-		m.Log.Error("cannot build the nodes' profiles; they keep their current ones", "error", err)
+		m.Log.Error("cannot build the nodes' profiles; the current ones stay in effect", "error", err)
 	}
 	m.wrong = text
 	return next

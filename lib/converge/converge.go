@@ -128,7 +128,7 @@ func (d Document) Check() error {
 		seen[item.String()] = true
 	}
 	if data, err := d.encode(); err == nil && len(data) > MaxSize {
-		faults = append(faults, fmt.Errorf("profile: it has %d bytes; the limit is %d", len(data), MaxSize))
+		faults = append(faults, fmt.Errorf("profile: it is %d bytes long; the limit is %d", len(data), MaxSize))
 	}
 	if len(d.Items) > MaxItems {
 		faults = append(faults, fmt.Errorf("profile: it has %d items; the limit is %d", len(d.Items), MaxItems))

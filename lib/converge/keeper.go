@@ -154,7 +154,7 @@ func (k *Keeper) check(ctx context.Context, scope scope) error {
 	}
 	k.mu.Unlock()
 	var status Status
-	err := panics.Try(k.converger.Log, "check of the profile", func() (err error) {
+	err := panics.Try(k.converger.Log, "profile check", func() (err error) {
 		status, err = k.converger.converge(ctx, rev, scope)
 		return err
 	})

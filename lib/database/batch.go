@@ -45,7 +45,7 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 	for _, of := range sites {
 		switch err := s.letInIfMissing(ctx, of, c); {
 		case c.Incomplete(of.Database):
-			err = fault.Errorf("database %s is half restored: repeat the restore, or load the last dump: iwx-site recover %s --database", of.Database, of.Domain)
+			err = fault.Errorf("database %s is only partially restored: repeat the restore, or load the last dump: iwx-site recover %s --database", of.Database, of.Domain)
 			outcomes = append(outcomes, Outcome{Site: of, Err: err})
 			continue
 		case !c.Exists(of.Database):

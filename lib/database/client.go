@@ -163,7 +163,7 @@ func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writ
 			return s.notRunningError()
 		}
 		if errors.Is(err, exec.ErrNotFound) {
-			return fault.Hint(fault.New(fault.Failed, "%s(1) is not installed, and is needed to connect to %s", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
+			return fault.Hint(fault.New(fault.Failed, "%s(1) is required to connect to %s, but is not installed", filepath.Base(cmd.Path), s), "%s", host.FamilyOf("").Install(host.MariaDB))
 		}
 		return err
 	}
@@ -216,17 +216,17 @@ func (s *Server) explain(err error, messages string) error {
 	try := s.ByHand(shell)
 	switch {
 	case is("1021", "1114") || strings.Contains(e.text, "No space left") || strings.Contains(e.text, "Disk quota exceeded"):
-		return fault.Hint(fault.New(fault.Failed, "the disk of %s is full: %w", s, e), "free up space there: df -h; du -sh /var/lib/mysql/*")
+		return fault.Hint(fault.New(fault.Failed, "no disk space left for %s: %w", s, e), "free up space on that server: df -h; du -sh /var/lib/mysql/*")
 	case s.own && is("2002"):
 		return s.notRunningError()
 	case s.own && is("1045", "1698"):
-		return fault.Hint(fault.New(fault.Failed, "%s refuses root at its socket: %w", s, e), "run there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
+		return fault.Hint(fault.New(fault.Failed, "%s denied root access through its socket: %w", s, e), "run there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
 	case is("1290") && strings.Contains(e.text, "read-only"):
 		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica: iwx-cluster-setup promote; otherwise run there: SET GLOBAL read_only = 0")
 	case is("1045", "1130", "1698"):
-		return fault.Hint(fault.New(fault.Failed, "%s refuses the login: %w", s, e), "check the file named by database.login in iwx.toml(5); to test it: %s", try)
+		return fault.Hint(fault.New(fault.Failed, "%s rejected the login: %w", s, e), "check the file named by database.login in iwx.toml(5); to test it: %s", try)
 	case e.denied():
-		return fault.Hint(fault.New(fault.Failed, "the administrator lacks a privilege on %s: %w", s, e), "run there: GRANT ALL ON *.* TO the user in database.login WITH GRANT OPTION")
+		return fault.Hint(fault.New(fault.Failed, "the administrator account is missing a privilege on %s: %w", s, e), "run there: GRANT ALL ON *.* TO the user in database.login WITH GRANT OPTION")
 	case is("1040", "1203"):
 		return fault.Hint(fault.New(fault.Busy, "%s has too many connections: %w", s, e), "try again, or run there: SET GLOBAL max_connections = 500")
 	case is("1205"):
@@ -237,7 +237,7 @@ func (s *Server) explain(err error, messages string) error {
 	case is("2026"):
 		return fault.Hint(fault.New(fault.Failed, "cannot connect to %s with TLS: %w", s, e), "check the ssl options in the file named by database.login; to test them: %s", try)
 	case is("2002", "2003", "2005", "2013"):
-		return fault.Hint(fault.New(fault.Busy, "%s does not answer: %w", s, e), "run there: systemctl status mariadb; its bind-address must cover %s", net.JoinHostPort(s.Name, s.Port))
+		return fault.Hint(fault.New(fault.Busy, "%s is not responding: %w", s, e), "run there: systemctl status mariadb; its bind-address must cover %s", net.JoinHostPort(s.Name, s.Port))
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s: %w", s, e), "to investigate: %s", try)
 }

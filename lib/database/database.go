@@ -86,7 +86,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		}
 		s.tls = tlsOptions(string(text))
 	case !isOwn && !remote.IsLoopback():
-		return nil, fault.Hint(fault.New(fault.Usage, "%s is another machine, and database.login is not set in %s", s, here.Paths.Config),
+		return nil, fault.Hint(fault.New(fault.Usage, "%s is a remote server, but database.login is not set in %s", s, here.Paths.Config),
 			"put its administrator's user= and password= in the [client] section of a file, and set database.login to that file")
 	case here.Sandboxed():
 		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")

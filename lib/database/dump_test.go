@@ -75,7 +75,7 @@ func TestDump(t *testing.T) {
 			var dumps []string
 			for range 3 {
 				failed := f.dumpAll(of, neighbour)
-				f.fails(failed["crashed"], "unreadable tables, whose dump is out of date: log: ")
+				f.fails(failed["crashed"], "unreadable tables, so their dump is out of date: log: ")
 				f.check(failed["neighbour"])
 				dumps = append(dumps, f.dumpText(of))
 			}
@@ -134,7 +134,7 @@ func TestDump(t *testing.T) {
 			defer f.admin(dropDatabase(busyPrefix + "half"))
 			failed := f.dumpAll(sites...)
 			f.fails(failed["missing"], "is missing")
-			f.fails(failed["half"], "is half restored")
+			f.fails(failed["half"], "is only partially restored")
 			f.check(failed["empty"])
 			for _, of := range sites {
 				if !strings.Contains(f.dumpText(of), "('"+of.Database+"')") {

@@ -139,7 +139,7 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		return info, err
 	}
 	if info.Place == atOwnAddress {
-		return info, fault.Hint(fault.New(fault.Failed, "the sites reach their databases at %s, which stays with %s if the standby takes over", at, here.Identity.Name),
+		return info, fault.Hint(fault.New(fault.Failed, "the sites connect to their databases at %s, an address that stays with %s if the standby takes over", at, here.Identity.Name),
 			"set database.server in %s to the quorum IP, %s, then run systemctl reload iwx-queued, and for each site: iwx-site edit DOMAIN --database", here.Paths.Config, here.Identity.Manager.Addr())
 	}
 	info.Address = at.String()

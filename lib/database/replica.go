@@ -57,7 +57,7 @@ func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, 
 	p := &Primary{conn: conn, in: json.NewDecoder(conn)}
 	if err := p.in.Decode(&p.primaryInfo); err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("ask the manager for its MariaDB: %w", err)
+		return nil, fmt.Errorf("query the manager's MariaDB status: %w", err)
 	}
 	if p.Place == elsewhere && p.Error == "" {
 		return nil, conn.Close()
@@ -106,7 +106,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	}
 	s := r.server
 	if status["Master_User"] != replicaUser {
-		return false, cmp.Or(optionsErr, fault.Hint(fault.New(fault.Failed, "%s is not a replica of the manager's", s), "to see why, run on the manager: iwx-node show %s", s.Name))
+		return false, cmp.Or(optionsErr, fault.Hint(fault.New(fault.Failed, "%s is not replicating from the manager", s), "to see why, run on the manager: iwx-node show %s", s.Name))
 	}
 	var whyLate error
 	err = wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (done bool, err error) {
@@ -144,7 +144,7 @@ func (r *Replica) stoppedError(status map[string]string) error {
 	return fault.Hint(fault.New(fault.Failed, "the replica on %s was stopped", r.server.Name), start)
 }
 
-var errLate = errors.New("the time is over")
+var errLate = errors.New("timed out")
 
 // within wraps check, so that it fails with errLate once limit has passed and it is not done. A deadline of
 // the context would instead kill the running client, and lose the reason for the delay.
@@ -245,7 +245,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string) error {
 		return r.hasApplied(ctx, status["Gtid_IO_Pos"])
 	}))
 	if errors.Is(err, errLate) {
-		return fault.New(fault.Busy, "the replica on %s is still applying what it has received", s.Name)
+		return fault.New(fault.Busy, "the replica on %s is still applying the changes it has received", s.Name)
 	}
 	return err
 }

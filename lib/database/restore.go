@@ -68,8 +68,8 @@ func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	c, whole := p.content, p.dump.only == nil
 	switch {
 	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
-		return fault.Hint(fault.New(fault.Failed, "cannot replace single tables: database %s is missing or half restored", live),
-			"restore all of it: iwx-site recover %s --database", p.site.Domain)
+		return fault.Hint(fault.New(fault.Failed, "cannot replace individual tables: database %s is missing or only partially restored", live),
+			"restore the whole database: iwx-site recover %s --database", p.site.Domain)
 	case replace || whole && !c.Has(live):
 		p.Replaces = c.hasTables[live]
 		return nil
@@ -176,10 +176,10 @@ func (p *Restore) loadLive(ctx context.Context) error {
 	}
 	failed, err := staging.loadInert(ctx, p.dump)
 	if err == nil && p.Replaces { // for a lost database, the tables alone are better than nothing
-		err = fault.Hint(firstFault(failed), "to load the rest of the dump as a copy, leave out --replace")
+		err = fault.Hint(firstFault(failed), "to load the rest of the dump as a copy, omit --replace")
 	}
 	if err != nil {
-		return fault.Errorf("the dump does not load, so database %s is unchanged: %w", live, err)
+		return fault.Errorf("the dump failed to load, so database %s is unchanged: %w", live, err)
 	}
 	staged, err := s.objects(ctx, staging.database)
 	if err != nil {
@@ -220,7 +220,7 @@ func (p *Restore) replace(ctx context.Context, owner *session, staged []string) 
 	}
 	broken, err := p.keep(ctx, old)
 	if err != nil {
-		return fault.Errorf("cannot save the present state, so database %s is unchanged: %w", live, err)
+		return fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", live, err)
 	}
 	if only := p.dump.only; only != nil {
 		old = without(old, func(o object) bool {
@@ -295,7 +295,7 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 	}
 	left, err := s.dumpTo(ctx, p.KeptDump, live, p.content.collations[live])
 	if left.tables != nil {
-		p.Warnings = append(p.Warnings, p.KeptDump+" lacks tables that could not be read: "+cli.JoinAtMost(left.tables, 10))
+		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+cli.JoinAtMost(left.tables, 10))
 	}
 	return left.tables, err
 }
@@ -383,7 +383,7 @@ func (p *Restore) halfRestored(err error) error {
 	if p.KeptDump != "" {
 		hint += "; the previous state is in " + p.KeptDump
 	}
-	return fault.Hint(fault.Errorf("database %s is half restored: %w", p.site.Database, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
+	return fault.Hint(fault.Errorf("database %s is only partially restored: %w", p.site.Database, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
 }
 
 // RefreshLogin is PutLogin, unless the customer has changed the password: then the files may have the new one.

@@ -199,7 +199,7 @@ func TestRestore(t *testing.T) {
 
 			f.admin(markBusy("lost")) // as after a kill
 			_, err := f.tryRestore(of, dump, Request{Replace: true, Tables: []string{"post"}})
-			f.fails(err, "half restored")
+			f.fails(err, "only partially restored")
 			f.restore(of, dump, Request{})
 			f.same(of, dump)
 

@@ -35,7 +35,7 @@ const startLimit = 10 * time.Minute
 func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
 	daemon, err := findDaemon()
 	if err != nil {
-		return nil, fault.Hint(ErrNoSandbox, "%s; its service need not run", host.FamilyOf("").Install(host.MariaDBServer))
+		return nil, fault.Hint(ErrNoSandbox, "%s; the service does not need to be running", host.FamilyOf("").Install(host.MariaDBServer))
 	}
 	b := &Sandbox{}
 	if b.dir, err = os.MkdirTemp(parent, "iwx-verify-"); err != nil {

@@ -46,7 +46,7 @@ func (r *Replica) classifyDatabases(ctx context.Context) (foreign, drops []strin
 func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string, copying func()) error {
 	s := r.server
 	if len(status) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which iwx has not set up", s, status["Master_Host"]), "if that is not needed, %s", resetHint)
+		return fault.Hint(fault.New(fault.Failed, "%s has replication from %s that was not set up by iwx", s, status["Master_Host"]), "if that is not needed, %s", resetHint)
 	}
 	foreign, drops, err := r.classifyDatabases(ctx)
 	if err != nil {
@@ -85,7 +85,7 @@ type incoming struct {
 func (in *incoming) next() {
 	in.part = part{}
 	if in.failure = in.primary.in.Decode(&in.part); in.failure != nil {
-		in.failure = fmt.Errorf("the manager has aborted the first copy of the databases: %w", in.failure)
+		in.failure = fmt.Errorf("the manager aborted the first copy of the databases: %w", in.failure)
 	}
 	in.failure = cmp.Or(in.failure, in.err())
 	in.stall.Reset(copyPatience)

@@ -87,7 +87,7 @@ func (s *scanner) appendLine(text []byte) ([]byte, error) {
 		part, err := s.in.ReadSlice('\n')
 		switch text = append(text, part...); {
 		case len(text) > maxStatement:
-			return nil, fault.New(fault.Failed, "it has a statement of more than 1 GiB, which no server accepts")
+			return nil, fault.New(fault.Failed, "it contains a statement larger than 1 GiB, which no server accepts")
 		case errors.Is(err, io.EOF) && len(text) > start:
 			return text, nil
 		case !errors.Is(err, bufio.ErrBufferFull):

@@ -106,7 +106,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 		return slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Domain == domain })
 	}
 	for _, domain := range phpfpm.UnknownSites(i.Server.Root, known) {
-		r.Add(site.Drift{Domain: domain, Description: "a PHP pool belongs to no site"})
+		r.Add(site.Drift{Domain: domain, Description: "a PHP pool does not belong to any site"})
 	}
 	for _, drift := range sftp.Differences(ctx, i.Server.Root, specs) {
 		r.Add(drift)
@@ -255,7 +255,7 @@ func (i *Inspector) leftovers(r *site.Report, webs []*vhost.Server, known map[st
 			return err
 		}
 		for _, domain := range domains {
-			r.Add(site.Drift{Domain: domain, Description: "a virtual host belongs to no site: " + web.File(domain)})
+			r.Add(site.Drift{Domain: domain, Description: "a virtual host does not belong to any site: " + web.File(domain)})
 		}
 	}
 	return nil

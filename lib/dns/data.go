@@ -210,7 +210,7 @@ func parseData(kind string, words []word, origin string) (string, error) {
 		return "", fault.Errorf("it is too long")
 	}
 	if size := int(rr.Header().Rdlength); isGeneric(words) && strconv.Itoa(size) != words[1].text {
-		return "", fault.Errorf("a record of this type must have %d bytes", size)
+		return "", fault.Errorf("a record of this type must be %d bytes long", size)
 	}
 
 	// The library accepts fields that contradict each other, or have characters that they cannot have:
@@ -272,7 +272,7 @@ func normalizeWords(kind string, words []word) (list []word, err error) {
 				continue
 			}
 			if f == text && len(value) > longest {
-				return nil, fault.Errorf("a string of %d bytes is longer than %d", len(value), longest)
+				return nil, fault.Errorf("a string is %d bytes long; the limit is %d", len(value), longest)
 			}
 			w.quoted, w.glued = true, false
 		case f == param && w.quoted && w.glued: // key="value"
@@ -345,7 +345,7 @@ func checkSizes(kind, data string) error {
 		return fault.Errorf("the digest is missing")
 	}
 	if size := sizes[fields[0]]; size > 0 && len(strings.Join(fields[1:], "")) != 2*size {
-		return fault.Errorf("a digest of type %s must have %d bytes", fields[0], size)
+		return fault.Errorf("a digest of type %s must be %d bytes long", fields[0], size)
 	}
 	return nil
 }

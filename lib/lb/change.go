@@ -195,7 +195,7 @@ func noServer(p *Policy, id, flag string, servers []Server) error {
 	for i := range servers {
 		names = append(names, servers[i].Name)
 	}
-	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server of this cluster", p, flag, id), "the servers are %s", joinWithAnd(names))
+	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server in this cluster", p, flag, id), "the servers are %s", joinWithAnd(names))
 }
 
 func nameOf(id string, servers []Server) (name string, exists bool) {

@@ -81,9 +81,9 @@ func TestValidate(t *testing.T) {
 		{"ipvs", func(p *Policy) { p.Weights = map[string]int{"id1": 300} },
 			"http on 192.0.2.10: weight 300 of web1 is out of range 0..255", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
 		{"ipvs", func(p *Policy) { p.Weights = map[string]int{"web7": 3} },
-			"http on 192.0.2.10: --weight web7 is not a server of this cluster", "the servers are manager, web1 and web2"},
+			"http on 192.0.2.10: --weight web7 is not a server in this cluster", "the servers are manager, web1 and web2"},
 		{"ipvs", func(p *Policy) { p.Only = []string{"web7"} },
-			"http on 192.0.2.10: --only web7 is not a server of this cluster", "the servers are manager, web1 and web2"},
+			"http on 192.0.2.10: --only web7 is not a server in this cluster", "the servers are manager, web1 and web2"},
 		{"ipvs", func(p *Policy) { p.Only, p.Weights = []string{"id2"}, map[string]int{"id1": 5} },
 			"http on 192.0.2.10: web1 has a weight but is not one of the policy's servers", "iwx-lb edit http --vip 192.0.2.10 --weight web1=100"},
 		{"haproxy", func(p *Policy) { p.Scheduler = "lblc" },
@@ -103,7 +103,7 @@ func TestValidate(t *testing.T) {
 		{"ipvs", func(p *Policy) { p.VIP = p.VIP.Next() },
 			"http on 192.0.2.11: 192.0.2.11 is not one of the virtual IPs", "iwx-lb vip add 192.0.2.11"},
 		{"ipvs", func(p *Policy) { p.Check.Fall = -1 }, "http on 192.0.2.10: check: fall -1 is out of range 1..100", ""},
-		{"pound", func(*Policy) {}, `unknown engine "pound"`, "the engines are ipvs and haproxy"},
+		{"pound", func(*Policy) {}, `unknown engine "pound"`, "available engines: ipvs and haproxy"},
 		{"", func(*Policy) {}, "no engine selected", "iwx-lb engine NAME: ipvs and haproxy"},
 	} {
 		v := scene(2)

@@ -71,7 +71,7 @@ func AbilityOf(engine string) (Ability, error) {
 	if engine == "" {
 		return Ability{}, fault.Hint(fault.New(fault.Failed, "no engine selected"), "iwx-lb engine NAME: %s", joinWithAnd(names))
 	}
-	return Ability{}, fault.Hint(fault.New(fault.Usage, "unknown engine %q", engine), "the engines are %s", joinWithAnd(names))
+	return Ability{}, fault.Hint(fault.New(fault.Usage, "unknown engine %q", engine), "available engines: %s", joinWithAnd(names))
 }
 
 // forwarding returns the forwarding that the engine uses for a policy.

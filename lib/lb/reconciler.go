@@ -91,7 +91,7 @@ func (r *Reconciler) pass(ctx context.Context, woken bool) time.Duration {
 	limited, cancel := context.WithTimeout(ctx, engineLimit)
 	defer cancel()
 	began := r.now()
-	err := panics.Try(r.log, "pass of the engine", func() error { return r.converge(limited, woken) })
+	err := panics.Try(r.log, "engine update", func() error { return r.converge(limited, woken) })
 	if ctx.Err() != nil {
 		return observeEvery
 	}

@@ -317,7 +317,7 @@ func TestReconcilerEngineThatPanics(t *testing.T) {
 		if report := r.Report(t.Context()); report.Error != "internal error: panic: no such table" {
 			t.Errorf("%+v", report)
 		}
-		if text := r.log.String(); !strings.Contains(text, `work="pass of the engine"`) || !strings.Contains(text, "(*memory).Apply (") {
+		if text := r.log.String(); !strings.Contains(text, `work="engine update"`) || !strings.Contains(text, "(*memory).Apply (") {
 			t.Errorf("logged %s", text)
 		}
 		r.engine.set(func() { r.engine.panics = false })

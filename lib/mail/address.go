@@ -18,7 +18,7 @@ const (
 // nearly everywhere (RFC 5321 §2.4 leaves that to the domain), nor do quotes that nothing needs (§4.1.2).
 func Parse(text string) (string, error) {
 	bad := func(format string, args ...any) (string, error) {
-		return "", fault.Hint(fault.New(fault.Usage, "%.300q is not a mail address: "+format, append([]any{text}, args...)...), "write it as ann@example.org")
+		return "", fault.Hint(fault.New(fault.Usage, "%.300q is not a mail address: "+format, append([]any{text}, args...)...), "use the form ann@example.org")
 	}
 	plain := strings.TrimSpace(text)
 	if _, within, found := strings.Cut(plain, "<"); found && strings.HasSuffix(within, ">") { // Ann <ann@example.org>
@@ -40,7 +40,7 @@ func Parse(text string) (string, error) {
 		return bad("%q is not allowed before the @", []rune(local[i:])[0])
 	}
 	if strings.HasPrefix(local, ".") || strings.HasSuffix(local, ".") || strings.Contains(local, "..") {
-		return bad("the name begins or ends with a dot, or has two in a row")
+		return bad("the name begins or ends with a dot, or contains consecutive dots")
 	}
 	if plain[at+1:] == "" {
 		return bad("the domain after the @ is missing")
@@ -50,7 +50,7 @@ func Parse(text string) (string, error) {
 		return "", err
 	}
 	if len(local) > maxLocal || len(local)+1+len(domain) > maxAddress {
-		return bad("it is longer than %d characters before the @, or %d altogether", maxLocal, maxAddress)
+		return bad("it is longer than %d characters before the @, or %d in total", maxLocal, maxAddress)
 	}
 	return local + "@" + domain, nil
 }
@@ -95,10 +95,10 @@ func ParseOwn(text string) (string, error) {
 	local := address[:strings.LastIndexByte(address, '@')]
 	if name, _, found := strings.Cut(local, Separator); found && name != "" {
 		return "", fault.Hint(fault.New(fault.Usage, "%s is a subaddress: its mail goes to %s@%s", address, name, Domain(address)),
-			"leave out the %s and what follows it", Separator)
+			"omit the %s and everything after it", Separator)
 	}
 	if odd := strings.Trim(local, "abcdefghijklmnopqrstuvwxyz0123456789._-'&"); odd != "" {
-		return "", fault.Hint(fault.New(fault.Usage, "%s: %q is not allowed in an address of this cluster", address, odd[:1]),
+		return "", fault.Hint(fault.New(fault.Usage, "%s: %q is not allowed in this cluster's addresses", address, odd[:1]),
 			"use letters, digits and . _ - ' &")
 	}
 	return address, nil

@@ -31,11 +31,11 @@ func NewKey() (string, error) {
 func KeyRecord(key string) (string, error) {
 	block, _ := pem.Decode([]byte(key))
 	if block == nil {
-		return "", fault.Errorf("the key for DKIM is not in PEM")
+		return "", fault.Errorf("the DKIM key is not in PEM format")
 	}
 	private, err := x509.ParsePKCS1PrivateKey(block.Bytes)
 	if err != nil {
-		return "", fmt.Errorf("key for DKIM: %w", err)
+		return "", fmt.Errorf("DKIM key: %w", err)
 	}
 	public, err := x509.MarshalPKIXPublicKey(&private.PublicKey)
 	return "v=DKIM1; k=rsa; p=" + base64.StdEncoding.EncodeToString(public), err

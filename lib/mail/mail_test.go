@@ -29,8 +29,8 @@ func TestParse(t *testing.T) {
 		{text: "änn@example.org", fails: "'ä' is not allowed before the @"},
 		{text: "ann@bob@example.org", fails: "'@' is not allowed before the @"},
 		{text: "ann,bob@example.org", fails: "',' is not allowed before the @"},
-		{text: ".ann@example.org", fails: "with a dot, or has two in a row"},
-		{text: "a..b@example.org", fails: "with a dot, or has two in a row"},
+		{text: ".ann@example.org", fails: "with a dot, or contains consecutive dots"},
+		{text: "a..b@example.org", fails: "with a dot, or contains consecutive dots"},
 		{text: "ann@", fails: "the domain after the @ is missing"},
 		{text: "ann@localhost", fails: "is not a domain: it has only one label"},
 		{text: "ann@[192.0.2.1]", fails: "is not a domain"},
@@ -49,8 +49,8 @@ func TestParseOwn(t *testing.T) {
 		"Ann.O-ther_2@example.org": "",
 		"ann+lists@example.org":    "its mail goes to ann@example.org",
 		"o'neil@example.org":       "",
-		"a/b@example.org":          `is not allowed in an address of this cluster`,
-		"+@example.org":            `"+" is not allowed in an address of this cluster`,
+		"a/b@example.org":          `is not allowed in this cluster's addresses`,
+		"+@example.org":            `"+" is not allowed in this cluster's addresses`,
 	} {
 		if _, err := ParseOwn(text); (err == nil) != (fails == "") || err != nil && !strings.Contains(err.Error(), fails) {
 			t.Errorf("%q: %v, want %q", text, err, fails)

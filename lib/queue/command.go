@@ -66,13 +66,13 @@ func (c *Command) Check() error {
 	total := 0
 	for i, arg := range c.Argv {
 		if len(arg) > maxArg {
-			return fault.Hint(fault.New(fault.Usage, "argument %d has %d bytes; Linux allows %d", i, len(arg), maxArg), tooLongHint)
+			return fault.Hint(fault.New(fault.Usage, "argument %d is %d bytes long; Linux allows %d", i, len(arg), maxArg), tooLongHint)
 		}
 		total += len(arg) + 9 // with its NUL byte and its pointer
 	}
 	for _, kv := range c.Env {
 		if key, _, _ := strings.Cut(kv, "="); len(kv) > maxArg {
-			return fault.Hint(fault.New(fault.Usage, "environment variable %.60q has %d bytes; Linux allows %d", key, len(kv), maxArg), tooLongHint)
+			return fault.Hint(fault.New(fault.Usage, "environment variable %.60q is %d bytes long; Linux allows %d", key, len(kv), maxArg), tooLongHint)
 		}
 		total += len(kv) + 9
 	}

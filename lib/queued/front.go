@@ -83,7 +83,7 @@ func (f *front) close() {
 func (f *front) follow(ctx context.Context) error {
 	for {
 		changed := f.manager.rules.Changed()
-		_ = f.manager.tryLogged(ctx, "cannot update the settings of iwx-api", f.publish)
+		_ = f.manager.tryLogged(ctx, "cannot update the iwx-api settings", f.publish)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -38,7 +38,7 @@ func (l *logs) extend(s *cluster.Status) { s.Logs, _ = l.reports.Load().([]clust
 func (l *logs) run(ctx context.Context) error {
 	for {
 		pause := time.Hour
-		err := panics.Try(l.log, "read logs of sites", func() error {
+		err := panics.Try(l.log, "read site logs", func() error {
 			order, _ := l.order.Load().(string)
 			requests, err := cluster.ParseLogRequests(order)
 			if err != nil {

@@ -204,7 +204,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "lease", Run: func(ctx context.Context) error { return m.jobs.renew(ctx, m.rules) }},
 		daemon.Member{Name: "mounts", Run: mounts.Run},
 		daemon.Member{Name: "certificates", Run: m.renewDueCertificates},
-		daemon.Member{Name: "tidying of sites", Run: m.tidySites},
+		daemon.Member{Name: "site cleanup", Run: m.tidySites},
 		daemon.Member{Name: "traffic", Run: m.traffic.run},
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
@@ -438,6 +438,6 @@ func (m *managerDaemon) finishMove(ctx context.Context) error {
 	if err != nil || len(missing) > 0 {
 		return err
 	}
-	m.log.Info("every node knows the new quorum IP", "address", id.Manager)
+	m.log.Info("all nodes have received the new quorum IP", "address", id.Manager)
 	return m.Store.EndMove(ctx, id.Manager)
 }

@@ -59,7 +59,7 @@ func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []nfs.He
 	for {
 		began := d.ctx.Now()
 		var readiness endpoint.Readiness
-		err := panics.Try(d.log, "readiness of this server", func() (err error) { readiness, err = d.saveReadiness(mounts, hasBaseline); return err })
+		err := panics.Try(d.log, "readiness check", func() (err error) { readiness, err = d.saveReadiness(mounts, hasBaseline); return err })
 		took := d.ctx.Now().Sub(began)
 		switch {
 		case err != nil && err.Error() != lastLogged:

@@ -335,7 +335,7 @@ func (d *daemonBase) renewCertificate(ctx context.Context) error {
 		pause := at.Sub(now)
 		early := d.IsManager() && now.Before(current.NotBefore) // signed while the clock was ahead: no node accepts it
 		if pause <= 0 || early || d.isOld(current) {
-			err := panics.Try(d.log, "renewal of the certificate", func() error { return d.renewNow(ctx) })
+			err := panics.Try(d.log, "certificate renewal", func() error { return d.renewNow(ctx) })
 			if ctx.Err() != nil {
 				return nil
 			}

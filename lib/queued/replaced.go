@@ -68,7 +68,7 @@ func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 		return err
 	}
 	err = m.Store.SaveSuccessor(ctx, cluster.Successor{
-		OwnEpoch: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server answers as the manager at the quorum IP %s", id.Manager.Addr()), At: m.ctx.Now(),
+		OwnEpoch: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server is responding as the manager at the quorum IP %s", id.Manager.Addr()), At: m.ctx.Now(),
 	})
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ func (m *managerDaemon) servePrimary(ctx context.Context) (*os.File, error) {
 	}
 	go func() {
 		defer own.Close()
-		_ = panics.Try(m.log, "answer the standby about the databases", func() error { database.Serve(m.ctx, here, own); return nil }) // it outlives the request
+		_ = panics.Try(m.log, "answer the standby's database request", func() error { database.Serve(m.ctx, here, own); return nil }) // it outlives the request
 	}()
 	return other, nil
 }

@@ -91,7 +91,7 @@ func (r *resolver) spec(op queue.OpID, number int, c *queue.Command) (attempt.Sp
 
 	// Run it as another user, with all groups.
 	if os.Getuid() != 0 {
-		return spec, fault.New(fault.Failed, "iwx-queued is not root, and cannot run a command as %s", account.Name)
+		return spec, fault.New(fault.Failed, "iwx-queued is not running as root, so it cannot run a command as %s", account.Name)
 	}
 	spec.SetUser, spec.UID, spec.GID = true, account.UID, account.GID
 	spec.Groups, err = host.GroupsOf(ctx, account)

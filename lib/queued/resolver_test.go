@@ -92,7 +92,7 @@ func TestSpecUser(t *testing.T) {
 	}
 	got, err := spec("daemon")
 	if os.Getuid() != 0 {
-		if err == nil || !strings.Contains(err.Error(), "is not root") {
+		if err == nil || !strings.Contains(err.Error(), "is not running as root") {
 			t.Errorf("another user, not as root: %v", err)
 		}
 		return

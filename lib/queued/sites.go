@@ -63,7 +63,7 @@ func (i *inspection) once(ctx context.Context) {
 	}
 	asked := i.asked.Load()
 	var report *site.Report
-	err := panics.Try(i.log, "check of the sites", func() error { report = i.inspector.Inspect(ctx); return nil })
+	err := panics.Try(i.log, "site check", func() error { report = i.inspector.Inspect(ctx); return nil })
 	if err != nil {
 		report = &site.Report{Error: err.Error()}
 	}

@@ -129,7 +129,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 		m.log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
 	if err := m.waitUntil(ctx, lastRequests, m.checkIdle); err != nil {
-		m.log.Info("cutting off open connections", "error", err)
+		m.log.Info("closing open connections", "error", err)
 	}
 	if delayErr == nil {
 		delayErr = m.delayClients(ctx, vip.DelayClients, switchLimit)

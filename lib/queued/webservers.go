@@ -24,7 +24,7 @@ func (d *daemonBase) watchPHP(ctx context.Context) error {
 	return d.repeat(ctx, "cannot run the sites whose PHP version was removed", pause, func(ctx context.Context) error {
 		sites, err := d.limiter().ReplacePHP(ctx)
 		if err == nil && sites > 0 {
-			d.log.Info("moved sites whose PHP version was removed to a newer one", "sites", sites)
+			d.log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
 		}
 		return err
 	})

@@ -85,7 +85,7 @@ var phpVersion = input.Pattern(`^[0-9]{1,2}\.[0-9]{1,2}$`)
 // CheckPHP fails if version is not one of PHP, such as 8.4.
 func CheckPHP(version string) error {
 	if !phpVersion().MatchString(version) {
-		return fault.Hint(fault.New(fault.Usage, "PHP version %.100q is not of the form 8.4", version), "to list the installed versions: ls %s", strings.Join(host.FamilyOf("").PHPFiles(), " "))
+		return fault.Hint(fault.New(fault.Usage, "invalid PHP version %.100q: expected a version such as 8.4", version), "to list the installed versions: ls %s", strings.Join(host.FamilyOf("").PHPFiles(), " "))
 	}
 	return nil
 }

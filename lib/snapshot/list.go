@@ -74,7 +74,7 @@ func (r *Repository) Walk(ctx context.Context, s Snapshot, paths []string, each 
 		for d := json.NewDecoder(out); d.More(); {
 			var f File
 			if err := d.Decode(&f); err != nil {
-				return fmt.Errorf("output of restic ls: %w", err)
+				return fmt.Errorf("cannot parse the output of restic ls: %w", err)
 			}
 			if f.Path != "" { // the first line describes the snapshot
 				each(f)

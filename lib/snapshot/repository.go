@@ -53,7 +53,7 @@ func Open(ctx context.Context, server *local.Server) (*Repository, error) {
 	settings := server.Config.Backup
 	if settings.Repository == "" {
 		return nil, fault.Hint(fault.New(fault.Failed, "there are no snapshots: backup.repository is not set in %s", server.Paths.Config),
-			"set it to a place outside this server: iwx-backup(7)")
+			"set it to a location outside this server: iwx-backup(7)")
 	}
 	r := &Repository{
 		location: settings.Repository, settings: settings, root: filepath.Join("/", server.Root), cluster: server.Identity.ClusterName,
@@ -117,7 +117,7 @@ const maxLogin = 64 << 10
 func (r *Repository) readLogin(ctx context.Context, file string) error {
 	text, err := input.ReadFile(ctx, file, maxLogin)
 	if err != nil {
-		return fault.Errorf("the repository's login: %w", err)
+		return fault.Errorf("repository credentials: %w", err)
 	}
 	for line := range strings.Lines(string(input.Text(text))) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
@@ -134,7 +134,7 @@ func (r *Repository) readLogin(ctx context.Context, file string) error {
 			r.location = value
 		case value != r.settings.Repository:
 			return fault.Hint(fault.New(fault.Usage, "%s sets RESTIC_REPOSITORY to %s, but the repository is %s", file, Redact(value), r.Location),
-				"remove that line, and name the repository that has your snapshots in backup.repository: iwx.toml(5)")
+				"remove that line, and set backup.repository to the repository that holds your snapshots: iwx.toml(5)")
 		}
 	}
 	return nil

@@ -89,7 +89,7 @@ func (r *Repository) run(parent context.Context, c call) error {
 		return fault.ExplainTimeout(parent, parent.Err())
 	case stalled:
 		return fault.Hint(fault.New(fault.Busy, "%s", strings.TrimSuffix(fmt.Sprintf("repository %s: no progress for %s: %s", r.Location, r.settings.Timeout, m), ": ")),
-			"check that its server answers: %s", r.ByHand("snapshots"))
+			"check that its server is responding: %s", r.ByHand("snapshots"))
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ssh(1) may outlive restic
 		return r.explain(err, m.String())
 	case strings.Contains(m.String(), "unable to remove"): // some versions exit with 0

@@ -101,7 +101,7 @@ func (r *Repository) restore(ctx context.Context, s Snapshot, paths, except []st
 		case strings.HasSuffix(reason, syscall.ENAMETOOLONG.Error()):
 			skipped.TooDeep = append(skipped.TooDeep, path)
 		case saysFull(reason):
-			return skipped, fault.Hint(fault.New(fault.Failed, "cannot restore %s: the disk is full", path), "free some space, then try again")
+			return skipped, fault.Hint(fault.New(fault.Failed, "cannot restore %s: the disk is full", path), "free up some space, then try again")
 		case !saysDamaged(reason): // a lost connection, for example: another try would get the file
 			return skipped, fault.Hint(fault.New(fault.Failed, "cannot restore %s: %s", path, Redact(reason)), "check that the repository can be reached: %s", r.ByHand("snapshots"))
 		default:

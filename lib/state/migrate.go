@@ -31,7 +31,7 @@ func (s *Store) migrate(ctx context.Context) error {
 	}
 	if version > Schema {
 		return fault.Hint(
-			fault.New(fault.Failed, "%s was written by a newer iwx (schema %d; this version knows %d)", s.path, version, Schema),
+			fault.New(fault.Failed, "%s was written by a newer iwx (schema %d; this version supports %d)", s.path, version, Schema),
 			"upgrade iwx on this server")
 	}
 	if version > 1 && version < secondRelease {

@@ -187,7 +187,7 @@ func (r *recovery) check() error {
 	for i := range r.nodes {
 		if n := &r.nodes[i]; n.Start > r.first {
 			return fault.Hint(fault.New(fault.Failed, "cannot recover: node %s joined after the restore, and the lost entries would be replayed on it", n.Name),
-				"delete it, recover, and let it join again: iwx-node delete %s", n.Name)
+				"delete the node, recover, then join it again: iwx-node delete %s", n.Name)
 		}
 	}
 	return nil

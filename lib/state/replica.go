@@ -150,7 +150,7 @@ const oldestChange = secondRelease
 func (r *replica) check(changes []*queue.Change) error {
 	for _, c := range changes {
 		if c.Schema > r.schema {
-			return fault.Hint(fault.New(fault.Failed, "it was written by a newer iwx (schema %d; this version knows %d)", c.Schema, r.schema), "upgrade iwx on this server")
+			return fault.Hint(fault.New(fault.Failed, "it was written by a newer iwx (schema %d; this version supports %d)", c.Schema, r.schema), "upgrade iwx on this server")
 		}
 		if c.Schema < oldestChange {
 			return fault.Hint(fault.New(fault.Failed, "it was written by an older iwx (schema %d; this version supports %d and later)", c.Schema, oldestChange),

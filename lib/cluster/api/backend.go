@@ -199,14 +199,14 @@ func (b *Backend) Serve(ctx context.Context, l *net.UnixListener) error {
 			if conn != nil {
 				conn.Close()
 			}
-			b.Log.Warn("refused a connection of iwx-api", "error", err)
+			b.Log.Warn("refused a connection from iwx-api", "error", err)
 		} else {
 			endSession()
 			sessionCtx, cancel := context.WithCancel(ctx)
 			endSession = cancel
 			sessions.Go(func() {
 				defer cancel()
-				_ = panics.Try(b.Log, "connection of iwx-api", func() error { b.session(sessionCtx, conn); return nil })
+				_ = panics.Try(b.Log, "connection from iwx-api", func() error { b.session(sessionCtx, conn); return nil })
 			})
 		}
 		_ = wait.Sleep(ctx, connectPause)
@@ -235,7 +235,7 @@ func (b *Backend) session(ctx context.Context, conn *net.UnixConn) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	s := &session{Backend: b, link: newLink(conn, b.Now), calls: map[uint64]context.CancelFunc{}, by: map[string]int{}, known: map[string]bool{}}
 	running.Go(func() {
-		_ = panics.Try(b.Log, "settings of iwx-api", func() error { s.offers(ctx); return nil })
+		_ = panics.Try(b.Log, "iwx-api settings", func() error { s.offers(ctx); return nil })
 	})
 	b.served.Add(1)
 	defer b.served.Add(-1)

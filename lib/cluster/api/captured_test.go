@@ -275,12 +275,12 @@ func TestCapturedAPIJoins(t *testing.T) {
 		for _, secret := range [][]byte{nil, req.Signature, join.Hash(token.Secret.Hash()).Sign("invitation")} {
 			own.Secret = secret
 			_, err := l.Join(t.Context(), remote, &own)
-			refused(t, err, cluster.RefusedToken, "the secret of token "+req.TokenID+" is wrong")
+			refused(t, err, cluster.RefusedToken, "incorrect secret for token "+req.TokenID)
 		}
 		text, err := json.Marshal(&own)
 		must(t, err)
 		_, err = l.Join(t.Context(), remote, &cluster.JoinRequest{TokenID: req.TokenID, Signed: cluster.Signed{Text: string(text), Signature: req.Signature}})
-		refused(t, err, cluster.RefusedToken, "the secret of token "+req.TokenID+" is wrong")
+		refused(t, err, cluster.RefusedToken, "incorrect secret for token "+req.TokenID)
 		_, err = l.Join(t.Context(), addr(8), req)
 		refused(t, err, cluster.RefusedChecks, "the server connects from 127.0.0.8, which is not one of its addresses")
 		return l.Join(t.Context(), remote, req)

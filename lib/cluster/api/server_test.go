@@ -210,7 +210,7 @@ func TestUnreadable(t *testing.T) {
 		{"too much after it", "POST", cluster.PathJoin, `{}` + strings.Repeat(" ", 64<<10), stranger, 400, "cannot read the request: http: request body too large"},
 		{"many orders", "POST", cluster.PathPoll, `{"orders":[` + strings.Repeat("{},", 20000) + `{}]}`, member, 400,
 			"cannot read the request: it contains a list with more than 8192 elements"},
-		{"a long token", "POST", cluster.PathJoin, `{"token_id":"` + strings.Repeat("x", 60<<10) + `"}`, stranger, 400, "the certificate request is not PEM"},
+		{"a long token", "POST", cluster.PathJoin, `{"token_id":"` + strings.Repeat("x", 60<<10) + `"}`, stranger, 400, "the certificate request is not in PEM format"},
 		{"no such path", "GET", "/v2/ca", "", stranger, 404, `not found: "/v2/ca"`},
 		{"the root", "GET", "/", "", member, 404, `not found: "/"`},
 		{"a long path", "GET", "/" + strings.Repeat("x", 8000), "", stranger, 404, `not found: "/xxx`},
@@ -487,7 +487,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 	req.Secret = make([]byte, 16)
 	_, err = stranger.Join(t.Context(), req)
-	refused(t, err, cluster.RefusedToken, "the secret of token "+token.ID.String()+" is wrong")
+	refused(t, err, cluster.RefusedToken, "incorrect secret for token "+token.ID.String())
 	if fault.HintOf(err) == "" {
 		t.Error("no hint")
 	}

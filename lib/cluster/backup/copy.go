@@ -65,7 +65,7 @@ func (c Copier) read(item converge.Item) (want Copy, err error) {
 		return want, nil
 	}
 	if _, ours := c.Shelf.Time(want.File); !ours {
-		return want, fmt.Errorf("%s: %.120q is not the name of a backup of cluster %s", item, want.File, c.Shelf.Cluster)
+		return want, fmt.Errorf("%s: %.120q is not a valid backup name for cluster %s", item, want.File, c.Shelf.Cluster)
 	}
 	sum, err := hex.DecodeString(want.SHA256)
 	if err != nil || len(sum) != sha256.Size || want.Size < 1 || want.Size > maxCopy {

@@ -142,8 +142,8 @@ func TestCopyItems(t *testing.T) {
 	}{
 		{backup.Copy{Keep: 0}, "the number of copies, 0, is out of range 1..365"},
 		{backup.Copy{Keep: 366}, "the number of copies, 366, is out of range"},
-		{backup.Copy{File: "../../etc/passwd", Size: 1, SHA256: sum, Keep: 1}, "is not the name of a backup of cluster demo"},
-		{backup.Copy{File: "iwx-other-20261123T120000Z.backup", Size: 1, SHA256: sum, Keep: 1}, "is not the name of a backup of cluster demo"},
+		{backup.Copy{File: "../../etc/passwd", Size: 1, SHA256: sum, Keep: 1}, "is not a valid backup name for cluster demo"},
+		{backup.Copy{File: "iwx-other-20261123T120000Z.backup", Size: 1, SHA256: sum, Keep: 1}, "is not a valid backup name for cluster demo"},
 		{backup.Copy{File: s.Name(noon), Size: 0, SHA256: sum, Keep: 1}, "size 0"},
 		{backup.Copy{File: s.Name(noon), Size: 1 << 50, SHA256: sum, Keep: 1}, "size 1125899906842624"},
 		{backup.Copy{File: s.Name(noon), Size: 1, SHA256: "00", Keep: 1}, `SHA-256 "00"`},

@@ -111,7 +111,7 @@ func compareSegment(manager ManagerInfo, node host.Facts) preflight.Check {
 		prefixes = append(prefixes, a.Prefix.String())
 	}
 	return fail(name, fmt.Sprintf("give the node an address in %s: ip address add ADDRESS/%d dev DEVICE", network, network.Bits()),
-		"the quorum IP is in %s, the node has %s", network, strings.Join(prefixes, " "))
+		"the quorum IP is in %s, but the node has %s", network, strings.Join(prefixes, " "))
 }
 
 // compareClock fails if the clock of the node differs by more than MaxSkew. skew is positive if it is ahead.
@@ -216,7 +216,7 @@ func compareVersion(manager, node string) preflight.Check {
 	if manager == node || Compatible(manager, node) {
 		return ok(name, "iwx %s on the manager, %s on the node", manager, node)
 	}
-	return fail(name, "install iwx "+manager+" on the node", "the manager has iwx %s, the node %s", manager, node)
+	return fail(name, "install iwx "+manager+" on the node", "the manager runs iwx %s, but the node runs %s", manager, node)
 }
 
 // Compatible reports whether two versions of iwx talk to each other: the same

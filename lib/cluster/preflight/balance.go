@@ -102,7 +102,7 @@ func (b Balance) engine(ctx context.Context) Result {
 	if err := b.IPVS(ctx); err != nil {
 		return fail(fault.HintOf(err), "%v", err)
 	}
-	return ok("the kernel has ipvs")
+	return ok("the kernel supports ipvs")
 }
 
 // schedulers looks for the kernel module of each scheduler in use, which may be built in.
@@ -122,7 +122,7 @@ func (b Balance) schedulers(context.Context) Result {
 	if missing != nil {
 		return fail("iwx-lb edit SERVICE --scheduler wlc", "the kernel has no module %s", strings.Join(missing, " "))
 	}
-	return ok("the kernel has all schedulers in use")
+	return ok("the kernel supports all schedulers in use")
 }
 
 // vips checks that the manager holds the virtual IPs.

@@ -46,7 +46,7 @@ func TestBalance(t *testing.T) {
 	const modules = "lib/modules/6.1.0/kernel/net/netfilter/ipvs/"
 	absent := func(b *Balance) {
 		b.IPVS = func(context.Context) error {
-			return fault.Hint(errors.New("this kernel has no ipvs"), "modprobe ip_vs")
+			return fault.Hint(errors.New("this kernel does not support ipvs"), "modprobe ip_vs")
 		}
 	}
 	nat := func(b *Balance) { b.Setup.Policies[0].Forwarding = lb.NAT }
@@ -57,8 +57,8 @@ func TestBalance(t *testing.T) {
 		check        string
 		want         Result
 	}{
-		{"in the kernel", "ipvs", nil, nil, NameEngine, Result{OK, "the kernel has ipvs", ""}},
-		{"not in the kernel", "ipvs", nil, absent, NameEngine, Result{Fail, "this kernel has no ipvs", "modprobe ip_vs"}},
+		{"in the kernel", "ipvs", nil, nil, NameEngine, Result{OK, "the kernel supports ipvs", ""}},
+		{"not in the kernel", "ipvs", nil, absent, NameEngine, Result{Fail, "this kernel does not support ipvs", "modprobe ip_vs"}},
 		{"none", "", nil, nil, NameEngine, Result{Fail, "no engine selected", "iwx-lb engine NAME"}},
 		{"external", "ipvs", nil, func(b *Balance) { absent(b); b.Setup.External = true }, NameEngine, Result{OK, "external", ""}},
 		{"haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, absent, NameEngine, Result{OK, "haproxy is installed", ""}},

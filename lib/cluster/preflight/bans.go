@@ -37,7 +37,7 @@ func (h Host) fail2ban(ctx context.Context) Result {
 	}
 	out, err := h.Command(ctx, "fail2ban-client", "-d")
 	if err != nil {
-		return warn("fail2ban-client -d", "cannot read the settings of fail2ban: %v", err)
+		return warn("fail2ban-client -d", "cannot read the fail2ban configuration: %v", err)
 	}
 	ignored := map[string][]string{}
 	var jails []string

@@ -92,7 +92,7 @@ func CheckNames(names []string) error {
 	for _, n := range names {
 		if !slices.Contains(Names(), n) {
 			err := fault.New(fault.Usage, "no such check %q", n)
-			return fault.Hint(err, "the checks are: %s", strings.Join(Names(), ", "))
+			return fault.Hint(err, "available checks: %s", strings.Join(Names(), ", "))
 		}
 	}
 	return nil

@@ -129,7 +129,7 @@ func (h Host) os(context.Context) Result {
 	case !h.Facts.OS.Known():
 		return warn("", "%s is not supported; iwx will look for files and packages as on %s", h.Facts.OS, family.Name)
 	case h.Facts.OS.Old():
-		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its programs lack features that iwx needs", h.Facts.OS)
+		return fail(fmt.Sprintf("use %s %d or later", family.Name, family.Oldest), "%s is too old: its packages are missing features that iwx needs", h.Facts.OS)
 	}
 	return ok("%s, %s, Linux %s", h.Facts.OS, h.Facts.Arch, h.Facts.Kernel)
 }
@@ -177,7 +177,7 @@ func (h Host) quorumIP(ctx context.Context) Result {
 	a, found := h.Facts.Find(h.QuorumIP)
 	switch {
 	case !found:
-		return fail("ip -brief address", "%s is not on any interface here", h.QuorumIP)
+		return fail("ip -brief address", "%s is not assigned to any local interface", h.QuorumIP)
 	case a.Loopback && !h.Paths.Sandboxed():
 		return fail("choose an address that the nodes can reach", "%s is a loopback address", h.QuorumIP)
 	case h.Paths.Sandboxed():

@@ -21,7 +21,7 @@ func (h Host) ipvs(context.Context) Result {
 	modules := "lib/modules/" + h.Facts.Kernel
 	builtin := strings.Contains(h.readFile(modules+"/modules.builtin"), "/ip_vs.ko")
 	if !builtin && !h.exists("proc/net/ip_vs", modules+"/kernel/net/netfilter/ipvs/ip_vs.ko*") {
-		return warn("use a kernel with CONFIG_IP_VS, or another engine", "the kernel has no load balancer (ip_vs)")
+		return warn("use a kernel with CONFIG_IP_VS, or another engine", "the kernel has no load balancing support (ip_vs)")
 	}
 	return h.checkInstalled(host.IPVSAdm, "sbin/ipvsadm", "usr/sbin/ipvsadm")
 }

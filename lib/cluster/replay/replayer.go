@@ -486,7 +486,7 @@ func (r *Replayer) finish(ctx context.Context, res *attemptEnd) *attemptEnd {
 
 func (r *Replayer) remove(id attempt.ID) {
 	if err := r.Runner.Remove(id); err != nil {
-		r.Log.Warn("cannot remove the files of an attempt", "attempt", id.String(), "error", err)
+		r.Log.Warn("cannot remove an attempt's files", "attempt", id.String(), "error", err)
 	}
 }
 
@@ -512,6 +512,6 @@ func (r *Replayer) noteJournalError(ctx context.Context, err error) {
 		r.publishStatus()
 		r.reportIn(0)
 	case err == nil && before != nil:
-		r.Log.Info("the journal works again")
+		r.Log.Info("the journal is working again")
 	}
 }

@@ -62,7 +62,7 @@ func TestReadingIsNoRecovery(t *testing.T) {
 	onNode(t, func(t *testing.T, j *journal, m *machine) {
 		var logged bytes.Buffer
 		replayWithFullDisk(t, j, m, slog.New(slog.NewTextHandler(&logged, nil)))
-		for _, line := range []string{"cannot use the journal", "the journal works again"} {
+		for _, line := range []string{"cannot use the journal", "the journal is working again"} {
 			want(t, "lines with "+line, strings.Count(logged.String(), line), 1)
 		}
 	})

@@ -64,7 +64,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			if reason := cluster.ReasonOf(err); refusalLasts(reason) {
 				pause = wait.Jitter(refusedWait)
 				if reason == cluster.RefusedMalformed && !failing {
-					r.Log.Error("the manager refuses this node's report", "error", err)
+					r.Log.Error("the manager rejected this node's report", "error", err)
 				}
 			}
 			_, _ = wait.For(ctx, r.Replayer.managerBack, pause)

@@ -247,8 +247,8 @@ func checkMarker(share string, full bool) error {
 	case !full:
 		return atomicfile.Write(file, nil, 0o600)
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s on the manager is not what the standby has copied, and may lack files that only the standby has", share),
-		"see whether its file system is mounted, there: df %s\nwhen all files are there again: touch %s", share, file)
+	return fault.Hint(fault.New(fault.Failed, "%s on the manager is not the directory that the standby mirrored, and may be missing files that now exist only on the standby", share),
+		"on the manager, check that its file system is mounted: df %s\nonce all files are back: touch %s", share, file)
 }
 
 // Serve starts an rsync(1) daemon on the manager, which can only read share, and returns the connection to
@@ -298,7 +298,7 @@ func Pair() (own, other *os.File, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return os.NewFile(uintptr(fds[0]), "connection"), os.NewFile(uintptr(fds[1]), "connection of rsync"), nil
+	return os.NewFile(uintptr(fds[0]), "connection"), os.NewFile(uintptr(fds[1]), "rsync connection"), nil
 }
 
 // lastOutput keeps the last lastOutputSize bytes that a program writes, for an error message.

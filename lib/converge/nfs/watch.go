@@ -87,7 +87,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 // not healthy. It is not safe for concurrent use.
 func (w *Watcher) Once(ctx context.Context) time.Duration {
 	var mounts []Mount
-	err := panics.Try(w.log, "list of the mounts", func() (err error) { mounts, err = w.mounts(ctx); return err })
+	err := panics.Try(w.log, "mount list", func() (err error) { mounts, err = w.mounts(ctx); return err })
 	if err != nil {
 		if ctx.Err() == nil {
 			w.log.Error("cannot check the mounts", "error", err)
@@ -96,7 +96,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 	}
 	began := w.prober.Now()
 	var found []Health
-	if panics.Try(w.log, "check of the mounts", func() error { found = w.prober.Check(ctx, mounts); return nil }) != nil {
+	if panics.Try(w.log, "mount check", func() error { found = w.prober.Check(ctx, mounts); return nil }) != nil {
 		return checkEvery
 	}
 	if ctx.Err() != nil {

@@ -341,7 +341,7 @@ func (s *Server) CheckAdoptable(ctx context.Context, zone string, current *Prima
 	}
 	out, err := s.ask(ctx, "zonestatus", zone)
 	if err != nil || !strings.Contains(out, "serial:") {
-		return fault.Hint(fault.New(fault.Failed, "named does not serve the zone %s", zone), "add a zone statement to %s with: type primary; %s", s.include, Stanza())
+		return fault.Hint(fault.New(fault.Failed, "named is not serving the zone %s", zone), "add a zone statement to %s with: type primary; %s", s.include, Stanza())
 	}
 	keys := current.keys()
 	c, err := s.dial(ctx, s.Address, keys[len(keys)-1]) // that of a node, if there is one

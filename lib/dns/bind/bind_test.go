@@ -446,7 +446,7 @@ func TestByHand(t *testing.T) {
 	c.serve(t)
 	c.follow(t, c.web1)
 	zone := zoneOf("hand.example", "192.0.2.90")
-	if err := c.manager.CheckAdoptable(t.Context(), zone.Name, &c.primary); err == nil || !strings.Contains(err.Error(), "named does not serve the zone hand.example") {
+	if err := c.manager.CheckAdoptable(t.Context(), zone.Name, &c.primary); err == nil || !strings.Contains(err.Error(), "named is not serving the zone hand.example") {
 		t.Errorf("a zone that is not there: %v", err)
 	}
 	file := c.manager.Root + "/hand.zone"

@@ -192,7 +192,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 				if notServed := (*unserved)(nil); err != nil && !errors.As(err, &notServed) {
 					dnsErr = err
 				} else if waited() < patience {
-					return fmt.Errorf("named does not serve the zone %s yet", w.zone)
+					return fmt.Errorf("named is not serving the zone %s yet", w.zone)
 				}
 			}
 			out, err := s.ask(ctx, "zonestatus", w.zone)
@@ -200,7 +200,7 @@ func (s *Server) awaitZones(ctx context.Context, p *fileChanges) error {
 				err = errors.New("not loaded")
 			}
 			if err != nil {
-				return fmt.Errorf("named does not serve the zone %s: %w", w.zone, err)
+				return fmt.Errorf("named is not serving the zone %s: %w", w.zone, err)
 			}
 			// named has the zone. If DNS still does not show it, named hides it from this server.
 			if dnsErr == nil {

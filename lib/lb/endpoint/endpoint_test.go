@@ -32,7 +32,7 @@ type rig struct {
 	alive chan struct{}
 
 	mu   sync.Mutex
-	down map[string]string // by service: why it does not answer; "panic": the probe does
+	down map[string]string // by service: why it is not responding; "panic": the probe does
 }
 
 func must(t *testing.T, err error) {

@@ -62,7 +62,7 @@ func (s *Server) Run(ctx context.Context) error {
 	var checkerErr error // why the checks have ended: answers would be out of date
 	checking.Go(func() {
 		defer cancel()
-		checkerErr = panics.Try(s.Log, "checks of the services", func() error { return s.checker.Run(ctx) })
+		checkerErr = panics.Try(s.Log, "service checks", func() error { return s.checker.Run(ctx) })
 	})
 	var err error
 	for err == nil && ctx.Err() == nil {

@@ -90,7 +90,7 @@ func withoutBrackets(addr netip.AddrPort) string {
 func parsePlain(text string) (netip.AddrPort, error) {
 	cut := strings.LastIndex(text, ":")
 	if cut < 0 {
-		return netip.AddrPort{}, fmt.Errorf("%q is not an address and a port", text)
+		return netip.AddrPort{}, fmt.Errorf("%q is not a valid address and port", text)
 	}
 	addr, err := netip.ParseAddr(text[:cut])
 	if err != nil {

@@ -76,7 +76,7 @@ func (e *Engine) use(f func(kernel.Client) error) error {
 	k, err := e.dial()
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return fault.Hint(errors.New("this kernel has no ipvs"), "modprobe ip_vs, or: iwx-lb engine haproxy")
+		return fault.Hint(errors.New("this kernel does not support ipvs"), "modprobe ip_vs, or: iwx-lb engine haproxy")
 	case err != nil:
 		return fmt.Errorf("ask the kernel for ipvs: %w", err)
 	}
@@ -341,7 +341,7 @@ func operationError(op lb.Operation, err error) error {
 	}
 	switch scheduler := op.Virtual.Scheduler; {
 	case errors.Is(err, unix.ENOENT) && (op.Verb == lb.AddService || op.Verb == lb.EditService):
-		err = fault.New(fault.Failed, "%s: this kernel has no scheduler %q", text, scheduler)
+		err = fault.New(fault.Failed, "%s: this kernel does not support scheduler %q", text, scheduler)
 		return fault.Hint(err, "modprobe ip_vs_%s, or use another scheduler: iwx-lb edit --scheduler wlc", scheduler)
 	case errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT):
 		err = fault.New(fault.Busy, "%s: it no longer exists", text)

@@ -64,7 +64,7 @@ func TestLimits(t *testing.T) {
 	vip := netip.MustParseAddr("192.0.2.10")
 	e := New(func(context.Context) ([]netip.Addr, error) { return []netip.Addr{vip}, nil })
 	err := e.Apply(t.Context(), []lb.Operation{{Verb: lb.AddService, Key: web, Virtual: virtual("nosuch")}})
-	if fmt.Sprint(err) != `add service 192.0.2.10:80: this kernel has no scheduler "nosuch"` {
+	if fmt.Sprint(err) != `add service 192.0.2.10:80: this kernel does not support scheduler "nosuch"` {
 		t.Error(err)
 	}
 	if err := Available(t.Context()); err != nil {

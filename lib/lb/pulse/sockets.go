@@ -24,7 +24,7 @@ const (
 )
 
 // errInterrupted means that the kernel's table changed during a dump (NLM_F_DUMP_INTR).
-var errInterrupted = errors.New("the table changed while it was read")
+var errInterrupted = errors.New("the table changed while it was being read")
 
 // dumpTries is how often an interrupted dump is started.
 const dumpTries = 3

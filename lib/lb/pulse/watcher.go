@@ -46,7 +46,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if w.Alive != nil {
 			w.Alive()
 		}
-		err := panics.Try(w.Log, "check of the listening sockets", func() error { return w.readAndReport(ctx) })
+		err := panics.Try(w.Log, "listening socket check", func() error { return w.readAndReport(ctx) })
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -56,7 +56,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			w.Log.Warn("cannot report the listening sockets to the manager", "error", err)
 		case err == nil && failing != "" && w.last != nil: // without w.last, no report has arrived yet
 			failing = ""
-			w.Log.Info("the manager receives the listening sockets again")
+			w.Log.Info("reporting the listening sockets to the manager again")
 		}
 		if w.Alive != nil {
 			w.Alive()

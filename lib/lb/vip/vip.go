@@ -129,7 +129,7 @@ func (h *heldAddress) locate() (err error) {
 			return fault.Hint(err, "ip address delete %s dev %s", netip.PrefixFrom(h.addr, h.addr.BitLen()), other)
 		}
 	default:
-		err = fmt.Errorf("virtual IP %s: this version of iwx does not know the role %q", h.addr, h.Role)
+		err = fmt.Errorf("virtual IP %s: this version of iwx does not support the role %q", h.addr, h.Role)
 	}
 	if err == nil {
 		h.settings, err = h.requiredSettings()

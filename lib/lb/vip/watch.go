@@ -30,9 +30,9 @@ const settleFor = 20 * time.Millisecond // after a change, for others that come 
 func (w *Watcher) Run(ctx context.Context) error {
 	tries := wait.Backoff{First: 5 * time.Second, Max: 30 * time.Second}
 	for {
-		err := panics.Try(w.Log, "watch of the addresses", func() error { return w.listen(ctx, tries.Reset) })
+		err := panics.Try(w.Log, "address watch", func() error { return w.listen(ctx, tries.Reset) })
 		if ctx.Err() == nil {
-			w.Log.Error("cannot watch changes of addresses", "error", err)
+			w.Log.Error("cannot watch for address changes", "error", err)
 		}
 		if wait.Sleep(ctx, tries.Failed(0)) != nil {
 			return nil

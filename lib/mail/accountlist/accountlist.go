@@ -69,7 +69,7 @@ func (p *parser) readLines(text string) {
 func (p *parser) readLine(e *Entry, line string) error {
 	at := strings.IndexAny(line, ":|")
 	if at < 0 {
-		return fault.Hint(fault.New(fault.Usage, "expected an address and a password hash"), "write ADDRESS:HASH, or CSV with the columns address and password")
+		return fault.Hint(fault.New(fault.Usage, "expected an address and a password hash"), "use ADDRESS:HASH, or CSV with the columns address and password")
 	}
 	if err := p.setName(e, line[:at], ""); err != nil {
 		return err
@@ -136,7 +136,7 @@ func (p *parser) setPassword(e *Entry, text string) (err error) {
 	case p.Plain:
 		e.Password, err = text, nil
 	case !strings.HasPrefix(hash, "$") && !strings.HasPrefix(hash, "{"):
-		err = fault.Hint(err, "if the list has plain-text passwords, add --plain\nif it has bare digests, put their scheme in front, such as {PLAIN-MD5}")
+		err = fault.Hint(err, "if the list contains plain-text passwords, add --plain\nif it contains bare digests, prefix them with their scheme, such as {PLAIN-MD5}")
 	}
 	return err
 }
@@ -181,7 +181,7 @@ func setQuota(e *Entry, text, unit string) error {
 	}
 	parts := quotaPattern().FindStringSubmatch(strings.ToUpper(text))
 	if parts == nil {
-		return fault.Hint(fault.New(fault.Usage, "quota %.30q is not a size", text), "write it as 500M or 1.5 GB, without thousands separators")
+		return fault.Hint(fault.New(fault.Usage, "quota %.30q is not a valid size", text), "write it as 500M or 1.5 GB, without thousands separators")
 	}
 	hundredths, err := input.Number(parts[1]+(parts[2] + "00")[:2], 0, 1<<62)
 	if err != nil || hundredths == 0 {

@@ -115,7 +115,7 @@ func (t *table) readHeader() bool {
 	for i, heading := range t.header {
 		r, unit := roleOf(heading)
 		if first, taken := t.columns[r]; taken && r != other && r != login {
-			t.err = fault.Hint(fault.New(fault.Usage, "the columns %.30q and %.30q mean the same", t.header[first], heading), "delete or rename one of them")
+			t.err = fault.Hint(fault.New(fault.Usage, "the columns %.30q and %.30q have the same meaning", t.header[first], heading), "delete or rename one of them")
 		} else if !taken && r != other {
 			t.columns[r], t.unit = i, cmp.Or(unit, t.unit)
 		}

@@ -100,7 +100,7 @@ func install(dir *os.Root, name string, text []byte, uid int) error {
 			return nil
 		}
 		if !bytes.Contains(is, []byte(mark)) {
-			return fault.Hint(errors.New("the site has its own file there"), "remove it if iwx should replace it")
+			return fault.Hint(errors.New("the site has its own file there"), "remove the file to let iwx replace it")
 		}
 	}
 	parent := ""

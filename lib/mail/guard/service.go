@@ -121,7 +121,7 @@ func (s *Service) relay(ctx context.Context, q *Question) *Answer {
 	defer cancel()
 	a, err := s.Manager(limited, q)
 	if err != nil {
-		s.Log.Debug("the manager does not answer about mail", "error", err)
+		s.Log.Debug("the manager is not responding to mail queries", "error", err)
 		s.failed = s.Now()
 		return nil
 	}

@@ -39,7 +39,7 @@ func FindDirectory(at string) (*Directory, error) {
 			}
 		}
 	}
-	return nil, fault.Hint(fault.New(fault.Usage, "%s is not a Maildir or an mdbox", at), "give the directory of one account: it contains cur, or mailboxes and storage")
+	return nil, fault.Hint(fault.New(fault.Usage, "%s is not a Maildir or an mdbox", at), "specify a single account's directory, which contains cur, or mailboxes and storage")
 }
 
 // String returns the path.
@@ -77,7 +77,7 @@ func (d *Directory) prepare(ctx context.Context, scratch, config string, uid, gi
 	}
 	nested, err := d.copy(ctx, filepath.Join(scratch, "mail"), uid, gid)
 	if errors.Is(err, syscall.ENOSPC) {
-		return fault.Hint(fault.Errorf("no space for a working copy of %s", d.path), "the disk of the mailboxes needs twice the size of the directory free")
+		return fault.Hint(fault.Errorf("not enough space for a working copy of %s", d.path), "the mailbox disk needs twice as much free space as the directory uses")
 	}
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (d *Directory) copy(ctx context.Context, to string, uid, gid int) (nested b
 		return err
 	})
 	if err == nil && dotted && nested {
-		err = fault.Hint(fault.New(fault.Usage, "%s holds more than one Maildir", d.path), "give the directory of one account")
+		err = fault.Hint(fault.New(fault.Usage, "%s contains more than one Maildir", d.path), "specify a single account's directory")
 	}
 	return nested, err
 }

@@ -194,7 +194,7 @@ func (c *copier) skip(f *folder, m message) {
 	if m.size > maxMessage {
 		why = fmt.Sprintf("is larger than %d MiB", maxMessage>>20)
 	}
-	c.Problems.Add(fault.Errorf("the message of %s in %q (UID %d) %s", m.date.Format("2006-01-02 15:04"), f.name, m.uid, why))
+	c.Problems.Add(fault.Errorf("the message dated %s in %q (UID %d) %s", m.date.Format("2006-01-02 15:04"), f.name, m.uid, why))
 }
 
 const repeatHint = "run the same command again to continue; nothing is copied twice"
@@ -208,7 +208,7 @@ func (c *copier) writeError(err error) error {
 	hint := repeatHint
 	switch lower := strings.ToLower(text); {
 	case strings.Contains(lower, "disk") || strings.Contains(lower, "no space"):
-		hint = "free some space in " + mailserver.Mailboxes + "\n" + hint
+		hint = "free up some space in " + mailserver.Mailboxes + "\n" + hint
 	case hasCode(err, imap.ResponseCodeOverQuota):
 		hint = "raise the quota: iwx-mail edit " + c.account + " --quota SIZE\n" + hint
 	}

@@ -48,12 +48,12 @@ func ParseServer(text string, starttls bool, fingerprint string) (*Server, error
 	u, err := url.Parse(full)
 	if err != nil || u.Hostname() == "" || u.Scheme != "" && u.Scheme != "imaps" && u.Scheme != "imap" || strings.Trim(u.Path, "/") != "" || u.User != nil {
 		return nil, fault.Hint(fault.New(fault.Usage, "%q is not an IMAP server", text),
-			"write it as imap.example.net, imap.example.net:993 or imap://imap.example.net\na directory begins with / or ./")
+			"use imap.example.net, imap.example.net:993 or imap://imap.example.net\na directory must begin with / or ./")
 	}
 	s := &Server{host: u.Hostname(), port: cmp.Or(u.Port(), "143")}
 	switch {
 	case starttls && u.Scheme == "imaps":
-		return nil, fault.New(fault.Usage, "give either imaps:// or --starttls, not both")
+		return nil, fault.New(fault.Usage, "imaps:// cannot be combined with --starttls")
 	case starttls, u.Scheme == "" && u.Port() == "143", u.Scheme == "imap" && fingerprint != "":
 		s.security = startTLS
 	case u.Scheme == "imap":
@@ -79,7 +79,7 @@ func (s *Server) verify(state tls.ConnectionState) error {
 	actual := fmt.Sprintf("%x", sha256.Sum256(leaf.Raw))
 	if s.fingerprint != "" {
 		if actual != s.fingerprint {
-			return fault.Hint(fault.Errorf("its certificate has another fingerprint: %s", actual), "ask its administrator whether the certificate has changed")
+			return fault.Hint(fault.Errorf("its certificate has a different fingerprint: %s", actual), "ask its administrator whether the certificate has changed")
 		}
 		return nil
 	}
@@ -97,7 +97,7 @@ func (s *Server) verify(state tls.ConnectionState) error {
 func (s *Server) open(ctx context.Context, _ string) (*session, error) {
 	client, end, err := s.connect(ctx)
 	if err != nil {
-		hint := cmp.Or(fault.HintOf(err), "use the server that mail clients have for incoming mail; for port 143, add --starttls")
+		hint := cmp.Or(fault.HintOf(err), "use the incoming mail server configured in the mail clients; for port 143, add --starttls")
 		return nil, fault.Hint(fault.Errorf("cannot copy mail from %s: %s", s.host, reason(err)), "%s", hint)
 	}
 	err = client.Login(s.User, s.Password).Wait()
@@ -134,7 +134,7 @@ func (s *Server) connect(ctx context.Context) (client *imapclient.Client, end fu
 		err = client.WaitGreeting()
 	}
 	if err == nil && s.security == noTLS && client.Caps().Has(imap.CapLoginDisabled) {
-		err = fault.Hint(errors.New("it accepts no password without TLS"), "add --starttls")
+		err = fault.Hint(errors.New("it requires TLS for password authentication"), "add --starttls")
 	}
 	if !timeout.Stop() {
 		err = errors.New("no IMAP greeting within a minute")

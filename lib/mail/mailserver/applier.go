@@ -41,10 +41,10 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		return "configure Dovecot and Postfix for the cluster's mail", nil
 	}
 	if digest, _ := atomicfile.ReadText(s.applied()); digest != item.Digest() {
-		return "give Dovecot and Postfix the present mail addresses", nil
+		return "update the mail addresses in Dovecot and Postfix", nil
 	}
 	if is, _ := os.ReadFile(s.clusterCertificate()); !bytes.Equal(is, s.identity.Certificate) {
-		return "give Postfix this server's renewed certificate", nil
+		return "install this server's renewed certificate in Postfix", nil
 	}
 	if a.Root != "" { // the rest concerns the whole machine
 		return "", nil
@@ -54,7 +54,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	}
 	switch {
 	case !isClosed(ctx, s.spec.SendmailOnly):
-		return "open or close SMTP to the programs of sites", nil
+		return "allow or block SMTP access for site scripts", nil
 	case !s.spec.Proxy.isGuarded(ctx):
 		return "restrict the PROXY protocol ports to the balancers", nil
 	case s.filter && !s.answers(ctx):

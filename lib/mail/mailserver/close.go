@@ -33,7 +33,7 @@ func closeSMTP(ctx context.Context, uids string) error {
 		return nil
 	}
 	if _, err := exec.LookPath("nft"); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "mail.sendmail_only needs nft, which is not installed"), "on the manager, for all servers: iwx-queue run -- %s", host.FamilyOf("").InstallPackages("nftables"))
+		return fault.Hint(fault.New(fault.Failed, "mail.sendmail_only requires nft, which is not installed"), "on the manager, for all servers: iwx-queue run -- %s", host.FamilyOf("").InstallPackages("nftables"))
 	}
 	rules := "add table " + smtpTable + "; delete table " + smtpTable
 	if uids != "" {

@@ -80,7 +80,7 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 }
 
 func badPosition(after string) error {
-	return fmt.Errorf("position %.80q in the log of mail is not a number", after)
+	return fmt.Errorf("mail log position %.80q is not a number", after)
 }
 
 // page returns the part of a list for which a request asks. weblog.Page.Next is the number of the next record.

@@ -284,7 +284,7 @@ func (b *balancer) watch(ctx context.Context) error {
 		began := b.ctx.Now()
 		current, err := version.Read(ctx)
 		if err == nil && (woken || current != lastRead) {
-			err = panics.Try(b.log, "reading of the state", func() error { return b.refresh(ctx, nil) })
+			err = panics.Try(b.log, "state refresh", func() error { return b.refresh(ctx, nil) })
 		}
 		took := b.ctx.Now().Sub(began)
 		worker.Alive()
@@ -321,7 +321,7 @@ func (b *balancer) save(ctx context.Context) error {
 			continue
 		}
 		began := b.ctx.Now()
-		err := panics.Try(b.log, "saving of the verdicts", func() error { return b.write(ctx) })
+		err := panics.Try(b.log, "health state update", func() error { return b.write(ctx) })
 		took := b.ctx.Now().Sub(began)
 		worker.Alive()
 		pause = wait.PollInterval(saveAfter, took)

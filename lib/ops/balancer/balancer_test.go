@@ -101,7 +101,7 @@ func TestDaemonOutlivesPanics(t *testing.T) {
 		t.Errorf("counted %+v, %v", list, err)
 	}
 	// The request panicked at the same place as the pass, and has a count of its own.
-	for _, work := range []string{`work="probe of web1 http"`, `work="pass of the engine"`} {
+	for _, work := range []string{`work="probe of web1 http"`, `work="engine update"`} {
 		if !strings.Contains(log.String(), work) {
 			t.Errorf("%s is not in the log:\n%s", work, log.String())
 		}

@@ -247,7 +247,7 @@ func (here *Host) copyState(path string) (m backup.Manifest, err error) {
 		case err != nil, complete:
 			return m, err
 		case here.Now().After(end):
-			return m, fault.Hint(fault.New(fault.Failed, "no backup was made: the log in %s ends at entry %d and lacks entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older one",
+			return m, fault.Hint(fault.New(fault.Failed, "no backup was made: the log in %s ends at entry %d and is missing entry %d of epoch %d, which iwx-queued has served: the state was replaced by an older copy",
 				here.State, m.HeadSeq, served.Seq, served.Epoch),
 				"check the queue: iwx-queue status; journalctl -u iwx-queued\nif this state is the right one: systemctl restart iwx-queued")
 		}

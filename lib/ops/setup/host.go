@@ -121,7 +121,7 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 		address = here.Identity.Address
 	}
 	if !address.IsValid() {
-		return fault.Hint(fault.New(fault.Usage, "with --root, the server's address must be given"), "add --address IP")
+		return fault.Hint(fault.New(fault.Usage, "--root requires the server's address"), "add --address IP")
 	}
 	here.Address = address
 	if !quorum.IsValid() && here.Identity != nil && here.IsManager() {

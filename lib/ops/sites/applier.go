@@ -268,7 +268,7 @@ func (a *applier) writeCertificates(ctx context.Context, specs []site.Spec) erro
 	for i := range specs {
 		has, err := a.writeCertificate(ctx, &specs[i])
 		if err == nil && !has {
-			err = fault.Hint(fault.New(fault.Failed, "certificate %s of %s is lost", specs[i].Certificate, specs[i].Domain),
+			err = fault.Hint(fault.New(fault.Failed, "certificate %s for %s has been lost", specs[i].Certificate, specs[i].Domain),
 				"iwx-site edit %s --tls-cert FILE --tls-key FILE", specs[i].Domain)
 		}
 		if err != nil {

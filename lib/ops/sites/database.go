@@ -62,7 +62,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 // LoginWarnings returns a warning for each file of the user's own that was not replaced by the login.
 func LoginWarnings(files []string) (warnings []string) {
 	for _, name := range files {
-		warnings = append(warnings, name+" is the user's own file, so the database login was not written to it")
+		warnings = append(warnings, name+" belongs to the user, so the database login was not written to it")
 	}
 	return warnings
 }
@@ -105,7 +105,7 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 	}
 	if e.Config.Database.Server == "" {
 		for i := range rows {
-			e.applier.warnf("database %s of site %s stays: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
+			e.applier.warnf("database %s of site %s was not dropped: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
 		}
 		return nil
 	}
@@ -135,7 +135,7 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 			err = server.RemoveLogin(&row.Site)
 		}
 		if err != nil {
-			e.applier.warnf("database %s is kept: %s; iwx-queued tries every hour to dump and drop it, and then frees the name", row.Database, fault.Message(err))
+			e.applier.warnf("database %s was kept: %s; iwx-queued will try every hour to dump and drop it, and then free the name", row.Database, fault.Message(err))
 			kept = append(kept, row.Domain)
 		}
 	}
@@ -145,6 +145,6 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept 
 // WarnBroken names the views that the dump of a database lacks.
 func WarnBroken(warnf func(format string, args ...any), name string, views []string) {
 	if len(views) > 0 {
-		warnf("the dump of database %s leaves out broken views: %s", name, cli.JoinAtMost(views, 10))
+		warnf("the dump of database %s omits broken views: %s", name, cli.JoinAtMost(views, 10))
 	}
 }

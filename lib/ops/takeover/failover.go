@@ -41,9 +41,9 @@ const fenceLimit = 2 * time.Minute
 func (p *promotion) fence() error {
 	command := p.backup.config.Standby.Fence
 	if command == "" {
-		err := p.Ask("the manager at %s does not answer. If it is still running, its further changes to files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
+		err := p.Ask("the manager at %s is not responding. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(fault.New(fault.Usage, "the manager at %s does not answer but may still be running, and there is no terminal to confirm on", p.Identity.Manager),
+			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to confirm on", p.Identity.Manager),
 				"if you are sure it is off: iwx-cluster-setup promote --fenced")
 		}
 		return err

@@ -102,10 +102,10 @@ func Next(f Facts) Step {
 			step(Mount, "the mirror becomes the shared storage"),
 			step(PromoteReplica, "the databases must be writable before the sites are served"),
 			step(Serve, "clients are waiting"),
-			step(AwaitNodes, "other nodes may have changes that the backup lacks"),
+			step(AwaitNodes, "other nodes may have changes that are not in the backup"),
 			step(Merge, "the changes since the backup are in the nodes' logs"))
 	case f.Last == "", f.Last == LockMirror && !f.Answers: // it may have just handed over to an interrupted run
-		return step(Probe, "the manager's answer decides between switchover and failover")
+		return step(Probe, "the manager's response decides between switchover and failover")
 	case f.Answers:
 		return nextInSwitchover(f)
 	}
@@ -120,23 +120,23 @@ func after(last Action, steps ...Step) Step {
 func nextInSwitchover(f Facts) Step {
 	switch {
 	case f.Missed:
-		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped answering")
+		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped responding")
 	case f.Fenced:
 		return refuse("for a switchover: iwx-cluster-setup promote\nif the manager is broken, first run there: poweroff",
-			"the manager at %s answers, so it is not off; a cluster must never have two managers", f.Manager)
+			"the manager at %s is responding, so it is not off; a cluster must never have two managers", f.Manager)
 	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
 		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-cluster-setup promote --force",
 			"this server has not finished its first copy of the site files, which can take hours")
 	}
 	return after(f.Last,
-		step(CheckHost, "the manager answers, so this is a switchover"),
+		step(CheckHost, "the manager is responding, so this is a switchover"),
 		step(LockMirror, "the daemon must not copy at the same time"),
-		step(CopyMost, "what is copied now does not keep visitors waiting"),
+		step(CopyMost, "copying files in advance shortens the downtime"),
 		step(CheckReplica, "the manager must not stop if database writes would be lost"),
 		step(StopDaemon, "this node's state is about to be replaced"),
 		step(StopManager, "nothing may change during the last copy"),
 		step(CopyRest, "files and databases have changed since the last copy"),
-		step(Prepare, "everything that can fail comes before the manager gives up its role"),
+		step(Prepare, "every step that can fail runs before the manager gives up its role"),
 		step(Release, "there must never be two managers"),
 		step(Install, "the old manager has handed over"))
 }
@@ -148,33 +148,33 @@ const longSilent = 24 * time.Hour
 func nextInFailover(f Facts) Step {
 	var steps []Step
 	if f.Phase != Released && !f.Fenced {
-		steps = append(steps, step(Fence, "a manager that does not answer may still be running"))
+		steps = append(steps, step(Fence, "an unresponsive manager may still be running"))
 	}
 	if f.Phase != Released {
 		steps = append(steps, step(CheckQuorum, "no other server may have the quorum IP"))
 	}
 	switch f.Last {
 	case Probe:
-		return step(OpenBackup, "the manager does not answer, so this is a failover")
+		return step(OpenBackup, "the manager is not responding, so this is a failover")
 	case OpenBackup:
 		return judgeMirror(f)
 	}
 	return after(f.Last, append(steps,
 		step(StopDaemon, "this node's state is about to be replaced"),
-		step(Prepare, "this node's log has changes that the backup lacks"),
+		step(Prepare, "this node's log has changes that are not in the backup"),
 		step(Install, "the old manager is off"))...)
 }
 
 // judgeMirror refuses a failover without Force if the mirror may lack files: it is incomplete or old, or the
 // manager last answered more than longSilent ago.
 func judgeMirror(f Facts) Step {
-	const force = "\nto continue with the data that is here: iwx-cluster-setup promote --force"
+	const force = "\nto continue with the data on this server: iwx-cluster-setup promote --force"
 	silent := wait.Since(f.Seen, f.Now)
 	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || standby.IsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
 	switch {
 	case silent > longSilent && !f.Force:
-		return refuse("check on the other nodes when it last answered: iwx-cluster-setup status"+force,
-			"the manager last answered this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
+		return refuse("check on the other nodes when it last responded: iwx-cluster-setup status"+force,
+			"the manager last responded to this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
 	case lacks && !f.Force:
 		return refuse("check that the mirror's file system is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())
 	case lacks:

@@ -147,9 +147,9 @@ func TestJudgeMirror(t *testing.T) {
 	}{
 		{seen: time.Hour, whole: time.Hour + time.Minute},
 		{seen: time.Hour, whole: 2 * time.Hour, want: "1h before the manager last answered"},
-		{seen: -80 * 24 * time.Hour, whole: time.Hour, want: "the manager last answered this server an unknown time ago"}, // the clock was ahead
+		{seen: -80 * 24 * time.Hour, whole: time.Hour, want: "the manager last responded to this server an unknown time ago"}, // the clock was ahead
 		{seen: time.Hour, whole: -80 * 24 * time.Hour, want: "by a clock that was ahead"},
-		{seen: 26 * time.Hour, whole: 26 * time.Hour, want: "the manager last answered this server 26h ago"},
+		{seen: 26 * time.Hour, whole: 26 * time.Hour, want: "the manager last responded to this server 26h ago"},
 	} {
 		f := healthy()
 		f.Last, f.Seen, f.Mirror.LastFullCopy = OpenBackup, f.Now.Add(-tt.seen), f.Now.Add(-tt.whole)

@@ -223,7 +223,7 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 		return reason == cluster.RefusedFailed || reason != "" && !p.known.Mirror.Ended.IsZero()
 	}
 	if err = request(); mayPass(err) {
-		p.Notef("waiting for up to %s: %v", cli.Duration(settleLimit), err)
+		p.Notef("waiting up to %s: %v", cli.Duration(settleLimit), err)
 		ctx, cancel := context.WithTimeout(p.Ctx, settleLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
@@ -235,7 +235,7 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 		return false, p.Ctx.Err()
 	}
 	if cluster.ReasonOf(err) != "" {
-		return false, fault.Hint(fmt.Errorf("the manager at %s answers, but refuses this server: %w", p.Identity.Manager, err), "%s", fault.HintOf(err))
+		return false, fault.Hint(fmt.Errorf("the manager at %s is responding, but rejects this server: %w", p.Identity.Manager, err), "%s", fault.HintOf(err))
 	}
 	return err == nil, nil
 }

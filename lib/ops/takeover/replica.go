@@ -80,7 +80,7 @@ func (d *databases) sites() []*site.Site {
 // promoteReplica makes this server's MariaDB the primary, before the sites reach it. An error goes into the
 // result's field failed, since the promotion goes on.
 func (p *promotion) promoteReplica() *databases {
-	defer p.AnnounceIfSlow("wait until the replica has applied what it has received")()
+	defer p.AnnounceIfSlow("wait for the replica to apply the changes it has received")()
 	mirror, _ := standby.ReadState(filepath.Join("/", p.Root, p.Config.Standby.Directory)) // without it, all dumps count as later
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
 	wasReplica, err := database.ReplicaOf(p.Server).Promote(p.Ctx, p.known.Force)
@@ -152,7 +152,7 @@ func (d *databases) report() {
 		if !d.current.IsZero() {
 			why = "the replica was last up to date at " + stamp(d.current)
 		}
-		d.Warnf("%s; the last dump may be newer than the database of: %s", why, cli.JoinAtMost(later, 10))
+		d.Warnf("%s; the last dump may be newer than the database for: %s", why, cli.JoinAtMost(later, 10))
 		d.Hint("to load it alongside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
 	}
 	if d.failed != nil {
@@ -161,7 +161,7 @@ func (d *databases) report() {
 	}
 	d.reportDatabases(d.sites())
 	if d.listErr != nil {
-		d.Warnf("cannot read which sites have a database, so some databases may be missing or older than their dumps: %s", fault.Message(d.listErr))
+		d.Warnf("cannot determine which sites have a database, so some databases may be missing or older than their dumps: %s", fault.Message(d.listErr))
 		d.Hint("list the missing ones: iwx-site recover --all --dry-run")
 	}
 }
@@ -184,7 +184,7 @@ func (d *databases) reportDatabases(sites []*site.Site) {
 	for i, s := range lost {
 		names[i] = s.Domain
 	}
-	d.Warnf("the database is missing for: %s", cli.JoinAtMost(names, 10))
+	d.Warnf("these sites are missing their database: %s", cli.JoinAtMost(names, 10))
 	if err != nil {
 		d.Notef("%s", fault.Message(err))
 		d.Hint(fault.HintOf(err))

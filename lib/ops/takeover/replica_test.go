@@ -23,7 +23,7 @@ func TestReportUnreadSites(t *testing.T) {
 	here := setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr}, &local.Server{Paths: host.At(t.TempDir()), Store: store})
 	here.Store.Close()
 	(&databases{Host: here}).report()
-	if strings.Count(stderr.String(), "cannot read which sites have a database") != 1 {
+	if strings.Count(stderr.String(), "cannot determine which sites have a database") != 1 {
 		t.Errorf("standard error: %q", &stderr)
 	}
 }

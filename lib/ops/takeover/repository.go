@@ -65,7 +65,7 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, at time.Time
 	}
 	const hint = "restore from a backup file instead: iwx-cluster-setup restore FILE"
 	if list = slices.DeleteFunc(list, func(s snapshot.Snapshot) bool { return !s.HasState() }); len(list) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "no snapshot in %s has a backup of the manager", repository.Location), hint)
+		return fault.Hint(fault.New(fault.Failed, "no snapshot in %s contains a backup of the manager", repository.Location), hint)
 	}
 	if list, err = snapshot.Until(list, at); err != nil {
 		return err

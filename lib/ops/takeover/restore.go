@@ -175,8 +175,8 @@ func (r *restore) finish() error {
 	}
 	if len(nodes) > 0 {
 		r.Notef("any node with newer entries is now 'diverged' and runs nothing")
-		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or give them up: iwx-queue accept")
-		r.Hint("remove each node that is lost too: iwx-node delete --force " + nodes[0].Name)
+		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or discard them: iwx-queue accept")
+		r.Hint("remove any node that was also lost: iwx-node delete --force " + nodes[0].Name)
 	}
 	serveSites(r.Host)
 	err = warnOfLostSites(r.Host)

@@ -83,7 +83,7 @@ func (p *promotion) copyMost() error {
 			return nil
 		}
 	}
-	return fault.Hint(fault.New(fault.Failed, "visitors would wait too long: copying only the changes took %s, more than %s; the manager keeps serving", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
+	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
 		"try again at a quieter time: iwx-cluster-setup promote")
 }
 

@@ -105,7 +105,7 @@ func parse(name, text string, check func(line string, parsed any) error) (*Table
 // if the job never runs.
 func parseLine(line string) (any, error) {
 	if len(line) > maxLine {
-		return nil, fmt.Errorf("it has %d bytes, but cron(8) ignores lines longer than %d: put the commands in a script", len(line), maxLine)
+		return nil, fmt.Errorf("it is %d bytes long, but cron(8) ignores lines longer than %d: put the commands in a script", len(line), maxLine)
 	}
 	if !utf8.ValidString(line) || strings.ContainsFunc(line, func(r rune) bool { return r < ' ' && r != '\t' }) {
 		return nil, errors.New("it is not valid UTF-8")

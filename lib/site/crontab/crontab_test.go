@@ -68,7 +68,7 @@ func TestErrorsNameTheirLine(t *testing.T) {
 		"* * * * * a\x00b":                       "it is not valid UTF-8",
 		"* * * * * a\xffb":                       "it is not valid UTF-8",
 		"* * * * * a\x1b[m":                      "it is not valid UTF-8",
-		"* * * * * " + strings.Repeat("x", 1000): "it has 1010 bytes, but cron(8) ignores lines longer than 990: put the commands in a script",
+		"* * * * * " + strings.Repeat("x", 1000): "it is 1010 bytes long, but cron(8) ignores lines longer than 990: put the commands in a script",
 	} {
 		_, err := Parse("tab", "# a comment\n\n"+line+"\n0 0 * * * ok\n"+line)
 		want := "tab:3: " + want + "\ntab:5: " + want

@@ -461,7 +461,7 @@ func (s *Server) try(ctx context.Context, texts map[string]string) error {
 				reasons = append(reasons, message)
 			}
 		}
-		return fault.New(fault.Failed, "%s does not start with the new pools: %w\n%s", filepath.Base(s.program()), exit, strings.TrimSpace(strings.Join(reasons, "")))
+		return fault.New(fault.Failed, "%s failed to start with the new pools: %w\n%s", filepath.Base(s.program()), exit, strings.TrimSpace(strings.Join(reasons, "")))
 	}
 	return fault.ExplainTimeout(ctx, err)
 }

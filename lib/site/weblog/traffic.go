@@ -82,7 +82,7 @@ func Count(ctx context.Context, root, path string, now time.Time) (*Counts, erro
 		err = json.Unmarshal(text, c)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("counts of requests %s: %w", path, err)
+		return nil, fmt.Errorf("request counts %s: %w", path, err)
 	}
 	if c.Logs == nil || c.Days == nil {
 		c.Logs, c.Days = map[string]int64{}, map[string]map[string]*tally{}

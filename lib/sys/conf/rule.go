@@ -36,7 +36,7 @@ func (k Key) check(text string) (wrong string) {
 	case "endpoint":
 		name, port, err := net.SplitHostPort(text)
 		if number, failed := strconv.ParseUint(port, 10, 16); err != nil || failed != nil || number == 0 || !isServer(name) {
-			return fmt.Sprintf("%q is not an address and a port, such as 192.0.2.5:6379", text)
+			return fmt.Sprintf("%q is not a valid address and port, such as 192.0.2.5:6379", text)
 		}
 	case "database":
 		name, port := Database{Server: text}.Endpoint()

@@ -127,7 +127,7 @@ func Reloader(log *slog.Logger, reload func(ctx context.Context) error) Member {
 			case <-signals:
 			}
 			Reloading()
-			err := panics.Try(log, "reload of the settings", func() error { return reload(ctx) })
+			err := panics.Try(log, "settings reload", func() error { return reload(ctx) })
 			if err != nil {
 				log.Error("settings not reloaded, keeping the old ones", "error", err)
 			} else {

@@ -54,7 +54,7 @@ const (
 	NTPD        Program = "ntpd"
 	Timesyncd   Program = "systemd-timesyncd"
 
-	MariaDB       Program = "the client of MariaDB"
+	MariaDB       Program = "the MariaDB client"
 	MariaDBServer Program = "MariaDB"
 )
 

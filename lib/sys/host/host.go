@@ -240,7 +240,7 @@ func addresses(given []netip.Addr) ([]Address, error) {
 			return a.Addr() == addr || a.Loopback && addr.IsLoopback() && a.Prefix.Contains(addr)
 		})
 		if i < 0 {
-			return nil, fault.Hint(fault.New(fault.Usage, "address %s is not on any interface here", addr), "ip -brief address")
+			return nil, fault.Hint(fault.New(fault.Usage, "address %s is not assigned to any local interface", addr), "ip -brief address")
 		}
 		a := present[i]
 		a.Prefix = netip.PrefixFrom(addr, a.Prefix.Bits())

@@ -216,7 +216,7 @@ func getents(ctx context.Context, limit time.Duration, database string, keys []s
 	exit := (*exec.ExitError)(nil)
 	switch {
 	case ctx.Err() != nil:
-		return "", fault.Hint(fault.New(fault.Busy, "the name service did not answer within %s", limit), "getent %s %s", database, keys[0])
+		return "", fault.Hint(fault.New(fault.Busy, "the name service did not respond within %s", limit), "getent %s %s", database, keys[0])
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w: %w", ErrNoAccount, errNoGetent)
 	case errors.As(err, &exit) && exit.ExitCode() == 2:

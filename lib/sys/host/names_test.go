@@ -136,7 +136,7 @@ func TestNoAnswer(t *testing.T) {
 	directory(t, "exec sleep 600")
 	begun := time.Now()
 	_, err := LookupUser(t.Context(), "ldap.user")
-	if errors.Is(err, ErrNoAccount) || fault.CodeOf(err) != fault.Busy || !strings.Contains(err.Error(), "did not answer within 5s") {
+	if errors.Is(err, ErrNoAccount) || fault.CodeOf(err) != fault.Busy || !strings.Contains(err.Error(), "did not respond within 5s") {
 		t.Errorf("a directory that hangs: %v", err)
 	}
 	if took := time.Since(begun); took > time.Minute {

@@ -8,7 +8,7 @@ import (
 )
 
 type externalVerb struct {
-	Switch string `arg:"" enum:"on,off" help:"on to use an external balancer, off to let iwx balance."`
+	Switch string `arg:"" enum:"on,off" help:"Use an external balancer (on) or the built-in one (off)."`
 }
 
 // Run sets who balances, and waits until the daemons have applied that. Repeating it is no error.

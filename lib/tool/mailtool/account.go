@@ -14,7 +14,7 @@ import (
 
 // password is how verbs read the password of an account.
 type password struct {
-	Hash bool `help:"Read a password hash from another server instead of a password."`
+	Hash bool `help:"Read a password hash exported from another server instead of a password."`
 }
 
 // read returns the hash of a password from standard input. On a terminal, it asks for the password twice.
@@ -108,8 +108,8 @@ func printSettings(c *cli.Context, a *mail.Address) error {
 }
 
 type editVerb struct {
-	Quota     string   `placeholder:"SIZE" help:"Maximum size of the mailbox, such as 5G, or none."`
-	Hourly    string   `placeholder:"N" help:"Maximum recipients per hour, none, or default for the cluster's limit."`
+	Quota     string   `placeholder:"SIZE" help:"Mailbox size limit, such as 5G, or none."`
+	Hourly    string   `placeholder:"N" help:"Maximum recipients per hour: a number, none, or default to use the cluster's limit."`
 	Forward   []string `placeholder:"ADDRESS" complete:"address" help:"Also send a copy of the account's mail to this address."`
 	NoForward []string `placeholder:"ADDRESS" complete:"address" help:"Stop forwarding to this address."`
 	Address   string   `arg:"" complete:"account" help:"The account."`
@@ -118,7 +118,7 @@ type editVerb struct {
 // Run changes the limits and forwards of an account.
 func (v *editVerb) Run(c *cli.Context, m *mailboxes) error {
 	if v.Quota+v.Hourly == "" && len(v.Forward)+len(v.NoForward) == 0 {
-		return fault.Hint(fault.New(fault.Usage, "nothing to change"), "give --quota, --hourly, --forward or --no-forward")
+		return fault.Hint(fault.New(fault.Usage, "nothing to change"), "specify --quota, --hourly, --forward or --no-forward")
 	}
 	quota, err := parseQuota(v.Quota)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 
 type addVerb struct {
 	password
-	Quota    string `placeholder:"SIZE" help:"Maximum size of the mailbox, such as 5G (default: no limit)."`
+	Quota    string `placeholder:"SIZE" help:"Mailbox size limit, such as 5G (default: no limit)."`
 	Hourly   string `placeholder:"N" help:"Maximum recipients per hour, or none (default: the cluster's limit)."`
-	KeepMail bool   `help:"Reuse the mailbox that a deleted account of this name left behind, instead of setting it aside."`
+	KeepMail bool   `help:"Reuse the mailbox left by a deleted account with the same name, instead of moving it aside."`
 	From     string `placeholder:"FILE" complete:"file" help:"Create the accounts listed in a file (- for standard input): a password file, or CSV."`
-	Domain   string `placeholder:"DOMAIN" complete:"domain" help:"With --from: the domain of names that have none."`
+	Domain   string `placeholder:"DOMAIN" complete:"domain" help:"With --from: the domain to use for names without one."`
 	Plain    bool   `help:"With --from: the passwords are plain text."`
 	Address  string `arg:"" optional:"" help:"The address, such as ann@example.org."`
 }
@@ -35,13 +35,13 @@ func (v *addVerb) Run(c *cli.Context, m *mailboxes) (err error) {
 	}
 	switch {
 	case v.From != "" && v.Address != "":
-		return fault.New(fault.Usage, "give either an address or --from, not both")
+		return fault.New(fault.Usage, "specify either an address or --from, not both")
 	case v.From != "":
 		return v.addList(c, m, a)
 	case v.Domain != "" || v.Plain:
-		return fault.New(fault.Usage, "--domain and --plain need --from")
+		return fault.New(fault.Usage, "--domain and --plain require --from")
 	case v.Address == "":
-		return fault.Hint(fault.New(fault.Usage, "an address is missing"), "iwx-mail add ann@example.org; or many: iwx-mail add --from FILE")
+		return fault.Hint(fault.New(fault.Usage, "no address was specified"), "iwx-mail add ann@example.org; or in bulk: iwx-mail add --from FILE")
 	}
 	if a.Name, err = mail.ParseOwn(v.Address); err != nil {
 		return err
@@ -118,7 +118,7 @@ func (v *addVerb) addList(c *cli.Context, m *mailboxes, defaults mail.Address) (
 				list = append(list, a)
 			}
 		case first.Hash != e.Hash || first.Password != e.Password || first.Quota != e.Quota || first.Suspended != e.Suspended:
-			e.Err = fault.New(fault.Usage, "line %d has another password, quota or state for %s", first.Line, e.Name)
+			e.Err = fault.New(fault.Usage, "line %d has a conflicting password, quota or state for %s", first.Line, e.Name)
 		}
 		if e.Err != nil {
 			wrong.Add(fault.New(fault.Usage, "%s:%d: %w", source, e.Line, e.Err))

@@ -15,8 +15,8 @@ type aliasVerbs struct {
 }
 
 type aliasAddVerb struct {
-	Alias   string   `arg:"" complete:"alias" help:"The address, such as info@example.org, or @example.org for all unknown names of a domain."`
-	Targets []string `arg:"" name:"target" complete:"address" help:"Addresses that get its mail, here or elsewhere; or @DOMAIN for the same names in that domain."`
+	Alias   string   `arg:"" complete:"alias" help:"The address, such as info@example.org, or @example.org for a catch-all."`
+	Targets []string `arg:"" name:"target" complete:"address" help:"Local or external addresses to deliver to, or @DOMAIN to map each name to that domain."`
 }
 
 // Run makes an alias, or adds targets to it.
@@ -32,7 +32,7 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		err = fault.Hint(fault.New(fault.Failed, "%s is an account, not an alias", name),
 			"to keep its mail and forward a copy: iwx-mail edit %s --forward ADDRESS\nto make it an alias, first run: iwx-mail delete %[1]s", name)
 	case a.AliasedDomain() != "" && !slices.Equal(v.Targets, a.To):
-		err = fault.Hint(fault.New(fault.Failed, "%s is an alias for the domain %s, and can have no other target", name, a.AliasedDomain()), "iwx-mail alias delete %s", name)
+		err = fault.Hint(fault.New(fault.Failed, "%s is an alias for the domain %s and cannot have other targets", name, a.AliasedDomain()), "iwx-mail alias delete %s", name)
 	}
 	if err != nil {
 		return err
@@ -95,13 +95,13 @@ func (m *mailboxes) newTargets(name string, texts []string) (targets []string, e
 		case target == name:
 			err = fault.New(fault.Usage, "%s cannot be an alias for itself", name)
 		case m.leadsTo(target, name, map[string]bool{}):
-			err = fault.Hint(fault.New(fault.Usage, "the mail of %s would come back from %s", name, target), "iwx-mail show %s", target)
+			err = fault.Hint(fault.New(fault.Usage, "mail for %s would loop back through %s", name, target), "iwx-mail show %s", target)
 		case slices.Contains(m.directory.Domains, mail.Domain(target)):
 			if _, err = mail.ParseOwn(target); err == nil && m.findAddress(target) == nil {
-				err = fault.Hint(fault.New(fault.Failed, "there is no %s to get the mail of %s", target, name), "iwx-mail add %s", target)
+				err = fault.Hint(fault.New(fault.Failed, "%s does not exist, so it cannot receive mail for %s", target, name), "iwx-mail add %s", target)
 			}
 		case !mail.IsPlain(target):
-			err = fault.New(fault.Usage, "%s cannot be a target: Postfix takes what begins with %s for a command or a file", target, target[:1])
+			err = fault.New(fault.Usage, "%s cannot be a target: Postfix treats anything that starts with %s as a command or a file", target, target[:1])
 		}
 		if err != nil {
 			return nil, err
@@ -129,7 +129,7 @@ func presentTargets(a *mail.Address, texts []string) (targets []string, err erro
 			return nil, err
 		}
 		if !slices.Contains(a.Targets(), target) {
-			return nil, fault.Hint(fault.New(fault.Failed, "%s does not get the mail of %s", target, a.Name), "iwx-mail show %s", a.Name)
+			return nil, fault.Hint(fault.New(fault.Failed, "%s does not receive mail for %s", target, a.Name), "iwx-mail show %s", a.Name)
 		}
 		targets = append(targets, target)
 	}
@@ -150,7 +150,7 @@ func (m *mailboxes) checkNoAliasLeadsTo(name string) error {
 		if isDomain(name) || !slices.Contains(a.Targets(), name) { // a domain alias does not need its target's catch-all
 			continue
 		}
-		err := fault.New(fault.Failed, "%s gets the mail of %s", name, a.Name)
+		err := fault.New(fault.Failed, "%s receives mail for %s", name, a.Name)
 		if a.IsAlias() {
 			return fault.Hint(err, "first: iwx-mail alias delete %s %s", a.Name, name)
 		}

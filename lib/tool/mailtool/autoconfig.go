@@ -53,11 +53,11 @@ func (m *mailboxes) publish(c *cli.Context, domain string) error {
 		}
 	}
 	if !thunderbird {
-		return fault.Hint(fault.New(fault.Failed, "no site of this cluster serves %s or autoconfig.%[1]s", domain),
+		return fault.Hint(fault.New(fault.Failed, "no site in this cluster serves %s or autoconfig.%[1]s", domain),
 			"iwx-site add %s --alias autoconfig.%s --alias autodiscover.%[2]s --php --tls auto", mail.Host(domain), domain)
 	}
 	if !outlook {
-		c.Warnf("Outlook finds the settings only in a site for %s or autodiscover.%[1]s that has PHP and a certificate", domain)
+		c.Warnf("Outlook can only find the settings on a site for %s or autodiscover.%[1]s with PHP and a certificate", domain)
 	}
 	return c.Printf("%s/%s\n", profile, autoconfig.Profile(domain))
 }

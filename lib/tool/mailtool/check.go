@@ -60,7 +60,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 		d.add("filter", "missing", cli.Warning, noFilter, family.InstallAndEnable(host.Rspamd))
 	}
 	if !mailserver.HasSRS(m.Root) && d.forwardsOutside() {
-		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is told instead of the sender", family.InstallPackages("postsrsd"))
+		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", family.InstallPackages("postsrsd"))
 	}
 	if !d.sendOnly() {
 		if err := d.checkServers(c, v.Within); err != nil {
@@ -189,7 +189,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 
 	sources, detail := d.publicSources(addrs), ""
 	if len(sources) == 0 {
-		err = errors.New("cannot tell from which public address mail leaves")
+		err = errors.New("cannot determine the public address that mail is sent from")
 	}
 	for _, addr := range sources {
 		if err == nil && detail == "" {
@@ -204,7 +204,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	detail = ""
 	switch {
 	case keyErr != nil:
-		detail = "the domain has no key yet, so its mail leaves unsigned"
+		detail = "the domain has no key yet, so its mail is sent unsigned"
 	case len(keys) == 0:
 		detail = "signatures cannot be verified: " + name + " has no TXT record"
 	case len(keys) > 1 || !sameKey(keys[0], want):

@@ -19,12 +19,12 @@ import (
 type domainVerbs struct {
 	Add    domainAddVerb    `cmd:"" help:"Add a mail domain, and create or print its DNS records."`
 	List   domainListVerb   `cmd:"" help:"List the domains."`
-	Delete domainDeleteVerb `cmd:"" help:"Delete a domain with its addresses."`
+	Delete domainDeleteVerb `cmd:"" help:"Delete a domain and its addresses."`
 }
 
 type domainAddVerb struct {
 	cli.Yes
-	SendOnly bool   `help:"Only sign the domain's mail; its mailboxes are elsewhere."`
+	SendOnly bool   `help:"Only sign the domain's mail; its mailboxes are hosted elsewhere."`
 	Domain   string `arg:"" help:"The domain, such as example.org."`
 }
 
@@ -44,7 +44,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 			return m.addRecords(c, domain, v.SendOnly)
 		}
 	case known && v.SendOnly:
-		if err := c.Confirm(v.Yes.Yes, "stop accepting mail for %s, and deliver it by its MX record?", domain); err != nil {
+		if err := c.Confirm(v.Yes.Yes, "stop accepting mail for %s, and deliver it according to its MX record?", domain); err != nil {
 			return err
 		}
 	case m.checkHasMail() != nil:
@@ -56,7 +56,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 			c.Notef("Postfix here has the setting %s", setting)
 		}
 		if err := c.Confirm(v.Yes.Yes, "replace the configuration of Dovecot and Postfix on the manager and all nodes?"); err != nil {
-			return fault.Hint(err, "the former files stay beside the new ones, as dovecot.conf%[1]s, main.cf%[1]s and master.cf%[1]s\nadd --yes if you mean it", mailserver.Former)
+			return fault.Hint(err, "the existing files are kept as dovecot.conf%[1]s, main.cf%[1]s and master.cf%[1]s\nadd --yes to confirm", mailserver.Former)
 		}
 	}
 	key, err := mail.NewKey()
@@ -85,7 +85,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	return m.addRecords(c, domain, v.SendOnly)
 }
 
-const noFilter = "rspamd is not installed: mail leaves unsigned, senders have no hourly limit, and spam is not filtered"
+const noFilter = "rspamd is not installed: mail is sent unsigned, senders have no hourly limit, and spam is not filtered"
 
 type domainListVerb struct {
 	cli.Output
@@ -139,7 +139,7 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		if inDomain(*a) {
 			addresses++
 		} else if at := slices.IndexFunc(a.To, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {
-			return fault.Hint(fault.New(fault.Failed, "%s gets the mail of %s", a.To[at], a.Name), "first: iwx-mail alias delete %s %s", a.Name, a.To[at])
+			return fault.Hint(fault.New(fault.Failed, "%s receives mail for %s", a.To[at], a.Name), "first: iwx-mail alias delete %s %s", a.Name, a.To[at])
 		}
 	}
 	if err := c.Confirm(v.Yes.Yes, "delete %s with %s, and keep the mail?", domain, cli.Count(addresses, "address", "addresses")); err != nil {
@@ -155,6 +155,6 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if _, err := os.Stat(mailboxes); err == nil {
 		c.Notef("its mail is still in %s", mailboxes)
 	}
-	c.Notef("its records for mail are still in the DNS")
+	c.Notef("its mail records are still in DNS")
 	return nil
 }

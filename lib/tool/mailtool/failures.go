@@ -17,7 +17,7 @@ func (m *mailboxes) askGuard(c *cli.Context, q *guard.Question) (*guard.Answer, 
 	}
 	a, err := guard.Ask(c, mailserver.GuardEndpoints(m.Root).Logins, q)
 	if err != nil {
-		return nil, fault.Hint(fault.Errorf("iwx-queued does not answer about logins: %w", err), "iwx-cluster-setup status")
+		return nil, fault.Hint(fault.Errorf("cannot query iwx-queued for failed logins: %w", err), "iwx-cluster-setup status")
 	}
 	return a, nil
 }

@@ -14,7 +14,7 @@ type importVerb struct {
 	User        string `placeholder:"NAME" help:"User name on the other server (default: the address)."`
 	StartTLS    bool   `name:"starttls" help:"Connect to port 143 and use STARTTLS."`
 	Fingerprint string `placeholder:"SHA256" help:"Accept only the certificate with this fingerprint, even if it is self-signed."`
-	Address     string `arg:"" complete:"account" help:"The account that gets the mail."`
+	Address     string `arg:"" complete:"account" help:"The account to import into."`
 	Source      string `arg:"" complete:"file" help:"An IMAP server, such as imap.example.net, or the path of a Maildir or mdbox."`
 }
 
@@ -52,7 +52,7 @@ func (v *importVerb) Run(c *cli.Context, m *mailboxes) error {
 func (v *importVerb) source(c *cli.Context, account string) (mailimport.Source, error) {
 	if strings.HasPrefix(v.Source, "/") || strings.HasPrefix(v.Source, ".") {
 		if v.User+v.Fingerprint != "" || v.StartTLS {
-			return nil, fault.New(fault.Usage, "--user, --starttls and --fingerprint are for a server, and %s is a path", v.Source)
+			return nil, fault.New(fault.Usage, "--user, --starttls and --fingerprint only apply to a server, but %s is a path", v.Source)
 		}
 		return mailimport.FindDirectory(v.Source)
 	}
@@ -61,7 +61,7 @@ func (v *importVerb) source(c *cli.Context, account string) (mailimport.Source, 
 		return nil, err
 	}
 	server.User = cmp.Or(v.User, account)
-	if server.Password, err = readSecret(c, fmt.Sprintf("password of %s at %s", server.User, server)); err != nil {
+	if server.Password, err = readSecret(c, fmt.Sprintf("password for %s at %s", server.User, server)); err != nil {
 		return nil, err
 	}
 	if server.Password == "" {

@@ -13,7 +13,7 @@ import (
 
 type listVerb struct {
 	cli.Output
-	Domain string `arg:"" optional:"" complete:"domain" help:"List only the addresses of this domain."`
+	Domain string `arg:"" optional:"" complete:"domain" help:"List only the addresses in this domain."`
 }
 
 // Run lists the addresses.

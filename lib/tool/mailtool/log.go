@@ -16,7 +16,7 @@ import (
 
 // askFlags are embedded by the verbs that ask all servers.
 type askFlags struct {
-	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"How long to wait for the servers to answer."`
+	Within time.Duration `name:"timeout" default:"30s" placeholder:"TIME" help:"How long to wait for the servers to respond."`
 }
 
 type logVerb struct {
@@ -93,7 +93,7 @@ func ask[T any](c *cli.Context, m *mailboxes, request weblog.Request, limit time
 		return nil, nil, err
 	}
 	if silent != nil {
-		missing = fault.Hint(fault.New(fault.Unhealthy, "%s: no answer, so its messages are missing", strings.Join(silent, ", ")), "iwx-node status")
+		missing = fault.Hint(fault.New(fault.Unhealthy, "%s: no response, so its messages are missing", strings.Join(silent, ", ")), "iwx-node status")
 	}
 	for _, line := range lines {
 		r := messageTrace[T]{server: line.Server}

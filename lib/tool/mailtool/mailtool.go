@@ -52,26 +52,26 @@ func Tool() cli.Tool {
 type grammar struct {
 	Domain          domainVerbs         `cmd:"" help:"Manage mail domains."`
 	Add             addVerb             `cmd:"" help:"Create one or more accounts."`
-	Alias           aliasVerbs          `cmd:"" help:"Manage aliases, whose mail goes to other addresses."`
+	Alias           aliasVerbs          `cmd:"" help:"Manage aliases, which redirect mail to other addresses."`
 	List            listVerb            `cmd:"" help:"List accounts and aliases."`
-	Show            showVerb            `cmd:"" help:"Show an address and the settings for a mail client."`
-	Edit            editVerb            `cmd:"" help:"Change an account's limits and forwards."`
+	Show            showVerb            `cmd:"" help:"Show an address and its mail client settings."`
+	Edit            editVerb            `cmd:"" help:"Change an account's limits and forwarding."`
 	Rename          renameVerb          `cmd:"" help:"Rename an account; the old address becomes an alias."`
 	Passwd          passwdVerb          `cmd:"" help:"Change an account's password."`
-	Suspend         suspendVerb         `cmd:"" help:"Block an account's logins, sending and redirects. Mail still arrives."`
+	Suspend         suspendVerb         `cmd:"" help:"Block an account from logging in, sending and redirecting. Mail is still delivered to it."`
 	Resume          resumeVerb          `cmd:"" help:"Resume a suspended account."`
-	Vacation        vacationVerb        `cmd:"" help:"Set or end an automatic vacation reply."`
+	Vacation        vacationVerb        `cmd:"" help:"Set or turn off an automatic vacation reply."`
 	Delete          deleteVerb          `cmd:"" help:"Delete an account."`
 	Import          importVerb          `cmd:"" help:"Copy mail from another server or from a directory."`
-	Autoconfig      autoconfigVerb      `cmd:"" help:"Publish the settings for mail clients on a domain's web site."`
-	PasswordService passwordServiceVerb `cmd:"" help:"Let webmail change passwords; systemd runs this."`
+	Autoconfig      autoconfigVerb      `cmd:"" help:"Publish mail client settings on a domain's website."`
+	PasswordService passwordServiceVerb `cmd:"" help:"Handle password changes from webmail (run by systemd)."`
 	Check           checkVerb           `cmd:"" help:"Check a domain's DNS records, and send test messages through all servers."`
 	Log             logVerb             `cmd:"" help:"Show what happened to recent messages."`
 	Queue           queueVerb           `cmd:"" help:"List deferred and held messages, with the reason."`
-	Release         releaseVerb         `cmd:"" help:"Deliver the queued mail of an account or a site now."`
-	Discard         discardVerb         `cmd:"" help:"Delete the queued mail of an account or a site."`
+	Release         releaseVerb         `cmd:"" help:"Deliver an account's or a site's queued mail now."`
+	Discard         discardVerb         `cmd:"" help:"Delete an account's or a site's queued mail."`
 	Failures        failuresVerb        `cmd:"" help:"List recent failed logins and blocked clients."`
-	Unblock         unblockVerb         `cmd:"" help:"Forget the failed logins of an account or a client."`
+	Unblock         unblockVerb         `cmd:"" help:"Clear the failed logins for an account or a client."`
 }
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.
@@ -110,7 +110,7 @@ func (m *mailboxes) account(text string) (*mail.Address, error) {
 	case a == nil:
 		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to create it: iwx-mail add %s", name)
 	case a.IsAlias():
-		return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias, and has no mailbox", name), "iwx-mail show %s; to delete it: iwx-mail alias delete %[1]s", name)
+		return nil, fault.Hint(fault.New(fault.Failed, "%s is an alias and has no mailbox", name), "iwx-mail show %s; to delete it: iwx-mail alias delete %[1]s", name)
 	}
 	return a, nil
 }
@@ -133,7 +133,7 @@ func (m *mailboxes) changeAccount(c *cli.Context, name string, change func(*mail
 // serve has the mail servers use what is saved.
 func (m *mailboxes) serve(c *cli.Context) error {
 	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
-		return fault.Errorf("the change is saved, but the mail server of the manager does not have it yet: %w", err)
+		return fault.Errorf("the change was saved, but has not been applied to the manager's mail server yet: %w", err)
 	}
 	m.WarnIfDown(c, "the nodes get the change when it runs")
 	return nil

@@ -31,16 +31,16 @@ func (d *domainChecker) publicSources(host []netip.Addr) (list []netip.Addr) {
 // to the address.
 func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
 	names, err := d.resolver.reverseNames(ctx, addr)
-	detail := fmt.Sprintf("large providers refuse mail from %s: it has no reverse name", addr)
+	detail := fmt.Sprintf("large providers reject mail from %s: it has no reverse DNS name", addr)
 	for _, name := range names {
 		back, _ := d.resolver.addresses(ctx, name)
 		if slices.Contains(back, addr) {
 			detail = ""
 			break
 		}
-		detail = fmt.Sprintf("large providers refuse mail from %s: its reverse name %s does not resolve back to it", addr, name)
+		detail = fmt.Sprintf("large providers reject mail from %s: its reverse DNS name %s does not resolve back to it", addr, name)
 	}
-	hint := fmt.Sprintf("at the server's provider, set the reverse name of %s to a name that resolves to it, ideally %s", addr, d.outgoing.HELO)
+	hint := fmt.Sprintf("ask the hosting provider to set the reverse DNS name of %s to a name that resolves to it, ideally %s", addr, d.outgoing.HELO)
 	if addr.Is6() {
 		hint += "\nor send over IPv4 only: postconf inet_protocols=ipv4 && systemctl restart postfix"
 	}
@@ -55,7 +55,7 @@ func (d *domainChecker) checkHELO(ctx context.Context, sources []netip.Addr) {
 	if i := slices.IndexFunc(sources, func(a netip.Addr) bool { return !slices.Contains(addrs, a) }); !strings.Contains(name, ".") {
 		detail, err = "the HELO name "+name+" is not fully qualified", nil
 	} else if i >= 0 {
-		detail = fmt.Sprintf("the HELO name %s does not resolve to %s, which spam filters hold against mail", name, sources[i])
+		detail = fmt.Sprintf("the HELO name %s does not resolve to %s, which spam filters penalize", name, sources[i])
 	}
 	d.addDNSResult("HELO", err, cli.Warning, detail, "postconf smtp_helo_name=NAME && postfix reload, with a name such as "+mail.Host(d.domain)+" that resolves to the outgoing addresses")
 }
@@ -83,16 +83,16 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 		if err := greet(ctx, source, addrs[i], now); err != nil {
 			detail = fmt.Sprintf("mail from %s cannot reach %s: %s", source, other, fault.Message(err))
 		}
-		d.addDNSResult("port 25", nil, cli.Failed, detail, "ask the server's provider to open outgoing port 25, or set relayhost in Postfix")
+		d.addDNSResult("port 25", nil, cli.Failed, detail, "ask the hosting provider to open outgoing port 25, or set relayhost in Postfix")
 	}
 
 	// Every blocklist has this test entry (RFC 5782 §5). Spamhaus gives other answers to public resolvers.
 	listed, err := d.resolver.addresses(ctx, "2.0.0.127.zen.spamhaus.org")
 	detail := ""
 	if !slices.Contains(listed, netip.AddrFrom4([4]byte{127, 0, 0, 2})) {
-		detail = "Spamhaus does not answer this server's resolver, so rspamd misses much spam"
+		detail = "Spamhaus blocks queries from this server's resolver, so rspamd misses a lot of spam"
 	}
-	d.addDNSResult("blocklists", err, cli.Warning, detail, "run a recursive resolver such as unbound, and name it in /etc/resolv.conf")
+	d.addDNSResult("blocklists", err, cli.Warning, detail, "run a recursive resolver such as unbound, and list it in /etc/resolv.conf")
 }
 
 // greet connects to an SMTP server and waits for its greeting. It sends no mail.

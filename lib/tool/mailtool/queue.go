@@ -56,7 +56,7 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 type selection struct {
 	askFlags
 	Spam   bool   `help:"Select the spam that was held instead of forwarded."`
-	Sender string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, or the ID of one message."`
+	Sender string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, or a message ID."`
 }
 
 var queueID = input.Pattern(`^[0-9A-Za-z]{6,}$`)
@@ -96,7 +96,7 @@ func (m *mailboxes) act(c *cli.Context, action, selector string, limit time.Dura
 	nodes, err := m.Store.Registrations(c)
 	for i := range nodes {
 		if n := &nodes[i]; n.Membership == cluster.Member && n.Mail && !n.MailRelay && missing == nil {
-			missing = fault.Hint(fault.New(fault.Unhealthy, "%s has an earlier version of iwx, so its queue is unchanged", n.Name), "upgrade it, or use postsuper(1) there")
+			missing = fault.Hint(fault.New(fault.Unhealthy, "%s runs an older version of iwx, so its queue is unchanged", n.Name), "upgrade it, or use postsuper(1) there")
 		}
 	}
 	return total, missing, err

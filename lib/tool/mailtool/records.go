@@ -80,7 +80,7 @@ func (m *mailboxes) backupServers(c *cli.Context, servers []dns.Host) (list []dn
 		if i := slices.IndexFunc(servers, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
 			list = append(list, servers[i])
 		} else {
-			c.Warnf("mail.backup_mx in iwx.toml names %q, which is not a server of this cluster", name)
+			c.Warnf("mail.backup_mx in iwx.toml lists %q, which is not a server in this cluster", name)
 		}
 	}
 	return list
@@ -135,7 +135,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 	i := slices.IndexFunc(zones, func(z dns.Zone) bool { return domain == z.Name || strings.HasSuffix(domain, "."+z.Name) })
 	if cluster.DNS == nil || i < 0 {
 		// Print them for the web forms of providers: without the quotes and final dots of a zone file.
-		c.Notef("add these records at the DNS provider of %s (@ is the domain itself):", domain)
+		c.Notef("add these records at the DNS provider for %s (@ is the domain itself):", domain)
 		for _, r := range list {
 			if err := c.Printf("%-18s %-5s %s\n", r.name, r.kind, strings.TrimSuffix(r.data, ".")); err != nil {
 				return err

@@ -11,7 +11,7 @@ import (
 
 type renameVerb struct {
 	Address string `arg:"" complete:"account" help:"The account."`
-	New     string `arg:"" help:"Its new address, in any domain of the cluster."`
+	New     string `arg:"" help:"The new address, in any of the cluster's domains."`
 }
 
 // Run renames an account, which keeps its mail, filters and password. The old address becomes an alias.
@@ -36,7 +36,7 @@ func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	if slices.ContainsFunc(waiting, func(w mailserver.Waiting) bool { return mail.Base(w.To) == a.Name }) {
-		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", a.Name), "iwx-mail queue shows why; try again when it has arrived")
+		return fault.Hint(fault.New(fault.Busy, "mail for %s is waiting to be delivered", a.Name), "iwx-mail queue shows why; try again once it has been delivered")
 	}
 	var finish func() error
 	err = m.Store.RenameMailAccount(c, a.Name, name, c.Now(), func() (err error) {

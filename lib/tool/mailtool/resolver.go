@@ -36,7 +36,7 @@ func (m *mailboxes) resolver() resolver {
 		}
 		fields := strings.Fields(text)
 		if len(fields) < 2 || fields[0] != "nameserver" {
-			return nil, fault.Errorf("%s names no name server", file)
+			return nil, fault.Errorf("%s lists no name servers", file)
 		}
 		return (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(fields[1], "53"))
 	}}}
@@ -122,7 +122,7 @@ func (r resolver) spfObjection(ctx context.Context, domain, helo string, addr ne
 	case spf.TempError:
 		return "", err
 	case spf.None:
-		return "Google and Yahoo refuse mail without an SPF record", nil
+		return "Google and Yahoo reject mail without an SPF record", nil
 	case spf.PermError:
 		return fmt.Sprintf("the SPF record is invalid: %v", err), nil
 	default:

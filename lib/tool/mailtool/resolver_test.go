@@ -66,7 +66,7 @@ func TestSPF(t *testing.T) {
 		"v=spf1 include:down.example":                  "unknown: lookup down.example",
 		"v=spf1 include:none.example":                  "failed: the SPF record is invalid",
 		"v=spf1 all\nv=spf1 mx":                        "failed: the SPF record is invalid",
-		"v=spf10 all":                                  "failed: Google and Yahoo refuse mail without",
+		"v=spf10 all":                                  "failed: Google and Yahoo reject mail without",
 		"v=spf1 mx ~all":                               "failed: the SPF record does not allow mail from 198.51.100.1 (softfail)",
 	} {
 		if got := checked(t, "SPF", records, "198.51.100.1"); !strings.HasPrefix(got, want) {

@@ -80,7 +80,7 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 			}
 		}
 		if t.untrusted != nil {
-			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail clients distrust the certificate at %s: %v", server.Name, t.untrusted),
+			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail clients will not trust the certificate at %s: %v", server.Name, t.untrusted),
 				fmt.Sprintf("iwx-site edit %s --alias %s --tls auto, if that is a site", d.domain, t.host))
 		}
 	})
@@ -279,7 +279,7 @@ func (t *trip) find(ctx context.Context, server netip.Addr, sent map[string]stri
 	}
 	for id, from := range sent {
 		if !strings.Contains(headers, id) {
-			return fault.Errorf("a message that %s has accepted is not there", from)
+			return fault.Errorf("a message accepted by %s has not arrived", from)
 		}
 	}
 	return nil

@@ -96,7 +96,7 @@ func readToken(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	token := strings.TrimSpace(string(text))
 	if err == nil && len(token) < minToken {
-		err = fault.Hint(fault.New(fault.Config, "metrics.token: %s has %d bytes, fewer than %d", path, len(token), minToken), "openssl rand -hex 32 >%s", path)
+		err = fault.Hint(fault.New(fault.Config, "metrics.token: %s is %d bytes long; the minimum is %d", path, len(token), minToken), "openssl rand -hex 32 >%s", path)
 	}
 	return token, err
 }

@@ -181,7 +181,7 @@ func readerGroup(path string) (group int, err error) {
 		return 0, err
 	}
 	if group = int(info.Sys().(*syscall.Stat_t).Gid); group == 0 {
-		return 0, fault.Hint(fault.New(fault.Config, "node_exporter cannot read metrics.textfile: the group of %s is root", dir), "chgrp prometheus %s", dir)
+		return 0, fault.Hint(fault.New(fault.Config, "node_exporter cannot read metrics.textfile: %s is owned by group root", dir), "chgrp prometheus %s", dir)
 	}
 	return group, nil
 }

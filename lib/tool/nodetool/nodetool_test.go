@@ -312,7 +312,7 @@ func TestDelete(t *testing.T) {
 	s.contains(message, "cannot notify node web1 of its deletion: iwx-queued is not running here")
 	s.runs()
 	_, message = s.run(2, "delete", "web1")
-	s.contains(message, "delete node web1 (127.0.9.3, current, nothing queued)? cannot ask without a terminal", "hint: use --yes")
+	s.contains(message, "delete node web1 (127.0.9.3, current, nothing queued)? cannot prompt without a terminal", "hint: use --yes")
 	_, message = s.run(4, "delete", "web2", "--yes")
 	s.contains(message, "it has been silent for 2h1m", "hint: if it is gone for good: iwx-node delete web2 --force")
 	if out, _ := s.run(0, "list", "-H", "-o", "node"); out != "web1\nweb2\n" {

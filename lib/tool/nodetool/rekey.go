@@ -10,7 +10,7 @@ import (
 
 type rekeyVerb struct {
 	Name    string        `arg:"" complete:"node" help:"Node name."`
-	Wait    bool          `help:"Wait until the node uses its new key."`
+	Wait    bool          `help:"Wait until the node is using its new key."`
 	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Maximum time to wait; the request stays in effect."`
 }
 

@@ -55,7 +55,7 @@ func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, foun
 
 // commandFlags has the flags for the execution of a command.
 type commandFlags struct {
-	Stdin     string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to pass on your own."`
+	Stdin     string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to forward standard input."`
 	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
 	Env       []string       `sep:"none" placeholder:"KEY=VALUE" help:"Set an environment variable. May be repeated."`
 	Cwd       string         `placeholder:"DIR" complete:"dir" help:"Working directory (default on the nodes: /)."`

@@ -66,7 +66,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	case err != nil:
 		return err
 	case info.IsDir():
-		return fault.Hint(fault.New(fault.Usage, "%s is a directory", v.File), "name a file in it: iwx-cluster-setup backup %s", filepath.Join(v.File, "cluster.backup"))
+		return fault.Hint(fault.New(fault.Usage, "%s is a directory", v.File), "specify a file in it: iwx-cluster-setup backup %s", filepath.Join(v.File, "cluster.backup"))
 	case !info.Mode().IsRegular():
 		return fault.Hint(fault.New(fault.Usage, "%s is not a regular file", v.File), "iwx-cluster-setup backup - >%s", v.File)
 	case !v.Force:

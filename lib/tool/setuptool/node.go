@@ -66,7 +66,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 			return err
 		}
 		if contact.Reason == cluster.RefusedDeleted || contact.Reason == cluster.RefusedClone {
-			return fault.Hint(fault.New(fault.Failed, "this server is %s, which the manager refuses: %s", here.Description(), contact.Error), "%s", contact.Hint)
+			return fault.Hint(fault.New(fault.Failed, "this server is %s, but the manager rejects it: %s", here.Description(), contact.Error), "%s", contact.Hint)
 		}
 		cert, err := here.Keys.Certificate()
 		if err == nil && !c.Now().After(cert.Leaf.NotAfter) && contact.Reason != cluster.RefusedReplaced {

@@ -153,7 +153,7 @@ func TestUnknownToken(t *testing.T) {
 	token := r.newToken()
 	r.token(func(k *cluster.Token) { k.ID = token.ID.String() })
 	_, err = r.join(r.tokenFile(token))
-	wantError(t, err, "the secret of token "+token.ID.String()+" is wrong")
+	wantError(t, err, "incorrect secret for token "+token.ID.String())
 	if !setup.IsMissing(host.At(r.node).Lib) {
 		t.Error("a refused server keeps files of the attempt")
 	}

@@ -115,12 +115,12 @@ func managerProbes(here *setup.Host, at netip.AddrPort) []preflight.Probe {
 			if _, err := ask(); err != nil {
 				return preflight.Result{Status: preflight.Fail, Detail: fault.Message(err), Remedy: fault.HintOf(err)}
 			}
-			return preflight.Result{Status: preflight.OK, Detail: "the manager answers at " + at.String()}
+			return preflight.Result{Status: preflight.OK, Detail: "the manager is responding at " + at.String()}
 		}},
 		{Name: preflight.NameClock, Run: func(context.Context) preflight.Result {
 			ahead, err := ask()
 			if err != nil {
-				return preflight.Result{Status: preflight.Skip, Detail: "the manager does not answer"}
+				return preflight.Result{Status: preflight.Skip, Detail: "the manager is not responding"}
 			}
 			return setup.ClockResult(ahead)
 		}},
@@ -131,7 +131,7 @@ func managerProbes(here *setup.Host, at netip.AddrPort) []preflight.Probe {
 				}
 			}
 			return preflight.Result{
-				Status: preflight.Fail, Remedy: "give this server an address in the manager's network",
+				Status: preflight.Fail, Remedy: "assign this server an address in the manager's network",
 				Detail: fmt.Sprintf("%s is not in any of this server's networks", at.Addr()),
 			}
 		}},

@@ -108,7 +108,7 @@ func (v *quorumVerb) move(here *setup.Host, to netip.AddrPort) error {
 			return false, err
 		}
 		if !id.Moving() {
-			here.Notef("every node knows the quorum IP %s, and the old one is no longer in use", id.Manager)
+			here.Notef("all nodes have received the quorum IP %s, and the old one is no longer in use", id.Manager)
 			return true, nil
 		}
 		unmoved, err := here.UnmovedNodes()
@@ -186,7 +186,7 @@ func checkNewQuorumIP(here *setup.Host, to netip.AddrPort) error {
 	}
 	a, found := facts.Find(to.Addr())
 	if !found {
-		return fault.Hint(fault.New(fault.Usage, "address %s is not on any interface here", to.Addr()),
+		return fault.Hint(fault.New(fault.Usage, "address %s is not assigned to any local interface", to.Addr()),
 			"ip -brief address; add it: ip address add %s/24 dev INTERFACE", to.Addr())
 	}
 	if other, err := host.ProbeAddress(here.Ctx, a.Interface, to.Addr()); err == nil && other != nil && !here.Sandboxed() {

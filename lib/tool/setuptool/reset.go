@@ -82,7 +82,7 @@ func (v *resetVerb) printPlan(here *setup.Host) error {
 		return err
 	}
 	if v.leaves(here) {
-		here.Printf("would notify the manager at %s that node %s leaves\n", here.Identity.Manager, here.Identity.Name)
+		here.Printf("would notify the manager at %s that node %s is leaving\n", here.Identity.Manager, here.Identity.Name)
 	}
 	if here.Identity != nil {
 		changes, err := here.Converger().Plan(here.Ctx, converge.Document{})

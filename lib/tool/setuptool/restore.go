@@ -13,9 +13,9 @@ type restoreVerb struct {
 	cli.Yes
 	File        string   `arg:"" optional:"" complete:"file" help:"The backup file."`
 	Repository  string   `placeholder:"LOCATION" help:"Restore from the newest snapshot in this repository instead of a file."`
-	Environment string   `placeholder:"FILE" complete:"file" help:"File with the repository's login, as for backup.environment."`
-	At          string   `placeholder:"TIME" help:"Use the last snapshot up to this time, such as 'yesterday 14:30'."`
-	Key         string   `placeholder:"FILE" complete:"file" help:"File with the recovery key, or - for standard input (default: prompt for it)."`
+	Environment string   `placeholder:"FILE" complete:"file" help:"File containing the repository's credentials, as for backup.environment."`
+	At          string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30'."`
+	Key         string   `placeholder:"FILE" complete:"file" help:"File containing the recovery key, or - for standard input (default: prompt for it)."`
 	Address     ip       `placeholder:"IP" complete:"address" help:"With --root, this server's own address."`
 	Ignore      []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
 	Force       bool     `help:"Restore even if this server is the cluster's manager; entries queued since the backup are lost."`
@@ -30,7 +30,7 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 	case (v.File == "") == (v.Repository == ""):
 		return fault.Hint(fault.New(fault.Usage, "specify either a backup file or --repository"), hint)
 	case v.Repository == "" && v.Environment+v.At != "":
-		return fault.Hint(fault.New(fault.Usage, "--environment and --at need --repository"), hint)
+		return fault.Hint(fault.New(fault.Usage, "--environment and --at require --repository"), hint)
 	}
 	here, err := setup.Open(c)
 	if err != nil {

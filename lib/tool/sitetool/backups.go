@@ -11,7 +11,7 @@ import (
 type backupsVerb struct {
 	cli.Output
 	Path   string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
-	User   string `placeholder:"NAME" help:"Look in the home of this user, even if it was another site's."`
+	User   string `placeholder:"NAME" help:"Look in this user's home directory, even if it belonged to another site."`
 	Domain string `arg:"" complete:"site" help:"The site, which may have been deleted."`
 }
 
@@ -30,7 +30,7 @@ func (v *backupsVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return cli.Table[snapshot.Copy]{Singular: "backup", Plural: "backups", Empty: "no snapshot has " + from, Columns: []cli.Column[snapshot.Copy]{
+	return cli.Table[snapshot.Copy]{Singular: "backup", Plural: "backups", Empty: "no snapshot contains " + from, Columns: []cli.Column[snapshot.Copy]{
 		{Name: "time", Value: func(b snapshot.Copy) any { return cli.Date(b.Time) }},
 		{Name: "files", Value: func(b snapshot.Copy) any { return b.Files }},
 		{Name: "size", Value: func(b snapshot.Copy) any { return cli.Bytes(b.Size) }},

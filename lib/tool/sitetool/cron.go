@@ -17,9 +17,9 @@ import (
 
 type cronVerbs struct {
 	List   cronListVerb   `cmd:"" help:"List cron jobs, with the time and server of their next run."`
-	Set    cronSetVerb    `cmd:"" help:"Replace the crontab of a site."`
-	Show   cronShowVerb   `cmd:"" help:"Print the crontab of a site."`
-	Delete cronDeleteVerb `cmd:"" help:"Delete the crontab of a site."`
+	Set    cronSetVerb    `cmd:"" help:"Replace a site's crontab."`
+	Show   cronShowVerb   `cmd:"" help:"Print a site's crontab."`
+	Delete cronDeleteVerb `cmd:"" help:"Delete a site's crontab."`
 }
 
 type cronListVerb struct {

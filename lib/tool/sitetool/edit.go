@@ -31,7 +31,7 @@ type editFlags struct {
 	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G; none removes it."`
 	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour; none removes the limit, default uses mail.site_hourly in iwx.toml(5)."`
 	Database            bool     `help:"Create a database and write its credentials to the site's home, or repair the credentials of an existing one."`
-	NewDatabasePassword bool     `help:"Replace the database password, close all connections of its user, and rewrite the login files."`
+	NewDatabasePassword bool     `help:"Change the database password, close the database user's connections, and rewrite the login files."`
 	Shell               bool     `xor:"shell" help:"Allow shell logins."`
 	NoShell             bool     `xor:"shell" help:"Forbid shell logins."`
 }

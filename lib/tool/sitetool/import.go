@@ -24,7 +24,7 @@ type importVerb struct {
 	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Import virtual hosts that use this directive, and drop it. May be repeated."`
 	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even though this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
 	Changed  bool     `help:"With --yes, also import virtual hosts whose responses change."`
-	NewUser  bool     `help:"Create a new user for each site, whoever owns its files."`
+	NewUser  bool     `help:"Create a new user for each site, regardless of who owns its files."`
 	await.Flags
 	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"Domains to import (default: all)."`
 }

@@ -21,14 +21,14 @@ type recoverVerb struct {
 	Mailbox  string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
 	Folder   string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
 	Database bool     `help:"Restore the database instead of the files, as a copy if it still exists."`
-	Table    []string `placeholder:"NAME" sep:"none" help:"Restore only this table of the database. May be repeated."`
-	Dump     string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace has kept in the site's directory."`
-	Replace  bool     `help:"Replace the live files and database, and keep their current state aside."`
-	At       string   `placeholder:"TIME" help:"Use the last snapshot up to this time, such as 'yesterday 14:30' (default: the newest)."`
+	Table    []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
+	Dump     string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
+	Replace  bool     `help:"Replace the live files and database, keeping a copy of their current state."`
+	At       string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
 	Path     string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
 	To       string   `placeholder:"DIR" help:"Restore the files under this new name."`
-	User     string   `placeholder:"NAME" help:"Read from the home of this user, even if it was another site's."`
-	DryRun   bool     `help:"Print what would be restored, and change nothing."`
+	User     string   `placeholder:"NAME" help:"Read from this user's home directory, even if it belonged to another site."`
+	DryRun   bool     `help:"Show what would be restored, without changing anything."`
 	Domain   string   `arg:"" optional:"" complete:"site" help:"The site, which may have been deleted."`
 }
 
@@ -88,17 +88,17 @@ func (v *recoverVerb) check() error {
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
-		return usage("--database, --table and --dump need a site, and take neither --path nor --to", "iwx-site recover DOMAIN --database\niwx-site recover --all")
+		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-site recover DOMAIN --database\niwx-site recover --all")
 	case v.Dump != "" && v.At+v.User != "":
-		return usage("--dump reads no snapshot, and takes neither --at nor --user", "omit one of them")
+		return usage("--dump does not use a snapshot and cannot be combined with --at or --user", "omit one of them")
 	case v.Folder != "" && v.Mailbox == "":
-		return usage("--folder needs --mailbox", "iwx-site recover --mailbox ADDRESS --folder NAME")
+		return usage("--folder requires --mailbox", "iwx-site recover --mailbox ADDRESS --folder NAME")
 	case (v.Domain != "") == (v.All || isMail), v.All && v.Mailbox != "":
 		return usage("specify either a site, --all, --mail or --mailbox", "iwx-site recover DOMAIN\niwx-site recover --all")
 	case v.Domain == "" && (v.Replace || cmp.Or(v.Path, v.To, v.User) != ""):
-		return usage("--replace, --path, --to and --user need a site", "iwx-site recover DOMAIN --replace")
+		return usage("--replace, --path, --to and --user require a site", "iwx-site recover DOMAIN --replace")
 	case v.Replace && v.To != "":
-		return usage("--replace restores in place, and takes no --to", "omit one of them")
+		return usage("--replace restores in place and cannot be combined with --to", "omit one of them")
 	case v.User != "":
 		return site.CheckUser(v.User)
 	}

@@ -155,7 +155,7 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 	case !errors.Is(err, context.DeadlineExceeded):
 		return fault.Errorf("the change was saved, but may not have taken effect: %w", err)
 	case last.At.IsZero():
-		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not answer within %s; the change was saved and the daemon is still working on it", cli.Duration(settleLimit)),
+		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not respond within %s; the change was saved and the daemon is still working on it", cli.Duration(settleLimit)),
 			"iwx-lb status\njournalctl -u iwx-lb")
 	case last.Error != "":
 		return fault.Hint(fault.New(fault.Failed, "%s does not match the configuration: %s", last.Engine, last.Error), "iwx-lb preflight\njournalctl -u iwx-lb")

@@ -87,7 +87,7 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	defer restore.Close()
 	switch {
 	case r.DryRun && restore.Replaces:
-		return r.ctx.Printf("would replace %s, and keep the present state\n", restore)
+		return r.ctx.Printf("would replace %s, and keep a copy of the current data\n", restore)
 	case r.DryRun:
 		return r.ctx.Printf("would restore %s\n", restore)
 	}

@@ -40,10 +40,10 @@ func (r *Recovery) Mail(address, folder string) error {
 		isNewer[mailserver.Mailbox(a.Name)] = a.Created.After(found.Time)
 	}
 	if address != "" && isNewer[found.Path] {
-		r.ctx.Warnf("account %s is newer than the snapshot: this mail is from an earlier account of that name", address)
+		r.ctx.Warnf("account %s is newer than the snapshot: this mail belongs to an earlier account with the same name", address)
 	}
 	if r.DryRun {
-		what := "the messages that are missing"
+		what := "the missing messages"
 		if folder != "" {
 			what += " in folder " + folder
 		}
@@ -57,7 +57,7 @@ func (r *Recovery) Mail(address, folder string) error {
 		err := eachMailbox(stage.path(mailboxes), func(name string) error {
 			home := path.Join(mailboxes, name)
 			if address == "" && isNewer[home] {
-				r.ctx.Warnf("skipped %s: its account is newer than the snapshot; to restore it anyway, name it with --mailbox", home)
+				r.ctx.Warnf("skipped %s: the account is newer than the snapshot; to restore it anyway, specify it with --mailbox", home)
 				return nil
 			}
 			if err := copyDir(stage.path(path.Dir(home)), r.onDisk(path.Dir(home))); err != nil {
@@ -116,7 +116,7 @@ func (r *Recovery) newestMail(address, folder string) (found snapshot.Copy, err 
 	case len(copies) == 0 && address == "":
 		return found, fault.Hint(r.notFound(what), "to accept the mailboxes as they are now: touch %s", r.onDisk(snapshot.MailMarker))
 	case len(copies) == 0:
-		return found, fault.Hint(r.notFound(what), "check the spelling, which is case-sensitive for folders; list the accounts: iwx-mail list")
+		return found, fault.Hint(r.notFound(what), "check the spelling (folder names are case-sensitive); list the accounts: iwx-mail list")
 	case wanted == home:
 		return copies[home], nil
 	}

@@ -83,9 +83,9 @@ func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
 // notFound returns the error that no snapshot has something.
 func (r *Recovery) notFound(what string) error {
 	if r.At.IsZero() {
-		return fault.New(fault.Failed, "no snapshot has %s", what)
+		return fault.New(fault.Failed, "no snapshot contains %s", what)
 	}
-	return fault.New(fault.Failed, "no snapshot before %s has %s", timeText(r.At), what)
+	return fault.New(fault.Failed, "no snapshot before %s contains %s", timeText(r.At), what)
 }
 
 // origin says where and when the snapshots have the files of a site.
@@ -139,12 +139,12 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 	if err != nil || len(copies) > 0 {
 		return copies[from], o.dir, err
 	}
-	hint := "list the snapshots of the site: iwx-site backups " + s.Domain
+	hint := "list the site's snapshots: iwx-site backups " + s.Domain
 	if what != "." {
 		hint = "paths are relative to " + s.Dir + ", as in public_html/index.html; " + hint
 	}
 	if len(own) < len(r.snapshots) {
-		hint += "\nto search snapshots that are older than the site, name their user: --user " + s.User
+		hint += "\nto search snapshots that predate the site, specify their user: --user " + s.User
 	}
 	return found, "", fault.Hint(r.notFound(from), "%s", hint)
 }
@@ -220,8 +220,8 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 		return err
 	}
 	if disk.Free < uint64(size) {
-		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, and the disk of %s has %s free", what, cli.Size(size), near, cli.Size(int64(disk.Free))),
-			"free some space: df %s", near)
+		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, but the disk that holds %s has %s free", what, cli.Size(size), near, cli.Size(int64(disk.Free))),
+			"free up some space: df %s", near)
 	}
 	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target
 	done := r.ctx.AnnounceIfSlow("restore " + what)
@@ -234,7 +234,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 		r.ctx.Warnf("cannot restore %s: the path is too long", fault.Shorten(skipped.TooDeep[0], 120))
 	}
 	if len(skipped.Damaged) > 0 {
-		result.damaged = fault.Hint(fault.New(fault.Failed, "%w, so the snapshot from %s lacks %s: %s",
+		result.damaged = fault.Hint(fault.New(fault.Failed, "%w, so the snapshot from %s is missing %s: %s",
 			errDamaged, timeText(copies[0].Time), cli.Count(len(skipped.Damaged), "file", "files"), cli.JoinAtMost(skipped.Damaged, 20)),
 			"repair the repository: iwx-site verify\nor try an older snapshot: --at TIME")
 		if len(paths) == 1 && slices.Contains(skipped.Damaged, paths[0]) {

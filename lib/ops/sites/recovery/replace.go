@@ -59,11 +59,11 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 		}
 		aside, err := r.swapIn(s, stage.path(dir), what)
 		if err != nil {
-			return fault.Hint(err, "no file is lost; run the command again to complete the rollback")
+			return fault.Hint(err, "no files were lost; run the command again to complete the rollback")
 		}
 		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, what), describe(found), r.onDisk(s.Dir, aside))
 		if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
-			r.ctx.Warnf("with these, the site is over its quota of %s and cannot write: move or delete them", cli.Size(s.Quota))
+			r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write: move or delete them", cli.Size(s.Quota))
 		}
 		return r.refreshLogin(s)
 	}, found)
@@ -76,7 +76,7 @@ func (r *Recovery) planDatabase(s *site.Site, found snapshot.Copy, dir string) e
 	case err != nil:
 		return err
 	case len(dumps) == 0:
-		return r.ctx.Printf("would leave database %s as it is: the snapshot has no dump of it\n", s.Database)
+		return r.ctx.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", s.Database)
 	}
 	return r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", s.Database, cli.Size(dumps[0].Size))
 }
@@ -87,7 +87,7 @@ func (r *Recovery) replaceDatabase(s *site.Site, dump string) error {
 		return nil
 	}
 	if _, err := os.Lstat(dump); errors.Is(err, os.ErrNotExist) {
-		r.ctx.Warnf("database %s stays as it is: the snapshot has no dump of it", s.Database)
+		r.ctx.Warnf("database %s is unchanged: the snapshot has no dump of it", s.Database)
 		return nil
 	}
 	return r.loadDatabase(s, database.Request{Dump: dump, Replace: true})

@@ -107,7 +107,7 @@ func (r *snapshotRun) take() (err error) {
 	}
 	defer r.repository.Close()
 	if err := r.backUpState(); err != nil {
-		r.warn("the snapshot has no fresh backup of the manager's state: " + fault.Message(err))
+		r.warn("the snapshot does not include a fresh backup of the manager's state: " + fault.Message(err))
 	}
 	mayPrune := !partial && !r.Config.Backup.AppendOnly
 
@@ -121,10 +121,10 @@ func (r *snapshotRun) take() (err error) {
 	r.ctx.Notef("stored %s, %s, in %s: %s new, in %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), r.repository.Location,
 		cli.Size(saved.Stored), cli.Duration(time.Duration(saved.Duration*float64(time.Second))))
 	if len(saved.TooDeep) > 0 {
-		r.warn("the snapshot lacks files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
+		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
 	}
 	if len(saved.Unread) > 0 {
-		r.warn("the snapshot lacks files that could not be read, so no old snapshot is removed: " + strings.Join(saved.Unread, ", "))
+		r.warn("the snapshot is missing files that could not be read, so old snapshots are kept: " + strings.Join(saved.Unread, ", "))
 		return nil
 	}
 	day := func(t time.Time) string { return t.Local().Format(time.DateOnly) }
@@ -144,11 +144,11 @@ func (r *snapshotRun) isPartial() (bool, error) {
 		return false, err
 	}
 	if len(lost) > 0 {
-		r.ctx.Warnf("the files of %s are missing, so no old snapshot is removed", cli.JoinAtMost(site.Domains(lost), 3))
+		r.ctx.Warnf("the files of %s are missing, so old snapshots are kept", cli.JoinAtMost(site.Domains(lost), 3))
 	}
 	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.began)
 	if mailLost {
-		r.ctx.Warnf("%s, so no old snapshot is removed", setup.LostMail)
+		r.ctx.Warnf("%s, so old snapshots are kept", setup.LostMail)
 		r.ctx.Hint(setup.LostMailHint)
 	}
 	return len(lost) > 0 || mailLost, err

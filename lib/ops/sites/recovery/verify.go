@@ -167,7 +167,7 @@ func (v *verifier) readData() (err error) {
 		if v.snapshots, err = v.repository.Snapshots(v.ctx, v.ctx.Now()); err != nil { // a repair replaces snapshots
 			return err
 		}
-		failure = fault.Hint(errors.New("the live files no longer have the lost data"),
+		failure = fault.Hint(errors.New("the lost data cannot be recovered from the live files"),
 			"restic 0.17 or later removes those files from the old snapshots: install it, then run iwx-site verify; until then, restores skip them")
 	}
 	if damage != nil {
@@ -200,7 +200,7 @@ func (v *verifier) pick(due map[string]*site.Site) (sample, dumps []snapshot.Cop
 	if len(v.snapshots) == 0 {
 		return nil, nil, v.notFound("any files")
 	}
-	defer v.ctx.AnnounceIfSlow("list the files of the newest snapshot")()
+	defer v.ctx.AnnounceIfSlow("list the files in the newest snapshot")()
 	newest, seen := v.snapshots[0], 0
 	var always []snapshot.Copy
 	err = v.repository.Walk(v.ctx, newest, nil, func(f snapshot.File) {
@@ -266,7 +266,7 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 	defer v.ctx.AnnounceIfSlow("load " + cli.Count(len(dumps), "database dump", "database dumps"))()
 	sandbox, err := database.StartSandbox(v.ctx, "/var/tmp")
 	if errors.Is(err, database.ErrNoSandbox) { // the databases are on another server
-		text := "database dumps are not verified: " + fault.Message(err) + ": " + fault.HintOf(err)
+		text := "database dumps were not verified: " + fault.Message(err) + ": " + fault.HintOf(err)
 		v.ctx.Warnf("%s", text)
 		v.note(whole, state.VerifiedOK, text)
 		return nil
@@ -283,8 +283,8 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
 			s := due[c.Path]
 			if err := sandbox.Load(v.ctx, s.Database, file); err != nil && v.ctx.Err() == nil {
-				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s does not load: %w", s.Domain, s.Database, err),
-					"correct the database, then: iwx-site snapshot; iwx-site verify"))
+				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", s.Domain, s.Database, err),
+					"fix the database, then: iwx-site snapshot; iwx-site verify"))
 			}
 			v.dumps++
 			return v.ctx.Err()
