@@ -138,7 +138,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type adoptVerb struct {
-	Zone string `arg:"" name:"zone" help:"A zone that has its own zone statement in the manager's BIND."`
+	Zone string `arg:"" name:"zone" help:"Zone that is defined in the manager's BIND configuration."`
 }
 
 // Run adds the zone to the catalog that the nodes follow. The administrator keeps the zone itself.

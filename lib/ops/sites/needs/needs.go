@@ -140,7 +140,7 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 		for _, part := range parts {
 			err := phpfpm.Missing(part)
 			if phpfpm.Has(a.Node.Status.Sites.PHP, part) {
-				err = fault.Hint(fault.New(fault.Failed, "%w, and its version of iwx cannot fall back to a newer one", err), "install this version")
+				err = fault.Hint(fault.New(fault.Failed, "%w, and iwx on this node is too old to fall back to a newer PHP version", err), "install this version")
 			} else if isOld(a.Node) && strings.Contains(part, "-") {
 				err = fault.Hint(fault.New(fault.Failed, "its version of iwx does not report whether the PHP session extension is installed"), "install this version")
 			}
