@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -41,7 +42,7 @@ func (b *bench) startCluster(name string, n int, settings string) (*cluster, err
 	if err := os.WriteFile(conf, fmt.Appendf(nil, "[cluster]\nport = %d\n%s", port, settings), 0o644); err != nil {
 		return nil, err
 	}
-	if _, err := c.tool("manager", nil, "iwx-cluster-setup", "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2"); err != nil {
+	if _, err := c.tool("manager", nil, "iwx-cluster-setup", "manager", "--quorum-ip", cmp.Or(b.quorum, "127.0.0.1"), "--address", "127.0.0.2"); err != nil {
 		return nil, err
 	}
 	if _, err := c.daemon("manager"); err != nil {

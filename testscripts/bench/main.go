@@ -13,6 +13,7 @@
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
 //	bench BINDIR backups    (root)
+//	bench BINDIR mail       (root)
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick].
 package main
@@ -41,14 +42,14 @@ func run(args []string) error {
 	if args[0] == "serve" { // the benchmark runs itself to provide the services that are checked
 		return serveServices(args[1])
 	}
-	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "mail"}, args[1]) {
 		return inOwnNetwork(args[0], args[1]+"-there")
 	}
 	if args[0] == "attack" { // and the hostile connections
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -78,6 +79,8 @@ func run(args []string) error {
 		return b.starved()
 	case "hostile-there":
 		return b.hostile()
+	case "mail-there":
+		return b.mail()
 	case "large-there":
 		return b.large()
 	case "backups-there":
@@ -119,6 +122,7 @@ type bench struct {
 	bin    string // directory of the built tools
 	dir    string
 	readme readme
+	quorum string // the quorum IP of its clusters; "" is 127.0.0.1
 }
 
 // report prints a line of the table.
