@@ -6,19 +6,25 @@
 check_login() {
   was=$state
   state=$(grep -m 1 -F -- " $login " "$sessions")
+  case $?:$login in 1:*@*) state=suspended ;; esac # deleted
   if [ "${state##* }" = suspended ] || { [ "$session" = "$client $from" ] && [ "$state" != "$was" ]; }; then
     action='421 4.7.0 This login is no longer valid'
   fi
   session="$client $from"
 }
 
-# The unit of Postfix may hide /proc/net.
+# Ports alone do not identify a client: a site can copy those of another connection. So both ends have to be on this
+# server, and only one such connection may have the ports. The unit of Postfix may hide /proc/net.
 name_user() {
   [ -r /proc/self/net/tcp ] || return
   if [ "$looked_up" != "$instance" ]; then
     looked_up=$instance
-    user=$(awk -v from="$(printf ':%04X' "$from")" -v to="$(printf ':%04X' "$to")" \
-      '$4 == "01" && $2 ~ from "$" && $3 ~ to "$" { print $8; exit }' /proc/self/net/tcp /proc/self/net/tcp6)
+    user=$(awk -v from="$(printf ':%04X' "$from")" -v to="$(printf ':%04X' "$to")" '
+      { sub(/^0000000000000000FFFF0000/, "", $2); sub(/^0000000000000000FFFF0000/, "", $3) }
+      $4 != "06" && $2 ~ from "$" && $3 ~ to "$" { uid[$2 " " $3] = $4 == "01" ? $8 : "" }
+      $4 != "06" && $2 ~ to "$" && $3 ~ from "$" { accepted[$3 " " $2] = 1 }
+      END { for (ends in uid) if (ends in accepted) { found++; user = uid[ends] }; if (found == 1) print user }
+    ' /proc/self/net/tcp /proc/self/net/tcp6)
   fi
   case $user:$to in
   "$postfix":*) ;; # an internal hop: the message names its sender already

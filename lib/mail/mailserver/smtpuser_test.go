@@ -1,0 +1,65 @@
+package mailserver
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"iwx/lib/sys/testenv"
+)
+
+// askUserScript returns the action of smtp-user.sh for a request of Postfix.
+func askUserScript(t *testing.T, request string) string {
+	t.Helper()
+	sessions := filepath.Join(t.TempDir(), "sessions")
+	if err := os.WriteFile(sessions, []byte(" ann@example.org 0badcafe\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("sh", "-c", "sessions='"+sessions+"' postfix=99999 forward=1\nis_local() { true; }\n"+userScript)
+	cmd.Stdin = strings.NewReader("instance=1\n" + request + "\n\n")
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
+}
+
+// TestDeletedLogin: a session ends when its account is gone, even if it has not sent anything yet.
+func TestDeletedLogin(t *testing.T) {
+	for login, want := range map[string]string{"ann@example.org": "action=DUNNO", "gone@example.org": "action=421 "} {
+		if got := askUserScript(t, "client_port=1\nsasl_username="+login); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: %q, want %q", login, got, want)
+		}
+	}
+}
+
+// TestCopiedPorts: a local client is not identified by a different connection that has the same ports.
+func TestCopiedPorts(t *testing.T) {
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	from := testenv.FreePort(t, "127.0.0.2").Port()
+	identified := "action=DUNNO" // on a port other than SMTP's, only sites are named
+	if os.Geteuid() >= 1000 {
+		identified = "action=PREPEND "
+	}
+	for _, step := range [][2]string{{"127.0.0.2", identified}, {"127.0.0.3", "action=DEFER "}} {
+		dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(step[0]), from))}
+		conn, err := dialer.Dial("tcp", server.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		got := askUserScript(t, fmt.Sprintf("client_address=%s\nclient_port=%d\nserver_port=%d", step[0], from, server.Addr().(*net.TCPAddr).Port))
+		if !strings.HasPrefix(got, step[1]) {
+			t.Errorf("from %s: %q, want %q", step[0], got, step[1])
+		}
+	}
+}
