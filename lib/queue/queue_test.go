@@ -108,7 +108,7 @@ func TestCheckSize(t *testing.T) {
 		want    string
 	}{
 		"empty":         {Command{Argv: []string{"", "x"}}, "the program name is empty"},
-		"one argument":  {Command{Argv: []string{"true", "a", long(maxArg + 1)}}, "argument 2 has 131072 bytes"},
+		"one argument":  {Command{Argv: []string{"true", "a", long(maxArg + 1)}}, "argument 2 is 131072 bytes"},
 		"the longest":   {Command{Argv: []string{"true", long(maxArg)}}, ""},
 		"environment":   {Command{Argv: []string{"true"}, Env: []string{"A=" + long(maxArg)}}, `environment variable "A" is 131073 bytes`},
 		"all":           {Command{Argv: slices.Repeat([]string{"true", long(maxArg)}, 16)}, "arguments and environment total"},

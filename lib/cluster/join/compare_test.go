@@ -77,7 +77,7 @@ func TestCompare(t *testing.T) {
 			m.Facts.OS, c.Facts.OS = host.OS{ID: "ubuntu", Version: "24.04"}, host.OS{ID: "ubuntu", Version: "24.10"}
 		}, "os-version", preflight.Fail, "24.10", "install"},
 		{"arch", func(_ *ManagerInfo, c *Candidate) { c.Facts.Arch = "arm64" }, "arch", preflight.Fail, "amd64, the node arm64", "architecture"},
-		{"other segment", func(_ *ManagerInfo, c *Candidate) { c.Facts.Addresses[1] = address("203.0.113.7/24") }, "segment", preflight.Fail, "192.0.2.0/24, the node has 127.0.0.1/8 203.0.113.7/24", "ADDRESS/24"},
+		{"other segment", func(_ *ManagerInfo, c *Candidate) { c.Facts.Addresses[1] = address("203.0.113.7/24") }, "segment", preflight.Fail, "192.0.2.0/24, but the node has 127.0.0.1/8 203.0.113.7/24", "ADDRESS/24"},
 		{"segment of another address of the manager", func(_ *ManagerInfo, c *Candidate) { c.Facts.Addresses[1] = address("198.51.100.7/24") }, "segment", preflight.Fail, "198.51.100.7/24", "192.0.2.0/24"},
 		{"quorum IP without a network", func(m *ManagerInfo, _ *Candidate) {
 			m.Facts.Addresses = []host.Address{address("192.0.2.1/24"), address(m.QuorumIP.String() + "/32")}
