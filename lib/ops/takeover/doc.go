@@ -26,8 +26,7 @@
 //	           install         install.go     copy rest       switchover.go
 //	                                          prepare         promote.go
 //	                                          release         switchover.go
-//	released   as above, without fence        install         install.go
-//	           and check quorum
+//	released   (never entered)                install         install.go
 //
 //	installed  mount           share.go       the same from here on
 //	           promote replica replica.go
@@ -40,6 +39,8 @@
 // In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released
 // is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases
 // are stored in the manager's state (state.Takeover); installed is written into it before one rename puts it in place.
+// If a switchover is interrupted in the phase released, the next run finds no manager, and completes it with the
+// actions of a failover, except fence and check quorum.
 //
 // A restore (restore.go) verifies the backup, installs it, and starts the services. It has the phases installed and done.
 //
