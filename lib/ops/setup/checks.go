@@ -1,13 +1,25 @@
 package setup
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
 	"strconv"
+	"sync"
 	"time"
 
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/desired"
+	"iwx/lib/site/realip"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
@@ -25,6 +37,89 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
 	}
 	return s
+}
+
+// Preflight runs all checks for a role. Both addresses may be invalid: quorum defaults to the current one, and
+// without a manager the connection to it is not tested.
+func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager netip.AddrPort) ([]preflight.Check, error) {
+	s := here.PreflightHost(role)
+	s.QuorumIP = quorum
+	if here.Identity != nil && !s.QuorumIP.IsValid() {
+		s.QuorumIP = here.Identity.Manager.Addr()
+	}
+	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
+		// The profile says whether the cluster uses BIND, and from which addresses the manager
+		// may check this node's services.
+		saved, err := here.Store.Profile().Load(here.Ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.DNS.Provider, s.Checkers = "", []netip.Addr{here.Identity.Manager.Addr()}
+		if spec := standby.Of(saved.Desired.Document.Items); spec != nil {
+			mirror, _ := standby.ReadState(filepath.Join("/", here.Root, spec.Directory)) // status reports a damaged one
+			s.Standby, s.Replica, s.Port = true, !mirror.Replica.IsZero(), here.Identity.Manager.Port()
+		}
+		for _, item := range saved.Desired.Document.Items {
+			switch item.Kind {
+			case desired.KindDNS:
+				s.DNS.Provider = "bind"
+			case realip.Kind:
+				var spec realip.Spec
+				if err := json.Unmarshal(item.Spec, &spec); err != nil {
+					return nil, err
+				}
+				for _, p := range spec.Balancers {
+					if p.IsSingleIP() && !slices.Contains(s.Checkers, p.Addr()) {
+						s.Checkers = append(s.Checkers, p.Addr())
+					}
+				}
+			}
+		}
+	}
+
+	probes := s.Probes()
+	if manager.IsValid() {
+		probes = append(probes, here.managerProbes(manager)...)
+	}
+	return preflight.Run(here.Ctx, probes, CheckLimit), nil
+}
+
+// managerProbes returns the probes of a manager that this server has not joined yet: whether it
+// answers, whether the clocks agree, and whether it is in a network of this server. They share one
+// request, which anybody may send.
+func (here *Host) managerProbes(at netip.AddrPort) []preflight.Probe {
+	ask := sync.OnceValues(func() (ahead time.Duration, err error) {
+		ctx, cancel := context.WithTimeout(here.Ctx, CheckLimit)
+		defer cancel()
+		_, ahead, err = api.FetchCA(ctx, at, here.Address, here.Now)
+		return ahead, err
+	})
+	return []preflight.Probe{
+		{Name: preflight.NamePorts, Run: func(context.Context) preflight.Result {
+			if _, err := ask(); err != nil {
+				return preflight.Result{Status: preflight.Fail, Detail: fault.Message(err), Remedy: fault.HintOf(err)}
+			}
+			return preflight.Result{Status: preflight.OK, Detail: "the manager is responding at " + at.String()}
+		}},
+		{Name: preflight.NameClock, Run: func(context.Context) preflight.Result {
+			ahead, err := ask()
+			if err != nil {
+				return preflight.Result{Status: preflight.Skip, Detail: "the manager is not responding"}
+			}
+			return ClockResult(ahead)
+		}},
+		{Name: preflight.NameSegment, Run: func(context.Context) preflight.Result {
+			for _, a := range here.Facts.Addresses {
+				if a.Prefix.Masked().Contains(at.Addr()) {
+					return preflight.Result{Status: preflight.OK, Detail: fmt.Sprintf("%s is in %s", at.Addr(), a.Prefix.Masked())}
+				}
+			}
+			return preflight.Result{
+				Status: preflight.Fail, Remedy: "assign this server an address in the manager's network",
+				Detail: fmt.Sprintf("%s is not in any of this server's networks", at.Addr()),
+			}
+		}},
+	}
 }
 
 // RequireChecks makes the checks and prints the warnings. It fails if a check fails that is not ignored.

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"net/netip"
-
 	"iwx/lib/alert"
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -18,7 +16,6 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
-	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
@@ -203,11 +200,11 @@ func (r *inspection) reportManager() {
 		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
 	}
 	if r.Identity.Moving() {
-		missing, err := r.UnmovedNodes()
+		missing, err := r.unmovedNodes()
 		if err != nil {
 			missing = fault.Message(err)
 		}
-		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; waiting for: %s", AddressNames(r.Identity.Others), missing),
+		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; waiting for: %s", addressNames(r.Identity.Others), missing),
 			"wait for it to finish: iwx-cluster-setup quorum-ip "+r.Identity.Manager.Addr().String())
 	}
 }
@@ -297,38 +294,4 @@ func (r *inspection) reportExports(doc converge.Document) {
 			r.add(nodestatus.KindStorage, "not exported", cli.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), cli.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")
 		}
 	}
-}
-
-func AddressNames(addresses []netip.AddrPort) string {
-	var names []string
-	for _, at := range addresses {
-		names = append(names, at.String())
-	}
-	return strings.Join(names, " and ")
-}
-
-// UnmovedNodes returns the names of the nodes that may not know the new address, with the reason.
-func (here *Host) UnmovedNodes() (string, error) {
-	nodes, err := here.Store.StatusesWithLeaving(here.Ctx)
-	if err != nil {
-		return "", err
-	}
-	server := *here.Server
-	if server.Config, err = conf.Load(here.Ctx, here.Paths.Config); err != nil {
-		return "", err
-	}
-	known, err := desired.Load(here.Ctx, &server)
-	if err != nil {
-		return "", err
-	}
-	names, err := known.NodesWithOldProfile(nodes)
-	for i, name := range names {
-		n := &nodes[slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })]
-		if n.QueueState() == cluster.StateUnreachable {
-			names[i] += " (unreachable)"
-		} else if p := n.Status.Profile; p != nil && p.FirstProblem() != nil && p.FirstProblem().Error != "" {
-			names[i] += " (" + p.FirstProblem().Error + ")"
-		}
-	}
-	return strings.Join(names, ", "), err
 }

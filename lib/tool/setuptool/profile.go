@@ -41,7 +41,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if v.DryRun {
-		return printChanges(c, changes)
+		return here.PrintChanges(changes)
 	}
 	status, err := converger.Converge(c, wanted)
 	if err != nil {
@@ -60,22 +60,5 @@ func (v *profileVerb) Run(c *cli.Context) error {
 		return fault.Hint(err, "fix the cause; the daemon retries automatically, or run this command again")
 	}
 	c.Notef("profile %s is applied: %s", status.Desired, cli.Count(len(status.Items), "item", "items"))
-	return nil
-}
-
-// printChanges prints the changes that a converger would make. It fails if one is unknown.
-func printChanges(c setup.UI, changes []converge.Change) error {
-	failed := false
-	for _, change := range changes {
-		if change.Err != nil {
-			c.Warnf("%s: %v", change.Item, change.Err)
-			failed = true
-		} else {
-			c.Printf("would %s\n", change.Text)
-		}
-	}
-	if failed {
-		return cli.Exit(fault.Unhealthy)
-	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package takeover
+package setup
 
 import (
 	"io/fs"
@@ -10,15 +10,14 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/wait"
 )
 
-// ListStrandedFiles prints the files that have changed on a manager since its standby's last complete run of the
+// listStrandedFiles prints the files that have changed on a manager since its standby's last complete run of the
 // mirror. If the standby has replaced this manager as lost, these are the uploads and messages that customers
 // miss. It prints nothing on a node, without a standby, or after a planned switch.
-func ListStrandedFiles(here *setup.Host) error {
+func (here *Host) listStrandedFiles() error {
 	if here.Identity == nil || !here.IsManager() {
 		return nil
 	}
@@ -60,7 +59,7 @@ func ListStrandedFiles(here *setup.Host) error {
 		}
 	}
 	if count > 0 {
-		here.Warnf("%s changed here after %s, when %s made its last full copy; they remain on this server", cli.Count(count, "file", "files"), stamp(copied), nodes[i].Name)
+		here.Warnf("%s changed here after %s, when %s made its last full copy; they remain on this server", cli.Count(count, "file", "files"), copied.UTC().Format(time.RFC3339), nodes[i].Name)
 	}
 	return nil
 }

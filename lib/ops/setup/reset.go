@@ -1,0 +1,182 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/converge"
+	"iwx/lib/desired"
+	"iwx/lib/local/teardown"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/fault"
+)
+
+// leaveLimit limits the time in which a node tries to notify the manager that it leaves.
+const leaveLimit = 10 * time.Second
+
+// ResetOptions are the flags of iwx-cluster-setup reset.
+type ResetOptions struct{ Yes, Local, Force, DryRun bool }
+
+// Reset undoes the setup of this server. It is safe to repeat after an interruption.
+func (here *Host) Reset(o ResetOptions) error {
+	if !here.Begun { // at most, remove the rest of a reset that was killed
+		if !o.DryRun {
+			if _, err := teardown.Sweep(here.Paths); err != nil {
+				return err
+			}
+		}
+		here.Notef("this server is not part of a cluster; there is nothing to undo")
+		return nil
+	}
+	if here.Identity != nil && here.IsManager() && !o.Force {
+		members, err := here.Store.Members(here.Ctx)
+		if err != nil {
+			return err
+		}
+		var names []string
+		for _, n := range members {
+			names = append(names, n.Name)
+		}
+		if names != nil {
+			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", cli.JoinAtMost(names, 12)),
+				"remove them first by running on each: iwx-cluster-setup reset\nor abandon them: iwx-cluster-setup reset --force")
+		}
+	}
+	notify := here.Identity != nil && here.Identity.Role == cluster.RoleNode && !o.Local
+	if o.DryRun {
+		return here.printReset(notify)
+	}
+	question := "undo the unfinished setup of this server?"
+	if here.Identity != nil {
+		question = fmt.Sprintf("undo the setup of %s?", here.Description())
+		if here.IsManager() {
+			question = fmt.Sprintf("undo the setup of %s, with its CA, queue and history?", here.Description())
+		}
+	}
+	if !o.Yes {
+		if err := here.Ask("%s", question); err != nil {
+			return err
+		}
+	}
+	if err := here.Lock(); err != nil {
+		return err
+	}
+	return here.reset(notify)
+}
+
+// printReset prints what would be undone.
+func (here *Host) printReset(notify bool) error {
+	list, err := here.Store.Undos(here.Ctx)
+	if err != nil {
+		return err
+	}
+	if notify {
+		here.Printf("would notify the manager at %s that node %s is leaving\n", here.Identity.Manager, here.Identity.Name)
+	}
+	if here.Identity != nil {
+		changes, err := here.Converger().Plan(here.Ctx, converge.Document{})
+		if err != nil {
+			return err
+		}
+		if err := here.PrintChanges(changes); err != nil {
+			return err
+		}
+	}
+	words := map[string]string{teardown.Unit: "stop and disable", teardown.File: "remove", teardown.Directory: "remove"}
+	for _, u := range list {
+		here.Printf("would %s %s\n", words[u.Kind], here.Teardown().Target(u))
+	}
+	return here.Printf("would remove %s\n", here.State)
+}
+
+// reset undoes the setup: first what came from the cluster, then what the setup has made.
+func (here *Host) reset(notify bool) error {
+	release, err := here.StopDaemon()
+	if err != nil {
+		return err
+	}
+	defer release.Close()
+	if err := here.listStrandedFiles(); err != nil {
+		return err
+	}
+	held := 0
+	if here.Identity != nil {
+		if held, err = mailserver.Hold(here.Ctx, here.Root); err != nil {
+			return err
+		}
+		if err := desired.TakeBack(here.Ctx, here.Server, here.Now); err != nil {
+			return fault.Hint(err, "nothing else has been undone yet; fix the cause and run it again: iwx-cluster-setup reset")
+		}
+	}
+
+	// Notify the manager. The node also leaves if that fails.
+	if notify {
+		ctx, cancel := context.WithTimeout(here.Ctx, leaveLimit)
+		defer cancel()
+		client, err := here.ManagerClient(ctx, nil, here.Now)
+		if err == nil {
+			err = client.Leave(ctx)
+			client.Close()
+		}
+		switch {
+		case err == nil, cluster.ReasonOf(err) == cluster.RefusedDeleted: // it knows already
+		case errors.Is(here.Ctx.Err(), context.Canceled):
+			return here.Ctx.Err()
+		default:
+			here.Warnf("cannot notify the manager: %v; on the manager, run: iwx-node delete %s", err, here.Identity.Name)
+		}
+	}
+
+	// A running command does not end with the daemon.
+	running := uint64(0)
+	if here.Identity != nil && !here.IsManager() {
+		if saved, err := here.Store.Journal(here.Identity).Load(here.Ctx); err == nil && saved.Open != nil {
+			running = saved.Open.Seq
+		}
+	}
+
+	// Undo what the setup has made, and print what is left.
+	kept, err := here.UndoAll()
+	if err != nil {
+		return fault.Hint(err, "fix the cause and run it again: iwx-cluster-setup reset")
+	}
+	if here.Identity == nil {
+		here.Notef("the unfinished setup has been undone")
+	} else {
+		here.Notef("this server is no longer %s", here.Description())
+	}
+	for _, what := range kept {
+		here.Notef("left: %s", what)
+	}
+	if held > 0 {
+		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
+	}
+	if running != 0 {
+		here.Notef("left: the command of entry %d, which may still be running", running)
+	}
+	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
+		here.Notef("not undone: changes made by queued commands, such as packages, users and files")
+	}
+	return nil
+}
+
+// PrintChanges prints the changes that a converger would make. It fails if one is unknown.
+func (here *Host) PrintChanges(changes []converge.Change) error {
+	failed := false
+	for _, change := range changes {
+		if change.Err != nil {
+			here.Warnf("%s: %v", change.Item, change.Err)
+			failed = true
+		} else {
+			here.Printf("would %s\n", change.Text)
+		}
+	}
+	if failed {
+		return cli.Exit(fault.Unhealthy)
+	}
+	return nil
+}
