@@ -27,6 +27,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/phpfpm/sessions"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
@@ -326,7 +327,7 @@ func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps fun
 	if redis == nil || err != nil {
 		return err
 	}
-	return redis.SetUsers(ctx, specs, keeps)
+	return sessions.SetUsers(ctx, redis, specs, keeps)
 }
 
 // CheckShare fails unless the share with the homes is configured, mounted and healthy. Files written below a
