@@ -26,13 +26,13 @@ func layers() [][]string {
 		// the face of the tools
 		{"lib/cli"},
 		// the log, and running its commands
-		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue"},
+		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/lint"},
 		// converging servers to their desired state
 		{"lib/converge", "lib/converge/nfs"},
 		// load balancing
 		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
-		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/vhost", "lib/site/phpfpm", "lib/site/sftp", "lib/site/realip"},
+		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/sftp", "lib/site/realip"},
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
@@ -86,9 +86,9 @@ func drivers() map[string]string {
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",
 		"blitiri.com.ar/go/spf":                    "lib/tool/mailtool",
-		"github.com/gomodule/redigo":               "lib/site/phpfpm",
+		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",
 		"modernc.org/sqlite":                       "lib/state",
-		"mvdan.cc/sh/v3":                           "lib/queue",
+		"mvdan.cc/sh/v3":                           "lib/queue/lint",
 		"database/sql":                             "lib/state",
 	}
 }

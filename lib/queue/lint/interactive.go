@@ -1,8 +1,10 @@
-package queue
+package lint
 
 import (
 	"slices"
 	"strings"
+
+	"iwx/lib/queue"
 )
 
 // wantsTerminal checks whether s prompts or edits on a terminal, which a queued command does not have. It
@@ -118,7 +120,7 @@ func packagePrompt(s *simple) (what, remedy string) {
 // WantsInput returns the first program in c that reads its instructions from
 // standard input and has none: a shell without a script, chpasswd(8), mysql(1).
 // It returns "" if there is no such program.
-func WantsInput(c *Command) string {
+func WantsInput(c *queue.Command) string {
 	if c.Stdin != nil || len(c.Argv) == 0 || c.Argv[0] == "" {
 		return ""
 	}

@@ -1,4 +1,6 @@
-package queue
+// Package lint finds likely mistakes in commands before they are queued. It is apart from package queue so that
+// only iwx-queue links the shell parser.
+package lint
 
 import (
 	"fmt"
@@ -9,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"iwx/lib/queue"
 	"iwx/lib/sys/host"
 )
 
@@ -20,11 +23,11 @@ type Finding struct {
 	Remedy string // what to do instead
 }
 
-// Lint looks for common mistakes in commands for all nodes: in the command, in
+// Check looks for common mistakes in commands for all nodes: in the command, in
 // what programs such as sudo(8) and env(1) run for it, and in the script of a
 // shell. shares are the absolute paths that all nodes mount; there may be none.
 // A finding is a question to the operator, not an error.
-func Lint(c *Command, shares []string) []Finding {
+func Check(c *queue.Command, shares []string) []Finding {
 	if len(c.Argv) == 0 || c.Argv[0] == "" {
 		return nil
 	}
@@ -307,7 +310,7 @@ func lintTypography(s *simple) (detail, remedy string) {
 			what = "contains typographic quotation marks, which the shell does not remove"
 		}
 		if what != "" {
-			return Quote(arg) + " " + what, "retype it using - and ' or \""
+			return queue.Quote(arg) + " " + what, "retype it using - and ' or \""
 		}
 	}
 	return "", ""

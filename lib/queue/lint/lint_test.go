@@ -1,14 +1,16 @@
-package queue
+package lint
 
 import (
 	"strings"
 	"testing"
+
+	"iwx/lib/queue"
 )
 
 // lintNames returns the names of the findings in a command, joined with ",".
 func lintNames(argv ...string) string {
 	var names []string
-	for _, f := range Lint(&Command{Argv: argv}, []string{"/srv/iwx"}) {
+	for _, f := range Check(&queue.Command{Argv: argv}, []string{"/srv/iwx"}) {
 		names = append(names, f.Name)
 	}
 	return strings.Join(names, ",")
@@ -209,7 +211,7 @@ func TestLintKeepsOptions(t *testing.T) {
 		"A='b c' nice apt -y install x":                               {"sudo", "sh", "-c", "B=1 true; A='b c' nice apt install x"},
 		"apt -y install x":                                            {"sudo", "find", "/", "-exec", "apt", "install", "x", ";"},
 	} {
-		if found := Lint(&Command{Argv: argv}, nil); len(found) != 1 || found[0].Remedy != want {
+		if found := Check(&queue.Command{Argv: argv}, nil); len(found) != 1 || found[0].Remedy != want {
 			t.Errorf("%q: got %q, want %q", argv, found, want)
 		}
 	}
@@ -316,11 +318,11 @@ func TestLintShells(t *testing.T) {
 			t.Errorf("%q: got %q", argv, got)
 		}
 	}
-	input := &Command{Argv: []string{"bash", "-s"}, Stdin: []byte("true\nreboot\n")}
-	if found := Lint(input, nil); len(found) != 1 || found[0].Name != "reboot" {
+	input := &queue.Command{Argv: []string{"bash", "-s"}, Stdin: []byte("true\nreboot\n")}
+	if found := Check(input, nil); len(found) != 1 || found[0].Name != "reboot" {
 		t.Errorf("a script on standard input: %v", found)
 	}
-	if f := Lint(&Command{Argv: []string{"mysql"}, Stdin: []byte("reboot")}, nil); f != nil {
+	if f := Check(&queue.Command{Argv: []string{"mysql"}, Stdin: []byte("reboot")}, nil); f != nil {
 		t.Errorf("input that is no script: %v", f)
 	}
 }
@@ -339,10 +341,10 @@ func TestWantsInput(t *testing.T) {
 		{[]string{"sh", "-c", "echo x | tee /etc/motd"}, ""},
 		{[]string{"true"}, ""},
 	} {
-		if got := WantsInput(&Command{Argv: c.argv}); got != c.want {
+		if got := WantsInput(&queue.Command{Argv: c.argv}); got != c.want {
 			t.Errorf("%q: got %q, want %q", c.argv, got, c.want)
 		}
-		if got := WantsInput(&Command{Argv: c.argv, Stdin: []byte{}}); got != "" {
+		if got := WantsInput(&queue.Command{Argv: c.argv, Stdin: []byte{}}); got != "" {
 			t.Errorf("%q with input: got %q", c.argv, got)
 		}
 	}
@@ -356,7 +358,7 @@ func FuzzLint(f *testing.F) {
 	f.Add("bash", "-o", "")
 	f.Add("sh", "-c", "${x:-$(reboot")
 	f.Fuzz(func(t *testing.T, a, b, c string) {
-		Lint(&Command{Argv: []string{a, b, c}}, nil)
-		Lint(&Command{Argv: []string{"sudo", a, b, c}}, nil)
+		Check(&queue.Command{Argv: []string{a, b, c}}, nil)
+		Check(&queue.Command{Argv: []string{"sudo", a, b, c}}, nil)
 	})
 }

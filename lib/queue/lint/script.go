@@ -1,4 +1,4 @@
-package queue
+package lint
 
 import (
 	"path"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"iwx/lib/queue"
 	"iwx/lib/sys/input"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -30,7 +31,7 @@ func (s *simple) args() []string { return s.argv[1:] }
 // simpleCommands returns the simple commands that c runs: c itself, what programs such
 // as sudo(8), env(1) and find(1) run for it, and the commands in the script of a
 // shell.
-func simpleCommands(c *Command) []simple {
+func simpleCommands(c *queue.Command) []simple {
 	first := simple{argv: c.Argv, env: c.Env, input: c.Stdin != nil}
 	list := withNested(first, 0)
 	if c.Stdin != nil && slices.ContainsFunc(list, func(s simple) bool { return s.readsScript() }) {
@@ -345,17 +346,14 @@ func (w *walker) source(node syntax.Node) string {
 func quoteWords(words []string) (quoted []string) {
 	for _, word := range words {
 		if !strings.ContainsAny(word, "$`*?") {
-			word = Quote(word)
+			word = queue.Quote(word)
 		}
 		quoted = append(quoted, word)
 	}
 	return quoted
 }
 
-// isAssignment reports whether a word is NAME=VALUE, XBD 3.231.
-func isAssignment(word string) bool {
-	name, _, found := strings.Cut(word, "=")
-	name = strings.TrimSuffix(name, "+")
-	return found && name != "" && (name[0] < '0' || name[0] > '9') &&
-		strings.IndexFunc(name, func(r rune) bool { return r != '_' && !isAlnum(r) }) < 0
-}
+// assignment matches NAME=VALUE, XBD 3.231, and bash's NAME+=VALUE.
+var assignment = input.Pattern(`^[A-Za-z_][A-Za-z0-9_]*\+?=`)
+
+func isAssignment(word string) bool { return assignment().MatchString(word) }

@@ -1,10 +1,11 @@
-package queue
+package lint
 
 import (
 	"slices"
 	"strings"
 	"unicode"
 
+	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -27,29 +28,29 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	case strings.ContainsAny(first, " \t\n") && len(argv) == 1 && !installed(first):
 		hint := "iwx-queue add -- " + first
 		if strings.ContainsAny(first, "|&;<>()$`*?[]{}~!'\"\\\n#") {
-			hint = "run it in a shell: sh -c " + Quote(first)
+			hint = "run it in a shell: sh -c " + queue.Quote(first)
 		}
 		return fault.Hint(fault.New(fault.Usage, "%q is a whole command in a single argument, not a program name", first), "%s", hint)
 	case isAssignment(first):
 		if len(argv) == 1 {
 			return fault.Hint(fault.New(fault.Usage, "%s has no effect on later commands: each entry has its own environment", first),
-				"set it for a command: --env %s", Quote(first))
+				"set it for a command: --env %s", queue.Quote(first))
 		}
-		return fault.Hint(fault.New(fault.Usage, "%s before a command requires a shell", first), "set it with a flag instead: --env %s", Quote(first))
+		return fault.Hint(fault.New(fault.Usage, "%s before a command requires a shell", first), "set it with a flag instead: --env %s", queue.Quote(first))
 	case unprintable(first) >= 0 && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it contains the invisible character %U", first, unprintable(first)),
 			"it was probably pasted from a document: retype the command")
 	case dash != 0 && strings.HasPrefix(typed, "-") && !installed(first):
 		return fault.Hint(fault.New(fault.Usage, "invalid program name %q: it starts with %#U, probably pasted from a web page", first, dash), "flags must start with a hyphen: %s", typed)
 	case strings.ContainsAny(first[len(first)-1:], "#$%") && (strings.Contains(first, "@") || prompt().MatchString(first)) && !installed(first):
-		return fault.Hint(fault.New(fault.Usage, "%q is a shell prompt, not a program", first), "omit it: iwx-queue add -- %s", shellWords(argv[1:]))
+		return fault.Hint(fault.New(fault.Usage, "%q is a shell prompt, not a program", first), "omit it: iwx-queue add -- %s", queue.Join(argv[1:]))
 	case isBuiltin(first, installed):
 		return fault.Hint(fault.New(fault.Usage, "%s is a shell builtin, not a program: its effect ends with that shell", first),
 			"%s", builtinHint(argv))
 	}
 	if i := strayOperator(argv); i >= 0 && asTyped {
-		return fault.Hint(fault.New(fault.Usage, "argument %s needs a shell: %s would receive it literally", Quote(argv[i]), Quote(first)),
-			"run it in a shell: sh -c %s", Quote(line))
+		return fault.Hint(fault.New(fault.Usage, "argument %s needs a shell: %s would receive it literally", queue.Quote(argv[i]), queue.Quote(first)),
+			"run it in a shell: sh -c %s", queue.Quote(line))
 	}
 	return nil
 }
@@ -82,12 +83,12 @@ func builtinHint(argv []string) string {
 		return "set the mask for a command: iwx-queue add --umask MASK -- COMMAND"
 	case "exec":
 		if len(argv) > 1 {
-			return "omit it: iwx-queue add -- " + shellWords(argv[1:])
+			return "omit it: iwx-queue add -- " + queue.Join(argv[1:])
 		}
 	case "source", ".":
-		return "bash -c " + Quote(strings.Join(append([]string{"."}, argv[1:]...), " ")+" && COMMAND")
+		return "bash -c " + queue.Quote(strings.Join(append([]string{"."}, argv[1:]...), " ")+" && COMMAND")
 	}
-	return "run it in one shell with the commands that follow: sh -c " + Quote(shellWords(argv))
+	return "run it in one shell with the commands that follow: sh -c " + queue.Quote(queue.Join(argv))
 }
 
 // isBuiltin reports whether a word is only useful in a shell: builtins that

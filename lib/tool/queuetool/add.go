@@ -15,6 +15,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
+	"iwx/lib/queue/lint"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -57,7 +58,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if v.User != nil && *v.User == "" {
 		c.Warnf("--user is empty: running as root")
 	}
-	if err := lint(c, server, v.Yes, commands, where, misplacedFlags(c, v.Command)...); err != nil {
+	if err := lintCommands(c, server, v.Yes, commands, where, misplacedFlags(c, v.Command)...); err != nil {
 		return err
 	}
 	for i, command := range commands {
@@ -76,14 +77,14 @@ func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Comma
 	check := func(argv []string, asTyped bool) error {
 		first := argv[0]
 		if hasProgram(first) {
-			return queue.CheckWords(argv, asTyped, hasProgram)
+			return lint.CheckWords(argv, asTyped, hasProgram)
 		}
 		members, err := readMembers()
 		if err != nil {
 			return err
 		}
 		if !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == first }) {
-			return queue.CheckWords(argv, asTyped, hasProgram)
+			return lint.CheckWords(argv, asTyped, hasProgram)
 		}
 		err = fault.New(fault.Usage, "%s is a node, not a program", first)
 		if v.Node != nil {

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
+	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -156,7 +157,7 @@ func hasProgram(name string) bool {
 // instructions from standard input, such as sh, but has not given --stdin. The command would not get the
 // data.
 func refuseUnread(c *cli.Context, command *queue.Command) error {
-	program := queue.WantsInput(command)
+	program := lint.WantsInput(command)
 	in, _, _ := c.Streams()
 	f, isFile := in.(*os.File)
 	if program == "" || !isFile {
@@ -190,7 +191,7 @@ func refuseUnread(c *cli.Context, command *queue.Command) error {
 
 // misplacedFlags returns a lint finding if a flag of iwx-queue, such as --wait, follows the command, which
 // would get it as an argument. After "--" that is taken as intended.
-func misplacedFlags(c *cli.Context, command []string) []queue.Finding {
+func misplacedFlags(c *cli.Context, command []string) []lint.Finding {
 	if separator := len(c.Args) - len(command) - 1; separator < 0 || c.Args[separator] == "--" {
 		return nil
 	}
@@ -198,7 +199,7 @@ func misplacedFlags(c *cli.Context, command []string) []queue.Finding {
 	for _, arg := range command[1:] {
 		if flag, _, _ := strings.Cut(arg, "="); slices.Contains(flags, flag) {
 			program := queue.Quote(command[0])
-			return []queue.Finding{{
+			return []lint.Finding{{
 				Name:   "flag",
 				Detail: fmt.Sprintf("%s comes after the command, so it is an argument of %s", flag, program),
 				Remedy: fmt.Sprintf("put iwx-queue's flags first: %s -- %s; put the command's flags after --: -- %s %s", flag, program, program, flag),
@@ -208,15 +209,15 @@ func misplacedFlags(c *cli.Context, command []string) []queue.Finding {
 	return nil
 }
 
-// lint checks the commands for likely mistakes, and asks whether to queue them anyway. where returns the
+// lintCommands checks the commands for likely mistakes, and asks whether to queue them anyway. where returns the
 // prefix for messages about command i. more adds findings about the first command.
-func lint(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.Command, where func(int) string, more ...queue.Finding) error {
+func lintCommands(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.Command, where func(int) string, more ...lint.Finding) error {
 	var found []located
 	for _, f := range more {
 		found = append(found, located{where(0), f})
 	}
 	for i, command := range commands {
-		for _, f := range queue.Lint(command, server.Config.Storage.Paths()) {
+		for _, f := range lint.Check(command, server.Config.Storage.Paths()) {
 			found = append(found, located{where(i), f})
 		}
 	}
@@ -226,7 +227,7 @@ func lint(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.C
 // located is a finding with its prefix.
 type located struct {
 	where string
-	queue.Finding
+	lint.Finding
 }
 
 // confirmFindings prints the lint findings and asks whether to go on; nil means yes. It does nothing with

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
+	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -83,7 +84,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 
 // command returns the "iwx-queue install" command that writes the named file on a node, with the content
 // as its standard input. It also returns the lint findings about the file.
-func (v *pushVerb) command(c *cli.Context, server *local.Server, name string) (*queue.Command, []queue.Finding, error) {
+func (v *pushVerb) command(c *cli.Context, server *local.Server, name string) (*queue.Command, []lint.Finding, error) {
 	path, err := filepath.Abs(name)
 	if err != nil {
 		return nil, nil, err
@@ -262,13 +263,13 @@ func hasHardLinkIn(info fs.FileInfo, dir string) (found bool) {
 // lintFile finds likely mistakes in pushing a file: capabilities and ACLs, which push does not copy, and
 // files that must differ between servers. file is the path on this machine, and inside the path on the
 // nodes.
-func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.Finding) {
+func lintFile(p host.Paths, file, inside string, content []byte) (found []lint.Finding) {
 	for _, a := range []struct{ name, what, remedy string }{
 		{"security.capability", "file capabilities, capabilities(7)", "set them on the nodes too: iwx-queue add -- setcap CAPABILITIES " + queue.Quote(inside)},
 		{"system.posix_acl_access", "an access control list, acl(5)", "set it on the nodes too: iwx-queue add -- setfacl -m ENTRIES " + queue.Quote(inside)},
 	} {
 		if size, err := unix.Lgetxattr(file, a.name, nil); err == nil && size > 0 {
-			found = append(found, queue.Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push does not copy", inside, a.what), Remedy: a.remedy})
+			found = append(found, lint.Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push does not copy", inside, a.what), Remedy: a.remedy})
 		}
 	}
 
@@ -297,7 +298,7 @@ func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.
 	for why, patterns := range perServer {
 		for _, pattern := range patterns {
 			if matches(inside, pattern) || matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
-				return append(found, queue.Finding{
+				return append(found, lint.Finding{
 					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
 					Remedy: "change it on each node with a command: iwx-queue add -n NODE -- COMMAND",
 				})
@@ -318,7 +319,7 @@ func lintFile(p host.Paths, file, inside string, content []byte) (found []queue.
 			continue
 		}
 		if slices.ContainsFunc(fields[1:], func(name string) bool { return name == hostName || strings.HasPrefix(name, hostName+".") }) {
-			return append(found, queue.Finding{
+			return append(found, lint.Finding{
 				Name: "personal", Detail: fmt.Sprintf("%s lists this server's name (%s): other servers would resolve that name to themselves", inside, strings.Join(fields, " ")),
 				Remedy: "remove the line, or use the server's real address",
 			})

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
+	"iwx/lib/queue/lint"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/process"
@@ -54,7 +55,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := queue.CheckWords(v.Command, true, hasProgram); err != nil {
+	if err := lint.CheckWords(v.Command, true, hasProgram); err != nil {
 		return err
 	}
 	command, err := v.command(c, server, v.Command, stdin)
@@ -65,7 +66,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 		return err
 	}
 	command.Umask = uint32(c.Umask)
-	if err := lint(c, server, v.Yes, []*queue.Command{command}, func(int) string { return "" }, misplacedFlags(c, v.Command)...); err != nil {
+	if err := lintCommands(c, server, v.Yes, []*queue.Command{command}, func(int) string { return "" }, misplacedFlags(c, v.Command)...); err != nil {
 		return err
 	}
 
