@@ -12,7 +12,7 @@ import (
 // application writes the archive of a web application to a file of the script. See testscripts/application.
 func (s *session) application(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
-	usage(ts, len(args) == 2, "application wordpress|roundcube FILE")
+	usage(ts, len(args) == 2, "application NAME FILE")
 	cmd := exec.CommandContext(s.ctx, "testscripts/application", args[0])
 	cmd.Stderr = ts.Stderr()
 	archive, err := cmd.Output()

@@ -20,8 +20,9 @@ import (
 
 // session is a running script.
 type session struct {
-	lab *Lab
-	ctx context.Context // ends with the script's time
+	lab  *Lab
+	name string
+	ctx  context.Context // ends with the script's time
 
 	asking  *asking         // the client, between load and load-ends
 	figures strings.Builder // printed below the script's line
@@ -37,6 +38,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	                        recovery.key has the recovery key
 //	servers NAME...         start more servers, with iwx installed and not set up
 //	alone SERVER            before these: reserve a processor for that server
+//	memory SIZE             before these: give the servers this much memory, such as 2G
 //	on SERVER CMD...        run a command there; "! on" expects it to fail
 //	client CMD...           run a command on the client, in the cluster's network
 //	given FILE on|client …  run a command with this file as its standard input
@@ -58,8 +60,8 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	report FILE             print figures below the script's line, even if it passes
 //	measure BALANCER EVENT SERVER...  measure the effects of failures; the lab prints them at the end
 //	internet DIR            simulate hosts of the internet, see internet.go
-//	application NAME FILE   write the archive of wordpress or roundcube to a file; "client wordpress"
-//	                        and "client roundcube" use them, see testscripts/browser
+//	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki or mediawiki to a file;
+//	                        "client NAME" uses the application, see testscripts/browser
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
@@ -70,6 +72,7 @@ func (s *session) Commands() map[string]scriptCommand {
 		"cluster":     s.cluster,
 		"servers":     s.servers,
 		"alone":       s.alone,
+		"memory":      s.memory,
 		"on":          s.remote("on"),
 		"client":      s.remote("client"),
 		"given":       s.given,
@@ -114,6 +117,13 @@ func (s *session) alone(ts *testscript.TestScript, neg bool, args []string) {
 	server := s.server(ts, args[0])
 	s.lab.alone.Store(server)
 	ts.Defer(func() { s.lab.alone.Store(nil) })
+}
+
+func (s *session) memory(ts *testscript.TestScript, neg bool, args []string) {
+	never(ts, neg)
+	usage(ts, len(args) == 1, "memory SIZE")
+	s.lab.memory.Store(&args[0])
+	ts.Defer(func() { s.lab.memory.Store(nil) })
 }
 
 func (s *session) takeovers(ts *testscript.TestScript, neg bool, args []string) {

@@ -33,7 +33,8 @@ type Lab struct {
 	// reach runs a command on a server.
 	reach func(context.Context, *Server, Command) error
 
-	alone atomic.Pointer[Server] // has a processor that the others do not get; nil: none
+	alone  atomic.Pointer[Server] // has a processor that the others do not get; nil: none
+	memory atomic.Pointer[string] // of each server; nil for the default
 }
 
 // Open makes the lab: the image, the network, and a seed with iwx installed, from which the servers

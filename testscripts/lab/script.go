@@ -153,7 +153,7 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 		return r
 	}
 	l.cutAll() // servers of the script before
-	s := &session{lab: l, ctx: ctx}
+	s := &session{lab: l, ctx: ctx, name: r.name}
 	log := &verdict{verbose: l.verbose}
 	log.do(func() {
 		testscript.RunT(log, testscript.Params{
@@ -172,6 +172,7 @@ func (s *session) setup(env *testscript.Env) error {
 		return err
 	}
 	env.Setenv("PATH", s.lab.bin()+":"+browser+":"+os.Getenv("PATH"))
+	env.Setenv("SCRIPT", s.name) // a script with symbolic links to it has several names
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)

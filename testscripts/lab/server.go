@@ -146,6 +146,9 @@ func (s *Server) kernelArgs() []string {
 	if s.lab.system == el {
 		memory = "1G" // semodule(8) needs half of it
 	}
+	if size := s.lab.memory.Load(); size != nil {
+		memory = *size
+	}
 	return []string{
 		"mem=" + memory, "root=/dev/ubda", "rw", "quiet", "con=null", "con0=null,fd:1",
 		"ubd0=" + s.file("cow") + "," + filepath.Join(s.lab.image, "disk.img"),
