@@ -149,7 +149,7 @@ To list all current problems: iwx-cluster-setup status
 	}
 	Say(over, news, start)
 	_, news = Next(over, nil, Rule{}, start.Add(time.Minute))
-	if m = Write("prod", "mgr", news, start.Add(time.Minute)); m.Verdict != "ok" || !strings.HasPrefix(m.Text, "over: web1: halted, from 2026-12-21 13:57 UTC on, for 4m\n") {
+	if m = Write("prod", "mgr", news, start.Add(time.Minute)); m.Verdict != "ok" || !strings.HasPrefix(m.Text, "over: web1: halted, since 2026-12-21 13:57 UTC, for 4m\n") {
 		t.Errorf("%+v", m)
 	}
 }

@@ -88,7 +88,7 @@ func (n *News) write(b *strings.Builder, now time.Time) {
 	since := n.Since.UTC().Format("2006-01-02 15:04 MST")
 	line := strings.Replace(n.what(), "{}", n.Server, 1)
 	if n.Say == "" {
-		line += fmt.Sprintf(", from %s on, for %s", since, cli.Age(wait.Ago(n.Since, n.Changed)))
+		line += fmt.Sprintf(", since %s, for %s", since, cli.Age(wait.Ago(n.Since, n.Changed)))
 	} else {
 		line += fmt.Sprintf(", since %s (%s)", since, cli.Age(wait.Ago(n.Since, now)))
 	}
@@ -120,7 +120,7 @@ func lines(b *strings.Builder, prefix string, list []string) {
 // Failed returns the message that a unit of this server has failed. log has its last lines.
 func Failed(is *cluster.Identity, unit, log string, now time.Time) Message {
 	return Write(is.ClusterName, is.Name, []News{{
-		Told:    Told{Server: is.Name, Verdict: unit + " has ended", Since: now},
+		Told:    Told{Server: is.Name, Verdict: unit + " has stopped", Since: now},
 		Say:     unit,
 		Problem: &Problem{Text: strings.Split(strings.TrimSpace(log), "\n"), Hints: []string{"on " + is.Name + ": systemctl status " + unit}},
 	}}, now)

@@ -94,5 +94,5 @@ func run(ctx context.Context, what, text string, env []string, name string, args
 	if text != "" {
 		text = ": " + text
 	}
-	return fault.Hint(fault.New(fault.Failed, "%s failed: %w%s", what, fault.ExplainTimeout(ctx, err), text), "fix the cause, then: iwx-node alert test")
+	return fault.Hint(fault.New(fault.Failed, "%s failed: %w%s", what, fault.ExplainTimeout(ctx, err), text), "fix the cause, then run: iwx-node alert test")
 }

@@ -206,7 +206,7 @@ func (c *Context) FinishStatus(o Output, list []Condition) error {
 	}
 	for i, hint := range hints {
 		if i == maxHints {
-			c.Hint(fmt.Sprintf("and %d more: show each one separately", len(hints)-i))
+			c.Hint(fmt.Sprintf("and %d more: list each one separately to see them", len(hints)-i))
 			break
 		}
 		c.Hint(Condition{Hint: hint}.hint(nodes[hint]))

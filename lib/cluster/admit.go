@@ -73,7 +73,7 @@ func (t *Token) admits(secret []byte) bool {
 }
 
 // hintNewToken is the command that makes another token.
-const hintNewToken = "on the manager: iwx-node add %s"
+const hintNewToken = "create a new token on the manager: iwx-node add %s"
 
 // answerAgain is the time in which a server that has joined can ask for the answer again.
 const answerAgain = 10 * time.Minute
@@ -111,11 +111,11 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 	}
 	key, err := pki.ParseCSR(block.Bytes)
 	if err != nil {
-		return nil, Refuse(RefusedMalformed, "", "the certificate request: %v", err)
+		return nil, Refuse(RefusedMalformed, "", "invalid certificate request: %v", err)
 	}
 	public, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
-		return nil, Refuse(RefusedMalformed, "", "the certificate request: %v", err)
+		return nil, Refuse(RefusedMalformed, "", "invalid certificate request: %v", err)
 	}
 	a := &admission{manager: m, req: req, remote: remote, csr: block.Bytes, keyHash: sha256.Sum256(public), now: m.Now()}
 	begun := req.Begun
@@ -217,7 +217,7 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 	// has to list that address, unless an operator has bound the token to it.
 	if _, has := a.req.Facts.Find(a.remote); !has && a.req.proved && !token.Address.IsValid() {
 		return nil, Refuse(RefusedChecks, fmt.Sprintf(hintNewToken+" --address %s", token.Name, a.remote),
-			"the server connects from %s, which is not one of its addresses", a.remote)
+			"the server is connecting from %s, which is not one of its own addresses", a.remote)
 	}
 	token.Proves = a.req.proved
 	return a.place(ctx, token, nodes, head)
@@ -242,7 +242,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 	}
 	checks = preflight.Ignore(checks, a.req.Ignore)
 	if preflight.Verdict(checks) == preflight.Fail {
-		refusal := Refuse(RefusedChecks, "", "the manager does not accept this server as %s", token.Name)
+		refusal := Refuse(RefusedChecks, "", "the manager refused to admit this server as %s", token.Name)
 		refusal.Checks = checks
 		return nil, refusal
 	}
@@ -298,15 +298,15 @@ func (a *admission) checkUnique(token *Token, nodes []Node) error {
 		}
 		switch {
 		case n.Membership == Leaving:
-			return Refuse(RefusedChecks, fmt.Sprintf("on the manager: iwx-node delete %s", n.Name),
-				"the server is node %s or has its name, and that node has not left the cluster yet", n.Name)
+			return Refuse(RefusedChecks, fmt.Sprintf("delete the old node on the manager: iwx-node delete %s", n.Name),
+				"this server is node %s or has the same name, and that node has not left the cluster yet", n.Name)
 		case sameMachine && n.Name != token.Name:
-			return Refuse(RefusedChecks, "on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot",
-				"the server is already a member as %s", n.Name)
+			return Refuse(RefusedChecks, "if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot",
+				"this server has already joined as %s", n.Name)
 		case sameMachine:
-			return Refuse(RefusedChecks, rejoin, "the server is already a member as %s", n.Name)
+			return Refuse(RefusedChecks, rejoin, "this server has already joined as %s", n.Name)
 		}
-		return Refuse(RefusedChecks, rejoin, "another server is already a member as %s", n.Name)
+		return Refuse(RefusedChecks, rejoin, "another server has already joined as %s", n.Name)
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func (a *admission) checkUnique(token *Token, nodes []Node) error {
 // again.
 func (a *admission) checkToken(token *Token) (again bool, err error) {
 	if token == nil {
-		return false, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager has no token %.16q", a.req.TokenID)
+		return false, Refuse(RefusedToken, fmt.Sprintf(hintNewToken, "NAME"), "the manager does not know token %.16q", a.req.TokenID)
 	}
 	hint := fmt.Sprintf(hintNewToken, token.Name)
 	if !a.req.proved && !token.admits(a.req.Secret) {
@@ -328,15 +328,15 @@ func (a *admission) checkToken(token *Token) (again bool, err error) {
 		wait.Since(token.UsedAt, a.now) < answerAgain && token.Answer != nil:
 		return true, nil
 	case !token.UsedAt.IsZero():
-		anew := fmt.Sprintf(hintNewToken+"\nif this is %[2]s, reinstalled: iwx-node add %[2]s --rejoin", "NAME", token.Name)
+		anew := fmt.Sprintf(hintNewToken+"\nif this server is %[2]s after a reinstall: iwx-node add %[2]s --rejoin", "NAME", token.Name)
 		return false, Refuse(RefusedToken, anew, "token %s was used at %s by %s", token.ID, stamp(token.UsedAt), token.UsedBy)
 	case !token.RevokedAt.IsZero():
 		return false, Refuse(RefusedToken, hint, "token %s was revoked at %s", token.ID, stamp(token.RevokedAt))
 	case token.State(a.now) == TokenExpired:
 		return false, Refuse(RefusedToken, hint, "token %s expired at %s", token.ID, stamp(token.ExpiresAt))
 	case token.Address.IsValid() && token.Address != a.remote:
-		return false, Refuse(RefusedToken, fmt.Sprintf("on the manager: iwx-node add %s --address %s", token.Name, a.remote),
-			"token %s is bound to %s, but this server connects from %s", token.ID, token.Address, a.remote)
+		return false, Refuse(RefusedToken, fmt.Sprintf("create a token for this address on the manager: iwx-node add %s --address %s", token.Name, a.remote),
+			"token %s is restricted to %s, but this server is connecting from %s", token.ID, token.Address, a.remote)
 	}
 	return false, nil
 }

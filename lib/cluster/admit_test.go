@@ -92,19 +92,19 @@ func TestJoinRefused(t *testing.T) {
 	for name, try := range map[string]func(t *testing.T, l *lab, s *server) (message, hint string, err error){
 		"unknown": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			_, err := l.ask(s, join.Token{ID: join.ID{1}})
-			return `the manager has no token "0100000000000000"`, "on the manager: iwx-node add NAME", err
+			return `the manager does not know token "0100000000000000"`, "create a new token on the manager: iwx-node add NAME", err
 		},
 		"wrong secret": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			token.Secret[0]++
 			_, err := l.ask(s, token)
-			return "incorrect secret for token " + token.ID.String(), "on the manager: iwx-node add web1", err
+			return "incorrect secret for token " + token.ID.String(), "create a new token on the manager: iwx-node add web1", err
 		},
 		"short secret": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			s.req.TokenID, s.req.Secret = token.ID.String(), token.Secret[:15]
 			_, err := l.Join(t.Context(), s.remote, s.req)
-			return "incorrect secret for token " + token.ID.String(), "on the manager: iwx-node add web1", err
+			return "incorrect secret for token " + token.ID.String(), "create a new token on the manager: iwx-node add web1", err
 		},
 		"used": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
@@ -113,7 +113,7 @@ func TestJoinRefused(t *testing.T) {
 			at := stamped()
 			time.Sleep(2 * time.Hour) // also expired, which does not matter here
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s was used at %s by %s", token.ID, at, first.remote), "on the manager: iwx-node add NAME\nif this is web1, reinstalled: iwx-node add web1 --rejoin", err
+			return fmt.Sprintf("token %s was used at %s by %s", token.ID, at, first.remote), "create a new token on the manager: iwx-node add NAME\nif this server is web1 after a reinstall: iwx-node add web1 --rejoin", err
 		},
 		"revoked": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
@@ -122,33 +122,33 @@ func TestJoinRefused(t *testing.T) {
 			at := stamped()
 			time.Sleep(2 * time.Hour)
 			_, err = l.ask(s, token)
-			return fmt.Sprintf("token %s was revoked at %s", token.ID, at), "on the manager: iwx-node add web1", err
+			return fmt.Sprintf("token %s was revoked at %s", token.ID, at), "create a new token on the manager: iwx-node add web1", err
 		},
 		"superseded": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			l.invite("web1", nil)
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s was revoked at %s", token.ID, stamped()), "on the manager: iwx-node add web1", err
+			return fmt.Sprintf("token %s was revoked at %s", token.ID, stamped()), "create a new token on the manager: iwx-node add web1", err
 		},
 		"expired": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			at := time.Now().Add(time.Hour).UTC().Format(time.RFC3339)
 			time.Sleep(time.Hour + time.Millisecond)
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s expired at %s", token.ID, at), "on the manager: iwx-node add web1", err
+			return fmt.Sprintf("token %s expired at %s", token.ID, at), "create a new token on the manager: iwx-node add web1", err
 		},
 		"bound": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", func(k *cluster.Token) { k.Address = addr(99) })
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s is bound to 127.0.0.99, but this server connects from %s", token.ID, s.remote),
-				fmt.Sprintf("on the manager: iwx-node add web1 --address %s", s.remote), err
+			return fmt.Sprintf("token %s is restricted to 127.0.0.99, but this server is connecting from %s", token.ID, s.remote),
+				fmt.Sprintf("create a token for this address on the manager: iwx-node add web1 --address %s", s.remote), err
 		},
 		"its node is gone": func(t *testing.T, l *lab, s *server) (string, string, error) {
 			token := l.invite("web1", nil)
 			l.mustJoin(s, token)
 			must(t, l.store.EndMembership(t.Context(), s.id, cluster.Deleted, "root", time.Now()))
 			_, err := l.ask(s, token)
-			return fmt.Sprintf("token %s has already been used, and the node that joined with it no longer exists", token.ID), "on the manager: iwx-node add web1", err
+			return fmt.Sprintf("token %s has already been used, and the node that joined with it no longer exists", token.ID), "create a new token on the manager: iwx-node add web1", err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -184,10 +184,10 @@ func TestJoinMalformed(t *testing.T) {
 		for text, want := range map[string]string{
 			"":                  "the certificate request is not in PEM format",
 			"rubbish":           "the certificate request is not in PEM format",
-			der([]byte("abc")):  "the certificate request: certificate request: ",
-			der(forged):         "the certificate request: certificate request is not signed by its own key: ",
-			der(l.ca.Cert.Raw):  "the certificate request: certificate request: ",
-			der(good.Bytes[1:]): "the certificate request: certificate request: ",
+			der([]byte("abc")):  "invalid certificate request: certificate request: ",
+			der(forged):         "invalid certificate request: certificate request is not signed by its own key: ",
+			der(l.ca.Cert.Raw):  "invalid certificate request: certificate request: ",
+			der(good.Bytes[1:]): "invalid certificate request: certificate request: ",
 		} {
 			s := l.server()
 			s.req.CSR = text
@@ -209,7 +209,7 @@ func TestJoinChecks(t *testing.T) {
 		s.req.Facts.OS.Version = "11"
 		s.req.Facts.Users[0].UID = 2001
 		_, err := l.ask(s, token)
-		refused(t, err, cluster.RefusedChecks, "the manager does not accept this server as web1", "")
+		refused(t, err, cluster.RefusedChecks, "the manager refused to admit this server as web1", "")
 		failed := failures(err)
 		if !slices.Equal(failed, []string{"os-version", "uids"}) {
 			t.Errorf("failed: %q", failed)
@@ -239,7 +239,7 @@ func TestJoinWhileRecovering(t *testing.T) {
 		s := l.server()
 		_, err := l.ask(s, token)
 		refused(t, err, cluster.RefusedChecks, "the manager cannot change anything yet: node web1 has not connected since this manager was restored, and may have entries that it lost; new entries would replace them",
-			"on the manager, wait for the nodes, then: iwx-queue recover\nor discard any entries on web1: iwx-queue accept web1\nor, if it is gone for good: iwx-node delete web1")
+			"on the manager, wait for the nodes, then run: iwx-queue recover\nor discard any entries on web1: iwx-queue accept web1\nor, if it is gone for good: iwx-node delete web1")
 		l.goOn()
 		l.mustJoin(s, token)
 	})
@@ -268,19 +268,19 @@ func TestJoinTaken(t *testing.T) {
 		copied := l.server()
 		copied.req.Facts.MachineID, copied.req.Ignore = first.req.Facts.MachineID, all
 		_, err := l.ask(copied, l.invite("web2", nil))
-		refused(t, err, cluster.RefusedChecks, "the server is already a member as web1",
-			"on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot")
+		refused(t, err, cluster.RefusedChecks, "this server has already joined as web1",
+			"if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot")
 
 		second := l.server()
 		second.req.Ignore = all
 		_, err = l.ask(second, l.invite("web1", nil))
-		refused(t, err, cluster.RefusedChecks, "another server is already a member as web1", "on the manager: iwx-node add web1 --rejoin")
+		refused(t, err, cluster.RefusedChecks, "another server has already joined as web1", "create a new token on the manager: iwx-node add web1 --rejoin")
 
 		// The same server, with a token from before it joined.
 		again := l.server()
 		again.req.Facts.MachineID = first.req.Facts.MachineID
 		_, err = l.ask(again, l.invite("web1", nil))
-		refused(t, err, cluster.RefusedChecks, "the server is already a member as web1", "on the manager: iwx-node add web1 --rejoin")
+		refused(t, err, cluster.RefusedChecks, "this server has already joined as web1", "create a new token on the manager: iwx-node add web1 --rejoin")
 
 		members, err := l.store.Members(t.Context())
 		must(t, err)
@@ -352,7 +352,7 @@ func TestJoinsAtOnce(t *testing.T) {
 				continue
 			}
 			refused(t, errs[i], cluster.RefusedToken, fmt.Sprintf("token %s was used at %s by %s", token.ID, stamped(), members[0].Address),
-				"on the manager: iwx-node add NAME\nif this is web1, reinstalled: iwx-node add web1 --rejoin")
+				"create a new token on the manager: iwx-node add NAME\nif this server is web1 after a reinstall: iwx-node add web1 --rejoin")
 		}
 	})
 }
@@ -520,10 +520,10 @@ func TestJoinAsksTheNameService(t *testing.T) {
 				t.Errorf("%v: %v", known, err)
 			}
 		}
-		answer, down = nil, errors.New("the name service did not answer")
+		answer, down = nil, errors.New("the name service did not respond")
 		a, err := l.ask(s, token)
 		must(t, err)
-		if c := uids(nil, a.Checks); c.Status != preflight.Warn || !strings.Contains(c.Detail, "did not answer") {
+		if c := uids(nil, a.Checks); c.Status != preflight.Warn || !strings.Contains(c.Detail, "did not respond") {
 			t.Errorf("no answer: %+v", c)
 		}
 	})

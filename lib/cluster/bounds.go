@@ -57,7 +57,7 @@ func (b *bounds) err() error {
 	if b.fault == "" {
 		return nil
 	}
-	return Refuse(RefusedMalformed, "install the same version of iwx on node and manager", "%s", b.fault)
+	return Refuse(RefusedMalformed, "install the same version of iwx on the node and the manager", "%s", b.fault)
 }
 
 // numbers checks counts and numbers of entries and epochs, which the state stores as
@@ -83,7 +83,7 @@ func (b *bounds) sizes(what string, list ...int64) {
 func (b *bounds) times(what string, list ...int64) {
 	for _, at := range list {
 		if at < 0 || at > lastTime {
-			b.refuse("the time %d of %s is not between 1970 and 2200", at, what)
+			b.refuse("timestamp %d of %s is not between 1970 and 2200", at, what)
 		}
 	}
 }
@@ -150,13 +150,13 @@ func (b *bounds) attempt(a *Attempt) {
 	what := fmt.Sprintf("attempt %d at entry %d", a.Attempt, a.Seq)
 	b.numbers("entry", a.Epoch, a.Seq)
 	if a.Epoch == 0 || a.Seq == 0 || a.Attempt == 0 || a.Attempt != int(int32(a.Attempt)) || a.Code != int(int32(a.Code)) {
-		b.refuse("%s: its epoch, its numbers or exit code %d are out of range", what, a.Code)
+		b.refuse("%s: epoch, entry, attempt or exit code %d is out of range", what, a.Code)
 	}
 	if a.Ended == 0 {
 		b.refuse("%s has not ended", what)
 	}
 	b.times(what, a.Started, a.Ended)
-	b.sizes("duration, time limit or size of "+what, a.Duration, a.Limit, a.Stdout.Size, a.Stderr.Size)
+	b.sizes("duration, time limit or output size of "+what, a.Duration, a.Limit, a.Stdout.Size, a.Stderr.Size)
 	b.word("outcome", a.Outcome, OutcomeDone, OutcomeFailed, OutcomeTimeout, OutcomeUnknown, OutcomeStopped)
 	// The name of a signal without SIG, or its number: signal(7).
 	number, err := strconv.Atoi(a.Signal)
@@ -165,7 +165,7 @@ func (b *bounds) attempt(a *Attempt) {
 	}
 	b.texts(&a.Error, &a.Note)
 	for _, part := range [][]byte{a.Stdout.Head, a.Stdout.Tail, a.Stderr.Head, a.Stderr.Tail} {
-		b.length("bytes in a part of an output", len(part), attempt.Keep)
+		b.length("bytes in an output chunk", len(part), attempt.Keep)
 	}
 }
 
@@ -189,7 +189,7 @@ func (b *bounds) status(s *Status) {
 	if c := s.CaughtUp; c != nil {
 		b.numbers("entries", c.Entries)
 		b.sizes("silence", c.Silence)
-		b.times("the end of the silence", c.At)
+		b.times("the reconnection", c.At)
 	}
 	if p := s.Profile; p != nil {
 		b.profile(p)
@@ -208,7 +208,7 @@ func (b *bounds) status(s *Status) {
 	b.sizes("format of sites", int64(s.SiteFormat))
 	if s.Sites != nil {
 		r := s.Sites
-		b.numbers("request to look at the sites, or entry,", r.Seen, r.Done)
+		b.numbers("site check request or entry number", r.Seen, r.Done)
 		b.sizes("number of sites or faults", int64(r.Sites), int64(r.More))
 		b.names("digest of the sites", r.Digest)
 		b.texts(&r.Error)
@@ -293,7 +293,7 @@ func (r *TrafficRequest) check() error {
 			b.refuse("request counts for %.20q, which is not a date", t.Day)
 		}
 		b.length("bytes in the name of a site", len(t.Domain), 253)
-		b.sizes("requests, or their bytes,", t.Requests, t.Bytes)
+		b.sizes("request or byte count", t.Requests, t.Bytes)
 	}
 	return b.err()
 }

@@ -91,15 +91,15 @@ func TestRefusedReport(t *testing.T) {
 		want   string
 	}{
 		{"attempts", func(r *cluster.Report) { r.Attempts = make([]cluster.Attempt, 1e6) }, "1000000 attempts in one report, the limit is 16"},
-		{"output", func(r *cluster.Report) { r.Attempts[2].Stdout.Head = make([]byte, attempt.Keep+1) }, "65537 bytes in a part of an output, the limit is 65536"},
+		{"output", func(r *cluster.Report) { r.Attempts[2].Stdout.Head = make([]byte, attempt.Keep+1) }, "65537 bytes in an output chunk, the limit is 65536"},
 		{"outputs", func(r *cluster.Report) { r.Attempts[2].Stdout.Head = make([]byte, attempt.Keep) }, "327680 bytes of output in one report, the limit is 262144"},
 		{"an open attempt", func(r *cluster.Report) { r.Attempts[2].Ended = 0 }, "attempt 3 at entry 4 has not ended"},
 		{"epoch", func(r *cluster.Report) { r.Attempts[2].Epoch = 1 << 63 }, "entry 9223372036854775808 is out of range"},
 		{"entry", func(r *cluster.Report) { r.Attempts[2].Seq = math.MaxUint64 }, "entry 18446744073709551615 is out of range"},
-		{"attempt", func(r *cluster.Report) { r.Attempts[2].Attempt = 0 }, "attempt 0 at entry 4: its epoch, its numbers or exit code 0 are out of range"},
-		{"a time", func(r *cluster.Report) { r.Attempts[2].Started = math.MinInt64 }, "the time -9223372036854775808 of attempt 3 at entry 4 is not between 1970 and 2200"},
-		{"a late time", func(r *cluster.Report) { r.Attempts[2].Ended = math.MaxInt64 }, "the time 9223372036854775807 of attempt 3 at entry 4 is not between 1970 and 2200"},
-		{"duration", func(r *cluster.Report) { r.Attempts[2].Duration = -1 }, "duration, time limit or size of attempt 3 at entry 4 -1 is negative"},
+		{"attempt", func(r *cluster.Report) { r.Attempts[2].Attempt = 0 }, "attempt 0 at entry 4: epoch, entry, attempt or exit code 0 is out of range"},
+		{"a time", func(r *cluster.Report) { r.Attempts[2].Started = math.MinInt64 }, "timestamp -9223372036854775808 of attempt 3 at entry 4 is not between 1970 and 2200"},
+		{"a late time", func(r *cluster.Report) { r.Attempts[2].Ended = math.MaxInt64 }, "timestamp 9223372036854775807 of attempt 3 at entry 4 is not between 1970 and 2200"},
+		{"duration", func(r *cluster.Report) { r.Attempts[2].Duration = -1 }, "duration, time limit or output size of attempt 3 at entry 4 -1 is negative"},
 		{"outcome", func(r *cluster.Report) { r.Attempts[2].Outcome = "won" }, `outcome "won" is unknown`},
 		{"signal", func(r *cluster.Report) { r.Attempts[2].Signal = "KILL\x1b[31m" }, `signal "KILL\x1b[31m" is unknown`},
 		{"signal number", func(r *cluster.Report) { r.Attempts[2].Signal = "65" }, `signal "65" is unknown`},
@@ -187,7 +187,7 @@ func TestForeignAttempts(t *testing.T) {
 				t.Errorf("entry %d ended %d ms from now", a.Seq, a.Ended-now)
 			}
 		}
-		if n := strings.Count(l.log.String(), "refused a node's request"); n != 1 || !strings.Contains(l.log.String(), "attempt 1 at entry 2 of epoch 1, which is not in the log or not for this node") {
+		if n := strings.Count(l.log.String(), "refused a node's request"); n != 1 || !strings.Contains(l.log.String(), "attempt 1 refers to entry 2 of epoch 1, which is not in the log or not queued for this node") {
 			t.Errorf("logged %d times: %s", n, l.log)
 		}
 	})

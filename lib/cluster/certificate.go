@@ -56,7 +56,7 @@ func (m *Manager) Authenticate(ctx context.Context, id string, cert *x509.Certif
 }
 
 func refuseReplaced(node, serial string) error {
-	return Refuse(RefusedReplaced, "rejoin, which keeps the node's position in the queue: on the manager iwx-node add "+node+" --rejoin, then here iwx-cluster-setup node",
+	return Refuse(RefusedReplaced, "rejoin the node (it keeps its position in the queue): on the manager, run iwx-node add "+node+" --rejoin, then run iwx-cluster-setup node here",
 		"the certificate with serial %s is no longer valid: node %s has a newer one", serial, node)
 }
 
@@ -80,7 +80,7 @@ func (m *Manager) Renew(ctx context.Context, id string, shown *x509.Certificate,
 	}
 	sameKey := key.(interface{ Equal(crypto.PublicKey) bool }).Equal(shown.PublicKey)
 	if !sameKey && n.Orders.Rekey != pki.PinOf(shown).String() {
-		err := Refuse(RefusedCert, "on the manager: iwx-node rekey "+n.Name, "the request is not for the key of node %s, and no key change was ordered", n.Name)
+		err := Refuse(RefusedCert, "to change the key, run on the manager: iwx-node rekey "+n.Name, "the request does not match the key of node %s, and no key change was requested", n.Name)
 		m.Refused(id, err)
 		return nil, err
 	}

@@ -148,7 +148,7 @@ func TestRekey(t *testing.T) {
 		next, err := pki.NewKey()
 		must(t, err)
 		_, err = h.renew(next)
-		refused(t, err, cluster.RefusedCert, "the request is not for the key of node web1, and no key change was ordered", "on the manager: iwx-node rekey web1")
+		refused(t, err, cluster.RefusedCert, "the request does not match the key of node web1, and no key change was requested", "to change the key, run on the manager: iwx-node rekey web1")
 
 		must(t, l.store.Rekey(t.Context(), h.id))
 		must(t, l.Refresh(t.Context()))

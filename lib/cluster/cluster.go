@@ -97,7 +97,7 @@ const (
 // CheckName fails unless the name is a host name in lower case, as nodes and clusters have.
 func CheckName(name string) error {
 	if !host.IsName(name) || strings.ToLower(name) != name {
-		return fault.New(fault.Usage, "name %.80q is not a host name: lower-case letters, digits and -, up to 63 between dots (RFC 1123)", name)
+		return fault.New(fault.Usage, "name %.80q is not a valid host name: use lower-case letters, digits and hyphens, up to 63 characters per label (RFC 1123)", name)
 	}
 	return nil
 }

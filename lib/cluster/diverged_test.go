@@ -279,7 +279,7 @@ func TestRecoverRefused(t *testing.T) {
 		do   func(l *lab)
 		want string
 	}{
-		"queued since": {func(l *lab) { l.add(queue.Members(), 1) }, "cannot recover: records added since the restore: 1"},
+		"queued since": {func(l *lab) { l.add(queue.Members(), 1) }, "cannot recover: records were added after the restore: 1"},
 		"joined since": {func(l *lab) { l.joined("web9") }, "node web9 joined after the restore"},
 	} {
 		t.Run(what, func(t *testing.T) {

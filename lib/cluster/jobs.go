@@ -118,7 +118,7 @@ func (m *Manager) chooseJobServer() {
 		p.answerPoll()
 		p.mu.Unlock()
 	}
-	m.Log.Info("the sites' cron jobs move to another server", "server", name)
+	m.Log.Info("moving the sites' cron jobs to another server", "server", name)
 }
 
 // nextHolder returns the server that gets the next lease, "" for none. ready lists those that can run jobs, in order of

@@ -182,7 +182,7 @@ func (m *Manager) Report(ctx context.Context, id string, remote netip.Addr, r *R
 			a.Ended = min(a.Ended, now.UnixMilli()) // history is pruned by this time, also if the node's clock is wrong
 			attempts = append(attempts, a)
 		} else if n.MaybeLostFrom == 0 {
-			m.Refused(id, fmt.Errorf("attempt %d at entry %d of epoch %d, which is not in the log or not for this node", a.Attempt, a.Seq, a.Epoch))
+			m.Refused(id, fmt.Errorf("attempt %d refers to entry %d of epoch %d, which is not in the log or not queued for this node", a.Attempt, a.Seq, a.Epoch))
 		}
 	}
 	if err := m.Store.SaveReport(ctx, id, now, v.aboutThisLog(id, r.Status), attempts); err != nil {
@@ -287,7 +287,7 @@ func (m *Manager) Backup(_ context.Context, id, name string) (f *os.File, size i
 		f, size, err = m.OpenBackup(name)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = Refuse(RefusedMalformed, "create a new one on the manager: iwx-cluster-setup backup", "the manager has no backup %.120q", name)
+		err = Refuse(RefusedMalformed, "create a new one on the manager: iwx-cluster-setup backup", "the manager has no backup named %.120q", name)
 	}
 	return f, size, err
 }
@@ -298,7 +298,7 @@ func (m *Manager) Backup(_ context.Context, id, name string) (f *os.File, size i
 func (m *Manager) OpenMirror(ctx context.Context, id string, shown *x509.Certificate, req *MirrorRequest) (*os.File, error) {
 	n, err := m.view.Load().member(id)
 	if err == nil && (m.Mirror == nil || req.Proof == nil) {
-		err = Refuse(RefusedMalformed, "", "node %s has not proved that it is the standby", n.Name)
+		err = Refuse(RefusedMalformed, "", "node %s has not proven that it is the standby", n.Name)
 	}
 	if err == nil {
 		err = m.checkProof(ctx, &n, shown, req.Path(), req.Text(), req.Proof)

@@ -117,12 +117,12 @@ func (m *Manager) checkRequest(ctx context.Context, id, instance string, remote 
 	}
 
 	// It is alive: refuse the second one.
-	text := fmt.Sprintf("at %s a second server, at %s, used the certificate of this node and was refused", stamp(m.Now()), remote)
+	text := fmt.Sprintf("at %s, a second server (%s) used this node's certificate and was rejected", stamp(m.Now()), remote)
 	m.Log.Warn("a second server is using a node's certificate", "node", m.view.Load().nodes[id].Name, "remote", remote, "incumbent", incumbent)
 	if err := m.Store.SaveRefused(ctx, id, text); err != nil {
 		return nil, err
 	}
-	return nil, Refuse(RefusedClone, "on a cloned server, remove the copied setup: iwx-cluster-setup reset --local; then join with a new token",
+	return nil, Refuse(RefusedClone, "if this server is a clone, remove the copied setup with iwx-cluster-setup reset --local, then join with a new token",
 		"another server, at %s, is using this node's certificate", incumbent)
 }
 
@@ -317,15 +317,15 @@ func (m *Manager) whyDiverged(ctx context.Context, v *view, from queue.Position)
 		if here.Seq == 0 {
 			return TroubleResync, fmt.Sprintf("entry %d, which this node received last, is no longer in the manager's log", from.Seq), nil
 		}
-		return TroubleDiverged, fmt.Sprintf("entry %d of this node (epoch %d, %s) is not the manager's (epoch %d, %s): the manager was restored from an older backup",
+		return TroubleDiverged, fmt.Sprintf("this node's entry %d (epoch %d, %s) differs from the manager's (epoch %d, %s): the manager was restored from an older backup",
 			from.Seq, from.Epoch, from.Hash.Short(), here.Epoch, here.Hash.Short()), nil
 	}
 	// The node is ahead of this log.
 	if from.Epoch < v.epoch {
-		return TroubleDiverged, fmt.Sprintf("this node has entries up to %d of epoch %d; the manager was restored and begins epoch %d at entry %d",
+		return TroubleDiverged, fmt.Sprintf("this node has entries up to %d in epoch %d, but the manager was restored and started epoch %d at entry %d",
 			from.Seq, from.Epoch, v.epoch, v.head.Seq), nil
 	}
-	return TroubleRewound, fmt.Sprintf("this node has acknowledged entry %d, and the manager's log ends at %d", from.Seq, v.head.Seq), nil
+	return TroubleRewound, fmt.Sprintf("this node has acknowledged entry %d, but the manager's log ends at %d", from.Seq, v.head.Seq), nil
 }
 
 // page adds the records that follow number after to the answer, with the signature of the last one. It leaves

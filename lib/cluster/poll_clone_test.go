@@ -18,7 +18,7 @@ func (l *lab) clone(s *server) *server {
 }
 
 // hintClone is the hint for a copy of a server.
-const hintClone = "on a cloned server, remove the copied setup: iwx-cluster-setup reset --local; then join with a new token"
+const hintClone = "if this server is a clone, remove the copied setup with iwx-cluster-setup reset --local, then join with a new token"
 
 // TestClone: the first server proves in time that it is alive, and keeps its place.
 func TestClone(t *testing.T) {
@@ -50,7 +50,7 @@ func TestClone(t *testing.T) {
 				synctest.Wait()
 				at := stamped()
 				refused(t, newcomer.err, cluster.RefusedClone, fmt.Sprintf("another server, at %s, is using this node's certificate", s.remote), hintClone)
-				want := fmt.Sprintf("at %s a second server, at %s, used the certificate of this node and was refused", at, clone.remote)
+				want := fmt.Sprintf("at %s, a second server (%s) used this node's certificate and was rejected", at, clone.remote)
 				if got := l.node(s).Refused; got != want {
 					t.Errorf("noted %q, want %q", got, want)
 				}

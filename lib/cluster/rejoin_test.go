@@ -40,7 +40,7 @@ func TestRejoin(t *testing.T) {
 		}
 		_, err := l.pollAt(t.Context(), s, queue.Position{}, 0)
 		refused(t, err, cluster.RefusedDeleted, "node web1 was deleted from the cluster at "+at+" by joining again without its state",
-			"make this an independent server again: iwx-cluster-setup reset")
+			"make this a standalone server again: iwx-cluster-setup reset")
 	})
 }
 

@@ -150,7 +150,7 @@ func (m *Manager) Reload(ctx context.Context, id string, req *ReloadRequest) (*R
 		if id != "" {
 			name = v.nodes[id].Name
 		}
-		m.Log.Warn("a web server reload failed, so reloads on the other nodes have been stopped", "node", name)
+		m.Log.Warn("a web server reload failed, so the remaining nodes will not be reloaded", "node", name)
 	}
 	if req.Nonce == "" {
 		return answer, nil

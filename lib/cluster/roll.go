@@ -297,7 +297,7 @@ func (m *Manager) assignTurns(ctx context.Context, rolls []Roll) (map[string]uin
 			r.Turns = append(slices.DeleteFunc(r.Turns, func(old Turn) bool { return old.Node == t.Node }), t)
 			if len(t.OpenConnections) > 0 && t.Stage == Begun {
 				node := nodes[slices.IndexFunc(nodes, func(n Node) bool { return n.ID == t.Node })]
-				m.Log.Warn("a node's turn is starting before its connections have drained", "entry", r.Seq, "node", node.Name, "left", t.OpenConnections)
+				m.Log.Warn("a node is starting its turn before its connections have drained", "entry", r.Seq, "node", node.Name, "left", t.OpenConnections)
 			}
 		}
 		if drainsChanged && m.Balancer != nil {

@@ -92,7 +92,7 @@ func Verified[A any, P interface {
 		return got, nil
 	}
 	if s.Signature == nil {
-		return nil, Refuse(Distrusted, "on the manager: iwx-cluster-setup status\n"+
+		return nil, Refuse(Distrusted, "check the manager by running there: iwx-cluster-setup status\n"+
 			"if iwx was downgraded there, reinstall the current version, or rejoin this node: iwx-node add NAME --rejoin",
 			"ignoring the manager's response: it is not signed, but earlier responses were")
 	}

@@ -36,7 +36,7 @@ func (s *Successor) String() string {
 	if s.Node == "" {
 		return "this manager was replaced: " + s.Reason
 	}
-	text := fmt.Sprintf("this manager was replaced: it is in epoch %d of the queue, and node %s follows a restored one in epoch %d", s.OwnEpoch, s.Node, s.Epoch)
+	text := fmt.Sprintf("this manager was replaced: its queue is in epoch %d, but node %s follows a restored manager in epoch %d", s.OwnEpoch, s.Node, s.Epoch)
 	if s.Reason != "" {
 		text += " (" + s.Reason + ")"
 	}
@@ -52,7 +52,7 @@ func (s *Successor) Err(code fault.Code) error {
 		return nil
 	}
 	if s.Switching() {
-		return fault.Hint(fault.New(code, "%s", s), "when that has finished, run on the manager (%s, or still this server): iwx-cluster-setup status", s.Node)
+		return fault.Hint(fault.New(code, "%s", s), "once that has finished, run this on the manager (%s, or this server if nothing changed): iwx-cluster-setup status", s.Node)
 	}
 	return fault.Hint(fault.New(code, "%s", s), ReplacedHint)
 }
@@ -101,7 +101,7 @@ func (m *Manager) Fence(ctx context.Context, id string, req *TailRequest) error 
 		if err != nil {
 			return err
 		}
-		m.Log.Warn("nodes have followed a later epoch than the restored backup has", "theirs", last.Epoch, "new", epoch)
+		m.Log.Warn("the nodes have seen a later epoch than the restored backup", "theirs", last.Epoch, "new", epoch)
 		return m.Refresh(ctx)
 	}
 	successor := Successor{OwnEpoch: v.epoch, Epoch: last.Epoch, Node: n.Name, Reason: reason, At: m.Now()}

@@ -30,12 +30,12 @@ func TestFence(t *testing.T) {
 			}
 		}
 		must(t, l.Fence(t.Context(), s.id, proof(later, sig)))
-		want := "this manager was replaced: it is in epoch 1 of the queue, and node web1 follows a restored one in epoch 2"
+		want := "this manager was replaced: its queue is in epoch 1, but node web1 follows a restored manager in epoch 2"
 		if f := l.Successor(); f == nil || f.String() != want {
 			t.Errorf("fence: %v", f)
 		}
 		_, err := l.Hello(t.Context(), s.id)
-		refused(t, err, cluster.RefusedFenced, want, "on that server: iwx-cluster-setup reset --force")
+		refused(t, err, cluster.RefusedFenced, want, "run this on the old manager: iwx-cluster-setup reset --force")
 
 		// A restore on this server ends that, with an epoch above both.
 		epoch, err := l.store.RaiseEpoch(t.Context(), 1, "restored", 0)

@@ -310,7 +310,7 @@ func TestNotAMember(t *testing.T) {
 		must(t, l.Leave(t.Context(), left.id, nil, &cluster.LeaveRequest{})) // this lets the polls see both
 		synctest.Wait()
 		at := stamped()
-		independent := "make this an independent server again: iwx-cluster-setup reset"
+		independent := "make this a standalone server again: iwx-cluster-setup reset"
 		leave := "leave this cluster: iwx-cluster-setup reset"
 		gone := "node web1 was deleted from the cluster at " + at + " by root on mgr"
 		refused(t, parked.err, cluster.RefusedDeleted, gone, independent)
@@ -318,7 +318,7 @@ func TestNotAMember(t *testing.T) {
 		for _, tt := range []struct{ id, message, hint string }{
 			{deleted.id, gone, independent},
 			{left.id, "node web2 left the cluster at " + at, leave},
-			{"stranger", "the manager has no node with id stranger", leave},
+			{"stranger", "the manager does not know a node with ID stranger", leave},
 		} {
 			for verb, call := range l.verbs(&server{id: tt.id, instance: "i", remote: addr(9)}) {
 				t.Log(verb)

@@ -146,7 +146,7 @@ func (m *Manager) readState(ctx context.Context, old, next *view) error {
 		return err
 	}
 	if next.head.Seq < old.head.Seq && next.epoch == old.epoch {
-		return fmt.Errorf("%w: it ends at entry %d, and %d was served", ErrWentBack, next.head.Seq, old.head.Seq)
+		return fmt.Errorf("%w: it ends at entry %d, but entry %d was already served", ErrWentBack, next.head.Seq, old.head.Seq)
 	}
 	if next.head == old.head && !old.secret {
 		next.tail, next.sig = old.tail, old.sig
@@ -195,7 +195,7 @@ func (v *view) member(id string) (Registration, error) {
 		return n, Refuse(RefusedFailed, "", "%s", v.successor) // it tries again, and reports to the next manager
 	}
 	if v.successor != nil && !v.successor.Switching() {
-		return n, Refuse(RefusedFenced, "on that server: iwx-cluster-setup reset --force", "%s", v.successor)
+		return n, Refuse(RefusedFenced, "run this on the old manager: iwx-cluster-setup reset --force", "%s", v.successor)
 	}
 	if !found {
 		hint := "leave this cluster: iwx-cluster-setup reset"
@@ -205,7 +205,7 @@ func (v *view) member(id string) (Registration, error) {
 				break
 			}
 		}
-		return n, Refuse(RefusedDeleted, hint, "the manager has no node with id %s", id)
+		return n, Refuse(RefusedDeleted, hint, "the manager does not know a node with ID %s", id)
 	}
 	switch n.Membership {
 	case Member, Leaving:
@@ -214,7 +214,7 @@ func (v *view) member(id string) (Registration, error) {
 		return n, Refuse(RefusedDeleted, "leave this cluster: iwx-cluster-setup reset",
 			"node %s left the cluster at %s", n.Name, stamp(n.EndedAt))
 	}
-	return n, Refuse(RefusedDeleted, "make this an independent server again: iwx-cluster-setup reset",
+	return n, Refuse(RefusedDeleted, "make this a standalone server again: iwx-cluster-setup reset",
 		"node %s was deleted from the cluster at %s by %s", n.Name, stamp(n.EndedAt), n.EndedBy)
 }
 

@@ -54,7 +54,7 @@ func (i Item) Decode(spec any) error {
 	d := json.NewDecoder(strings.NewReader(string(i.Spec)))
 	d.DisallowUnknownFields()
 	if err := d.Decode(spec); err != nil {
-		return fault.Hint(fmt.Errorf("%s: cannot read its description: %w", i, err), "install the manager's version of iwx here")
+		return fault.Hint(fmt.Errorf("%s: cannot parse its specification: %w", i, err), "install the manager's version of iwx here")
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (d Document) Check() error {
 		case seen[item.String()]:
 			faults = append(faults, fmt.Errorf("profile: %s is listed twice", item))
 		case len(item.Spec) > 0 && !json.Valid(item.Spec):
-			faults = append(faults, fmt.Errorf("profile: the description of %s is not JSON", item))
+			faults = append(faults, fmt.Errorf("profile: the specification of %s is not valid JSON", item))
 		}
 		seen[item.String()] = true
 	}

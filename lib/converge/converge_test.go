@@ -53,7 +53,7 @@ func TestCheck(t *testing.T) {
 		{document("mount /a=1", "export /a=1"), ""},
 		{document("mount /a=1", "mount /a=2"), "profile: mount /a is listed twice"},
 		{document("mount =1"), `profile: item "mount " has no kind or no name`},
-		{converge.Document{Items: []converge.Item{{Kind: "mount", Name: "/a", Spec: json.RawMessage("{")}}}, "profile: the description of mount /a is not JSON"},
+		{converge.Document{Items: []converge.Item{{Kind: "mount", Name: "/a", Spec: json.RawMessage("{")}}}, "profile: the specification of mount /a is not valid JSON"},
 		{document("mount /a=" + strings.Repeat("x", converge.MaxSize)), "profile: it is 262194 bytes long; the limit is 262144"},
 		{many, "profile: it has 257 items; the limit is 256"},
 		{document("mount /" + strings.Repeat("x", 5000)), "profile: the name of mount /" + strings.Repeat("x", 33) + "… is longer than 4096 bytes"},
@@ -79,7 +79,7 @@ func TestDecode(t *testing.T) {
 		t.Errorf("%v, %v", spec, err)
 	}
 	item.Spec = json.RawMessage(`{"source": "b", "mode": 1}`)
-	if err := item.Decode(&spec); err == nil || !strings.Contains(err.Error(), `mount /a: cannot read its description`) {
+	if err := item.Decode(&spec); err == nil || !strings.Contains(err.Error(), `mount /a: cannot parse its specification`) {
 		t.Error(err)
 	}
 	if _, err := converge.Make("mount", "/a", func() {}); err == nil {

@@ -251,7 +251,7 @@ func TestHungItem(t *testing.T) {
 	c := w.converger()
 	c.Appliers["mount"], c.Limit = h, time.Millisecond
 	rev := document("mount /hung=1", "mount /b=1").Revision()
-	for _, want := range []string{"no answer within 1ms; it may still be hanging", "the call that started at 1970-01-01T00:00:01Z is still hanging"} {
+	for _, want := range []string{"no response within 1ms; it may still be hung", "the operation that started at 1970-01-01T00:00:01Z is still hung"} {
 		s, err := c.Converge(t.Context(), rev)
 		if got := page(s); err != nil || got != "mount /hung: failed: "+want+"\nmount /b: applied" {
 			t.Errorf("%s, %v", got, err)
@@ -278,7 +278,7 @@ func TestLateItem(t *testing.T) {
 	c := w.converger()
 	c.Appliers["mount"], c.Limit = slow{w}, time.Millisecond
 	s, err := c.Converge(t.Context(), document("mount /a=1").Revision())
-	if got := page(s); err != nil || got != "mount /a: failed: not done within 1ms: load zone example.org" {
+	if got := page(s); err != nil || got != "mount /a: failed: did not finish within 1ms: load zone example.org" {
 		t.Errorf("%s, %v", got, err)
 	}
 }

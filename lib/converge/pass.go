@@ -136,12 +136,12 @@ func (c *Converger) call(ctx context.Context, item Item, method func(context.Con
 	})
 	switch {
 	case errors.Is(err, wait.ErrHangs) && !since.IsZero():
-		return fmt.Errorf("the call that started at %s is still hanging", since.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the operation that started at %s is still hung", since.UTC().Format(time.RFC3339))
 	case errors.Is(err, wait.ErrHangs):
-		return fmt.Errorf("no answer within %s; it may still be hanging", limit)
+		return fmt.Errorf("no response within %s; it may still be hung", limit)
 	case errors.Is(err, context.DeadlineExceeded):
 		doing := strings.TrimSuffix(fault.Message(err), fault.Message(context.DeadlineExceeded))
-		return errors.New(strings.TrimSuffix(fmt.Sprintf("not done within %s: %s", limit, doing), ": "))
+		return errors.New(strings.TrimSuffix(fmt.Sprintf("did not finish within %s: %s", limit, doing), ": "))
 	}
 	return err
 }

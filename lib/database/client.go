@@ -220,24 +220,24 @@ func (s *Server) explain(err error, messages string) error {
 	case s.own && is("2002"):
 		return s.notRunningError()
 	case s.own && is("1045", "1698"):
-		return fault.Hint(fault.New(fault.Failed, "%s denied root access through its socket: %w", s, e), "run there: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
+		return fault.Hint(fault.New(fault.Failed, "%s denied root access through its socket: %w", s, e), "run this on the database server: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
 	case is("1290") && strings.Contains(e.text, "read-only"):
-		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica: iwx-cluster-setup promote; otherwise run there: SET GLOBAL read_only = 0")
+		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica, promote it: iwx-cluster-setup promote; otherwise run this on it: SET GLOBAL read_only = 0")
 	case is("1045", "1130", "1698"):
-		return fault.Hint(fault.New(fault.Failed, "%s rejected the login: %w", s, e), "check the file named by database.login in iwx.toml(5); to test it: %s", try)
+		return fault.Hint(fault.New(fault.Failed, "%s rejected the login: %w", s, e), "check the file that database.login in iwx.toml(5) points to; to test it: %s", try)
 	case e.denied():
-		return fault.Hint(fault.New(fault.Failed, "the administrator account is missing a privilege on %s: %w", s, e), "run there: GRANT ALL ON *.* TO the user in database.login WITH GRANT OPTION")
+		return fault.Hint(fault.New(fault.Failed, "the administrator account is missing a privilege on %s: %w", s, e), "on the database server, grant the user in database.login ALL ON *.* WITH GRANT OPTION")
 	case is("1040", "1203"):
-		return fault.Hint(fault.New(fault.Busy, "%s has too many connections: %w", s, e), "try again, or run there: SET GLOBAL max_connections = 500")
+		return fault.Hint(fault.New(fault.Busy, "%s has too many connections: %w", s, e), "try again, or raise the limit on the database server: SET GLOBAL max_connections = 500")
 	case is("1205"):
-		return fault.Hint(fault.New(fault.Busy, "another session on %s holds a lock: %w", s, e), "try again, or find it: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST"))
+		return fault.Hint(fault.New(fault.Busy, "another session on %s holds a lock: %w", s, e), "try again, or find the session: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST"))
 	case is("1153", "2006"):
 		return fault.Hint(fault.New(fault.Failed, "%s closed the connection: %w", s, e),
-			"if a row is too large, run there: SET GLOBAL max_allowed_packet = 1073741824; otherwise: systemctl status mariadb")
+			"if a row is too large, raise the limit on the database server: SET GLOBAL max_allowed_packet = 1073741824; otherwise check: systemctl status mariadb")
 	case is("2026"):
-		return fault.Hint(fault.New(fault.Failed, "cannot connect to %s with TLS: %w", s, e), "check the ssl options in the file named by database.login; to test them: %s", try)
+		return fault.Hint(fault.New(fault.Failed, "cannot connect to %s with TLS: %w", s, e), "check the ssl options in the database.login file; to test them: %s", try)
 	case is("2002", "2003", "2005", "2013"):
-		return fault.Hint(fault.New(fault.Busy, "%s is not responding: %w", s, e), "run there: systemctl status mariadb; its bind-address must cover %s", net.JoinHostPort(s.Name, s.Port))
+		return fault.Hint(fault.New(fault.Busy, "%s is not responding: %w", s, e), "check the database server: systemctl status mariadb; its bind-address must include %s", net.JoinHostPort(s.Name, s.Port))
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s: %w", s, e), "to investigate: %s", try)
 }

@@ -57,7 +57,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	settings := here.Config.Database
 	if settings.Server == "" {
 		return nil, fault.Hint(fault.New(fault.Failed, "no database server is configured: database.server is not set in %s", here.Paths.Config),
-			"set it as iwx-database(7) describes; to run MariaDB on this server: %s", host.FamilyOf("").Install(host.MariaDBServer))
+			"set it as described in iwx-database(7); to run MariaDB on this server: %s", host.FamilyOf("").Install(host.MariaDBServer))
 	}
 	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit}
 	s.Name, s.Port = settings.Endpoint()
@@ -87,7 +87,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		s.tls = tlsOptions(string(text))
 	case !isOwn && !remote.IsLoopback():
 		return nil, fault.Hint(fault.New(fault.Usage, "%s is a remote server, but database.login is not set in %s", s, here.Paths.Config),
-			"put its administrator's user= and password= in the [client] section of a file, and set database.login to that file")
+			"put the administrator's user= and password= in the [client] section of a file, and point database.login at that file")
 	case here.Sandboxed():
 		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}

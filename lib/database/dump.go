@@ -142,7 +142,7 @@ func (s *Server) runDumper(ctx context.Context, to io.Writer, patience time.Dura
 	defer stop(nil)
 	out := &watchedWriter{to: to, patience: patience, timer: time.AfterFunc(patience, func() {
 		stop(fault.Hint(fault.New(fault.Busy, "the dump of database %s has stalled for %s: a session may have locked a table", name, patience),
-			"to find it: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST")))
+			"to find the session: %s", s.ByHand(shell, "-e", "SHOW FULL PROCESSLIST")))
 	})}
 	defer out.timer.Stop()
 	cmd := s.asAdmin(ctx, dumper, append(dumpOptions(), args...)...)

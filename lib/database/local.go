@@ -29,7 +29,7 @@ var errAbsent = errors.New("MariaDB is not running")
 // notRunningError returns the error for a server on which no MariaDB runs.
 func (s *Server) notRunningError() error {
 	return fault.Hint(fault.New(fault.Busy, "%w on %s", errAbsent, s.Name),
-		"run there: systemctl start mariadb; to install it: %s, with the settings in iwx-database(7)", host.FamilyOf("").Install(host.MariaDBServer))
+		"start it on that server: systemctl start mariadb; or install it (%s) with the settings in iwx-database(7)", host.FamilyOf("").Install(host.MariaDBServer))
 }
 
 // unlogged keeps the statements of a session out of the binary log, and so from replicas.
@@ -54,7 +54,7 @@ func (s *Server) settings(ctx context.Context) (variables, error) {
 		vars[name] = value
 	}
 	if err == nil && !strings.Contains(vars["version"], "MariaDB") {
-		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "the standby has only the hourly dumps; see iwx-database(7)")
+		err = fault.Hint(fault.New(fault.Failed, "the database server on %s is not MariaDB, but %s", s.Name, vars["version"]), "the standby only has the hourly dumps; see iwx-database(7)")
 	}
 	return vars, err
 }

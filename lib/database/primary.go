@@ -115,7 +115,7 @@ func SetReadOnly(ctx context.Context, here *local.Server, on bool) (done bool, e
 // of the databases if the standby asks for one. It then closes conn. Errors go to the standby, which reports
 // them.
 func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
-	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, "the copy of the databases")
+	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, "the database copy")
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 	out := json.NewEncoder(conn)
@@ -139,8 +139,8 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		return info, err
 	}
 	if info.Place == atOwnAddress {
-		return info, fault.Hint(fault.New(fault.Failed, "the sites connect to their databases at %s, an address that stays with %s if the standby takes over", at, here.Identity.Name),
-			"set database.server in %s to the quorum IP, %s, then run systemctl reload iwx-queued, and for each site: iwx-site edit DOMAIN --database", here.Paths.Config, here.Identity.Manager.Addr())
+		return info, fault.Hint(fault.New(fault.Failed, "the sites connect to their databases at %s, but that address would stay with %s if the standby took over", at, here.Identity.Name),
+			"set database.server in %s to the quorum IP (%s), run systemctl reload iwx-queued, and then run this for each site: iwx-site edit DOMAIN --database", here.Paths.Config, here.Identity.Manager.Addr())
 	}
 	info.Address = at.String()
 	_, info.Port = here.Config.Database.Endpoint()

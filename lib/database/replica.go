@@ -91,7 +91,7 @@ func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, cop
 		return false, err
 	}
 	if current, err = r.Check(ctx, p, limit); err == nil && p.ReadOnly() {
-		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
+		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "make it writable on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
 	}
 	return current, err
 }
@@ -122,7 +122,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 			return false, nil
 		}
 		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, cli.Duration(limit)),
-			"to see what it is waiting for, run there: mariadb -e 'SHOW PROCESSLIST'; df -h /var/lib/mysql")
+			"to see what it is waiting for, run on the standby: mariadb -e 'SHOW PROCESSLIST'; df -h /var/lib/mysql")
 		return r.hasApplied(ctx, p.Settings["gtid_binlog_pos"])
 	}))
 	if errors.Is(err, errLate) {
@@ -132,11 +132,11 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 }
 
 // resetHint is the hint for a replica that cannot go on.
-const resetHint = "to start over, run there: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'"
+const resetHint = "to start over, run on the standby: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'"
 
 // stoppedError returns the error for a replica of which a thread does not run. status is from replicaStatus.
 func (r *Replica) stoppedError(status map[string]string) error {
-	const start = "run there: mariadb -e 'START SLAVE'"
+	const start = "run on the standby: mariadb -e 'START SLAVE'"
 	if cause := cmp.Or(status["Last_SQL_Error"], status["Last_IO_Error"]); cause != "" {
 		cause, _, _ = strings.Cut(cause, " Query: ") // it can have a password, or the data of a site
 		return fault.Hint(fault.New(fault.Failed, "the replica on %s has stopped: %.300s", r.server.Name, cause), "fix the cause, then %s; or, %s", start, resetHint)

@@ -41,7 +41,7 @@ func TestAskPrimary(t *testing.T) {
 	for server, want := range map[string]string{
 		"":           "",
 		"127.0.0.30": "",
-		"127.0.0.11": "the sites connect to their databases at 127.0.0.11, an address that stays with old",
+		"127.0.0.11": "the sites connect to their databases at 127.0.0.11, but that address would stay with old",
 		"127.0.0.10": "MariaDB is not running on old",
 	} {
 		here := &local.Server{Paths: host.At(t.TempDir()), Identity: &cluster.Identity{

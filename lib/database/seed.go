@@ -46,7 +46,7 @@ func (r *Replica) classifyDatabases(ctx context.Context) (foreign, drops []strin
 func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string, copying func()) error {
 	s := r.server
 	if len(status) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has replication from %s that was not set up by iwx", s, status["Master_Host"]), "if that is not needed, %s", resetHint)
+		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which was not set up by iwx", s, status["Master_Host"]), "if that is not needed, %s", resetHint)
 	}
 	foreign, drops, err := r.classifyDatabases(ctx)
 	if err != nil {
@@ -54,7 +54,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string
 	}
 	if foreign != nil {
 		return fault.Hint(fault.New(fault.Failed, "%s has databases of its own, which iwx will not overwrite: %s", s, cli.JoinAtMost(foreign, 5)),
-			"if they are not needed, drop each of them there: %s", s.ByHand("mariadb-admin", "drop", foreign[0]))
+			"if they are not needed, drop them on that server: %s", s.ByHand("mariadb-admin", "drop", foreign[0]))
 	}
 	copying()
 	finish, password, err := r.load(ctx, p, drops)
@@ -125,7 +125,7 @@ func (r *Replica) load(ctx context.Context, p *Primary, drops []string) (finish 
 		return nil, "", cmp.Or(context.Cause(ctx), in.failure)
 	}
 	if !in.Labelled {
-		return nil, "", fault.Hint(fault.New(fault.Failed, "the manager's version of iwx cannot send a first copy that keeps the customers' databases apart"), "upgrade iwx on the manager")
+		return nil, "", fault.Hint(fault.New(fault.Failed, "the manager's version of iwx is too old to send a first copy that keeps customers' databases isolated"), "upgrade iwx on the manager")
 	}
 
 	statements, finish := append([]string{unlogged, "SET GLOBAL read_only = 1"}, drops...), []string{unlogged}

@@ -104,7 +104,7 @@ func unprivileged(uid uint32) *syscall.SysProcAttr {
 func (l *session) run(ctx context.Context, feed func(io.Writer) error) error {
 	err := l.server.runClient(ctx, l.command(ctx), feed)
 	if e := (*sqlError)(nil); errors.As(err, &e) && e.denied() { // not the administrator's privileges, as explain assumes
-		return fault.Errorf("the dump needs privileges beyond its own database: %w", e)
+		return fault.Errorf("the dump requires privileges outside its own database: %w", e)
 	}
 	return err
 }

@@ -372,7 +372,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	known := a.checked.Load()
 	if known != nil && known.item == string(item.Spec) && known.files == files && a.now().Before(known.until) && known.stay(b) {
 		if b.CheckAnswering(ctx, known.want.Key) != nil {
-			return "start serving with BIND", nil
+			return "start serving zones with BIND", nil
 		}
 		return "", a.verifyServed(ctx, b, known.want)
 	}
@@ -408,7 +408,7 @@ func (a *primaryApplier) Check(ctx context.Context, item converge.Item) (change 
 	}
 	a.files.Store(&valid)
 	if b.CheckAnswering(ctx, want.Key) != nil {
-		return "start serving with BIND", nil
+		return "start serving zones with BIND", nil
 	}
 	return "", a.verifyServed(ctx, b, changed)
 }
@@ -494,7 +494,7 @@ func (a secondaryApplier) Check(ctx context.Context, item converge.Item) (change
 		return change, err
 	}
 	if b.CheckAnswering(ctx, want.Key) != nil {
-		return "start serving with BIND", nil
+		return "start serving zones with BIND", nil
 	}
 	behind, err := b.Behind(ctx, want)
 	if n := len(behind); n > 0 {

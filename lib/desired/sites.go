@@ -159,7 +159,7 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vh
 		}
 	}
 	if n, last := phpfpm.Refused(i.Server.Refused, spec.Domain, i.Now()); n > 0 && len(r.Busy) < site.MaxDrifts {
-		what := fmt.Sprintf("its PHP cannot keep up with requests: %d got status 503, most recently at %s", n, last.UTC().Format("15:04 UTC"))
+		what := fmt.Sprintf("PHP cannot keep up with its requests: %d got status 503, most recently at %s", n, last.UTC().Format("15:04 UTC"))
 		r.Busy = append(r.Busy, site.Drift{Domain: spec.Domain, Description: what})
 	}
 	if home.Description != "" {

@@ -46,7 +46,7 @@ func (z *Zone) Add(cluster *Defaults, key Key, data string, ttl *uint32) (change
 		return false, err
 	}
 	if lost := z.Lost(cluster, before, after); len(lost) > 0 {
-		return true, fault.Hint(fault.New(fault.Usage, "with this record, %s", strings.Join(lost, "; ")),
+		return true, fault.Hint(fault.New(fault.Usage, "after adding this record, %s", strings.Join(lost, "; ")),
 			"to point the name elsewhere, first run: iwx-dns delete %s %s", z.Name, key.Name)
 	}
 	return true, nil
@@ -200,7 +200,7 @@ func (z *Zone) Lost(cluster *Defaults, before, after []Set) (list []string) {
 			return slices.Contains(current, addr) || !slices.ContainsFunc(cluster.Web, isAddr)
 		})
 		if len(gone) > 0 {
-			list = append(list, fmt.Sprintf("%s, a site's name, no longer points to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))
+			list = append(list, fmt.Sprintf("%s belongs to a site, but no longer points to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))
 		}
 	}
 	return list

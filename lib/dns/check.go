@@ -111,14 +111,14 @@ func (c *contents) whyRefused(s *Set) error {
 	case s.Type == "NS" && strings.HasPrefix(s.Name, "*"):
 		return fault.New(fault.Usage, "%s is a wildcard, which cannot have NS records", where) // RFC 4592 §4.2
 	case slices.Contains([]string{"A", "AAAA", "MX"}, s.Type) && !isHost(strings.TrimPrefix(where, "*.")) && !(s.Type != "MX" && strings.HasPrefix(where, "gc._msdcs.")):
-		return fault.Hint(fault.New(fault.Usage, "%s is not a valid host name and cannot have %s records", where, s.Type), "host name labels consist of letters, digits and inner hyphens") // RFC 952, RFC 1123 §2.1
+		return fault.Hint(fault.New(fault.Usage, "%s is not a valid host name and cannot have %s records", where, s.Type), "host names may only contain letters, digits and hyphens, and a label cannot start or end with a hyphen") // RFC 952, RFC 1123 §2.1
 	}
 	return nil
 }
 
 // giveAddresses says what to do where some providers allow an alias, and DNS does not.
 func giveAddresses(target string) string {
-	return fmt.Sprintf("add A and AAAA records with the addresses that dig +short %[1]s A %[1]s AAAA prints", target)
+	return fmt.Sprintf("add A and AAAA records instead; to look up the addresses: dig +short %[1]s A %[1]s AAAA", target)
 }
 
 // obsolete returns an error for a set that BIND may load up to version 9.18, and newer versions refuse.
@@ -129,7 +129,7 @@ func (c *contents) obsolete(s *Set) error {
 	case s.Type == "DS" && s.Name == Apex:
 		return fault.Hint(fault.New(fault.Usage, "the DS record for %s belongs in the parent zone", where), "submit it to the registrar of %s", where)
 	case s.Type == "DS" && c.at[s.Name]["NS"] == nil:
-		return fault.Hint(fault.New(fault.Usage, "%s has a DS record but no NS record: DS records are only for delegated zones", where), "first: iwx-dns add %s %s NS HOST", c.zone, s.Name) // RFC 4035 §2.4
+		return fault.Hint(fault.New(fault.Usage, "%s has a DS record but no NS record: DS records are only for delegated zones", where), "add the NS record first: iwx-dns add %s %s NS HOST", c.zone, s.Name) // RFC 4035 §2.4
 	case s.Type == "URI" && slices.ContainsFunc(s.Data, func(data string) bool { return strings.HasSuffix(data, ` ""`) }):
 		return fault.New(fault.Usage, "%s has a URI record with an empty target", where) // RFC 7553 §4.4
 	}

@@ -405,7 +405,7 @@ func split(fields []field, data string) (list []string, err error) {
 		c := data[i]
 		switch {
 		case c == '"' && inQuotes && i+1 < len(data) && data[i+1] != ' ':
-			return nil, fault.Errorf("a quote ends in the middle of a word")
+			return nil, fault.Errorf("a closing quote is in the middle of a word")
 		case c == '"':
 			inField, inQuotes = true, !inQuotes
 		case c == '\\' && inQuotes:
@@ -490,7 +490,7 @@ func (f field) write(value string) ([]word, error) {
 		valid = paramValue
 	}
 	if !valid().MatchString(value) {
-		return nil, fault.Errorf("%q is not allowed in it", value)
+		return nil, fault.Errorf("it must not contain %q", value)
 	}
 	if key, inner, found := strings.Cut(value, "="); f == param && found {
 		return []word{{text: key + "="}, {escape(inner), true, true}}, nil

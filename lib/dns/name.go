@@ -15,7 +15,7 @@ import (
 // zone files: DNS allows every byte in them (RFC 2181 §11).
 func ParseName(zone, text string) (string, error) {
 	bad := func(why string) error {
-		return fault.Hint(fault.New(fault.Usage, "%.300q is not a valid name in zone %s: %s", text, zone, why), "@ is the zone itself, www is www.%s", zone)
+		return fault.Hint(fault.New(fault.Usage, "%.300q is not a valid name in zone %s: %s", text, zone, why), "use @ for the zone itself, and www for www.%s", zone)
 	}
 	ascii, err := asciiName(text)
 	if err != nil {

@@ -47,7 +47,7 @@ func ParseType(text string) (string, error) {
 	case bySigner(kind):
 		return "", fault.Hint(bad, "DNSSEC signatures cannot be added manually")
 	case !inZones:
-		return "", fault.Hint(bad, "for example A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV, TXT, or TYPE65280 for an unnamed type")
+		return "", fault.Hint(bad, "use a type such as A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV or TXT, or a number such as TYPE65280")
 	case onlyBIND()[kind] != "":
 		return onlyBIND()[kind], nil
 	}

@@ -41,7 +41,7 @@ func Render(z *Zone, cluster *Defaults) (func(serial uint32) string, error) {
 	// The SOA record has the mailbox of the hostmaster as a name.
 	mailbox := "hostmaster." + z.Name + "."
 	if cluster.Hostmaster == "" && !isHost(z.Name) {
-		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: the name cannot be used in a mail address, so the hostmaster needs an address elsewhere", z.Name), "set dns.hostmaster in iwx.toml")
+		return nil, fault.Hint(fault.New(fault.Failed, "zone %s: this name is not valid in an email address, so the hostmaster needs an address in another domain", z.Name), "set dns.hostmaster in iwx.toml")
 	}
 	if local, domain, found := strings.Cut(cluster.Hostmaster, "@"); found {
 		mailbox = strings.ReplaceAll(local, ".", `\.`) + "." + domain + "." // RFC 1035 §8

@@ -184,7 +184,7 @@ func (a *Ability) validate(p *Policy, command string) error {
 		return fault.Hint(fault.New(fault.Usage, "%s: server port %d differs from %d, which forwarding %s does not support", p, p.ServerPort, p.Port, forwarding),
 			"%s --server-port %d", command, p.Port)
 	case p.Check.Proxy && forwarding != Proxy:
-		return fault.Hint(fault.New(fault.Usage, "%s: forwarding %s cannot send a PROXY header, but the health check would", p, forwarding),
+		return fault.Hint(fault.New(fault.Usage, "%s: forwarding %s cannot send a PROXY header, but the health check is set to send one", p, forwarding),
 			"omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy")
 	}
 	return nil

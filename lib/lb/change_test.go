@@ -95,7 +95,7 @@ func TestValidate(t *testing.T) {
 		{"ipvs", func(p *Policy) { p.ServerPort, p.Forwarding = 8080, NAT }, "", ""},
 		{"haproxy", func(p *Policy) { p.ServerPort = 8080 }, "", ""},
 		{"ipvs", func(p *Policy) { p.Check.Proxy = true },
-			"http on 192.0.2.10: forwarding dr cannot send a PROXY header, but the health check would", "omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy"},
+			"http on 192.0.2.10: forwarding dr cannot send a PROXY header, but the health check is set to send one", "omit --proxy-protocol, or switch the engine: iwx-lb engine haproxy"},
 		{"ipvs", func(p *Policy) { p.Persistence = 1500 * time.Millisecond },
 			"http on 192.0.2.10: persistence 1.5s is not a whole number of seconds from 0s to 744h0m0s", "iwx-lb edit http --vip 192.0.2.10 --persistence 300s"},
 		{"ipvs", func(p *Policy) { p.Fallback = "none" },

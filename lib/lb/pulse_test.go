@@ -104,7 +104,7 @@ func TestMissingVIP(t *testing.T) {
 		pulse *health.Pulse
 		node  string
 	}{
-		{held, ""}, {noisy, "it answers for 192.0.2.10 on the link"}, {&health.Pulse{}, "it does not hold 192.0.2.10"},
+		{held, ""}, {noisy, "it answers ARP or neighbour requests for 192.0.2.10"}, {&health.Pulse{}, "it does not hold 192.0.2.10"},
 	}
 	for _, tt := range tests {
 		if got := v.Setup.MissingVIP(&v.Servers[1], tt.pulse); got != tt.node {

@@ -140,7 +140,7 @@ func (s *Setup) MissingVIP(server *Server, pulse *health.Pulse) string {
 		switch {
 		case server.Manager || !s.KeepsVIP(p) || !p.hasMember(server.ID):
 		case slices.Contains(pulse.AnswersARP, p.VIP):
-			return fmt.Sprintf("it answers for %s on the link", p.VIP)
+			return fmt.Sprintf("it answers ARP or neighbour requests for %s", p.VIP)
 		case !slices.Contains(pulse.OnLo, p.VIP):
 			return fmt.Sprintf("it does not hold %s", p.VIP)
 		}

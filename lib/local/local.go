@@ -168,7 +168,7 @@ func (s *Server) KeepState(ctx context.Context, log *slog.Logger, now func() tim
 		case <-checkpoint.C:
 			err := s.Store.Checkpoint(ctx)
 			if err != nil && !failed && ctx.Err() == nil {
-				log.Error("cannot write back the state's write-ahead log", "error", err)
+				log.Error("cannot checkpoint the state's write-ahead log", "error", err)
 			}
 			failed = err != nil
 		}
@@ -285,7 +285,7 @@ func LibexecDir() (string, error) {
 			return "", err
 		}
 	}
-	return "", fault.Hint(fault.New(fault.Failed, "iwx-attempt is neither in libexec nor beside %s", self), "reinstall iwx")
+	return "", fault.Hint(fault.New(fault.Failed, "cannot find iwx-attempt in libexec or next to %s", self), "reinstall iwx")
 }
 
 // Ago returns the time since t, for messages: "3m ago".

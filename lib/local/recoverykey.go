@@ -27,7 +27,7 @@ func RecoveryKey(c *cli.Context, file string) (key string, err error) {
 		source = ""
 		key, err = c.Secret("recovery key")
 		for more := key; err == nil && more != "" && errors.Is(backup.CheckKey(key), backup.ErrIncompleteKey); { // on paper it has several lines
-			more, err = c.Secret("the rest of it")
+			more, err = c.Secret("rest of the key")
 			key += more
 		}
 		if fault.CodeOf(err) == fault.Usage {

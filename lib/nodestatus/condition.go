@@ -75,7 +75,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 		list = append(list, cli.Condition{
 			Kind: KindAddress, State: "changed", Severity: cli.Warning,
 			Detail: fmt.Sprintf("is connecting from %s instead of its address %s", n.SourceAddr, n.Address),
-			Hint:   fmt.Sprintf("if %[1]s has moved there: iwx-node edit %[1]s --address %[2]s; otherwise find out who is using its certificate: iwx-node show %[1]s", n.Name, n.SourceAddr),
+			Hint:   fmt.Sprintf("if %[1]s has moved to that address: iwx-node edit %[1]s --address %[2]s; otherwise find out who is using its certificate: iwx-node show %[1]s", n.Name, n.SourceAddr),
 		})
 	}
 	if back := n.ReportBack(now); back != nil {
@@ -117,7 +117,7 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 	if !m.IsOld(now) {
 		return c
 	}
-	c.Severity, c.Hint = cli.Warning, "if this persists, on {node}: journalctl -u iwx-queued"
+	c.Severity, c.Hint = cli.Warning, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
 	if m.LastFullCopy != 0 {
 		c.State, c.Detail = "old", "the standby's copy of the site files is from "+cli.Age(wait.Since(c.Since, now))+" ago"
 	}
@@ -140,7 +140,7 @@ func replicaCondition(r *cluster.ReplicaStatus) cli.Condition {
 }
 
 // SilentHint is the next step for a server that does not answer.
-const SilentHint = "no response from {nodes}: check power and network; if the server is up, run there: iwx-cluster-setup status"
+const SilentHint = "no response from {nodes}: check power and network; if the server is up, log in and run: iwx-cluster-setup status"
 
 // Queue returns the condition of a node's queue, with the next command as its hint. Every state counts as
 // failed unless a case below says otherwise. States that an operator has ordered, such as paused, are OK.
@@ -173,7 +173,7 @@ func Queue(n *cluster.Node) cli.Condition {
 			c.Item, c.Detail = "", d.Waits
 			if d.Failed {
 				c.Severity = cli.Failed
-				c.Hint = "fix the cause on {node}; or iwx-node delete {node} --force, then on the node: iwx-cluster-setup reset"
+				c.Hint = "fix the cause on {node}; or remove it with iwx-node delete {node} --force, then run on the node: iwx-cluster-setup reset"
 			}
 		}
 	case cluster.StateUnreachable:
@@ -187,14 +187,14 @@ func Queue(n *cluster.Node) cli.Condition {
 		}
 	case cluster.StateUnknown:
 		if blocked != nil {
-			c.Hint = fmt.Sprintf("check on {node} how far entry %d got; then iwx-queue done {node}, or iwx-queue retry {nodes}, or iwx-queue skip {node}", blocked.Seq)
+			c.Hint = fmt.Sprintf("check on {node} how far entry %d got, then run iwx-queue done {node}, iwx-queue retry {nodes} or iwx-queue skip {node}", blocked.Seq)
 		}
 	case cluster.StateHalted:
 		switch {
 		case !n.Halted():
 			c.Hint = "on {node}: journalctl -u iwx-queued"
 		case blocked.Hung != nil:
-			c.Hint = fmt.Sprintf("on {node}: free the resource that entry %d is waiting for, or reboot the server; iwx-queue skip {node} then lets it continue without entry %[1]d", blocked.Seq)
+			c.Hint = fmt.Sprintf("free the resource that entry %d is waiting for on {node}, or reboot the server; then iwx-queue skip {node} lets it continue without entry %[1]d", blocked.Seq)
 		default:
 			c.Hint = fmt.Sprintf("iwx-queue show %d; then fix the cause, or iwx-queue retry {nodes}, or iwx-queue skip {node}", blocked.Seq)
 		}
@@ -270,7 +270,7 @@ func certificateCondition(node string, manager bool, expires, now time.Time) cli
 	case left < 0:
 		c.State, c.Severity, c.Since = "expired", cli.Failed, expires
 		if !manager {
-			c.Hint = "on the manager: iwx-node add {node} --rejoin\nthen on {node}: iwx-cluster-setup node"
+			c.Hint = "run on the manager: iwx-node add {node} --rejoin\nthen run on {node}: iwx-cluster-setup node"
 		}
 	case left < RenewSoon:
 		c.State, c.Severity, c.Detail = "not renewed", cli.Warning, "expires in "+cli.Age(left)
@@ -284,7 +284,7 @@ func profileConditions(s converge.Status) (list []cli.Condition) {
 	condition := func(item, word, detail string, since int64) {
 		c := cli.Condition{
 			Kind: KindProfile, Item: item, State: word, Severity: cli.Failed, Detail: detail,
-			Since: cluster.TimeFromMillis(since), Hint: "fix the cause, then on {node}: iwx-cluster-setup profile",
+			Since: cluster.TimeFromMillis(since), Hint: "fix the cause, then run on {node}: iwx-cluster-setup profile",
 		}
 		switch word {
 		case converge.StateOK:
@@ -340,7 +340,7 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 		c := cli.Condition{Kind: KindSites, Item: f.Domain, State: "drifted", Severity: cli.Failed, Detail: f.Description, Hint: sync}
 		switch {
 		case f.Foreign:
-			c.Hint = "an account on {node} conflicts with the site's: rename it or change its id; then, on the manager: iwx-site sync {nodes}"
+			c.Hint = "an account on {node} conflicts with the site's user: rename it or change its ID, then run on the manager: iwx-site sync {nodes}"
 		case f.All:
 			c.Hint = strings.Replace(sync, "{nodes}", "--all", 1)
 		case f.NotFixedBySync:
@@ -446,7 +446,7 @@ func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.
 		return nil
 	}
 	if s.Challenges == "" { // not by ACME: the administrator supplies the certificate
-		one.Hint = fmt.Sprintf("iwx-site edit %s with --tls-cert FILE --tls-key FILE, or --tls auto", s.Domain)
+		one.Hint = fmt.Sprintf("run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --tls auto", s.Domain)
 		return one
 	}
 	late := now.Sub(try.Next) > 24*time.Hour

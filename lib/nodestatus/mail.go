@@ -38,7 +38,7 @@ func Mail(c *cli.Context, server *local.Server) []cli.Condition {
 	if count := mailserver.HeldCount(server.Root); count > 0 {
 		held := cli.Condition{Kind: KindHeldMail, State: "held", Detail: cli.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
 		if count >= manyHeld {
-			held.Severity, held.Advice, held.Hint = cli.Warning, false, "iwx-mail release, or iwx-mail discard"
+			held.Severity, held.Advice, held.Hint = cli.Warning, false, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
 		}
 		list = append(list, held)
 	}

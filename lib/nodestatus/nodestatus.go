@@ -214,7 +214,7 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 // Show prints the page, for people with a summary first and the next steps last. If a node or this
 // server's daemon needs attention, it returns a silent error with exit code 3.
 func Show(c *cli.Context, server *local.Server, o cli.Output, rows []Row) error {
-	daemonOff := server.WarnIfDown(c, "the states below are the last known ones")
+	daemonOff := server.WarnIfDown(c, "the states below may be out of date")
 	if o.Human() {
 		text := Verdict(rows)
 		if daemonOff {

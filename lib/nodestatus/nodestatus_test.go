@@ -136,7 +136,7 @@ func TestHints(t *testing.T) {
 	}
 	ahead, back, claims := row("web1", "diverged"), row("web2", "rewound"), row("web3", "rewound")
 	ahead.MaybeLostFrom, back.MaybeLostFrom = 4, 4
-	unknown := "check on web3 how far entry 5 got; then iwx-queue done web3, or iwx-queue retry web3, or iwx-queue skip web3"
+	unknown := "check on web3 how far entry 5 got, then run iwx-queue done web3, iwx-queue retry web3 or iwx-queue skip web3"
 	for name, tt := range map[string]struct {
 		rows []Row
 		want []string
@@ -144,9 +144,9 @@ func TestHints(t *testing.T) {
 		"none":          {[]Row{row("web1", "current"), row("web2", "paused"), row("web4", "replaying")}, nil},
 		"two":           {[]Row{blocked("web1", "halted", 5), row("web2", "current"), blocked("web4", "halted", 5)}, []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web1 web4, or iwx-queue skip NAME"}},
 		"apart":         {[]Row{blocked("web1", "halted", 5), blocked("web4", "halted", 6)}, []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web1, or iwx-queue skip web1", "iwx-queue show 6; then fix the cause, or iwx-queue retry web4, or iwx-queue skip web4"}},
-		"gravest first": {[]Row{silent, blocked("web3", "unknown outcome", 5), stuck}, []string{unknown, "on web8: journalctl -u iwx-queued", "no response from web9: check power and network; if the server is up, run there: iwx-cluster-setup status"}},
+		"gravest first": {[]Row{silent, blocked("web3", "unknown outcome", 5), stuck}, []string{unknown, "on web8: journalctl -u iwx-queued", "no response from web9: check power and network; if the server is up, log in and run: iwx-cluster-setup status"}},
 		"diverged":      {[]Row{ahead, back, claims}, []string{"recover the lost entries from web1: iwx-queue recover; or discard them: iwx-queue accept web1", "recover the lost entries from web2: iwx-queue recover; or discard them: iwx-queue accept web2", "on web3: journalctl -u iwx-queued"}},
-		"all of them":   {many, []string{"no response from a b c d e f g h: check power and network; if the server is up, run there: iwx-cluster-setup status"}},
+		"all of them":   {many, []string{"no response from a b c d e f g h: check power and network; if the server is up, log in and run: iwx-cluster-setup status"}},
 	} {
 		if _, got := shown(t, tt.rows...); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %q, want %q", name, got, tt.want)
@@ -156,7 +156,7 @@ func TestHints(t *testing.T) {
 	for i := range 9 {
 		apart = append(apart, blocked("web"+string(rune('1'+i)), "halted", uint64(i+1)))
 	}
-	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "and 3 more: show each one separately" {
+	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "and 3 more: list each one separately to see them" {
 		t.Errorf("%q", got)
 	}
 }
@@ -223,8 +223,8 @@ func TestDisplaced(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	want := []string{"iwx-queue show 5; then fix the cause, or iwx-queue retry web2, or iwx-queue skip web2",
-		"if web1 has moved there: iwx-node edit web1 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web1",
-		"if web2 has moved there: iwx-node edit web2 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web2"}
+		"if web1 has moved to that address: iwx-node edit web1 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web1",
+		"if web2 has moved to that address: iwx-node edit web2 --address 10.91.0.77; otherwise find out who is using its certificate: iwx-node show web2"}
 	if _, got := shown(t, r, halted); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}

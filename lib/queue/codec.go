@@ -187,7 +187,7 @@ func DecodeCommand(body []byte) (*Command, error) {
 	switch {
 	case err != nil:
 	case len(c.Argv) == 0:
-		err = fmt.Errorf("%w: no argument", errMalformed)
+		err = fmt.Errorf("%w: the entry has no command", errMalformed)
 	case umask == 0 || umask > 0o1000:
 		err = fmt.Errorf("%w: umask", errMalformed)
 	case timeout > uint64(maxTimeout/time.Millisecond):
@@ -233,7 +233,7 @@ func DecodeVoid(body []byte) (*Void, error) {
 	v := &Void{}
 	err := decode("a void record", body, v.fields())
 	if err == nil && v.Seq == 0 {
-		err = fmt.Errorf("%w: no entry named", errMalformed)
+		err = fmt.Errorf("%w: the void record does not name an entry", errMalformed)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("void: %w", err)

@@ -62,7 +62,7 @@ func (c *Command) Check() error {
 	}
 
 	// Beyond these sizes execve(2) fails with E2BIG or ENAMETOOLONG.
-	const tooLongHint = "put it in a file (iwx-queue push), or pass it on standard input (--stdin FILE)"
+	const tooLongHint = "put the data in a file (iwx-queue push), or pass it on standard input (--stdin FILE)"
 	total := 0
 	for i, arg := range c.Argv {
 		if len(arg) > maxArg {

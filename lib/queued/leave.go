@@ -94,7 +94,7 @@ func (l *leaving) leave(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err != nil {
-		l.node.log.Warn("a command keeps running without the daemon", "entry", running)
+		l.node.log.Warn("a command will keep running without the daemon", "entry", running)
 	}
 
 	l.passMailOn(ctx)
@@ -163,7 +163,7 @@ func (l *leaving) undoSetup() (err error) {
 			l.node.log.Error("cannot undo the setup of this server", "error", err)
 			return false, nil
 		}
-		l.node.log.Info("this node has left its cluster, and its setup is undone", "cluster", l.node.Identity.ClusterName, "kept", kept)
+		l.node.log.Info("this node has left its cluster, and its setup has been undone", "cluster", l.node.Identity.ClusterName, "kept", kept)
 		return true, nil
 	})
 	return err

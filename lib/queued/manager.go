@@ -119,7 +119,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 		defer cancel()
 		err := control.SendPulse(ctx, m.Balance, control.Pulse{Server: id, Pulse: p})
 		if err != nil && fault.CodeOf(err) != fault.Busy {
-			m.log.Warn("cannot pass on a node's report of its listening sockets", "node", id, "error", err)
+			m.log.Warn("cannot forward a node's report of its listening sockets", "node", id, "error", err)
 		}
 	}
 	if !d.Sandboxed() { // with another root, the machine's accounts belong to another server
@@ -238,7 +238,7 @@ func (m *managerDaemon) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-sweep.C:
-			_ = m.tryLogged(ctx, "cannot record silent nodes", m.rules.Sweep)
+			_ = m.tryLogged(ctx, "cannot record which nodes are not responding", m.rules.Sweep)
 			continue
 		case <-m.waker.C:
 		case <-poll.C:
@@ -348,7 +348,7 @@ func (m *managerDaemon) firstBackup(ctx context.Context) error {
 	pause := firstBackupCheck
 	for !m.Sandboxed() && host.SystemdRunning() && wait.Sleep(ctx, pause) == nil {
 		pause = firstBackupCheck
-		err := m.tryLogged(ctx, "cannot make a backup for the first nodes or the standby", func(ctx context.Context) error {
+		err := m.tryLogged(ctx, "cannot create a backup for the first nodes or the standby", func(ctx context.Context) error {
 			lacks, err := m.Store.NeedsBackup(ctx, m.ctx.Now())
 			if err != nil || !lacks || m.config.Load().Backup.Keep == 0 {
 				return err

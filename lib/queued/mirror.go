@@ -66,7 +66,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 		return nil, err
 	}
 	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
-		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
+		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
 			"the manager is missing the files of %s, which the mirror may still have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
 	}
 	priority := standby.Background

@@ -72,7 +72,7 @@ func (p *pools) run(ctx context.Context) error {
 			continue
 		}
 		// Refresh now and then without a change too: a time limit may be over.
-		_ = p.manager.tryLogged(ctx, "cannot continue the rolling entry", func(ctx context.Context) error {
+		_ = p.manager.tryLogged(ctx, "cannot advance the rolling entry", func(ctx context.Context) error {
 			if now := p.manager.ctx.Now(); p.ask(ctx, now) || now.Sub(refreshed) >= pollEvery {
 				refreshed = now
 				return p.manager.rules.Refresh(ctx)

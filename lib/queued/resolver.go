@@ -41,7 +41,7 @@ func (r *resolver) spec(op queue.OpID, number int, c *queue.Command) (attempt.Sp
 	case name == ownUID:
 		account = host.Account{User: host.User{Name: name, UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}, Home: "/"}
 	case errors.Is(err, host.ErrNoAccount):
-		return attempt.Spec{}, fault.Hint(fault.New(fault.Failed, "there is no user %q on this node%s", name, host.FilesOnly(err)), "create it here, or queue a useradd first")
+		return attempt.Spec{}, fault.Hint(fault.New(fault.Failed, "there is no user %q on this node%s", name, host.FilesOnly(err)), "create the user on this node, or queue a useradd command first")
 	default:
 		return attempt.Spec{}, err
 	}

@@ -66,7 +66,7 @@ func (m *managerDaemon) yield(ctx context.Context, id string) (*os.File, error) 
 
 // errSwitching returns the refusal of a manager whose last switch is neither undone nor complete.
 func errSwitching() error {
-	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, and try again", "the manager is still busy with another switchover")
+	return cluster.Refuse(cluster.RefusedFailed, "wait a minute, then try again", "the manager is still busy with another switchover")
 }
 
 // beginSwitch sets m.switching, or returns a refusal if this manager cannot be replaced now. It first waits up to
@@ -100,7 +100,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	ctx, cancel := context.WithTimeout(m.ctx, switchLimit)
 	defer cancel()
 	_ = conn.SetDeadline(m.ctx.Now().Add(switchLimit))
-	m.log.Info("the standby is taking over; no site is served until it has finished", "node", to.Name)
+	m.log.Info("the standby is taking over; sites are unavailable until it has finished", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
 	err := m.tryLogged(ctx, "the standby has not taken over; this manager keeps serving", func(ctx context.Context) error {
@@ -293,7 +293,7 @@ func (m *managerDaemon) checkIdle(ctx context.Context) error {
 		}
 		for _, s := range sessions {
 			if s.Active > 0 {
-				return fmt.Errorf("%s has connections", s.Key)
+				return fmt.Errorf("%s still has open connections", s.Key)
 			}
 		}
 	}

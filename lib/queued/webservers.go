@@ -21,7 +21,7 @@ func (d *daemonBase) watchPHP(ctx context.Context) error {
 		}
 		return phpEvery
 	}
-	return d.repeat(ctx, "cannot run the sites whose PHP version was removed", pause, func(ctx context.Context) error {
+	return d.repeat(ctx, "cannot switch sites whose PHP version was removed to another version", pause, func(ctx context.Context) error {
 		sites, err := d.limiter().ReplacePHP(ctx)
 		if err == nil && sites > 0 {
 			d.log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)

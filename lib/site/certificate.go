@@ -148,7 +148,7 @@ func warnings(chain, file []*x509.Certificate, now time.Time) (list []string) {
 		}
 	}
 	if !selfSigned(last) && len(chain) == 1 {
-		list = append(list, fmt.Sprintf("the certificate of the issuer, %s, is not in the file: clients that do not have it will reject the site", nameOf(last.Issuer)))
+		list = append(list, fmt.Sprintf("the file does not include the certificate of the issuer, %s: clients that do not have it will reject the site", nameOf(last.Issuer)))
 	}
 	for _, c := range file {
 		same := func(used *x509.Certificate) bool { // or another certificate of the same authority
@@ -183,7 +183,7 @@ func selfSigned(c *x509.Certificate) bool {
 func checkStrength(c *x509.Certificate) error {
 	bad := func(format string, args ...any) error {
 		return fault.Hint(fault.New(fault.Usage, "the certificate for %s "+format, append([]any{nameOf(c.Subject)}, args...)...),
-			"web servers and browsers reject it: get a new certificate with a new key")
+			"web servers and browsers would reject it; get a new certificate with a new key")
 	}
 	const leastRSA = 2048 // bits, at OpenSSL's default security level 2: SSL_CTX_set_security_level(3)
 	switch key := c.PublicKey.(type) {
@@ -257,11 +257,11 @@ func covers(leaf *x509.Certificate, names []string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	has := "no name at all"
+	has := "no names"
 	if len(leaf.DNSNames) > 0 {
 		has = Few(leaf.DNSNames)
 	} else if name := leaf.Subject.CommonName; name != "" {
-		has = "no name: browsers ignore " + name + " in its subject and require a subjectAltName"
+		has = "no names: browsers ignore " + name + " in its subject and require a subjectAltName"
 	}
 	return fault.Hint(fault.New(fault.Usage, "the certificate is not valid for %s", Few(missing)), "it is valid for %s", has)
 }
@@ -317,7 +317,7 @@ func readPEM[T any](data []byte, want string, parse func(b *pem.Block) (item T, 
 	if list != nil {
 		return list, nil
 	}
-	err = fault.New(fault.Usage, "the file contains no %s, only: %s", want, Few(others))
+	err = fault.New(fault.Usage, "the file contains no %s, only the following: %s", want, Few(others))
 	switch others[0] {
 	case "PKCS7", "CMS":
 		err = fault.Hint(err, "openssl pkcs7 -print_certs -in FILE -out FILE.pem")

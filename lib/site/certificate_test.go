@@ -134,10 +134,10 @@ func TestParsePair(t *testing.T) {
 	}
 
 	for want, cert := range map[string][]byte{
-		"the certificate of the issuer, Middle, is not in the file": own.cert,
-		"the certificate for Root was omitted":                      join(own.cert, root.cert),
-		"the certificate for example.net was omitted":               join(own.cert, middle.cert, other.cert),
-		"expires soon, on 2026-11-25":                               issue(t, nil, own.private, "example.org", func(c *x509.Certificate) { c.NotAfter = today().Add(30 * time.Hour) }).cert,
+		"the file does not include the certificate of the issuer, Middle": own.cert,
+		"the certificate for Root was omitted":                            join(own.cert, root.cert),
+		"the certificate for example.net was omitted":                     join(own.cert, middle.cert, other.cert),
+		"expires soon, on 2026-11-25":                                     issue(t, nil, own.private, "example.org", func(c *x509.Certificate) { c.NotAfter = today().Add(30 * time.Hour) }).cert,
 		"chain certificate for Old has expired": func() []byte {
 			old := issue(t, nil, curve(t, elliptic.P256()), "Old", func(c *x509.Certificate) { c.NotAfter = today().Add(-time.Hour) })
 			return join(issue(t, old, own.private, "example.org", nil).cert, old.cert)
@@ -209,9 +209,9 @@ func TestBadPairs(t *testing.T) {
 		{own.cert, []byte("no key"), "the file contains no private key"},
 		{[]byte("no"), own.key, "the file contains no certificate"},
 		{nil, own.key, "the file contains no certificate"},
-		{own.key, own.cert, "the file contains no certificate, only: PRIVATE KEY"},
-		{block("CERTIFICATE REQUEST"), own.key, "the file contains no certificate, only: CERTIFICATE REQUEST"},
-		{block("PKCS7"), own.key, "the file contains no certificate, only: PKCS7"},
+		{own.key, own.cert, "the file contains no certificate, only the following: PRIVATE KEY"},
+		{block("CERTIFICATE REQUEST"), own.key, "the file contains no certificate, only the following: CERTIFICATE REQUEST"},
+		{block("PKCS7"), own.key, "the file contains no certificate, only the following: PKCS7"},
 		{block("CERTIFICATE"), own.key, "certificate 1 in the file cannot be read"},
 		{own.cert[:len(own.cert)/2], own.key, "the file is damaged: 1 of its 1 blocks"},
 		{own.Raw, own.key, "is a certificate in DER, not PEM"},

@@ -66,7 +66,7 @@ func why(name string) string {
 	if i := strings.IndexFunc(name, func(r rune) bool {
 		return r < 0x80 && !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-' && r != '.'
 	}); i >= 0 {
-		return fmt.Sprintf("%q is not allowed in it", name[i])
+		return fmt.Sprintf("it must not contain %q", name[i])
 	}
 	if len(name) > 253 && isASCII(name) {
 		return "it is longer than 253 characters"

@@ -147,7 +147,7 @@ func (s *Site) SetPHP(settings []string) error {
 		}
 		// A size below 1 MiB without a unit probably lacks its M.
 		if phpSettings()[name] == phpSizes && !unset && strings.Trim(value, "0123456789") == "" && phpSize(value) < 1<<20 {
-			return fault.New(fault.Usage, "PHP setting %[1]s is %[2]s bytes; for megabytes: %[1]sM", setting, value)
+			return fault.New(fault.Usage, "PHP setting %[1]s is only %[2]s bytes; if you meant megabytes, use %[1]sM", setting, value)
 		}
 		list = slices.DeleteFunc(list, func(old string) bool { return strings.HasPrefix(old, name+"=") })
 		if !unset {

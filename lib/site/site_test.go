@@ -36,17 +36,17 @@ func TestNotADomain(t *testing.T) {
 		"192.0.2.1":                          "an IP address",
 		"2001:db8::1":                        "an IP address",
 		"example.42":                         "its last label is a number",
-		"http://example.org":                 `':' is not allowed in it`,
-		"exam ple.org":                       `' ' is not allowed in it`,
-		"*.example.org":                      `'*' is not allowed in it`,
-		"_dmarc.example.org":                 `'_' is not allowed in it`,
+		"http://example.org":                 `it must not contain ':'`,
+		"exam ple.org":                       `it must not contain ' '`,
+		"*.example.org":                      `it must not contain '*'`,
+		"_dmarc.example.org":                 `it must not contain '_'`,
 		"example..org":                       "a label is empty",
 		"-a.org":                             "begins or ends with a hyphen",
 		"a-.org":                             "begins or ends with a hyphen",
 		strings.Repeat("a", 64) + ".org":     "longer than 63",
 		strings.Repeat("abcdefg.", 33) + "x": "longer than 253",
 		"xn--zzzzzzzzzz999.org":              "internationalised",
-		"a\x00b.org":                         `'\x00' is not allowed in it`,
+		"a\x00b.org":                         `it must not contain '\x00'`,
 	} {
 		got, err := ParseDomain(text)
 		if err == nil || !strings.Contains(err.Error(), want) || fault.CodeOf(err) != fault.Usage || fault.HintOf(err) == "" {

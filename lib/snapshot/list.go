@@ -55,7 +55,7 @@ func Until(list []Snapshot, at time.Time) ([]Snapshot, error) {
 	until := slices.DeleteFunc(slices.Clone(list), func(s Snapshot) bool { return !at.IsZero() && s.Time.After(at) })
 	if len(until) == 0 {
 		oldest := slices.MinFunc(list, func(a, b Snapshot) int { return a.Time.Compare(b.Time) }).Time.Local().Format(time.DateTime)
-		return nil, fault.Hint(fault.New(fault.Failed, "there is no snapshot before %s: the oldest is from %s", at.Local().Format(time.DateTime), oldest), "to use that one: --at '%s'", oldest)
+		return nil, fault.Hint(fault.New(fault.Failed, "there is no snapshot before %s: the oldest is from %s", at.Local().Format(time.DateTime), oldest), "to use the oldest one: --at '%s'", oldest)
 	}
 	return until, nil
 }

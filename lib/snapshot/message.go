@@ -71,18 +71,18 @@ func (r *Repository) explain(cause error, text string) error {
 		_, who, _ := strings.Cut(text, "already locked")
 		who, _, _ = strings.Cut(strings.TrimPrefix(who, " exclusively"), "\n")
 		f.error = fault.Hint(fault.New(fault.Busy, "repository %s %w%s", r.Location, errLocked, who),
-			"try again when that process has finished; if its server is gone: %s", r.ByHand("unlock --remove-all"))
+			"try again when that process has finished; if its server no longer exists, remove the lock: %s", r.ByHand("unlock --remove-all"))
 	case strings.Contains(text, "wrong password") && r.caKey == "":
 		f.error = fault.Hint(fault.New(fault.Failed, "the recovery key %w repository %s", errWrongPassword, r.Location),
-			"check that both belong to the same cluster\nif only an older iwx has written to the repository, restore from a backup file instead: iwx-backup(7)")
+			"check that the key and the repository belong to the same cluster\nif only an older iwx has written to the repository, restore from a backup file instead; see iwx-backup(7)")
 	case strings.Contains(text, "wrong password"):
 		f.error = fault.Hint(fault.New(fault.Failed, "this cluster's key %w repository %s", errWrongPassword, r.Location),
-			"it belongs to someone else; choose another location in backup.repository: iwx.toml(5)")
+			"it belongs to someone else; set backup.repository in iwx.toml(5) to another location")
 	case containsAny(text, "repository does not exist", "Is there a repository") && containsAny(text, "no such file", "not exist", "404"):
 		f.error = fault.Hint(fault.New(fault.Failed, "there is no repository at %s", r.Location), "check the location, and that its disk is mounted")
 	case saysFull(text):
 		f.error = fault.Hint(fault.New(fault.Failed, "repository %s %w", r.Location, ErrFull),
-			"free up or add space, or lower backup.keep_daily and backup.keep_weekly in iwx.toml(5); then: iwx-site snapshot")
+			"free up or add space, or lower backup.keep_daily and backup.keep_weekly in iwx.toml(5); then run: iwx-site snapshot")
 	case saysDenied(text):
 		f.error = fault.Hint(fault.New(fault.Failed, "repository %s %w: %s", r.Location, errDenied, text[strings.LastIndex(text, "\n")+1:]),
 			"check that it is writable; if it is append-only, set backup.append_only = true in iwx.toml(5)")

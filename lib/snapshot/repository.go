@@ -53,7 +53,7 @@ func Open(ctx context.Context, server *local.Server) (*Repository, error) {
 	settings := server.Config.Backup
 	if settings.Repository == "" {
 		return nil, fault.Hint(fault.New(fault.Failed, "there are no snapshots: backup.repository is not set in %s", server.Paths.Config),
-			"set it to a location outside this server: iwx-backup(7)")
+			"set it to a location outside this server; see iwx-backup(7)")
 	}
 	r := &Repository{
 		location: settings.Repository, settings: settings, root: filepath.Join("/", server.Root), cluster: server.Identity.ClusterName,
@@ -134,7 +134,7 @@ func (r *Repository) readLogin(ctx context.Context, file string) error {
 			r.location = value
 		case value != r.settings.Repository:
 			return fault.Hint(fault.New(fault.Usage, "%s sets RESTIC_REPOSITORY to %s, but the repository is %s", file, Redact(value), r.Location),
-				"remove that line, and set backup.repository to the repository that holds your snapshots: iwx.toml(5)")
+				"remove that line, and set backup.repository in iwx.toml(5) to the repository that holds your snapshots")
 		}
 	}
 	return nil

@@ -65,7 +65,7 @@ func (r *Repository) run(parent context.Context, c call) error {
 	out, pipe := io.Pipe()
 	cmd.Stdout, cmd.Stderr = pipe, m
 	if err := cmd.Start(); errors.Is(err, exec.ErrNotFound) {
-		return fault.Hint(fault.New(fault.Failed, "restic(1), which stores the snapshots, is not installed"), "apt-get install restic; or from EPEL: dnf install restic")
+		return fault.Hint(fault.New(fault.Failed, "restic(1), which stores the snapshots, is not installed"), "install it: apt-get install restic, or dnf install restic (from EPEL)")
 	} else if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func (t *tx) checkRecovered(action string) error {
 		have = fmt.Sprintf("%d nodes (%s) have", total, strings.Join(names, ", "))
 	}
 	return fault.Hint(fault.New(fault.Busy, "cannot %s yet: %s not connected since this manager was restored, and may have entries that it lost; new entries would replace them", action, have),
-		"wait for the nodes, then: iwx-queue recover\nor discard any entries on %[1]s: iwx-queue accept %[1]s\nor, if it is gone for good: iwx-node delete %[1]s", n.Name)
+		"wait for the nodes, then run: iwx-queue recover\nor discard any entries on %[1]s: iwx-queue accept %[1]s\nor, if it is gone for good: iwx-node delete %[1]s", n.Name)
 }
 
 // SaveSyncState records how a node's position relates to this log, and what its version of iwx can do.

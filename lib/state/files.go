@@ -92,13 +92,13 @@ func (s *Store) Check() error {
 		case id == s.files[i]:
 		case i == 0 && how == "removed":
 			return fault.Hint(fault.New(fault.Failed, "%s was removed while in use; iwx has stopped writing", name),
-				"put the file back; a daemon that has it open saves a copy as %[1]s.lost-TIME when it exits\nor, on the manager: iwx-cluster-setup restore BACKUP\non a node: iwx-cluster-setup node, with a token from iwx-node add NAME --rejoin", name)
+				"put the file back; a daemon that has it open saves a copy as %[1]s.lost-TIME when it exits\nor, if this is the manager, restore it: iwx-cluster-setup restore BACKUP\nif it is a node, run iwx-cluster-setup node with a token from iwx-node add NAME --rejoin", name)
 		case i == 0:
 			return fault.Hint(fault.New(fault.Failed, "%s was replaced by another file while in use; iwx has stopped writing", name),
 				"if the new file is the right one, switch to it: systemctl restart iwx-queued iwx-lb\na daemon that has the old one open saves a copy as %s.lost-TIME when it exits", name)
 		default:
 			return fault.Hint(fault.New(fault.Failed, "%s was %s while in use; iwx has stopped writing", name, how),
-				"the processes that have it open save its contents when they exit: systemctl restart iwx-queued iwx-lb\nthen try again")
+				"restart the daemons, which save its contents when they exit: systemctl restart iwx-queued iwx-lb\nthen try again")
 		}
 	}
 	return nil

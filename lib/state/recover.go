@@ -181,13 +181,13 @@ func (r *recovery) check() error {
 		return err
 	}
 	if added > 0 {
-		return fault.Hint(fault.New(fault.Failed, "cannot recover: records added since the restore: %d; the lost ones would have to come before them", added),
-			"queue the lost entries that you still need again, and discard the rest: iwx-queue accept")
+		return fault.Hint(fault.New(fault.Failed, "cannot recover: records were added after the restore: %d; the lost ones would have to come before them", added),
+			"requeue the lost entries that you still need, and discard the rest: iwx-queue accept")
 	}
 	for i := range r.nodes {
 		if n := &r.nodes[i]; n.Start > r.first {
 			return fault.Hint(fault.New(fault.Failed, "cannot recover: node %s joined after the restore, and the lost entries would be replayed on it", n.Name),
-				"delete the node, recover, then join it again: iwx-node delete %s", n.Name)
+				"delete the node, recover, and then let it join again: iwx-node delete %s", n.Name)
 		}
 	}
 	return nil
@@ -327,7 +327,7 @@ func (r *recovery) cancelLost() error {
 			return err
 		}
 		targets.Rolling = 0
-		void := queue.Void{Seq: seq, Disposition: queue.Cancelled, Who: r.who, Reason: "its text was lost with the manager", At: r.at}
+		void := queue.Void{Seq: seq, Disposition: queue.Cancelled, Who: r.who, Reason: "its contents were lost with the manager", At: r.at}
 		if _, err := r.append([]Draft{{Kind: queue.KindVoid, Targets: targets, Body: void.Encode()}}); err != nil {
 			return err
 		}
@@ -381,7 +381,7 @@ func (s *Store) Accept(ctx context.Context, ids []string, at int64, who string) 
 			nodesEpoch = max(nodesEpoch, nodes[i].Tail.Last.Epoch)
 		}
 		if nodesEpoch >= epoch {
-			if _, err := t.raiseEpoch(nodesEpoch, "entries that nodes had beyond this log were given up by "+who, at); err != nil {
+			if _, err := t.raiseEpoch(nodesEpoch, "newer entries on the nodes were discarded by "+who, at); err != nil {
 				return err
 			}
 		}

@@ -155,7 +155,7 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 	}
 	if target, err := os.Readlink(path); err == nil {
 		return nil, fault.Hint(fault.New(fault.Failed, "%s is a symbolic link to %s, but must be a regular file", path, target),
-			"stop iwx-queued and iwx-lb, then move the file there, along with any -wal file\nto keep it on another disk, mount or link its directory instead")
+			"stop iwx-queued and iwx-lb, then replace the link with the file and its -wal file, if any\nto keep it on another disk, mount or link its directory instead")
 	}
 	// For the migration, SQLite opens the files. Record which they are, unless the database was
 	// replaced meanwhile.
@@ -409,7 +409,7 @@ func (s *Store) explained(err error, full string) error {
 			"free up space: df %s", filepath.Dir(s.path))
 	case sqliteCorrupt, sqliteNotADB:
 		return fault.Hint(fault.New(fault.Failed, "%s is damaged: %w", s.path, err),
-			"move it aside: mv %[1]s %[1]s.damaged\nthen, on the manager: iwx-cluster-setup restore BACKUP\nor, on a node: iwx-cluster-setup node, with a token from iwx-node add NAME --rejoin, which lists the entries that the node will not replay", s.path)
+			"move it aside: mv %[1]s %[1]s.damaged\nthen, if this is the manager, restore it: iwx-cluster-setup restore BACKUP\nif it is a node, run iwx-cluster-setup node with a token from iwx-node add NAME --rejoin, which lists the entries that the node will not replay", s.path)
 	case sqliteIOErr:
 		return fault.Hint(fault.New(fault.Failed, "cannot read or write %s: %w", s.path, err),
 			"check for a failing disk or an exhausted quota: dmesg | tail; df %s", filepath.Dir(s.path))

@@ -55,7 +55,7 @@ func TestBackupRefused(t *testing.T) {
 	web1 := l.join("web1")
 	var got bytes.Buffer
 	for _, bad := range []string{"nothing", "../state.db", strings.Replace(name, "shop", "else", 1)} {
-		refused(t, web1.Backup(t.Context(), bad, &got), cluster.RefusedMalformed, `the manager has no backup "`+bad+`"`)
+		refused(t, web1.Backup(t.Context(), bad, &got), cluster.RefusedMalformed, `the manager has no backup named "`+bad+`"`)
 	}
 	status, _ := send(t, raw(t, nil), http.MethodGet, l.url(cluster.PathBackup+name), nil)
 	if status != http.StatusForbidden {

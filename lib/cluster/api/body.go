@@ -53,7 +53,7 @@ const maxParsed = 4
 func (c *call) readBody() ([]byte, error) {
 	body, err := io.ReadAll(c.Body)
 	if errors.Is(err, os.ErrDeadlineExceeded) && c.node != "" {
-		return nil, cluster.Refuse(cluster.RefusedFailed, "", "the request did not arrive: no progress within %s", progressWait)
+		return nil, cluster.Refuse(cluster.RefusedFailed, "", "timed out reading the request: no progress within %s", progressWait)
 	}
 	if err != nil {
 		return nil, unreadable(err)

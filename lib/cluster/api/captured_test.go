@@ -187,7 +187,7 @@ func TestCapturedAPIActsAsNode(t *testing.T) {
 	web1, web2 := l.join("web1"), l.join("web2")
 	for _, m := range []*member{web1, web2} {
 		err := l.Leave(t.Context(), m.answer.NodeID, m.cert.Leaf, &cluster.LeaveRequest{})
-		refused(t, err, cluster.RefusedCert, "cannot verify that the request comes from node "+m.answer.Name+": the request is not signed by the key of the node's certificate")
+		refused(t, err, cluster.RefusedCert, "cannot verify that the request comes from node "+m.answer.Name+": the request is not signed with the key in the node's certificate")
 		_, err = m.poll(t.Context(), cluster.Position{}, 0)
 		must(t, err)
 	}
@@ -282,7 +282,7 @@ func TestCapturedAPIJoins(t *testing.T) {
 		_, err = l.Join(t.Context(), remote, &cluster.JoinRequest{TokenID: req.TokenID, Signed: cluster.Signed{Text: string(text), Signature: req.Signature}})
 		refused(t, err, cluster.RefusedToken, "incorrect secret for token "+req.TokenID)
 		_, err = l.Join(t.Context(), addr(8), req)
-		refused(t, err, cluster.RefusedChecks, "the server connects from 127.0.0.8, which is not one of its addresses")
+		refused(t, err, cluster.RefusedChecks, "the server is connecting from 127.0.0.8, which is not one of its own addresses")
 		return l.Join(t.Context(), remote, req)
 	}
 	if a, err := ask(); err != nil || a.Signature == nil || string(a.LogKey) != string(l.Identity.LogKey) {

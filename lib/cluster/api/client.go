@@ -298,7 +298,7 @@ func (c *Client) call(ctx context.Context, wait time.Duration, method, path stri
 		answer = &struct{}{} // the caller needs none
 	}
 	if err := json.NewDecoder(limited).Decode(answer); err != nil {
-		return c.unreachableError(response.Request.Context(), fmt.Errorf("its answer: %w", err))
+		return c.unreachableError(response.Request.Context(), fmt.Errorf("cannot read its response: %w", err))
 	}
 	return nil
 }
@@ -367,7 +367,7 @@ func (c *Client) sendOnce(ctx context.Context, wait time.Duration, method, path 
 		defer response.Body.Close()
 		refusal := &cluster.Refusal{}
 		if err := json.NewDecoder(io.LimitReader(response.Body, maxAnswer)).Decode(refusal); err != nil || refusal.Reason == "" {
-			return nil, fault.New(fault.Busy, "the server at %s is not an iwx manager: it answered %s", c.addresses.String(), response.Status)
+			return nil, fault.New(fault.Busy, "the server at %s is not an iwx manager: it responded with %s", c.addresses.String(), response.Status)
 		}
 		return nil, fault.Hint(refusal, "%s", refusal.Hint)
 	}
@@ -393,7 +393,7 @@ func (c *Client) unreachableError(ctx context.Context, err error) error {
 	case errors.As(err, &notTLS):
 		err = errors.New("the server does not speak TLS")
 	case errors.As(err, &netErr) && netErr.Timeout():
-		err = errors.New("no answer in time")
+		err = errors.New("timed out waiting for a response")
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		err = errors.New("it closed the connection")
 	case errors.As(err, &opErr):
@@ -403,7 +403,7 @@ func (c *Client) unreachableError(ctx context.Context, err error) error {
 	}
 	return fault.Hint(
 		fault.New(fault.Busy, "cannot reach the manager at %s: %w", c.addresses.String(), err),
-		"on the manager: systemctl status iwx-queued; from here: ping %s", c.addresses.all()[0].Addr())
+		"check the daemon on the manager: systemctl status iwx-queued; check the network from here: ping %s", c.addresses.all()[0].Addr())
 }
 
 // addressWait limits the connection to one address of several.

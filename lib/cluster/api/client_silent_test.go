@@ -34,10 +34,10 @@ func TestSilentManager(t *testing.T) {
 		after time.Duration
 		want  string
 	}{
-		{"no handshake", func(_ *testing.T, w *wire, _ *pki.Credentials) { hold(<-w.conns, w) }, report, 5 * time.Second, "no answer in time"},
-		{"no answer", mute(""), report, 20 * time.Second, "no answer in time"},
-		{"no answer to a poll", mute(""), poll, 75 * time.Second, "no answer in time"},
-		{"half an answer", mute("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{"), poll, 30 * time.Second, "no answer in time"},
+		{"no handshake", func(_ *testing.T, w *wire, _ *pki.Credentials) { hold(<-w.conns, w) }, report, 5 * time.Second, "timed out waiting for a response"},
+		{"no answer", mute(""), report, 20 * time.Second, "timed out waiting for a response"},
+		{"no answer to a poll", mute(""), poll, 75 * time.Second, "timed out waiting for a response"},
+		{"half an answer", mute("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{"), poll, 30 * time.Second, "timed out waiting for a response"},
 		{"closed", hangUp(""), report, 0, "it closed the connection"},
 		{"closed in mid-answer", hangUp("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{"), poll, 0, "it closed the connection"},
 	} {
@@ -58,7 +58,7 @@ func TestSilentManager(t *testing.T) {
 				if want := "cannot reach the manager at 192.0.2.1:2480: " + tt.want; err == nil || err.Error() != want {
 					t.Errorf("got %v, want %s", err, want)
 				}
-				if fault.CodeOf(err) != fault.Busy || fault.HintOf(err) != "on the manager: systemctl status iwx-queued; from here: ping 192.0.2.1" {
+				if fault.CodeOf(err) != fault.Busy || fault.HintOf(err) != "check the daemon on the manager: systemctl status iwx-queued; check the network from here: ping 192.0.2.1" {
 					t.Errorf("exit code %d, hint %s", fault.CodeOf(err), fault.HintOf(err))
 				}
 			})

@@ -70,7 +70,7 @@ func TestBlackHole(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	_, err = l.impostor(stuck.Addr().String(), &pki.Credentials{}).Hello(ctx)
-	if err == nil || err.Error() != "cannot reach the manager at "+stuck.Addr().String()+": no answer in time" {
+	if err == nil || err.Error() != "cannot reach the manager at "+stuck.Addr().String()+": timed out waiting for a response" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -92,16 +92,16 @@ func TestNotAManager(t *testing.T) {
 		want     string // AT is replaced by the address
 		hint     string
 	}{
-		{"HTTP", plain.Listener.Addr().String(), "cannot reach the manager at AT: http: server gave HTTP response to HTTPS client", "on the manager: systemctl status iwx-queued"},
-		{"a mail server", greeting(t, "220 mail.example ESMTP\r\n"), "cannot reach the manager at AT: the server does not speak TLS", "on the manager: systemctl status iwx-queued"},
-		{"another cluster's", other.at.String(), "the server at AT: tls: failed to verify certificate: x509: certificate is valid for manager." + other.ca.ClusterID() + ", not manager." + l.ca.ClusterID(), "the server at this address is not the manager of this cluster; iwx-cluster-setup status"},
-		{"its twin's", l.twin(), "the server at AT: tls: failed to verify certificate: x509: certificate signed by unknown authority", "the server at this address is not the manager of this cluster; iwx-cluster-setup status"},
-		{"a web server", page(404, "<html>not found"), "the server at AT is not an iwx manager: it answered 404 Not Found", ""},
-		{"its empty refusal", page(500, ""), "the server at AT is not an iwx manager: it answered 500 Internal Server Error", ""},
-		{"a refusal without a reason", page(403, "{}"), "the server at AT is not an iwx manager: it answered 403 Forbidden", ""},
-		{"a redirect", l.answering(http.RedirectHandler("https://192.0.2.1/", http.StatusFound).ServeHTTP), "the server at AT is not an iwx manager: it answered 302 Found", ""},
-		{"rubbish", page(200, "<html>"), "cannot reach the manager at AT: its answer: invalid character '<' looking for beginning of value", "on the manager: systemctl status iwx-queued"},
-		{"nothing", page(200, ""), "cannot reach the manager at AT: it closed the connection", "on the manager: systemctl status iwx-queued"},
+		{"HTTP", plain.Listener.Addr().String(), "cannot reach the manager at AT: http: server gave HTTP response to HTTPS client", "check the daemon on the manager: systemctl status iwx-queued"},
+		{"a mail server", greeting(t, "220 mail.example ESMTP\r\n"), "cannot reach the manager at AT: the server does not speak TLS", "check the daemon on the manager: systemctl status iwx-queued"},
+		{"another cluster's", other.at.String(), "the server at AT: tls: failed to verify certificate: x509: certificate is valid for manager." + other.ca.ClusterID() + ", not manager." + l.ca.ClusterID(), "the server at this address is not the manager of this cluster; see iwx-cluster-setup status"},
+		{"its twin's", l.twin(), "the server at AT: tls: failed to verify certificate: x509: certificate signed by unknown authority", "the server at this address is not the manager of this cluster; see iwx-cluster-setup status"},
+		{"a web server", page(404, "<html>not found"), "the server at AT is not an iwx manager: it responded with 404 Not Found", ""},
+		{"its empty refusal", page(500, ""), "the server at AT is not an iwx manager: it responded with 500 Internal Server Error", ""},
+		{"a refusal without a reason", page(403, "{}"), "the server at AT is not an iwx manager: it responded with 403 Forbidden", ""},
+		{"a redirect", l.answering(http.RedirectHandler("https://192.0.2.1/", http.StatusFound).ServeHTTP), "the server at AT is not an iwx manager: it responded with 302 Found", ""},
+		{"rubbish", page(200, "<html>"), "cannot reach the manager at AT: cannot read its response: invalid character '<' looking for beginning of value", "check the daemon on the manager: systemctl status iwx-queued"},
+		{"nothing", page(200, ""), "cannot reach the manager at AT: it closed the connection", "check the daemon on the manager: systemctl status iwx-queued"},
 	} {
 		_, err := l.impostor(tt.at, &pki.Credentials{}).Hello(t.Context())
 		want := strings.ReplaceAll(tt.want, "AT", tt.at)

@@ -91,7 +91,7 @@ func (f *Front) apply(s apiSettings, sockets []*os.File, fail func(error)) error
 		if !slices.Contains(s.Listen, addr) {
 			end()
 			delete(f.open, addr)
-			f.Log.Info("no longer serving at an address", "address", addr)
+			f.Log.Info("stopped listening on an address", "address", addr)
 		}
 	}
 	for i, addr := range s.Listen[:min(len(s.Listen), len(sockets))] {
@@ -114,7 +114,7 @@ func (f *Front) listen(addr netip.AddrPort, socket *os.File, fail func(error)) e
 	if err != nil {
 		return err
 	}
-	f.Log.Info("serving at an address", "address", addr)
+	f.Log.Info("listening on an address", "address", addr)
 	ctx, end := context.WithCancel(context.Background())
 	f.open[addr] = end
 	f.served.Go(func() {

@@ -136,7 +136,7 @@ func (l *link) readHead(into any) (body int, err error) {
 	}
 	head := binary.BigEndian.Uint32(lengths[:])
 	if head > maxHead {
-		return 0, fmt.Errorf("message header of %d bytes", head)
+		return 0, fmt.Errorf("invalid message header size: %d bytes", head)
 	}
 	text := make([]byte, head)
 	if _, err := io.ReadFull(l.in, text); err != nil {
@@ -156,7 +156,7 @@ func (l *link) readBody(length int) ([]byte, error) {
 // its last byte.
 func (l *link) takeFiles(n int) ([]*os.File, error) {
 	if n > len(l.files) {
-		return nil, fmt.Errorf("a message has %d of %d files", len(l.files), n)
+		return nil, fmt.Errorf("a message arrived with only %d of its %d files", len(l.files), n)
 	}
 	files := l.files[:n:n]
 	l.files = l.files[n:]

@@ -198,7 +198,7 @@ func verify(v *pki.Verifier, ca *x509.Certificate, der []byte, now time.Time) (p
 	if err == nil {
 		return m, nil
 	}
-	hint := cmp.Or(fault.HintOf(err), "this server's certificate is not for this cluster: iwx-cluster-setup status")
+	hint := cmp.Or(fault.HintOf(err), "this server's certificate does not belong to this cluster; see iwx-cluster-setup status")
 	return m, cluster.Refuse(cluster.RefusedCert, hint, "%v", err)
 }
 

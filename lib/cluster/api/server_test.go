@@ -84,7 +84,7 @@ func TestCertificates(t *testing.T) {
 	must(t, err)
 	old := time.Now().Add(-91 * 24 * time.Hour)
 	stamp := func(at time.Time) string { return at.UTC().Format(time.RFC3339) }
-	const notOurs = "this server's certificate is not for this cluster: iwx-cluster-setup status"
+	const notOurs = "this server's certificate does not belong to this cluster; see iwx-cluster-setup status"
 	for _, tt := range []struct {
 		name, message, hint string
 		cert                *tls.Certificate
@@ -94,7 +94,7 @@ func TestCertificates(t *testing.T) {
 		{"other cluster", "certificate belongs to another cluster, " + other.ClusterID(), notOurs, node(t, other, id, time.Now())},
 		{"the manager's", "certificate is not a node certificate", notOurs, managers(t, l.ca)},
 		{"expired", "certificate expired at " + stamp(old.Add(pki.LeafLife)),
-			"rejoin, which keeps the node's position in the queue: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node",
+			"rejoin the node (it keeps its position in the queue): on the manager, run iwx-node add NAME --rejoin, then run iwx-cluster-setup node here",
 			node(t, l.ca, id, old)},
 	} {
 		client := raw(t, tt.cert)
@@ -182,7 +182,7 @@ func TestDeletion(t *testing.T) {
 	}
 	_, err := m.Hello(t.Context())
 	r := refused(t, err, cluster.RefusedDeleted, want)
-	if r.Hint != "make this an independent server again: iwx-cluster-setup reset" {
+	if r.Hint != "make this a standalone server again: iwx-cluster-setup reset" {
 		t.Errorf("hint: %s", r.Hint)
 	}
 }
@@ -481,7 +481,7 @@ func TestJoinRefused(t *testing.T) {
 	req := &cluster.JoinRequest{TokenID: token.ID.String(), Secret: token.Secret[:], Facts: ours, Version: "0.1.0",
 		Time: time.Now().UnixMilli(), CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	_, err = stranger.Join(t.Context(), req)
-	r := refused(t, err, cluster.RefusedChecks, "the manager does not accept this server as web1")
+	r := refused(t, err, cluster.RefusedChecks, "the manager refused to admit this server as web1")
 	if len(r.Checks) != 8 {
 		t.Errorf("checks: %+v", r.Checks)
 	}

@@ -144,7 +144,7 @@ func parseIdentity(text string) (*age.X25519Identity, error) {
 	case err != nil:
 		err = fault.New(fault.Usage, "the recovery key contains a typo: its checksum is wrong")
 	}
-	return id, fault.Hint(err, "compare each character with your copy")
+	return id, fault.Hint(err, "check it character by character against your copy")
 }
 
 // CheckKey returns an error if text cannot be a recovery key. The error never
@@ -172,11 +172,11 @@ var (
 // check fails with ErrNewer for a manifest of a newer format, and with ErrDamaged for an invalid one.
 func (m *Manifest) check() error {
 	if m.Format > FormatVersion {
-		err := fmt.Errorf("%w: %d; this iwx supports %d", ErrNewer, m.Format, FormatVersion)
+		err := fmt.Errorf("%w: format %d; this version of iwx supports %d", ErrNewer, m.Format, FormatVersion)
 		return fault.Hint(err, "install iwx %.40s or newer", m.Version)
 	}
 	if m.Format < 1 || len(m.Files) > maxFiles {
-		return fmt.Errorf("%w: manifest of format %d with %d files", ErrDamaged, m.Format, len(m.Files))
+		return fmt.Errorf("%w: invalid manifest (format %d, %d files)", ErrDamaged, m.Format, len(m.Files))
 	}
 	seen := map[string]bool{manifestName: true}
 	for _, e := range m.Files {

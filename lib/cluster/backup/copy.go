@@ -155,10 +155,10 @@ func (c Copier) copy(ctx context.Context, want Copy) error {
 		return err
 	}
 	if got.left != 0 {
-		return fmt.Errorf("%s: the manager sent %d bytes of %d", want.File, want.Size-got.left, want.Size)
+		return fmt.Errorf("%s: the manager sent only %d of %d bytes", want.File, want.Size-got.left, want.Size)
 	}
 	if sum := hex.EncodeToString(hash.Sum(nil)); sum != want.SHA256 {
-		return fmt.Errorf("%s: the file from the manager has SHA-256 %s, but the profile says %s", want.File, sum, want.SHA256)
+		return fmt.Errorf("%s: the file from the manager has SHA-256 %s, but the profile expects %s", want.File, sum, want.SHA256)
 	}
 	return f.Commit()
 }

@@ -114,9 +114,9 @@ func TestCopyFails(t *testing.T) {
 		err        error
 		want       string
 	}{
-		{"cut off", "what is", nil, "the manager sent 7 bytes of 14"},
+		{"cut off", "what is", nil, "the manager sent only 7 of 14 bytes"},
 		{"the network", "what", errors.New("the manager cannot be reached"), "cannot be reached"},
-		{"changed", "what is SEALED", nil, "but the profile says"},
+		{"changed", "what is SEALED", nil, "but the profile expects"},
 		{"too long", "what is sealed, and more", nil, "sent more data than"},
 	}
 	for _, tt := range tests {

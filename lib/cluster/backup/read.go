@@ -183,14 +183,14 @@ func extract(in *input, id age.Identity, dir string) (Manifest, error) {
 		}
 	}
 	if _, err := archive.Next(); err == nil {
-		return m, fmt.Errorf("%w: more files than the manifest lists", ErrDamaged)
+		return m, fmt.Errorf("%w: it has more files than the manifest lists", ErrDamaged)
 	} else if err != io.EOF {
 		return m, err
 	}
 	// Read to the end of the age file: only the last chunk proves that none is missing.
 	n, err := io.Copy(io.Discard, plain)
 	if err == nil && n > 0 {
-		err = fmt.Errorf("%w: %d bytes after the archive", ErrDamaged, n)
+		err = fmt.Errorf("%w: %d unexpected bytes after the end of the archive", ErrDamaged, n)
 	}
 	return m, err
 }

@@ -95,7 +95,7 @@ func compareSegment(manager ManagerInfo, node host.Facts) preflight.Check {
 	const name = preflight.NameSegment
 	quorum, found := manager.Facts.Find(manager.QuorumIP)
 	if !found {
-		return fail(name, "on the manager: ip -brief address", "the quorum IP %s is not on any of the manager's interfaces", manager.QuorumIP)
+		return fail(name, "list the manager's addresses by running there: ip -brief address", "the quorum IP %s is not on any of the manager's interfaces", manager.QuorumIP)
 	}
 	network := quorum.Prefix.Masked()
 	for _, a := range manager.Facts.Addresses { // a standby that takes over holds the quorum IP without a network
@@ -132,7 +132,7 @@ func compareClock(skew time.Duration) preflight.Check {
 // It is probably a copy of that server.
 func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Check {
 	const name = preflight.NameMachineID
-	const remedy = "on a cloned server: rm /etc/machine-id && systemd-machine-id-setup && reboot"
+	const remedy = "if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot"
 	id := c.Facts.MachineID
 	if id == "" {
 		return fail(name, "systemd-machine-id-setup", "the node has no machine-id")
@@ -142,8 +142,8 @@ func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Ch
 	}
 	for _, other := range members {
 		if other.MachineID == id && other.Name != c.Name {
-			return fail(name, remedy+"; if it was renamed, on the manager: iwx-node delete "+other.Name,
-				"the node is already a member as %s", other.Name)
+			return fail(name, remedy+"; if it was renamed, run on the manager: iwx-node delete "+other.Name,
+				"the node has already joined as %s", other.Name)
 		}
 	}
 	return ok(name, "%s is new, or already known under this name", id)
@@ -155,8 +155,8 @@ func compareName(c Candidate, members []Member) preflight.Check {
 	for _, other := range members {
 		if strings.EqualFold(other.Name, c.Name) && other.MachineID != c.Facts.MachineID {
 			return fail(preflight.NameName,
-				fmt.Sprintf("choose another name, or if it replaces that server: iwx-node delete %s", other.Name),
-				"another server is already a member as %s", other.Name)
+				fmt.Sprintf("choose another name; or, if it replaces that server, delete the old one first: iwx-node delete %s", other.Name),
+				"another server has already joined as %s", other.Name)
 		}
 	}
 	return ok(preflight.NameName, "%s is free", c.Name)
@@ -186,7 +186,7 @@ func compareUsers(manager, node host.Facts) preflight.Check {
 		return ok(preflight.NameUIDs, "no conflicting accounts")
 	}
 	slices.Sort(conflicts)
-	return fail(preflight.NameUIDs, "on the node: usermod -u UID NAME, groupmod -g GID NAME, and chown its files", "%s", strings.Join(conflicts, "; "))
+	return fail(preflight.NameUIDs, "change the IDs on the node with usermod -u UID NAME and groupmod -g GID NAME, then chown the affected files", "%s", strings.Join(conflicts, "; "))
 }
 
 // sameNames returns a sentence for each account that has the same name and another id on manager and node. id

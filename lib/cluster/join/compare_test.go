@@ -98,7 +98,7 @@ func TestCompare(t *testing.T) {
 		{"no number", func(_ *ManagerInfo, c *Candidate) { c.Version = "dev" }, "version", preflight.Fail, "dev", "install"},
 		{"no number on both", func(m *ManagerInfo, c *Candidate) { m.Version, c.Version = "dev", "dev" }, "version", preflight.OK, "dev", ""},
 		{"manager's machine-id", func(m *ManagerInfo, c *Candidate) { c.Facts.MachineID = m.Facts.MachineID }, "machine-id", preflight.Fail, "the same machine-id as the manager", "systemd-machine-id-setup"},
-		{"member's machine-id", func(_ *ManagerInfo, c *Candidate) { c.Facts.MachineID = id("c") }, "machine-id", preflight.Fail, "already a member as web1", "iwx-node delete web1"},
+		{"member's machine-id", func(_ *ManagerInfo, c *Candidate) { c.Facts.MachineID = id("c") }, "machine-id", preflight.Fail, "already joined as web1", "iwx-node delete web1"},
 		{"no machine-id", func(_ *ManagerInfo, c *Candidate) { c.Facts.MachineID = "" }, "machine-id", preflight.Fail, "no machine-id", "systemd-machine-id-setup"},
 		{"joins again", func(_ *ManagerInfo, c *Candidate) { c.Name, c.Facts.MachineID = "web1", id("c") }, "machine-id", preflight.OK, "", ""},
 		{"joins again, name", func(_ *ManagerInfo, c *Candidate) { c.Name, c.Facts.MachineID = "web1", id("c") }, "name", preflight.OK, "", ""},

@@ -75,7 +75,7 @@ func TestTolerance(t *testing.T) {
 		"quoted":     "> " + text + "\n",
 		"twice":      text + "\n" + text,
 		"in a mail":  "Hello,\r\n>> the token is:\r\n>>\r\n>> " + text[:70] + "\r\n>> " + text[70:] + "\r\n>> good until noon\r\n",
-		"all output": "iwx-node: warning: x\n" + text + "\nthe token is valid for 1 h\nhint: on the server: iwx-cluster-setup node\n",
+		"all output": "iwx-node: warning: x\n" + text + "\nthe token is valid for 1 h\nhint: run this on the server: iwx-cluster-setup node\n",
 		"first line": text + "\nthe token is valid for 1 h\n",
 		"bracketed":  "(" + text + ").",
 		"key=value":  "TOKEN=" + text + ";",

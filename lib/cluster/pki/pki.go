@@ -90,11 +90,11 @@ func checkKey(pub crypto.PublicKey) error {
 		if k.Curve == elliptic.P256() || k.Curve == elliptic.P384() {
 			return nil
 		}
-		return fault.New(fault.Failed, "key on curve %s, expected P-256, P-384 or Ed25519", k.Curve.Params().Name)
+		return fault.New(fault.Failed, "unsupported key curve %s; expected P-256, P-384 or Ed25519", k.Curve.Params().Name)
 	case ed25519.PublicKey:
 		return nil
 	}
-	return fault.New(fault.Failed, "key of type %T, expected P-256, P-384 or Ed25519", pub)
+	return fault.New(fault.Failed, "unsupported key type %T; expected P-256, P-384 or Ed25519", pub)
 }
 
 // RenewAt returns when cert is to be renewed: a point between 50 and 80 % of

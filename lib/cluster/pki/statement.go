@@ -52,7 +52,7 @@ func SignAnswer(key ed25519.PrivateKey, s Statement) []byte {
 // VerifyAnswer fails unless sig is the log key's signature of the statement.
 func VerifyAnswer(pub ed25519.PublicKey, s Statement, sig []byte) error {
 	if len(pub) != ed25519.PublicKeySize || !ed25519.Verify(pub, s.message(answerDomain), sig) {
-		return fault.New(fault.Failed, "the response is not signed for this request by the manager's log key")
+		return fault.New(fault.Failed, "the response does not have a valid signature from the manager's log key for this request")
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func VerifyRequest(pub crypto.PublicKey, s Statement, sig []byte) error {
 		good = ecdsa.VerifyASN1(pub, digest[:], sig)
 	}
 	if !good {
-		return fault.New(fault.Failed, "the request is not signed by the key of the node's certificate")
+		return fault.New(fault.Failed, "the request is not signed with the key in the node's certificate")
 	}
 	return nil
 }

@@ -292,5 +292,5 @@ func isFor(cert *x509.Certificate, key crypto.Signer) bool {
 // can join again.
 func (s Store) unusable(name string, err error) error {
 	err = fault.New(fault.Failed, "%s: %w", s.path(name), err)
-	return fault.Hint(err, "on the manager: iwx-cluster-setup restore FILE; on a node: join again with a new token")
+	return fault.Hint(err, "if this is the manager, restore it: iwx-cluster-setup restore FILE; if it is a node, rejoin with a new token")
 }

@@ -143,6 +143,6 @@ func CheckPin(ca *x509.Certificate, pin Pin) error {
 		return nil
 	}
 	err := fault.New(fault.Failed, "the manager presented a CA with pin %.16s…, but the token expects %.16s…", got, pin)
-	return fault.Hint(err, "someone else may be answering at this address; "+
-		"if the manager was set up again, create a new token there: iwx-node add NAME")
+	return fault.Hint(err, "another host may be answering at this address; "+
+		"if the manager was reinstalled, create a new token on it: iwx-node add NAME")
 }

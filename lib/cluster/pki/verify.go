@@ -57,7 +57,7 @@ func VerifyClient(ca *x509.Certificate, chain []*x509.Certificate, now time.Time
 		return "", errors.New("certificate is not signed by the CA of this cluster")
 	case now.After(leaf.NotAfter):
 		return "", fault.Hint(fmt.Errorf("certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339)),
-			"rejoin, which keeps the node's position in the queue: on the manager iwx-node add NAME --rejoin, then here iwx-cluster-setup node")
+			"rejoin the node (it keeps its position in the queue): on the manager, run iwx-node add NAME --rejoin, then run iwx-cluster-setup node here")
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		return "", errors.New("certificate is not a node certificate")
 	}
@@ -144,11 +144,11 @@ func ExplainManager(err error) error {
 	}
 	switch {
 	case errors.As(err, &x509.UnknownAuthorityError{}), errors.As(err, &name) && !sameCluster:
-		return fault.Hint(err, "the server at this address is not the manager of this cluster; iwx-cluster-setup status")
+		return fault.Hint(err, "the server at this address is not the manager of this cluster; see iwx-cluster-setup status")
 	case errors.As(err, &name):
 		return fault.Hint(err, "the server at this address belongs to this cluster, but is not its manager")
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fault.Hint(err, "compare the clocks of both servers with date -u; if they agree, on the manager: iwx-cluster-setup renew")
+		return fault.Hint(err, "compare the clocks of both servers with date -u; if they agree, run on the manager: iwx-cluster-setup renew")
 	}
 	return err
 }

@@ -50,7 +50,7 @@ func (b Balance) Probes() []Probe {
 	case b.Paths.Sandboxed():
 		why = "the network is not tested under an alternate root directory"
 	case !b.is("ipvs"):
-		why = "no packets with foreign source addresses are sent by " + balancer(b.Setup)
+		why = "packets with foreign source addresses are not needed with " + balancer(b.Setup)
 	case len(b.Nodes) == 0:
 		why = "there are no nodes to test"
 	case len(b.Setup.VIPs) == 0:
@@ -140,7 +140,7 @@ func (b Balance) vips(context.Context) Result {
 		}
 	}
 	if missing != nil {
-		return fail("for the reason: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
+		return fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
 	}
 	return ok("the manager holds %s", cli.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }
@@ -149,7 +149,7 @@ func (b Balance) vips(context.Context) Result {
 // their configuration to change. The kernel's load balancer needs no port of its own.
 func (b Balance) listeners(ctx context.Context) Result {
 	if !b.is("haproxy") {
-		return skip("no service of this server conflicts with %s", balancer(b.Setup))
+		return skip("no local service conflicts with %s", balancer(b.Setup))
 	}
 	var found, remedies []string
 	for i := range b.Setup.Policies {
@@ -193,13 +193,13 @@ func (b Balance) moveAway(program string, service netip.AddrPort) string {
 	}
 	switch program {
 	case "apache2", "httpd":
-		return fmt.Sprintf("in %s write: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
+		return fmt.Sprintf("set this in %s: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
 	case "nginx":
-		return fmt.Sprintf("add a site with iwx-site, which makes nginx share the port; or in nginx's configuration write: listen %s;", hostPort(ownAddress, service.Port()))
+		return fmt.Sprintf("add a site with iwx-site, which makes nginx share the port; or set this in the nginx configuration: listen %s;", hostPort(ownAddress, service.Port()))
 	case "master":
-		return fmt.Sprintf("in /etc/postfix/main.cf write: inet_interfaces = %s, localhost", ownAddress)
+		return fmt.Sprintf("set this in /etc/postfix/main.cf: inet_interfaces = %s, localhost", ownAddress)
 	case "dovecot":
-		return fmt.Sprintf("in /etc/dovecot/dovecot.conf write: listen = %s, 127.0.0.1", ownAddress)
+		return fmt.Sprintf("set this in /etc/dovecot/dovecot.conf: listen = %s, 127.0.0.1", ownAddress)
 	}
 	return fmt.Sprintf("make %s listen only on %s", program, ownAddress)
 }
@@ -231,7 +231,7 @@ func (b Balance) forwarding(context.Context) Result {
 	if off != nil {
 		return fail("the manager's profile sets "+strings.Join(off, " ")+"; to see why it was not applied: iwx-cluster-setup status", "a policy uses nat, but IP forwarding is disabled")
 	}
-	return ok("the kernel forwards packets")
+	return ok("IP forwarding is enabled")
 }
 
 func (b Balance) balancingContainer(ctx context.Context) Result {
@@ -250,7 +250,7 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 		s.Services = append(s.Services, b.Setup.Policies[i].Port)
 	}
 	if len(s.Services) == 0 {
-		return skip("no service is balanced yet")
+		return skip("no services are being balanced yet")
 	}
 	return s.firewall(ctx)
 }
@@ -259,7 +259,7 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 func (b Balance) proxySELinux(context.Context) Result {
 	switch enforces, module := host.SELinux(b.Sys); {
 	case !b.is("haproxy") || b.Paths.Sandboxed():
-		return skip("SELinux does not affect this")
+		return skip("SELinux does not apply here")
 	case enforces && !module:
 		return fail(host.InstallPolicy, "SELinux is enforcing without the iwx policy module, so HAProxy cannot reach any server")
 	}

@@ -55,7 +55,7 @@ func (h Host) fail2ban(ctx context.Context) Result {
 	}
 	for _, jail := range jails {
 		if missing := h.banned(ignored[jail]); missing != nil {
-			return warn("in [DEFAULT] of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers, " ")+"; then: fail2ban-client reload",
+			return warn("add this to the [DEFAULT] section of /etc/fail2ban/jail.local: ignoreip = 127.0.0.1/8 ::1 "+join(h.Checkers, " ")+"; then: fail2ban-client reload",
 				"fail2ban may ban the manager (%s): jail %s does not ignore it", join(missing, " "), jail)
 		}
 	}
@@ -76,7 +76,7 @@ func (h Host) crowdsec() Result {
 		}
 	}
 	if missing := h.banned(words); missing != nil {
-		return warn("add it under whitelist, ip in a file in /etc/crowdsec/parsers/s02-enrich; then: systemctl reload crowdsec",
+		return warn("add it to the ip list of a whitelist in /etc/crowdsec/parsers/s02-enrich, then run: systemctl reload crowdsec",
 			"crowdsec may ban the manager: no whitelist contains %s", join(missing, " "))
 	}
 	return ok("crowdsec does not ban the manager")

@@ -26,7 +26,7 @@ func (h Host) dns(context.Context) Result {
 		return skip("[dns] provider is none in %s", h.Paths.Config)
 	}
 	r := h.checkInstalled(host.BIND, h.Facts.OS.Family().DNS.Config)
-	leave := fmt.Sprintf("; or leave DNS alone: [dns] provider = \"none\" in %s", h.Paths.Config)
+	leave := fmt.Sprintf("; or disable DNS management: [dns] provider = \"none\" in %s", h.Paths.Config)
 	if r.Status != OK {
 		r.Detail += ": this server cannot serve zones"
 		r.Remedy += leave

@@ -29,17 +29,17 @@ func TestFirewall(t *testing.T) {
 		want           Status
 		detail, remedy string
 	}{
-		{"none", nil, OK, "no firewall here", ""},
-		{"ufw inactive", map[string]string{"ufw status": "Status: inactive\n"}, OK, "no firewall", ""},
+		{"none", nil, OK, "no local firewall", ""},
+		{"ufw inactive", map[string]string{"ufw status": "Status: inactive\n"}, OK, "no local firewall", ""},
 		{"ufw", map[string]string{"ufw status": "Status: active\n\nTo  Action  From\n"}, Warn, "ufw" + ports, "ufw allow 53/tcp && ufw allow 53/udp && "},
-		{"firewalld stopped", map[string]string{"firewall-cmd --state": "not running\n"}, OK, "no firewall", ""},
+		{"firewalld stopped", map[string]string{"firewall-cmd --state": "not running\n"}, OK, "no local firewall", ""},
 		{"firewalld, and what it wrote", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "\n", "iptables -S INPUT": "-P INPUT DROP\n"},
 			Warn, "firewalld" + ports, "firewall-cmd --permanent --add-port=53/tcp --add-port=53/udp "},
 		{"firewalld with most", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 4190/tcp\n"},
 			Warn, "must accept 2480/tcp", "firewall-cmd --permanent --add-port=2480/tcp && firewall-cmd --reload"},
 		{"firewalld with all", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp\n"},
 			OK, "firewalld accepts 53/tcp", ""},
-		{"iptables accepts", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -s 192.0.2.9/32 -j DROP\n"}, OK, "no firewall", ""},
+		{"iptables accepts", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -s 192.0.2.9/32 -j DROP\n"}, OK, "no local firewall", ""},
 		{"iptables drops", map[string]string{"iptables -S INPUT": "-P INPUT DROP\n-A INPUT -p tcp --dport 22 -j ACCEPT\n"}, Warn, "iptables" + ports, "iptables -S INPUT"},
 		{"iptables rejects last", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -i lo -j ACCEPT\n" +
 			"-A INPUT -j REJECT --reject-with icmp-host-prohibited\n"}, Warn, "iptables" + ports, "iptables -S INPUT"},

@@ -50,17 +50,17 @@ func (b Balance) pathResult(node string, found []PathResult, failed error) Resul
 	}
 	c := &found[i]
 	out, in := missing(c.Sent, c.Out), missing(c.Sent, c.In)
-	const open = "allow UDP port 9 through any firewalls between them during this test"
+	const open = "allow UDP port 9 through any firewalls between the servers while the test runs"
 	switch {
 	case len(out) > 0 && !c.OwnOut:
 		return warn(open, "no packets from %s arrive, even with its own source address, so foreign addresses could not be tested", node)
 	case len(out) > 0:
-		return b.filtered(out, "iwx-lb edit SERVICE --forwarding nat, or: iwx-lb engine haproxy",
+		return b.filtered(out, "use NAT: iwx-lb edit SERVICE --forwarding nat; or switch the engine: iwx-lb engine haproxy",
 			fmt.Sprintf("packets from %s with source %s do not arrive: the network filters foreign source addresses, so clients would get no response", node, join(out, ", ")))
 	case len(in) > 0 && !c.OwnIn:
 		return warn(open, "no packets reach %s, even at its own address, so virtual IPs could not be tested", node)
 	case len(in) > 0:
-		return b.filtered(in, "iwx-lb edit SERVICE --forwarding tun, or: iwx-lb engine haproxy",
+		return b.filtered(in, "use a tunnel: iwx-lb edit SERVICE --forwarding tun; or switch the engine: iwx-lb engine haproxy",
 			fmt.Sprintf("packets that the manager forwards to %s for %s do not arrive: the network filters foreign addresses", node, join(in, ", ")))
 	}
 	return ok("packets with %s pass to and from %s", join(c.Sent, ", "), node)
@@ -110,10 +110,10 @@ func (h Host) firewall(ctx context.Context) Result {
 		command := strings.Fields(f.status)
 		out, err := h.Command(ctx, command[0], command[1:]...)
 		if err == nil && regexp.MustCompile(f.active).Match(out) {
-			return warn("check that it does: "+cmp.Or(f.open, f.status), "%s is active and must accept %s", f.name, strings.Join(ports, " "))
+			return warn("make sure that it does: "+cmp.Or(f.open, f.status), "%s is active and must accept %s", f.name, strings.Join(ports, " "))
 		}
 	}
-	return ok("no firewall here drops incoming packets")
+	return ok("no local firewall drops incoming packets")
 }
 
 // firewalld returns the result of the firewall that Enterprise Linux has on from the start. Its service http opens a

@@ -197,7 +197,7 @@ func (p Probe) check(ctx context.Context) Check {
 		select {
 		case r = <-done:
 		default:
-			r = warn("", "no answer in time")
+			r = warn("", "timed out waiting for a response")
 		}
 	}
 	return Check{Name: p.Name, Status: r.Status, Detail: r.Detail, Remedy: r.Remedy}

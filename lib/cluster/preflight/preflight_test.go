@@ -40,7 +40,7 @@ func TestHungProbe(t *testing.T) {
 		if waited := time.Since(began); waited != 3*time.Second {
 			t.Errorf("waited %s, want the limit of 3s", waited)
 		}
-		if got[0].Status != Warn || got[0].Detail != "no answer in time" || got[1].Status != OK {
+		if got[0].Status != Warn || got[0].Detail != "timed out waiting for a response" || got[1].Status != OK {
 			t.Errorf("checks %v", got)
 		}
 		close(release)

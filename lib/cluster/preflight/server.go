@@ -164,7 +164,7 @@ func (h Host) addresses(context.Context) Result {
 		return fail("ip address add ADDRESS/BITS dev DEVICE",
 			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
 	case !here:
-		return fail("iwx-cluster-setup manager --quorum-ip IP, with one of these", "%s is not among %s", h.QuorumIP, list)
+		return fail("use one of these addresses: iwx-cluster-setup manager --quorum-ip IP", "%s is not one of %s", h.QuorumIP, list)
 	}
 	return ok("%s", list)
 }

@@ -84,7 +84,7 @@ func TestProbes(t *testing.T) {
 		{"addresses", nil, NameAddresses, OK, "192.0.2.1/24 192.0.2.2/24", ""},
 		{"one address", func(s *Host) { s.Facts.Addresses = s.Facts.Addresses[:2] }, NameAddresses, Fail, "192.0.2.1/24", "ip address add"},
 		{"no address", func(s *Host) { s.Facts.Addresses = nil }, NameAddresses, Fail, "none", "ip address add"},
-		{"quorum IP elsewhere", func(s *Host) { s.QuorumIP = netip.MustParseAddr("192.0.2.9") }, NameAddresses, Fail, "192.0.2.9 is not among", "--quorum-ip"},
+		{"quorum IP elsewhere", func(s *Host) { s.QuorumIP = netip.MustParseAddr("192.0.2.9") }, NameAddresses, Fail, "192.0.2.9 is not one of", "--quorum-ip"},
 		{"loopback below a root", func(s *Host) {
 			s.Paths = host.At("/tmp/r")
 			s.Facts.Addresses = []host.Address{lo, lo2}

@@ -78,7 +78,7 @@ func (h Host) sftp(ctx context.Context) Result {
 	if err := sftp.Check(ctx, root); err != nil {
 		return warn(fault.HintOf(err), "%s", fault.Message(err))
 	}
-	return ok("sshd is ready for uploads by site users")
+	return ok("sshd is configured for uploads by site users")
 }
 
 // webServer looks for a web server, and for the modules that sites need for more than static files.

@@ -268,7 +268,7 @@ func (f *Fetcher) deliver(ctx context.Context, answer *cluster.PollAnswer) error
 		return err
 	}
 	if answer.Orders.Trouble != f.orders.Trouble {
-		f.Log.Warn("the manager changed its verdict on this node", "trouble", answer.Orders.Trouble, "detail", answer.Orders.Detail)
+		f.Log.Warn("the manager reported a change in this node's state", "trouble", answer.Orders.Trouble, "detail", answer.Orders.Detail)
 	}
 	if position != f.position {
 		f.sig = page.Sig // nil after records were dropped

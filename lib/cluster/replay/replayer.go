@@ -285,7 +285,7 @@ func (r *Replayer) load(ctx context.Context) error {
 			return err
 		}
 		if found.State == attempt.Alive {
-			r.Log.Info("adopted a running command", "entry", r.open.Seq, "attempt", r.open.Attempt.Attempt)
+			r.Log.Info("reattached to a running command", "entry", r.open.Seq, "attempt", r.open.Attempt.Attempt)
 			r.wait(ctx, id, found.Running)
 		} else {
 			// After a reboot, only a success is certain. Files are not synced, so a power cut can remove

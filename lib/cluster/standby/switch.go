@@ -76,7 +76,7 @@ func Ask(conn io.ReadWriteCloser, backup io.Writer) (*Handover, error) {
 		err = json.Unmarshal(line, &header)
 	}
 	if err == nil && header.Error != "" {
-		return nil, fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the manager cannot stop: %s", header.Error), "%s", header.Hint)
+		return nil, fault.Hint(fault.New(fault.Failed, "switchover cancelled because the manager could not be stopped: %s", header.Error), "%s", header.Hint)
 	}
 	if err == nil {
 		_, err = io.CopyN(backup, h.in, header.Size)

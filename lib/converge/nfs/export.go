@@ -199,7 +199,7 @@ func removeEmpty(dir string) error {
 
 // exportsHead marks the file as ours.
 const exportsHead = `# Written by iwx-queued for the nodes of the cluster, see iwx(7) and exports(5).
-# It is written anew whenever a node joins or leaves; edit iwx.toml(5) instead.
+# It is regenerated whenever a node joins or leaves; edit iwx.toml(5) instead.
 `
 
 // madePrefix marks a directory that was made for a share, and is removed with the share.

@@ -137,7 +137,7 @@ const tryOptions = "nfsvers=4.2,nosuid,nodev,noexec,soft,timeo=20,retrans=2,retr
 
 // ErrSquashed is the error of a source on which root may not make a directory for
 // another user.
-var ErrSquashed = errors.New("root cannot create a directory for a user there")
+var ErrSquashed = errors.New("root cannot create user directories there")
 
 // Try mounts a source on a new directory below dir and unmounts it again. With write, it also makes a
 // directory for another user there, and removes it again. The error has the text of mount.nfs(8). Try ends

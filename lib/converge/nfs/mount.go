@@ -153,7 +153,7 @@ func CheckMountPoint(sys string, mounted host.Mounts, m Mount) error {
 			return nil
 		}
 		err := fmt.Errorf("%s (%s) is mounted at %s", other.Source, other.Type, m.Path)
-		return fault.Hint(err, "umount %s, and remove it from /etc/fstab", m.Path)
+		return fault.Hint(err, "run umount %s and remove it from /etc/fstab", m.Path)
 	}
 	entries, err := os.ReadDir(filepath.Join(sys, m.Path))
 	switch {
@@ -286,7 +286,7 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 		return err
 	}
 	if len(g.here) > 0 && isNFS(g.here[0]) {
-		return errors.Join(fmt.Errorf("%s is in use, so %s stays mounted: fuser -vm %s", g.Path, source, g.Path), stopErr)
+		return errors.Join(fmt.Errorf("%s is in use, so %s stays mounted; to see what is using it: fuser -vm %s", g.Path, source, g.Path), stopErr)
 	}
 	return nil
 }

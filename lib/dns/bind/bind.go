@@ -126,7 +126,7 @@ func Find(root string, now func() time.Time) *Server {
 // Missing returns the error of a server without BIND.
 func Missing() error {
 	return fault.Hint(fault.New(fault.Failed, "BIND is not installed on this server"),
-		"%s; or set dns.provider = \"none\" to leave DNS alone", host.FamilyOf("").Install(host.BIND))
+		"%s; or set dns.provider = \"none\" to disable DNS management", host.FamilyOf("").Install(host.BIND))
 }
 
 // The files of our configuration: statements that named.conf includes, and options.
@@ -322,7 +322,7 @@ func (s *Server) checkVersion(ctx context.Context) error {
 	major, rest, _ := strings.Cut(version, ".")
 	minor, _, _ := strings.Cut(rest, ".")
 	if n, err := strconv.Atoi(minor); major != "9" || err != nil || n < least {
-		return fault.Hint(fault.New(fault.Failed, "BIND %s is installed, but 9.%d or newer is required", version, least), "upgrade the system; or leave DNS alone: dns.provider = \"none\"")
+		return fault.Hint(fault.New(fault.Failed, "BIND %s is installed, but 9.%d or newer is required", version, least), "upgrade the system, or disable DNS management: dns.provider = \"none\"")
 	}
 	return nil
 }
@@ -341,7 +341,7 @@ func (s *Server) CheckAdoptable(ctx context.Context, zone string, current *Prima
 	}
 	out, err := s.ask(ctx, "zonestatus", zone)
 	if err != nil || !strings.Contains(out, "serial:") {
-		return fault.Hint(fault.New(fault.Failed, "named is not serving the zone %s", zone), "add a zone statement to %s with: type primary; %s", s.include, Stanza())
+		return fault.Hint(fault.New(fault.Failed, "named is not serving the zone %s", zone), "add a zone statement to %s that contains: type primary; %s", s.include, Stanza())
 	}
 	keys := current.keys()
 	c, err := s.dial(ctx, s.Address, keys[len(keys)-1]) // that of a node, if there is one

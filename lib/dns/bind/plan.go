@@ -133,7 +133,7 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 	}
 	if o.names["catalog-zones"] && strings.Contains(text, "catalog-zones") {
 		return fault.Hint(fault.New(fault.Failed, "%s already has a catalog-zones statement, and BIND allows only one", o.file),
-			"remove it from %s, or leave DNS alone with dns.provider = \"none\"", o.file)
+			"remove it from %s, or disable DNS management with dns.provider = \"none\"", o.file)
 	}
 	if o.file == "" {
 		conf += "options {\n" + includeLine(s.options()) + "};\n"

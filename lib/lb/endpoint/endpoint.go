@@ -74,7 +74,7 @@ func (f Files) readiness() string { return filepath.Join(string(f), "standing.js
 func (f Files) Spec() (spec Spec, err error) {
 	err = read(f.spec(), &spec)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fault.Hint(fault.New(fault.Failed, "this server has no health endpoint: external balancing is off"), "on the manager: iwx-lb external on")
+		err = fault.Hint(fault.New(fault.Failed, "this server has no health endpoint: external balancing is off"), "enable it on the manager: iwx-lb external on")
 	}
 	return spec, err
 }

@@ -248,7 +248,7 @@ func ownAddress(t *testing.T) netip.Addr {
 func TestOff(t *testing.T) {
 	s := &endpoint.Server{Files: endpoint.Files(t.TempDir()), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 	err := s.Run(t.Context())
-	if err == nil || err.Error() != "this server has no health endpoint: external balancing is off" || fault.HintOf(err) != "on the manager: iwx-lb external on" {
+	if err == nil || err.Error() != "this server has no health endpoint: external balancing is off" || fault.HintOf(err) != "enable it on the manager: iwx-lb external on" {
 		t.Errorf("%v", err)
 	}
 }

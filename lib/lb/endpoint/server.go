@@ -81,7 +81,7 @@ func (s *Server) serve(ctx context.Context) error {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr.String())
 	if err != nil {
 		return fault.Hint(fmt.Errorf("cannot serve the health endpoint: %w", err),
-			"find what uses the port: ss -ltnp 'sport = :%d'; or change [lb] endpoint_port in iwx.toml(5) on the manager", addr.Port())
+			"find the process that uses the port: ss -ltnp 'sport = :%d'; or change [lb] endpoint_port in iwx.toml(5) on the manager", addr.Port())
 	}
 	server := &http.Server{
 		Handler:           panics.Handler(s.Log, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.view().ServeHTTP(w, r) })),

@@ -206,7 +206,7 @@ func (c *Checker) Run(ctx context.Context) error {
 				running[w] = stop
 				group.Go(func() {
 					// Watch until ctx is done. After a panic, cancel the present probes, and probe the target anew.
-					for panics.Try(c.Log, "watching of "+id, func() error { c.watch(ctx, w); return nil }) != nil {
+					for panics.Try(c.Log, "monitoring of "+id, func() error { c.watch(ctx, w); return nil }) != nil {
 						c.locked(func() {
 							for len(w.probes) > 0 {
 								w.endProbe(w.probes[0])
@@ -287,7 +287,7 @@ func (c *Checker) watch(ctx context.Context, w *watchedTarget) {
 		c.locked(func() { p, target = w.beginProbe(level, c.Now(), cancel) })
 		group.Go(func() {
 			// If the handling of the result panics too, the probe is abandoned.
-			if panics.Try(c.Log, "verdict on "+target.Name, func() error { c.probe(probeCtx, w, p, target); return nil }) != nil {
+			if panics.Try(c.Log, "check of "+target.Name, func() error { c.probe(probeCtx, w, p, target); return nil }) != nil {
 				c.locked(func() { w.endProbe(p) })
 			}
 		})

@@ -546,9 +546,9 @@ func TestCheckerPanics(t *testing.T) {
 	}{
 		{"probe", `work="probe of web1 imap" panic="internal error: panic: no such answer"`,
 			func(w *world) { w.answer(reply{panics: true}, id) }, func(*world) {}},
-		{"finding", `work="verdict on web1 imap" panic="internal error: panic: no such change"`,
+		{"finding", `work="check of web1 imap" panic="internal error: panic: no such change"`,
 			func(w *world) { w.answer(reply{word: Refused, reason: "panic here"}, id) }, func(*world) {}},
-		{"plan", `work="watching of web1/imap" panic="internal error: panic: runtime error: integer divide by zero"`,
+		{"plan", `work="monitoring of web1/imap" panic="internal error: panic: runtime error: integer divide by zero"`,
 			func(w *world) { spoil(w, 0) }, func(w *world) { spoil(w, 2*time.Second) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

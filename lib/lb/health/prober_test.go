@@ -209,7 +209,7 @@ func TestProbeInvalidAnswers(t *testing.T) {
 		{"half a header", HTTP, hears("HTTP/1.1 200 OK\r\nServer: x"), TimedOut, "connected, only part of an answer to GET within 300 ms"},
 		{"broken", HTTP, hears("HTTP/1.1 503 Service Unavailable\r\n\r\n"), Failed, "answered 503 Service Unavailable"},
 		{"no reason", HTTP, hears("HTTP/1.1 500\r\n\r\n"), Failed, "answered 500"},
-		{"interim for ever", HTTP, hears(strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", 99)), Failed, "kept answering with 1xx"},
+		{"interim for ever", HTTP, hears(strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", 99)), Failed, "sent only 1xx responses"},
 		{"a byte a time", SMTP, trickles(strings.Repeat("220-mail.example\r\n", 99)), TimedOut, "connected, only part of a greeting within 300 ms"},
 		{"a byte a time", IMAP, trickles("* OK mail.example is ready for whatever you may ask of it\r\n"), TimedOut, "connected, only part of a greeting within 300 ms"},
 		{"a byte a time", HTTP, trickles("HTTP/1.1 200 OK\r\nServer: somebody"), TimedOut, "connected, only part of an answer to GET within 300 ms"},

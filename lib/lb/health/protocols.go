@@ -94,7 +94,7 @@ func (d *dialog) http() error {
 		}
 		return nil
 	}
-	return &probeError{Failed, "kept answering with 1xx"}
+	return &probeError{Failed, "sent only 1xx responses"}
 }
 
 // onlyHTTP2 returns the result for a server that does not speak HTTP/1.1. Over TLS it works for

@@ -76,7 +76,7 @@ func (e *Engine) use(f func(kernel.Client) error) error {
 	k, err := e.dial()
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return fault.Hint(errors.New("this kernel does not support ipvs"), "modprobe ip_vs, or: iwx-lb engine haproxy")
+		return fault.Hint(errors.New("this kernel does not support ipvs"), "load the module: modprobe ip_vs; or switch the engine: iwx-lb engine haproxy")
 	case err != nil:
 		return fmt.Errorf("ask the kernel for ipvs: %w", err)
 	}
@@ -342,10 +342,10 @@ func operationError(op lb.Operation, err error) error {
 	switch scheduler := op.Virtual.Scheduler; {
 	case errors.Is(err, unix.ENOENT) && (op.Verb == lb.AddService || op.Verb == lb.EditService):
 		err = fault.New(fault.Failed, "%s: this kernel does not support scheduler %q", text, scheduler)
-		return fault.Hint(err, "modprobe ip_vs_%s, or use another scheduler: iwx-lb edit --scheduler wlc", scheduler)
+		return fault.Hint(err, "load the module: modprobe ip_vs_%s; or use another scheduler: iwx-lb edit --scheduler wlc", scheduler)
 	case errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT):
 		err = fault.New(fault.Busy, "%s: it no longer exists", text)
-		return fault.Hint(err, "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass")
+		return fault.Hint(err, "check with ipvsadm -L -n; iwx-lb daemon will correct this on its next pass")
 	}
 	return fmt.Errorf("%s: %w", text, err)
 }

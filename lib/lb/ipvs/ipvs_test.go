@@ -147,10 +147,10 @@ func TestRefusals(t *testing.T) {
 		text, hint string
 		code       fault.Code
 	}{
-		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: v}, `add service 192.0.2.10:80: this kernel does not support scheduler "mh"`, "modprobe ip_vs_mh, or use another scheduler: iwx-lb edit --scheduler wlc", fault.Failed},
+		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: v}, `add service 192.0.2.10:80: this kernel does not support scheduler "mh"`, "load the module: modprobe ip_vs_mh; or use another scheduler: iwx-lb edit --scheduler wlc", fault.Failed},
 		{lb.Operation{Verb: lb.AddService, Key: web, Virtual: proxy}, `add service 192.0.2.10:80: ipvs does not support forwarding "proxy"`, "", fault.Failed},
-		{lb.Operation{Verb: lb.EditService, Key: web, Virtual: v}, "edit service 192.0.2.10:80: it no longer exists", "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
-		{lb.Operation{Verb: lb.AddServer, Key: web, Virtual: v, Addr: web1}, "add server 192.0.2.1:80 of 192.0.2.10:80: it no longer exists", "ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
+		{lb.Operation{Verb: lb.EditService, Key: web, Virtual: v}, "edit service 192.0.2.10:80: it no longer exists", "check with ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
+		{lb.Operation{Verb: lb.AddServer, Key: web, Virtual: v, Addr: web1}, "add server 192.0.2.1:80 of 192.0.2.10:80: it no longer exists", "check with ipvsadm -L -n; iwx-lb daemon will correct this on its next pass", fault.Busy},
 		{lb.Operation{Verb: "fix", Key: web}, "fix 192.0.2.10:80: unknown operation", "", fault.Failed},
 	} {
 		k := newTable()
@@ -169,7 +169,7 @@ func TestKernelWithoutIPVS(t *testing.T) {
 	k := newTable()
 	k.absent = true
 	_, err := k.engine(t, "192.0.2.10").Observe(t.Context())
-	if err == nil || err.Error() != "this kernel does not support ipvs" || !strings.HasPrefix(fault.HintOf(err), "modprobe ip_vs") {
+	if err == nil || err.Error() != "this kernel does not support ipvs" || !strings.HasPrefix(fault.HintOf(err), "load the module: modprobe ip_vs") {
 		t.Errorf("%v, hint %q", err, fault.HintOf(err))
 	}
 }

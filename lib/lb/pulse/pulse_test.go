@@ -246,7 +246,7 @@ func TestWatcherLogsFailureOnce(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		must(t, w.Run(ctx))
-		if text := log.String(); strings.Count(text, "cannot report") != 1 || strings.Count(text, "manager again") != 1 {
+		if text := log.String(); strings.Count(text, "cannot report") != 1 || strings.Count(text, "resumed reporting") != 1 {
 			t.Errorf("the log is\n%s", text)
 		}
 	})

@@ -56,7 +56,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			w.Log.Warn("cannot report the listening sockets to the manager", "error", err)
 		case err == nil && failing != "" && w.last != nil: // without w.last, no report has arrived yet
 			failing = ""
-			w.Log.Info("reporting the listening sockets to the manager again")
+			w.Log.Info("resumed reporting the listening sockets to the manager")
 		}
 		if w.Alive != nil {
 			w.Alive()

@@ -215,7 +215,7 @@ func (h *heldAddress) sourceChange(ctx context.Context) (change string, err erro
 		case h.wantsRoute() && source != h.link.Addr():
 			change = fmt.Sprintf("connect to %s from %s", h.addr, h.link.Addr())
 		case !h.wantsRoute() && source != h.addr && h.addedByUs() && !h.Quorum: // which was added as a second address of its network
-			change = fmt.Sprintf("connect to %s from itself", h.addr)
+			change = fmt.Sprintf("use %s as the source address for connections to itself", h.addr)
 		}
 		return nil
 	})

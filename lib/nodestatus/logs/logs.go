@@ -212,7 +212,7 @@ func (r *Reader) answer(s *source, nodes []cluster.Node) (*weblog.Page, error) {
 			}
 			page, err := report.Open(r.public, r.private)
 			if err == nil && (page.Error != "" || page.Page == nil) {
-				err = fault.New(fault.Failed, "%s", cmp.Or(page.Error, "it has no lines"))
+				err = fault.New(fault.Failed, "%s", cmp.Or(page.Error, "no log lines were returned"))
 			}
 			if err != nil {
 				s.failed = true

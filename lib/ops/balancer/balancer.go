@@ -247,7 +247,7 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	case len(setup.Policies) == 0:
 		text = "nothing to balance"
 	case setup.Stopped:
-		text = "stopped: the manager answers all connections itself"
+		text = "stopped: the manager handles all connections itself"
 	}
 	if text != b.status {
 		daemon.Status(text)
@@ -328,7 +328,7 @@ func (b *balancer) save(ctx context.Context) error {
 		if err == nil {
 			tries.Reset()
 		} else if ctx.Err() == nil {
-			b.log.Error("cannot save the verdicts", "error", err)
+			b.log.Error("cannot save the health check results", "error", err)
 			b.dirty.Set()
 			pause = tries.Failed(took)
 		}

@@ -156,7 +156,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
 
 // change sets a new password if the current one is right. It fails only if nothing has changed.
 func (s *Service) change(ctx context.Context, server *local.Server, account, current, next string) error {
-	if err := errors.Join(server.CheckManager("passwords are changed on its manager"), server.CheckFence(ctx, fault.Failed)); err != nil {
+	if err := errors.Join(server.CheckManager("passwords can only be changed on the manager"), server.CheckFence(ctx, fault.Failed)); err != nil {
 		return err
 	}
 	before, err := server.Store.MailAddress(ctx, account)

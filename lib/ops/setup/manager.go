@@ -46,10 +46,10 @@ func (here *Host) managerStep(id *cluster.Identity) Step {
 				again = "# Any key shown by an earlier, unfinished setup is invalid.\n"
 			}
 			// The output has the form of a key file.
-			if err := here.Printf(`# The recovery key of cluster %s. It opens the cluster's backups, and nothing
-# else does. It is shown this once and stored nowhere: keep it away from this
-# server, in a password manager or on paper, with a copy of iwx-takeover(7), which
-# says what to do when this server is lost.
+			if err := here.Printf(`# The recovery key of cluster %s. You need it to restore the cluster's
+# backups. It is shown only once and is not stored anywhere. Keep it off this
+# server, in a password manager or on paper, along with a copy of iwx-takeover(7),
+# which explains what to do if this server is lost.
 %s%s
 `, id.ClusterName, cli.Text(again), secret); err != nil {
 				return err
@@ -75,7 +75,7 @@ const (
 func (here *Host) engineStep() Step {
 	name, _ := here.Engine(here.Ctx)
 	return Step{
-		what: "have " + name + " balance services",
+		what: "use " + name + " for load balancing",
 		done: func() (bool, error) {
 			if here.Store == nil {
 				return false, nil
@@ -150,6 +150,6 @@ func (here *Host) AwaitAPI(manager netip.AddrPort) error {
 // PrintStart prints how to start the daemon if systemd does not do it.
 func (here *Host) PrintStart() {
 	if !here.EnablesUnits() {
-		here.Notef("start the daemon yourself: %s", local.QueueDaemon(here.Paths).Start)
+		here.Notef("start the daemon manually: %s", local.QueueDaemon(here.Paths).Start)
 	}
 }

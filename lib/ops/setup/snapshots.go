@@ -100,7 +100,7 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 	case wait.Since(whole.At, r.ctx.Now()) > verifyLate:
 		r.add("verify", "overdue", cli.Warning, "the snapshots have not been verified for "+cli.Age(wait.Since(whole.At, r.ctx.Now())), r.withTimer(hint+" --daily", "iwx-verify"))
 	case whole.Result == state.VerifiedRepaired:
-		r.add("verify", "repaired", cli.Warning, whole.Detail, "check the repository's disk; the next verification clears this: "+hint+" --daily")
+		r.add("verify", "repaired", cli.Warning, whole.Detail, "check the repository's disk; the next verification will clear this warning: "+hint+" --daily")
 	case whole.Detail != "":
 		r.Own = append(r.Own, cli.Condition{Kind: "verify", State: "in part", Advice: true, Detail: whole.Detail})
 	}
@@ -137,6 +137,6 @@ func LostFiles(lost []*site.Site) string {
 // The message about missing mailboxes, and the next steps.
 const (
 	LostMail     = "the mailboxes are missing"
-	LostMailHint = "if their disk is not mounted, mount it, then: iwx-site snapshot\nif they are lost, restore them: iwx-site recover --mail\n" +
+	LostMailHint = "if their disk is not mounted, mount it and run: iwx-site snapshot\nif they are lost, restore them: iwx-site recover --mail\n" +
 		"to accept them as they are: touch " + snapshot.MailMarker + "; iwx-site snapshot"
 )

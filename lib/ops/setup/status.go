@@ -126,7 +126,7 @@ func (r *inspection) collect() error {
 		if r.Backup.IsZero() {
 			since, what = wait.Since(r.Identity.SetupAt, r.ctx.Now()), "no backup has been made since setup, %s ago"
 		}
-		hint := "back up now, and daily from cron: iwx-cluster-setup backup"
+		hint := "back up now, and add this to a daily cron job: iwx-cluster-setup backup"
 		if r.EnablesUnits() {
 			hint = "back up now: iwx-cluster-setup backup\nfind out why it did not run: systemctl status " + BackupTimer + "; journalctl -u iwx-backup"
 		}
@@ -189,7 +189,7 @@ func (r *inspection) reportManager() {
 		r.add(nodestatus.KindManager, "does not answer", cli.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")
 	}
 	if size, err := r.Store.KeptByNodes(r.ctx); err == nil && size > state.MaxKept {
-		r.add("changes", "large", cli.Warning, fmt.Sprintf("this manager's state is so large that each node stores up to %s of its changes, more than %s", cli.Size(size), cli.Size(state.MaxKept)),
+		r.add("changes", "large", cli.Warning, fmt.Sprintf("the manager's state is so large that each node stores up to %s of changes, which exceeds %s", cli.Size(size), cli.Size(state.MaxKept)),
 			"make sure /var/lib/iwx has enough space on all nodes; move some sites or zones to another cluster")
 	}
 	if successor, err := r.Store.Successor(r.ctx); err == nil && successor != nil {
@@ -245,7 +245,7 @@ func (r *inspection) askManager(own []cli.Condition) {
 		hint := fault.HintOf(err)
 		_, ahead, fetchErr := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now)
 		if fetchErr != nil {
-			hint += "\nif the quorum IP has moved, run here: iwx-cluster-setup quorum-ip NEW"
+			hint += "\nif the quorum IP has changed, run on this server: iwx-cluster-setup quorum-ip NEW"
 		}
 		replace("does not answer", cli.Failed, fault.Message(err), hint)
 		if fetchErr == nil {

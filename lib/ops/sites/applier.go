@@ -296,7 +296,7 @@ func (a *applier) writeCertificate(ctx context.Context, spec *site.Spec) (has bo
 		return false, nil
 	}
 	if site.PairDigest(pem) != spec.Certificate {
-		return false, fault.Errorf("certificate of %s: the manager sent something other than certificate %s", spec.Domain, spec.Certificate)
+		return false, fault.Errorf("certificate of %s: the manager did not send the expected certificate %s", spec.Domain, spec.Certificate)
 	}
 	if err := atomicfile.MkdirAll(a.certificates, 0o700); err != nil {
 		return false, err
@@ -312,7 +312,7 @@ func (a *applier) checkCertificate(spec *site.Spec) error {
 	}
 	if why := desired.CertificateRefused(desired.CertificatePath(a.certificates, spec.Certificate)); why != "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s: %s", spec.Domain, why),
-			"on the manager: iwx-site edit %s with --tls-cert FILE --tls-key FILE, or --no-tls", spec.Domain)
+			"on the manager, run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --no-tls", spec.Domain)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ func TestForeignCertificate(t *testing.T) {
 	spec.Domain, spec.Certificate = "a.example", site.PairDigest([]byte("its own"))
 	_, err := a.writeCertificate(t.Context(), spec)
 	files, failed := os.ReadDir(a.certificates)
-	if err == nil || !strings.Contains(err.Error(), "something other than certificate "+spec.Certificate) || failed != nil || len(files) != 0 {
+	if err == nil || !strings.Contains(err.Error(), "not send the expected certificate "+spec.Certificate) || failed != nil || len(files) != 0 {
 		t.Errorf("%v; %v, %v", err, files, failed)
 	}
 	sent = []byte("its own")

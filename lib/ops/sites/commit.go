@@ -87,7 +87,7 @@ func (e *Editor) check(c *cli.Context, ch *Change, before map[string]*state.Site
 	}
 	if err := e.applier.checkModules(c, ch.Specs); err != nil {
 		if command := fault.HintOf(err); command != "" { // the nodes probably lack them too
-			err = fault.Hint(err, "on every server: iwx-queue run --baseline -- sh -c '%s'", command)
+			err = fault.Hint(err, "install it on every server: iwx-queue run --baseline -- sh -c '%s'", command)
 		}
 		return nil, err
 	}
@@ -147,7 +147,7 @@ func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*sta
 	}
 	for _, p := range setup.Policies {
 		if (p.Check.Kind == health.HTTP || p.Check.Kind == health.HTTPS) && p.Persistence == 0 && !p.OneServer {
-			warnings = append(warnings, fmt.Sprintf("policy %s logs visitors out, because each server has its own sessions: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
+			warnings = append(warnings, fmt.Sprintf("policy %s will log visitors out because each server has its own sessions; enable persistence: iwx-lb edit %s --vip %s --persistence 5m", &p, p.Name(), p.VIP))
 		}
 	}
 	return warnings, nil
@@ -172,7 +172,7 @@ func (e *Editor) undo(c *cli.Context, cause error) error {
 	defer cancel()
 	if undoErr := e.settleLeftovers(ctx); undoErr != nil {
 		return fault.Hint(fault.New(fault.CodeOf(cause), "%w; the rollback also failed: %w", cause, undoErr),
-			"fix that; the next site change will finish the rollback")
+			"fix the cause; the next site change will finish the rollback")
 	}
 	return cause
 }

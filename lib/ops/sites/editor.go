@@ -308,7 +308,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		}
 	}
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
-		e.applier.warnf("%s; iwx-queued retries deleting the user there every hour, and then frees the name", fault.Message(err))
+		e.applier.warnf("%s; iwx-queued will try every hour to delete the user there, and will then free the name", fault.Message(err))
 		return e.applier.pruneCertificates(ctx)
 	}
 	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
@@ -335,7 +335,7 @@ func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps fun
 func CheckShare(c *cli.Context, server *local.Server) error {
 	homes, share := server.Config.Homes(), Share(server)
 	if homes == "" {
-		return fault.Hint(fault.New(fault.Failed, "there is no shared storage for the site homes"), "set site.home in iwx.toml(5), or storage.enabled")
+		return fault.Hint(fault.New(fault.Failed, "there is no shared storage for the site homes"), "set site.home or storage.enabled in iwx.toml(5)")
 	}
 	if share == "" {
 		return fault.Hint(fault.New(fault.Usage, "site.home %s is not on a share", homes), "set it to a directory under a storage.share path in iwx.toml(5)")
@@ -389,7 +389,7 @@ func (e *Editor) makeHomes(ctx context.Context, specs []site.Spec) error {
 	for i := range specs {
 		err := homes.Make(ctx, &specs[i].Site)
 		if errors.Is(err, fs.ErrPermission) && e.Config.Storage.Server != "" {
-			err = fault.Hint(err, "make %s export the share to this server with rw,no_root_squash; see exports(5)", e.Config.Storage.Server)
+			err = fault.Hint(err, "configure %s to export the share to this server with rw,no_root_squash; see exports(5)", e.Config.Storage.Server)
 		}
 		if err != nil {
 			return fmt.Errorf("site %s: %w", specs[i].Domain, err)
@@ -457,7 +457,7 @@ func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spe
 		}
 	}
 	if len(lost) > 0 {
-		e.applier.warnf("the files of %s are missing; restore them: iwx-site recover --all; or start empty: mkdir %s",
+		e.applier.warnf("the files of %s are missing; restore them: iwx-site recover --all; or start with an empty directory: mkdir %s",
 			cli.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {

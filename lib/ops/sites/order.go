@@ -82,7 +82,7 @@ func (a *orderRun) run(c *cli.Context, order *site.Order, lock *os.File) (err er
 		return err
 	}
 	if err := a.applier.checkModules(c, specs); err != nil {
-		return fault.Hint(err, "%s; then, on the manager: iwx-queue retry %s", fault.HintOf(err), a.Identity.Name)
+		return fault.Hint(err, "%s; then run on the manager: iwx-queue retry %s", fault.HintOf(err), a.Identity.Name)
 	}
 	if err := a.applier.apply(c, specs, leftovers...); err != nil {
 		return err

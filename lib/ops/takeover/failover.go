@@ -30,7 +30,7 @@ func (p *promotion) openNewestBackup() error {
 		}
 	}
 	return fault.Hint(fault.New(fault.Failed, "none of the %s in %s can be opened: all predate this standby or are damaged", cli.Count(len(list), "backup", "backups"), p.Backups),
-		"if the manager is still up, run there: iwx-cluster-setup backup\notherwise, with the recovery key, on a server outside the cluster: iwx-cluster-setup restore FILE")
+		"if the manager is still up, create a new backup on it: iwx-cluster-setup backup\notherwise use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 }
 
 // fenceLimit limits the command that switches the manager off.
@@ -43,7 +43,7 @@ func (p *promotion) fence() error {
 	if command == "" {
 		err := p.Ask("the manager at %s is not responding. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
-			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to confirm on", p.Identity.Manager),
+			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager),
 				"if you are sure it is off: iwx-cluster-setup promote --fenced")
 		}
 		return err

@@ -119,7 +119,7 @@ func (p *promotion) awaitNodes() error {
 		return len(waiting) == 0, err
 	})
 	if late {
-		p.Warnf("not connected within %s: %s; entries that only these nodes have may be lost", cli.Duration(p.known.Timeout), strings.Join(waiting, ", "))
+		p.Warnf("no connection within %s from: %s; entries that only these nodes have may be lost", cli.Duration(p.known.Timeout), strings.Join(waiting, ", "))
 		p.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waiting, " "))
 	}
 	return err
@@ -173,7 +173,7 @@ func (p *promotion) finish() error {
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
 	p.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	p.Notef("when the old manager is back, run there: iwx-cluster-setup reset --force; iwx-takeover(7) explains how to make it the next standby")
+	p.Notef("when the old manager is back, reset it: iwx-cluster-setup reset --force; iwx-takeover(7) explains how to make it the next standby")
 	if err := p.enter(Done); err != nil {
 		return err
 	}

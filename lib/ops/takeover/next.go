@@ -122,7 +122,7 @@ func nextInSwitchover(f Facts) Step {
 	case f.Missed:
 		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped responding")
 	case f.Fenced:
-		return refuse("for a switchover: iwx-cluster-setup promote\nif the manager is broken, first run there: poweroff",
+		return refuse("for a switchover: iwx-cluster-setup promote\nif the manager is broken, power it off first",
 			"the manager at %s is responding, so it is not off; a cluster must never have two managers", f.Manager)
 	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
 		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-cluster-setup promote --force",
@@ -173,7 +173,7 @@ func judgeMirror(f Facts) Step {
 	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || standby.IsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
 	switch {
 	case silent > longSilent && !f.Force:
-		return refuse("check on the other nodes when it last responded: iwx-cluster-setup status"+force,
+		return refuse("to see when it last responded to the other nodes, run on them: iwx-cluster-setup status"+force,
 			"the manager last responded to this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
 	case lacks && !f.Force:
 		return refuse("check that the mirror's file system is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())

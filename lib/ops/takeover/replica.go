@@ -55,7 +55,7 @@ func (p *promotion) checkReplica() (err error) {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
-		"%s\nor use dumps instead: on the manager: iwx-site snapshot; then here: iwx-cluster-setup promote --force", fault.HintOf(err))
+		"%s\nor use dumps instead: run iwx-site snapshot on the manager, then run here: iwx-cluster-setup promote --force", fault.HintOf(err))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
@@ -153,7 +153,7 @@ func (d *databases) report() {
 			why = "the replica was last up to date at " + stamp(d.current)
 		}
 		d.Warnf("%s; the last dump may be newer than the database for: %s", why, cli.JoinAtMost(later, 10))
-		d.Hint("to load it alongside the database, before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
+		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
 	}
 	if d.failed != nil {
 		d.Warnf("the database replica is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))

@@ -94,7 +94,7 @@ func (u *unpacked) useRepository(here *setup.Host, from Repository) error {
 			return err
 		}
 		if !slices.ContainsFunc(u.Manifest.Files, func(f backup.Entry) bool { return f.Name == setup.BackupLogin }) {
-			here.Warnf("the manager used no login for its repository; set backup.environment in %s before you restore the sites", here.Paths.Config)
+			here.Warnf("the manager had no credentials for its repository; set backup.environment in %s before you restore the sites", here.Paths.Config)
 		}
 	}
 	old, location := u.config.Backup.Repository, from.Location

@@ -166,7 +166,7 @@ func (r *restore) finish() error {
 	r.Notef("this server is now %s, as of %s: %s in the queue, continuing in epoch %d",
 		r.Description(), stamp(r.backup.Manifest.Created), cli.Count(r.known.End, "record", "records"), epoch)
 	if r.ShortName() != r.Identity.Name {
-		r.Notef("it keeps the lost manager's name in the cluster, %s, which the DNS zones use", r.Identity.Name)
+		r.Notef("it keeps the lost manager's name, %s, because the DNS zones refer to it", r.Identity.Name)
 	}
 	r.PrintStart()
 	nodes, err := r.Store.Members(r.Ctx)
@@ -174,7 +174,7 @@ func (r *restore) finish() error {
 		return err
 	}
 	if len(nodes) > 0 {
-		r.Notef("any node with newer entries is now 'diverged' and runs nothing")
+		r.Notef("any node with newer entries is now 'diverged' and will not run any commands")
 		r.Hint("before you change anything, fetch those entries from the nodes: iwx-queue recover; or discard them: iwx-queue accept")
 		r.Hint("remove any node that was also lost: iwx-node delete --force " + nodes[0].Name)
 	}

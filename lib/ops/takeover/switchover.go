@@ -93,7 +93,7 @@ func (p *promotion) stopManager() error {
 	if err != nil {
 		return err
 	}
-	p.Notef("the manager is handing over; visitors have to wait")
+	p.Notef("the manager is handing over; client connections are on hold")
 	name := p.Shelf().Path(p.Shelf().Name(at)) // if this run is killed later, the next one begins with it
 	conn, err := p.client.Switch(p.Ctx, p.recipient)
 	if err != nil {

@@ -197,7 +197,7 @@ func TestOutputOnFullDisk(t *testing.T) {
 		name, script string
 		note         string
 	}{
-		{"until the end", "cat /dev/zero >FILL 2>/dev/null; cat; exit 9", "not all of its stdout could be kept: no space left on device"},
+		{"until the end", "cat /dev/zero >FILL 2>/dev/null; cat; exit 9", "part of its stdout could not be saved: no space left on device"},
 		{"for a while", "cat /dev/zero >FILL 2>/dev/null; cat; rm FILL; exit 9", ""},
 		{"after its head", "head -c 70000; cat /dev/zero >FILL 2>/dev/null; cat; rm FILL; exit 9", ""},
 	}

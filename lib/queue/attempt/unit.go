@@ -232,7 +232,7 @@ func (u *Unit) conclude(ctx context.Context, id ID) (State, Result, error) {
 func checkShim(shim string) error {
 	if err := unix.Access(shim, unix.X_OK); err != nil {
 		return fault.Hint(fault.New(fault.Usage, "shim %s: %w", shim, err),
-			"iwx-attempt is part of iwx and should be in libexec: reinstall iwx")
+			"iwx-attempt is part of iwx and belongs in libexec; reinstall iwx")
 	}
 	return nil
 }

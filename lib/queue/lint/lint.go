@@ -43,7 +43,7 @@ func Check(c *queue.Command, shares []string) []Finding {
 				for _, share := range shares {
 					if host.Within(arg, share) {
 						return fmt.Sprintf("%s is on the shared storage %s: every node would do the same work on the same files", arg, share),
-							"run it once, here on the manager"
+							"run it only once, on the manager"
 					}
 				}
 			}
@@ -72,7 +72,7 @@ func Check(c *queue.Command, shares []string) []Finding {
 			if !readsInput(s) {
 				return "", ""
 			}
-			return s.program() + " reads commands from standard input, but none was given", "use --stdin FILE, or --stdin - to pass on your own"
+			return s.program() + " reads commands from standard input, but none was given", "use --stdin FILE, or --stdin - to forward your standard input"
 		}},
 		{"typography", lintTypography},
 	} {
@@ -114,7 +114,7 @@ func lintID(s *simple) (detail, remedy string) {
 			return "", "" // the accounts are on its standard input, see readsInput
 		}
 		return "newusers assigns a uid to each line without one: each node would assign its own, and files on shared storage would change owner",
-			"specify the uid on each line: NAME:PASSWORD:UID:GID:...; if every line has one, add --yes"
+			"specify the uid on each line: NAME:PASSWORD:UID:GID:...; if every line already has one, add --yes"
 	default:
 		return "", ""
 	}
@@ -199,7 +199,7 @@ func lintReboot(s *simple) (detail, remedy string) {
 		return "", ""
 	}
 	return down + " takes every node down at once, and the outcome of the entry will be unknown on each",
-		"reboot the nodes one at a time, from their own shells"
+		"log in to the nodes and reboot them one at a time"
 }
 
 // The parts of iwx on a node: the daemon that replays, the package, the state.
@@ -310,7 +310,7 @@ func lintTypography(s *simple) (detail, remedy string) {
 			what = "contains typographic quotation marks, which the shell does not remove"
 		}
 		if what != "" {
-			return queue.Quote(arg) + " " + what, "retype it using - and ' or \""
+			return queue.Quote(arg) + " " + what, "retype it with plain hyphens and quotes (-, ' or \")"
 		}
 	}
 	return "", ""

@@ -34,7 +34,7 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	case isAssignment(first):
 		if len(argv) == 1 {
 			return fault.Hint(fault.New(fault.Usage, "%s has no effect on later commands: each entry has its own environment", first),
-				"set it for a command: --env %s", queue.Quote(first))
+				"set it for a single command: --env %s", queue.Quote(first))
 		}
 		return fault.Hint(fault.New(fault.Usage, "%s before a command requires a shell", first), "set it with a flag instead: --env %s", queue.Quote(first))
 	case unprintable(first) >= 0 && !installed(first):
@@ -78,9 +78,9 @@ func builtinHint(argv []string) string {
 	case "cd", "pushd":
 		return "set the directory: --cwd DIR; or use a shell: sh -c 'cd DIR && COMMAND'"
 	case "export", "declare", "typeset", "set":
-		return "set the variable for a command: --env KEY=VALUE"
+		return "set the variable for a single command: --env KEY=VALUE"
 	case "umask":
-		return "set the mask for a command: iwx-queue add --umask MASK -- COMMAND"
+		return "set the mask for a single command: iwx-queue add --umask MASK -- COMMAND"
 	case "exec":
 		if len(argv) > 1 {
 			return "omit it: iwx-queue add -- " + queue.Join(argv[1:])
@@ -88,7 +88,7 @@ func builtinHint(argv []string) string {
 	case "source", ".":
 		return "bash -c " + queue.Quote(strings.Join(append([]string{"."}, argv[1:]...), " ")+" && COMMAND")
 	}
-	return "run it in one shell with the commands that follow: sh -c " + queue.Quote(queue.Join(argv))
+	return "run it in the same shell as the commands that follow: sh -c " + queue.Quote(queue.Join(argv))
 }
 
 // isBuiltin reports whether a word is only useful in a shell: builtins that

@@ -105,7 +105,7 @@ func moveAndLink(home, dir *os.File, name string, uid int) error {
 // maxNames limits the numbers that are tried for a name.
 const maxNames = 1000
 
-var errNames = errors.New("too many numbered files with that name exist")
+var errNames = errors.New("too many numbered copies of that file already exist")
 
 func numbered(name string, n int) string {
 	if n == 0 {

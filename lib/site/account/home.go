@@ -380,7 +380,7 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 		case present.mode&unix.S_IFMT != unix.S_IFDIR:
 			return site.Drift{Description: fmt.Sprintf("its %s is not a directory: %s", want.what, want.path), NotFixedBySync: true}, nil
 		case want.owner == 0 && present.owner == fmt.Sprint(s.UID):
-			return site.Drift{Description: "its directory is still owned by its user (after the conversion, programs running there can no longer create files in it): " + want.path, All: true}, nil
+			return site.Drift{Description: "its directory is still owned by its user (once it is converted, programs running in it can no longer create files there): " + want.path, All: true}, nil
 		case present.owner != fmt.Sprint(want.owner):
 			stays := present.owner != "0"
 			if !stays { // Make gives a directory of root's to the user only if it is empty

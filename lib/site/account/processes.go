@@ -42,7 +42,7 @@ func (a Accounts) End(ctx context.Context, spec *site.Spec) (spared string) {
 		return len(processesOf(spec.UID)) == 0, nil
 	})
 	if left := processesOf(spec.UID); len(left) > 0 {
-		return fmt.Sprintf("they do not exit or keep being restarted, such as %d (%s)", left[0].PID, left[0].Name)
+		return fmt.Sprintf("they do not exit, or are restarted; for example, %d (%s)", left[0].PID, left[0].Name)
 	}
 	return ""
 }

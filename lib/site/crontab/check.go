@@ -54,7 +54,7 @@ func (c *cronEnv) setting(s setting) error {
 		return nil
 	}
 	if variable := expansion().FindString(s.value); variable != "" {
-		return fmt.Errorf("cron(8) does not expand %s in the value of %s: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin", variable, s.name)
+		return fmt.Errorf("cron(8) does not expand %s in the value of %s: spell out the value, as in PATH=/usr/local/bin:/usr/bin:/bin", variable, s.name)
 	}
 	if value, _, comment := strings.Cut(s.value, " #"); comment {
 		return fmt.Errorf("cron(8) treats the comment as part of the value: write %s=%s", s.name, strings.TrimSpace(value))
@@ -87,7 +87,7 @@ func (c *cronEnv) job(j Job) error {
 	case strings.HasSuffix(command, `\`):
 		return errors.New("cron(8) does not support backslash continuations: write the command on one line")
 	case hasPercent && (syntaxError != "" || strings.HasSuffix(command, "+")) && c.syntax(uncut) == "": // as in date +%F
-		return fmt.Errorf("cron(8) ends the command at the %%: write %s %s", j.Schedule, strings.ReplaceAll(uncut, "%", `\%`))
+		return fmt.Errorf("cron(8) treats %% as the end of the command: write %s %s", j.Schedule, strings.ReplaceAll(uncut, "%", `\%`))
 	case syntaxError != "":
 		return fmt.Errorf("%s cannot parse the command: %s", c.shell, syntaxError)
 	}
@@ -102,7 +102,7 @@ func (c *cronEnv) job(j Job) error {
 	_, err := host.LookupUser(c.ctx, first)
 	if len(words) > 2 && (err == nil || filepath.IsAbs(words[1]) && c.has(words[1])) {
 		_, rest, _ := strings.Cut(j.Command, first)
-		return fmt.Errorf("%s is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write %s %s", first, j.Schedule, strings.TrimSpace(rest))
+		return fmt.Errorf("%s is a user name (as in /etc/crontab), not a program; jobs always run as the site's user, so write %s %s", first, j.Schedule, strings.TrimSpace(rest))
 	}
 	c.missing = append(c.missing, first)
 	return nil

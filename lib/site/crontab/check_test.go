@@ -17,17 +17,17 @@ func TestCheck(t *testing.T) {
 		"*/15 * * * * env –q –O – https://example.org/": "it contains U+2013 '–'" + page + "*/15 * * * * env -q -O - https://example.org/",
 		"0 3 * * * ls\u00a0-l":                          "it contains U+00A0" + page + "0 3 * * * ls -l",
 		"@daily echo “x y”":                             "it contains U+201C '“'" + page + `@daily echo "x y"`,
-		"*/5 * * * * root ls public_html":               "root is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write */5 * * * * ls public_html",
-		"@daily u12_3  /bin/ls -l":                      "u12_3 is a user name, as in /etc/crontab, not a program: jobs always run as the site's user; write @daily /bin/ls -l",
+		"*/5 * * * * root ls public_html":               "root is a user name (as in /etc/crontab), not a program; jobs always run as the site's user, so write */5 * * * * ls public_html",
+		"@daily u12_3  /bin/ls -l":                      "u12_3 is a user name (as in /etc/crontab), not a program; jobs always run as the site's user, so write @daily /bin/ls -l",
 		"SHELL=/usr/local/cpanel/bin/jailshell":         "/usr/local/cpanel/bin/jailshell is not a shell on this server: write SHELL=/bin/sh, or remove the line",
 		"MAILTO=ann@example.org # me":                   "cron(8) treats the comment as part of the value: write MAILTO=ann@example.org",
 		"0 */5 * * * * ls":                              "the schedule has six fields, but cron(8) expects five: MINUTE HOUR DAY MONTH WEEKDAY",
 		`@daily ls \`:                                   "cron(8) does not support backslash continuations: write the command on one line",
 		"SHELL=/bin/false":                              "/bin/false is not a shell on this server: write SHELL=/bin/sh, or remove the line",
 		"SHELL=bash":                                    "bash is not a shell on this server: write SHELL=/bin/sh, or remove the line",
-		`PATH="$HOME/bin:$PATH"`:                        "cron(8) does not expand $HOME in the value of PATH: write it out, such as PATH=/usr/local/bin:/usr/bin:/bin",
-		"@daily date +%F >>log":                         `cron(8) ends the command at the %: write @daily date +\%F >>log`,
-		`@daily tar cf "$(date +%Y\%m).tar" .`:          `cron(8) ends the command at the %: write @daily tar cf "$(date +\%Y\%m).tar" .`,
+		`PATH="$HOME/bin:$PATH"`:                        "cron(8) does not expand $HOME in the value of PATH: spell out the value, as in PATH=/usr/local/bin:/usr/bin:/bin",
+		"@daily date +%F >>log":                         `cron(8) treats % as the end of the command: write @daily date +\%F >>log`,
+		`@daily tar cf "$(date +%Y\%m).tar" .`:          `cron(8) treats % as the end of the command: write @daily tar cf "$(date +\%Y\%m).tar" .`,
 	} {
 		if _, err := Check(t.Context(), "tab", line+"\n@daily true"); err == nil || err.Error() != "tab:1: "+want {
 			t.Errorf("%s: %v\nwant tab:1: %s", line, err, want)

@@ -93,7 +93,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if item.Name == DefaultHost {
 		return "have " + strings.Join(names, " and ") + " refuse requests for unknown host names", nil
 	}
-	return fmt.Sprintf("have %s trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(spec.Balancers), ", "), item.Name), nil
+	return fmt.Sprintf("configure %s to trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(spec.Balancers), ", "), item.Name), nil
 }
 
 // Apply implements converge.Applier.

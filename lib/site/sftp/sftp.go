@@ -265,7 +265,7 @@ func (s sshd) lacks(settings, user string) error {
 		reads = include().Match(text)
 	}
 	if !reads {
-		return missing("Include "+s.at("etc/ssh/sshd_config.d/*.conf"), "sshd does not read %s, which admits and confines site users", s.included())
+		return missing("Include "+s.at("etc/ssh/sshd_config.d/*.conf"), "sshd does not read %s, which lets site users log in and confines them", s.included())
 	}
 	if !strings.Contains(settings, "\nsubsystem sftp ") {
 		// Users of sites have internal-sftp in any case. With it as the subsystem, users without a shell

@@ -90,7 +90,7 @@ func isMacro(line string) bool {
 // macro is unknown, has another number of parameters, or is invalid: the server's own test reports that.
 func (c *config) expandMacro(d directive, depth int) ([]directive, error) {
 	if c.files++; c.files > maxFiles || depth > maxNested {
-		return nil, fault.New(fault.Failed, "%s:%d: too many macro uses, or they are nested too deeply", d.file, d.line)
+		return nil, fault.New(fault.Failed, "%s:%d: macros are used too often or nested too deeply", d.file, d.line)
 	}
 	macro := c.macros[strings.ToLower(d.firstArg())]
 	if len(macro.args) != len(d.args) {

@@ -411,7 +411,7 @@ func TestIncludes(t *testing.T) {
 	path := filepath.Join(sites(from), "x.conf")
 	for text, want := range map[string]string{
 		"include conf.d/*.conf;":        "includes, or they are nested too deeply",
-		"server {\n\tlisten 80;\n":      path + ":1: block of server is not closed",
+		"server {\n\tlisten 80;\n":      path + ":1: the block for server is not closed",
 		"server {\n listen 80 }\n}\n":   path + ":2: directive listen is not terminated",
 		"map $a \"b { }\n":              path + ":1: unclosed quote",
 		"include none.conf none/*.x;\n": "",

@@ -62,7 +62,7 @@ func (p *nginxParser) block(depth int) (list []directive, err error) {
 				return nil, err
 			}
 			if p.pos == len(p.text) {
-				return nil, &syntaxError{line, "block of " + d.name + " is not closed"}
+				return nil, &syntaxError{line, "the block for " + d.name + " is not closed"}
 			}
 			p.pos++
 		}

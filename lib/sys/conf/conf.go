@@ -45,7 +45,7 @@ type Cluster struct {
 // Queue is the [queue] table.
 type Queue struct {
 	RetryInterval time.Duration `toml:"retry_interval" default:"5m" min:"1s" max:"24h" doc:"How long a node waits before retrying a failed command, plus or minus 10%."`
-	HistoryDays   int           `toml:"history_days" default:"30" min:"1" max:"3650" doc:"Days to keep finished attempts and the contents of entries that all nodes have completed. Baseline entries, and the first and last attempt of a pending entry, are always kept."`
+	HistoryDays   int           `toml:"history_days" default:"30" min:"1" max:"3650" doc:"Number of days to keep finished attempts and the contents of entries that all nodes have completed. Baseline entries, and the first and last attempt of a pending entry, are always kept."`
 	HistoryMax    int           `toml:"history_max" default:"10000" min:"1" max:"10000000" doc:"Maximum number of finished attempts to keep per node. The oldest are deleted first."`
 	Timeout       time.Duration `toml:"timeout" default:"1h" min:"0" max:"30d" doc:"Time limit for commands queued without --timeout. 0 means no limit."`
 	PollWait      time.Duration `toml:"poll_wait" default:"50s" min:"1s" max:"2m" doc:"How long the manager holds a node's request open when there is nothing to send. Lower it if a firewall drops idle connections sooner."`
@@ -59,9 +59,9 @@ type Backup struct {
 
 	Repository  string `toml:"repository" default:"" rule:"repository" doc:"The restic(1) repository for hourly snapshots of site files and mailboxes: a path, or a location such as sftp:backup@store.example:/srv/iwx. If empty, no snapshots are taken."`
 	Environment string `toml:"environment" default:"" rule:"path" doc:"File with the repository's credentials, if it needs any: one restic(1) environment variable per line, such as AWS_ACCESS_KEY_ID=NAME."`
-	KeepHourly  int    `toml:"keep_hourly" default:"24" min:"1" max:"10000" doc:"Hours to keep every snapshot."`
-	KeepDaily   int    `toml:"keep_daily" default:"14" min:"1" max:"10000" doc:"Days to keep one snapshot per day."`
-	KeepWeekly  int    `toml:"keep_weekly" default:"8" min:"1" max:"10000" doc:"Weeks to keep one snapshot per week."`
+	KeepHourly  int    `toml:"keep_hourly" default:"24" min:"1" max:"10000" doc:"Number of hours for which every snapshot is kept."`
+	KeepDaily   int    `toml:"keep_daily" default:"14" min:"1" max:"10000" doc:"Number of days for which one snapshot per day is kept."`
+	KeepWeekly  int    `toml:"keep_weekly" default:"8" min:"1" max:"10000" doc:"Number of weeks for which one snapshot per week is kept."`
 
 	AppendOnly bool          `toml:"append_only" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
 	Timeout    time.Duration `toml:"timeout" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`
@@ -69,7 +69,7 @@ type Backup struct {
 
 // Standby is the [standby] table.
 type Standby struct {
-	Interval  time.Duration `toml:"interval" default:"5m" min:"1s" max:"24h" doc:"Pause between the standby's copies of site files and mailboxes."`
+	Interval  time.Duration `toml:"interval" default:"5m" min:"1s" max:"24h" doc:"Time between the standby's copies of site files and mailboxes."`
 	Directory string        `toml:"directory" default:"/srv/iwx-mirror" rule:"path" doc:"Where the standby keeps its copy, preferably on a separate file system."`
 	Fence     string        `toml:"fence" default:"" doc:"Shell command that powers the manager off. promote runs it on the standby. If empty, promote asks you instead."`
 }
@@ -128,7 +128,7 @@ func (d Database) Endpoint() (name, port string) {
 
 // DNS is the [dns] table.
 type DNS struct {
-	Provider    string `toml:"provider" default:"" rule:"provider" doc:"Name server for the zones: bind, or none to leave DNS alone. If empty, BIND is used from the first zone on, provided that it is installed on the manager."`
+	Provider    string `toml:"provider" default:"" rule:"provider" doc:"Name server for the zones: bind, or none to disable DNS management. If empty, BIND is used once the first zone is created, provided that it is installed on the manager."`
 	Nameservers string `toml:"nameservers" default:"" rule:"nameservers" doc:"Space-separated host names for the zones' NS records. If empty, each zone gets one name for the manager and one for each node."`
 	Hostmaster  string `toml:"hostmaster" default:"" rule:"email" doc:"The administrator's email address for SOA records. If empty, hostmaster at the zone's domain is used."`
 }
@@ -142,10 +142,10 @@ type Mail struct {
 
 	SendmailOnly bool `toml:"sendmail_only" default:"false" doc:"Force site programs to send mail through sendmail(1) by blocking their connections to SMTP ports on any host."`
 
-	AccountHourly int      `toml:"account_hourly" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, which only raises an alert in a cluster that had mail before this setting existed."`
+	AccountHourly int      `toml:"account_hourly" default:"-1" min:"-1" max:"1000000" doc:"Maximum recipients per hour for each account. Further mail is held. 0 disables the limit. -1 means 500, but in a cluster that hosted mail before this setting existed, it only raises an alert."`
 	MessageMiB    int      `toml:"message_mib" default:"50" min:"1" max:"1024" doc:"Maximum size of a message in MiB. Encoding adds a third to the size of attachments."`
 	BackupMX      []string `toml:"backup_mx" doc:"Nodes that are published as backup MX, so that mail is accepted while the manager is down."`
-	SRSDomain     string   `toml:"srs_domain" default:"" doc:"Domain with mailboxes that appears in the envelope sender of forwarded mail. Empty: the domain of the manager's host name if that has mailboxes, or else the first one."`
+	SRSDomain     string   `toml:"srs_domain" default:"" doc:"Domain used in the envelope sender of forwarded mail; it must have mailboxes. If empty, the domain of the manager's host name is used if it has mailboxes, and otherwise the first domain that does."`
 }
 
 // ACME is the [acme] table.
@@ -159,7 +159,7 @@ type ACME struct {
 // Alert is the [alert] table.
 type Alert struct {
 	Mail    []string      `toml:"mail" rule:"recipient" doc:"Email addresses that receive alerts, such as [\"ops@example.org\"]. Alerts are sent with sendmail(1)."`
-	Command string        `toml:"command" default:"" doc:"Shell command that receives each alert on standard input, for example to notify a chat or a pager. It runs as root."`
+	Command string        `toml:"command" default:"" doc:"Shell command that receives each alert on standard input, for example to notify a chat room or a pager. It runs as root."`
 	Repeat  time.Duration `toml:"repeat" default:"1d" min:"0" max:"365d" doc:"Interval between reminders about an ongoing problem. 0 disables reminders."`
 	Delay   time.Duration `toml:"delay" default:"1m" min:"1s" max:"1h" doc:"How long a change must persist before it is reported. Changes within this time are combined into one alert."`
 }

@@ -73,7 +73,7 @@ func Parse(file string, data []byte) (Config, error) {
 		for i := range problems {
 			problems[i].File = file
 		}
-		return Config{}, fault.Hint(fault.WithCode(problems, fault.Usage), "edit %s; iwx.toml(5) lists the keys", file)
+		return Config{}, fault.Hint(fault.WithCode(problems, fault.Usage), "edit %s; see iwx.toml(5) for the valid keys", file)
 	}
 	return c, nil
 }
@@ -227,7 +227,7 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 	case isPrefix(name+".", known):
 		return fmt.Sprintf("is a table; write [%s]", name)
 	case isPrefix(name+"[", known):
-		return fmt.Sprintf("is a list of tables; write [[%s]] for each", name)
+		return fmt.Sprintf("is an array of tables; write [[%s]] for each one", name)
 	}
 	name = withoutIndex(name)
 	lastWord := func(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }

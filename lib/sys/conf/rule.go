@@ -164,11 +164,11 @@ func (p PHP) check(report func(name, what string)) {
 	server := p.Sessions == "redis" || p.Sessions == "memcached"
 	switch {
 	case server && p.SessionServer == "":
-		report("php.sessions", p.Sessions+" needs php.session_server")
+		report("php.sessions", p.Sessions+" requires php.session_server")
 	case p.Sessions == "redis" && p.RedisLogin == "":
-		report("php.sessions", "redis needs php.redis_login")
+		report("php.sessions", "redis requires php.redis_login")
 	case p.Sessions == "memcached" && !p.OneOwner:
-		report("php.sessions", "memcached lets every site read the sessions of all others: set php.one_owner = true if all sites have the same owner")
+		report("php.sessions", "memcached lets every site read the other sites' sessions; if all sites have the same owner, set php.one_owner = true")
 	}
 }
 

@@ -47,8 +47,8 @@ func TestShareFaults(t *testing.T) {
 		{"inline", "\nstorage.share = [{path = \"/srv/a\"}, {path = \"b\"}]\n", `f:2: storage.share.path: "b" is not an absolute path`},
 		{"export without a server", "[[storage.share]]\nexport = \"/a\"\n", "f:2: storage.share.export: only applies to an external NFS server, but storage.server is not set"},
 		{"typo", "[[storage.share]]\npth = \"/a\"\n", "f:2: storage.share.pth: unknown key, did you mean storage.share.path?"},
-		{"one table", "[storage.share]\npath = \"/a\"\n", "f:1: storage.share: is a list of tables; write [[storage.share]] for each"},
-		{"empty list", "storage.share = []\n", "f:1: storage.share: is a list of tables; write [[storage.share]] for each"},
+		{"one table", "[storage.share]\npath = \"/a\"\n", "f:1: storage.share: is an array of tables; write [[storage.share]] for each one"},
+		{"empty list", "storage.share = []\n", "f:1: storage.share: is an array of tables; write [[storage.share]] for each one"},
 		{"server with an export", "storage.server = \"nfs1:/srv\"\n", `f:1: storage.server: "nfs1:/srv" is neither an address nor a host name`},
 	}
 	for _, tt := range tests {

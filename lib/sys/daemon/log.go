@@ -170,7 +170,7 @@ func (p *patientWriter) try(line []byte, write func([]byte) error) (int, error) 
 	}
 	text := bytes.Clone(line) // the caller uses it again
 	if p.lost > 0 {
-		text = fmt.Appendf(nil, "level=WARN msg=\"the log reader hung, so lines were dropped\" lines=%d\n%s", p.lost, line)
+		text = fmt.Appendf(nil, "level=WARN msg=\"log lines were dropped because the reader was not responding\" lines=%d\n%s", p.lost, line)
 		p.lost = 0
 	}
 	done := make(chan struct{})

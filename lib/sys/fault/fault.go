@@ -107,7 +107,7 @@ func HintOf(err error) string {
 
 // Message returns the text of err for an administrator, without the terms of Go's
 // libraries: "open x.pem: no such file or directory" becomes "x.pem does not exist",
-// and "context deadline exceeded" becomes "no answer in time". Use WithTimeout where the
+// and "context deadline exceeded" becomes "timed out waiting for a response". Use WithTimeout where the
 // text can name what did not answer, and the time limit.
 func Message(err error) string {
 	text := err.Error()
@@ -128,8 +128,8 @@ func Message(err error) string {
 		}
 	})
 	return strings.NewReplacer(
-		context.DeadlineExceeded.Error(), "no answer in time",
-		os.ErrDeadlineExceeded.Error(), "no answer in time",
+		context.DeadlineExceeded.Error(), "timed out waiting for a response",
+		os.ErrDeadlineExceeded.Error(), "timed out waiting for a response",
 		context.Canceled.Error(), "interrupted",
 		net.ErrClosed.Error(), "the connection was closed",
 		"signal: killed", "it was killed",
@@ -183,7 +183,7 @@ func cause(err error) string {
 // WithTimeout is context.WithTimeout, and names the work in the error that ExplainTimeout
 // returns: "apache2ctl -t did not answer within 1m0s" for what "apache2ctl -t".
 func WithTimeout(parent context.Context, limit time.Duration, what string) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(parent, limit, New(TimedOut, "%s did not answer within %s", what, limit))
+	return context.WithTimeoutCause(parent, limit, New(TimedOut, "%s did not respond within %s", what, limit))
 }
 
 // ExplainTimeout replaces an error that came after the time limit of WithTimeout by an error

@@ -40,8 +40,8 @@ func TestMessage(t *testing.T) {
 		{closed, l.Addr().String() + ": the connection was closed"},
 		{fmt.Errorf("line 4: %w", Hint(missing, "x")), "line 4: " + dir + "/x.pem does not exist"},
 		{errors.Join(missing, fmt.Errorf("and %w", stat)), dir + "/x.pem does not exist\nand " + dir + "/y does not exist"},
-		{fmt.Errorf("ask: %v", context.DeadlineExceeded), "ask: no answer in time"},
-		{fmt.Errorf("ask: %w", os.ErrDeadlineExceeded), "ask: no answer in time"},
+		{fmt.Errorf("ask: %v", context.DeadlineExceeded), "ask: timed out waiting for a response"},
+		{fmt.Errorf("ask: %w", os.ErrDeadlineExceeded), "ask: timed out waiting for a response"},
 		{errors.New("weight 300 is out of range 0..255"), "weight 300 is out of range 0..255"},
 	} {
 		if got := Message(tt.err); got != tt.want {
@@ -54,7 +54,7 @@ func TestWithTimeout(t *testing.T) {
 	ctx, cancel := WithTimeout(t.Context(), time.Millisecond, "sleep")
 	defer cancel()
 	err := ExplainTimeout(ctx, exec.CommandContext(ctx, "sleep", "60").Run())
-	if err == nil || err.Error() != "sleep did not answer within 1ms" || CodeOf(err) != TimedOut {
+	if err == nil || err.Error() != "sleep did not respond within 1ms" || CodeOf(err) != TimedOut {
 		t.Errorf("%v, %d", err, CodeOf(err))
 	}
 	if err := ExplainTimeout(ctx, nil); err != nil {

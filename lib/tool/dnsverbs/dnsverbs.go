@@ -152,7 +152,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		notifies, err := named.Notifies(zone)
 		if err == nil && !notifies {
-			c.Notef("hint: changes will reach the nodes late; add this to the zone statement in BIND's configuration: %s", bind.Stanza())
+			c.Notef("hint: changes will be slow to reach the nodes; add this to the zone statement in BIND's configuration: %s", bind.Stanza())
 		}
 		c.Notef("adopted zone %s", zone)
 		return err
@@ -160,7 +160,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type releaseVerb struct {
-	Zone string `arg:"" name:"zone" help:"An adopted zone."`
+	Zone string `arg:"" name:"zone" help:"Name of the adopted zone."`
 }
 
 // Run removes the zone from the catalog.

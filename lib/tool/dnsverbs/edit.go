@@ -54,7 +54,7 @@ func (r *record) phrase(zone string) string {
 
 type addVerb struct {
 	recordFlags
-	Type string   `arg:"" optional:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME is a complete record, or - for standard input."`
+	Type string   `arg:"" optional:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME must be a complete record, or - to read records from standard input."`
 	Data []string `arg:"" empty:"" optional:"" help:"Record data. A name that contains a dot is fully qualified."`
 }
 
@@ -164,8 +164,8 @@ type deleteVerb struct {
 	cli.Yes
 	Zone string   `arg:"" complete:"zone" help:"Zone name."`
 	Name string   `arg:"" optional:"" help:"Record name, relative to the zone; @ is the zone itself."`
-	Type string   `arg:"" optional:"" help:"Only records of this type."`
-	Data []string `arg:"" empty:"" optional:"" help:"Only the record with this data."`
+	Type string   `arg:"" optional:"" help:"Delete only records of this type."`
+	Data []string `arg:"" empty:"" optional:"" help:"Delete only the record with this data."`
 }
 
 // Run deletes records; or without a name, an imported zone or the changes of a site's zone.

@@ -61,7 +61,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 		if deleted > max(kept, added) {
-			c.Warnf("zone %s loses most of its records: %s", zone.Name, changes)
+			c.Warnf("zone %s will lose most of its records: %s", zone.Name, changes)
 		}
 	}
 	if err := saveZone(c, z, zone, nil); err != nil {
@@ -116,7 +116,7 @@ func noteImported(c *cli.Context, file *dns.File) {
 	}
 	if file.Signed {
 		c.Warnf("zone %s was signed but is now served unsigned: validating resolvers will reject it while the parent zone has a DS record for it", file.Zone)
-		c.Notef("hint: dig +short %s DS; ask the registrar to remove any records that this prints", file.Zone)
+		c.Notef("hint: check with dig +short %s DS, and ask the registrar to remove any records that it lists", file.Zone)
 	}
 }
 

@@ -104,7 +104,7 @@ func serversWithoutDNS(c *cli.Context, server *local.Server) (warnings []string,
 	add := func(name string, list []site.MissingPrerequisite) {
 		for _, l := range list {
 			if l.Name == preflight.NameDNS {
-				warnings = append(warnings, fmt.Sprintf("%s: %s; there: %s", name, l.Detail, l.Remedy))
+				warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", name, l.Detail, l.Remedy))
 			}
 		}
 	}

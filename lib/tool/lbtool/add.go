@@ -76,7 +76,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 		{"web", []health.Kind{health.HTTP, health.HTTPS},
 			"visitors stay on one server for 5 minutes, because sessions may not be shared: see SESSIONS in iwx-balancing(7)", "if sessions are shared", "--persistence 0"},
 		{"mail", []health.Kind{health.POP3, health.POP3S, health.IMAP, health.IMAPS},
-			"unless iwx-mail manages it, a mailbox can be corrupted if two servers modify it: see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
+			"a mailbox that iwx-mail does not manage can be corrupted if two servers modify it; see MAIL in iwx-balancing(7)", "to use one server at a time", "--one-server on"},
 	} {
 		var names []string
 		for _, p := range added {

@@ -11,7 +11,7 @@ import (
 
 type drainVerb struct {
 	Node     string        `arg:"" complete:"node" help:"Name of a node or of the manager."`
-	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
+	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
 	Wait     bool          `help:"Wait until all connections have closed."`
 	Timeout  time.Duration `placeholder:"TIME" help:"Maximum time to wait; the server stays drained. Implies --wait."`
 }
@@ -60,7 +60,7 @@ func (b *balancing) drain(node string, words []string) (client.Drain, error) {
 
 type undrainVerb struct {
 	Node     string   `arg:"" complete:"node" help:"Name of a node or of the manager."`
-	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
+	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
 }
 
 // Run lets a server have new connections again; it is no error if it has them.

@@ -19,7 +19,7 @@ type policyFlags struct {
 	Persistence   *time.Duration `placeholder:"TIME" help:"Keep a client on the same server for this long (0 disables it)."`
 	Forwarding    string         `placeholder:"HOW" complete:"forwarding" help:"Forwarding method: dr, nat, tun or proxy."`
 	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," help:"Server weight, from 0 (no new connections) to 255."`
-	Only          []string       `placeholder:"NODE" complete:"node" help:"Balance across these servers only; all selects every server again."`
+	Only          []string       `placeholder:"NODE" complete:"node" help:"Balance across these servers only; use \"all\" to select every server again."`
 	Fallback      string         `placeholder:"WHO" complete:"fallback" help:"Where connections go when no server is healthy: manager, all or reject."`
 	OneServer     string         `placeholder:"ON" complete:"switch" help:"Send all connections to one server at a time, with the others on standby: on or off."`
 	ServerPort    uint16         `placeholder:"PORT" min:"1" help:"Port on the servers, if different from the virtual service's."`

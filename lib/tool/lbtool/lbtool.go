@@ -65,7 +65,7 @@ type grammar struct {
 	Engine    engineVerb    `cmd:"" help:"List the engines, or switch to another one."`
 	Preflight preflightVerb `cmd:"" help:"Check whether this server can balance services."`
 	Start     startVerb     `cmd:"" help:"Start balancing, now and at every boot."`
-	Stop      stopVerb      `cmd:"" help:"Stop balancing; the manager answers all connections itself."`
+	Stop      stopVerb      `cmd:"" help:"Stop balancing; the manager handles all connections itself."`
 	Restart   restartVerb   `cmd:"" help:"Restart the daemon."`
 	Diff      diffVerb      `cmd:"" help:"Show how the engine differs from the configuration."`
 	Apply     applyVerb     `cmd:"" help:"Apply the configuration to the engine."`
@@ -90,7 +90,7 @@ func open(c *cli.Context) (*balancing, error) {
 
 // warnIdle warns if a change has no effect yet.
 func (b *balancing) warnIdle(c *cli.Context) {
-	b.Balancer().WarnIfDown(c, "changes will take effect once it runs")
+	b.Balancer().WarnIfDown(c, "changes will take effect once it is running")
 }
 
 // complete returns the candidates for shell completion of an argument of this kind: servers, policies,

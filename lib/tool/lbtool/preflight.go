@@ -132,13 +132,13 @@ func whyNoResult(n *cluster.Node, order *cluster.PathTest, sendErrs map[string]e
 	case order == nil:
 		return "it is unreachable", show
 	case sendErrs[order.Nonce] != nil:
-		return sendErrs[order.Nonce].Error(), "direct routing requires all servers to be on one link: iwx-lb edit SERVICE --forwarding tun, or: iwx-lb engine haproxy"
+		return sendErrs[order.Nonce].Error(), "direct routing requires all servers to be on the same network segment; use a tunnel: iwx-lb edit SERVICE --forwarding tun; or switch the engine: iwx-lb engine haproxy"
 	case report != nil && report.Nonce == order.Nonce && report.Error != "":
 		return "it reports: " + report.Error, show
 	case report != nil && report.Nonce == order.Nonce:
 		return "", ""
 	}
-	return "it did not answer within " + cli.Duration(pathTestLimit), show
+	return "it did not respond within " + cli.Duration(pathTestLimit), show
 }
 
 // splitReceived returns the virtual IPs among the addresses of received packets. own reports whether there

@@ -13,8 +13,8 @@ import (
 
 type statusVerb struct {
 	cli.Output
-	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only these services, or groups: web or mail."`
-	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Only this virtual IP."`
+	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
+	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Show only this virtual IP."`
 	Watch    bool     `help:"Refresh the display every second until interrupted."`
 }
 
@@ -76,7 +76,7 @@ func (v *statusVerb) page(c *cli.Context, b *balancing) error {
 		}
 	}
 	if daemonOff && len(b.Setup.Policies) > 0 { // without policies there is nothing to run for
-		b.Balancer().WarnIfDown(c, "the states above are the last known ones; the engine keeps its configuration")
+		b.Balancer().WarnIfDown(c, "the states above may be out of date; the engine keeps its current configuration")
 		return cli.Exit(fault.Unhealthy)
 	}
 	return c.FinishStatus(v.Output, balancer.Summary(&report, pools, list))
@@ -134,7 +134,7 @@ func notInForce(report *lb.Report) string {
 	case report.External:
 		return "an external balancer is in use; iwx-lb export prints its configuration"
 	case report.Stopped:
-		return "stopped: the manager answers all connections itself"
+		return "stopped: the manager handles all connections itself"
 	}
 	return ""
 }

@@ -65,7 +65,7 @@ func TestNotInForce(t *testing.T) {
 		{lb.Report{Engine: "ipvs"}, ""},
 		{lb.Report{Engine: "ipvs", Error: "no such device", Stopped: true}, "ipvs does not match the configuration: no such device"},
 		{lb.Report{External: true}, "an external balancer is in use; iwx-lb export prints its configuration"},
-		{lb.Report{Stopped: true}, "stopped: the manager answers all connections itself"},
+		{lb.Report{Stopped: true}, "stopped: the manager handles all connections itself"},
 	}
 	for _, tt := range tests {
 		if got := notInForce(&tt.report); got != tt.want {

@@ -69,7 +69,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	}
 	err = b.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {
-		c.Notef("stopped: the manager answers all connections itself")
+		c.Notef("stopped: the manager handles all connections itself")
 	}
 	return err
 }

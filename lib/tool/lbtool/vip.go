@@ -85,7 +85,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	c.Notef("added virtual IP %s", addr)
-	if !b.WarnIfDown(c, "the address will be added once it runs") && len(b.Setup.Policies) == 0 {
+	if !b.WarnIfDown(c, "the address will be added once it is running") && len(b.Setup.Policies) == 0 {
 		c.Notef("hint: iwx-lb add web")
 	}
 	return b.AwaitVIPs(c)

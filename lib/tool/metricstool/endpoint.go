@@ -129,7 +129,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !hasToken && len(r.TLS.VerifiedChains) == 0:
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		w.Header().Set("Connection", "close")
-		http.Error(w, "the token or the client certificate is missing or wrong: see iwx-metrics(8)", http.StatusUnauthorized)
+		http.Error(w, "missing or invalid token or client certificate; see iwx-metrics(8)", http.StatusUnauthorized)
 	case r.URL.Path != "/metrics":
 		http.Error(w, "the metrics are at /metrics", http.StatusNotFound)
 	default:

@@ -29,10 +29,10 @@ type addVerb struct {
 	Name    string        `arg:"" help:"Node name (a lower-case host name)."`
 	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
 	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
-	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Where the node starts in the queue: now or beginning."`
+	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Where in the queue the node starts: now or beginning."`
 	Standby bool          `help:"Make the node the standby, which can replace the manager."`
 	Rejoin  bool          `help:"Let the server replace the existing node of this name."`
-	Replay  bool          `help:"With --rejoin, make a server that has lost its state replay all of the old node's entries."`
+	Replay  bool          `help:"With --rejoin, replay all of the old node's entries on a server that has lost its state."`
 }
 
 // Run creates a token with which one server can join the cluster, and prints it. The state keeps only the
@@ -106,8 +106,8 @@ func (v *addVerb) Run(c *cli.Context) error {
 		where += " at " + address.String()
 	}
 	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
-	c.Notef("hint: on %s: iwx-cluster-setup node", v.Name)
-	server.WarnIfDown(c, "no server can join until it runs")
+	c.Notef("hint: run this on %s: iwx-cluster-setup node", v.Name)
+	server.WarnIfDown(c, "no server can join until it is running")
 	return c.Printf("%s\n", token.Text())
 }
 
@@ -159,7 +159,7 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	case v.Replay && len(lost) > 0:
 		c.Warnf("%s cannot be replayed because the commands have been erased: %s", cli.Count(len(lost), "entry", "entries"), cli.JoinAtMost(lost, 10))
 	case !v.Replay && len(entries) > 0:
-		c.Warnf("a server without the state of %s will not replay %s queued for %[1]s:", n.Name, cli.Count(len(entries), "entry", "entries"))
+		c.Warnf("if the server has lost the state of %s, it will not replay %s queued for %[1]s:", n.Name, cli.Count(len(entries), "entry", "entries"))
 		for _, line := range entries[:min(len(entries), listed)] {
 			c.Notef("  %s", line)
 		}

@@ -16,7 +16,7 @@ type deleteVerb struct {
 	cli.Yes
 	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Force   bool          `help:"Delete the node immediately, without notifying it."`
-	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Maximum time to wait; the node continues to leave."`
+	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"Maximum time to wait; the removal continues in the background."`
 }
 
 // Run deletes a node, and waits until it has left. For a former node, nothing changes.
@@ -98,7 +98,7 @@ func describeSilence(c *cli.Context, node *cluster.Node) string {
 	case node.SilentSince.IsZero():
 		return fmt.Sprintf("it last connected %s and has not reported its state", local.Ago(c, node.LastSeen))
 	}
-	return fmt.Sprintf("it has been silent for %s", cli.Duration(wait.Since(node.SilentSince, c.Now())))
+	return fmt.Sprintf("it has not responded for %s", cli.Duration(wait.Since(node.SilentSince, c.Now())))
 }
 
 // removeAndWait orders the node to leave the cluster, and waits until it has left.

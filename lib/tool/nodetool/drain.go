@@ -23,7 +23,7 @@ func (v *drainVerb) Run(c *cli.Context, b *client.Balancing) error {
 		return drain.Wait(c, b, v.Timeout)
 	}
 	if len(b.Setup.Policies) > 0 {
-		b.Balancer().WarnIfDown(c, "changes will take effect once it runs")
+		b.Balancer().WarnIfDown(c, "changes will take effect once it is running")
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ type editVerb struct {
 	Standby *bool         `negatable:"" help:"Make the node the standby, which can replace the manager."`
 	DryRun  bool          `help:"Only show what would change."`
 	Wait    bool          `help:"Wait until the node has moved."`
-	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the move continues. Implies --wait."`
+	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the move continues in the background. Implies --wait."`
 }
 
 // Run changes the address of a node, whether it is the standby, or both. It checks all flags before it
@@ -87,7 +87,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 			c.Notef("hint: node %s is connecting from %s; the move completes when it connects from %s: iwx-node edit %s --address %s --wait",
 				node.Name, node.SourceAddr, to, node.Name, to)
 		}
-		server.WarnIfDown(c, "the change will take effect once it runs")
+		server.WarnIfDown(c, "the change will take effect once it is running")
 	}
 	if v.DryRun || !v.Wait && v.Timeout == 0 {
 		return nil

@@ -35,7 +35,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 	}
 	if !server.IsManager() && v.Human() {
-		c.Notef("this is a node; for all nodes, ask the manager at %s", server.Identity.Manager.Addr())
+		c.Notef("this server is a node; to list all nodes, run this on the manager at %s", server.Identity.Manager.Addr())
 	}
 	return recordTable(v.All).Write(c, v.Output, rows)
 }
@@ -119,7 +119,7 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 			if u == nil {
 				return nil
 			}
-			return fmt.Sprintf("%s after %s of silence, at %s", cli.Count(u.Entries, "record", "records"),
+			return fmt.Sprintf("%s after %s offline, at %s", cli.Count(u.Entries, "record", "records"),
 				cli.Duration(time.Duration(u.Silence)*time.Millisecond), cluster.TimeFromMillis(u.At).Local().Format(time.DateTime))
 		}, Detail: true},
 		{Name: "paused", Value: func(r nodeRow) any { return r.Paused }, Detail: true},

@@ -144,7 +144,7 @@ func TestAddPrintsOnlyTheToken(t *testing.T) {
 	if token.Manager.String() != "127.0.9.1:2480" || token.Pin != pki.PinOf(root) {
 		t.Errorf("the token is for %s with pin %s", token.Manager, token.Pin)
 	}
-	s.contains(notes, "single-use token for web2 at 127.0.9.9", "(in 2h)", "hint: on web2: iwx-cluster-setup node")
+	s.contains(notes, "single-use token for web2 at 127.0.9.9", "(in 2h)", "hint: run this on web2: iwx-cluster-setup node")
 	kept, err := s.store.Tokens(t.Context())
 	s.must(err)
 	k := kept[0]
@@ -178,7 +178,7 @@ func TestAddRefuses(t *testing.T) {
 		code int
 		want string
 	}{
-		{"Web2", 2, `name "Web2" is not a host name`},
+		{"Web2", 2, `name "Web2" is not a valid host name`},
 		{"WEB1,web2", 2, "iwx-node add web1"},
 		{"mgr", 2, `name "mgr" is already used by the manager`},
 		{"web1", 1, `"web1" is already a member: it joined 3h ago`},
@@ -233,7 +233,7 @@ func TestAddRejoin(t *testing.T) {
 	draft(queue.KindVoid, queue.Members(), void.Encode())
 	draft(queue.KindCommand, queue.Nodes("a"), []byte("6"))
 	_, notes = s.run(0, "add", "web1", "--rejoin")
-	s.contains(notes, "a server without the state of web1 will not replay 2 entries queued for web1:\n  1  ", "\n  6  ", "hint: to replay them: iwx-node add web1 --rejoin --replay")
+	s.contains(notes, "if the server has lost the state of web1, it will not replay 2 entries queued for web1:\n  1  ", "\n  6  ", "hint: to replay them: iwx-node add web1 --rejoin --replay")
 	_, notes = s.run(0, "add", "web1", "--rejoin", "--replay")
 	if strings.Contains(notes, "will not replay") {
 		t.Errorf("it replays them: %s", notes)
@@ -278,7 +278,7 @@ func TestShow(t *testing.T) {
 	out, _ = s.run(0, "show", "b")
 	s.contains(out, "node web2 is halted at entry 7: E: Unable to locate package\n", "next retry", "in 3m")
 	out, _ = s.run(0, "show", "web3")
-	s.contains(out, "node web3 is unreachable: it has been silent for 2h1m\n")
+	s.contains(out, "node web3 is unreachable: it has not responded for 2h1m\n")
 	out, _ = s.run(0, "show", "web2", "--json", "-o", "node,blocked_at,exit_code")
 	if out != `{"version":1,"node":{"node":"web2","blocked_at":"7","exit_code":100}}`+"\n" {
 		t.Errorf("json: %s", out)
@@ -314,7 +314,7 @@ func TestDelete(t *testing.T) {
 	_, message = s.run(2, "delete", "web1")
 	s.contains(message, "delete node web1 (127.0.9.3, current, nothing queued)? cannot prompt without a terminal", "hint: use --yes")
 	_, message = s.run(4, "delete", "web2", "--yes")
-	s.contains(message, "it has been silent for 2h1m", "hint: if it is gone for good: iwx-node delete web2 --force")
+	s.contains(message, "it has not responded for 2h1m", "hint: if it is gone for good: iwx-node delete web2 --force")
 	if out, _ := s.run(0, "list", "-H", "-o", "node"); out != "web1\nweb2\n" {
 		t.Errorf("a refusal changed something: %q", out)
 	}
@@ -366,7 +366,7 @@ func TestOnANode(t *testing.T) {
 	s.runs()
 	out, notes := s.run(0, "list")
 	s.contains(out, "web1", "127.0.9.3")
-	s.contains(notes, "this is a node; for all nodes, ask the manager at 127.0.9.1")
+	s.contains(notes, "this server is a node; to list all nodes, run this on the manager at 127.0.9.1")
 	out, _ = s.run(0, "show", "web1")
 	s.contains(out, "node web1 is current; its manager is at 127.0.9.1\n", "certificate expires")
 	s.run(0, "status")
@@ -502,7 +502,7 @@ func TestSeveralAddresses(t *testing.T) {
 	s.run(0, "status", "web1")
 	out, hint := s.run(3, "status")
 	s.contains(out, "3 nodes: current; address changed on web2, web3", "is connecting from 127.0.9.33 instead of its address 127.0.9.3")
-	s.contains(hint, "if web2 has moved there: iwx-node edit web2 --address 127.0.9.33;", "if web3 has moved there")
+	s.contains(hint, "if web2 has moved to that address: iwx-node edit web2 --address 127.0.9.33;", "if web3 has moved to that address")
 	out, _ = s.run(0, "show", "web1", "-H", "-o", "address,connects_from")
 	s.contains(out, "127.0.9.3\t127.0.9.33\n")
 }

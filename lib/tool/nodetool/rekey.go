@@ -40,7 +40,7 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 	}
 
 	// Wait until the node uses its new key.
-	server.WarnIfDown(c, "no node can connect until it runs")
+	server.WarnIfDown(c, "no node can connect until it is running")
 	late, err := server.Wait(c, v.Timeout, func() (done bool, err error) {
 		now, err := findNode(c, server, node.ID)
 		return err == nil && now.Rekey == "", err

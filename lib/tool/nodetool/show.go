@@ -73,7 +73,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 
 type statusVerb struct {
 	cli.Output
-	Names []string `arg:"" name:"name" optional:"" complete:"node" help:"Only these nodes."`
+	Names []string `arg:"" name:"name" optional:"" complete:"node" help:"Show only these nodes."`
 }
 
 // Run prints the status of the nodes. The exit code is 3 if a node, or the daemon of this server,

@@ -41,22 +41,22 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 		}
 		server.Poke()
 		c.Notef("node %s is no longer the standby; if the manager is lost, no server has a copy of the site files", node.Name)
-		c.Notef("its mirror remains in %s; earlier backups are still encrypted to its key, which it will delete", server.Config.Standby.Directory)
+		c.Notef("its mirror remains in %s; earlier backups are still encrypted to its key, which the node will delete", server.Config.Standby.Directory)
 		return nil
 	}
 	if err := mayHaveStandby(c, server, node.ID); err != nil {
 		return err
 	}
 	if v.DryRun {
-		return c.Printf("node %s: the standby; it copies the shares to %s, and backups are encrypted to its key too\n", node.Name, server.Config.Standby.Directory)
+		return c.Printf("node %s: becomes the standby; it copies the shares to %s, and backups are also encrypted to its key\n", node.Name, server.Config.Standby.Directory)
 	}
 	if err := server.Store.SetStandby(c, node.ID); err != nil {
 		return err
 	}
 	server.Poke()
 	c.Notef("node %s is becoming the standby: it copies the shares to %s and can decrypt all future backups", node.Name, server.Config.Standby.Directory)
-	c.Notef("hint: to follow the first copy: iwx-node show %s; later, if the manager is lost, on %[1]s: iwx-cluster-setup promote", node.Name)
-	server.WarnIfDown(c, "the change will take effect once it runs")
+	c.Notef("hint: to follow the first copy: iwx-node show %s; if the manager is ever lost, run on %[1]s: iwx-cluster-setup promote", node.Name)
+	server.WarnIfDown(c, "the change will take effect once it is running")
 	return nil
 }
 
@@ -110,7 +110,7 @@ func checkSecondAddress(here []host.Address, quorum netip.Addr) error {
 	if link, err := vip.Network(here, quorum); err == nil {
 		network = fmt.Sprintf("%s on %s", link.Prefix.Masked(), link.Interface)
 	}
-	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s; it can move to the standby, so this server needs a permanent address too", quorum, network),
+	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s; because it can move to the standby, this server also needs a permanent address", quorum, network),
 		"add another address in that network, both now and in the system's network configuration, then run this again")
 }
 
@@ -147,7 +147,7 @@ func checkUnconfigured(sys string, addr netip.Addr) error {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is in this system's network configuration, which would bring it back at boot after a failover", addr),
-		"%s\ndo not run ifdown: the address stays on the interface and iwx manages it from then on; then run this again", strings.Join(lines, "\n"))
+		"%s\ndo not run ifdown: leave the address on the interface, where iwx will manage it; then run this again", strings.Join(lines, "\n"))
 }
 
 // names reports whether a line has the address as a word.

@@ -18,7 +18,7 @@ type tokenVerbs struct {
 
 type tokenListVerb struct {
 	cli.Output
-	Open bool `help:"Only tokens that can still be used."`
+	Open bool `help:"List only tokens that can still be used."`
 }
 
 // Run lists the tokens, the newest first.

@@ -25,7 +25,7 @@ import (
 const readOnly = "the queue can only be changed on the manager"
 
 // idle is the consequence for the queue if the manager's daemon does not run.
-const idle = "nodes will replay entries once it runs"
+const idle = "nodes will replay entries once it is running"
 
 type addVerb struct {
 	targetFlags
@@ -311,7 +311,7 @@ func (b *batch) announce(what string) {
 	default:
 		b.ctx.Notef("%s", what)
 		b.ctx.Warnf("there are no nodes yet, and nodes that join later will not replay it")
-		b.ctx.Notef("hint: to include them, queue it again with --baseline")
+		b.ctx.Notef("hint: to include future nodes, queue it again with --baseline")
 	}
 	if len(b.nodes) > 0 {
 		b.server.WarnIfDown(b.ctx, idle)

@@ -27,7 +27,7 @@ import (
 type targetFlags struct {
 	Node     []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Queue only for this node. May be repeated."`
 	Baseline bool     `help:"Also queue for nodes that join later."`
-	Rolling  uint16   `placeholder:"N" min:"1" help:"Run on this many nodes at a time, in name order, and stop at a failure."`
+	Rolling  uint16   `placeholder:"N" min:"1" help:"Run on this many nodes at a time, in name order, and stop at the first failure."`
 }
 
 // targets returns the targets that the flags select, and the present members among them. nodes has all
@@ -186,7 +186,7 @@ func refuseUnread(c *cli.Context, command *queue.Command) error {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Usage, "%s reads commands from standard input, which iwx-queue does not pass on by default", program),
-		"to pass it on: --stdin -; to provide none: </dev/null")
+		"to forward it, add --stdin -; to provide no input, add </dev/null")
 }
 
 // misplacedFlags returns a lint finding if a flag of iwx-queue, such as --wait, follows the command, which
@@ -202,7 +202,7 @@ func misplacedFlags(c *cli.Context, command []string) []lint.Finding {
 			return []lint.Finding{{
 				Name:   "flag",
 				Detail: fmt.Sprintf("%s comes after the command, so it is an argument of %s", flag, program),
-				Remedy: fmt.Sprintf("put iwx-queue's flags first: %s -- %s; put the command's flags after --: -- %s %s", flag, program, program, flag),
+				Remedy: fmt.Sprintf("put iwx-queue's flags first (%s -- %s), or put the command's flags after -- (-- %s %s)", flag, program, program, flag),
 			}}
 		}
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 type historyVerb struct {
-	Node   string        `short:"n" placeholder:"NODE" complete:"node" help:"Only attempts on this node."`
-	Entry  string        `short:"e" placeholder:"ENTRY" complete:"entry" help:"Only attempts of this entry."`
-	Failed bool          `help:"Only unsuccessful attempts."`
-	Since  time.Duration `placeholder:"TIME" help:"Only attempts within this period, such as 12h or 7d."`
+	Node   string        `short:"n" placeholder:"NODE" complete:"node" help:"List only attempts on this node."`
+	Entry  string        `short:"e" placeholder:"ENTRY" complete:"entry" help:"List only attempts to run this entry."`
+	Failed bool          `help:"List only unsuccessful attempts."`
+	Since  time.Duration `placeholder:"TIME" help:"List only attempts within this period, such as 12h or 7d."`
 	All    bool          `help:"List all stored attempts."`
 	Limit  *int          `placeholder:"N" help:"Maximum number of attempts (default: 50, or all with -H, -p or --json)."`
 	Text   bool          `name:"output" help:"Include the commands' output."`
@@ -128,7 +128,7 @@ func (v *historyVerb) Run(c *cli.Context) error {
 		return err
 	}
 	total, err := server.Store.CountAttempts(c, filter)
-	v.Output.LeftOut(c, total-listed, "repeat with iwx-queue history --all")
+	v.Output.LeftOut(c, total-listed, "to see them all: iwx-queue history --all")
 	return err
 }
 

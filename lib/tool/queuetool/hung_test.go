@@ -35,14 +35,14 @@ func TestHung(t *testing.T) {
 		stderr string
 	}{
 		{"status", 3, `(?s)^2 nodes: 1 halted \(web1\), 1 current\n.*RUNNING.*RUNNING SINCE.*` + why,
-			`^hint: on web1: free the resource that entry 1 is waiting for, or reboot the server; iwx-queue skip web1 then lets it continue without entry 1\n$`},
+			`^hint: free the resource that entry 1 is waiting for on web1, or reboot the server; then iwx-queue skip web1 lets it continue without entry 1\n$`},
 		{"status -H -o node,state,running,error", 3, `^web1\thalted\t1\t` + why + `\nweb2\tcurrent\t-\t-\n$`, ""},
 		{"show 1", 0, `(?s)web1 +halted.*` + why, ""},
 		{"wait 1", 3, "", `^iwx-queue: entry 1 is stuck on web1: ` + why + `\nhint: iwx-queue show 1\n$`},
-		{"retry", 4, "", `^iwx-queue: entry 1 is still running on web1: ` + why + `\nhint: on web1: free the resource it is waiting for, or reboot the server\n$`},
+		{"retry", 4, "", `^iwx-queue: entry 1 is still running on web1: ` + why + `\nhint: free the resource it is waiting for on web1, or reboot the server\n$`},
 		{"retry web1", 4, "", `still running on web1: ` + why},
 		{"retry --all", 4, "", `still running on web1: ` + why},
-		{"skip web1", 2, "", `on web1 it is stuck: ` + why + `\nweb1 is running it now; if it succeeds, it counts as done\n`},
+		{"skip web1", 2, "", `on web1 it is stuck: ` + why + `\nweb1 is running it now; if it succeeds, it will count as done\n`},
 		{"skip web1 -y", 0, "", `^marked entry 1 as skipped on web1\nweb1 will continue once the unkillable process has exited: free the resource it is waiting for, or reboot the server\n$`},
 	} {
 		code, stdout, stderr := r.run(strings.Fields(tt.args)...)

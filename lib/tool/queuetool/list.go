@@ -15,9 +15,9 @@ import (
 type listVerb struct {
 	All     bool   `help:"List all entries."`
 	Limit   *int   `placeholder:"N" help:"Maximum number of entries (default: 20, or all with --pending, --failed, -H, -p or --json)."`
-	Node    string `short:"n" placeholder:"NODE" complete:"node" help:"Only entries for this node."`
-	Failed  bool   `xor:"which" help:"Only entries on which a node has halted."`
-	Pending bool   `xor:"which" help:"Only entries that some node has not finished."`
+	Node    string `short:"n" placeholder:"NODE" complete:"node" help:"List only entries for this node."`
+	Failed  bool   `xor:"which" help:"List only entries on which a node has halted."`
+	Pending bool   `xor:"which" help:"List only entries that at least one node has not finished."`
 	cli.Output
 }
 

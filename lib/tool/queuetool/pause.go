@@ -12,7 +12,7 @@ import (
 // pauseArgs has the arguments of pause and resume.
 type pauseArgs struct {
 	Node []string `arg:"" optional:"" complete:"node" help:"Node names."`
-	All  bool     `help:"All nodes."`
+	All  bool     `help:"Apply to all nodes."`
 }
 
 type pauseVerb struct{ pauseArgs }

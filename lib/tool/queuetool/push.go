@@ -75,7 +75,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 			}
 			if err := runShell(cmd, step.line); err != nil {
 				return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step.name, err),
-					"fix the file, or use --nodes-only if only the nodes need it")
+					"fix the file, or use --nodes-only if it is only meant for the nodes")
 			}
 		}
 	}

@@ -151,7 +151,7 @@ func TestSkipNeedsItsEntry(t *testing.T) {
 	r.want("! iwx-queue: node web1 has already finished entry 1\n! hint: iwx-queue show 1\nexit 1\n", "skip", "web1", "1", "--yes")
 	r.report("web2", cluster.Status{State: "halted", Head: 2, Blocked: &cluster.Blocked{Seq: 1, Error: "the disk is full"}})
 	for _, verb := range []string{"skip", "retry"} {
-		r.want("! iwx-queue: node web2 is not halted on an entry: the disk is full\n! hint: fix that on web2\nexit 1\n", verb, "web2")
+		r.want("! iwx-queue: node web2 is not halted on an entry: the disk is full\n! hint: fix the problem on web2\nexit 1\n", verb, "web2")
 	}
 }
 

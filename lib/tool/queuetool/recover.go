@@ -123,7 +123,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 
 func notSent(n *cluster.Node) error {
 	return fault.Hint(fault.New(fault.Busy, "node %s has not finished sending the entries that this manager is missing", n.Name),
-		"try again in a moment; on %[1]s: journalctl -u iwx-queued\nif it never sends them: iwx-node delete %[1]s", n.Name)
+		"try again in a moment, or check the journal on %[1]s: journalctl -u iwx-queued\nif it never sends them: iwx-node delete %[1]s", n.Name)
 }
 
 // recordRange is "3 records, 41-43".
@@ -218,7 +218,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if v.DryRun {
 		return nil
 	}
-	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects remain", nameList(nodes)); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects will not be undone", nameList(nodes)); err != nil {
 		return err
 	}
 	if err := server.Store.Accept(c, ids, c.Now().UnixMilli(), local.Operator(c)); err != nil {
@@ -233,7 +233,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 		}
 		when := ""
 		if n.QueueState() == cluster.StateUnreachable {
-			when = ", when it is back"
+			when = " once it is back"
 		}
 		c.Notef("%s will drop its entries from %d onwards and continue from there%s", n.Name, n.Tail.First, when)
 	}

@@ -39,7 +39,7 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 			continue
 		}
 		err = fault.Hint(fault.New(fault.Busy, "entry %d is still running on %s: %s", b.Seq, n.Name, b.Reason(c.Now())),
-			"on %s: free the resource it is waiting for, or reboot the server", n.Name)
+			"free the resource it is waiting for on %s, or reboot the server", n.Name)
 		if !v.All {
 			return err
 		}
@@ -64,9 +64,9 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 		n, when := &halted[i], ""
 		switch {
 		case n.QueueState() == cluster.StateUnreachable:
-			when = ", when it is back"
+			when = " once it is back"
 		case n.Paused:
-			when = ", when it is resumed"
+			when = " once it is resumed"
 		}
 		c.Notef("%s will retry entry %d%s", n.Name, n.Status.Blocked.Seq, when)
 	}
@@ -111,7 +111,7 @@ func checkHalted(n *cluster.Node) error {
 	case b == nil:
 		return fault.Hint(fault.New(fault.Failed, "node %s is not halted: it is %s", n.Name, n.QueueState()), "iwx-queue status")
 	case b.Attempts == 0:
-		return fault.Hint(fault.New(fault.Failed, "node %s is not halted on an entry: %s", n.Name, b.Error), "fix that on %s", n.Name)
+		return fault.Hint(fault.New(fault.Failed, "node %s is not halted on an entry: %s", n.Name, b.Error), "fix the problem on %s", n.Name)
 	}
 	return nil
 }

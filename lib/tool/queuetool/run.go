@@ -88,7 +88,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 
 	// If the held command is gone, iwx-queue stop has ended it: queue nothing, whatever its exit code.
 	if _, findErr := findHeld(batch.ctx, server, id); fault.CodeOf(findErr) == fault.Failed && err == nil {
-		c.Notef("%s: the command was stopped here: nothing was queued", c.Tool)
+		c.Notef("%s: the command was stopped on this server, so nothing was queued", c.Tool)
 		return cli.Exit(cmp.Or(status, 128+fault.Code(syscall.SIGTERM)))
 	}
 
@@ -100,7 +100,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		c.Notef("%s: the command failed here (exit %d): nothing was queued", c.Tool, status)
+		c.Notef("%s: the command failed on this server (exit %d), so nothing was queued", c.Tool, status)
 		return cli.Exit(status)
 	}
 

@@ -17,7 +17,7 @@ import (
 )
 
 type showVerb struct {
-	Entry string `arg:"" complete:"entry" help:"Entry: 42, h1 or 1:42."`
+	Entry string `arg:"" complete:"entry" help:"Entry to show, such as 42, h1 or 1:42."`
 	Text  bool   `name:"output" help:"Show the output of the last attempt on every node, not just where it failed."`
 	cli.Output
 }

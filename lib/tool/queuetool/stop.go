@@ -20,8 +20,8 @@ import (
 )
 
 type stopVerb struct {
-	Entry string   `arg:"" complete:"entry" help:"Entry: 42, or a held command such as h1."`
-	Node  []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Only on this node. May be repeated."`
+	Entry string   `arg:"" complete:"entry" help:"Entry to stop, such as 42, or h1 for a held command."`
+	Node  []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Stop it only on this node. May be repeated."`
 }
 
 // stopLimit is the time after which stop no longer waits for the nodes: the command has had
@@ -79,7 +79,7 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "entry %d keeps running on %s: its version of iwx cannot stop commands", r.Seq, nameList(tooOld)),
-		"install this version on %s", nameList(tooOld))
+		"upgrade iwx on %s", nameList(tooOld))
 }
 
 // isAt reports whether the node runs the entry, or halts at it.
@@ -90,7 +90,7 @@ func isAt(n *cluster.Node, seq uint64) bool {
 // waitStopped waits until the nodes, by id, no longer run the entry, and prints what has become of it. It
 // does not wait for unreachable nodes.
 func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64) error {
-	server.WarnIfDown(c, "the command will be stopped once it runs")
+	server.WarnIfDown(c, "the command will be stopped once it is running")
 	var left []cluster.Node
 	late, err := server.Wait(c, stopLimit, func() (bool, error) {
 		nodes, err := server.Store.Statuses(c)
@@ -111,7 +111,7 @@ func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64)
 				left = append(left, n)
 				continue
 			default:
-				c.Notef("stopped entry %d on %s, which now waits for iwx-queue retry or skip", seq, n.Name)
+				c.Notef("stopped entry %d on %s; the node now waits for iwx-queue retry or iwx-queue skip", seq, n.Name)
 			}
 			ids = slices.DeleteFunc(ids, func(id string) bool { return id == n.ID })
 		}

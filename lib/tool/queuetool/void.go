@@ -19,7 +19,7 @@ import (
 // voidArgs has the arguments of skip and done.
 type voidArgs struct {
 	Node   string `arg:"" complete:"node" help:"Node name."`
-	Entry  string `arg:"" optional:"" complete:"entry" help:"Entry (default: the one on which the node has halted)."`
+	Entry  string `arg:"" optional:"" complete:"entry" help:"Entry number (default: the one on which the node has halted)."`
 	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Yes
 }
@@ -117,7 +117,7 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *queue.Record, verb st
 		c.Notef("on %s it failed %s, most recently with: %s", n.Name, times, b.Error)
 	}
 	if n.Status.Running == r.Seq {
-		c.Notef("%s is running it now; if it succeeds, it counts as done", n.Name)
+		c.Notef("%s is running it now; if it succeeds, it will count as done", n.Name)
 	}
 	return c.Ask("%s entry %d on %s?", verb, r.Seq, n.Name)
 }
@@ -133,7 +133,7 @@ func appendVoid(c *cli.Context, server *local.Server, r *queue.Record, targets q
 }
 
 type cancelVerb struct {
-	Entry  string `arg:"" complete:"entry" help:"Entry: 42, or a held command such as h1."`
+	Entry  string `arg:"" complete:"entry" help:"Entry to cancel, such as 42, or h1 for a held command."`
 	Reason string `placeholder:"TEXT" empty:"" help:"Reason to record in the log."`
 	cli.Yes
 }
@@ -206,7 +206,7 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	for i := range open {
 		if open[i].Status.Running == r.Seq {
-			c.Notef("%s is running it now; if it succeeds, it counts as done", open[i].Name)
+			c.Notef("%s is running it now; if it succeeds, it will count as done", open[i].Name)
 		}
 	}
 	return nil

@@ -19,7 +19,7 @@ type waitVerb struct {
 // Run blocks until every node has done the entry. It fails at once when a node
 // halts at it, or at one before it.
 func (v *waitVerb) Run(c *cli.Context) error {
-	server, err := local.OpenManager(c, "waiting for other nodes only works on the manager")
+	server, err := local.OpenManager(c, "only the manager can wait for other nodes")
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 type backupVerb struct {
-	File  string `arg:"" optional:"" complete:"file" help:"Output file, or - for standard output (default: add a daily backup)."`
+	File  string `arg:"" optional:"" complete:"file" help:"Output file, or - for standard output (default: store it with the daily backups)."`
 	Force bool   `help:"Overwrite the file if it exists."`
 }
 

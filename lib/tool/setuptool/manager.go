@@ -40,7 +40,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 			"show its setup: iwx-cluster-setup status\nundo its setup: iwx-cluster-setup reset")
 	} else if existing.Manager != id.Manager {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s, but %s sets port %d", here.Description(), here.Paths.Config, id.Manager.Port()),
-			"the nodes connect to the original port: set [cluster] port back to %d", existing.Manager.Port())
+			"the nodes connect to the original port; set [cluster] port back to %d", existing.Manager.Port())
 	}
 	steps := here.ManagerSteps(id)
 	if v.DryRun {
@@ -73,7 +73,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		here.Notef("the load balancing engine is %s", name)
 	}
 	here.PrintStart()
-	here.Notef("next, for each node: iwx-node add NAME")
+	here.Notef("next, add each node: iwx-node add NAME")
 	return nil
 }
 

@@ -124,7 +124,7 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 	here.PrintWarnings(answer.Checks)
 	here.Notef("this server is now %s", here.Description())
 	if answer.Left > 0 {
-		here.Notef("apart from the baseline, it skips the entries from before it joined: %s, up to %d", cli.Count(answer.Left, "record", "records"), answer.Start-1)
+		here.Notef("apart from the baseline, it skips what was queued before it joined: %s, up to number %d", cli.Count(answer.Left, "record", "records"), answer.Start-1)
 	}
 	if missed := answer.Missed; len(missed) > 0 {
 		list := make([]string, len(missed))
@@ -132,7 +132,7 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 			list[i] = fmt.Sprint(seq)
 		}
 		here.Warnf("the node it replaces had %s that will not be replayed: %s", cli.Count(len(missed), "entry", "entries"), cli.JoinAtMost(list, 10))
-		here.Notef("hint: on the manager, requeue the ones it needs: iwx-queue show %d", missed[0])
+		here.Notef("hint: on the manager, look them up and requeue the ones it needs: iwx-queue show %d", missed[0])
 	}
 	here.PrintStart()
 
@@ -179,5 +179,5 @@ func checkArgument(arg string) error {
 		id = token.ID.String()
 	}
 	return fault.Hint(fault.New(fault.Usage, "a token was given as an argument, so it is now in your shell history and was visible to other users"),
-		"on the manager: iwx-node token revoke %s; iwx-node add NAME\nhere: iwx-cluster-setup node, which prompts for it; or node FILE, or node -", id)
+		"revoke it on the manager and create a new one: iwx-node token revoke %s; iwx-node add NAME\nthen run iwx-cluster-setup node here and enter it at the prompt, or pass a FILE or -", id)
 }

@@ -149,7 +149,7 @@ func TestIgnoredCheckOfTheManager(t *testing.T) {
 func TestUnknownToken(t *testing.T) {
 	r := newRig(t)
 	_, err := r.join(r.tokenFile(r.newToken()))
-	wantError(t, err, "the manager has no token", "iwx-node add NAME")
+	wantError(t, err, "the manager does not know token", "iwx-node add NAME")
 	token := r.newToken()
 	r.token(func(k *cluster.Token) { k.ID = token.ID.String() })
 	_, err = r.join(r.tokenFile(token))

@@ -57,7 +57,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 		}
 	}
 	if err := desired.Faults(status); err != nil {
-		return fault.Hint(err, "fix the cause; the daemon retries automatically, or run this command again")
+		return fault.Hint(err, "fix the cause, then run this command again or wait for the daemon to retry")
 	}
 	c.Notef("profile %s is applied: %s", status.Desired, cli.Count(len(status.Items), "item", "items"))
 	return nil

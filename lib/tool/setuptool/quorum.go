@@ -8,10 +8,10 @@ import (
 )
 
 type quorumVerb struct {
-	New     ip            `arg:"" complete:"address" help:"New quorum IP; it must be an address of the manager."`
+	New     ip            `arg:"" complete:"address" help:"New quorum IP; it must already be assigned to the manager."`
 	Port    uint16        `placeholder:"PORT" min:"1" help:"API port (default: the current one)."`
 	DropOld bool          `help:"On the manager: stop using the old address now, even if some nodes do not know the new one."`
-	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"On the manager: how long to wait for the nodes; the move continues afterwards."`
+	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"On the manager: how long to wait for the nodes; the move continues in the background."`
 }
 
 // Run moves the cluster to another address of its manager.

@@ -13,7 +13,7 @@ type restoreVerb struct {
 	cli.Yes
 	File        string   `arg:"" optional:"" complete:"file" help:"The backup file."`
 	Repository  string   `placeholder:"LOCATION" help:"Restore from the newest snapshot in this repository instead of a file."`
-	Environment string   `placeholder:"FILE" complete:"file" help:"File containing the repository's credentials, as for backup.environment."`
+	Environment string   `placeholder:"FILE" complete:"file" help:"File containing the repository's credentials, in the format of backup.environment."`
 	At          string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30'."`
 	Key         string   `placeholder:"FILE" complete:"file" help:"File containing the recovery key, or - for standard input (default: prompt for it)."`
 	Address     ip       `placeholder:"IP" complete:"address" help:"With --root, this server's own address."`

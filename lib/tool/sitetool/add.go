@@ -25,13 +25,13 @@ import (
 // siteFlags are the settings of a new site.
 type siteFlags struct {
 	User       string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
-	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Another name for the site. May be repeated."`
+	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Additional domain name for the site. May be repeated."`
 	Template   string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	TLS        string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
 	TLSCert    string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
 	TLSKey     string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
-	Htaccess   string   `enum:"limited,full" default:"limited" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited, or full, which breaks the isolation of all sites."`
-	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM of this version, such as 8.4 (without a value: the newest that all servers have)."`
+	Htaccess   string   `enum:"limited,full" default:"limited" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited or full (full breaks the isolation between all sites)."`
+	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have."`
 	PHPSet     []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`
 	Quota      string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G."`
 	MailHourly string   `placeholder:"N" help:"Maximum mail recipients per hour, or none (default: mail.site_hourly in iwx.toml(5))."`

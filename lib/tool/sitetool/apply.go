@@ -17,7 +17,7 @@ type applyVerb struct{}
 // Run gives this node the sites of the order.
 func (*applyVerb) Run(c *cli.Context) error {
 	if c.Getenv("IWX_OP_ID") == "" {
-		return fault.Hint(fault.New(fault.Usage, "apply is an internal command that runs on nodes: IWX_OP_ID is not set"), "on the manager: iwx-site add DOMAIN")
+		return fault.Hint(fault.New(fault.Usage, "apply is an internal command that runs on nodes: IWX_OP_ID is not set"), "to create a site, run on the manager: iwx-site add DOMAIN")
 	}
 	op, err := queue.ParseOpID(c.Getenv("IWX_OP_ID"))
 	if err != nil {

@@ -40,7 +40,7 @@ func commit(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string,
 		c.Notef("%s", done)
 	} else {
 		c.Notef("%s; queued as %d for %s", done, op.Seq, cli.Count(len(nodes), "node", "nodes"))
-		editor.WarnIfDown(c, "nodes will apply the change once it runs")
+		editor.WarnIfDown(c, "nodes will apply the change once it is running")
 	}
 	if len(ch.NewDatabases) == 1 {
 		noteLogin(c, editor.Server, ch.NewDatabases[0])
@@ -63,7 +63,7 @@ func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flag
 	defer cancel()
 	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "after %s, %s has not been reloaded here yet; it will be once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
+		return fault.New(fault.TimedOut, "after %s, %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }

@@ -94,7 +94,7 @@ func siteHere(c *cli.Context, server *local.Server, text string) (string, error)
 			return here[i].Domain, nil
 		}
 	}
-	return "", fault.Hint(fault.New(fault.Failed, "node %s has no site %s", server.Identity.Name, name), "on the manager: iwx-site show %s", name)
+	return "", fault.Hint(fault.New(fault.Failed, "node %s has no site %s", server.Identity.Name, name), "run this on the manager: iwx-site show %s", name)
 }
 
 // askManager runs on the manager, and has the servers of --node, or all servers, check their sites. It also

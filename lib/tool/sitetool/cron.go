@@ -79,7 +79,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown(c, "no cron jobs will run") {
 		c.Warnf("no server is currently running the cron jobs")
-		c.Hint("wait two minutes; if cron(8) is not installed on the servers: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))
+		c.Hint("wait two minutes; if cron(8) is not installed on the servers, install it: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))
 	}
 	return cli.Table[siteJob]{Singular: "job", Plural: "jobs", Empty: "no jobs yet: iwx-site cron set DOMAIN FILE", Columns: []cli.Column[siteJob]{
 		{Name: "site", Value: func(j siteJob) any { return j.site.Domain }},

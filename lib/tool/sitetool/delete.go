@@ -14,8 +14,8 @@ import (
 
 type deleteVerb struct {
 	cli.Yes
-	Purge   bool          `help:"Also delete the homes and all their files."`
-	Wait    bool          `help:"Wait for the nodes (delete always does)."`
+	Purge   bool          `help:"Also delete the home directories and all their files."`
+	Wait    bool          `help:"Wait for the nodes (always on for delete)."`
 	Timeout time.Duration `default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
 	Domains []string      `arg:"" name:"domain" complete:"site" help:"Domains of the sites."`
 }
@@ -61,9 +61,9 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if len(nodes) > 0 {
-		editor.WarnIfDown(c, "nodes will delete nothing until it runs")
+		editor.WarnIfDown(c, "nodes will not delete anything until it is running")
 		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, lastSeq, sites.Baseline()); err != nil {
-			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site is kept here until all nodes have removed it; iwx-queued then deletes it within an hour")
+			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
 		}
 	}
 

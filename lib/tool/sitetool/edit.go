@@ -21,19 +21,19 @@ type editFlags struct {
 	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
 	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
 	NoTLS               bool     `name:"no-tls" help:"Remove the certificate."`
-	Htaccess            string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited, or full, which breaks the isolation of all sites."`
-	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM of this version, such as 8.4 (without a value: the newest that all servers have); none disables PHP."`
+	Htaccess            string   `enum:"limited,full," default:"" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited or full (full breaks the isolation between all sites)."`
+	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have. Use none to disable PHP."`
 	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override; an empty value restores the default. May be repeated."`
-	Index               []string `placeholder:"NAME,..." help:"Index files of a directory, in order of preference; default uses the template's."`
+	Index               []string `placeholder:"NAME,..." help:"Directory index files, in order of preference, or \"default\" for those of the template."`
 	Missing             string   `enum:"404,index.php," default:"" placeholder:"PAGE" help:"What a PHP site serves for paths that do not exist: index.php or 404."`
 	Close               []string `sep:"none" placeholder:"PATTERN" help:"Deny requests for paths that match this regular expression. May be repeated."`
 	NoClose             []string `sep:"none" placeholder:"PATTERN" help:"Stop denying paths that match this pattern. May be repeated."`
-	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G; none removes it."`
-	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour; none removes the limit, default uses mail.site_hourly in iwx.toml(5)."`
+	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G, or \"none\" to remove it."`
+	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour, \"none\" for no limit, or \"default\" for mail.site_hourly in iwx.toml(5)."`
 	Database            bool     `help:"Create a database and write its credentials to the site's home, or repair the credentials of an existing one."`
 	NewDatabasePassword bool     `help:"Change the database password, close the database user's connections, and rewrite the login files."`
 	Shell               bool     `xor:"shell" help:"Allow shell logins."`
-	NoShell             bool     `xor:"shell" help:"Forbid shell logins."`
+	NoShell             bool     `xor:"shell" help:"Disable shell logins."`
 }
 
 type editVerb struct {
@@ -60,7 +60,7 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 	return changeOne(c, server, v.Domain, "suspended site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		s.Suspended = true
 		if err := p.CheckStored(s); err != nil {
-			c.Warnf("%v; the site is suspended without it", err)
+			c.Warnf("%v; the site has been suspended without it", err)
 			s.Certificate = ""
 		}
 		return nil

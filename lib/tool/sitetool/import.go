@@ -21,9 +21,9 @@ type importVerb struct {
 	cli.Output
 	DryRun   bool     `help:"Only print the plan."`
 	Template string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template for the new sites."`
-	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Import virtual hosts that use this directive, and drop it. May be repeated."`
-	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even though this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
-	Changed  bool     `help:"With --yes, also import virtual hosts whose responses change."`
+	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Ignore this directive, so that virtual hosts that use it can be imported. May be repeated."`
+	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even if this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
+	Changed  bool     `help:"With --yes, also import virtual hosts whose responses would change."`
 	NewUser  bool     `help:"Create a new user for each site, regardless of who owns its files."`
 	await.Flags
 	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"Domains to import (default: all)."`

@@ -55,7 +55,7 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 		return nil
 	}
 	for _, name := range missing {
-		c.Warnf("%s: no response; its log lines will follow when it is back", name)
+		c.Warnf("%s: no response; its log lines will be printed once it is back", name)
 	}
 	return r.Follow(func(lines []logs.Line) error { return v.print(c, lines, width) })
 }

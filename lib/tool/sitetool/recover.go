@@ -20,14 +20,14 @@ type recoverVerb struct {
 	Mail     bool     `help:"Restore missing and deleted messages in all mailboxes."`
 	Mailbox  string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
 	Folder   string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
-	Database bool     `help:"Restore the database instead of the files, as a copy if it still exists."`
+	Database bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
 	Table    []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
 	Dump     string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace  bool     `help:"Replace the live files and database, keeping a copy of their current state."`
 	At       string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
 	Path     string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
 	To       string   `placeholder:"DIR" help:"Restore the files under this new name."`
-	User     string   `placeholder:"NAME" help:"Read from this user's home directory, even if it belonged to another site."`
+	User     string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
 	DryRun   bool     `help:"Show what would be restored, without changing anything."`
 	Domain   string   `arg:"" optional:"" complete:"site" help:"The site, which may have been deleted."`
 }

@@ -12,7 +12,7 @@ import (
 
 type renewVerb struct {
 	Force  bool   `help:"Get a new certificate even if no renewal is due, for example after the key has leaked."`
-	Domain string `arg:"" optional:"" complete:"site" help:"Renew only this site, now, even after a recent failure."`
+	Domain string `arg:"" optional:"" complete:"site" help:"Renew only this site's certificate, even after a recent failure."`
 }
 
 // Run has the authority issue the certificates that are due, or a new one for a site. Without a site, it also

@@ -77,7 +77,7 @@ type grammar struct {
 	List     listVerb       `cmd:"" help:"List the sites."`
 	Show     showVerb       `cmd:"" help:"Show a site and its state on each node."`
 	Edit     editVerb       `cmd:"" help:"Change the settings of a site."`
-	Suspend  suspendVerb    `cmd:"" help:"Replace a site with a notice and lock its user out."`
+	Suspend  suspendVerb    `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb     `cmd:"" help:"Resume a suspended site."`
 	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
 	Check    checkVerb      `cmd:"" help:"Check the sites on every server for differences."`

@@ -14,7 +14,7 @@ func (*snapshotVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type verifyVerb struct {
-	Daily bool `help:"Verify only today's portion, as the timer does; 28 runs cover everything."`
+	Daily bool `help:"Verify only today's share of the data, as the timer does; 28 runs cover all of it."`
 }
 
 // Run verifies the snapshots.

@@ -142,7 +142,7 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 			c.Notef("%s is %s and will be repaired once that is resolved: iwx-node status", n.Name, n.QueueState())
 		}
 	}
-	editor.WarnIfDown(c, "nodes will apply the change once it runs")
+	editor.WarnIfDown(c, "nodes will apply the change once it is running")
 	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
 		return err
 	}
@@ -189,7 +189,7 @@ func printPlan(c *cli.Context, answers []survey.Answer, all bool) {
 			}
 		}
 		if lines == nil {
-			lines = []string{"nothing has drifted"}
+			lines = []string{"no differences found"}
 		}
 		for _, line := range lines {
 			c.Printf("%s: %s\n", a.Server, line)

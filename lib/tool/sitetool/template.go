@@ -154,7 +154,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	var errUndecided error
 	if undecided > 0 {
-		errUndecided = fault.New(fault.Failed, "%s with template %s left unchanged until you decide", cli.Count(undecided, "site", "sites"), v.Name)
+		errUndecided = fault.New(fault.Failed, "%s with template %s left unchanged until you choose an .htaccess mode", cli.Count(undecided, "site", "sites"), v.Name)
 	}
 	switch {
 	case len(ch.Specs) == 0 && errUndecided != nil:

@@ -67,7 +67,7 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		k.webs[web.Syntax] = web
 		if err := web.TestConfig(c); err != nil {
-			return fault.Hint(fmt.Errorf("cannot test templates: %s fails its own configuration test: %w", web.Name, err), "fix that first")
+			return fault.Hint(fmt.Errorf("cannot test templates: %s fails its own configuration test: %w", web.Name, err), "fix its configuration first")
 		}
 	}
 	var results []templateTest
@@ -228,14 +228,14 @@ func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 	}
 	failing, unprotected, untested := templatesIn(cli.Failed), templatesIn(cli.Warning), templatesIn(cli.Unknown)
 	if o.Human() {
-		verdict := "the templates are ok"
+		verdict := "all templates passed"
 		switch {
 		case len(failing) > 0:
 			verdict = fmt.Sprintf("the web server rejects the virtual hosts of %s", cli.JoinAtMost(failing, 5))
 		case len(unprotected) > 0:
 			verdict = fmt.Sprintf("sites are not protected by %s", cli.JoinAtMost(unprotected, 5))
 		case len(untested) > 0:
-			verdict = fmt.Sprintf("the templates are ok, but these could not be tested here: %s", cli.JoinAtMost(untested, 5))
+			verdict = fmt.Sprintf("the templates passed, but these could not be tested here: %s", cli.JoinAtMost(untested, 5))
 		}
 		c.Printf("%s\n", verdict)
 	}

@@ -18,7 +18,7 @@ import (
 
 type trafficVerb struct {
 	cli.Output
-	Month  string `placeholder:"MONTH" help:"Show only this month, such as 2026-12 (default without a site: the current month)."`
+	Month  string `placeholder:"MONTH" help:"Show only this month, such as 2026-12 (default: the current month, unless a site is given)."`
 	Day    bool   `help:"Show days instead of months."`
 	Domain string `arg:"" optional:"" complete:"site" help:"Show only this site."`
 }
@@ -65,13 +65,13 @@ func (v *trafficVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "bytes", Value: func(t weblog.Traffic) any { return cli.Bytes(t.Bytes) }},
 	}}
 	if v.Day && !early && v.Month < now.AddDate(0, 0, 1-now.Day()).AddDate(0, 1-state.TrafficMonths, 0).Format(monthLayout) {
-		table.Empty = fmt.Sprintf("daily figures for %s are no longer stored, only the total", v.Month)
+		table.Empty = fmt.Sprintf("daily figures for %s are no longer stored, only the monthly total", v.Month)
 	}
 	if err := table.Write(c, v.Output, list); err != nil {
 		return err
 	}
 	if early {
-		c.Notef("requests have been counted since %s", began)
+		c.Notef("requests have only been counted since %s", began)
 	}
 	late, err := lateServers(c, server, end, tolerated)
 	if err != nil || late == nil {

@@ -42,7 +42,7 @@ type route struct {
 func find(ctx context.Context, here []host.Address, to netip.Addr) (route, error) {
 	network, err := vip.Network(here, to)
 	if err != nil {
-		return route{}, fmt.Errorf("%s is not on any of this server's links", to)
+		return route{}, fmt.Errorf("%s is not on any network that this server is attached to", to)
 	}
 	mac, err := host.ProbeAddress(ctx, network.Interface, to)
 	if err == nil && mac == nil {
@@ -185,7 +185,7 @@ func (p *Peer) ask(ctx context.Context, here []host.Address) error {
 		return nil
 	}
 	if err != nil {
-		return fault.Hint(err, "direct routing requires all servers to be on one link: iwx-lb edit SERVICE --forwarding tun")
+		return fault.Hint(err, "direct routing requires all servers to be on the same network segment; use a tunnel instead: iwx-lb edit SERVICE --forwarding tun")
 	}
 	return repeat(ctx, func() error {
 		for _, path := range p.PathTest.Paths {

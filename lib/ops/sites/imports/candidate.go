@@ -232,7 +232,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	if len(same) > 0 {
 		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", cli.JoinAtMost(same, 5)))
 	} else if len(inside) > 0 {
-		cand.addObstacle(fault.New(fault.Failed, "has the document root of %s inside its own", cli.JoinAtMost(inside, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "has a document root that contains that of %s", cli.JoinAtMost(inside, 5)))
 	}
 	if err := i.readContent(cand); err != nil {
 		return err

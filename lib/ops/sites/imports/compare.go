@@ -227,7 +227,7 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 	return nil
 }
 
-var errNoPage = errors.New("serves no page")
+var errNoPage = errors.New("does not serve any page")
 
 // templateError is the error of a template that fails for a site. The site cannot be made with it.
 type templateError struct{ error }

@@ -71,7 +71,7 @@ func (i *Importer) choose(domains []string) error {
 			}
 		}
 		if n < 0 {
-			return fault.Hint(fault.New(fault.Failed, "%s has no virtual host for %s", i.editor.Web.Name, domain), "to list them: iwx-site import --dry-run")
+			return fault.Hint(fault.New(fault.Failed, "%s has no virtual host for %s", i.editor.Web.Name, domain), "to list the virtual hosts: iwx-site import --dry-run")
 		}
 		if !slices.Contains(i.Chosen, i.all[n]) {
 			i.Chosen = append(i.Chosen, i.all[n])

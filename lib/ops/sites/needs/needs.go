@@ -67,7 +67,7 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 			continue
 		}
 		if err := phpfpm.Check(server.Root, &spec); err != nil {
-			return nil, fault.Hint(fault.Errorf("site %s: %w", spec.Domain, err), "on every server: iwx-queue run --baseline -- %s", fault.HintOf(err))
+			return nil, fault.Hint(fault.Errorf("site %s: %w", spec.Domain, err), "install it on every server: iwx-queue run --baseline -- %s", fault.HintOf(err))
 		}
 		for _, part := range phpfpm.Needs(&spec) {
 			need.fpm[part] = spec
@@ -93,7 +93,7 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 			if l.Name == preflight.NamePHP {
 				wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.php, server, l.Detail), "on %s: %s", server, l.Remedy))
 			} else {
-				warnings = append(warnings, fmt.Sprintf("%s: %s; there: %s", server, l.Detail, l.Remedy))
+				warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", server, l.Detail, l.Remedy))
 			}
 		}
 	}
@@ -140,9 +140,9 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 		for _, part := range parts {
 			err := phpfpm.Missing(part)
 			if phpfpm.Has(a.Node.Status.Sites.PHP, part) {
-				err = fault.Hint(fault.New(fault.Failed, "%w, and iwx on this node is too old to fall back to a newer PHP version", err), "install this version")
+				err = fault.Hint(fault.New(fault.Failed, "%w, and iwx on this node is too old to fall back to a newer PHP version", err), "upgrade iwx")
 			} else if isOld(a.Node) && strings.Contains(part, "-") {
-				err = fault.Hint(fault.New(fault.Failed, "its version of iwx does not report whether the PHP session extension is installed"), "install this version")
+				err = fault.Hint(fault.New(fault.Failed, "its version of iwx does not report whether the PHP session extension is installed"), "upgrade iwx")
 			}
 			wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %w", need.fpm[part].Domain, a.Server, err), "on %s: %s", a.Server, fault.HintOf(err)))
 		}
@@ -186,7 +186,7 @@ func (need *needs) lacks(n *cluster.Node) (modules, parts []string) {
 }
 
 func (need *needs) knowsNoWildcards(server string) error {
-	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, server), "install this version on %s", server)
+	return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support wildcards", need.wild, server), "upgrade iwx on %s", server)
 }
 
 // relevant returns the part of lacking that this change needs.

@@ -76,7 +76,7 @@ func (p *Plan) setAuthority(s *site.Site) error {
 		return fault.New(fault.Failed, "no web server is in use, so the certificate authority cannot validate the sites")
 	}
 	if !p.editor.Config.ACME.Terms {
-		return fault.Hint(fault.New(fault.Failed, "acme.terms is not enabled in %s: no certificates are issued until you accept the terms of %s", p.editor.Paths.Config, p.editor.Config.ACME.Directory),
+		return fault.Hint(fault.New(fault.Failed, "acme.terms is not enabled in %s: certificates cannot be issued until you accept the terms of %s", p.editor.Paths.Config, p.editor.Config.ACME.Directory),
 			"read the terms, then set terms = true under [acme]")
 	}
 	s.Challenges = path.Join(sites.Share(p.editor.Server), sites.ChallengesName)
@@ -112,7 +112,7 @@ func (p *Plan) CheckStored(s *site.Site) error {
 		return err
 	}
 	if err := site.CheckPair(pem); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "site %s: %w", s.Domain, err), "iwx-site edit %s with --tls-cert FILE --tls-key FILE, or --no-tls", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "site %s: %w", s.Domain, err), "run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --no-tls", s.Domain)
 	}
 	return nil
 }

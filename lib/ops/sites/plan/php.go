@@ -55,7 +55,7 @@ func (p *Plan) setPHP(s *site.Site, version string) error {
 	}
 	fpm, err := phpfpm.Named(p.editor.Root, version)
 	if err != nil {
-		hint := "on every server: iwx-queue run --baseline -- " + fault.HintOf(err)
+		hint := "install it on every server: iwx-queue run --baseline -- " + fault.HintOf(err)
 		if newest, missing := phpfpm.Named(p.editor.Root, ""); missing == nil { // the distribution may not have the other
 			hint += "\nor use the installed version: --php " + newest.Version
 		}

@@ -286,7 +286,7 @@ func (p *Plan) setQuota(s *site.Site, size string) error {
 	}
 	if server := p.editor.Config.Storage.Server; server != "" {
 		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota must be set there", server),
-			"omit --quota, and run on that server: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
+			"omit --quota, and run this on the file server instead: setquota -u %d 0 %d 0 0 FILESYSTEM", s.UID, s.Quota>>10)
 	}
 	if err := account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))); err != nil {
 		return err
@@ -323,8 +323,8 @@ func (p *Plan) CheckHtaccess(row *state.SiteRow, spec *site.Spec) error {
 			return err
 		}
 		if len(found) > 0 {
-			return fault.Hint(fault.New(fault.Failed, "site %s: %s was unrestricted so far and would now be partly ignored: files that it protects might be exposed", row.Domain, found[0]),
-				"see iwx-isolation(7); then: iwx-site edit %[1]s --htaccess limited\nor, if all your customers trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
+			return fault.Hint(fault.New(fault.Failed, "site %s: %s has been unrestricted until now and would be partly ignored, which could expose files that it protects", row.Domain, found[0]),
+				"read iwx-isolation(7), then run: iwx-site edit %[1]s --htaccess limited\nor, if all your customers trust each other: iwx-site edit %[1]s --htaccess full", row.Domain)
 		}
 	}
 	return nil

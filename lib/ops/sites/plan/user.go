@@ -47,7 +47,7 @@ func (p *Plan) userFor(domain string) (string, error) {
 		return found
 	})
 	if unclaimed != "" {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s gets user %s, because %s has the files of an unknown site; to give them to a new site, add it with --user %s",
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s gets user %s because %s contains the files of an unknown site; to give those files to a new site, add it with --user %s",
 			domain, name, path.Join(p.editor.Config.Homes(), unclaimed), unclaimed))
 	}
 	return name, err
@@ -66,7 +66,7 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 		return err
 	}
 	if former != nil && former.Domain != s.Domain {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, with any files and snapshots that it left", s.Domain, name, former.Domain))
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, along with any remaining files and snapshots", s.Domain, name, former.Domain))
 	}
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
 		return fault.New(fault.Usage, "user %s already belongs to %s, and sites cannot share a user", name, p.Change.Specs[i].Domain)
@@ -216,7 +216,7 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	}
 	for i := range p.Change.Specs {
 		if p.Change.Specs[i].User == u.Name {
-			return cannot("as is that of %s, and sites cannot share a user", p.Change.Specs[i].Domain)
+			return cannot("who also owns that of %s, and sites cannot share a user", p.Change.Specs[i].Domain)
 		}
 	}
 
@@ -231,7 +231,7 @@ func (p *Plan) CheckUser(u *account.Account) error {
 			if other.UID != other.GID {
 				ids += fmt.Sprintf(":%d", other.GID)
 			}
-			return cannot("and node %s has %s with id %s", nodes[i].Name, other.Name, ids)
+			return cannot("but node %s has %s with id %s", nodes[i].Name, other.Name, ids)
 		}
 	}
 	return err

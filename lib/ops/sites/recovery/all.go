@@ -91,7 +91,7 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 		switch key := c.ID + path.Dir(s.Dir); {
 		case !found:
 			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, r.notFound(s.Dir)),
-				"copy its files there from another backup, or start empty: mkdir %s; then: iwx-site sync --all", r.onDisk(s.Dir)))
+				"copy its files there from another backup, or create an empty directory (mkdir %s); then run: iwx-site sync --all", r.onDisk(s.Dir)))
 		case r.DryRun:
 			failed.Add(r.printPlan(c, r.onDisk(s.Dir)))
 		default:

@@ -40,7 +40,7 @@ func (r *Recovery) Mail(address, folder string) error {
 		isNewer[mailserver.Mailbox(a.Name)] = a.Created.After(found.Time)
 	}
 	if address != "" && isNewer[found.Path] {
-		r.ctx.Warnf("account %s is newer than the snapshot: this mail belongs to an earlier account with the same name", address)
+		r.ctx.Warnf("account %s is newer than the snapshot: the mail in it belongs to an earlier account with the same name", address)
 	}
 	if r.DryRun {
 		what := "the missing messages"
@@ -87,7 +87,7 @@ func (r *Recovery) reportMail(found snapshot.Copy, total maildir.Merged) {
 		r.ctx.Notef("skipped %s that the owner has moved to another folder, such as Trash", cli.Count(total.Elsewhere, "message", "messages"))
 	}
 	if total.Restored == 0 && r.At.IsZero() {
-		r.ctx.Hint("for mail that was deleted before then, choose an older snapshot: --at TIME")
+		r.ctx.Hint("to restore mail that was deleted earlier, choose an older snapshot: --at TIME")
 	}
 }
 

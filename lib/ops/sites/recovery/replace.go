@@ -43,7 +43,7 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 	}
 	return r.restore(parent, func(stage staged) error {
 		if stage.damaged != nil {
-			return fault.Hint(fault.Errorf("nothing was replaced: %w", stage.damaged), "%s\nor omit --replace to get the intact files", fault.HintOf(stage.damaged))
+			return fault.Hint(fault.Errorf("nothing was replaced: %w", stage.damaged), "%s\nor omit --replace to restore the intact files", fault.HintOf(stage.damaged))
 		}
 		if !r.exists(s.Dir) {
 			if err := r.putBack(stage.path(dir), s, "."); err != nil {
@@ -63,7 +63,7 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 		}
 		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, what), describe(found), r.onDisk(s.Dir, aside))
 		if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
-			r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write: move or delete them", cli.Size(s.Quota))
+			r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", cli.Size(s.Quota))
 		}
 		return r.refreshLogin(s)
 	}, found)

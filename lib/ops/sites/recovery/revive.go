@@ -33,7 +33,7 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		if s.Database != "" {
 			what += " and database " + s.Database
 		}
-		return s, hadHome, r.ctx.Printf("would add site %s again, as user %s, with %s\n", s.Domain, s.User, what)
+		return s, hadHome, r.ctx.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
 	}
 
 	editor, err := sites.Lock(r.ctx, r.Server)
@@ -49,7 +49,7 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	}
 	editor.Unlock()
 	s = &change.Specs[0].Site
-	r.ctx.Notef("added site %s again, with its former settings", s.Domain)
+	r.ctx.Notef("re-created site %s with its previous settings", s.Domain)
 	if s.Database != "" && r.exists(database.DumpOf(s)) {
 		err = r.loadDatabase(s, database.Request{Dump: r.onDisk(database.DumpOf(s))})
 	}

@@ -118,7 +118,7 @@ func (r *snapshotRun) take() (err error) {
 	if err != nil {
 		return err
 	}
-	r.ctx.Notef("stored %s, %s, in %s: %s new, in %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), r.repository.Location,
+	r.ctx.Notef("stored %s (%s) in %s: %s of new data, took %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), r.repository.Location,
 		cli.Size(saved.Stored), cli.Duration(time.Duration(saved.Duration*float64(time.Second))))
 	if len(saved.TooDeep) > 0 {
 		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))

@@ -168,10 +168,10 @@ func (v *verifier) readData() (err error) {
 			return err
 		}
 		failure = fault.Hint(errors.New("the lost data cannot be recovered from the live files"),
-			"restic 0.17 or later removes those files from the old snapshots: install it, then run iwx-site verify; until then, restores skip them")
+			"restic 0.17 or later can remove those files from the old snapshots: install it, then run iwx-site verify; until then, restores skip them")
 	}
 	if damage != nil {
-		v.problem(whole, fault.Hint(fault.Errorf("the repository is damaged (%s), and was not repaired: %w", damage.First, failure), "%s", fault.HintOf(failure)))
+		v.problem(whole, fault.Hint(fault.Errorf("the repository is damaged (%s) and could not be repaired: %w", damage.First, failure), "%s", fault.HintOf(failure)))
 		for _, part := range v.parts {
 			if damage.In(part) {
 				v.note(part, state.VerifiedDamaged, "")
@@ -179,7 +179,7 @@ func (v *verifier) readData() (err error) {
 		}
 		return v.ctx.Err()
 	}
-	text := "the repository was damaged, and has been repaired"
+	text := "the repository was damaged and has been repaired"
 	if len(lost) > 0 {
 		text += "; older snapshots have lost " + cli.JoinAtMost(lost, 10)
 	}
@@ -284,7 +284,7 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 			s := due[c.Path]
 			if err := sandbox.Load(v.ctx, s.Database, file); err != nil && v.ctx.Err() == nil {
 				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", s.Domain, s.Database, err),
-					"fix the database, then: iwx-site snapshot; iwx-site verify"))
+					"fix the database, then run: iwx-site snapshot; iwx-site verify"))
 			}
 			v.dumps++
 			return v.ctx.Err()

@@ -157,18 +157,18 @@ func (s *survey) judge(n *cluster.Node) Answer {
 	case n.QueueState() == cluster.StateUnreachable:
 		setWhole(cluster.StateUnreachable, cli.Unknown, "iwx-node status", "")
 		if silent := wait.Since(n.SilentSince, s.now); silent != wait.Long {
-			a.ServerCondition.Detail = "it has been silent for " + cli.Duration(silent)
+			a.ServerCondition.Detail = "it has not responded for " + cli.Duration(silent)
 		}
 	case r == nil:
 		setWhole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot check sites", n.Status.Version)
 	case r.Seen < s.number:
-		setWhole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it did not answer within %s", cli.Duration(s.timeout))
+		setWhole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it did not respond within %s", cli.Duration(s.timeout))
 	default:
 		a.Report = r
 		switch {
 		case r.Error != "":
 		case r.Done < s.last:
-			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has finished entry %d of %d", n.QueueState(), r.Done, s.last)
+			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has only finished entry %d of %d", n.QueueState(), r.Done, s.last)
 		case s.digest != "" && r.Digest != s.digest:
 			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
 		}

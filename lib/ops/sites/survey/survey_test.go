@@ -48,13 +48,13 @@ func TestJudge(t *testing.T) {
 		{"drifted", node("current", report(func(r *site.Report) { r.Add(site.Drift{Description: "x"}) })), w, "drifted", "x", false},
 		{"skipped", node("current", report(skipped)), w, "drifted", "its sites differ from the manager's: an entry was skipped or marked as done", false},
 		{"changed meanwhile", node("current", report(skipped)), changing, "ok", "", false},
-		{"behind", node("halted", report(func(r *site.Report) { r.Done, r.Digest = 6, "beef" })), w, stateBehind, "it is halted and has finished entry 6 of 7", false},
-		{"behind, and drifted", node("halted", report(func(r *site.Report) { r.Done = 6; r.Add(site.Drift{Description: "x"}) })), w, stateBehind, "it is halted and has finished entry 6 of 7", false},
+		{"behind", node("halted", report(func(r *site.Report) { r.Done, r.Digest = 6, "beef" })), w, stateBehind, "it is halted and has only finished entry 6 of 7", false},
+		{"behind, and drifted", node("halted", report(func(r *site.Report) { r.Done = 6; r.Add(site.Drift{Description: "x"}) })), w, stateBehind, "it is halted and has only finished entry 6 of 7", false},
 		{"could not look", node("current", report(func(r *site.Report) { r.Fail(errTest); r.Done = 0 })), w, "unknown", "no", false},
-		{"has not answered", node("current", report(func(r *site.Report) { r.Seen = 2 })), w, "unknown", "it did not answer within 10s", true},
-		{"has just begun", node("current", &site.Report{}), w, "unknown", "it did not answer within 10s", true},
+		{"has not answered", node("current", report(func(r *site.Report) { r.Seen = 2 })), w, "unknown", "it did not respond within 10s", true},
+		{"has just begun", node("current", &site.Report{}), w, "unknown", "it did not respond within 10s", true},
 		{"of an older version", node("current", nil), w, "needs upgrade", "its version of iwx, 0.9, cannot check sites", false},
-		{"unreachable", silent, w, "unreachable", "it has been silent for 1m", false},
+		{"unreachable", silent, w, "unreachable", "it has not responded for 1m", false},
 	} {
 		a := tt.survey.judge(&tt.node)
 		c := a.Conditions(true)[0]
@@ -108,7 +108,7 @@ func TestSummarize(t *testing.T) {
 		{"another site", "b.example", "1 server: ok", []Answer{{Server: "web1", Report: report(drift)}}, nil},
 		{"faults that were not listed may be of the site", "b.example", "1 server: 1 drifted (web1)", []Answer{{Server: "web1", Report: &site.Report{Drifts: []site.Drift{drift}, More: 1}}}, []string{"iwx-site sync {nodes}"}},
 		{"somebody else's account", "", "1 server: 1 drifted (web1)", []Answer{{Server: "web1", Report: report(site.Drift{Foreign: true})}},
-			[]string{"an account on {node} conflicts with the site's: rename it or change its id; then, on the manager: iwx-site sync {nodes}"}},
+			[]string{"an account on {node} conflicts with the site's user: rename it or change its ID, then run on the manager: iwx-site sync {nodes}"}},
 	} {
 		verdict, conditions := Summarize(tt.list, tt.domain, true)
 		var hints []string

@@ -114,7 +114,7 @@ func (z *Zones) Named(ctx context.Context, name string) (*dns.Zone, error) {
 			return nil, fault.Hint(err, "specify the zone, %s, followed by the name, %s", domain[i+1:], domain[:i])
 		}
 	}
-	return nil, fault.Hint(err, "iwx-dns list; zones are created with their site, or with iwx-dns import")
+	return nil, fault.Hint(err, "list the zones: iwx-dns list; a zone is created along with its site, or with iwx-dns import")
 }
 
 // BIND returns the BIND that serves the zones here; nil if none does.
@@ -134,7 +134,7 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 		return err
 	}
 	if slices.Contains(adopted, zone) {
-		return fault.Hint(byHand, "edit it there, then: rndc reload %[1]s; to manage it with iwx instead, first run: iwx-dns release %[1]s", zone)
+		return fault.Hint(byHand, "edit it there and run rndc reload %[1]s; to manage it with iwx instead, first run: iwx-dns release %[1]s", zone)
 	}
 	if b := z.BIND(); b != nil {
 		stated, err := b.ByHand(zone)
@@ -142,7 +142,7 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 			return err
 		}
 		if stated {
-			return fault.Hint(byHand, "to serve it from the nodes as it is: iwx-dns adopt %s; to manage it with iwx instead, remove its zone statement from BIND's configuration", zone)
+			return fault.Hint(byHand, "to serve it from the nodes unchanged: iwx-dns adopt %s; to manage it with iwx instead, remove its zone statement from BIND's configuration", zone)
 		}
 	}
 	return nil

@@ -262,7 +262,7 @@ func (a *attempt) finish(r *record.Result, left string) error {
 			if n.Text != "" {
 				n.Text += "; "
 			}
-			n.Text += "not all of its " + outputNames[i] + " could be kept: " + o.failure.Error()
+			n.Text += "part of its " + outputNames[i] + " could not be saved: " + o.failure.Error()
 		}
 	}
 	if n.Text != "" {
