@@ -48,13 +48,14 @@ vet:
 # The thorough tier, to run before a task is done: also the slow tests, the race detector over
 # everything, and all scripts of the lab. It takes an hour or two.
 check-all: check test-slow histories race-all lab
+	$(MAKE) lab RELEASE=bare KERNEL=testing
 
 # What a replica and a restored manager get back of the state, after many random histories.
 histories:
 	IWX_HISTORIES=1000 ./testscripts/test -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
 # Tests that take long, and repeat at a larger size or with more kills what others test.
-SLOW := TestScripts/^(mail-many|site-large|slow-systemd)$$|TestPackages/lintian|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
+SLOW := TestScripts/^(mail-many|site-large|slow-systemd)$$|TestPackages/release|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
 
 # The packages that take longest come first, or the others would have ended long before them.
 # Much of their time is waiting, so that more tests than processors run at a time.
@@ -120,8 +121,8 @@ demo: build
 
 # Whole servers: see testscripts/lab. One script: make lab RUN=NAME. Some scripts upgrade to the
 # packages of the next version.
-RELEASE ?= 13# of Debian, or el
-SCRIPTS ?= testscripts/lab$(if $(filter el,$(RELEASE)),/el)
+RELEASE ?= 13# of Debian, or bare, or el
+SCRIPTS ?= testscripts/lab$(addprefix /,$(filter bare el,$(RELEASE)))
 # The installed kernel, or that of testing: see testscripts/lab/kernel. firewalld needs the latter, and so
 # do processors with AMX, whose registers older kernels cannot restore in user mode.
 KERNEL ?= $(if $(filter el,$(RELEASE))$(shell grep -m 1 -ow amx_tile /proc/cpuinfo),testing,installed)
@@ -152,7 +153,7 @@ lab-shell: packages
 # The same packages, with the next version number.
 LATER = $(shell echo $(VERSION) | awk -F. -v OFS=. '{ $$NF = $$NF + 1; print }')
 later: numbered
-	$(MAKE) -s packages VERSION=$(LATER) DIST='$(DIST)/later' BIN='$(DIST)/later/bin'
+	$(MAKE) -s packages COMPRESS=$(COMPRESS) VERSION=$(LATER) DIST='$(DIST)/later' BIN='$(DIST)/later/bin'
 
 # If the version is unknown, build makes that of go build. What is installed needs its own.
 numbered:
@@ -182,11 +183,15 @@ install-el: install
 	install -D -m 644 packaging/el/iwx-php.conf $(DESTDIR)/usr/lib/tmpfiles.d/iwx-php.conf
 
 # $(DIST) gets the Debian and the RPM package for GOARCH, in place of those of earlier versions.
+# The best compression takes minutes, so the lab and the tests use COMPRESS=fast.
+COMPRESS ?= best
+lab lab-upgrade lab-shell bench-lb later: COMPRESS = fast
 packages: numbered build
 	rm -f '$(DIST)'/iwx_*.deb '$(DIST)'/iwx-*.rpm
 	./packaging/stage '$(DIST)/stage' '$(VERSION)'
 	for p in deb rpm; do (cd '$(DIST)/stage' && export VERSION='$(VERSION)' ARCH=$$($(GO) env GOARCH) && \
 	  env -u GOARCH $(GO) run $(NFPM) package -f '$(CURDIR)/packaging/nfpm.yaml' -p $$p -t ..) || exit 1; done
+	env -u GOARCH $(GO) run ./packaging/compress '$(COMPRESS)' '$(DIST)'/iwx_*.deb '$(DIST)'/iwx-*.rpm
 
 # $(DIST)/repo gets a repository for apt and dnf with packages for each of ARCHES, signed by KEY.
 ARCHES ?= amd64 arm64

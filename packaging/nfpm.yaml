@@ -29,12 +29,12 @@ contents:
   - {src: rpm/, dst: /, type: tree, packager: rpm}
 
 deb:
-  compression: gzip # a third of the time of xz for a tenth more bytes; lintian does not know zstd
+  compression: none # packaging/compress follows
 
 rpm:
   group: System Environment/Daemons
   summary: Command queue and membership for a cluster of web servers
-  compression: zstd
+  compression: zstd:fastest # likewise
   buildhost: localhost # the default is the name of the machine, with which no two builds are equal
 
 overrides:

@@ -33,7 +33,7 @@ func only(t *testing.T, dir, pattern string) string {
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(name, args...)
-	cmd.Dir = root
+	cmd.Dir, cmd.Env = root, append(os.Environ(), "COMPRESS=fast")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
@@ -77,7 +77,7 @@ func TestPackages(t *testing.T) {
 	})
 	t.Run("scripts", func(t *testing.T) { scripts(t, p) })
 	t.Run("version", func(t *testing.T) { version(t, p, bin) })
-	t.Run("lintian", func(t *testing.T) { lintian(t, p) })
+	t.Run("release", func(t *testing.T) { release(t, bin) })
 	t.Run("repository", func(t *testing.T) { repository(t, p) })
 }
 
@@ -223,9 +223,18 @@ func version(t *testing.T, p pkg, bin string) {
 	}
 }
 
-func lintian(t *testing.T, p pkg) {
-	if _, err := exec.LookPath("lintian"); err != nil {
-		t.Fatal("lintian is missing: apt-get install -y lintian")
+// release checks the packages with the compression that users get.
+func release(t *testing.T, bin string) {
+	dir := t.TempDir()
+	run(t, "make", "-s", "-o", "build", "packages", "COMPRESS=best", "BIN="+bin, "DIST="+dir)
+	deb, rpm := only(t, dir, "*.deb"), only(t, dir, "*.rpm")
+	run(t, "lintian", "--no-cfg", "--allow-root", "--fail-on", "error,warning", deb)
+	run(t, "rpm", "-K", "--nosignature", rpm)
+	for _, file := range []string{deb, rpm} {
+		if info, err := os.Stat(file); err != nil {
+			t.Error(err)
+		} else if info.Size() > 43e6 {
+			t.Errorf("%s has grown to %d bytes", file, info.Size())
+		}
 	}
-	run(t, "lintian", "--no-cfg", "--allow-root", "--fail-on", "error,warning", p.deb)
 }
