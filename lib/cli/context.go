@@ -32,6 +32,7 @@ type Context struct {
 	streams    streams
 	colourMark string        // see newColourMark
 	slowAfter  time.Duration // 0: use the constant
+	display    *display      // nil unless a step runs
 	cleanups   []func()
 }
 

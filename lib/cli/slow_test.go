@@ -2,10 +2,13 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/sys/wait"
 )
 
 // TestAnnounceIfSlow: a step that takes longer is printed once, and so is a nested one; a step
@@ -64,5 +67,31 @@ func TestAnnounceIfSlow(t *testing.T) {
 	w.Close()
 	for line := range lines {
 		t.Errorf("printed %q too", strings.TrimSpace(line))
+	}
+}
+
+// TestStepOnATerminal: a slow step has one line with its latest report, which makes way for other output and is gone
+// when the step ends.
+func TestStepOnATerminal(t *testing.T) {
+	seat, tty := newTerminal(t)
+	defer tty.Close()
+	c := sampleContext(tty)
+	c.Context, c.slowAfter, c.Getenv = t.Context(), time.Millisecond, func(string) string { return "" }
+	s := &screen{File: seat}
+	done := c.AnnounceIfSlow("restore")
+	derived, cancel := context.WithCancel(c)
+	defer cancel()
+	wait.Report(derived, "%d of %d\x1b", 3, 4)
+	s.await(t, `s] restore: 3 of 4\x1b`+clearRight)
+	c.Notef("a note")
+	done()
+	c.Notef("the end")
+	shown := ""
+	for line := range strings.Lines(s.await(t, "the end\r\n")) {
+		line = strings.TrimSuffix(line, "\r\n")
+		shown += strings.TrimPrefix(line[strings.LastIndexByte(line, '\r')+1:], clearRight) + "\n"
+	}
+	if shown != "a note\nthe end\n" {
+		t.Errorf("the screen has %q", shown)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -158,6 +157,7 @@ type Progress struct {
 	w     io.Writer // nil: not shown
 	fd    int
 	lines int // lines on the screen that are ours
+	c     *Context
 }
 
 // Progress starts a display on standard error; the caller ends it with Clear.
@@ -166,7 +166,7 @@ func (c *Context) Progress() *Progress {
 	if !ok || c.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
-	return &Progress{w: unescapedStream(c.Stderr), fd: fd}
+	return &Progress{w: unescapedStream(c.Stderr), fd: fd, c: c}
 }
 
 // Shown reports whether the display is visible. Without it, a caller need not compose lines.
@@ -182,6 +182,7 @@ func (p *Progress) Show(lines ...string) {
 	if err != nil || width < 2 || height < 2 {
 		width, height = 80, 24
 	}
+	p.c.display.cover(true)
 	var b strings.Builder
 	p.erase(&b)
 	lines = lines[:min(len(lines), height-1)]
@@ -201,6 +202,7 @@ func (p *Progress) Clear() {
 	p.erase(&b)
 	p.lines = 0
 	io.WriteString(p.w, b.String())
+	p.c.display.cover(false)
 }
 
 // erase moves to the first line of the display and clears to the end of the
@@ -267,53 +269,4 @@ func (f *frame) drawn(fd int) string {
 	lines := strings.SplitAfter(f.String(), "\n")
 	text := strings.Join(lines[:min(len(lines), height-1)], "")
 	return strings.ReplaceAll(text, "\n", clearRight+"\n") + clearBelow
-}
-
-// slowAfter is the time after which a running step is printed. It is longer than any
-// step takes on an ordinary server, so that a successful run from cron(8) prints
-// nothing.
-const slowAfter = 3 * time.Second
-
-var _ wait.Announcer = (*Context)(nil)
-
-// AnnounceIfSlow prints the name of a step, "join the cluster", on standard error if it takes
-// longer than slowAfter, terminal or not: it tells a waiting user, or the reader of a
-// script's log, what runs. The caller calls done at the end of the step. Steps may be
-// nested.
-func (c *Context) AnnounceIfSlow(step string) (done func()) {
-	after := c.slowAfter
-	if after == 0 {
-		after = slowAfter
-	}
-	before := c.Stderr
-	stderr := &shared{w: before}
-	c.Stderr = stderr
-	timer := time.AfterFunc(after, func() {
-		// Check done only while holding the lock.
-		stderr.mu.Lock()
-		defer stderr.mu.Unlock()
-		if !stderr.done {
-			fmt.Fprintf(before, "in progress: %s\n", step)
-		}
-	})
-	return func() {
-		timer.Stop()
-		stderr.mu.Lock()
-		defer stderr.mu.Unlock()
-		stderr.done = true
-		c.Stderr = before
-	}
-}
-
-// shared is a stream to which both a step and AnnounceIfSlow write.
-type shared struct {
-	mu   sync.Mutex
-	w    io.Writer
-	done bool
-}
-
-func (s *shared) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.w.Write(p)
 }

@@ -146,7 +146,7 @@ func (r *Repository) environ(withRecoveryKey bool) []string {
 	env := slices.DeleteFunc(slices.Concat(os.Environ(), r.login), func(v string) bool {
 		return strings.HasPrefix(v, "RESTIC_REPOSITORY") || strings.HasPrefix(v, "RESTIC_PASSWORD") || strings.HasPrefix(v, "RESTIC_KEY_HINT")
 	})
-	env = append(env, "RESTIC_REPOSITORY="+r.location, "RESTIC_CACHE_DIR="+r.cache, "RESTIC_PROGRESS_FPS=0.02")
+	env = append(env, "RESTIC_REPOSITORY="+r.location, "RESTIC_CACHE_DIR="+r.cache, "RESTIC_PROGRESS_FPS=1")
 	if withRecoveryKey || r.caKey == "" {
 		return append(env, "RESTIC_PASSWORD="+r.recovery)
 	}

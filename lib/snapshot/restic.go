@@ -72,10 +72,13 @@ func (r *Repository) run(parent context.Context, c call) error {
 
 	var readErr error
 	var group sync.WaitGroup
+	shown := &progress{ctx: ctx}
+	if c.stdout == nil {
+		c.stdout = shown.read
+	}
+	group.Go(func() { _ = panics.Catch(func() error { shown.follow(cmd.Process.Pid); return nil }) })
 	group.Go(func() {
-		if c.stdout != nil {
-			readErr = panics.Catch(func() error { return c.stdout(bufio.NewReader(out)) })
-		}
+		readErr = panics.Catch(func() error { return c.stdout(bufio.NewReader(out)) })
 		_, _ = io.Copy(io.Discard, out)
 	})
 	group.Go(func() { stop(panics.Catch(func() error { return r.watch(ctx, cmd.Process.Pid) })) })
@@ -116,9 +119,7 @@ func (r *Repository) watch(ctx context.Context, pid int) error {
 		if err := wait.Sleep(ctx, r.settings.Timeout/4); err != nil {
 			return err
 		}
-		var read int64
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-		if _, err := fmt.Sscanf(string(text), "rchar: %d", &read); err != nil || read-last >= minProgress { // some kernels do not count
+		if read, err := bytesRead(pid); err != nil || read-last >= minProgress {
 			last, idle = read, wait.Stopwatch()
 		}
 	}

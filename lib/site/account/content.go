@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // Content describes a directory before Fill copies it. All names are relative to the directory.
@@ -293,6 +294,7 @@ type copying struct {
 	formerReader WebUser
 	uid, gid     int    // of the copies
 	from, root   string // the former directory, and the document root
+	files        int    // copied so far
 }
 
 // Moved returns the text of a file of settings after a directory has moved: AuthUserFile and
@@ -332,6 +334,8 @@ func (c *copying) directory(ctx context.Context, from, to *os.File) error {
 			} else if _, err := target.ReadFrom(source); err != nil {
 				return err
 			}
+			c.files++
+			wait.Report(ctx, "%s, %d files", c.from, c.files)
 			return c.finish(source, target, 0)
 		case unix.S_IFDIR:
 			source, err := openIn(from, name, unix.O_RDONLY|unix.O_DIRECTORY)

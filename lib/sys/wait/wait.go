@@ -10,6 +10,7 @@ package wait
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"syscall"
@@ -158,6 +159,16 @@ func AnnounceIfSlow(ctx context.Context, step string) (done func()) {
 		return tool.AnnounceIfSlow(step)
 	}
 	return func() {}
+}
+
+// ReportKey is the context key of a func(detail string) that shows the progress of a tool's current step.
+type ReportKey struct{}
+
+// Report shows how far the step of AnnounceIfSlow has come, such as "12 of 40 sites". It does nothing outside a step.
+func Report(ctx context.Context, format string, args ...any) {
+	if show, ok := ctx.Value(ReportKey{}).(func(string)); ok {
+		show(fmt.Sprintf(format, args...))
+	}
 }
 
 // Stopwatch returns a function that returns the time since this call.

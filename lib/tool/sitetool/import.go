@@ -82,6 +82,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "import %s?", what); err != nil {
 		return err
 	}
+	defer c.AnnounceIfSlow("import " + describeSites(ch.Specs))()
 	return carryOut(c, editor, ch, "imported "+describeSites(ch.Specs), v.Flags)
 }
 

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/wait"
 )
 
 // Before anything is taken over, two web servers beside the running one answer the same questions: one with the old
@@ -146,6 +147,7 @@ func (i *Importer) askOld(list []*Candidate, scratch string) ([]*model, *vhost.R
 	before := &vhost.Rehearsal{Shown: map[string]string{}, Sockets: i.Existing.Sockets()}
 	models := make([]*model, len(list))
 	for n, cand := range list {
+		wait.Report(i.ctx, "reading site %d of %d", n+1, len(list))
 		m := &model{Candidate: cand, old: filepath.Clean(cand.Root), root: filepath.Join(scratch, fmt.Sprint("before-", n)), files: map[string]bool{}}
 		if err := m.build(i.Existing); err != nil {
 			return nil, nil, err
@@ -194,7 +196,8 @@ func (i *Importer) askNew(p *plan.Plan, models []*model, before *vhost.Rehearsal
 	if err := os.Mkdir(empty, 0o755); err != nil {
 		return err
 	}
-	for _, m := range models {
+	for n, m := range models {
+		wait.Report(i.ctx, "testing site %d of %d", n+1, len(models))
 		spec, err := i.planModel(p, m)
 		if err != nil {
 			return err

@@ -57,7 +57,12 @@ func (r *Recovery) restoreSites(lost []*site.Site) (failed fault.List) {
 		failed.Add(fault.Hint(fault.Errorf("this server does not serve the sites yet: %w", err), "%s\nthen: iwx-site sync --all", fault.HintOf(err)))
 	}
 	served := len(failed) == 0
+	restored := 0
 	for some := range slices.Chunk(lost, sitesAtOnce) {
+		if restored > 0 {
+			r.ctx.Notef("%d of %d sites done", restored, len(lost))
+		}
+		restored += len(some)
 		if failed = append(failed, r.restoreBatch(some)...); r.ctx.Err() != nil {
 			return failed
 		}

@@ -275,13 +275,14 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 		return err
 	}
 	defer sandbox.Close()
-	for len(dumps) > 0 {
+	for total := len(dumps); len(dumps) > 0; {
 		n, size := 1, dumps[0].Size
 		for ; n < min(len(dumps), sampleFiles) && size+dumps[n].Size <= dumpBytes; n++ {
 			size += dumps[n].Size
 		}
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
 			s := due[c.Path]
+			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, s.Domain)
 			if err := sandbox.Load(v.ctx, s.Database, file); err != nil && v.ctx.Err() == nil {
 				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", s.Domain, s.Database, err),
 					"fix the database, then run: iwx-site snapshot; iwx-site verify"))
