@@ -105,8 +105,8 @@ type Site struct {
 
 // PHP is the [php] table.
 type PHP struct {
-	MaxChildren   int    `toml:"max_children" default:"10" min:"1" max:"1000" doc:"Maximum concurrent PHP requests per site on each server. Further requests wait. Run iwx-site template apply after a change."`
-	Sessions      string `toml:"sessions" default:"files" enum:"files,redis,sticky,memcached" doc:"Where PHP stores sessions: in files on the share, in Redis, in local files on each server (sticky), or in Memcached. See SESSIONS in iwx-php(7). Run iwx-site template apply after a change."`
+	MaxChildren   int    `toml:"max_children" default:"10" min:"1" max:"1000" doc:"Maximum concurrent PHP requests per site on each server. Further requests wait."`
+	Sessions      string `toml:"sessions" default:"files" enum:"files,redis,sticky,memcached" doc:"Where PHP stores sessions: in files on the share, in Redis, in local files on each server (sticky), or in Memcached. See SESSIONS in iwx-php(7)."`
 	SessionServer string `toml:"session_server" default:"" rule:"endpoint" doc:"Address and port of Redis or Memcached, such as 192.0.2.5:6379."`
 	RedisLogin    string `toml:"redis_login" default:"" rule:"path" doc:"File containing USER PASSWORD for the Redis account that iwx uses to create an account for each site."`
 	OneOwner      bool   `toml:"one_owner" default:"false" doc:"Declare that all sites have the same owner. Required for Memcached, where every site can read the sessions of all others."`

@@ -191,7 +191,8 @@ func ParseDuration(text string) (time.Duration, error) { return input.Duration(t
 func DefaultFile() []byte {
 	var b strings.Builder
 	b.WriteString("# iwx settings; see iwx.toml(5). Every key is shown with its default.\n")
-	b.WriteString("# Changes take effect with: systemctl reload iwx-queued\n")
+	b.WriteString("# To change one: iwx-cluster-setup config set KEY=VALUE\n")
+	b.WriteString("# After editing this file: systemctl reload iwx-queued\n")
 	c, last := oneOfEach(), ""
 	for _, k := range keys(&c) {
 		dot := strings.LastIndexByte(k.Name, '.')

@@ -53,16 +53,23 @@ const maxFile = 1 << 20
 // symbolic link is an error. All problems of the file are in one Problems error,
 // exit code 2.
 func Load(ctx context.Context, path string) (Config, error) {
+	data, err := Read(ctx, path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Config{}, err
+	}
+	return Parse(path, data)
+}
+
+// Read returns the text of the settings file at path.
+func Read(ctx context.Context, path string) ([]byte, error) {
 	data, err := input.ReadSettings(ctx, path, maxFile)
 	switch {
-	case err == nil, errors.Is(err, fs.ErrNotExist):
-		return Parse(path, data)
-	case ctx.Err() != nil:
-		return Config{}, err
+	case err == nil, errors.Is(err, fs.ErrNotExist), ctx.Err() != nil:
+		return data, err
 	case errors.Is(err, fs.ErrPermission): // it can have passwords
-		return Config{}, fault.Hint(fault.New(fault.Failed, "no permission to read %s", path), "run it as root")
+		return nil, fault.Hint(fault.New(fault.Failed, "no permission to read %s", path), "run it as root")
 	}
-	return Config{}, fault.Hint(fault.WithCode(err, fault.Usage), "put the settings there, or remove it to use the defaults")
+	return nil, fault.Hint(fault.WithCode(err, fault.Usage), "put the settings there, or remove it to use the defaults")
 }
 
 // Parse reads settings from data; file is its name in messages. Errors are as
@@ -235,10 +242,10 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 	for _, key := range slices.Sorted(maps.Keys(known)) {
 		candidate := withoutIndex(key)
 		// A key in the wrong table, or in none, is as near as its last word.
-		d := min(distance(name, candidate), distance(lastWord(name), lastWord(candidate)))
+		d := min(input.Distance(name, candidate), input.Distance(lastWord(name), lastWord(candidate)))
 		if isTable {
 			table, _, _ := strings.Cut(key, ".")
-			candidate, d = "["+table+"]", distance(name, table)
+			candidate, d = "["+table+"]", input.Distance(name, table)
 		}
 		if d < bestDistance {
 			suggestion, bestDistance = ", did you mean "+candidate+"?", d
@@ -248,27 +255,6 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 		return "unknown table" + suggestion
 	}
 	return "unknown key" + suggestion
-}
-
-// distance is the Levenshtein distance of a and b in bytes.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			change := diagonal
-			if a[i] != b[j] {
-				change++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(change, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 // keyLines returns the line number of each table and key in a valid TOML text, by dotted name; the decoder

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"iwx/lib/sys/atomicfile"
@@ -48,6 +49,26 @@ func Lock(path, unit string) (io.Closer, error) {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	return f, nil
+}
+
+// Reload has the daemon with a run directory and a lock file read its settings again. It does nothing if the
+// daemon is not running.
+func Reload(dir, lock string) error {
+	if !Alive(dir) {
+		return nil
+	}
+	text, err := os.ReadFile(lock)
+	if err != nil {
+		return err
+	}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || pid <= 0 {
+		return nil // it is starting, and has yet to write its pid
+	}
+	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil && !errors.Is(err, syscall.ESRCH) {
+		return fmt.Errorf("cannot reload process %d: %w", pid, err)
+	}
+	return nil
 }
 
 // lockEvery is the interval at which WaitLock tries to lock.
