@@ -57,7 +57,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	settings := here.Config.Database
 	if settings.Server == "" {
 		return nil, fault.Hint(fault.New(fault.Failed, "no database server is configured: database.server is not set in %s", here.Paths.Config),
-			"set it as described in iwx-database(7); to run MariaDB on this server: %s", host.FamilyOf("").Install(host.MariaDBServer))
+			"to run MariaDB on this server: iwx-cluster-setup enable database; for another server, see iwx-database(7)")
 	}
 	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit}
 	s.Name, s.Port = settings.Endpoint()
@@ -92,6 +92,15 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		s.socket = filepath.Join(here.Root, "run/mysqld/mysqld.sock")
 	}
 	return s, s.findClients(ctx, here, source, own)
+}
+
+// Ping checks that the administrator can log in to the server that the settings name.
+func Ping(ctx context.Context, here *local.Server) error {
+	s, err := Open(ctx, here)
+	if err == nil {
+		_, err = s.query(ctx, "SELECT 1")
+	}
+	return err
 }
 
 // route returns the local and the remote address of a connection to the database server. It connects a UDP

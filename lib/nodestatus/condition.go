@@ -113,6 +113,9 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 	if m.LastFullCopy == 0 {
 		c.State, c.Temporary, c.Since = "incomplete", true, cluster.TimeFromMillis(m.Since)
 		c.Detail = "the first copy of the site files has not finished"
+		if m.Received > 0 {
+			c.Detail += "; " + cli.Size(m.Received) + " so far"
+		}
 	}
 	if !m.IsOld(now) {
 		return c

@@ -105,7 +105,11 @@ func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time) (spec *
 			continue
 		}
 		recipient, err := standby.Key(n.StandbyKey).Recipient()
-		if err == nil && n.ctx.Now().Sub(lastEnd) >= spec.Interval {
+		pause := spec.Interval
+		if status := n.mirrored.Load(); status == nil || status.LastFullCopy == 0 {
+			pause = min(pause, firstCopyRetry)
+		}
+		if err == nil && n.ctx.Now().Sub(lastEnd) >= pause {
 			spec.Directory = filepath.Join("/", n.Root, spec.Directory)
 			return spec, recipient
 		}
@@ -123,7 +127,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 	describeMirror(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
 	copier := &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return n.client.Mirror(ctx, recipient, share, full)
+		return n.withProgress(n.client.Mirror(ctx, recipient, share, full))
 	}}
 	result := status
 	err := n.tryLogged(ctx, "cannot copy the manager's files", func(ctx context.Context) error {

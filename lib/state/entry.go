@@ -43,6 +43,13 @@ func (s *Store) Entries(ctx context.Context, f EntryFilter, each func(*queue.Rec
 	})
 }
 
+// BaselineContaining returns the bodies of the baseline's entries that are short and contain text, oldest first. It
+// leaves out those that were cancelled.
+func (s *Store) BaselineContaining(ctx context.Context, text string) ([][]byte, error) {
+	return getAll(ctx, s, func(body *[]byte) []any { return []any{body} }, `SELECT body FROM log WHERE `+isBaseline+`
+		AND length(body) < 2048 AND instr(body, CAST(? AS BLOB)) AND seq NOT IN (SELECT seq FROM void WHERE node = '') ORDER BY seq`, text)
+}
+
 // CountEntries returns the number of records that Entries would pass to each
 // without a limit. Matches gets records without their bodies.
 func (s *Store) CountEntries(ctx context.Context, f EntryFilter) (n int, err error) {

@@ -150,6 +150,14 @@ func (s *Store) MailDomains(ctx context.Context) ([]string, error) {
 	return getAll(ctx, s, column[string], `SELECT name FROM mail_domain WHERE NOT send_only ORDER BY name`)
 }
 
+// CountMail returns the number of mail domains and of accounts.
+func (s *Store) CountMail(ctx context.Context) (domains, accounts int, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		return t.row(`SELECT (SELECT count(*) FROM mail_domain), count(json_extract(address, '$.hash')) FROM mail_address`, nil, []any{&domains, &accounts})
+	})
+	return domains, accounts, err
+}
+
 // MailAddress returns an account or alias, nil if there is none of that name.
 func (s *Store) MailAddress(ctx context.Context, name string) (*mail.Address, error) {
 	return first(getAll(ctx, s, object[mail.Address], `SELECT address FROM mail_address WHERE name = ?`, name))

@@ -43,6 +43,15 @@ const (
 		UNION ALL SELECT domain FROM site WHERE json_extract(spec, '$.challenges') IS NOT NULL`
 )
 
+// CountSites returns the number of sites, of those with HTTPS, and of those with a database.
+func (s *Store) CountSites(ctx context.Context) (all, secure, databases int, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		return t.row(`SELECT count(*), coalesce(sum(domain IN (`+secureSites+`)), 0), count(json_extract(spec, '$.database'))
+			FROM site WHERE domain NOT IN (`+deletedSites+`)`, nil, []any{&all, &secure, &databases})
+	})
+	return all, secure, databases, err
+}
+
 // HasSites reports whether there are sites, also if they are being deleted, and whether one
 // has a certificate.
 func (s *Store) HasSites(ctx context.Context) (has, certificate bool, err error) {

@@ -10,7 +10,7 @@ import (
 type Standby struct {
 	Node      string // id; "": there is none
 	Recipient string // the public half of its key; "" until the node has sent it
-	Quorum    bool   // iwx holds the quorum IP: there is a standby, or there was one
+	Quorum    bool   // iwx holds the quorum IP: since the setup, or since there first was a standby
 }
 
 // Standby returns the standby, the zero Standby if there is none.
@@ -21,6 +21,11 @@ func (s *Store) Standby(ctx context.Context) (standby Standby, err error) {
 		standby.Quorum = true
 	}
 	return standby, err
+}
+
+// HoldQuorumIP records that iwx, not the system's network configuration, puts the quorum IP on the manager.
+func (s *Store) HoldQuorumIP(ctx context.Context) error {
+	return s.set(ctx, `INSERT INTO standby (id, node, recipient) VALUES (1, '', '') ON CONFLICT (id) DO NOTHING`)
 }
 
 // SetStandby makes a member the standby. It fails if another one is. Repeating it changes nothing.

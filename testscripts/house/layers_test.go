@@ -22,7 +22,7 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process"},
+		{"lib/sys/testenv", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages"},
 		// the face of the tools
 		{"lib/cli"},
 		// the log, and running its commands
@@ -52,7 +52,7 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/setup", "lib/ops/takeover"},
+		{"lib/ops/feature", "lib/ops/remote", "lib/ops/setup", "lib/ops/takeover"},
 		// changing the sites of a cluster
 		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
 		// the daemon

@@ -27,7 +27,9 @@ func (h Host) dns(context.Context) Result {
 	}
 	r := h.checkInstalled(host.BIND, h.Facts.OS.Family().DNS.Config)
 	leave := fmt.Sprintf("; or disable DNS management: [dns] provider = \"none\" in %s", h.Paths.Config)
-	if r.Status != OK {
+	if r.Status == Skip {
+		return r
+	} else if r.Status != OK {
 		r.Detail += ": this server cannot serve zones"
 		r.Remedy += leave
 		return r

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"iwx/lib/converge/nfs"
+	"iwx/lib/lb/vip"
 	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
 
@@ -36,6 +38,7 @@ type Host struct {
 	Facts    host.Facts
 	Role     Role
 	QuorumIP netip.Addr // the manager's, and the zero value on a node
+	AddsIP   bool       // iwx adds the quorum IP if no interface has it
 	Port     uint16     // of the manager's API, as in iwx.toml
 	// EndpointPort is the port of the health endpoint, as in iwx.toml.
 	EndpointPort uint16
@@ -47,6 +50,7 @@ type Host struct {
 	Standby      bool         // this node can replace the manager
 	Replica      bool         // and has a replica of its databases
 	WebServer    string       // [site] web_server of iwx.toml, "" for the installed one
+	New          bool         // the server is being set up, and gets its programs from iwx-cluster-setup later
 	Checkers     []netip.Addr // from which the manager checks the services of this node
 	Services     []uint16     // the only ports that the firewall must allow; nil: all that iwx may need
 
@@ -160,6 +164,10 @@ func (h Host) addresses(context.Context) Result {
 	}
 	list := strings.Join(usable, " ")
 	switch {
+	case !here && h.AddsIP && len(usable) > 0:
+	case len(usable) < 2 && h.AddsIP && !h.Paths.Sandboxed():
+		return fail("choose an unused address in this server's network for --quorum-ip; iwx adds it",
+			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
 	case len(usable) < 2:
 		return fail("ip address add ADDRESS/BITS dev DEVICE",
 			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
@@ -169,13 +177,18 @@ func (h Host) addresses(context.Context) Result {
 	return ok("%s", list)
 }
 
-// quorumIP checks that this server has the quorum IP, and no other host on the link.
+// quorumIP checks that this server has the quorum IP or can add it, and that no other host on the link has it.
 func (h Host) quorumIP(ctx context.Context) Result {
 	if !h.QuorumIP.IsValid() {
 		return fail("iwx-cluster-setup manager --quorum-ip IP", "no quorum IP specified")
 	}
 	a, found := h.Facts.Find(h.QuorumIP)
 	switch {
+	case !found && h.AddsIP:
+		if err := vip.Usable(ctx, h.Facts.Addresses, h.QuorumIP, h.ProbeAddress); err != nil {
+			return fail(fault.HintOf(err), "%s", strings.TrimPrefix(fault.Message(err), "virtual IP "))
+		}
+		return ok("%s is unused; iwx will add it", h.QuorumIP)
 	case !found:
 		return fail("ip -brief address", "%s is not assigned to any local interface", h.QuorumIP)
 	case a.Loopback && !h.Paths.Sandboxed():

@@ -60,6 +60,11 @@ func write(t *testing.T, path, text string) {
 func TestProbes(t *testing.T) {
 	lo := host.Address{Prefix: netip.MustParsePrefix("127.0.0.1/8"), Interface: "lo", Loopback: true}
 	lo2 := host.Address{Prefix: netip.MustParsePrefix("127.0.0.2/8"), Interface: "lo", Loopback: true}
+	toAdd := func(quorum string) func(*Host) {
+		return func(s *Host) {
+			s.Facts.Addresses, s.QuorumIP, s.AddsIP = s.Facts.Addresses[:2], netip.MustParseAddr(quorum), true
+		}
+	}
 	tests := []struct {
 		name   string
 		change func(s *Host)
@@ -93,6 +98,18 @@ func TestProbes(t *testing.T) {
 		{"quorum IP", nil, NameQuorumIP, OK, "192.0.2.1/24 on eth0", ""},
 		{"no quorum IP", func(s *Host) { s.QuorumIP = netip.Addr{} }, NameQuorumIP, Fail, "no quorum IP", "--quorum-ip"},
 		{"quorum IP absent", func(s *Host) { s.QuorumIP = netip.MustParseAddr("192.0.2.9") }, NameQuorumIP, Fail, "192.0.2.9", "ip -brief"},
+		{"quorum IP to add", toAdd("192.0.2.9"), NameQuorumIP, OK, "192.0.2.9 is unused; iwx will add it", ""},
+		{"quorum IP to add is the second address", toAdd("192.0.2.9"), NameAddresses, OK, "192.0.2.1/24", ""},
+		{"quorum IP to add is the only address", toAdd("192.0.2.1"), NameAddresses, Fail, "needs two addresses", "choose an unused address"},
+		{"quorum IP to add in another network", toAdd("198.51.100.9"), NameQuorumIP, Fail, "not in any of this server's networks", "192.0.2.0/24"},
+		{"quorum IP to add is in use", func(s *Host) {
+			toAdd("192.0.2.9")(s)
+			s.ProbeAddress = func(context.Context, string, netip.Addr) (net.HardwareAddr, error) {
+				return net.HardwareAddr{2, 0, 0, 0, 0, 7}, nil
+			}
+		}, NameQuorumIP, Fail, "192.0.2.9 is already in use", "choose another"},
+		{"new manager without the NFS server", func(s *Host) { s.New, s.Storage.Enabled = true, true }, NameNFSServer, Skip, "not installed yet", ""},
+		{"new node without the NFS client", func(s *Host) { s.New, s.Storage.Enabled, s.Role = true, true, Node }, NameNFSClient, Fail, "not installed", "nfs-common"},
 		{"quorum IP on loopback", func(s *Host) { s.QuorumIP = lo.Addr() }, NameQuorumIP, Fail, "loopback", "nodes can reach"},
 		{"quorum IP of a second manager", func(s *Host) {
 			s.ProbeAddress = func(_ context.Context, link string, addr netip.Addr) (net.HardwareAddr, error) {

@@ -34,6 +34,8 @@ func (h Host) checkInstalled(p host.Program, files ...string) Result {
 		return ownRoot()
 	case h.exists(files...):
 		return ok("%s is installed", p)
+	case h.New && p != host.NFSClient && p != host.SSHD:
+		return skip("%s is not installed yet", p)
 	}
 	return warn(h.Facts.OS.Family().InstallAndEnable(p), "%s is not installed", p)
 }
@@ -122,6 +124,9 @@ func (h Host) webServer(ctx context.Context) Result {
 			return warn(webmodule.Enable(web.Name, missing...), "%s is missing %s: %s", web.Name, strings.Join(missing, ", "), strings.Join(without, ", "))
 		}
 		return ok("%s is installed, with %s", web.Name, strings.Join(modules, ", "))
+	}
+	if h.New {
+		return skip("no web server is installed yet")
 	}
 	p := host.Apache
 	if h.WebServer == "nginx" {

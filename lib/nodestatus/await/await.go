@@ -36,7 +36,17 @@ func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets qu
 	if !f.Wanted() {
 		return nil
 	}
-	p := &waiter{c: c, server: server, store: server.Store, seq: seq, targets: targets, progress: c.Progress()}
+	return f.wait(&waiter{c: c, server: server, seq: seq, targets: targets})
+}
+
+// Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
+func Reachable(c *cli.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+	return Flags{}.wait(&waiter{c: c, server: server, seq: seq, targets: targets, onlyReachable: true})
+}
+
+func (f Flags) wait(p *waiter) error {
+	c, server, seq := p.c, p.server, p.seq
+	p.store, p.progress = server.Store, c.Progress()
 	p.name = sync.OnceValue(func() string { return nameOf(c, server.Store, seq) })
 	defer p.progress.Clear()
 	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
@@ -80,6 +90,8 @@ type waiter struct {
 	targets  queue.Targets
 	progress *cli.Progress
 	left     []cluster.Node // the targets that were not done at the last check
+
+	onlyReachable bool // see Reachable
 }
 
 // check reports whether all target nodes are done with the entry. It fails if one of them has halted.
@@ -92,7 +104,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	stands := func(n cluster.Node) bool {
 		return n.Status.State != cluster.StateCurrent && n.Status.State != cluster.StateReplaying
 	}
-	if !p.progress.Shown() && !slices.ContainsFunc(p.left, stands) {
+	if !p.onlyReachable && !p.progress.Shown() && !slices.ContainsFunc(p.left, stands) {
 		return false, nil
 	}
 	if err := p.readLeft(p.store.Statuses(ctx)); err != nil || len(p.left) == 0 {
@@ -106,6 +118,10 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 		if failed {
 			return false, p.failure(&p.left[i])
 		}
+	}
+	works := func(n cluster.Node) bool { return n.QueueState() != cluster.StateUnreachable && !n.Paused }
+	if p.onlyReachable && !slices.ContainsFunc(p.left, works) {
+		return false, fault.Hint(fault.New(fault.Unhealthy, "%s is still queued for %s, and will run there later", p.name(), p.describeLeft()), "iwx-node status")
 	}
 	if !p.progress.Shown() {
 		return false, nil
@@ -212,13 +228,18 @@ func (p *waiter) late(after time.Duration) error {
 	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
 		return err
 	}
+	return fault.Hint(
+		fault.New(fault.TimedOut, "after %s, %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), p.describeLeft()),
+		"iwx-queue wait %d", p.seq)
+}
+
+// describeLeft names the nodes that are not done, each with its stage.
+func (p *waiter) describeLeft() string {
 	var who []string
 	for i := range p.left {
 		who = append(who, fmt.Sprintf("%s (%s)", p.left[i].Name, stage(&p.left[i])))
 	}
-	return fault.Hint(
-		fault.New(fault.TimedOut, "after %s, %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), cli.JoinAtMost(who, 5)),
-		"iwx-queue wait %d", p.seq)
+	return cli.JoinAtMost(who, 5)
 }
 
 // stage returns the state of a node's queue, or what it has not fetched.

@@ -31,9 +31,11 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 	s := preflight.Host{
 		Paths: here.Paths, Facts: here.Facts, Role: role, Port: uint16(here.Config.Cluster.Port),
 		EndpointPort: uint16(here.Config.LB.EndpointPort), Storage: here.Config.Storage, Homes: here.Config.Homes(), DNS: here.Config.DNS, WebServer: here.Config.Site.WebServer,
-		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
+		Database: here.Config.Database, Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress, AddsIP: true,
 	}
 	if id := here.Identity; id != nil {
+		held, _ := here.Store.Standby(here.Ctx) // if the state is unreadable, the address has to be there
+		s.AddsIP = held.Quorum
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
 	}
 	return s
@@ -132,6 +134,38 @@ func (here *Host) RequireChecks(s preflight.Host, ignore []string) error {
 	ended()
 	here.PrintWarnings(checks)
 	return preflight.Err(checks)
+}
+
+// WarnIfBlocked warns if this manager's firewall or SELinux would get in the way of its services. Changing either is
+// the administrator's decision.
+func (here *Host) WarnIfBlocked() error {
+	if err := here.ReadFacts(netip.Addr{}, netip.Addr{}); err != nil {
+		return err
+	}
+	probes := slices.DeleteFunc(here.PreflightHost(preflight.Manager).Probes(), func(p preflight.Probe) bool {
+		return p.Name != preflight.NameFirewall && p.Name != preflight.NameSELinux
+	})
+	here.PrintWarnings(preflight.Run(here.Ctx, probes, CheckLimit))
+	return nil
+}
+
+// IsStandby reports whether this server is the standby. On a node that has just joined, it waits for the profile.
+func (here *Host) IsStandby() (is bool, err error) {
+	if here.Identity == nil || here.IsManager() {
+		return false, nil
+	}
+	late, err := here.Wait(here.Ctx, time.Minute, func() (bool, error) {
+		saved, err := here.Store.Profile().Load(here.Ctx)
+		if err != nil {
+			return false, err
+		}
+		is = standby.Of(saved.Desired.Document.Items) != nil
+		return saved.Desired.Version != "", nil
+	})
+	if late {
+		err = fault.Hint(fault.New(fault.TimedOut, "this node has not received its profile from the manager"), "iwx-cluster-setup status")
+	}
+	return is, err
 }
 
 // PrintWarnings prints the checks that are warnings.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"strings"
 	"time"
 
 	"iwx/lib/cli"
@@ -14,12 +15,35 @@ import (
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/packages"
 	"iwx/lib/sys/wait"
 )
 
 // ManagerSteps returns the steps that make this server the manager id.
 func (here *Host) ManagerSteps(id *cluster.Identity) []Step {
 	return []Step{here.stateStep(), here.MakeDirectories(), here.configStep(), here.keysStep(), here.engineStep(), here.managerStep(id), here.UnitStep(local.DaemonUnit, BackupTimer)}
+}
+
+// NFSServerStep installs the NFS server on a new manager that will export the shares.
+func (here *Host) NFSServerStep() Step {
+	family := host.FamilyOf(here.Root)
+	names := family.Packages(host.NFSServer)
+	return Step{
+		what: "install " + strings.Join(names, " "),
+		done: func() (bool, error) {
+			storage := here.Config.Storage
+			if here.Identity != nil || here.Sandboxed() || !storage.Enabled || storage.Server != "" {
+				return true, nil
+			}
+			missing, err := packages.Manager{Family: family}.Missing(here.Ctx, names)
+			if !here.Facts.OS.Known() && !IsMissing("/usr/sbin/rpc.nfsd") { // its packages have other names
+				return true, nil
+			}
+			return len(missing) == 0, err
+		},
+		do: func() error { return packages.Manager{Family: family}.Install(here.Ctx, names...) },
+	}
 }
 
 // managerStep makes the recovery key, and the server the manager. It prints the key before it
@@ -53,6 +77,11 @@ func (here *Host) managerStep(id *cluster.Identity) Step {
 %s%s
 `, id.ClusterName, cli.Text(again), secret); err != nil {
 				return err
+			}
+			if _, configured := here.Facts.Find(id.Manager.Addr()); !configured {
+				if err := here.Store.HoldQuorumIP(here.Ctx); err != nil {
+					return err
+				}
 			}
 			id.ClusterID, id.LogKey, id.Recovery, id.SetupAt = ca.ClusterID(), logKey, recipient, here.Now()
 			if err := here.Store.SetIdentity(here.Ctx, id); err != nil {

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
+	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -159,7 +160,7 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 		return fault.New(fault.Usage, "%s is not the same IP version as the current quorum IP, %s", addr, id.Manager.Addr())
 	case addr == id.Address:
 		return fault.Hint(fault.New(fault.Usage, "%s is this server's own address; the quorum IP must be able to move to another machine if this one fails", addr),
-			"add another address first: ip address add IP/24 dev INTERFACE")
+			"choose an unused address; unless iwx manages the quorum IP, add it first: ip address add IP/24 dev INTERFACE")
 	case !local.QueueDaemon(here.Paths).Runs():
 		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so the manager would not answer at %s", addr), "%s", local.QueueDaemon(here.Paths).Hint())
 	}
@@ -180,7 +181,14 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
+	held, err := here.Store.Standby(here.Ctx)
+	if err != nil {
+		return err
+	}
 	a, found := facts.Find(to.Addr())
+	if !found && held.Quorum { // the profile will add it
+		return vip.Usable(here.Ctx, facts.Addresses, addr, host.ProbeAddress)
+	}
 	if !found {
 		return fault.Hint(fault.New(fault.Usage, "address %s is not assigned to any local interface", to.Addr()),
 			"ip -brief address; add it: ip address add %s/24 dev INTERFACE", to.Addr())

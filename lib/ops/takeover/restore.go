@@ -117,8 +117,12 @@ func (r *restore) checkHost() error {
 		return err
 	}
 	s := r.PreflightHost(preflight.Manager)
-	s.QuorumIP, s.Port = quorum.Addr(), quorum.Port()
-	err := r.RequireChecks(s, r.known.Ignore)
+	held, err := r.backup.store.Standby(r.Ctx)
+	if err != nil {
+		return err
+	}
+	s.QuorumIP, s.Port, s.AddsIP = quorum.Addr(), quorum.Port(), held.Quorum
+	err = r.RequireChecks(s, r.known.Ignore)
 	if err == nil && r.backup.hasOwnSettings(r.Host) {
 		r.Warnf("the manager had no iwx.toml and used the defaults; this server's %s stays in effect", r.Paths.Config)
 	}

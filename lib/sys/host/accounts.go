@@ -87,15 +87,12 @@ type User struct {
 	GID  uint32 `json:"gid"`
 }
 
-// readUsers returns the ordinary users in a passwd file, and the system accounts of web, mail, FTP and
-// name servers. A missing file has none.
+// readUsers returns the ordinary users in a passwd file, and the system accounts that may own files on the shared
+// storage. A missing file has none.
 func readUsers(path string) (ordinary, services []User, err error) {
-	// These accounts may get their ids in the order of installation, adduser.conf(5), but files on the
-	// shared storage must belong to the same service on every server.
-	names := []string{
-		"apache", "bind", "courier", "dovecot", "dovenull", "exim", "Debian-exim", "ftp", "mail", "mailman", "list",
-		"named", "nginx", "opendkim", "postdrop", "postfix", "proftpd", "rspamd", "_rspamd", "vmail", "www-data",
-	}
+	// Some of these get their IDs in the order of installation, adduser.conf(5). So do the accounts of Postfix,
+	// Dovecot, rspamd and BIND, but those only own files on their own server.
+	names := []string{"apache", "courier", "exim", "Debian-exim", "ftp", "mail", "mailman", "list", "nginx", "proftpd", "vmail", "www-data"}
 	entries, err := ReadEntries(path)
 	for _, e := range entries {
 		u, ok := e.user()

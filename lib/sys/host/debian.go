@@ -27,14 +27,22 @@ func debian() *Family {
 			NTPD:        {"ntpsec", "ntpsec"},
 			Timesyncd:   {"systemd-timesyncd", "systemd-timesyncd"},
 
+			ApacheProgram: {"apache2-bin", ""},
+			PHPExtensions: {"php-cli php-mysql php-curl php-gd php-intl php-mbstring php-xml php-zip", ""},
+			NFTables:      {"nftables", ""},
+			PostSRSd:      {"postsrsd", ""},
+			Restic:        {"restic", ""},
+
 			MariaDB:       {"mariadb-client", ""},
 			MariaDBServer: {"mariadb-server", "mariadb"},
 		},
-		Clock: Timesyncd,
+		Clock:       Timesyncd,
+		MariaDBFile: "/etc/mysql/mariadb.conf.d/60-iwx.cnf",
 		Web: []WebServer{
 			{
 				Name: "apache2", Syntax: "apache", Config: "/etc/apache2/apache2.conf", Sites: "/etc/apache2/sites-enabled", PID: "/run/apache2/apache2.pid", User: "www-data",
 				Base: "/etc/apache2", Modules: "/usr/lib/apache2/modules", ErrorLog: "/var/log/apache2/error.log",
+				Tuning:  "/etc/apache2/conf-enabled/iwx-workers.conf",
 				Control: "apache2ctl", // sets the variables of envvars
 				Listen:  map[uint16]string{80: "/etc/apache2/ports.conf", 443: "/etc/apache2/ports.conf"},
 				Packages: map[string]string{

@@ -8,6 +8,7 @@ func enterpriseLinux() *Family {
 		ids:         []string{"rhel", "fedora", "centos"},
 		Oldest:      9,
 		ManualStart: true,
+		RPM:         true,
 		install:     "dnf -y install",
 		packages: map[Program]Package{
 			Apache:      {"httpd mod_ssl", "httpd"},
@@ -30,10 +31,18 @@ func enterpriseLinux() *Family {
 			NTPD:        {"ntpsec", "ntpd"},
 			Timesyncd:   {"systemd-udev", "systemd-timesyncd"},
 
+			ApacheProgram: {"httpd-core", ""},
+			PHPExtensions: {"php-cli php-mysqlnd php-gd php-intl php-mbstring php-opcache php-xml php-pecl-zip", ""},
+			NFTables:      {"nftables", ""},
+			PostSRSd:      {"postsrsd", ""},
+			Restic:        {"restic", ""},
+
 			MariaDB:       {"mariadb", ""},
 			MariaDBServer: {"mariadb-server", "mariadb"},
 		},
-		Clock: Chrony,
+		Clock:       Chrony,
+		MariaDBFile: "/etc/my.cnf.d/iwx.cnf",
+		From:        map[Program]string{Restic: "EPEL", PostSRSd: "EPEL", Rspamd: "the rspamd project's repository"},
 		Web: []WebServer{
 			{
 				Name: "httpd", Syntax: "apache", Config: "/etc/httpd/conf/httpd.conf", Sites: "/etc/httpd/conf.d", PID: "/run/httpd/httpd.pid", User: "apache",

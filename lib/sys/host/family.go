@@ -17,12 +17,15 @@ type Family struct {
 	ids         []string // in os-release(5): its ID, or one of its ID_LIKE
 	Oldest      int      // first release that works, 0 for any
 	ManualStart bool     // packages neither enable nor start their services
+	RPM         bool     // its packages are managed by rpm and dnf, not dpkg and apt
 	install     string   // the command that installs packages
 	packages    map[Program]Package
 	Clock       Program // that synchronises the clock
 	Web         []WebServer
 	PHP         []PHP // where versions of PHP-FPM are
 	DNS         NameServer
+	MariaDBFile string             // option file for the settings that iwx adds
+	From        map[Program]string // the repositories of programs that the distribution does not have
 }
 
 // Families returns all families. The first one stands for unknown distributions.
@@ -54,6 +57,12 @@ const (
 	NTPD        Program = "ntpd"
 	Timesyncd   Program = "systemd-timesyncd"
 
+	ApacheProgram Program = "the Apache program" // without its service
+	PHPExtensions Program = "the PHP extensions" // that WordPress and similar applications need
+	NFTables      Program = "nft"
+	PostSRSd      Program = "postsrsd"
+	Restic        Program = "restic"
+
 	MariaDB       Program = "the MariaDB client"
 	MariaDBServer Program = "MariaDB"
 )
@@ -77,6 +86,7 @@ type WebServer struct {
 	Packages map[string]string // of modules that do not come with the server, by module
 	Stock    string            // file with a virtual host of the package at port 443, which serves no site, "" for none
 	Listen   map[uint16]string // files that have it listen at a port, by port
+	Tuning   string            // file in which iwx raises the limit of requests, "" if that is high enough
 	Welcome  string            // the status with which it answers for / while there is no page, "" for 200
 }
 
@@ -155,6 +165,9 @@ func (f *Family) Install(programs ...Program) string {
 	}
 	return f.InstallPackages(names...)
 }
+
+// Packages returns the names of a program's packages.
+func (f *Family) Packages(p Program) []string { return strings.Fields(f.packages[p].Names) }
 
 // InstallPackages returns the command that installs packages.
 func (f *Family) InstallPackages(names ...string) string {

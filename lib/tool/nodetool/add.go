@@ -27,6 +27,9 @@ const listed = 20
 
 type addVerb struct {
 	Name    string        `arg:"" help:"Node name (a lower-case host name)."`
+	SSH     string        `name:"ssh" placeholder:"USER@HOST" help:"Install iwx on this server and have it join, instead of printing a token."`
+	Package string        `placeholder:"FILE" complete:"file" help:"With --ssh: the iwx package to install (default: the manager's version)."`
+	Ignore  []string      `placeholder:"CHECK" help:"With --ssh: continue even if this check fails."`
 	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
 	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
 	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Where in the queue the node starts: now or beginning."`
@@ -43,72 +46,91 @@ func (v *addVerb) Run(c *cli.Context) error {
 		return err
 	}
 
-	// Check the flags.
+	if v.SSH != "" {
+		return v.addOverSSH(c, server)
+	}
+	if v.Package != "" || v.Ignore != nil {
+		return fault.New(fault.Usage, "--package and --ignore require --ssh")
+	}
+	invitation, err := v.invitation(c, server)
+	if err != nil {
+		return err
+	}
+	token, err := v.issue(c, server, invitation)
+	if err != nil {
+		return err
+	}
+
+	// Only the token goes to standard output, which can be piped to the new server.
+	where := v.Name
+	if invitation.Address.IsValid() {
+		where += " at " + invitation.Address.String()
+	}
+	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
+	c.Notef("hint: run this on %s: iwx-cluster-setup node", v.Name)
+	server.WarnIfDown(c, "no server can join until it is running")
+	return c.Printf("%s\n", token)
+}
+
+// invitation checks the flags, and returns what a token would allow.
+func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.Token, err error) {
 	if err := cluster.CheckName(v.Name); err != nil {
 		similar, _, _ := strings.Cut(strings.ToLower(v.Name), ",")
 		if cluster.CheckName(similar) != nil {
 			similar = "web2"
 		}
-		return fault.Hint(err, "for example: iwx-node add %s", similar)
+		return nil, fault.Hint(err, "for example: iwx-node add %s", similar)
 	}
 	if v.TTL < shortestTTL || v.TTL > longestTTL {
-		return fault.New(fault.Usage, "ttl %s is out of range %s..%s", cli.Duration(v.TTL), cli.Duration(shortestTTL), cli.Duration(longestTTL))
+		return nil, fault.New(fault.Usage, "ttl %s is out of range %s..%s", cli.Duration(v.TTL), cli.Duration(shortestTTL), cli.Duration(longestTTL))
 	}
 	var address netip.Addr // only this server may use the token, if valid
 	if v.Address != "" {
 		if address, err = parseAddress(server.Identity, v.Address); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	from := cluster.From(v.From)
 	if v.Replay {
 		if from = cluster.FromMember; !v.Rejoin || v.From != string(cluster.FromNow) {
-			return fault.New(fault.Usage, "--replay requires --rejoin and cannot be used with --from")
+			return nil, fault.New(fault.Usage, "--replay requires --rejoin and cannot be used with --from")
 		}
 	}
 	rejoin, err := v.checkName(c, server)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	if v.Standby {
 		if err := mayHaveStandby(c, server, rejoin); err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	// Make the token, and revoke an earlier one for the name.
+	return &cluster.Token{Name: v.Name, Address: address, From: from, Rejoin: rejoin, Standby: v.Standby}, nil
+}
+
+// issue completes and saves an invitation, which revokes an earlier one for the name, and returns its token.
+func (v *addVerb) issue(c *cli.Context, server *local.Server, invitation *cluster.Token) (string, error) {
 	root, err := pki.Store{Dir: server.PKI}.Root()
 	if err != nil {
-		return err
+		return "", err
 	}
 	token := join.NewToken(server.Identity.Manager, pki.PinOf(root))
 	hash := token.Secret.Hash()
-	invitation := &cluster.Token{
-		ID: token.ID.String(), Hash: hash[:], Name: v.Name, Address: address, From: from, Rejoin: rejoin, Standby: v.Standby,
-		CreatedAt: c.Now(), ExpiresAt: c.Now().Add(v.TTL),
-	}
+	invitation.ID, invitation.Hash, invitation.CreatedAt, invitation.ExpiresAt = token.ID.String(), hash[:], c.Now(), c.Now().Add(v.TTL)
 	replaced, err := openToken(c, server, v.Name)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := server.Store.AddToken(c, invitation); err != nil {
-		return err
+		return "", err
 	}
 	server.Poke()
 	if replaced != nil {
 		c.Notef("revoked the earlier token %s for %s", replaced.ID, v.Name)
 	}
-
-	// Only the token goes to standard output, which can be piped to the new server.
-	where := v.Name
-	if address.IsValid() {
-		where += " at " + address.String()
-	}
-	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
-	c.Notef("hint: run this on %s: iwx-cluster-setup node", v.Name)
-	server.WarnIfDown(c, "no server can join until it is running")
-	return c.Printf("%s\n", token.Text())
+	return token.Text(), nil
 }
 
 // checkName checks that the name is free, or with --rejoin that a member has it. It returns the id of that

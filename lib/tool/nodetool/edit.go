@@ -23,8 +23,8 @@ type editVerb struct {
 	Address string        `placeholder:"IP" help:"The node's new address."`
 	Standby *bool         `negatable:"" help:"Make the node the standby, which can replace the manager."`
 	DryRun  bool          `help:"Only show what would change."`
-	Wait    bool          `help:"Wait until the node has moved."`
-	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the move continues in the background. Implies --wait."`
+	Wait    bool          `help:"Wait until the node has moved, or the standby has its first copy."`
+	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the work continues in the background. Implies --wait."`
 }
 
 // Run changes the address of a node, whether it is the standby, or both. It checks all flags before it
@@ -50,7 +50,10 @@ func (v *editVerb) Run(c *cli.Context) error {
 		return fault.New(fault.Failed, "%s", describeFormer(c, node))
 	}
 	if v.Address == "" {
-		return v.setStandby(c, server, node)
+		if err := v.setStandby(c, server, node); err != nil || !*v.Standby || v.DryRun || !v.Wait && v.Timeout == 0 {
+			return err
+		}
+		return v.awaitMirror(c, server, node.Name)
 	}
 
 	// Check the address before the standby is saved, so that a refused flag leaves no half change.

@@ -21,7 +21,8 @@ func Tool() cli.Tool {
 		Grammar:  func() any { return &grammar{} },
 		Complete: complete,
 		Examples: map[string]string{
-			"add": `iwx-node add web2
+			"add": `iwx-node add web1 --ssh root@192.0.2.11 --standby
+				iwx-node add web2
 				iwx-node add web2 --address 192.0.2.12 --ttl 1d
 				iwx-node add web2 | ssh root@web2 iwx-cluster-setup node -`,
 			"drain": `iwx-node drain web2 --wait --timeout 10m`,
@@ -36,7 +37,7 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add     addVerb     `cmd:"" help:"Print a token that lets a server join."`
+	Add     addVerb     `cmd:"" help:"Add a server over SSH, or print a token that lets it join."`
 	Token   tokenVerbs  `cmd:"" help:"Manage join tokens."`
 	List    listVerb    `cmd:"" help:"List the nodes."`
 	Show    showVerb    `cmd:"" help:"Show a node in detail."`

@@ -2,6 +2,7 @@ package nodetool
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -14,8 +15,10 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/feature"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
 )
 
 // setStandby carries out --standby or --no-standby for the node; with --dry-run it only prints the change.
@@ -50,14 +53,53 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 	if v.DryRun {
 		return c.Printf("node %s: becomes the standby; it copies the shares to %s, and backups are also encrypted to its key\n", node.Name, server.Config.Standby.Directory)
 	}
+	seq, err := feature.QueueForStandby(c, server, node.ID) // first, since a second run would skip it
+	if err != nil {
+		return err
+	} else if seq != 0 {
+		c.Notef("queued as %d: %s installs what a manager needs", seq, node.Name)
+	}
 	if err := server.Store.SetStandby(c, node.ID); err != nil {
 		return err
 	}
 	server.Poke()
 	c.Notef("node %s is becoming the standby: it copies the shares to %s and can decrypt all future backups", node.Name, server.Config.Standby.Directory)
-	c.Notef("hint: to follow the first copy: iwx-node show %s; if the manager is ever lost, run on %[1]s: iwx-cluster-setup promote", node.Name)
+	c.Notef("hint: to follow the first copy: iwx-node edit %s --standby --wait; if the manager is ever lost, run on %[1]s: iwx-cluster-setup promote", node.Name)
 	server.WarnIfDown(c, "the change will take effect once it is running")
 	return nil
+}
+
+// awaitMirror waits until the standby has a complete copy of the files, and shows how far it is.
+func (v *editVerb) awaitMirror(c *cli.Context, server *local.Server, name string) error {
+	done := c.AnnounceIfSlow("copy the files to " + name)
+	late, err := server.Wait(c, cmp.Or(v.Timeout, local.Forever), func() (bool, error) {
+		nodes, err := server.Store.Statuses(c)
+		i := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.Name == name })
+		if i < 0 {
+			return false, cmp.Or(err, fault.New(fault.Failed, "node %s has left the cluster", name))
+		}
+		switch n, m := &nodes[i], nodes[i].Status.Mirror; {
+		case m != nil && m.LastFullCopy != 0:
+			return true, nil
+		case n.Halted() || n.QueueState() == cluster.StateUnreachable:
+			return false, fault.Hint(fault.New(fault.Unhealthy, "node %s is %s", name, n.QueueState()), "iwx-node show %s", name)
+		case n.Status.Running != 0:
+			wait.Report(c, "running entry %d", n.Status.Running)
+		case m != nil && m.Error != "":
+			wait.Report(c, "retrying: %s", m.Error)
+		case m != nil:
+			wait.Report(c, "%s so far", cli.Size(m.Received))
+		}
+		return false, nil
+	})
+	done()
+	switch {
+	case late:
+		return fault.Hint(fault.New(fault.TimedOut, "after %s, the first copy on %s has not finished; it continues in the background", cli.Duration(v.Timeout), name), "iwx-node show %s", name)
+	case err == nil:
+		c.Notef("the standby %s has a complete copy of the files", name)
+	}
+	return err
 }
 
 // mayHaveStandby returns an error if the node with that id cannot become the standby; id is "" for a new

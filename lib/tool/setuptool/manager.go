@@ -2,6 +2,7 @@ package setuptool
 
 import (
 	"net/netip"
+	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -11,7 +12,7 @@ import (
 )
 
 type managerVerb struct {
-	QuorumIP ip       `name:"quorum-ip" required:"" placeholder:"IP" complete:"address" help:"Floating address at which nodes reach the manager."`
+	QuorumIP ip       `name:"quorum-ip" required:"" placeholder:"IP" complete:"address" help:"Floating address at which nodes reach the manager; iwx adds it if no interface has it."`
 	Name     string   `placeholder:"NAME" help:"Cluster name (default: the host name)."`
 	Address  ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, as distinct from the quorum IP."`
 	Ignore   []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
@@ -31,7 +32,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	}
 	if existing := here.Identity; existing == nil {
 		s := here.PreflightHost(preflight.Manager)
-		s.QuorumIP = v.QuorumIP.Addr
+		s.QuorumIP, s.New = v.QuorumIP.Addr, true
 		if err := here.RequireChecks(s, v.Ignore); err != nil {
 			return err
 		}
@@ -43,6 +44,9 @@ func (v *managerVerb) Run(c *cli.Context) error {
 			"the nodes connect to the original port; set [cluster] port back to %d", existing.Manager.Port())
 	}
 	steps := here.ManagerSteps(id)
+	if !slices.Contains(v.Ignore, preflight.NameNFSServer) {
+		steps = slices.Insert(steps, 0, here.NFSServerStep())
+	}
 	if v.DryRun {
 		return here.PrintSteps(steps)
 	}
@@ -73,7 +77,8 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		here.Notef("the load balancing engine is %s", name)
 	}
 	here.PrintStart()
-	here.Notef("next, add each node: iwx-node add NAME")
+	here.Notef("next: iwx-cluster-setup enable web php database mail backups")
+	here.Notef("then, for each node: iwx-node add NAME --ssh root@HOST")
 	return nil
 }
 

@@ -73,7 +73,9 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 			return v.repeatSetup(here)
 		}
 	}
-	if err := here.RequireChecks(here.PreflightHost(preflight.Node), v.Ignore); err != nil {
+	checked := here.PreflightHost(preflight.Node)
+	checked.New = true
+	if err := here.RequireChecks(checked, v.Ignore); err != nil {
 		return err
 	}
 	if v.DryRun {

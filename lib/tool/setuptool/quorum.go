@@ -8,7 +8,7 @@ import (
 )
 
 type quorumVerb struct {
-	New     ip            `arg:"" complete:"address" help:"New quorum IP; it must already be assigned to the manager."`
+	New     ip            `arg:"" complete:"address" help:"New quorum IP."`
 	Port    uint16        `placeholder:"PORT" min:"1" help:"API port (default: the current one)."`
 	DropOld bool          `help:"On the manager: stop using the old address now, even if some nodes do not know the new one."`
 	Timeout time.Duration `placeholder:"TIME" default:"5m" help:"On the manager: how long to wait for the nodes; the move continues in the background."`

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/ops/feature"
 	"iwx/lib/sys/host"
 )
 
@@ -26,6 +27,11 @@ func Tool() cli.Tool {
 				ssh root@manager iwx-node add web2 | iwx-cluster-setup node -`,
 			"preflight": `iwx-cluster-setup preflight --quorum-ip 192.0.2.10
 				iwx-cluster-setup preflight --manager 192.0.2.10`,
+			"enable": `iwx-cluster-setup enable web php database
+				iwx-cluster-setup enable mail --dry-run`,
+			"install": `iwx-cluster-setup install nfs-server apache restic`,
+			"config set": `iwx-cluster-setup config set acme.terms true
+				iwx-cluster-setup config set alert.mail=ann@example.org,bob@example.org alert.repeat=12h`,
 			"profile": `iwx-cluster-setup profile
 				iwx-cluster-setup profile --dry-run`,
 			"quorum-ip": `iwx-cluster-setup quorum-ip 192.0.2.20
@@ -49,6 +55,9 @@ type grammar struct {
 	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
 	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
 	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
+	Enable    enableVerb    `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
+	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
+	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
 	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
 	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
 	Renew     renewVerb     `cmd:"" help:"Renew this server's certificate now."`
@@ -58,10 +67,22 @@ type grammar struct {
 	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
 }
 
-// complete returns the names of checks and the addresses of this server.
+// complete returns the candidates for an argument of a kind.
 func complete(c *cli.Context, kind string) []cli.Candidate {
 	var list []cli.Candidate
 	switch kind {
+	case "key":
+		return completeKeys()
+	case "setting":
+		return completeSetting(c)
+	case "feature":
+		for _, f := range feature.All() {
+			list = append(list, cli.Candidate{Value: f.Name, Help: f.Summary})
+		}
+	case "program":
+		for _, name := range feature.Programs() {
+			list = append(list, cli.Candidate{Value: name})
+		}
 	case "check":
 		for _, name := range preflight.Names() {
 			list = append(list, cli.Candidate{Value: name})

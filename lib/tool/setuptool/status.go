@@ -3,6 +3,7 @@ package setuptool
 import (
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"iwx/lib/cli"
@@ -22,6 +23,8 @@ type statusPage struct {
 	id   cluster.Identity // empty if this server is not set up
 	role string           // "manager", "node", "none" or "unfinished"
 	all  []cli.Condition  // of this server, and those of its nodes that need attention
+
+	overview func() *setup.Overview // nil unless this is the manager
 }
 
 // Run prints the status of this server, with a summary first. The exit code is 3 if something needs
@@ -44,7 +47,19 @@ func (v *statusVerb) Run(c *cli.Context) error {
 		}
 	}
 	r.all = slices.Concat(r.Own, cli.NeedingAttention(nodestatus.All(r.Nodes)))
-	if err := reportTable(v.Output, c.Now()).Show(c, v.Output, r, r.summary(c.Now())...); err != nil {
+	if r.id.Role == cluster.RoleManager {
+		r.overview = sync.OnceValue(func() *setup.Overview { return setup.OverviewOf(c, here.Server, r.Status) })
+	}
+	table := reportTable(v.Output, c.Now())
+	var summary []cli.Mark
+	if v.Human() {
+		summary = r.summary(c.Now())
+	}
+	if r.overview != nil && v.Human() && v.Columns == nil && c.IsTerminal(c.Stdout) { // fit the page on one screen
+		details := []string{"role", "cluster", "cluster_id", "port", "position", "head", "profile_desired", "profile_reached", "certificate_expires", "set_up", "last_snapshot"}
+		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return slices.Contains(details, c.Name) })
+	}
+	if err := table.Show(c, v.Output, r, summary...); err != nil {
 		return err
 	}
 	return c.FinishStatus(v.Output, r.all)
@@ -60,6 +75,8 @@ func (r *statusPage) summary(now time.Time) []cli.Mark {
 	switch {
 	case r.id.ClusterName == "":
 		verdict, lines = r.Own[0].Detail, nil
+	case lines == nil && r.overview != nil && len(r.overview().Balancer) > 0: // the exit code is that of iwx-lb status
+		verdict += ": load balancing needs attention; see iwx-lb status"
 	case lines == nil:
 		verdict += ": all is well"
 	default:
@@ -84,6 +101,14 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 	}
 	of := func(kind string) func(r *statusPage) any {
 		return func(r *statusPage) any { return cli.StateOf(r.Own, kind) }
+	}
+	part := func(name string, line func(*setup.Overview) cli.Mark) cli.Column[*statusPage] {
+		return cli.Column[*statusPage]{Name: name, Value: func(r *statusPage) any {
+			if r.overview == nil {
+				return nil
+			}
+			return line(r.overview())
+		}}
 	}
 	table := cli.Table[*statusPage]{Singular: "server", Plural: "servers", Columns: []cli.Column[*statusPage]{
 		{Name: "role", Value: func(r *statusPage) any { return r.role }},
@@ -133,6 +158,14 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		}},
 		{Name: "conditions", Value: func(r *statusPage) any { return cli.Conditions(r.all, now) }},
 		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *statusPage) any { return r.Snapshot }},
+		part("balancing", func(o *setup.Overview) cli.Mark { return o.Balancing }),
+		part("sites", func(o *setup.Overview) cli.Mark { return o.Sites }),
+		part("certificates", func(o *setup.Overview) cli.Mark { return o.Certificates }),
+		part("databases", func(o *setup.Overview) cli.Mark { return o.Databases }),
+		part("mail", func(o *setup.Overview) cli.Mark { return o.Mail }),
+		part("backups", func(o *setup.Overview) cli.Mark { return o.Backups }),
+		part("standby", func(o *setup.Overview) cli.Mark { return o.Standby }),
+		part("alerts", func(o *setup.Overview) cli.Mark { return o.Alerts }),
 	}}
 	if o.Human() && o.Columns == nil {
 		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return c.Name == "conditions" })

@@ -1,0 +1,198 @@
+package feature
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/queue"
+	"iwx/lib/state"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+)
+
+// Enabling is the work of enabling features in a cluster.
+type Enabling struct {
+	Needs // of the requested features and those that were enabled before
+
+	c         *cli.Context
+	server    *local.Server
+	installer *Installer
+	settings  [][2]string // keys and values to add to iwx.toml
+	nodes     []cluster.Node
+}
+
+// Prepare checks that the named features can be enabled on this manager. It changes nothing.
+func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error) {
+	requested, err := choose("feature", Names(), names)
+	if err != nil {
+		return nil, err
+	}
+	if slices.Contains(requested, "web") && webServer(s) == "none" {
+		return nil, fault.Hint(fault.New(fault.Failed, "cannot enable web: site.web_server is none"), "iwx-cluster-setup config unset site.web_server")
+	}
+	before, err := Enabled(c, s.Store)
+	if err != nil {
+		return nil, err
+	}
+	all := slices.DeleteFunc(Names(), func(name string) bool { return !slices.Contains(requested, name) && !slices.Contains(before, name) })
+	e := &Enabling{c: c, server: s, installer: NewInstaller(c, s.Paths)}
+	if e.Needs, err = NeedsOf(c, s, all); err != nil {
+		return nil, err
+	}
+	if e.nodes, err = s.Store.Statuses(c); err != nil {
+		return nil, err
+	}
+	for i := range e.nodes {
+		// An older node may not know a program, or the verb, and would halt at the entry.
+		if n := &e.nodes[i]; n.Status.Version != "" && n.Status.Version != cli.Version {
+			return nil, fault.Hint(fault.New(fault.Failed, "node %s has iwx %s, but the manager has %s", n.Name, n.Status.Version, cli.Version),
+				"finish the upgrade first; see UPGRADING IWX in iwx-install(7)")
+		}
+	}
+
+	web := slices.Contains(requested, "web")
+	if web && s.Config.Site.WebServer == "" && webServer(s) == "nginx" { // Apache's program will be installed too
+		e.settings = append(e.settings, [2]string{"site.web_server", "nginx"})
+	}
+	if slices.Contains(requested, "database") && s.Config.Database.Server == "" {
+		e.settings = append(e.settings, [2]string{"database.server", s.Identity.Manager.Addr().String()})
+	}
+	return e, nil
+}
+
+// Plan returns what Run would do, one imperative sentence each.
+func (e *Enabling) Plan() ([]string, error) {
+	lines, err := e.installer.Plan(e.For(true))
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range e.settings {
+		lines = append(lines, fmt.Sprintf("set %s = %q", s[0], s[1]))
+	}
+	who := "nodes that join later"
+	if len(e.nodes) > 0 {
+		who = cli.JoinAtMost(nodeNames(e.nodes), 5) + " and " + who
+	}
+	return append(lines,
+		fmt.Sprintf("set up what is missing on %s: %s", who, strings.Join(e.All, " ")),
+		"set up what is missing on the standby, now or later: "+strings.Join(e.Manager, " ")), nil
+}
+
+// Run sets up the manager, then the nodes, and waits for those that can be reached. Nothing is queued unless it works
+// on the manager. Repeating it completes an interrupted or failed run.
+func (e *Enabling) Run() (err error) {
+	c, s := e.c, e.server
+	if err := e.installer.Run(e.For(true)); err != nil {
+		return err
+	}
+	s.Config, _, err = local.ChangeSettings(c, s.Paths, func(f *conf.File) error {
+		for _, setting := range e.settings {
+			if err := f.Set(setting[0], setting[1]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if slices.Contains(e.Features, "database") && !s.Sandboxed() {
+		if err := database.Ping(c, s); err != nil {
+			return err
+		}
+	}
+
+	seq, targets, err := e.queue()
+	if err != nil {
+		return err
+	}
+	if len(e.nodes) > 0 && !s.QueueDaemon().Runs() {
+		return fault.Hint(fault.New(fault.Busy, "the nodes cannot receive entry %d: iwx-queued is not running here", seq), "%s", s.QueueDaemon().Hint())
+	}
+	if err := await.Reachable(c, s, seq, targets); err != nil {
+		return fault.Hint(err, "to finish, run this command again")
+	}
+	return nil
+}
+
+// queue queues the entry for the nodes, and has those retry that are halted at an earlier one. The baseline only gets
+// an entry that differs from its last.
+func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
+	c, s := e.c, e.server
+	command := installCommand(c, s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
+	command.Env = []string{featuresVariable + strings.Join(e.Features, " ")}
+	last, err := recorded(c, s.Store)
+	if err != nil {
+		return 0, targets, err
+	}
+	targets = queue.Targets{Scope: queue.ScopeBaseline}
+	if last != nil && slices.Equal(last.Argv, command.Argv) && slices.Equal(last.Env, command.Env) {
+		if targets = queue.Members(); len(e.nodes) == 0 {
+			return 0, targets, nil
+		}
+	}
+	if seq, err = appendEntry(c, s, command, targets); err != nil {
+		return 0, targets, err
+	}
+	return seq, targets, Retry(c, s)
+}
+
+// Retry has the nodes that failed to install something try again now.
+func Retry(c *cli.Context, s *local.Server) error {
+	nodes, err := s.Store.Statuses(c)
+	if err != nil {
+		return err
+	}
+	orders := map[string]uint64{}
+	for i := range nodes {
+		blocked := nodes[i].Status.Blocked
+		if blocked == nil || blocked.Attempts == 0 || blocked.Hung != nil {
+			continue
+		}
+		record, err := s.Store.Record(c, blocked.Seq)
+		if err != nil {
+			return err
+		}
+		if command, err := queue.DecodeCommand(record.Body); err == nil && isInstall(command) {
+			orders[nodes[i].ID] = blocked.Seq
+		}
+	}
+	if len(orders) == 0 {
+		return nil
+	}
+	defer s.Poke()
+	return s.Store.Retry(c, orders, c.Now())
+}
+
+// QueueForStandby queues what the enabled features need on a node that becomes the standby. It returns the entry's
+// number, or 0 if no feature is enabled.
+func QueueForStandby(c *cli.Context, s *local.Server, node string) (seq uint64, err error) {
+	needs, err := EnabledNeeds(c, s)
+	if err != nil || needs.Features == nil {
+		return 0, err
+	}
+	return appendEntry(c, s, installCommand(c, s, needs.For(true)), queue.Nodes(node))
+}
+
+func installCommand(c *cli.Context, s *local.Server, args []string) *queue.Command {
+	return &queue.Command{
+		Argv: append([]string{"iwx-cluster-setup", "install"}, args...), Dir: "/", Umask: 0o022, Rerun: true,
+		Timeout: s.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+	}
+}
+
+func appendEntry(c *cli.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
+	body, err := command.Encode()
+	if err != nil {
+		return 0, err
+	}
+	defer s.Poke()
+	entry, err := s.Store.Append(c, state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body})
+	return entry.Seq, err
+}

@@ -1,0 +1,189 @@
+// Package feature implements iwx-cluster-setup enable and install.
+//
+// A feature, such as "mail", is a list of programs for every server and a list for the manager and the standby.
+// Installer sets programs up on one server, in steps that each know whether they are needed. Enabling runs it on the
+// manager, and queues "iwx-cluster-setup install" as a baseline entry for the nodes. The newest such entry is also the
+// only record of which features are enabled.
+package feature
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"iwx/lib/cluster"
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/site/vhost"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
+// Feature is something that a cluster can offer.
+type Feature struct{ Name, Summary string }
+
+// All returns the features, in the order in which they are set up.
+func All() []Feature {
+	return []Feature{
+		{"web", "web server and cron"},
+		{"php", "PHP-FPM and common extensions"},
+		{"database", "MariaDB, with a replica on the standby"},
+		{"mail", "Postfix, Dovecot and rspamd"},
+		{"backups", "restic, for snapshots"},
+	}
+}
+
+// Names returns the names of all features.
+func Names() (names []string) {
+	for _, f := range All() {
+		names = append(names, f.Name)
+	}
+	return names
+}
+
+// choose returns the named items of all, in its order and once each. what is their kind, for the error.
+func choose(what string, all, names []string) ([]string, error) {
+	for _, name := range names {
+		if slices.Contains(all, name) {
+			continue
+		}
+		suggestion := ""
+		if nearest := nearest(name, all); nearest != "" {
+			suggestion = ", did you mean " + nearest + "?"
+		}
+		return nil, fault.Hint(fault.New(fault.Usage, "unknown %s %q%s", what, fault.Shorten(name, 40), suggestion), "choose from: %s", strings.Join(all, " "))
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return !slices.Contains(names, name) }), nil
+}
+
+// nearest returns the item of all that name is probably meant to be, or "".
+func nearest(name string, all []string) string {
+	name = strings.ToLower(fault.Shorten(name, 40))
+	synonyms := map[string]string{
+		"apache": "web", "apache2": "web", "httpd": "web", "nginx": "web", "php-fpm": "php", "db": "database", "mariadb": "database",
+		"mysql": "database", "postfix": "mail", "dovecot": "mail", "restic": "backups", "snapshots": "backups",
+	}
+	if slices.Contains(all, synonyms[name]) {
+		return synonyms[name]
+	}
+	best := slices.MinFunc(all, func(a, b string) int { return input.Distance(name, a) - input.Distance(name, b) })
+	if input.Distance(name, best) > 2 {
+		return ""
+	}
+	return best
+}
+
+// Needs has the programs that the servers need for some features.
+type Needs struct {
+	Features []string
+	All      []string // on every server
+	Manager  []string // also on the manager and the standby
+}
+
+// For returns the programs of an ordinary node, or of a server that is or can become the manager.
+func (n Needs) For(manager bool) []string {
+	if manager {
+		return slices.Concat(n.All, n.Manager)
+	}
+	return n.All
+}
+
+// NeedsOf returns what features need in this manager's cluster, given its settings.
+func NeedsOf(ctx context.Context, s *local.Server, features []string) (Needs, error) {
+	n := Needs{Features: features}
+	if features == nil {
+		return n, nil
+	}
+	balancing, err := s.Store.Balancing(ctx)
+	if err != nil {
+		return n, err
+	}
+	n.All, n.Manager = []string{"nftables"}, []string{"rsync"}
+	if s.Config.Storage.Enabled && s.Config.Storage.Server == "" {
+		n.Manager = append(n.Manager, "nfs-server")
+	}
+	if program := map[string]string{"ipvs": "ipvsadm", "haproxy": "haproxy"}[balancing.Engine]; program != "" {
+		n.Manager = append(n.Manager, program)
+	}
+	for _, name := range features {
+		switch name {
+		case "web":
+			if program := webServer(s); program != "none" {
+				n.All = append(n.All, program, "cron")
+			}
+		case "php":
+			n.All = append(n.All, "php")
+		case "database":
+			if hasOwnDatabase(s) {
+				n.Manager = append(n.Manager, "mariadb")
+			} else {
+				n.Manager = append(n.Manager, "mariadb-client")
+			}
+		case "mail":
+			n.All, n.Manager = append(n.All, "postfix", "dovecot", "rspamd"), append(n.Manager, "postsrsd")
+		case "backups":
+			n.Manager = append(n.Manager, "restic")
+		}
+	}
+	return n, nil
+}
+
+// webServer returns "apache", "nginx" or "none": the one in the settings, else the installed one, else Apache.
+func webServer(s *local.Server) string {
+	name := s.Config.Site.WebServer
+	if installed := vhost.Find(s.Root); name == "" && len(installed) == 1 {
+		name = installed[0].Name
+	}
+	if name == "nginx" || name == "none" {
+		return name
+	}
+	return "apache"
+}
+
+// hasOwnDatabase reports whether the databases are, or will be, on the manager.
+func hasOwnDatabase(s *local.Server) bool { return s.Config.Database.Login == "" }
+
+// featuresVariable is in the environment of a baseline entry of Enable, with the enabled features.
+const featuresVariable = "IWX_FEATURES="
+
+// recorded returns the command of the newest baseline entry of Enable, or nil.
+func recorded(ctx context.Context, store *state.Store) (*queue.Command, error) {
+	bodies, err := store.BaselineContaining(ctx, featuresVariable)
+	for _, body := range slices.Backward(bodies) {
+		if command, err := queue.DecodeCommand(body); err == nil && isInstall(command) && len(command.Env) == 1 {
+			return command, nil
+		}
+	}
+	return nil, err
+}
+
+func isInstall(c *queue.Command) bool {
+	return len(c.Argv) > 1 && c.Argv[0] == "iwx-cluster-setup" && c.Argv[1] == "install"
+}
+
+// Enabled returns the features that have been enabled on this manager.
+func Enabled(ctx context.Context, store *state.Store) ([]string, error) {
+	command, err := recorded(ctx, store)
+	if command == nil {
+		return nil, err
+	}
+	return strings.Fields(strings.TrimPrefix(command.Env[0], featuresVariable)), nil
+}
+
+// EnabledNeeds returns what the enabled features need.
+func EnabledNeeds(ctx context.Context, s *local.Server) (Needs, error) {
+	features, err := Enabled(ctx, s.Store)
+	if err != nil {
+		return Needs{}, err
+	}
+	return NeedsOf(ctx, s, features)
+}
+
+// nodeNames returns the names of nodes.
+func nodeNames(nodes []cluster.Node) (names []string) {
+	for i := range nodes {
+		names = append(names, nodes[i].Name)
+	}
+	return names
+}

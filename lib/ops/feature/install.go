@@ -1,0 +1,305 @@
+package feature
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/packages"
+	"iwx/lib/sys/systemd"
+)
+
+// program is something that Installer can set up.
+type program struct {
+	name     string
+	packages []host.Program
+	optional bool                    // the feature works without it, where the distribution does not have it
+	steps    func(*Installer) []step // after the installation; may be nil
+	check    func(*Installer) error  // whether it works; may be nil
+}
+
+func programs() []program {
+	type has = []host.Program
+	runs := func(argv ...string) func(*Installer) error {
+		return func(i *Installer) error { _, err := i.output(argv...); return err }
+	}
+	service := func(unit func(*host.Family) string) func(*Installer) []step {
+		return func(i *Installer) []step { return []step{i.startStep(unit(i.family))} }
+	}
+	return []program{
+		{name: "nfs-server", packages: has{host.NFSServer}},
+		{name: "rsync", packages: has{host.Rsync}},
+		{name: "nftables", packages: has{host.NFTables}},
+		{name: "ipvsadm", packages: has{host.IPVSAdm}},
+		{name: "haproxy", packages: has{host.HAProxy}},
+		{name: "cron", packages: has{host.Cron}, steps: service(func(f *host.Family) string { return f.Unit(host.Cron) })},
+		{name: "apache", packages: has{host.Apache}, steps: (*Installer).apacheSteps, check: (*Installer).checkWeb},
+		{name: "nginx", packages: has{host.Nginx, host.ApacheProgram}, steps: service(func(f *host.Family) string { return f.Unit(host.Nginx) }), check: (*Installer).checkWeb},
+		{name: "php", packages: has{host.PHPFPM, host.PHPExtensions}, check: (*Installer).checkPHP},
+		{name: "mariadb", packages: has{host.MariaDBServer}, steps: (*Installer).mariaDBSteps, check: (*Installer).checkMariaDB},
+		{name: "mariadb-client", packages: has{host.MariaDB}},
+		// Alerts need Postfix before there is a mail domain. The profile configures both, and starts Dovecot.
+		{name: "postfix", packages: has{host.Mail}, steps: service(func(*host.Family) string { return "postfix" }), check: runs("postconf", "-n")},
+		{name: "dovecot", packages: has{host.Mail, host.Sieve}, check: runs("doveconf", "-n")},
+		{name: "rspamd", packages: has{host.Rspamd}, optional: true},
+		{name: "postsrsd", packages: has{host.PostSRSd}, optional: true},
+		{name: "restic", packages: has{host.Restic}, check: runs("restic", "version")},
+	}
+}
+
+// Programs returns the names of the programs that Installer can set up.
+func Programs() (names []string) {
+	for _, p := range programs() {
+		names = append(names, p.name)
+	}
+	return names
+}
+
+// UI is how Installer reports its work; see cli.Context.
+type UI interface {
+	context.Context
+	Notef(format string, args ...any)
+	Warnf(format string, args ...any)
+	AnnounceIfSlow(step string) (done func())
+}
+
+// Installer installs programs on this server, and sets them up.
+type Installer struct {
+	c      UI
+	paths  host.Paths
+	family *host.Family
+	idle   bool // with --root: the packages and services would be those of the machine
+}
+
+// NewInstaller returns the installer of a server.
+func NewInstaller(c UI, paths host.Paths) *Installer {
+	return &Installer{c: c, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
+}
+
+// step is one change to the server.
+type step struct {
+	// needed returns the change in the imperative, or "" if there is none to make. While planning, it may be called
+	// before the packages are installed.
+	needed func() (string, error)
+	do     func() error
+}
+
+// steps returns the steps for the named programs, and the programs.
+func (i *Installer) steps(names []string) (steps []step, chosen []program, err error) {
+	if names, err = choose("program", Programs(), names); err != nil || i.idle {
+		return nil, nil, err
+	}
+	chosen = slices.DeleteFunc(programs(), func(p program) bool { return !slices.Contains(names, p.name) })
+	var stock []string // one run of the package manager installs all of these
+	for _, p := range chosen {
+		for _, part := range p.packages {
+			if from := i.family.From[part]; from != "" {
+				steps = append(steps, i.packageStep(i.family.Packages(part), from, p.optional))
+				continue
+			}
+			for _, name := range i.family.Packages(part) {
+				if !slices.Contains(stock, name) {
+					stock = append(stock, name)
+				}
+			}
+		}
+	}
+	if stock != nil {
+		steps = slices.Insert(steps, 0, i.packageStep(stock, "", false))
+	}
+	for _, p := range chosen {
+		if p.steps != nil {
+			steps = append(steps, p.steps(i)...)
+		}
+	}
+	return steps, chosen, nil
+}
+
+// Plan returns the changes that Run would make, one imperative sentence each.
+func (i *Installer) Plan(names []string) (lines []string, err error) {
+	steps, _, err := i.steps(names)
+	for _, s := range steps {
+		what, err := s.needed()
+		if err != nil {
+			return nil, err
+		}
+		if what != "" {
+			lines = append(lines, what)
+		}
+	}
+	return lines, err
+}
+
+// installWait is how long an installer waits for another one.
+const installWait = 30 * time.Minute
+
+// Run sets up the named programs, and checks that they work. Repeating it completes an interrupted run.
+func (i *Installer) Run(names []string) error {
+	steps, chosen, err := i.steps(names)
+	if err != nil {
+		return err
+	}
+	done := i.c.AnnounceIfSlow("wait for another iwx-cluster-setup to finish")
+	lock, err := daemon.WaitLock(i.c, filepath.Join(i.paths.Run, "install.lock"), installWait, "installing programs")
+	if done(); err != nil {
+		return err
+	}
+	defer lock.Close()
+	for _, s := range steps {
+		what, err := s.needed()
+		if err == nil && what != "" {
+			done := i.c.AnnounceIfSlow(brief(what))
+			err = s.do()
+			if done(); err == nil {
+				i.c.Notef("done: %s", brief(what))
+			}
+		}
+		if i.c.Err() != nil {
+			i.c.Notef("hint: to finish, run this command again")
+			return i.c.Err()
+		} else if err != nil && !errors.Is(err, errSkipped) {
+			return err
+		}
+	}
+	for _, p := range chosen {
+		if p.check == nil {
+			continue
+		}
+		if err := p.check(i); err != nil {
+			return fault.Errorf("%s is installed, but does not work: %w", p.name, err)
+		}
+	}
+	return nil
+}
+
+// brief returns a step without its details, which the plan has shown.
+func brief(what string) string {
+	what, _, _ = strings.Cut(what, ": ")
+	return what
+}
+
+// errSkipped is the result of a step that has warned instead of failing.
+var errSkipped = errors.New("skipped")
+
+// packageStep installs packages. from names their repository, if it is not the distribution's.
+func (i *Installer) packageStep(names []string, from string, optional bool) step {
+	manager := packages.Manager{Family: i.family, Root: i.paths.Root}
+	var missing []string
+	return step{
+		needed: func() (what string, err error) {
+			switch missing, err = manager.Missing(i.c, names); {
+			case len(missing) == 0:
+			case from != "":
+				what = "install " + strings.Join(missing, " ") + " from " + from
+			case len(missing) == 1:
+				what = "install " + missing[0]
+			default:
+				what = "install " + cli.Count(len(missing), "package", "packages") + ": " + strings.Join(missing, " ")
+			}
+			return what, err
+		},
+		do: func() error {
+			err := manager.Install(i.c, missing...)
+			switch {
+			case err == nil || from == "" || i.c.Err() != nil:
+				return err
+			case optional:
+				i.c.Warnf("continuing without %s, which is in %s: %v", missing[0], from, err)
+				return errSkipped
+			}
+			return fault.Hint(err, "%s is in %s; enable that repository on this server", missing[0], from)
+		},
+	}
+}
+
+// startStep starts a service now and at boot, and restarts it if needsRestart was called.
+func (i *Installer) startStep(unit string) step {
+	verb := ""
+	return step{
+		needed: func() (string, error) {
+			active, err := systemd.IsActive(i.c, unit)
+			if err != nil {
+				return "", err
+			}
+			boot, err := systemd.Show(i.c, unit, "UnitFileState")
+			switch {
+			case !active:
+				verb = "restart" // it may be starting with earlier settings
+				return "start " + unit + ", now and at boot", err
+			case exists(i.restartMark(unit)):
+				verb = "restart"
+				return "restart " + unit, err
+			case boot == "disabled":
+				verb = "start"
+				return "start " + unit + " at boot", err
+			}
+			return "", err
+		},
+		do: func() error {
+			if err := systemd.Do(i.c, "enable", unit); err != nil {
+				return err
+			}
+			if err := systemd.Do(i.c, verb, unit); err != nil {
+				return err
+			}
+			return atomicfile.Remove(i.restartMark(unit))
+		},
+	}
+}
+
+// needsRestart is called before a change that a service only notices when it starts. The mark outlives an interrupted
+// run, but not a reboot.
+func (i *Installer) needsRestart(unit string) error {
+	return atomicfile.Write(i.restartMark(unit), nil, 0o600)
+}
+
+func (i *Installer) restartMark(unit string) string {
+	return filepath.Join(i.paths.Run, "restart-"+unit)
+}
+
+func (i *Installer) path(name string) string { return filepath.Join("/", i.paths.Root, name) }
+
+func (i *Installer) output(argv ...string) (string, error) {
+	return command.Output(i.c, argv[0], argv[1:]...)
+}
+
+// listing returns the output of a program that reads a configuration, or "" if the program is not installed yet.
+func (i *Installer) listing(argv ...string) (string, error) {
+	out, err := i.output(argv...)
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", nil
+	}
+	return out, err
+}
+
+// checkPHP has the newest PHP-FPM load its extensions.
+func (i *Installer) checkPHP() error {
+	found, _ := filepath.Glob(i.path(i.family.PHPFiles()[0])) // the pattern is valid
+	if found == nil {
+		return fmt.Errorf("%s is missing", i.family.PHPFiles()[0])
+	}
+	fpm := found[len(found)-1]
+	modules, err := i.output(fpm, "-m")
+	if err == nil && !slices.Contains(strings.Fields(modules), "mysqli") {
+		return fault.Hint(fmt.Errorf("%s does not load the extension mysqli", fpm), "list its settings: %s -i", fpm)
+	}
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

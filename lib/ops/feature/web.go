@@ -1,0 +1,112 @@
+package feature
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/site/webmodule"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
+)
+
+func (i *Installer) apacheSteps() []step {
+	web := i.family.Web[0]
+	steps := []step{i.workersStep(web), i.modulesStep(web), i.startStep(web.Name)}
+	if i.family.ManualStart { // the first start creates a certificate, without which httpd cannot list its modules
+		steps[1], steps[2] = steps[2], steps[1]
+	}
+	return steps
+}
+
+// modulesStep enables the modules that the virtual hosts of sites use.
+func (i *Installer) modulesStep(web host.WebServer) step {
+	var missing []string
+	return step{
+		needed: func() (string, error) {
+			listing, err := i.listing(cmp.Or(web.Control, web.Name), webmodule.Listing(web.Syntax))
+			if err != nil && i.family.ManualStart { // it has never started, or startStep reports why it cannot
+				return "", nil
+			}
+			missing = slices.DeleteFunc([]string{"headers", "http2", "proxy", "proxy_fcgi", "proxy_http", "remoteip", "rewrite", "ssl"},
+				func(module string) bool { return webmodule.Has(web.Syntax, listing, module) })
+			if len(missing) == 0 || listing == "" && i.family.ManualStart { // its packages load all of them
+				return "", err
+			}
+			return "enable modules and restart " + web.Name + ": " + strings.Join(missing, " "), err
+		},
+		do: func() error {
+			if err := i.needsRestart(web.Name); err != nil {
+				return err
+			}
+			if _, err := i.output("sh", "-c", webmodule.Enable(web.Name, missing...)); err != nil {
+				return fault.Hint(err, "systemctl status %s", web.Name)
+			}
+			return atomicfile.Remove(i.restartMark(web.Name))
+		},
+	}
+}
+
+// workers raises Debian's limit of 150 concurrent requests to Apache's own default. One slow site could hold them all.
+const workers = `# Added by iwx-cluster-setup. You may edit this file; it overrides mpm_event.conf.
+<IfModule mpm_event_module>
+	MaxRequestWorkers 400
+</IfModule>
+`
+
+var workersLimit = input.Pattern(`(?im)^\s*(?:MaxRequestWorkers|MaxClients|ServerLimit|ThreadsPerChild)\s+(\d+)`)
+
+// workersStep writes workers, unless the administrator has changed the limits.
+func (i *Installer) workersStep(web host.WebServer) step {
+	return step{
+		needed: func() (string, error) {
+			if web.Tuning == "" || exists(i.path(web.Tuning)) {
+				return "", nil
+			}
+			files, _ := filepath.Glob(i.path(web.Base + "/*-enabled/*.conf")) // the pattern is valid
+			for _, file := range append(files, i.path(web.Config)) {
+				text, _ := os.ReadFile(file) // Apache reports an unreadable one
+				for _, found := range workersLimit().FindAllStringSubmatch(string(text), -1) {
+					if stock := []string{"150", "25"}; !slices.Contains(stock, found[1]) {
+						return "", nil
+					}
+				}
+			}
+			return "allow " + web.Name + " 400 concurrent requests: " + web.Tuning, nil
+		},
+		do: func() error {
+			if err := i.needsRestart(web.Name); err != nil {
+				return err
+			}
+			return atomicfile.Write(i.path(web.Tuning), []byte(workers), 0o644)
+		},
+	}
+}
+
+func (i *Installer) checkWeb() error {
+	if !i.awaitListener(func(l sockets.Listener) bool { return l.At.Port() == 80 }) {
+		return fault.Hint(errors.New("nothing is listening on port 80"), "check the web server's Listen directives, then run this again")
+	}
+	return nil
+}
+
+// listenWait is how long a service that systemd has started may take to open its port.
+const listenWait = 20 * time.Second
+
+// awaitListener reports whether a matching TCP socket is listening, or begins to soon.
+func (i *Installer) awaitListener(matches func(sockets.Listener) bool) bool {
+	for waited := wait.Stopwatch(); !slices.ContainsFunc(sockets.Listeners(i.path("proc/self/net"), "tcp"), matches); {
+		if waited() > listenWait || wait.Sleep(i.c, 200*time.Millisecond) != nil {
+			return false
+		}
+	}
+	return true
+}

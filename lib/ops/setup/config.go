@@ -1,0 +1,140 @@
+package setup
+
+import (
+	"errors"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/local"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/systemd"
+)
+
+// Change is a change of one setting.
+type Change struct {
+	Key   string
+	Value *string // as typed; nil restores the default
+}
+
+// perServer reports whether each server has its own value of a key. The manager's value of any other applies to all.
+func perServer(key string) bool {
+	return slices.Contains([]string{"log.level", "queue.retry_interval", "queue.poll_wait", "queue.history_days", "queue.history_max"}, key)
+}
+
+// Configure makes all of the changes in iwx.toml or none, and applies them. It applies them even if the file already
+// has them, so repeating it completes an interrupted run.
+func (here *Host) Configure(changes []Change) (err error) {
+	changed := false
+	here.Config, changed, err = local.ChangeSettings(here.Ctx, here.Paths, func(f *conf.File) error { return here.edit(f, changes) })
+	if problems := conf.Problems(nil); errors.As(err, &problems) {
+		for i := range problems { // the lines are those of a text that was not written
+			problems[i].Line = 0
+		}
+		return fault.Hint(fault.WithCode(problems, fault.Usage), "nothing was changed; settings that depend on each other can be set together: config set KEY=VALUE KEY=VALUE")
+	} else if err != nil {
+		return err
+	}
+	var keys []string
+	for _, c := range changes {
+		keys = append(keys, c.Key)
+	}
+	if changed {
+		here.Notef("changed %s", strings.Join(keys, ", "))
+	} else {
+		here.Notef("%s: nothing to change", strings.Join(keys, ", "))
+	}
+	if here.Identity == nil || !here.IsManager() {
+		return nil
+	}
+	if i := slices.IndexFunc(keys, perServer); i >= 0 {
+		here.Notef("hint: %s applies to this server only; for the nodes: iwx-queue add --baseline -- iwx-cluster-setup config ...", keys[i])
+	}
+	in := func(table string) bool {
+		return slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, table+".") })
+	}
+	if in("metrics") && here.EnablesUnits() {
+		err = here.restartMetrics()
+	}
+	if in("php") {
+		err = errors.Join(err, here.applyTemplates())
+	}
+	if err != nil && here.Ctx.Err() == nil {
+		return fault.Hint(err, "the setting is saved, but not in effect everywhere; fix the cause and run this again")
+	}
+	return err
+}
+
+func (here *Host) edit(f *conf.File, changes []Change) error {
+	for _, c := range changes {
+		var err error
+		if c.Value == nil {
+			err = f.Unset(c.Key)
+		} else {
+			err = f.Set(c.Key, *c.Value)
+		}
+		switch {
+		case err != nil:
+			return err
+		case here.Identity == nil || c.Value == nil:
+		case !here.IsManager() && !perServer(c.Key):
+			return here.CheckManager(c.Key + " only takes effect on the manager")
+		case c.Key == "cluster.port":
+			if config, err := f.Config(); err == nil && config.Cluster.Port != int(here.Identity.Manager.Port()) {
+				return fault.Hint(fault.New(fault.Failed, "cluster.port: the nodes connect to port %d", here.Identity.Manager.Port()),
+					"move them first: iwx-cluster-setup quorum-ip %s --port %d", here.Identity.Manager.Addr(), config.Cluster.Port)
+			}
+		}
+	}
+	return nil
+}
+
+// restartMetrics runs iwx-metrics with the current settings, or stops it if they give it nothing to do.
+func (here *Host) restartMetrics() error {
+	const unit = "iwx-metrics.service"
+	if m := here.Config.Metrics; m.Listen == "" && m.Textfile == "" {
+		return systemd.DisableNow(here.Ctx, unit)
+	}
+	if err := systemd.Do(here.Ctx, "restart", unit); err != nil {
+		return err
+	}
+	return systemd.Do(here.Ctx, "enable", unit)
+}
+
+// applyTemplates regenerates the configuration of all sites. It runs iwx-site, whose code would add megabytes to
+// this tool.
+func (here *Host) applyTemplates() error {
+	sites, err := here.Store.Sites(here.Ctx)
+	if err != nil {
+		return err
+	}
+	templates := map[string]bool{}
+	for i := range sites {
+		if s := &sites[i]; s.PHP != "" && !s.Deleted {
+			templates[s.Template] = true
+		}
+	}
+	program := "iwx-site"
+	if self, err := os.Executable(); err == nil && !IsMissing(filepath.Join(filepath.Dir(self), program)) {
+		program = filepath.Join(filepath.Dir(self), program)
+	}
+	for _, name := range slices.Sorted(maps.Keys(templates)) {
+		cmd := exec.CommandContext(here.Ctx, program, "template", "apply", name)
+		cmd.Env = append(os.Environ(), "IWX_ROOT="+here.Root)
+		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+		done := here.AnnounceIfSlow("apply template " + name + " to its sites")
+		out, err := cmd.CombinedOutput()
+		done()
+		for line := range strings.Lines(string(out)) {
+			here.Notef("%s", strings.TrimSuffix(line, "\n"))
+		}
+		if err != nil {
+			return fault.New(fault.Failed, "iwx-site template apply %s: %w", name, err)
+		}
+	}
+	return nil
+}

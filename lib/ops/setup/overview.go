@@ -1,0 +1,178 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"iwx/lib/alert"
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/feature"
+	"iwx/lib/sys/fault"
+)
+
+// Overview has a line for each part of the cluster: what it has, coloured by its worst condition, or how to set it up.
+type Overview struct {
+	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts cli.Mark
+
+	Balancer []cli.Condition // those that need attention; a Status has none of the balancer
+}
+
+// overview collects an Overview.
+type overview struct {
+	c *cli.Context
+	*local.Server
+	*Status
+	conditions []cli.Condition
+	features   []string
+}
+
+// OverviewOf returns the overview of a manager's cluster, given its status. A part that cannot be read says so.
+func OverviewOf(c *cli.Context, server *local.Server, status *Status) *Overview {
+	o := &overview{c: c, Server: server, Status: status, conditions: slices.Concat(status.Own, nodestatus.All(status.Nodes))}
+	o.features, _ = feature.Enabled(c, server.Store) // they only choose the hints
+	line := func(mark cli.Mark, err error) cli.Mark {
+		if err != nil {
+			return cli.Mark{Text: "unknown: " + fault.Message(err), Level: cli.Bad}
+		}
+		return mark
+	}
+	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
+	result.Balancing = line(o.balancing(&result.Balancer))
+	all, secure, databases, err := server.Store.CountSites(c)
+	result.Sites, result.Certificates, result.Databases = line(o.sites(all), err), line(o.certificates(secure), err), line(o.databases(databases), err)
+	return result
+}
+
+// notSetUp returns the line of a part that is not in use. next is the command that starts it, unless a feature has yet
+// to be enabled.
+func (o *overview) notSetUp(needs, next string) cli.Mark {
+	if needs != "" && !slices.Contains(o.features, needs) {
+		next = "iwx-cluster-setup enable " + needs
+	}
+	return cli.Mark{Text: "not set up: " + next}
+}
+
+// judge returns text, followed by the worst condition of some kinds, or by "ok".
+func (o *overview) judge(text string, kinds ...string) cli.Mark {
+	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c cli.Condition) bool { return !slices.Contains(kinds, c.Kind) })
+	return withWorst(text, list)
+}
+
+func withWorst(text string, list []cli.Condition) cli.Mark {
+	problems := cli.NeedingAttention(list)
+	if i := slices.IndexFunc(list, func(c cli.Condition) bool { return c.Temporary }); len(problems) == 0 && i >= 0 {
+		problems = list[i : i+1]
+	}
+	if len(problems) == 0 {
+		return cli.Mark{Text: text + ": ok", Level: cli.Good}
+	}
+	worst := problems[0]
+	text += ": " + strings.TrimSpace(worst.Kind+" "+worst.Item) + " " + worst.State
+	if len(problems) > 1 {
+		text += fmt.Sprintf(", and %d more", len(problems)-1)
+	}
+	return cli.Mark{Text: text, Level: worst.Mark().Level}
+}
+
+func (o *overview) balancing(problems *[]cli.Condition) (cli.Mark, error) {
+	setup, err := o.Store.Balancing(o.c)
+	switch {
+	case err != nil:
+		return cli.Mark{}, err
+	case len(setup.VIPs) == 0:
+		return o.notSetUp("", "iwx-lb vip add IP"), nil
+	case len(setup.Policies) == 0:
+		return o.notSetUp("", "iwx-lb add web"), nil
+	case setup.Stopped:
+		return cli.Mark{Text: "stopped: iwx-lb start", Level: cli.Warn}, nil
+	}
+	limited := *o.c
+	var cancel context.CancelFunc
+	limited.Context, cancel = fault.WithTimeout(o.c, askLimit, "asking the load balancer")
+	defer cancel()
+	list, err := balancer.Conditions(&limited, o.Server)
+	*problems = cli.NeedingAttention(list)
+	var vips []string
+	for _, v := range setup.VIPs {
+		vips = append(vips, v.Addr.String())
+	}
+	return withWorst(cli.Count(len(setup.Policies), "service", "services")+" at "+cli.JoinAtMost(vips, 2), list), fault.ExplainTimeout(&limited, err)
+}
+
+func (o *overview) sites(n int) cli.Mark {
+	if n == 0 {
+		return o.notSetUp("web", "iwx-site add DOMAIN")
+	}
+	return o.judge(cli.Count(n, "site", "sites"), nodestatus.KindSites, "files", nodestatus.KindReload)
+}
+
+func (o *overview) certificates(n int) cli.Mark {
+	switch {
+	case n > 0:
+		return o.judge(cli.Count(n, "site", "sites"), nodestatus.KindSiteCertificate)
+	case !o.Config.ACME.Terms:
+		return o.notSetUp("", "iwx-cluster-setup config set acme.terms=true")
+	}
+	return o.notSetUp("", "iwx-site edit DOMAIN --tls auto")
+}
+
+func (o *overview) databases(n int) cli.Mark {
+	if o.Config.Database.Server == "" {
+		return o.notSetUp("", "iwx-cluster-setup enable database")
+	}
+	return cli.Mark{Text: cli.Count(n, "database", "databases") + " on " + o.Config.Database.Server} // nothing checks the server
+}
+
+func (o *overview) mail() (cli.Mark, error) {
+	domains, accounts, err := o.Store.CountMail(o.c)
+	if domains == 0 {
+		return o.notSetUp("mail", "iwx-mail domain add DOMAIN"), err
+	}
+	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c cli.Condition) bool {
+		return !strings.Contains(c.Kind, "mail") && !(c.Kind == nodestatus.KindProfile && strings.HasPrefix(c.Item, "mail "))
+	})
+	return withWorst(cli.Count(accounts, "mailbox", "mailboxes")+" in "+cli.Count(domains, "domain", "domains"), list), err
+}
+
+func (o *overview) backups() cli.Mark {
+	if o.Config.Backup.Repository == "" {
+		return o.notSetUp("backups", "iwx-cluster-setup config set backup.repository=LOCATION")
+	}
+	if !o.Snapshot.IsZero() {
+		return o.judge("last snapshot "+local.Ago(o.c, o.Snapshot), "snapshot", "verify", "backup")
+	}
+	mark := o.judge("no snapshot yet", "snapshot", "verify", "backup")
+	if mark.Level == cli.Good {
+		mark = cli.Mark{Text: "no snapshot yet: iwx-site snapshot", Level: cli.Warn}
+	}
+	return mark
+}
+
+func (o *overview) standby() (cli.Mark, error) {
+	standby, err := o.Store.Standby(o.c)
+	i := slices.IndexFunc(o.Nodes, func(r nodestatus.Row) bool { return r.ID == standby.Node })
+	if i < 0 {
+		return o.notSetUp("", "iwx-node edit NAME --standby"), err
+	}
+	row := &o.Nodes[i]
+	if row.Status.Mirror == nil && len(cli.NeedingAttention(row.Conditions)) == 0 {
+		return cli.Mark{Text: row.Name + ": starting", Level: cli.Warn}, nil
+	}
+	return withWorst(row.Name, row.Conditions), nil
+}
+
+func (o *overview) alerts() cli.Mark {
+	to := slices.Clone(o.Config.Alert.Mail)
+	if o.Config.Alert.Command != "" {
+		to = append(to, "a command")
+	}
+	if len(to) == 0 {
+		return o.notSetUp("", "iwx-cluster-setup config set alert.mail=ADDRESS")
+	}
+	return o.judge("to "+cli.JoinAtMost(to, 2), alert.KindAlert)
+}

@@ -1,0 +1,169 @@
+package setuptool
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+type configVerbs struct {
+	Get   configGetVerb   `cmd:"" help:"Print the value of a setting."`
+	Set   configSetVerb   `cmd:"" help:"Change settings and apply them."`
+	Unset configUnsetVerb `cmd:"" help:"Restore the defaults of settings."`
+	List  configListVerb  `cmd:"" help:"List the settings."`
+}
+
+type configGetVerb struct {
+	Key string `arg:"" complete:"key" help:"Key, such as backup.repository."`
+}
+
+// Run prints the value in effect, without quotes. A list has one item per line.
+func (v *configGetVerb) Run(c *cli.Context) error {
+	if _, err := conf.Find(v.Key); err != nil {
+		return err
+	}
+	config, err := conf.Load(c, host.At(c.Root).Config)
+	if err != nil {
+		return err
+	}
+	for _, word := range words(conf.Values(config)[v.Key]) {
+		if err := c.PrintFile(word + "\n"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// words returns a value of conf.Values as config set takes it.
+func words(value any) []string {
+	switch v := value.(type) {
+	case []string:
+		return v
+	case time.Duration:
+		return []string{cli.Duration(v)}
+	}
+	return []string{fmt.Sprint(value)}
+}
+
+type configSetVerb struct {
+	Settings []string `arg:"" name:"key=value" sep:"none" empty:"" complete:"setting" help:"Settings, each as KEY=VALUE or KEY VALUE."`
+}
+
+// Run changes all of the settings or none.
+func (v *configSetVerb) Run(c *cli.Context) error {
+	changes, unfinished := parseSettings(v.Settings)
+	if unfinished != nil {
+		if _, err := conf.Find(*unfinished); err != nil {
+			return err
+		}
+		return fault.Hint(fault.New(fault.Usage, "%s: missing value", *unfinished), "iwx-cluster-setup config set %s=VALUE", *unfinished)
+	}
+	return configure(c, changes)
+}
+
+// parseSettings reads the arguments of config set. unfinished is a last key without a value.
+func parseSettings(args []string) (changes []setup.Change, unfinished *string) {
+	for ; len(args) > 0; args = args[1:] {
+		key, value, joined := strings.Cut(args[0], "=")
+		if !joined {
+			if len(args) > 2 && args[1] == "=" { // as in the file
+				args = args[1:]
+			}
+			if args = args[1:]; len(args) == 0 {
+				return changes, &key
+			}
+			value = args[0]
+		}
+		changes = append(changes, setup.Change{Key: key, Value: &value})
+	}
+	return changes, nil
+}
+
+type configUnsetVerb struct {
+	Keys []string `arg:"" name:"key" complete:"key" help:"Keys to remove from iwx.toml."`
+}
+
+// Run removes the keys from the file.
+func (v *configUnsetVerb) Run(c *cli.Context) error {
+	var changes []setup.Change
+	for _, key := range v.Keys {
+		changes = append(changes, setup.Change{Key: key})
+	}
+	return configure(c, changes)
+}
+
+func configure(c *cli.Context, changes []setup.Change) error {
+	here, err := setup.Open(c)
+	if err != nil {
+		return err
+	}
+	return here.Configure(changes)
+}
+
+type configListVerb struct {
+	Changed bool `help:"Only list settings that differ from their defaults."`
+	cli.Output
+}
+
+// Run lists the values in effect.
+func (v *configListVerb) Run(c *cli.Context) error {
+	config, err := conf.Load(c, host.At(c.Root).Config)
+	if err != nil {
+		return err
+	}
+	values, defaults := conf.Values(config), conf.Values(conf.Default())
+	keys := slices.DeleteFunc(conf.Keys(), func(k conf.Key) bool {
+		return v.Changed && slices.Equal(words(values[k.Name]), words(defaults[k.Name]))
+	})
+	from := func(values map[string]any) func(conf.Key) any {
+		return func(k conf.Key) any { return strings.Join(words(values[k.Name]), ",") }
+	}
+	return cli.Table[conf.Key]{Singular: "setting", Plural: "settings", Columns: []cli.Column[conf.Key]{
+		{Name: "key", Value: func(k conf.Key) any { return k.Name }},
+		{Name: "value", Wrap: true, Value: from(values)},
+		{Name: "default", Truncate: true, Value: from(defaults)},
+		{Name: "description", Detail: true, Value: func(k conf.Key) any { return k.Doc }},
+	}}.Write(c, v.Output, keys)
+}
+
+// completeKeys returns all keys, each with the first sentence of its description.
+func completeKeys() (list []cli.Candidate) {
+	for _, k := range conf.Keys() {
+		help, _, _ := strings.Cut(k.Doc, ". ")
+		list = append(list, cli.Candidate{Value: k.Name, Help: strings.TrimSuffix(help, ".")})
+	}
+	return list
+}
+
+// completeSetting completes the last word of config set: a key, or its value in either form.
+func completeSetting(c *cli.Context) (list []cli.Candidate) {
+	before, word := c.Args[slices.Index(c.Args, "set")+1:len(c.Args)-1], c.Args[len(c.Args)-1]
+	name, _, joined := strings.Cut(word, "=")
+	prefix := name + "="
+	if _, key := parseSettings(before); key != nil {
+		name, prefix = *key, ""
+	} else if !joined {
+		return completeKeys()
+	}
+	k, err := conf.Find(name)
+	if err != nil {
+		return nil
+	}
+	values := k.Choices()
+	if config, err := conf.Load(c, host.At(c.Root).Config); err == nil && values == nil {
+		values = []string{strings.Join(words(conf.Values(config)[name]), ",")}
+	}
+	for _, value := range values {
+		if value != "" {
+			list = append(list, cli.Candidate{Value: prefix + value})
+		}
+	}
+	return list
+}
