@@ -20,6 +20,9 @@ import (
 // el is the release that stands in for Enterprise Linux, see elimage/build.
 const el = "el"
 
+// bare is Debian 13 without iwx and the programs that it runs, see bareimage/build.
+const bare = "bare"
+
 // Release is a system for which iwx is built.
 type Release struct {
 	Suite string // of Debian, as the mirrors call it
@@ -28,10 +31,10 @@ type Release struct {
 
 // releases returns the releases by their numbers.
 func releases() map[string]Release {
-	return map[string]Release{"12": {"bookworm", "8.2"}, "13": {"trixie", "8.4"}, el: {"bookworm", "8.2"}}
+	return map[string]Release{"12": {"bookworm", "8.2"}, "13": {"trixie", "8.4"}, bare: {"trixie", "8.4"}, el: {"bookworm", "8.2"}}
 }
 
-//go:embed image elimage
+//go:embed image bareimage elimage
 var recipeFiles embed.FS
 
 // Recipe has everything that determines the disk image: the files in image, and the user-mode
@@ -65,21 +68,25 @@ func ImageOf(ctx context.Context, name string) (dir string, release func(), err 
 	if err != nil {
 		return "", nil, err
 	}
-	if name != el {
+	if name != el && name != bare {
 		return Image(ctx, r)
 	}
-	policy, err := os.Stat(policyDir())
-	if err != nil {
-		return "", nil, fmt.Errorf("the policy of SELinux: %w; to compile it: testscripts/lab/policy", err)
+	var policyTime int64
+	if name == el {
+		policy, err := os.Stat(policyDir())
+		if err != nil {
+			return "", nil, fmt.Errorf("the policy of SELinux: %w; to compile it: testscripts/lab/policy", err)
+		}
+		policyTime = policy.ModTime().Unix()
 	}
 	if r.Base, release, err = Image(ctx, r); err != nil {
 		return "", nil, err
 	}
 	defer release()
-	if r.Files, err = fs.Sub(recipeFiles, "elimage"); err != nil {
+	if r.Files, err = fs.Sub(recipeFiles, name+"image"); err != nil {
 		return "", nil, err
 	}
-	r.Suite, r.Kernel = el, fmt.Sprint(r.Kernel, r.Base, policy.ModTime().Unix()) // the key changes with either
+	r.Suite, r.Kernel = name, fmt.Sprint(r.Kernel, r.Base, policyTime) // the key changes with either
 	return Image(ctx, r)
 }
 

@@ -23,6 +23,9 @@ func (l *Lab) install(ctx context.Context) error {
 	if err := command(ctx, "cp", packages[0], l.share()); err != nil {
 		return err
 	}
+	if l.system == bare {
+		return nil
+	}
 	return l.grow(ctx, install+" /lab/"+pattern)
 }
 

@@ -143,7 +143,7 @@ func names() string {
 	for _, h := range hosts() {
 		text += h.address() + " " + h.name + "\n"
 	}
-	return text
+	return strings.Replace(text, " db\n", " db store.example\n", 1) // where the manual keeps snapshots
 }
 
 // login returns the path of the ssh_config(5) with the servers' names.

@@ -61,7 +61,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.logs, "logs", "", "`directory` for consoles and journals of failed scripts (default /var/tmp/iwx-lab-NAME/failed)")
 	f.StringVar(&o.scripts, "scripts", "testscripts/lab", "`directory` of the scripts")
 	f.StringVar(&o.dist, "dist", "dist", "`directory` with the Debian packages under test")
-	f.StringVar(&o.system, "release", "13", "`number` of the release of Debian on the servers, or el for Enterprise Linux")
+	f.StringVar(&o.system, "release", "13", "`number` of the release of Debian on the servers, bare for 13 with nothing installed, or el for Enterprise Linux")
 	f.DurationVar(&o.limit, "limit", 2*time.Hour, "end the whole run of scripts after this `time`")
 	f.DurationVar(&o.scriptLimit, "script-limit", time.Hour, "end each script after this `time`")
 	f.IntVar(&o.jobs, "jobs", 1, "run this `number` of scripts at a time, each with servers of its own")

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/rogpeppe/go-internal/testscript"
 )
@@ -37,25 +38,39 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 				servers = []string{"manager", "web1", "web2"}
 			}
 			ts.Logf("%s# %s", c.server, c.text)
-			ts.Check(s.lab.each(servers, func(v *Server) error { return s.enter(v, c.text) }))
+			var output sync.Map
+			err := s.lab.each(servers, func(v *Server) error {
+				out, err := s.enter(v, c.text)
+				output.Store(v.name, out)
+				return err
+			})
+			if out, ok := output.Load(servers[0]); ok {
+				ts.Logf("%s", out)
+			}
+			ts.Check(err)
 		}
 	}
 }
 
-// enter runs commands on a server. If the last one is reboot, it waits until the server is up again.
-func (s *session) enter(v *Server, text string) error {
+// examplePassword stands for the word PASSWORD, and answers a command that asks for one.
+const examplePassword = "0123456789abcdef0123456789abcdef"
+
+// enter runs commands on a server, and returns their output. If the last one is reboot, it waits until the server is
+// up again.
+func (s *session) enter(v *Server, text string) ([]byte, error) {
 	text, reboots := strings.CutSuffix(text, "reboot\n")
-	if _, err := v.Do(s.ctx, nil, "bash", "-c", shell+adapt(text)); err != nil || !reboots {
-		return err
+	out, err := v.Do(s.ctx, []byte(examplePassword+"\n"), "bash", "-c", "exec 2>&1; "+shell+adapt(text))
+	if err != nil || !reboots {
+		return out, err
 	}
-	return v.Reboot(s.ctx)
+	return out, v.Reboot(s.ctx)
 }
 
 // adapt replaces the network for documentation, 192.0.2.0/24, by the lab's, and the word PASSWORD by a
 // password.
 func adapt(text string) string {
 	text = strings.ReplaceAll(text, "192.0.2.", clusterNet)
-	return regexp.MustCompile(`\bPASSWORD\b`).ReplaceAllString(text, "0123456789abcdef0123456789abcdef")
+	return regexp.MustCompile(`\bPASSWORD\b`).ReplaceAllString(text, examplePassword)
 }
 
 // commands returns the commands in a section of a page in mdoc(7), or in an item of a list. Commands for

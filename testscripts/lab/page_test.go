@@ -2,7 +2,9 @@ package main
 
 import (
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -50,7 +52,8 @@ func TestAdapt(t *testing.T) {
 // TestPages finds commands of pages that the lab cannot run.
 func TestPages(t *testing.T) {
 	for name, sections := range map[string][]string{
-		"iwx-wordpress.7": {"THE CLUSTER", "THE DATABASE", "THE SITE", "WORDPRESS", "WHEN A SERVER FAILS", "SESSIONS"},
+		"iwx-wordpress.7": {"CONFIGURATION", "SCHEDULED TASKS", "FILES AND MAIL", "SESSIONS"},
+		"iwx-tutorial.7":  {"INSTALLING IWX", "THE CLUSTER", "THE SITE", "THE MAILBOX", "THE FIRST SNAPSHOT", "WORDPRESS"},
 		"iwx-install.7":   {"UPGRADING FROM DEBIAN 12 TO 13"},
 	} {
 		page, err := os.ReadFile("../../man/" + name)
@@ -67,6 +70,25 @@ func TestPages(t *testing.T) {
 					t.Errorf("%s: there is no server %q for %s", section, c.server, c.text)
 				}
 			}
+		}
+	}
+}
+
+// TestTutorialIsShort keeps the tutorial's promise: twelve plain commands between installing iwx and WordPress.
+func TestTutorialIsShort(t *testing.T) {
+	page, err := os.ReadFile("../../man/iwx-tutorial.7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, text, _ := strings.Cut(string(page), "\n.Sh THE CLUSTER\n")
+	text, _, _ = strings.Cut(text, "\n.Sh WORDPRESS\n")
+	typed := regexp.MustCompile(`(?m)^\w+# (.*)`).FindAllStringSubmatch(strings.ReplaceAll(text, "\\e\n", ""), -1)
+	if len(typed) != 12 {
+		t.Errorf("%d commands", len(typed))
+	}
+	for _, command := range typed {
+		if !strings.HasPrefix(command[1], "iwx-") || strings.ContainsAny(command[1], "|;&<>") {
+			t.Errorf("not one command of iwx: %s", command[1])
 		}
 	}
 }

@@ -146,6 +146,10 @@ func (s *Server) kernelArgs() []string {
 	if s.lab.system == el {
 		memory = "1G" // semodule(8) needs half of it
 	}
+	addresses := s.addresses()
+	if s.lab.system == bare {
+		memory, addresses = "1G", s.address()+"/24" // it runs all services at once
+	}
 	if size := s.lab.memory.Load(); size != nil {
 		memory = *size
 	}
@@ -156,7 +160,7 @@ func (s *Server) kernelArgs() []string {
 		fmt.Sprintf("vec1:transport=tap,gro=1,ifname=%s-s,mac=02:00:00:00:01:%02x", s.name, s.last),
 		"hostfs=" + s.lab.share(),
 		fmt.Sprintf("systemd.machine_id=%x", id), "systemd.hostname=" + s.name,
-		"labip=" + s.addresses(), "labseat=" + s.seat() + "/24",
+		"labip=" + addresses, "labseat=" + s.seat() + "/24",
 	}
 }
 
