@@ -38,7 +38,7 @@ func layers() [][]string {
 		// mailboxes
 		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
-		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
+		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster/standby/mailcopy", "lib/cluster/standby/stranded", "lib/cluster/failover", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
 		// messages to the administrators
 		{"lib/alert"},
 		// the only SQL

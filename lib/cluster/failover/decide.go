@@ -1,0 +1,160 @@
+// Package failover decides when the standby replaces a lost manager without an administrator.
+//
+// corosync(8) runs on the manager, the standby and a third server, the witness, and says who is gone. The
+// administrator's fence command powers the manager off, and package takeover does the rest. There is no election here.
+// The manager never stops for lack of quorum, and nothing fences the standby, so a fault of this package's programs
+// or links costs the protection but causes no outage.
+//
+// Decide is pure, and has all the rules. Only the standby's daemon calls it; see lib/queued/failover.go.
+package failover
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"iwx/lib/cli"
+)
+
+// Facts is what the standby sees at one moment.
+type Facts struct {
+	Now   time.Duration // since its boot, so that setting the clock has no effect
+	Delay time.Duration
+
+	Answers bool          // the manager has just answered the standby
+	Away    time.Duration // the rest of a shutdown that the manager has announced
+	Paused  bool
+	Members Members
+	Witness *Testimony // nil: it does not answer
+	Unfit   Problem    // why this server cannot replace the manager: its fence, backup, mirror or replica
+}
+
+// Members is corosync's view.
+type Members struct {
+	Quorum, Manager, Witness bool
+	Error                    string // why it has none
+}
+
+// Testimony is the witness's view of the manager.
+type Testimony struct {
+	Answers bool          `json:"answers"`
+	Silence time.Duration `json:"silence"` // since its last answer
+	Away    time.Duration `json:"away"`
+}
+
+// Problem is a reason and the next command. The zero value is none.
+type Problem struct {
+	Reason string `json:"reason,omitempty"`
+	Hint   string `json:"hint,omitempty"`
+}
+
+// Memory is what Decide keeps between calls, for one manager and one boot of the standby. Times are as Facts.Now, and 0 is never.
+type Memory struct {
+	Looked time.Duration `json:"looked"` // the last call
+	Heard  time.Duration `json:"heard"`  // the manager's last answer
+	Gone   time.Duration `json:"gone"`   // since then there has been a quorum without it, and no sign of life
+	Fired  bool          `json:"fired"`  // a failover has been started since its last answer
+}
+
+// State is the outcome of a decision.
+type State string
+
+// The states. Only Promote calls for an action.
+const (
+	Ready    State = "armed"     // the manager is alive, and a failover would work
+	NotReady State = "not ready" // it would not
+	Paused   State = "paused"
+	Waiting  State = "waiting" // the manager does not answer, but may not be lost
+	Refused  State = "refused" // it is lost, and an administrator has to take over
+	Promote  State = "starting"
+	Running  State = "running"
+)
+
+// Decision is a state with its reason.
+type Decision struct {
+	State State `json:"state"`
+	Problem
+}
+
+const (
+	// blind is the longest time between two calls after which the manager still counts as gone all along.
+	blind = 30 * time.Second
+
+	// outOfTouch is how much longer than the standby the witness may have reached the manager. After more, the
+	// replica lacks confirmed writes.
+	outOfTouch = 10 * time.Second
+)
+
+// ByHand is the hint for a manager that has to be replaced by an administrator.
+const ByHand = "power the manager off, then on the standby: iwx-cluster-setup promote --fenced"
+
+// Decide returns the next memory, and what to do. It returns Promote at most once between two answers of the manager.
+func Decide(m Memory, f Facts) (Memory, Decision) {
+	alive := f.Answers || f.Witness != nil && f.Witness.Answers
+	if alive || !f.Members.Quorum || f.Members.Manager || f.Now-m.Looked > blind {
+		m.Gone = 0
+	}
+	if !alive && f.Members.Quorum && !f.Members.Manager {
+		m.Gone = cmp.Or(m.Gone, f.Now)
+	}
+	if m.Looked = f.Now; f.Answers {
+		m.Heard, m.Fired = f.Now, false
+		return m, readiness(f)
+	}
+	d := whileSilent(m, f)
+	m.Fired = m.Fired || d.State == Promote
+	return m, d
+}
+
+func decision(state State, hint, format string, args ...any) Decision {
+	return Decision{state, Problem{fmt.Sprintf(format, args...), hint}}
+}
+
+// readiness says whether a failover would work if the manager were lost now.
+func readiness(f Facts) Decision {
+	const ports = "; between the three servers, UDP port 5405 must be open"
+	switch {
+	case f.Paused:
+		return decision(Paused, "", "an administrator has paused it")
+	case f.Members.Error != "":
+		return decision(NotReady, "on the standby: systemctl status corosync", "corosync does not answer on the standby: %s", f.Members.Error)
+	case !f.Members.Witness:
+		return decision(NotReady, "on the witness: systemctl status corosync"+ports, "corosync on the standby does not see the witness")
+	case !f.Members.Manager:
+		return decision(NotReady, "on the manager: systemctl status corosync"+ports, "corosync on the standby does not see the manager")
+	case f.Witness == nil:
+		return decision(NotReady, "on the witness: iwx-cluster-setup status; its firewall must accept standby.failover_port", "the witness does not answer the standby")
+	case !f.Witness.Answers:
+		return decision(NotReady, "on the witness: iwx-cluster-setup status", "the witness cannot reach the manager")
+	case f.Unfit.Reason != "":
+		return Decision{NotReady, f.Unfit}
+	}
+	return decision(Ready, "", "the standby would take over %s after the manager is lost", cli.Duration(f.Delay))
+}
+
+// whileSilent decides while the manager does not answer the standby.
+func whileSilent(m Memory, f Facts) Decision {
+	switch {
+	case m.Fired:
+		return decision(Running, "", "a failover has been started")
+	case f.Paused:
+		return decision(Paused, "", "an administrator has paused it")
+	case f.Away > 0 || f.Witness != nil && f.Witness.Away > 0:
+		return decision(Waiting, "", "the manager has announced a shutdown")
+	case f.Witness != nil && f.Witness.Answers:
+		return decision(Waiting, "", "the manager still answers the witness")
+	case !f.Members.Quorum:
+		return decision(Waiting, "", "the standby has no quorum, so it may be cut off itself")
+	case f.Members.Manager:
+		return decision(Waiting, "", "corosync still sees the manager")
+	case f.Witness == nil:
+		return decision(Waiting, "", "the witness does not answer")
+	case f.Now-m.Gone < f.Delay || f.Witness.Silence < f.Delay:
+		return decision(Waiting, "", "the manager is gone; the standby takes over if it stays away for %s", cli.Duration(f.Delay))
+	case m.Heard == 0 || f.Now-m.Heard > f.Witness.Silence+outOfTouch:
+		return decision(Refused, ByHand, "the standby was out of touch before the manager was lost, so it may lack confirmed writes")
+	case f.Unfit.Reason != "":
+		return decision(Refused, ByHand+"\nif that refuses, and you accept the loss, add --force", "%s", f.Unfit.Reason)
+	}
+	return decision(Promote, "", "for %s, corosync has had a quorum without the manager, which has answered neither the standby nor the witness", cli.Duration(f.Delay))
+}

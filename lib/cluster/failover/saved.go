@@ -1,0 +1,45 @@
+package failover
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"iwx/lib/sys/atomicfile"
+)
+
+// Saved is what the standby's daemon keeps below /run, for the next daemon and for the status.
+type Saved struct {
+	Ring     string   `json:"ring"` // a digest
+	Memory   Memory   `json:"memory"`
+	Decision Decision `json:"decision"`
+}
+
+func savedFile(run string) string { return filepath.Join(run, "failover.json") }
+
+// ReadSaved returns the zero Saved if there is none.
+func ReadSaved(run string) (s Saved) {
+	text, _ := os.ReadFile(savedFile(run))
+	_ = json.Unmarshal(text, &s)
+	return s
+}
+
+// Write stores it, or removes the file if it has no decision.
+func (s Saved) Write(run string) error {
+	if s.Decision.State == "" {
+		return atomicfile.Remove(savedFile(run))
+	}
+	text, _ := json.Marshal(s)
+	return atomicfile.Write(savedFile(run), text, 0o600)
+}
+
+// PauseFile returns the file with the end of a pause that was set on the standby itself, in RFC 3339.
+func PauseFile(run string) string { return filepath.Join(run, "failover.pause") }
+
+// LocalPause returns that end, the zero time if there is none.
+func LocalPause(run string) time.Time {
+	text, _ := os.ReadFile(PauseFile(run))
+	until, _ := time.Parse(time.RFC3339, string(text))
+	return until
+}

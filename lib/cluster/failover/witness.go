@@ -1,0 +1,195 @@
+package failover
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// Nodes have no other connection to each other, so the standby and the witness listen on a TCP port for three short
+// messages. The last two end in an HMAC, with the ring's key, of all that came before:
+//
+//	server  a nonce
+//	client  a nonce, and a request
+//	server  a Testimony
+
+// Request is what a client wants beside the testimony.
+type Request byte
+
+// The requests.
+const (
+	Ask   Request = iota
+	Leave         // the manager shuts down
+	Back          // it has started
+)
+
+// answerLimit limits a probe of the manager, and an exchange of messages.
+const answerLimit = 2 * time.Second
+
+// Answers reports whether the manager's server reacts to a connection to its API. A refused connection counts:
+// that server is running, and may well be serving the sites.
+func Answers(ctx context.Context, api netip.AddrPort) bool {
+	conn, err := (&net.Dialer{Timeout: answerLimit}).DialContext(ctx, "tcp", api.String())
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// Observer has this server's view of the manager. It is safe for concurrent use.
+type Observer struct {
+	Clock func() time.Duration // since the boot
+
+	mu          sync.Mutex
+	answers     bool
+	heard, away time.Duration // by Clock
+}
+
+// Note records the result of a probe.
+func (o *Observer) Note(answers bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.answers = answers; answers || o.heard == 0 { // nothing is known of the time before the first probe
+		o.heard = o.Clock()
+	}
+}
+
+// Probed reports whether there has been a probe.
+func (o *Observer) Probed() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.heard != 0
+}
+
+// Testify follows a request, and returns the view.
+func (o *Observer) Testify(r Request) Testimony {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	now := o.Clock()
+	switch r {
+	case Leave:
+		o.away = now + Shutdown
+	case Back:
+		o.away = 0
+	}
+	if o.heard == 0 {
+		return Testimony{Answers: true}
+	}
+	return Testimony{o.answers, now - o.heard, max(0, o.away-now)}
+}
+
+// Serve answers the other servers of the ring on l until ctx ends.
+func (o *Observer) Serve(ctx context.Context, l net.Listener, ring Ring) {
+	defer context.AfterFunc(ctx, func() { l.Close() })()
+	var running sync.WaitGroup
+	defer running.Wait()
+	busy := map[netip.Addr]chan struct{}{} // limits the connections from each
+	for _, s := range ring.Servers {
+		busy[s.Address] = make(chan struct{}, 16)
+	}
+	for ctx.Err() == nil {
+		conn, err := l.Accept()
+		if err != nil {
+			_ = wait.Sleep(ctx, time.Second)
+			continue
+		}
+		from := busy[conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()]
+		select {
+		case from <- struct{}{}:
+			running.Go(func() {
+				_ = panics.Catch(func() error { return o.answer(conn, ring.Key) }) // the client reports a failure
+				<-from
+			})
+		default:
+			conn.Close()
+		}
+	}
+}
+
+const nonceSize = 16
+
+func nonce() []byte { return []byte(rand.Text()[:nonceSize]) }
+
+// exchange is a connection and everything that has been said on it.
+type exchange struct {
+	net.Conn
+	key, said []byte
+}
+
+func (e *exchange) sign(message []byte) []byte {
+	e.said = append(e.said, message...)
+	mac := hmac.New(sha256.New, e.key)
+	mac.Write(append([]byte("iwx failover v1"), e.said...))
+	return mac.Sum(nil)
+}
+
+func (e *exchange) send(message []byte) error {
+	_, err := e.Write(append(message, e.sign(message)...))
+	return err
+}
+
+func (e *exchange) receive(size int) ([]byte, error) {
+	data := make([]byte, size+sha256.Size)
+	if _, err := io.ReadFull(e, data); err != nil {
+		return nil, err
+	}
+	if !hmac.Equal(data[size:], e.sign(data[:size])) {
+		return nil, errors.New("the other server has a different key")
+	}
+	return data[:size], nil
+}
+
+func (o *Observer) answer(conn net.Conn, key []byte) error {
+	defer conn.Close()
+	defer time.AfterFunc(answerLimit, func() { conn.Close() }).Stop()
+	e := &exchange{conn, key, nonce()}
+	if _, err := conn.Write(e.said); err != nil {
+		return err
+	}
+	request, err := e.receive(nonceSize + 1)
+	if err != nil {
+		return err
+	}
+	message, _ := binary.Append(nil, binary.BigEndian, o.Testify(Request(request[nonceSize])))
+	return e.send(message)
+}
+
+// Call sends a request to the standby or the witness, and returns its testimony.
+func (s *Spec) Call(ctx context.Context, to Role, r Request) (*Testimony, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.At(s.Role).Addr().AsSlice()}}
+	conn, err := dialer.DialContext(ctx, "tcp", s.At(to).String())
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	e, t := &exchange{conn, s.Key, make([]byte, nonceSize)}, &Testimony{}
+	if _, err := io.ReadFull(conn, e.said); err != nil {
+		return nil, err
+	}
+	if err := e.send(append(nonce(), byte(r))); err != nil {
+		return nil, err
+	}
+	message, err := e.receive(binary.Size(t))
+	if err == nil {
+		_, err = binary.Decode(message, binary.BigEndian, t)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
+}

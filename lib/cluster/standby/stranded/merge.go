@@ -1,0 +1,297 @@
+package stranded
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// maxConflicts limits the conflicts in a Result.
+const maxConflicts = 100
+
+// Merger is the new manager's side of a merge.
+type Merger struct {
+	Inventory Inventory
+	Root      string // "" for this server
+	Shares    []string
+	Mailboxes string
+
+	// Exists reports whether the site or mailbox that a path belongs to is still in the cluster.
+	Exists func(path string) bool
+
+	former    *Former
+	known     Keys
+	delivered map[uint64]bool // in this merge
+	keys, log *os.File
+	adder     maildir.Adder
+	result    Result
+}
+
+// Serve answers Send on conn. It adds what it merges to the inventory, so that a repeated merge skips it.
+func (m *Merger) Serve(conn io.ReadWriter) (*Result, error) {
+	data, err := os.ReadFile(m.Inventory.keysFile())
+	if err == nil {
+		m.former, err = m.Inventory.Former()
+	}
+	if err != nil {
+		return nil, err
+	}
+	data = data[:len(data)/8*8] // a power cut may have torn the last key
+	if err := os.Truncate(m.Inventory.keysFile(), int64(len(data))); err != nil {
+		return nil, err
+	}
+	if m.keys, err = os.OpenFile(m.Inventory.keysFile(), os.O_WRONLY|os.O_APPEND, 0); err != nil {
+		return nil, err
+	}
+	defer m.keys.Close()
+	if m.log, err = os.OpenFile(m.Inventory.Log(), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600); err != nil {
+		return nil, err
+	}
+	defer m.log.Close()
+	m.known, m.delivered, m.result.Log = decodeKeys(data), map[uint64]bool{}, m.Inventory.Log()
+	m.adder = maildir.Adder{Root: filepath.Join("/", m.Root, m.Mailboxes), Sync: true}
+	if err := json.NewEncoder(conn).Encode(greeting{*m.former, int64(len(data)), m.Shares, m.Mailboxes}); err != nil {
+		return nil, err
+	}
+	if _, err := conn.Write(data); err != nil {
+		return nil, err
+	}
+	for in := bufio.NewReader(conn); ; {
+		var e entry
+		if err := readLine(in, &e); err != nil {
+			return nil, err
+		}
+		if e.Path == nil {
+			unix.Sync() // the old manager is about to give up its copies
+			return &m.result, json.NewEncoder(conn).Encode(m.result)
+		}
+		content := &exactly{in, e.Size}
+		if err := m.merge(&e, content); err != nil { // go on: the sender only listens at the end
+			m.result.Error = cmp.Or(m.result.Error, fmt.Sprintf("%q: %s", e.Path, fault.Message(err)))
+		}
+		if _, err := io.Copy(io.Discard, content); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// exactly reads a number of bytes, and fails if there are fewer.
+type exactly struct {
+	in   io.Reader
+	left int64
+}
+
+// Read implements io.Reader.
+func (r *exactly) Read(p []byte) (int, error) {
+	if r.left <= 0 {
+		return 0, io.EOF
+	}
+	n, err := r.in.Read(p[:min(int64(len(p)), r.left)])
+	if r.left -= int64(n); err == io.EOF && r.left > 0 {
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+func (m *Merger) merge(e *entry, content io.Reader) error {
+	path := string(e.Path)
+	done := Keys{pathKey(path), versionKey(path, e.Size, time.Unix(0, e.Modified))}
+	var err error
+	if p := maildir.Path(path); p.Valid() {
+		done, err = m.mergeMessage(p, e, content)
+	} else {
+		err = m.mergeFile(path, e, content)
+	}
+	if err == nil {
+		_, err = m.keys.Write(done.encode())
+	}
+	return err
+}
+
+// conflict records a sentence for the administrator.
+func (m *Merger) conflict(format string, args ...any) error {
+	text := fmt.Sprintf(format, args...)
+	if len(m.result.Conflicts) < maxConflicts {
+		m.result.Conflicts = append(m.result.Conflicts, text)
+	} else {
+		m.result.More++
+	}
+	_, err := fmt.Fprintln(m.log, text)
+	return err
+}
+
+func (m *Merger) mergeMessage(p maildir.Path, e *entry, content io.Reader) (done Keys, err error) {
+	if path := filepath.Join(m.Mailboxes, string(p)); !m.Exists(path) {
+		return Keys{messageKey(p)}, m.conflict("%q was not merged: its mailbox has been deleted or renamed", path)
+	}
+	done = Keys{messageKey(p)}
+	added, err := m.adder.Add(p, time.Unix(0, e.Modified), content, func(header []byte) bool {
+		delivery := maildir.Delivery(header)
+		key := deliveryKey(p, delivery)
+		done = append(done, key)
+		isNew := delivery == "" || !m.known.has(key) && !m.delivered[key]
+		m.delivered[key] = true
+		return isNew
+	})
+	if added {
+		m.result.Messages++
+	}
+	return done, err
+}
+
+// mergeFile merges a directory, file or link. Customers control the directories, so it follows no links.
+func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
+	i := slices.IndexFunc(m.Shares, func(share string) bool { return host.Within(path, share) && path != share })
+	if i < 0 || filepath.Clean(path) != path {
+		return errors.New("it is not in a share")
+	}
+	leaveOut := func(why string) error {
+		if e.Mode.IsDir() { // its files are listed
+			return nil
+		}
+		return m.conflict("%q was not merged: %s", path, why)
+	}
+	if !m.Exists(path) {
+		return leaveOut("its site has been deleted")
+	}
+	dir, err := openBelow(filepath.Join("/", m.Root, m.Shares[i]), strings.TrimPrefix(filepath.Dir(path), m.Shares[i]))
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return leaveOut("its directory has been deleted or replaced")
+	}
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	name := filepath.Base(path)
+	var live unix.Stat_t
+	err = unix.Fstatat(dir, name, &live, unix.AT_SYMLINK_NOFOLLOW)
+	exists := err == nil
+	switch {
+	case !exists && !errors.Is(err, unix.ENOENT):
+		return err
+	case !exists && m.known.has(pathKey(path)):
+		return leaveOut("it has been deleted")
+	case e.Mode.IsDir() && exists:
+		return nil
+	case e.Mode.IsDir():
+		return makeDir(dir, name, e)
+	case e.Mode.Type() == fs.ModeSymlink:
+		return m.mergeLink(dir, path, e, content)
+	}
+	return m.mergeContent(dir, path, e, content)
+}
+
+// openBelow opens a directory below top.
+func openBelow(top, path string) (fd int, err error) {
+	const flags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
+	fd, err = unix.Open(top, flags, 0)
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if err != nil {
+			break
+		}
+		parent := fd
+		fd, err = unix.Openat(parent, name, flags|unix.O_NOFOLLOW, 0)
+		unix.Close(parent)
+	}
+	return fd, err
+}
+
+func makeDir(dir int, name string, e *entry) error {
+	if err := unix.Mkdirat(dir, name, 0o700); err != nil {
+		return err
+	}
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	made := os.NewFile(uintptr(fd), name)
+	defer made.Close()
+	return errors.Join(made.Chown(e.UID, e.GID), made.Chmod(e.Mode))
+}
+
+func (m *Merger) mergeLink(dir int, path string, e *entry, content io.Reader) error {
+	target, err := io.ReadAll(io.LimitReader(content, unix.PathMax))
+	if err != nil {
+		return err
+	}
+	name, live := filepath.Base(path), make([]byte, unix.PathMax)
+	switch err := unix.Symlinkat(string(target), dir, name); {
+	case err == nil:
+		m.result.Files++
+		return unix.Fchownat(dir, name, e.UID, e.GID, unix.AT_SYMLINK_NOFOLLOW)
+	case !errors.Is(err, unix.EEXIST):
+		return err
+	}
+	if n, err := unix.Readlinkat(dir, name, live); err == nil && bytes.Equal(live[:n], target) {
+		return nil
+	}
+	return m.conflict("%q was not merged: on %s it is a link to %q", path, m.former.Name, target)
+}
+
+func (m *Merger) mergeContent(dir int, path string, e *entry, content io.Reader) error {
+	name, temporary := filepath.Base(path), ".iwx-"+rand.Text()
+	fd, err := unix.Openat(dir, temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return err
+	}
+	file, sum := os.NewFile(uintptr(fd), path), sha256.New()
+	defer file.Close()
+	defer unix.Unlinkat(dir, temporary, 0)
+	if _, err := io.Copy(io.MultiWriter(file, sum), content); err != nil {
+		return err
+	}
+	modified := unix.NsecToTimeval(e.Modified)
+	if err := errors.Join(file.Chown(e.UID, e.GID), unix.Futimes(fd, []unix.Timeval{modified, modified}), file.Sync()); err != nil {
+		return err
+	}
+	switch err := unix.Renameat2(dir, temporary, dir, name, unix.RENAME_NOREPLACE); {
+	case err == nil:
+		m.result.Files++
+		return file.Chmod(e.Mode.Perm())
+	case !errors.Is(err, unix.EEXIST):
+		return err
+	case hasContent(dir, name, e.Size, sum.Sum(nil)):
+		return nil
+	}
+	// With this ending and mode 0600, the web server neither runs the copy nor serves its text.
+	beside := fmt.Sprintf("%s.%s-%s", name[:min(len(name), 150)], m.former.Name, time.Unix(0, e.Modified).UTC().Format("20060102T150405Z"))
+	if err := unix.Renameat2(dir, temporary, dir, beside, unix.RENAME_NOREPLACE); errors.Is(err, unix.EEXIST) {
+		return m.conflict("%q was not merged: it differs, and %q exists too", path, beside)
+	} else if err != nil {
+		return err
+	}
+	return m.conflict("%q differs: the version from %s is beside it, as %q", path, m.former.Name, beside)
+}
+
+// hasContent reports whether a name in dir is a regular file with that size and SHA-256.
+func hasContent(dir int, name string, size int64, sum []byte) bool {
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	file, hash := os.NewFile(uintptr(fd), name), sha256.New()
+	defer file.Close()
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() != size {
+		return false
+	}
+	_, err = io.Copy(hash, file)
+	return err == nil && bytes.Equal(hash.Sum(nil), sum)
+}

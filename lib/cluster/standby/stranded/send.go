@@ -1,0 +1,140 @@
+package stranded
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/host"
+)
+
+// greeting is the new manager's first message.
+type greeting struct {
+	Former
+	Size      int64    `json:"size"` // of the inventory
+	Shares    []string `json:"shares"`
+	Mailboxes string   `json:"mailboxes"`
+}
+
+// entry is a directory, file, link or message. Its content follows; that of a link is its target.
+type entry struct {
+	Path     []byte      `json:"path,omitempty"` // absolute, or a maildir.Path; it need not be UTF-8
+	Mode     fs.FileMode `json:"mode,omitempty"`
+	UID      int         `json:"uid,omitempty"`
+	GID      int         `json:"gid,omitempty"`
+	Modified int64       `json:"modified,omitempty"` // Unix nanoseconds
+	Size     int64       `json:"size,omitempty"`
+}
+
+// Result is the outcome of a merge.
+type Result struct {
+	Messages  int      `json:"messages"`
+	Files     int      `json:"files"`
+	Conflicts []string `json:"conflicts,omitempty"` // a sentence each, at most maxConflicts
+	More      int      `json:"more,omitempty"`      // further conflicts, which only Log has
+	Log       string   `json:"log"`                 // on the new manager
+	Error     string   `json:"error,omitempty"`
+}
+
+// Send is the old manager's side of a merge. root is the directory below which it now has its shares and mailboxes.
+// Repeating it is safe.
+func Send(ctx context.Context, conn io.ReadWriter, root string) (*Result, error) {
+	in, out := bufio.NewReader(conn), bufio.NewWriterSize(conn, 64<<10)
+	var g greeting
+	if err := readLine(in, &g); err != nil {
+		return nil, err
+	}
+	data := make([]byte, g.Size)
+	if _, err := io.ReadFull(in, data); err != nil {
+		return nil, err
+	}
+	known := decodeKeys(data)
+	err := sendFiles(ctx, out, root, &g, known)
+	if mailboxes := filepath.Join(root, g.Mailboxes); err == nil && !g.Planned {
+		err = maildir.Folders(mailboxes, func(dir string) error {
+			return maildir.Since(mailboxes, dir, g.Since, func(p maildir.Path) error {
+				if known.has(messageKey(p)) {
+					return ctx.Err()
+				}
+				return send(out, string(p), filepath.Join(mailboxes, string(p)))
+			})
+		})
+	}
+	if err == nil {
+		err = errors.Join(json.NewEncoder(out).Encode(entry{}), out.Flush())
+	}
+	if err != nil {
+		return nil, err
+	}
+	result := &Result{}
+	if err := readLine(in, result); err != nil {
+		return nil, err
+	}
+	if result.Error != "" {
+		return result, fmt.Errorf("on the manager: %s", result.Error)
+	}
+	return result, nil
+}
+
+func sendFiles(ctx context.Context, out io.Writer, root string, g *greeting, known Keys) error {
+	fresh := "" // a directory that the mirror lacked; if it was renamed, its contents look old
+	return walk(ctx, root, g.Shares, func(path string, info fs.FileInfo) error {
+		changed := time.Unix(info.Sys().(*syscall.Stat_t).Ctim.Unix()) // an upload can set the other times
+		inFresh := fresh != "" && host.Within(path, fresh)
+		switch {
+		case changed.Before(g.Since) && !inFresh:
+			return nil
+		case info.IsDir() && known.has(pathKey(path)), known.has(versionKey(path, info.Size(), info.ModTime())):
+			return nil
+		case info.IsDir() && !inFresh:
+			fresh = path
+		}
+		return send(out, path, filepath.Join(root, path))
+	})
+}
+
+// send sends the entry for a file, and its content.
+func send(out io.Writer, path, file string) error {
+	info, err := os.Lstat(file)
+	if err != nil {
+		return err
+	}
+	e := entry{Path: []byte(path), Mode: info.Mode(), Modified: info.ModTime().UnixNano()}
+	if e.UID, e.GID = maildir.Owner(info); !info.IsDir() {
+		e.Size = info.Size()
+	}
+	if err := json.NewEncoder(out).Encode(e); err != nil || info.IsDir() {
+		return err
+	}
+	if info.Mode().Type() == fs.ModeSymlink {
+		target, err := os.Readlink(file)
+		if err == nil {
+			_, err = io.WriteString(out, target)
+		}
+		return err
+	}
+	f, err := os.OpenFile(file, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = io.CopyN(out, f, e.Size)
+	return err
+}
+
+func readLine(in *bufio.Reader, v any) error {
+	line, err := in.ReadBytes('\n')
+	if err != nil {
+		return fmt.Errorf("the connection has ended: %w", err)
+	}
+	return json.Unmarshal(line, v)
+}

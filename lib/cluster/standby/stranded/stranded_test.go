@@ -1,0 +1,65 @@
+package stranded
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"iwx/lib/mail/maildir"
+)
+
+// TestMerge covers what the tools' scripts do not: links in the way, odd names, repeated deliveries, and a second merge.
+func TestMerge(t *testing.T) {
+	dir := t.TempDir()
+	sh := func(script string) string {
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+		return strings.Join(strings.Fields(string(out)), " ")
+	}
+	const deliver = `deliver() { mkdir -p $1/mail/d/ann/Maildir/new; printf 'Return-Path: <>\nReceived: by a with LMTP id %s\nReceived: by a id %s;\n\n' $2 $3 >$1/mail/d/ann/Maildir/new/2000000000.$2; }; `
+	sh(deliver + `mkdir -p old/srv/a/up old/srv/b; deliver old first Q1; cp -a old new`)
+	inventory, known := InventoryOf(dir), Keys{}
+	first := maildir.Path("d/ann/Maildir/new/2000000000.first")
+	header, _ := maildir.Header(dir + "/new/mail/" + string(first))
+	known.AddMessage(first, header)
+	if err := inventory.Begin(&Former{Name: "old", Since: time.Unix(1, 0)}, known); err != nil {
+		t.Fatal(err)
+	}
+	if err := inventory.AddFiles(t.Context(), dir+"/new", []string{"/srv"}); err != nil {
+		t.Fatal(err)
+	}
+	sh(deliver + `echo x | tee old/srv/a/up/file old/srv/a/setuid >"old/srv/a/$(printf '\377\n.')"; chmod 4755 old/srv/a/setuid
+		deliver old again Q1; deliver old second Q2; deliver old secondagain Q2
+		rmdir new/srv/a/up; ln -s ../b new/srv/a/up; rm new/mail/d/ann/Maildir/new/*`)
+	merge := func() *Result {
+		a, b := net.Pipe()
+		defer a.Close()
+		m := &Merger{Inventory: inventory, Root: dir + "/new", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string) bool { return true }}
+		go func() { m.Serve(b); b.Close() }()
+		result, err := Send(t.Context(), a, dir+"/old")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result
+	}
+	if r := merge(); r.Messages != 1 || r.Files != 2 || len(r.Conflicts) != 1 {
+		t.Errorf("%+v", r)
+	}
+	if got := sh(`ls new/srv/b new/mail/d/ann/Maildir/new; stat -c %a new/srv/a/setuid`); got != "new/mail/d/ann/Maildir/new: 2000000000.second new/srv/b: 755" {
+		t.Error(got)
+	}
+	if _, err := os.Stat(dir + "/new/srv/a/\xff\n."); err != nil {
+		t.Error(err)
+	}
+	sh(`rm new/srv/a/setuid new/mail/d/ann/Maildir/new/*`)
+	if r := merge(); r.Messages+r.Files+len(r.Conflicts) != 0 {
+		t.Errorf("the second merge: %+v", r)
+	}
+}
