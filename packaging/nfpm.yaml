@@ -43,7 +43,7 @@ overrides:
       - default-systemd-sysusers | systemd-sysusers
       - default-systemd-tmpfiles | systemd-tmpfiles
     recommends: [cron | cron-daemon, nfs-common]
-    suggests: [nfs-kernel-server, haproxy, restic, rsync]
+    suggests: [nfs-kernel-server, corosync, haproxy, restic, rsync]
     scripts:
       preinstall: scripts/deb/preinst
       postinstall: scripts/deb/postinst

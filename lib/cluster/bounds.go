@@ -237,6 +237,14 @@ func (b *bounds) status(s *Status) {
 			b.times("the replica", r.Current)
 			b.texts(&r.Error, &r.Hint)
 		}
+		b.length("things that the standby lacks", len(m.Lacks), maxItems)
+		for i := range m.Lacks {
+			b.texts(&m.Lacks[i].Name, &m.Lacks[i].Detail, &m.Lacks[i].Hint)
+		}
+	}
+	if f := s.Failover; f != nil {
+		b.names("state of failover", string(f.Decision.State), f.Tested)
+		b.texts(&f.Witness, &f.Corosync.Reason, &f.Corosync.Hint, &f.Decision.Reason, &f.Decision.Hint, &f.Fence.Reason, &f.Fence.Hint)
 	}
 	if p := s.Panics; p != nil {
 		b.sizes("panics", int64(p.Panics))

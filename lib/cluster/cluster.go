@@ -91,6 +91,7 @@ const (
 	PathMail    = "/v1/mail"
 	PathGuard   = "/v1/mail/guard"
 	PathMirror  = "/v1/mirror"
+	PathFeed    = "/v1/feed"
 	PathSwitch  = "/v1/switch"
 )
 

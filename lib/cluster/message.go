@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
@@ -71,6 +72,8 @@ type Status struct {
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
+	Failover *failover.Report `json:"failover,omitempty"` // nil from an earlier version
+
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
 	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version
 }
@@ -98,6 +101,8 @@ type MirrorStatus struct {
 	Received     int64  `json:"received,omitempty"` // bytes, while the first copy runs
 
 	Replica *ReplicaStatus `json:"replica,omitempty"` // nil unless the databases of the sites are on the manager
+
+	Lacks []standby.Lack `json:"lacks,omitempty"`
 }
 
 // ReplicaStatus describes the standby's replica of the manager's MariaDB. The zero value is one whose first copy goes on.
@@ -443,12 +448,16 @@ type MirrorRequest struct {
 	Proof     []byte `json:"proof"`           // signature by Prove
 
 	Switch bool `json:"-"` // by its path: the standby takes over, see package standby
+	Feed   bool `json:"-"` // by its path: it wants new mail, see package mailcopy
 }
 
 // Path returns the path of the request.
 func (r *MirrorRequest) Path() string {
-	if r.Switch {
+	switch {
+	case r.Switch:
 		return PathSwitch
+	case r.Feed:
+		return PathFeed
 	}
 	return PathMirror
 }

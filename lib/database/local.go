@@ -47,7 +47,8 @@ type variables map[string]string
 // settings returns the global variables that matter for replication. It fails if the server is not MariaDB.
 func (s *Server) settings(ctx context.Context) (variables, error) {
 	rows, err := s.query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
-		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos')`)
+		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
+		'rpl_semi_sync_master_enabled')`)
 	vars := variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")

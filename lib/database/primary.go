@@ -148,5 +148,8 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 	if info.Settings, err = s.settings(ctx); err != nil {
 		return info, err
 	}
-	return info, s.optionsError(info.Settings.missingOptions(info.Port))
+	if err := s.optionsError(info.Settings.missingOptions(info.Port)); err != nil {
+		return info, err
+	}
+	return info, s.awaitReplicas(ctx, info.Settings)
 }

@@ -78,6 +78,9 @@ func (p *Primary) ReadOnly() bool { return p.Settings["read_only"] == "ON" }
 // copying before a first copy, which can take hours. Repeating it is safe.
 func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, copying func()) (current bool, err error) {
 	status, optionsErr, err := r.inspect(ctx, p)
+	if err == nil {
+		err = r.acknowledge(ctx, status)
+	}
 	switch {
 	case err != nil:
 	case status["Master_User"] == replicaUser:
@@ -253,7 +256,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string) error {
 // detach ends replication, and lets the server take writes. It removes the replication settings last, since a
 // repeated Promote or End recognizes the replica by them.
 func (r *Replica) detach(ctx context.Context) error {
-	return r.server.execLocally(ctx, "STOP SLAVE", "SET GLOBAL read_only = 0", "RESET SLAVE ALL")
+	return r.server.execLocally(ctx, "STOP SLAVE", "SET GLOBAL read_only = 0, rpl_semi_sync_slave_enabled = OFF", "RESET SLAVE ALL")
 }
 
 // Exists reports whether this server is a replica that iwx has set up.

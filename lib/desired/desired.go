@@ -29,6 +29,7 @@ import (
 	"iwx/lib/alert"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
@@ -40,6 +41,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/realip"
+	"iwx/lib/site/sftp"
 	"iwx/lib/state"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
@@ -71,8 +73,10 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			},
 			Health: func(ctx context.Context, m nfs.Mount) nfs.Health { return prober.Check(ctx, []nfs.Mount{m})[0] },
 		}
+		list[sftp.Kind] = sftp.Applier{Run: s.Run}
 		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run}
 	}
+	list[failover.Kind], list[failover.KindCorosync] = passiveApplier[failover.Spec]{}, failover.Corosync{Root: s.Root}
 	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
 
 	// While this applier changes the configuration of a program, nothing reloads that or changes sites, so
@@ -119,6 +123,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		Limits: map[string]time.Duration{
 			backup.CopyKind: copyLimit, KindDNS: zonesLimit,
 			nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
+			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit,
 		},
 		Now: now, Log: log,
 	}
@@ -207,6 +212,13 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 	if c.Mail.Revision, c.Mail.Hosts, err = s.Store.MailRevision(ctx); err != nil {
 		return nil, err
 	}
+	if c.Failover, err = s.Store.Failover(ctx); err != nil {
+		return nil, err
+	}
+	if c.FormerManagers, err = s.Store.FormerManagers(ctx); err != nil {
+		return nil, err
+	}
+	c.InheritsKeys = sftp.Inherited(s.Root)
 	c.Standby, err = s.Store.Standby(ctx)
 	return c, err
 }
@@ -278,6 +290,10 @@ type Cluster struct {
 	Mail      Mail
 	Standby   state.Standby
 	Sandboxed bool // with a root directory of its own, the server itself is not changed
+
+	Failover       state.Failover
+	FormerManagers []state.FormerManager
+	InheritsKeys   bool // see sftp.Inherited
 }
 
 // Documents returns the profile of each member, by node id. That of a leaving node is empty, so that it
@@ -341,6 +357,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			spec := standby.Spec{Directory: c.Config.Standby.Directory, Interval: c.Config.Standby.Interval, Shares: c.Mirrored()}
 			profile.add(spec.Item())
 		}
+		c.addFailover(&profile, n.ID)
 		if c.Backup != nil {
 			profile.add(c.Backup.Item())
 		}
@@ -426,13 +443,15 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	c.addEndpoint(&profile, lb.ManagerID, c.Identity.Address)
 	if c.DNS != nil {
 		// Only the applier renders the zones. This is a digest of everything that Primary uses.
-		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.zoneDefaults(c.DNS.Template), c.secondaries(), c.transferKey(nil), c.DNS.Fault))
+		sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q %q", c.DNS.Revision, *c.zoneDefaults(c.DNS.Template), c.secondaries(), c.transferKey(nil), c.DNS.Fault+c.DNS.OutsideFault))
 		profile.add(converge.Make(KindDNS, "zones", hex.EncodeToString(sum[:6])))
 	}
 	c.addWeb(&profile)
 	c.addMail(&profile, nil, nil)
 	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile)
+	c.addHostKeys(&profile)
+	c.addFailover(&profile, lb.ManagerID)
 	return converge.Document{Items: profile.list}, profile.err
 }
 

@@ -38,6 +38,9 @@ type DNS struct {
 	Fault    string // why the template cannot be read; the item's applier reports it
 
 	Keys map[string]string // state.TransferKeys
+
+	Outside      []bind.Peer // dns.secondaries
+	OutsideFault string      // why their key cannot be used; the item's applier reports it
 }
 
 // loadDNS reads what the zones are made from, and creates missing keys for zone transfers. It returns nil if
@@ -55,6 +58,9 @@ func loadDNS(ctx context.Context, s *local.Server, members []cluster.Registratio
 	if d.Template, err = zoneTemplate(s); err != nil {
 		d.Fault = err.Error()
 	}
+	if d.Outside, err = outsideServers(ctx, s); err != nil {
+		d.OutsideFault = fault.Message(err)
+	}
 	var nodes []string
 	for i := range members {
 		if !members[i].SharesKey { // a daemon of the first release takes any key in the state for the one of all
@@ -67,6 +73,29 @@ func loadDNS(ctx context.Context, s *local.Server, members []cluster.Registratio
 		return base64.StdEncoding.EncodeToString(key)
 	})
 	return d, err
+}
+
+// outsideServers returns the secondary name servers outside the cluster.
+func outsideServers(ctx context.Context, s *local.Server) (list []bind.Peer, err error) {
+	settings := &s.Config.DNS
+	if len(settings.Secondaries) == 0 {
+		return nil, nil
+	}
+	if settings.TransferKey == "" {
+		return nil, errors.New("dns.secondaries get no zones: dns.transfer_key is not set")
+	}
+	var key bind.Key
+	text, err := input.ReadFile(ctx, filepath.Join("/", s.Root, settings.TransferKey), 64<<10)
+	if err == nil {
+		key, err = bind.ParseKey(input.Text(text))
+	}
+	if err != nil {
+		return nil, fault.Errorf("dns.secondaries get no zones: dns.transfer_key: %w", err)
+	}
+	for _, addr := range settings.Secondaries {
+		list = append(list, bind.Peer{Addr: netip.MustParseAddr(addr), Key: key})
+	}
+	return list, nil
 }
 
 // Zones returns the zones of the sites, and those that an administrator has added. It leaves out
@@ -126,6 +155,7 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 			in.Servers = append(in.Servers, dns.Host{Name: n.Name, Addrs: []netip.Addr{n.Address}})
 		}
 	}
+	c.addFormerManagers(in)
 	return in
 }
 
@@ -192,7 +222,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 	if err != nil {
 		return nil, err
 	}
-	p := &bind.Primary{Refused: bind.Refused{}, Others: adopted, Secondaries: c.secondaries(), Key: c.transferKey(nil)}
+	p := &bind.Primary{Refused: bind.Refused{}, Others: adopted, Secondaries: c.secondaries(), Key: c.transferKey(nil), Fault: c.DNS.OutsideFault}
 	p.Zones = slices.Grow(p.Zones, len(zones))
 	for i := range zones {
 		if unchanged(&zones[i], defaults) {
@@ -208,8 +238,9 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 	return p, nil
 }
 
-// secondaries returns the nodes, which transfer the zones.
-func (c *Cluster) secondaries() (list []bind.Peer) {
+// secondaries returns the servers that transfer the zones: those outside the cluster, and then the nodes.
+func (c *Cluster) secondaries() []bind.Peer {
+	list := slices.Clone(c.DNS.Outside)
 	for i := range c.Members {
 		if n := &c.Members[i]; n.Address.IsValid() {
 			list = append(list, bind.Peer{Addr: n.Address, Key: c.transferKey(n)})
@@ -427,6 +458,9 @@ func (a *primaryApplier) verifyServed(ctx context.Context, b *bind.Server, want 
 	refused, err := b.Unserved(ctx, want)
 	if err == nil {
 		err = refused.Err()
+	}
+	if err == nil && want.Fault != "" {
+		return errors.New(want.Fault)
 	}
 	if err = errors.Join(err, b.CheckManualZoneTransfers(ctx, want)); err != nil {
 		a.files.Store(nil) // ask about all zones until they are served

@@ -62,6 +62,7 @@ type Defaults struct {
 	Web         []netip.Addr // that serve sites
 	Mail        []netip.Addr // that accept mail
 	Template    string       // of a site's zone, see Fields; "" is the built-in one
+	Managers    Managers
 }
 
 // Needed returns the zones to serve, sorted by name, with their Hosts and Cuts. siteNames are the domains

@@ -28,6 +28,7 @@ func Render(z *Zone, cluster *Defaults) (func(serial uint32) string, error) {
 	if err != nil {
 		return nil, err
 	}
+	cluster.Managers.follow(z.Name, list)
 	var wrong []error
 	for _, p := range Problems(z.Name, list) {
 		if p.Severity == Invalid {

@@ -32,6 +32,8 @@ const (
 	KindReload      = "reload"
 	KindMirror      = "mirror"
 	KindReplica     = "replica"
+	KindStandby     = "standby"
+	KindFailover    = "failover"
 	KindDisk        = "disk"
 )
 
@@ -95,6 +97,9 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 		list = append(list, mirrorCondition(n.Status.Mirror, now))
 		if r := n.Status.Mirror.Replica; r != nil {
 			list = append(list, replicaCondition(r))
+		}
+		for _, lack := range n.Status.Mirror.Lacks {
+			list = append(list, cli.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: cli.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
 		}
 	}
 	for _, path := range n.Status.Full {

@@ -1,6 +1,7 @@
 package queued
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"iwx/lib/alert"
 	"iwx/lib/cli"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/lb"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/setup"
@@ -22,6 +24,7 @@ type alerts struct {
 	*daemonBase
 	pause *atomic.Bool // true during a switch, which stops services on purpose
 	spec  func() alert.Spec
+	every time.Duration // instead of alertEvery
 	find  func(context.Context) (conditions []cli.Condition, drained func(node string) bool, err error)
 
 	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
@@ -48,7 +51,7 @@ func (a *alerts) run(ctx context.Context) error {
 		if !a.pause.Load() {
 			_ = a.tryLogged(ctx, "cannot check for problems to report", func(ctx context.Context) error { return a.sendDue(ctx, &spec) })
 		}
-		every := alertEvery
+		every := cmp.Or(a.every, alertEvery)
 		if spec.Delay > 0 {
 			every = min(every, spec.Delay/2)
 		}
@@ -144,29 +147,40 @@ func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, d
 	return list, func(node string) bool { return isDrained[node] }, err
 }
 
-// silenceFactor multiplies the delay of alerts for a manager that does not answer: it may only be rebooting.
-const silenceFactor = 3
-
-// alerts returns the alerts of a node. Their only problem is a manager that does not answer. They send
-// nothing unless the manager has put the settings for alerts into this node's profile.
+// alerts returns the alerts of a node. Their only problems are a manager that does not answer, and an automatic failover
+// that is refused. They send nothing unless the manager has put the settings for alerts into this node's profile.
 func (n *nodeDaemon) alerts() *alerts {
 	spec := func() alert.Spec {
 		spec := alert.Of(n.keeper.Desired())
-		spec.Delay *= silenceFactor
+		spec.Delay -= spec.Delay / 6 // a node needs up to 25 s to notice a power cut
+		if n.sentry.current().Decision.State == failover.Refused {
+			spec.Delay = 0
+		}
 		return spec
 	}
-	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, find: func(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
-		contact, err := n.Store.Contact(ctx)
-		if err != nil || contact.SilentAt.IsZero() {
-			return nil, nil, err
-		}
-		id, err := n.Store.Identity(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		return []cli.Condition{{
-			Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: cli.Failed, Since: contact.SilentAt, Detail: contact.Error,
-			Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-cluster-setup promote",
-		}}, nil, nil
-	}}
+	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, every: checkOften, find: n.conditions}
+}
+
+// conditions returns the problems that a node reports itself.
+func (n *nodeDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+	decision := n.sentry.current().Decision
+	if decision.State == failover.Refused {
+		list = append(list, cli.Condition{Kind: nodestatus.KindFailover, State: string(decision.State), Severity: cli.Failed, Detail: decision.Reason, Hint: decision.Hint})
+	}
+	contact, err := n.Store.Contact(ctx)
+	if err != nil || contact.SilentAt.IsZero() || n.sentry.view().Away > 0 {
+		return list, nil, err
+	}
+	id, err := n.Store.Identity(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	silent := cli.Condition{
+		Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: cli.Failed, Since: contact.SilentAt, Detail: contact.Error,
+		Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-cluster-setup promote",
+	}
+	if decision.State == failover.Waiting || decision.State == failover.Paused {
+		silent.Detail += "; automatic failover is " + string(decision.State) + ": " + decision.Reason
+	}
+	return append(list, silent), nil, nil
 }

@@ -13,6 +13,7 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -67,6 +68,9 @@ type managerDaemon struct {
 
 	sites wait.Signal // set when the certificates of sites may have changed
 
+	backupDue wait.Signal // set when a new standby needs a backup that it can open
+	merging   sync.Mutex  // held during a merge of the replaced manager's files
+
 	switching atomic.Bool                              // a planned switch is running, or being undone
 	released  atomic.Pointer[func(converge.Item) bool] // selects the items of the profile that the switch has taken back
 	ended     atomic.Pointer[cluster.Successor]        // set when the standby has taken over
@@ -82,7 +86,7 @@ const compareLimit = 10 * time.Second
 // asManager returns the daemon of the manager.
 func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	debug.SetGCPercent(managerHeapPercent)
-	m := &managerDaemon{daemonBase: d, sites: wait.NewSignal()}
+	m := &managerDaemon{daemonBase: d, sites: wait.NewSignal(), backupDue: wait.NewSignal()}
 	ca, err := m.keys.CA()
 	if err != nil {
 		return nil, err
@@ -147,6 +151,9 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 // serve runs the manager's daemon until ctx ends. It first undoes a switch that an earlier daemon has left
 // unfinished, and fails if another manager has replaced this one.
 func (m *managerDaemon) serve(ctx context.Context) error {
+	if err := m.resumeTakeover(ctx); err != nil {
+		return err
+	}
 	if err := m.rules.Refresh(ctx); err != nil {
 		return err
 	}
@@ -208,6 +215,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "traffic", Run: m.traffic.run},
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
+		daemon.Member{Name: "shutdown", Run: m.announceShutdown},
 		daemon.Member{Name: "alerts", Run: m.alerts().run},
 		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return m.reportReadiness(ctx, mounts.Health, nil) }},
 	)
@@ -346,7 +354,10 @@ const (
 // it: a manager that is restored from it could not recover. It runs until ctx ends, and only under systemd.
 func (m *managerDaemon) firstBackup(ctx context.Context) error {
 	pause := firstBackupCheck
-	for !m.Sandboxed() && host.SystemdRunning() && wait.Sleep(ctx, pause) == nil {
+	for !m.Sandboxed() && host.SystemdRunning() {
+		if _, err := wait.For(ctx, m.backupDue, pause); err != nil {
+			break
+		}
 		pause = firstBackupCheck
 		err := m.tryLogged(ctx, "cannot create a backup for the first nodes or the standby", func(ctx context.Context) error {
 			lacks, err := m.Store.NeedsBackup(ctx, m.ctx.Now())

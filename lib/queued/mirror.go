@@ -15,8 +15,11 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/database"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
+	"iwx/lib/ops/takeover"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
@@ -28,6 +31,9 @@ import (
 // databases, or a share. If the request only sends the key, it returns nil, or a refusal during and after a
 // switch: the standby sends it before it copies, to learn whether this manager serves.
 func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.MirrorRequest) (*os.File, error) {
+	if req.Share == stranded.Share {
+		return m.serveMerge(ctx, id)
+	}
 	saved, err := m.Store.Standby(ctx)
 	if err != nil {
 		return nil, err
@@ -43,9 +49,16 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 			return nil, err
 		}
 		m.log.Info("received the standby's key; backups and recorded changes are now encrypted to it too", "recipient", req.Recipient)
+		m.backupDue.Set()
 	}
 	if req.Switch {
 		return m.yield(ctx, id)
+	}
+	if req.Feed {
+		return m.serveMail()
+	}
+	if req.Share == takeover.UsesShare {
+		return m.serveUses(ctx)
 	}
 	if req.Share == "" {
 		if m.switching.Load() || m.ended.Load() != nil {
@@ -91,6 +104,10 @@ func (n *nodeDaemon) mirror(ctx context.Context) error {
 		if spec == nil {
 			return nil
 		}
+		// A rejoin takes seconds, and the first copy should follow at once.
+		if wait.FileAge(modified(standby.RejoinFile(spec.Directory))) < spec.Interval+time.Minute {
+			continue
+		}
 		n.copyShares(ctx, spec, recipient)
 		last = n.ctx.Now()
 	}
@@ -122,7 +139,7 @@ func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time) (spec *
 func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipient string) {
 	status := cluster.MirrorStatus{Since: n.ctx.Now().UnixMilli()}
 	if last := n.mirrored.Load(); last != nil {
-		status.Since, status.Replica = last.Since, last.Replica
+		status.Since, status.Replica, status.Lacks = last.Since, last.Replica, last.Lacks
 	}
 	describeMirror(&status, spec)
 	n.mirrored.Store(&status) // the first run may take hours
@@ -139,11 +156,15 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 			return err
 		}
 		defer lock.Close()
+		if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
+			return errors.New("this server's own files have not been merged yet; run there: iwx-cluster-setup rejoin")
+		}
 		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
 			return err
 		}
 		_, err = copier.Run(ctx, spec)
 		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &result) })
+		_ = n.tryLogged(ctx, "cannot check what this standby lacks", func(ctx context.Context) error { return n.surveyStandby(ctx, spec, recipient, &result) })
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
 		}
@@ -167,4 +188,13 @@ func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) {
 		status.LastFullCopy = state.LastFullCopy.UnixMilli()
 	}
 	status.Interval = state.Interval(spec.Interval).Milliseconds()
+}
+
+// modified returns when a file was last written, the zero time if it is missing.
+func modified(file string) time.Time {
+	info, err := os.Stat(file)
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
 }

@@ -22,6 +22,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
 	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -51,6 +52,9 @@ type nodeDaemon struct {
 	traffic   *traffic
 	facts     *changingFacts
 	mirrored  atomic.Pointer[cluster.MirrorStatus] // nil unless this node is the standby
+	feedError atomic.Pointer[string]               // why the standby gets no copy of new mail; nil: it does
+	survey    lastSurvey
+	sentry    *sentry
 }
 
 // closingRunner runs commands, and has to be closed.
@@ -116,6 +120,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 		req.Instance = instance
 		return n.client.Traffic(ctx, req)
 	}}
+	n.sentry = n.newSentry()
 	n.reporter.Extend = n.extend
 	if n.jobs, err = d.newJobs(func() bool { return n.hasBaseline() && nfs.Worst(n.mounts.Health()) == nil }); err != nil {
 		return nil, err
@@ -153,7 +158,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.sites.extend(s)
 	n.pathTests.extend(s)
 	n.logs.extend(s)
-	s.Mirror, s.Full = n.mirrored.Load(), n.FullDisks()
+	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}
@@ -204,6 +209,9 @@ func (n *nodeDaemon) serve() error {
 		}},
 		daemon.Member{Name: "facts", Run: n.facts.run},
 		daemon.Member{Name: "mirror", Run: n.mirror},
+		daemon.Member{Name: "new mail", Run: n.copyNewMail},
+		daemon.Member{Name: "failover", Run: n.sentry.run},
+		daemon.Member{Name: "fence test", Run: n.sentry.testFence},
 		daemon.Member{Name: "alerts", Run: n.alerts().run},
 		daemon.Member{Name: "leave", Run: n.exit.run},
 	)
@@ -255,6 +263,7 @@ func (n *nodeDaemon) showStatus(ctx context.Context) error {
 		if s.Epoch != epoch {
 			epoch = s.Epoch
 			n.mounts.Look()
+			mailserver.Retry(ctx, n.Root)
 		}
 		text := fmt.Sprintf("node %s of %s: %s, %d of %d records done", n.Identity.Name, n.Identity.ClusterName, s.State, s.Done, s.Head)
 		if s.Blocked != nil {

@@ -11,7 +11,6 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/panics"
 )
 
 // currentServer returns a copy of m.Server with the current settings and identity.
@@ -27,15 +26,7 @@ func (m *managerDaemon) servePrimary(ctx context.Context) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, other, err := standby.Pair()
-	if err != nil {
-		return nil, err
-	}
-	go func() {
-		defer own.Close()
-		_ = panics.Try(m.log, "answer the standby's database request", func() error { database.Serve(m.ctx, here, own); return nil }) // it outlives the request
-	}()
-	return other, nil
+	return m.converse("the standby's database request", func(conn *os.File) error { database.Serve(m.ctx, here, conn); return nil })
 }
 
 // stopWrites has this manager's MariaDB refuse the writes of sites. In a switch, the standby checks that it does.
@@ -75,14 +66,16 @@ func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipi
 	if err != nil {
 		return err
 	}
-	if primary == nil {
-		status.Replica = nil
-		return nil
+	if primary != nil {
+		defer primary.Close()
 	}
-	defer primary.Close()
 	state, err := standby.ReadState(spec.Directory)
 	if err != nil {
 		return err
+	}
+	if state.Databases = primary != nil; primary == nil {
+		status.Replica = nil
+		return state.Write(spec.Directory)
 	}
 	current, replicaErr := database.ReplicaOf(n.Server).Keep(ctx, primary, min(spec.Interval, database.CatchUp), func() {
 		n.log.Info("copying the manager's databases")

@@ -103,5 +103,7 @@ var contents = [...]content{
 	{table: "traffic", measured: "domain day requests bytes", why: "the servers send the last days again"},
 	{table: "traffic_part", measured: "counter domain day requests bytes at", why: "as traffic"},
 	{table: "traffic_server", measured: "node at", why: "as traffic"},
+	{table: "former_manager", carried: "name address fence listed"},
+	{table: "failover", carried: "id witness secret paused_until test"},
 	{table: "zones_revision", carried: "id revision"}, // the last, since triggers change it with the others
 }

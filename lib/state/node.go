@@ -218,6 +218,9 @@ func (t *tx) endMembership(id, how, by string, at int64) error {
 		err = t.exec(endStandby, id)
 	}
 	if err == nil {
+		err = t.exec(`UPDATE former_manager SET listed = 0 WHERE listed AND name IN (SELECT name FROM node WHERE id = ?)`, id)
+	}
+	if err == nil {
 		err = t.endTransferKeys(id)
 	}
 	return err

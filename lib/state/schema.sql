@@ -1,4 +1,4 @@
--- Schema 27, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 28, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -129,6 +129,14 @@ CREATE TABLE epoch (
     since INTEGER NOT NULL
 ) STRICT;
 
+CREATE TABLE failover (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    witness TEXT NOT NULL DEFAULT '',
+    secret TEXT NOT NULL DEFAULT '',
+    paused_until INTEGER NOT NULL DEFAULT 0,
+    test INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
 CREATE TABLE fence (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     own INTEGER NOT NULL,
@@ -137,6 +145,13 @@ CREATE TABLE fence (
     at INTEGER NOT NULL,
     reason TEXT NOT NULL DEFAULT '',
     handed_over INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE former_manager (
+    name TEXT PRIMARY KEY,
+    address TEXT NOT NULL,
+    fence TEXT NOT NULL,
+    listed INTEGER NOT NULL
 ) STRICT;
 
 CREATE TABLE former_site (

@@ -79,10 +79,12 @@ func TestUnitsEnd(t *testing.T) {
 func TestUnitsExposure(t *testing.T) {
 	testenv.Need(t, "systemd-analyze")
 	limits := map[string]float64{
-		"iwx-queued.service": 8,  // replays commands and writes below /etc
-		"iwx-alert@.service": 10, // runs sendmail and a command of the administrator
-		"iwx-api.service":    1,  // reads what strangers send
-		"iwx-health.service": 2,
+		"iwx-queued.service":   8,  // replays commands and writes below /etc
+		"iwx-alert@.service":   10, // runs sendmail and a command of the administrator
+		"iwx-failover.service": 10, // mounts, and runs commands of the administrator
+		"iwx-sftp@.service":    10, // logs users in
+		"iwx-api.service":      1,  // reads what strangers send
+		"iwx-health.service":   2,
 	}
 	files, err := filepath.Glob("../../packaging/systemd/*.service")
 	if err != nil || len(files) == 0 {

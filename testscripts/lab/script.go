@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -172,7 +173,8 @@ func (s *session) setup(env *testscript.Env) error {
 		return err
 	}
 	env.Setenv("PATH", s.lab.bin()+":"+browser+":"+os.Getenv("PATH"))
-	env.Setenv("SCRIPT", s.name) // a script with symbolic links to it has several names
+	env.Setenv("SCRIPT", s.name)                        // a script with symbolic links to it has several names
+	env.Setenv("CUTS", cmp.Or(os.Getenv("CUTS"), "20")) // for the command takeovers
 	env.Setenv("QUORUM", fmt.Sprint(clusterNet, quorum))
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)

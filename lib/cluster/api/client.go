@@ -49,6 +49,8 @@ type Client struct {
 	http      *http.Client
 	shown     func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // nil: none
 
+	signing sync.Mutex
+
 	mu        sync.Mutex
 	leaf      *x509.Certificate // of the open connections
 	transport *http.Transport

@@ -70,9 +70,16 @@ func (c *Client) Switch(ctx context.Context, recipient string) (io.ReadWriteClos
 	return c.upgrade(ctx, &cluster.MirrorRequest{Recipient: recipient, Switch: true})
 }
 
+// Feed asks the manager for new mail. The connection is for mailcopy.Spool.Receive.
+func (c *Client) Feed(ctx context.Context, recipient string) (io.ReadWriteCloser, error) {
+	return c.upgrade(ctx, &cluster.MirrorRequest{Recipient: recipient, Feed: true})
+}
+
 // upgrade sends a signed request of the standby, and returns the connection that the manager has upgraded
 // from HTTP; nil if it has sent an ordinary answer.
 func (c *Client) upgrade(ctx context.Context, req *cluster.MirrorRequest) (io.ReadWriteCloser, error) {
+	c.signing.Lock() // the manager has one challenge for a node
+	defer c.signing.Unlock()
 	var err error
 	if req.Proof, err = c.signRequest(ctx, req.Path(), req.Text()); err != nil {
 		return nil, err

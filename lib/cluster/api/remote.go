@@ -243,8 +243,8 @@ func (d direct) ask(ctx context.Context, q *question, body []byte) (*answerHead,
 		f, size, err := d.Backup(ctx, q.from.ID, q.Name)
 		return &answerHead{file: f, Size: size}, err
 	}
-	if q.Path == cluster.PathMirror || q.Path == cluster.PathSwitch {
-		req := cluster.MirrorRequest{Switch: q.Path == cluster.PathSwitch}
+	if q.Path == cluster.PathMirror || q.Path == cluster.PathSwitch || q.Path == cluster.PathFeed {
+		req := cluster.MirrorRequest{Switch: q.Path == cluster.PathSwitch, Feed: q.Path == cluster.PathFeed}
 		if err := parse(body, &req); err != nil {
 			return nil, err
 		}

@@ -153,7 +153,7 @@ func (s *Server) handler() http.Handler {
 		"GET " + cluster.PathCA:    s.answers(s.ca),
 		"POST " + cluster.PathJoin: s.answers(s.join),
 	}
-	members := map[string]route{"GET " + cluster.PathBackup: s.backup, "POST " + cluster.PathMirror: s.mirror, "POST " + cluster.PathSwitch: s.mirror}
+	members := map[string]route{"GET " + cluster.PathBackup: s.backup, "POST " + cluster.PathMirror: s.mirror, "POST " + cluster.PathSwitch: s.mirror, "POST " + cluster.PathFeed: s.mirror}
 	for _, path := range []string{cluster.PathHello, cluster.PathSite, cluster.PathMail} {
 		members["GET "+path] = s.answers(s.relay)
 	}

@@ -35,6 +35,21 @@ func (o *Opened) Path(name string) string { return filepath.Join(o.Dir, filepath
 // not leave them behind. Repeating it is safe.
 func (o *Opened) Remove() error { return os.RemoveAll(o.Dir) }
 
+// Opens reports whether a key decrypts the beginning of the backup in a file.
+func Opens(path, identity string) bool {
+	id, err := parseIdentity(identity)
+	if err != nil {
+		return false
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	_, err = age.Decrypt(file, id)
+	return err == nil
+}
+
 // Open decrypts a backup with the recovery key into a new directory below
 // parent, which must exist, and checks every byte before it returns. On an
 // error, which is one of the Err values with a hint or an I/O error, nothing is

@@ -83,6 +83,16 @@ func NewToken(manager netip.AddrPort, pin pki.Pin) Token {
 	return t
 }
 
+// RejoinToken returns the token with which a replaced manager of that name and epoch joins as the standby. It and its
+// successor both derive it from logKey, the private key that only managers have.
+func RejoinToken(manager netip.AddrPort, pin pki.Pin, logKey []byte, name string, epoch uint64) Token {
+	t := NewToken(manager, pin)
+	sum := Hash(sha256.Sum256(logKey)).Sign("rejoin", []byte(name), binary.BigEndian.AppendUint64(nil, epoch))
+	copy(t.ID[len(signedMark):], sum)
+	copy(t.Secret[:], sum[len(t.ID):])
+	return t
+}
+
 // signedMark is the prefix of token ids whose manager can verify a signature, so that the secret
 // need not be sent. One in 65536 ids of an earlier version has it by chance: that token does not
 // work, and the next one does.

@@ -111,7 +111,23 @@ type State struct {
 	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not
 
 	Replica time.Time `json:"replica,omitzero"` // when this server's MariaDB last had all that the manager's had; zero: never
+
+	Databases bool     `json:"databases,omitempty"` // the sites' databases are on the manager
+	Lacks     []Lack   `json:"lacks,omitempty"`
+	Units     []string `json:"units,omitempty"`    // optional ones that are enabled on the manager
+	Settings  string   `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's
 }
+
+// Lack is something that the manager uses and the standby does not have.
+type Lack struct {
+	Name   string `json:"name"`
+	Detail string `json:"detail"` // what would not work
+	Hint   string `json:"hint"`
+}
+
+// RejoinFile returns the file that exists while a replaced manager's own files are in the mirror's directory, and have
+// not been merged yet. The mirror does not run then.
+func RejoinFile(directory string) string { return filepath.Join(directory, "rejoin.json") }
 
 // slowRun is how long a single run may take before a mirror with failed runs counts as old.
 const slowRun = time.Hour

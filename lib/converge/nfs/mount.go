@@ -373,6 +373,10 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 	if err := m.Systemctl(ctx, "stop", automount); err != nil {
 		return err
 	}
+	// A process may have triggered a new mount meanwhile, which would wait for a dead server.
+	if err := m.Systemctl(ctx, "stop", UnitName(g.Path, "mount")); err != nil {
+		return err
+	}
 	if err := m.Systemctl(ctx, "disable --no-reload", automount); err != nil { // daemon-reload follows
 		return err
 	}

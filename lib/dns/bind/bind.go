@@ -69,10 +69,11 @@ type Primary struct {
 	Refused     Refused  // of the Zones: without a valid Text
 	Others      []string // zones that the administrator keeps in BIND by hand, and the nodes serve too
 	Secondaries []Peer
-	Key         Key // the manager's own
+	Key         Key    // the manager's own
+	Fault       string // why some secondaries are missing; the zones are served anyway
 }
 
-// Peer is a node that follows the manager.
+// Peer is a name server that follows the manager.
 type Peer struct {
 	Addr netip.Addr
 	Key  Key

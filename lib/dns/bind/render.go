@@ -58,7 +58,7 @@ func (s *Server) primaryConf(p *Primary) string {
 func (p *Primary) keys() []Key {
 	list := []Key{p.Key}
 	for _, n := range p.Secondaries {
-		if n.Key.Name != p.Key.Name {
+		if !slices.ContainsFunc(list, func(k Key) bool { return k.Name == n.Key.Name }) {
 			list = append(list, n.Key)
 		}
 	}

@@ -208,6 +208,13 @@ func (s *server) endNode(ctx context.Context, root string) error {
 // load has the programs use their new configuration. On a real server, it also starts them.
 func (a *Applier) load(ctx context.Context, need reloads) (err error) {
 	if a.Root == "" && (need.dovecot || need.postfix) {
+		// A program that starts now needs no reload.
+		if runs, _ := systemd.IsActive(ctx, "postfix.service"); !runs {
+			need.postfix, need.restartPostfix = false, false
+		}
+		if runs, _ := systemd.IsActive(ctx, "dovecot.service"); !runs {
+			need.dovecot, need.restartDovecot = false, false
+		}
 		err = systemd.Do(ctx, "start", "postfix.service") // its first start creates the directory for Dovecot's sockets
 		if err == nil {
 			err = systemd.KeepRunning(ctx, "dovecot.service", "postfix.service")

@@ -42,8 +42,8 @@ func Flush(ctx context.Context, root string) error {
 	})
 }
 
-// StopRelay stops Postfix if it has the settings of a node, before this server takes the quorum IP: it would return all mail
-// to its senders then, as mail that loops. The settings of a manager start it again.
+// StopRelay stops Postfix and Dovecot if they have the settings of a node, before this server takes the quorum IP: they
+// would then pass mail and logins to themselves. The settings of a manager start them again.
 func StopRelay(ctx context.Context) error {
 	p := (&Applier{}).places()
 	if !p.isOurs() {
@@ -52,7 +52,7 @@ func StopRelay(ctx context.Context) error {
 	if relays, err := p.relays(ctx); err != nil || !relays {
 		return err
 	}
-	return systemd.Do(ctx, "stop", "postfix.service")
+	return systemd.Do(ctx, "stop", "postfix.service", "dovecot.service")
 }
 
 // relays reports whether Postfix has the settings of a node.

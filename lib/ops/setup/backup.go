@@ -14,6 +14,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/queue"
+	"iwx/lib/site/sftp"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -32,8 +33,15 @@ const (
 	backupEAB       = "eab"
 	BackupLogin     = "restic"
 	backupDatabase  = "database"
+	backupTransfer  = "transfer_key"
+	backupHostKeys  = "ssh"
 	BackupTemplates = "templates"
 )
+
+// PasswordFiles returns the names in a backup of the files that the settings name.
+func PasswordFiles() []string {
+	return []string{backupRedis, backupEAB, BackupLogin, backupDatabase, backupTransfer}
+}
 
 // PathOf returns where a file of a backup belongs on this server, by its name in the backup: a password file
 // that here.Config names, or a template. It returns "" for other names, and the root directory if the setting
@@ -48,6 +56,10 @@ func (here *Host) PathOf(name string) string {
 		return filepath.Join("/", here.Root, here.Config.Backup.Environment)
 	case name == backupDatabase:
 		return filepath.Join("/", here.Root, here.Config.Database.Login)
+	case name == backupTransfer:
+		return filepath.Join("/", here.Root, here.Config.DNS.TransferKey)
+	case dir == backupHostKeys+"/":
+		return filepath.Join(sftp.InheritedDir(here.Root), base)
 	case dir == BackupTemplates+"/":
 		return filepath.Join(here.Templates, base)
 	}
@@ -163,11 +175,17 @@ func (here *Host) CollectBackup(work string) (b Backup, err error) {
 		}
 	}
 
+	for _, key := range sftp.HostKeys(here.Root) {
+		if files, err = addFile(files, backupHostKeys+"/"+filepath.Base(key), key); err != nil {
+			return b, err
+		}
+	}
+
 	// The files that the settings name, and the templates.
 	if settings, err := conf.Load(here.Ctx, here.Paths.Config); err == nil {
 		here.Config = settings
 	}
-	others := []string{backupRedis, backupEAB, BackupLogin, backupDatabase}
+	others := PasswordFiles()
 	templates, _ := os.ReadDir(here.Templates)
 	for _, template := range templates {
 		others = append(others, BackupTemplates+"/"+template.Name())

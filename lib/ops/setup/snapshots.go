@@ -111,6 +111,9 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 // else from the start of the first one, else from the setup or the last change of the settings.
 func (r *inspection) isSnapshotLate(last state.Snapshot) bool {
 	now := r.ctx.Now()
+	if began, err := r.Store.EpochBegan(r.ctx); err == nil && wait.SurelyLater(began, last.At, now) && !last.At.IsZero() {
+		last.At = began // after a takeover, last is as old as the backup
+	}
 	switch {
 	case !last.At.IsZero():
 		return wait.Since(last.At, now) > snapshotLate

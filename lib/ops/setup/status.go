@@ -165,9 +165,13 @@ func (r *inspection) collect() error {
 	if !r.IsManager() {
 		r.Position, r.Head = min(rows[0].Status.Done, rows[0].Last), rows[0].Last
 		r.askManager(rows[0].Conditions)
+		r.reportStandby()
 		return nil
 	}
 	r.reportManager()
+	if err := r.reportFailover(rows); err != nil {
+		return err
+	}
 	own, err := nodestatus.OfManager(r.ctx, r.Server)
 	if err != nil {
 		return err

@@ -22,15 +22,16 @@
 //	           fence           failover.go    copy most       switchover.go
 //	           check quorum    failover.go    check replica   replica.go
 //	           stop daemon     promote.go     stop daemon     promote.go
-//	           prepare         promote.go     stop manager    switchover.go
-//	           install         install.go     copy rest       switchover.go
-//	                                          prepare         promote.go
+//	           update mail     mail.go        stop manager    switchover.go
+//	           prepare         promote.go     copy rest       switchover.go
+//	           install         install.go     prepare         promote.go
 //	                                          release         switchover.go
 //	released   (never entered)                install         install.go
 //
 //	installed  mount           share.go       the same from here on
 //	           promote replica replica.go
 //	           serve           serve.go
+//	           take inventory  former.go
 //	           await nodes     merge.go
 //	           merge           merge.go
 //	merged     finish          merge.go
@@ -40,9 +41,14 @@
 // is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases
 // are stored in the manager's state (state.Takeover); installed is written into it before one rename puts it in place.
 // If a switchover is interrupted in the phase released, the next run finds no manager, and completes it with the
-// actions of a failover, except fence and check quorum.
+// actions of a failover, except fence check quorum or update mail.
 //
 // A restore (restore.go) verifies the backup, installs it, and starts the services. It has the phases installed and done.
+//
+// # Around a takeover
+//
+// needs.go finds what a standby lacks. Rejoin makes the old manager the next standby. arm.go has the administrator's
+// controls for automatic failover, and automatic.go runs one once package failover has decided on it.
 //
 // The old manager's side of a switchover is in lib/queued/switch.go, and the protocol in lib/cluster/standby/switch.go.
 package takeover

@@ -1,15 +1,17 @@
 package takeover
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"strings"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -33,14 +35,44 @@ func (p *promotion) openNewestBackup() error {
 		"if the manager is still up, create a new backup on it: iwx-cluster-setup backup\notherwise use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 }
 
-// fenceLimit limits the command that switches the manager off.
-const fenceLimit = 2 * time.Minute
+// managerSettings returns the manager's settings as of the last run of the mirror, or else of the backup.
+func (p *promotion) managerSettings() conf.Config {
+	if text := p.known.Mirror.Settings; text != "" {
+		if config, err := conf.Parse("iwx.toml", []byte(text)); err == nil {
+			return config
+		}
+	}
+	return p.backup.config
+}
 
-// fence makes sure that the old manager is off. It runs the command
-// standby.fence of the manager's settings, or asks the administrator if there is none.
+// findFence returns the fence of the present manager. Its command is "" if there is none.
+func (p *promotion) findFence() (failover.Fence, error) {
+	if p.known.Automatic { // the one that has been tested
+		saved, err := p.Store.Profile().Load(p.Ctx)
+		if err != nil {
+			return failover.Fence{}, err
+		}
+		fence := failover.Of(saved.Desired.Items).Fence
+		return fence, fence.Check()
+	}
+	fence := (&desired.Cluster{Identity: p.backup.identity, Config: p.managerSettings()}).Fence()
+	formers, err := p.backup.store.FormerManagers(p.Ctx)
+	for _, f := range formers {
+		if fence.Off != "" && fence.Off == f.Fence && !failover.HasTarget(fence.Off) {
+			p.Warnf("standby.fence is not used: it has not changed since %s was the manager, and does not use $IWX_TARGET", f.Name)
+			fence.Off = ""
+		}
+	}
+	return fence, err
+}
+
+// fence makes sure that the old manager is off. It runs standby.fence, or asks the administrator if there is none.
 func (p *promotion) fence() error {
-	command := p.backup.config.Standby.Fence
-	if command == "" {
+	fence, err := p.findFence()
+	if err != nil {
+		return err
+	}
+	if fence.Off == "" {
 		err := p.Ask("the manager at %s is not responding. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
 			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager),
@@ -48,19 +80,28 @@ func (p *promotion) fence() error {
 		}
 		return err
 	}
-	ended := p.AnnounceIfSlow("fence the manager: " + command)
-	defer ended()
-	ctx, cancel := fault.WithTimeout(p.Ctx, fenceLimit, "the fence command")
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-c", command)
-	cmd.WaitDelay = time.Second // a child of the shell may keep the output open
-	output, err := cmd.CombinedOutput()
-	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		text := strings.Join(strings.Fields(string(output)), " ")
-		return fault.Hint(fault.New(fault.Failed, "the manager may still be running: the fence command %q failed: %v: %.300s", command, fault.ExplainTimeout(ctx, err), text),
-			"power it off manually, then: iwx-cluster-setup promote --fenced")
+	defer p.AnnounceIfSlow("fence the manager")()
+	if err := fence.PowerOff(p.Ctx); err != nil {
+		return fault.Hint(fmt.Errorf("the manager may still be running: %w", err), "power it off manually, then: iwx-cluster-setup promote --fenced")
 	}
 	return nil
+}
+
+// checkSilent fails if the manager answers although it should be off, or another host has the quorum IP. An address
+// that a provider routes has to be moved before that can be checked.
+func (p *promotion) checkSilent() error {
+	held := p.inBackground(func(context.Context) error {
+		if p.managerSettings().Standby.AddressCommand != "" {
+			return nil
+		}
+		return p.checkQuorum()
+	})
+	answers, err := p.askManager(briefProbe)
+	if answers {
+		err = fault.Hint(fault.New(fault.Failed, "the manager at %s should be off, but it is responding; a cluster must never have two managers", p.known.Manager),
+			"check that standby.fence powers off the right server, and does not restart it")
+	}
+	return cmp.Or(err, <-held)
 }
 
 // checkQuorum fails if another host has the quorum IP, or it is in no network of this server.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,13 +13,16 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 )
 
@@ -48,7 +52,7 @@ func (p *promotion) ownLog(after queue.Position) (*ownLog, error) {
 	for _, item := range profile.Begun {
 		switch item.Kind {
 		case standby.Kind, backup.CopyKind: // the manager would remove the key and the backups
-		case desired.KindManager, desired.KindWatch, alert.Kind: // only nodes know them, and they leave nothing
+		case desired.KindManager, desired.KindWatch, alert.Kind, failover.Kind: // only nodes know them, and they leave nothing
 		default:
 			own.items = append(own.items, item)
 		}
@@ -103,6 +107,37 @@ func (o *ownLog) add(ctx context.Context, store *state.Store, now time.Time) err
 	return store.SaveReport(ctx, o.node, now, o.status, o.attempts)
 }
 
+// recoverOwn applies the changes in this node's own log to the future state, before anything is served from it: the
+// backup can be a day old, and mail for newer accounts would bounce. If that needs entries that only other nodes have,
+// it leaves everything to merge.
+func (p *promotion) recoverOwn(node string) error {
+	u := p.backup
+	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(p.key, sealed) }
+	at, by := p.Now().UnixMilli(), "the promotion of "+p.Identity.Name
+	recovery, err := u.store.Recover(p.Ctx, at, by, dryRun, unseal)
+	if err != nil || recovery == nil || recovery.FirstLostChange > 0 || len(recovery.Lost) > 0 {
+		return nil
+	}
+	if recovery.Settings != "" {
+		if u.config, err = conf.Parse("the manager's iwx.toml", []byte(recovery.Settings)); err != nil {
+			return err
+		}
+		if err := atomicfile.Write(u.Path(setup.BackupConfig), []byte(recovery.Settings), 0o600); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(u.Manifest.Files, func(f backup.Entry) bool { return f.Name == setup.BackupConfig }) {
+			u.Manifest.Files = append(u.Manifest.Files, backup.Entry{Name: setup.BackupConfig})
+		}
+	}
+	if _, err := u.store.Recover(p.Ctx, at, by, forReal, unseal); err != nil {
+		return err
+	}
+	p.recovered = len(recovery.Records)
+	return u.store.AwaitNodes(p.Ctx, node)
+}
+
+const dryRun, forReal = true, false
+
 // awaitNodes waits up to --timeout until the other nodes have connected and sent the records that the backup
 // lacks. If the time runs out, it only warns.
 func (p *promotion) awaitNodes() error {
@@ -134,7 +169,6 @@ func (p *promotion) merge() error {
 	unseal := func(sealed []byte) ([]byte, error) { return backup.Unseal(key, sealed) }
 	by := "the promotion of " + p.Identity.Name
 	at := p.Now().UnixMilli()
-	const dryRun, forReal = true, false
 	recovery, err := p.Store.Recover(p.Ctx, at, by, dryRun, unseal)
 	if err == nil && recovery != nil {
 		// Put the settings back first: a later run finds nothing to recover.
@@ -146,17 +180,22 @@ func (p *promotion) merge() error {
 	if err != nil {
 		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "iwx-queue recover --dry-run"))
 	}
+	p.enableUnits()
+
 	// The mirror is the share from here on. If this server becomes the standby again, it has to copy all files once.
 	if err := standby.Forget(filepath.Join("/", p.Root, p.Config.Standby.Directory)); err != nil {
 		return err
 	}
+	if recovery != nil {
+		p.recovered += len(recovery.Records)
+	}
 	switch {
-	case recovery == nil:
+	case p.recovered == 0:
 		p.Notef("no configuration changes were lost")
-	case recovery.FirstLostChange > 0 || len(recovery.Lost) > 0:
+	case recovery != nil && (recovery.FirstLostChange > 0 || len(recovery.Lost) > 0):
 		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", cli.JoinAtMost(lostRecords(recovery), 10))
 	default:
-		p.Notef("no configuration changes were lost: %s came after the backup", cli.Count(len(recovery.Records), "record", "records"))
+		p.Notef("no configuration changes were lost: %s came after the backup", cli.Count(p.recovered, "record", "records"))
 	}
 	return p.enter(Merged)
 }
@@ -166,14 +205,17 @@ func (p *promotion) finish() error {
 	if err := p.Store.EndMembership(p.Ctx, p.stored.Node, cluster.Deleted, "the promotion of "+p.Identity.Name, p.Now()); err != nil {
 		return err
 	}
+	if err := p.inviteFormer(); err != nil {
+		return err
+	}
 	if err := atomicfile.Remove(p.StandbyKey); err != nil {
 		return err
 	}
 	p.Poke()
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
-	p.Notef("next: iwx-node status; then make another node the standby: iwx-node edit NAME --standby")
-	p.Notef("when the old manager is back, reset it: iwx-cluster-setup reset --force; iwx-takeover(7) explains how to make it the next standby")
+	p.Notef("next, on the old manager, to make it the standby and merge what only it has: iwx-cluster-setup rejoin")
+	p.Notef("if it is gone for good, choose another standby: iwx-node edit NAME --standby")
 	if err := p.enter(Done); err != nil {
 		return err
 	}

@@ -43,12 +43,14 @@ const (
 	StopDaemon     Action = "stop daemon"
 	StopManager    Action = "stop manager"
 	CopyRest       Action = "copy rest"
+	UpdateMail     Action = "update mail"
 	Prepare        Action = "prepare"
 	Release        Action = "release"
 	Install        Action = "install"
 	Mount          Action = "mount"
 	PromoteReplica Action = "promote replica"
 	Serve          Action = "serve"
+	TakeInventory  Action = "take inventory"
 	AwaitNodes     Action = "await nodes"
 	Merge          Action = "merge"
 	Finish         Action = "finish"
@@ -102,6 +104,7 @@ func Next(f Facts) Step {
 			step(Mount, "the mirror becomes the shared storage"),
 			step(PromoteReplica, "the databases must be writable before the sites are served"),
 			step(Serve, "clients are waiting"),
+			step(TakeInventory, "what is deleted from now on must not come back with the old manager"),
 			step(AwaitNodes, "other nodes may have changes that are not in the backup"),
 			step(Merge, "the changes since the backup are in the nodes' logs"))
 	case f.Last == "", f.Last == LockMirror && !f.Answers: // it may have just handed over to an interrupted run
@@ -119,6 +122,8 @@ func after(last Action, steps ...Step) Step {
 
 func nextInSwitchover(f Facts) Step {
 	switch {
+	case f.Automatic:
+		return refuse("", "the manager is responding again")
 	case f.Missed:
 		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped responding")
 	case f.Fenced:
@@ -151,7 +156,11 @@ func nextInFailover(f Facts) Step {
 		steps = append(steps, step(Fence, "an unresponsive manager may still be running"))
 	}
 	if f.Phase != Released {
-		steps = append(steps, step(CheckQuorum, "no other server may have the quorum IP"))
+		steps = append(steps, step(CheckQuorum, "the manager must be silent, and no other server may have the quorum IP"))
+	}
+	steps = append(steps, step(StopDaemon, "this node's state is about to be replaced"))
+	if f.Phase != Released {
+		steps = append(steps, step(UpdateMail, "mail has arrived, and UIDs have been used, since the last copy"))
 	}
 	switch f.Last {
 	case Probe:
@@ -160,7 +169,6 @@ func nextInFailover(f Facts) Step {
 		return judgeMirror(f)
 	}
 	return after(f.Last, append(steps,
-		step(StopDaemon, "this node's state is about to be replaced"),
 		step(Prepare, "this node's log has changes that are not in the backup"),
 		step(Install, "the old manager is off"))...)
 }

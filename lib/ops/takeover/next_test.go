@@ -56,8 +56,8 @@ func play(t *testing.T, f Facts, answers string, killAfter Action) (actions stri
 }
 
 const (
-	completion = "mount, promote replica, serve, await nodes, merge, finish"
-	failover   = "probe, open backup, check host, fence, check quorum, stop daemon, prepare, install, " + completion
+	completion = "mount, promote replica, serve, take inventory, await nodes, merge, finish"
+	withFence  = "probe, open backup, check host, fence, check quorum, stop daemon, update mail, prepare, install, " + completion
 	unfenced   = "probe, open backup, check host, stop daemon, prepare, install, " + completion
 	switchover = "probe, check host, lock mirror, copy most, check replica, stop daemon, stop manager, copy rest, prepare, release, install, " + completion
 )
@@ -70,13 +70,15 @@ func TestNext(t *testing.T) {
 		answers string
 		want    string
 	}{
-		{phase: Standby, answers: "n", want: failover},
+		{phase: Standby, answers: "n", want: withFence},
 		{phase: Standby, answers: "yy", want: switchover},
-		{phase: Standby, answers: "ynn", want: "probe, check host, lock mirror, " + failover},
+		{phase: Standby, answers: "ynn", want: "probe, check host, lock mirror, " + withFence},
 		{phase: Standby, answers: "yny", want: "probe, check host, lock mirror, probe, refuse"},
-		{Standby, fenced, "n", strings.Replace(failover, "fence, ", "", 1)},
+		{Standby, fenced, "n", strings.Replace(withFence, "fence, ", "", 1)},
 		{Standby, fenced, "y", "probe, refuse"},
-		{Standby, PromoteOptions{Force: true}, "n", failover},
+		{Standby, PromoteOptions{Automatic: true}, "y", "probe, refuse"},
+		{Standby, PromoteOptions{Automatic: true}, "n", withFence},
+		{Standby, PromoteOptions{Force: true}, "n", withFence},
 		{Standby, dryRun, "n", "probe, open backup, check host, describe"},
 		{Standby, dryRun, "y", "probe, check host, describe"},
 		{phase: Released, answers: "n", want: unfenced},
@@ -109,15 +111,15 @@ func TestInterruptions(t *testing.T) {
 		want    string
 	}
 	late := []interruption{
-		{[]Action{Install, Mount, PromoteReplica, Serve, AwaitNodes}, Installed, "", completion},
+		{[]Action{Install, Mount, PromoteReplica, Serve, TakeInventory, AwaitNodes}, Installed, "", completion},
 		{[]Action{Merge}, Merged, "", "finish"},
 		{[]Action{Finish}, Done, "", "recheck"},
 	}
-	early := []Action{Probe, OpenBackup, CheckHost, Fence, CheckQuorum, StopDaemon, Prepare}
+	early := []Action{Probe, OpenBackup, CheckHost, Fence, CheckQuorum, StopDaemon, UpdateMail, Prepare}
 	unreleased := []Action{Probe, CheckHost, LockMirror, CopyMost, CheckReplica, StopDaemon, StopManager, CopyRest, Prepare}
 	for answers, tests := range map[string][]interruption{
-		"n":  {{early, Standby, "n", failover}, {early, Standby, "yy", switchover}},
-		"yy": {{unreleased, Standby, "yy", switchover}, {unreleased, Standby, "n", failover}, {[]Action{Release}, Released, "n", unfenced}},
+		"n":  {{early, Standby, "n", withFence}, {early, Standby, "yy", switchover}},
+		"yy": {{unreleased, Standby, "yy", switchover}, {unreleased, Standby, "n", withFence}, {[]Action{Release}, Released, "n", unfenced}},
 	} {
 		covered := map[string]bool{}
 		for _, tt := range append(tests, late...) {

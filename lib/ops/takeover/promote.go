@@ -17,6 +17,8 @@ import (
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/mailcopy"
+	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -27,6 +29,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -38,6 +41,8 @@ type PromoteOptions struct {
 	Timeout time.Duration // for the other nodes to connect
 	DryRun  bool
 	Verbose bool // report each step and its reason
+
+	Automatic bool // nobody can be asked, and the manager has just been probed
 }
 
 // promotion is a run of Promote.
@@ -48,6 +53,11 @@ type promotion struct {
 	key    string         // the standby's, an age identity
 	backup *unpacked
 	saved  string // the copy of this node's former state
+
+	mail      *mailStart
+	messages  stranded.Keys // the recent ones in the mirror
+	lateMail  int           // messages that were added to it
+	recovered int           // records of this node's own log that prepare has recovered
 
 	held      []func() // releases locks and connections, see unlock
 	stopped   bool     // the daemon is stopped, and must be started again after an error
@@ -74,9 +84,9 @@ func Promote(here *setup.Host, o PromoteOptions) error {
 	}
 	err := run(&p.known.Last, p.next, map[Action]func() error{
 		Probe: p.probe, CheckHost: p.checkHost, Describe: p.describe, StopDaemon: p.stopDaemon, Prepare: p.prepare, Install: p.install,
-		OpenBackup: p.openNewestBackup, Fence: p.fence, CheckQuorum: p.checkQuorum,
+		OpenBackup: p.openNewestBackup, Fence: p.fence, CheckQuorum: p.checkSilent, UpdateMail: p.updateMail,
 		LockMirror: p.lockMirror, CopyMost: p.copyMost, CheckReplica: p.checkReplica, StopManager: p.stopManager, CopyRest: p.copyRest, Release: p.release,
-		Mount: p.takeShares, PromoteReplica: p.takeDatabases, Serve: p.serve, AwaitNodes: p.awaitNodes, Merge: p.merge, Finish: p.finish, Recheck: p.recheck,
+		Mount: p.takeShares, PromoteReplica: p.takeDatabases, Serve: p.serve, TakeInventory: p.takeInventory, AwaitNodes: p.awaitNodes, Merge: p.merge, Finish: p.finish, Recheck: p.recheck,
 	})
 	p.closeHandover()
 	p.unlock()
@@ -154,6 +164,9 @@ func (p *promotion) readStandby() (err error) {
 	}
 	spec.Directory = filepath.Join("/", p.Root, spec.Directory)
 	p.known.Spec, p.known.Seen = *spec, contact.AnsweredAt
+	if copied := mailcopy.SpoolOf(spec.Directory).Complete(); wait.SurelyLater(copied, p.known.Seen, p.Now()) { // that is noted more often
+		p.known.Seen = copied
+	}
 	p.known.Mirror, err = standby.ReadState(spec.Directory)
 	return err
 }
@@ -183,8 +196,11 @@ func (p *promotion) enter(phase Phase) error {
 	return p.Store.SetTakeover(p.Ctx, p.stored)
 }
 
-// probeLimit is how long probe waits for the manager's answer.
-const probeLimit = 5 * time.Second
+// How long to wait for the manager's answer.
+const (
+	probeLimit = 5 * time.Second
+	briefProbe = time.Second // if it has already been found silent
+)
 
 // probe finds out whether the manager answers. It fails if the manager refuses this server.
 func (p *promotion) probe() (err error) {
@@ -194,18 +210,27 @@ func (p *promotion) probe() (err error) {
 			return err
 		}
 	}
+	limit := probeLimit
+	if p.known.Automatic {
+		limit = briefProbe
+	}
+	p.known.Answers, err = p.askManager(limit)
+	return err
+}
+
+// askManager reports whether the manager answers within limit.
+func (p *promotion) askManager(limit time.Duration) (answers bool, err error) {
 	client, err := p.ManagerClient(p.Ctx, nil, p.Now)
 	if err != nil {
-		return nil // an interrupted run replaced the key but not the certificate, after the manager had ended
+		return false, nil // an interrupted run replaced the key but not the certificate, after the manager had ended
 	}
 	defer client.Close()
-	p.known.Answers, err = p.tryManager(func() error {
-		ctx, cancel := context.WithTimeout(p.Ctx, probeLimit)
+	return p.tryManager(func() error {
+		ctx, cancel := context.WithTimeout(p.Ctx, limit)
 		defer cancel()
 		_, err := client.Hello(ctx)
 		return err
 	})
-	return err
 }
 
 // settleLimit is how long promote waits for the switch of a run that was killed. The manager ends a switch
@@ -274,6 +299,9 @@ func (p *promotion) checkHost() (err error) {
 		return preflight.Run(p.Ctx, probes, setup.CheckLimit)
 	}
 	p.PrintWarnings(check(preflight.NameFirewall))
+	for _, lack := range p.known.Mirror.Lacks {
+		p.Warnf("%s: %s; %s", lack.Name, lack.Detail, lack.Hint)
+	}
 	if err := preflight.Err(check(preflight.NameDisk, preflight.NameRoot)); err != nil || !p.known.Answers || p.Sandboxed() {
 		return err
 	}
@@ -342,10 +370,24 @@ func (p *promotion) prepare() error {
 	if err := p.ReadFacts(netip.Addr{}, u.identity.Manager.Addr()); err != nil {
 		return err
 	}
+	epoch, err := lastEpoch(p.Host)
+	if err != nil {
+		return err
+	}
+	former := &stranded.Former{
+		Name: u.identity.Name, Address: u.identity.Address, Epoch: epoch, Fence: p.managerSettings().Standby.Fence,
+		Since: p.known.Mirror.LastFullCopy.Add(-stranded.Margin), Planned: p.known.Answers || p.known.Phase == Released,
+	}
 	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(filepath.Join("/", p.Root, u.config.Standby.Directory), mailserver.Mailboxes)); err != nil {
 		return err
 	}
-	return log.add(p.Ctx, u.store, p.Now())
+	if err := log.add(p.Ctx, u.store, p.Now()); err != nil {
+		return err
+	}
+	if err := p.recoverOwn(log.node); err != nil {
+		return err
+	}
+	return p.noteFormer(former)
 }
 
 // install makes this server the manager.
@@ -362,6 +404,9 @@ func (p *promotion) install() error {
 	p.unlock()
 	p.Notef("this server is now %s; its former state is in %s", p.Description(), p.saved)
 	p.Notef("%s", p.known.describeFiles())
+	if !p.known.Answers && p.known.Phase != Released {
+		p.reportLosses()
+	}
 	return nil
 }
 
@@ -377,4 +422,17 @@ func (p *promotion) dropOwnSettings() error {
 	}
 	p.Notef("the manager had no iwx.toml, so the defaults apply; this server's file is now %s.old", path)
 	return atomicfile.SyncDir(filepath.Dir(path))
+}
+
+// inBackground runs do beside the next actions. Its context ends with p.Ctx but reports no progress, which only
+// one goroutine may do.
+func (p *promotion) inBackground(do func(context.Context) error) (result <-chan error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	stop, done := context.AfterFunc(p.Ctx, cancel), make(chan error, 1)
+	go func() {
+		defer cancel()
+		defer stop()
+		done <- panics.Catch(func() error { return do(ctx) })
+	}()
+	return done
 }

@@ -30,7 +30,7 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	paths.Root = "" // else the check is skipped
 	var stderr strings.Builder
 	p := &promotion{Host: setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr},
-		&local.Server{Paths: paths, Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}}), backup: &unpacked{}}
+		&local.Server{Paths: paths, Store: oldState(t, "SELECT 1"), Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}}), backup: &unpacked{}}
 	p.known.Manager, p.known.Mirror.Replica = p.Identity.Manager, time.Now()
 	if err := p.checkHost(); err != nil {
 		t.Error(err)

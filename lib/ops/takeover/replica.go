@@ -97,9 +97,10 @@ func (p *promotion) promoteReplica() *databases {
 
 // takeDatabases gives the sites their databases. finish reports any problem.
 func (p *promotion) takeDatabases() error {
+	err := p.startMail() // it takes longest
 	p.databases = p.promoteReplica()
 	p.databases.keepLaterDumps()
-	return nil
+	return err
 }
 
 // promoteLateReplica promotes a replica that could not be promoted with this server.

@@ -4,17 +4,20 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
+	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup"
+	"iwx/lib/site/sftp"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
@@ -25,6 +28,7 @@ import (
 const (
 	engineLimit = 20 * time.Second // for the engine; clients wait
 	freeLimit   = 30 * time.Second // for an old manager to give up its addresses
+	routeLimit  = time.Minute      // for one run of standby.address_command
 )
 
 // serve starts the services of the new manager and enables their units.
@@ -41,6 +45,8 @@ func (p *promotion) serve() error {
 		if err := p.beginServing(&balancing); err != nil {
 			return err
 		}
+	} else if err := p.routeAddresses(); err != nil {
+		return err
 	}
 	p.closeHandover()
 	_, err = p.TakeSteps([]setup.Step{p.UnitStep(units...)}) // last, as systemd's reload is slow
@@ -53,19 +59,22 @@ func (p *promotion) serve() error {
 
 // beginServing exports the shares, starts the engine, takes the addresses, and starts the daemon. Clients
 // wait until the addresses are here, so what they need comes first. It ignores errors of units, which serve
-// returns when it enables them, and of exports, which the daemon reports.
+// returns when it enables them, and of profile items, which the daemon reports.
 func (p *promotion) beginServing(balancing *lb.Setup) error {
 	profile, err := desired.Desired(p.Ctx, p.Server)
 	if err != nil {
 		return err
 	}
-	if err := mailserver.StopRelay(p.Ctx); err != nil {
-		return fault.Hint(err, "systemctl stop postfix; then: iwx-cluster-setup promote")
+	if err := p.startMail(); err != nil || p.mail == nil { // the daemon has just started
+		return err
 	}
-	exports, err := p.begin(profile.Document, nfs.KindExport)
-	for _, item := range exports {
-		if err == nil {
-			err = p.Converger().Appliers[nfs.KindExport].Apply(p.Ctx, item)
+	defer p.awaitMail()
+	for _, kind := range []string{nfs.KindExport, sftp.Kind} {
+		items, err := p.begin(profile.Document, kind)
+		for _, item := range items {
+			if err == nil {
+				err = p.Converger().Appliers[kind].Apply(p.Ctx, item)
+			}
 		}
 	}
 	if len(balancing.Policies) > 0 {
@@ -75,9 +84,13 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		}
 	}
 	p.closeHandover()
+	if err := p.routeAddresses(); err != nil {
+		return err
+	}
 	if err := p.takeAddresses(profile.Document); err != nil {
 		return err
 	}
+	p.mail.begin()
 	_ = systemd.Do(p.Ctx, "start", local.DaemonUnit)
 	return nil
 }
@@ -155,4 +168,45 @@ func (p *promotion) takeAddresses(profile converge.Document) error {
 	}
 	p.Notef("%s; iwx-queued will retry", fault.Message(fmt.Errorf("not all addresses could be taken over: %w", takeErr)))
 	return nil
+}
+
+// routeAddresses runs standby.address_command for each address that moves with the manager. It tries each three
+// times, as an API may be busy.
+func (p *promotion) routeAddresses() error {
+	command := p.Config.Standby.AddressCommand
+	if command == "" {
+		return nil
+	}
+	defer p.AnnounceIfSlow("run standby.address_command")()
+	c, err := desired.LoadTraffic(p.Ctx, p.Server, nil)
+	if err != nil {
+		return err
+	}
+	for _, addr := range c.Floating() {
+		tries := 0
+		err := wait.Until(p.Ctx, wait.Every(time.Second), func() (bool, error) {
+			err := failover.Shell(p.Ctx, "standby.address_command", command, routeLimit,
+				"IWX_ADDRESS="+addr.String(), "IWX_TARGET="+p.Identity.Name, "IWX_TARGET_ADDRESS="+p.Identity.Address.String())
+			if tries++; tries < 3 {
+				return err == nil, nil
+			}
+			return true, err
+		})
+		if err != nil {
+			return fault.Hint(fmt.Errorf("cannot move %s to this server: %w", addr, err), "fix the cause, or the command in %s; then: iwx-cluster-setup promote", p.Paths.Config)
+		}
+	}
+	return nil
+}
+
+// enableUnits starts the optional units that the old manager had enabled.
+func (p *promotion) enableUnits() {
+	mirror, _ := standby.ReadState(mirrorDir(p.Server))
+	units := slices.DeleteFunc(optionalUnits(), func(unit string) bool { return !slices.Contains(mirror.Units, unit) })
+	if len(units) == 0 || !p.EnablesUnits() {
+		return
+	}
+	if _, err := p.TakeSteps([]setup.Step{p.UnitStep(units...)}); err != nil {
+		p.Warnf("%s", fault.Message(err))
+	}
 }

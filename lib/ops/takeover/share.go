@@ -1,14 +1,17 @@
 package takeover
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/nfs"
+	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
@@ -30,7 +33,7 @@ func (p *promotion) takeShares() error {
 	var shares []string
 	if config.Storage.Server == "" {
 		shares = config.Storage.Paths()
-		if err := p.unmountShares(); err != nil {
+		if err := p.unmountShares(p.Ctx); err != nil {
 			return err
 		}
 	}
@@ -62,6 +65,9 @@ func (p *promotion) takeShares() error {
 	if p.Sandboxed() || mounts == nil {
 		return nil
 	}
+	if mounted, _ := systemd.IsActive(p.Ctx, mounts...); mounted {
+		return nil
+	}
 	if err := systemd.EnableNow(p.Ctx, mounts...); err != nil {
 		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
@@ -69,20 +75,23 @@ func (p *promotion) takeShares() error {
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.
-func (p *promotion) unmountShares() error {
+func (p *promotion) unmountShares(ctx context.Context) error {
 	journal := p.Store.Profile()
-	saved, err := journal.Load(p.Ctx)
+	saved, err := journal.Load(ctx)
 	if err != nil {
 		return err
 	}
-	mounter := p.Converger().Appliers[nfs.KindMount]
+	mounter, _ := p.Converger().Appliers[nfs.KindMount].(*nfs.Mounter)
+	if mounter != nil && p.IsManager() { // their server is gone, which would take seconds to find out
+		mounter.Health = func(_ context.Context, m nfs.Mount) nfs.Health { return nfs.Health{Path: m.Path, State: nfs.Hung} }
+	}
 	for _, item := range saved.Begun {
 		if item.Kind != nfs.KindMount || mounter == nil {
 			continue
 		}
-		err := mounter.Remove(p.Ctx, item)
+		err := mounter.Remove(ctx, item)
 		if err == nil {
-			err = journal.End(p.Ctx, item)
+			err = journal.End(ctx, item)
 		}
 		if err != nil {
 			return fault.Hint(err, "stop whatever is using it, then: iwx-cluster-setup promote")
@@ -105,6 +114,8 @@ What=` + files + `
 Where=` + share + `
 Type=none
 Options=bind
+# The NFS server keeps the files of former clients open.
+LazyUnmount=yes
 
 [Install]
 WantedBy=local-fs.target
@@ -139,4 +150,22 @@ func (p *promotion) moveMirror(files, share string) error {
 		return err
 	}
 	return os.Rename(files, to)
+}
+
+// CheckMounted fails if the manager s comes from a promotion that was interrupted before it had mounted the mirror.
+func CheckMounted(ctx context.Context, s *local.Server) error {
+	stored, err := s.Store.Takeover(ctx)
+	if err != nil || stored == nil || stored.Node == "" || Phase(stored.Phase) != Installed {
+		return err
+	}
+	shares := ownShares(&s.Config)
+	if revision, _, err := s.Store.MailRevision(ctx); err == nil && revision != "" {
+		shares = append(shares, mailserver.Mailboxes)
+	}
+	for _, share := range shares {
+		if text, _ := atomicfile.ReadText(filepath.Join(nfs.UnitDir, nfs.UnitName(share, "mount"))); !strings.Contains(text, "\nOptions=bind\n") {
+			return fault.Hint(fault.New(fault.Busy, "the promotion of this server has not mounted %s yet", share), "iwx-cluster-setup promote")
+		}
+	}
+	return nil
 }

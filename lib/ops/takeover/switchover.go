@@ -70,7 +70,7 @@ func (p *promotion) copy(what string) (err error) {
 	return err
 }
 
-// copyMost copies the files while the manager still serves them. It fails unless one of two runs ends within
+// copyMost copies the files while the manager still serves them. Without Force, it fails unless one of two runs ends within
 // longCopy: the first may have much to copy, and the second shows how long visitors would wait.
 func (p *promotion) copyMost() error {
 	var took time.Duration
@@ -83,8 +83,12 @@ func (p *promotion) copyMost() error {
 			return nil
 		}
 	}
+	if p.known.Force {
+		p.Warnf("visitors will wait for about %s while the last files are copied", cli.Duration(took.Round(time.Second)))
+		return nil
+	}
 	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
-		"try again at a quieter time: iwx-cluster-setup promote")
+		"try again at a quieter time: iwx-cluster-setup promote\nor accept that downtime: iwx-cluster-setup promote --force")
 }
 
 // stopManager asks the manager to stop serving, and unpacks its last backup.
@@ -129,7 +133,11 @@ func (p *promotion) receiveLastBackup(conn io.ReadWriteCloser, name string) (han
 }
 
 // copyRest copies the last files and database writes of the stopped manager, and unmounts its shares.
-func (p *promotion) copyRest() error {
+func (p *promotion) copyRest() (err error) {
+	if p.backup.config.Storage.Server == "" { // at the same time, since clients wait
+		unmounted := p.inBackground(p.unmountShares)
+		defer func() { err = cmp.Or(err, <-unmounted) }()
+	}
 	if err := p.copy("copy the last files"); err != nil {
 		return err
 	}
@@ -138,10 +146,7 @@ func (p *promotion) copyRest() error {
 			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", fault.HintOf(err))
 		}
 	}
-	if p.backup.config.Storage.Server != "" {
-		return nil
-	}
-	return p.unmountShares()
+	return nil
 }
 
 // release tells the old manager to end its role for good. It records that in the state of the mirror,

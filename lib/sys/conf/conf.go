@@ -71,7 +71,13 @@ type Backup struct {
 type Standby struct {
 	Interval  time.Duration `toml:"interval" default:"5m" min:"1s" max:"24h" doc:"Time between the standby's copies of site files and mailboxes."`
 	Directory string        `toml:"directory" default:"/srv/iwx-mirror" rule:"path" doc:"Where the standby keeps its copy, preferably on a separate file system."`
-	Fence     string        `toml:"fence" default:"" doc:"Shell command that powers the manager off. promote runs it on the standby. If empty, promote asks you instead."`
+	Fence     string        `toml:"fence" default:"" doc:"Shell command that powers the manager off. The standby runs it, with the manager's name in $IWX_TARGET and its address in $IWX_TARGET_ADDRESS. If empty, promote asks you instead."`
+
+	FenceTest      string        `toml:"fence_test" default:"" doc:"Shell command that reaches the fence device of $IWX_TARGET without using it, for example by asking for the power state. Automatic failover requires it; see iwx-failover(7)."`
+	FenceTimeout   time.Duration `toml:"fence_timeout" default:"2m" min:"1s" max:"10m" doc:"Time limit for fence and fence_test."`
+	FailoverDelay  time.Duration `toml:"failover_delay" default:"3m" min:"5s" max:"1h" doc:"How long the manager must be gone before an automatic failover. Keep it longer than a reboot after a crash takes."`
+	FailoverPort   int           `toml:"failover_port" default:"2484" min:"1024" max:"65535" doc:"TCP port on which the standby and the witness listen while automatic failover is armed."`
+	AddressCommand string        `toml:"address_command" default:"" doc:"Shell command that has your provider route $IWX_ADDRESS to the server $IWX_TARGET. A takeover runs it for the quorum IP and each virtual IP. If empty, they are only announced on the local network."`
 }
 
 // LB is the [lb] table.
@@ -131,6 +137,9 @@ type DNS struct {
 	Provider    string `toml:"provider" default:"" rule:"provider" doc:"Name server for the zones: bind, or none to disable DNS management. If empty, BIND is used once the first zone is created, provided that it is installed on the manager."`
 	Nameservers string `toml:"nameservers" default:"" rule:"nameservers" doc:"Space-separated host names for the zones' NS records. If empty, each zone gets one name for the manager and one for each node."`
 	Hostmaster  string `toml:"hostmaster" default:"" rule:"email" doc:"The administrator's email address for SOA records. If empty, hostmaster at the zone's domain is used."`
+
+	Secondaries []string `toml:"secondaries" rule:"address" doc:"Addresses of secondary name servers outside the cluster. They are notified of changes, and may transfer the zones with transfer_key."`
+	TransferKey string   `toml:"transfer_key" default:"" rule:"path" doc:"File with the TSIG key for those servers, as tsig-keygen(8) prints it."`
 }
 
 // Mail is the [mail] table.

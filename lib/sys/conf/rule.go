@@ -33,6 +33,10 @@ func (k Key) check(text string) (wrong string) {
 		if !isServer(text) {
 			return fmt.Sprintf("%q is neither an address nor a host name", text)
 		}
+	case "address":
+		if addr, err := netip.ParseAddr(text); err != nil || addr.Zone() != "" {
+			return fmt.Sprintf("%q is not an IP address", text)
+		}
 	case "endpoint":
 		name, port, err := net.SplitHostPort(text)
 		if number, failed := strconv.ParseUint(port, 10, 16); err != nil || failed != nil || number == 0 || !isServer(name) {

@@ -168,6 +168,9 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 		return err
 	}
 	if by, err := server.Store.Successor(c); err == nil && by != nil && !by.Switching() {
+		if by.HandedOver { // an administrator has asked for it
+			return nil
+		}
 		return reportReplaced(c, server, ways, by)
 	}
 	ctx, cancel := context.WithTimeout(c, journalLimit)

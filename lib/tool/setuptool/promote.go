@@ -10,7 +10,7 @@ import (
 
 type promoteVerb struct {
 	Fenced  bool          `help:"Skip fencing: the manager is known to be powered off."`
-	Force   bool          `help:"Continue even if the file mirror or the database replica is incomplete or outdated."`
+	Force   bool          `help:"Continue even if the file mirror or the database replica is incomplete or outdated, or the last copy would take long."`
 	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
 	DryRun  bool          `help:"Run the checks and show what would be done, without doing it."`
 	Verbose bool          `help:"Print each step and the reason for it."`
@@ -22,5 +22,5 @@ func (v *promoteVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return takeover.Promote(here, takeover.PromoteOptions(*v))
+	return takeover.Promote(here, takeover.PromoteOptions{Fenced: v.Fenced, Force: v.Force, Timeout: v.Timeout, DryRun: v.DryRun, Verbose: v.Verbose})
 }

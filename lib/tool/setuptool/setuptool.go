@@ -44,6 +44,11 @@ func Tool() cli.Tool {
 			"promote": `iwx-cluster-setup promote --dry-run
 				iwx-cluster-setup promote
 				iwx-cluster-setup promote --fenced`,
+			"rejoin": `iwx-cluster-setup rejoin
+				ssh root@manager iwx-node add old --standby | iwx-cluster-setup rejoin -`,
+			"failover arm": `iwx-cluster-setup failover arm
+				iwx-cluster-setup failover arm --witness web2`,
+			"failover pause": `iwx-cluster-setup failover pause --for 4h`,
 			"reset": `iwx-cluster-setup reset
 				iwx-cluster-setup reset --dry-run`,
 		},
@@ -64,6 +69,8 @@ type grammar struct {
 	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
 	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
 	Promote   promoteVerb   `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
+	Rejoin    rejoinVerb    `cmd:"" help:"Make a replaced manager the standby, and merge its mail and files."`
+	Failover  failoverVerbs `cmd:"" help:"Arm, pause or test automatic failover."`
 	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
 }
 

@@ -1,0 +1,110 @@
+package database
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+
+	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+)
+
+// With semi-synchronous replication, the primary confirms a commit once the replica has received it. If the replica
+// does not answer within a second, the primary goes on without it until it has caught up. Both sides are set at run
+// time: in an option file, the replica's setting would make a crashed primary cut its binary log.
+
+// awaitReplicas turns it on at the primary, whose variables are vars.
+func (s *Server) awaitReplicas(ctx context.Context, vars variables) error {
+	if vars["rpl_semi_sync_master_enabled"] != "OFF" {
+		return nil
+	}
+	return s.execLocally(ctx, "SET GLOBAL rpl_semi_sync_master_timeout = 1000, rpl_semi_sync_master_wait_no_slave = OFF", "SET GLOBAL rpl_semi_sync_master_enabled = ON")
+}
+
+// acknowledge turns it on at the replica, whose replicaStatus is status. Stopping the replica then tries to reach
+// the primary, so that gets the shortest time limit.
+func (r *Replica) acknowledge(ctx context.Context, status map[string]string) error {
+	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
+	if err != nil || len(rows) == 1 && rows[0] == "1" {
+		return err
+	}
+	statements := []string{"SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_sync_slave_kill_conn_timeout = 1"}
+	if status["Master_User"] == replicaUser && status["Slave_IO_Running"] != "No" {
+		statements = append(statements, "STOP SLAVE IO_THREAD", "START SLAVE IO_THREAD")
+	}
+	return r.server.execLocally(ctx, statements...)
+}
+
+// Intact fails unless this server is a replica that acknowledges commits, and is only waiting for the primary.
+// It needs no connection to that.
+func (r *Replica) Intact(ctx context.Context) error {
+	status, err := r.server.replicaStatus(ctx)
+	switch {
+	case err != nil:
+		return err
+	case status["Master_User"] != replicaUser:
+		return fault.New(fault.Failed, "%s is not replicating from the manager", r.server)
+	case status["Slave_IO_Running"] == "No" || status["Slave_SQL_Running"] != "Yes":
+		return r.stoppedError(status)
+	}
+	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
+	if err == nil && (len(rows) != 1 || rows[0] != "1") {
+		err = fault.New(fault.Failed, "the replica on %s has been restarted, and is not semi-synchronous until the next run of the mirror", r.server.Name)
+	}
+	return err
+}
+
+// OnManager reports whether the sites use the MariaDB of this manager, at the quorum IP.
+func OnManager(ctx context.Context, here *local.Server) (bool, error) {
+	where, _, err := locate(ctx, here)
+	return where == atQuorum, err
+}
+
+// Retire prepares the MariaDB of a replaced manager for a first copy. It dumps each database into dir, and marks it
+// as incomplete, so that the first copy replaces it. Repeating it is safe.
+func (r *Replica) Retire(ctx context.Context, dir string) error {
+	s := r.server
+	names, _, err := r.classifyDatabases(ctx)
+	if err != nil || names == nil {
+		return err
+	}
+	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for _, name := range names {
+		file, err := os.OpenFile(filepath.Join(dir, filepath.Base(name+".sql")), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+		if err != nil {
+			return err
+		}
+		err = r.dumpAll(ctx, file, name)
+		if file.Close(); err != nil {
+			return fault.Errorf("dump of database %s: %w", name, err)
+		}
+		if err := s.execLocally(ctx, markBusy(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dumpAll writes a database to a file, except views that cannot be read.
+func (r *Replica) dumpAll(ctx context.Context, to *os.File, name string) error {
+	s := r.server
+	objects, err := s.objects(ctx, name)
+	if err != nil {
+		return err
+	}
+	broken, _, err := s.findUnreadable(ctx, name, namesOf(objects, viewKind))
+	if err != nil {
+		return err
+	}
+	var args []string
+	for _, view := range broken {
+		args = append(args, "--ignore-table="+name+"."+view)
+	}
+	if err := s.runDumper(ctx, to, stallLimit, name, append(args, "--", name)...); err != nil {
+		return err
+	}
+	return to.Sync()
+}

@@ -1,0 +1,111 @@
+package desired
+
+import (
+	"crypto/hkdf"
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/converge"
+	"iwx/lib/dns"
+	"iwx/lib/lb"
+	"iwx/lib/site/sftp"
+)
+
+// member returns the node with an id if it is a member and is not leaving, else nil.
+func (c *Cluster) member(id string) *cluster.Registration {
+	i := slices.IndexFunc(c.Members, func(n cluster.Registration) bool { return n.ID == id && n.Membership == cluster.Member })
+	if i < 0 {
+		return nil
+	}
+	return &c.Members[i]
+}
+
+// Fence returns the commands for the manager's power.
+func (c *Cluster) Fence() failover.Fence {
+	s := &c.Config.Standby
+	return failover.Fence{Target: failover.Server{Name: c.Identity.Name, Address: c.ownAddress()}, Off: s.Fence, Test: s.FenceTest, Timeout: s.FenceTimeout}
+}
+
+// ring returns the servers of automatic failover. There are none while it is not armed, or lacks a server.
+func (c *Cluster) ring() (failover.Ring, error) {
+	standby, witness := c.member(c.Standby.Node), c.member(c.Failover.Witness)
+	if standby == nil || witness == nil || standby == witness {
+		return failover.Ring{}, nil
+	}
+	ring := failover.Ring{Servers: []failover.Server{c.Fence().Target, {Name: standby.Name, Address: standby.Address}, {Name: witness.Name, Address: witness.Address}}}
+	var err error // a replaced manager that boots with its old configuration must not be a member
+	ring.Key, err = hkdf.Key(sha256.New, []byte(c.Failover.Secret), nil, fmt.Sprint(ring.Servers, standby.ID), 256)
+	return ring, err
+}
+
+// addFailover adds the items for a server's part in automatic failover. id is a node's, or lb.ManagerID.
+func (c *Cluster) addFailover(profile *items, id string) {
+	role := map[bool]failover.Role{true: failover.Witness}[id == c.Failover.Witness]
+	switch id {
+	case lb.ManagerID:
+		role = failover.Manager
+	case c.Standby.Node:
+		role = failover.Standby
+	}
+	if role == 0 {
+		return
+	}
+	ring, err := c.ring()
+	spec := failover.Spec{Ring: ring, Role: role, Port: uint16(c.Config.Standby.FailoverPort)}
+	if role == failover.Standby {
+		spec.Delay, spec.PausedUntil, spec.Fence, spec.Test = c.Config.Standby.FailoverDelay, c.Failover.PausedUntil, c.Fence(), c.Failover.Test
+	}
+	if err != nil {
+		profile.add(converge.Item{}, err)
+	}
+	if spec.Armed() || spec.Fence.Test != "" {
+		profile.add(converge.Make(failover.Kind, "automatic", spec))
+	}
+	if spec.Armed() {
+		profile.add(converge.Make(failover.KindCorosync, "ring", ring))
+	}
+}
+
+// Floating returns the addresses that move with the manager's role: the quorum IP and the virtual IPs.
+func (c *Cluster) Floating() (list []netip.Addr) {
+	for _, at := range c.Identity.ManagerAddresses() {
+		list = append(list, at.Addr())
+	}
+	for _, v := range c.Balancing.VIPs {
+		if !c.Balancing.External && !slices.Contains(list, v.Addr) {
+			list = append(list, v.Addr)
+		}
+	}
+	return list
+}
+
+// addHostKeys has a manager that has taken over present the SSH host keys that customers know.
+func (c *Cluster) addHostKeys(profile *items) {
+	if c.InheritsKeys && !c.Sandboxed {
+		profile.add(converge.Make(sftp.Kind, "host keys", slices.DeleteFunc(c.Floating(), func(a netip.Addr) bool { return a == c.Identity.Address })))
+	}
+}
+
+// addFormerManagers keeps the names of replaced managers in the zones, since registrars and caches know them.
+func (c *Cluster) addFormerManagers(in *dns.Defaults) {
+	in.Managers.Present = []netip.Addr{c.ownAddress()}
+	if n := c.member(c.Standby.Node); n != nil && n.Address.IsValid() {
+		in.Managers.Present = append(in.Managers.Present, n.Address)
+	}
+	for _, f := range c.FormerManagers {
+		if !f.Address.IsValid() {
+			continue
+		}
+		in.Managers.Former = append(in.Managers.Former, f.Address)
+		if !slices.ContainsFunc(in.Servers, func(s dns.Host) bool { return s.Addrs[0] == f.Address }) {
+			in.Managers.Absent = append(in.Managers.Absent, f.Address)
+		}
+		if f.Listed && !slices.ContainsFunc(in.Servers, func(s dns.Host) bool { return s.Name == f.Name }) {
+			in.Servers = append(in.Servers, dns.Host{Name: f.Name, Addrs: []netip.Addr{c.ownAddress()}})
+		}
+	}
+}

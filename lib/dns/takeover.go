@@ -1,0 +1,78 @@
+package dns
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Managers has the addresses that a takeover affects. Records that name them stay valid without being edited.
+type Managers struct {
+	Present []netip.Addr // the manager's, and then the standby's
+	Former  []netip.Addr
+	Absent  []netip.Addr // those of Former whose servers have not rejoined
+}
+
+// follow adjusts the records of a zone to takeovers, without changing the data that list refers to.
+// The names of name and mail servers point to the manager instead of an absent one. An SPF record that allows
+// any manager to send also allows the present one, and the standby, before caches need to know it.
+func (m *Managers) follow(zone string, list []Set) {
+	if len(m.Present) == 0 {
+		return
+	}
+	servers := map[string]bool{}
+	for _, set := range list {
+		for _, data := range set.Data {
+			if set.Type == "NS" || set.Type == "MX" {
+				servers[data[strings.LastIndexByte(data, ' ')+1:]] = true
+			}
+		}
+	}
+	for i := range list {
+		set := &list[i]
+		isServer := set.Type == addressType(m.Present[0]) && len(m.Absent) > 0 && servers[strings.TrimPrefix(set.Name+".", Apex+".")+zone+"."]
+		if !isServer && set.Type != "TXT" {
+			continue
+		}
+		var changed []string
+		for _, data := range set.Data {
+			if addr, _ := netip.ParseAddr(data); !isServer {
+				data = m.extendSPF(data)
+			} else if slices.Contains(m.Absent, addr) {
+				data = m.Present[0].String()
+			}
+			if !slices.Contains(changed, data) {
+				changed = append(changed, data)
+			}
+		}
+		set.Data = changed
+	}
+}
+
+// extendSPF returns the data of a TXT record with the addresses in m.Present, if it is an SPF record that lists a manager.
+func (m *Managers) extendSPF(data string) string {
+	rest, is := strings.CutPrefix(data, `"v=spf1 `)
+	if !is {
+		return data
+	}
+	terms := strings.Fields(strings.ReplaceAll(strings.TrimSuffix(rest, `"`), `" "`, ""))
+	term := func(addr netip.Addr) string {
+		return map[bool]string{true: "ip4:", false: "ip6:"}[addr.Is4()] + addr.String()
+	}
+	listed := func(addr netip.Addr) bool {
+		return slices.Contains(terms, term(addr)) || slices.Contains(terms, "+"+term(addr))
+	}
+	added := ""
+	for _, addr := range m.Present {
+		if !listed(addr) {
+			added += " " + term(addr)
+		}
+	}
+	if added == "" || !slices.ContainsFunc(slices.Concat(m.Present, m.Former), listed) {
+		return data
+	}
+	if first, _, _ := strings.Cut(rest, `"`); len("v=spf1 "+added+first) > 255 { // the strings are joined, RFC 7208 §3.3
+		return `"v=spf1` + added + ` " "` + rest
+	}
+	return `"v=spf1` + added + " " + rest
+}

@@ -1,0 +1,119 @@
+package mailserver
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"iwx/lib/mail"
+	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/command"
+)
+
+// Part is a program that only the manager's mail server uses.
+type Part int
+
+// The parts.
+const (
+	LMTP     Part = iota
+	Filters       // Sieve
+	Signer        // rspamd
+	Rewriter      // postsrsd
+)
+
+// Has reports whether a part is installed, by the tests that Applier makes.
+func Has(ctx context.Context, root string, part Part) bool {
+	switch part {
+	case Filters:
+		return Sieve(ctx)
+	case Signer:
+		return SignerInstalled()
+	case Rewriter:
+		return PlacesAt(root).hasSRS()
+	}
+	libexec, _ := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
+	_, err := os.Stat(filepath.Join(libexec, "lmtp"))
+	return err == nil
+}
+
+// DropDelivered removes the messages from a replaced manager's queue that all their recipients have in mailboxes,
+// this server's own. Postfix does not sync the removal of a delivered message, so a power cut brings the last ones back.
+func DropDelivered(ctx context.Context, root, mailboxes string) error {
+	p := PlacesAt(root)
+	if _, err := os.Stat(filepath.Join(p.Postfix, "main.cf")); err != nil {
+		return nil
+	}
+	if _, err := exec.LookPath("postqueue"); err != nil {
+		return nil
+	}
+	list, err := Queue(ctx, root)
+	if err != nil {
+		return err
+	}
+	since, pending := map[string]time.Time{}, map[string]map[string]bool{} // by mailbox; pending has queue IDs
+	for _, w := range list {
+		name, domain, _ := strings.Cut(strings.ToLower(w.To), "@")
+		name, _, _ = strings.Cut(name, mail.Separator)
+		home := domain + "/" + name
+		if pending[home] == nil {
+			since[home], pending[home] = w.Since, map[string]bool{} // the oldest is first
+		}
+		pending[home][w.ID] = true
+	}
+	err = maildir.Folders(mailboxes, func(dir string) error {
+		home := maildir.Path(strings.TrimPrefix(dir, mailboxes+"/")).Home()
+		if pending[home] == nil {
+			return nil
+		}
+		return maildir.Since(mailboxes, dir, since[home], func(m maildir.Path) error {
+			header, err := maildir.Header(filepath.Join(mailboxes, string(m)))
+			delete(pending[home], queueID(header))
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	keep, delivered := map[string]bool{}, ""
+	for _, ids := range pending {
+		for id := range ids {
+			keep[id] = true
+		}
+	}
+	for _, w := range list {
+		if !keep[w.ID] {
+			delivered += w.ID + "\n"
+		}
+	}
+	if delivered == "" {
+		return nil
+	}
+	return p.postsuper(ctx, delivered, "-d", "-")
+}
+
+// queueID returns the ID that a delivered message had in the manager's queue. It is in the second Received line;
+// the first is Dovecot's.
+func queueID(header []byte) string {
+	lines := bytes.SplitN(header, []byte("\nReceived: "), 4)
+	if len(lines) < 3 {
+		return ""
+	}
+	words := strings.Fields(string(lines[2]))
+	for i := 1; i < len(words); i++ {
+		if words[i-1] == "id" {
+			return strings.TrimSuffix(words[i], ";")
+		}
+	}
+	return ""
+}
+
+// Retry has Postfix try its deferred mail now, if it has the settings of a cluster.
+func Retry(ctx context.Context, root string) {
+	if p := PlacesAt(root); p.isOurs() {
+		_, _ = command.Output(ctx, "postqueue", "-c", p.Postfix, "-f") // otherwise it does so later
+	}
+}

@@ -1,0 +1,77 @@
+package setup
+
+import (
+	"slices"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/nodestatus"
+	"iwx/lib/sys/wait"
+)
+
+// Forget makes here a server that is not set up, after Reset.
+func (here *Host) Forget() {
+	here.lockFile.Close()
+	here.Identity, here.Begun, here.lockFile = nil, false, nil
+}
+
+// addFailover adds the condition of automatic failover, which is shown even if all is well.
+func (r *inspection) addFailover(d failover.Decision) {
+	c := cli.Condition{Kind: nodestatus.KindFailover, State: string(d.State), Detail: d.Reason, Hint: d.Hint, Severity: cli.Warning}
+	switch d.State {
+	case failover.Ready, failover.Paused:
+		c.Severity, c.Advice = cli.OK, true
+	case failover.Refused:
+		c.Severity = cli.Failed
+	}
+	r.Own = append(r.Own, c)
+}
+
+// reportFailover says on the manager whether an armed failover would work now.
+func (r *inspection) reportFailover(rows []nodestatus.Row) error {
+	f, err := r.Store.Failover(r.ctx)
+	if err != nil || f.Witness == "" {
+		return err
+	}
+	saved, err := r.Store.Standby(r.ctx)
+	if err != nil {
+		return err
+	}
+	find := func(id string) int {
+		return slices.IndexFunc(rows, func(n nodestatus.Row) bool { return n.ID == id && n.Membership == cluster.Member })
+	}
+	d := failover.Decision{State: failover.NotReady}
+	switch i := find(saved.Node); {
+	case i < 0:
+		d.Reason, d.Hint = "the cluster has no standby", "on the replaced manager: iwx-cluster-setup rejoin\nor choose a node: iwx-node edit NAME --standby"
+	case find(f.Witness) < 0 || f.Witness == saved.Node:
+		d.Reason, d.Hint = "the witness has left, or is the standby now", "choose another: iwx-cluster-setup failover arm"
+	case wait.Left(f.PausedUntil, failover.MaxPause, r.ctx.Now()) > 0:
+		d.State, d.Reason = failover.Paused, "until "+f.PausedUntil.UTC().Format(time.RFC3339)
+	case rows[i].QueueState() == cluster.StateUnreachable:
+		d.Reason, d.Hint = "the standby is unreachable", "on "+rows[i].Name+": iwx-cluster-setup status"
+	case rows[i].Status.Failover == nil || rows[i].Status.Failover.Decision.State == "":
+		d.Reason, d.Hint = "the standby has not reported yet", "iwx-node show "+rows[i].Name
+	default:
+		d = rows[i].Status.Failover.Decision
+	}
+	r.addFailover(d)
+	return nil
+}
+
+// reportStandby adds what only the standby can say: the state of automatic failover, and how to replace a silent manager.
+func (r *inspection) reportStandby() {
+	if IsMissing(r.StandbyKey) {
+		return
+	}
+	for i := range r.Own {
+		if c := &r.Own[i]; c.Kind == nodestatus.KindManager && c.State == "does not answer" {
+			c.Hint += "\nif the manager is lost, take over here: iwx-cluster-setup promote"
+		}
+	}
+	if d := failover.ReadSaved(r.Run).Decision; d.State != "" && r.QueueDaemon().Runs() {
+		r.addFailover(d)
+	}
+}

@@ -1,0 +1,144 @@
+package takeover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/alert"
+	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// FailoverUnit runs RunFailover.
+const FailoverUnit = "iwx-failover.service"
+
+// Attempt is an automatic failover that the standby's daemon has decided on. It is stored in host.Paths.Failover
+// until it has succeeded, or the manager answers again.
+type Attempt struct {
+	Manager string           `json:"manager"`
+	Reason  string           `json:"reason"`
+	Failed  failover.Problem `json:"failed,omitzero"`
+}
+
+// ReadAttempt returns the attempt of a server, nil if there is none.
+func ReadAttempt(s *local.Server) (*Attempt, error) {
+	text, err := os.ReadFile(s.Paths.Failover)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	a := &Attempt{}
+	if err == nil {
+		err = json.Unmarshal(text, a)
+	}
+	return a, err
+}
+
+// Write stores the attempt.
+func (a *Attempt) Write(s *local.Server) error {
+	text, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(s.Paths.Failover, text, 0o600)
+}
+
+// CheckFit fails unless the standby s could replace the manager without --force and without losing confirmed database
+// writes. seen is the manager's last answer.
+func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, seen, now time.Time) (err error) {
+	spec.Directory = filepath.Join("/", s.Root, spec.Directory)
+	f := Facts{Spec: spec, Seen: seen, Now: now}
+	if f.Mirror, err = standby.ReadState(spec.Directory); err != nil {
+		return err
+	}
+	show := "on the manager: iwx-node show " + s.Identity.Name
+	if step := judgeMirror(f); step.Action == Refuse {
+		return fault.Hint(fault.New(fault.Failed, "the mirror is incomplete or too old: %s", step.Reason), "%s", show)
+	}
+	if f.Mirror.Databases {
+		if f.Mirror.Replica.IsZero() || standby.IsOld(wait.Between(f.Mirror.Replica, seen, now), f.Mirror.Interval(spec.Interval)) {
+			return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "%s", show)
+		}
+		if err := database.ReplicaOf(s).Intact(ctx); err != nil {
+			return err
+		}
+	}
+	key, _ := standby.Key(s.StandbyKey).Read()
+	shelf := desired.Shelf(s)
+	list, err := shelf.List(now)
+	if err == nil && !slices.ContainsFunc(list, func(b backup.Kept) bool { return backup.Opens(shelf.Path(b.Name), key) }) {
+		err = fault.Hint(fault.New(fault.Failed, "the standby has no backup that its key opens"), "on the manager: iwx-cluster-setup backup")
+	}
+	return err
+}
+
+// transcript also keeps what a promotion says, for the alert.
+type transcript struct {
+	setup.UI
+	lines []string
+}
+
+func (t *transcript) Notef(format string, args ...any) {
+	t.lines = append(t.lines, fmt.Sprintf(format, args...))
+	t.UI.Notef(format, args...)
+}
+
+func (t *transcript) Warnf(format string, args ...any) {
+	t.lines = append(t.lines, "warning: "+fmt.Sprintf(format, args...))
+	t.UI.Warnf(format, args...)
+}
+
+// nodesLimit is how long an automatic failover waits for the other nodes.
+const nodesLimit = time.Minute
+
+// RunFailover carries out the stored Attempt. It alerts the administrators once this server is the manager. If it
+// fails before that, the daemon alerts them.
+func RunFailover(here *setup.Host) error {
+	attempt, err := ReadAttempt(here.Server)
+	if err != nil {
+		return err
+	}
+	if attempt == nil || attempt.Failed.Reason != "" {
+		return fault.Hint(fault.New(fault.Failed, "iwx-queued has not decided on a failover"), "to take over by hand: iwx-cluster-setup promote")
+	}
+	said := &transcript{UI: here.UI}
+	here.UI = said
+	said.Notef("automatic failover from %s: %s", attempt.Manager, attempt.Reason)
+	err = Promote(here, PromoteOptions{Automatic: true, Verbose: true, Timeout: nodesLimit})
+	if here.Ctx.Err() != nil {
+		return err // this server is shutting down, and its daemon resumes or reports the attempt
+	}
+	if here.Identity == nil || !here.IsManager() {
+		attempt.Failed = failover.ProblemOf(err)
+		return errors.Join(err, attempt.Write(here.Server))
+	}
+	verdict, lines := "failover done", slices.DeleteFunc(said.lines, func(line string) bool { return strings.HasPrefix(line, "phase ") })
+	if err != nil {
+		verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: fix the cause, then on "+here.Identity.Name+": iwx-cluster-setup promote")
+	}
+	message := &alert.Message{
+		Subject: fmt.Sprintf("[%s] %s: %s; it has replaced %s as the manager", here.Identity.ClusterName, here.Identity.Name, verdict, attempt.Manager),
+		Server:  here.Identity.Name, Verdict: verdict, Text: strings.Join(lines, "\n") + "\n",
+	}
+	for _, channel := range (*alert.Spec)(&here.Config.Alert).Channels() {
+		if failed := channel.Send(here.Ctx, message); failed != nil {
+			here.Warnf("cannot send the alert: %s", fault.Message(failed))
+		}
+	}
+	return errors.Join(err, atomicfile.Remove(here.Paths.Failover))
+}

@@ -1,0 +1,116 @@
+package takeover
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/mailcopy"
+	"iwx/lib/cluster/standby/stranded"
+	"iwx/lib/converge"
+	"iwx/lib/desired"
+	"iwx/lib/mail/maildir"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/fault"
+)
+
+// updateMail prepares the mirror's mailboxes for a failover. It adds the mail that has arrived since the last copy,
+// makes each folder skip the UIDs that the lost manager may have used, and notes the recent messages for the
+// inventory. If the promotion goes no further, the next run of the mirror undoes it.
+func (p *promotion) updateMail() error {
+	root := standby.Files(p.known.Spec.Directory, mailserver.Mailboxes)
+	dir, err := os.Open(root)
+	if err != nil || !slices.Contains(p.known.Spec.Shares, mailserver.Mailboxes) {
+		dir.Close()
+		return nil // there is no mail
+	}
+	defer dir.Close()
+	defer p.AnnounceIfSlow("update the mailboxes")()
+	p.lateMail, err = mailcopy.SpoolOf(p.known.Spec.Directory).Restore(root, func(m maildir.Path) { p.messages.AddMessage(m, nil) })
+	if err != nil {
+		p.Warnf("some recent mail is missing until the old manager rejoins: %s", fault.Message(err))
+	}
+	err = maildir.Folders(root, func(folder string) error {
+		if err := maildir.SkipUIDs(folder); err != nil {
+			return err
+		}
+		return maildir.Since(root, folder, p.known.Mirror.LastFullCopy.Add(-stranded.Margin), func(m maildir.Path) error {
+			header, err := maildir.Header(filepath.Join(root, string(m)))
+			p.messages.AddMessage(m, header)
+			return err
+		})
+	})
+	if err == nil {
+		err = unix.Syncfs(int(dir.Fd()))
+	}
+	if err != nil {
+		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-cluster-setup promote", root)
+	}
+	return nil
+}
+
+// reportLosses says what a failover may have left on the old manager.
+func (p *promotion) reportLosses() {
+	spool := mailcopy.SpoolOf(p.known.Spec.Directory)
+	switch until := spool.Complete(); {
+	case !slices.Contains(p.known.Spec.Shares, mailserver.Mailboxes):
+	case until.After(p.known.Mirror.LastFullCopy):
+		p.Notef("mail as of %s, with %s from after the last copy; later flags, moves and deletions are lost", stamp(until), cli.Count(p.lateMail, "message", "messages"))
+	default:
+		p.Notef("mail that arrived after the last copy is missing")
+	}
+	if p.known.Mirror.Databases && !p.known.Mirror.Replica.IsZero() {
+		p.Notef("database writes are missing only if the old manager confirmed them while it could not reach this server")
+	}
+	if len(p.known.Spec.Shares) > 0 {
+		p.Notef("later uploads and the old manager's mail queue are missing until it rejoins")
+	}
+}
+
+// mailStart is the background work that gives Postfix and Dovecot the settings of a manager. The daemon would do
+// that only after the rest of the profile.
+type mailStart struct {
+	begin func() // once the addresses are here, which the two may have to bind
+	done  <-chan error
+}
+
+// startMail stops a node's mail servers, and starts the manager's in the background, unless that has been done.
+func (p *promotion) startMail() error {
+	if p.mail != nil || !p.EnablesUnits() || p.QueueDaemon().Runs() {
+		return nil
+	}
+	profile, err := desired.Desired(p.Ctx, p.Server)
+	if err != nil {
+		return err
+	}
+	if err := mailserver.StopRelay(p.Ctx); err != nil {
+		return fault.Hint(err, "systemctl stop postfix dovecot; then: iwx-cluster-setup promote")
+	}
+	addresses, begin := context.WithCancel(p.Ctx)
+	if !slices.ContainsFunc(profile.Items, func(item converge.Item) bool {
+		var spec mailserver.Spec
+		return item.Kind == mailserver.Kind && item.Decode(&spec) == nil && spec.Listen != nil
+	}) {
+		begin()
+	}
+	p.mail = &mailStart{begin, p.inBackground(func(ctx context.Context) error {
+		<-addresses.Done()
+		defer mailserver.Retry(ctx, p.Root) // what came before Dovecot had started
+		return desired.ServeMail(ctx, p.Server, p.Now)
+	})}
+	return nil
+}
+
+// awaitMail waits for startMail. An error is only a warning, since the daemon tries again.
+func (p *promotion) awaitMail() {
+	p.mail.begin()
+	if err := <-p.mail.done; err != nil {
+		p.Warnf("mail is not being served yet: %s", fault.Message(err))
+	}
+}

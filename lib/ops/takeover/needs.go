@@ -1,0 +1,263 @@
+package takeover
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/desired"
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
+	"iwx/lib/site/account"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// The manager and the standby make the same checks, both with the manager's settings. What passes on the manager and
+// fails on the standby is missing there. What every node needs, such as the web server and BIND, is in the nodes' own
+// conditions.
+
+// UsesShare is the name under which the standby asks for Uses. No share has it: their names are paths.
+const UsesShare = "uses"
+
+// Uses describes what the manager works with.
+type Uses struct {
+	Settings string   `json:"settings"` // its iwx.toml
+	Needs    []string `json:"needs"`    // by name
+	Units    []string `json:"units"`    // optional ones that are enabled
+	Redis    string   `json:"redis"`    // the login in php.redis_login
+}
+
+// need is something that the manager's work may depend on.
+type need struct {
+	name    string
+	without string                                          // what does not work then
+	check   func(ctx context.Context) (ok bool, fix string) // on this server
+	remote  bool                                            // it makes a connection, so the manager skips the check
+}
+
+// survey makes the checks on one server. Config is the manager's.
+type survey struct {
+	*local.Server
+	cluster *desired.Cluster // nil on the standby, which gets the names of the needs instead
+	redis   string
+}
+
+// needs returns what the manager may use, given its settings and its cluster.
+func (s *survey) needs() (list []need) {
+	const install = "iwx-cluster-setup install "
+	config := &s.Config
+	uses := func(used func(*desired.Cluster) bool) bool { return s.cluster == nil || used(s.cluster) }
+	program := func(name, packages, without string) {
+		list = append(list, need{name: name, without: without, check: func(context.Context) (bool, string) {
+			_, err := exec.LookPath(name)
+			return err == nil, install + packages
+		}})
+	}
+	fromPreflight := func(name, without string) {
+		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) { return s.preflight(ctx, name) }})
+	}
+	if ownShares(config) != nil {
+		fromPreflight(preflight.NameNFSServer, "the nodes would have no site files")
+	}
+	if uses(func(c *desired.Cluster) bool { return len(c.Balancing.VIPs) > 0 && !c.Balancing.External }) {
+		program("nft", "nftables", "SFTP customers would get a host key warning")
+		if uses(func(c *desired.Cluster) bool { return c.Balancing.Engine == "haproxy" }) {
+			program("haproxy", "haproxy", "no service would be balanced")
+		}
+	}
+	if uses(func(c *desired.Cluster) bool { return c.Mail.Revision != "" }) {
+		for _, part := range []struct {
+			name         string
+			part         mailserver.Part
+			fix, without string
+		}{
+			{"lmtp", mailserver.LMTP, install + "dovecot", "no mail would be delivered"},
+			{"sieve", mailserver.Filters, install + "dovecot", "mail filters and vacation replies would stop"},
+			{"rspamd", mailserver.Signer, install + "rspamd", "mail would be neither signed nor checked for spam"},
+			{"postsrsd", mailserver.Rewriter, install + "postsrsd", "forwarded mail would fail SPF checks"},
+		} {
+			list = append(list, need{name: part.name, without: part.without, check: func(ctx context.Context) (bool, string) {
+				return mailserver.Has(ctx, s.Root, part.part), part.fix
+			}})
+		}
+	}
+	if config.Database.Server != "" {
+		program("mariadb", "mariadb-client", "databases could be neither created nor dumped")
+	}
+	if config.Backup.Repository != "" {
+		program("restic", "restic", "snapshots would stop")
+		list = append(list, need{name: "repository", without: "snapshots would fail: " + snapshot.Redact(config.Backup.Repository) + " cannot be reached from there", check: s.repository, remote: true})
+	}
+	if at, err := netip.ParseAddrPort(config.PHP.SessionServer); err == nil && at.Addr() == s.Identity.Manager.Addr() && (config.PHP.Sessions == "redis" || config.PHP.Sessions == "memcached") {
+		list = append(list, need{name: config.PHP.Sessions, without: "PHP sessions would fail", check: s.sessions, remote: true})
+	}
+	if homes := config.Homes(); homes != "" && ownShares(config) != nil {
+		list = append(list, need{name: "quotas", without: "disk quotas would not be enforced", check: s.quotas})
+	}
+	return append(list, s.files()...)
+}
+
+// files returns a need for each file that the settings name and backups do not contain, and for each command's program.
+func (s *survey) files() (list []need) {
+	here, paths := &setup.Host{Server: s.Server}, s.Config.Paths()
+	for _, key := range slices.Sorted(maps.Keys(paths)) {
+		path := filepath.Join("/", s.Root, paths[key])
+		if key == "metrics.textfile" {
+			path = filepath.Dir(path)
+		}
+		if key == "standby.directory" || strings.HasPrefix(key, "storage.") || slices.ContainsFunc(setup.PasswordFiles(), func(name string) bool { return here.PathOf(name) == path }) {
+			continue
+		}
+		list = append(list, need{name: key, without: path + " is missing", check: func(context.Context) (bool, string) {
+			return !setup.IsMissing(path), fmt.Sprintf("scp -rp %s:%s %s/", s.Identity.Manager.Addr(), path, filepath.Dir(path))
+		}})
+	}
+	for _, setting := range [][2]string{{"alert.command", s.Config.Alert.Command}, {"standby.address_command", s.Config.Standby.AddressCommand}} {
+		if words := strings.Fields(setting[1]); len(words) > 0 {
+			list = append(list, need{name: setting[0], without: words[0] + " is not installed", check: func(context.Context) (bool, string) {
+				_, err := exec.LookPath(words[0])
+				return err == nil, "install " + words[0] + " as on the manager"
+			}})
+		}
+	}
+	return list
+}
+
+// preflight runs one of the manager's preflight checks.
+func (s *survey) preflight(ctx context.Context, name string) (ok bool, fix string) {
+	here := &setup.Host{Server: s.Server, Ctx: ctx}
+	here.Facts, _ = host.Read(s.Root)
+	probes := slices.DeleteFunc(here.PreflightHost(preflight.Manager).Probes(), func(p preflight.Probe) bool { return p.Name != name })
+	for _, check := range preflight.Run(ctx, probes, setup.CheckLimit) {
+		if check.Remedy != "" {
+			return false, check.Remedy
+		}
+	}
+	return true, ""
+}
+
+// repository checks the access that is not in backup.environment: a local disk, an SSH key, or rclone's settings.
+func (s *survey) repository(ctx context.Context) (ok bool, fix string) {
+	location := s.Config.Backup.Repository
+	switch kind, place, _ := strings.Cut(location, ":"); {
+	case filepath.IsAbs(location), kind == "local":
+		dir := filepath.Join("/", s.Root, strings.TrimPrefix(location, "local:"))
+		return !setup.IsMissing(filepath.Join(dir, "config")), "mount the manager's repository at " + dir + ", or use one that both servers can reach"
+	case kind == "sftp":
+		login, _, _ := strings.Cut(place, ":")
+		args := []string{"--", login}
+		if authority, is := strings.CutPrefix(place, "//"); is {
+			authority, _, _ = strings.Cut(authority, "/")
+			args, login = []string{"--", "sftp://" + authority}, "ssh://"+authority
+		}
+		_, err := command.Output(ctx, "sftp", append([]string{"-b", os.DevNull, "-o", "ConnectTimeout=10"}, args...)...)
+		return err == nil, "ssh-keygen; ssh-copy-id " + login
+	case kind == "rclone":
+		_, err := command.Output(ctx, "rclone", "lsf", "--max-depth", "1", "--", place)
+		return err == nil, "install rclone, and copy its configuration from the manager"
+	}
+	return true, ""
+}
+
+// sessions checks that the session server listens on more than loopback, and that Redis accepts the manager's login.
+func (s *survey) sessions(ctx context.Context) (ok bool, fix string) {
+	name := s.Config.PHP.Sessions
+	fix = "install " + name + " with the manager's configuration, listening on all addresses; see SESSIONS in iwx-php(7)"
+	own := s.Identity.Address
+	if !own.IsValid() { // the source of its connections to the manager
+		if conn, err := net.Dial("udp", s.Identity.Manager.String()); err == nil {
+			own = conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+			conn.Close()
+		}
+	}
+	at := netip.AddrPortFrom(own, netip.MustParseAddrPort(s.Config.PHP.SessionServer).Port())
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
+	if err != nil {
+		return false, fix
+	}
+	defer conn.Close()
+	login := strings.Fields(s.redis)
+	if name != "redis" || len(login) != 2 {
+		return true, ""
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	fmt.Fprintf(conn, "*3\r\n$4\r\nAUTH\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n", len(login[0]), login[0], len(login[1]), login[1])
+	answer, _ := bufio.NewReader(conn).ReadString('\n')
+	return strings.HasPrefix(answer, "+OK"), fix
+}
+
+// quotas checks the file system that has the sites' homes on this server.
+func (s *survey) quotas(context.Context) (ok bool, fix string) {
+	dir := filepath.Join("/", s.Root, s.Config.Homes())
+	if s.cluster == nil {
+		dir = standby.Files(mirrorDir(s.Server), s.Config.Homes())
+	}
+	return account.CheckQuotas(dir) == nil, "enable user quotas on the file system of " + s.Config.Standby.Directory + "; see QUOTAS in iwx-site-files(7)"
+}
+
+// optionalUnits returns the units that an administrator may enable on the manager.
+func optionalUnits() []string { return []string{"iwx-metrics.service", "iwx-mail-password.service"} }
+
+// FindUses returns what the manager s of the cluster c works with.
+func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses, err error) {
+	if u.Settings, err = atomicfile.ReadText(s.Paths.Config); err != nil {
+		return u, err
+	}
+	if file := s.Config.PHP.RedisLogin; file != "" {
+		u.Redis, _ = atomicfile.ReadText(filepath.Join("/", s.Root, file))
+	}
+	for _, n := range (&survey{Server: s, cluster: c}).needs() {
+		ok := n.remote
+		if !ok {
+			ok, _ = n.check(ctx)
+		}
+		if ok {
+			u.Needs = append(u.Needs, n.name)
+		}
+	}
+	for _, unit := range optionalUnits() {
+		if links, _ := filepath.Glob(filepath.Join("/", s.Root, "etc/systemd/system/*.wants", unit)); links != nil {
+			u.Units = append(u.Units, unit)
+		}
+	}
+	return u, ctx.Err()
+}
+
+// checkLimit limits one check on the standby.
+const checkLimit = 20 * time.Second
+
+// FindLacks returns what the standby s lacks of u.
+func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []standby.Lack, err error) {
+	server := *s
+	if server.Config, err = conf.Parse("the manager's iwx.toml", []byte(u.Settings)); err != nil {
+		return []standby.Lack{{Name: "settings", Detail: "it cannot read " + strings.Join(strings.Fields(fault.Message(err)), " "), Hint: "install the manager's version of iwx"}}, nil
+	}
+	for _, n := range (&survey{Server: &server, redis: u.Redis}).needs() {
+		if !slices.Contains(u.Needs, n.name) {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, checkLimit)
+		if ok, fix := n.check(limited); !ok {
+			list = append(list, standby.Lack{Name: n.name, Detail: "after a takeover, " + n.without, Hint: fix})
+		}
+		cancel()
+	}
+	return list, ctx.Err()
+}

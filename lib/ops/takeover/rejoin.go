@@ -1,0 +1,333 @@
+package takeover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/api"
+	"iwx/lib/cluster/join"
+	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/stranded"
+	"iwx/lib/database"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/setup"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// RejoinOptions are the choices for Rejoin.
+type RejoinOptions struct {
+	Token  *join.Token // nil: the one that the promotion has made
+	Ignore []string    // preflight checks that may fail
+	DryRun bool
+}
+
+// rejoinPlan is what Rejoin needs of the manager's state after it has removed that. It is stored in standby.RejoinFile.
+type rejoinPlan struct {
+	Name      string     `json:"name"`
+	Address   netip.Addr `json:"address,omitzero"` // with --root
+	Token     string     `json:"token"`
+	Shares    []string   `json:"shares"`   // and the mailboxes
+	InPlace   []string   `json:"in_place"` // those that are mounted from the mirror, since this server was promoted
+	Databases bool       `json:"databases"`
+	Aside     string     `json:"aside"` // the directory for what is in the way
+}
+
+// rejoining is a run of Rejoin.
+type rejoining struct {
+	*setup.Host
+	RejoinOptions
+	plan rejoinPlan
+}
+
+// Rejoin makes a replaced manager the standby of its successor, and merges the mail and files that only it has. It
+// deletes no customer data. After an error or a kill, calling it again continues.
+func Rejoin(here *setup.Host, o RejoinOptions) error {
+	if err := preflight.CheckNames(o.Ignore); err != nil {
+		return err
+	}
+	r := &rejoining{Host: here, RejoinOptions: o}
+	file := standby.RejoinFile(mirrorDir(here.Server))
+	text, err := os.ReadFile(file)
+	switch {
+	case here.Identity != nil && here.IsManager() && errors.Is(err, fs.ErrNotExist):
+		err = r.makePlan()
+	case here.Identity != nil && errors.Is(err, fs.ErrNotExist):
+		here.Notef("already %s; there is nothing to merge", here.Description())
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		err = fault.Hint(fault.New(fault.Failed, "this server is not a replaced manager"), "to join as a new node: iwx-cluster-setup node")
+	case err == nil:
+		if err = json.Unmarshal(text, &r.plan); err == nil && here.Identity != nil && here.IsManager() {
+			_, err = r.successor(time.Second) // it may have been restored since
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if o.DryRun {
+		return here.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n", r.plan.Name, filepath.Dir(r.plan.Aside))
+	}
+	if err := here.Lock(); err != nil {
+		return err
+	}
+	text, _ = json.Marshal(r.plan)
+	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, text, 0o600)); err != nil {
+		return err
+	}
+	for _, step := range []func() error{r.resign, r.join, r.merge} {
+		if err := step(); err != nil {
+			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-cluster-setup rejoin", fault.HintOf(err))
+		}
+	}
+	if err := atomicfile.Remove(file); err != nil {
+		return err
+	}
+	here.Notef("what the first copy replaces or deletes here is kept in %s", filepath.Dir(r.plan.Aside))
+	here.Notef("next, on the manager: iwx-node show %s", here.Identity.Name)
+	return nil
+}
+
+// successorLimit is how long Rejoin waits for the daemon of a server that has just booted to find its successor.
+const successorLimit = 30 * time.Second
+
+// successor returns the manager that has replaced this one. It fails if none is known within patience.
+func (r *rejoining) successor(patience time.Duration) (successor *cluster.Successor, err error) {
+	_, err = r.Wait(r.Ctx, patience, func() (done bool, err error) {
+		successor, err = r.Store.Successor(r.Ctx)
+		_, holds := r.Facts.Find(r.Identity.Manager.Addr())
+		return successor != nil || holds, err
+	})
+	if err == nil && (successor == nil || successor.Switching()) {
+		err = fault.Hint(fault.New(fault.Failed, "this server is %s, and has not been replaced", r.Description()),
+			"to hand over, on the standby: iwx-cluster-setup promote\nif that has been done, this server's iwx-queued finds out within seconds: iwx-cluster-setup status")
+	}
+	return successor, err
+}
+
+// makePlan checks that this manager has been replaced and can rejoin, and changes nothing.
+func (r *rejoining) makePlan() error {
+	patience := successorLimit
+	if r.Sandboxed() {
+		patience = 3 * time.Second
+	}
+	successor, err := r.successor(patience)
+	if err != nil {
+		return err
+	}
+	token, err := rejoinToken(r.Server, r.Identity.Name, successor.OwnEpoch)
+	if err != nil {
+		return err
+	}
+	if r.Token != nil && r.Token.Pin != token.Pin {
+		return fault.New(fault.Failed, "the token is for another cluster, at %s", r.Token.Manager)
+	}
+	if r.Token != nil {
+		token = *r.Token
+	}
+	if err := r.reachSuccessor(&token, patience); err != nil {
+		return err
+	}
+	dir := mirrorDir(r.Server)
+	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
+		Aside: filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
+	for _, share := range r.plan.Shares {
+		path, files := filepath.Join("/", r.Root, share), standby.Files(dir, share)
+		live, _ := os.Stat(path)
+		mirror, _ := os.Stat(files)
+		var info unix.Statx_t
+		if os.SameFile(live, mirror) {
+			r.plan.InPlace = append(r.plan.InPlace, share)
+		} else if unix.Statx(unix.AT_FDCWD, path, 0, 0, &info) == nil && info.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+			return fault.Hint(fault.New(fault.Failed, "%s is a file system of its own, and a standby needs it at %s", path, files),
+				"change its mount point in /etc/fstab, then: umount %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", path, files)
+		}
+	}
+	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)
+	return err
+}
+
+// reachSuccessor fails unless a manager of this cluster answers within patience.
+func (r *rejoining) reachSuccessor(token *join.Token, patience time.Duration) (err error) {
+	defer r.AnnounceIfSlow("contact the new manager")()
+	took := wait.Stopwatch()
+	_ = wait.Until(r.Ctx, wait.Every(time.Second), func() (bool, error) {
+		ca, _, failed := api.FetchCA(r.Ctx, token.Manager, r.Address, r.Now)
+		if err = failed; err == nil {
+			err = pki.CheckPin(ca, token.Pin)
+		}
+		return err == nil || took() > patience, nil
+	})
+	if err != nil {
+		return fault.Hint(fmt.Errorf("nothing was changed, because the new manager cannot be reached: %w", err), "on the new manager: iwx-cluster-setup status")
+	}
+	return nil
+}
+
+// quiet drops the messages of reset, which describe files as left behind.
+type quiet struct{ setup.UI }
+
+func (quiet) Printf(string, ...any) error { return nil }
+func (quiet) Notef(string, ...any)        {}
+func (quiet) Warnf(string, ...any)        {}
+
+// resign saves the databases, and undoes the manager's setup.
+func (r *rejoining) resign() error {
+	if r.Identity == nil || !r.IsManager() {
+		return nil
+	}
+	if dir := filepath.Join(r.plan.Aside, "databases"); r.plan.Databases {
+		done := r.AnnounceIfSlow("dump this server's databases")
+		err := database.ReplicaOf(r.Server).Retire(r.Ctx, dir)
+		if done(); err != nil {
+			return err
+		}
+		r.Notef("this server's databases are saved in %s, and will be replaced by a replica", dir)
+	}
+	for _, share := range r.plan.InPlace { // the NFS server keeps it busy, and the units of earlier versions give up then
+		_ = unix.Unmount(filepath.Join("/", r.Root, share), unix.MNT_DETACH)
+	}
+	ui := r.UI
+	r.UI = quiet{ui}
+	err := r.Reset(setup.ResetOptions{Yes: true, Force: true})
+	if r.UI = ui; err != nil {
+		return fault.Hint(err, "fix the cause")
+	}
+	r.Forget()
+	return nil
+}
+
+// join moves this server's files into the mirror's directory, where the mounts of a node do not hide them, and joins.
+// The node's Postfix then passes the queue on to the manager.
+func (r *rejoining) join() error {
+	if r.Identity != nil {
+		_, err := r.TakeSteps(r.MemberSteps())
+		return err
+	}
+	dir := mirrorDir(r.Server)
+	if err := standby.Forget(dir); err != nil {
+		return err
+	}
+	for _, share := range r.plan.Shares {
+		if err := r.moveShare(share); err != nil {
+			return fmt.Errorf("move %s to %s: %w", share, dir, err)
+		}
+	}
+	if err := mailserver.DropDelivered(r.Ctx, r.Root, standby.Files(dir, mailserver.Mailboxes)); err != nil {
+		r.Warnf("the last messages in the mail queue may be delivered twice: %s", fault.Message(err))
+	}
+	token, err := join.ParseToken(r.plan.Token)
+	if r.Token != nil {
+		token, err = *r.Token, nil
+	}
+	if err == nil {
+		err = r.ReadFacts(r.plan.Address, netip.Addr{})
+	}
+	if err == nil {
+		err = r.RequireChecks(r.PreflightHost(preflight.Node), r.Ignore)
+	}
+	if err != nil {
+		return err
+	}
+	answer, err := r.Join(&token, r.Ignore)
+	if cluster.ReasonOf(err) == cluster.RefusedToken {
+		return fault.Hint(fault.New(fault.Failed, "%s", fault.Message(err)), "on the manager: iwx-node add %s --standby | ssh root@%[1]s iwx-cluster-setup rejoin -", r.plan.Name)
+	}
+	if err != nil {
+		return err
+	}
+	r.PrintWarnings(answer.Checks)
+	r.Notef("this server is now %s", r.Description())
+	r.PrintStart()
+	return nil
+}
+
+// moveShare makes a share the mirror's copy of it, and moves aside what is in the way.
+func (r *rejoining) moveShare(share string) error {
+	path, files, aside := filepath.Join("/", r.Root, share), standby.Files(mirrorDir(r.Server), share), filepath.Join(r.plan.Aside, share)
+	if entries, _ := os.ReadDir(path); len(entries) == 0 {
+		return nil
+	}
+	defer r.AnnounceIfSlow("move " + share)()
+	if slices.Contains(r.plan.InPlace, share) { // the mount has hidden these files
+		return move(r.Ctx, path, aside)
+	}
+	cleared := filepath.Join(r.plan.Aside, ".cleared", share) // from then on, files has a part of the share
+	if setup.IsMissing(cleared) {
+		if entries, _ := os.ReadDir(files); len(entries) > 0 {
+			if err := move(r.Ctx, files, aside); err != nil {
+				return err
+			}
+		}
+		if err := atomicfile.MkdirAll(cleared, 0o700); err != nil {
+			return err
+		}
+	}
+	return move(r.Ctx, path, files)
+}
+
+// move moves a directory, also to another file system. Repeating it continues.
+func move(ctx context.Context, from, to string) error {
+	if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+		return err
+	}
+	if unix.Rename(from, to) == nil {
+		return errors.Join(atomicfile.SyncDir(filepath.Dir(from)), atomicfile.SyncDir(filepath.Dir(to)))
+	}
+	if _, err := command.Output(ctx, "rsync", "-aHAXS", "--numeric-ids", from+"/", to+"/"); err != nil {
+		return err
+	}
+	unix.Sync()
+	entries, err := os.ReadDir(from)
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(from, e.Name())))
+	}
+	return err
+}
+
+// merge sends the manager what only this server has, and prints the conflicts.
+func (r *rejoining) merge() error {
+	defer r.AnnounceIfSlow("merge the mail and files that only this server has")()
+	client, err := r.ManagerClient(r.Ctx, nil, r.Now)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	conn, err := client.Mirror(r.Ctx, "", stranded.Share, false)
+	if cluster.ReasonOf(err) == cluster.RefusedMalformed {
+		r.Warnf("no mail or files were merged: %s", fault.Message(err))
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	result, err := stranded.Send(r.Ctx, conn, standby.Files(mirrorDir(r.Server), "/"))
+	if result == nil {
+		return err
+	}
+	for _, line := range result.Conflicts {
+		r.Printf("%s\n", line)
+	}
+	r.Notef("merged %s and %s", cli.Count(result.Messages, "message", "messages"), cli.Count(result.Files, "file", "files"))
+	if count := len(result.Conflicts) + result.More; count > 0 {
+		r.Warnf("%s; the manager lists them in %s", cli.Count(count, "conflict", "conflicts"), result.Log)
+	}
+	return err
+}

@@ -1,0 +1,307 @@
+package queued
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/standby"
+	"iwx/lib/local/teardown"
+	"iwx/lib/ops/takeover"
+	"iwx/lib/site/job"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
+)
+
+// Times of automatic failover.
+const (
+	probeEvery  = time.Second
+	decideEvery = 500 * time.Millisecond // while the manager is silent
+	checkOften  = 2 * time.Second        // the profile; and readiness while a failover would not work
+	checkSeldom = 15 * time.Second       // readiness while it would
+	testEvery   = time.Hour
+	testAgain   = time.Minute // after a failed test of the fence
+)
+
+// sentry is a node's part in automatic failover. Every node reports whether it could run corosync. The witness
+// and the standby watch the manager, and the standby decides.
+type sentry struct {
+	*nodeDaemon
+	observer atomic.Pointer[failover.Observer] // nil unless this node is in the ring
+
+	mu     sync.Mutex
+	report failover.Report
+}
+
+func (n *nodeDaemon) newSentry() *sentry {
+	s := &sentry{nodeDaemon: n}
+	s.report.Corosync = failover.ProblemOf(failover.Corosync{Root: n.Root}.Usable())
+	return s
+}
+
+// current returns a copy of the report.
+func (s *sentry) current() *failover.Report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	report := s.report
+	return &report
+}
+
+// update changes the report, and has it sent if it differs.
+func (s *sentry) update(change func(*failover.Report)) {
+	s.mu.Lock()
+	before := s.report
+	change(&s.report)
+	changed := s.report != before
+	s.mu.Unlock()
+	if changed {
+		s.replayer.WakeReporter()
+	}
+}
+
+func (s *sentry) spec() failover.Spec { return failover.Of(s.keeper.Desired()) }
+
+// view returns what this node has seen of the manager. Outside the ring, that is the zero Testimony.
+func (s *sentry) view() failover.Testimony {
+	if o := s.observer.Load(); o != nil {
+		return o.Testify(failover.Ask)
+	}
+	return failover.Testimony{}
+}
+
+// run follows the profile until ctx ends, and watches the manager while this node is in a ring.
+func (s *sentry) run(ctx context.Context) error {
+	ring, stop := "", func() {}
+	defer func() { stop() }()
+	for {
+		spec := s.spec()
+		if now := spec.RingID(); now != ring {
+			stop()
+			s.observer.Store(nil)
+			if ring, stop = now, func() {}; spec.Armed() {
+				stop = s.watch(ctx, spec)
+			}
+		}
+		corosync := failover.ProblemOf(failover.Corosync{Root: s.Root}.Usable())
+		deciding := spec.Armed() && spec.Role == failover.Standby
+		if !deciding && s.current().Decision.State != "" {
+			_ = failover.Saved{}.Write(s.Run)
+		}
+		s.update(func(r *failover.Report) {
+			if r.Corosync = corosync; !deciding {
+				r.Decision, r.Witness, r.PausedUntil = failover.Decision{}, "", spec.PausedUntil
+			}
+		})
+		if wait.Sleep(ctx, checkOften) != nil {
+			return nil
+		}
+	}
+}
+
+// watch starts the work of the witness or the standby in one ring. stop ends it.
+func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	observer := &failover.Observer{Clock: job.Clock}
+	s.observer.Store(observer)
+	var running sync.WaitGroup
+	repeat := func(what string, pause time.Duration, do func(context.Context) error) {
+		running.Go(func() {
+			_ = panics.Catch(func() error { return s.repeat(ctx, what, func(error) time.Duration { return pause }, do) })
+		})
+	}
+	repeat("cannot probe the manager", probeEvery, func(ctx context.Context) error {
+		id, err := s.Store.Identity(ctx) // the quorum IP may move
+		answers := err != nil || failover.Answers(ctx, id.Manager)
+		if ctx.Err() == nil {
+			observer.Note(answers)
+		}
+		return err
+	})
+	repeat("cannot listen on standby.failover_port", checkSeldom, func(ctx context.Context) error {
+		l, err := net.Listen("tcp", spec.At(spec.Role).String())
+		if err == nil {
+			observer.Serve(ctx, l, spec.Ring)
+		}
+		return err
+	})
+	if spec.Role == failover.Standby {
+		d := &decider{sentry: s, saved: failover.ReadSaved(s.Run)}
+		if d.saved.Ring != spec.RingID() {
+			d.saved = failover.Saved{Ring: spec.RingID()}
+		}
+		repeat("cannot decide on a failover", decideEvery, d.decide)
+	}
+	return func() { cancel(); running.Wait() }
+}
+
+// testFence tests the fence while this node is the standby: when it changes, on request, and at intervals.
+func (s *sentry) testFence(ctx context.Context) error {
+	due := time.Duration(0)
+	for wait.Sleep(ctx, checkOften) == nil {
+		spec := s.spec()
+		silent := s.observer.Load() != nil && !s.view().Answers // its power may be what is lost; the fence decides then
+		if spec.Fence.Test == "" || silent || spec.TestID() == s.current().Tested && job.Clock() < due {
+			continue
+		}
+		err := s.tryLogged(ctx, "the fence would not work", spec.Fence.Try)
+		if due = job.Clock() + testEvery; err != nil {
+			due = job.Clock() + testAgain
+		}
+		if ctx.Err() == nil {
+			s.update(func(r *failover.Report) { r.Tested, r.Fence = spec.TestID(), failover.ProblemOf(err) })
+		}
+	}
+	return nil
+}
+
+// decider collects the standby's facts, and acts on failover.Decide.
+type decider struct {
+	*sentry
+	saved failover.Saved
+	facts failover.Facts // of the last decision
+}
+
+// decide makes one decision, unless the last one is recent enough.
+func (d *decider) decide(ctx context.Context) error {
+	spec, view, now := d.spec(), d.view(), d.ctx.Now()
+	if spec.RingID() != d.saved.Ring || !d.observer.Load().Probed() {
+		return nil
+	}
+	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away}
+	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Run), failover.MaxPause, now) > 0
+	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
+	if f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
+		if f.Answers {
+			d.saved.Memory.Heard = job.Clock() - view.Silence
+		}
+		return nil
+	}
+	f.Members = failover.AskCorosync(ctx)
+	f.Witness, _ = spec.Call(ctx, failover.Witness, failover.Ask)
+	f.Now = job.Clock()
+	memory, decision := failover.Decide(d.saved.Memory, f)
+	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
+		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, now.Add(memory.Heard-f.Now)))
+		memory, decision = failover.Decide(d.saved.Memory, f)
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	decision = d.act(ctx, &spec, decision, f.Answers)
+	if decision != d.saved.Decision {
+		d.log.Info("automatic failover: "+string(decision.State), "reason", decision.Reason)
+	}
+	d.facts, d.saved.Memory, d.saved.Decision = f, memory, decision
+	d.update(func(r *failover.Report) {
+		r.Decision, r.Witness, r.PausedUntil = decision, spec.Servers[failover.Witness-1].Name, spec.PausedUntil
+	})
+	return d.saved.Write(d.Run)
+}
+
+// checkFit fails unless this server could replace the manager, which last answered at seen.
+func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, seen time.Time) error {
+	if err := spec.Fence.Check(); err != nil {
+		return err
+	}
+	if report := d.current(); report.Fence.Reason != "" {
+		return report.Fence.Err()
+	} else if report.Tested == "" && d.saved.Decision.State != failover.Waiting {
+		return fault.New(fault.Failed, "the fence has not been tested yet")
+	}
+	mirror := standby.Of(d.keeper.Desired())
+	if mirror == nil {
+		return fault.New(fault.Failed, "this server is no longer the standby")
+	}
+	return takeover.CheckFit(ctx, d.Server, *mirror, seen, d.ctx.Now())
+}
+
+// act starts a failover, or follows one that was started. It returns the decision to report.
+func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failover.Decision, answers bool) failover.Decision {
+	refused := func(err error) failover.Decision {
+		return failover.Decision{State: failover.Refused, Problem: failover.Problem{Reason: failover.ProblemOf(err).Reason, Hint: failover.ByHand}}
+	}
+	attempt, err := takeover.ReadAttempt(d.Server)
+	switch {
+	case attempt == nil && err == nil && decision.State == failover.Promote:
+		attempt = &takeover.Attempt{Manager: spec.Fence.Target.Name, Reason: decision.Reason}
+		if err = teardown.Note(ctx, d.Store, d.Paths, teardown.File, d.Paths.Failover, d.ctx.Now()); err == nil {
+			err = attempt.Write(d.Server)
+		}
+		if err == nil && !d.Sandboxed() {
+			err = systemd.Do(ctx, "start", takeover.FailoverUnit)
+		}
+		if err != nil {
+			return refused(err)
+		}
+		return decision
+	case attempt == nil && err == nil && decision.State == failover.Running:
+		return refused(fault.New(fault.Failed, "the failover could not be started"))
+	case attempt == nil && err == nil:
+		return decision
+	}
+	running := false
+	if !d.Sandboxed() {
+		running, _ = systemd.IsActive(ctx, takeover.FailoverUnit)
+	}
+	switch attempt, err = takeover.ReadAttempt(d.Server); { // again: it may have just ended
+	case running || ctx.Err() != nil:
+		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}}
+	case answers:
+		_ = atomicfile.Remove(d.Paths.Failover)
+		return decision
+	case err != nil:
+		return refused(err)
+	case attempt != nil && attempt.Failed.Reason != "":
+		return refused(attempt.Failed.Err())
+	}
+	return refused(fault.New(fault.Failed, "the failover was interrupted"))
+}
+
+// announce sends a request to the standby and the witness, and reports whether both have received it.
+func (m *managerDaemon) announce(ctx context.Context, request failover.Request) bool {
+	spec, all := failover.Of(m.keeper.Desired()), true
+	for _, role := range []failover.Role{failover.Standby, failover.Witness} {
+		if spec.Armed() {
+			_, err := spec.Call(ctx, role, request)
+			all = all && err == nil
+		}
+	}
+	return all
+}
+
+// announceShutdown tells the standby and the witness that this manager is back. When ctx ends because the server is
+// shutting down, it tells them that, so that a reboot is not taken for a loss.
+func (m *managerDaemon) announceShutdown(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, failover.Shutdown)
+	defer cancel()
+	_ = wait.Until(limited, wait.Every(checkOften), func() (bool, error) { return m.announce(limited, failover.Back), nil })
+	<-ctx.Done()
+	if spec := failover.Of(m.keeper.Desired()); !spec.Armed() || m.Sandboxed() {
+		return nil
+	}
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), 8*time.Second)
+	defer cancel()
+	if state, _ := command.Run(ctx, "systemctl", "is-system-running"); string(state) == "stopping\n" {
+		m.log.Info("announcing the shutdown to the standby and the witness", "received", m.announce(ctx, failover.Leave))
+	}
+	return nil
+}
+
+// resumeTakeover continues an automatic failover that a reboot has interrupted. It fails until a promotion has mounted
+// the shares: this daemon would export empty ones, and have mail delivered where the mount then hides it.
+func (m *managerDaemon) resumeTakeover(ctx context.Context) error {
+	if m.Sandboxed() {
+		return nil
+	}
+	if attempt, _ := takeover.ReadAttempt(m.Server); attempt != nil {
+		_ = systemd.Do(ctx, "start --no-block", takeover.FailoverUnit)
+	}
+	return takeover.CheckMounted(ctx, m.Server)
+}

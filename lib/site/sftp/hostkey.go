@@ -1,0 +1,130 @@
+package sftp
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/converge"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/systemd"
+)
+
+// Customers know the host keys of the first manager, and every later one inherits them with the backup. sshd cannot
+// choose a key by address, and already listens on all addresses. So nftables passes connections for the cluster's
+// addresses to another port, where systemd starts an sshd with those keys and the usual configuration.
+
+// Kind is the kind of the item with which a manager presents the inherited keys. Its spec is a list of addresses.
+const Kind = "sftp"
+
+const (
+	socketUnit = "iwx-sftp.socket"
+	socketPort = 2483 // as in that unit
+	table      = "inet iwx-sftp"
+)
+
+// InheritedDir returns the directory of the inherited host keys below root.
+func InheritedDir(root string) string { return sshd(root).at("etc/ssh/iwx-host-keys") }
+
+func keysIn(dir string) []string {
+	files, _ := filepath.Glob(filepath.Join(dir, "ssh_host_*_key"))
+	return files
+}
+
+// HostKeys returns the files of the host keys that customers know: the inherited ones, or else this server's own.
+func HostKeys(root string) []string {
+	if files := keysIn(InheritedDir(root)); files != nil {
+		return files
+	}
+	return keysIn(sshd(root).at("etc/ssh"))
+}
+
+// Inherited reports whether customers know other host keys than this server's own.
+func Inherited(root string) bool {
+	return slices.ContainsFunc(keysIn(InheritedDir(root)), func(file string) bool {
+		inherited, _ := os.ReadFile(file)
+		own, _ := os.ReadFile(sshd(root).at("etc/ssh/" + filepath.Base(file)))
+		return !bytes.Equal(inherited, own)
+	})
+}
+
+// Applier is the converge.Applier of Kind. Run is iwx's directory below /run.
+type Applier struct{ Run string }
+
+// environment returns the file from which the unit takes sshd's options. It also records the rules.
+func (a Applier) environment() string { return filepath.Join(a.Run, "sftp.env") }
+
+// render returns the nftables rules for an item, and the text of the environment file. The rules rewrite the port
+// after the firewall has seen a packet, and back before it sees the reply. So they need neither an open port nor
+// connection tracking.
+func (a Applier) render(ctx context.Context, item converge.Item) (rules, environment string, err error) {
+	var addresses []netip.Addr
+	if err := item.Decode(&addresses); err != nil {
+		return "", "", err
+	}
+	settings, err := sshd("").settings(ctx, "")
+	if err != nil {
+		return "", "", err
+	}
+	_, port, _ := strings.Cut(settings, "\nport ")
+	port, _, _ = strings.Cut(port, "\n")
+	rules = fmt.Sprintf("add table %[1]s; delete table %[1]s; add table %[1]s; "+
+		"add chain %[1]s in { type filter hook input priority 300; }; add rule %[1]s in tcp dport %[2]d drop; "+
+		"add chain %[1]s out { type filter hook output priority -400; }; add rule %[1]s out tcp sport %[2]d tcp sport set %[3]s; ", table, socketPort, port)
+	for _, addr := range addresses {
+		family := map[bool]string{true: "ip", false: "ip6"}[addr.Is4()]
+		rules += fmt.Sprintf("add rule %s in %s daddr %s tcp dport %s tcp dport set %d; ", table, family, addr, port, socketPort)
+	}
+	return rules, "# " + rules + "\nHOST_KEYS=-h " + strings.Join(HostKeys(""), " -h ") + "\n", nil
+}
+
+// Check implements converge.Applier.
+func (a Applier) Check(ctx context.Context, item converge.Item) (change string, err error) {
+	if !sshd("").installed() {
+		return "", nil
+	}
+	_, want, err := a.render(ctx, item)
+	if err != nil {
+		return "", err
+	}
+	is, _ := atomicfile.ReadText(a.environment())
+	_, flushed := command.Run(ctx, "nft", "list table "+table)
+	if listens, err := systemd.IsActive(ctx, socketUnit); err != nil || listens && is == want && flushed == nil {
+		return "", err
+	}
+	return "present the SSH host keys that customers know at the cluster's addresses", nil
+}
+
+// Apply implements converge.Applier.
+func (a Applier) Apply(ctx context.Context, item converge.Item) error {
+	rules, environment, err := a.render(ctx, item)
+	if err != nil {
+		return err
+	}
+	if err := atomicfile.Write(a.environment(), []byte(environment), 0o600); err != nil {
+		return err
+	}
+	if err := systemd.Do(ctx, "start", socketUnit); err != nil {
+		return err
+	}
+	if _, err := command.Run(ctx, "nft", rules); err != nil {
+		err = fmt.Errorf("SFTP customers get a host key warning: nft: %w", fault.WithStderr(err))
+		return errors.Join(fault.Hint(err, "%s", host.FamilyOf("").InstallPackages("nftables")), atomicfile.Remove(a.environment()))
+	}
+	return nil
+}
+
+// Remove implements converge.Applier.
+func (a Applier) Remove(ctx context.Context, _ converge.Item) error {
+	_, _ = command.Run(ctx, "nft", "delete table "+table) // it may not exist
+	return errors.Join(systemd.Do(ctx, "stop", socketUnit), atomicfile.Remove(a.environment()))
+}

@@ -1,0 +1,73 @@
+package setuptool
+
+import (
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/ops/setup"
+	"iwx/lib/ops/takeover"
+	"iwx/lib/sys/fault"
+)
+
+type failoverVerbs struct {
+	Arm    armVerb         `cmd:"" help:"Check everything, and let the standby take over by itself."`
+	Disarm disarmVerb      `cmd:"" help:"Turn automatic failover off."`
+	Pause  pauseVerb       `cmd:"" help:"Suspend automatic failover for maintenance."`
+	Resume resumeVerb      `cmd:"" help:"End a pause."`
+	Test   fenceTestVerb   `cmd:"" help:"Test the fence device without using it."`
+	Run    failoverRunVerb `cmd:"" hidden:"" help:"Carry out the failover that iwx-queued has decided on."`
+}
+
+// onServer opens this server, which must be set up, and calls do.
+func onServer(c *cli.Context, do func(*setup.Host) error) error {
+	here, err := setup.OpenSetUp(c)
+	if err != nil {
+		return err
+	}
+	return do(here)
+}
+
+type armVerb struct {
+	Witness string        `placeholder:"NODE" help:"The third server (default: the current witness, or the first other node)."`
+	Timeout time.Duration `default:"2m" placeholder:"TIME" help:"How long to wait until the standby is ready."`
+}
+
+// Run turns automatic failover on.
+func (v *armVerb) Run(c *cli.Context) error {
+	return onServer(c, func(here *setup.Host) error { return takeover.Arm(here, v.Witness, v.Timeout) })
+}
+
+type disarmVerb struct{}
+
+// Run turns automatic failover off.
+func (*disarmVerb) Run(c *cli.Context) error { return onServer(c, takeover.Disarm) }
+
+type pauseVerb struct {
+	For time.Duration `default:"1h" placeholder:"TIME" help:"Length of the pause."`
+}
+
+// Run suspends automatic failover.
+func (v *pauseVerb) Run(c *cli.Context) error {
+	if v.For < time.Minute || v.For > failover.MaxPause {
+		return fault.New(fault.Usage, "--for %s is out of range 1m..%s", cli.Duration(v.For), cli.Duration(failover.MaxPause))
+	}
+	return onServer(c, func(here *setup.Host) error { return takeover.Pause(here, v.For) })
+}
+
+type resumeVerb struct{}
+
+// Run ends a pause.
+func (*resumeVerb) Run(c *cli.Context) error {
+	return onServer(c, func(here *setup.Host) error { return takeover.Pause(here, 0) })
+}
+
+type fenceTestVerb struct{}
+
+// Run tests the fence.
+func (*fenceTestVerb) Run(c *cli.Context) error { return onServer(c, takeover.TestFence) }
+
+type failoverRunVerb struct{}
+
+// Run is the command of iwx-failover.service.
+func (*failoverRunVerb) Run(c *cli.Context) error { return onServer(c, takeover.RunFailover) }
