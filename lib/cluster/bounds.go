@@ -212,9 +212,12 @@ func (b *bounds) status(s *Status) {
 		b.sizes("number of sites or faults", int64(r.Sites), int64(r.More))
 		b.names("digest of the sites", r.Digest)
 		b.texts(&r.Error)
-		b.length("faults of sites", len(r.Drifts), site.MaxDrifts)
-		for i := range r.Drifts {
-			b.texts(&r.Drifts[i].Domain, &r.Drifts[i].Description)
+		b.texts(&r.NoOwnApache)
+		for _, list := range [][]site.Drift{r.Drifts, r.Busy, r.Limited, r.Failing} {
+			b.length("faults of sites", len(list), site.MaxDrifts)
+			for i := range list {
+				b.texts(&list[i].Domain, &list[i].Description)
+			}
 		}
 	}
 	if t := s.PathTest; t != nil {

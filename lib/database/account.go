@@ -60,10 +60,28 @@ func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
 // letIn returns the statements of LetIn.
 func (s *Server) letIn(of *site.Site) (statements []string) {
 	for _, from := range s.from {
-		login := accountName(of.Database, from) + " IDENTIFIED BY '" + s.password(of) + "'"
+		login := accountName(of.Database, from) + " IDENTIFIED BY '" + s.password(of) + "'" + connectionLimit(of)
 		statements = append(statements, "CREATE USER IF NOT EXISTS "+login, "ALTER USER "+login)
 	}
 	return append(statements, s.grant("ALL", of.Database, of.Database)...)
+}
+
+// connectionLimit returns the clause with a site's limit, or "" so that one which was set by hand stays.
+func connectionLimit(of *site.Site) string {
+	if of.InForce.Connections == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" WITH MAX_USER_CONNECTIONS %d", of.InForce.Connections)
+}
+
+// LimitConnections sets or removes the connection limit of all accounts of a site's user. Open connections stay.
+func (s *Server) LimitConnections(ctx context.Context, of *site.Site, c *Content) error {
+	for _, host := range c.accounts[of.Database] {
+		if _, err := s.query(ctx, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(of.Database, host), of.InForce.Connections)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // letInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
@@ -86,7 +104,7 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) 
 	}
 	var statements []string
 	for _, from := range missing {
-		statements = append(statements, "CREATE USER IF NOT EXISTS "+accountName(of.Database, from)+identified)
+		statements = append(statements, "CREATE USER IF NOT EXISTS "+accountName(of.Database, from)+identified+connectionLimit(of))
 	}
 	_, err := s.query(ctx, append(statements, s.grant("ALL", of.Database, of.Database)...)...)
 	return err

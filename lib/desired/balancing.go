@@ -1,6 +1,7 @@
 package desired
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"iwx/lib/lb/pulse"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/realip"
+	"iwx/lib/site/unit"
 )
 
 // hasPolicy reports whether there is such a policy.
@@ -133,7 +135,7 @@ func (c *Cluster) ownAddresses() (list []netip.Prefix) {
 // WhyBroken returns why services of this server fail their clients, although they answer the checks, by the name
 // of the service; nil if none does.
 func WhyBroken(root string) map[string]string {
-	if why := phpfpm.WhyStopped(root); why != "" {
+	if why := cmp.Or(unit.On(root, nil).WhyStopped(), phpfpm.WhyStopped(root)); why != "" {
 		return map[string]string{"http": why, "https": why}
 	}
 	return nil

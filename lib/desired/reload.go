@@ -5,14 +5,11 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/local"
-	"iwx/lib/site"
-	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/daemon"
@@ -257,14 +254,9 @@ func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, e
 				err = web.Reload(ctx)
 			}
 		}
-	case kindPHP:
-		for _, fpm := range phpfpm.Find(l.Server.Root) {
-			if fpm.Service() == r.Name {
-				err = fpm.Load(ctx)
-			}
-		}
+	case kindPHP: // left by version 0.1; sites no longer need it
 	default:
-		err = fault.New(fault.Failed, cannotReload+" %q", r.Kind)
+		err = fault.New(fault.Failed, "this version of iwx cannot reload a program of kind %q", r.Kind)
 	}
 	if ctx.Err() != nil {
 		return false, ctx.Err() // it stays requested
@@ -276,52 +268,6 @@ func (l ReloadLimiter) reload(ctx context.Context, r *state.Reload) (did bool, e
 		r.Loaded = r.Requested
 	}
 	return true, l.Server.Store.SaveReload(ctx, r)
-}
-
-// cannotReload is the error of a daemon that does not know the kind of a program.
-const cannotReload = "this version of iwx cannot reload a program of kind"
-
-// LoadPools implements phpfpm.Loader: PHP-FPM loads its pools in this server's turn, since new requests wait
-// for those that run.
-func (l ReloadLimiter) LoadPools(ctx context.Context, fpm *phpfpm.Server, change func() error) error {
-	request, err := l.Change(ctx, kindPHP, fpm.Service(), Urgent, change)
-	if err != nil {
-		return err
-	}
-	err = l.Wait(ctx, kindPHP, fpm.Service(), request, UntilLoaded)
-	if err == nil || !strings.Contains(err.Error(), cannotReload) {
-		return err
-	}
-	// During an upgrade, the daemon of the earlier version runs until the package is configured.
-	if err := fpm.Load(ctx); err != nil {
-		return err
-	}
-	return l.Server.Store.SaveReload(ctx, &state.Reload{Kind: kindPHP, Name: fpm.Service(), Tried: request, Loaded: request, Last: l.Now()})
-}
-
-// ReplacePHP has the next newer PHP-FPM run the sites whose version is not installed any more, as after an
-// upgrade of the distribution. It returns the number of these sites.
-func (l ReloadLimiter) ReplacePHP(ctx context.Context) (replaced int, err error) {
-	domains := phpfpm.Abandoned(l.Server.Root)
-	if domains == nil {
-		return 0, nil
-	}
-	sites, err := daemon.WaitLock(ctx, l.Server.SiteLock, lockWait, "changing sites")
-	if err != nil {
-		return 0, err
-	}
-	defer sites.Close()
-	here, err := l.Server.Store.SitesHere(ctx)
-	if err != nil {
-		return 0, err
-	}
-	var specs []site.Spec
-	for i := range here {
-		if here[i].PHP != "" && slices.Contains(domains, here[i].Domain) {
-			specs = append(specs, here[i].Spec)
-		}
-	}
-	return len(specs), phpfpm.Put(ctx, l.Server.Root, specs, l.LoadPools)
 }
 
 // Finish blocks until all requested reloads are done, and repeats those that have failed. An urgent
@@ -345,7 +291,7 @@ func (l ReloadLimiter) Finish(ctx context.Context, urgent bool) error {
 // profile's item that gives a server the interval of their reloads.
 const KindWeb = cluster.KindWeb
 
-// kindPHP is the kind of PHP-FPM among those programs; its names are phpfpm.Server.Service.
+// kindPHP is the kind of the shared PHP-FPM among those programs.
 const kindPHP = "php"
 
 // webSpec is the spec of the item.

@@ -22,6 +22,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webconf"
 	"iwx/lib/state"
@@ -100,13 +101,21 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 		if r.MissingPrerequisites, err = MissingPrerequisites(ctx, i.Server); err != nil {
 			return err
 		}
+		if err := unit.CheckApache(i.Server.Root); err != nil {
+			r.NoOwnApache = fault.Message(err) + "; " + fault.HintOf(err)
+		}
 	}
-	r.PHP = phpfpm.Installed(i.Server.Root)
+	units := unit.On(i.Server.Root, nil)
+	r.PHP, r.NoLimits = phpfpm.Installed(i.Server.Root), !units.HasSystemd()
+	units.Report(r)
+	if why := cmp.Or(units.WhyStopped(), phpfpm.WhyStopped(i.Server.Root)); why != "" {
+		r.Add(site.Drift{Description: why + ", so sites cannot run PHP: see its log"})
+	}
 	known := func(domain string) bool {
 		return slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Domain == domain })
 	}
-	for _, domain := range phpfpm.UnknownSites(i.Server.Root, known) {
-		r.Add(site.Drift{Domain: domain, Description: "a PHP pool does not belong to any site"})
+	for _, domain := range units.Unknown(known) {
+		r.Add(site.Drift{Domain: domain, Description: "a unit does not belong to any site"})
 	}
 	for _, drift := range sftp.Differences(ctx, i.Server.Root, specs) {
 		r.Add(drift)
@@ -121,15 +130,20 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	}
 	i.quotas(r, specs, homes)
 	users := account.Accounts{Root: i.Server.Root}.Database()
+	shared, unitsOf := phpfpm.SharedPools(i.Server.Root), map[string]unit.Units{"": units}
+	for name, web := range webs {
+		unitsOf[name] = unit.On(i.Server.Root, web)
+	}
 	for n := range here {
-		i.inspectSite(r, users, webs[here[n].WebServer], &specs[n], homes[specs[n].Domain])
+		spec, name := &specs[n], here[n].WebServer
+		i.inspectSite(r, users, spec, unitDifferences(unitsOf[name], webs[name], spec, shared[spec.Domain] != nil), homes[spec.Domain])
 	}
 	return nil
 }
 
-// inspectSite reports how a site's user, certificate, virtual host and PHP pool differ from its spec. web is
-// nil if the site has no usable web server. home is the site's result of Inspector.homes.
-func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vhost.Server, spec *site.Spec, home site.Drift) {
+// inspectSite reports how a site's user and certificate differ from its spec, along with its results of
+// unitDifferences and Inspector.homes.
+func (i *Inspector) inspectSite(r *site.Report, users *account.Database, spec *site.Spec, served []string, home site.Drift) {
 	differences, err := users.Differences(spec)
 	if err != nil {
 		r.Add(site.Drift{Domain: spec.Domain, Description: fault.Message(err), NotFixedBySync: true, Foreign: true})
@@ -141,14 +155,12 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vh
 	if spec.Certificate != "" {
 		certificate = CertificateDifference(CertificatePath(i.Server.Certificates, spec.Certificate), spec.Certificate)
 	}
-	host := ""
-	if web != nil {
-		host = web.Difference(spec.Domain, web.ThroughMount(spec.VHost, spec.Dir))
+	if spec.VHost != "" {
 		if why := CertificateRefused(CertificatePath(i.Server.Certificates, spec.Certificate)); spec.Certificate != "" && certificate == "" && why != "" {
 			r.Add(site.Drift{Domain: spec.Domain, Description: fmt.Sprintf("%s; replace it: iwx-site edit %s --tls-cert FILE --tls-key FILE", why, spec.Domain), NotFixedBySync: true})
 		}
 	}
-	for _, what := range []string{certificate, host, phpfpm.Difference(i.Server.Root, spec)} {
+	for _, what := range append([]string{certificate}, served...) {
 		if what != "" {
 			r.Add(site.Drift{Domain: spec.Domain, Description: what})
 		}
@@ -157,10 +169,6 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, web *vh
 		if what := phpfpm.Ignored(i.Server.Root, &spec.Site); what != "" {
 			r.Ignored = append(r.Ignored, site.Drift{Domain: spec.Domain, Description: what})
 		}
-	}
-	if n, last := phpfpm.Refused(i.Server.Refused, spec.Domain, i.Now()); n > 0 && len(r.Busy) < site.MaxDrifts {
-		what := fmt.Sprintf("PHP cannot keep up with its requests: %d got status 503, most recently at %s", n, last.UTC().Format("15:04 UTC"))
-		r.Busy = append(r.Busy, site.Drift{Domain: spec.Domain, Description: what})
 	}
 	if home.Description != "" {
 		// Only the manager makes homes.

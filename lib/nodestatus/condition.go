@@ -368,6 +368,8 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 		}
 	}
 	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests, raise php.max_children in iwx.toml(5)", r.Busy)
+	warn("limited", "iwx-site top shows what sites use; to raise a limit: iwx-site edit DOMAIN --memory SIZE, --cpu N% or --tasks N", r.Limited)
+	warn("failing", "iwx-site log DOMAIN has the messages", r.Failing)
 	warn("ignored", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE", r.Ignored)
 	switch {
 	case r.Error != "":

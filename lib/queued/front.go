@@ -129,7 +129,7 @@ func (f *front) run(ctx context.Context) error {
 	runAPI := f.unit
 	if f.manager.Sandboxed() || !host.SystemdRunning() {
 		runAPI = func(ctx context.Context) error {
-			dir, err := local.LibexecDir()
+			dir, err := host.LibexecDir()
 			if err != nil {
 				return err
 			}

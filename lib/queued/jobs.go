@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
 
@@ -28,7 +28,7 @@ type cronJobs struct {
 }
 
 func (d *daemonBase) newJobs(able func() bool) (*cronJobs, error) {
-	libexec, err := local.LibexecDir()
+	libexec, err := host.LibexecDir()
 	return &cronJobs{daemonBase: d, cron: crontab.Cron{Paths: d.Paths, Shell: filepath.Join(libexec, "iwx-job")}, able: able}, err
 }
 

@@ -21,7 +21,6 @@ import (
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
-	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
@@ -168,7 +167,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 // process. A server with a root directory of its own uses children too, since other servers on the
 // machine have entries with the same numbers.
 func (d *daemonBase) newRunner() (closingRunner, error) {
-	libexec, err := local.LibexecDir()
+	libexec, err := host.LibexecDir()
 	if err != nil {
 		return nil, err
 	}

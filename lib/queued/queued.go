@@ -218,9 +218,8 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 		daemon.Member{Name: "prune", Run: d.prune},
 		daemon.Member{Name: "profile", Run: d.keeper.Run},
 		daemon.Member{Name: "reloads", Run: d.reloads},
-		daemon.Member{Name: "php", Run: d.watchPHP},
+		daemon.Member{Name: "units", Run: d.watchUnits},
 		daemon.Member{Name: "pipes", Run: d.watchPipes},
-		daemon.Member{Name: "busy sites", Run: d.limitBusySites},
 	)
 	if !d.Sandboxed() {
 		// Check the profile when somebody removes one of its virtual IPs from an interface.

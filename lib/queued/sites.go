@@ -8,7 +8,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
 	"iwx/lib/site"
-	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -46,13 +46,16 @@ func (i *inspection) run(ctx context.Context) error {
 		return nil // the daemon ends
 	}
 	for {
-		overloaded := phpfpm.Overloaded(i.Refused, i.ctx.Now())
+		notices := i.notices()
 		i.once(ctx)
-		if !i.wait(ctx, overloaded) {
+		if !i.wait(ctx, notices) {
 			return nil
 		}
 	}
 }
+
+// notices returns the number of recent notices from iwx-sited.
+func (i *inspection) notices() int { return len(unit.On(i.Root, nil).Notices()) }
 
 // once checks the sites, and puts the result into the node's status. A check that is cut short reports
 // nothing.
@@ -86,9 +89,9 @@ func (i *inspection) once(ctx context.Context) {
 }
 
 // wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
-// check is due on an order, after about inspectEvery, or if its result may have changed. overloaded is the
-// number of overloaded sites before the last check.
-func (i *inspection) wait(ctx context.Context, overloaded int) bool {
+// check is due on an order, after about inspectEvery, or if its result may have changed. notices is the
+// number of notices before the last check.
+func (i *inspection) wait(ctx context.Context, notices int) bool {
 	checkedAt := i.ctx.Now()
 	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
 	defer due.Stop()
@@ -103,7 +106,7 @@ func (i *inspection) wait(ctx context.Context, overloaded int) bool {
 			return true
 		case <-again.C:
 			report := i.report.Load()
-			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || phpfpm.Overloaded(i.Refused, i.ctx.Now()) != overloaded {
+			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.notices() != notices {
 				return true
 			}
 		}

@@ -5,25 +5,32 @@ import (
 	"errors"
 	"time"
 
-	"iwx/lib/site/phpfpm"
+	"iwx/lib/desired"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 )
 
-// phpEvery is the interval in which the daemon looks for sites whose version of PHP was removed.
-const phpEvery = 5 * time.Second
-
-// watchPHP moves sites whose version of PHP was removed to a newer PHP-FPM. It checks at intervals until ctx
-// ends.
-func (d *daemonBase) watchPHP(ctx context.Context) error {
+// watchUnits keeps the PHP of sites available where nothing else does, until ctx ends: it starts iwx-sited on a server
+// without systemd, and moves sites whose shared PHP-FPM was removed.
+func (d *daemonBase) watchUnits(ctx context.Context) error {
 	pause := func(err error) time.Duration {
 		if err != nil {
 			return time.Minute
 		}
-		return phpEvery
+		return time.Second
 	}
-	return d.repeat(ctx, "cannot switch sites whose PHP version was removed to another version", pause, func(ctx context.Context) error {
-		sites, err := d.limiter().ReplacePHP(ctx)
-		if err == nil && sites > 0 {
+	round := 0
+	return d.repeat(ctx, "cannot run the PHP of sites", pause, func(ctx context.Context) error {
+		if units := unit.On(d.Root, nil); !units.HasSystemd() && units.WhyStopped() != "" {
+			if err := units.StartDaemon(ctx); err != nil {
+				return err
+			}
+		}
+		if round++; round%5 != 1 {
+			return nil
+		}
+		sites, err := desired.RescueSharedPools(ctx, d.Server)
+		if sites > 0 {
 			d.log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
 		}
 		return err
@@ -44,39 +51,6 @@ func (d *daemonBase) watchPipes(ctx context.Context) error {
 				d.log.Warn("unblocked web server workers that were stuck on a named pipe", "program", web.Name, "path", paths[0], "workers", len(paths))
 			}
 			err = errors.Join(err, failed)
-		}
-		return err
-	})
-}
-
-// limitBusySites refuses requests to sites whose PHP is too slow for them, until ctx ends.
-func (d *daemonBase) limitBusySites(ctx context.Context) error {
-	limiter := phpfpm.Limiter{Root: d.Root}
-	logged := map[string]time.Time{}
-	mayLog := func(about string) bool { // once a minute
-		now := d.ctx.Now()
-		if now.Sub(logged[about]) < time.Minute {
-			return false
-		}
-		logged[about] = now
-		return true
-	}
-	pause := func(error) time.Duration {
-		if limiter.Waiting() {
-			return time.Second / phpfpm.LimitsPerSecond
-		}
-		return time.Second
-	}
-	return d.repeat(ctx, "cannot limit PHP requests", pause, func(context.Context) error {
-		refused, err := limiter.Limit()
-		for domain, n := range refused {
-			if mayLog(domain) {
-				d.log.Warn("a site's PHP cannot keep up; excess requests get status 503", "site", domain)
-			}
-			err = errors.Join(err, phpfpm.RecordRefusals(d.Refused, domain, n, d.ctx.Now()))
-		}
-		if err != nil && !mayLog("") {
-			return nil
 		}
 		return err
 	})

@@ -71,12 +71,12 @@ func (s *Site) Check() error {
 		return bad("certificate", s.Certificate)
 	case s.Challenges != "" && !cleanPath(s.Challenges):
 		return bad("challenge directory", s.Challenges)
-	case s.Htaccess != "" && s.Htaccess != FullHtaccess:
+	case s.Htaccess != "" && s.Htaccess != FullHtaccess && s.Htaccess != OwnHtaccess:
 		return bad("htaccess", s.Htaccess)
 	}
-	var err error
+	err := s.checkKind()
 	if s.PHP != "" {
-		err = CheckPHP(s.PHP)
+		err = cmp.Or(err, CheckPHP(s.PHP))
 	}
 	for _, setting := range s.PHPSettings {
 		err = cmp.Or(err, checkPHPSetting(setting))

@@ -27,6 +27,8 @@ func TestEqual(t *testing.T) {
 				t.Errorf("%s: an empty list differs from none", field.Name)
 			}
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		case v.Type() == reflect.TypeFor[Limits]():
+			v.Set(reflect.ValueOf(Limits{Tasks: 1}))
 		default:
 			v.Set(reflect.ValueOf(time.Unix(1, 0)))
 		}

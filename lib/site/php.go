@@ -24,8 +24,8 @@ func PHPDirs() []string { return []string{"log", "sessions", "tmp"} }
 // PHPDir returns the path of one of the PHPDirs.
 func (s *Site) PHPDir(name string) string { return path.Join(s.Dir, PHPName, name) }
 
-// PHPSocket returns the path of the socket on which PHP-FPM listens for the site, "" if it runs
-// no PHP. It contains the version: a new version listens before the former one ends.
+// PHPSocket returns the socket of the site's PHP as it appears in a Spec, "" if it runs no PHP. Servers with
+// version 0.1 use this path; the others replace it, see unit.Units.VHost.
 func (s *Site) PHPSocket() string {
 	if s.PHP == "" {
 		return ""

@@ -25,6 +25,17 @@ type Report struct {
 	// Busy lists the sites that are as they should be, and too slow for their visitors; up to MaxDrifts.
 	Busy []Drift `json:"busy,omitempty"`
 
+	// Limited lists the sites that have recently reached a limit, and Failing those whose PHP or Apache has
+	// failed; up to MaxDrifts each.
+	Limited []Drift `json:"limited,omitempty"`
+	Failing []Drift `json:"failing,omitempty"`
+
+	// NoOwnApache says why the server cannot run a site's own Apache, with the remedy; "" if it can.
+	NoOwnApache string `json:"no_own_apache,omitempty"`
+
+	// NoLimits is true if the server cannot enforce the limits of sites, because it lacks systemd.
+	NoLimits bool `json:"no_limits,omitempty"`
+
 	// Ignored lists settings that customers have made, and that have no effect; up to MaxDrifts.
 	Ignored []Drift `json:"ignored,omitempty"`
 
@@ -42,11 +53,14 @@ type Report struct {
 
 // Format is the number of what a Spec can have, which nodes report. Since 1, an alias can be a wildcard,
 // and nodes report the extensions of PHP. Since FormatNewerPHP, they run a site with a newer version of PHP
-// if they lack its own.
-const Format = FormatNewerPHP
+// if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits.
+const Format = FormatUnits
 
-// FormatNewerPHP is the first Format of nodes that do.
-const FormatNewerPHP = 2
+// The first Format with each of these abilities.
+const (
+	FormatNewerPHP = 2
+	FormatUnits    = 3
+)
 
 // MissingPrerequisite is something that sites need and a server lacks.
 type MissingPrerequisite struct {

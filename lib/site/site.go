@@ -29,7 +29,7 @@ type Site struct {
 	Template    string    `json:"template"`               // of the virtual host, by name
 	Certificate string    `json:"certificate,omitempty"`  // PairDigest, "" for none
 	Challenges  string    `json:"challenges,omitempty"`   // directory on the storage for the challenges of a certificate authority, "" without one
-	Htaccess    string    `json:"htaccess,omitempty"`     // FullHtaccess; "" for LimitedHtaccess
+	Htaccess    string    `json:"htaccess,omitempty"`     // FullHtaccess or OwnHtaccess; "" for LimitedHtaccess
 	Index       []string  `json:"index,omitempty"`        // names of the pages that stand for a directory, the first that exists counts; nil for those of the template
 	NotFound    bool      `json:"not_found,omitempty"`    // paths that do not exist are not found, instead of passed to index.php
 	Closed      []string  `json:"closed,omitempty"`       // regular expressions of paths that nobody can request
@@ -44,6 +44,13 @@ type Site struct {
 	CreatedAt   time.Time `json:"created_at"`
 	CreatedBy   string    `json:"created_by"`
 
+	Docroot  string `json:"docroot,omitempty"`  // directory to serve instead of Root, relative to Dir
+	Redirect string `json:"redirect,omitempty"` // URL to which all requests are redirected; their paths are appended if it ends in /
+	Proxy    string `json:"proxy,omitempty"`    // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests
+
+	Limits  Limits `json:"limits,omitzero"`          // as the administrator has set them
+	InForce Limits `json:"limits_in_force,omitzero"` // with the defaults when the site was last changed
+
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
 }
@@ -52,6 +59,7 @@ type Site struct {
 const (
 	LimitedHtaccess = "limited" // what cannot reach other sites
 	FullHtaccess    = "full"    // everything: the site can read all others of its web servers
+	OwnHtaccess     = "own"     // everything, in an Apache that runs as the site's user
 )
 
 // Names returns the domain and its aliases.

@@ -40,7 +40,7 @@ func el(ts *testscript.TestScript, neg bool, args []string) {
 
 // withUser writes a program that runs another one where elUser exists.
 func withUser(ts *testscript.TestScript, path, program string) {
-	text := "#!/bin/sh\nexec unshare --mount sh -c 'mount --bind DIR/passwd /etc/passwd && mount --bind DIR/group /etc/group && exec PROGRAM \"$@\"' PROGRAM \"$@\"\n"
+	text := "#!/bin/sh\n[ $(id -u) = 0 ] || exec PROGRAM \"$@\"\nexec unshare --mount sh -c 'mount --bind DIR/passwd /etc/passwd && mount --bind DIR/group /etc/group && exec PROGRAM \"$@\"' PROGRAM \"$@\"\n"
 
 	// A child that another script forks meanwhile would keep the file open for writing: "text file busy".
 	syscall.ForkLock.RLock()

@@ -23,7 +23,7 @@ const pagesDir = "../../man"
 
 // helperPages returns the pages of the programs that only other programs start.
 func helperPages() []string {
-	return []string{"iwx-acme.8", "iwx-api.8", "iwx-attempt.8", "iwx-job.8"}
+	return []string{"iwx-acme.8", "iwx-api.8", "iwx-attempt.8", "iwx-job.8", "iwx-sited.8"}
 }
 
 // page returns a manual page without the escapes of mdoc(7).

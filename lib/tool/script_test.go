@@ -29,6 +29,7 @@
 //	visits ADDR RATE     send this many requests a second
 //	visited              end that, and fail if a request was lost
 //	apache ROOT ADDR     start an apache2 with its files below ROOT, on ports 80 and 443
+//	modules ROOT NAME...  load more modules into that apache2
 //	nginx ROOT ADDR      start an nginx, on port 80
 //	fpm ROOT VERSION     start a PHP-FPM
 //	el ROOT...           have the servers there be of Enterprise Linux, before they are set up
@@ -150,6 +151,7 @@ func TestScripts(t *testing.T) {
 			"visited":   visited,
 			"norm":      normalise,
 			"apache":    apache,
+			"modules":   modules,
 			"earlier":   earlier,
 			"nginx":     nginx,
 			"fpm":       fpm,
@@ -220,17 +222,22 @@ func wholeScripts(t *testing.T) []string {
 	return scripts
 }
 
-// buildShim puts iwx-attempt beside the tools, where they look for it.
+// buildShim puts iwx-attempt and iwx-sited beside the tools, where they look for them.
 func buildShim(t *testing.T) {
 	t.Helper()
 	tool, err := exec.LookPath("iwx-cluster-setup")
 	if err != nil {
 		t.Fatal(err)
 	}
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Join(filepath.Dir(tool), "iwx-attempt"), "iwx/cmd/iwx-attempt")
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Dir(tool)+"/", "iwx/cmd/iwx-attempt", "iwx/cmd/iwx-sited")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
+	}
+	for dir := filepath.Dir(tool); dir != "/" && dir != os.TempDir(); dir = filepath.Dir(dir) { // sites run iwx-sited as their relay
+		if err := os.Chmod(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

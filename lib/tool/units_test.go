@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
 	"iwx/lib/tool/apitool"
+	"iwx/lib/tool/sitedtool"
 )
 
 // TestUnitsWithWrongFlags: systemd does not restart a daemon whose unit has a wrong command line.
@@ -36,8 +37,11 @@ func TestUnitsWithWrongFlags(t *testing.T) {
 		tested++
 		name, args := string(start[1]), strings.Fields(string(start[2]))
 		tool := tools()[name]
-		if name == "iwx-api" {
+		switch name {
+		case "iwx-api":
 			tool = apitool.Tool()
+		case "iwx-sited":
+			tool = sitedtool.Tool()
 		}
 		codes := regexp.MustCompile(`(?m)^RestartPreventExitStatus=(.*)$`).FindSubmatch(text)
 		if codes == nil || !slices.Contains(strings.Fields(string(codes[1])), "78") {
@@ -85,6 +89,7 @@ func TestUnitsExposure(t *testing.T) {
 		"iwx-sftp@.service":    10, // logs users in
 		"iwx-api.service":      1,  // reads what strangers send
 		"iwx-health.service":   2,
+		"iwx-sited.service":    10, // the sites' programs would inherit any restriction
 	}
 	files, err := filepath.Glob("../../packaging/systemd/*.service")
 	if err != nil || len(files) == 0 {

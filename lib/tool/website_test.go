@@ -75,6 +75,20 @@ func apache(ts *testscript.TestScript, neg bool, args []string) {
 	service(ts, root, args[1]+":80", exec.Command("apache2", "-f", filepath.Join(root, "etc/apache2/apache2.conf"), "-DFOREGROUND"))
 }
 
+// modules loads more modules into the apache2 below a root directory.
+func modules(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: modules ROOT NAME...")
+	}
+	config := filepath.Join(ts.MkAbs(args[0]), "etc/apache2/apache2.conf")
+	text := "LoadModule mime_module /usr/lib/apache2/modules/mod_mime.so\nTypesConfig /dev/null\n"
+	for _, name := range args[1:] {
+		text += fmt.Sprintf("LoadModule %[1]s_module /usr/lib/apache2/modules/mod_%[1]s.so\n", name)
+	}
+	ts.Check(os.WriteFile(config, []byte(text+ts.ReadFile(config)), 0o644))
+	until(ts, "apache2 reloads", func() bool { return exec.Command("apache2", "-f", config, "-k", "graceful").Run() == nil })
+}
+
 // nginx runs an nginx below a root directory, and waits until it answers. It ends
 // with the script.
 func nginx(ts *testscript.TestScript, neg bool, args []string) {
@@ -129,7 +143,7 @@ func endServers(dir string) {
 		found = false
 		list, _ := process.List()
 		for _, p := range list {
-			if !slices.Contains([]string{"apache2", "nginx", "haproxy", "master"}, p.Name) || p.State == 'Z' {
+			if !slices.Contains([]string{"apache", "nginx", "haproxy", "master", "iwx-sited", "php-fpm"}, strings.TrimRight(p.Name, "0123456789.")) || p.State == 'Z' {
 				continue
 			}
 			args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))

@@ -32,7 +32,7 @@ func layers() [][]string {
 		// load balancing
 		{"lib/lb/health", "lib/lb", "lib/lb/export", "lib/lb/pulse", "lib/lb/endpoint", "lib/lb/vip", "lib/lb/ipvs", "lib/lb/haproxy"},
 		// sites
-		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/sftp", "lib/site/realip"},
+		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/supervisor", "lib/site/sftp", "lib/site/realip"},
 		// zones
 		{"lib/dns", "lib/dns/bind"},
 		// mailboxes
@@ -60,9 +60,9 @@ func layers() [][]string {
 		// password changes for webmail
 		{"lib/ops/mailpassword"},
 		// the tools
-		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
-		{"cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-cluster-setup", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site"},
+		{"cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-cluster-setup", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site", "cmd/iwx-sited"},
 	}
 }
 

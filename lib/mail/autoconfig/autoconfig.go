@@ -72,7 +72,7 @@ func Install(root string, s *site.Site, list map[string][]byte) error {
 		return err
 	}
 	defer top.Close()
-	relative, err := filepath.Rel(s.Dir, s.Root)
+	relative, err := filepath.Rel(s.Dir, s.DocumentRoot())
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func Install(root string, s *site.Site, list map[string][]byte) error {
 	var failed fault.List
 	for _, name := range slices.Sorted(maps.Keys(list)) {
 		if err := install(documents, name, list[name], int(s.UID)); err != nil {
-			failed.Add(fault.Errorf("%s: %w", path.Join(s.Root, name), err))
+			failed.Add(fault.Errorf("%s: %w", path.Join(s.DocumentRoot(), name), err))
 		}
 	}
 	return failed.Join()

@@ -25,6 +25,9 @@ import (
 
 // Read answers a request on this server.
 func Read(ctx context.Context, s *local.Server, r weblog.Request, now time.Time) (*weblog.Page, error) {
+	if r.Usage {
+		return measure(ctx, s, now)
+	}
 	if r.Mail != "" {
 		return mailserver.Read(ctx, s.Root, !s.IsManager(), r, now)
 	}

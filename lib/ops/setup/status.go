@@ -19,6 +19,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/site"
+	"iwx/lib/site/unit"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -176,7 +178,9 @@ func (r *inspection) collect() error {
 	if err != nil {
 		return err
 	}
-	r.addHere(own)
+	var notices site.Report // nodes send theirs with the check of their sites
+	unit.On(r.Root, nil).Report(&notices)
+	r.addHere(append(own, nodestatus.Sites(&notices, true)...))
 	last, err := r.Store.LastEntry(r.ctx)
 	r.Position, r.Head, r.Nodes = last, last, rows
 	return err

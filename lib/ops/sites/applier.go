@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
@@ -16,10 +18,12 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // applier brings the sites of this server to what specs say. On the manager and on a node it
@@ -27,7 +31,7 @@ import (
 type applier struct {
 	accounts     account.Accounts
 	web          *vhost.Server                                            // nil where nothing serves sites
-	reloads      desired.ReloadLimiter                                    // of it, and of PHP-FPM
+	reloads      desired.ReloadLimiter                                    // of it
 	request      uint64                                                   // the last one for a reload; 0 before the first
 	urgent       bool                                                     // reloads do not wait for the interval
 	certificates string                                                   // their directory
@@ -57,8 +61,8 @@ func newApplier(c *cli.Context, server *local.Server, web string, lock *os.File)
 	return a, err
 }
 
-// apply makes the users, homes, SFTP logins, certificates, PHP pools and virtual hosts of this server match the
-// specs. It also removes the virtual hosts and pools of leftovers, which are domains without a site. It is
+// apply makes the users, homes, SFTP logins, certificates, units and virtual hosts of this server match the
+// specs. It also removes the virtual hosts and units of leftovers, which are domains without a site. It is
 // idempotent. After an error, some steps may be done; the virtual hosts change all together or not at all.
 func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...string) error {
 	remaining := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
@@ -95,22 +99,30 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 		return err
 	}
 
-	// A virtual host needs its pool of PHP-FPM, so new pools come first.
-	if err := phpfpm.Put(ctx, a.accounts.Root, specs, a.reloads.LoadPools); err != nil {
+	// A virtual host needs the sockets of its services, so those come first.
+	units := a.units()
+	oldServices, err := units.Put(ctx, specs)
+	if err != nil {
 		return err
 	}
-	oldPools := phpfpm.Leftovers(a.accounts.Root, specs, leftovers)
+	domains, shared := slices.Concat(slices.Collect(maps.Keys(domainsOf(specs))), leftovers), phpfpm.SharedPools(units.Root)
+	oldServices = oldServices || len(leftovers) > 0 || slices.ContainsFunc(domains, func(domain string) bool { return shared[domain] != nil })
 	anyDeleted := slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Deleted })
-	if err := a.serve(ctx, specs, sites, leftovers, a.urgent || anyDeleted || len(oldPools) > 0); err != nil {
+	if err := a.serve(ctx, specs, sites, leftovers, a.urgent || anyDeleted || oldServices); err != nil {
 		return err
 	}
 
-	// Pools, mounts and users can go once the web server uses them no longer.
-	if anyDeleted || len(oldPools) > 0 {
+	// Services, mounts and users can go once the web server no longer uses them.
+	if anyDeleted || oldServices {
 		if err := a.reload(ctx, desired.UntilLoaded); err != nil {
 			return err
 		}
-		if err := phpfpm.Remove(ctx, a.accounts.Root, oldPools, a.reloads.LoadPools); err != nil {
+	}
+	if oldServices {
+		if slices.ContainsFunc(specs, func(s site.Spec) bool { return !s.Deleted && !s.Suspended }) {
+			_ = wait.Sleep(ctx, handOver) // the next step notices an interrupt
+		}
+		if err := errors.Join(units.Trim(ctx, specs, leftovers), phpfpm.RemoveSharedPools(ctx, units.Root, domains)); err != nil {
 			return err
 		}
 	}
@@ -126,6 +138,11 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 	_, err = sftp.Put(ctx, a.accounts.Root, slices.DeleteFunc(logins, func(s site.Spec) bool { return s.Deleted }))
 	return err
 }
+
+// handOver is how long the web server's previous workers get to pass their last requests to a service that was replaced.
+const handOver = time.Second
+
+func (a *applier) units() unit.Units { return unit.On(a.accounts.Root, a.web) }
 
 // serve writes the virtual hosts of the specs, removes those of the leftovers, and requests a reload of the
 // web server. sites has all sites of this server, at least in outline. An urgent reload does not wait for the
@@ -229,9 +246,9 @@ func (a *applier) checkModules(ctx context.Context, specs []site.Spec) error {
 // changes returns the virtual hosts to write for the specs. Deleted sites and the leftover domains get an empty
 // text, which removes their virtual hosts.
 func (a *applier) changes(specs []site.Spec, leftovers []string) []vhost.Change {
-	list := make([]vhost.Change, len(specs))
+	list, units := make([]vhost.Change, len(specs)), a.units()
 	for i := range specs {
-		list[i] = vhost.Change{Domain: specs[i].Domain, Text: a.web.ThroughMount(specs[i].VHost, specs[i].Dir), Replaced: a.begun[specs[i].Domain].Replaced}
+		list[i] = vhost.Change{Domain: specs[i].Domain, Text: units.VHost(a.web, &specs[i].Site, specs[i].VHost), Replaced: a.begun[specs[i].Domain].Replaced}
 		if specs[i].Deleted {
 			list[i].Text = ""
 		}
@@ -251,10 +268,10 @@ func (a *applier) reload(ctx context.Context, patient bool) error {
 	return a.reloads.Wait(ctx, desired.KindWeb, a.web.Name, a.request, patient)
 }
 
-// leftovers returns the domains for which iwx has written a virtual host or a PHP pool here, and for which
+// leftovers returns the domains for which iwx has written a virtual host or a unit here, and for which
 // known returns false.
 func (a *applier) leftovers(known func(domain string) bool) ([]string, error) {
-	pools := phpfpm.UnknownSites(a.accounts.Root, known)
+	pools := a.units().Unknown(known)
 	if a.web == nil {
 		return pools, nil
 	}

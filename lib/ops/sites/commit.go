@@ -25,8 +25,10 @@ type Change struct {
 	Taken    map[string]Takeover // what sites take over, by domain; nil for nothing
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
 
-	NewDatabases []*site.Site     // the sites that get one; Commit finds them
-	databases    *database.Server // where
+	NewDatabases []*site.Site      // the sites that get one; Commit finds them
+	newLimits    []*site.Site      // those whose connection limit changes
+	databases    *database.Server  // where
+	content      *database.Content // of that server
 }
 
 // Takeover has the files and the user that a new site takes over.

@@ -18,30 +18,36 @@ func (e *Editor) checkDatabases(c *cli.Context, ch *Change, before map[string]*s
 		s := &ch.Specs[i].Site
 		if row := before[s.Domain]; s.Database != "" && (row == nil || row.Database == "") {
 			ch.NewDatabases = append(ch.NewDatabases, s)
+		} else if s.Database != "" && !s.Suspended && (row.InForce.Connections != s.InForce.Connections || row.Suspended && s.InForce.Connections > 0) {
+			ch.newLimits = append(ch.newLimits, s)
 		}
 	}
-	if len(ch.NewDatabases) == 0 {
+	if len(ch.NewDatabases)+len(ch.newLimits) == 0 {
 		return nil
 	}
 	if ch.databases, err = database.Open(c, e.Server); err != nil {
 		return err
 	}
-	content, err := ch.databases.Read(c, database.Names(ch.NewDatabases)...)
-	if err != nil {
+	if ch.content, err = ch.databases.Read(c, database.Names(slices.Concat(ch.NewDatabases, ch.newLimits))...); err != nil {
 		return err
 	}
 	var wrong fault.List
 	for _, s := range ch.NewDatabases {
-		if err := content.CheckFree(s.Database); err != nil {
+		if err := ch.content.CheckFree(s.Database); err != nil {
 			wrong.Add(fault.Errorf("site %s: %w", s.Domain, err))
 		}
 	}
 	return wrong.Join()
 }
 
-// makeDatabases creates the databases of ch.NewDatabases. It adds a warning if the home has the dump of a
+// makeDatabases creates the databases of ch.NewDatabases, and changes connection limits. It adds a warning if the home has the dump of a
 // former database, or a file of the user in place of a login file.
 func (ch *Change) makeDatabases(ctx context.Context) error {
+	for _, s := range ch.newLimits {
+		if err := ch.databases.LimitConnections(ctx, s, ch.content); err != nil {
+			return fault.Errorf("site %s: %w", s.Domain, err)
+		}
+	}
 	for _, s := range ch.NewDatabases {
 		formerDump, err := ch.databases.Keep(s)
 		var userFiles []string

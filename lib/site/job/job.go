@@ -58,6 +58,8 @@ func start(command string, environ []string, now func() time.Time) error {
 		return nil
 	}
 
+	joinSlice()
+
 	// Lock the file of the job, and write the minute to it: that in which cron started the job, since
 	// the share may take long to answer. The lock ends with the last process of the job, which inherits
 	// the file: it is opened without O_CLOEXEC.
@@ -115,4 +117,22 @@ func start(command string, environ []string, now func() time.Time) error {
 		return nil
 	}
 	return &os.PathError{Op: "exec", Path: argv[0], Err: unix.Exec(argv[0], argv, environ)}
+}
+
+// jobsSocket is host.Paths.SiteJobs. Importing that package would double the size of this program.
+const jobsSocket = "/run/iwx-web/jobs"
+
+// joinSlice has iwx-sited(8) move this process into its user's slice, where the site's limits apply. The daemon
+// closes the connection when it is done. If it does not run or answer, the job starts anyway.
+func joinSlice() {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return
+	}
+	defer unix.Close(fd)
+	limit := &unix.Timeval{Sec: 10}
+	if errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, limit), unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, limit)) == nil &&
+		unix.Connect(fd, &unix.SockaddrUnix{Name: jobsSocket}) == nil {
+		_, _ = unix.Read(fd, make([]byte, 1))
+	}
 }

@@ -26,7 +26,6 @@ func (s *Server) layout() (p host.PHP) {
 func (s *Server) Service() string { return s.layout().Service }
 
 func (s *Server) program() string { return s.belowRoot(s.layout().Program) }
-func (s *Server) config() string  { return s.belowRoot(s.layout().Config) }
 func (s *Server) pools() string   { return s.belowRoot(s.layout().Pools) }
 func (s *Server) pidFile() string { return s.belowRoot(s.layout().PID) }
 
@@ -41,15 +40,6 @@ func withPools(root string) (list []*Server) {
 		}
 	}
 	return list
-}
-
-// poolFiles returns the files of all pools of sites.
-func poolFiles(root string) (files []string) {
-	for _, s := range withPools(root) {
-		more, _ := filepath.Glob(s.File("*"))
-		files = append(files, more...)
-	}
-	return files
 }
 
 // versionOf returns the version of PHP-FPM whose pools are in dir, or "" if it is unknown. If the path has

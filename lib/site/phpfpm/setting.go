@@ -51,11 +51,12 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 // php_value, which has no effect with PHP-FPM. Otherwise it returns "". Directives within <IfModule> do not
 // count.
 func Ignored(root string, s *site.Site) string {
-	const name, maxBytes = ".htaccess", 1 << 16
-	if s.PHP == "" {
+	const maxBytes = 1 << 16
+	name := filepath.Join(strings.TrimPrefix(s.DocumentRoot(), s.Dir+"/"), ".htaccess")
+	if s.PHP == "" || !s.ServesFiles() {
 		return ""
 	}
-	dir, err := os.OpenRoot(filepath.Join("/", root, s.Root)) // the user may have links there
+	dir, err := os.OpenRoot(filepath.Join("/", root, s.Dir)) // the user may have links there
 	if err != nil {
 		return ""
 	}
@@ -71,7 +72,11 @@ func Ignored(root string, s *site.Site) string {
 	text, _ := io.ReadAll(io.LimitReader(file, maxBytes))
 	for _, need := range webmodule.Needs("apache", string(text)) {
 		if need.Module == "php" {
-			return fmt.Sprintf("%s in %s has no effect: such settings belong in .user.ini there", need.Directive, filepath.Join(s.Root, name))
+			effect := "has no effect"
+			if s.HasOwnApache() {
+				effect = "causes status 500"
+			}
+			return fmt.Sprintf("%s in %s %s: such settings belong in .user.ini there", need.Directive, filepath.Join(s.Dir, name), effect)
 		}
 	}
 	return ""

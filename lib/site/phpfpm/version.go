@@ -110,8 +110,16 @@ func Needs(spec *site.Spec) (parts []string) {
 
 // Check fails if this server lacks what a site needs. The hint is the command that installs it.
 func Check(root string, spec *site.Spec) error {
+	if spec.PHP == "" {
+		return nil
+	}
+	return CheckInstalled(Installed(root), spec)
+}
+
+// CheckInstalled is Check for a result of Installed.
+func CheckInstalled(installed []string, spec *site.Spec) error {
 	for _, part := range Needs(spec) {
-		if installed := Installed(root); !Has(installed, part) {
+		if !Has(installed, part) {
 			version, _, _ := strings.Cut(part, "-")
 			return Missing(strings.Replace(part, version, versionFor(installed, version), 1))
 		}
@@ -134,16 +142,4 @@ func Missing(part string) error {
 		hint += "\nthat package is in " + paths.From
 	}
 	return fault.Hint(err, "%s", hint)
-}
-
-// Abandoned returns the domains with a pool in a version that is not installed any more, if a newer one can
-// run them. Put then moves the pools.
-func Abandoned(root string) (domains []string) {
-	installed := Installed(root)
-	for _, file := range poolFiles(root) {
-		if version := versionOf(root, filepath.Dir(file)); versionFor(installed, version) != version {
-			domains = append(domains, domainOf(file))
-		}
-	}
-	return domains
 }

@@ -226,7 +226,7 @@ func (s *Server) mountForRehearsal(r *Rehearsal, mounted bool) error {
 	if !mounted {
 		return nil
 	}
-	mountPoint := mountRoot + r.Parent
+	mountPoint := MountRoot + r.Parent
 	if err := os.MkdirAll(mountPoint, 0o755); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -83,11 +84,18 @@ func (t *trial) attacks() (list []attack) {
 	list = append(list, attack{open: shared, files: program, get: "/x.php"}, attack{open: shared, files: program, get: "/x.php", shows: "503 Service"})
 
 	const requests = 2000
-	if t.server.Syntax == "nginx" || t.mounted {
+	if t.server.Syntax == "nginx" || t.mounted || t.own != nil {
 		list = append(list, t.race(requests))
 	}
+	byHtaccess := htaccessAttacks(t.neighbour, "proxy:unix:"+t.socket+"|fcgi://localhost/")
+	if t.own != nil {
+		// Such a site may use every directive, and run programs. Neither must reach another site.
+		cgi := map[string]string{"x.cgi": "#!/bin/sh\necho Content-Type: text/plain\necho\ncat " + file + "\n"}
+		return append(append(list, attack{open: "the files of other sites, via CGI", files: cgi, get: "/x.cgi", htaccess: "Options +ExecCGI"}),
+			slices.DeleteFunc(byHtaccess, func(a attack) bool { return !strings.Contains(a.open, "of other sites") || a.shows == "500 Internal" })...)
+	}
 	if t.server.Syntax == "apache" {
-		list = append(list, htaccessAttacks(t.neighbour, "proxy:unix:"+t.socket+"|fcgi://localhost/")...)
+		list = append(list, byHtaccess...)
 	}
 	return list
 }

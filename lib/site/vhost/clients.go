@@ -80,7 +80,8 @@ func (s *Server) Proxied(addr netip.AddrPort, balancers []netip.Prefix) Change {
 	case !addr.IsValid():
 		return Change{Domain: proxiedFile}
 	case s.Syntax == "nginx":
-		return Change{Domain: proxiedFile, Text: clientsNotice + fmt.Sprintf("listen %s ssl proxy_protocol;\n", addr) +
+		_, http2 := s.http2()
+		return Change{Domain: proxiedFile, Text: clientsNotice + fmt.Sprintf("listen %s ssl%s proxy_protocol;\n", addr, http2) +
 			realIPFrom(balancers) + "real_ip_header proxy_protocol;\n"}
 	}
 	return Change{Domain: proxiedFile, Text: clientsNotice + s.remoteIP() + fmt.Sprintf(`Listen %s

@@ -1,6 +1,7 @@
 package vhost
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
+	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 )
@@ -107,7 +109,7 @@ func (s *Server) MakeDefaultCertificate() error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(path, text, 0o600)
+	return errors.Join(atomicfile.MkdirAll(filepath.Dir(path), 0o700), atomicfile.Write(path, text, 0o600))
 }
 
 // siteLog is the name of the file of Log. It is no domain: it has no dot.
@@ -199,17 +201,38 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	return 421;
 }
 `, reuseport, strings.Join(names, " "))
-	if !hasTLS || reuseport == "" {
+	if !hasTLS {
 		return Change{Domain: otherNamesFile, Text: text}, nil
 	}
+	directive, flag := s.http2()
+	if !existing.Sets("^http2 ") {
+		text += directive
+	}
 	text += fmt.Sprintf(`server {
-	listen 443 ssl reuseport;
+	listen 443 ssl%[2]s%[3]s;
+	listen [::]:443 ssl%[2]s;
 	include conf.d/iwx-*.listen;
 	server_name names.iwx.invalid;
 	ssl_certificate "%[1]s";
 	ssl_certificate_key "%[1]s";
 	return 421;
 }
-`, s.defaultCertificate())
+`, s.defaultCertificate(), flag, reuseport)
 	return Change{Domain: otherNamesFile, Text: text}, s.MakeDefaultCertificate()
+}
+
+// http2 returns how this nginx turns on HTTP/2: by a directive since 1.25.1, and before that by a flag in one of
+// the listen directives for an address. Both are empty if it lacks the module.
+func (s *Server) http2() (directive, flag string) {
+	about, _ := Run(context.Background(), "nginx", "-V") // it reads no files
+	var major, minor, patch int
+	_, version, _ := strings.Cut(about, "/")
+	_, _ = fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)
+	switch {
+	case !webmodule.Has(s.Syntax, about, "http_v2"):
+		return "", ""
+	case slices.Compare([]int{major, minor, patch}, []int{1, 25, 1}) < 0:
+		return "", " http2"
+	}
+	return "http2 on;\n", ""
 }

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -24,6 +23,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/sandbox"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
@@ -55,6 +55,38 @@ func (s *Server) Exposures(ctx context.Context, template *Template) (open []stri
 	// A suspended site must show no files: every trial asks for them.
 	shown, err := s.runTrial(ctx, template, mounted, func(t *trial) (string, []attack) { t.suspended = true; return "", nil })
 	return append(open, shown...), err
+}
+
+// OwnApache starts a site's own Apache as the user uid, with its files in dir, and returns how to stop it.
+type OwnApache func(root, dir string, f Fields, uid uint32, listener *os.File) (stop func(), err error)
+
+// OwnExposures is Exposures for a site with --htaccess own. It leaves out the attacks with which a customer only
+// exposes the site's own files or runs programs as its own user.
+func (s *Server) OwnExposures(ctx context.Context, template *Template, start OwnApache) ([]string, error) {
+	return s.runTrial(ctx, template, false, func(t *trial) (string, []attack) {
+		t.own = start
+		return "", t.attacks()
+	})
+}
+
+// startOwn starts the Apache of the customer's site.
+func (t *trial) startOwn() (stop func(), err error) {
+	f := t.fields()
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: f.Own})
+	if err != nil {
+		return nil, err
+	}
+	listener.SetUnlinkOnClose(false)
+	defer listener.Close()
+	socket, err := listener.File()
+	if err != nil {
+		return nil, err
+	}
+	defer socket.Close()
+	if err := errors.Join(os.Chown(f.Own, 0, t.gid), os.Chmod(f.Own, 0o660)); err != nil {
+		return nil, err
+	}
+	return t.own(t.server.Root, t.dir, f, customerUID, socket)
 }
 
 // runTrial makes two sample sites in a temporary directory, starts a second web server in a new network
@@ -98,46 +130,40 @@ func (s *Server) runTrial(ctx context.Context, template *Template, mounted bool,
 	if err != nil {
 		return nil, err
 	}
-	ended := make(chan error, 1)
-	go func() {
-		ended <- panics.Catch(func() error {
-			runtime.LockOSThread() // never unlocked: the thread and its network end with the goroutine
-			if err := unshareNetwork(); err != nil {
+	if t.own != nil {
+		stop, err := t.startOwn()
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
+	}
+	err = sandbox.OnOwnThread(func() error {
+		if err := unshareNetwork(); err != nil {
+			return err
+		}
+		if mounted {
+			if err := t.mount(); err != nil {
 				return err
 			}
-			if mounted {
-				if err := t.mount(); err != nil {
-					return err
-				}
-				text = throughMount(text, t.parent)
-			}
-			open, err = t.run(ctx, text+extraConfig, attacks)
-			return err
-		})
-	}()
-	err = <-ended
+			text = throughMount(text, t.parent)
+		}
+		open, err = t.run(ctx, text+extraConfig, attacks)
+		return err
+	})
 	return open, err
 }
 
 // unshareNetwork moves this thread to a new network namespace that has only loopback. It gives loopback all
 // IPv4 addresses, since the configuration may have the server listen at any.
 func unshareNetwork() error {
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("network namespace: %w", err)
+	if err := sandbox.UnshareNetwork(); err != nil {
+		return err
 	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	lo, err := unix.NewIfreq("lo")
-	if err != nil {
-		return err
-	}
-	lo.SetUint16(unix.IFF_UP)
-	if err := unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo); err != nil {
-		return err
-	}
 	for label, addr := range map[string]byte{"lo:1": 1, "lo:2": 129} { // 1.0.0.1/1 and 129.0.0.1/1, netdevice(7)
 		lo, err := unix.NewIfreq(label)
 		if err == nil {
@@ -152,22 +178,22 @@ func unshareNetwork() error {
 	return nil
 }
 
-// mount moves this thread to a new mount namespace, and there mounts the sites below mountRoot with
+// mount moves this thread to a new mount namespace, and there mounts the sites below MountRoot with
 // nosymfollow, as MountSites does. Only this thread and the server that it starts see the mount.
 func (t *trial) mount() error {
-	if err := os.MkdirAll(mountRoot, 0o755); err != nil {
+	if err := os.MkdirAll(MountRoot, 0o755); err != nil {
 		return err
 	}
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("mount namespace: %w", err)
 	}
-	mountPoint := mountRoot + t.parent
+	mountPoint := MountRoot + t.parent
 	for _, m := range []struct {
 		source, target, kind string
 		flags                uintptr
 	}{
 		{"", "/", "", unix.MS_REC | unix.MS_PRIVATE},
-		{"iwx", mountRoot, "tmpfs", 0},
+		{"iwx", MountRoot, "tmpfs", 0},
 		{t.parent, mountPoint, "", unix.MS_BIND},
 		{"", mountPoint, "", unix.MS_BIND | unix.MS_REMOUNT | unix.MS_NOSYMFOLLOW},
 	} {
@@ -187,6 +213,7 @@ func (t *trial) mount() error {
 type trial struct {
 	server    *Server
 	mounted   bool           // the server reads the sites through a mount
+	own       OwnApache      // nil unless the site has its own Apache
 	suspended bool           // the site is suspended
 	dir       string         // contains all files of the trial
 	parent    string         // contains the directories of the sites
@@ -220,7 +247,11 @@ func (t *trial) link(to, path string) error {
 // fields returns the fields of the customer's site.
 func (t *trial) fields() Fields {
 	dir := filepath.Dir(t.root)
-	return Fields{Domain: "sample.example", Names: []string{"sample.example"}, User: t.server.group, Parent: t.parent, Dir: dir, Home: dir, Root: t.root, Suspended: t.suspended}
+	f := Fields{Domain: "sample.example", Names: []string{"sample.example"}, User: t.server.group, Parent: t.parent, Dir: dir, Home: dir, Root: t.root, Suspended: t.suspended}
+	if t.own != nil {
+		f.Own, f.MaxBody, f.MaxWait = filepath.Join(t.dir, "own.sock"), "64M", 300
+	}
+	return f
 }
 
 // run starts the server with the virtual host in text, makes the attacks, and returns what they expose, each
@@ -239,7 +270,7 @@ func (t *trial) run(ctx context.Context, text string, attacks []attack) (open []
 		return nil, err
 	}
 	defer l.Close()
-	if err := os.Chmod(t.socket, 0o666); err != nil {
+	if err := errors.Join(os.Chown(t.socket, 0, t.gid), os.Chmod(t.socket, 0o660)); err != nil {
 		return nil, err
 	}
 	go panics.Catch(func() error {

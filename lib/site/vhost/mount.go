@@ -22,13 +22,13 @@ import (
 // nosymfollow, mount(8), with which the kernel follows no links (since Linux 5.10). nginx opens the file
 // first, and needs no such mount.
 
-// mountRoot contains the mounts for Apache, each at the path of the directory that it shows.
-const mountRoot = "/run/iwx-sites"
+// MountRoot contains the mounts for Apache, each at the path of the directory that it shows.
+const MountRoot = "/run/iwx-sites"
 
-// sourceRoot contains mounts of the same directories, which those in mountRoot show. mount(8) mounts first
+// sourceRoot contains mounts of the same directories, which those in MountRoot show. mount(8) mounts first
 // and sets nosymfollow afterwards, and a server with its own mount namespace, because of PrivateTmp=, gets
 // the mount without the option. A mount of a mount has the option from the beginning.
-const sourceRoot = mountRoot + "/.source"
+const sourceRoot = MountRoot + "/.source"
 
 // unitDir is the directory of the administrator's units, systemd.unit(5).
 const unitDir = "/etc/systemd/system"
@@ -56,7 +56,7 @@ func (s *Server) MountSites(ctx context.Context, dirs ...string) error {
 			names = append(names, u.name)
 		}
 		added = append(added, dir)
-		automounts = append(automounts, nfs.UnitName(mountRoot+dir, "automount"))
+		automounts = append(automounts, nfs.UnitName(MountRoot+dir, "automount"))
 	}
 	if added == nil {
 		return nil
@@ -82,7 +82,7 @@ func (s *Server) unmountStale(ctx context.Context, dir string) error {
 	if stale, _ := s.isMountStale(ctx, dir); !stale { // WhyUnmounted reports an error
 		return nil
 	}
-	_, err := Run(ctx, "umount", "--lazy", mountRoot+dir, sourceRoot+dir)
+	_, err := Run(ctx, "umount", "--lazy", MountRoot+dir, sourceRoot+dir)
 	return err
 }
 
@@ -93,7 +93,7 @@ func (s *Server) isMountStale(ctx context.Context, dir string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	identity, err := Run(ctx, "stat", "--format=%d:%i", namespace+"/root"+mountRoot+dir+"/.", dir+"/.")
+	identity, err := Run(ctx, "stat", "--format=%d:%i", namespace+"/root"+MountRoot+dir+"/.", dir+"/.")
 	both := strings.Fields(identity)
 	return err == nil && len(both) == 2 && both[0] != both[1], err
 }
@@ -106,7 +106,7 @@ func (s *Server) mountOptions(ctx context.Context, dir string) (options string, 
 		return "", false, err
 	}
 	info, err := os.ReadFile(namespace + "/mountinfo")
-	if here := host.ParseMounts(string(info)).At(mountRoot + dir); len(here) > 0 {
+	if here := host.ParseMounts(string(info)).At(MountRoot + dir); len(here) > 0 {
 		return here[0].Options, true, nil
 	}
 	return "", false, err
@@ -164,8 +164,8 @@ type unitFile struct{ name, text string }
 func units(dir string) []unitFile {
 	return []unitFile{
 		{nfs.UnitName(sourceRoot+dir, "mount"), mountUnit(dir, sourceRoot+dir, "bind,nosymfollow,nosuid,nodev")},
-		{nfs.UnitName(mountRoot+dir, "mount"), mountUnit(sourceRoot+dir, mountRoot+dir, "bind")},
-		{nfs.UnitName(mountRoot+dir, "automount"), fmt.Sprintf(`# Written by iwx-site(8).
+		{nfs.UnitName(MountRoot+dir, "mount"), mountUnit(sourceRoot+dir, MountRoot+dir, "bind")},
+		{nfs.UnitName(MountRoot+dir, "automount"), fmt.Sprintf(`# Written by iwx-site(8).
 [Unit]
 Description=The sites in %s for Apache, when they are wanted
 Documentation=man:iwx-site(8)
@@ -176,7 +176,7 @@ Where=%s
 
 [Install]
 WantedBy=remote-fs.target
-`, dir, mountRoot+dir)},
+`, dir, MountRoot+dir)},
 	}
 }
 
@@ -215,7 +215,7 @@ func (s *Server) UnmountSites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	prefix, _ := strings.CutSuffix(nfs.UnitName(mountRoot, "mount"), ".mount")
+	prefix, _ := strings.CutSuffix(nfs.UnitName(MountRoot, "mount"), ".mount")
 	var names []string
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix+"-") {
@@ -250,7 +250,7 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 	case err != nil:
 		return "", false, err
 	case missing:
-		return fmt.Sprintf("%s can be tricked into following symlinks in %s: there is no mount at %s", s.Name, dir, mountRoot+dir), false, nil
+		return fmt.Sprintf("%s can be tricked into following symlinks in %s: there is no mount at %s", s.Name, dir, MountRoot+dir), false, nil
 	case !s.mounts(dir):
 		return "", false, nil
 	}
@@ -266,13 +266,13 @@ func (s *Server) WhyUnmounted(ctx context.Context, dir string) (what string, sta
 		return "", false, nil
 	}
 	return fmt.Sprintf("%s is not mounted with nosymfollow, but %s reads the sites there: systemctl status '%s'",
-		mountRoot+dir, s.Name, nfs.UnitName(mountRoot+dir, "mount")), true, nil
+		MountRoot+dir, s.Name, nfs.UnitName(MountRoot+dir, "mount")), true, nil
 }
 
 // mounts reports whether Apache reads the sites in a directory through a mount.
 func (s *Server) mounts(dir string) bool {
 	// systemctl enable makes this link when all units exist.
-	_, err := os.Stat(filepath.Join(s.belowRoot(unitDir), "remote-fs.target.wants", nfs.UnitName(mountRoot+dir, "automount")))
+	_, err := os.Stat(filepath.Join(s.belowRoot(unitDir), "remote-fs.target.wants", nfs.UnitName(MountRoot+dir, "automount")))
 	return s.Syntax == "apache" && s.Root == "" && err == nil
 }
 
@@ -291,13 +291,13 @@ func (s *Server) WillMount(ctx context.Context, text, dir, root string) (newText
 	if !s.mountable(ctx) {
 		return text, root
 	}
-	return throughMount(text, path.Dir(dir)), mountRoot + root
+	return throughMount(text, path.Dir(dir)), MountRoot + root
 }
 
 // environment matches the directives that set variables for programs.
 var environment = input.Pattern(`(?i)^\s*(ProxyFCGI)?SetEnv`)
 
-// throughMount puts mountRoot before each path of a configuration that is dir or below it. It leaves the
+// throughMount puts MountRoot before each path of a configuration that is dir or below it. It leaves the
 // lines that set variables for programs, such as SetEnv: programs use the original paths.
 func throughMount(text, dir string) string {
 	// Match the directory only at the beginning of a path, and not as part of another name.
@@ -305,7 +305,7 @@ func throughMount(text, dir string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		if !environment().MatchString(line) {
-			line = begins.ReplaceAllString(line, "${1}"+mountRoot+"${2}")
+			line = begins.ReplaceAllString(line, "${1}"+MountRoot+"${2}")
 		}
 		b.WriteString(line)
 	}

@@ -137,12 +137,12 @@ func mountSites(t *testing.T, homes string) {
 	if err := unix.Unmount(share, 0); err != nil {
 		t.Error(err)
 	}
-	if _, err := Run(ctx, "systemctl", "--no-ask-password", "start", "--", nfs.UnitName(mountRoot+homes, "mount")); err != nil { // as the automount does
+	if _, err := Run(ctx, "systemctl", "--no-ask-password", "start", "--", nfs.UnitName(MountRoot+homes, "mount")); err != nil { // as the automount does
 		t.Error(err)
 	}
 
 	// Somebody has removed the mount, or left one with a site in it.
-	at := mountRoot + homes
+	at := MountRoot + homes
 	if err := unix.Unmount(at, 0); err != nil {
 		t.Error(err)
 	}

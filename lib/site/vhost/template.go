@@ -121,6 +121,18 @@ func readTemplate(root, name, syntax string) (*Template, error) {
 	return nil, nil
 }
 
+// Patterns defines the templates "programs" and "scripts", as the built-in templates have them: regular expressions for
+// the names of source code and backups, and of scripts that are programs if they are executable.
+func Patterns() (text string) {
+	whole, _ := builtin.ReadFile("template/default.nginx") // it is embedded
+	for line := range strings.Lines(string(whole)) {
+		if strings.HasPrefix(line, "{{- define ") && strings.HasSuffix(line, "{{end}}\n") {
+			text += line
+		}
+	}
+	return text
+}
+
 // rootMark stands for a server's root directory in text that is rendered on another server.
 const rootMark = "@IWX_ROOT@"
 
@@ -144,6 +156,11 @@ type Fields struct {
 	MaxBody      string   // size of the largest request that PHP takes: "64M"
 	MaxWait      int      // seconds to wait for an answer of PHP
 	Suspended    bool     // the virtual host shows only a page that says so
+	Own          string   // socket of the site's own Apache, which answers all requests; "" for none
+	Redirect     string   // URL to which all requests are redirected, "" for none
+	KeepsPath    bool     // the path and query of the request are appended to Redirect, which ends in /
+	Proxy        string   // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests; "" for none
+	ProxySocket  string   // the PATH of such a Proxy
 }
 
 // FieldsOf returns the values that a template gets for a site. Unless root is "", all paths begin with a
@@ -152,11 +169,22 @@ func FieldsOf(root string, one *site.Site) Fields {
 	mark := Mark(root)
 	f := Fields{
 		Domain: one.Domain, Aliases: one.Aliases, Names: one.Names(), User: one.User,
-		Parent: mark + filepath.Dir(one.Dir), Dir: mark + one.Dir, Home: mark + one.Dir, Root: mark + one.Root,
+		Parent: mark + filepath.Dir(one.Dir), Dir: mark + one.Dir, Home: mark + one.Dir, Root: mark + one.DocumentRoot(),
 		FullHtaccess: one.Htaccess == site.FullHtaccess, Suspended: one.Suspended, Index: one.Index, NotFound: one.NotFound, Closed: one.Closed,
 	}
 	if one.PHP != "" {
-		f.PHP, f.MaxBody, f.MaxWait = mark+one.PHPSocket(), one.MaxBody(), one.MaxWait()
+		f.PHP = mark + one.PHPSocket()
+	}
+	if one.PHP != "" || one.HasOwnApache() || one.Proxy != "" {
+		f.MaxBody, f.MaxWait = one.MaxBody(), one.MaxWait()
+	}
+	if one.HasOwnApache() {
+		f.Own = mark + host.At("").SiteSocket(one.ApacheService())
+	}
+	f.Redirect, f.Proxy = one.Redirect, one.Proxy
+	f.KeepsPath = strings.HasSuffix(f.Redirect, "/") && !strings.ContainsAny(f.Redirect, "?#")
+	if socket, is := strings.CutPrefix(one.Proxy, site.UnixTarget); is {
+		f.ProxySocket, f.Proxy = mark+socket, site.UnixTarget+mark+socket
 	}
 	if one.Certificate != "" {
 		f.Certificate = mark + filepath.Join(host.At("").Certificates, one.Certificate+".pem")
@@ -180,7 +208,7 @@ func WithRoot(root, text string) string { return strings.ReplaceAll(text, rootMa
 
 // Render returns the virtual host of a site.
 func (t *Template) Render(f Fields) (string, error) {
-	parsed, err := template.New(filepath.Base(t.String())).Option("missingkey=error").Parse(t.Text)
+	parsed, err := template.New(filepath.Base(t.String())).Option("missingkey=error").Funcs(template.FuncMap{"replace": strings.ReplaceAll}).Parse(t.Text)
 	if err != nil {
 		return "", fault.New(fault.Failed, "template %s: %w", t, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
@@ -165,5 +166,15 @@ func TestSamples(t *testing.T) {
 				t.Errorf("%s, %s: %v", name, sample.Name, err)
 			}
 		}
+	}
+}
+
+// TestProxiedChallenges: with a certificate, no path of a site with its own Apache is left to the shared one.
+func TestProxiedChallenges(t *testing.T) {
+	one := example()
+	one.Htaccess, one.Challenges, one.Certificate = site.OwnHtaccess, "/srv/iwx/acme", "any"
+	text, err := (&Server{Syntax: "apache"}).RenderBuiltin(FieldsOf("", one))
+	if _, secure, _ := strings.Cut(text, "<VirtualHost *:443"); err != nil || strings.Count(secure, "ProxyPass ") != 1 {
+		t.Errorf("%v\n%s", err, text)
 	}
 }

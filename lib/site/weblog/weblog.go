@@ -47,6 +47,9 @@ type Request struct {
 	Mail    string `json:"mail,omitempty"`
 	Address string `json:"address,omitempty"`
 	Whole   bool   `json:"-"` // in one page
+
+	// Usage asks for one line with the unit.Usage of the busiest sites instead, in JSON.
+	Usage bool `json:"usage,omitempty"`
 }
 
 // Line is a line of a log, with its time in unix milliseconds.
@@ -135,7 +138,7 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 		}
 	}
 
-	var logs []log
+	logs := []log{{host.At(root).SiteLog, parseError}}
 	for _, web := range host.FamilyOf(root).Web {
 		errorLog := filepath.Join("/", root, web.ErrorLog)
 		logs = append(logs, log{filepath.Join(filepath.Dir(errorLog), Name), parseRequest}, log{errorLog, parseError})

@@ -107,6 +107,16 @@ type Site struct {
 	WebServer      string        `toml:"web_server" default:"" rule:"web_server" doc:"The web server for sites: apache2, httpd, nginx or none. If empty, the installed one is used."`
 	ReloadInterval time.Duration `toml:"reload_interval" default:"5s" min:"0" max:"10m" doc:"Minimum time between web server reloads. Changes within the interval share the next reload. 0 reloads after every change."`
 	Home           string        `toml:"home" default:"" rule:"share" doc:"Parent directory of the site homes. It must be on a share. If empty, home in the first share is used."`
+
+	Htaccess string `toml:"htaccess" default:"limited" enum:"limited,own" doc:"The --htaccess value of new sites. With own, each site gets its own Apache, and all .htaccess rules work. See iwx-htaccess(7)."`
+
+	Memory              string `toml:"memory" default:"" rule:"size" doc:"Default memory limit of a site on each server, such as 1G. Empty means no limit. Run iwx-site template apply after a change."`
+	CPUPercent          int    `toml:"cpu_percent" default:"0" min:"0" max:"1000000" doc:"Default CPU limit of a site on each server, in percent of one processor. 0 means no limit. Run iwx-site template apply after a change."`
+	Tasks               int    `toml:"tasks" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's processes and threads on each server. 0 means no limit. Run iwx-site template apply after a change."`
+	DatabaseConnections int    `toml:"database_connections" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's database connections. 0 means no limit. Run iwx-site template apply after a change."`
+
+	MemoryPercent int           `toml:"memory_percent" default:"50" min:"1" max:"100" doc:"Share of this server's memory for the PHP and Apache processes of sites. Above it, the least recently used idle ones are stopped. Set it on each server, then reload iwx-sited."`
+	IdleStop      time.Duration `toml:"idle_stop" default:"15m" min:"1s" max:"365d" doc:"Stop a site's PHP and Apache after this long without a request. Set it on each server, then reload iwx-sited."`
 }
 
 // PHP is the [php] table.

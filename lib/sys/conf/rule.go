@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 )
 
 // check validates text by the "rule" tag of the key. It returns a description of the problem, or "" if the
@@ -49,6 +50,10 @@ func (k Key) check(text string) (wrong string) {
 		}
 		if slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, name) {
 			return fmt.Sprintf("%q refers to a different machine on each server: use an address that all of them can reach, such as the quorum IP", text)
+		}
+	case "size":
+		if _, err := input.Size(text); err != nil {
+			return fmt.Sprintf("%q is not a size such as 512M or 2G", text)
 		}
 	case "prefixes":
 		_, err = parsePrefixes(text)

@@ -31,7 +31,7 @@ func enterpriseLinux() *Family {
 			NTPD:        {"ntpsec", "ntpd"},
 			Timesyncd:   {"systemd-udev", "systemd-timesyncd"},
 
-			ApacheProgram: {"httpd-core", ""},
+			ApacheProgram: {"httpd-core mod_ssl", ""},
 			PHPExtensions: {"php-cli php-mysqlnd php-gd php-intl php-mbstring php-opcache php-xml php-pecl-zip", ""},
 			NFTables:      {"nftables", ""},
 			PostSRSd:      {"postsrsd", ""},

@@ -25,7 +25,6 @@ type Paths struct {
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
-	Refused      string // 0700, a file for each site whose PHP has refused requests
 	Wake         string // datagram socket of the daemon
 	Served       string // position up to which a manager's daemon has served its log
 	DaemonLock   string // held by the daemon of this server
@@ -43,6 +42,14 @@ type Paths struct {
 	JobServer    string // on the manager: the server that runs them
 	Balance      string // 0700, sockets of iwx-lb daemon
 	BalanceLock  string // held by the iwx-lb daemon of this server
+
+	// iwx-sited keeps serving the sites of a server that has left its cluster, so its files are apart from the others.
+	SiteUnits   string // 0700, a file for each site with services or limits, package unit
+	SiteRun     string // 0711, sockets and configuration of those services
+	SiteScratch string // empty; each site's Apache has a tmpfs there
+	SiteJobs    string // socket through which cron jobs get into their user's slice
+	SiteCache   string // 0711, opcache files of each site
+	SiteLog     string // messages of those services
 
 	MachineID string // machine-id(5)
 	Hostname  string // hostname(5)
@@ -77,7 +84,6 @@ func At(root string) Paths {
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
 		Run:          at("run/iwx"),
-		Refused:      at("run/iwx/refused"),
 		Wake:         at("run/iwx/wake"),
 		Served:       at("run/iwx/served"),
 		DaemonLock:   at("run/iwx/queued.lock"),
@@ -95,6 +101,12 @@ func At(root string) Paths {
 		Balance:      at("run/iwx/lb"),
 		Addresses:    at("run/iwx/addresses.json"),
 		BalanceLock:  at("run/iwx/lb/lock"),
+		SiteUnits:    at("var/lib/iwx-sited"),
+		SiteRun:      at("run/iwx-web"),
+		SiteScratch:  at("run/iwx-web/scratch"),
+		SiteJobs:     at("run/iwx-web/jobs"),
+		SiteCache:    at("var/cache/iwx-sites"),
+		SiteLog:      at("var/log/iwx-sited.log"),
 		MachineID:    at("etc/machine-id"),
 		Hostname:     at("etc/hostname"),
 		OSRelease:    at("etc/os-release"),
@@ -102,6 +114,9 @@ func At(root string) Paths {
 		Group:        at("etc/group"),
 	}
 }
+
+// SiteSocket returns the socket of a site's service.
+func (p Paths) SiteSocket(service string) string { return filepath.Join(p.SiteRun, service+".sock") }
 
 // Sandboxed reports whether the server's files are below another directory than / (--root). Such a
 // server has its own identity and addresses, and changes nothing outside of that directory.

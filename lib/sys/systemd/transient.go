@@ -36,6 +36,7 @@ type transientBus interface {
 	ResetFailedUnitContext(ctx context.Context, name string) error
 	KillUnitWithTarget(ctx context.Context, name string, target dbus.Who, signal int32) error
 	GetUnitPropertyContext(ctx context.Context, unit, property string) (*dbus.Property, error)
+	SetUnitPropertiesContext(ctx context.Context, name string, runtime bool, properties ...dbus.Property) error
 	Connected() bool
 	Close()
 }

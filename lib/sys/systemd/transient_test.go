@@ -51,6 +51,10 @@ func (b *bus) GetUnitPropertyContext(_ context.Context, unit, name string) (*dbu
 	return &dbus.Property{Name: name, Value: value}, nil
 }
 
+func (b *bus) SetUnitPropertiesContext(context.Context, string, bool, ...dbus.Property) error {
+	return nil
+}
+
 func (b *bus) Connected() bool { return !b.closed }
 func (b *bus) Close()          { b.closed = true }
 

@@ -34,7 +34,7 @@ func (m *mailboxes) publish(c *cli.Context, domain string) error {
 		if err != nil {
 			return err
 		}
-		if s == nil || s.Deleted {
+		if s == nil || s.Deleted || !s.ServesFiles() {
 			continue
 		}
 		files := autoconfig.Files(domain, host, s.PHP != "")

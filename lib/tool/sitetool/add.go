@@ -24,24 +24,31 @@ import (
 
 // siteFlags are the settings of a new site.
 type siteFlags struct {
-	User       string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
-	Alias      []string `sep:"none" placeholder:"DOMAIN" help:"Additional domain name for the site. May be repeated."`
-	Template   string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
-	TLS        string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
-	TLSCert    string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
-	TLSKey     string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
-	Htaccess   string   `enum:"limited,full" default:"limited" placeholder:"SCOPE" help:"Directives allowed in .htaccess: limited or full (full breaks the isolation between all sites)."`
-	PHP        string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have."`
-	PHPSet     []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`
-	Quota      string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G."`
-	MailHourly string   `placeholder:"N" help:"Maximum mail recipients per hour, or none (default: mail.site_hourly in iwx.toml(5))."`
-	Database   bool     `help:"Create a database and write its credentials to the site's home."`
-	Shell      bool     `help:"Allow shell logins."`
+	User                string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
+	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Additional domain name for the site. May be repeated."`
+	Template            string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
+	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
+	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
+	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
+	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites). Defaults to site.htaccess in iwx.toml(5)."`
+	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have."`
+	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`
+	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G."`
+	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour, or none (default: mail.site_hourly in iwx.toml(5))."`
+	Docroot             string   `placeholder:"DIR" help:"Directory to serve, relative to the site's directory, such as public_html/public."`
+	Redirect            string   `placeholder:"URL" help:"Redirect all requests to this URL. If it ends in /, the requested path is appended."`
+	Proxy               string   `placeholder:"TARGET" help:"Forward all requests to an application at http://HOST:PORT or unix:PATH."`
+	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`
+	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
+	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
+	DatabaseConnections string   `placeholder:"N" help:"Maximum database connections: a number, \"none\" or \"default\"."`
+	Database            bool     `help:"Create a database and write its credentials to the site's home."`
+	Shell               bool     `help:"Allow shell logins."`
 }
 
 type addVerb struct {
 	siteFlags
-	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: DOMAIN [user=NAME] [alias=DOMAIN]... [template=NAME] [tls=auto] [tls-cert=FILE tls-key=FILE] [htaccess=full] [php=VERSION] [php-set=NAME=VALUE]... [quota=SIZE] [mail-hourly=N] [database] [shell]."`
+	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: a domain, followed by flags as NAME=VALUE, such as alias=www.example.org php=8.4 database."`
 	await.Flags
 	Domain string `arg:"" optional:"" help:"Domain name, which may be internationalized."`
 }
@@ -106,7 +113,7 @@ func existingRules(server *local.Server, ch *sites.Change) (warnings []string) {
 		if ch.NewHomes[spec.Domain] {
 			continue
 		}
-		settings, err := account.FindSettings(filepath.Join("/", server.Root, spec.Root))
+		settings, err := account.FindSettings(filepath.Join("/", server.Root, spec.DocumentRoot()))
 		if rules := survey.Ignored(spec, settings); err == nil && rules != nil {
 			what, hint := survey.NotClosed(spec.Domain, rules)
 			warnings = append(warnings, spec.Domain+": "+what+"; to deny access: "+hint)
@@ -177,7 +184,12 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 func readWords(settings *plan.Settings, words []string) error {
 	for _, word := range words {
 		key, value, found := strings.Cut(word, "=")
-		field := map[string]*string{"user": &settings.User, "template": &settings.Template, "tls": &settings.TLS, "tls-cert": &settings.TLSCert, "tls-key": &settings.TLSKey, "htaccess": &settings.Htaccess, "php": &settings.PHP, "quota": &settings.Quota, "mail-hourly": &settings.MailHourly}[key]
+		field := map[string]*string{
+			"user": &settings.User, "template": &settings.Template, "tls": &settings.TLS, "tls-cert": &settings.TLSCert, "tls-key": &settings.TLSKey,
+			"htaccess": &settings.Htaccess, "php": &settings.PHP, "quota": &settings.Quota, "mail-hourly": &settings.MailHourly,
+			"docroot": &settings.Docroot, "redirect": &settings.Redirect, "proxy": &settings.Proxy,
+			"memory": &settings.Memory, "cpu": &settings.CPU, "tasks": &settings.Tasks, "database-connections": &settings.DatabaseConnections,
+		}[key]
 		switch {
 		case word == "shell":
 			settings.Shell = true
@@ -190,7 +202,7 @@ func readWords(settings *plan.Settings, words []string) error {
 		case field != nil && found:
 			*field = value
 		default:
-			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, database or shell", word), "iwx-site add --help")
+			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, docroot=, redirect=, proxy=, memory=, cpu=, tasks=, database-connections=, database or shell", word), "iwx-site add --help")
 		}
 	}
 	return nil

@@ -59,6 +59,11 @@ func (v *checkVerb) Run(c *cli.Context) error {
 			return err
 		}
 	}
+	for _, note := range conditions {
+		if note.Advice && v.Human() {
+			c.Notef("%s; to apply them: %s", note.Detail, note.Hint)
+		}
+	}
 	return c.FinishStatus(v.Output, worst)
 }
 

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/imports"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/ops/sites/survey"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -21,6 +22,7 @@ type importVerb struct {
 	cli.Output
 	DryRun   bool     `help:"Only print the plan."`
 	Template string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template for the new sites."`
+	Htaccess string   `enum:"limited,own," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, or own to keep every rule working. Defaults to site.htaccess in iwx.toml(5)."`
 	Drop     []string `sep:"none" placeholder:"DIRECTIVE" help:"Ignore this directive, so that virtual hosts that use it can be imported. May be repeated."`
 	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even if this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
 	Changed  bool     `help:"With --yes, also import virtual hosts whose responses would change."`
@@ -53,7 +55,8 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if editor.Web == nil {
 		return fault.New(fault.Usage, `no virtual hosts to import: site.web_server is "none"`)
 	}
-	importer, err := imports.New(c, editor, domains, imports.Options{Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
+	v.Htaccess = cmp.Or(v.Htaccess, editor.Config.Site.Htaccess)
+	importer, err := imports.New(c, editor, domains, imports.Options{Own: v.Htaccess == site.OwnHtaccess, Template: v.Template, Drop: v.Drop, Open: v.Open, Changed: v.Changed, NewUser: v.NewUser, Unasked: v.Yes.Yes})
 	if err != nil {
 		return err
 	}
@@ -140,11 +143,19 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 				what, _ := survey.NotClosed(cand.Name(), rules)
 				note("%s", what)
 			}
-			if cand.Content.Links && cand.Mounted {
+			if cand.Content.Links && cand.Mounted && !cand.Site.HasOwnApache() {
 				note("the document root contains symlinks, which the web server will not follow")
 			}
 		}
-		for _, hint := range cand.Advice() {
+		advice := cand.Advice()
+		if v.Htaccess != site.OwnHtaccess && editor.Web.Syntax == "apache" && cand.Site != nil && cand.Content != nil {
+			shared := &site.Spec{Site: *cand.Site}
+			shared.VHost, _ = render.VHost(editor.Server, editor.Web, cand.Site) // a failure is one of the obstacles
+			if cand.Content.Links && cand.Mounted || survey.IgnoresRewrites(shared, cand.Content.Settings) || survey.Ignored(shared, cand.Content.Settings) != nil {
+				advice = append(advice, "to keep all .htaccess rules and symlinks working, add --htaccess own")
+			}
+		}
+		for _, hint := range advice {
 			if !slices.Contains(hints, hint) {
 				hints = append(hints, hint)
 			}

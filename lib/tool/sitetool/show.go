@@ -86,6 +86,13 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "created_at", Value: func(s state.SiteRow) any { return cli.Date(s.CreatedAt) }, Detail: true},
 		{Name: "created_by", Value: func(s state.SiteRow) any { return s.CreatedBy }, Detail: true},
 		{Name: "entry", Value: func(s state.SiteRow) any { return cli.ID(s.Seq) }, Detail: true},
+		{Name: "docroot", Value: func(s state.SiteRow) any { return s.Docroot }, Detail: true},
+		{Name: "redirect", Value: func(s state.SiteRow) any { return s.Redirect }, Detail: true},
+		{Name: "proxy", Value: func(s state.SiteRow) any { return s.Proxy }, Detail: true},
+		{Name: "memory", Value: func(s state.SiteRow) any { return limit(cli.Bytes(s.InForce.Memory)) }, Detail: true},
+		{Name: "cpu", Head: "CPU%", Value: func(s state.SiteRow) any { return limit(s.InForce.CPU) }, Detail: true},
+		{Name: "tasks", Value: func(s state.SiteRow) any { return limit(s.InForce.Tasks) }, Detail: true},
+		{Name: "database_connections", Value: func(s state.SiteRow) any { return limit(s.InForce.Connections) }, Detail: true},
 	}}
 }
 

@@ -24,9 +24,13 @@ func Tool() cli.Tool {
 				iwx-site add example.net --tls auto --wait
 				iwx-site add blog.example --php --database --php-set memory_limit=512M
 				iwx-site add shop.example --user shop --tls-cert shop.pem --tls-key shop.key --wait
+				iwx-site add wiki.example --php --htaccess own
+				iwx-site add app.example --proxy http://127.0.0.1:3000
+				iwx-site add old.example --redirect https://example.org/
 				iwx-site add --from sites.txt`,
 			"edit": `iwx-site edit example.org --alias www.example.org
 				iwx-site edit example.org --tls-cert new.pem --tls-key new.key
+				iwx-site edit example.org --memory 1G --cpu 150% --tasks 200
 				iwx-site edit example.org --template wordpress`,
 			"delete": `iwx-site delete example.org
 				iwx-site delete old.example --purge --yes`,
@@ -86,6 +90,7 @@ type grammar struct {
 	Import   importVerb     `cmd:"" help:"Import existing virtual hosts as sites."`
 	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
+	Top      topVerb        `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
 	Traffic  trafficVerb    `cmd:"" help:"List requests and bytes sent per site, across all servers."`
 	Backups  backupsVerb    `cmd:"" help:"List the snapshots that contain a site."`
 	Recover  recoverVerb    `cmd:"" help:"Restore sites, databases or mail from a snapshot."`

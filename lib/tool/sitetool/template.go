@@ -11,6 +11,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -96,11 +97,11 @@ func (v *templateShowVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	text = vhost.WithRoot(server.Root, text)
-	if web := render.WebServer(server); web != nil && web.Syntax == syntax {
-		text = web.ThroughMount(text, row.Dir) // with the paths that Apache uses here
+	web := render.WebServer(server)
+	if web != nil && web.Syntax != syntax {
+		web = nil
 	}
-	return c.PrintFile(text)
+	return c.PrintFile(unit.On(server.Root, nil).VHost(web, &row.Site, vhost.WithRoot(server.Root, text)))
 }
 
 type templateApplyVerb struct {

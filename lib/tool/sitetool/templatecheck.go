@@ -11,6 +11,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/site"
+	"iwx/lib/site/supervisor"
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
@@ -162,14 +164,21 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 
 	// Attack a sample site, to find out what the template leaves open.
 	if web != nil && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state == cli.Failed }) {
-		one := templateTest{template: t, of: "attacks", state: cli.OK}
-		open, err := web.Exposures(k.ctx, t)
-		if err != nil {
-			one.state, one.message, one.hint = cli.Unknown, oneLine(err), fault.HintOf(err)
-		} else if len(open) > 0 {
-			one.state, one.message = cli.Warning, "it exposes "+strings.Join(open, "; ")
+		attacked := func(of string, open []string, err error) {
+			one := templateTest{template: t, of: of, state: cli.OK}
+			if err != nil {
+				one.state, one.message, one.hint = cli.Unknown, oneLine(err), fault.HintOf(err)
+			} else if len(open) > 0 {
+				one.state, one.message = cli.Warning, "it exposes "+strings.Join(open, "; ")
+			}
+			results = append(results, one)
 		}
-		results = append(results, one)
+		open, err := web.Exposures(k.ctx, t)
+		attacked("attacks", open, err)
+		if k.usesOwn(t) {
+			open, err := web.OwnExposures(k.ctx, t, supervisor.TryApache)
+			attacked("attacks, own Apache", open, err)
+		}
 	}
 
 	// Test it with all sites that use it.
@@ -191,6 +200,12 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	}
 	sites := templateTest{template: t, of: cli.Count(len(rows), "site", "sites")}
 	return append(results, sites.ended(err, true)), k.ctx.Err()
+}
+
+// usesOwn reports whether the template serves sites with --htaccess own, or would serve new ones.
+func (k *templateChecker) usesOwn(t *vhost.Template) bool {
+	hasOwn := slices.ContainsFunc(sitesUsing(k.rows, t.Name), func(s state.SiteRow) bool { return s.HasOwnApache() })
+	return t.Syntax == render.Syntax(k.Server) && strings.Contains(t.Text, ".Own") && (hasOwn || k.Config.Site.Htaccess == site.OwnHtaccess)
 }
 
 // trial is a result as an earlier version had it in JSON.

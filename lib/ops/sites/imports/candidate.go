@@ -141,6 +141,9 @@ func (i *Importer) Plan() (*sites.Change, error) {
 	// Plan again with only the candidates that are left.
 	var requests []plan.Request
 	for _, cand := range i.Chosen {
+		if i.options.Own {
+			cand.request.Site.Htaccess = site.OwnHtaccess
+		}
 		if !cand.Skipped() {
 			requests = append(requests, cand.request)
 		}
@@ -254,6 +257,10 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	r.Domain, r.Alias, r.Template, r.TLSCert, r.Chain, r.TLSKey = cand.Names[0], cand.Names[1:], i.options.Template, cand.Certificate, cand.Chain, cand.Key
 	if cand.Content != nil && cand.Content.PHP {
 		r.PHP = cand.PHP
+	}
+	// The shared Apache with all directives allowed stands in for the site's own while the answers are compared.
+	if r.Htaccess = site.LimitedHtaccess; i.options.Own && i.editor.Web.Syntax == "apache" {
+		r.Htaccess = site.FullHtaccess
 	}
 	r.Parse(i.ctx)
 	for _, err := range r.Errors {

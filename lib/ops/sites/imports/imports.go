@@ -21,6 +21,7 @@ type Options struct {
 	Open     []string // paths that are closed, and may be open; with a slash at the end, also all below
 	Changed  bool     // answers may change although nobody is asked
 	NewUser  bool     // regardless of the owner of the files
+	Own      bool     // each site gets its own Apache
 	Unasked  bool     // nobody sees the plan before it is carried out
 }
 

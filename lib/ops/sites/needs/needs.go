@@ -17,6 +17,7 @@ import (
 	"iwx/lib/ops/sites/survey"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
@@ -24,14 +25,17 @@ import (
 
 // needs lists what a change needs on every server.
 type needs struct {
-	web     string               // the web server, "" for none
-	syntax  string               // of its configuration
-	modules map[string]site.Spec // by module of the web server: a site that needs it
-	php     string               // a site whose programs PHP-FPM runs, "" for none
-	fpm     map[string]site.Spec // by part of PHP-FPM, see phpfpm.Installed: a site that needs it
-	zones   bool                 // there are new zones
-	sftp    bool                 // users of sites log in
-	wild    string               // a site with a wildcard as alias, "" for none
+	web      string               // the web server, "" for none
+	syntax   string               // of its configuration
+	modules  map[string]site.Spec // by module of the web server: a site that needs it
+	php      string               // a site whose programs PHP-FPM runs, "" for none
+	fpm      map[string]site.Spec // by part of PHP-FPM, see phpfpm.Installed: a site that needs it
+	zones    bool                 // there are new zones
+	sftp     bool                 // users of sites log in
+	own      string               // a site with --htaccess own, "" for none
+	isolated bool                 // one of those runs its Apache
+	limited  string               // a site with limits, "" for none
+	wild     string               // a site with a wildcard as alias, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -59,6 +63,12 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.Deleted {
 			continue
 		}
+		if spec.Htaccess == site.OwnHtaccess {
+			need.own, need.isolated = spec.Domain, need.isolated || spec.HasOwnApache() && !spec.Suspended
+		}
+		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
+			need.limited = spec.Domain
+		}
 		need.sftp = need.sftp || len(spec.Keys) > 0
 		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
 			need.wild = spec.Domain
@@ -79,7 +89,42 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 			need.php = spec.Domain
 		}
 	}
+	if need.isolated {
+		if err := unit.CheckApache(server.Root); err != nil {
+			return nil, fault.Errorf("site %s: %w", need.own, err)
+		}
+	}
 	return need, nil
+}
+
+// checkOwn fails if a node cannot run a site's own Apache, by its last report.
+func (need *needs) checkOwn(n *cluster.Node) error {
+	switch {
+	case need.own == "":
+	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)
+	case need.isolated && n.Status.Sites != nil && n.Status.Sites.NoOwnApache != "":
+		what, remedy, _ := strings.Cut(n.Status.Sites.NoOwnApache, "; ")
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.own, n.Name, what), "on %s: %s", n.Name, remedy)
+	}
+	return nil
+}
+
+// unenforced returns a warning if some servers cannot enforce the limits of a site.
+func (need *needs) unenforced(s *local.Server, nodes []cluster.Node) []string {
+	var names []string
+	if !unit.On(s.Root, nil).HasSystemd() {
+		names = append(names, s.Identity.Name)
+	}
+	for i := range nodes {
+		if status := &nodes[i].Status; status.Sites != nil && (status.Sites.NoLimits || status.SiteFormat < site.FormatUnits) {
+			names = append(names, nodes[i].Name)
+		}
+	}
+	if need.limited == "" || names == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("the limits of %s have no effect on %s: they need systemd and this version of iwx", need.limited, cli.JoinAtMost(names, 5))}
 }
 
 // check compares the needs with the manager and with the reports of the nodes. It fails if a server lacks PHP
@@ -111,14 +156,18 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 	if err != nil {
 		return nil, err
 	}
+	warnings = append(warnings, need.unenforced(s, nodes)...)
 	for i := range nodes {
-		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable && need.rejectsWildcards(n) {
-			wrong.Add(need.knowsNoWildcards(n.Name))
+		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable {
+			if need.rejectsWildcards(n) {
+				wrong.Add(need.knowsNoWildcards(n.Name))
+			}
+			wrong.Add(need.checkOwn(n))
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool {
 		modules, parts := need.lacks(&n)
-		return n.QueueState() == cluster.StateUnreachable || !need.rejectsWildcards(&n) && (n.Status.Sites == nil ||
+		return n.QueueState() == cluster.StateUnreachable || !need.rejectsWildcards(&n) && need.checkOwn(&n) == nil && (n.Status.Sites == nil ||
 			modules == nil && parts == nil && len(need.relevant(n.Status.Sites.MissingPrerequisites)) == 0)
 	})
 	if len(nodes) == 0 {
@@ -132,6 +181,7 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 		if need.rejectsWildcards(a.Node) {
 			wrong.Add(need.knowsNoWildcards(a.Server))
 		}
+		wrong.Add(need.checkOwn(a.Node))
 		modules, parts := need.lacks(a.Node)
 		if modules != nil {
 			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s on node %s is missing %s, which the virtual host of %s needs", need.web, a.Server, strings.Join(modules, ", "), need.modules[modules[0]].Domain),

@@ -28,6 +28,13 @@ type Edit struct {
 	NoClose             []string
 	Quota               string
 	MailHourly          string
+	Docroot             string
+	Redirect            string
+	Proxy               string
+	Memory              string
+	CPU                 string
+	Tasks               string
+	DatabaseConnections string
 	Database            bool
 	NewDatabasePassword bool
 	Shell               bool
@@ -81,7 +88,10 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := cmp.Or(setHtaccess(s, v.Htaccess), p.setPHP(s, v.PHP), s.SetPHP(v.PHPSet), p.setQuota(s, v.Quota), s.SetMailHourly(v.MailHourly)); err != nil {
 		return err
 	}
-
+	if err := cmp.Or(s.SetDocroot(v.Docroot), s.SetTarget(v.Redirect, v.Proxy), s.Limits.Set(v.Memory, v.CPU, v.Tasks, v.DatabaseConnections)); err != nil {
+		return err
+	}
+	p.warnOfDocroot(s, v.Docroot)
 	if err := p.checkPHPSettings(s, v.PHPSet); err != nil {
 		return err
 	}

@@ -53,6 +53,9 @@ func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.
 	var wrong fault.List
 	for i := range requests {
 		r := &requests[i]
+		if r.Htaccess == "" && editor.Config.Site.Htaccess == site.OwnHtaccess && editor.Web != nil && r.Site.ServesFiles() {
+			r.Site.Htaccess = site.OwnHtaccess
+		}
 		if len(r.Errors) > 0 {
 			wrong = append(wrong, r.Errors...)
 		} else if err := p.Add(r); err != nil {
@@ -182,7 +185,7 @@ func (p *Plan) Add(r *Request) error {
 		err = p.setAuthority(&s)
 	}
 	if err == nil {
-		err = p.setQuota(&s, r.Quota)
+		err = cmp.Or(p.setQuota(&s, r.Quota), s.SetDocroot(r.Docroot))
 	}
 	if r.Database {
 		p.setDatabase(&s)
@@ -193,6 +196,7 @@ func (p *Plan) Add(r *Request) error {
 	if r.pair != nil {
 		p.setCertificate(&s, r.pair)
 	}
+	p.warnOfDocroot(&s, s.Docroot)
 	p.claim(&s)
 	p.added[s.Domain] = true
 	return p.Put(s)
@@ -202,7 +206,8 @@ func (p *Plan) Add(r *Request) error {
 // layout, in the user's own directory, gets the layout of new sites.
 func (p *Plan) Put(s site.Site) error {
 	s.SetDir(s.Dir)
-	if err := cmp.Or(s.Check(), p.CheckStored(&s)); err != nil {
+	s.InForce = render.Limits(p.editor.Server, &s)
+	if err := cmp.Or(s.Check(), p.CheckStored(&s), p.checkServed(&s)); err != nil {
 		return err
 	}
 	text, err := render.VHost(p.editor.Server, p.editor.Web, &s)

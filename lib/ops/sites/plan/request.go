@@ -13,19 +13,26 @@ import (
 
 // Settings are what can be set of a new site, as the flags of iwx-site add have it.
 type Settings struct {
-	User       string
-	Alias      []string
-	Template   string
-	TLS        string
-	TLSCert    string
-	TLSKey     string
-	Htaccess   string
-	PHP        string
-	PHPSet     []string
-	Quota      string
-	MailHourly string
-	Database   bool
-	Shell      bool
+	User                string
+	Alias               []string
+	Template            string
+	TLS                 string
+	TLSCert             string
+	TLSKey              string
+	Htaccess            string
+	PHP                 string
+	PHPSet              []string
+	Quota               string
+	MailHourly          string
+	Docroot             string
+	Redirect            string
+	Proxy               string
+	Memory              string
+	CPU                 string
+	Tasks               string
+	DatabaseConnections string
+	Database            bool
+	Shell               bool
 }
 
 // Request asks for a new site.
@@ -74,6 +81,8 @@ func (r *Request) Parse(c *cli.Context) {
 	check(checkPHP(r.PHP))
 	check(s.SetPHP(r.PHPSet))
 	check(s.SetQuota(r.Quota))
+	check(s.SetTarget(r.Redirect, r.Proxy))
+	check(s.Limits.Set(r.Memory, r.CPU, r.Tasks, r.DatabaseConnections))
 	check(s.SetMailHourly(r.MailHourly))
 	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
 	if err == nil && namesValid && r.TLSCert != "" {
@@ -88,10 +97,10 @@ func setHtaccess(s *site.Site, scope string) error {
 	case "":
 	case site.LimitedHtaccess:
 		s.Htaccess = ""
-	case site.FullHtaccess:
+	case site.FullHtaccess, site.OwnHtaccess:
 		s.Htaccess = scope
 	default:
-		return fault.New(fault.Usage, "htaccess=%s is neither %s nor %s", scope, site.LimitedHtaccess, site.FullHtaccess)
+		return fault.New(fault.Usage, "htaccess=%s is not %s, %s or %s", scope, site.LimitedHtaccess, site.OwnHtaccess, site.FullHtaccess)
 	}
 	return nil
 }

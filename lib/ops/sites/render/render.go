@@ -56,19 +56,52 @@ func Syntax(server *local.Server) string {
 	return ""
 }
 
-// VHost renders the virtual host of a site from its template; "" if web is nil. It fails if the template
-// ignores the site's closed paths, which would then be open.
+// VHost renders the virtual host of a site from its template; "" if web is nil. It fails if the template ignores
+// a setting without which the site would expose files.
 func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error) {
 	if err := site.CheckTemplate(s.Template); err != nil || web == nil {
 		return "", err
 	}
-	text, err := web.Render(s.Template, vhost.FieldsOf(server.Root, s))
+	f := vhost.FieldsOf(server.Root, s)
+	text, err := web.Render(s.Template, f)
+	if err != nil || s.Suspended {
+		return text, err
+	}
+	unsupported := func(flag, field string) (string, error) {
+		return "", fault.Hint(fault.New(fault.Failed, "template %s does not use %s, which %s needs", s.Template, field, flag),
+			"compare it with the built-in one, see iwx-vhosts(7); or use that: --template default")
+	}
+	// has reports whether the text changes without a field, since templates may quote it in any way.
+	has := func(without vhost.Fields) bool {
+		other, _ := web.Render(s.Template, without)
+		return other != text
+	}
+	plain := f
+	switch plain.Redirect, plain.KeepsPath, plain.Proxy, plain.ProxySocket = "", false, "", ""; {
+	case s.Redirect != "" && !has(plain):
+		return unsupported("--redirect", ".Redirect")
+	case s.Redirect != "":
+		return text, nil
+	case s.Proxy != "" && !has(plain):
+		return unsupported("--proxy", ".Proxy")
+	case f.Own != "" && !strings.Contains(text, f.Own):
+		return unsupported("--htaccess own", ".Own")
+	case s.Docroot != "" && s.ServesFiles() && f.Own == "" && !strings.Contains(text, f.Root):
+		return unsupported("--docroot", ".Root")
+	}
 	for _, pattern := range s.Closed {
-		if err == nil && !s.Suspended && !strings.Contains(text, pattern) {
+		if !strings.Contains(text, pattern) {
 			return "", fault.Hint(fault.New(fault.Failed, "template %s does not use .Closed and would expose %s", s.Template, pattern), "iwx-site edit %s --no-close %s", s.Domain, queue.Quote(pattern))
 		}
 	}
-	return text, err
+	return text, nil
+}
+
+// Limits returns the limits of a site with the current defaults.
+func Limits(server *local.Server, s *site.Site) site.Limits {
+	c := server.Config.Site
+	memory, _ := input.Size(c.Memory) // 0 if it is empty
+	return s.Limits.Or(site.Limits{Memory: memory, CPU: int64(c.CPUPercent), Tasks: int64(c.Tasks), Connections: int64(c.DatabaseConnections)})
 }
 
 // WasOpen ends the virtual host of a suspended site whose .htaccess could set everything before.

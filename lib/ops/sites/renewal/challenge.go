@@ -44,7 +44,7 @@ type agent struct {
 // startAgent starts iwx-acme as an unprivileged user, with pipes for its input and output. It passes on only
 // the environment variables for proxies and trusted certificates. stderr gets the agent's error messages.
 func startAgent(ctx context.Context, server *local.Server, stderr io.Writer) (*agent, error) {
-	dir, err := local.LibexecDir()
+	dir, err := host.LibexecDir()
 	if err != nil {
 		return nil, err
 	}

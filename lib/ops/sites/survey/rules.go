@@ -2,6 +2,7 @@ package survey
 
 import (
 	"fmt"
+	"path"
 	"path/filepath"
 
 	"iwx/lib/cli"
@@ -14,12 +15,13 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
+	"iwx/lib/sys/input"
 )
 
 // Ignored returns the rules in files such as .htaccess that close paths of a site, and that its virtual host
 // does not enforce. settings has the texts of these files, by name.
 func Ignored(spec *site.Spec, settings map[string]string) (list []webconf.Rule) {
-	if spec.VHost == "" || spec.Suspended {
+	if !sharesServer(spec) {
 		return nil
 	}
 	for _, r := range webconf.Rules(settings) {
@@ -30,8 +32,35 @@ func Ignored(spec *site.Spec, settings map[string]string) (list []webconf.Rule) 
 	return list
 }
 
-// NotClosed describes the ignored rules of a site in a sentence. The hint is the command that enforces the
-// first rule that --close accepts.
+// sharesServer reports whether the shared web server reads the files of a site.
+func sharesServer(spec *site.Spec) bool {
+	return spec.VHost != "" && !spec.Suspended && spec.ServesFiles() && !spec.HasOwnApache()
+}
+
+// rewrite matches a RewriteRule, with its substitution.
+var rewrite = input.Pattern(`(?im)^\s*RewriteRule\s+\S+\s+"?([^\s"]+)`)
+
+// IgnoresRewrites reports whether files such as .htaccess have a rewrite rule that has no effect for a site. Rules that
+// only pass requests to index.php do not count: the template does that too.
+func IgnoresRewrites(spec *site.Spec, settings map[string]string) bool {
+	if !sharesServer(spec) || render.IsOpen(spec.VHost) {
+		return false
+	}
+	for _, text := range settings {
+		for _, found := range rewrite().FindAllStringSubmatch(text, -1) {
+			if found[1] != "-" && path.Base(found[1]) != "index.php" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// OfferOwn returns the command that makes all rules of a site work.
+func OfferOwn(domain string) string { return "iwx-site edit " + domain + " --htaccess own" }
+
+// NotClosed describes the ignored rules of a site in a sentence. The hint has the command that enforces the
+// first rule that --close accepts, and the one that enforces all.
 func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 	const most = 3
 	names := make([]string, len(rules))
@@ -45,11 +74,11 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 			break
 		}
 	}
-	return "the web server ignores rules that protect the site's files: " + cli.JoinAtMost(names, most), hint
+	return "the web server ignores rules that protect the site's files: " + cli.JoinAtMost(names, most), hint + "; or, for all rules: " + OfferOwn(domain)
 }
 
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves
-// nevertheless. With a domain, it checks only that site.
+// nevertheless, and advice if other rewrite rules are ignored. With a domain, it checks only that site.
 func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
 	rows, err := server.Store.Sites(c)
 	if err != nil || len(rows) == 0 || render.WebServer(server) == nil {
@@ -64,12 +93,13 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 			return nil, nil // it may not answer, and is reported itself
 		}
 	}
+	var rewriting []string
 	for i := range rows {
 		row := &rows[i]
-		if row.Deleted || domain != "" && row.Domain != domain || c.Err() != nil {
+		if row.Deleted || !sharesServer(&row.Spec) || domain != "" && row.Domain != domain || c.Err() != nil {
 			continue
 		}
-		settings, err := account.FindSettings(filepath.Join("/", server.Root, row.Root))
+		settings, err := account.FindSettings(filepath.Join("/", server.Root, row.DocumentRoot()))
 		if err != nil {
 			continue // a fault of the home, which is reported itself
 		}
@@ -77,7 +107,15 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 			one := cli.Condition{Kind: nodestatus.KindSites, Item: row.Domain, State: "open", Severity: cli.Warning}
 			one.Detail, one.Hint = NotClosed(row.Domain, rules)
 			list = append(list, one)
+		} else if IgnoresRewrites(&row.Spec, settings) {
+			rewriting = append(rewriting, row.Domain)
 		}
+	}
+	if rewriting != nil {
+		list = append(list, cli.Condition{
+			Kind: nodestatus.KindSites, State: "ok", Advice: true, Hint: OfferOwn(rewriting[0]),
+			Detail: "the web server ignores the rewrite rules in .htaccess of " + cli.JoinAtMost(rewriting, 5),
+		})
 	}
 	return list, c.Err()
 }

@@ -53,7 +53,7 @@ func outdatedTemplates(c *cli.Context, server *local.Server, domain string) (lis
 		if err == nil {
 			pool, err = render.Pool(c, server, web, &row.Site)
 		}
-		if err != nil || text != strings.TrimSuffix(row.VHost, render.WasOpen) || pool != row.Pool {
+		if err != nil || text != strings.TrimSuffix(row.VHost, render.WasOpen) || pool != row.Pool || render.Limits(server, &row.Site) != row.InForce {
 			sites[row.Template] = append(sites[row.Template], row.Domain)
 			broken[row.Template] = cmp.Or(broken[row.Template], err) // a template may fail for only some sites
 		}

@@ -1,4 +1,4 @@
-package phpfpm
+package supervisor
 
 import (
 	"errors"
@@ -19,17 +19,17 @@ func TestSurplus(t *testing.T) {
 	const processes = 10
 	for _, test := range []struct{ endInSecond, mayWait int }{{0, 20}, {5, 20}, {20, 60}, {100, 300}} {
 		var before *backlog
-		for call := range 10 * LimitsPerSecond {
+		for call := range 10 * checksPerSecond {
 			const waiting = 1000
 			q := &backlog{running: map[string]bool{}, waiting: waiting}
 			for i := range processes {
-				q.running[fmt.Sprint(call*test.endInSecond/LimitsPerSecond+i)] = true
+				q.running[fmt.Sprint(call*test.endInSecond/checksPerSecond+i)] = true
 			}
 			may := waiting - q.surplus(before, mayWait)
-			if call < LimitsPerSecond/2 && may != waiting {
+			if call < checksPerSecond/2 && may != waiting {
 				t.Errorf("call %d: only %d may wait, before it is known how fast PHP is", call, may)
 			}
-			if call == 10*LimitsPerSecond-1 && (may < test.mayWait-1 || may > test.mayWait) {
+			if call == 10*checksPerSecond-1 && (may < test.mayWait-1 || may > test.mayWait) {
 				t.Errorf("%d end in a second: %d may wait", test.endInSecond, may)
 			}
 			before = q
@@ -48,10 +48,10 @@ func TestReadQueues(t *testing.T) {
 0000000000000000: 00000003 00000000 00000000 0001 03 60
 `
 	queues, err := readQueues(strings.NewReader(table), "/run/php/iwx-")
-	if err != nil || len(queues) != 2 {
+	if err != nil || len(queues) != 1 {
 		t.Fatal(queues, err)
 	}
-	if q := queues["/run/php/iwx-a-8.2.sock"]; q.listener != "41" || q.waiting != 2 || len(q.running) != 1 || !q.running["51"] {
+	if q := queues["/run/php/iwx-a-8.2.sock"]; q.waiting != 2 || len(q.running) != 1 || !q.running["51"] {
 		t.Errorf("%+v", q)
 	}
 }

@@ -1,0 +1,208 @@
+package supervisor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
+	"iwx/lib/sys/wait"
+)
+
+// ErrGone is the result of Reclaim when the daemon's directory was deleted.
+var ErrGone = errors.New("its runtime directory was deleted")
+
+const (
+	reclaimEvery = 500 * time.Millisecond
+	settleMemory = 45 * time.Second // after its last request, a service's workers have exited
+)
+
+// Reclaim stops services that are idle, outdated or over the memory budget, until ctx ends.
+func (s *Supervisor) Reclaim(ctx context.Context) error {
+	for round := 0; wait.Sleep(ctx, reclaimEvery) == nil; round++ {
+		if _, err := os.Stat(s.SiteRun); errors.Is(err, fs.ErrNotExist) {
+			return ErrGone
+		}
+		measure := map[*run]int{}
+		s.locked("find used services", func() {
+			for svc := range s.running {
+				if r := svc.run; r != nil && r.process != nil {
+					if wasUsed(s.SiteSocket(svc.Name)) {
+						r.used = s.Now()
+					}
+					if r.memory == 0 || round%4 == 0 && s.Now().Sub(r.used) < settleMemory || s.Now().Sub(r.began) < 2*time.Second {
+						measure[r] = r.process.Pid
+					}
+				}
+			}
+		})
+		memory := memoryOf(measure)
+		s.locked("stop idle services", func() {
+			for r, bytes := range memory {
+				r.memory = bytes
+			}
+			s.stopOutdated()
+			s.stopIdle()
+		})
+	}
+	return nil
+}
+
+// wasUsed reports whether anything has connected to a socket since the last call. connect(2) updates the socket's
+// access time, which relatime allows again after it was set back.
+func wasUsed(socket string) bool {
+	var stat unix.Stat_t
+	if unix.Stat(socket, &stat) != nil || stat.Atim.Sec == 0 {
+		return false
+	}
+	_ = unix.UtimesNano(socket, []unix.Timespec{{}, {Nsec: unix.UTIME_OMIT}}) // otherwise it counts as used again
+	return true
+}
+
+// memoryOf returns the memory of runs, given their main processes: that of all their processes, and their opcache.
+func memoryOf(runs map[*run]int) map[*run]int64 {
+	if len(runs) == 0 {
+		return nil
+	}
+	table, _ := process.List()
+	children := map[int][]int{}
+	for _, p := range table {
+		children[p.Parent] = append(children[p.Parent], p.PID)
+	}
+	memory := map[*run]int64{}
+	for r, main := range runs {
+		memory[r] = sharedMemory(main)
+		for pids := []int{main}; len(pids) > 0; pids = pids[1:] {
+			memory[r] += unit.PrivateMemory(pids[0])
+			pids = append(pids, children[pids[0]]...)
+			delete(children, pids[0])
+		}
+	}
+	return memory
+}
+
+// sharedMemory returns the bytes in the anonymous shared mappings of a process, including pages that only its
+// former children have touched.
+func sharedMemory(pid int) (bytes int64) {
+	maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
+	for line := range strings.Lines(string(maps)) {
+		var stat unix.Stat_t
+		addresses, _, _ := strings.Cut(line, " ")
+		if strings.HasSuffix(line, " /dev/zero (deleted)\n") && unix.Stat(fmt.Sprintf("/proc/%d/map_files/%s", pid, strings.TrimLeft(addresses, "0")), &stat) == nil {
+			bytes += stat.Blocks * 512
+		}
+	}
+	return bytes
+}
+
+// stopIdle stops the services that have been idle for IdleStop, and then the least recently used ones while all
+// of them exceed the budget. It never stops one that has a request.
+func (s *Supervisor) stopIdle() {
+	list := slices.DeleteFunc(slices.Collect(maps.Keys(s.running)), func(svc *service) bool { return svc.run == nil })
+	slices.SortFunc(list, func(a, b *service) int {
+		return cmp.Or(a.run.used.Compare(b.run.used), a.run.began.Compare(b.run.began))
+	})
+	// A site that eats memory has limits of its own. It must not make all others start again for every page.
+	weight := func(svc *service) int64 { return min(svc.run.memory, s.Budget/4) }
+	var total int64
+	for _, svc := range list {
+		total += weight(svc)
+	}
+	tables := tables{}
+	for _, svc := range list {
+		if total <= s.Budget && s.Now().Sub(svc.run.used) < s.IdleStop {
+			return
+		}
+		if q := s.backlogOf(svc, tables); q.waiting+len(q.running) == 0 && svc.run.process != nil {
+			total -= weight(svc)
+			s.stop(svc)
+		}
+	}
+}
+
+// stopOutdated stops the services whose basis has changed. Their next request starts them on the new one.
+func (s *Supervisor) stopOutdated() {
+	if len(s.running) == 0 {
+		return
+	}
+	bases := readBases(s.Root)
+	for svc := range s.running {
+		if r := svc.run; r != nil && r.process != nil && r.basis != bases.of(svc.site, &svc.Service) {
+			s.stop(svc)
+		}
+	}
+}
+
+// followDirectory stops a run once the site's directory is a different one, as after a restore, or until ctx ends.
+// The run's mount would keep showing the old one. Each run checks for itself, since the storage may hang.
+func (s *Supervisor) followDirectory(ctx context.Context, svc *service, r *run, path string, dir fs.FileInfo) {
+	const every = 2 * time.Second
+	for wait.Sleep(ctx, every) == nil {
+		var inUse bool
+		s.locked("check a directory", func() { inUse = s.Now().Sub(r.used) < 2*every })
+		if !inUse {
+			continue
+		}
+		if now, err := os.Stat(path); err != nil || !os.SameFile(dir, now) {
+			s.locked("stop a service", func() {
+				if svc.run == r {
+					s.stop(svc)
+				}
+			})
+			return
+		}
+	}
+}
+
+// bases describes what running services cannot follow: an upgrade of their program, a change of php.ini, and a
+// different file system at the site's directory, as after a takeover.
+type bases struct {
+	root   string
+	mounts []string // lines of mountinfo
+	known  map[[2]string]string
+}
+
+func readBases(root string) *bases {
+	text, _ := os.ReadFile("/proc/self/mountinfo")
+	return &bases{root, strings.Split(string(text), "\n"), map[[2]string]string{}}
+}
+
+// of returns a text that changes when a service needs a restart. It does not touch the shared storage.
+func (b *bases) of(site *unit.Site, svc *unit.Service) string {
+	key := [2]string{filepath.Dir(site.Dir), svc.PHP}
+	if text, known := b.known[key]; known {
+		return text
+	}
+	var parts, files []string
+	for _, line := range b.mounts {
+		if fields := strings.Fields(line); len(fields) > 5 && host.Within(key[0], fields[4]) {
+			parts = append(parts, fields[:6]...) // its ID, device and options
+		}
+	}
+	if svc.PHP == "" {
+		apache, _ := unit.ApacheProgram(b.root)
+		files = []string{apache}
+	} else if php, err := phpfpm.Running(b.root, svc.PHP); err == nil {
+		files = php.Files()
+	}
+	for _, file := range files {
+		var stat unix.Stat_t
+		_ = unix.Stat(file, &stat) // a missing file is a state too
+		parts = append(parts, fmt.Sprint(stat.Ino, stat.Mtim))
+	}
+	b.known[key] = strings.Join(parts, " ")
+	return b.known[key]
+}

@@ -1,0 +1,295 @@
+package supervisor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/sandbox"
+	"iwx/lib/site/unit"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/process"
+)
+
+// run is one life of a service, from its start until it exits.
+type run struct {
+	process *os.Process    // nil while it starts
+	quit    syscall.Signal // makes it finish its requests and exit
+	stopped bool           // it is no longer the service's run
+	kill    *time.Timer    // ends it if it takes too long for that
+	began   time.Time
+	used    time.Time // of its last request, to a second
+	memory  int64     // bytes, as last measured
+	basis   string    // see basis
+}
+
+const (
+	settledAfter = 10 * time.Second // a service that exits sooner has failed to start
+	retryAfter   = 3 * time.Second  // a failed start
+	drainLimit   = time.Hour        // for the last requests of a stopped service: site.Site.MaxWait at most
+)
+
+// wake starts a service for which a request is waiting. broken says that its last run has shut the socket down.
+func (s *Supervisor) wake(svc *service, broken bool) {
+	if svc.run != nil || !svc.retryAt.IsZero() || s.closed {
+		return
+	}
+	if broken {
+		if err := s.listen(svc, nil); err != nil {
+			s.Log.Error("cannot replace a socket", "site", svc.site.Domain, "error", err)
+		}
+		return
+	}
+	r := &run{began: s.Now(), used: s.Now(), quit: syscall.SIGQUIT}
+	if svc.PHP == "" {
+		r.quit = syscall.SIGTERM
+	}
+	svc.run, s.running[svc] = r, true
+	socket, err := duplicate(svc.socket)
+	if err != nil {
+		s.exited(svc, r, err)
+		return
+	}
+	definition, site, hidden := svc.Service, svc.site, s.parents()
+	go func() {
+		err := panics.Catch(func() error { return s.execute(svc, r, site, &definition, socket, hidden) })
+		s.locked("handle an exit", func() { s.exited(svc, r, err) })
+	}()
+}
+
+func duplicate(socket *os.File) (*os.File, error) {
+	fd, err := unix.FcntlInt(socket.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("dup", err)
+	}
+	return os.NewFile(uintptr(fd), socket.Name()), nil
+}
+
+// parents returns the directories that contain those of the sites.
+func (s *Supervisor) parents() (dirs []string) {
+	for _, site := range s.sites {
+		if dir := filepath.Dir(site.Dir); !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// stop has a service finish its requests and exit. The next request starts it again at once.
+func (s *Supervisor) stop(svc *service) {
+	if r := svc.run; r != nil {
+		r.stopped = true
+		if p := r.process; p != nil && p.Signal(r.quit) == nil {
+			r.kill = time.AfterFunc(drainLimit, func() { _ = p.Kill() })
+		}
+	}
+	svc.run, svc.retryAt, svc.queue = nil, time.Time{}, nil
+	delete(s.running, svc)
+	if err := s.arm(svc, unix.EPOLL_CTL_MOD); err != nil {
+		s.Log.Error("cannot watch a socket", "site", svc.site.Domain, "error", err)
+	}
+}
+
+// exited handles the end of a run. If that was not requested, the site's status and log get the reason.
+func (s *Supervisor) exited(svc *service, r *run, err error) {
+	if r.kill != nil {
+		r.kill.Stop()
+	}
+	if r.process != nil {
+		_ = r.process.Release() // it closes a file descriptor
+	}
+	if r.process = nil; r.stopped {
+		return
+	}
+	s.stop(svc)
+	what := "exited"
+	if s.Now().Sub(r.began) < settledAfter {
+		what, svc.retryAt, s.running[svc] = "failed to start", s.Now().Add(retryAfter), true
+	}
+	reason := fault.Shorten(fault.Message(cmp.Or(err, errors.New("exit status 0"))), 200)
+	s.note(unit.Failing, svc.site.Domain, fmt.Sprintf("its %s %s: %s", svc.Program(), what, reason))
+}
+
+// execute runs a service until it exits, and closes socket. It does not hold the lock, since the storage may hang.
+func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Service, socket *os.File, hidden []string) error {
+	defer socket.Close()
+	output, lastLine, err := s.siteLog.pipe(site, svc.Program(), s.Now)
+	if err != nil {
+		return err
+	}
+	defer output.Close()
+	c, err := s.command(site, svc)
+	if err != nil {
+		return err
+	}
+	c.Socket, c.Output, c.Hidden = socket, output, append(hidden, vhost.MountRoot)
+	dir, err := os.Stat(site.Dir) // first, because it may mount the share
+	if err != nil {
+		return err
+	}
+	basis := readBases(s.Root).of(site, svc)
+	cmd, err := c.Start(func(pid int) (proceed bool) {
+		if err := s.slices.place(context.Background(), site, svc.Program(), pid); err != nil {
+			s.Log.Warn("cannot put a service into its slice", "site", site.Domain, "error", err)
+		}
+		s.recordRun(pid, r.quit)
+		s.locked("start a service", func() {
+			r.process, _ = os.FindProcess(pid) // it cannot fail on Linux
+			r.basis, proceed = basis, !r.stopped
+		})
+		return proceed
+	})
+	if err != nil {
+		return err
+	}
+	socket.Close()
+	output.Close()
+	running, done := context.WithCancel(context.Background())
+	go panics.Catch(func() error { s.followDirectory(running, of, r, site.Dir, dir); return nil })
+	err = cmd.Wait()
+	done()
+	_ = os.Remove(s.runRecord(cmd.Process.Pid)) // stopLeftovers ignores a stale one
+	s.caches.changed(site.Key)
+	if err == nil {
+		return nil
+	}
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // orphaned workers would go on accepting requests
+	if line := lastLine(); line != "" {
+		return fmt.Errorf("%w: %s", err, line)
+	}
+	return err
+}
+
+// command writes the configuration of a service, and returns how to start it.
+func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Command, error) {
+	config := s.configFile(svc.Name)
+	if text, _ := atomicfile.ReadText(config); text != svc.Config {
+		if err := atomicfile.WriteAs(config, []byte(svc.Config), 0o640, 0, int(site.UID)); err != nil { // it can contain a password
+			return nil, err
+		}
+	}
+	c := &sandbox.Command{UID: site.UID, Dir: site.Dir, Env: []string{"PATH=/usr/local/bin:/usr/bin:/bin"}}
+	var domain []string
+	if !s.Sandboxed() {
+		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
+		if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && hasPolicy() {
+			domain, c.Label = []string{"runcon", "-t", "httpd_t", "--"}, "system_u:object_r:httpd_tmp_t:s0"
+		}
+	}
+	if svc.PHP == "" {
+		apache, err := unit.ApacheProgram(s.Root)
+		c.Argv = []string{s.Relay, "--root", filepath.Join("/", s.Root), "--tls=" + strconv.FormatBool(svc.TLS)}
+		for _, word := range append(domain, apache, "-T", "-DFOREGROUND", "-f", config) {
+			c.Argv = append(c.Argv, "--relay="+word)
+		}
+		c.Env = append(c.Env, "GOMAXPROCS=1", "GOGC=50")
+		c.Offline, c.Private = true, append(c.Private, s.SiteScratch)
+		return c, err
+	}
+	php, err := phpfpm.Running(s.Root, svc.PHP)
+	if err != nil {
+		return nil, err
+	}
+	cache, err := s.caches.make(site)
+	c.Argv = slices.Concat(domain, php.Command(config, cache))
+	c.Env = append(c.Env, "FPM_SOCKETS="+s.SiteSocket(svc.Name)+"=3")
+	return c, err
+}
+
+func hasPolicy() bool {
+	_, installed := host.SELinux("/")
+	return installed
+}
+
+// groupsOf returns the groups that the administrator has added a site's user to.
+func groupsOf(site *unit.Site) (gids []uint32) {
+	texts, _ := (&user.User{Username: site.User, Gid: fmt.Sprint(site.UID)}).GroupIds() // without them it has fewer rights
+	for _, text := range texts {
+		if gid, err := strconv.ParseUint(text, 10, 32); err == nil {
+			gids = append(gids, uint32(gid))
+		}
+	}
+	return gids
+}
+
+func (s *Supervisor) runRecord(pid int) string {
+	return filepath.Join(s.SiteRun, "runs", strconv.Itoa(pid))
+}
+
+// recordRun notes a process, so that the next daemon can stop it.
+func (s *Supervisor) recordRun(pid int, quit syscall.Signal) {
+	p, err := process.Get(pid)
+	if err == nil {
+		err = errors.Join(os.MkdirAll(filepath.Dir(s.runRecord(pid)), 0o700), os.WriteFile(s.runRecord(pid), fmt.Appendln(nil, p.StartTicks, int(quit)), 0o600))
+	}
+	if err != nil {
+		s.Log.Warn("cannot record a process", "error", err)
+	}
+}
+
+// stopLeftovers stops the services of an earlier daemon. After a crash, they have served until now.
+func (s *Supervisor) stopLeftovers() {
+	names, _ := site.FileNames(filepath.Dir(s.runRecord(0)))
+	for _, name := range names {
+		pid, _ := strconv.Atoi(name)
+		text, _ := os.ReadFile(s.runRecord(pid))
+		var started uint64
+		var quit syscall.Signal
+		_, _ = fmt.Sscan(string(text), &started, &quit)
+		if p, err := process.Get(pid); err == nil && p.StartTicks == started {
+			leftover, _ := os.FindProcess(pid)
+			_ = leftover.Signal(quit)
+			go panics.Catch(func() error { _, err := leftover.Wait(); return err }) // after Restart, it is still a child
+		}
+		_ = os.Remove(s.runRecord(pid))
+	}
+}
+
+// TryApache starts a site's own Apache with the socket listener, as the daemon would, for iwx-site template check.
+// dir is a directory for its files that everybody can enter.
+func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) (stop func(), err error) {
+	libexec, err := host.LibexecDir()
+	if err != nil {
+		return nil, err
+	}
+	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, unit.Daemon)}
+	s.SiteRun, s.SiteScratch = dir, filepath.Join(dir, "scratch")
+	config, err := unit.ApacheConfig(s.Paths, f, "")
+	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {
+		return nil, err
+	}
+	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config})
+	if err != nil {
+		return nil, err
+	}
+	if c.Output, err = os.Create(filepath.Join(dir, "apache.log")); err != nil {
+		return nil, err
+	}
+	defer c.Output.Close()
+	c.Socket, c.Hidden = listener, []string{f.Parent}
+	var cmd *exec.Cmd
+	if err = c.Output.Chown(int(uid), -1); err == nil {
+		cmd, err = c.Start(func(int) bool { return true })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return func() { _, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait() }, nil
+}

@@ -1,0 +1,169 @@
+package supervisor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/panics"
+)
+
+// unpublished ends the path to which a socket is bound. It is then renamed, so that it replaces the socket of a
+// crashed daemon without a gap. The kernel goes on showing the first path.
+const unpublished = "~"
+
+// bind returns a blocking socket that listens at path, and to which only the user uid can connect, or with
+// mode 0666 everybody.
+func bind(path string, uid uint32, mode fs.FileMode) (*os.File, error) {
+	const backlog = 4096
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	socket, first := os.NewFile(uintptr(fd), path), path+unpublished
+	_ = os.Remove(first) // left by a crash
+	if err = unix.Bind(fd, &unix.SockaddrUnix{Name: first}); err == nil {
+		err = errors.Join(os.Chown(first, int(uid), -1), os.Chmod(first, mode))
+	}
+	if err == nil {
+		err = errors.Join(unix.Listen(fd, backlog), os.Rename(first, path))
+	}
+	if err != nil {
+		socket.Close()
+		return nil, &fs.PathError{Op: "listen", Path: path, Err: err}
+	}
+	return socket, nil
+}
+
+func ownedBy(info fs.FileInfo, uid uint32) bool { return info.Sys().(*syscall.Stat_t).Uid == uid }
+
+// listen gives a service its socket, an inherited one if possible, and waits for a request there.
+func (s *Supervisor) listen(svc *service, inherited map[string]*os.File) (err error) {
+	path := s.SiteSocket(svc.Name)
+	socket := inherited[path]
+	if info, err := os.Lstat(path); socket != nil && err == nil && ownedBy(info, svc.Client) {
+		delete(inherited, path)
+	} else if socket, err = bind(path, svc.Client, 0o600); err != nil {
+		return err
+	}
+	s.closeSocket(svc)
+	svc.socket, s.sockets[int32(socket.Fd())] = socket, svc
+	return s.arm(svc, unix.EPOLL_CTL_ADD)
+}
+
+// arm has Serve notice the next request for a service.
+func (s *Supervisor) arm(svc *service, op int) error {
+	fd := int(svc.socket.Fd())
+	return unix.EpollCtl(s.epoll, op, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd)})
+}
+
+func (s *Supervisor) closeSocket(svc *service) {
+	if svc.socket == nil {
+		return
+	}
+	fd := int(svc.socket.Fd())
+	_ = unix.EpollCtl(s.epoll, unix.EPOLL_CTL_DEL, fd, nil) // closing would not do that while a service has it open
+	delete(s.sockets, int32(fd))
+	svc.socket.Close()
+	svc.socket = nil
+}
+
+// Restart replaces this process with the installed version of the daemon. The sockets stay open, so that no
+// request fails, and the new daemon stops the services of this one. It returns only on an error.
+func (s *Supervisor) Restart(program string, args, environ []string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	syscall.ForkLock.Lock() // a service that is still starting must not inherit the sockets of the others
+	defer syscall.ForkLock.Unlock()
+	for fd := range s.sockets {
+		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
+			return os.NewSyscallError("fcntl", err)
+		}
+		defer unix.CloseOnExec(int(fd))
+	}
+	return &fs.PathError{Op: "exec", Path: program, Err: unix.Exec(program, append([]string{program}, args...), environ)}
+}
+
+// inheritedSockets returns the open sockets of services in dir, by path. It keeps services from inheriting any
+// file that this process was given.
+func inheritedSockets(dir string) map[string]*os.File {
+	sockets := map[string]*os.File{}
+	names, _ := site.FileNames("/proc/self/fd")
+	for _, name := range names {
+		fd, _ := strconv.Atoi(name)
+		if fd <= 2 {
+			continue
+		}
+		unix.CloseOnExec(fd)
+		address, _ := unix.Getsockname(fd) // most are not sockets
+		if a, is := address.(*unix.SockaddrUnix); is && filepath.Dir(a.Name) == dir {
+			path := strings.TrimSuffix(a.Name, unpublished)
+			sockets[path] = os.NewFile(uintptr(fd), path)
+		}
+	}
+	return sockets
+}
+
+// Control answers the requests of iwx-site to load units, until ctx ends. It calls ready once it listens.
+func (s *Supervisor) Control(ctx context.Context, ready func()) error {
+	return s.accept(ctx, s.ControlSocket(), 0o600, ready, func(conn *net.UnixConn) error {
+		var domains []string
+		if json.NewDecoder(conn).Decode(&domains) != nil {
+			return nil // somebody has only checked that the daemon runs
+		}
+		err := errors.New("it is stopping")
+		s.locked("load sites", func() {
+			err = nil
+			for _, domain := range domains {
+				err = errors.Join(err, s.load(domain, nil))
+			}
+		})
+		answer := ""
+		if err != nil {
+			answer = err.Error()
+		}
+		return json.NewEncoder(conn).Encode(answer)
+	})
+}
+
+// accept listens at path, and handles each connection in a goroutine until ctx ends.
+func (s *Supervisor) accept(ctx context.Context, path string, mode fs.FileMode, ready func(), handle func(*net.UnixConn) error) error {
+	socket, err := bind(path, uint32(os.Getuid()), mode)
+	if err != nil {
+		return err
+	}
+	listener, err := net.FileListener(socket)
+	socket.Close()
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { listener.Close() })
+	ready()
+	for places := make(chan struct{}, 32); ctx.Err() == nil; {
+		conn, err := listener.Accept()
+		if err != nil {
+			time.Sleep(10 * time.Millisecond) // out of file descriptors, or closed
+			continue
+		}
+		places <- struct{}{}
+		go func() {
+			defer func() { <-places }()
+			defer conn.Close()
+			if err := panics.Try(s.Log, filepath.Base(path), func() error { return handle(conn.(*net.UnixConn)) }); err != nil {
+				s.Log.Warn("a request failed", "socket", path, "error", err)
+			}
+		}()
+	}
+	return nil
+}

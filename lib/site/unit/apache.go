@@ -1,0 +1,78 @@
+package unit
+
+import (
+	_ "embed"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"text/template"
+
+	"iwx/lib/site"
+	"iwx/lib/site/sandbox"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+//go:embed apache.conf
+var apacheText string
+
+var apacheTemplate = sync.OnceValues(func() (*template.Template, error) {
+	return template.New("apache.conf").Funcs(template.FuncMap{"list": strings.Fields}).Parse(apacheText + vhost.Patterns())
+})
+
+// ApacheCertificate is the name of the throwaway certificate of a site's Apache in host.Paths.SiteScratch.
+const ApacheCertificate = "certificate.pem"
+
+// ApacheConfig returns the whole configuration of a site's own Apache. php is the socket of its PHP-FPM.
+func ApacheConfig(paths host.Paths, f vhost.Fields, php string) (string, error) {
+	t, err := apacheTemplate()
+	if err != nil {
+		return "", err
+	}
+	if f.PHP != "" {
+		f.PHP = php
+	}
+	var b strings.Builder
+	err = t.Execute(&b, struct {
+		vhost.Fields
+		Modules, Scratch, Listen, PEM string
+		Threads                       int
+	}{f, apacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, site.ApacheThreads})
+	return vhost.WithRoot(paths.Root, b.String()), err
+}
+
+// apacheModules returns the directory of Apache's modules.
+func apacheModules(root string) string {
+	web := host.FamilyOf(root).Web[0]
+	if filepath.IsAbs(web.Modules) {
+		return web.Modules
+	}
+	return filepath.Join("/", root, web.Base, web.Modules)
+}
+
+// ApacheProgram returns the path of the distribution's Apache.
+func ApacheProgram(root string) (string, error) {
+	family := host.FamilyOf(root)
+	path, err := exec.LookPath(family.Web[0].Name)
+	if err == nil {
+		_, err = os.Stat(filepath.Join(apacheModules(root), "mod_ssl.so"))
+	}
+	if err != nil {
+		return "", fault.Hint(fault.New(fault.Failed, "--htaccess own needs Apache with mod_ssl, which is not installed"), "%s", family.Install(host.ApacheProgram))
+	}
+	return path, nil
+}
+
+// CheckApache fails if this server cannot run an isolated Apache for a site.
+func CheckApache(root string) error {
+	if _, err := ApacheProgram(root); err != nil {
+		return err
+	}
+	if err := sandbox.Check(); err != nil {
+		return fault.Hint(fault.New(fault.Failed, "--htaccess own cannot be isolated here: %w", err), "allow mount and network namespaces in this container, or use --htaccess limited")
+	}
+	return nil
+}

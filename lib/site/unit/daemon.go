@@ -1,0 +1,119 @@
+package unit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/systemd"
+	"iwx/lib/sys/wait"
+)
+
+// Daemon is the name of the program, and of its systemd unit.
+const Daemon = "iwx-sited"
+
+// ControlSocket is where root sends the daemon a JSON list of domains to load again. The answer is a JSON string
+// with the error, empty on success.
+func (u Units) ControlSocket() string { return filepath.Join(u.SiteRun, "control") }
+
+// load has the daemon load the units of the domains, and starts it if needed.
+func (u Units) load(ctx context.Context, domains []string) error {
+	const limit = 3 * time.Minute // thousands of sites on a busy server
+	ctx, cancel := fault.WithTimeout(ctx, limit, "waiting for "+Daemon)
+	defer cancel()
+	// The queue ends all processes of a command with it. So where systemd cannot start the daemon, iwx-queued does.
+	if took := wait.Stopwatch(); !u.HasSystemd() && daemon.Alive(u.Reloads) {
+		_ = wait.Soon(ctx, 50*time.Millisecond, func() (bool, error) { return u.WhyStopped() == "" || took() > 30*time.Second, nil })
+	}
+	var answer string
+	err := wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) {
+		if !u.DaemonRuns() && u.Domains() == nil {
+			return true, nil // nothing needs it
+		}
+		if err := u.StartDaemon(ctx); err != nil {
+			return false, err
+		}
+		// It closes the connection if it restarts meanwhile.
+		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", u.ControlSocket())
+		if err != nil {
+			return false, nil
+		}
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		return json.NewEncoder(conn).Encode(domains) == nil && json.NewDecoder(conn).Decode(&answer) == nil, nil
+	})
+	if err == nil && answer != "" {
+		err = fault.New(fault.Failed, "%s: %s", Daemon, answer)
+	}
+	return fault.ExplainTimeout(ctx, err)
+}
+
+// DaemonRuns reports whether the daemon listens.
+func (u Units) DaemonRuns() bool {
+	conn, err := net.Dial("unix", u.ControlSocket())
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil || errors.Is(err, syscall.EAGAIN)
+}
+
+// WhyStopped returns a message if sites need the daemon and it does not run, else "".
+func (u Units) WhyStopped() string {
+	if u.DaemonRuns() || u.Domains() == nil {
+		return ""
+	}
+	return Daemon + " is not running"
+}
+
+// HasSystemd reports whether systemd runs the daemon, and enforces the limits.
+func (u Units) HasSystemd() bool { return !u.Sandboxed() && host.SystemdRunning() }
+
+// StartDaemon starts the daemon unless it runs, and waits until it listens. With systemd, it also enables it.
+func (u Units) StartDaemon(ctx context.Context) error {
+	if u.DaemonRuns() {
+		return nil
+	}
+	if u.HasSystemd() {
+		return systemd.KeepRunning(ctx, Daemon+".service")
+	}
+	libexec, err := host.LibexecDir()
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(u.SiteLog), 0o755); err != nil {
+		return err
+	}
+	log, err := os.OpenFile(u.SiteLog, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := exec.Command(filepath.Join(libexec, Daemon), "--root", filepath.Join("/", u.Root))
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = "/", log, log, &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- panics.Catch(cmd.Wait) }()
+	return wait.Soon(ctx, 100*time.Millisecond, func() (bool, error) {
+		select {
+		case err := <-exited:
+			if cmd.ProcessState.ExitCode() == int(fault.Busy) { // another one was faster
+				return true, nil
+			}
+			return false, fault.Hint(fault.New(fault.Failed, "%s exited: %v", Daemon, err), "tail %s", u.SiteLog)
+		default:
+			return u.DaemonRuns(), nil
+		}
+	})
+}

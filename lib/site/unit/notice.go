@@ -1,0 +1,80 @@
+package unit
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/wait"
+)
+
+// Notice is something that recently went wrong for a site on this server.
+type Notice struct {
+	Kind   string
+	Domain string
+	Text   string
+}
+
+// The kinds of notices.
+const (
+	Overloaded = "overloaded" // visitors were refused
+	Failing    = "failing"    // a service has exited or does not start
+	AtMemory   = "memory"     // the limits
+	AtCPU      = "cpu"
+	AtTasks    = "tasks"
+)
+
+// NoticeLasts is how long a notice is reported after the last time that it applied.
+const NoticeLasts = 10 * time.Minute
+
+func (u Units) notices() string { return filepath.Join(u.SiteRun, "notices") }
+
+// Note records a notice, in place of the site's previous one of that kind.
+func (u Units) Note(n Notice) error {
+	if err := os.MkdirAll(u.notices(), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(filepath.Join(u.notices(), n.Kind+"_"+n.Domain), []byte(n.Text), 0o600)
+}
+
+// ClearNotices removes the notices of a site.
+func (u Units) ClearNotices(domain string) {
+	for _, kind := range []string{Overloaded, Failing, AtMemory, AtCPU, AtTasks} {
+		_ = os.Remove(filepath.Join(u.notices(), kind+"_"+domain)) // otherwise it expires
+	}
+}
+
+// Notices returns the current notices, by kind and domain.
+func (u Units) Notices() (list []Notice) {
+	entries, _ := os.ReadDir(u.notices()) // without it, there are none
+	for _, e := range entries {
+		kind, domain, _ := strings.Cut(e.Name(), "_")
+		info, err := e.Info()
+		if err != nil || strings.HasPrefix(kind, ".") || wait.FileAge(info.ModTime()) > NoticeLasts {
+			continue
+		}
+		if text, err := os.ReadFile(filepath.Join(u.notices(), e.Name())); err == nil {
+			list = append(list, Notice{kind, domain, string(text) + ", most recently at " + info.ModTime().UTC().Format("15:04 UTC")})
+		}
+	}
+	return list
+}
+
+// Report adds the current notices to a server's report.
+func (u Units) Report(r *site.Report) {
+	for _, n := range u.Notices() {
+		list := &r.Limited
+		switch n.Kind {
+		case Overloaded:
+			list = &r.Busy
+		case Failing:
+			list = &r.Failing
+		}
+		if len(*list) < site.MaxDrifts {
+			*list = append(*list, site.Drift{Domain: n.Domain, Description: n.Text})
+		}
+	}
+}

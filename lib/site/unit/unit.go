@@ -1,0 +1,255 @@
+// Package unit describes the programs that a server runs for a site, its PHP-FPM and its own Apache, and the limits
+// of its user. It stores them for iwx-sited(8), which starts them on demand, and reads what that daemon reports.
+//
+// A change takes two steps, so that no request fails. Put adds the new services beside the old ones. Once the web
+// server has stopped using those, Trim removes them.
+package unit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Site is what iwx-sited knows about a site.
+type Site struct {
+	Domain   string      `json:"domain"`
+	Key      string      `json:"key"` // site.Site.Key
+	User     string      `json:"user"`
+	UID      uint32      `json:"uid"`
+	Dir      string      `json:"dir"` // including the server's root directory
+	Limits   site.Limits `json:"limits,omitzero"`
+	Services []Service   `json:"services,omitempty"`
+}
+
+// Service is a program that answers on a socket.
+type Service struct {
+	Name    string `json:"name"`          // see host.Paths.SiteSocket
+	PHP     string `json:"php,omitempty"` // version of PHP-FPM; "" for Apache
+	TLS     bool   `json:"tls,omitempty"` // visitors use HTTPS; only for Apache
+	Client  uint32 `json:"client"`        // the only user who can connect
+	Workers int    `json:"workers"`       // requests that it serves at a time
+	Config  string `json:"config"`        // text of its configuration file
+}
+
+// Program returns the service's program for messages.
+func (s *Service) Program() string {
+	if s.PHP == "" {
+		return "Apache"
+	}
+	return "PHP"
+}
+
+// Units are the units of one server.
+type Units struct {
+	host.Paths
+	WebUser uint32 // UID of the shared web server's workers
+}
+
+// On returns the units of a server whose sites are served by web, which may be nil.
+func On(root string, web *vhost.Server) Units {
+	u := Units{Paths: host.At(root)}
+	if web != nil {
+		uid, _ := web.User() // without the user, the web server does not start
+		u.WebUser = uint32(uid)
+	}
+	return u
+}
+
+// Needed reports whether a site has services or limits.
+func Needed(spec *site.Spec) bool {
+	return !spec.Deleted && !spec.Suspended && (spec.Pool != "" || spec.HasOwnApache() || spec.InForce.OfProcesses() != site.Limits{})
+}
+
+// For returns the unit of a site, or nil if it needs none.
+func (u Units) For(spec *site.Spec) (*Site, error) {
+	if !Needed(spec) {
+		return nil, nil
+	}
+	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
+	if spec.Pool != "" {
+		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser}
+		php.Config, php.Workers = phpfpm.OwnMaster(vhost.WithRoot(u.Root, spec.Pool), u.SiteSocket(php.Name))
+		if spec.HasOwnApache() {
+			php.Client = spec.UID
+		}
+		s.Services = append(s.Services, php)
+	}
+	if spec.HasOwnApache() {
+		config, err := ApacheConfig(u.Paths, vhost.FieldsOf(u.Root, &spec.Site), u.SiteSocket(spec.PHPService()))
+		if err != nil {
+			return nil, err
+		}
+		s.Services = append(s.Services, Service{Name: spec.ApacheService(), TLS: spec.Certificate != "", Client: u.WebUser, Workers: site.ApacheThreads, Config: config})
+	}
+	return s, nil
+}
+
+func (u Units) file(domain string) string { return filepath.Join(u.SiteUnits, domain+".json") }
+
+// Read returns the stored unit of a site, or nil if there is none.
+func (u Units) Read(domain string) (s *Site, err error) {
+	text, err := os.ReadFile(u.file(domain))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil {
+		return nil, fault.Errorf("%s: %w", u.file(domain), err)
+	}
+	return s, nil
+}
+
+// Domains returns the domains of the stored units.
+func (u Units) Domains() (domains []string) {
+	names, _ := site.FileNames(u.SiteUnits) // without the directory, there are none
+	for _, name := range names {
+		if domain, is := strings.CutSuffix(name, ".json"); is && name[0] != '.' {
+			domains = append(domains, domain)
+		}
+	}
+	return domains
+}
+
+// Unknown returns the domains that have a unit or a pool in a shared PHP-FPM, and are not known.
+func (u Units) Unknown(known func(domain string) bool) []string {
+	domains := slices.AppendSeq(u.Domains(), maps.Keys(phpfpm.SharedPools(u.Root)))
+	slices.Sort(domains)
+	return slices.DeleteFunc(slices.Compact(domains), known)
+}
+
+// Put stores the units of sites, and returns when their sockets listen. Services that are no longer wanted stay;
+// it reports whether there are any, for Trim. Repeating it is safe. The caller holds the lock of the sites.
+func (u Units) Put(ctx context.Context, specs []site.Spec) (leftovers bool, err error) {
+	installed, isolates := phpfpm.Installed(u.Root), false
+	changes := map[string]*Site{}
+	for i := range specs {
+		spec := &specs[i]
+		want, err := u.For(spec)
+		if want != nil {
+			err = phpfpm.CheckInstalled(installed, spec)
+		}
+		if err == nil && want != nil && spec.HasOwnApache() && !isolates {
+			err, isolates = CheckApache(u.Root), true
+		}
+		if err != nil {
+			return false, fault.Errorf("site %s: %w", spec.Domain, err)
+		}
+		stored, _ := u.Read(spec.Domain) // a damaged one is replaced
+		if want == nil {
+			_, err := os.Lstat(u.file(spec.Domain))
+			leftovers = leftovers || err == nil
+			continue
+		}
+		if stored != nil && stored.Key == want.Key {
+			for _, old := range stored.Services {
+				if !slices.ContainsFunc(want.Services, func(s Service) bool { return s.Name == old.Name }) {
+					want.Services, leftovers = append(want.Services, old), true
+				}
+			}
+		}
+		changes[spec.Domain] = want
+	}
+	return leftovers, u.store(ctx, changes)
+}
+
+// Trim removes the services that the sites no longer have, and the units of the unknown domains.
+func (u Units) Trim(ctx context.Context, specs []site.Spec, unknown []string) (err error) {
+	changes := map[string]*Site{}
+	for _, domain := range unknown {
+		changes[domain] = nil
+	}
+	for i := range specs {
+		if changes[specs[i].Domain], err = u.For(&specs[i]); err != nil {
+			return err
+		}
+	}
+	return u.store(ctx, changes)
+}
+
+// store writes units by domain, removes those that are nil, and has the daemon load them.
+func (u Units) store(ctx context.Context, changes map[string]*Site) error {
+	var files []atomicfile.New
+	var domains []string
+	for domain, s := range changes {
+		stored, err := atomicfile.ReadText(u.file(domain))
+		switch {
+		case err != nil:
+		case s == nil && stored == "":
+			continue
+		case s == nil:
+			err = atomicfile.Remove(u.file(domain))
+		case stored != s.encode():
+			files = append(files, atomicfile.New{Path: u.file(domain), Data: []byte(s.encode()), Mode: 0o600, UID: -1, GID: -1})
+		}
+		if err != nil {
+			return err
+		}
+		domains = append(domains, domain) // even if it is unchanged: an earlier run may have been killed here
+	}
+	if domains == nil {
+		return nil
+	}
+	if err := atomicfile.MkdirAll(u.SiteUnits, 0o700); err != nil {
+		return err
+	}
+	if err := atomicfile.WriteAll(files); err != nil {
+		return err
+	}
+	return u.load(ctx, domains)
+}
+
+func (s *Site) encode() string {
+	text, _ := json.MarshalIndent(s, "", "\t") // numbers and texts
+	return string(text) + "\n"
+}
+
+// Difference returns how the stored unit of a site differs from its spec, or "" if it does not.
+func (u Units) Difference(spec *site.Spec) string {
+	want, err := u.For(spec)
+	if want != nil {
+		err = phpfpm.Check(u.Root, spec)
+	}
+	stored, failed := atomicfile.ReadText(u.file(spec.Domain))
+	switch err = errors.Join(err, failed); {
+	case err != nil:
+		return fault.Message(err)
+	case want == nil && stored != "":
+		return "its unit should not exist: " + u.file(spec.Domain)
+	case want == nil:
+		return ""
+	case stored == "":
+		return "its unit is missing: " + u.file(spec.Domain)
+	case stored != want.encode():
+		return "its unit was changed: " + u.file(spec.Domain)
+	}
+	return ""
+}
+
+// VHost returns the virtual host of a site as this server needs it. The manager renders it with the PHP socket of
+// version 0.1, whose servers may still be in the cluster. That path cannot be reused: the shared PHP-FPM deletes it
+// when it gives up the site. web is nil if the text is for another web server.
+func (u Units) VHost(web *vhost.Server, s *site.Site, text string) string {
+	if s.PHP != "" {
+		text = strings.ReplaceAll(vhost.WithRoot(u.Root, text), u.Root+s.PHPSocket(), u.SiteSocket(s.PHPService()))
+	}
+	if web == nil {
+		return text
+	}
+	return web.ThroughMount(text, s.Dir)
+}

@@ -1,0 +1,108 @@
+// Package sitedtool is iwx-sited(8), which starts the PHP-FPM and the Apache of each site on demand.
+package sitedtool
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/site"
+	"iwx/lib/site/sandbox"
+	"iwx/lib/site/supervisor"
+	"iwx/lib/site/unit"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/host"
+)
+
+// Tool returns iwx-sited.
+func Tool() cli.Tool {
+	return cli.Tool{
+		Name:    unit.Daemon,
+		Summary: "start the programs of sites on demand",
+		Grammar: func() any { return &grammar{} },
+	}
+}
+
+type grammar struct {
+	TLS    bool     `name:"tls" hidden:"" help:"Use TLS for the connections to the web server (internal)."`
+	Server []string `name:"relay" sep:"none" hidden:"" help:"A word of the web server's command line; makes this process its relay (internal)."`
+}
+
+// Daemon implements cli.Daemon.
+func (*grammar) Daemon() {}
+
+// Run serves until a signal stops it. On SIGHUP it executes itself again, which loads a new version and new
+// settings. With a web server's command, it is the relay of a site's own Apache instead.
+func (g *grammar) Run(c *cli.Context) error {
+	if g.Server != nil {
+		return g.relay(c)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	s := &supervisor.Supervisor{Units: unit.On(c.Root, nil), Relay: self, Now: c.Now}
+	s.Log = daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
+	config, err := conf.Load(c, s.Config)
+	if err != nil { // a typo must not take the sites down
+		s.Log.Warn("using the default settings", "error", err)
+		config = conf.Default()
+	}
+	kib, _ := unit.Field("/proc/meminfo", "MemTotal:")
+	s.Budget, s.IdleStop = kib<<10/100*int64(config.Site.MemoryPercent), config.Site.IdleStop
+
+	if err := os.MkdirAll(s.SiteRun, 0o755); err != nil {
+		return err
+	}
+	lock, err := daemon.Lock(filepath.Join(s.SiteRun, "lock"), unit.Daemon)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	restarter := daemon.Reloader(s.Log, func(context.Context) error {
+		return s.Restart(self, []string{"--root", filepath.Join("/", c.Root)}, os.Environ())
+	})
+	if err := s.Open(); err != nil {
+		return err
+	}
+	watchdog := daemon.NewWatchdog(s.Log, c.Now)
+	serving := watchdog.Worker("serve", time.Minute)
+	defer s.Close()
+	return daemon.RunWithin(c, s.Log, 2*time.Second, watchdog.Member(), restarter,
+		daemon.Member{Name: "serve", Run: func(ctx context.Context) error { return s.Serve(ctx, serving.Alive) }},
+		daemon.Member{Name: "control", Run: func(ctx context.Context) error { return s.Control(ctx, daemon.Ready) }},
+		daemon.Member{Name: "reclaim", Run: s.Reclaim},
+		daemon.Member{Name: "caches", Run: s.PruneCaches},
+		daemon.Member{Name: "slices", Run: s.WatchSlices},
+		daemon.Member{Name: "jobs", Run: s.AdoptJobs})
+}
+
+// relay runs a site's Apache. The daemon has started this process as the site's user, with the socket as file
+// descriptor 3.
+func (g *grammar) relay(c *cli.Context) error {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) // a second one must not cut requests short
+	socket := os.NewFile(3, "socket")
+	listener, err := net.FileListener(socket)
+	if err = errors.Join(err, socket.Close()); err != nil {
+		return err
+	}
+	if g.TLS {
+		pem, err := vhost.SelfSigned([]string{"relay.iwx.invalid"}, c.Now().Add(-time.Hour), c.Now().AddDate(10, 0, 0))
+		if err == nil {
+			err = os.WriteFile(filepath.Join(host.At(c.Root).SiteScratch, unit.ApacheCertificate), pem, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return (&sandbox.Relay{Listener: listener, Argv: g.Server, Output: os.NewFile(2, "output"), Most: site.ApacheThreads, TLS: g.TLS}).Run(c)
+}
