@@ -25,7 +25,7 @@ type Output struct {
 	NoHeader bool     `short:"H" help:"Omit the header and separate columns with a tab, for scripts."`
 	Columns  []string `short:"o" placeholder:"COLUMN,..." empty:"unset" help:"Print only these columns, in this order."`
 	Exact    bool     `short:"p" help:"Print exact numbers and RFC 3339 times."`
-	JSON     bool     `name:"json" help:"Print JSON."`
+	JSON     bool     `name:"json" help:"Print the output as JSON."`
 }
 
 // Human reports whether the output is for people. Only they get the verdict and other prose.

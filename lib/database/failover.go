@@ -50,7 +50,7 @@ func (r *Replica) Intact(ctx context.Context) error {
 	}
 	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
 	if err == nil && (len(rows) != 1 || rows[0] != "1") {
-		err = fault.New(fault.Failed, "the replica on %s has been restarted, and is not semi-synchronous until the next run of the mirror", r.server.Name)
+		err = fault.New(fault.Failed, "the replica on %s has been restarted, and will not be semi-synchronous until the next mirror run", r.server.Name)
 	}
 	return err
 }

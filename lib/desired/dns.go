@@ -82,7 +82,7 @@ func outsideServers(ctx context.Context, s *local.Server) (list []bind.Peer, err
 		return nil, nil
 	}
 	if settings.TransferKey == "" {
-		return nil, errors.New("dns.secondaries get no zones: dns.transfer_key is not set")
+		return nil, errors.New("cannot send zones to dns.secondaries: dns.transfer_key is not set")
 	}
 	var key bind.Key
 	text, err := input.ReadFile(ctx, filepath.Join("/", s.Root, settings.TransferKey), 64<<10)
@@ -90,7 +90,7 @@ func outsideServers(ctx context.Context, s *local.Server) (list []bind.Peer, err
 		key, err = bind.ParseKey(input.Text(text))
 	}
 	if err != nil {
-		return nil, fault.Errorf("dns.secondaries get no zones: dns.transfer_key: %w", err)
+		return nil, fault.Errorf("cannot send zones to dns.secondaries: dns.transfer_key: %w", err)
 	}
 	for _, addr := range settings.Secondaries {
 		list = append(list, bind.Peer{Addr: netip.MustParseAddr(addr), Key: key})

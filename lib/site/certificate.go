@@ -322,7 +322,7 @@ func readPEM[T any](data []byte, want string, parse func(b *pem.Block) (item T, 
 	case "PKCS7", "CMS":
 		err = fault.Hint(err, "openssl pkcs7 -print_certs -in FILE -out FILE.pem")
 	case "CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST":
-		err = fault.Hint(err, "this is a signing request; use the certificate that the authority issued for it")
+		err = fault.Hint(err, "this is a certificate signing request; use the certificate that was issued for it")
 	}
 	return nil, err
 }
@@ -385,7 +385,7 @@ func readKeys(data []byte) ([]crypto.Signer, error) {
 		case b.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(b.Headers["Proc-Type"], "ENCRYPTED"):
 			return nil, true, fault.Hint(fault.New(fault.Usage, "the key is encrypted, but web servers cannot ask for a password when they start"), "openssl pkey -in FILE -out FILE.key")
 		case b.Type == "OPENSSH PRIVATE KEY":
-			return nil, true, fault.New(fault.Usage, "this is an OpenSSH login key, not the key of a certificate")
+			return nil, true, fault.New(fault.Usage, "this is an OpenSSH login key, not a TLS private key")
 		case !strings.HasSuffix(b.Type, "PRIVATE KEY"):
 			return nil, false, nil
 		}

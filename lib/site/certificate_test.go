@@ -221,7 +221,7 @@ func TestBadPairs(t *testing.T) {
 		{[]byte("\xfe\xed\xfe\xed\x00"), own.key, "is a Java keystore, not PEM"},
 		{own.cert, block("ENCRYPTED PRIVATE KEY"), "the key is encrypted"},
 		{own.cert, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "AES-256-CBC,00"}, Bytes: []byte("x")}), "the key is encrypted"},
-		{own.cert, block("OPENSSH PRIVATE KEY"), "this is an OpenSSH login key, not the key of a"},
+		{own.cert, block("OPENSSH PRIVATE KEY"), "this is an OpenSSH login key, not a TLS"},
 		{own.cert, block("DSA PRIVATE KEY"), "cannot read the key"},
 		{at(func(c *x509.Certificate) { c.DNSNames = []string{"a.example"} }), own.key, "the certificate is not valid for example.org, www.example.org"},
 		{at(func(c *x509.Certificate) { c.NotAfter = today().Add(-time.Hour) }), own.key, "the certificate expired on 2026-11-23"},

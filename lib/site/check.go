@@ -102,7 +102,7 @@ func (s *Site) Check() error {
 func DecodeOrder(data []byte) (*Order, error) {
 	o := &Order{}
 	if err := json.Unmarshal(data, o); err != nil {
-		return nil, fault.New(fault.Usage, "cannot read the order: %w", err)
+		return nil, fault.New(fault.Usage, "cannot parse the site change: %w", err)
 	}
 	if o.WebServer != "" && !slices.Contains(host.WebServers(), o.WebServer) {
 		return nil, fault.New(fault.Usage, "web server %.100q is not one of %s", o.WebServer, strings.Join(host.WebServers(), ", "))

@@ -156,7 +156,7 @@ func (here *Host) reset(notify bool) error {
 		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
 	}
 	if running != 0 {
-		here.Notef("left: the command of entry %d, which may still be running", running)
+		here.Notef("left: the command for entry %d, which may still be running", running)
 	}
 	if here.Identity != nil && here.Identity.Role == cluster.RoleNode {
 		here.Notef("not undone: changes made by queued commands, such as packages, users and files")

@@ -174,7 +174,7 @@ func Arm(here *setup.Host, witness string, limit time.Duration) error {
 	}
 	here.Notef("automatic failover is armed: %s takes over %s after this manager is lost, with %s as the witness", c.standby.Name, cli.Duration(c.Config.Standby.FailoverDelay), node.Name)
 	if spec := c.Config.Alert; len(spec.Mail) == 0 && spec.Command == "" {
-		here.Warnf("nobody would be told of a failover: neither alert.mail nor alert.command is set in %s", c.Paths.Config)
+		here.Warnf("nobody would be notified of a failover: neither alert.mail nor alert.command is set in %s", c.Paths.Config)
 	}
 	return nil
 }
@@ -276,7 +276,7 @@ func (c *control) change(f state.Failover, confirmed func(*failover.Report) bool
 	}
 	_, late, err := c.await("wait for the standby", reportLimit, confirmed)
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "%s has not confirmed the change, and follows it only once it connects", c.standby.Name), "on %s: iwx-cluster-setup status", c.standby.Name)
+		return fault.Hint(fault.New(fault.TimedOut, "%s has not confirmed the change; it will take effect there when the node reconnects", c.standby.Name), "on %s: iwx-cluster-setup status", c.standby.Name)
 	}
 	return err
 }
@@ -296,7 +296,7 @@ func Pause(here *setup.Host, length time.Duration) error {
 		return err
 	}
 	if until.IsZero() {
-		here.Notef("the pause set on this server has ended")
+		here.Notef("the pause that was set on this server has been lifted")
 	} else {
 		here.Notef("automatic failover is paused until %s; to resume earlier, on this server: iwx-cluster-setup failover resume", stamp(until))
 	}

@@ -82,7 +82,7 @@ func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, seen, now
 	shelf := desired.Shelf(s)
 	list, err := shelf.List(now)
 	if err == nil && !slices.ContainsFunc(list, func(b backup.Kept) bool { return backup.Opens(shelf.Path(b.Name), key) }) {
-		err = fault.Hint(fault.New(fault.Failed, "the standby has no backup that its key opens"), "on the manager: iwx-cluster-setup backup")
+		err = fault.Hint(fault.New(fault.Failed, "the standby has no backup that it can decrypt"), "on the manager: iwx-cluster-setup backup")
 	}
 	return err
 }
@@ -114,7 +114,7 @@ func RunFailover(here *setup.Host) error {
 		return err
 	}
 	if attempt == nil || attempt.Failed.Reason != "" {
-		return fault.Hint(fault.New(fault.Failed, "iwx-queued has not decided on a failover"), "to take over by hand: iwx-cluster-setup promote")
+		return fault.Hint(fault.New(fault.Failed, "iwx-queued has not requested a failover"), "to take over by hand: iwx-cluster-setup promote")
 	}
 	said := &transcript{UI: here.UI}
 	here.UI = said

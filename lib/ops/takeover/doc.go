@@ -41,7 +41,7 @@
 // is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases
 // are stored in the manager's state (state.Takeover); installed is written into it before one rename puts it in place.
 // If a switchover is interrupted in the phase released, the next run finds no manager, and completes it with the
-// actions of a failover, except fence check quorum or update mail.
+// actions of a failover, except fence, check quorum and update mail.
 //
 // A restore (restore.go) verifies the backup, installs it, and starts the services. It has the phases installed and done.
 //

@@ -72,7 +72,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 		here.Notef("already %s; there is nothing to merge", here.Description())
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		err = fault.Hint(fault.New(fault.Failed, "this server is not a replaced manager"), "to join as a new node: iwx-cluster-setup node")
+		err = fault.Hint(fault.New(fault.Failed, "this server is not a former manager"), "to join as a new node: iwx-cluster-setup node")
 	case err == nil:
 		if err = json.Unmarshal(text, &r.plan); err == nil && here.Identity != nil && here.IsManager() {
 			_, err = r.successor(time.Second) // it may have been restored since
@@ -99,7 +99,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := atomicfile.Remove(file); err != nil {
 		return err
 	}
-	here.Notef("what the first copy replaces or deletes here is kept in %s", filepath.Dir(r.plan.Aside))
+	here.Notef("files that the first copy replaces or deletes here are kept in %s", filepath.Dir(r.plan.Aside))
 	here.Notef("next, on the manager: iwx-node show %s", here.Identity.Name)
 	return nil
 }
@@ -155,7 +155,7 @@ func (r *rejoining) makePlan() error {
 		if os.SameFile(live, mirror) {
 			r.plan.InPlace = append(r.plan.InPlace, share)
 		} else if unix.Statx(unix.AT_FDCWD, path, 0, 0, &info) == nil && info.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
-			return fault.Hint(fault.New(fault.Failed, "%s is a file system of its own, and a standby needs it at %s", path, files),
+			return fault.Hint(fault.New(fault.Failed, "%s is a separate file system, which a standby must mount at %s", path, files),
 				"change its mount point in /etc/fstab, then: umount %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", path, files)
 		}
 	}

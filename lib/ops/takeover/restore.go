@@ -170,7 +170,7 @@ func (r *restore) finish() error {
 	r.Notef("this server is now %s, as of %s: %s in the queue, continuing in epoch %d",
 		r.Description(), stamp(r.backup.Manifest.Created), cli.Count(r.known.End, "record", "records"), epoch)
 	if r.ShortName() != r.Identity.Name {
-		r.Notef("it keeps the lost manager's name, %s, because the DNS zones refer to it", r.Identity.Name)
+		r.Notef("this server keeps the lost manager's name, %s, because the DNS zones refer to it", r.Identity.Name)
 	}
 	r.PrintStart()
 	nodes, err := r.Store.Members(r.Ctx)

@@ -36,7 +36,7 @@ func Owners(ctx context.Context, dirs []string, uids site.UIDs) (owners map[uint
 		}
 	}
 	if err := errors.Join(lines.Err(), cmd.Wait()); err != nil {
-		return nil, fault.New(fault.Failed, "cannot search the shares for files of deleted sites: %w", err)
+		return nil, fault.New(fault.Failed, "cannot search the shares for files left by deleted sites: %w", err)
 	}
 	return owners, nil
 }

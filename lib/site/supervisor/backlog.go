@@ -125,7 +125,7 @@ func (s *Supervisor) noteRefusals() {
 		switch now := s.Now(); {
 		case r.count > r.noted && !now.Before(r.noteAt):
 			r.noted, r.noteAt = r.count, now.Add(5*time.Second)
-			s.note(unit.Overloaded, domain, fmt.Sprintf("it cannot keep up with requests: %d got status 503", r.count))
+			s.note(unit.Overloaded, domain, fmt.Sprintf("it cannot keep up with its requests: %d got status 503", r.count))
 		case now.Sub(r.last) > unit.NoticeLasts:
 			delete(s.refusals, domain)
 		}

@@ -219,13 +219,13 @@ func (s *Server) rollBack(ctx context.Context, cause error) error {
 		err = s.start(ctx)
 	}
 	if err != nil {
-		err = fault.New(fault.Failed, "%w; it does not start with its previous virtual hosts either: %w", cause, err)
+		err = fault.New(fault.Failed, "%w; the web server also fails to start with the previous virtual hosts: %w", cause, err)
 		return fault.Hint(errors.Join(err, s.Put(ctx, current)), "check its error log, then: systemctl start %s", s.Name)
 	}
 	if err := atomicfile.Remove(s.loaded); err != nil || len(domains) == 0 {
 		return errors.Join(cause, err)
 	}
-	return fault.Hint(fault.New(fault.Failed, "%w; it is running again, with the previous configuration of %s", cause, site.Few(domains)),
+	return fault.Hint(fault.New(fault.Failed, "%w; the web server was restarted with the previous configuration for %s", cause, site.Few(domains)),
 		"its error log shows the reason; once that is fixed: iwx-site sync")
 }
 

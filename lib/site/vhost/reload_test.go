@@ -233,7 +233,7 @@ func TestGoBack(t *testing.T) {
 					t.Fatalf("its own test finds that: %v", err)
 				}
 				s.workerWait = testenv.Limit(5 * time.Second) // nginx goes on, and reports nothing
-				if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "it is running again, with the previous configuration of a.example, new.example") {
+				if err := s.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "the web server was restarted with the previous configuration for a.example, new.example") {
 					t.Errorf("%v", err)
 				}
 				if is, err := os.ReadFile(s.File("a.example")); err != nil || string(is) != good {

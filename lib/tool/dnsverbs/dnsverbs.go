@@ -60,11 +60,11 @@ func Complete(c *cli.Context) (list []cli.Candidate) {
 type Verbs struct {
 	List    listVerb    `cmd:"" help:"List the zones, or the records of one zone."`
 	Add     addVerb     `cmd:"" help:"Add a record."`
-	Edit    editVerb    `cmd:"" help:"Replace the records of a name and type, or change their TTL."`
+	Edit    editVerb    `cmd:"" help:"Replace the records with a given name and type, or change their TTL."`
 	Delete  deleteVerb  `cmd:"" help:"Delete records or a zone."`
 	Import  importVerb  `cmd:"" help:"Import a zone from a zone file."`
 	Export  exportVerb  `cmd:"" help:"Print a zone in zone file format."`
-	Adopt   adoptVerb   `cmd:"" help:"Make the nodes serve a zone that you maintain in BIND yourself."`
+	Adopt   adoptVerb   `cmd:"" help:"Serve a manually maintained BIND zone from the nodes too."`
 	Release releaseVerb `cmd:"" help:"Stop serving an adopted zone on the nodes."`
 }
 
@@ -160,7 +160,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type releaseVerb struct {
-	Zone string `arg:"" name:"zone" help:"Name of the adopted zone."`
+	Zone string `arg:"" name:"zone" help:"Adopted zone to release."`
 }
 
 // Run removes the zone from the catalog.

@@ -10,8 +10,8 @@ import (
 )
 
 type drainVerb struct {
-	Node     string        `arg:"" complete:"node" help:"Name of a node or of the manager."`
-	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
+	Node     string        `arg:"" complete:"node" help:"Server name (a node or the manager)."`
+	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 	Wait     bool          `help:"Wait until all connections have closed."`
 	Timeout  time.Duration `placeholder:"TIME" help:"Maximum time to wait; the server stays drained. Implies --wait."`
 }
@@ -59,8 +59,8 @@ func (b *balancing) drain(node string, words []string) (client.Drain, error) {
 }
 
 type undrainVerb struct {
-	Node     string   `arg:"" complete:"node" help:"Name of a node or of the manager."`
-	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
+	Node     string   `arg:"" complete:"node" help:"Server name (a node or the manager)."`
+	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 }
 
 // Run lets a server have new connections again; it is no error if it has them.

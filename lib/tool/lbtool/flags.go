@@ -25,7 +25,7 @@ type policyFlags struct {
 	ServerPort    uint16         `placeholder:"PORT" min:"1" help:"Port on the servers, if different from the virtual service's."`
 	ProxyProtocol string         `placeholder:"ON" complete:"switch" help:"Pass client addresses to the servers with the PROXY protocol: on or off."`
 
-	CheckLevel     string         `placeholder:"LEVEL" complete:"level" help:"What health checks verify: connect, protocol or certificate."`
+	CheckLevel     string         `placeholder:"LEVEL" complete:"level" help:"Health check level: connect, protocol or certificate."`
 	CheckHost      string         `placeholder:"NAME" help:"Host name for health checks."`
 	CheckPath      string         `placeholder:"PATH" help:"Path for HTTP health checks."`
 	CheckStatus    string         `placeholder:"LIST" help:"HTTP status codes that count as success, such as 200,301-302."`

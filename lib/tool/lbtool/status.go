@@ -13,7 +13,7 @@ import (
 
 type statusVerb struct {
 	cli.Output
-	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Limit this to these services or groups (web, mail)."`
+	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 	VIP      string   `name:"vip" placeholder:"IP" complete:"vip" help:"Show only this virtual IP."`
 	Watch    bool     `help:"Refresh the display every second until interrupted."`
 }

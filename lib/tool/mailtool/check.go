@@ -23,7 +23,7 @@ import (
 type checkVerb struct {
 	cli.Output
 	Within  time.Duration `name:"timeout" default:"1m" placeholder:"TIME" help:"How long to wait for the test messages."`
-	Outside string        `placeholder:"DOMAIN" help:"Also test outgoing port 25 against this domain's MX, and the resolver against a blocklist."`
+	Outside string        `placeholder:"DOMAIN" help:"Also test outgoing SMTP to this domain's MX, and check that blocklists answer this resolver."`
 	Domain  string        `arg:"" complete:"domain" help:"The domain."`
 }
 

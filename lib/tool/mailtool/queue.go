@@ -55,7 +55,7 @@ func (v *queueVerb) Run(c *cli.Context, m *mailboxes) error {
 // selection is how release and discard name queued messages.
 type selection struct {
 	askFlags
-	Spam   bool   `help:"Select the spam that was held instead of forwarded."`
+	Spam   bool   `help:"Act on the spam that was held back from forwarding."`
 	Sender string `arg:"" optional:"" complete:"account" help:"An account, a site's domain, or a message ID."`
 }
 

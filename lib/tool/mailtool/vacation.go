@@ -11,7 +11,7 @@ import (
 )
 
 type vacationVerb struct {
-	End     bool   `help:"Stop replying."`
+	End     bool   `help:"Turn off the vacation reply."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 

@@ -27,14 +27,14 @@ const listed = 20
 
 type addVerb struct {
 	Name    string        `arg:"" help:"Node name (a lower-case host name)."`
-	SSH     string        `name:"ssh" placeholder:"USER@HOST" help:"Install iwx on this server and have it join, instead of printing a token."`
+	SSH     string        `name:"ssh" placeholder:"USER@HOST" help:"Install iwx on this host over SSH and join it to the cluster, instead of printing a token."`
 	Package string        `placeholder:"FILE" complete:"file" help:"With --ssh: the iwx package to install (default: the manager's version)."`
 	Ignore  []string      `placeholder:"CHECK" help:"With --ssh: continue even if this check fails."`
 	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
 	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
-	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Where in the queue the node starts: now or beginning."`
+	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Queue position at which the node starts: now or beginning."`
 	Standby bool          `help:"Make the node the standby, which can replace the manager."`
-	Rejoin  bool          `help:"Let the server replace the existing node of this name."`
+	Rejoin  bool          `help:"Allow the server to replace the existing node with this name."`
 	Replay  bool          `help:"With --rejoin, replay all of the old node's entries on a server that has lost its state."`
 }
 

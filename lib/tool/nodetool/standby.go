@@ -57,7 +57,7 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 	if err != nil {
 		return err
 	} else if seq != 0 {
-		c.Notef("queued as %d: %s installs what a manager needs", seq, node.Name)
+		c.Notef("queued as %d: %s installs the packages that a manager needs", seq, node.Name)
 	}
 	if err := server.Store.SetStandby(c, node.ID); err != nil {
 		return err
@@ -119,7 +119,7 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 	}
 	for _, share := range append(server.Config.Storage.Paths(), mailserver.Mailboxes) {
 		if dir := server.Config.Standby.Directory; host.Within(dir, share) || host.Within(share, dir) {
-			return fault.Hint(fault.New(fault.Failed, "standby.directory (%s) overlaps with %s, so the mirror would copy itself", dir, share),
+			return fault.Hint(fault.New(fault.Failed, "standby.directory (%s) overlaps with %s, so the mirror would contain itself", dir, share),
 				"set standby.directory in %s", server.Paths.Config)
 		}
 	}

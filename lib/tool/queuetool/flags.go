@@ -26,7 +26,7 @@ import (
 // targetFlags has the flags for the targets of an entry.
 type targetFlags struct {
 	Node     []string `short:"n" sep:"none" placeholder:"NODE" complete:"node" help:"Queue only for this node. May be repeated."`
-	Baseline bool     `help:"Also queue for nodes that join later."`
+	Baseline bool     `help:"Also queue the command for nodes that join later."`
 	Rolling  uint16   `placeholder:"N" min:"1" help:"Run on this many nodes at a time, in name order, and stop at the first failure."`
 }
 

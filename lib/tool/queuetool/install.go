@@ -27,9 +27,9 @@ type installVerb struct {
 	Path   string `required:"" help:"Absolute path of the file."`
 	Mode   string `required:"" help:"File mode, in octal."`
 	Owner  string `help:"Owner name, used if the user exists on this server."`
-	UID    uint32 `name:"uid" help:"Owner UID, used if the user does not exist."`
+	UID    uint32 `name:"uid" help:"Numeric UID, used if the user does not exist."`
 	Group  string `help:"Group name, used if the group exists on this server."`
-	GID    uint32 `name:"gid" help:"Group GID, used if the group does not exist."`
+	GID    uint32 `name:"gid" help:"Numeric GID, used if the group does not exist."`
 	Check  string `help:"Command that must succeed once the file is in place."`
 	Reload string `help:"Command to run after the check."`
 }

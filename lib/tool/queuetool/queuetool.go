@@ -80,7 +80,7 @@ type grammar struct {
 	Release releaseVerb `cmd:"" help:"Queue a held command for the nodes."`
 	Cancel  cancelVerb  `cmd:"" help:"Cancel an entry on all nodes that have not run it."`
 	Wait    waitVerb    `cmd:"" help:"Wait until the nodes have finished an entry."`
-	Log     logVerb     `cmd:"" help:"Print the records in the log."`
+	Log     logVerb     `cmd:"" help:"Print the queue's log records."`
 	Recover recoverVerb `cmd:"" help:"Recover lost entries from the nodes after a restore."`
 	Accept  acceptVerb  `cmd:"" help:"Discard lost entries after a restore."`
 	Install installVerb `cmd:"" hidden:"" help:"Install a pushed file on a node (internal)."`

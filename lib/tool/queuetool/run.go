@@ -175,7 +175,7 @@ func (v *runVerb) perform(c *cli.Context, server *local.Server, id int64, stdin 
 	// ends.
 	pid := cmd.Process.Pid
 	if err := server.Store.Started(context.WithoutCancel(c), id, pid, processKey(pid)); err != nil {
-		c.Warnf("cannot record the process of %s: %v", heldName(id), err)
+		c.Warnf("cannot record the process ID of %s: %v", heldName(id), err)
 	}
 	err = cmd.Wait()
 	close(ended)

@@ -136,7 +136,7 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	child, err := process.Get(held.ChildPID)
 	if err != nil || held.Child == "" || held.Child != processKey(held.ChildPID) {
 		if isSupervised(held) {
-			return fault.Hint(fault.New(fault.Busy, "%s is just starting or exiting", heldName(id)), "iwx-queue list")
+			return fault.Hint(fault.New(fault.Busy, "%s is currently starting or exiting", heldName(id)), "iwx-queue list")
 		}
 		return fault.Hint(fault.New(fault.Failed, "%s is no longer running", heldName(id)), "queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
 	}

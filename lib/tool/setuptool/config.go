@@ -16,7 +16,7 @@ import (
 type configVerbs struct {
 	Get   configGetVerb   `cmd:"" help:"Print the value of a setting."`
 	Set   configSetVerb   `cmd:"" help:"Change settings and apply them."`
-	Unset configUnsetVerb `cmd:"" help:"Restore the defaults of settings."`
+	Unset configUnsetVerb `cmd:"" help:"Reset settings to their defaults."`
 	List  configListVerb  `cmd:"" help:"List the settings."`
 }
 
@@ -53,7 +53,7 @@ func words(value any) []string {
 }
 
 type configSetVerb struct {
-	Settings []string `arg:"" name:"key=value" sep:"none" empty:"" complete:"setting" help:"Settings, each as KEY=VALUE or KEY VALUE."`
+	Settings []string `arg:"" name:"key=value" sep:"none" empty:"" complete:"setting" help:"Settings to change, as KEY=VALUE or KEY VALUE."`
 }
 
 // Run changes all of the settings or none.

@@ -11,7 +11,7 @@ import (
 )
 
 type enableVerb struct {
-	Features []string `arg:"" name:"feature" complete:"feature" help:"web, php, database, mail or backups."`
+	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail or backups."`
 	DryRun   bool     `help:"Show the plan without carrying it out."`
 	cli.Yes
 }
@@ -64,7 +64,7 @@ func printPlan(c *cli.Context, plan []string) error {
 
 type installVerb struct {
 	Programs   []string `arg:"" name:"program" complete:"program" help:"Programs, such as apache or mariadb."`
-	StandbyToo []string `placeholder:"PROGRAM" complete:"program" help:"Also install these if this server is the standby."`
+	StandbyToo []string `placeholder:"PROGRAM" complete:"program" help:"Additional programs to install if this server is the standby."`
 	DryRun     bool     `help:"Show the plan without carrying it out."`
 }
 

@@ -11,12 +11,12 @@ import (
 )
 
 type failoverVerbs struct {
-	Arm    armVerb         `cmd:"" help:"Check everything, and let the standby take over by itself."`
+	Arm    armVerb         `cmd:"" help:"Check the prerequisites and turn on automatic failover."`
 	Disarm disarmVerb      `cmd:"" help:"Turn automatic failover off."`
 	Pause  pauseVerb       `cmd:"" help:"Suspend automatic failover for maintenance."`
-	Resume resumeVerb      `cmd:"" help:"End a pause."`
+	Resume resumeVerb      `cmd:"" help:"Resume automatic failover after a pause."`
 	Test   fenceTestVerb   `cmd:"" help:"Test the fence device without using it."`
-	Run    failoverRunVerb `cmd:"" hidden:"" help:"Carry out the failover that iwx-queued has decided on."`
+	Run    failoverRunVerb `cmd:"" hidden:"" help:"Run a failover on behalf of iwx-queued (internal)."`
 }
 
 // onServer opens this server, which must be set up, and calls do.
@@ -29,7 +29,7 @@ func onServer(c *cli.Context, do func(*setup.Host) error) error {
 }
 
 type armVerb struct {
-	Witness string        `placeholder:"NODE" help:"The third server (default: the current witness, or the first other node)."`
+	Witness string        `placeholder:"NODE" help:"Node that acts as the witness (default: the current one, or the first other node)."`
 	Timeout time.Duration `default:"2m" placeholder:"TIME" help:"How long to wait until the standby is ready."`
 }
 
@@ -44,7 +44,7 @@ type disarmVerb struct{}
 func (*disarmVerb) Run(c *cli.Context) error { return onServer(c, takeover.Disarm) }
 
 type pauseVerb struct {
-	For time.Duration `default:"1h" placeholder:"TIME" help:"Length of the pause."`
+	For time.Duration `default:"1h" placeholder:"TIME" help:"How long to pause automatic failover."`
 }
 
 // Run suspends automatic failover.

@@ -69,7 +69,7 @@ type grammar struct {
 	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
 	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
 	Promote   promoteVerb   `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
-	Rejoin    rejoinVerb    `cmd:"" help:"Make a replaced manager the standby, and merge its mail and files."`
+	Rejoin    rejoinVerb    `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
 	Failover  failoverVerbs `cmd:"" help:"Arm, pause or test automatic failover."`
 	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
 }

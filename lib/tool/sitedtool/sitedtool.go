@@ -34,7 +34,7 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	TLS    bool     `name:"tls" hidden:"" help:"Use TLS for the connections to the web server (internal)."`
-	Server []string `name:"relay" sep:"none" hidden:"" help:"A word of the web server's command line; makes this process its relay (internal)."`
+	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
 }
 
 // Daemon implements cli.Daemon.

@@ -29,7 +29,7 @@ type siteFlags struct {
 	Template            string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
 	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
-	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
+	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key for the certificate, in PEM format."`
 	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites). Defaults to site.htaccess in iwx.toml(5)."`
 	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have."`
 	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`

@@ -12,7 +12,7 @@ type backupsVerb struct {
 	cli.Output
 	Path   string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
 	User   string `placeholder:"NAME" help:"Look in this user's home directory, even if it belonged to another site."`
-	Domain string `arg:"" complete:"site" help:"The site, which may have been deleted."`
+	Domain string `arg:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 
 // Run lists the snapshots that have files of the site.

@@ -24,7 +24,7 @@ type cronVerbs struct {
 
 type cronListVerb struct {
 	cli.Output
-	Domain string `arg:"" optional:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" optional:"" complete:"site" help:"The site's domain name."`
 }
 
 // siteJob is a job of a site.
@@ -92,7 +92,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 
 type cronSetVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 	File   string `arg:"" complete:"file" help:"Crontab file, or - for standard input."`
 }
 
@@ -116,7 +116,7 @@ func (v *cronSetVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type cronShowVerb struct {
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run prints the crontab as it was given.
@@ -133,7 +133,7 @@ func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
 
 type cronDeleteVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run deletes the crontab. Repeating it is no error.

@@ -17,7 +17,7 @@ type deleteVerb struct {
 	Purge   bool          `help:"Also delete the home directories and all their files."`
 	Wait    bool          `help:"Wait for the nodes (always on for delete)."`
 	Timeout time.Duration `default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
-	Domains []string      `arg:"" name:"domain" complete:"site" help:"Domains of the sites."`
+	Domains []string      `arg:"" name:"domain" complete:"site" help:"Sites to delete, by domain name."`
 }
 
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one

@@ -19,7 +19,7 @@ type editFlags struct {
 	Template            string   `placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
 	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
-	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key of the certificate, in PEM format."`
+	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key for the certificate, in PEM format."`
 	NoTLS               bool     `name:"no-tls" help:"Remove the certificate."`
 	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites)."`
 	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have. Use none to disable PHP."`
@@ -46,7 +46,7 @@ type editFlags struct {
 type editVerb struct {
 	editFlags
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run changes the settings that the flags name, and renders the site's virtual host again.
@@ -58,7 +58,7 @@ func (v *editVerb) Run(c *cli.Context, server *local.Server) error {
 
 type suspendVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run suspends the site: it shows a page that says so, and its user is locked out. Nothing is
@@ -76,7 +76,7 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 
 type resumeVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run takes suspend back. Repeating it is no error.

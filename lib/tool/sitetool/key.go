@@ -18,14 +18,14 @@ import (
 )
 
 type keyVerbs struct {
-	Add    keyAddVerb    `cmd:"" help:"Add SSH keys for a site's user."`
-	List   keyListVerb   `cmd:"" help:"List the SSH keys of a site."`
-	Delete keyDeleteVerb `cmd:"" help:"Delete SSH keys of a site's user."`
+	Add    keyAddVerb    `cmd:"" help:"Add SSH keys to a site."`
+	List   keyListVerb   `cmd:"" help:"List a site's SSH keys."`
+	Delete keyDeleteVerb `cmd:"" help:"Delete a site's SSH keys."`
 }
 
 type keyAddVerb struct {
 	await.Flags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 	File   string `arg:"" complete:"file" help:"File with public keys, one per line, or - for standard input."`
 }
 
@@ -154,7 +154,7 @@ func keysOf(s *site.Site) []site.Key {
 
 type keyListVerb struct {
 	cli.Output
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run lists the keys of a site.
@@ -174,8 +174,8 @@ func (v *keyListVerb) Run(c *cli.Context, server *local.Server) error {
 
 type keyDeleteVerb struct {
 	await.Flags
-	Domain string   `arg:"" complete:"site" help:"Domain of the site."`
-	Key    []string `arg:"" complete:"key" help:"Fingerprints or comments of the keys."`
+	Domain string   `arg:"" complete:"site" help:"The site's domain name."`
+	Key    []string `arg:"" complete:"key" help:"Keys to delete, by fingerprint or comment."`
 }
 
 // Run deletes keys of the site.

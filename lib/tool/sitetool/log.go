@@ -17,7 +17,7 @@ type logVerb struct {
 	Lines  int  `short:"n" default:"20" placeholder:"N" help:"Number of recent lines to show."`
 	Plain  bool `help:"Omit the server names, for log analyzers."`
 	waitFlags
-	Domain string `arg:"" complete:"site" help:"Domain of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
 // Run prints the lines of the site from the logs of all servers, in the order of their time. A server

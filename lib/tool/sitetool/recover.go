@@ -29,7 +29,7 @@ type recoverVerb struct {
 	To       string   `placeholder:"DIR" help:"Restore the files under this new name."`
 	User     string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
 	DryRun   bool     `help:"Show what would be restored, without changing anything."`
-	Domain   string   `arg:"" optional:"" complete:"site" help:"The site, which may have been deleted."`
+	Domain   string   `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 
 // Run restores one site or a part of it, everything that is missing, or mail.

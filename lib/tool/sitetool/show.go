@@ -98,7 +98,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 
 type showVerb struct {
 	cli.Output
-	Domain string `arg:"" complete:"site" help:"Domain or alias of the site."`
+	Domain string `arg:"" complete:"site" help:"The site's domain name or one of its aliases."`
 }
 
 // Run shows a site, and the state of its last entry of the queue on each node.

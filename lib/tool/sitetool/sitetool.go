@@ -80,7 +80,7 @@ type grammar struct {
 	Add      addVerb        `cmd:"" help:"Create one or more sites."`
 	List     listVerb       `cmd:"" help:"List the sites."`
 	Show     showVerb       `cmd:"" help:"Show a site and its state on each node."`
-	Edit     editVerb       `cmd:"" help:"Change the settings of a site."`
+	Edit     editVerb       `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb    `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb     `cmd:"" help:"Resume a suspended site."`
 	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
@@ -97,7 +97,7 @@ type grammar struct {
 	Snapshot snapshotVerb   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
 	Verify   verifyVerb     `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 	Template templateVerbs  `cmd:"" help:"Manage virtual host templates."`
-	Cron     cronVerbs      `cmd:"" help:"Manage the cron jobs of sites."`
+	Cron     cronVerbs      `cmd:"" help:"Manage sites' cron jobs."`
 	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`
 	Apply    applyVerb      `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
 }

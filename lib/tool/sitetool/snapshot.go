@@ -14,7 +14,7 @@ func (*snapshotVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type verifyVerb struct {
-	Daily bool `help:"Verify only today's share of the data, as the timer does; 28 runs cover all of it."`
+	Daily bool `help:"Verify only today's portion of the data, as the nightly timer does; 28 runs cover everything."`
 }
 
 // Run verifies the snapshots.

@@ -19,7 +19,7 @@ type syncVerb struct {
 	DryRun bool `help:"Only show what would be repaired."`
 	waitFlags
 	await.Flags
-	Node []string `arg:"" optional:"" complete:"server" help:"Names of the nodes or the manager."`
+	Node []string `arg:"" optional:"" complete:"server" help:"Server names (nodes or the manager)."`
 }
 
 // Run gives servers exactly the sites that the manager's state has, whatever was changed there by

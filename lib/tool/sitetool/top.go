@@ -27,7 +27,7 @@ func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
 	if v.Lines > 0 {
 		list = list[:min(len(list), v.Lines)]
 	}
-	table := cli.Table[logs.SiteUsage]{Singular: "site", Plural: "sites", Empty: "no site is running anything", Columns: []cli.Column[logs.SiteUsage]{
+	table := cli.Table[logs.SiteUsage]{Singular: "site", Plural: "sites", Empty: "no site has any running processes", Columns: []cli.Column[logs.SiteUsage]{
 		{Name: "domain", Value: func(u logs.SiteUsage) any { return u.Site.Domain }},
 		{Name: "user", Value: func(u logs.SiteUsage) any { return u.Site.User }},
 		{Name: "cpu", Head: "CPU%", Value: func(u logs.SiteUsage) any { return u.CPU }},
@@ -41,7 +41,7 @@ func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := table.Write(c, v.Output, list); err != nil || len(missing) == 0 {
 		return err
 	}
-	return fault.Hint(fault.New(fault.Unhealthy, "no figures from %s", strings.Join(missing, ", ")), "iwx-node status")
+	return fault.Hint(fault.New(fault.Unhealthy, "no usage data from %s", strings.Join(missing, ", ")), "iwx-node status")
 }
 
 // limit returns a limit for a table, nil for none.

@@ -235,7 +235,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	if len(same) > 0 {
 		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", cli.JoinAtMost(same, 5)))
 	} else if len(inside) > 0 {
-		cand.addObstacle(fault.New(fault.Failed, "has a document root that contains that of %s", cli.JoinAtMost(inside, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "has a document root that contains the one for %s", cli.JoinAtMost(inside, 5)))
 	}
 	if err := i.readContent(cand); err != nil {
 		return err
@@ -380,7 +380,7 @@ func (i *Importer) checkPlace(p *plan.Plan, cand *Candidate) error {
 	case cand.From == filepath.Join(i.editor.Root, cand.Site.Root) && cand.FormerUser != nil:
 		cand.From = ""
 	case host.Within(cand.From, homes) || host.Within(homes, cand.From):
-		return fault.New(fault.Failed, "has its document root among the site homes in %s", homes)
+		return fault.New(fault.Failed, "has its document root inside the site homes directory %s", homes)
 	case !p.Change.NewHomes[cand.Site.Domain]:
 		return fault.Hint(fault.New(fault.Failed, "would be copied to %s, which already exists", cand.Site.Dir), "move it out of the way")
 	}

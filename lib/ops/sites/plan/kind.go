@@ -23,7 +23,7 @@ func (p *Plan) checkServed(s *site.Site) error {
 	}
 	if target, err := url.Parse(s.Proxy); err == nil && target.Host != "" && web.Syntax == "nginx" {
 		if _, err := netip.ParseAddr(target.Hostname()); err != nil && target.Hostname() != "localhost" {
-			return fault.Hint(fault.New(fault.Usage, "site %s: nginx would refuse to start for all sites whenever %s cannot be resolved", s.Domain, target.Hostname()), "give --proxy an IP address")
+			return fault.Hint(fault.New(fault.Usage, "site %s: nginx would fail to start, taking all sites down, whenever %s cannot be resolved", s.Domain, target.Hostname()), "give --proxy an IP address")
 		}
 	}
 	return s.CheckLimits()
