@@ -418,6 +418,9 @@ func knows(n *cluster.Registration, item converge.Item) bool {
 	if item.Kind == mailserver.Kind {
 		return n.Mail
 	}
+	if item.Kind == realip.Kind && item.Name == lb.ManageSieve().Name {
+		return n.MailRelay
+	}
 	return !n.SharesKey || item.Kind != realip.Kind || item.Name != realip.DefaultHost
 }
 

@@ -37,6 +37,21 @@ func Services() []Service {
 	}
 }
 
+// ManageSieve returns the service with which users edit their mail filters. Its policies have no name, only the port.
+func ManageSieve() Service { return Service{Name: "sieve", Port: 4190, Kind: health.TCP} }
+
+// Proxiable returns the services that can learn their clients' addresses from a proxy.
+func Proxiable() []Service { return append(Services(), ManageSieve()) }
+
+// proxiable returns the policy's entry in Proxiable, or the zero value.
+func (p *Policy) proxiable() Service {
+	if p.Service == "tcp" && p.Port == ManageSieve().Port {
+		return ManageSieve()
+	}
+	service, _ := Lookup(p.Service)
+	return service
+}
+
 // proxyPorts is the distance from a service's port to its port for the PROXY protocol. A
 // port that expects the protocol refuses ordinary clients, so it takes two.
 const proxyPorts = 10000
@@ -93,11 +108,11 @@ func serviceNames() []string {
 // external balancer, and for which its profile has to set up how it learns the client's address. It leaves out
 // policies whose port or PROXY protocol the administrator has set up by hand.
 func (s *Setup) ProxiedServices(id string) (list []Service) {
-	for _, service := range Services() {
+	for _, service := range Proxiable() {
 		proxied := func(p Policy) bool {
 			isMember := id == ManagerID || p.hasMember(id) // the manager may be the fallback
 			switch {
-			case p.Service != service.Name || !isMember || !s.External && s.forwarding(&p) != Proxy:
+			case !isMember || p.proxiable().Name != service.Name || !s.External && s.forwarding(&p) != Proxy:
 				return false
 			case s.External && p.Check.Proxy:
 				return p.ServerPort == service.ProxyPort() // any other port is not set up by the profile

@@ -58,11 +58,11 @@ func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 		return nil
 	}
 	plain := destination{addr: netip.AddrPortFrom(s.Addrs[i], p.ServerPort)}
-	if f != Proxy || p.Check.Proxy || !slices.Contains(s.Proxied, p.Service) {
+	if f != Proxy || p.Check.Proxy {
 		return []destination{plain}
 	}
-	service, _ := Lookup(p.Service)
-	if p.ServerPort != service.Port || service.ProxyPort() == 0 {
+	service := p.proxiable()
+	if !slices.Contains(s.Proxied, service.Name) || p.ServerPort != service.Port || service.ProxyPort() == 0 {
 		return []destination{plain}
 	}
 	// The server also has a port that expects the PROXY protocol, by which it learns the client's address.

@@ -56,7 +56,7 @@ func TestFirewall(t *testing.T) {
 func TestOpenPorts(t *testing.T) {
 	const (
 		services = "25 80 110 143 443 465 587 993 995 "
-		proxied  = " 10025 10110 10143 10443 10465 10587 10993 10995"
+		proxied  = " 10025 10110 10143 10443 10465 10587 10993 10995 14190"
 	)
 	for name, tt := range map[string]struct {
 		host Host

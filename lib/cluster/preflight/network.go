@@ -132,19 +132,14 @@ func (h Host) firewalld(ctx context.Context, ports []string) Result {
 		"firewalld is active and must accept %s", strings.Join(closed, " "))
 }
 
-// Ports beside those of the balanced services.
-const (
-	nfsPort   = 2049
-	sievePort = 4190 // ManageSieve
-)
+const nfsPort = 2049
 
 // openPorts returns the ports that others connect to, such as 53/udp: on every server those of the services and DNS,
 // on the manager and its standby also those of the API, NFS and the database.
 func (h Host) openPorts(ctx context.Context) (ports []string) {
 	services := h.Services
 	if services == nil {
-		services = []uint16{sievePort}
-		for _, service := range lb.Services() {
+		for _, service := range lb.Proxiable() {
 			services = append(services, service.Port)
 			if port := service.ProxyPort(); port != 0 && h.Role == Node { // where HAProxy connects to it
 				services = append(services, port)

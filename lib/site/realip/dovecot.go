@@ -19,7 +19,7 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// dovecot is Dovecot, for one service of POP3 or IMAP. put writes a file that its configuration
+// dovecot is Dovecot, for one service of POP3, IMAP or ManageSieve. put writes a file that its configuration
 // includes. Dovecot accepts the PROXY protocol only from haproxy_trusted_networks.
 type dovecot struct {
 	root, service string
@@ -63,6 +63,9 @@ func (d dovecot) text(ctx context.Context, spec Spec) (string, error) {
 		currentValue, addressKey = "$", "address"
 	}
 	protocol, secure := strings.CutSuffix(d.service, "s")
+	if protocol == "sieve" {
+		protocol = "managesieve"
+	}
 	ssl := ""
 	if secure {
 		ssl = "    ssl = yes\n"

@@ -192,7 +192,7 @@ func (a *Applier) programs(ctx context.Context, service string) (list []program,
 			list = append(list, p)
 		}
 		return list, nil
-	case "pop3", "pop3s", "imap", "imaps":
+	case "pop3", "pop3s", "imap", "imaps", "sieve":
 		if d := (dovecot{a.Root, service}); d.serves(ctx) {
 			list = append(list, d)
 		}
