@@ -340,6 +340,7 @@ func (m *Manager) MailGuard(ctx context.Context, id string, q *guard.Question) (
 	if m.Guard == nil || q.Kind != guard.Allow && q.Kind != guard.Report && q.Kind != guard.Quota {
 		return nil, Refuse(RefusedMalformed, "", "unsupported mail query %.40q", q.Kind)
 	}
+	q.FromNode = true
 	return m.Guard.Answer(ctx, q), nil
 }
 

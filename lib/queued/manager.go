@@ -113,8 +113,8 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 		Version: cli.Version, Now: c.Now, Log: d.log,
 		Profiles: m.profiles, OpenBackup: desired.Shelf(d.Server).Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail, Mirror: m.mirror,
-		Guard: &guard.Service{Now: c.Now, Log: d.log},
 	}
+	m.rules.Guard = &guard.Service{Now: c.Now, Log: d.log, IsNode: m.rules.MemberAt, WebmailKey: func() string { return d.config.Load().Mail.WebmailKey }}
 
 	// Pass the state of a node's listening sockets on to iwx-lb daemon, if that runs. That delays the
 	// node's request a little. The node repeats it in seconds.

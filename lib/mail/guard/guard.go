@@ -24,7 +24,7 @@ const (
 	// suspicion: a client and an account that do not know each other then get a single try.
 	maxSpread = 20
 
-	maxPairs = 100_000 // in each table; about 40 MB in all
+	maxPairs = 100_000 // in each table; about 50 MB in all
 )
 
 // pair is a client's attempt on one account. A client is an IPv4 address or an IPv6 network.
@@ -48,6 +48,7 @@ type logins struct {
 	known    map[pair]time.Time
 	clients  map[netip.Prefix]int // failed pairs by client
 	accounts map[string]int       // and by login
+	tickets  map[ticket]issued
 	swept    time.Time
 }
 
@@ -56,12 +57,14 @@ func (l *logins) lock(now time.Time) {
 	l.mu.Lock()
 	if l.tries == nil {
 		l.seed, l.tries, l.known, l.clients, l.accounts = maphash.MakeSeed(), map[pair]*tries{}, map[pair]time.Time{}, map[netip.Prefix]int{}, map[string]int{}
+		l.tickets = map[ticket]issued{}
 	}
 	if now.Sub(l.swept).Abs() < time.Minute {
 		return
 	}
 	l.swept = now
 	maps.DeleteFunc(l.known, func(_ pair, at time.Time) bool { return now.Sub(at).Abs() > trusted })
+	maps.DeleteFunc(l.tickets, func(_ ticket, t issued) bool { return now.Sub(t.at).Abs() > ticketLife })
 	for p, t := range l.tries {
 		maps.DeleteFunc(t.passwords, func(_ uint64, at time.Time) bool { return now.Sub(at).Abs() > window })
 		if len(t.passwords) == 0 {
@@ -119,36 +122,36 @@ func (l *logins) attempt(q *Question, now time.Time) int {
 	return min(max(len(t.passwords)-3, 0), maxDelay)
 }
 
-// report records the outcome of an attempt.
+// report records the outcome of an attempt. It ignores a login that was not counted as an attempt by this client.
 func (l *logins) report(q *Question, now time.Time) {
 	l.lock(now)
 	defer l.mu.Unlock()
-	p := q.pair()
+	p, password := q.pair(), maphash.String(l.seed, q.Password)
 	t := l.tries[p]
-	if !q.Success {
-		if t != nil && !t.failed {
+	switch {
+	case t == nil:
+	case !q.Success:
+		if !t.failed {
 			t.failed = true
 			l.clients[p.client]++
 			l.accounts[p.login]++
 		}
-		return
-	}
-	if len(l.known) >= maxPairs {
-		delete(l.known, anyKey(l.known))
-	}
-	l.known[p] = now
-	if t != nil {
-		if delete(t.passwords, maphash.String(l.seed, q.Password)); len(t.passwords) == 0 {
+	case !t.passwords[password].IsZero():
+		if len(l.known) >= maxPairs {
+			delete(l.known, anyKey(l.known))
+		}
+		l.known[p] = now
+		if delete(t.passwords, password); len(t.passwords) == 0 {
 			l.forget(p)
 		}
 	}
 }
 
-func anyKey[V any](m map[pair]V) (p pair) {
-	for p = range m {
+func anyKey[K comparable, V any](m map[K]V) (key K) {
+	for key = range m {
 		break
 	}
-	return p
+	return key
 }
 
 // Failure describes the recent failed logins of a client to one account.

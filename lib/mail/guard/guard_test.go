@@ -98,3 +98,43 @@ func TestNodeDecidesWithoutManager(t *testing.T) {
 		t.Errorf("verdict %d, %d questions to the manager, quota %q", status, asked, room)
 	}
 }
+
+// TestClaimedAddress: the manager believes the address in a proxied login only if a node has just checked that login.
+func TestClaimedAddress(t *testing.T) {
+	now, node := time.Now(), netip.MustParseAddr("192.0.2.11")
+	s := &Service{Now: func() time.Time { return now }, IsNode: func(a netip.Addr) bool { return a == node }}
+	ask := func(q Question, client, password string) int {
+		q.Kind, q.Login, q.Password, q.Client = Allow, "ann", password, netip.MustParseAddr(client)
+		return s.Answer(t.Context(), &q).Status
+	}
+	proxied := Question{Peer: node, Port: "143"}
+	for i := range maxTries {
+		ask(proxied, fmt.Sprint("203.0.113.", i), fmt.Sprint(i))
+	}
+	ask(Question{FromNode: true}, "198.51.100.1", "right")
+	ask(Question{FromNode: true}, "198.51.100.2", "right")
+	got := fmt.Sprint(ask(proxied, "198.51.100.1", "guess"), ask(proxied, "198.51.100.1", "right"), ask(proxied, "198.51.100.1", "right"))
+	if now = now.Add(ticketLife + time.Second); got != "-1 0 -1" || ask(proxied, "198.51.100.2", "right") != -1 {
+		t.Errorf("verdicts %s, or an old ticket is valid", got)
+	}
+	if ask(Question{Peer: node, Port: "10143"}, "198.51.100.3", "right") != 0 {
+		t.Error("a balancer on the node is not believed")
+	}
+}
+
+// TestWebmail: with the key, a stranger at the login page blocks neither an account's owner nor the other users.
+func TestWebmail(t *testing.T) {
+	for key, want := range map[string]int{"0123456789abcdef": 0, "another": -1, "": -1} {
+		s := &Service{Now: time.Now, WebmailKey: func() string { return key }}
+		login := func(user, password string) int {
+			id := fmt.Sprintf(`"name" "Roundcube" %s "0123456789abcdef %s"`, WebmailField, user)
+			return s.Answer(t.Context(), &Question{Kind: Allow, Login: "ann", Password: password, Client: netip.MustParseAddr("192.0.2.11"), ID: id}).Status
+		}
+		for i := range maxTries {
+			login("203.0.113.1", fmt.Sprint(i))
+		}
+		if stranger, owner := login("203.0.113.1", "guess"), login("2001:db8::1", "right"); stranger != -1 || owner != want {
+			t.Errorf("key %q: verdicts %d for the stranger and %d for the owner", key, stranger, owner)
+		}
+	}
+}

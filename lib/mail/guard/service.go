@@ -41,6 +41,11 @@ type Question struct {
 	Client   netip.Addr `json:"remote"`
 	Success  bool       `json:"success"`
 	Size     int64      `json:"size"` // of the message in bytes; 0 if unknown
+
+	Peer     netip.Addr `json:"peer"`      // what has connected to Dovecot: the client, or a proxy
+	Port     string     `json:"peer_port"` // to which it has connected
+	ID       string     `json:"device_id"` // the arguments of the client's IMAP command ID
+	FromNode bool       `json:"-"`         // a node's Service has relayed the question
 }
 
 func (q *Question) pair() pair {
@@ -68,6 +73,10 @@ type Service struct {
 	Manager func(context.Context, *Question) (*Answer, error) // nil on the manager itself
 	Now     func() time.Time
 	Log     *slog.Logger
+
+	// Only the manager has these.
+	IsNode     func(netip.Addr) bool
+	WebmailKey func() string // conf.Mail.WebmailKey
 
 	logins logins
 
@@ -97,10 +106,8 @@ func (s *Service) Answer(ctx context.Context, q *Question) *Answer {
 	case q.Kind == Clear:
 		a.Status = s.logins.clear(q, now)
 	case !q.Client.IsValid(): // doveadm
-	case q.Kind == Report:
-		s.logins.report(q, now)
-	case q.Kind == Allow:
-		if a.Status = s.logins.attempt(q, now); a.Status < 0 {
+	case q.Kind == Allow, q.Kind == Report:
+		if a.Status = s.judge(q, now); a.Status < 0 {
 			a.Message = "Too many wrong passwords, try again in 15 minutes"
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/mail"
+	"iwx/lib/mail/guard"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
@@ -136,7 +137,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		ctx = state.WithAuthor(ctx, func() (string, string) { return account, "iwx-mail password-service" })
 		err = s.with(ctx, func(server *local.Server) error {
-			return s.change(ctx, server, account, r.PostFormValue("curpass"), r.PostFormValue("newpass"))
+			return s.change(ctx, server, account, r.PostFormValue("curpass"), r.PostFormValue("newpass"), r.FormValue("client"))
 		})
 	}
 	switch {
@@ -154,8 +155,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// change sets a new password if the current one is right. It fails only if nothing has changed.
-func (s *Service) change(ctx context.Context, server *local.Server, account, current, next string) error {
+// change sets a new password if the current one is right. It fails only if nothing has changed. client is the value
+// of guard.WebmailField, or "".
+func (s *Service) change(ctx context.Context, server *local.Server, account, current, next, client string) error {
 	if err := errors.Join(server.CheckManager("passwords can only be changed on the manager"), server.CheckFence(ctx, fault.Failed)); err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (s *Service) change(ctx context.Context, server *local.Server, account, cur
 	if err != nil {
 		return err
 	}
-	if err := login(ctx, server.Identity.Manager.Addr(), account, current); err != nil {
+	if err := login(ctx, server.Identity.Manager.Addr(), account, current, client); err != nil {
 		return err
 	}
 	hash, err := mail.Hash(ctx, next)
@@ -199,7 +201,7 @@ func (s *Service) change(ctx context.Context, server *local.Server, account, cur
 }
 
 // login logs in to this server's Dovecot, and returns errWrong if that refuses.
-func login(ctx context.Context, at netip.Addr, account, password string) error {
+func login(ctx context.Context, at netip.Addr, account, password, client string) error {
 	if password == "" || strings.ContainsRune(password, 0) {
 		return errWrong
 	}
@@ -210,6 +212,9 @@ func login(ctx context.Context, at netip.Addr, account, password string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if client != "" {
+		fmt.Fprintf(conn, "i ID (%q %+.120q)\r\n", guard.WebmailField, client)
+	}
 	fmt.Fprintf(conn, "a AUTHENTICATE PLAIN %s\r\n", base64.StdEncoding.EncodeToString([]byte("\x00"+account+"\x00"+password)))
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		switch answer, tagged := strings.CutPrefix(lines.Text(), "a "); {

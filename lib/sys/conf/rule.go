@@ -79,6 +79,10 @@ func (k Key) check(text string) (wrong string) {
 		if user == "" || user[0] == '-' || !local && !isDomain(domain) || strings.ContainsAny(user, " \t\r\n\"(),:;<>\\") {
 			return fmt.Sprintf("%q is not a mail address, such as hostmaster@example.net", text)
 		}
+	case "key":
+		if len(text) < 16 || len(text) > 64 || strings.ContainsFunc(strings.ToLower(text), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }) {
+			return "expected 16 to 64 letters and digits, such as the output of: openssl rand -hex 16"
+		}
 	case "https":
 		if u, err := url.Parse(text); err != nil || u.Scheme != "https" || u.Host == "" {
 			return fmt.Sprintf("%q is not an https URL", text)
