@@ -12,6 +12,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/health"
+	"iwx/lib/mail"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -72,7 +73,8 @@ type Status struct {
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
-	Failover *failover.Report `json:"failover,omitempty"` // nil from an earlier version
+	Failover   *failover.Report `json:"failover,omitempty"`    // nil from an earlier version
+	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
 	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version

@@ -78,3 +78,11 @@ type Site struct {
 	UID    uint32 `json:"uid"`              // of its programs
 	Hourly int    `json:"hourly,omitempty"` // to how many recipients they can send in an hour; 0: mail.site_hourly, -1: any number
 }
+
+// Load is how much of a server's limit on connections is in use.
+type Load struct {
+	What  string `json:"what"` // "IMAP connections"
+	Used  int    `json:"used"`
+	Limit int    `json:"limit"`
+	Raise string `json:"raise"` // how to raise the limit
+}

@@ -102,6 +102,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 			list = append(list, cli.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: cli.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
 		}
 	}
+	list = append(list, mailLimits(n.Status.MailLimits)...)
 	for _, path := range n.Status.Full {
 		list = append(list, cli.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: cli.Warning, Hint: "free up space on {node}: df -h " + path})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -26,21 +27,24 @@ const manyHeld = 1000
 
 // Mail returns the conditions of the cluster's mail. Only the manager can tell.
 func Mail(c *cli.Context, server *local.Server) []cli.Condition {
-	list := limitedSenders(c, server)
-	for _, u := range mailserver.Loads(c, server.Root) {
-		if u.Used*5 >= u.Limit*4 {
-			list = append(list, cli.Condition{
-				Kind: KindMailLimit, Item: u.What, State: "nearly reached", Severity: cli.Warning,
-				Detail: fmt.Sprintf("%d of %d are in use", u.Used, u.Limit), Hint: u.Raise,
-			})
-		}
-	}
+	list := append(limitedSenders(c, server), mailLimits(mailserver.NearLimits(c, server.Root, true))...)
 	if count := mailserver.HeldCount(server.Root); count > 0 {
 		held := cli.Condition{Kind: KindHeldMail, State: "held", Detail: cli.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
 		if count >= manyHeld {
 			held.Severity, held.Advice, held.Hint = cli.Warning, false, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
 		}
 		list = append(list, held)
+	}
+	return list
+}
+
+// mailLimits returns a warning for each limit that a server has nearly reached.
+func mailLimits(loads []mail.Load) (list []cli.Condition) {
+	for _, u := range loads {
+		list = append(list, cli.Condition{
+			Kind: KindMailLimit, Item: u.What, State: "nearly reached", Severity: cli.Warning,
+			Detail: fmt.Sprintf("%d of %d are in use", u.Used, u.Limit), Hint: u.Raise,
+		})
 	}
 	return list
 }

@@ -2,10 +2,14 @@ package queued
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"iwx/lib/cluster/api"
+	"iwx/lib/mail"
 	"iwx/lib/mail/guard"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/wait"
 )
 
 // relayMailGuard runs a node's mail guard, which relays its questions to the manager.
@@ -29,4 +33,17 @@ func (d *daemonBase) relayMailGuard(ctx context.Context) error {
 		}
 		return a, err
 	}})
+}
+
+// watchMailLimits keeps the node's report of nearly reached mail limits up to date, until ctx ends.
+func (n *nodeDaemon) watchMailLimits(ctx context.Context) error {
+	var reported []mail.Load
+	for wait.Sleep(ctx, 10*time.Second) == nil {
+		if loads := mailserver.NearLimits(ctx, n.Root, false); !slices.Equal(loads, reported) {
+			reported = loads
+			n.mailLimits.Store(&loads)
+			n.replayer.WakeReporter()
+		}
+	}
+	return nil
 }

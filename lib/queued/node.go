@@ -21,6 +21,7 @@ import (
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
+	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
@@ -54,6 +55,8 @@ type nodeDaemon struct {
 	feedError atomic.Pointer[string]               // why the standby gets no copy of new mail; nil: it does
 	survey    lastSurvey
 	sentry    *sentry
+
+	mailLimits atomic.Pointer[[]mail.Load] // see watchMailLimits
 }
 
 // closingRunner runs commands, and has to be closed.
@@ -158,6 +161,9 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.pathTests.extend(s)
 	n.logs.extend(s)
 	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
+	if loads := n.mailLimits.Load(); loads != nil {
+		s.MailLimits = *loads
+	}
 	if count := n.panics.Count(); count.Panics > 0 {
 		s.Panics = &count
 	}
@@ -200,6 +206,7 @@ func (n *nodeDaemon) serve() error {
 		daemon.Member{Name: "jobs", Run: n.jobs.run},
 		daemon.Member{Name: "logs", Run: n.logs.run},
 		daemon.Member{Name: "mail guard", Run: n.relayMailGuard},
+		daemon.Member{Name: "mail limits", Run: n.watchMailLimits},
 		daemon.Member{Name: "traffic", Run: func(ctx context.Context) error {
 			if n.replayer.WaitLoaded(ctx) != nil { // then it knows the epoch
 				return nil

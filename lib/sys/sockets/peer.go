@@ -28,14 +28,17 @@ func established(tables ...string) iter.Seq[[]string] {
 	}
 }
 
-// Connected returns the local end of every established TCP connection.
-func Connected() (list []netip.AddrPort) {
-	for field := range established("tcp", "tcp6") {
-		if at, err := parseAddress(field[1]); err == nil {
-			list = append(list, at)
+// Connected yields the local and the remote end of every established TCP connection.
+func Connected() iter.Seq2[netip.AddrPort, netip.AddrPort] {
+	return func(yield func(local, remote netip.AddrPort) bool) {
+		for field := range established("tcp", "tcp6") {
+			local, err := parseAddress(field[1])
+			remote, _ := parseAddress(field[2])
+			if err == nil && !yield(local, remote) {
+				return
+			}
 		}
 	}
-	return list
 }
 
 // PeerUser returns the UID of the local process at the other end of an IPv4 TCP connection. found is false if the peer
