@@ -55,7 +55,7 @@ histories:
 	IWX_HISTORIES=1000 ./testscripts/test -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
 # Tests that take long, and repeat at a larger size or with more kills what others test.
-SLOW := TestScripts/^(mail-many|site-large|slow-systemd)$$|TestPackages/release|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
+SLOW := TestScripts/^(mail-many|mail-old-node|site-large|slow-systemd)$$|TestPackages/release|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
 
 # The packages that take longest come first, or the others would have ended long before them.
 # Much of their time is waiting, so that more tests than processors run at a time.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -101,6 +102,7 @@ func service(ts *testscript.TestScript, root, at string, cmd *exec.Cmd) {
 	var said strings.Builder
 	cmd.Dir, cmd.Stderr = root, &said
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL} // postfix ends what is in its process group
+	cmd.WaitDelay = time.Second                                                       // a Postfix process that starts while its master exits keeps stderr open for 100 s
 	ts.Check(cmd.Start())
 	ended := make(chan struct{})
 	go func() { cmd.Wait(); close(ended) }()

@@ -58,7 +58,8 @@ func freshMail(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: freshmail ROOT ADDRESSES")
 	}
 	root, addr := ts.MkAbs(args[0]), strings.Fields(args[1])[0]
-	layOut(ts, args, "etc/dovecot/dovecot.conf", testenv.DovecotConfig(dovecotConfig), "etc/dovecot/conf.d", "run/dovecot", "var/log", "mail")
+	layOut(ts, args, "etc/dovecot/dovecot.conf", testenv.DovecotConfig(dovecotConfig), "etc/dovecot/conf.d", "run/dovecot", "var/log", "mail",
+		"run/dovecot/srv.managesieve-login") // Dovecot 2.4 creates it only at a restart, which is left to systemd
 	layOut(ts, args, "etc/dovecot/local.conf", "base_dir = ROOT/run/dovecot\nstate_dir = ROOT/run/dovecot\nlog_path = ROOT/var/log/dovecot.log\nauth_verbose = yes\n")
 	layOut(ts, args, "etc/postfix/main.cf", freshPostfix+"smtp_bind_address = "+addr+"\nmyhostname = "+filepath.Base(root)+".example\n", "spool", "data")
 	master := freshMaster

@@ -61,8 +61,11 @@ func (p Places) Key(domain string) string {
 	return filepath.Join(p.Rspamd, "iwx", domain+".key")
 }
 
-// head begins the files of rspamd's configuration that iwx makes.
-const head = "# Made by iwx-mail(8): changes are overwritten. Your own settings belong into override.d.\n"
+// head begins the files that iwx writes into rspamd's configuration. All versions recognize them by mark.
+const (
+	mark = "# Made by iwx-mail(8): changes are overwritten."
+	head = mark + " Put your own settings in override.d.\n"
+)
 
 // FilterConf returns the files of rspamd's configuration that iwx makes, by their names in local.d.
 func FilterConf(p Places, s *Spec) map[string]string {
@@ -71,12 +74,14 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
 	return map[string]string{
-		"rspamd.lua": head + "-- Rules in Lua belong into rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts = %q, %q\n", p.senders(), p.Counts) + policyRules, // Lua skips a first line with #
+		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts = %q, %q\n", p.senders(), p.Counts) + policyRules, // Lua skips a first line with #
 
 		"dkim_signing.conf": head + "sign_condition = \"return function(task) return iwx_signature(task) end\";\n",
 
-		// By default, a sender that the domain's own policy calls forged stays below the threshold for spam.
-		"policies_group.conf": head + "symbols {\n  DMARC_POLICY_REJECT {\n    weight = 10.0;\n  }\n  DMARC_POLICY_QUARANTINE {\n    weight = 8.0;\n  }\n}\n",
+		// By default, a sender that the domain's own policy calls forged stays below the threshold for spam. A failed
+		// SPF check alone still does, since many servers forward mail without SRS.
+		"policies_group.conf": head + "symbols {\n  DMARC_POLICY_REJECT {\n    weight = 10.0;\n  }\n  DMARC_POLICY_QUARANTINE {\n    weight = 8.0;\n  }\n" +
+			"  R_SPF_FAIL {\n    weight = 4.5;\n  }\n}\n",
 
 		bayesFile: bayesConf,
 
@@ -125,7 +130,7 @@ func (s *server) writeFilter() (changed bool, err error) {
 		}
 	}
 	for path, text := range s.filterFiles() {
-		if is, err := os.ReadFile(path); err == nil && !strings.HasPrefix(string(is), head) {
+		if is, err := os.ReadFile(path); err == nil && !strings.HasPrefix(string(is), mark) {
 			if err := os.Rename(path, path+Former); err != nil {
 				return true, err
 			}
@@ -147,7 +152,7 @@ func formerFiles() []string { return []string{"ratelimit.conf", "external_relay.
 // restore puts the administrator's file back in the place of one of iwx in local.d, if there is one.
 func (p Places) restore(name string) (found bool, err error) {
 	path := p.local(name)
-	if is, err := os.ReadFile(path); err != nil || !strings.HasPrefix(string(is), head) {
+	if is, err := os.ReadFile(path); err != nil || !strings.HasPrefix(string(is), mark) {
 		return false, nil
 	}
 	err = os.Rename(path+Former, path)

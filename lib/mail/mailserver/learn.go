@@ -35,7 +35,7 @@ statfile {
 func (p Places) hasOwnBayes() bool {
 	for _, dir := range []string{"local.d", "override.d"} {
 		for _, name := range []string{bayesFile, "statistic.conf", "redis.conf"} {
-			if text, _ := atomicfile.ReadText(filepath.Join(p.Rspamd, dir, name)); text != "" && !strings.HasPrefix(text, head) {
+			if text, _ := atomicfile.ReadText(filepath.Join(p.Rspamd, dir, name)); text != "" && !strings.HasPrefix(text, mark) {
 				return true
 			}
 		}

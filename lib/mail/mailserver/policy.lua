@@ -192,12 +192,13 @@ local function from_account(task, d, login, connected)
   admit(task, d, login)
 end
 
--- from_sieve handles redirects and automatic replies. Scripts choose the From address, but Dovecot makes the recipient
--- of the original message their envelope sender.
+-- from_sieve handles redirects and automatic replies. Scripts choose the From address and can add headers, but Dovecot
+-- names the account: in the line after its X-Sieve for a redirect, and otherwise in the envelope sender.
 local function from_sieve(task, d)
-  local redirected = task:get_header("X-Sieve-Redirected-From")
-  local sender, sender_domain = mailbox((task:get_from("smtp") or {})[1])
-  local login = sender and owners(d, sender, sender_domain):match("^,([^,]+)") or redirected and redirected:lower():match("[^<>%s]+")
+  local redirected = tostring(task:get_raw_headers()):match("\nX%-Sieve: [^\n]*\n([^\n]*)")
+  redirected = (redirected or ""):match("^X%-Sieve%-Redirected%-From: <?([^<>%s]+)")
+  local sender, sender_domain = mailbox(redirected and { addr = redirected } or (task:get_from("smtp") or {})[1])
+  local login = sender and owners(d, sender, sender_domain):match("^,([^,]+)")
   if not login then
     return
   end
@@ -205,6 +206,8 @@ local function from_sieve(task, d)
   local address, domain = author(task)
   if not redirected and owns(d, login, address, domain) then
     sign(task, key(d, domain))
+  elseif redirected and d.option.srs then
+    order(task, "Redirect", login) -- it takes the route of forwarded mail, which rewrites its sender
   end
   admit(task, d, login)
 end

@@ -29,6 +29,8 @@ func MainCF(p Places, s *Spec, kind string, srs bool) []string {
 		"smtpd_tls_security_level = may",
 		"smtputf8_enable = no", // Dovecot's LMTP lacks it, so mail with raw UTF-8 in a header would bounce
 		"virtual_alias_domains =",
+		askUser + " = " + userPolicy,
+		checkSender + " = check_client_access cidr:" + p.Table("local-clients"),
 		fmt.Sprint("message_size_limit = ", s.messageSize()),
 		"mailbox_size_limit = 0", // of the server's own users; it must not be smaller
 		// The default also has relay_domains, which would claim the subdomains of every mail domain.
@@ -53,7 +55,8 @@ func managerCF(p Places, s *Spec, table func(string) string, srs bool) []string 
 	return []string{
 		// Sites share their node's address, so only the node's certificate proves that its Postfix is the client. A node
 		// that the manager does not know yet keeps its mail and tries again.
-		"smtpd_relay_restrictions = check_client_access " + table("nodes") + ", permit_mynetworks, defer_unauth_destination, " + checkQuota,
+		"smtpd_relay_restrictions = check_client_access " + table("nodes") + ", permit_mynetworks, defer_unauth_destination, " +
+			"check_recipient_access " + table("unlimited") + ", " + checkQuota,
 		"smtpd_tls_ask_ccert = yes",
 		"smtpd_tls_CAfile = " + p.clusterCertificate(),
 		"smtpd_tls_CApath =",
@@ -80,7 +83,7 @@ func nodeCF(p Places, s *Spec, table func(string) string) []string {
 		// The table of domains sends inbound mail to port 25, whatever relayhost says. A node cannot verify an SRS
 		// address, so it accepts one only from the null sender, to whom a refusal causes no backscatter.
 		"smtpd_relay_restrictions = permit_mynetworks, check_recipient_access " + table("domains") + ", reject_unauth_destination, " +
-			"check_policy_service { unix:" + nodeQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }, " +
+			"check_recipient_access " + table("unlimited") + ", check_policy_service { unix:" + nodeQuota + ", default_action=DUNNO, try_limit=1, timeout=10s }, " +
 			"check_sender_access inline:{<>=OK}, check_recipient_access regexp:" + p.Table("srs-bounces"),
 		"relay_domains = " + table("domains"),
 		"relay_recipient_maps = " + table("addresses") + " regexp:" + p.Table("srs"),
@@ -164,11 +167,11 @@ const internalHop = " -o smtp_sasl_auth_enable=no -o smtp_tls_policy_maps= -o sm
 // MasterCF returns the entries of master.cf that iwx manages, by name.
 func MasterCF(p Places, s *Spec, srs bool) map[string]string {
 	entries := submissionEntries(s)
-	entries[userService+"/unix"] = userService + " unix - n n - 0 spawn user=nobody argv=/bin/sh " + p.userScript()
+	entries[userService+"/unix"] = userService + " unix - n n - 0 spawn -o command_time_limit=30d user=nobody argv=/bin/sh " + p.userScript()
 	if !s.HasMailboxes {
 		// Postfix bounces mail if the server at port 25 has its own name, and often all servers have the same one.
 		const rename = " -o myhostname=node.iwx.invalid"
-		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay" + rename + internalHop
+		entries["relay/unix"] = "relay unix - - n - - smtp -o syslog_name=postfix/relay -o smtp_header_checks=regexp:" + p.Table("requeued") + rename + internalHop
 
 		// If this server may not connect to others, the manager can still send the message.
 		entries[direct+"/unix"] = direct + " unix - - n - - smtp -o smtp_tls_security_level=may -o smtp_helo_name=" + p.Hostname + rename + " -o smtp_fallback_relay=" + s.relayhost()
@@ -219,8 +222,9 @@ func submissionEntries(s *Spec) map[string]string {
 		for _, at := range at {
 			entries[at+name+"/inet"] = at + name + " inet n - n - - smtpd -o syslog_name=postfix/" + name + " -o " + tls + " -o smtpd_tls_ask_ccert=no -o smtpd_sasl_auth_enable=yes" +
 				" -o local_header_rewrite_clients=permit_inet_interfaces,permit_sasl_authenticated" + // adds a missing Message-ID and Date
-				" -o smtpd_client_restrictions= -o smtpd_sender_restrictions=" + trusted + "reject_sender_login_mismatch" +
-				" -o smtpd_recipient_restrictions= -o smtpd_relay_restrictions=" + trusted + "permit_sasl_authenticated," + others
+				" -o smtpd_delay_reject=no -o smtpd_client_restrictions=" + askUser + " -o " + checkSender + "=" + askTwice + // see smtp-user.sh
+				" -o smtpd_helo_restrictions= -o smtpd_sender_restrictions= -o smtpd_recipient_restrictions=" +
+				" -o smtpd_relay_restrictions=" + trusted + "reject_sender_login_mismatch,permit_sasl_authenticated," + others
 		}
 	}
 	return entries
@@ -229,11 +233,14 @@ func submissionEntries(s *Spec) map[string]string {
 // userService is the service that identifies the sender of a message; see smtp-user.sh.
 const userService = "iwx-user"
 
-// nameUser is the value for smtpd_data_restrictions that has Postfix ask it. Twice, since a milter does not get the
-// first line of a message. If the service fails, mail passes without a limit.
+// userPolicy asks that service. If it fails, mail passes without a limit.
+const userPolicy = "check_policy_service { unix:private/" + userService + ", default_action=DUNNO }"
+
+// Restriction classes. Mail from other servers skips userService, which costs four processes for each smtpd.
 const (
-	nameUser = askUser + " " + askUser
-	askUser  = "check_policy_service { unix:private/" + userService + ", default_action=DUNNO }"
+	askUser     = "iwx_ask_user"
+	askTwice    = askUser + "," + askUser // a milter does not get the first line of a message
+	checkSender = "iwx_check_sender"      // asks about local programs and, at the submission ports, about everyone
 )
 
 // direct is the transport with which a node bypasses the manager, for the alert that the manager is down.

@@ -81,7 +81,7 @@ func (p Places) describe(ctx context.Context, list []Waiting) error {
 		}
 		switch {
 		case !w.Held:
-		case forwarded && h.spam:
+		case h.spam && (forwarded || h.redirected && h.hold == ""):
 			w.Reason = heldSpam
 		case h.hold != "":
 			w.Reason = h.hold
@@ -97,6 +97,8 @@ type queuedHead struct {
 	owner string
 	hold  string // the filter's reason
 	spam  bool
+
+	redirected bool // by Sieve
 }
 
 var (
@@ -141,6 +143,7 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 // the message into the cluster: the first one, unless that records a hop from one of the trusted networks.
 func parseHead(text, trusted string) (h queuedHead) {
 	sender, following, hops, sieve := "", true, 0, false
+	previous := ""
 	for line := range strings.Lines(strings.ReplaceAll(text, "\n\t", "\t")) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		switch {
@@ -152,6 +155,8 @@ func parseHead(text, trusted string) (h queuedHead) {
 			h.spam = true
 		case name == "X-Sieve":
 			sieve = true
+		case name == "X-Sieve-Redirected-From" && previous == "X-Sieve" && !h.redirected:
+			sender, h.redirected = strings.Trim(value, "<>"), true
 		case name == "Received" && following:
 			following = false
 			if m := sentByUser().FindStringSubmatch(line); m != nil {
@@ -163,6 +168,7 @@ func parseHead(text, trusted string) (h queuedHead) {
 				hops++
 			}
 		}
+		previous = name
 	}
 	if sieve && sender != "" {
 		if dovecot, err := user.Lookup("mail"); err == nil && h.owner == dovecot.Uid {
@@ -189,8 +195,9 @@ const (
 
 // Count is the size of a selection of queued mail.
 type Count struct {
-	Messages   int `json:"messages"`
-	Recipients int `json:"recipients"`
+	Messages   int    `json:"messages"`
+	Recipients int    `json:"recipients"`
+	Owner      string `json:"owner,omitempty"` // Waiting.Owner of the last of them
 }
 
 // Act applies an action to the messages on this server that match a selector. Released messages are tried at once.
@@ -206,7 +213,7 @@ func Act(ctx context.Context, root, action, selector string) (count Count, err e
 	var ids []string
 	for i := range list {
 		if list[i].Matches(selector) {
-			ids = append(ids, list[i].ID)
+			ids, count.Owner = append(ids, list[i].ID), list[i].Owner
 		}
 	}
 	count.Recipients, ids = len(ids), slices.Compact(ids)
@@ -214,9 +221,14 @@ func Act(ctx context.Context, root, action, selector string) (count Count, err e
 		return count, nil
 	}
 	flag := map[string]string{ReleaseQueued: "-H", DiscardQueued: "-d", HoldQueued: "-h"}[action]
-	if err = p.postsuper(ctx, strings.Join(ids, "\n")+"\n", flag, "-"); err == nil && action == ReleaseQueued {
-		_, err = command.Output(ctx, "postqueue", "-c", p.Postfix, "-f")
+	if err = p.postsuper(ctx, strings.Join(ids, "\n")+"\n", flag, "-"); err != nil || action != ReleaseQueued {
+		return count, err
 	}
+	retry := []string{"-f"}
+	if strings.HasPrefix(selector, "#") { // or its sender's other mail could use up the credit first
+		retry = []string{"-i", ids[0]}
+	}
+	_, err = command.Output(ctx, "postqueue", append([]string{"-c", p.Postfix}, retry...)...)
 	return count, err
 }
 

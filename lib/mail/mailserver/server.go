@@ -67,6 +67,7 @@ func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error)
 	s.dovecot.Sieve = hasSieve(s.libexec)
 	s.filter = s.spec.HasMailboxes && SignerInstalled()
 	s.srs = s.spec.HasMailboxes && s.hasSRS()
+	s.dovecot.SRS = s.srs && s.filter
 	s.dovecot.Capacity = localCapacity(s.spec.HasMailboxes)
 	if a.Identity != nil {
 		if s.identity, err = a.Identity(); err != nil {
@@ -183,7 +184,8 @@ const anySender = "static:*"
 func (s *server) shared(ctx context.Context) (list []string, err error) {
 	type setting struct{ name, own string }
 	table := func(name string) string { return s.tables + ":" + s.Table(name) }
-	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", milter}, {"non_smtpd_milters", milter}, {"smtpd_data_restrictions", nameUser}}
+	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", milter}, {"non_smtpd_milters", milter},
+		{"smtpd_restriction_classes", askUser + " " + checkSender}, {"smtpd_data_restrictions", checkSender}}
 	if s.spec.HasMailboxes {
 		settings = append(settings, setting{"transport_maps", table("transport")}, setting{"alias_maps", table("forwards")}, setting{"milter_header_checks", "regexp:" + s.Table("filtered")})
 	}
@@ -197,7 +199,7 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 	}
 	for _, setting := range settings {
 		value, known := values[setting.name]
-		others := strings.Trim(strings.NewReplacer(setting.own, "", s.spec.formerMilter(), "").Replace(value), " ,")
+		others := strings.Trim(strings.NewReplacer(setting.own, "", s.spec.formerMilter(), "", userPolicy, "").Replace(value), " ,")
 		switch {
 		case !known:
 			continue

@@ -1,16 +1,21 @@
-# Postfix asks this script about every message that arrives by SMTP; see its SMTPD_POLICY_README. For a local program,
-# it adds a line that names the user, as sendmail(1) does. It also ends the open sessions of an account that was
-# suspended, deleted or given a new password. An empty line ends a request. The shell reads byte by byte, so it gets
+# Postfix asks this script about mail from local programs and mail clients; see its SMTPD_POLICY_README. For a local
+# program, it adds a header that names the user, as sendmail(1) does. It also ends the open sessions of an account that
+# was suspended, deleted or given a new password. An empty line ends a request. The shell reads byte by byte, so it gets
 # only the lines that it needs.
 
+# iwx replaces the file of sessions, so an open descriptor keeps the accounts as they were when the client connected.
+begin_session() {
+  session="$client $from"
+  command exec 3<"$sessions"
+}
+
 check_login() {
-  was=$state
+  [ "$session" = "$client $from" ] || begin_session
   state=$(grep -m 1 -F -- " $login " "$sessions")
   case $?:$login in 1:*@*) state=suspended ;; esac # deleted
-  if [ "${state##* }" = suspended ] || { [ "$session" = "$client $from" ] && [ "$state" != "$was" ]; }; then
+  if [ "${state##* }" = suspended ] || [ "$state" != "$(grep -m 1 -F -- " $login " /dev/fd/3)" ]; then
     action='421 4.7.0 This login is no longer valid'
   fi
-  session="$client $from"
 }
 
 # Ports alone do not identify a client: a site can copy those of another connection. So both ends have to be on this
@@ -34,9 +39,10 @@ name_user() {
   esac
 }
 
-grep --line-buffered -aE '^((client_address|client_port|server_port|sasl_username|instance)=|$)' | while read -r line; do
+grep --line-buffered -aE '^((protocol_state|client_address|client_port|server_port|sasl_username|instance)=|$)' | while read -r line; do
   value=${line#*=}
   case $line in
+  protocol_state=*) stage=$value ;;
   client_address=*) client=$value ;;
   client_port=*) from=$value ;;
   server_port=*) to=$value ;;
@@ -44,7 +50,9 @@ grep --line-buffered -aE '^((client_address|client_port|server_port|sasl_usernam
   instance=*) instance=$value ;;
   '')
     action=DUNNO
-    if [ "$login" ]; then
+    if [ "$stage" = CONNECT ]; then
+      begin_session
+    elif [ "$login" ]; then
       check_login
     elif is_local "$client"; then
       name_user

@@ -27,6 +27,9 @@ const (
 	heldSpam      = "spam is not forwarded"
 )
 
+// forwardHop returns the transport and next hop of that second pass. Sieve redirects take it too.
+func (s *Spec) forwardHop() string { return fmt.Sprintf("iwx:[%s]:%d", s.loopback(), forwardPort) }
+
 // The ports of postsrsd.
 const (
 	srsForward = 10001

@@ -31,7 +31,7 @@ func (t tables) add(table, key string, value ...any) {
 // whether postsrsd rewrites the senders of forwarded mail.
 func (p Places) Tables(d *mail.Directory, s *Spec, names []string, srs bool) map[string]string {
 	t := tables{}
-	for _, name := range []string{"domains", "addresses", "aliases", "forwards", "transport", "senders", "here", "nodes", logins, certificates} {
+	for _, name := range []string{"domains", "addresses", "aliases", "forwards", "transport", "senders", "here", "nodes", "unlimited", logins, certificates} {
 		t[name] = &strings.Builder{}
 	}
 	book := newAddressBook(d)
@@ -143,7 +143,7 @@ func (t tables) addRoutes(b *addressBook, s *Spec) {
 		}
 		return
 	}
-	t.add("transport", forwardDomain, fmt.Sprintf("iwx:[%s]:%d", s.loopback(), forwardPort))
+	t.add("transport", forwardDomain, s.forwardHop())
 	for _, domain := range b.Domains {
 		t.add("domains", domain, "OK")
 		t.add("transport", domain, ":") // overrides the administrator's transport_maps
@@ -167,6 +167,9 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 		t.add("addresses", a.Name, b.owners(a))
 		if !b.receives[domain] {
 			continue
+		}
+		if a.Quota == 0 && !strings.HasPrefix(a.Name, "@") {
+			t.add("unlimited", a.Name, "OK") // saves asking Dovecot whether the mailbox has room
 		}
 		var inside, outside []string
 		if !a.Suspended {
@@ -232,13 +235,22 @@ func hasWildcard(names []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "*") })
 }
 
-// patterns returns Postfix's regexp tables by name. They are the same in every cluster.
-func patterns() map[string]string {
+// patterns returns Postfix's regexp and cidr tables by name. postfix is the UID of its user.
+func (s *server) patterns(postfix uint32) map[string]string {
+	var local strings.Builder
+	for _, network := range s.spec.Local {
+		fmt.Fprintln(&local, network, askTwice)
+	}
 	return map[string]string{
-		"filtered":    "/^X-Iwx-Hold: (.*)/ HOLD $1\n/^X-Iwx-Refuse: (.*)/ REJECT $1\n", // see policy.lua
-		"spam":        "/^X-Spam:[[:space:]]*Yes/ HOLD " + heldSpam + "\n",
-		"forwarded":   `/^(.*)@` + strings.ReplaceAll(forwardDomain, ".", `\.`) + "$/ ${1}@localhost\n",
-		"srs":         "/^(SRS[01]=.*@.*)$/ $1\n",
-		"srs-bounces": "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",
+		"filtered": "/^X-Iwx-Hold: (.*)/ HOLD $1\n/^X-Iwx-Refuse: (.*)/ REJECT $1\n" + // see policy.lua
+			"/^X-Iwx-Redirect:/ FILTER " + s.spec.forwardHop() + "\n",
+		"spam":          "/^X-Spam:[[:space:]]*Yes/ HOLD " + heldSpam + "\n/^X-Iwx-Redirect:/ IGNORE\n",
+		"forwarded":     `/^(.*)@` + strings.ReplaceAll(forwardDomain, ".", `\.`) + "$/ ${1}@localhost\n",
+		"srs":           "/^(SRS[01]=.*@.*)$/ $1\n",
+		"srs-bounces":   "/^SRS[01]=/ DEFER_IF_PERMIT Only the primary MX accepts this address\n",
+		"local-clients": local.String(),
+
+		// postsuper -r adds this line. The manager would take the message for that of a daemon, and sign it.
+		"requeued": fmt.Sprintf(`/^Received: by [^ ]+ \([^()]*, from userid %d\)/ IGNORE`+"\n", postfix),
 	}
 }

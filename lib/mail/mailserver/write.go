@@ -46,10 +46,14 @@ func (s *server) writeCertificates(d *mail.Directory) (changed bool, err error) 
 
 // writeData writes the scripts, keys, tables and accounts, which Postfix, Dovecot and rspamd read again without a reload.
 func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
-	if err := errors.Join(s.writeUserScript(ctx, d), writeIfChanged(s.clusterCertificate(), string(s.identity.Certificate), 0o600)); err != nil {
+	postfix, err := host.LookupUser(ctx, "postfix")
+	if err != nil {
 		return err
 	}
-	for name, text := range patterns() {
+	if err := errors.Join(s.writeUserScript(postfix.UID), writeIfChanged(s.clusterCertificate(), string(s.identity.Certificate), 0o600)); err != nil {
+		return err
+	}
+	for name, text := range s.patterns(postfix.UID) {
 		if err := writeIfChanged(s.Table(name), text, 0o644); err != nil {
 			return err
 		}
@@ -93,7 +97,7 @@ func (s *server) writeData(ctx context.Context, d *mail.Directory) error {
 		next := was.ModTime().Add(time.Second)
 		err = os.Chtimes(s.Accounts(), next, next)
 	}
-	return err
+	return errors.Join(err, s.writeSessions(ctx, d)) // last, so that it ends all sessions that began with the former accounts
 }
 
 // names returns the names for which mail is for the server's own users: its own, and those that the former

@@ -149,7 +149,9 @@ func (f *policyFlags) anyGiven() bool { return !reflect.ValueOf(*f).IsZero() }
 
 // manageSieve returns the port at which users edit their mail filters. It belongs to the group mail, but add includes it
 // only if iwx-mail serves it.
-func manageSieve() lb.Service { return lb.Service{Name: "tcp", Port: lb.ManageSieve().Port, Kind: health.TCP} }
+func manageSieve() lb.Service {
+	return lb.Service{Name: "tcp", Port: lb.ManageSieve().Port, Kind: health.TCP}
+}
 
 // servicesOf returns the services that words name: "http", "8080", or a group,
 // each once.

@@ -91,6 +91,7 @@ func (m *mailboxes) act(c *cli.Context, action, selector string, limit time.Dura
 		if json.Unmarshal(answer.is, &count) == nil {
 			total.Messages += count.Messages
 			total.Recipients += count.Recipients
+			total.Owner = cmp.Or(total.Owner, count.Owner)
 		}
 	}
 	nodes, err := m.Store.Registrations(c)
@@ -104,14 +105,12 @@ func (m *mailboxes) act(c *cli.Context, action, selector string, limit time.Dura
 
 type releaseVerb struct{ selection }
 
-// Run delivers the selected messages now, regardless of the hourly limit, and starts a new hour for their sender.
+// Run delivers the selected messages now, regardless of the hourly limit. Releasing all of a sender's mail also starts a
+// new hour for it.
 func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
 	selector, err := v.selector(m)
 	if err != nil {
 		return err
-	}
-	if a := m.findAddress(selector); a != nil && a.Suspended {
-		return fault.Hint(fault.New(fault.Failed, "%s is suspended", a.Name), "iwx-mail resume %s", a.Name)
 	}
 	var credit mailserver.Count
 	if !strings.Contains(selector, "@") { // a site's mail has yet to pass the filter; an account's is held behind it
@@ -119,8 +118,17 @@ func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 	}
-	if err := mailserver.Credit(m.Root, selector, credit.Recipients, c.Now()); err != nil {
-		return err
+	owner, single := selector, strings.HasPrefix(selector, "#")
+	if single {
+		owner = credit.Owner
+	}
+	if a := m.findAddress(selector); a != nil && a.Suspended {
+		return fault.Hint(fault.New(fault.Failed, "%s is suspended", a.Name), "iwx-mail resume %s", a.Name)
+	}
+	if !single || slices.ContainsFunc(m.directory.Sites, func(s mail.Site) bool { return fmt.Sprint(s.UID) == owner }) {
+		if err := mailserver.Credit(m.Root, owner, credit.Recipients, !single, c.Now()); err != nil {
+			return err
+		}
 	}
 	count, missing, err := m.act(c, mailserver.ReleaseQueued, selector, v.Within)
 	if err != nil {
