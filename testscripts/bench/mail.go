@@ -6,6 +6,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"net/smtp"
 	"net/textproto"
@@ -21,8 +23,16 @@ import (
 	"iwx/testscripts/load"
 )
 
-// mail loads the whole cluster, and then compares the manager's mail server with a plain one.
-func (b *bench) mail() error {
+// mail loads the whole cluster, and then compares the manager's mail server with a plain one. rows selects some of the
+// measurements.
+func (b *bench) mail(rows []string) error {
+	all := []string{"capacity", "logins", "deliveries", "memory"}
+	if len(rows) == 0 {
+		rows = all
+	}
+	if i := slices.IndexFunc(rows, func(row string) bool { return !slices.Contains(all, row) }); i >= 0 {
+		return fmt.Errorf("%q is not one of %s", rows[i], strings.Join(all, ", "))
+	}
 	names, err := net.ListenPacket("udp", nameServer+":53")
 	if err != nil {
 		return err
@@ -30,48 +40,103 @@ func (b *bench) mail() error {
 	defer names.Close()
 	go denyNames(names)
 	b.quorum = mailQuorum
-	started, err := b.startCluster("mail", 2, "")
+	nodes := 0
+	if slices.Contains(rows, "capacity") {
+		nodes = 2
+	}
+	started, err := b.startCluster("mail", nodes, "")
 	if started != nil {
 		defer started.stop()
 	}
 	if err != nil {
 		return err
 	}
-	c := &mailCluster{started, map[string]int{}}
-	accounts, batch := max(load.Count(2000), 8), max(load.Count(300), 8)
+	c := &mailCluster{started, map[string]map[string]int{mailManager: {"iwx-queued": started.procs[0].Process.Pid}}}
+	accounts, batch := max(load.Count(2000), 8), max(load.Count(200), 8)
 	if err := c.startMail(accounts); err != nil {
 		return err
 	}
-	if err := c.capacity(accounts, 20*load.Count(30)); err != nil {
-		return err
-	}
-	return c.compare(batch)
-}
-
-// compare measures both servers in turns, after a round that creates the mailboxes.
-func (c *mailCluster) compare(batch int) error {
-	for _, m := range []struct {
-		what string
-		do   func(server, addr string, batch int) (float64, error)
-	}{
-		{"IMAP logins a second, with TLS, SELECT and LOGOUT", c.logins},
-		{"deliveries a second, from SMTP to the mailbox", c.deliveries},
-		{"KiB of memory for each idle IMAP connection", c.connectionMemory},
-	} {
-		var iwx, plain []float64
-		for range 1 + load.Count(3) {
-			ours, err := m.do("manager", mailManager, batch)
-			theirs, failed := m.do("plain", plainServer, batch)
-			if err := errors.Join(err, failed); err != nil {
-				return fmt.Errorf("%s: %w", m.what, err)
-			}
-			iwx, plain = append(iwx, ours), append(plain, theirs)
+	for _, row := range rows {
+		switch row {
+		case "capacity":
+			err = c.capacity(accounts, 20*load.Count(30))
+		case "logins":
+			err = c.compare("IMAP logins a second, with TLS, SELECT and LOGOUT", 11, batch, c.logins)
+		case "deliveries":
+			err = c.compare("deliveries a second, from SMTP to the mailbox", 11, batch, c.deliveries)
+		case "memory":
+			err = c.compare("KiB of memory for each idle IMAP connection", 3, batch, c.connectionMemory)
 		}
-		iwx, plain = slices.Sorted(slices.Values(iwx[1:])), slices.Sorted(slices.Values(plain[1:]))
-		middle := len(iwx) / 2
-		c.b.report(m.what, "90 %", "iwx %.0f, plain %.0f: %.0f %%  (%.0f, %.0f)", iwx[middle], plain[middle], 100*iwx[middle]/plain[middle], iwx, plain)
+		if err != nil {
+			return fmt.Errorf("%s: %w", row, err)
+		}
 	}
 	return nil
+}
+
+// compare measures both servers in turns, after a round that creates the mailboxes. Each goes first in every other round.
+func (c *mailCluster) compare(what string, rounds, batch int, do func(server, addr string, batch int) (float64, error)) error {
+	sides := []struct {
+		server, addr string
+		figures      []float64
+		cpu          map[string]time.Duration
+	}{{server: "manager", addr: mailManager}, {server: "plain", addr: plainServer}}
+	rounds = load.Count(rounds)
+	for round := range 1 + rounds {
+		for turn := range sides {
+			s := &sides[(round+turn)%2]
+			before := c.cpuTimes(s.addr)
+			figure, err := do(s.server, s.addr, batch)
+			if err != nil {
+				return err
+			}
+			if round == 0 {
+				s.cpu = map[string]time.Duration{}
+				continue
+			}
+			s.figures = append(s.figures, figure)
+			for program, used := range c.cpuTimes(s.addr) {
+				s.cpu[program] += (used - before[program]) / time.Duration(rounds*batch)
+			}
+		}
+	}
+	median := func(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
+	iwx, plain := sides[0].figures, sides[1].figures
+	c.b.report(what, "90 %", "iwx %.0f, plain %.0f: %.0f %%  (%.0f, %.0f)", median(iwx), median(plain), 100*median(iwx)/median(plain), iwx, plain)
+	for _, s := range sides {
+		total, parts := time.Duration(0), []string{}
+		for _, program := range slices.Sorted(maps.Keys(s.cpu)) {
+			total, parts = total+s.cpu[program], append(parts, program+" "+short(s.cpu[program]))
+		}
+		c.b.report("  CPU time for each, "+s.server, "", "%s  (%s)", short(total), strings.Join(parts, ", "))
+	}
+	return nil
+}
+
+// cpuTimes returns the CPU time that each program of a server has used so far.
+func (c *mailCluster) cpuTimes(addr string) map[string]time.Duration {
+	times := map[string]time.Duration{}
+	for program, pid := range c.programs[addr] {
+		times[program] = treeTime(strconv.Itoa(pid))
+	}
+	return times
+}
+
+// treeTime returns the CPU time of a process and all its descendants, including those that have ended.
+func treeTime(pid string) (used time.Duration) {
+	const tick = 10 * time.Millisecond
+	stat, _ := os.ReadFile("/proc/" + pid + "/stat")
+	if fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])); len(fields) > 14 {
+		for _, field := range fields[11:15] { // utime, stime, cutime and cstime in proc(5)
+			ticks, _ := strconv.Atoi(field)
+			used += time.Duration(ticks) * tick
+		}
+	}
+	children, _ := os.ReadFile("/proc/" + pid + "/task/" + pid + "/children")
+	for child := range strings.FieldsSeq(string(children)) {
+		used += treeTime(child)
+	}
+	return used
 }
 
 // inParallel calls do for the numbers below n, eight at a time, and returns the first error.
@@ -155,18 +220,25 @@ func sendMail(addr string, account int) error {
 }
 
 func (c *mailCluster) deliveries(server, addr string, n int) (float64, error) {
-	delivered := func() int {
-		log, _ := os.ReadFile(filepath.Join(c.dir, server, "mail.log"))
-		return bytes.Count(log, []byte(" status=sent "))
+	log, err := os.Open(filepath.Join(c.dir, server, "mail.log"))
+	if err != nil {
+		return 0, err
 	}
-	before, begin := delivered(), time.Now()
-	err := inParallel(n, func(i int) error { return sendMail(addr, i) })
-	if err == nil {
-		err = eventually("all messages are delivered", func() bool { return delivered() >= before+n })
+	defer log.Close()
+	if _, err := log.Seek(0, io.SeekEnd); err != nil {
+		return 0, err
+	}
+	var added bytes.Buffer
+	begin := time.Now()
+	if err = inParallel(n, func(i int) error { return sendMail(addr, i) }); err == nil {
+		err = eventually("all messages are delivered", func() bool {
+			_, _ = added.ReadFrom(log)
+			return bytes.Count(added.Bytes(), []byte(" status=sent ")) >= n
+		})
 	}
 	if err != nil {
-		log, _ := os.ReadFile(filepath.Join(c.dir, server, "mail.log"))
-		return 0, fmt.Errorf("%s: %w\n%s", server, err, log[max(len(log)-2000, 0):])
+		_, _ = added.ReadFrom(log)
+		return 0, fmt.Errorf("%s: %w\n%s", server, err, added.Bytes()[max(added.Len()-2000, 0):])
 	}
 	return float64(n) / time.Since(begin).Seconds(), err
 }
@@ -189,7 +261,7 @@ func idle(n int, addrs ...string) (open []*textproto.Conn, closeAll func(), err 
 
 // dovecotMemory returns the proportional set size of a Dovecot's processes in KiB, and their number.
 func (c *mailCluster) dovecotMemory(addr string) (kib, processes int) {
-	children, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", c.dovecots[addr]))
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", c.programs[addr]["dovecot"]))
 	for pid := range strings.FieldsSeq(string(children)) {
 		text, _ := os.ReadFile("/proc/" + pid + "/smaps_rollup")
 		_, rest, _ := strings.Cut(string(text), "\nPss:")

@@ -80,8 +80,9 @@ postlog unix-dgram n - n - 1 postlogd
 	return files
 }
 
-// plainFiles add a tuned configuration for Dovecot 2.3, Postfix and rspamd with the same work to do: TLS, the same
-// hashes, quotas, a scan of each message, and Sieve to file spam.
+// plainFiles add a tuned configuration for Dovecot 2.3, Postfix and rspamd that offers users the same: TLS, the same
+// hashes, standard folders, quotas that are checked during SMTP, a scan of each message, Sieve to file spam, and a
+// classifier that learns from moves into Junk.
 func plainFiles(accounts int) map[string]string {
 	files := commonFiles()
 	for n := range accounts {
@@ -93,7 +94,7 @@ func plainFiles(accounts int) map[string]string {
 	}
 	files["etc/postfix/main.cf"] += `mydestination =
 mynetworks = ADDR
-smtpd_relay_restrictions = reject_unauth_destination
+smtpd_relay_restrictions = reject_unauth_destination, check_policy_service unix:private/quota-status
 virtual_mailbox_domains = hash:ROOT/etc/postfix/users
 virtual_mailbox_maps = hash:ROOT/etc/postfix/users
 virtual_transport = lmtp:unix:private/dovecot-lmtp
@@ -101,6 +102,8 @@ smtpd_milters = inet:ADDR:11332
 `
 	files["etc/rspamd/local.d/worker-proxy.inc"] = fmt.Sprintf("bind_socket = \"ADDR:11332\";\ncount = %d;\nupstream \"local\" {\n  default = yes;\n  self_scan = yes;\n}\n", max(runtime.NumCPU()/2, 1))
 	files["etc/rspamd/local.d/worker-normal.inc"] = "enabled = false;\n"
+	files["etc/rspamd/local.d/classifier-bayes.conf"] = plainBayes
+	files["etc/dovecot/learn.sieve"] = "require [\"copy\", \"vnd.dovecot.pipe\"];\npipe :copy \"rspamc\" [\"learn_spam\"];\n"
 	files["etc/dovecot/spam.sieve"] = "require \"fileinto\";\nif header :is \"X-Spam\" \"Yes\" { fileinto \"Junk\"; }\n"
 	files["etc/dovecot/dovecot.conf"] = fmt.Sprintf(`protocols = imap lmtp
 listen = ADDR
@@ -114,7 +117,23 @@ mail_plugins = quota
 plugin {
   quota = count:User quota
   quota_vsizes = yes
+  quota_rule = *:storage=1G
   sieve_before = ROOT/etc/dovecot/spam.sieve
+  sieve_plugins = sieve_imapsieve sieve_extprograms
+  sieve_global_extensions = +vnd.dovecot.pipe
+  sieve_pipe_bin_dir = /usr/bin
+  imapsieve_mailbox1_name = Junk
+  imapsieve_mailbox1_causes = COPY
+  imapsieve_mailbox1_before = ROOT/etc/dovecot/learn.sieve
+}
+protocol imap {
+  mail_plugins = quota imap_quota imap_sieve
+}
+service quota-status {
+  executable = quota-status -p postfix
+  unix_listener ROOT/spool/private/quota-status {
+    user = postfix
+  }
 }
 protocol lmtp {
   mail_plugins = quota sieve
@@ -141,13 +160,34 @@ service lmtp {
 }
 !include local.conf
 `, runtime.NumCPU())
+	files["etc/dovecot/dovecot.conf"] += "namespace inbox {\n  inbox = yes\n"
+	for _, folder := range []string{"Drafts", "Sent", "Junk", "Trash"} {
+		files["etc/dovecot/dovecot.conf"] += "  mailbox " + folder + " {\n    special_use = \\" + folder + "\n    auto = subscribe\n  }\n"
+	}
+	files["etc/dovecot/dovecot.conf"] += "}\n"
 	return files
 }
+
+const plainBayes = `backend = "sqlite3";
+cache {
+  path = "${DBDIR}/learn_cache.sqlite";
+}
+statfile {
+  symbol = "BAYES_HAM";
+  path = "${DBDIR}/ham.sqlite";
+  spam = false;
+}
+statfile {
+  symbol = "BAYES_SPAM";
+  path = "${DBDIR}/spam.sqlite";
+  spam = true;
+}
+`
 
 // mailCluster is a cluster with mail servers, and a plain server next to it.
 type mailCluster struct {
 	*cluster
-	dovecots map[string]int // PIDs of the master processes, by address
+	programs map[string]map[string]int // PIDs of the main processes, by address and name
 }
 
 // layOut writes the files of a server, and creates the directories of its programs.
@@ -190,9 +230,10 @@ func (c *mailCluster) start(server, addr, milter string) error {
 		if err := cmd.Start(); err != nil {
 			return err
 		}
-		if c.procs = append(c.procs, cmd); args[0] == "dovecot" {
-			c.dovecots[addr] = cmd.Process.Pid
+		if c.programs[addr] == nil {
+			c.programs[addr] = map[string]int{}
 		}
+		c.procs, c.programs[addr][strings.Replace(filepath.Base(args[0]), "master", "postfix", 1)] = append(c.procs, cmd), cmd.Process.Pid
 		if err := eventually(args[0]+" answers at "+at, func() bool {
 			conn, err := net.Dial(map[bool]string{true: "unix", false: "tcp"}[filepath.IsAbs(at)], at)
 			return err == nil && conn.Close() == nil
@@ -215,7 +256,10 @@ func eventually(what string, holds func() bool) error {
 
 // startMail gives the manager, two nodes and the plain server this many mailboxes, and starts their programs.
 func (c *mailCluster) startMail(accounts int) error {
-	servers := map[string]string{"manager": mailManager, "node1": "127.0.1.1", "node2": "127.0.1.2"}
+	servers := map[string]string{"manager": mailManager}
+	for i := range c.nodes {
+		servers[fmt.Sprint("node", i+1)] = fmt.Sprint("127.0.1.", i+1)
+	}
 	for server, addr := range servers {
 		files := commonFiles()
 		files["etc/dovecot/dovecot.conf"] = "!include local.conf\n"
@@ -243,7 +287,7 @@ func (c *mailCluster) startMail(accounts int) error {
 	if err != nil {
 		return err
 	}
-	if _, err := c.tool("manager", []byte(list.String()), "iwx-mail", "add", "--from", "-"); err != nil {
+	if _, err := c.tool("manager", []byte(list.String()), "iwx-mail", "add", "--from", "-", "--quota", "1G"); err != nil {
 		return err
 	}
 	for server, addr := range servers {

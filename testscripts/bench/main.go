@@ -13,7 +13,7 @@
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
 //	bench BINDIR backups    (root)
-//	bench BINDIR mail       (root)
+//	bench BINDIR mail [capacity|logins|deliveries|memory...]    (root)
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick].
 package main
@@ -42,8 +42,12 @@ func run(args []string) error {
 	if args[0] == "serve" { // the benchmark runs itself to provide the services that are checked
 		return serveServices(args[1])
 	}
+	var rows []string
+	if len(args) > 2 && (args[1] == "mail" || args[1] == "mail-there") {
+		args, rows = args[:2], args[2:]
+	}
 	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "mail"}, args[1]) {
-		return inOwnNetwork(args[0], args[1]+"-there")
+		return inOwnNetwork(append([]string{args[0], args[1] + "-there"}, rows...)...)
 	}
 	if args[0] == "attack" { // and the hostile connections
 		return attackManager(args[1:])
@@ -80,7 +84,7 @@ func run(args []string) error {
 	case "hostile-there":
 		return b.hostile()
 	case "mail-there":
-		return b.mail()
+		return b.mail(rows)
 	case "large-there":
 		return b.large()
 	case "backups-there":
