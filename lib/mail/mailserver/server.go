@@ -32,10 +32,12 @@ type server struct {
 	checksSenders bool   // sendmail(1) checks the envelope sender: Postfix 3.6 and later
 }
 
+// InstallHint is the command that installs the programs for mail.
+const InstallHint = "iwx-cluster-setup enable mail"
+
 // lacks returns the error for a missing program.
 func lacks(what string) error {
-	return fault.Hint(fault.New(fault.Failed, "%s is not installed", what),
-		"on the manager, for all servers: iwx-queue run -- %s", host.FamilyOf("").Install(host.Mail))
+	return fault.Hint(fault.New(fault.Failed, "%s is not installed", what), "on the manager: %s", InstallHint)
 }
 
 // find returns the mail server for an item. It fails if a program is missing.

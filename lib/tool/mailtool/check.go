@@ -55,12 +55,11 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 		d.checkOutside(c, other, c.Now)
 	}
-	family := host.FamilyOf(m.Root)
 	if !mailserver.SignerInstalled() {
-		d.add("filter", "missing", cli.Warning, noFilter, family.InstallAndEnable(host.Rspamd))
+		d.add("filter", "missing", cli.Warning, noFilter, mailserver.InstallHint)
 	}
 	if !mailserver.HasSRS(m.Root) && d.forwardsOutside() {
-		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", family.InstallPackages("postsrsd"))
+		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(m.Root).InstallPackages("postsrsd"))
 	}
 	if !d.sendOnly() {
 		if err := d.checkServers(c, v.Within); err != nil {

@@ -13,7 +13,6 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 )
 
 type domainVerbs struct {
@@ -79,7 +78,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	m.directory.Keys[domain] = cmp.Or(m.directory.Keys[domain], key)
 	if !mailserver.SignerInstalled() {
 		c.Warnf("%s", noFilter)
-		c.Hint(host.FamilyOf(m.Root).InstallAndEnable(host.Rspamd))
+		c.Hint(mailserver.InstallHint)
 	}
 	m.WarnIfDown(c, "the nodes get the change when it runs")
 	return m.addRecords(c, domain, v.SendOnly)

@@ -7,7 +7,6 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 )
 
 type vacationVerb struct {
@@ -24,7 +23,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 	text := ""
 	if !v.End {
 		if !mailserver.Sieve(c) {
-			return fault.Hint(fault.New(fault.Failed, "Dovecot's Sieve is not installed"), "%s", host.FamilyOf(m.Root).Install(host.Sieve))
+			return fault.Hint(fault.New(fault.Failed, "Dovecot's Sieve is not installed"), mailserver.InstallHint)
 		}
 		if c.IsTerminal(c.Stdin) {
 			c.Notef("type the reply, and finish with Ctrl-D on a line of its own")
