@@ -59,7 +59,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	                        results are in the file load
 //	report FILE             print figures below the script's line, even if it passes
 //	measure BALANCER EVENT SERVER...  measure the effects of failures; the lab prints them at the end
-//	internet DIR            simulate hosts of the internet, see internet.go
+//	internet DIR [ADDRESS]  simulate hosts of the internet, see internet.go
 //	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki or mediawiki to a file;
 //	                        "client NAME" uses the application, see testscripts/browser
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go

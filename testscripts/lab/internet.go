@@ -5,14 +5,17 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"time"
 
+	"github.com/miekg/dns"
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"iwx/lib/sys/testenv"
@@ -30,15 +33,16 @@ func internetNames() []string {
 // internet simulates the hosts [internetNames] on the client until the script ends. A certificate
 // authority answers for Let's Encrypt, and the other hosts serve the files below DIR/HOST over
 // HTTPS. The certificate that servers have to trust for that is in /lab/internet. DIR/root.pem
-// verifies the certificates of the authority, which resolves the names of sites at the manager.
+// verifies the certificates of the authority, which resolves the names of sites at the manager,
+// or if the script gives an address, finds all of them there.
 func (s *session) internet(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
-	usage(ts, len(args) == 1, "internet DIR")
+	usage(ts, len(args) == 1 || len(args) == 2, "internet DIR [ADDRESS]")
 	dir := ts.MkAbs(args[0])
 	ts.Check(testenv.BuildAuthority(s.lab.bin()))
 	self, err := os.Executable()
 	ts.Check(err)
-	cmd := exec.CommandContext(s.ctx, filepath.Join(s.lab.bin(), "client"), self, "internet", dir)
+	cmd := exec.CommandContext(s.ctx, filepath.Join(s.lab.bin(), "client"), append([]string{self, "internet", dir}, args[1:]...)...)
 	cmd.Env = append(os.Environ(), "PATH="+ts.Getenv("PATH"))
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	ts.Check(cmd.Start())
@@ -58,10 +62,19 @@ func (s *session) internet(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // serveInternet is the process of [session.internet], in the network of the lab.
-func serveInternet(dir string) error {
+func serveInternet(dir string, address ...string) error {
 	const life = 90 * 24 * time.Hour
 	own := filepath.Join(dir, "authority")
-	authority, err := testenv.Authority(own, "127.0.0.1", clusterNet+"1:53", life, internetNames()...)
+	resolver := clusterNet + "1:53"
+	if len(address) > 0 {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return err
+		}
+		resolver = listener.Addr().String()
+		go dns.ActivateAndServe(listener, nil, resolveTo(net.ParseIP(address[0])))
+	}
+	authority, err := testenv.Authority(own, "127.0.0.1", resolver, life, internetNames()...)
 	if err != nil {
 		return err
 	}
@@ -71,6 +84,7 @@ func serveInternet(dir string) error {
 	}
 	defer log.Close()
 	authority.Stdout, authority.Stderr = log, log
+	authority.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // the script kills this process
 	if err := authority.Start(); err != nil {
 		return err
 	}
@@ -103,6 +117,19 @@ func serveInternet(dir string) error {
 	}
 	<-ctx.Done()
 	return context.Cause(ctx)
+}
+
+// resolveTo is a DNS provider at which every name has one address.
+func resolveTo(address net.IP) dns.HandlerFunc {
+	return func(w dns.ResponseWriter, query *dns.Msg) {
+		reply := new(dns.Msg).SetReply(query)
+		for _, q := range query.Question {
+			if q.Qtype == dns.TypeA {
+				reply.Answer = append(reply.Answer, &dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: q.Qclass}, A: address})
+			}
+		}
+		w.WriteMsg(reply)
+	}
 }
 
 // saveRoot writes the root certificate of the authority, which makes a new one at each start.

@@ -96,8 +96,8 @@ func run(args []string) error {
 	if len(args) > 0 && args[0] == "load" { // the client of the command load, see load.go
 		return load.Command(context.Background(), args[1:], os.Stdout)
 	}
-	if len(args) == 2 && args[0] == "internet" { // see internet.go
-		return serveInternet(args[1])
+	if len(args) >= 2 && args[0] == "internet" { // see internet.go
+		return serveInternet(args[1], args[2:]...)
 	}
 	o, err := parse(args)
 	if err != nil {

@@ -53,7 +53,7 @@ func TestAdapt(t *testing.T) {
 func TestPages(t *testing.T) {
 	for name, sections := range map[string][]string{
 		"iwx-wordpress.7": {"CONFIGURATION", "SCHEDULED TASKS", "FILES AND MAIL", "SESSIONS"},
-		"iwx-tutorial.7":  {"INSTALLING IWX", "THE CLUSTER", "THE SITE", "THE MAILBOX", "THE FIRST SNAPSHOT", "WORDPRESS"},
+		"iwx-tutorial.7":  {"INSTALLING IWX", "THE CLUSTER", "THE MAILBOX", "LOAD BALANCING", "THE SITE", "THE FIRST SNAPSHOT", "WORDPRESS"},
 		"iwx-install.7":   {"UPGRADING FROM DEBIAN 12 TO 13"},
 	} {
 		page, err := os.ReadFile("../../man/" + name)
