@@ -2,8 +2,10 @@ package feature
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -18,7 +20,9 @@ import (
 
 // Enabling is the work of enabling features in a cluster.
 type Enabling struct {
-	Needs // of the requested features and those that were enabled before
+	Needs            // of the requested features
+	Enabled []string // these and the features that were enabled before
+	isNew   bool     // the baseline lacks a feature or a program
 
 	c         *cli.Context
 	server    *local.Server
@@ -41,9 +45,18 @@ func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error)
 		return nil, err
 	}
 	all := slices.DeleteFunc(Names(), func(name string) bool { return !slices.Contains(requested, name) && !slices.Contains(before, name) })
-	e := &Enabling{c: c, server: s, installer: NewInstaller(c, s.Paths)}
-	if e.Needs, err = NeedsOf(c, s, all); err != nil {
+	e := &Enabling{Enabled: all, c: c, server: s, installer: NewInstaller(c, s.Paths)}
+	if e.Needs, err = NeedsOf(c, s, requested); err != nil {
 		return nil, err
+	}
+	queued, err := inBaseline(c, s.Store)
+	if err != nil {
+		return nil, err
+	}
+	e.isNew = len(all) > len(before) || slices.ContainsFunc(e.For(true), func(p string) bool { return !slices.Contains(queued, p) })
+	if both := slices.Concat(queued, e.All); slices.Contains(both, "apache") && slices.Contains(both, "nginx") {
+		return nil, fault.Hint(fault.New(fault.Failed, "web is already enabled with another web server, and later nodes would install both"),
+			"cancel the entries that run iwx-cluster-setup install (iwx-queue list --all; iwx-queue cancel ENTRY), then enable all features again")
 	}
 	if e.nodes, err = s.Store.Statuses(c); err != nil {
 		return nil, err
@@ -56,7 +69,14 @@ func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error)
 		}
 	}
 
+	file, err := local.ReadSettings(c, s.Paths)
+	if err != nil {
+		return nil, err
+	}
 	web := slices.Contains(requested, "web")
+	if web && !file.Has("site.htaccess") {
+		e.settings = append(e.settings, [2]string{"site.htaccess", "own"})
+	}
 	if web && s.Config.Site.WebServer == "" && webServer(s) == "nginx" { // Apache's program will be installed too
 		e.settings = append(e.settings, [2]string{"site.web_server", "nginx"})
 	}
@@ -91,6 +111,14 @@ func (e *Enabling) Run() (err error) {
 	if err := e.installer.Run(e.For(true)); err != nil {
 		return err
 	}
+	if slices.Contains(e.Features, "database") && s.Config.Database.Server == "" && !s.Sandboxed() {
+		conn, err := net.DialTimeout("tcp", net.JoinHostPort(s.Identity.Manager.Addr().String(), "3306"), time.Minute)
+		if err != nil {
+			return fault.Hint(fmt.Errorf("sites could not reach MariaDB at the quorum IP: %w", err),
+				"remove your own bind-address or port, or say where it listens: iwx-cluster-setup config set database.server=ADDRESS:PORT")
+		}
+		conn.Close()
+	}
 	s.Config, _, err = local.ChangeSettings(c, s.Paths, func(f *conf.File) error {
 		for _, setting := range e.settings {
 			if err := f.Set(setting[0], setting[1]); err != nil {
@@ -122,17 +150,13 @@ func (e *Enabling) Run() (err error) {
 }
 
 // queue queues the entry for the nodes, and has those retry that are halted at an earlier one. The baseline only gets
-// an entry that differs from its last.
+// an entry that adds something.
 func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 	c, s := e.c, e.server
 	command := installCommand(c, s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
-	command.Env = []string{featuresVariable + strings.Join(e.Features, " ")}
-	last, err := recorded(c, s.Store)
-	if err != nil {
-		return 0, targets, err
-	}
+	command.Env = []string{featuresVariable + strings.Join(e.Enabled, " ")}
 	targets = queue.Targets{Scope: queue.ScopeBaseline}
-	if last != nil && slices.Equal(last.Argv, command.Argv) && slices.Equal(last.Env, command.Env) {
+	if !e.isNew {
 		if targets = queue.Members(); len(e.nodes) == 0 {
 			return 0, targets, nil
 		}

@@ -147,15 +147,24 @@ func hasOwnDatabase(s *local.Server) bool { return s.Config.Database.Login == ""
 // featuresVariable is in the environment of a baseline entry of Enable, with the enabled features.
 const featuresVariable = "IWX_FEATURES="
 
-// recorded returns the command of the newest baseline entry of Enable, or nil.
-func recorded(ctx context.Context, store *state.Store) (*queue.Command, error) {
+// recorded returns the commands of the baseline entries of Enabling, oldest first.
+func recorded(ctx context.Context, store *state.Store) (commands []*queue.Command, err error) {
 	bodies, err := store.BaselineContaining(ctx, featuresVariable)
-	for _, body := range slices.Backward(bodies) {
+	for _, body := range bodies {
 		if command, err := queue.DecodeCommand(body); err == nil && isInstall(command) && len(command.Env) == 1 {
-			return command, nil
+			commands = append(commands, command)
 		}
 	}
-	return nil, err
+	return commands, err
+}
+
+// inBaseline returns the programs that these entries install.
+func inBaseline(ctx context.Context, store *state.Store) (programs []string, err error) {
+	commands, err := recorded(ctx, store)
+	for _, command := range commands {
+		programs = append(programs, strings.FieldsFunc(strings.Join(command.Argv[2:], " "), func(r rune) bool { return strings.ContainsRune(" ,=", r) })...)
+	}
+	return programs, err
 }
 
 func isInstall(c *queue.Command) bool {
@@ -164,11 +173,11 @@ func isInstall(c *queue.Command) bool {
 
 // Enabled returns the features that have been enabled on this manager.
 func Enabled(ctx context.Context, store *state.Store) ([]string, error) {
-	command, err := recorded(ctx, store)
-	if command == nil {
+	commands, err := recorded(ctx, store)
+	if commands == nil {
 		return nil, err
 	}
-	return strings.Fields(strings.TrimPrefix(command.Env[0], featuresVariable)), nil
+	return strings.Fields(strings.TrimPrefix(commands[len(commands)-1].Env[0], featuresVariable)), nil
 }
 
 // EnabledNeeds returns what the enabled features need.

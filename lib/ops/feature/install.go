@@ -212,6 +212,9 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 			return what, err
 		},
 		do: func() error {
+			if slices.Contains(missing, "postfix") && !i.family.RPM && exists(i.path("usr/sbin/exim4")) {
+				return fault.Hint(errors.New("cannot install postfix: it would remove exim4"), "replace exim4 on this server, then run this again: %s", i.family.InstallPackages("postfix"))
+			}
 			err := manager.Install(i.c, missing...)
 			switch {
 			case err == nil || from == "" || i.c.Err() != nil:

@@ -167,6 +167,14 @@ func TestInstallOnEnterpriseLinux(t *testing.T) {
 	}
 }
 
+func TestOwnLoopbackAddressStays(t *testing.T) {
+	s := newServer(t, "rhel", map[string]string{"etc/my.cnf.d/bind.cnf": "bind-address = 127.0.0.1\n", "var/lib/mysql/mysql/user.frm": "", "fails": "mysql.user\n"})
+	s.install("install mariadb-server\nrestart mariadb\n", "mariadb")
+	if text := s.read("etc/my.cnf.d/iwx.cnf"); strings.Contains(text, "bind_address") || strings.Contains(text, "skip_name_resolve") {
+		t.Errorf("the settings are\n%s", text)
+	}
+}
+
 func TestServerIDsDiffer(t *testing.T) {
 	one, other := mariaDBSettings([]byte("1"), 8<<30), mariaDBSettings([]byte("2"), 64<<30)
 	if one[2] != "max_connections = 800" || other[2] != "max_connections = 2000" || one[3] == other[3] {

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 )
@@ -54,10 +56,10 @@ func optionName(option string) string {
 }
 
 // unsetOptions returns the wanted lines whose setting is in no option file, given the output of my_print_defaults(1).
-// Debian's own bind-address does not count.
-func unsetOptions(wanted []string, defaults string) []string {
+// stockBind says that one bind-address in it is the distribution's, which does not count.
+func unsetOptions(wanted []string, defaults string, stockBind bool) []string {
 	present := strings.Split(defaults, "\n")
-	if stock := slices.Index(present, "--bind-address=127.0.0.1"); stock >= 0 {
+	if stock := slices.Index(present, "--bind-address=127.0.0.1"); stockBind && stock >= 0 {
 		present = slices.Delete(present, stock, stock+1)
 	}
 	return slices.DeleteFunc(wanted, func(line string) bool {
@@ -84,7 +86,12 @@ func (i *Installer) mariaDBSteps() []step {
 			if err := unix.Sysinfo(&system); err != nil {
 				return "", err
 			}
-			if lines = unsetOptions(mariaDBSettings(id, uint64(system.Totalram)*uint64(system.Unit)), defaults); len(lines) == 0 {
+			stock, _ := os.ReadFile(filepath.Join(filepath.Dir(file), "50-server.cnf")) // only Debian has it
+			lines = unsetOptions(mariaDBSettings(id, uint64(system.Totalram)*uint64(system.Unit)), defaults, loopbackOnly().Match(stock))
+			if at := slices.Index(lines, "skip_name_resolve"); at >= 0 && (exists(file) || i.mayUseHostNames()) {
+				lines = slices.Delete(lines, at, at+1)
+			}
+			if len(lines) == 0 {
 				return "", nil
 			}
 			var names []string
@@ -101,6 +108,9 @@ func (i *Installer) mariaDBSteps() []step {
 				return err
 			} else {
 				text = append(text, "\n[mysqld]\n"...) // the file may end in another group
+			}
+			if slices.Contains(lines, "bind_address = *") {
+				i.c.Notef("MariaDB will listen on all addresses: keep port 3306 closed to the internet")
 			}
 			if err := i.needsRestart(unit); err != nil {
 				return err
@@ -120,6 +130,18 @@ func (i *Installer) mariaDBSteps() []step {
 		do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.c, unit+".socket")) },
 	}
 	return []step{settings, socket, i.startStep(unit)}
+}
+
+// loopbackOnly matches the line with which Debian ships MariaDB.
+var loopbackOnly = input.Pattern(`(?m)^bind-address\s*=\s*127\.0\.0\.1\s*$`)
+
+// mayUseHostNames reports whether MariaDB may have accounts that skip_name_resolve would lock out.
+func (i *Installer) mayUseHostNames() bool {
+	count, err := i.output("mariadb", "-NBe", "SELECT count(*) FROM mysql.user WHERE user NOT IN ('', 'root', 'mysql', 'mariadb.sys') AND host REGEXP '[a-z]'")
+	if err != nil {
+		return exists(i.path("var/lib/mysql/mysql"))
+	}
+	return count != "0"
 }
 
 // checkMariaDB logs in as root, and checks that other servers can connect.

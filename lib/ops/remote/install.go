@@ -31,15 +31,15 @@ chmod 755 "$dir"; cd "$dir"; exec >&2
 	apt = `export DEBIAN_FRONTEND=noninteractive LC_ALL=C
 dpkg --force-confold --configure --pending || :
 apt-get -q update || :
-apt-get -q -y --fix-broken --no-remove -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold install `
+apt-get -q -y --fix-broken --no-remove --no-install-recommends -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold install `
 	dnf = `LC_ALL=C dnf -y install `
 )
 
-// InstallIWX gives the server this one's version of iwx and the NFS client, unless it has that version. file is the
+// InstallIWX gives the server this one's version of iwx and the NFS client, unless it has them. file is the
 // package to send. Without one, a Debian package is rebuilt from this server's installed files, and an RPM package is
 // taken from the other server's repositories, since rpm(8) cannot rebuild one.
 func (s *Server) InstallIWX(file string) error {
-	if s.version == cli.Version {
+	if s.version == cli.Version && host.At(s.root).Sandboxed() { // the packages would be those of the machine
 		return nil
 	}
 	family := host.FamilyOf(s.root)
@@ -50,6 +50,8 @@ func (s *Server) InstallIWX(file string) error {
 	var stdin io.Reader
 	hint := "fix the cause, then run this command again"
 	switch {
+	case s.version == cli.Version: // an earlier run may have ended before all was configured
+		script, name = `if command -v mount.nfs && [ -z "$(dpkg --audit 2>/dev/null)" ]; then exit; fi`+"\n"+script, ""
 	case file != "":
 		f, err := os.Open(file)
 		if err != nil {
@@ -86,7 +88,7 @@ func (s *Server) InstallIWX(file string) error {
 		return fault.Hint(fault.New(fault.Failed, "%s now has %s, but the manager has version %s", s.destination, strings.TrimSpace(out), cli.Version),
 			"send the package that the manager was installed from: --package FILE")
 	}
-	if err == nil {
+	if err == nil && s.version != cli.Version {
 		s.c.Notef("%s: installed iwx %s", s.destination, cli.Version)
 	}
 	return err

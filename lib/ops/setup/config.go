@@ -23,7 +23,15 @@ type Change struct {
 
 // perServer reports whether each server has its own value of a key. The manager's value of any other applies to all.
 func perServer(key string) bool {
-	return slices.Contains([]string{"log.level", "queue.retry_interval", "queue.poll_wait", "queue.history_days", "queue.history_max"}, key)
+	return slices.Contains([]string{"log.level", "queue.retry_interval", "queue.poll_wait", "queue.history_days", "queue.history_max"}, key) || ofSited(key)
+}
+
+// ofSited reports whether iwx-sited reads a key.
+func ofSited(key string) bool { return key == "site.memory_percent" || key == "site.idle_stop" }
+
+// inTemplates reports whether a key is rendered into the configuration of sites.
+func inTemplates(key string) bool {
+	return strings.HasPrefix(key, "php.") || slices.Contains([]string{"site.memory", "site.cpu_percent", "site.tasks", "site.database_connections"}, key)
 }
 
 // Configure makes all of the changes in iwx.toml or none, and applies them. It applies them even if the file already
@@ -48,19 +56,21 @@ func (here *Host) Configure(changes []Change) (err error) {
 	} else {
 		here.Notef("%s: nothing to change", strings.Join(keys, ", "))
 	}
+	if slices.ContainsFunc(keys, ofSited) && here.EnablesUnits() {
+		if err := systemd.Do(here.Ctx, "try-reload-or-restart", "iwx-sited.service"); err != nil {
+			return err
+		}
+	}
 	if here.Identity == nil || !here.IsManager() {
 		return nil
 	}
 	if i := slices.IndexFunc(keys, perServer); i >= 0 {
 		here.Notef("hint: %s applies to this server only; for the nodes: iwx-queue add --baseline -- iwx-cluster-setup config ...", keys[i])
 	}
-	in := func(table string) bool {
-		return slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, table+".") })
-	}
-	if in("metrics") && here.EnablesUnits() {
+	if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, "metrics.") }) && here.EnablesUnits() {
 		err = here.restartMetrics()
 	}
-	if in("php") {
+	if slices.ContainsFunc(keys, inTemplates) {
 		err = errors.Join(err, here.applyTemplates())
 	}
 	if err != nil && here.Ctx.Err() == nil {
@@ -114,7 +124,7 @@ func (here *Host) applyTemplates() error {
 	}
 	templates := map[string]bool{}
 	for i := range sites {
-		if s := &sites[i]; s.PHP != "" && !s.Deleted {
+		if s := &sites[i]; !s.Deleted {
 			templates[s.Template] = true
 		}
 	}

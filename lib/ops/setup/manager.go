@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -42,7 +43,12 @@ func (here *Host) NFSServerStep() Step {
 			}
 			return len(missing) == 0, err
 		},
-		do: func() error { return packages.Manager{Family: family}.Install(here.Ctx, names...) },
+		do: func() error {
+			if err := (packages.Manager{Family: family}).Install(here.Ctx, names...); err != nil {
+				return fault.Hint(err, "%s\nor continue without it: --ignore nfs-server", cmp.Or(fault.HintOf(err), "run this again"))
+			}
+			return nil
+		},
 	}
 }
 

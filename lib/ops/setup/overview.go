@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/alert"
 	"iwx/lib/cli"
+	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
@@ -18,8 +19,17 @@ import (
 // Overview has a line for each part of the cluster: what it has, coloured by its worst condition, or how to set it up.
 type Overview struct {
 	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts cli.Mark
+}
 
-	Balancer []cli.Condition // those that need attention; a Status has none of the balancer
+// Failing returns the parts that have failed but have no condition in a Status.
+func (o *Overview) Failing() (parts []string) {
+	if o.Balancing.Level == cli.Bad {
+		parts = append(parts, "balancing")
+	}
+	if o.Databases.Level == cli.Bad {
+		parts = append(parts, "databases")
+	}
+	return parts
 }
 
 // overview collects an Overview.
@@ -37,12 +47,12 @@ func OverviewOf(c *cli.Context, server *local.Server, status *Status) *Overview 
 	o.features, _ = feature.Enabled(c, server.Store) // they only choose the hints
 	line := func(mark cli.Mark, err error) cli.Mark {
 		if err != nil {
-			return cli.Mark{Text: "unknown: " + fault.Message(err), Level: cli.Bad}
+			return cli.Mark{Text: "unknown: " + fault.Message(err), Level: cli.Warn}
 		}
 		return mark
 	}
 	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
-	result.Balancing = line(o.balancing(&result.Balancer))
+	result.Balancing = line(o.balancing())
 	all, secure, databases, err := server.Store.CountSites(c)
 	result.Sites, result.Certificates, result.Databases = line(o.sites(all), err), line(o.certificates(secure), err), line(o.databases(databases), err)
 	return result
@@ -72,14 +82,17 @@ func withWorst(text string, list []cli.Condition) cli.Mark {
 		return cli.Mark{Text: text + ": ok", Level: cli.Good}
 	}
 	worst := problems[0]
-	text += ": " + strings.TrimSpace(worst.Kind+" "+worst.Item) + " " + worst.State
+	text += ": " + strings.TrimSpace(strings.TrimPrefix(worst.Kind+" "+worst.Item, nodestatus.KindSiteCertificate)) + " " + worst.State
+	if worst.Node != "" {
+		text += " on " + worst.Node
+	}
 	if len(problems) > 1 {
 		text += fmt.Sprintf(", and %d more", len(problems)-1)
 	}
 	return cli.Mark{Text: text, Level: worst.Mark().Level}
 }
 
-func (o *overview) balancing(problems *[]cli.Condition) (cli.Mark, error) {
+func (o *overview) balancing() (cli.Mark, error) {
 	setup, err := o.Store.Balancing(o.c)
 	switch {
 	case err != nil:
@@ -96,7 +109,6 @@ func (o *overview) balancing(problems *[]cli.Condition) (cli.Mark, error) {
 	limited.Context, cancel = fault.WithTimeout(o.c, askLimit, "asking the load balancer")
 	defer cancel()
 	list, err := balancer.Conditions(&limited, o.Server)
-	*problems = cli.NeedingAttention(list)
 	var vips []string
 	for _, v := range setup.VIPs {
 		vips = append(vips, v.Addr.String())
@@ -125,7 +137,17 @@ func (o *overview) databases(n int) cli.Mark {
 	if o.Config.Database.Server == "" {
 		return o.notSetUp("", "iwx-cluster-setup enable database")
 	}
-	return cli.Mark{Text: cli.Count(n, "database", "databases") + " on " + o.Config.Database.Server} // nothing checks the server
+	ctx, cancel := context.WithTimeout(o.c, askLimit)
+	defer cancel()
+	text := cli.Count(n, "database", "databases") + " on " + o.Config.Database.Server
+	switch err := database.Ping(ctx, o.Server); {
+	case err == nil:
+		return cli.Mark{Text: text + ": ok", Level: cli.Good}
+	case ctx.Err() != nil:
+		return cli.Mark{Text: text + ": slow to respond", Level: cli.Warn}
+	default:
+		return cli.Mark{Text: text + ": " + fault.Message(err), Level: cli.Bad}
+	}
 }
 
 func (o *overview) mail() (cli.Mark, error) {

@@ -41,9 +41,9 @@ func (v *addVerb) addOverSSH(c *cli.Context, server *local.Server) error {
 		return err
 	case clusterID != "" && (!joined || node == nil):
 		return fault.Hint(fault.New(fault.Failed, "%s is already set up, as %s", v.SSH, name), "to use it as a new node, first run there: iwx-cluster-setup reset")
-	case !joined && invitation == nil && !node.LastSeen.IsZero():
+	case !joined && invitation == nil:
 		_, err := v.checkName(c, server) // the name belongs to another server
-		return cmp.Or(err, c.Err())
+		return cmp.Or(err, fault.New(fault.Busy, "node %s has just left; run this command again", v.Name))
 	}
 
 	if err := other.InstallIWX(v.Package); err != nil {
@@ -60,13 +60,7 @@ func (v *addVerb) addOverSSH(c *cli.Context, server *local.Server) error {
 		}
 	}
 	join, token := []string{"node"}, ""
-	if clusterID == "" || v.Rejoin {
-		if invitation == nil { // an earlier run was interrupted before the server had saved the manager's answer
-			v.Rejoin = true
-			if invitation, err = v.invitation(c, server); err != nil {
-				return err
-			}
-		}
+	if invitation != nil {
 		if token, err = v.issue(c, server, invitation); err != nil {
 			return err
 		}

@@ -46,7 +46,7 @@ func (v *enableVerb) Run(c *cli.Context) error {
 	if err := setup.Wrap(c, server).WarnIfBlocked(); err != nil {
 		return err
 	}
-	c.Notef("enabled on all servers: %s", strings.Join(work.Features, " "))
+	c.Notef("enabled on all servers: %s", strings.Join(work.Enabled, " "))
 	if slices.Contains(v.Features, "backups") && server.Config.Backup.Repository == "" {
 		c.Notef("next, to start the snapshots: iwx-cluster-setup config set backup.repository=LOCATION")
 	}

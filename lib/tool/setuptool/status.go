@@ -75,8 +75,8 @@ func (r *statusPage) summary(now time.Time) []cli.Mark {
 	switch {
 	case r.id.ClusterName == "":
 		verdict, lines = r.Own[0].Detail, nil
-	case lines == nil && r.overview != nil && len(r.overview().Balancer) > 0: // the exit code is that of iwx-lb status
-		verdict += ": load balancing needs attention; see iwx-lb status"
+	case lines == nil && r.overview != nil && r.overview().Failing() != nil: // the released exit codes ignore these
+		verdict += ": needs attention: " + strings.Join(r.overview().Failing(), ", ")
 	case lines == nil:
 		verdict += ": all is well"
 	default:
