@@ -25,10 +25,14 @@ import (
 // ErrGone is the result of Reclaim when the daemon's directory was deleted.
 var ErrGone = errors.New("its runtime directory was deleted")
 
-const (
-	reclaimEvery = 500 * time.Millisecond
-	settleMemory = 45 * time.Second // after its last request, a service's workers have exited
-)
+const reclaimEvery = 500 * time.Millisecond
+
+// needsMeasuring reports whether the memory of a run may have changed enough to pay for reading it: while it warms
+// up, now and then while it is in use, and rarely while its workers exit.
+func (r *run) needsMeasuring(now time.Time) bool {
+	age := now.Sub(r.measured)
+	return r.measured.Sub(r.began) < 2*time.Second || age > 15*time.Second && r.used.After(r.measured) || age > 2*time.Minute
+}
 
 // Reclaim stops services that are idle, outdated or over the memory budget, until ctx ends.
 func (s *Supervisor) Reclaim(ctx context.Context) error {
@@ -43,7 +47,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 					if wasUsed(s.SiteSocket(svc.Name)) {
 						r.used = s.Now()
 					}
-					if r.memory == 0 || round%4 == 0 && s.Now().Sub(r.used) < settleMemory || s.Now().Sub(r.began) < 2*time.Second {
+					if round%2 == 0 && r.needsMeasuring(s.Now()) {
 						measure[r] = r.process.Pid
 					}
 				}
@@ -52,9 +56,11 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 		memory := memoryOf(measure)
 		s.locked("stop idle services", func() {
 			for r, bytes := range memory {
-				r.memory = bytes
+				r.memory, r.measured = bytes, s.Now()
 			}
-			s.stopOutdated()
+			if round%2 == 1 {
+				s.stopOutdated()
+			}
 			s.stopIdle()
 		})
 	}

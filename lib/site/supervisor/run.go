@@ -30,14 +30,15 @@ import (
 
 // run is one life of a service, from its start until it exits.
 type run struct {
-	process *os.Process    // nil while it starts
-	quit    syscall.Signal // makes it finish its requests and exit
-	stopped bool           // it is no longer the service's run
-	kill    *time.Timer    // ends it if it takes too long for that
-	began   time.Time
-	used    time.Time // of its last request, to a second
-	memory  int64     // bytes, as last measured
-	basis   string    // see basis
+	process  *os.Process    // nil while it starts
+	quit     syscall.Signal // makes it finish its requests and exit
+	stopped  bool           // it is no longer the service's run
+	kill     *time.Timer    // ends it if it takes too long for that
+	began    time.Time
+	used     time.Time // of its last request, to a second
+	memory   int64     // bytes, as last measured
+	measured time.Time
+	basis    string // see basis
 }
 
 const (
