@@ -90,7 +90,8 @@ const ByHand = "power the manager off, then on the standby: iwx-cluster-setup pr
 
 // Decide returns the next memory, and what to do. It returns Promote at most once between two answers of the manager.
 func Decide(m Memory, f Facts) (Memory, Decision) {
-	alive := f.Answers || f.Witness != nil && f.Witness.Answers
+	// An announcement counts as a sign of life: a manager that has rebooted withdraws it before its API answers.
+	alive := f.Answers || f.Away > 0 || f.Witness != nil && (f.Witness.Answers || f.Witness.Away > 0)
 	if alive || !f.Members.Quorum || f.Members.Manager || f.Now-m.Looked > blind {
 		m.Gone = 0
 	}

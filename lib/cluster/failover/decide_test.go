@@ -47,6 +47,21 @@ func TestDecide(t *testing.T) {
 	}
 }
 
+// TestEndOfAnnouncement: the delay begins when an announcement ends, however long the reboot has taken.
+func TestEndOfAnnouncement(t *testing.T) {
+	m, d := Decide(Memory{}, Facts{Now: time.Hour, Answers: true})
+	silence := time.Duration(0)
+	for d.State != Promote && silence < time.Hour {
+		silence += time.Second
+		f := lost(silence)
+		f.Now, f.Away = time.Hour+silence, max(0, 5*time.Minute-silence)
+		m, d = Decide(m, f)
+	}
+	if silence != 5*time.Minute+delay {
+		t.Errorf("a failover after %s", silence)
+	}
+}
+
 // machine is a simulated server. Its boot clock is all that the rules may use; a paused virtual machine makes it jump.
 type machine struct {
 	on, manages, corosync bool
