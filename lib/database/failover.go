@@ -36,9 +36,9 @@ func (r *Replica) acknowledge(ctx context.Context, status map[string]string) err
 	return r.server.execLocally(ctx, statements...)
 }
 
-// Intact fails unless this server is a replica that acknowledges commits, and is only waiting for the primary.
-// It needs no connection to that.
-func (r *Replica) Intact(ctx context.Context) error {
+// Intact fails unless this server is a replica that acknowledges commits, and, with connected, is
+// connected to the primary.
+func (r *Replica) Intact(ctx context.Context, connected bool) error {
 	status, err := r.server.replicaStatus(ctx)
 	switch {
 	case err != nil:
@@ -47,6 +47,8 @@ func (r *Replica) Intact(ctx context.Context) error {
 		return fault.New(fault.Failed, "%s is not replicating from the manager", r.server)
 	case status["Slave_IO_Running"] == "No" || status["Slave_SQL_Running"] != "Yes":
 		return r.stoppedError(status)
+	case connected && status["Slave_IO_Running"] != "Yes":
+		return fault.New(fault.Failed, "the replica on %s cannot connect to the manager's MariaDB", r.server.Name)
 	}
 	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
 	if err == nil && (len(rows) != 1 || rows[0] != "1") {

@@ -1,6 +1,7 @@
 package queued
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -188,7 +189,11 @@ func (d *decider) decide(ctx context.Context) error {
 	f.Now = job.Clock()
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
-		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, now.Add(memory.Heard-f.Now)))
+		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, now.Add(memory.Heard-f.Now)))
+		if f.Answers {
+			d.saved.Unfit = f.Unfit
+		}
+		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
 		memory, decision = failover.Decide(d.saved.Memory, f)
 	}
 	if ctx.Err() != nil {
@@ -206,7 +211,7 @@ func (d *decider) decide(ctx context.Context) error {
 }
 
 // checkFit fails unless this server could replace the manager, which last answered at seen.
-func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, seen time.Time) error {
+func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers bool, seen time.Time) error {
 	if err := spec.Fence.Check(); err != nil {
 		return err
 	}
@@ -219,7 +224,7 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, seen time.T
 	if mirror == nil {
 		return fault.New(fault.Failed, "this server is no longer the standby")
 	}
-	return takeover.CheckFit(ctx, d.Server, *mirror, seen, d.ctx.Now())
+	return takeover.CheckFit(ctx, d.Server, *mirror, answers, seen, d.ctx.Now())
 }
 
 // act starts a failover, or follows one that was started. It returns the decision to report.

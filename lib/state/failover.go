@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"time"
 
@@ -58,9 +59,9 @@ func (s *Store) AwaitNodes(ctx context.Context, except string) error {
 	return s.note(ctx, `UPDATE node SET awaited = (SELECT max(seq) FROM log) WHERE id <> ? AND `+belongs, except)
 }
 
-// ForgetSnapshotFailure drops what a backup says about failed snapshots, since later ones may have succeeded.
-func (s *Store) ForgetSnapshotFailure(ctx context.Context) error {
-	return s.note(ctx, `UPDATE snapshot SET failed_at = 0, error = ''`)
+// ForgetProblems drops the alerts and the snapshot failure that a backup remembers. They may have ended long ago.
+func (s *Store) ForgetProblems(ctx context.Context) error {
+	return errors.Join(s.note(ctx, `UPDATE snapshot SET failed_at = 0, error = ''`), s.note(ctx, `DELETE FROM alert`))
 }
 
 // AddRejoinToken stores the token with which a replaced manager joins as the standby, unless it is there.

@@ -14,6 +14,7 @@ type Saved struct {
 	Ring     string   `json:"ring"` // a digest
 	Memory   Memory   `json:"memory"`
 	Decision Decision `json:"decision"`
+	Unfit    Problem  `json:"unfit,omitzero"` // at the last check while the manager answered
 }
 
 func savedFile(run string) string { return filepath.Join(run, "failover.json") }

@@ -59,8 +59,8 @@ func (a *Attempt) Write(s *local.Server) error {
 }
 
 // CheckFit fails unless the standby s could replace the manager without --force and without losing confirmed database
-// writes. seen is the manager's last answer.
-func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, seen, now time.Time) (err error) {
+// writes. seen is the manager's last answer, and answers says that it still does.
+func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, answers bool, seen, now time.Time) (err error) {
 	spec.Directory = filepath.Join("/", s.Root, spec.Directory)
 	f := Facts{Spec: spec, Seen: seen, Now: now}
 	if f.Mirror, err = standby.ReadState(spec.Directory); err != nil {
@@ -74,7 +74,7 @@ func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, seen, now
 		if f.Mirror.Replica.IsZero() || standby.IsOld(wait.Between(f.Mirror.Replica, seen, now), f.Mirror.Interval(spec.Interval)) {
 			return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "%s", show)
 		}
-		if err := database.ReplicaOf(s).Intact(ctx); err != nil {
+		if err := database.ReplicaOf(s).Intact(ctx, answers); err != nil {
 			return err
 		}
 	}

@@ -58,7 +58,7 @@ func (p *promotion) findFence() (failover.Fence, error) {
 	fence := (&desired.Cluster{Identity: p.backup.identity, Config: p.managerSettings()}).Fence()
 	formers, err := p.backup.store.FormerManagers(p.Ctx)
 	for _, f := range formers {
-		if fence.Off != "" && fence.Off == f.Fence && !failover.HasTarget(fence.Off) {
+		if fence.Off != "" && fence.Off == f.Fence && f.Name != fence.Target.Name && !failover.HasTarget(fence.Off) {
 			p.Warnf("standby.fence is not used: it has not changed since %s was the manager, and does not use $IWX_TARGET", f.Name)
 			fence.Off = ""
 		}

@@ -95,7 +95,8 @@ func (p *promotion) inviteFormer() error {
 // refusal unless that node is the manager that s has replaced.
 func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWriter) (*stranded.Result, error), error) {
 	m := &stranded.Merger{Inventory: stranded.InventoryOf(mirrorDir(s)), Root: s.Root, Shares: ownShares(&s.Config), Mailboxes: mailserver.Mailboxes}
-	switch former, err := m.Inventory.Former(); {
+	former, err := m.Inventory.Former()
+	switch {
 	case err != nil:
 		return nil, err
 	case former == nil || former.Name != node:
@@ -111,14 +112,17 @@ func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWrit
 	if err != nil {
 		return nil, err
 	}
-	owners, homes := map[string]bool{}, s.Config.Homes()
+	// A name that has been reused since the takeover may belong to another customer.
+	owners, uids, homes := map[string]bool{}, map[string]uint32{}, s.Config.Homes()
+	firstUID, lastUID := s.Config.Site.UIDs()
 	for i := range sites {
-		owners[sites[i].Dir] = !sites[i].Deleted
+		owners[sites[i].Dir], uids[sites[i].Dir] = !sites[i].Deleted, sites[i].UID
 	}
 	for i := range directory.Addresses {
-		owners[mailserver.Mailbox(directory.Addresses[i].Name)] = !directory.Addresses[i].IsAlias()
+		a := &directory.Addresses[i]
+		owners[mailserver.Mailbox(a.Name)] = !a.IsAlias() && !a.Created.After(former.Replaced)
 	}
-	m.Exists = func(path string) bool {
+	m.Exists = func(path string, uid uint32) bool {
 		top := func(dir string, depth int) string {
 			parts := strings.Split(strings.TrimPrefix(path, dir+"/"), "/")
 			return filepath.Join(slices.Insert(parts[:min(depth, len(parts))], 0, dir)...)
@@ -130,6 +134,9 @@ func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWrit
 			return true
 		}
 		exists, known := owners[top(homes, 1)]
+		if exists && firstUID <= uid && uid <= lastUID {
+			return uid == uids[top(homes, 1)]
+		}
 		_, missing := os.Lstat(filepath.Join("/", s.Root, top(homes, 1))) // it may be the administrator's
 		return exists || !known && missing == nil
 	}

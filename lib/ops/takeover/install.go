@@ -116,9 +116,6 @@ func (u *unpacked) adoptState(here *setup.Host, node, mailboxes string) error {
 	if err := u.store.SetTakeover(here.Ctx, state.Takeover{Phase: string(Installed), Node: node, Backup: u.Manifest.Created}); err != nil {
 		return err
 	}
-	if err := u.store.ForgetSnapshotFailure(here.Ctx); err != nil {
-		return err
-	}
 	if err := u.noteFiles(here); err != nil {
 		return err
 	}

@@ -375,13 +375,13 @@ func (p *promotion) prepare() error {
 		return err
 	}
 	former := &stranded.Former{
-		Name: u.identity.Name, Address: u.identity.Address, Epoch: epoch, Fence: p.managerSettings().Standby.Fence,
+		Name: u.identity.Name, Address: u.identity.Address, Epoch: epoch, Replaced: p.Now(), Fence: p.managerSettings().Standby.Fence,
 		Since: p.known.Mirror.LastFullCopy.Add(-stranded.Margin), Planned: p.known.Answers || p.known.Phase == Released,
 	}
 	if err := u.adoptState(p.Host, p.Identity.NodeID, standby.Files(filepath.Join("/", p.Root, u.config.Standby.Directory), mailserver.Mailboxes)); err != nil {
 		return err
 	}
-	if err := log.add(p.Ctx, u.store, p.Now()); err != nil {
+	if err := errors.Join(u.store.ForgetProblems(p.Ctx), log.add(p.Ctx, u.store, p.Now())); err != nil {
 		return err
 	}
 	if err := p.recoverOwn(log.node); err != nil {
@@ -395,6 +395,11 @@ func (p *promotion) install() error {
 	node := p.Identity.NodeID
 	if err := p.dropOwnSettings(); err != nil {
 		return err
+	}
+	if !p.known.Automatic { // an administrator has taken over from an attempt that failed
+		if err := atomicfile.Remove(p.Paths.Failover); err != nil {
+			return err
+		}
 	}
 	if err := p.backup.putInPlace(p.Host); err != nil {
 		return err

@@ -120,6 +120,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 	if err != nil {
 		return err
 	}
+	outgoing.Sources = append(outgoing.Sources, defaults.Managers.Present[1:]...) // the standby sends after a takeover
 	inbound := defaults.Mail
 	if sendOnly {
 		inbound = nil

@@ -56,8 +56,11 @@ type Spool string
 // SpoolOf returns the spool of the mirror in a directory.
 func SpoolOf(mirror string) Spool { return Spool(filepath.Join(mirror, "new-mail")) }
 
+// file returns the name of a copy. It depends on the folder, since a move adds the message to one and then deletes it
+// from the other.
 func (s Spool) file(p maildir.Path) string {
-	return filepath.Join(string(s), fmt.Sprintf("%.8x-%.16x", sha256.Sum256([]byte(p.Home())), sha256.Sum256([]byte(p.ID()))))
+	folder := filepath.Dir(filepath.Dir(string(p)))
+	return filepath.Join(string(s), fmt.Sprintf("%.8x-%.16x", sha256.Sum256([]byte(p.Home())), sha256.Sum256([]byte(folder+p.ID()))))
 }
 
 // stamp is the file whose time says until when the spool is complete.

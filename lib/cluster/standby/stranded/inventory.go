@@ -37,13 +37,14 @@ const Margin = 5 * time.Minute
 
 // Former describes the manager that this server has replaced.
 type Former struct {
-	Name    string     `json:"name"`
-	Address netip.Addr `json:"address,omitzero"`
-	Epoch   uint64     `json:"epoch"`
-	Fence   string     `json:"fence,omitempty"`   // standby.fence while it was the manager
-	Since   time.Time  `json:"since"`             // it alone may have what changed from then on
-	Planned bool       `json:"planned,omitempty"` // its mail had been stopped before the last copy
-	Listed  bool       `json:"listed,omitempty"`  // the inventory is complete
+	Name     string     `json:"name"`
+	Address  netip.Addr `json:"address,omitzero"`
+	Epoch    uint64     `json:"epoch"`
+	Fence    string     `json:"fence,omitempty"` // standby.fence while it was the manager
+	Since    time.Time  `json:"since"`           // it alone may have what changed from then on
+	Replaced time.Time  `json:"replaced"`
+	Planned  bool       `json:"planned,omitempty"` // its mail had been stopped before the last copy
+	Listed   bool       `json:"listed,omitempty"`  // the inventory is complete
 }
 
 // Inventory is the directory that describes what the mirror had when it was promoted.

@@ -27,6 +27,9 @@ import (
 // maxConflicts limits the conflicts in a Result.
 const maxConflicts = 100
 
+// diskReserve is the space that a merge leaves free, in bytes.
+const diskReserve = 256 << 20
+
 // Merger is the new manager's side of a merge.
 type Merger struct {
 	Inventory Inventory
@@ -34,8 +37,8 @@ type Merger struct {
 	Shares    []string
 	Mailboxes string
 
-	// Exists reports whether the site or mailbox that a path belongs to is still in the cluster.
-	Exists func(path string) bool
+	// Exists reports whether the site or mailbox of a path, whose owner was uid, is still in the cluster.
+	Exists func(path string, uid uint32) bool
 
 	former    *Former
 	known     Keys
@@ -139,7 +142,7 @@ func (m *Merger) conflict(format string, args ...any) error {
 }
 
 func (m *Merger) mergeMessage(p maildir.Path, e *entry, content io.Reader) (done Keys, err error) {
-	if path := filepath.Join(m.Mailboxes, string(p)); !m.Exists(path) {
+	if path := filepath.Join(m.Mailboxes, string(p)); !m.Exists(path, uint32(e.UID)) {
 		return Keys{messageKey(p)}, m.conflict("%q was not merged: its mailbox has been deleted or renamed", path)
 	}
 	done = Keys{messageKey(p)}
@@ -169,7 +172,7 @@ func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
 		}
 		return m.conflict("%q was not merged: %s", path, why)
 	}
-	if !m.Exists(path) {
+	if !m.Exists(path, uint32(e.UID)) {
 		return leaveOut("its site has been deleted")
 	}
 	dir, err := openBelow(filepath.Join("/", m.Root, m.Shares[i]), strings.TrimPrefix(filepath.Dir(path), m.Shares[i]))
@@ -195,6 +198,13 @@ func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
 		return makeDir(dir, name, e)
 	case e.Mode.Type() == fs.ModeSymlink:
 		return m.mergeLink(dir, path, e, content)
+	case e.Sparse:
+		return leaveOut("it is a large sparse file")
+	}
+	// No quota limits this, and hard links arrive as copies.
+	var disk unix.Statfs_t
+	if unix.Fstatfs(dir, &disk) == nil && e.Size > int64(disk.Bavail)*int64(disk.Bsize)-diskReserve {
+		return leaveOut("there is not enough free space")
 	}
 	return m.mergeContent(dir, path, e, content)
 }
@@ -259,19 +269,19 @@ func (m *Merger) mergeContent(dir int, path string, e *entry, content io.Reader)
 		return err
 	}
 	modified := unix.NsecToTimeval(e.Modified)
-	if err := errors.Join(file.Chown(e.UID, e.GID), unix.Futimes(fd, []unix.Timeval{modified, modified}), file.Sync()); err != nil {
+	if err := errors.Join(unix.Futimes(fd, []unix.Timeval{modified, modified}), file.Sync()); err != nil {
 		return err
 	}
 	switch err := unix.Renameat2(dir, temporary, dir, name, unix.RENAME_NOREPLACE); {
 	case err == nil:
 		m.result.Files++
-		return file.Chmod(e.Mode.Perm())
+		return errors.Join(file.Chown(e.UID, e.GID), file.Chmod(e.Mode.Perm()))
 	case !errors.Is(err, unix.EEXIST):
 		return err
 	case hasContent(dir, name, e.Size, sum.Sum(nil)):
 		return nil
 	}
-	// With this ending and mode 0600, the web server neither runs the copy nor serves its text.
+	// The copy stays root's: a web server that runs as the site's user would serve its text.
 	beside := fmt.Sprintf("%s.%s-%s", name[:min(len(name), 150)], m.former.Name, time.Unix(0, e.Modified).UTC().Format("20060102T150405Z"))
 	if err := unix.Renameat2(dir, temporary, dir, beside, unix.RENAME_NOREPLACE); errors.Is(err, unix.EEXIST) {
 		return m.conflict("%q was not merged: it differs, and %q exists too", path, beside)

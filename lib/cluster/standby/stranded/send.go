@@ -33,7 +33,11 @@ type entry struct {
 	GID      int         `json:"gid,omitempty"`
 	Modified int64       `json:"modified,omitempty"` // Unix nanoseconds
 	Size     int64       `json:"size,omitempty"`
+	Sparse   bool        `json:"sparse,omitempty"` // its holes are too large to send, so it has no content
 }
+
+// maxHoles limits the bytes that a sparse file gains in a merge.
+const maxHoles = 64 << 20
 
 // Result is the outcome of a merge.
 type Result struct {
@@ -112,7 +116,10 @@ func send(out io.Writer, path, file string) error {
 	if e.UID, e.GID = maildir.Owner(info); !info.IsDir() {
 		e.Size = info.Size()
 	}
-	if err := json.NewEncoder(out).Encode(e); err != nil || info.IsDir() {
+	if filepath.IsAbs(path) && e.Size-512*info.Sys().(*syscall.Stat_t).Blocks > maxHoles {
+		e.Size, e.Sparse = 0, true
+	}
+	if err := json.NewEncoder(out).Encode(e); err != nil || info.IsDir() || e.Sparse {
 		return err
 	}
 	if info.Mode().Type() == fs.ModeSymlink {

@@ -35,13 +35,13 @@ func TestMerge(t *testing.T) {
 	if err := inventory.AddFiles(t.Context(), dir+"/new", []string{"/srv"}); err != nil {
 		t.Fatal(err)
 	}
-	sh(deliver + `echo x | tee old/srv/a/up/file old/srv/a/setuid >"old/srv/a/$(printf '\377\n.')"; chmod 4755 old/srv/a/setuid
+	sh(deliver + `echo x | tee old/srv/a/up/file old/srv/a/setuid >"old/srv/a/$(printf '\377\n.')"; chmod 4755 old/srv/a/setuid; truncate -s 1T old/srv/a/sparse
 		deliver old again Q1; deliver old second Q2; deliver old secondagain Q2
 		rmdir new/srv/a/up; ln -s ../b new/srv/a/up; rm new/mail/d/ann/Maildir/new/*`)
 	merge := func() *Result {
 		a, b := net.Pipe()
 		defer a.Close()
-		m := &Merger{Inventory: inventory, Root: dir + "/new", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string) bool { return true }}
+		m := &Merger{Inventory: inventory, Root: dir + "/new", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string, uint32) bool { return true }}
 		go func() { m.Serve(b); b.Close() }()
 		result, err := Send(t.Context(), a, dir+"/old")
 		if err != nil {
@@ -49,7 +49,7 @@ func TestMerge(t *testing.T) {
 		}
 		return result
 	}
-	if r := merge(); r.Messages != 1 || r.Files != 2 || len(r.Conflicts) != 1 {
+	if r := merge(); r.Messages != 1 || r.Files != 2 || len(r.Conflicts) != 2 {
 		t.Errorf("%+v", r)
 	}
 	if got := sh(`ls new/srv/b new/mail/d/ann/Maildir/new; stat -c %a new/srv/a/setuid`); got != "new/mail/d/ann/Maildir/new: 2000000000.second new/srv/b: 755" {
@@ -58,7 +58,7 @@ func TestMerge(t *testing.T) {
 	if _, err := os.Stat(dir + "/new/srv/a/\xff\n."); err != nil {
 		t.Error(err)
 	}
-	sh(`rm new/srv/a/setuid new/mail/d/ann/Maildir/new/*`)
+	sh(`rm old/srv/a/sparse new/srv/a/setuid new/mail/d/ann/Maildir/new/*`)
 	if r := merge(); r.Messages+r.Files+len(r.Conflicts) != 0 {
 		t.Errorf("the second merge: %+v", r)
 	}
