@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -33,7 +32,6 @@ type cluster struct {
 	f     *field
 	dir   string
 	procs []*process
-	fpm   *process // the PHP-FPM of the last server
 }
 
 // tool runs a tool on a server.
@@ -116,18 +114,22 @@ func (c *cluster) setUp(ctx context.Context) error {
 }
 
 // stop ends the daemons, the last one first, since iwx-queued restarts a web server that has ended.
-// Then it ends HAProxy, which outlives them.
+// Then it ends iwx-sited and HAProxy, which outlive them.
 func (c *cluster) stop() {
 	for _, p := range slices.Backward(c.procs) {
 		p.stop()
 	}
-	text, err := os.ReadFile(c.run("pid"))
-	if err != nil {
-		return
+	pids := pidsIn(c.run("pid"))
+	for _, h := range append(webs(), host{"manager", manager}) {
+		pids = append(pids, c.sited(h)...)
 	}
-	for _, word := range strings.Fields(string(text)) {
-		if pid, err := strconv.Atoi(word); err == nil {
-			_ = syscall.Kill(pid, syscall.SIGTERM)
-		}
+	for _, pid := range pids {
+		_ = syscall.Kill(pid, syscall.SIGTERM)
 	}
 }
+
+// sited returns the PID of a server's iwx-sited, if it has been started.
+func (c *cluster) sited(on host) []int { return pidsIn(c.file(on, "run/iwx-web/lock")) }
+
+// file returns the path of a file of a server.
+func (c *cluster) file(on host, name string) string { return filepath.Join(c.dir, on.name, name) }

@@ -4,8 +4,8 @@
 // the other; the figures are medians. At the end it prints the tables for testscripts/bench/README.md.
 //
 //	benchlb BINDIR [CONTENDER...]
-//	benchlb BINDIR php      sites with PHP
-//	benchlb BINDIR pages    only how fast they are served
+//	benchlb BINDIR php                        changes to many PHP sites on a cluster
+//	benchlb BINDIR pages [warm|stopped|many]  what WordPress pages cost, or one part of that
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick]. It needs root, and changes nothing outside its own namespaces. Balancers that use
 // IPVS are measured in the lab: see testscripts/lab.
@@ -53,11 +53,12 @@ func run(ctx context.Context, args []string) error {
 // bench measures the contenders, all or those that are named.
 func bench(ctx context.Context, bin string, names []string) error {
 	var only func(*field, context.Context, io.Writer) error
-	if len(names) == 1 {
-		only = map[string]func(*field, context.Context, io.Writer) error{"php": (*field).php, "pages": (*field).onlyPages}[names[0]]
-	}
-	if only != nil {
-		names = nil
+	switch {
+	case slices.Equal(names, []string{"php"}):
+		only, names = (*field).php, nil
+	case len(names) > 0 && names[0] == "pages":
+		parts := names[1:]
+		only, names = func(f *field, ctx context.Context, w io.Writer) error { return f.pages(ctx, w, parts...) }, nil
 	}
 	list, err := chosen(names)
 	if err != nil {
@@ -94,6 +95,7 @@ func bench(ctx context.Context, bin string, names []string) error {
 	forREADME.WriteString(table.Markdown())
 	for _, measure := range []func(context.Context, io.Writer) error{
 		func(ctx context.Context, w io.Writer) error { return f.speed(ctx, list, w) }, f.checks, verdicts, f.php,
+		func(ctx context.Context, w io.Writer) error { return f.pages(ctx, w) },
 	} {
 		fmt.Fprintln(&forREADME)
 		if err := measure(ctx, &forREADME); err != nil {

@@ -1,125 +1,250 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"time"
 
-	"iwx/lib/sys/testenv"
 	"iwx/testscripts/load"
 )
 
 // The parameters of the measurement of pages.
 const (
-	pageRounds   = 9
-	pageFor      = 2 * time.Second
-	pageVisitors = 6 // at a time; requests that are in flight at the end of a round slow the next one down
-	pageSite     = "blog.example"
+	pageTurns     = 5 // that each side gets for one figure
+	pagesPerTurn  = 10
+	filesPerTurn  = 100
+	stoppedSites  = 10
+	stoppedRounds = 3
 )
 
-const pageLegend = `
-Requests per second with %d concurrent visitors: the median of %d rounds of %v, in which the web servers take turns.
-The page is the first post of a new WordPress, without a page cache. Each web server runs once as Debian configures it,
-with ten static PHP processes, and once as iwx does; the percentage is the median of the ratios in each round.
-Visitors, balancer, database and servers share the processors.
-`
-
-// onlyPages measures nothing but pages.
-func (f *field) onlyPages(ctx context.Context, readme io.Writer) error {
-	return f.withSites(ctx, func(c *cluster) error { return c.pages(ctx, readme) })
+// side is one way to host sites. Its sites are requested in turn.
+type side struct {
+	*server
+	domains []string
+	next    int
 }
 
-// pages prints the number of pages and files served in a second, and writes the README's table.
-func (c *cluster) pages(ctx context.Context, readme io.Writer) error {
-	if err := c.makePages(ctx); err != nil {
-		return err
-	}
-	fmt.Printf(pageLegend, pageVisitors, pageRounds, pageFor)
-	fmt.Fprint(readme, "| requests per second | Apache | Apache with iwx | nginx | nginx with iwx |\n|---|---|---|---|---|\n")
-	ports := []int{8080, 80, 8081, 8082} // in the order of the columns
-	for _, row := range []struct{ name, address, path string }{
-		{"page, one server", webs()[0].addr, pagePath},
-		{"page, three servers behind the balancer", virtual, pagePath},
-		{"file, one server", webs()[0].addr, filePath},
-	} {
-		got, quotients := make([][]float64, len(ports)), make([][]float64, len(ports))
-		for range load.Count(pageRounds) {
-			for i, port := range ports {
-				n, err := c.f.hurryOnce(ctx, fmt.Sprintf("%s:%d%s", row.address, port, row.path), pageFor, way{args: []string{"-H", "Host: " + pageSite, fmt.Sprint("-c", pageVisitors)}})
-				if err != nil {
-					return err
-				}
-				got[i] = append(got[i], n)
-				quotients[i] = append(quotients[i], n/got[i&^1][len(got[i])-1])
-			}
+// visit requests a page n times, from the first few sites in turn, and returns the CPU time and the elapsed time.
+func (s *side) visit(ctx context.Context, p page, n, sites int) (cpu, elapsed time.Duration, err error) {
+	before, begin := s.cpu(), time.Now()
+	for range n {
+		s.next = (s.next + 1) % min(sites, len(s.domains))
+		if err := s.get(ctx, s.domains[s.next], p); err != nil {
+			return 0, 0, err
 		}
-		line := "| " + row.name + " |"
-		for i := range ports {
-			slices.Sort(got[i])
-			slices.Sort(quotients[i])
-			if n := got[i][len(got[i])/2]; n < 1000 {
-				line += fmt.Sprintf(" %.0f", n)
-			} else {
-				line += " " + hundreds(n)
-			}
-			if i%2 == 1 {
-				line += fmt.Sprintf(" (%.0f %%)", 100*quotients[i][len(quotients[i])/2])
-			}
-			line += " |"
-		}
-		fmt.Println(line)
-		fmt.Fprintln(readme, line)
 	}
-	return nil
+	elapsed = time.Since(begin)
+	return s.cpu() - before, elapsed, nil
 }
 
-// makePages makes the site, has nginx serve it too, and balances all ports.
-func (c *cluster) makePages(ctx context.Context) error {
-	if _, err := c.tool(ctx, "manager", nil, "iwx-site", "add", pageSite, "--php", testenv.PHP(), "--wait"); err != nil {
-		return err
+// pages measures what WordPress pages cost, and writes the README's tables. Without parts, it measures all of them.
+func (f *field) pages(ctx context.Context, readme io.Writer, parts ...string) error {
+	all := []string{"warm", "stopped", "many"}
+	for _, part := range parts {
+		if !slices.Contains(all, part) {
+			return fmt.Errorf("pages has no part %q; choose from %s", part, strings.Join(all, ", "))
+		}
 	}
-	if err := c.installWordPress(ctx, filepath.Join(c.dir, "share/home/blog/public_html"), c.stockRoot()); err != nil {
-		return err
-	}
-	text, err := c.tool(ctx, "manager", nil, "iwx-site", "template", "show", "default", "--syntax", "nginx", "--site", pageSite)
+	wanted := func(part string) bool { return len(parts) == 0 || slices.Contains(parts, part) }
+	readme = io.MultiWriter(readme, os.Stderr)
+	c, err := f.newSites()
 	if err != nil {
 		return err
 	}
-	for _, h := range webs() {
-		root := filepath.Join(c.dir, h.name)
-		own := bytes.ReplaceAll(text, []byte(filepath.Join(c.dir, "manager")), []byte(root))
-		own = bytes.ReplaceAll(bytes.ReplaceAll(own, []byte("listen [::]:80;"), nil), []byte("listen 80;"), []byte("listen 8082;"))
-		if err := os.WriteFile(filepath.Join(root, "etc/site.conf"), own, 0o644); err != nil {
-			return err
-		}
-		p, err := c.f.start(ctx, h.name, nil, "nginx", "-c", filepath.Join(root, "etc/nginx.conf"))
-		if err != nil {
-			return err
-		}
-		c.procs = append(c.procs, p)
-	}
-	if _, err := c.tool(ctx, "manager", nil, "iwx-lb", "add", "8080", "8081", "8082", "--only", "web1,web2,web3", "--scheduler", "rr", "--persistence", "0"); err != nil {
+	defer c.stop()
+	const single = "single.example"
+	debian, err := c.plainServer(ctx, webs()[0], fmt.Sprintf(plainHost, single, f.wordpress()), fmt.Sprintf(debianPool, single))
+	if err != nil {
 		return err
 	}
-	for _, address := range []string{webs()[0].addr, webs()[1].addr, webs()[2].addr, virtual} {
-		for _, port := range []int{80, 8080, 8081, 8082} {
-			url := fmt.Sprintf("http://%s:%d%s", address, port, pagePath)
-			err := await(ctx, url, time.Minute, func() error {
-				out, err := c.f.command(ctx, "visitor", "curl", "-sS", "-H", "Host: "+pageSite, url).CombinedOutput()
-				if err == nil && !bytes.Contains(out, []byte(pageText)) {
-					err = fmt.Errorf("%.2000s", out)
+	if err := c.installWordPress(ctx, debian.host); err != nil {
+		return err
+	}
+	if wanted("warm") || wanted("stopped") {
+		if err := f.compare(ctx, readme, &side{server: debian, domains: []string{single}}, wanted); err != nil {
+			return err
+		}
+	}
+	if wanted("many") {
+		return f.many(ctx, readme)
+	}
+	return nil
+}
+
+// compare measures the parts warm and stopped, which use the same sites.
+func (f *field) compare(ctx context.Context, readme io.Writer, debian *side, wanted func(part string) bool) error {
+	c, err := f.newSites()
+	if err != nil {
+		return err
+	}
+	defer c.stop()
+	sizes := slices.Compact([]int{1, load.Count(30), load.Count(100)})
+	if !wanted("warm") {
+		sizes = []int{load.Count(stoppedSites)}
+	}
+	limited, own, err := c.wordpressSites(ctx, slices.Max(sizes))
+	if err == nil && wanted("warm") {
+		err = c.warm(ctx, readme, sizes, debian, limited, own)
+	}
+	if err == nil && wanted("stopped") {
+		err = stopped(ctx, readme, limited, own)
+	}
+	return err
+}
+
+// wordpressSites creates n WordPress sites with the default settings, and n with their own Apache, on two servers.
+func (c *cluster) wordpressSites(ctx context.Context, n int) (limited, own *side, err error) {
+	create := func(on host, quorumIP, htaccess string) (*side, error) {
+		s, err := c.iwxServer(ctx, on, quorumIP, "")
+		if err != nil {
+			return nil, err
+		}
+		list := domains("blog", n)
+		err = s.add(ctx, list, "htaccess="+htaccess)
+		for i := 0; i < n && err == nil; i++ {
+			err = c.f.copyWordPress(ctx, s.root(list[i]))
+		}
+		return &side{server: s, domains: list}, err
+	}
+	if limited, err = create(host{"manager", manager}, quorum, "limited"); err != nil {
+		return nil, nil, err
+	}
+	own, err = create(webs()[2], bridgeNet+"23", "own")
+	return limited, own, err
+}
+
+// panel serves the files of iwx's sites as a control panel does, with the same users.
+func (c *cluster) panel(ctx context.Context, of *side) (*side, error) {
+	var hosts, pools string
+	for _, domain := range of.domains {
+		var root syscall.Stat_t
+		if err := syscall.Stat(of.root(domain), &root); err != nil {
+			return nil, err
+		}
+		hosts += fmt.Sprintf(plainHost, domain, of.root(domain))
+		pools += fmt.Sprintf(panelPool, domain, root.Uid, filepath.Dir(of.root(domain)))
+	}
+	s, err := c.plainServer(ctx, webs()[1], hosts, pools)
+	return &side{server: s, domains: of.domains}, err
+}
+
+// warm prints the CPU time of a page that has been requested before, for each number of sites, and that of a static file.
+func (c *cluster) warm(ctx context.Context, readme io.Writer, sizes []int, debian, limited, own *side) error {
+	panel, err := c.panel(ctx, limited)
+	if err != nil {
+		return err
+	}
+	sides := []*side{debian, panel, limited, own}
+	row := func(name string, cpu []time.Duration) {
+		fmt.Fprintf(readme, "| %s | %s |", name, milliseconds(cpu[0]))
+		for _, used := range cpu[1:] {
+			fmt.Fprintf(readme, " %s (%.2f) |", milliseconds(used), float64(used)/float64(cpu[0]))
+		}
+		fmt.Fprintln(readme)
+	}
+	fmt.Fprint(readme, "| CPU time per request | Debian, one site | panel | iwx | iwx, `--htaccess own` |\n|---|---|---|---|---|\n")
+	_, again, err := alternate(ctx, sides, stylesheet(), load.Count(filesPerTurn), 1)
+	if err != nil {
+		return err
+	}
+	row("static file", again)
+	var first []time.Duration
+	compiled := 0
+	for _, sites := range sizes {
+		for _, s := range sides {
+			for _, domain := range s.domains[min(compiled, len(s.domains)):min(sites, len(s.domains))] {
+				if err := s.get(ctx, domain, post()); err != nil {
+					return err
 				}
-				return err
-			})
-			if err != nil {
-				return err
+			}
+		}
+		compiled = sites
+		if first, again, err = alternate(ctx, sides, post(), load.Count(pagesPerTurn), sites); err != nil {
+			return err
+		}
+		row(fmt.Sprintf("warm page, sites: %d", sites), again)
+	}
+	row(fmt.Sprintf("page after a pause, sites: %d", compiled), first)
+	return nil
+}
+
+// alternate lets the sides take turns, and returns the mean CPU time of a request for each. In its turn, a side
+// requests a page from its next n sites, and then from the same ones again. Only the second pass is sure to be warm: PHP
+// workers exit after 30 idle seconds, and the turns of the other sides can take longer.
+func alternate(ctx context.Context, sides []*side, p page, n, sites int) (first, again []time.Duration, err error) {
+	first, again = make([]time.Duration, len(sides)), make([]time.Duration, len(sides))
+	turns := load.Count(pageTurns)
+	for range turns {
+		for i, s := range sides {
+			from := s.next
+			for _, mean := range []*time.Duration{&first[i], &again[i]} {
+				s.next = from
+				cpu, _, err := s.visit(ctx, p, n, sites)
+				if err != nil {
+					return nil, nil, err
+				}
+				*mean += cpu / time.Duration(turns*n)
 			}
 		}
 	}
+	return first, again, nil
+}
+
+// stopped prints what the first page of a stopped site costs, compared with the next one.
+func stopped(ctx context.Context, readme io.Writer, limited, own *side) error {
+	fmt.Fprint(readme, "\n| stopped site | first page: CPU time | elapsed | next page: CPU time | elapsed | ratio: CPU time | elapsed |\n|---|---|---|---|---|---|---|\n")
+	sites := load.Count(stoppedSites)
+	for i, s := range []*side{limited, own} {
+		if _, _, err := s.visit(ctx, post(), sites, sites); err != nil {
+			return err
+		}
+		var cpu, elapsed [2]time.Duration
+		for range load.Count(stoppedRounds) {
+			if err := s.stopSites(ctx); err != nil {
+				return err
+			}
+			for nth := range 2 {
+				used, took, err := s.visit(ctx, post(), sites, sites)
+				if err != nil {
+					return err
+				}
+				cpu[nth], elapsed[nth] = cpu[nth]+used, elapsed[nth]+took
+			}
+		}
+		n := time.Duration(load.Count(stoppedRounds) * sites)
+		fmt.Fprintf(readme, "| %s | %s | %s | %s | %s | %.1f | %.1f |\n", []string{"iwx", "iwx, `--htaccess own`"}[i],
+			milliseconds(cpu[0]/n), milliseconds(elapsed[0]/n), milliseconds(cpu[1]/n), milliseconds(elapsed[1]/n),
+			float64(cpu[0])/float64(cpu[1]), float64(elapsed[0])/float64(elapsed[1]))
+	}
 	return nil
+}
+
+// stopSites reloads iwx-sited, which stops the programs of all sites, and waits until they have exited.
+func (s *server) stopSites(ctx context.Context) error {
+	sited := s.c.sited(s.host)
+	for _, pid := range sited {
+		if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
+			return err
+		}
+	}
+	return await(ctx, "the end of the sites' programs", time.Minute, func() error {
+		if left := len(family(sited)) - len(sited); left > 0 {
+			return fmt.Errorf("%d are running", left)
+		}
+		return nil
+	})
+}
+
+// milliseconds formats a time with at least two significant digits.
+func milliseconds(d time.Duration) string {
+	if ms := d.Seconds() * 1000; ms < 10 {
+		return fmt.Sprintf("%.2g ms", ms)
+	}
+	return fmt.Sprintf("%.0f ms", d.Seconds()*1000)
 }

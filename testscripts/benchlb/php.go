@@ -21,128 +21,30 @@ const (
 	phpRounds = 5
 )
 
-// apacheWithPHP is the configuration of an Apache with the modules that sites need. It has a virtual host as
-// Debian configures it, for WordPress, at port 8080, and the sites of iwx at port 80.
-const apacheWithPHP = `ServerName localhost
-ServerRoot ROOT/etc/apache2
-PidFile ROOT/run/apache2/apache2.pid
-DefaultRuntimeDir ROOT/run/apache2
-ErrorLog ROOT/var/log/apache2/error.log
-User www-data
-Group www-data
-LoadModule mpm_event_module MODULES/mod_mpm_event.so
-LoadModule authz_core_module MODULES/mod_authz_core.so
-LoadModule alias_module MODULES/mod_alias.so
-LoadModule dir_module MODULES/mod_dir.so
-LoadModule env_module MODULES/mod_env.so
-LoadModule mime_module MODULES/mod_mime.so
-LoadModule proxy_module MODULES/mod_proxy.so
-LoadModule proxy_fcgi_module MODULES/mod_proxy_fcgi.so
-LoadModule remoteip_module MODULES/mod_remoteip.so
-LoadModule rewrite_module MODULES/mod_rewrite.so
-LoadModule setenvif_module MODULES/mod_setenvif.so
-LoadModule ssl_module MODULES/mod_ssl.so
-TypesConfig /dev/null
-Listen ADDRESS:80
-Listen ADDRESS:443
-Listen ADDRESS:8080
-<Directory />
-	Require all denied
-</Directory>
-<VirtualHost *:8080>
-	DocumentRoot STOCK
-	DirectoryIndex index.html index.cgi index.pl index.php index.xhtml index.htm
-	<Directory STOCK>
-		Options Indexes FollowSymLinks
-		AllowOverride All
-		Require all granted
-	</Directory>
-	<FilesMatch ".+\.ph(?:ar|p|tml)$">
-		SetHandler "proxy:unix:ROOT/run/php/www.sock|fcgi://localhost"
-	</FilesMatch>
-</VirtualHost>
-IncludeOptional sites-enabled/*.conf
-`
-
-// nginxWithPHP is the configuration of an nginx that has such a server at port 8081, and that of a site of iwx at
-// port 8082.
-const nginxWithPHP = `daemon off;
-pid ROOT/run/nginx.pid;
-error_log /dev/null;
-user www-data;
-worker_processes auto;
-events { worker_connections 768; }
-http {
-	sendfile on;
-	tcp_nopush on;
-	include /etc/nginx/mime.types;
-	access_log off;
-	server {
-		listen 8081;
-		root STOCK;
-		index index.php;
-		location / { try_files $uri $uri/ /index.php?$args; }
-		location ~ \.php$ {
-			fastcgi_split_path_info ^(.+?\.php)(/.*)$;
-			try_files $fastcgi_script_name =404;
-			include /etc/nginx/fastcgi_params;
-			fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name;
-			fastcgi_pass unix:ROOT/run/php/www.sock;
-		}
-	}
-	include ROOT/etc/site.conf;
-}
-`
-
-const fpmGlobal = `[global]
-pid = ROOT/run/php/phpVERSION-fpm.pid
-error_log = ROOT/var/log/phpVERSION-fpm.log
-include = ROOT/etc/php/VERSION/fpm/pool.d/*.conf
-`
-
-const fpmPool = `[www]
-user = www-data
-group = www-data
-listen = ROOT/run/php/www.sock
-listen.owner = www-data
-pm = static
-pm.max_children = 10
-`
-
-// php measures sites that run PHP, and writes the README's tables.
+// php measures changes to many PHP sites on a cluster, and writes the README's table.
 func (f *field) php(ctx context.Context, readme io.Writer) error {
-	return f.withSites(ctx, func(c *cluster) error {
-		if err := c.pages(ctx, readme); err != nil {
-			return err
-		}
-		return c.manyOfPHP(ctx, readme)
-	})
-}
-
-// withSites sets up a cluster whose servers have Apache, nginx and PHP-FPM.
-func (f *field) withSites(ctx context.Context, do func(*cluster) error) error {
 	fmt.Fprintln(os.Stderr, "iwx: PHP")
-	dir, err := os.MkdirTemp(f.dir, "php-")
+	c, err := f.newSites()
 	if err != nil {
 		return err
 	}
-	c := &cluster{f: f, dir: dir}
 	defer c.stop()
-	if err := errors.Join(os.Chmod(f.dir, 0o755), os.Chmod(dir, 0o755)); err != nil { // web servers are not root
-		return err
-	}
 	if err := c.authority(ctx); err != nil {
 		return err
 	}
+	share := filepath.Join(c.dir, "share")
 	for _, h := range append(webs(), host{"manager", manager}) {
-		if err := c.webServers(ctx, h); err != nil {
+		if _, err := c.startApache(ctx, h, ""); err != nil {
+			return err
+		}
+		if err := errors.Join(os.MkdirAll(share, 0o755), os.Symlink(share, c.file(h, "srv/iwx"))); err != nil {
 			return err
 		}
 	}
 	if err := c.setUp(ctx); err != nil {
 		return err
 	}
-	return do(c)
+	return c.manyOfPHP(ctx, readme)
 }
 
 // authority runs a certificate authority that does not check the sites: the checks take hardly any
@@ -168,52 +70,9 @@ func (c *cluster) authority(ctx context.Context) error {
 		os.Setenv("SSL_CERT_FILE", filepath.Join(c.dir, "authority", "certificate.pem")))
 }
 
-// stockRoot is the document root of the virtual hosts that iwx does not configure.
-func (c *cluster) stockRoot() string { return filepath.Join(c.dir, "www") }
-
-// webServers starts Apache, nginx and PHP-FPM on a server, which has the files of the manager's sites.
-func (c *cluster) webServers(ctx context.Context, on host) error {
-	root := filepath.Join(c.dir, on.name)
-	fill := strings.NewReplacer("ROOT", root, "STOCK", c.stockRoot(), "ADDRESS", on.addr, "MODULES", "/usr/lib/apache2/modules", "VERSION", testenv.PHP())
-	fpm := "etc/php/" + testenv.PHP() + "/fpm/"
-	for _, dir := range []string{"etc/apache2/sites-enabled", "run/apache2", "var/log/apache2", "run/php", "srv", "usr/sbin"} {
-		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
-			return err
-		}
-	}
-	for name, text := range map[string]string{
-		"etc/apache2/apache2.conf": apacheWithPHP, "etc/nginx.conf": nginxWithPHP,
-		fpm + "php-fpm.conf": fpmGlobal, fpm + "pool.d/www.conf": fpmPool,
-	} {
-		path := filepath.Join(root, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(fill.Replace(text)), 0o755)); err != nil {
-			return err
-		}
-	}
-	share := filepath.Join(c.dir, "share")
-	program := "usr/sbin/php-fpm" + testenv.PHP()
-	if err := errors.Join(os.MkdirAll(share, 0o755), os.MkdirAll(c.stockRoot(), 0o755), os.Symlink(share, filepath.Join(root, "srv/iwx")), os.Symlink("/"+program, filepath.Join(root, program))); err != nil {
-		return err
-	}
-	for _, argv := range [][]string{
-		{"php-fpm" + testenv.PHP(), "--nodaemonize", "--fpm-config", filepath.Join(root, fpm, "php-fpm.conf")},
-		{"apache2", "-f", filepath.Join(root, "etc/apache2/apache2.conf"), "-DFOREGROUND"},
-	} {
-		p, err := c.f.start(ctx, on.name, nil, argv...)
-		if err != nil {
-			return err
-		}
-		c.procs = append(c.procs, p)
-		if strings.HasPrefix(argv[0], "php-fpm") {
-			c.fpm = p
-		}
-	}
-	return nil
-}
-
 // manyOfPHP prints the cost of many sites, and the time until one has its certificate.
 func (c *cluster) manyOfPHP(ctx context.Context, readme io.Writer) error {
-	fmt.Fprint(readme, "\n| sites with PHP, on 4 servers | |\n|---|---|\n")
+	fmt.Fprint(readme, "| sites with PHP, on 4 servers | |\n|---|---|\n")
 	row := func(what, format string, args ...any) {
 		fmt.Printf("%-70s %s\n", what, fmt.Sprintf(format, args...))
 		fmt.Fprintf(readme, "| %s | %s |\n", what, fmt.Sprintf(format, args...))
@@ -242,7 +101,6 @@ func (c *cluster) manyOfPHP(ctx context.Context, readme io.Writer) error {
 	}
 	row("`iwx-site add --php --tls auto --wait`: https on all servers", "%.1f s", took.Seconds())
 
-	before := c.fpm.memory()
 	var list strings.Builder
 	for n := range load.Count(phpSites) {
 		fmt.Fprintf(&list, "site%d.example php=%s\n", n, testenv.PHP())
@@ -251,7 +109,7 @@ func (c *cluster) manyOfPHP(ctx context.Context, readme io.Writer) error {
 		return err
 	}
 	row("add 1,000 sites, until all servers serve them", "%.0f s", took.Seconds())
-	row("memory of PHP-FPM for 1,000 idle sites, on each server", "%.0f MB", c.fpm.memory()-before)
+	row("memory of iwx-sited with 1,000 stopped sites, on each server", "%.0f MiB", memoryOf(c.sited(webs()[0])))
 	if took, err = timed(phpRounds, nil, "iwx-site", "edit", "site1.example", "--php-set", "memory_limit=10%dM", "--wait"); err != nil {
 		return err
 	}

@@ -11,13 +11,16 @@ import (
 	"time"
 )
 
-// wordpressConfig is wp-config.php. It keeps WordPress from sending mail and from looking for updates.
+// wordpressConfig is wp-config.php. All copies share one database, so that they serve the same page. They neither send
+// mail nor look for updates.
 const wordpressConfig = `<?php
-define('DB_HOST', '` + quorum + `');
+define('DB_HOST', '` + databaseAddress + `');
 define('DB_NAME', 'blog');
 define('DB_USER', 'blog');
 define('DB_PASSWORD', 'blog');
 define('DB_CHARSET', 'utf8mb4');
+define('WP_HOME', 'http://' . $_SERVER['HTTP_HOST']);
+define('WP_SITEURL', WP_HOME);
 define('DISABLE_WP_CRON', true);
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 function wp_mail() { return true; }
@@ -38,57 +41,60 @@ RewriteRule . /index.php [L]
 </IfModule>
 `
 
-// The post and the stylesheet of a new WordPress.
+// The server of the database.
 const (
-	pagePath = "/hello-world/"
-	pageText = "This is your first post."
-	filePath = "/wp-content/themes/twentytwentyfive/style.css"
+	databaseHost    = "web3"
+	databaseAddress = bridgeNet + "13"
 )
 
-// installWordPress unpacks WordPress into each document root and runs its installer. All copies share one database
-// on the manager, so that they serve the same page.
-func (c *cluster) installWordPress(ctx context.Context, roots ...string) error {
+// page is a path, and a text that the response must contain.
+type page struct{ path, text string }
+
+// The post and the stylesheet of a new WordPress.
+func post() page { return page{"/hello-world/", "This is your first post."} }
+func stylesheet() page {
+	return page{"/wp-content/themes/twentytwentyfive/style.css", "Twenty Twenty-Five"}
+}
+
+// wordpress is the directory with the WordPress that Debian's setup serves, and of which the sites get copies.
+func (f *field) wordpress() string { return filepath.Join(f.dir, "wordpress") }
+
+// installWordPress unpacks WordPress, and runs its installer on the server that serves that directory.
+func (c *cluster) installWordPress(ctx context.Context, on host) error {
 	fetch := exec.CommandContext(ctx, "testscripts/application", "wordpress")
 	fetch.Stderr = os.Stderr
 	archive, err := fetch.Output()
 	if err != nil {
 		return fmt.Errorf("testscripts/application: %w", err)
 	}
-	for _, root := range roots {
-		err := errors.Join(
-			succeeds(exec.CommandContext(ctx, "tar", "-xf", strings.TrimSpace(string(archive)), "--strip-components=1", "-C", root)),
-			os.WriteFile(filepath.Join(root, "wp-config.php"), []byte(wordpressConfig), 0o644),
-			os.WriteFile(filepath.Join(root, ".htaccess"), []byte(wordpressRules), 0o644))
-		if err != nil {
-			return err
-		}
-	}
-	if err := c.startDatabase(ctx); err != nil {
-		return err
-	}
 	browser, err := filepath.Abs("testscripts/browser/wordpress")
+	err = errors.Join(err,
+		succeeds(exec.CommandContext(ctx, "tar", "-xf", strings.TrimSpace(string(archive)), "-C", c.f.dir)),
+		os.WriteFile(filepath.Join(c.f.wordpress(), "wp-config.php"), []byte(wordpressConfig), 0o644),
+		os.WriteFile(filepath.Join(c.f.wordpress(), ".htaccess"), []byte(wordpressRules), 0o644),
+		c.startDatabase(ctx))
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(c.dir, "curlrc"), []byte("resolve = "+pageSite+":80:"+webs()[0].addr+"\n"), 0o644); err != nil {
-		return err
-	}
-	install := c.f.command(ctx, "visitor", browser, "http://"+pageSite, "install")
-	install.Dir = c.dir
-	if err := succeeds(install); err != nil {
+	if err := succeeds(c.f.command(ctx, "visitor", browser, "http://"+on.addr, "install")); err != nil {
 		return err
 	}
 	return c.sql(ctx, `UPDATE blog.wp_options SET option_value = '/%postname%/' WHERE option_name = 'permalink_structure';
 		DELETE FROM blog.wp_options WHERE option_name = 'rewrite_rules'`)
 }
 
-// startDatabase starts MariaDB on the manager, with an empty database for WordPress.
+// copyWordPress fills a document root with hard links. PHP caches a file by its path, so it treats them as copies.
+func (f *field) copyWordPress(ctx context.Context, root string) error {
+	return succeeds(exec.CommandContext(ctx, "cp", "-Rlf", f.wordpress()+"/.", root))
+}
+
+// startDatabase starts MariaDB with an empty database for WordPress.
 func (c *cluster) startDatabase(ctx context.Context) error {
 	data := "--datadir=" + filepath.Join(c.dir, "mariadb")
 	if err := succeeds(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", data, "--user=root", "--skip-test-db")); err != nil {
 		return err
 	}
-	p, err := c.f.start(ctx, "manager", nil, "mariadbd", "--no-defaults", data, "--user=root", "--skip-name-resolve", c.databaseSocket())
+	p, err := c.f.start(ctx, databaseHost, nil, "mariadbd", "--no-defaults", data, "--user=root", "--skip-name-resolve", c.databaseSocket())
 	if err != nil {
 		return err
 	}
