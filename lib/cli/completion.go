@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/lists"
+
 	"github.com/alecthomas/kong"
 )
 
@@ -132,11 +134,7 @@ func (t Tool) completion(c *Context, words []string) completion {
 		return flagsLeft(verb, given)
 	}
 	if verbs := visibleVerbs(verb); len(verbs) > 0 {
-		found := completion{kind: "values", label: "verb"}
-		for _, v := range verbs {
-			found.values = append(found.values, Candidate{v.Name, withoutFullStop(v.Help)})
-		}
-		return found
+		return completion{kind: "values", label: "verb", values: lists.Map(verbs, func(v *kong.Node) Candidate { return Candidate{v.Name, withoutFullStop(v.Help)} })}
 	}
 	if takesCommand(verb) {
 		return completion{kind: "command", start: last + 1, label: "command"}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -124,11 +125,8 @@ func StateOf(list []Condition, kind string) any {
 
 // Conditions is the value of a column: a line for each condition, an object in JSON.
 func Conditions(list []Condition, now time.Time) Block {
-	lines := make([]string, len(list))
-	for i, c := range list {
-		lines[i] = c.Describe(now)
-	}
-	return Block{Text: Text(strings.Join(lines, "\n")), Value: append([]Condition{}, list...)}
+	text := lists.Join(list, "\n", func(c Condition) string { return c.Describe(now) })
+	return Block{Text: Text(text), Value: append([]Condition{}, list...)}
 }
 
 // Problems returns one coloured, indented line for each condition that needs attention, the most severe

@@ -3,7 +3,10 @@ package cli
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
+
+	"iwx/lib/sys/lists"
 
 	"github.com/alecthomas/kong"
 )
@@ -21,10 +24,8 @@ func helpText(n *kong.Node, t Tool) string {
 		fmt.Fprintf(&b, "\n%s\n", strings.TrimSpace(n.Detail))
 	}
 
-	var verbs, arguments, flags [][2]string
-	for _, v := range visibleVerbs(n) {
-		verbs = append(verbs, [2]string{v.Name, withoutFullStop(v.Help)})
-	}
+	var arguments, flags [][2]string
+	verbs := lists.Map(visibleVerbs(n), func(v *kong.Node) [2]string { return [2]string{v.Name, withoutFullStop(v.Help)} })
 	for _, p := range n.Positional {
 		if p.Help != "" {
 			arguments = append(arguments, [2]string{strings.ToUpper(p.Name), withoutFullStop(p.Help) + defaultNote(p)})
@@ -92,13 +93,7 @@ func usageLine(n *kong.Node) string {
 }
 
 func visibleVerbs(n *kong.Node) []*kong.Node {
-	var list []*kong.Node
-	for _, child := range n.Children {
-		if !child.Hidden && child.Type == kong.CommandNode {
-			list = append(list, child)
-		}
-	}
-	return list
+	return slices.DeleteFunc(slices.Clone(n.Children), func(child *kong.Node) bool { return child.Hidden || child.Type != kong.CommandNode })
 }
 
 // visibleFlags returns the flags of the node, then those that it inherits.
@@ -153,9 +148,6 @@ func writeSection(b *strings.Builder, title string, rows [][2]string) {
 func defaultNote(v *kong.Value) string {
 	switch v.Default {
 	case "", "false", "0", "0s":
-		return ""
-	}
-	if !v.HasDefault {
 		return ""
 	}
 	return " (" + v.Default + ")"

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"iwx/lib/sys/lists"
+
 	"github.com/alecthomas/kong"
 
 	"iwx/lib/sys/fault"
@@ -96,17 +98,11 @@ func splitJoined(err error) (list []error) {
 // usageError rewords an error of the kong parser for users, and adds a hint to --help. node is the verb
 // that the parser has reached, or nil. If a verb is missing or unknown, the hint lists the verbs.
 func usageError(t Tool, node *kong.Node, err error) error {
-	path := t.Name
+	path, verbs := t.Name, []string(nil)
 	if node != nil {
-		path = node.FullPath()
+		path, verbs = node.FullPath(), lists.Map(visibleVerbs(node), func(v *kong.Node) string { return v.Name })
 	}
 	hint := path + " --help"
-	var verbs []string
-	if node != nil {
-		for _, child := range visibleVerbs(node) {
-			verbs = append(verbs, child.Name)
-		}
-	}
 
 	// Kong's messages about arguments are meant for Go programmers. Reword them for users:
 	// "--timeout: expected duration value but got "EOL" (<EOL>)" becomes "--timeout: a value is

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"iwx/lib/sys/lists"
+
 	"github.com/mattn/go-runewidth"
 	"github.com/olekukonko/tablewriter"
 	"github.com/olekukonko/tablewriter/pkg/twwidth"
@@ -170,25 +172,17 @@ type line struct {
 // selectColumns returns the columns that -o names, or else the default ones: all for JSON; otherwise all
 // but the Legacy and Detail columns. record includes the Detail columns, for showing a single item.
 func (t Table[T]) selectColumns(o Output, record bool) ([]Column[T], error) {
+	if len(o.Columns) == 0 {
+		return slices.DeleteFunc(slices.Clone(t.Columns), func(col Column[T]) bool { return !o.JSON && (col.Legacy || !record && col.Detail) }), nil
+	}
 	var chosen []Column[T]
 	for _, name := range o.Columns {
 		i := slices.IndexFunc(t.Columns, func(col Column[T]) bool { return col.Name == name })
 		if i < 0 {
-			var names []string
-			for _, col := range t.Columns {
-				names = append(names, col.Name)
-			}
-			return nil, fault.Hint(fault.New(fault.Usage, "unknown column %q", name), "columns: %s", strings.Join(names, ","))
+			names := lists.Join(t.Columns, ",", func(col Column[T]) string { return col.Name })
+			return nil, fault.Hint(fault.New(fault.Usage, "unknown column %q", name), "columns: %s", names)
 		}
 		chosen = append(chosen, t.Columns[i])
-	}
-	if chosen != nil {
-		return chosen, nil
-	}
-	for _, col := range t.Columns {
-		if o.JSON || !col.Legacy && (record || !col.Detail) {
-			chosen = append(chosen, col)
-		}
 	}
 	return chosen, nil
 }
@@ -212,11 +206,7 @@ func text(c *Context, o Output, v any) string {
 
 // cells returns the values of a row as text.
 func cells[T any](c *Context, o Output, columns []Column[T], row T) []string {
-	list := make([]string, len(columns))
-	for i, col := range columns {
-		list[i] = text(c, o, col.Value(row))
-	}
-	return list
+	return lists.Map(columns, func(col Column[T]) string { return text(c, o, col.Value(row)) })
 }
 
 // writeObject writes a row as a JSON object, with the fields in the order of the columns.
@@ -261,14 +251,8 @@ func withoutEmpty[T any](columns []Column[T], rows []line) []Column[T] {
 // writeTable prints rows as an aligned table that fits the terminal, and returns the width of each column.
 // A long table is printed in parts: previous is the result for the part before, or nil for the first part.
 func writeTable[T any](out io.Writer, c *Context, o Output, columns []Column[T], rows []line, previous []int) ([]int, error) {
-	heads := make([]string, len(columns))
-	for i, col := range columns {
-		heads[i] = col.head()
-	}
-	cells := make([][]string, len(rows))
-	for j := range rows {
-		cells[j] = rows[j].cells
-	}
+	heads := lists.Map(columns, Column[T].head)
+	cells := lists.Map(rows, func(l line) []string { return l.cells })
 	width := c.Width()
 	if o.Columns != nil || o.Exact {
 		width = 0 // the user chose the columns
@@ -287,7 +271,7 @@ func writeTable[T any](out io.Writer, c *Context, o Output, columns []Column[T],
 		for place, i := range layout.keep {
 			lines[first][place] = c.paint(row.levels[i], lines[first][place])
 		}
-		after[len(lines)] = layout.linesBelow(labels(columns), cells[j], width)
+		after[len(lines)] = layout.linesBelow(lists.Map(columns, Column[T].label), cells[j], width)
 	}
 	heads = pick(heads, layout.keep)
 	// Continue the table without a header, unless longer cells have changed which columns fit. Pad the first
@@ -317,18 +301,8 @@ func widest(heads []string, rows [][]string) []int {
 	return widths
 }
 
-func pick[E any](list []E, which []int) (chosen []E) {
-	for _, i := range which {
-		chosen = append(chosen, list[i])
-	}
-	return chosen
-}
-
-func labels[T any](columns []Column[T]) (list []string) {
-	for _, col := range columns {
-		list = append(list, col.label())
-	}
-	return list
+func pick[E any](list []E, which []int) []E {
+	return lists.Map(which, func(i int) E { return list[i] })
 }
 
 // draw aligns the cells with tablewriter, and writes the lines to b without trailing spaces. heads is nil
@@ -435,10 +409,7 @@ func (t Table[T]) Feed(c *Context, o Output) (func(T) error, error) {
 	if o.JSON || o.NoHeader {
 		return func(row T) error { return t.Show(c, o, row) }, nil
 	}
-	var heads []string
-	for _, col := range columns {
-		heads = append(heads, col.head())
-	}
+	heads := lists.Map(columns, Column[T].head)
 	widths := make([]int, len(columns))
 	first := true
 	return func(row T) error {
@@ -463,7 +434,7 @@ func (t Table[T]) Feed(c *Context, o Output) (func(T) error, error) {
 			}
 			b.WriteString(strings.TrimRight(strings.Join(line, "  "), " ") + "\n")
 		}
-		for _, line := range f.linesBelow(labels(columns), texts, width) {
+		for _, line := range f.linesBelow(lists.Map(columns, Column[T].label), texts, width) {
 			b.WriteString(line + "\n")
 		}
 		_, err := io.WriteString(c.Stdout, b.String())

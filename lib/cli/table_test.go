@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/sys/lists"
 )
 
 func TestTable(t *testing.T) {
@@ -352,3 +354,5 @@ func TestValues(t *testing.T) {
 		}
 	}
 }
+
+func labels[T any](columns []Column[T]) []string { return lists.Map(columns, Column[T].label) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // MaxPersistence is the longest that a client can stay with one server.
@@ -139,7 +140,7 @@ func (s *Setup) Validate(p *Policy, servers []Server) error {
 		case weight < 0 || weight > MaxWeight:
 			wrong = fault.Hint(fault.New(fault.Usage, "%s: weight %d of %s is out of range 0..%d", p, weight, name, MaxWeight),
 				"%s --weight %s=%d", command, name, DefaultWeight)
-		case !p.hasMember(id):
+		case !p.HasMember(id):
 			wrong = fault.Hint(fault.New(fault.Usage, "%s: %s has a weight but is not one of the policy's servers", p, name),
 				"%s --weight %s=%d", command, name, DefaultWeight)
 		}
@@ -191,10 +192,7 @@ func (a *Ability) validate(p *Policy, command string) error {
 }
 
 func noServer(p *Policy, id, flag string, servers []Server) error {
-	var names []string
-	for i := range servers {
-		names = append(names, servers[i].Name)
-	}
+	names := lists.Map(servers, func(s Server) string { return s.Name })
 	return fault.Hint(fault.New(fault.Usage, "%s: %s %s is not a server in this cluster", p, flag, id), "the servers are %s", joinWithAnd(names))
 }
 

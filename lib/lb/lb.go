@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 )
 
 // Setup is all that was asked for: what the state has.
@@ -95,11 +96,11 @@ func (p *Policy) String() string {
 	return fmt.Sprintf("%s on %s", p.Service, p.VIP)
 }
 
-// hasMember reports whether the policy may use the server with this id.
-func (p *Policy) hasMember(id string) bool { return len(p.Only) == 0 || slices.Contains(p.Only, id) }
+// HasMember reports whether the policy may use the server with this id.
+func (p *Policy) HasMember(id string) bool { return len(p.Only) == 0 || slices.Contains(p.Only, id) }
 
-// weight returns the server's weight under the policy, before any slow start.
-func (p *Policy) weight(server string) int {
+// Weight returns the server's weight under the policy, before any slow start.
+func (p *Policy) Weight(server string) int {
 	if w, given := p.Weights[server]; given {
 		return w
 	}
@@ -148,21 +149,26 @@ func (s *Setup) Policy(key netip.AddrPort) *Policy {
 	return nil
 }
 
+// Addrs returns the virtual IPs.
+func (s *Setup) Addrs() []netip.Addr {
+	return lists.Map(s.VIPs, func(v VIP) netip.Addr { return v.Addr })
+}
+
 // HasVIP reports whether an address is one of the virtual ones.
 func (s *Setup) HasVIP(addr netip.Addr) bool {
 	return slices.ContainsFunc(s.VIPs, func(v VIP) bool { return v.Addr == addr })
 }
 
-// forwarding returns the forwarding of a policy, or the engine's default if the policy
+// Forwarding returns the forwarding of a policy, or the engine's default if the policy
 // names none; "" without an engine.
-func (s *Setup) forwarding(p *Policy) Forwarding {
+func (s *Setup) Forwarding(p *Policy) Forwarding {
 	ability, _ := AbilityOf(s.Engine)
 	return ability.forwarding(p)
 }
 
 // KeepsVIP reports whether packets reach the policy's real servers as clients sent them,
 // to the virtual address and port. The servers then have to hold that address.
-func (s *Setup) KeepsVIP(p *Policy) bool { return s.forwarding(p).keepsVIP() }
+func (s *Setup) KeepsVIP(p *Policy) bool { return s.Forwarding(p).keepsVIP() }
 
 // drains reports whether a server should get no new connections of the policy.
 func (s *Setup) drains(p *Policy, server string) bool {

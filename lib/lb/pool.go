@@ -134,9 +134,9 @@ func (m *member) mayBeIn() bool { return m.in || m.Unfit == "" && m.Unready == "
 
 // pool returns the servers of a policy as they are now, and decides which of them take new connections.
 func (v *View) pool(p *Policy) *pool {
-	pool := &pool{view: v, policy: p, forwarding: v.Setup.forwarding(p)}
+	pool := &pool{view: v, policy: p, forwarding: v.Setup.Forwarding(p)}
 	for i := range v.Servers {
-		if s := &v.Servers[i]; p.hasMember(s.ID) {
+		if s := &v.Servers[i]; p.HasMember(s.ID) {
 			pool.members = append(pool.members, v.member(p, s, pool.forwarding))
 		}
 	}
@@ -175,7 +175,7 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	default:
 		m.condition = healthy
 	}
-	m.weight, m.draining = p.weight(s.ID), v.Setup.drains(p, s.ID)
+	m.weight, m.draining = p.Weight(s.ID), v.Setup.drains(p, s.ID)
 	return m
 }
 
@@ -376,7 +376,7 @@ func (p *pool) addManager(servers map[netip.AddrPort]Real) {
 		destinations := s.destinations(p.policy, p.forwarding)
 		if s.Manager && len(destinations) > 0 {
 			d := destinations[p.view.choose(p.policy, s, destinations)]
-			weight := cmp.Or(p.policy.weight(s.ID), DefaultWeight)
+			weight := cmp.Or(p.policy.Weight(s.ID), DefaultWeight)
 			servers[d.addr] = Real{Name: s.Name, Weight: weight, Local: true, Proxy: d.proxy}
 		}
 	}

@@ -366,7 +366,7 @@ func (v *View) breach() error {
 		if barred && in && reports[0].InForce != "manager" {
 			return fmt.Errorf("%s may not be added, and is", m.Name)
 		}
-		if m.Draining || v.Setup.Policies[0].weight(m.Server) == 0 || m.Verdict.Hard || barred || !m.In && m.Verdict.State == health.Unknown {
+		if m.Draining || v.Setup.Policies[0].Weight(m.Server) == 0 || m.Verdict.Hard || barred || !m.In && m.Verdict.State == health.Unknown {
 			continue
 		}
 		able++

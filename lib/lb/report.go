@@ -110,7 +110,7 @@ func (s *Setup) Participation(r *Report) map[string]Participation {
 					share.Checked = at
 				}
 				share.In = append(share.In, p.Key().String())
-			case !s.Stopped && p.weight(m.Server) > 0:
+			case !s.Stopped && p.Weight(m.Server) > 0:
 				share.Out = append(share.Out, p.Key().String())
 			}
 			shares[m.Server] = share

@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Service is a service that has a name.
@@ -97,11 +98,7 @@ func Lookup(text string) (Service, error) {
 }
 
 func serviceNames() []string {
-	var names []string
-	for _, s := range Services() {
-		names = append(names, s.Name)
-	}
-	return names
+	return lists.Map(Services(), func(s Service) string { return s.Name })
 }
 
 // ProxiedServices returns the services that reach the server with this id through a proxy, HAProxy or an
@@ -110,9 +107,9 @@ func serviceNames() []string {
 func (s *Setup) ProxiedServices(id string) (list []Service) {
 	for _, service := range Proxiable() {
 		proxied := func(p Policy) bool {
-			isMember := id == ManagerID || p.hasMember(id) // the manager may be the fallback
+			isMember := id == ManagerID || p.HasMember(id) // the manager may be the fallback
 			switch {
-			case !isMember || p.proxiable().Name != service.Name || !s.External && s.forwarding(&p) != Proxy:
+			case !isMember || p.proxiable().Name != service.Name || !s.External && s.Forwarding(&p) != Proxy:
 				return false
 			case s.External && p.Check.Proxy:
 				return p.ServerPort == service.ProxyPort() // any other port is not set up by the profile

@@ -24,10 +24,10 @@ func Targets(setup Setup, servers []Server) []health.Target {
 		p := &setup.Policies[i]
 		for j := range servers {
 			s := &servers[j]
-			if !p.hasMember(s.ID) {
+			if !p.HasMember(s.ID) {
 				continue
 			}
-			for _, d := range s.destinations(p, setup.forwarding(p)) {
+			for _, d := range s.destinations(p, setup.Forwarding(p)) {
 				check := p.Check
 				check.Proxy = check.Proxy || d.proxy
 				list = append(list, health.Target{
@@ -74,7 +74,7 @@ func (s *Server) destinations(p *Policy, f Forwarding) []destination {
 func (s *Setup) Watched(id string) (ports []uint16, vips []netip.Addr) {
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		if !p.hasMember(id) {
+		if !p.HasMember(id) {
 			continue
 		}
 		ports = append(ports, p.ServerPort)
@@ -108,10 +108,10 @@ func ComparePulses(setup Setup, s Server, before, after *health.Pulse, now time.
 	change := PulseChange{Lost: map[string]health.Result{}}
 	for i := range setup.Policies {
 		p := &setup.Policies[i]
-		if !p.hasMember(s.ID) {
+		if !p.HasMember(s.ID) {
 			continue
 		}
-		for _, d := range s.destinations(p, setup.forwarding(p)) {
+		for _, d := range s.destinations(p, setup.Forwarding(p)) {
 			target, listener := TargetID(p.Key(), s.ID, d.addr), d.addr
 			if setup.KeepsVIP(p) {
 				listener = netip.AddrPortFrom(p.VIP, p.ServerPort)
@@ -138,7 +138,7 @@ func (s *Setup) MissingVIP(server *Server, pulse *health.Pulse) string {
 	for i := range s.Policies {
 		p := &s.Policies[i]
 		switch {
-		case server.Manager || !s.KeepsVIP(p) || !p.hasMember(server.ID):
+		case server.Manager || !s.KeepsVIP(p) || !p.HasMember(server.ID):
 		case slices.Contains(pulse.AnswersARP, p.VIP):
 			return fmt.Sprintf("it answers ARP or neighbour requests for %s", p.VIP)
 		case !slices.Contains(pulse.OnLo, p.VIP):

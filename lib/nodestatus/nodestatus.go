@@ -16,6 +16,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Row is one node on the page.
@@ -249,10 +250,7 @@ func Verdict(rows []Row) string {
 	if len(rows) == 0 {
 		return "no nodes yet: iwx-node add NAME"
 	}
-	queues := make([]cli.Condition, len(rows))
-	for i, r := range rows {
-		queues[i] = r.Conditions[0]
-	}
+	queues := lists.Map(rows, func(r Row) cli.Condition { return r.Conditions[0] })
 	text := cli.Tally(cli.Count(len(rows), "node", "nodes"), queues)
 	var others []string
 	names := map[string][]string{}

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Command is the part of an entry that nodes run. Every value in it is resolved on
@@ -118,11 +119,7 @@ func (c *Command) String() string {
 
 // Join returns the arguments as a shell would read them back.
 func Join(argv []string) string {
-	quoted := make([]string, len(argv))
-	for i, arg := range argv {
-		quoted[i] = Quote(arg)
-	}
-	return strings.Join(quoted, " ")
+	return lists.Join(argv, " ", Quote)
 }
 
 // safe are the bytes beside letters and digits that need no quoting in a POSIX

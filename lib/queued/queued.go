@@ -158,11 +158,9 @@ func (d *daemonBase) end() {
 
 // configure takes new settings.
 func (d *daemonBase) configure(config conf.Config) error {
-	level, err := daemon.ParseLevel(config.Log.Level)
-	if err != nil {
+	if err := d.level.UnmarshalText([]byte(config.Log.Level)); err != nil {
 		return err
 	}
-	d.level.Set(level)
 	d.config.Store(&config)
 	return nil
 }

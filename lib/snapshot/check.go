@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Parts is the number of parts in which a repository is verified. At one a day, every month covers all of them.
@@ -37,11 +38,7 @@ func (r *Repository) Check(ctx context.Context, parts []int) (*Damage, error) {
 	if len(parts) > Parts/4 { // each run checks the structure again
 		return r.check(ctx, "--read-data")
 	}
-	var runs []string
-	for _, part := range parts {
-		runs = append(runs, fmt.Sprintf("--read-data-subset=%d/%d", part, Parts))
-	}
-	return r.check(ctx, runs...)
+	return r.check(ctx, lists.Map(parts, func(part int) string { return fmt.Sprintf("--read-data-subset=%d/%d", part, Parts) })...)
 }
 
 // check runs restic check once with each of the options.

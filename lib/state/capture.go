@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/sys/lists"
+
 	"modernc.org/sqlite"
 
 	"iwx/lib/queue"
@@ -39,11 +41,7 @@ func (c *replicatedTable) rowID(key []any) string {
 
 // pick returns the columns that are carried of a row with all columns.
 func (c *replicatedTable) pick(row []any) []any {
-	picked := make([]any, len(c.columns))
-	for i, position := range c.columns {
-		picked[i] = row[position]
-	}
-	return picked
+	return lists.Map(c.columns, func(position int) any { return row[position] })
 }
 
 // loadCarried reads from the schema, once for a connection, the tables and columns whose changes the log

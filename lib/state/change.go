@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // A manager that is lost for good would take with it all that was changed since the last daily backup:
@@ -21,12 +22,8 @@ const isChange = `targets = x'0101010302057374617465'`
 
 // RecordsChanges reports whether changes of the manager's state are recorded in the log.
 func (s *Store) RecordsChanges(ctx context.Context) (recorded bool, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		k, err := t.dataKey()
-		recorded = k != nil
-		return err
-	})
-	return recorded, err
+	k, err := get(ctx, s, (*tx).dataKey)
+	return k != nil, err
 }
 
 // Recovering reports whether members may have changes that this manager lost. Until recover or
@@ -66,11 +63,7 @@ func (s *Store) SaveSettings(ctx context.Context, text string) error {
 
 // Settings returns the text of iwx.toml that was recorded last; "" if there is none.
 func (s *Store) Settings(ctx context.Context) (text string, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		text, err = t.settings()
-		return err
-	})
-	return text, err
+	return get(ctx, s, (*tx).settings)
 }
 
 // settings returns the text of iwx.toml; "" if it is not known.
@@ -190,14 +183,7 @@ func WithAuthor(ctx context.Context, a Author) context.Context {
 // DataKeys returns the keys of all changes in the log, by generation: none on a node.
 func (s *Store) DataKeys(ctx context.Context) (map[uint64][]byte, error) {
 	return get(ctx, s, func(t *tx) (map[uint64][]byte, error) {
-		keys := map[uint64][]byte{}
-		return keys, t.each(`SELECT generation, key FROM data_key`, nil, func(r *sql.Rows) error {
-			var generation uint64
-			var key []byte
-			err := r.Scan(&generation, &key)
-			keys[generation] = key
-			return err
-		})
+		return pairs[uint64, []byte](t, `SELECT generation, key FROM data_key`)
 	})
 }
 
@@ -312,11 +298,9 @@ func (k *dataKey) seal(part *queue.Change) (body []byte, err error) {
 }
 
 func (t *tx) appendChanges(bodies [][]byte) error {
-	drafts := make([]Draft, len(bodies))
-	for i, body := range bodies {
-		drafts[i] = Draft{Kind: queue.KindCommand, Targets: queue.ChangeTargets(), Body: body}
-	}
-	_, err := t.append(drafts)
+	_, err := t.append(lists.Map(bodies, func(body []byte) Draft {
+		return Draft{Kind: queue.KindCommand, Targets: queue.ChangeTargets(), Body: body}
+	}))
 	return err
 }
 

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"context"
+	"database/sql"
 	"database/sql/driver"
 	"encoding"
 	"encoding/json"
@@ -75,4 +77,33 @@ func asJSON(v any) into[string] {
 		}
 		return json.Unmarshal([]byte(text), v)
 	}
+}
+
+// objects returns the rows of a query, each a key and a JSON value, by their keys.
+func objects[V any](ctx context.Context, s *Store, query string) (map[string]V, error) {
+	values := map[string]V{}
+	return values, s.view(ctx, func(t *tx) error {
+		return t.each(query, nil, func(r *sql.Rows) error {
+			var key string
+			var v V
+			err := r.Scan(&key, asJSON(&v))
+			values[key] = v
+			return err
+		})
+	})
+}
+
+// replaceObjects replaces all rows of a table with two columns, a key and a JSON value.
+func replaceObjects[V any](ctx context.Context, s *Store, table string, values map[string]V) error {
+	return s.update(ctx, func(t *tx) error {
+		if err := t.exec(`DELETE FROM ` + table); err != nil {
+			return err
+		}
+		for key, v := range values {
+			if err := t.exec(`INSERT INTO `+table+` VALUES (?, ?)`, key, jsonText{v}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

@@ -9,7 +9,7 @@ func (s *Store) TransferKeys(ctx context.Context, nodes []string, fresh func() s
 	var missing []string
 	read := func(t *tx) (err error) {
 		missing = nil
-		keys, err = pairs[string](t, `SELECT node, secret FROM transfer_key`)
+		keys, err = pairs[string, string](t, `SELECT node, secret FROM transfer_key`)
 		for _, node := range append([]string{""}, nodes...) {
 			if keys[node] == "" {
 				missing = append(missing, node)

@@ -5,8 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strings"
 	"time"
+
+	"iwx/lib/sys/lists"
 
 	"golang.org/x/sys/unix"
 
@@ -36,11 +37,7 @@ type files [len(suffixes)]fileID
 
 // String returns the form in which processes compare them.
 func (f files) String() string {
-	text := make([]string, len(f))
-	for i, id := range f {
-		text[i] = fmt.Sprintf("%d:%d", id.dev, id.ino)
-	}
-	return strings.Join(text, " ")
+	return lists.Join(f[:], " ", func(id fileID) string { return fmt.Sprintf("%d:%d", id.dev, id.ino) })
 }
 
 // names are the paths of a state's files.

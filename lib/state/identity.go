@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // ErrNotSetUp is in the chain of the error for a server that has a state file
@@ -83,11 +84,7 @@ func (s *Store) EndMove(ctx context.Context, manager netip.AddrPort) error {
 }
 
 func addressesText(addresses []netip.AddrPort) string {
-	text := make([]string, len(addresses))
-	for i, address := range addresses {
-		text[i] = address.String()
-	}
-	return strings.Join(text, " ")
+	return lists.Join(addresses, " ", netip.AddrPort.String)
 }
 
 // Undo is one thing that setup did to the server, outside the state.

@@ -131,7 +131,7 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 		if d.Sites, err = t.mailSites(); err != nil {
 			return nil, err
 		}
-		if d.Keys, err = pairs[string](t, `SELECT name, dkim FROM mail_domain WHERE dkim <> ''`); err != nil {
+		if d.Keys, err = pairs[string, string](t, `SELECT name, dkim FROM mail_domain WHERE dkim <> ''`); err != nil {
 			return nil, err
 		}
 		for host, digest := range certificates {
@@ -239,7 +239,7 @@ func (t *tx) checkMailLimit(added ...mail.Address) error {
 // account before it is saved, while no other process can create it.
 func (s *Store) AddMailAccounts(ctx context.Context, accounts []mail.Address, prepare func(*mail.Address) error) error {
 	return s.changeMail(ctx, func(t *tx) error {
-		names, err := pairs[string](t, `SELECT name, name FROM mail_address`)
+		names, err := pairs[string, string](t, `SELECT name, name FROM mail_address`)
 		if err != nil {
 			return err
 		}

@@ -263,7 +263,7 @@ func (s *Store) AskSiteCheck(ctx context.Context, ids []string, now time.Time) (
 // withdraws all of that run.
 func (s *Store) AskLogs(ctx context.Context, run string, requests map[string]cluster.LogRequest, now time.Time) error {
 	return s.update(ctx, func(t *tx) error {
-		asked, err := pairs[string](t, `SELECT id, logs FROM node`)
+		asked, err := pairs[string, string](t, `SELECT id, logs FROM node`)
 		if err != nil {
 			return err
 		}

@@ -197,7 +197,7 @@ func (r *recovery) check() error {
 // that, and recovery.change then repeats it.
 func (r *recovery) readEnded() error {
 	var err error
-	if r.revoked, err = pairs[int64](r.tx, `SELECT id, revoked_at FROM token WHERE revoked_at > 0`); err != nil {
+	if r.revoked, err = pairs[string, int64](r.tx, `SELECT id, revoked_at FROM token WHERE revoked_at > 0`); err != nil {
 		return err
 	}
 	r.ended, err = all(r.tx, func(e *ended) []any { return []any{&e.node, &e.how, &e.by, &e.at} },

@@ -80,10 +80,7 @@ func (r *replica) follow(rec *queue.Record) error {
 	if sealed.State {
 		r.failed = nil
 	}
-	if err := r.apply(parts); err != nil {
-		return fmt.Errorf("change %d: %w", rec.Seq, err)
-	}
-	return nil
+	return fault.Wrap(r.apply(parts), "change %d", rec.Seq)
 }
 
 // noText is the error for a change whose text nobody has.

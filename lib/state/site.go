@@ -118,7 +118,9 @@ func (s *Store) DomainsOf(ctx context.Context, names []string) (map[string]strin
 
 // SiteDomains returns the domain of the site for each name, also of sites that are being deleted.
 func (s *Store) SiteDomains(ctx context.Context) (map[string]string, error) {
-	return get(ctx, s, func(t *tx) (map[string]string, error) { return pairs[string](t, `SELECT name, domain FROM site_name`) })
+	return get(ctx, s, func(t *tx) (map[string]string, error) {
+		return pairs[string, string](t, `SELECT name, domain FROM site_name`)
+	})
 }
 
 // SiteUsers returns the users of the sites and their ids, also of sites that are being deleted. The lists are in no

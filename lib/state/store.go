@@ -178,9 +178,6 @@ func openOnce(ctx context.Context, paths host.Paths) (_ *Store, err error) {
 	return s, nil
 }
 
-// Path returns the state file's path.
-func (s *Store) Path() string { return s.path }
-
 // Close closes the file. No other method may be under way. Closing twice is
 // harmless.
 func (s *Store) Close() error {
@@ -296,10 +293,10 @@ func first[T any](list []T, err error) (*T, error) {
 }
 
 // pairs returns the rows of a query with two columns, by the first.
-func pairs[V any](t *tx, query string) (map[string]V, error) {
-	values := map[string]V{}
+func pairs[K comparable, V any](t *tx, query string) (map[K]V, error) {
+	values := map[K]V{}
 	err := t.each(query, nil, func(r *sql.Rows) error {
-		var key string
+		var key K
 		var v V
 		err := r.Scan(&key, &v)
 		values[key] = v

@@ -38,7 +38,9 @@ func (s *Store) SaveTraffic(ctx context.Context, node string, at time.Time, req 
 
 // TrafficServers returns when the counts of each server were last complete, by node id; "" is the manager.
 func (s *Store) TrafficServers(ctx context.Context) (map[string]int64, error) {
-	return get(ctx, s, func(t *tx) (map[string]int64, error) { return pairs[int64](t, `SELECT node, at FROM traffic_server`) })
+	return get(ctx, s, func(t *tx) (map[string]int64, error) {
+		return pairs[string, int64](t, `SELECT node, at FROM traffic_server`)
+	})
 }
 
 // Traffic returns the requests of a site, or with "" of all, in a month such as "2026-12", or with "" in
@@ -75,7 +77,7 @@ func (s *Store) PruneTraffic(ctx context.Context, now time.Time) error {
 		if err != nil {
 			return err
 		}
-		lastReports, err := pairs[int64](t, `SELECT counter, max(at) FROM traffic_part GROUP BY counter`)
+		lastReports, err := pairs[string, int64](t, `SELECT counter, max(at) FROM traffic_part GROUP BY counter`)
 		for counter, at := range lastReports {
 			if err == nil {
 				before := max(millis(time.UnixMilli(at).AddDate(0, 0, -2*weblog.TrafficDays)), millis(now.AddDate(-1, 0, 0)))

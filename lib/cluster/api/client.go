@@ -17,7 +17,6 @@ import (
 	"net/url"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +25,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/guard"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 )
 
@@ -436,11 +436,7 @@ func (m *managerAddresses) all() []netip.AddrPort {
 
 // String returns the addresses for messages.
 func (m *managerAddresses) String() string {
-	var text []string
-	for _, at := range m.all() {
-		text = append(text, at.String())
-	}
-	return strings.Join(text, " or ")
+	return lists.Join(m.all(), " or ", netip.AddrPort.String)
 }
 
 // dial implements http.Transport's DialTLSContext. It connects to the manager, whatever the

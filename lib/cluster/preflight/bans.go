@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // bans looks for fail2ban and crowdsec, which ban addresses that misbehave, and warns if
@@ -42,10 +43,7 @@ func (h Host) fail2ban(ctx context.Context) Result {
 	ignored := map[string][]string{}
 	var jails []string
 	for line := range strings.Lines(string(out)) {
-		var words []string
-		for _, match := range quoted().FindAllStringSubmatch(line, -1) {
-			words = append(words, match[1])
-		}
+		words := lists.Map(quoted().FindAllStringSubmatch(line, -1), func(match []string) string { return match[1] })
 		switch {
 		case len(words) > 3 && words[0] == "set" && words[2] == "addignoreip":
 			ignored[words[1]] = append(ignored[words[1]], words[3:]...)

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"iwx/lib/sys/lists"
+
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/lb"
@@ -82,11 +84,7 @@ func missing(sent, arrived []netip.Addr) []netip.Addr {
 }
 
 func join(addrs []netip.Addr, separator string) string {
-	words := make([]string, len(addrs))
-	for i, a := range addrs {
-		words[i] = a.String()
-	}
-	return strings.Join(words, separator)
+	return lists.Join(addrs, separator, netip.Addr.String)
 }
 
 // firewall names the firewall that drops packets here, and the ports that it must

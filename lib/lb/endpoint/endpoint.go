@@ -102,13 +102,7 @@ func (f Files) WriteSpec(s Spec) error { return f.write(f.spec(), s) }
 
 // Remove removes both files.
 func (f Files) Remove() error {
-	var faults []error
-	for _, name := range []string{f.spec(), f.readiness()} {
-		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			faults = append(faults, err)
-		}
-	}
-	return errors.Join(faults...)
+	return errors.Join(atomicfile.Remove(f.spec()), atomicfile.Remove(f.readiness()))
 }
 
 // write writes a value as JSON, unless the file has it already.
@@ -132,10 +126,7 @@ func read(name string, into any) error {
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	return nil
+	return fault.Wrap(json.Unmarshal(data, into), "%s", name)
 }
 
 // Unit is the systemd unit of the endpoint.

@@ -18,7 +18,7 @@ func TestListener(t *testing.T) {
 	}
 	defer plain.Close()
 	stranger := netip.MustParseAddr("127.0.0.99")
-	l := &allowListener{Listener: plain, allows: func(from netip.Addr) bool { return from != stranger }}
+	l := &sockets.Limited{Listener: plain, PerAddress: maxAddress, Total: maxConns, Allows: func(from netip.Addr) bool { return from != stranger }}
 	dial := func(from netip.Addr) net.Conn {
 		t.Helper()
 		conn, err := (&net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}).Dial("tcp", plain.Addr().String())

@@ -96,7 +96,7 @@ func (s *Server) serve(ctx context.Context) error {
 	served := make(chan error, 1)
 	go func() {
 		served <- panics.Catch(func() error {
-			return server.Serve(&allowListener{Listener: l, allows: allows})
+			return server.Serve(&sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns, Allows: allows})
 		})
 	}()
 	s.Log.Info("answering health checks", "address", addr)
@@ -148,28 +148,6 @@ func (s *Server) read() error {
 		s.checker.Set(targets, nil)
 	}
 	return nil
-}
-
-// allowListener closes connections from addresses that may not connect before it reads anything, and
-// the oldest ones when there are too many.
-type allowListener struct {
-	net.Listener
-	allows func(from netip.Addr) bool
-	pool   sockets.Pool
-}
-
-// Accept implements net.Listener.
-func (l *allowListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if from := sockets.Peer(conn); l.allows(from) {
-			return l.pool.Add(conn, sockets.From(from, maxAddress, maxConns)), nil
-		}
-		conn.Close()
-	}
 }
 
 // view returns the present state.

@@ -117,10 +117,7 @@ func (p *Plan) service(report *lb.ServiceReport) virtualService {
 		if !m.Addr.IsValid() {
 			continue
 		}
-		weight, given := policy.Weights[m.Server]
-		if !given {
-			weight = lb.DefaultWeight
-		}
+		weight := policy.Weight(m.Server)
 		if m.Draining {
 			weight = 0
 		}

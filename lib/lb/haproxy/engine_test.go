@@ -402,7 +402,7 @@ func TestInstanceThatWasKilledIsStartedAgain(t *testing.T) {
 	apply(t, e, want)
 	was := masterStatus(t, e)
 	for _, pid := range append(was.workers, was.pid) {
-		if err := signal(pid, syscall.SIGKILL); err != nil {
+		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -66,7 +66,7 @@ func TestUnit(t *testing.T) {
 
 	testenv.Until(t, "the master is there, to be killed", func() bool {
 		is, err := e.master.status(t.Context())
-		return err == nil && signal(is.pid, syscall.SIGKILL) == nil
+		return err == nil && syscall.Kill(is.pid, syscall.SIGKILL) == nil
 	})
 	testenv.Until(t, "systemd starts it again, and it is the same", func() bool {
 		is, err := e.Observe(t.Context())

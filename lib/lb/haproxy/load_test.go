@@ -157,11 +157,11 @@ func TestPausesLoseNothing(t *testing.T) {
 	worker := masterStatus(t, e).workers[0]
 	stop := visitors(t, key)
 	for range 3 {
-		if err := signal(worker, syscall.SIGSTOP); err != nil {
+		if err := syscall.Kill(worker, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(500 * time.Millisecond) // the length of the pause, in which visitors queue
-		if err := signal(worker, syscall.SIGCONT); err != nil {
+		if err := syscall.Kill(worker, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
 		observe(t, e)

@@ -62,7 +62,7 @@ func (u unitLauncher) start(ctx context.Context) error {
 
 func (u unitLauncher) stopGracefully(ctx context.Context) error {
 	err := u.do(ctx, "disable", func(ctx context.Context, units ...string) error { return systemd.Do(ctx, "disable", units...) })
-	return errors.Join(err, u.master.stopGracefully(ctx))
+	return errors.Join(err, u.master.signal(ctx, syscall.SIGUSR1))
 }
 
 func (u unitLauncher) end(ctx context.Context) error {
@@ -94,19 +94,12 @@ func (b backgroundLauncher) start(ctx context.Context) error {
 }
 
 func (b backgroundLauncher) stopGracefully(ctx context.Context) error {
-	return b.master.stopGracefully(ctx)
+	return b.master.signal(ctx, syscall.SIGUSR1)
 }
 
 // end terminates the instance with all its connections, and waits until its master no longer answers.
 func (b backgroundLauncher) end(ctx context.Context) error {
-	s, err := b.master.status(ctx)
-	if errors.Is(err, errNotRunning) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if err := signal(s.pid, syscall.SIGTERM); err != nil {
+	if err := b.master.signal(ctx, syscall.SIGTERM); err != nil {
 		return err
 	}
 	return pollUntil(ctx, endLimit, "haproxy did not exit", b.hint(), func(ctx context.Context) (bool, error) {
@@ -115,9 +108,9 @@ func (b backgroundLauncher) end(ctx context.Context) error {
 	})
 }
 
-// stopGracefully has the instance close its listeners, and end after its last connection (management guide §4).
-// It does nothing if HAProxy does not run.
-func (m master) stopGracefully(ctx context.Context) error {
+// signal sends a signal to the master, if HAProxy runs. SIGUSR1 has it close its listeners, and end after its last
+// connection (management guide §4).
+func (m master) signal(ctx context.Context, sig syscall.Signal) error {
 	s, err := m.status(ctx)
 	if errors.Is(err, errNotRunning) {
 		return nil
@@ -125,17 +118,8 @@ func (m master) stopGracefully(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return signal(s.pid, syscall.SIGUSR1)
-}
-
-// signal sends a signal to a process. It succeeds if that has ended.
-func signal(pid int, sig syscall.Signal) error {
-	p, err := os.FindProcess(pid)
-	if err != nil {
-		return err
-	}
-	if err := p.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return err
+	if err := syscall.Kill(s.pid, sig); err != syscall.ESRCH {
+		return os.NewSyscallError("kill", err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Kinds returns every kind of service.
@@ -120,11 +121,7 @@ func (c Check) Validate() error {
 }
 
 func list[T ~string](words []T) string {
-	text := make([]string, len(words))
-	for i, w := range words {
-		text[i] = string(w)
-	}
-	return strings.Join(text, ", ")
+	return lists.Join(words, ", ", func(w T) string { return string(w) })
 }
 
 func within[T time.Duration | int](name string, value, least, most T) error {

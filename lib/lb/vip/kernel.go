@@ -12,6 +12,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 )
 
@@ -69,13 +70,8 @@ func family(addr netip.Addr) byte {
 	return unix.AF_INET6
 }
 
-// ifaddrmsg returns a struct ifaddrmsg for the address alone, without a network.
-func ifaddrmsg(index int, addr netip.Addr) []byte {
-	return ifaddrmsgOf(index, netip.PrefixFrom(addr, addr.BitLen()))
-}
-
-// ifaddrmsgOf returns a struct ifaddrmsg for an address with its network.
-func ifaddrmsgOf(index int, addr netip.Prefix) []byte {
+// ifaddrmsg returns a struct ifaddrmsg for an address with its network.
+func ifaddrmsg(index int, addr netip.Prefix) []byte {
 	head := []byte{family(addr.Addr()), byte(addr.Bits()), 0, unix.RT_SCOPE_UNIVERSE}
 	return binary.NativeEndian.AppendUint32(head, uint32(index))
 }
@@ -89,7 +85,7 @@ func (k *kernel) addAddress(link string, addr netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", link, err)
 	}
-	err = k.do(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, ifaddrmsg(i.Index, addr), func(e *netlink.AttributeEncoder) {
+	err = k.do(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, ifaddrmsg(i.Index, netip.PrefixFrom(addr, addr.BitLen())), func(e *netlink.AttributeEncoder) {
 		e.Bytes(unix.IFA_LOCAL, addr.AsSlice())
 		e.Bytes(unix.IFA_ADDRESS, addr.AsSlice())
 		e.Uint32(unix.IFA_FLAGS, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)
@@ -99,10 +95,7 @@ func (k *kernel) addAddress(link string, addr netip.Addr) error {
 			e.Bytes(unix.IFA_CACHEINFO, lifetimes)
 		}
 	}, unix.EEXIST)
-	if err != nil {
-		return fmt.Errorf("add %s to %s: %w", addr, link, err)
-	}
-	return nil
+	return fault.Wrap(err, "add %s to %s", addr, link)
 }
 
 // deleteAddress deletes an address that addAddress has added.
@@ -116,13 +109,10 @@ func (k *kernel) deletePrefix(link string, addr netip.Prefix) error {
 	if err != nil {
 		return nil // it went with its interface
 	}
-	err = k.do(unix.RTM_DELADDR, 0, ifaddrmsgOf(i.Index, addr), func(e *netlink.AttributeEncoder) {
+	err = k.do(unix.RTM_DELADDR, 0, ifaddrmsg(i.Index, addr), func(e *netlink.AttributeEncoder) {
 		e.Bytes(unix.IFA_LOCAL, addr.Addr().AsSlice())
 	}, unix.EADDRNOTAVAIL)
-	if err != nil {
-		return fmt.Errorf("delete %s from %s: %w", addr.Addr(), link, err)
-	}
-	return nil
+	return fault.Wrap(err, "delete %s from %s", addr.Addr(), link)
 }
 
 // setLink sets an interface up or down.
@@ -235,10 +225,7 @@ func (k *kernel) addRoute(ctx context.Context, link string, addr, source netip.A
 		e.Uint32(unix.RTA_OIF, uint32(lo.Index))
 		e.Bytes(unix.RTA_PREFSRC, source.AsSlice())
 	})
-	if err != nil {
-		return fmt.Errorf("connect to %s from %s: %w", addr, source, err)
-	}
-	return nil
+	return fault.Wrap(err, "connect to %s from %s", addr, source)
 }
 
 // deleteRoute deletes our route to addr, if there is one.
@@ -246,10 +233,7 @@ func (k *kernel) deleteRoute(addr netip.Addr) error {
 	err := k.do(unix.RTM_DELROUTE, 0, localRoute(addr, routeProtocol), func(e *netlink.AttributeEncoder) {
 		e.Bytes(unix.RTA_DST, addr.AsSlice())
 	}, unix.ESRCH)
-	if err != nil {
-		return fmt.Errorf("delete the route to %s: %w", addr, err)
-	}
-	return nil
+	return fault.Wrap(err, "delete the route to %s", addr)
 }
 
 // ownRouteWait limits the wait for the kernel's route to an IPv6 address, which it adds a moment

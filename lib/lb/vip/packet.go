@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 
 	"golang.org/x/sys/unix"
@@ -59,10 +60,7 @@ func Send(link string, to net.HardwareAddr, p Packet) error {
 	}
 	dest := &unix.SockaddrLinklayer{Protocol: networkOrder(protocol), Ifindex: i.Index, Halen: 6}
 	copy(dest.Addr[:], to)
-	if err := unix.Sendto(fd, p.encode(), 0, dest); err != nil {
-		return fmt.Errorf("send from %s to %s on %s: %w", p.From, p.To, link, err)
-	}
-	return nil
+	return fault.Wrap(unix.Sendto(fd, p.encode(), 0, dest), "send from %s to %s on %s", p.From, p.To, link)
 }
 
 // networkOrder returns a number as packet(7) expects it.

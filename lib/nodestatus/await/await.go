@@ -18,6 +18,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Flags are the flags of verbs that can wait for the entry that they queue.
@@ -235,10 +236,7 @@ func (p *waiter) late(after time.Duration) error {
 
 // describeLeft names the nodes that are not done, each with its stage.
 func (p *waiter) describeLeft() string {
-	var who []string
-	for i := range p.left {
-		who = append(who, fmt.Sprintf("%s (%s)", p.left[i].Name, stage(&p.left[i])))
-	}
+	who := lists.Map(p.left, func(n cluster.Node) string { return fmt.Sprintf("%s (%s)", n.Name, stage(&n)) })
 	return cli.JoinAtMost(who, 5)
 }
 

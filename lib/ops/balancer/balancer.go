@@ -95,7 +95,7 @@ func Run(c *cli.Context, s *local.Server) error {
 			daemon.Reloader(b.log, func(ctx context.Context) error {
 				config, err := conf.Load(ctx, s.Paths.Config)
 				if err == nil {
-					err = b.configure(config)
+					err = b.level.UnmarshalText([]byte(config.Log.Level))
 				}
 				if err == nil {
 					daemon.Poke(s.Balance)
@@ -158,7 +158,7 @@ func begin(c *cli.Context, s *local.Server) (*balancer, error) {
 	b.panics = panics.NewCounter(s.Panics, "iwx-lb", c.Now) // the name of the unit
 	b.log = b.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), b.level, c.Getenv))
 	b.watchdog = daemon.NewWatchdog(b.log, c.Now)
-	if err := b.configure(s.Config); err != nil {
+	if err := b.level.UnmarshalText([]byte(s.Config.Log.Level)); err != nil {
 		return nil, err
 	}
 	if err := atomicfile.MkdirAll(s.Balance, 0o700); err != nil {
@@ -188,16 +188,6 @@ func (b *balancer) end() {
 	}
 	b.waker.Close()
 	b.lock.Close()
-}
-
-// configure takes new settings.
-func (b *balancer) configure(config conf.Config) error {
-	level, err := daemon.ParseLevel(config.Log.Level)
-	if err != nil {
-		return err
-	}
-	b.level.Set(level)
-	return nil
 }
 
 // Report implements control.Daemon.
@@ -346,12 +336,9 @@ func (b *balancer) write(ctx context.Context) error {
 func Engines(s *local.Server) map[string]lb.Engine {
 	engines := map[string]lb.Engine{"haproxy": haproxy.New(s.Paths)}
 	if !s.Sandboxed() {
-		engines["ipvs"] = ipvs.New(func(ctx context.Context) (vips []netip.Addr, err error) {
+		engines["ipvs"] = ipvs.New(func(ctx context.Context) ([]netip.Addr, error) {
 			setup, err := s.Store.Balancing(ctx)
-			for _, v := range setup.VIPs {
-				vips = append(vips, v.Addr)
-			}
-			return vips, err
+			return setup.Addrs(), err
 		})
 	}
 	return engines

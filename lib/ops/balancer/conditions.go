@@ -54,12 +54,7 @@ func Report(c *cli.Context, b *client.Balancing) (report lb.Report, daemonOff bo
 	if fault.CodeOf(err) != fault.Busy { // the daemon runs
 		return report, false, err
 	}
-	servers, err := ReadServers(c, b.Server, c.Now)
-	if err != nil {
-		return report, true, err
-	}
-	verdicts, err := b.Store.Verdicts(c)
-	view := lb.View{Setup: b.Setup, Servers: servers, Verdicts: verdicts, Now: c.Now()}
+	view, err := savedView(c, b)
 	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: c.Now(), EngineUnreadable: true}
 	_, report.Services = view.Desired()
 	return report, true, err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
@@ -15,7 +16,9 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/site/realip"
+	"iwx/lib/sys/fault"
 )
 
 // Servers returns the servers that can be members of policies, and whether each may take traffic: the
@@ -117,4 +120,40 @@ func ReadServers(ctx context.Context, s *local.Server, now func() time.Time) ([]
 		return nil, err
 	}
 	return Servers(ctx, s, desired.Health(ctx, saved.Desired.Document, now))
+}
+
+// savedView returns the view of a tool: the servers as they are now, with the verdicts that the daemon has saved.
+func savedView(c *cli.Context, b *client.Balancing) (view lb.View, err error) {
+	view = lb.View{Setup: b.Setup, Now: c.Now()}
+	if view.Servers, err = ReadServers(c, b.Server, c.Now); err == nil {
+		view.Verdicts, err = b.Store.Verdicts(c)
+	}
+	return view, err
+}
+
+// Converge returns the operations that the engine needs to match the setup, by the
+// verdicts that the daemon has saved. If apply is set, it also applies them.
+func Converge(c *cli.Context, b *client.Balancing, apply bool) ([]lb.Operation, error) {
+	engine := Engines(b.Server)[b.Setup.Engine]
+	if engine == nil {
+		_, err := lb.AbilityOf(b.Setup.Engine)
+		if err == nil {
+			err = fault.New(fault.Failed, "engine %s cannot be used on this server", b.Setup.Engine)
+		}
+		return nil, err
+	}
+	view, err := savedView(c, b)
+	if err != nil {
+		return nil, err
+	}
+	if view.Actual, err = engine.Observe(c); err != nil {
+		return nil, err
+	}
+	desired, reports := view.Desired()
+	ops := lb.Diff(desired, view.Actual)
+	lb.Explain(ops, reports)
+	if apply && len(ops) > 0 {
+		err = engine.Apply(c, ops)
+	}
+	return ops, err
 }

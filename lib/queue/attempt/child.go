@@ -73,13 +73,7 @@ func (c *Child) Mode() string { return "process group" }
 // Start implements Runner. It writes the spec to a locked file, and passes that to the idle shim or
 // to a new one. It does not wait for the command.
 func (c *Child) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	if err := checkSpec(&spec); err != nil {
-		return nil, fmt.Errorf("attempt %s: %w", id, err)
-	}
-	file, err := c.create(id, &spec)
+	file, err := c.create(ctx, id, &spec)
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,13 @@ func (f attemptDirs) specPath(id ID) string { return filepath.Join(f.dir(id), sh
 
 // create makes the directory and the spec file of a new attempt and returns the
 // file, locked. A directory that exists is an error.
-func (f attemptDirs) create(id ID, spec *Spec) (*os.File, error) {
+func (f attemptDirs) create(ctx context.Context, id ID, spec *Spec) (*os.File, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if err := checkSpec(spec); err != nil {
+		return nil, fmt.Errorf("attempt %s: %w", id, err)
+	}
 	if err := os.Mkdir(f.dir(id), 0o700); err != nil {
 		return nil, fmt.Errorf("attempt %s: %w", id, err)
 	}

@@ -27,7 +27,7 @@ func created(t *testing.T, spec Spec) attemptDirs {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, err := f.create(testID, &spec)
+	file, err := f.create(t.Context(), testID, &spec)
 	if err != nil {
 		t.Fatal(err)
 	}

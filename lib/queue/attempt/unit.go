@@ -87,13 +87,7 @@ func (u *Unit) Mode() string { return "unit" }
 // background. If ctx ends, the command goes on, and Find can adopt it. If the service manager cannot start
 // it, the result says why.
 func (u *Unit) Start(ctx context.Context, id ID, spec Spec) (Running, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	if err := checkSpec(&spec); err != nil {
-		return nil, fmt.Errorf("attempt %s: %w", id, err)
-	}
-	file, err := u.create(id, &spec)
+	file, err := u.create(ctx, id, &spec)
 	if err != nil {
 		return nil, err
 	}

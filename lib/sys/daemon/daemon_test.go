@@ -395,9 +395,6 @@ func TestLogElsewhere(t *testing.T) {
 	if !strings.HasPrefix(b.String(), "time=") || !strings.Contains(b.String(), "level=INFO msg=up") {
 		t.Error(b.String())
 	}
-	if level, err := ParseLevel("warn"); err != nil || level != slog.LevelWarn {
-		t.Error(level, err)
-	}
 }
 
 // TestHungLog: a daemon goes on while the reader of its log hangs, and its log says later how much is missing.

@@ -47,13 +47,6 @@ func newLogger(name string, w io.Writer, level slog.Leveler, getenv func(string)
 // sender is the type of journal.Send.
 type sender func(message string, priority journal.Priority, fields map[string]string) error
 
-// ParseLevel reads the setting log.level: debug, info, warn or error.
-func ParseLevel(name string) (slog.Level, error) {
-	var level slog.Level
-	err := level.UnmarshalText([]byte(name))
-	return level, err
-}
-
 // journalHandler gives each record its priority and its fields.
 type journalHandler struct {
 	slog.Handler

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
@@ -41,10 +41,10 @@ func Listen(dir string) (*Waker, error) {
 	}
 	defer release()
 	path := filepath.Join(dir, wakeName)
-	if send(address) == nil {
+	if Alive(dir) {
 		return nil, fault.New(fault.Busy, "wake socket %s: another daemon is listening on it", path)
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(path); err != nil {
 		return nil, fmt.Errorf("wake socket: %w", err)
 	}
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
@@ -82,28 +82,14 @@ func (w *Waker) Close() error {
 // Poke wakes the daemon that listens in dir, after a commit. It never blocks, and needs no
 // error: a daemon that misses the poke polls the state once a second.
 func Poke(dir string) {
-	address, release, err := sockets.Name(dir, wakeName)
-	if err != nil {
-		return
-	}
-	defer release()
-	_ = send(address)
+	// If the socket is full, its reader wakes anyway.
+	_ = connect(dir, func(fd int) error { return unix.Sendto(fd, []byte{1}, unix.MSG_NOSIGNAL, nil) })
 }
 
 // Alive reports whether a daemon listens in dir. It does not wake the daemon and, unlike
 // Lock, never keeps one from starting.
 func Alive(dir string) bool {
-	address, release, err := sockets.Name(dir, wakeName)
-	if err != nil {
-		return false
-	}
-	defer release()
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(fd)
-	return unix.Connect(fd, &unix.SockaddrUnix{Name: address}) == nil
+	return connect(dir, func(int) error { return nil }) == nil
 }
 
 // hungAfter is the time in which a daemon reads from its socket, also on a busy server.
@@ -112,32 +98,21 @@ const hungAfter = 3 * time.Second
 // Hangs reports whether the daemon that listens in dir does not read from its socket, as while its process
 // is stopped. That takes 3 s. It does not wake the daemon.
 func Hangs(dir string) bool {
-	address, release, err := sockets.Name(dir, wakeName)
-	if err != nil {
-		return false
-	}
-	defer release()
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(fd)
-	if unix.Connect(fd, &unix.SockaddrUnix{Name: address}) != nil {
-		return false
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), hungAfter)
 	defer cancel()
 	// Send an empty datagram, then wait until the send queue is empty: the daemon has read it then.
 	sent := false
-	return wait.Soon(ctx, 20*time.Millisecond, func() (read bool, err error) {
-		if !sent { // the socket may be full
-			_, err := unix.Write(fd, nil)
-			sent = err == nil
-			return err != nil && !errors.Is(err, unix.EAGAIN), nil
-		}
-		unread, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
-		return err != nil || unread == 0, nil
-	}) != nil
+	return errors.Is(connect(dir, func(fd int) error {
+		return wait.Soon(ctx, 20*time.Millisecond, func() (read bool, err error) {
+			if !sent { // the socket may be full
+				_, err := unix.Write(fd, nil)
+				sent = err == nil
+				return err != nil && !errors.Is(err, unix.EAGAIN), nil
+			}
+			unread, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+			return err != nil || unread == 0, nil
+		})
+	}), context.DeadlineExceeded)
 }
 
 // Since returns the time at which the daemon began to listen in dir, to the
@@ -150,16 +125,20 @@ func Since(dir string) time.Time {
 	return info.ModTime().Truncate(time.Millisecond)
 }
 
-// send sends a datagram to the socket. If the socket is full, its reader wakes anyway.
-func send(address string) error {
+// connect calls use with a socket that is connected to the daemon in dir. It fails if none listens there.
+func connect(dir string, use func(fd int) error) error {
+	address, release, err := sockets.Name(dir, wakeName)
+	if err != nil {
+		return err
+	}
+	defer release()
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	err = unix.Sendto(fd, []byte{1}, unix.MSG_NOSIGNAL, &unix.SockaddrUnix{Name: address})
-	if errors.Is(err, unix.EAGAIN) {
-		return nil
+	if err := unix.Connect(fd, &unix.SockaddrUnix{Name: address}); err != nil {
+		return err
 	}
-	return err
+	return use(fd)
 }

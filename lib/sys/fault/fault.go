@@ -58,6 +58,14 @@ func New(code Code, format string, args ...any) error {
 // Errorf returns an error without an exit code of its own: it has that of what %w wraps, else Failed.
 func Errorf(format string, args ...any) error { return New(0, format, args...) }
 
+// Wrap puts what was being done in front of err, as "TEXT: ERR". It returns nil for nil.
+func Wrap(err error, format string, args ...any) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err)
+}
+
 // Hint wraps err with the next command to run. Hint of nil is nil.
 func Hint(err error, format string, args ...any) error {
 	if err == nil {

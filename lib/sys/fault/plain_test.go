@@ -79,3 +79,13 @@ func TestShorten(t *testing.T) {
 		}
 	}
 }
+
+func TestWrap(t *testing.T) {
+	if err := Wrap(nil, "read %s", "x"); err != nil {
+		t.Errorf("nil became %v", err)
+	}
+	err := Wrap(Hint(New(Busy, "100%% full"), "df"), "write %s", "5%d")
+	if err.Error() != "write 5%d: 100% full" || CodeOf(err) != Busy || HintOf(err) != "df" {
+		t.Errorf("got %q, code %d, hint %q", err, CodeOf(err), HintOf(err))
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"iwx/lib/sys/lists"
 )
 
 // Family has what differs between distributions: paths, units, users, packages and versions. No other
@@ -159,11 +161,7 @@ func (o OS) Old() bool {
 
 // Install returns the command that installs programs.
 func (f *Family) Install(programs ...Program) string {
-	var names []string
-	for _, p := range programs {
-		names = append(names, f.packages[p].Names)
-	}
-	return f.InstallPackages(names...)
+	return f.InstallPackages(lists.Map(programs, func(p Program) string { return f.packages[p].Names })...)
 }
 
 // Packages returns the names of a program's packages.

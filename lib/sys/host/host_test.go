@@ -27,7 +27,7 @@ func write(t *testing.T, path, text string) {
 func TestPaths(t *testing.T) {
 	for _, root := range []string{"", "/"} {
 		p := At(root)
-		if p.Sandboxed() || p.State != "/var/lib/iwx/state.db" || p.Wake != "/run/iwx/wake" {
+		if p.Sandboxed() || p.State != "/var/lib/iwx/state.db" {
 			t.Errorf("At(%q) = %+v", root, p)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
 
 	"golang.org/x/sys/unix"
@@ -84,10 +85,7 @@ func Announce(ctx context.Context, name string, addr netip.Addr) error {
 		sent++
 		return sent == announcements, l.send(to, packet)
 	})
-	if err != nil {
-		return fmt.Errorf("announce %s on %s: %w", addr, name, err)
-	}
-	return nil
+	return fault.Wrap(err, "announce %s on %s", addr, name)
 }
 
 // link is a packet(7) socket for ARP or IPv6 on one interface.

@@ -25,7 +25,6 @@ type Paths struct {
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
-	Wake         string // datagram socket of the daemon
 	Served       string // position up to which a manager's daemon has served its log
 	DaemonLock   string // held by the daemon of this server
 	ProfileLock  string // held while the node profile is applied
@@ -84,7 +83,6 @@ func At(root string) Paths {
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
 		Run:          at("run/iwx"),
-		Wake:         at("run/iwx/wake"),
 		Served:       at("run/iwx/served"),
 		DaemonLock:   at("run/iwx/queued.lock"),
 		ProfileLock:  at("run/iwx/profile.lock"),

@@ -188,3 +188,26 @@ func From(addr netip.Addr, limit, total int) Group {
 	host, _ := addr.Prefix(min(addr.BitLen(), 64)) // fails for no address
 	return Group{Name: host.String(), Net: Source(addr).String(), Limit: limit, Total: total}
 }
+
+// Limited is a listener that closes the oldest connections when there are too many, see From.
+type Limited struct {
+	net.Listener
+	PerAddress, Total int
+	Allows            func(from netip.Addr) bool // if set, connections from other addresses are closed unread
+
+	pool Pool
+}
+
+// Accept implements net.Listener.
+func (l *Limited) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if from := Peer(conn); l.Allows == nil || l.Allows(from) {
+			return l.pool.Add(conn, From(from, l.PerAddress, l.Total)), nil
+		}
+		conn.Close()
+	}
+}

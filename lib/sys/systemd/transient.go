@@ -169,10 +169,7 @@ func (t *Transient) Kill(ctx context.Context, name string) error {
 		tries := wait.Backoff{First: time.Millisecond, Max: time.Second}
 		err = wait.Until(ctx, tries.Failed, func() (bool, error) { return t.Ended(ctx, name) })
 	}
-	if err != nil {
-		return fmt.Errorf("kill %s: %w", name, err)
-	}
-	return nil
+	return fault.Wrap(err, "kill %s", name)
 }
 
 // call runs do with the connection to systemd, within callLimit; it connects first if needed. If systemd

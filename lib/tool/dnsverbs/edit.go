@@ -9,6 +9,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // recordFlags name records of a zone.
@@ -84,10 +85,7 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 		if err == nil && len(list) == 0 {
 			err = fault.New(fault.Usage, "the input contains no records")
 		}
-		var records []record
-		for _, r := range list {
-			records = append(records, record(r))
-		}
+		records := lists.Map(list, func(r dns.Record) record { return record(r) })
 		return records, fault.Hint(err, "iwx-dns add %s NAME TYPE DATA", zone)
 	}, (*dns.Zone).Add)
 }

@@ -23,11 +23,7 @@ type addVerb struct {
 
 // Run adds a policy for each service at each virtual IP, all or none. An equal policy that exists already is
 // no error.
-func (v *addVerb) Run(c *cli.Context) error {
-	b, err := open(c)
-	if err != nil {
-		return err
-	}
+func (v *addVerb) Run(c *cli.Context, b *balancing) error {
 	policies, err := v.policies(c, b)
 	if err != nil {
 		return err
@@ -134,9 +130,7 @@ func (v *addVerb) policies(c *cli.Context, b *balancing) ([]lb.Policy, error) {
 		}
 		vips = []netip.Addr{addr}
 	} else {
-		for _, vip := range b.Setup.VIPs {
-			vips = append(vips, vip.Addr)
-		}
+		vips = b.Setup.Addrs()
 		if vips == nil {
 			return nil, fault.Hint(fault.New(fault.Failed, "no virtual IPs yet"), "iwx-lb vip add IP")
 		}

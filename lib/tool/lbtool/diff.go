@@ -14,7 +14,7 @@ type diffVerb struct {
 // Run prints the operations that the engine needs to match the setup. The exit
 // code is 3 if there are any.
 func (v *diffVerb) Run(c *cli.Context, b *balancing) error {
-	ops, err := b.converge(c, listOnly)
+	ops, err := balancer.Converge(c, b.Balancing, false)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ type applyVerb struct {
 
 // Run makes the engine match the setup, as the daemon does by itself.
 func (v *applyVerb) Run(c *cli.Context, b *balancing) error {
-	ops, err := b.converge(c, !v.DryRun)
+	ops, err := balancer.Converge(c, b.Balancing, !v.DryRun)
 	if err != nil {
 		return err
 	}
@@ -59,41 +59,4 @@ func (v *applyVerb) Run(c *cli.Context, b *balancing) error {
 		c.Notef("%s matches the configuration; nothing changed", b.Setup.Engine)
 	}
 	return nil
-}
-
-// Whether converge applies the operations.
-const (
-	listOnly     = false
-	listAndApply = true
-)
-
-// converge returns the operations that the engine needs to match the setup, by the
-// verdicts that the daemon has saved. If apply is set, it also applies them.
-func (b *balancing) converge(c *cli.Context, apply bool) ([]lb.Operation, error) {
-	engine := balancer.Engines(b.Server)[b.Setup.Engine]
-	if engine == nil {
-		_, err := lb.AbilityOf(b.Setup.Engine)
-		if err == nil {
-			err = fault.New(fault.Failed, "engine %s cannot be used on this server", b.Setup.Engine)
-		}
-		return nil, err
-	}
-	view := lb.View{Setup: b.Setup, Now: c.Now()}
-	var err error
-	if view.Servers, err = balancer.ReadServers(c, b.Server, c.Now); err != nil {
-		return nil, err
-	}
-	if view.Verdicts, err = b.Store.Verdicts(c); err != nil {
-		return nil, err
-	}
-	if view.Actual, err = engine.Observe(c); err != nil {
-		return nil, err
-	}
-	desired, reports := view.Desired()
-	ops := lb.Diff(desired, view.Actual)
-	lb.Explain(ops, reports)
-	if apply && len(ops) > 0 {
-		err = engine.Apply(c, ops)
-	}
-	return ops, err
 }

@@ -30,7 +30,7 @@ func (v *exportVerb) Run(c *cli.Context, b *balancing) error {
 	_, plan.Services = view.Desired()
 	for i := range plan.Services {
 		p := &plan.Services[i].Policy
-		p.Forwarding = lb.Forwarding(b.forwarding(p))
+		p.Forwarding = b.Setup.Forwarding(p)
 	}
 	if v.Endpoint {
 		plan.Endpoint = uint16(b.Config.LB.EndpointPort)

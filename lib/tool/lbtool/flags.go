@@ -1,6 +1,7 @@
 package lbtool
 
 import (
+	"cmp"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -40,10 +41,10 @@ type policyFlags struct {
 // apply sets the fields of a policy for which a flag was given, and converts server names to ids. It does not
 // validate the result: lb.Setup does that.
 func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
-	setIfNonZero(&p.Scheduler, f.Scheduler)
-	setIfNonZero(&p.Forwarding, lb.Forwarding(f.Forwarding))
-	setIfNonZero(&p.Fallback, lb.Fallback(f.Fallback))
-	setIfNonZero(&p.ServerPort, f.ServerPort)
+	p.Scheduler = cmp.Or(f.Scheduler, p.Scheduler)
+	p.Forwarding = cmp.Or(lb.Forwarding(f.Forwarding), p.Forwarding)
+	p.Fallback = cmp.Or(lb.Fallback(f.Fallback), p.Fallback)
+	p.ServerPort = cmp.Or(f.ServerPort, p.ServerPort)
 	setIfNotNil(&p.Persistence, f.Persistence)
 
 	// Forget the servers that have left the cluster. If Only has no others, keep it: an empty list would
@@ -83,10 +84,10 @@ func (f *policyFlags) apply(b *balancing, p *lb.Policy) error {
 	}
 
 	check := &p.Check
-	setIfNonZero(&check.Level, health.Level(f.CheckLevel))
-	setIfNonZero(&check.Host, f.CheckHost)
-	setIfNonZero(&check.Path, f.CheckPath)
-	setIfNonZero(&check.Status, f.CheckStatus)
+	check.Level = cmp.Or(health.Level(f.CheckLevel), check.Level)
+	check.Host = cmp.Or(f.CheckHost, check.Host)
+	check.Path = cmp.Or(f.CheckPath, check.Path)
+	check.Status = cmp.Or(f.CheckStatus, check.Status)
 	setIfNotNil(&check.Interval, f.Interval)
 	setIfNotNil(&check.Connect, f.ConnectTimeout)
 	setIfNotNil(&check.Timeout, f.Timeout)
@@ -130,13 +131,6 @@ func setSwitch(target *bool, name, text string) error {
 
 // noSlowStart tells a Check.Slow of 0 from a missing one.
 const noSlowStart = -1
-
-func setIfNonZero[T comparable](target *T, value T) {
-	var none T
-	if value != none {
-		*target = value
-	}
-}
 
 func setIfNotNil[T any](target, value *T) {
 	if value != nil {

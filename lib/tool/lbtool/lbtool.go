@@ -13,6 +13,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/ops/balancer/client"
+	"iwx/lib/sys/lists"
 )
 
 // Tool returns iwx-lb.
@@ -145,9 +146,6 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	return list
 }
 
-func forwardings(ability lb.Ability) (words []string) {
-	for _, f := range ability.Forwardings {
-		words = append(words, string(f))
-	}
-	return words
+func forwardings(ability lb.Ability) []string {
+	return lists.Map(ability.Forwardings, func(f lb.Forwarding) string { return string(f) })
 }

@@ -1,12 +1,12 @@
 package lbtool
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/sys/lists"
 )
 
 type listVerb struct {
@@ -49,7 +49,7 @@ func (b *balancing) table() cli.Table[lb.Policy] {
 		{Name: "port", Value: func(p lb.Policy) any { return p.Port }},
 		{Name: "scheduler", Value: func(p lb.Policy) any { return p.Scheduler }},
 		{Name: "persistence", Value: func(p lb.Policy) any { return p.Persistence }},
-		{Name: "forwarding", Value: func(p lb.Policy) any { return b.forwarding(&p) }},
+		{Name: "forwarding", Value: func(p lb.Policy) any { return string(b.Setup.Forwarding(&p)) }},
 		{Name: "server_port", Value: func(p lb.Policy) any {
 			if p.ServerPort == p.Port {
 				return nil
@@ -65,24 +65,15 @@ func (b *balancing) table() cli.Table[lb.Policy] {
 			return list
 		}, Wrap: true, OmitIfEmpty: true},
 		{Name: "only", Value: func(p lb.Policy) any {
-			var list []string
-			for _, id := range p.Only {
-				list = append(list, b.Name(id))
-			}
-			slices.Sort(list)
-			return list
+			return slices.Sorted(slices.Values(lists.Map(p.Only, b.Name)))
 		}, Wrap: true, OmitIfEmpty: true},
 		{Name: "fallback", Value: func(p lb.Policy) any { return string(p.Fallback) }},
 		{Name: "one_server", Value: func(p lb.Policy) any { return p.OneServer }, Detail: true},
 		{Name: "servers", Value: func(p lb.Policy) any { // all of them, each with its weight
 			var list []string
 			for _, s := range b.Servers {
-				weight, given := p.Weights[s.ID]
-				if !given {
-					weight = lb.DefaultWeight
-				}
-				if len(p.Only) == 0 || slices.Contains(p.Only, s.ID) {
-					list = append(list, fmt.Sprintf("%s=%d", s.Name, weight))
+				if p.HasMember(s.ID) {
+					list = append(list, fmt.Sprintf("%s=%d", s.Name, p.Weight(s.ID)))
 				}
 			}
 			return list
@@ -99,10 +90,4 @@ func (b *balancing) table() cli.Table[lb.Policy] {
 		{Name: "rise", Value: func(p lb.Policy) any { return p.Check.Rise }, Detail: true},
 		{Name: "slow_start", Value: func(p lb.Policy) any { return max(p.Check.Slow, 0) }, Detail: true},
 	}}
-}
-
-// forwarding returns the forwarding in force: that of the policy, or else the engine's default.
-func (b *balancing) forwarding(p *lb.Policy) string {
-	ability, _ := lb.AbilityOf(b.Setup.Engine)
-	return cmp.Or(append([]string{string(p.Forwarding)}, forwardings(ability)...)...)
 }

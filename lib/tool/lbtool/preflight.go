@@ -10,10 +10,12 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/lb"
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // checkLimit is how long the checks may take, all at once.
@@ -30,12 +32,7 @@ func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
-	var nodes []string
-	for _, s := range b.Servers {
-		if !s.Manager {
-			nodes = append(nodes, s.Name)
-		}
-	}
+	nodes := lists.Map(b.Servers[1:], func(s lb.Server) string { return s.Name }) // the manager comes first
 	checks := preflight.Run(c, preflight.Balance{
 		Host: preflight.Host{
 			Paths: b.Paths, Facts: facts, Role: preflight.Manager, QuorumIP: b.Identity.Manager.Addr(), Port: b.Identity.Manager.Port(),
@@ -53,11 +50,7 @@ const pathTestLimit = 7 * time.Second
 // testPaths tests whether the network passes the packets of direct routing: the manager and each reachable
 // node send each other test packets with the virtual IPs. It returns for each node which of them arrived.
 func (b *balancing) testPaths(ctx context.Context, facts host.Facts, now func() time.Time) ([]preflight.PathResult, error) {
-	var vips []netip.Addr
-	for _, v := range b.Setup.VIPs {
-		vips = append(vips, v.Addr)
-	}
-	paths, err := pathtest.Paths(facts.Addresses, vips)
+	paths, err := pathtest.Paths(facts.Addresses, b.Setup.Addrs())
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -62,7 +63,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	if b.Balancer().Runs() {
 		err = b.AwaitEngine(c)
 	} else {
-		_, err = b.converge(c, listAndApply)
+		_, err = balancer.Converge(c, b.Balancing, true)
 	}
 	if err != nil {
 		return fault.Errorf("%w; the daemon was not stopped", err)

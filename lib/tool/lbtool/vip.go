@@ -76,7 +76,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return fault.Hint(fault.New(fault.Failed, "virtual IP %s is not in any of this server's networks", addr), "its networks are %s", strings.Join(networks, ", "))
 	}
 	err = b.Change(c, func(setup *lb.Setup) error {
-		if !slices.ContainsFunc(setup.VIPs, func(v lb.VIP) bool { return v.Addr == addr }) {
+		if !setup.HasVIP(addr) {
 			setup.VIPs = append(setup.VIPs, lb.VIP{Addr: addr, AddedAt: c.Now()})
 		}
 		return nil

@@ -113,7 +113,8 @@ func (e *endpoint) run(ctx context.Context) error {
 	}
 	e.log.Info("answering Prometheus", "address", l.Addr())
 	daemon.Ready()
-	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(&limitListener{Listener: l}, "", "") })
+	limited := &sockets.Limited{Listener: l, PerAddress: maxAddress, Total: maxConns}
+	err = sockets.ServeHTTP(ctx, server, func() error { return server.ServeTLS(limited, "", "") })
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -135,21 +136,6 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		e.metrics.ServeHTTP(w, r)
 	}
-}
-
-// limitListener closes the oldest connections when there are too many.
-type limitListener struct {
-	net.Listener
-	pool sockets.Pool
-}
-
-// Accept implements net.Listener.
-func (l *limitListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return l.pool.Add(conn, sockets.From(sockets.Peer(conn), maxAddress, maxConns)), nil
 }
 
 // scrapeText returns the settings of Prometheus for these metrics. ca is the path of the cluster's authority.

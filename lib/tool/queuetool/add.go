@@ -19,6 +19,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // readOnly is the reason for which verbs that write fail on a node.
@@ -272,13 +273,7 @@ func (b *batch) queue(w await.Flags, asJSON bool) error {
 			{Name: "last", Value: func(q queued) any { return cli.ID(q.last) }},
 			{Name: "count", Value: func(q queued) any { return q.last - q.first + 1 }},
 			{Name: "epoch", Value: func(q queued) any { return cli.ID(q.epoch) }},
-			{Name: "nodes", Value: func(q queued) any {
-				var names []string
-				for i := range q.nodes {
-					names = append(names, q.nodes[i].Name)
-				}
-				return names
-			}},
+			{Name: "nodes", Value: func(q queued) any { return lists.Map(q.nodes, nameOf) }},
 			{Name: "baseline", Value: func(q queued) any { return q.targets.Scope == queue.ScopeBaseline }},
 		}}
 		err = table.Show(b.ctx, cli.Output{JSON: true}, queued{first.Seq, last, first.Epoch, b.nodes, b.targets})

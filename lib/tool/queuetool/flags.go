@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/lists"
+
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
@@ -44,11 +46,7 @@ func (f *targetFlags) targets(nodes []cluster.Node) (targets queue.Targets, foun
 		if found, err = membersNamed(nodes, f.Node); err != nil {
 			return targets, nil, err
 		}
-		ids := make([]string, len(found))
-		for i, n := range found {
-			ids[i] = n.ID
-		}
-		targets = queue.Nodes(ids...)
+		targets = queue.Nodes(lists.Map(found, idOf)...)
 	}
 	targets.Rolling = f.Rolling
 	return targets, found, nil
@@ -212,10 +210,7 @@ func misplacedFlags(c *cli.Context, command []string) []lint.Finding {
 // lintCommands checks the commands for likely mistakes, and asks whether to queue them anyway. where returns the
 // prefix for messages about command i. more adds findings about the first command.
 func lintCommands(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.Command, where func(int) string, more ...lint.Finding) error {
-	var found []located
-	for _, f := range more {
-		found = append(found, located{where(0), f})
-	}
+	found := lists.Map(more, func(f lint.Finding) located { return located{where(0), f} })
 	for i, command := range commands {
 		for _, f := range lint.Check(command, server.Config.Storage.Paths()) {
 			found = append(found, located{where(i), f})

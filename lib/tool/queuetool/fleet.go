@@ -15,6 +15,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // unnumbered stands for the number of a held command, which gets one after every present member
@@ -27,19 +28,17 @@ type fleet struct {
 	head  uint64
 }
 
-func loadFleet(c *cli.Context, server *local.Server) (*fleet, error) {
-	nodes, head, err := nodestatus.Nodes(c, server)
-	return &fleet{nodes: nodes, head: head}, err
-}
-
-// keepOnly removes all nodes but the one of that name. For "" it keeps all.
-func (f *fleet) keepOnly(name string) error {
-	if name == "" {
-		return nil
+// loadFleet returns all nodes that this server knows, or only the named one. A node knows no other.
+func loadFleet(c *cli.Context, server *local.Server, name string) (*fleet, error) {
+	if !server.IsManager() && name != "" && name != server.Identity.Name {
+		return nil, fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about other nodes", server.Identity.Name),
+			"run this on the manager, at %s", server.Identity.Manager.Addr())
 	}
-	found, err := membersNamed(f.nodes, []string{name})
-	f.nodes = found
-	return err
+	nodes, head, err := nodestatus.Nodes(c, server)
+	if err == nil && name != "" {
+		nodes, err = membersNamed(nodes, []string{name})
+	}
+	return &fleet{nodes: nodes, head: head}, err
 }
 
 // lastSettled returns the last entry that every node has replayed or skipped; without nodes, the last
@@ -65,12 +64,7 @@ func (f *fleet) haltingEntries() []uint64 {
 
 // isFor reports whether the entry is for one of the nodes.
 func (f *fleet) isFor(t queue.Targets, seq uint64) bool {
-	for i := range f.nodes {
-		if t.Include(f.nodes[i].ID, f.nodes[i].Start, seq) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(f.nodes, func(n cluster.Node) bool { return t.Include(n.ID, n.Start, seq) })
 }
 
 // nodeCounts counts the nodes that an entry is for, by their progress with it.
@@ -153,15 +147,6 @@ func (p *nodeCounts) mark(withNames bool) cli.Mark {
 	return cli.Mark{Text: waits}
 }
 
-// onlyManager fails on a node for the name of another node.
-func onlyManager(server *local.Server, name string) error {
-	if server.IsManager() || name == "" || name == server.Identity.Name {
-		return nil
-	}
-	return fault.Hint(fault.New(fault.Failed, "this server is node %s and has no information about other nodes", server.Identity.Name),
-		"run this on the manager, at %s", server.Identity.Manager.Addr())
-}
-
 // membersNamed returns the members with those names, each once, in the same order. The error lists all
 // members.
 func membersNamed(nodes []cluster.Node, names []string) ([]cluster.Node, error) {
@@ -186,14 +171,10 @@ func membersNamed(nodes []cluster.Node, names []string) ([]cluster.Node, error) 
 }
 
 // nameList returns "web1, web2", and leaves out names if there are many.
-func nameList(nodes []cluster.Node) string {
-	const most = 12
-	var names []string
-	for _, n := range nodes {
-		names = append(names, n.Name)
-	}
-	return cli.JoinAtMost(names, most)
-}
+func nameList(nodes []cluster.Node) string { return cli.JoinAtMost(lists.Map(nodes, nameOf), 12) }
+
+func nameOf(n cluster.Node) string { return n.Name }
+func idOf(n cluster.Node) string   { return n.ID }
 
 func countNodes(n int) string { return cli.Count(n, "node", "nodes") }
 
@@ -205,10 +186,7 @@ func targetNames(t queue.Targets, names map[string]string) string {
 	case queue.ScopeMembers:
 		return "all" + atATime(t)
 	}
-	list := make([]string, len(t.Nodes))
-	for i, id := range t.Nodes {
-		list[i] = cmp.Or(names[id], id)
-	}
+	list := lists.Map(t.Nodes, func(id string) string { return cmp.Or(names[id], id) })
 	slices.Sort(list)
 	return strings.Join(list, ", ") + atATime(t)
 }
@@ -219,4 +197,13 @@ func atATime(t queue.Targets) string {
 		return ""
 	}
 	return fmt.Sprintf(", %d at a time", t.Rolling)
+}
+
+// statusesOf returns the members with those names, or all if there are no names.
+func statusesOf(c *cli.Context, server *local.Server, names ...string) ([]cluster.Node, error) {
+	nodes, err := server.Store.Statuses(c)
+	if err != nil || len(names) == 0 {
+		return nodes, err
+	}
+	return membersNamed(nodes, names)
 }

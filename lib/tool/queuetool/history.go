@@ -18,7 +18,7 @@ type historyVerb struct {
 	Failed bool          `help:"List only unsuccessful attempts."`
 	Since  time.Duration `placeholder:"TIME" help:"List only attempts within this period, such as 12h or 7d."`
 	All    bool          `help:"List all stored attempts."`
-	Limit  *int          `placeholder:"N" help:"Maximum number of attempts (default: 50, or all with -H, -p or --json)."`
+	Limit  *int          `placeholder:"N" min:"1" help:"Maximum number of attempts (default: 50, or all with -H, -p or --json)."`
 	Text   bool          `name:"output" help:"Include the commands' output."`
 	cli.Output
 }
@@ -89,9 +89,6 @@ func historyTable() cli.Table[tried] {
 // Run lists the attempts that match the flags, the newest first. With --output, people get a record for
 // each instead of a table.
 func (v *historyVerb) Run(c *cli.Context) error {
-	if v.Limit != nil && *v.Limit < 1 {
-		return fault.New(fault.Usage, "--limit %d is not a valid number of attempts", *v.Limit)
-	}
 	server, err := local.Open(c)
 	if err != nil {
 		return err
@@ -165,13 +162,7 @@ func (v *historyVerb) filter(c *cli.Context, server *local.Server) (state.Attemp
 	if v.Node == "" {
 		return filter, nil
 	}
-	if err := onlyManager(server, v.Node); err != nil {
-		return filter, err
-	}
-	f, err := loadFleet(c, server)
-	if err == nil {
-		err = f.keepOnly(v.Node)
-	}
+	f, err := loadFleet(c, server, v.Node)
 	if err == nil {
 		filter.Node = f.nodes[0].ID
 	}

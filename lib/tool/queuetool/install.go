@@ -184,9 +184,7 @@ func (f *installed) install(c *cli.Context, check string) error {
 		restoreErr = copyFile(f.saved, f.path)
 	}
 	if errors.Is(restoreErr, fs.ErrNotExist) {
-		if restoreErr = os.Remove(f.path); errors.Is(restoreErr, fs.ErrNotExist) {
-			restoreErr = nil
-		}
+		restoreErr = atomicfile.Remove(f.path)
 	}
 	if restoreErr == nil {
 		restoreErr = f.removeBackup() // rename(2) leaves both names where they are the same file
@@ -216,12 +214,7 @@ func copyFile(from, to string) error {
 
 // removeBackup removes the saved old file, or the marker that there was none.
 func (f *installed) removeBackup() error {
-	for _, name := range []string{f.saved, f.absent} {
-		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
+	return errors.Join(atomicfile.Remove(f.saved), atomicfile.Remove(f.absent))
 }
 
 // write writes the file, unless it is there already with the same content, owner and mode.
@@ -233,18 +226,7 @@ func (f *installed) write() error {
 			return nil
 		}
 	}
-	temp, err := atomicfile.Create(f.path, f.mode)
-	if err != nil {
-		return err
-	}
-	defer temp.Close()
-	if _, err := temp.Write(f.content); err != nil {
-		return err
-	}
-	if err := temp.Chown(f.uid, f.gid); err != nil {
-		return fmt.Errorf("owner %d:%d of %s: %w", f.uid, f.gid, f.path, errors.Unwrap(err))
-	}
-	return temp.Commit()
+	return atomicfile.WriteAs(f.path, f.content, f.mode, f.uid, f.gid)
 }
 
 // shell runs a command line with sh(1), nothing for "". An error has the command's exit code.

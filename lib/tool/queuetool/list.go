@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 )
 
 type listVerb struct {
 	All     bool   `help:"List all entries."`
-	Limit   *int   `placeholder:"N" help:"Maximum number of entries (default: 20, or all with --pending, --failed, -H, -p or --json)."`
+	Limit   *int   `placeholder:"N" min:"1" help:"Maximum number of entries (default: 20, or all with --pending, --failed, -H, -p or --json)."`
 	Node    string `short:"n" placeholder:"NODE" complete:"node" help:"List only entries for this node."`
 	Failed  bool   `xor:"which" help:"List only entries on which a node has halted."`
 	Pending bool   `xor:"which" help:"List only entries that at least one node has not finished."`
@@ -37,21 +37,12 @@ type listed struct {
 // Run lists the newest entries, after older ones at which a node halts; or with --failed or
 // --pending only such entries. Held commands come last, except with --failed.
 func (v *listVerb) Run(c *cli.Context) error {
-	if v.Limit != nil && *v.Limit < 1 {
-		return fault.New(fault.Usage, "--limit %d is not a valid number of entries", *v.Limit)
-	}
 	server, err := local.Open(c)
 	if err != nil {
 		return err
 	}
-	if err := onlyManager(server, v.Node); err != nil {
-		return err
-	}
-	f, err := loadFleet(c, server)
+	f, err := loadFleet(c, server, v.Node)
 	if err != nil {
-		return err
-	}
-	if err := f.keepOnly(v.Node); err != nil {
 		return err
 	}
 	l := &lister{
@@ -130,12 +121,7 @@ func (l *lister) fill(v *listVerb) error {
 	case v.Pending:
 		// The entries that a node has not replayed or skipped yet, the oldest first.
 		pending := func(t queue.Targets, seq uint64) bool {
-			for i := range l.fleet.nodes {
-				if n := &l.fleet.nodes[i]; !n.Settled(seq) && t.Include(n.ID, n.Start, seq) {
-					return true
-				}
-			}
-			return false
+			return slices.ContainsFunc(l.fleet.nodes, func(n cluster.Node) bool { return !n.Settled(seq) && t.Include(n.ID, n.Start, seq) })
 		}
 		filter := state.EntryFilter{Kind: queue.KindCommand, After: l.fleet.lastSettled(), Limit: limit, Matches: l.matches(pending)}
 		if err = l.each(filter); err == nil && limit > 0 {

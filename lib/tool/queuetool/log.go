@@ -9,7 +9,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 )
 
 type logVerb struct {
@@ -35,9 +34,6 @@ type logged struct {
 // Run prints the last records of the log, the oldest first. With --follow it then prints new records until
 // a signal comes.
 func (v *logVerb) Run(c *cli.Context) error {
-	if v.Number != nil && *v.Number < 0 {
-		return fault.New(fault.Usage, "--number %d is not a valid number of records", *v.Number)
-	}
 	server, err := local.Open(c)
 	if err != nil {
 		return err

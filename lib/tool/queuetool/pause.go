@@ -7,6 +7,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // pauseArgs has the arguments of pause and resume.
@@ -34,10 +35,7 @@ func (v *pauseArgs) setPaused(c *cli.Context, paused bool) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := server.Store.Statuses(c)
-	if err == nil && !v.All {
-		nodes, err = membersNamed(nodes, v.Node)
-	}
+	nodes, err := statusesOf(c, server, v.Node...)
 	if err != nil {
 		return err
 	}
@@ -50,11 +48,7 @@ func (v *pauseArgs) setPaused(c *cli.Context, paused bool) error {
 		c.Notef("nothing to do: already %s", word)
 		return nil
 	}
-	ids := make([]string, len(changes))
-	for i, n := range changes {
-		ids[i] = n.ID
-	}
-	if err := server.Store.Pause(c, ids, paused); err != nil {
+	if err := server.Store.Pause(c, lists.Map(changes, idOf), paused); err != nil {
 		return err
 	}
 	server.Poke()

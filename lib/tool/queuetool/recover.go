@@ -12,6 +12,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 type recoverVerb struct {
@@ -192,10 +193,8 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	server.WarnIfDown(c, idle)
 
 	// Print what each node would give up.
-	var ids []string
 	for i := range nodes {
 		n := &nodes[i]
-		ids = append(ids, n.ID)
 		records, err := server.Store.Tail(c, n.ID)
 		if err != nil {
 			return err
@@ -206,10 +205,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 			}
 			continue
 		}
-		rows := make([]lostEntry, len(records))
-		for i := range records {
-			rows[i] = newLostEntry(&records[i], []cluster.Node{*n})
-		}
+		rows := lists.Map(records, func(r queue.Record) lostEntry { return newLostEntry(&r, []cluster.Node{*n}) })
 		c.Printf("%s has %s\n", n.Name, recordRange(records))
 		if err := lostTable().Write(c, cli.Output{}, rows); err != nil {
 			return err
@@ -221,7 +217,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects will not be undone", nameList(nodes)); err != nil {
 		return err
 	}
-	if err := server.Store.Accept(c, ids, c.Now().UnixMilli(), local.Operator(c)); err != nil {
+	if err := server.Store.Accept(c, lists.Map(nodes, idOf), c.Now().UnixMilli(), local.Operator(c)); err != nil {
 		return err
 	}
 	server.Poke()
@@ -243,10 +239,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 // choose returns the named nodes, or else all, that have lost entries to give up. It fails for a node that
 // has not sent them yet, and for a named node that has none.
 func (v *acceptVerb) choose(c *cli.Context, server *local.Server) ([]cluster.Node, error) {
-	nodes, err := server.Store.Statuses(c)
-	if err == nil && len(v.Node) > 0 {
-		nodes, err = membersNamed(nodes, v.Node)
-	}
+	nodes, err := statusesOf(c, server, v.Node...)
 	var chosen []cluster.Node
 	for i := range nodes {
 		n := &nodes[i]

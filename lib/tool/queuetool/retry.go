@@ -3,7 +3,6 @@ package queuetool
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
@@ -11,6 +10,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 type retryVerb struct {
@@ -95,11 +95,8 @@ func (v *retryVerb) choose(nodes []cluster.Node) ([]cluster.Node, error) {
 	}
 	halted := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return !n.Halted() })
 	if len(halted) > 1 && !v.All {
-		var names []string
-		for _, n := range halted {
-			names = append(names, fmt.Sprintf("%s (at %d)", n.Name, n.Status.Blocked.Seq))
-		}
-		return nil, fault.Hint(fault.New(fault.Usage, "%s are halted: %s", countNodes(len(halted)), strings.Join(names, ", ")),
+		names := lists.Join(halted, ", ", func(n cluster.Node) string { return fmt.Sprintf("%s (at %d)", n.Name, n.Status.Blocked.Seq) })
+		return nil, fault.Hint(fault.New(fault.Usage, "%s are halted: %s", countNodes(len(halted)), names),
 			"specify the nodes, or: iwx-queue retry --all")
 	}
 	return halted, nil

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 type showVerb struct {
@@ -41,12 +42,7 @@ type shown struct {
 // showTable returns the columns of an entry.
 func showTable() cli.Table[shown] {
 	ofCommand := func(value func(*queue.Command) any) func(shown) any {
-		return func(s shown) any {
-			if s.command == nil {
-				return nil
-			}
-			return value(s.command)
-		}
+		return func(s shown) any { return unlessNil(s.command, value) }
 	}
 	return cli.Table[shown]{Singular: "entry", Plural: "entries", Columns: []cli.Column[shown]{
 		{Name: "entry", Value: func(s shown) any { return s.name }},
@@ -55,16 +51,10 @@ func showTable() cli.Table[shown] {
 		{Name: "nodes_done", Value: func(s shown) any { return cli.Fraction{Done: uint64(s.done), Total: uint64(s.total)} }},
 		{Name: "for", Value: func(s shown) any { return s.targets }},
 		{Name: "queued", Value: func(s shown) any {
-			if q := cmp.Or(s.command, s.stub); q != nil {
-				return cli.Date(q.QueuedAt)
-			}
-			return nil
+			return unlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return cli.Date(q.QueuedAt) })
 		}},
 		{Name: "by", Value: func(s shown) any {
-			if q := cmp.Or(s.command, s.stub); q != nil {
-				return q.QueuedBy
-			}
-			return nil
+			return unlessNil(cmp.Or(s.command, s.stub), func(q *queue.Command) any { return q.QueuedBy })
 		}},
 		{Name: "user", Value: ofCommand(func(q *queue.Command) any { return q.User })},
 		{Name: "cwd", Value: ofCommand(func(q *queue.Command) any { return q.Dir })},
@@ -73,11 +63,7 @@ func showTable() cli.Table[shown] {
 			if q.Sensitive && len(q.Env) > 0 {
 				return "(sensitive)"
 			}
-			quoted := make([]string, len(q.Env))
-			for i, kv := range q.Env {
-				quoted[i] = queue.Quote(kv)
-			}
-			return quoted
+			return lists.Map(q.Env, queue.Quote)
 		})},
 		{Name: "stdin_bytes", Value: ofCommand(func(q *queue.Command) any {
 			if q.Stdin == nil {
@@ -92,23 +78,10 @@ func showTable() cli.Table[shown] {
 			return q.Timeout
 		})},
 		{Name: "rerun", Value: ofCommand(func(q *queue.Command) any { return q.Rerun })},
-		{Name: "cancelled", Value: func(s shown) any {
-			if s.void == nil {
-				return nil
-			}
-			return saidBy(s.void)
-		}},
-		{Name: "epoch", Value: func(s shown) any { return s.of(func(r *queue.Record) any { return r.Epoch }) }},
-		{Name: "hash", Value: func(s shown) any { return s.of(func(r *queue.Record) any { return r.Hash.String() }) }},
+		{Name: "cancelled", Value: func(s shown) any { return unlessNil(s.void, func(v *state.Void) any { return saidBy(v) }) }},
+		{Name: "epoch", Value: func(s shown) any { return unlessNil(s.record, func(r *queue.Record) any { return r.Epoch }) }},
+		{Name: "hash", Value: func(s shown) any { return unlessNil(s.record, func(r *queue.Record) any { return r.Hash.String() }) }},
 	}}
-}
-
-// of returns a value of the record, nil for a held command.
-func (s *shown) of(value func(*queue.Record) any) any {
-	if s.record == nil {
-		return nil
-	}
-	return value(s.record)
 }
 
 // saidBy says who has skipped, completed or cancelled an entry, when and why: "by root at TIME: REASON".
@@ -130,7 +103,7 @@ func (v *showVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	f, err := loadFleet(c, server)
+	f, err := loadFleet(c, server, "")
 	if err != nil {
 		return err
 	}
@@ -222,7 +195,7 @@ func (v *showVerb) write(c *cli.Context, s *shown) error {
 			{Name: "node", Value: func(p replayed) any { return p.Node }},
 			{Name: "state", Value: func(p replayed) any { return p.mark }},
 			{Name: "attempts", Value: func(p replayed) any { return p.Attempts }},
-			{Name: "exit", Value: func(p replayed) any { return p.exit() }},
+			{Name: "exit", Value: func(p replayed) any { return pointed(p.Exit) }},
 			{Name: "ended", Value: func(p replayed) any { return pointed(p.Ended) }},
 			{Name: "next_retry", Value: func(p replayed) any { return pointed(p.RetryAt) }},
 			{Name: "remark", Value: func(p replayed) any {
@@ -374,11 +347,7 @@ type replays []replayed
 
 // String returns "web1:done,web2:halted".
 func (list replays) String() string {
-	words := make([]string, len(list))
-	for i, p := range list {
-		words[i] = p.Node + ":" + p.State
-	}
-	return strings.Join(words, ",")
+	return lists.Join(list, ",", func(p replayed) string { return p.Node + ":" + p.State })
 }
 
 // moment returns a time of a message, nil for 0.
@@ -390,20 +359,15 @@ func moment(ms int64) *time.Time {
 	return &t
 }
 
-// pointed returns a time for a column, nil if there is none.
-func pointed(t *time.Time) any {
-	if t == nil {
+// unlessNil returns the value of a column about v, which is empty if v is nil.
+func unlessNil[T any](v *T, value func(*T) any) any {
+	if v == nil {
 		return nil
 	}
-	return *t
+	return value(v)
 }
 
-func (p *replayed) exit() any {
-	if p.Exit == nil {
-		return nil
-	}
-	return *p.Exit
-}
+func pointed[T any](v *T) any { return unlessNil(v, func(v *T) any { return *v }) }
 
 // print prints the output of the last attempt, if that has ended and the node is halted at the entry. all
 // prints it for nodes that are not halted too.

@@ -42,10 +42,7 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := server.Store.Statuses(c)
-	if err == nil && len(v.Node) > 0 {
-		nodes, err = membersNamed(nodes, v.Node)
-	}
+	nodes, err := statusesOf(c, server, v.Node...)
 	if err != nil {
 		return err
 	}

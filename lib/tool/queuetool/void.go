@@ -42,11 +42,7 @@ func (v *doneVerb) Run(c *cli.Context, server *local.Server) error {
 // pass the entry without running it. how is the state that the entry gets there, and verb the word in the
 // question.
 func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Disposition, verb string) error {
-	nodes, err := server.Store.Statuses(c)
-	if err != nil {
-		return err
-	}
-	found, err := membersNamed(nodes, []string{v.Node})
+	found, err := statusesOf(c, server, v.Node)
 	if err != nil {
 		return err
 	}

@@ -152,21 +152,19 @@ func (b *Balancing) AwaitVIPs(c *cli.Context) error {
 	if !b.QueueDaemon().Runs() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, holdLimit)
-	defer cancel()
 	var left []string
-	err := b.Store.Follow(ctx, func() (bool, error) {
-		nodes, err := b.Store.StatusesWithLeaving(ctx)
+	late, err := b.Wait(c, holdLimit, func() (bool, error) {
+		nodes, err := b.Store.StatusesWithLeaving(c)
 		if err != nil {
 			return false, err
 		}
-		known, err := desired.LoadTraffic(ctx, b.Server, nodes)
+		known, err := desired.LoadTraffic(c, b.Server, nodes)
 		if err != nil {
 			return false, err
 		}
 		managerDoc, err1 := known.Manager()
 		documents, err2 := known.Documents()
-		saved, err3 := b.Store.Profile().Load(ctx)
+		saved, err3 := b.Store.Profile().Load(c)
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return false, err
 		}
@@ -178,7 +176,7 @@ func (b *Balancing) AwaitVIPs(c *cli.Context) error {
 		}
 		return len(left) == 0, nil
 	})
-	if err != nil && ctx.Err() != nil && c.Err() == nil {
+	if late {
 		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", cli.Duration(holdLimit), cli.JoinAtMost(left, 3)),
 			"iwx-cluster-setup status\niwx-node status")
 	}

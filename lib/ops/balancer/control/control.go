@@ -124,10 +124,7 @@ func SendPulse(ctx context.Context, dir string, p Pulse) error {
 	if err == nil {
 		_, err = ask(ctx, dir, http.MethodPost, pathPulse, body)
 	}
-	if err != nil {
-		return fmt.Errorf("notify iwx-lb daemon: %w", err)
-	}
-	return nil
+	return fault.Wrap(err, "notify iwx-lb daemon")
 }
 
 // ask sends a request, and returns the body of the answer.
