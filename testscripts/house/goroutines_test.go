@@ -14,15 +14,15 @@ import (
 func bare() map[string]string {
 	const tool, nothing = "a tool's, which ends with it", "does nothing that can panic"
 	return map[string]string{
-		"lib/cli/cli.go: Main":                              nothing,
-		"lib/cli/completion.go: Tool.complete":              "recovers by itself",
-		"lib/sys/input/input.go: Wait":                      nothing, // it reads
-		"lib/sys/wait/wait.go: Calls.Do":                    "its callers catch",
-		"lib/cluster/preflight/preflight.go: Run":           tool,
-		"lib/cluster/preflight/preflight.go: Probe.check":   tool,
-		"lib/tool/lbtool/preflight.go: balancing.testPaths": tool,
-		"lib/tool/queuetool/run.go: runVerb.perform":        tool,
-		"lib/ops/sites/renewal/renewal.go: Renew":           tool,
+		"lib/cli/cli.go: Main":                            nothing,
+		"lib/cli/completion.go: Tool.complete":            "recovers by itself",
+		"lib/sys/input/input.go: Wait":                    nothing, // it reads
+		"lib/sys/wait/wait.go: Calls.Do":                  "its callers catch",
+		"lib/cluster/preflight/preflight.go: Run":         tool,
+		"lib/cluster/preflight/preflight.go: Probe.check": tool,
+		"lib/ops/balancer/preflight.go: testPaths":        tool,
+		"lib/local/held/held.go: Run":                     tool,
+		"lib/ops/sites/renewal/renewal.go: Renew":         tool,
 
 		"lib/queue/attempt/child.go: Child.Start":  "started.follow catches",
 		"lib/sys/daemon/log.go: patientWriter.try": nothing,

@@ -26,7 +26,7 @@ func layers() [][]string {
 		// the face of the tools
 		{"lib/cli"},
 		// the log, and running its commands
-		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/lint"},
+		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/lint", "lib/queue/install"},
 		// converging servers to their desired state
 		{"lib/converge", "lib/converge/nfs"},
 		// load balancing
@@ -44,7 +44,7 @@ func layers() [][]string {
 		// the only SQL
 		{"lib/state"},
 		// the server that a tool runs on
-		{"lib/local", "lib/local/teardown"},
+		{"lib/local", "lib/local/teardown", "lib/local/held"},
 		// MariaDB and restic
 		{"lib/database", "lib/snapshot"},
 		// the desired and the observed state
@@ -59,6 +59,8 @@ func layers() [][]string {
 		{"lib/queued"},
 		// password changes for webmail
 		{"lib/ops/mailpassword"},
+		// Prometheus
+		{"lib/ops/metrics"},
 		// the tools
 		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
@@ -76,7 +78,7 @@ func drivers() map[string]string {
 		"github.com/coreos/go-systemd/v22/daemon":  "lib/sys/daemon",
 		"github.com/coreos/go-systemd/v22/dbus":    "lib/sys/systemd",
 		"github.com/coreos/go-systemd/v22/journal": "lib/sys/daemon",
-		"github.com/prometheus":                    "lib/tool/metricstool",
+		"github.com/prometheus":                    "lib/ops/metrics",
 		"github.com/godbus/dbus":                   "lib/sys/systemd",
 		"filippo.io/age":                           "lib/cluster/backup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",

@@ -187,7 +187,7 @@ func changeCatalog(c *cli.Context, server *local.Server, name string, change fun
 	if err != nil {
 		return err
 	}
-	z, err := lockZones(c, server)
+	z, err := zones.LockAll(c, server)
 	if err != nil {
 		return err
 	}

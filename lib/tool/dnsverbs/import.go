@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/dns"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -28,7 +29,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	z, err := lockZones(c, server)
+	z, err := zones.LockAll(c, server)
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Warnf("zone %s will lose most of its records: %s", zone.Name, changes)
 		}
 	}
-	if err := saveZone(c, z, zone, nil); err != nil {
+	if err := zones.Save(c, z, zone, nil); err != nil {
 		return err
 	}
 	noteImported(c, file)

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster/preflight"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/nodestatus"
@@ -114,4 +115,17 @@ func probeTable() cli.Table[probed] {
 		{Name: "took", Value: func(p probed) any { return p.Took }, OmitIfNarrow: true},
 		{Name: "error", Value: func(p probed) any { return p.Reason }, Wrap: true, OmitIfEmpty: true},
 	}}
+}
+
+type preflightVerb struct {
+	cli.Output
+}
+
+// Run prints whether services can be balanced here. The exit code is 3 when a check fails.
+func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
+	checks, err := balancer.Preflight(c, b.Balancing)
+	if err != nil {
+		return err
+	}
+	return preflight.Show(c, v.Output, checks, "services can be balanced here", "services cannot be balanced here")
 }

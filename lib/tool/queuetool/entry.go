@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/local/held"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/state"
@@ -107,43 +108,43 @@ func (v *releaseVerb) Run(c *cli.Context, server *local.Server) error {
 	if name.held == 0 {
 		return fault.Hint(fault.New(fault.Usage, "entry %s is not held: it is already queued for the nodes", v.Held), "iwx-queue show %s", v.Held)
 	}
-	held, err := idleHeld(c, server, name.held)
+	h, err := idleHeld(c, server, name.held)
 	if err != nil {
 		return err
 	}
-	command, err := queue.DecodeCommand(held.Body)
+	command, err := queue.DecodeCommand(h.Body)
 	if err != nil {
 		return err
 	}
-	op, err := server.Store.Release(c, held.ID, command.Sensitive)
+	op, err := server.Store.Release(c, h.ID, command.Sensitive)
 	if err != nil {
 		return err
 	}
 	server.Poke()
 	c.Notef("released %s as %d: %s", v.Held, op.Seq, command)
-	return v.Wait(c, server, op.Seq, held.Targets)
+	return v.Wait(c, server, op.Seq, h.Targets)
 }
 
 // idleHeld returns the held command with that id. It fails while the command, or the iwx-queue run that
 // started it, is still running.
 func idleHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, error) {
-	held, err := findHeld(c, server, id)
+	h, err := findHeld(c, server, id)
 	switch {
 	case err != nil:
 		return nil, err
-	case isSupervised(held):
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d", heldName(id), held.PID),
+	case held.IsSupervised(h):
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d", heldName(id), h.PID),
 			"it will be released or cancelled when it exits; to stop it: iwx-queue stop %s", heldName(id))
-	case isRunning(held):
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d, but the iwx-queue that started it was killed", heldName(id), held.ChildPID),
+	case held.IsRunning(h):
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d, but the iwx-queue that started it was killed", heldName(id), h.ChildPID),
 			"once it has exited, queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
 	}
-	return held, nil
+	return h, nil
 }
 
 // heldState returns the state of a held command.
 func heldState(h *state.Held) cli.Mark {
-	if isRunning(h) {
+	if held.IsRunning(h) {
 		return cli.Mark{Text: "running here"}
 	}
 	return cli.Mark{Text: "held", Level: cli.Warn}

@@ -1,7 +1,6 @@
 package queuetool
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -15,7 +14,9 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
+	"iwx/lib/local/held"
 	"iwx/lib/queue"
+	"iwx/lib/queue/install"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -61,7 +62,11 @@ func (v *installVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := f.install(c, v.Check); err != nil {
+	var check func() error
+	if v.Check != "" {
+		check = func() error { return shell(c, v.Check) }
+	}
+	if err := f.Install(check); err != nil {
 		return err
 	}
 	if err := shell(c, v.Reload); err != nil {
@@ -87,7 +92,7 @@ func (v *installVerb) digest(content []byte) queue.Hash {
 
 // file describes the file to install below root. Owner and group are looked up by name on this server, and
 // fall back to the given numbers. It fails if the directory does not exist.
-func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content []byte) (*installed, error) {
+func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content []byte) (*install.File, error) {
 	if !filepath.IsAbs(v.Path) || filepath.Clean(v.Path) != v.Path {
 		return nil, fault.New(fault.Usage, "path %q is not a normalized absolute path", v.Path)
 	}
@@ -95,32 +100,28 @@ func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content [
 	if err != nil {
 		return nil, err
 	}
-	f := &installed{path: filepath.Join(root, v.Path), content: content, mode: fs.FileMode(mode & 0o777), uid: int(v.UID), gid: int(v.GID)}
+	f := &install.File{Path: filepath.Join(root, v.Path), Content: content, Mode: fs.FileMode(mode & 0o777), UID: int(v.UID), GID: int(v.GID), Op: op}
 	for bit, flag := range map[uint32]fs.FileMode{syscall.S_ISUID: fs.ModeSetuid, syscall.S_ISGID: fs.ModeSetgid, syscall.S_ISVTX: fs.ModeSticky} {
 		if mode&bit != 0 {
-			f.mode |= flag
+			f.Mode |= flag
 		}
 	}
-	if f.path, err = atomicfile.Follow(f.path); err != nil {
+	if f.Path, err = atomicfile.Follow(f.Path); err != nil {
 		return nil, err
 	}
-	// Name the backup files by the op id, so that another attempt of this entry finds them.
-	dir, base := filepath.Split(f.path)
-	f.saved = filepath.Join(dir, fmt.Sprintf(".%s.iwx-%d-%d.old", base, op.Epoch, op.Seq))
-	f.absent = filepath.Join(dir, fmt.Sprintf(".%s.iwx-%d-%d.none", base, op.Epoch, op.Seq))
 	switch u, err := host.LookupUser(c, v.Owner); {
 	case err == nil && v.Owner != "":
-		f.uid = int(u.UID)
+		f.UID = int(u.UID)
 	case err != nil && !errors.Is(err, host.ErrNoAccount):
 		return nil, err
 	}
 	switch _, gid, err := host.LookupGroup(c, v.Group); {
 	case err == nil && v.Group != "":
-		f.gid = int(gid)
+		f.GID = int(gid)
 	case err != nil && !errors.Is(err, host.ErrNoAccount):
 		return nil, err
 	}
-	switch info, err := os.Stat(dir); {
+	switch info, err := os.Stat(filepath.Dir(f.Path)); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.Hint(fault.New(fault.Failed, "%s: directory %s does not exist on this node", v.Path, filepath.Dir(v.Path)),
 			"iwx-queue add -- install -d %s", queue.Quote(filepath.Dir(v.Path)))
@@ -130,103 +131,6 @@ func (v *installVerb) file(c *cli.Context, root string, op queue.OpID, content [
 		return nil, fault.New(fault.Failed, "%s: %s is not a directory on this node", v.Path, filepath.Dir(v.Path))
 	}
 	return f, nil
-}
-
-// installed is a file to install. While its check runs, the old file is beside it, so that it can
-// be restored after a crash too.
-type installed struct {
-	path     string
-	content  []byte
-	mode     fs.FileMode
-	uid, gid int
-	saved    string // the name of the old file meanwhile
-	absent   string // the name of a file that exists if there was no old one
-}
-
-// install writes the file, and runs the shell command check unless it is "". If the check fails, it
-// restores the old file.
-func (f *installed) install(c *cli.Context, check string) error {
-	if info, err := os.Lstat(f.path); err == nil && info.IsDir() {
-		return fault.New(fault.Failed, "%s is a directory on this node", f.path)
-	}
-	if check == "" {
-		return f.write()
-	}
-
-	// Keep the old file beside the new one, unless an earlier attempt has done so.
-	_, notSaved := os.Lstat(f.saved)
-	_, notAbsent := os.Lstat(f.absent)
-	if notSaved != nil && notAbsent != nil {
-		err := os.Link(f.path, f.saved)
-		if errors.Is(err, syscall.EXDEV) { // a file that is mounted there cannot be linked
-			err = copyFile(f.path, f.saved)
-		}
-		if errors.Is(err, fs.ErrNotExist) {
-			err = atomicfile.Write(f.absent, nil, 0o600)
-		} else if err == nil {
-			err = atomicfile.SyncDir(filepath.Dir(f.path))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	err := f.write()
-	if err == nil {
-		err = shell(c, check)
-	}
-	if err == nil {
-		return f.removeBackup()
-	}
-
-	// Restore the old file, or remove the new one if there was none.
-	restoreErr := os.Rename(f.saved, f.path)
-	if errors.Is(restoreErr, syscall.EBUSY) {
-		restoreErr = copyFile(f.saved, f.path)
-	}
-	if errors.Is(restoreErr, fs.ErrNotExist) {
-		restoreErr = atomicfile.Remove(f.path)
-	}
-	if restoreErr == nil {
-		restoreErr = f.removeBackup() // rename(2) leaves both names where they are the same file
-	}
-	if restoreErr == nil {
-		restoreErr = atomicfile.SyncDir(filepath.Dir(f.path))
-	}
-	if restoreErr != nil {
-		return errors.Join(err, restoreErr)
-	}
-	return fault.Errorf("the check failed, so the old %s was restored: %w", f.path, err)
-}
-
-// copyFile writes a copy of a file, with its owner and mode.
-func copyFile(from, to string) error {
-	info, err := os.Stat(from)
-	if err != nil {
-		return err
-	}
-	content, err := os.ReadFile(from)
-	if err != nil {
-		return err
-	}
-	owner := info.Sys().(*syscall.Stat_t)
-	return atomicfile.WriteAs(to, content, info.Mode(), int(owner.Uid), int(owner.Gid))
-}
-
-// removeBackup removes the saved old file, or the marker that there was none.
-func (f *installed) removeBackup() error {
-	return errors.Join(atomicfile.Remove(f.saved), atomicfile.Remove(f.absent))
-}
-
-// write writes the file, unless it is there already with the same content, owner and mode.
-func (f *installed) write() error {
-	if info, err := os.Lstat(f.path); err == nil && info.Mode() == f.mode && info.Size() == int64(len(f.content)) {
-		stat := info.Sys().(*syscall.Stat_t)
-		content, err := os.ReadFile(f.path)
-		if err == nil && int(stat.Uid) == f.uid && int(stat.Gid) == f.gid && bytes.Equal(content, f.content) {
-			return nil
-		}
-	}
-	return atomicfile.WriteAs(f.path, f.content, f.mode, f.uid, f.gid)
 }
 
 // shell runs a command line with sh(1), nothing for "". An error has the command's exit code.
@@ -247,7 +151,7 @@ func runShell(cmd *exec.Cmd, line string) error {
 	if !errors.As(err, &exit) {
 		return err
 	}
-	code, err := exitStatus(exit.ProcessState, err)
+	code, err := held.ExitStatus(exit.ProcessState, err)
 	if err != nil {
 		return err
 	}

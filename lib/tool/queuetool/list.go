@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/local/held"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 )
@@ -174,7 +175,7 @@ func (l *lister) fill(v *listVerb) error {
 		if err := l.put(row); err != nil {
 			return err
 		}
-		if l.cutShort == nil && !isRunning(h) {
+		if l.cutShort == nil && !held.IsRunning(h) {
 			l.cutShort = h
 		}
 	}

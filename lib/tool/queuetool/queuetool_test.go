@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/local/held"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
@@ -158,15 +159,15 @@ func TestSkipNeedsItsEntry(t *testing.T) {
 // TestHeldBeforeReboot: after a reboot, another process with the same id does not mean that the
 // held command still runs.
 func TestHeldBeforeReboot(t *testing.T) {
-	h := &state.Held{ID: 1, PID: os.Getpid(), Boot: processKey(os.Getpid())}
-	if !isRunning(h) {
+	h := &state.Held{ID: 1, PID: os.Getpid(), Boot: held.ProcessKey(os.Getpid())}
+	if !held.IsRunning(h) {
 		t.Error("this process is not found")
 	}
 	h.Boot = "00000000-0000-0000-0000-000000000000/1"
-	if isRunning(h) {
+	if held.IsRunning(h) {
 		t.Error("a process of another boot is taken for this one")
 	}
-	if got := processKey(1 << 30); got != "" || isRunning(&state.Held{PID: 1 << 30}) {
+	if got := held.ProcessKey(1 << 30); got != "" || held.IsRunning(&state.Held{PID: 1 << 30}) {
 		t.Errorf("a process that cannot be has a birth: %q", got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
 	"iwx/lib/local"
+	"iwx/lib/local/held"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/state"
@@ -214,7 +215,7 @@ func (v *showVerb) write(c *cli.Context, s *shown) error {
 			return err
 		}
 	}
-	if s.held != nil && !isRunning(s.held) {
+	if s.held != nil && !held.IsRunning(s.held) {
 		c.Hint(heldHint(s.held))
 	}
 	return nil

@@ -1,22 +1,16 @@
 package queuetool
 
 import (
-	"cmp"
-	"context"
-	"fmt"
 	"slices"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/local/held"
 	"iwx/lib/queue/attempt"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/process"
-	"iwx/lib/sys/wait"
 )
 
 type stopVerb struct {
@@ -126,13 +120,13 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	if len(v.Node) > 0 {
 		return fault.New(fault.Usage, "%s is running on this server, not on a node", heldName(id))
 	}
-	held, err := findHeld(c, server, id)
+	h, err := findHeld(c, server, id)
 	if err != nil {
 		return err
 	}
-	child, err := process.Get(held.ChildPID)
-	if err != nil || held.Child == "" || held.Child != processKey(held.ChildPID) {
-		if isSupervised(held) {
+	child, err := process.Get(h.ChildPID)
+	if err != nil || h.Child == "" || h.Child != held.ProcessKey(h.ChildPID) {
+		if held.IsSupervised(h) {
 			return fault.Hint(fault.New(fault.Busy, "%s is currently starting or exiting", heldName(id)), "iwx-queue list")
 		}
 		return fault.Hint(fault.New(fault.Failed, "%s is no longer running", heldName(id)), "queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
@@ -140,56 +134,9 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	if err := server.Store.Cancel(c, id); err != nil {
 		return err
 	}
-	if err := endTree(c, held, child); err != nil {
+	if err := held.End(c, h, child, stopLimit); err != nil {
 		return err
 	}
 	c.Notef("stopped %s: it was not queued for any node", heldName(id))
 	return nil
-}
-
-// endTree ends child, the process of a held command, and all its descendants: by SIGTERM, and by SIGKILL
-// after attempt.KillAfter. It finds orphans below the iwx-queue that runs the command, which has adopted
-// them.
-func endTree(c *cli.Context, held *state.Held, child process.Process) error {
-	// Ignore an interrupt: the command is no longer held, so the user could not stop it again.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), stopLimit)
-	defer cancel()
-	known := map[int]uint64{child.PID: child.StartTicks} // the start of each process, since numbers are used again
-	gotSIGTERM := map[int]bool{}
-	took := wait.Stopwatch()
-	var left []process.Process
-	err := wait.Until(ctx, wait.Every(20*time.Millisecond), func() (bool, error) {
-		table, err := process.List()
-		if err != nil {
-			return false, err
-		}
-		left = slices.DeleteFunc(slices.Clone(table), func(p process.Process) bool { return known[p.PID] != p.StartTicks })
-		found := slices.Clone(left)
-		for _, p := range left {
-			found = append(found, process.Descendants(table, p.PID)...)
-		}
-		if isSupervised(held) {
-			found = append(found, process.Descendants(table, held.PID)...)
-		}
-		left = slices.DeleteFunc(found, func(p process.Process) bool { return p.State == 'Z' || p.State == 'X' })
-		for _, p := range left {
-			known[p.PID] = p.StartTicks
-			var err error
-			switch {
-			case took() >= attempt.KillAfter:
-				err = unix.Kill(p.PID, unix.SIGKILL)
-			case !gotSIGTERM[p.PID]:
-				gotSIGTERM[p.PID] = true
-				err = cmp.Or(unix.Kill(p.PID, unix.SIGTERM), unix.Kill(p.PID, unix.SIGCONT)) // a stopped process would not notice
-			}
-			if err != nil && err != unix.ESRCH {
-				return false, fmt.Errorf("kill process %d (%s): %w", p.PID, p.Name, err)
-			}
-		}
-		return len(left) == 0, nil
-	})
-	if ctx.Err() != nil && len(left) > 0 {
-		return fault.New(fault.TimedOut, "process %d (%s) cannot be killed", left[0].PID, left[0].Name)
-	}
-	return err
 }

@@ -1,5 +1,5 @@
 // Package zones knows the DNS zones that the manager serves: those of the sites, and others that the administrator has
-// made. It changes nothing.
+// made. Save and Commit change one, and have BIND serve it.
 package zones
 
 import (

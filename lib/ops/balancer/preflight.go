@@ -1,4 +1,4 @@
-package lbtool
+package balancer
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/lb"
 	"iwx/lib/lb/ipvs"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
@@ -21,27 +22,21 @@ import (
 // checkLimit is how long the checks may take, all at once.
 const checkLimit = 10 * time.Second
 
-type preflightVerb struct {
-	cli.Output
-}
-
-// Run reports whether the engine that was chosen can balance here, and changes
-// nothing. The exit code is 3 when a check fails.
-func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
+// Preflight checks whether the engine that was chosen can balance here, and changes nothing.
+func Preflight(c *cli.Context, b *client.Balancing) ([]preflight.Check, error) {
 	facts, err := host.Read(b.Root)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	nodes := lists.Map(b.Servers[1:], func(s lb.Server) string { return s.Name }) // the manager comes first
-	checks := preflight.Run(c, preflight.Balance{
+	return preflight.Run(c, preflight.Balance{
 		Host: preflight.Host{
 			Paths: b.Paths, Facts: facts, Role: preflight.Manager, QuorumIP: b.Identity.Manager.Addr(), Port: b.Identity.Manager.Port(),
 			Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
 		},
 		Setup: b.Setup, IPVS: ipvs.Available, Nodes: nodes,
-		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return b.testPaths(ctx, facts, c.Now) },
-	}.Probes(), checkLimit)
-	return preflight.Show(c, v.Output, checks, "services can be balanced here", "services cannot be balanced here")
+		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return testPaths(ctx, b, facts, c.Now) },
+	}.Probes(), checkLimit), nil
 }
 
 // pathTestLimit is the time that the nodes have to report the packets of a path test.
@@ -49,7 +44,7 @@ const pathTestLimit = 7 * time.Second
 
 // testPaths tests whether the network passes the packets of direct routing: the manager and each reachable
 // node send each other test packets with the virtual IPs. It returns for each node which of them arrived.
-func (b *balancing) testPaths(ctx context.Context, facts host.Facts, now func() time.Time) ([]preflight.PathResult, error) {
+func testPaths(ctx context.Context, b *client.Balancing, facts host.Facts, now func() time.Time) ([]preflight.PathResult, error) {
 	paths, err := pathtest.Paths(facts.Addresses, b.Setup.Addrs())
 	if err != nil {
 		return nil, err

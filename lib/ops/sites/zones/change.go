@@ -1,4 +1,4 @@
-package dnsverbs
+package zones
 
 import (
 	"context"
@@ -15,7 +15,6 @@ import (
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/sys/daemon"
 )
@@ -35,16 +34,16 @@ func lock(c *cli.Context, server *local.Server) error {
 	return err
 }
 
-// lockZones locks the zones, and reads all of them.
-func lockZones(c *cli.Context, server *local.Server) (*zones.Zones, error) {
+// LockAll locks the zones, and reads all of them.
+func LockAll(c *cli.Context, server *local.Server) (*Zones, error) {
 	if err := lock(c, server); err != nil {
 		return nil, err
 	}
-	return zones.Read(c, server)
+	return Read(c, server)
 }
 
-// lockZone locks the zones, and reads the one that an argument names, with those around it.
-func lockZone(c *cli.Context, server *local.Server, name string) (*zones.Zones, *dns.Zone, error) {
+// Lock locks the zones, and reads the one that an argument names, with those around it.
+func Lock(c *cli.Context, server *local.Server, name string) (*Zones, *dns.Zone, error) {
 	domain, err := dns.ParseZone(name)
 	if err == nil {
 		err = lock(c, server)
@@ -52,7 +51,7 @@ func lockZone(c *cli.Context, server *local.Server, name string) (*zones.Zones, 
 	if err != nil {
 		return nil, nil, err
 	}
-	z, err := zones.ReadAround(c, server, domain)
+	z, err := ReadAround(c, server, domain)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -60,10 +59,10 @@ func lockZone(c *cli.Context, server *local.Server, name string) (*zones.Zones, 
 	return z, zone, err
 }
 
-// saveZone has BIND check a changed zone, stores it, and has it served. On an error, nothing changes. former
+// Save has BIND check a changed zone, stores it, and has it served. On an error, nothing changes. former
 // renders the zone as it was before records were deleted, and is nil for other changes. If BIND refuses that
 // too, the zone is stored with a warning, and not served.
-func saveZone(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial uint32) string) error {
+func Save(c *cli.Context, z *Zones, zone *dns.Zone, former func(serial uint32) string) error {
 	if err := z.CheckOurs(c, zone.Name); err != nil {
 		return err
 	}
@@ -92,7 +91,7 @@ func saveZone(c *cli.Context, z *zones.Zones, zone *dns.Zone, former func(serial
 	if zone == z.Find(zone.Name) { // only its records have changed
 		onlyZone = &bind.Zone{Name: zone.Name, Text: text}
 	}
-	err = commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
+	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {
 		c.Warnf("%s", warning)
 	}
@@ -136,10 +135,10 @@ func serversWithoutDNS(c *cli.Context, server *local.Server) (warnings []string,
 	return warnings, err
 }
 
-// commit calls write to change the zone called name in the state, and has BIND serve the result. If that
+// Commit calls write to change the zone called name in the state, and has BIND serve the result. If that
 // fails, it restores the zone in the state. onlyZone is the changed zone if no other is affected, which
 // allows a quicker reload; else it is nil.
-func commit(c *cli.Context, z *zones.Zones, name string, onlyZone *bind.Zone, write func(context.Context) error) error {
+func Commit(c *cli.Context, z *Zones, name string, onlyZone *bind.Zone, write func(context.Context) error) error {
 	before, err := z.Store.Zone(c, name)
 	if err != nil {
 		return err
@@ -174,17 +173,4 @@ func commit(c *cli.Context, z *zones.Zones, name string, onlyZone *bind.Zone, wr
 		c.Notef("hint: no name server is set up here; iwx-dns export %s prints the zone", name)
 	}
 	return nil
-}
-
-// warnOfMistakes warns of records that are valid, but probably a mistake. before has the zone's sets before
-// the change, so that only new mistakes are reported.
-func warnOfMistakes(c *cli.Context, z *zones.Zones, zone *dns.Zone, before []dns.Set) error {
-	warnings, err := zone.Warnings(z.Defaults, before)
-	for _, warning := range warnings {
-		c.Warnf("%s", warning)
-	}
-	if len(warnings) > 0 {
-		c.Notef("hint: iwx-dns list %s", zone.Name)
-	}
-	return err
 }

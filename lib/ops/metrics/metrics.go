@@ -1,0 +1,178 @@
+// Package metrics shows the state of the cluster to Prometheus, for iwx-metrics(8). Only that tool links
+// Prometheus' library, which is larger than some of the other tools.
+package metrics
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster/pki"
+	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
+)
+
+// Run prints the metrics or the scrape configuration, with once or config. Otherwise it runs as a daemon,
+// which serves the metrics over HTTPS, writes them to a file, or both, until a signal ends it or the manager
+// is replaced.
+func Run(c *cli.Context, once, config bool) error {
+	if err := local.MakeRun(host.At(c.Root)); err != nil {
+		return err
+	}
+	server, err := local.Open(c)
+	if err != nil {
+		return daemon.StartError(err)
+	}
+	if err := server.CheckManager("only the manager exports metrics"); err != nil {
+		return fault.WithCode(err, fault.Config) // a restart does not help
+	}
+	registry := prometheus.NewRegistry()
+	if err := registry.Register(&collector{metrics: newMetrics(), ctx: c, server: server}); err != nil {
+		return err
+	}
+	switch {
+	case once:
+		if err := checkNotReplaced(c, server); err != nil {
+			return err
+		}
+		text, err := text(registry)
+		if err == nil {
+			err = c.PrintFile(string(text))
+		}
+		return err
+	case config:
+		return scrapeConfig(c, server)
+	}
+
+	settings := server.Config.Metrics
+	log := daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
+	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, c.Now, local.NoRescue) }}}
+	if settings.Textfile != "" {
+		path := filepath.Join("/", server.Root, settings.Textfile)
+		if _, err := readerGroup(path); fault.CodeOf(err) == fault.Config {
+			return err
+		}
+		members = append(members, daemon.Member{Name: "textfile", Run: func(ctx context.Context) error { return write(ctx, log, registry, path) }})
+	}
+	if settings.Listen != "" {
+		api, err := newEndpoint(c, server, registry, log)
+		if err != nil {
+			return fault.WithCode(err, fault.Config)
+		}
+		members = append(members, daemon.Member{Name: "endpoint", Run: api.run})
+	}
+	if settings.Textfile == "" && settings.Listen == "" {
+		return fault.Hint(fault.New(fault.Config, "neither metrics.listen nor metrics.textfile is set in %s", server.Paths.Config), "man iwx-metrics")
+	}
+	members = append(members, daemon.Member{Name: "another manager", Run: func(ctx context.Context) error {
+		for {
+			if err := checkNotReplaced(ctx, server); fault.CodeOf(err) == fault.Unhealthy {
+				return err
+			}
+			if wait.Sleep(ctx, writeEvery) != nil {
+				return nil
+			}
+		}
+	}})
+	if settings.Listen == "" { // otherwise the endpoint reports it, once it listens
+		daemon.Ready()
+	}
+	return daemon.Run(c, log, members...)
+}
+
+// checkNotReplaced fails if another manager has replaced this one. A switch that is still under way is no
+// error: this manager may go on.
+func checkNotReplaced(ctx context.Context, server *local.Server) error {
+	successor, err := server.Store.Successor(ctx)
+	if err != nil || successor.Switching() {
+		return err
+	}
+	return successor.Err(fault.Unhealthy)
+}
+
+// text returns the metrics in Prometheus' text format.
+func text(registry *prometheus.Registry) ([]byte, error) {
+	families, err := registry.Gather()
+	if err != nil {
+		return nil, err
+	}
+	var b bytes.Buffer
+	for _, family := range families {
+		if _, err := expfmt.MetricFamilyToText(&b, family); err != nil {
+			return nil, err
+		}
+	}
+	return b.Bytes(), nil
+}
+
+// writeEvery is the interval in which the file for node_exporter is written.
+const writeEvery = 15 * time.Second
+
+// write writes the metrics to a file until ctx is done. Beside root, only the group of the directory can
+// read it, which is that of node_exporter. It removes the file at the end, and when there are no new
+// metrics: node_exporter would go on to show the old ones, and no alert would fire.
+func write(ctx context.Context, log *slog.Logger, registry *prometheus.Registry, path string) error {
+	lastLogged := ""
+	for ctx.Err() == nil {
+		err := writeOnce(registry, path)
+		if err != nil {
+			err = errors.Join(err, atomicfile.Remove(path))
+		}
+		if err != nil && err.Error() != lastLogged {
+			log.Error("cannot write the metrics", "path", path, "error", err)
+		}
+		if lastLogged = ""; err != nil {
+			lastLogged = err.Error()
+		}
+		_ = wait.Sleep(ctx, writeEvery)
+	}
+	return atomicfile.Remove(path)
+}
+
+func writeOnce(registry *prometheus.Registry, path string) error {
+	text, err := text(registry)
+	if err != nil {
+		return err
+	}
+	group, err := readerGroup(path)
+	if err != nil {
+		return err
+	}
+	return atomicfile.WriteAs(path, text, 0o640, 0, group)
+}
+
+// readerGroup returns the group of the directory of path, which may read the metrics file. It fails if that
+// is root: node_exporter could not read the file.
+func readerGroup(path string) (group int, err error) {
+	dir := filepath.Dir(path)
+	info, err := os.Stat(dir)
+	if err != nil {
+		return 0, err
+	}
+	if group = int(info.Sys().(*syscall.Stat_t).Gid); group == 0 {
+		return 0, fault.Hint(fault.New(fault.Config, "node_exporter cannot read metrics.textfile: %s is owned by group root", dir), "chgrp prometheus %s", dir)
+	}
+	return group, nil
+}
+
+// scrapeConfig prints a part of prometheus.yml.
+func scrapeConfig(c *cli.Context, server *local.Server) error {
+	settings := server.Config.Metrics
+	if settings.Listen == "" {
+		return fault.Hint(fault.New(fault.Failed, "metrics.listen is not set in %s", server.Paths.Config), "man iwx-metrics")
+	}
+	return c.PrintFile(scrapeText(pki.Store{Dir: server.PKI}.RootFile(), server.Identity.ClusterID, settings))
+}

@@ -1,0 +1,160 @@
+package lint
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/queue"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// Within returns the path of a file on this machine, and its path inside the root directory of the server
+// (--root). path may be given in either form. Without a root directory, both are path.
+func Within(root, path string) (real, inside string) {
+	if root == "" {
+		return path, path
+	}
+	if rest, found := strings.CutPrefix(path, strings.TrimSuffix(root, "/")+"/"); found {
+		return path, "/" + rest
+	}
+	return filepath.Join(root, path), path
+}
+
+// resolved returns a path without symbolic links before its last name.
+func resolved(file string) string {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(file))
+	if err != nil {
+		return file
+	}
+	return filepath.Join(dir, filepath.Base(file))
+}
+
+// hasHardLinkIn reports whether the file has several hard links, and one of them is dir or lies below it.
+func hasHardLinkIn(info fs.FileInfo, dir string) (found bool) {
+	if stat, ok := info.Sys().(*syscall.Stat_t); !ok || stat.Nlink < 2 || info.IsDir() {
+		return false
+	}
+	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // a file that has just been removed
+		}
+		if other, err := d.Info(); err == nil && os.SameFile(info, other) {
+			found = true
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
+}
+
+// File finds likely mistakes in pushing a file: capabilities and ACLs, which push does not copy, and
+// files that must differ between servers. file is the path on this machine, and inside the path on the
+// nodes.
+func File(p host.Paths, file, inside string, content []byte) (found []Finding) {
+	for _, a := range []struct{ name, what, remedy string }{
+		{"security.capability", "file capabilities, capabilities(7)", "set them on the nodes too: iwx-queue add -- setcap CAPABILITIES " + queue.Quote(inside)},
+		{"system.posix_acl_access", "an access control list, acl(5)", "set it on the nodes too: iwx-queue add -- setfacl -m ENTRIES " + queue.Quote(inside)},
+	} {
+		if size, err := unix.Lgetxattr(file, a.name, nil); err == nil && size > 0 {
+			found = append(found, Finding{Name: "attributes", Detail: fmt.Sprintf("%s has %s, which push does not copy", inside, a.what), Remedy: a.remedy})
+		}
+	}
+
+	// The files that must differ between servers, by the reason. A path with a trailing slash stands
+	// for all files in that directory.
+	perServer := map[string][]string{
+		"it identifies this server: other servers would be mistaken for it": {
+			"/etc/machine-id", "/var/lib/dbus/machine-id", "/etc/hostname", "/etc/HOSTNAME", "/etc/mailname", "/etc/machine-info", "/etc/hostid",
+			"/etc/iscsi/initiatorname.iscsi", "/etc/nvme/hostid", "/etc/nvme/hostnqn", "/var/lib/systemd/random-seed",
+		},
+		"it is one of this server's keys: other servers could use it to impersonate this one": {"/etc/ssh/ssh_host_*", "/etc/wireguard/", "/etc/krb5.keytab"},
+		"it lists this server's disks: other servers may fail to boot with it": {
+			"/etc/fstab", "/etc/crypttab", "/etc/mdadm.conf", "/etc/mdadm/mdadm.conf", "/etc/initramfs-tools/conf.d/resume",
+			"/boot/grub/grub.cfg", "/boot/grub2/grub.cfg", "/boot/loader/entries/",
+		},
+		"it contains this server's addresses: other servers would become unreachable": {
+			"/etc/network/interfaces", "/etc/network/interfaces.d/", "/etc/netplan/", "/etc/systemd/network/", "/etc/dhcpcd.conf",
+			"/etc/NetworkManager/system-connections/", "/etc/sysconfig/network-scripts/", "/etc/sysconfig/network/", "/etc/udev/rules.d/*persistent-net*",
+		},
+		"it contains this server's accounts: other servers would lose their own": {
+			"/etc/passwd", "/etc/shadow", "/etc/group", "/etc/gshadow", "/etc/subuid", "/etc/subgid",
+			"/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
+		},
+	}
+	_, resolvedInside := Within(p.Root, resolved(file))
+	for why, patterns := range perServer {
+		for _, pattern := range patterns {
+			if matches(inside, pattern) || matches(resolvedInside, pattern) || isHardLinkTo(p.Root, file, pattern) {
+				return append(found, Finding{
+					Name: "personal", Detail: fmt.Sprintf("%s: %s", inside, why),
+					Remedy: "change it on each node with a command: iwx-queue add -n NODE -- COMMAND",
+				})
+			}
+		}
+	}
+
+	// The installer of Debian gives this server's name to a loopback address: 127.0.1.1 NAME.
+	if inside != "/etc/hosts" {
+		return found
+	}
+	text, _ := os.ReadFile(p.Hostname)
+	hostName, _, _ := strings.Cut(strings.TrimSpace(string(text)), ".")
+	for line := range strings.Lines(string(content)) {
+		line, _, _ = strings.Cut(line, "#")
+		fields := strings.Fields(line)
+		if len(fields) < 2 || !strings.HasPrefix(fields[0], "127.") && fields[0] != "::1" || hostName == "" || hostName == "localhost" {
+			continue
+		}
+		if slices.ContainsFunc(fields[1:], func(name string) bool { return name == hostName || strings.HasPrefix(name, hostName+".") }) {
+			return append(found, Finding{
+				Name: "personal", Detail: fmt.Sprintf("%s lists this server's name (%s): other servers would resolve that name to themselves", inside, strings.Join(fields, " ")),
+				Remedy: "remove the line, or use the server's real address",
+			})
+		}
+	}
+	return found
+}
+
+func matches(name, pattern string) bool {
+	if strings.HasSuffix(pattern, "/") {
+		return strings.HasPrefix(name, pattern)
+	}
+	matched, err := path.Match(pattern, name)
+	return err == nil && matched
+}
+
+// isHardLinkTo reports whether file is a hard link to a file that matches the pattern.
+func isHardLinkTo(root, file, pattern string) bool {
+	info, err := os.Lstat(file)
+	if err != nil {
+		return false
+	}
+	names, _ := filepath.Glob(filepath.Join(root, pattern))
+	return slices.ContainsFunc(names, func(name string) bool {
+		target, err := filepath.EvalSymlinks(name)
+		return err == nil && hasHardLinkIn(info, target)
+	})
+}
+
+// CheckNotState refuses the files of iwx on this server: another server with its state and keys would become a
+// second manager. It finds a symbolic or a hard link to them too, without opening the file, since
+// closing it would drop SQLite's locks.
+func CheckNotState(p host.Paths, path string) error {
+	info, err := os.Lstat(path)
+	for _, dir := range []string{p.Lib, p.Run, p.HAProxyRun, p.Health} {
+		if err == nil && (host.Within(path, dir) || host.Within(resolved(path), resolved(dir)) || hasHardLinkIn(info, dir)) {
+			return fault.Hint(fault.New(fault.Usage, "%s is part of iwx's state in %s: it would give the nodes this server's identity", path, dir),
+				"iwx-queued already sends the nodes what they need; to make another server the manager: iwx-cluster-setup restore")
+		}
+	}
+	return nil
+}
