@@ -11,11 +11,10 @@ import (
 	"strings"
 	"syscall"
 
-	"iwx/lib/sys/lists"
-
 	"github.com/alecthomas/kong"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Exit returns an error that ends the tool with this code and prints nothing:

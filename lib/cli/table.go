@@ -11,8 +11,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"iwx/lib/sys/lists"
-
 	"github.com/mattn/go-runewidth"
 	"github.com/olekukonko/tablewriter"
 	"github.com/olekukonko/tablewriter/pkg/twwidth"
@@ -20,6 +18,7 @@ import (
 	"github.com/olekukonko/tablewriter/tw"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Output is embedded by verbs that print a table or a record.

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -185,10 +186,7 @@ func preamble(collation string, left omissions) string {
 
 // writeDump dumps the database name to a file, except for left.
 func (s *Server) writeDump(ctx context.Context, file, name, collation string, left omissions) error {
-	var args []string
-	for _, table := range slices.Concat(left.views, left.tables) {
-		args = append(args, "--ignore-table="+name+"."+table)
-	}
+	args := lists.Map(slices.Concat(left.views, left.tables), func(table string) string { return "--ignore-table=" + name + "." + table })
 	out := openUpdate(file)
 	defer out.close()
 	if _, err := io.WriteString(out, preamble(collation, left)); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // This file is the manager's side of the replica's first copy. The standby loads each database in a session of its
@@ -58,10 +59,7 @@ func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (passw
 	}
 
 	// Leave out the system databases, and broken views, at which the dump would stop.
-	var ignore []string
-	for _, name := range system {
-		ignore = append(ignore, "--ignore-database="+name)
-	}
+	ignore := lists.Map(system, func(name string) string { return "--ignore-database=" + name })
 	broken := map[string][]string{}
 	for _, d := range list {
 		if broken[d.Name], _, err = s.findUnreadable(ctx, d.Name, d.views); err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"iwx/lib/sys/fault"
@@ -138,12 +139,7 @@ func (s *scanner) next() (err error) {
 }
 
 func hasPrefix(text []byte, prefixes ...string) bool {
-	for _, prefix := range prefixes {
-		if bytes.HasPrefix(text, []byte(prefix)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return bytes.HasPrefix(text, []byte(prefix)) })
 }
 
 // openQuote returns the quotation mark that is open after text, given the one that was open before; 0 for none.

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/converge"
 	"iwx/lib/local"
+	"iwx/lib/sys/lists"
 )
 
 // KindManager is the kind of the item with the addresses of the manager.
@@ -70,11 +70,7 @@ func (a *managerApplier) Check(ctx context.Context, item converge.Item) (change 
 	if err != nil || slices.Equal(identity.ManagerAddresses(), list) {
 		return "", err
 	}
-	var text []string
-	for _, addr := range list {
-		text = append(text, addr.String())
-	}
-	return "look for the manager at " + strings.Join(text, ", then at "), nil
+	return "look for the manager at " + lists.Join(list, ", then at ", netip.AddrPort.String), nil
 }
 
 // Apply implements converge.Applier. It saves a new address only if the manager answers there: with

@@ -9,6 +9,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/site"
+	"iwx/lib/sys/lists"
 )
 
 // The functions below return values of columns that conditions have replaced, for scripts of the
@@ -25,20 +26,16 @@ func seconds(ms int64) string { return cluster.TimeFromMillis(ms).UTC().Format(t
 
 // ProfileItems returns the items of a server's profile.
 func ProfileItems(list []cli.Condition, s converge.Status, now time.Time) cli.Block {
-	var objects []object
-	for _, r := range s.Items {
-		objects = append(objects, object{"kind": r.Kind, "name": r.Name, "state": r.State, "removal": r.Removal, "error": r.Error, "since": seconds(r.Since)})
-	}
-	return former(list, KindProfile, now, objects)
+	return former(list, KindProfile, now, lists.Map(s.Items, func(r converge.Result) object {
+		return object{"kind": r.Kind, "name": r.Name, "state": r.State, "removal": r.Removal, "error": r.Error, "since": seconds(r.Since)}
+	}))
 }
 
 // Mounts returns the mounts of the shared storage.
 func Mounts(list []cli.Condition, mounts []nfs.Health, now time.Time) cli.Block {
-	var objects []object
-	for _, h := range mounts {
-		objects = append(objects, object{"path": h.Path, "state": h.State, "error": h.Error, "since": seconds(h.Since)})
-	}
-	return former(list, KindStorage, now, objects)
+	return former(list, KindStorage, now, lists.Map(mounts, func(h nfs.Health) object {
+		return object{"path": h.Path, "state": h.State, "error": h.Error, "since": seconds(h.Since)}
+	}))
 }
 
 // SiteFaults returns the faults of a server's sites.

@@ -3,12 +3,12 @@ package queued
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/state"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
@@ -53,10 +53,7 @@ func (m *managerDaemon) renewDueCertificates(ctx context.Context) error {
 func (m *managerDaemon) renewSites(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
-	if err := m.toolCommand(ctx, "iwx-site", "renew").Run(); err != nil {
-		return fmt.Errorf("iwx-site renew: %w", err)
-	}
-	return nil
+	return fault.Wrap(m.toolCommand(ctx, "iwx-site", "renew").Run(), "iwx-site renew")
 }
 
 // tidySites runs about once an hour until ctx ends. It rotates the PHP logs of sites, which are on the share.

@@ -133,16 +133,9 @@ func (s *Store) AddACMERecord(ctx context.Context, domain, name, text string) er
 
 // ACMERecords returns the texts of the TXT records for ACME challenges, by the name of the record.
 func (s *Store) ACMERecords(ctx context.Context) (map[string][]string, error) {
-	records := map[string][]string{}
-	err := s.view(ctx, func(t *tx) error {
-		return t.each(`SELECT name, text FROM acme_record ORDER BY name, text`, nil, func(r *sql.Rows) error {
-			var name, text string
-			err := r.Scan(&name, &text)
-			records[name] = append(records[name], text)
-			return err
-		})
+	return get(ctx, s, func(t *tx) (map[string][]string, error) {
+		return groups(t, `SELECT name, text FROM acme_record ORDER BY name, text`)
 	})
-	return records, err
 }
 
 // DeleteACMERecords deletes the records of a site, and reports whether there were any.

@@ -8,11 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/sys/lists"
-
 	"modernc.org/sqlite"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/lists"
 )
 
 // replicatedTable is a table with columns that changes carry.

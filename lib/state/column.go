@@ -107,3 +107,14 @@ func replaceObjects[V any](ctx context.Context, s *Store, table string, values m
 		return nil
 	})
 }
+
+// groups runs a query of two columns, and returns the values of the second for each value of the first.
+func groups(t *tx, query string) (map[string][]string, error) {
+	values := map[string][]string{}
+	return values, t.each(query, nil, func(r *sql.Rows) error {
+		var key, value string
+		err := r.Scan(&key, &value)
+		values[key] = append(values[key], value)
+		return err
+	})
+}

@@ -7,11 +7,10 @@ import (
 	"io/fs"
 	"time"
 
-	"iwx/lib/sys/lists"
-
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // A process that has the state open keeps its file when another file takes the

@@ -79,14 +79,7 @@ func covers(text []byte, host string) bool {
 // mailSenders returns the names of each site, its domain first, by its user. Each change of them raises the revision
 // of the mail, by triggers.
 func (t *tx) mailSenders() (map[string][]string, error) {
-	senders := map[string][]string{}
-	err := t.each(`SELECT user, name FROM site_name JOIN site USING (domain) ORDER BY name <> domain, name`, nil, func(r *sql.Rows) error {
-		var user, name string
-		err := r.Scan(&user, &name)
-		senders[user] = append(senders[user], name)
-		return err
-	})
-	return senders, err
+	return groups(t, `SELECT user, name FROM site_name JOIN site USING (domain) ORDER BY name <> domain, name`)
 }
 
 // mailSites returns the sites whose programs can run.

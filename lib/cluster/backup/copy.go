@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"iwx/lib/converge"
@@ -95,12 +96,7 @@ func (c Copier) Check(_ context.Context, item converge.Item) (change string, err
 }
 
 func holds(list []Kept, want Copy) bool {
-	for _, k := range list {
-		if k.Name == want.File && k.Size == want.Size {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(list, func(k Kept) bool { return k.Name == want.File && k.Size == want.Size })
 }
 
 // Apply implements converge.Applier. It fetches the backup that the item names, unless the shelf has it, and

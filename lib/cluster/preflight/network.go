@@ -11,11 +11,10 @@ import (
 	"strconv"
 	"strings"
 
-	"iwx/lib/sys/lists"
-
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/lb"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 )
 

@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
 )
@@ -141,11 +142,7 @@ func (s *Server) read() error {
 	s.spec, s.readiness = spec, readiness
 	s.mu.Unlock()
 	if changed {
-		var targets []health.Target
-		for i := range spec.Services {
-			targets = append(targets, target(&spec.Services[i]))
-		}
-		s.checker.Set(targets, nil)
+		s.checker.Set(lists.Map(spec.Services, func(service Service) health.Target { return target(&service) }), nil)
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ import (
 
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 )
 
 //go:embed *.tmpl
@@ -36,10 +37,7 @@ type Plan struct {
 // Config returns the whole configuration in a format: "haproxy" (2.6 and later), "keepalived" (2.2
 // and later), "nginx" or "json".
 func (p *Plan) Config(format string) ([]byte, error) {
-	services := make([]virtualService, len(p.Services))
-	for i := range p.Services {
-		services[i] = p.service(&p.Services[i])
-	}
+	services := lists.Map(p.Services, func(r lb.ServiceReport) virtualService { return p.service(&r) })
 	var out bytes.Buffer
 	if format == "json" {
 		encoder := json.NewEncoder(&out)

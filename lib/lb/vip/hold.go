@@ -84,10 +84,7 @@ func nft(ctx context.Context, command Command, text string) error {
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		exit.Stderr, _, _ = bytes.Cut(exit.Stderr, []byte("\n")) // the other lines repeat the command
 	}
-	if err != nil {
-		return fmt.Errorf("hold client connections: nft: %w", fault.WithStderr(err))
-	}
-	return nil
+	return fault.Wrap(fault.WithStderr(err), "hold client connections: nft")
 }
 
 // Release removes the rules of Hold, DelayClients and DelayFiles. Repeating it is safe.

@@ -47,7 +47,7 @@ func Reachable(c *cli.Context, server *local.Server, seq uint64, targets queue.T
 
 func (f Flags) wait(p *waiter) error {
 	c, server, seq := p.c, p.server, p.seq
-	p.store, p.progress = server.Store, c.Progress()
+	p.progress = c.Progress()
 	p.name = sync.OnceValue(func() string { return nameOf(c, server.Store, seq) })
 	defer p.progress.Clear()
 	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
@@ -85,7 +85,6 @@ func nameOf(ctx context.Context, store *state.Store, seq uint64) string {
 type waiter struct {
 	c        *cli.Context
 	server   *local.Server
-	store    *state.Store
 	seq      uint64
 	name     func() string // of seq, for messages: "entry 11"
 	targets  queue.Targets
@@ -99,7 +98,7 @@ type waiter struct {
 // Otherwise it keeps the remaining nodes in p.left, and shows their progress on a terminal.
 func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	// Usually all nodes are at work, and nothing else has to be read of them.
-	if err := p.readLeft(p.store.Positions(ctx)); err != nil || len(p.left) == 0 {
+	if err := p.readLeft(p.server.Store.Positions(ctx)); err != nil || len(p.left) == 0 {
 		return err == nil, err
 	}
 	stands := func(n cluster.Node) bool {
@@ -108,7 +107,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	if !p.onlyReachable && !p.progress.Shown() && !slices.ContainsFunc(p.left, stands) {
 		return false, nil
 	}
-	if err := p.readLeft(p.store.Statuses(ctx)); err != nil || len(p.left) == 0 {
+	if err := p.readLeft(p.server.Store.Statuses(ctx)); err != nil || len(p.left) == 0 {
 		return err == nil, err
 	}
 	for i := range p.left {
@@ -165,7 +164,7 @@ func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
 	if blocked.Seq > p.seq || n.Status.Running == blocked.Seq && blocked.Hung == nil || retryOrdered {
 		return false, nil
 	}
-	void, err := VoidFor(ctx, p.store, blocked.Seq, n.ID)
+	void, err := VoidFor(ctx, p.server.Store, blocked.Seq, n.ID)
 	return void == nil && err == nil, err
 }
 
@@ -187,7 +186,7 @@ func VoidOf(voids []state.Void, node string) *state.Void {
 
 // isRolling reports whether an entry runs on a few nodes at a time; false if it cannot be read.
 func (p *waiter) isRolling(seq uint64) bool {
-	r, err := p.store.Record(p.c, seq)
+	r, err := p.server.Store.Record(p.c, seq)
 	if err != nil {
 		return false
 	}
@@ -223,7 +222,7 @@ func (p *waiter) failure(n *cluster.Node) error {
 
 // late returns the error with the nodes that were not done in time.
 func (p *waiter) late(after time.Duration) error {
-	if err := p.readLeft(p.store.Statuses(p.c)); err != nil || len(p.left) == 0 {
+	if err := p.readLeft(p.server.Store.Statuses(p.c)); err != nil || len(p.left) == 0 {
 		return err
 	}
 	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {

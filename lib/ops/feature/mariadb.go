@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 )
@@ -94,11 +95,8 @@ func (i *Installer) mariaDBSteps() []step {
 			if len(lines) == 0 {
 				return "", nil
 			}
-			var names []string
-			for _, line := range lines {
-				names = append(names, strings.ReplaceAll(line, " ", ""))
-			}
-			return "add settings to " + i.family.MariaDBFile + " and restart " + unit + ": " + strings.Join(names, " "), nil
+			settings := lists.Join(lines, " ", func(line string) string { return strings.ReplaceAll(line, " ", "") })
+			return "add settings to " + i.family.MariaDBFile + " and restart " + unit + ": " + settings, nil
 		},
 		do: func() error {
 			text, err := os.ReadFile(file)

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 )
 
@@ -47,10 +48,7 @@ func (here *Host) Configure(changes []Change) (err error) {
 	} else if err != nil {
 		return err
 	}
-	var keys []string
-	for _, c := range changes {
-		keys = append(keys, c.Key)
-	}
+	keys := lists.Map(changes, func(c Change) string { return c.Key })
 	if changed {
 		here.Notef("changed %s", strings.Join(keys, ", "))
 	} else {

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Move is a change of the quorum IP.
@@ -208,11 +209,7 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 }
 
 func addressNames(addresses []netip.AddrPort) string {
-	var names []string
-	for _, at := range addresses {
-		names = append(names, at.String())
-	}
-	return strings.Join(names, " and ")
+	return lists.Join(addresses, " and ", netip.AddrPort.String)
 }
 
 // unmovedNodes returns the names of the nodes that may not know the new address, with the reason.

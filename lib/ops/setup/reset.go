@@ -13,6 +13,7 @@ import (
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // leaveLimit limits the time in which a node tries to notify the manager that it leaves.
@@ -37,11 +38,8 @@ func (here *Host) Reset(o ResetOptions) error {
 		if err != nil {
 			return err
 		}
-		var names []string
-		for _, n := range members {
-			names = append(names, n.Name)
-		}
-		if names != nil {
+		if len(members) > 0 {
+			names := lists.Map(members, func(n cluster.Node) string { return n.Name })
 			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", cli.JoinAtMost(names, 12)),
 				"remove them first by running on each: iwx-cluster-setup reset\nor abandon them: iwx-cluster-setup reset --force")
 		}

@@ -13,15 +13,13 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 )
 
 // Lost returns the sites whose directory is missing: their files are lost, or not where they should be.
 func (h Homes) Lost(ctx context.Context, sites []*site.Site) (lost []*site.Site, err error) {
 	for part := range slices.Chunk(sites, maxStat) {
-		var paths []string
-		for _, s := range part {
-			paths = append(paths, filepath.Join("/", h.Root, s.Dir))
-		}
+		paths := lists.Map(part, func(s *site.Site) string { return filepath.Join("/", h.Root, s.Dir) })
 		found, err := statExisting(ctx, paths)
 		if err != nil {
 			return nil, err

@@ -11,7 +11,6 @@
 package atomicfile
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -194,7 +193,7 @@ func (f *File) wrap(err error) error {
 // Write makes data the whole content of path, with exactly this mode. Repeating
 // it is safe; on an error the old file is untouched.
 func Write(path string, data []byte, mode fs.FileMode) error {
-	return WriteReader(path, bytes.NewReader(data), mode)
+	return WriteAs(path, data, mode, -1, -1)
 }
 
 // WriteAs is Write for a file with another owner and group, as for os.Chown.
@@ -209,19 +208,6 @@ func WriteAs(path string, data []byte, mode fs.FileMode, uid, gid int) error {
 	}
 	if err := f.Chown(uid, gid); err != nil {
 		return f.wrap(err)
-	}
-	return f.Commit()
-}
-
-// WriteReader is Write for content of any size, read from r to its end. An
-// error of r leaves the old file untouched.
-func WriteReader(path string, r io.Reader, mode fs.FileMode) error {
-	f, err := Create(path, mode)
-	if err != nil {
-		return err
-	}
-	if _, err := io.Copy(f, r); err != nil {
-		return errors.Join(f.wrap(err), f.Close())
 	}
 	return f.Commit()
 }

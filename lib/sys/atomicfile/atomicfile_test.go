@@ -2,7 +2,6 @@ package atomicfile
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/iotest"
 
 	"iwx/lib/sys/testenv"
 )
@@ -90,10 +88,12 @@ func TestFailedWriteLeavesTheOldFile(t *testing.T) {
 	if err := Write(path, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	broken := errors.New("line went dead")
-	r := io.MultiReader(strings.NewReader("half"), iotest.ErrReader(broken))
-	if err := WriteReader(path, r, 0o600); !errors.Is(err, broken) {
-		t.Errorf("error is %v", err)
+	f, err := Create(path, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.WriteString("half"); errors.Join(err, f.Close()) != nil {
+		t.Fatal("cannot write or close the temporary file")
 	}
 	if data, _ := os.ReadFile(path); string(data) != "old" {
 		t.Errorf("content is %q", data)

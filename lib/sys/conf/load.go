@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Default returns the settings of an empty file.
@@ -111,11 +112,7 @@ type Problems []Problem
 
 // Error returns one problem per line.
 func (p Problems) Error() string {
-	lines := make([]string, len(p))
-	for i := range p {
-		lines[i] = p[i].String()
-	}
-	return strings.Join(lines, "\n")
+	return lists.Join(p, "\n", Problem.String)
 }
 
 // formerKey had changes of the state recorded, which they always are now. Files of that time may

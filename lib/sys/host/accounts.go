@@ -1,12 +1,11 @@
 package host
 
 import (
-	"errors"
-	"io/fs"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
+
+	"iwx/lib/sys/atomicfile"
 )
 
 // Entry holds the fields of a line of passwd(5), group(5) or shadow(5). The first is the
@@ -25,11 +24,11 @@ func parseEntry(line string) (e Entry, ok bool) {
 // ReadEntries returns the entries of a file such as passwd(5), in its order. Lines
 // without an entry are skipped. A missing file has no entries.
 func ReadEntries(path string) (list []Entry, err error) {
-	data, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	text, err := atomicfile.ReadText(path)
+	if err != nil {
 		return nil, err
 	}
-	for line := range strings.Lines(string(data)) {
+	for line := range strings.Lines(text) {
 		if e, ok := parseEntry(line); ok {
 			list = append(list, e)
 		}

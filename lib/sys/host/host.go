@@ -23,6 +23,7 @@ import (
 	"strconv"
 	"strings"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -191,14 +192,11 @@ func parseOSRelease(text string) OS {
 // ReadPID returns the process id in the pid file of a daemon, 0 if the file is missing or empty. The
 // process may have ended.
 func ReadPID(path string) (int, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {
-		return 0, nil
-	}
-	if err != nil {
+	text, err := atomicfile.ReadText(path)
+	if err != nil || text == "" {
 		return 0, err
 	}
-	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	pid, err := strconv.Atoi(strings.TrimSpace(text))
 	if err != nil || pid <= 1 {
 		return 0, fault.New(fault.Failed, "%s contains %.20q instead of a process id", path, text)
 	}

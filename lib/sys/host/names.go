@@ -196,10 +196,7 @@ func getent(ctx context.Context, database, key string) (string, error) {
 	if err == nil && strings.TrimSpace(line) == "" {
 		err = ErrNoAccount
 	}
-	if err != nil {
-		return "", err
-	}
-	return line, nil
+	return line, err
 }
 
 // getents runs getent(1) for the keys in a database such as "passwd", and returns its output. If some keys

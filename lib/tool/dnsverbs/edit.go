@@ -9,7 +9,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/lists"
 )
 
 // recordFlags name records of a zone.
@@ -19,12 +18,9 @@ type recordFlags struct {
 	Name string `arg:"" help:"Record name, relative to the zone; @ is the zone itself."`
 }
 
-// record is a record that arguments name.
-type record dns.Record
-
 // parseRecord parses the arguments NAME TYPE DATA... of a record in a zone. If words is empty, the record
 // has no data.
-func parseRecord(zone, name, kind string, words []string) (r record, err error) {
+func parseRecord(zone, name, kind string, words []string) (r dns.Record, err error) {
 	if r.Name, err = dns.ParseName(zone, name); err != nil {
 		return r, err
 	}
@@ -37,7 +33,7 @@ func parseRecord(zone, name, kind string, words []string) (r record, err error) 
 			if list[0].Name != r.Name {
 				return r, fault.New(fault.Usage, "the record is for %s, not %s", list[0].Name, r.Name)
 			}
-			return record(list[0]), nil
+			return list[0], nil
 		}
 	}
 	r.Data, err = dns.ParseData(zone, r.Type, words)
@@ -45,7 +41,7 @@ func parseRecord(zone, name, kind string, words []string) (r record, err error) 
 }
 
 // phrase returns "www.example.org A 192.0.2.10".
-func (r *record) phrase(zone string) string {
+func phrase(r dns.Record, zone string) string {
 	name := zone
 	if r.Name != dns.Apex {
 		name = r.Name + "." + zone
@@ -76,17 +72,16 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		text = string(read)
 	}
-	return v.change(c, server, "added", func(zone string) ([]record, error) {
+	return v.change(c, server, "added", func(zone string) ([]dns.Record, error) {
 		if v.Type != "" {
 			r, err := parseRecord(zone, v.Name, v.Type, v.Data)
-			return []record{r}, err
+			return []dns.Record{r}, err
 		}
 		list, err := dns.ParseRecords(zone, text)
 		if err == nil && len(list) == 0 {
 			err = fault.New(fault.Usage, "the input contains no records")
 		}
-		records := lists.Map(list, func(r dns.Record) record { return record(r) })
-		return records, fault.Hint(err, "iwx-dns add %s NAME TYPE DATA", zone)
+		return list, fault.Hint(err, "iwx-dns add %s NAME TYPE DATA", zone)
 	}, (*dns.Zone).Add)
 }
 
@@ -105,16 +100,16 @@ func (v *editVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return v.change(c, server, "changed", func(zone string) ([]record, error) {
+	return v.change(c, server, "changed", func(zone string) ([]dns.Record, error) {
 		r, err := parseRecord(zone, v.Name, v.Type, v.Data)
-		return []record{r}, err
+		return []dns.Record{r}, err
 	}, (*dns.Zone).Edit)
 }
 
 // change is the common part of add and edit. It gets the records from parse, and calls apply for each, which
 // reports whether the zone changed. Then it stores the zone, has it served, and prints each changed record
 // after the word done, such as "added".
-func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, parse func(zone string) ([]record, error), apply func(*dns.Zone, *dns.Defaults, dns.Key, string, *uint32) (bool, error)) error {
+func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, parse func(zone string) ([]dns.Record, error), apply func(*dns.Zone, *dns.Defaults, dns.Key, string, *uint32) (bool, error)) error {
 	z, zone, err := zones.Lock(c, server, f.Zone)
 	if err != nil {
 		return err
@@ -127,7 +122,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 	if err != nil {
 		return err
 	}
-	var changed []record
+	var changed []dns.Record
 	for _, r := range records {
 		if f.TTL != "" {
 			ttl, err := dns.ParseTTL(f.TTL)
@@ -143,7 +138,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		if differs {
 			changed = append(changed, r)
 		} else {
-			c.Notef("%s is already up to date; nothing changed", r.phrase(zone.Name))
+			c.Notef("%s is already up to date; nothing changed", phrase(r, zone.Name))
 		}
 	}
 	if len(changed) == 0 {
@@ -153,7 +148,7 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		return err
 	}
 	for _, r := range changed {
-		c.Notef("%s %s", done, r.phrase(zone.Name))
+		c.Notef("%s %s", done, phrase(r, zone.Name))
 	}
 	return warnOfMistakes(c, z, zone, before)
 }
@@ -194,7 +189,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		c.Notef("%s %s", done, what)
 		return nil
 	}
-	var r record
+	var r dns.Record
 	if v.Type == "" {
 		r.Name, err = dns.ParseName(zone.Name, v.Name)
 	} else {
@@ -216,7 +211,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := zones.Save(c, z, zone, former); err != nil {
 		return err
 	}
-	c.Notef("deleted %s of %s", cli.Count(n, "record", "records"), r.phrase(zone.Name))
+	c.Notef("deleted %s of %s", cli.Count(n, "record", "records"), phrase(r, zone.Name))
 	return warnOfMistakes(c, z, zone, before)
 }
 

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 type listVerb struct {
@@ -148,11 +149,7 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 		{Name: "kernel", Value: func(r nodeRow) any { return r.Facts.Kernel }, Detail: true},
 		{Name: "container", Value: func(r nodeRow) any { return r.Facts.Container }, Detail: true},
 		{Name: "addresses", Value: func(r nodeRow) any {
-			var list []string
-			for _, a := range r.Facts.Addresses {
-				list = append(list, fmt.Sprintf("%s on %s", a.Prefix, a.Interface))
-			}
-			return list
+			return lists.Map(r.Facts.Addresses, func(a host.Address) string { return fmt.Sprintf("%s on %s", a.Prefix, a.Interface) })
 		}, Detail: true},
 		{Name: "containment", Value: func(r nodeRow) any { return r.Status.Mode }, Detail: true},
 

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/sys/lists"
-
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
@@ -23,6 +21,7 @@ import (
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // targetFlags has the flags for the targets of an entry.

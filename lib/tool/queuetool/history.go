@@ -88,16 +88,12 @@ func historyTable() cli.Table[tried] {
 
 // Run lists the attempts that match the flags, the newest first. With --output, people get a record for
 // each instead of a table.
-func (v *historyVerb) Run(c *cli.Context) error {
-	server, err := local.Open(c)
-	if err != nil {
-		return err
-	}
+func (v *historyVerb) Run(c *cli.Context, server anyServer) error {
 	names, err := server.NodeNames(c)
 	if err != nil {
 		return err
 	}
-	filter, err := v.filter(c, server)
+	filter, err := v.filter(c, server.Server)
 	if err != nil {
 		return err
 	}

@@ -37,17 +37,13 @@ type listed struct {
 
 // Run lists the newest entries, after older ones at which a node halts; or with --failed or
 // --pending only such entries. Held commands come last, except with --failed.
-func (v *listVerb) Run(c *cli.Context) error {
-	server, err := local.Open(c)
-	if err != nil {
-		return err
-	}
-	f, err := loadFleet(c, server, v.Node)
+func (v *listVerb) Run(c *cli.Context, server anyServer) error {
+	f, err := loadFleet(c, server.Server, v.Node)
 	if err != nil {
 		return err
 	}
 	l := &lister{
-		ctx: c, server: server, fleet: f, people: v.Output.Human(),
+		ctx: c, server: server.Server, fleet: f, people: v.Output.Human(),
 		all: server.IsManager() && v.Node == "", voids: map[uint64][]state.Void{},
 	}
 	table := cli.Table[listed]{Singular: "entry", Plural: "entries", Columns: []cli.Column[listed]{

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"iwx/lib/cli"
-	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 )
@@ -33,11 +32,7 @@ type logged struct {
 
 // Run prints the last records of the log, the oldest first. With --follow it then prints new records until
 // a signal comes.
-func (v *logVerb) Run(c *cli.Context) error {
-	server, err := local.Open(c)
-	if err != nil {
-		return err
-	}
+func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 	names, err := server.NodeNames(c)
 	if err != nil {
 		return err

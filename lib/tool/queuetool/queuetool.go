@@ -91,6 +91,15 @@ func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) {
 	return local.OpenManager(c, readOnly)
 }
 
+// anyServer is this server, manager or node, for verbs that only read.
+type anyServer struct{ *local.Server }
+
+// ProvideAnyServer opens it, see cli.Tool.
+func (*grammar) ProvideAnyServer(c *cli.Context) (anyServer, error) {
+	server, err := local.Open(c)
+	return anyServer{server}, err
+}
+
 // completeEntries is the number of the newest entries that the shell offers.
 const completeEntries = 20
 

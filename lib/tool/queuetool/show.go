@@ -95,23 +95,19 @@ func saidBy(v *state.Void) string {
 }
 
 // Run shows the entry, and its state and output on each node.
-func (v *showVerb) Run(c *cli.Context) error {
-	server, err := local.Open(c)
-	if err != nil {
-		return err
-	}
+func (v *showVerb) Run(c *cli.Context, server anyServer) error {
 	name, err := parseEntry(v.Entry)
 	if err != nil {
 		return err
 	}
-	f, err := loadFleet(c, server, "")
+	f, err := loadFleet(c, server.Server, "")
 	if err != nil {
 		return err
 	}
 	if name.held != 0 {
-		return v.held(c, server, f, name.held)
+		return v.held(c, server.Server, f, name.held)
 	}
-	r, targets, err := findCommand(c, server, name)
+	r, targets, err := findCommand(c, server.Server, name)
 	if err != nil {
 		return err
 	}

@@ -50,14 +50,10 @@ type statusVerb struct{ cli.Output }
 
 // Run prints the status of the nodes. The exit code is 3 if a node, or the daemon of this server,
 // needs attention.
-func (v *statusVerb) Run(c *cli.Context) error {
-	server, err := local.Open(c)
+func (v *statusVerb) Run(c *cli.Context, server anyServer) error {
+	rows, err := nodestatus.Collect(c, server.Server)
 	if err != nil {
 		return err
 	}
-	rows, err := nodestatus.Collect(c, server)
-	if err != nil {
-		return err
-	}
-	return nodestatus.Show(c, server, v.Output, rows)
+	return nodestatus.Show(c, server.Server, v.Output, rows)
 }

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 type configVerbs struct {
@@ -92,11 +93,7 @@ type configUnsetVerb struct {
 
 // Run removes the keys from the file.
 func (v *configUnsetVerb) Run(c *cli.Context) error {
-	var changes []setup.Change
-	for _, key := range v.Keys {
-		changes = append(changes, setup.Change{Key: key})
-	}
-	return configure(c, changes)
+	return configure(c, lists.Map(v.Keys, func(key string) setup.Change { return setup.Change{Key: key} }))
 }
 
 func configure(c *cli.Context, changes []setup.Change) error {

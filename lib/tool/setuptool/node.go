@@ -16,6 +16,7 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 type nodeVerb struct {
@@ -129,10 +130,7 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 		here.Notef("apart from the baseline, it skips what was queued before it joined: %s, up to number %d", cli.Count(answer.Left, "record", "records"), answer.Start-1)
 	}
 	if missed := answer.Missed; len(missed) > 0 {
-		list := make([]string, len(missed))
-		for i, seq := range missed {
-			list[i] = fmt.Sprint(seq)
-		}
+		list := lists.Map(missed, func(seq uint64) string { return fmt.Sprint(seq) })
 		here.Warnf("the node it replaces had %s that will not be replayed: %s", cli.Count(len(missed), "entry", "entries"), cli.JoinAtMost(list, 10))
 		here.Notef("hint: on the manager, look them up and requeue the ones it needs: iwx-queue show %d", missed[0])
 	}

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 type statusVerb struct {
@@ -150,11 +151,7 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "certificate_expires", Value: func(r *statusPage) any { return cli.Date(r.Expires) }},
 		{Name: "set_up", Value: func(r *statusPage) any { return cli.Date(r.id.SetupAt) }},
 		{Name: "problems", Legacy: true, Value: func(r *statusPage) any {
-			var list []string
-			for _, line := range cli.Problems(r.all, now) {
-				list = append(list, strings.TrimSpace(line.Text))
-			}
-			return list
+			return lists.Map(cli.Problems(r.all, now), func(line cli.Mark) string { return strings.TrimSpace(line.Text) })
 		}},
 		{Name: "conditions", Value: func(r *statusPage) any { return cli.Conditions(r.all, now) }},
 		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *statusPage) any { return r.Snapshot }},

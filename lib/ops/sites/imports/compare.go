@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -56,11 +57,7 @@ type Differences []Difference
 
 // String returns "/:/index.html:/index.php,/x:403:/x".
 func (l Differences) String() string {
-	words := make([]string, len(l))
-	for i, d := range l {
-		words[i] = d.Path + ":" + d.Before + ":" + d.After
-	}
-	return strings.Join(words, ",")
+	return lists.Join(l, ",", func(d Difference) string { return d.Path + ":" + d.Before + ":" + d.After })
 }
 
 // compare records for each candidate which answers change if it becomes a site. If the test of several

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -64,11 +65,7 @@ type Servers struct {
 
 // IDs returns the ids of the nodes.
 func (s *Servers) IDs() []string {
-	ids := make([]string, len(s.Nodes))
-	for i := range s.Nodes {
-		ids[i] = s.Nodes[i].ID
-	}
-	return ids
+	return lists.Map(s.Nodes, func(n cluster.Node) string { return n.ID })
 }
 
 // Named returns the manager and the nodes that have these names; without names, all. It fails for an unknown

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/lists"
 )
 
 // Exit codes of a command that could not be run, sh(1).
@@ -174,10 +175,7 @@ func asUser(s *record.Spec, f func() error) error {
 	if err != nil {
 		return opError("getgroups", "", err)
 	}
-	groups := make([]uint32, len(present))
-	for i, g := range present {
-		groups[i] = uint32(g)
-	}
+	groups := lists.Map(present, func(g int) uint32 { return uint32(g) })
 	if err := setThreadGroups(s.Groups); err != nil {
 		return errors.New("cannot run as uid " + id(s.UID) + ": " + err.Error())
 	}

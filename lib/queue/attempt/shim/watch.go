@@ -3,13 +3,13 @@ package shim
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/queue/attempt/record"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
 )
 
@@ -318,11 +318,7 @@ func describe(p process.Process) string { return "pid " + strconv.Itoa(p.PID) + 
 // past the limit.
 func list(found []process.Process, text func(process.Process) string) string {
 	slices.SortFunc(found, func(a, b process.Process) int { return int(int64(a.StartTicks) - int64(b.StartTicks)) })
-	var parts []string
-	for _, p := range found[:min(len(found), named)] {
-		parts = append(parts, text(p))
-	}
-	joined := strings.Join(parts, ", ")
+	joined := lists.Join(found[:min(len(found), named)], ", ", text)
 	if more := len(found) - named; more > 0 {
 		joined += " and " + strconv.Itoa(more) + " more"
 	}
