@@ -49,6 +49,6 @@ func PutSettingsBack(c interface{ Notef(string, ...any) }, path, text string) er
 		return err
 	}
 	c.Notef("%s", note)
-	c.Notef("hint: to apply it: systemctl reload iwx-queued")
+	c.Notef("hint: run systemctl reload iwx-queued to apply the settings")
 	return nil
 }

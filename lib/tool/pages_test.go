@@ -140,7 +140,7 @@ func TestSettingsPage(t *testing.T) {
 	for _, k := range conf.Keys() {
 		text := described[k.Name]
 		delete(described, k.Name)
-		for _, want := range []string{"Type " + k.Type, k.Range, "default is " + k.Default} {
+		for _, want := range []string{"Type: " + k.Type, k.Range, "default is " + k.Default} {
 			if !strings.Contains(text, want) {
 				t.Errorf("iwx.toml.5: %s does not say %q", k.Name, want)
 			}

@@ -229,7 +229,7 @@ func (p *waiter) late(after time.Duration) error {
 		return err
 	}
 	return fault.Hint(
-		fault.New(fault.TimedOut, "after %s, %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), p.describeLeft()),
+		fault.New(fault.TimedOut, "timed out after %s: %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), p.describeLeft()),
 		"iwx-queue wait %d", p.seq)
 }
 

@@ -69,7 +69,7 @@ func (p *promotion) reportLosses() {
 		p.Notef("database writes are missing only if the old manager confirmed them while it could not reach this server")
 	}
 	if len(p.known.Spec.Shares) > 0 {
-		p.Notef("later uploads and the old manager's mail queue are missing until it rejoins")
+		p.Notef("recent uploads and queued mail are unavailable until the old manager rejoins")
 	}
 }
 

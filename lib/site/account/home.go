@@ -356,7 +356,7 @@ func statExisting(ctx context.Context, paths []string) (map[string]modeAndOwner,
 	out, err := exec.CommandContext(ctx, "stat", append([]string{"--format=%f %u %n", "--"}, paths...)...).Output()
 	const missing = 1 // exit code
 	if exit := (*exec.ExitError)(nil); ctx.Err() != nil || err != nil && (!errors.As(err, &exit) || exit.ExitCode() != missing) {
-		return nil, fault.New(fault.Failed, "cannot check the homes: %w", errors.Join(ctx.Err(), err))
+		return nil, fault.New(fault.Failed, "cannot check the home directories: %w", errors.Join(ctx.Err(), err))
 	}
 	found := map[string]modeAndOwner{}
 	for line := range strings.Lines(string(out)) {
@@ -386,7 +386,7 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 			if !stays { // Make gives a directory of root's to the user only if it is empty
 				out, err := exec.CommandContext(ctx, "find", filepath.Join(h.Root, want.path), "-mindepth", "1", "-not", "-name", site.RootName, "-print", "-quit").Output()
 				if err != nil && ctx.Err() != nil {
-					return d, fault.New(fault.Failed, "cannot check the homes: %w", ctx.Err())
+					return d, fault.New(fault.Failed, "cannot check the home directories: %w", ctx.Err())
 				}
 				stays = len(out) > 0
 			}

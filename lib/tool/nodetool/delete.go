@@ -134,7 +134,7 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 	})
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s has not left yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not left yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
 			"to keep waiting: iwx-node delete %[1]s\nto delete it immediately: iwx-node delete %[1]s --force", node.Name)
 	case err != nil:
 		if c.Err() != nil {

@@ -112,7 +112,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	again := fmt.Sprintf("iwx-node edit %s --address %s --wait", node.Name, to)
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s has not moved yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, waits),
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not moved yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, waits),
 			"to keep waiting: %s", again)
 	case err == nil:
 		c.Notef("node %s has moved to %s", node.Name, to)

@@ -46,7 +46,7 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 		return err == nil && now.Rekey == "", err
 	})
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "after %s, node %s is not using a new key yet; the request stays in effect", cli.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s is not using a new key yet; the request stays in effect", cli.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
 	}
 	if err == nil {
 		c.Notef("node %s is using a new key, and the old one is revoked", v.Name)

@@ -95,7 +95,7 @@ func (v *editVerb) awaitMirror(c *cli.Context, server *local.Server, name string
 	done()
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "after %s, the first copy on %s has not finished; it continues in the background", cli.Duration(v.Timeout), name), "iwx-node show %s", name)
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: the first copy on %s has not finished; it continues in the background", cli.Duration(v.Timeout), name), "iwx-node show %s", name)
 	case err == nil:
 		c.Notef("the standby %s has a complete copy of the files", name)
 	}

@@ -111,7 +111,7 @@ func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64)
 	if !late {
 		return err
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "after %s, entry %d is still running on %s; the stop request stays in effect", cli.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
+	return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: entry %d is still running on %s; the stop request stays in effect", cli.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
 }
 
 // stopHeld ends a command that iwx-queue run runs on this server. It is not queued then, whatever its exit

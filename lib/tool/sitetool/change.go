@@ -63,7 +63,7 @@ func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flag
 	defer cancel()
 	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "after %s, %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
+		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }

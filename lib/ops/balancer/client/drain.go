@@ -109,7 +109,7 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && c.Err() == nil:
 		return fault.Hint(
-			fault.New(fault.TimedOut, "after %s, %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
+			fault.New(fault.TimedOut, "timed out after %s: %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
 			"to keep waiting: iwx-lb drain %[1]s --wait\nto put it back in service: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
 	case err != nil:
 		return fault.Errorf("wait until %s is drained: %w; it stays drained", d, err)

@@ -497,7 +497,7 @@ func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flag
 		})
 	}
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.Hint(fault.New(fault.TimedOut, "after %s, some servers still do not have the certificate", cli.Duration(w.Timeout)), "iwx-site check")
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: some servers still do not have the certificate", cli.Duration(w.Timeout)), "iwx-site check")
 	}
 	return fault.Hint(err, "iwx-queued will retry; to retry now: iwx-site renew %s", domains[0])
 }
