@@ -175,8 +175,8 @@ func (c *cluster) warm(ctx context.Context, readme io.Writer, sizes []int, debia
 }
 
 // alternate lets the sides take turns, and returns the mean CPU time of a request for each. In its turn, a side
-// requests a page from its next n sites, and then from the same ones again. Only the second pass is sure to be warm: PHP
-// workers exit after 30 idle seconds, and the turns of the other sides can take longer.
+// requests a page from its next n sites, and then from the same ones again. Only the second pass is sure to be warm:
+// idle PHP workers exit and their caches expire while the other sides have their turns.
 func alternate(ctx context.Context, sides []*side, p page, n, sites int) (first, again []time.Duration, err error) {
 	first, again = make([]time.Duration, len(sides)), make([]time.Duration, len(sides))
 	turns := load.Count(pageTurns)
