@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
 )
 
 // unpublished ends the path to which a socket is bound. It is then renamed, so that it replaces the socket of a
@@ -123,17 +125,34 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 			return nil // somebody has only checked that the daemon runs
 		}
 		err := errors.New("it is stopping")
+		var replaced []*run
 		s.locked("load sites", func() {
+			for svc := range s.running {
+				replaced = append(replaced, svc.run)
+			}
 			err = nil
 			for _, domain := range domains {
 				err = errors.Join(err, s.load(domain, nil))
 			}
+			replaced = slices.DeleteFunc(replaced, func(r *run) bool { return r == nil || !r.stopped })
 		})
+		s.awaitExits(ctx, replaced)
 		answer := ""
 		if err != nil {
 			answer = err.Error()
 		}
 		return json.NewEncoder(conn).Encode(answer)
+	})
+}
+
+// awaitExits waits briefly until stopped runs have exited. Until their idle workers have handled the signal, these
+// can take new requests with the old settings. A run that takes longer is only finishing its requests.
+func (s *Supervisor) awaitExits(ctx context.Context, runs []*run) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	_ = wait.Soon(ctx, 50*time.Millisecond, func() (done bool, _ error) {
+		s.locked("wait for exits", func() { done = !slices.ContainsFunc(runs, func(r *run) bool { return r.process != nil }) })
+		return done, nil
 	})
 }
 
