@@ -3,6 +3,7 @@ package sitetool
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"iwx/lib/cli"
@@ -130,7 +131,8 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	// For people, the nodes are a table of their own.
 	table := siteTable(server)
 	if !v.Human() || v.Columns != nil {
-		table.Columns = append(table.Columns, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
+		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
+		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
 	}
 	if err := table.Show(c, v.Output, *row); err != nil || len(list) == 0 || !v.Human() || v.Columns != nil {
 		return err
