@@ -153,7 +153,8 @@ func (p *waiter) readLeft(nodes []cluster.Node, err error) error {
 // queue has failed otherwise. An unreachable node has not failed, nor has a node that is about to retry or skip
 // the entry at which it halts.
 func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
-	if n.QueueState() == cluster.StateUnreachable {
+	dropping := n.Diverged() && n.MaybeLostFrom == 0 // recover or accept has told it to drop its entries
+	if n.QueueState() == cluster.StateUnreachable || dropping {
 		return false, nil
 	}
 	blocked := n.Status.Blocked
