@@ -19,7 +19,7 @@ func TestExplain(t *testing.T) {
 		{"ERROR 1006 (HY000) at line 1: Can't create database 'shop' (errno: 28 \"No space left on device\")", "no disk space left for database server 192.0.2.3: ", "free up space on that server: ", fault.Failed},
 		{"ERROR 1114 (HY000) at line 9: The table 'post' is full", "no disk space left for database server 192.0.2.3: ", "free up space on that server: ", fault.Failed},
 		{"ERROR 1040 (08004): Too many connections", "database server 192.0.2.3 has too many connections: ", "try again, ", fault.Busy},
-		{"ERROR 1044 (42000) at line 1: Access denied for user 'iwx'@'%' to database 'shop'", "the administrator account is missing a privilege on database server 192.0.2.3: ", "run this on the database server: GRANT ALL ", fault.Failed},
+		{"ERROR 1044 (42000) at line 1: Access denied for user 'iwx'@'%' to database 'shop'", "the administrator account is missing a privilege on database server 192.0.2.3: ", "on the database server, grant the user in database.login ALL ", fault.Failed},
 		{"mariadb-dump: Got error: 2002: \"Can't connect to server on '192.0.2.3' (115)\" when trying to connect", "database server 192.0.2.3 is not responding: ", "check the database server: systemctl status mariadb; ", fault.Busy},
 		{"ERROR 2006 (HY000) at line 9: Server has gone away", "database server 192.0.2.3 closed the connection: ", "if a row is too large, raise the limit on the database server: SET GLOBAL max_allowed_packet", fault.Failed},
 		{"", "database server 192.0.2.3: exit status 1", "to investigate: HOME=/nonexistent mariadb --defaults-extra-file=/etc/iwx/mariadb.cnf --host=192.0.2.3 --port=3306", fault.Failed},

@@ -26,6 +26,9 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 	}
 	seen := map[string]string{}
 	for _, name := range scripts {
+		if _, err := os.Readlink(name); err == nil {
+			continue // it runs another script, whose name selects a variant
+		}
 		proves, err := Proves(name)
 		if err != nil {
 			t.Error(err)
@@ -46,7 +49,7 @@ func firstCommand(t *testing.T, script string) string {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 0 && !strings.HasPrefix(f[0], "#") && f[0] != "env" && f[0] != "alone" {
+		if f := strings.Fields(line); len(f) > 0 && !strings.HasPrefix(f[0], "#") && f[0] != "env" && f[0] != "alone" && f[0] != "memory" {
 			return f[0]
 		}
 	}

@@ -19,6 +19,9 @@ httpd_t nfs_t file append create getattr link lock map open read rename setattr 
 httpd_t nfs_t lnk_file create getattr read rename unlink
 httpd_t pki_kra_port_t tcp_socket name_bind
 httpd_t httpd_t process setrlimit
+unconfined_service_t httpd_t process transition
+httpd_t unconfined_service_t unix_stream_socket accept connectto
+httpd_t unconfined_service_t fifo_file open write
 init_t haproxy_t process2 nnp_transition
 haproxy_t smtp_port_t tcp_socket name_bind name_connect
 haproxy_t node_t tcp_socket node_bind

@@ -59,7 +59,7 @@ var (
 	asks    = []string{ // on a server without a cluster
 		"systemctl --quiet is-enabled iwx-queued.service", "systemctl --quiet is-enabled iwx-lb.service",
 		"systemctl --quiet is-enabled iwx-metrics.service", "systemctl --quiet is-enabled iwx-backup.timer",
-		"systemctl try-restart iwx-health.service",
+		"systemctl try-restart iwx-health.service", "systemctl --quiet is-enabled iwx-sited.service",
 	}
 	restarts = []string{ // on the manager
 		"systemctl --quiet is-enabled iwx-queued.service", "systemctl restart iwx-queued.service",
@@ -67,10 +67,11 @@ var (
 		"systemctl --quiet is-enabled iwx-metrics.service", "systemctl restart iwx-metrics.service",
 		"systemctl --quiet is-enabled iwx-backup.timer", "systemctl restart iwx-backup.timer",
 		"systemctl try-restart iwx-health.service",
+		"systemctl --quiet is-enabled iwx-sited.service", "systemctl reload-or-restart iwx-sited.service",
 		"systemctl daemon-reload", // by the released package, which goes
 	}
 	removes = []string{
-		"systemctl stop iwx-backup.timer iwx-metrics.service iwx-lb.service iwx-queued.service iwx-api.service iwx-haproxy.service iwx-health.service",
+		"systemctl stop iwx-backup.timer iwx-metrics.service iwx-lb.service iwx-queued.service iwx-api.service iwx-haproxy.service iwx-health.service iwx-sited.service",
 		"semodule -X 200 -r iwx", "systemctl daemon-reload",
 	}
 )
@@ -97,7 +98,7 @@ func scriptlets(t *testing.T, dir string) {
 	}{
 		{"", "", labels, 0},
 		// Without the labels of the shares themselves, the next upgrade tries again.
-		{".", "", slices.Concat(labels[:2], labels[3:5]), 7},
+		{".", "", slices.Concat(labels[:2], labels[3:5]), 8},
 		// These shares are on another server, which may be down.
 		{"", "192.0.2.1:/srv/iwx /srv/iwx nfs4 rw 0 0\nsystemd-1 /srv/iwx-mail autofs rw 0 0\n", nil, 0},
 	} {

@@ -19,7 +19,12 @@ func TestSnapshotDue(t *testing.T) {
 	at := func(hour int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(hour) * time.Hour) }
 	var now time.Time
 	c := &cli.Context{Context: t.Context(), Now: func() time.Time { return now }}
-	h := &inspection{ctx: c, Host: Wrap(c, &local.Server{Paths: host.At(t.TempDir()), Identity: &cluster.Identity{SetupAt: at(0)}})}
+	store, err := state.Create(t.Context(), filepath.Join(t.TempDir(), "state.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	h := &inspection{ctx: c, Host: Wrap(c, &local.Server{Store: store, Paths: host.At(t.TempDir()), Identity: &cluster.Identity{SetupAt: at(0)}})}
 	due := func(what string, last state.Snapshot, want time.Time) {
 		t.Helper()
 		for _, now = range []time.Time{want, want.Add(time.Second)} {
