@@ -153,9 +153,11 @@ func (p *waiter) readLeft(nodes []cluster.Node, err error) error {
 // queue has failed otherwise. An unreachable node has not failed, nor has a node that is about to retry or skip
 // the entry at which it halts.
 func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
-	dropping := n.Diverged() && n.MaybeLostFrom == 0 // recover or accept has told it to drop its entries
-	if n.QueueState() == cluster.StateUnreachable || dropping {
+	if n.QueueState() == cluster.StateUnreachable {
 		return false, nil
+	}
+	if n.Diverged() && n.MaybeLostFrom == 0 {
+		return p.staysDiverged(ctx, n.ID)
 	}
 	blocked := n.Status.Blocked
 	if blocked == nil {
@@ -167,6 +169,18 @@ func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
 	}
 	void, err := VoidFor(ctx, p.server.Store, blocked.Seq, n.ID)
 	return void == nil && err == nil, err
+}
+
+// dropTime is how long a diverged node gets to drop its entries after iwx-queue recover or accept.
+const dropTime = 3 * time.Second
+
+// staysDiverged reports whether a node is still diverged after dropTime. Until then, a node that was told to drop
+// its entries looks like one that will not send them.
+func (p *waiter) staysDiverged(ctx context.Context, id string) (bool, error) {
+	return p.server.Wait(ctx, dropTime, func() (bool, error) {
+		nodes, err := p.server.Store.Statuses(ctx)
+		return !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return n.ID == id && n.Diverged() }), err
+	})
 }
 
 // VoidFor returns the void record for an entry on a node, nil if there is none.

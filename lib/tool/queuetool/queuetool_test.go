@@ -116,6 +116,22 @@ func TestWaitIsNotMisledByOldNews(t *testing.T) {
 	}
 }
 
+// TestWaitOutlastsDropping: after recover, a node is diverged until it has dropped its entries.
+func TestWaitOutlastsDropping(t *testing.T) {
+	r := newRig(t, "web1")
+	r.run("add", "true")
+	r.report("web1", cluster.Status{State: "diverged", Head: 1})
+	dropped := make(chan struct{})
+	time.AfterFunc(100*time.Millisecond, func() {
+		defer close(dropped)
+		r.done("web1", 1)
+	})
+	if code, _, stderr := r.run("wait", "1", "--timeout", "1m"); code != 0 {
+		t.Errorf("exit %d\n%s", code, stderr)
+	}
+	<-dropped
+}
+
 // TestWaitEnds waits until the last node reports, from another connection.
 func TestWaitEnds(t *testing.T) {
 	r := newRig(t, "web1", "web2")
