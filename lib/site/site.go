@@ -53,6 +53,9 @@ type Site struct {
 
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
+
+	Localhost bool   `json:"localhost,omitempty"`     // its programs reach the cluster's database server as localhost
+	Password  string `json:"sftp_password,omitempty"` // with which its user logs in by SFTP, as in shadow(5); "" for none
 }
 
 // What .htaccess files of a site may set, where the web server reads them.

@@ -53,6 +53,8 @@ func layers() [][]string {
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/feature", "lib/ops/remote", "lib/ops/setup", "lib/ops/takeover"},
+		// the archive of an account
+		{"lib/archive"},
 		// changing the sites of a cluster
 		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
 		// the daemon

@@ -1,0 +1,79 @@
+// Package archive reads and writes the archive of a hosting account, which iwx-archive(5) specifies. Export writes
+// it, import reads it, and the reader for another panel only translates into it. The package knows nothing of the
+// cluster.
+//
+// An archive is a customer's input: nothing in it is trusted.
+package archive
+
+import (
+	"iwx/lib/dns"
+	"iwx/lib/mail"
+	"iwx/lib/site"
+)
+
+// Version is the version of the format.
+const Version = 1
+
+// The top level of an archive.
+const (
+	AccountFile  = "account.json" // an Account
+	FilesDir     = "files"        // the user's directory: home, public_html and sites
+	DatabasesDir = "databases"    // NAME.sql for each database; a missing one is empty
+	MailDir      = "mail"         // a Maildir++ or mdbox directory for each account, named by its address
+)
+
+// Account describes a user and everything that belongs to it.
+type Account struct {
+	Version int    `json:"version"`
+	User    string `json:"user"`
+
+	// ID is the same in all archives of an account, and hard for other customers to guess. Only an archive with
+	// the same ID can refresh an imported account.
+	ID string `json:"id,omitempty"`
+
+	OldHome    string      `json:"old_home,omitempty"` // the path of the home on the old server, such as /home/ann
+	Shell      bool        `json:"shell,omitempty"`
+	Password   string      `json:"password,omitempty"` // for SFTP, as in shadow(5)
+	Keys       []string    `json:"keys,omitempty"`     // SSH public keys
+	Crontab    string      `json:"crontab,omitempty"`
+	Quota      int64       `json:"quota,omitempty"` // bytes
+	Limits     site.Limits `json:"limits,omitzero"`
+	MailHourly int         `json:"mail_hourly,omitempty"`
+
+	Sites         []Site              `json:"sites"` // the main one first
+	Databases     []site.Database     `json:"databases,omitempty"`
+	DatabaseUsers []site.DatabaseUser `json:"database_users,omitempty"`
+	Zones         []dns.Zone          `json:"zones,omitempty"` // only the records that differ from those that iwx generates
+	MailDomains   []MailDomain        `json:"mail_domains,omitempty"`
+	Addresses     []mail.Address      `json:"addresses,omitempty"`
+
+	// Skipped lists, in a sentence each, what the old account has and this description lacks.
+	Skipped []string `json:"skipped,omitempty"`
+}
+
+// Site is one site of an account. Its fields mean what those of site.Site do.
+type Site struct {
+	Domain      string   `json:"domain"`
+	Aliases     []string `json:"aliases,omitempty"`
+	Docroot     string   `json:"docroot,omitempty"` // relative to FilesDir; "" for public_html
+	Htaccess    string   `json:"htaccess,omitempty"`
+	Template    string   `json:"template,omitempty"`
+	Index       []string `json:"index,omitempty"`
+	NotFound    bool     `json:"not_found,omitempty"`
+	Closed      []string `json:"closed,omitempty"`
+	PHP         string   `json:"php,omitempty"` // a version such as "8.1", "yes" for the default one, or "" for none
+	PHPSettings []string `json:"php_settings,omitempty"`
+	Redirect    string   `json:"redirect,omitempty"`
+	Proxy       string   `json:"proxy,omitempty"`
+	Database    string   `json:"database,omitempty"`    // the one of Account.Databases that belongs to this site alone
+	Certificate string   `json:"certificate,omitempty"` // key, certificate and chain, in PEM
+	AutoTLS     bool     `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
+	Suspended   bool     `json:"suspended,omitempty"`
+}
+
+// MailDomain is a domain whose mail belongs to the account.
+type MailDomain struct {
+	Name     string `json:"name"`
+	SendOnly bool   `json:"send_only,omitempty"` // its mailboxes are elsewhere
+	Key      string `json:"dkim_key,omitempty"`  // for mail.Selector, as mail.NewKey returns it; "" for a new one
+}
