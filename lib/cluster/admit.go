@@ -140,6 +140,11 @@ func (m *Manager) join(ctx context.Context, remote netip.Addr, req *JoinRequest)
 		known, err := m.Known(ctx, a.facts.Users, req.Facts.Users)
 		a.facts.Users, a.unanswered = append(a.facts.Users, known...), err
 	}
+	if m.Features != nil {
+		if a.features, err = m.Features(ctx); err != nil {
+			return nil, err
+		}
+	}
 	// A server that replaces a member may lack that member's state. List the entries that it would then not
 	// replay, for the answer.
 	if token.Rejoin != "" {
@@ -176,6 +181,7 @@ type admission struct {
 	manager    *Manager
 	facts      host.Facts // the manager's
 	unanswered error      // why the manager could not look up all users of the node
+	features   []string   // that are enabled
 	req        *JoinRequest
 	remote     netip.Addr
 	csr        []byte
@@ -232,8 +238,8 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 			members = append(members, join.Member{Name: n.Name, MachineID: n.MachineID})
 		}
 	}
-	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version}
-	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew}
+	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Features: a.features}
+	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew, Installs: a.req.Installs}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
 		if c := &checks[i]; c.Name == preflight.NameUIDs && c.Status == preflight.OK && a.unanswered != nil {

@@ -86,6 +86,9 @@ type Manager struct {
 	// that are not in the manager's facts. May be nil.
 	Known func(ctx context.Context, here, there []host.User) ([]host.User, error)
 
+	// Features returns the features that iwx-cluster-setup enable has put into the baseline. May be nil.
+	Features func(ctx context.Context) ([]string, error)
+
 	Version string
 	Now     func() time.Time
 	Log     *slog.Logger

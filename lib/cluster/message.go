@@ -399,6 +399,8 @@ type JoinRequest struct {
 	Time    int64      `json:"time"`             // the node's clock
 	Ignore  []string   `json:"ignore,omitempty"` // failed checks that the operator ignores
 
+	Installs bool `json:"installs,omitempty"` // its version has iwx-cluster-setup install
+
 	Begun time.Time `json:"-"` // on the manager: when the request began to arrive; zero: now
 
 	key    join.Hash // with Signed: of the secret

@@ -28,6 +28,7 @@ import (
 	"iwx/lib/mail/guard"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer/control"
+	"iwx/lib/ops/feature"
 	"iwx/lib/queue"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/conf"
@@ -131,6 +132,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 			return host.Known(ctx, here, there, compareLimit)
 		}
 	}
+	m.rules.Features = func(ctx context.Context) ([]string, error) { return feature.Enabled(ctx, m.Store) }
 	d.turns.ask = func(ctx context.Context, req *cluster.ReloadRequest) (*cluster.ReloadAnswer, error) {
 		return m.rules.Reload(ctx, "", req)
 	}

@@ -21,7 +21,8 @@ const MaxSkew = 5 * time.Second
 type ManagerInfo struct {
 	Facts    host.Facts
 	QuorumIP netip.Addr
-	Version  string // of iwx, "0.1.0"
+	Version  string   // of iwx, "0.1.0"
+	Features []string // enabled by iwx-cluster-setup enable
 }
 
 // Candidate is a server that wants to become a node.
@@ -30,6 +31,8 @@ type Candidate struct {
 	Facts   host.Facts
 	Version string
 	Skew    time.Duration // node's clock minus the manager's
+
+	Installs bool // its version can replay the baseline entries of ManagerInfo.Features
 }
 
 // Member is a node, or the manager itself, that is already in the cluster.
@@ -47,7 +50,7 @@ func Compare(m ManagerInfo, c Candidate, members []Member) []preflight.Check {
 		compareArch(m.Facts.Arch, c.Facts.Arch),
 		compareSegment(m, c.Facts),
 		compareClock(c.Skew),
-		compareVersion(m.Version, c.Version),
+		compareVersion(m, c),
 		compareMachineID(m, c, members),
 		compareName(c, members),
 		compareUsers(m.Facts, c.Facts),
@@ -211,8 +214,13 @@ var release = input.Pattern(`^v?([0-9]{1,6})\.([0-9]{1,6})(\.[0-9]+)?([-+].*)?$`
 
 // compareVersion accepts the same minor version and its neighbours, so that servers can be upgraded one by
 // one. Versions that are not numbers have to be equal.
-func compareVersion(manager, node string) preflight.Check {
+func compareVersion(m ManagerInfo, c Candidate) preflight.Check {
 	const name = preflight.NameVersion
+	manager, node := m.Version, c.Version
+	if len(m.Features) > 0 && !c.Installs { // it would halt at the first entry, before any upgrade through the queue
+		return fail(name, "install iwx "+manager+" on the node, or have the manager do it: iwx-node add "+c.Name+" --ssh root@HOST",
+			"iwx %s on the node cannot set up the cluster's features (%s)", node, strings.Join(m.Features, ", "))
+	}
 	if manager == node || Compatible(manager, node) {
 		return ok(name, "iwx %s on the manager, %s on the node", manager, node)
 	}

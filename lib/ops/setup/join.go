@@ -103,7 +103,7 @@ func (j *joining) join() error {
 	request := &cluster.JoinRequest{
 		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
 		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		Facts: j.Facts, Version: cli.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore,
+		Facts: j.Facts, Version: cli.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
 	}
 	if j.Identity != nil {
 		request.NodeID = j.Identity.NodeID
