@@ -93,7 +93,7 @@ func (h Host) sourcePorts(context.Context) Result {
 	if h.EndpointPort != 0 {
 		ports = append(ports, int(h.EndpointPort))
 	}
-	for _, service := range lb.Services() {
+	for _, service := range lb.Proxiable() {
 		if port := service.ProxyPort(); port != 0 {
 			ports = append(ports, int(port))
 		}
