@@ -1,0 +1,58 @@
+package house_test
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// linkedBy returns the large libraries, and the only programs that may link each.
+func linkedBy() map[string]string {
+	const withState = "iwx-cluster-setup iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site"
+	return map[string]string{
+		"blitiri.com.ar/go/spf":       "iwx-mail",
+		"github.com/adhocore/gronx":   "iwx-cluster-setup iwx-metrics iwx-queued iwx-site",
+		"github.com/cloudflare/ipvs":  "iwx-cluster-setup iwx-lb iwx-metrics iwx-queued iwx-site",
+		"github.com/emersion/go-imap": "iwx-mail",
+		"github.com/go-acme/lego":     "iwx-acme",
+		"github.com/gomodule/redigo":  "iwx-site",
+		"github.com/miekg/dns":        withState + " iwx-acme", // the state stores zones
+		"github.com/prometheus":       "iwx-metrics",
+		"modernc.org/sqlite":          withState,
+		"mvdan.cc/sh/v3":              "iwx-queue",
+	}
+}
+
+// One import in a shared package adds a library to every tool, at up to several megabytes each.
+func TestProgramsLinkOnlyTheirLibraries(t *testing.T) {
+	imports := map[string][]string{}
+	for _, s := range tree(t) {
+		for _, spec := range s.file.Imports {
+			name, _ := strconv.Unquote(spec.Path.Value)
+			imports[s.pkg()] = append(imports[s.pkg()], strings.TrimPrefix(name, "iwx/"))
+		}
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(imports)) {
+		program, isProgram := strings.CutPrefix(pkg, "cmd/")
+		if !isProgram {
+			continue
+		}
+		chains := map[string]string{pkg: pkg} // the shortest chain of imports to each package
+		for queue := []string{pkg}; len(queue) > 0; queue = queue[1:] {
+			for _, name := range imports[queue[0]] {
+				if chains[name] == "" {
+					chains[name], queue = chains[queue[0]]+" > "+name, append(queue, name)
+				}
+			}
+		}
+		for library, programs := range linkedBy() {
+			for name, chain := range chains {
+				if strings.HasPrefix(name, library) && !slices.Contains(strings.Fields(programs), program) {
+					t.Errorf("%s links %s: %s", program, library, chain)
+				}
+			}
+		}
+	}
+}
