@@ -14,6 +14,7 @@ require (
 	github.com/go-acme/lego/v5 v5.7.0
 	github.com/godbus/dbus/v5 v5.1.0
 	github.com/gomodule/redigo v1.9.3
+	github.com/klauspost/compress v1.20.1
 	github.com/mattn/go-runewidth v0.0.19
 	github.com/mdlayher/netlink v1.9.0
 	github.com/miekg/dns v1.1.73

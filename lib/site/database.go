@@ -5,6 +5,9 @@ package site
 type Database struct {
 	Name     string `json:"name"`
 	Password string `json:"password,omitempty"` // of that account, unless a DatabaseUser has its name
+
+	// Collation is the default for new tables, such as utf8mb4_general_ci; "" for that of the server.
+	Collation string `json:"collation,omitempty"`
 }
 
 // DatabaseUser is an account on the database server whose name and password the customer has chosen.

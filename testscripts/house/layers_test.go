@@ -91,6 +91,7 @@ func drivers() map[string]string {
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",
 		"blitiri.com.ar/go/spf":                    "lib/tool/mailtool",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",
+		"github.com/klauspost/compress":            "lib/archive",
 		"modernc.org/sqlite":                       "lib/state",
 		"mvdan.cc/sh/v3":                           "lib/queue/lint",
 		"database/sql":                             "lib/state",

@@ -1,0 +1,143 @@
+package archive
+
+import (
+	"path"
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/input"
+)
+
+// SitesDir is the directory in FilesDir for the user's further sites.
+const SitesDir = "sites"
+
+// What Unpack has to know of cPanel's layout, before package cpanel translates it.
+const (
+	panelHome  = "homedir"
+	panelPaths = "homedir_paths" // the absolute paths of the home, one on each line
+	nestedHome = "homedir.tar"
+)
+
+// place is where an entry lies in an archive, which may have a top directory of any name.
+type place struct {
+	top  string // "cpmove-ann/" or ""
+	tree string // FilesDir or panelHome; "" for an entry that is not in the user's files
+	rest string // the path in tree, or else in top
+}
+
+func placeOf(name string) place {
+	top := ""
+	for range 2 {
+		first, rest, nested := strings.Cut(name[len(top):], "/")
+		if !nested {
+			break
+		}
+		if first == FilesDir || first == panelHome {
+			return place{top, first, rest}
+		}
+		if top != "" || isTopLevel(first) {
+			break
+		}
+		top = first + "/"
+	}
+	return place{top: top, rest: name[len(top):]}
+}
+
+// isTopLevel reports whether a directory is part of the layout, and so cannot be the archive's top directory.
+func isTopLevel(name string) bool {
+	switch name {
+	case FilesDir, DatabasesDir, MailDir, panelHome, "cp", "mysql":
+		return true
+	}
+	return false
+}
+
+// isUsers reports whether the entry will belong to the user. Mail will not.
+func (p place) isUsers() bool {
+	return p.tree == FilesDir || p.tree == panelHome && !strings.HasPrefix(p.rest, "mail/")
+}
+
+// describes reports whether Read or cpanel.Translate may need a file's content.
+func (p place) describes() bool {
+	switch p.tree {
+	case FilesDir:
+		return false
+	case panelHome:
+		return panelSettings().MatchString(p.rest)
+	}
+	return !strings.HasPrefix(p.rest, MailDir+"/") && !strings.HasPrefix(p.rest, DatabasesDir+"/") &&
+		!(strings.HasPrefix(p.rest, "mysql/") && !strings.HasSuffix(p.rest, ".create"))
+}
+
+var (
+	panelSettings = input.Pattern(`^(etc|\.ssh|\.cpanel|\.autorespond)/|(^|/)(\.htaccess|\.user\.ini|php\.ini)$`)
+
+	// Interpreters are at the same path on most servers. Virtual environments link to them.
+	interpreter = input.Pattern(`^/usr/bin/(python|node|nodejs|perl|php|ruby)[0-9.]*$`)
+
+	// Ordinary accounts have links to the old server's software and logs, and links that the panel has created.
+	serverTarget = input.Pattern(`^/(usr|opt|bin|lib|lib64|var/cpanel|(etc/apache2/logs|etc/httpd|var/log/apache2)/domlogs)/`)
+	panelLink    = input.Pattern(`^(access-logs$|(\.cagefs|\.cl\.selector|\.cpanel|\.cphorde|virtualenv|nodevenv|rubyvenv)(/|$))`)
+)
+
+// A verdict is what becomes of a symbolic link.
+type verdict int
+
+const (
+	keep    verdict = iota
+	drop            // it leads to the old server's own files, or is not among the user's files
+	outside         // it leads outside the account
+)
+
+// A home is an absolute path that a directory of the user's files had.
+type home struct {
+	path string // "/home/ann"
+	dir  string // in the tree: "home", or "." for the tree itself
+}
+
+// oldHome returns the home that Account.OldHome stands for.
+func oldHome(dir string) home { return home{dir, site.HomeName} }
+
+// judge decides on a symbolic link, and returns the target to create it with. That target is relative, and has ".."
+// only at its start, where it climbs real directories. No chain of such links can leave the user's files.
+func judge(p place, target string, homes []home) (string, verdict) {
+	dir := path.Dir(p.rest)
+	target = path.Clean(target)
+	if !path.IsAbs(target) {
+		joined := path.Join(dir, target)
+		switch inside := joined != ".." && !strings.HasPrefix(joined, "../"); {
+		case inside && p.tree == "":
+			return "", drop
+		case inside:
+			return target, keep
+		case p.tree == panelHome && len(homes) > 0:
+			target = path.Join(homes[0].path, joined)
+		}
+	}
+	if p.tree == "" {
+		return "", outside
+	}
+	for _, h := range homes {
+		if below, found := strings.CutPrefix(target+"/", h.path+"/"); found {
+			return relative(dir, path.Join(h.dir, below)), keep
+		}
+	}
+	switch {
+	case interpreter().MatchString(target):
+		return target, keep
+	case serverTarget().MatchString(target), p.tree == panelHome && panelLink().MatchString(p.rest):
+		return "", drop
+	}
+	return "", outside
+}
+
+// relative returns the way from one directory to a path. Both are clean, and relative to the same directory.
+func relative(from, to string) string {
+	up := ""
+	for ; from != "."; from, up = path.Dir(from), up+"../" {
+		if below, found := strings.CutPrefix(to+"/", from+"/"); found {
+			return path.Clean(up + below)
+		}
+	}
+	return path.Clean(up + to)
+}
