@@ -136,7 +136,7 @@ func (l ReloadLimiter) Wait(ctx context.Context, kind, name string, request uint
 		if err != nil || left > 0 && !patient {
 			return true, err
 		}
-		pause = min(max(left, duePause), maxPause)
+		pause = min(max(left, duePause, took()/10), maxPause)
 		if endNotice == nil && took() > slowReload {
 			endNotice = wait.AnnounceIfSlow(ctx, "reload "+name)
 		}

@@ -42,7 +42,7 @@ func (s *Server) plusReadingTime(limit time.Duration) time.Duration {
 }
 
 // Reload has the server load its configuration, without closing connections, and returns when a new
-// worker serves. It first undoes a Put that was killed, and has the server test the whole configuration. If the
+// worker serves. It first undoes a Put that was killed, and has the server test the configuration. If the
 // server ends or starts no worker, which its own test cannot foresee, Reload restores the virtual hosts
 // of the last reload, starts the server again, and fails. It does nothing if the server does not run.
 // It restarts an nginx that cannot open its new sockets otherwise, see needsRestart.
@@ -58,7 +58,7 @@ func (s *Server) Reload(ctx context.Context) error {
 	if pid == 0 {
 		return atomicfile.Remove(s.loaded)
 	}
-	if err := s.TestConfig(ctx); err != nil {
+	if err := s.testChanged(ctx); err != nil {
 		return err
 	}
 	err = s.load(ctx, pid)
@@ -72,8 +72,7 @@ func (s *Server) Reload(ctx context.Context) error {
 }
 
 // load has the running server, whose main process is pid, load its configuration, and waits until it has a
-// new worker. It uses systemd, or below a root directory a signal. It restarts nginx if a reload cannot
-// work.
+// new worker. It restarts nginx if a reload cannot work.
 func (s *Server) load(ctx context.Context, pid int) error {
 	if restart, err := s.needsRestart(pid); err != nil {
 		return err
@@ -85,11 +84,13 @@ func (s *Server) load(ctx context.Context, pid int) error {
 		return err
 	}
 	pidFileBefore, _ := os.Stat(s.belowRoot(s.pid))
+	announced, _ := host.ReadPID(s.belowRoot(s.pid)) // until then, the signal would end Apache
 	switch {
 	case s.Root != "" && s.Syntax == "nginx":
 		err = syscall.Kill(pid, syscall.SIGHUP)
-	case s.Root != "":
-		err = syscall.Kill(pid, syscall.SIGUSR1) // apache's graceful restart
+	case s.Syntax == "apache" && (s.Root != "" || announced == pid && len(oldWorkers) > 0):
+		// A graceful restart. Before its unit sends the same signal, it reads all sites once or twice more.
+		err = syscall.Kill(pid, syscall.SIGUSR1)
 	default:
 		err = systemd.Do(ctx, "reload", s.Name)
 	}
@@ -108,13 +109,16 @@ func (s *Server) load(ctx context.Context, pid int) error {
 		})
 	}
 	err = wait.Until(limited, wait.Every(50*time.Millisecond), func() (bool, error) {
-		workers, err := process.Children(pid)
-		if main, gone := process.Get(pid); err != nil || gone != nil || main.State == 'Z' {
-			return false, errors.Join(err, fault.New(fault.Failed, "%s exited during the reload", s.Name))
+		if main, gone := process.Get(pid); gone != nil || main.State == 'Z' {
+			return false, fault.New(fault.Failed, "%s exited during the reload", s.Name)
 		}
 		pidFile, _ := os.Stat(s.belowRoot(s.pid))
 		loaded := s.Syntax == "nginx" || pidFileBefore == nil || pidFile != nil && (!os.SameFile(pidFileBefore, pidFile) || !pidFile.ModTime().Equal(pidFileBefore.ModTime()))
-		return loaded && slices.ContainsFunc(workers, isNew), nil
+		if !loaded {
+			return false, nil
+		}
+		workers, err := process.Children(pid) // it reads the whole process table
+		return slices.ContainsFunc(workers, isNew), err
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return fault.New(fault.Failed, "%s started no new workers within %s of the reload and still uses its old configuration: see its error log", s.Name, limit)

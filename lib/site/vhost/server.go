@@ -153,11 +153,8 @@ func (s *Server) User() (uid int, err error) {
 // lookUp returns the id of a name in passwd(5) or group(5), below the root or in the machine's own file.
 func (s *Server) lookUp(file, name string) (id int, found bool) {
 	for _, path := range []string{s.belowRoot(file), file} {
-		entries, _ := host.ReadEntries(path) // a file that cannot be read has no such name
-		for _, e := range entries {
-			if id, ok := e.ID(); ok && e[0] == name {
-				return int(id), true
-			}
+		if id, found := host.LookUpID(path, name); found {
+			return int(id), true
 		}
 	}
 	return 0, false

@@ -1,6 +1,8 @@
 package host
 
 import (
+	"bufio"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +36,29 @@ func ReadEntries(path string) (list []Entry, err error) {
 		}
 	}
 	return list, nil
+}
+
+// LookUpID returns the id of a name in a file such as passwd(5). A file that cannot be read has no names.
+func LookUpID(path, name string) (id uint32, found bool) {
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, false
+	}
+	defer file.Close()
+	// System accounts come first, so the thousands of sites' users are rarely read.
+	for lines := bufio.NewReader(file); err == nil; {
+		var line string
+		line, err = lines.ReadString('\n')
+		if !strings.Contains(line, name+":") {
+			continue
+		}
+		if e, ok := parseEntry(line); ok && e[0] == name {
+			if id, found = e.ID(); found {
+				break
+			}
+		}
+	}
+	return id, found
 }
 
 // ID returns the id of a user or group, the third field. ok is false if it is missing
