@@ -28,10 +28,12 @@ var ErrGone = errors.New("its runtime directory was deleted")
 const reclaimEvery = 500 * time.Millisecond
 
 // needsMeasuring reports whether the memory of a run may have changed enough to pay for reading it: while it warms
-// up, now and then while it is in use, and rarely while its workers exit.
-func (r *run) needsMeasuring(now time.Time) bool {
-	age := now.Sub(r.measured)
-	return r.measured.Sub(r.began) < 2*time.Second || age > 15*time.Second && r.used.After(r.measured) || age > 2*time.Minute
+// up, now and then while it is in use, and rarely while its workers exit. Each round of measuring reads the process
+// table, so the runs that are warm share the same rounds.
+func (r *run) needsMeasuring(round int) bool {
+	const second = int(time.Second / reclaimEvery)
+	return round%second == 0 && r.measured.Sub(r.began) < 2*time.Second ||
+		round%(15*second) == 0 && r.used.After(r.measured) || round%(120*second) == 0
 }
 
 // Reclaim stops services that are idle, outdated or over the memory budget, until ctx ends.
@@ -47,7 +49,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 					if wasUsed(s.SiteSocket(svc.Name)) {
 						r.used = s.Now()
 					}
-					if round%2 == 0 && r.needsMeasuring(s.Now()) {
+					if r.needsMeasuring(round) {
 						measure[r] = r.process.Pid
 					}
 				}

@@ -28,12 +28,12 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 	if err != nil || main == 0 {
 		return nil, err
 	}
-	workers, err := process.Children(main)
+	workers, err := workersOf(main)
 	if err != nil {
 		return nil, err
 	}
 	for _, worker := range workers {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", worker.PID))
+		threads, err := filepath.Glob("/proc/" + worker + "/task/*")
 		if err != nil {
 			return pipes, err
 		}
@@ -52,6 +52,19 @@ func (s *Server) FreeWorkers() (pipes []string, err error) {
 		}
 	}
 	return pipes, nil
+}
+
+// workersOf returns the PIDs of the children of Apache's main process. While one exits, it may miss another. It
+// avoids reading the whole process table, which grows with the sites that run.
+func workersOf(main int) (pids []string, err error) {
+	if text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", main)); err == nil {
+		return strings.Fields(string(text)), nil
+	}
+	children, err := process.Children(main) // a kernel without CONFIG_PROC_CHILDREN
+	for _, child := range children {
+		pids = append(pids, strconv.Itoa(child.PID))
+	}
+	return pids, err
 }
 
 // openedPath returns the absolute path that a thread is opening with openat(2) right now, or "". thread is
