@@ -2,8 +2,9 @@ package supervisor
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
-	"io/fs"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -30,15 +31,26 @@ type caches struct {
 	sizes map[string]int64 // bytes by key, unless the cache has changed since
 }
 
-// make returns the cache of a site. Its modification time is that of the last use.
-func (c *caches) make(site *unit.Site) (string, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	dir := filepath.Join(c.dir, site.Key)
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+// make returns the directory for a site's compiled scripts, in its cache. The modification time of the cache is that
+// of the last use.
+//
+// settings is a text that changes with PHP's program, extensions and settings. Each gets a new directory, because
+// compiled scripts depend on them and PHP does not check that: it ignores short_open_tag, still sees a missing
+// extension as missing, and crashes at a call of a function that was disabled.
+func (c *caches) make(site *unit.Site, settings string) (string, error) {
+	cache, name := filepath.Join(c.dir, site.Key), fmt.Sprintf("%.8x", sha256.Sum256([]byte(settings)))
+	dir := filepath.Join(cache, name)
+	names, _ := os.ReadDir(cache) // it may be missing
+	for _, old := range names {
+		// During a change the site has two services, and the other one may be starting.
+		if info, err := old.Info(); err == nil && old.Name() != name && wait.FileAge(info.ModTime()) > time.Minute {
+			_ = os.RemoveAll(filepath.Join(cache, old.Name())) // the previous master may still write; the next start tries again
+		}
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	return dir, errors.Join(os.Chown(dir, int(site.UID), int(site.UID)), unix.Utimes(dir, nil))
+	return dir, errors.Join(os.Chmod(cache, 0o711), os.Lchown(dir, int(site.UID), int(site.UID)), unix.Utimes(dir, nil), unix.Utimes(cache, nil))
 }
 
 // changed notes that a site's PHP has run until now.
@@ -106,12 +118,12 @@ func diskUse(root *os.Root, depth int, files *int) (bytes int64) {
 	return bytes
 }
 
-// empty deletes the files of a cache. It keeps the directory, since the site may be starting.
+// empty deletes the files of a cache. It keeps the directory from make, since the site may be starting.
 func (c *caches) empty(key string) (err error) {
 	defer c.changed(key)
-	names, _ := site.FileNames(filepath.Join(c.dir, key))
-	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(c.dir, key, name)))
+	paths, _ := filepath.Glob(filepath.Join(c.dir, key, "*", "*")) // a key has no special characters
+	for _, path := range paths {
+		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
 }

@@ -206,11 +206,17 @@ func (b *bases) of(site *unit.Site, svc *unit.Service) string {
 	} else if php, err := phpfpm.Running(b.root, svc.PHP); err == nil {
 		files = php.Files()
 	}
+	b.known[key] = strings.Join(append(parts, stamps(files)), " ")
+	return b.known[key]
+}
+
+// stamps returns a text that changes when one of the files does.
+func stamps(files []string) string {
+	var text []byte
 	for _, file := range files {
 		var stat unix.Stat_t
 		_ = unix.Stat(file, &stat) // a missing file is a state too
-		parts = append(parts, fmt.Sprint(stat.Ino, stat.Mtim))
+		text = fmt.Appendln(text, stat.Ino, stat.Mtim)
 	}
-	b.known[key] = strings.Join(parts, " ")
-	return b.known[key]
+	return string(text)
 }

@@ -208,7 +208,7 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Comma
 	if err != nil {
 		return nil, err
 	}
-	cache, err := s.caches.make(site)
+	cache, err := s.caches.make(site, stamps(php.Files())+svc.Config)
 	c.Argv = slices.Concat(domain, php.Command(config, cache))
 	c.Env = append(c.Env, "FPM_SOCKETS="+s.SiteSocket(svc.Name)+"=3")
 	return c, err

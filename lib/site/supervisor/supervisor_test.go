@@ -70,12 +70,12 @@ func TestStopIdle(t *testing.T) {
 func TestPruneCaches(t *testing.T) {
 	c := &caches{dir: t.TempDir()}
 	for i, key := range []string{"running", "old", "new", "deleted"} {
-		dir, err := c.make(&unit.Site{Key: key, UID: uint32(os.Getuid())})
+		dir, err := c.make(&unit.Site{Key: key, UID: uint32(os.Getuid())}, "")
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, "index.php.bin"), make([]byte, 1<<20), 0o600)
 		}
 		if err == nil {
-			err = os.Chtimes(dir, time.Time{}, time.Unix(int64(i+1), 0))
+			err = os.Chtimes(filepath.Dir(dir), time.Time{}, time.Unix(int64(i+1), 0))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -88,9 +88,28 @@ func TestPruneCaches(t *testing.T) {
 	if err := c.prune(map[string]bool{"deep": true, "running": true, "old": false, "new": false}, 5<<19); err != nil {
 		t.Fatal(err)
 	}
-	left, _ := filepath.Glob(c.dir + "/*/*")
-	if want := []string{c.dir + "/new/index.php.bin", c.dir + "/running/index.php.bin"}; !slices.Equal(left, want) {
+	left, _ := filepath.Glob(c.dir + "/*/*/*")
+	if len(left) != 2 || !strings.HasPrefix(left[0], c.dir+"/new/") || !strings.HasPrefix(left[1], c.dir+"/running/") {
 		t.Errorf("left: %s", left)
+	}
+}
+
+// TestCacheFollowsSettings: other settings get another directory, and one that was not used lately is deleted.
+func TestCacheFollowsSettings(t *testing.T) {
+	c := &caches{dir: t.TempDir()}
+	var dirs []string
+	for _, settings := range []string{"old", "recent", "new", "new"} {
+		dir, err := c.make(&unit.Site{Key: "a", UID: uint32(os.Getuid())}, settings)
+		if err == nil && settings == "old" {
+			err = os.Chtimes(dir, time.Time{}, time.Unix(1, 0))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		dirs = append(dirs, dir)
+	}
+	if left, _ := filepath.Glob(c.dir + "/a/*"); dirs[2] != dirs[3] || !slices.Equal(left, slices.Sorted(slices.Values(dirs[1:3]))) {
+		t.Errorf("made %s, left %s", dirs, left)
 	}
 }
 
