@@ -156,6 +156,7 @@ func (n *News) Again() bool { return n.Say == n.Said }
 type Rule struct {
 	Delay  time.Duration // a change has to last for this long; those that come meanwhile are told with it
 	Repeat time.Duration // between two messages about something that lasts; 0: one message
+	Each   bool          // tell each change that lasts, however often the problem has come and gone
 }
 
 // Next compares the present problems with told, the record of earlier problems and messages. It returns the
@@ -188,7 +189,7 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 		// Note if the problem has begun, ended, or has another verdict. Count changes in short succession, to
 		// detect flapping.
 		if lasts := p != nil; lasts != t.Lasts || lasts && p.Verdict != t.Verdict {
-			if wait.Since(t.Changed, now) >= steady {
+			if rule.Each || wait.Since(t.Changed, now) >= steady {
 				t.Changes = 0
 			}
 			t.Lasts, t.Changed = lasts, now

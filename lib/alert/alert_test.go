@@ -25,6 +25,27 @@ func one(node, kind, state string) []cli.Condition {
 	return []cli.Condition{{Kind: kind, Node: node, State: state, Severity: cli.Failed}}
 }
 
+// TestEach: short interruptions are not reported, and do not silence the one that lasts.
+func TestEach(t *testing.T) {
+	var told map[string]Told
+	var news []News
+	look := func(at time.Duration, is []cli.Condition) {
+		told, news = Next(told, Problems(is, "web1", func(string) bool { return false }), Rule{Delay: time.Minute, Each: true}, start.Add(at))
+	}
+	silent := one("mgr", "manager", "does not answer")
+	for i := range time.Duration(10) {
+		for j, is := range [][]cli.Condition{silent, nil} {
+			if look(i*time.Minute+time.Duration(j)*10*time.Second, is); news != nil {
+				t.Fatalf("after %d interruptions: %+v", i, news)
+			}
+		}
+	}
+	look(10*time.Minute, silent)
+	if look(11*time.Minute, silent); len(news) != 1 || news[0].Say != "manager does not answer" {
+		t.Errorf("%+v", news)
+	}
+}
+
 // TestNext has a cluster change, and compares the subjects of all messages.
 func TestNext(t *testing.T) {
 	type step struct {

@@ -25,6 +25,7 @@ type alerts struct {
 	pause *atomic.Bool // true during a switch, which stops services on purpose
 	spec  func() alert.Spec
 	every time.Duration // instead of alertEvery
+	each  bool          // see alert.Rule
 	find  func(context.Context) (conditions []cli.Condition, drained func(node string) bool, err error)
 
 	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
@@ -84,7 +85,7 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		others := slices.DeleteFunc(slices.Clone(conditions), func(c cli.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
 		memory := a.memory[way.Name]
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat}, a.ctx.Now())
+		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat, Each: a.each}, a.ctx.Now())
 		if len(news) > 0 && !a.ctx.Now().Before(a.next[way.Name]) {
 			a.send(ctx, way, &memory, news)
 		}
@@ -148,7 +149,8 @@ func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, d
 }
 
 // alerts returns the alerts of a node. Their only problems are a manager that does not answer, and an automatic failover
-// that is refused. They send nothing unless the manager has put the settings for alerts into this node's profile.
+// that is refused. They send nothing unless the manager has put the settings for alerts into this node's profile. Earlier
+// interruptions, such as restarts and switchovers, must not silence the alert for a real loss.
 func (n *nodeDaemon) alerts() *alerts {
 	spec := func() alert.Spec {
 		spec := alert.Of(n.keeper.Desired())
@@ -158,7 +160,7 @@ func (n *nodeDaemon) alerts() *alerts {
 		}
 		return spec
 	}
-	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, every: checkOften, find: n.conditions}
+	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, every: checkOften, each: true, find: n.conditions}
 }
 
 // conditions returns the problems that a node reports itself.
