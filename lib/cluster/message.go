@@ -70,6 +70,8 @@ type Status struct {
 	Logs     []LogReport      `json:"logs,omitempty"`    // while they are asked for
 	Panics   *panics.Count    `json:"panics,omitempty"`  // caught by its daemon; nil for none
 
+	MountsEpoch uint64 `json:"mounts_epoch,omitempty"` // the manager's epoch when Mounts was checked; 0 from an earlier version
+
 	Mirror *MirrorStatus `json:"mirror,omitempty"` // nil unless it is the standby
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 

@@ -106,7 +106,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	}
 	n.facts.read()
 	n.mounts = desired.NewWatcher(d.Store, c.Now, d.log)
-	n.mounts.OnStale = d.keeper.Retry
+	n.mounts.OnStale, n.fetcher.Epoch = d.keeper.Retry, n.mounts.SetEpoch
 	n.pulse = n.newPulse(instance)
 	n.reporter = &replay.Reporter{
 		Manager: n.client, Replayer: n.replayer, Profile: d.keeper, Mounts: n.mounts, Facts: n.facts, Instance: instance, Log: d.log,
@@ -251,7 +251,7 @@ func (n *nodeDaemon) hasBaseline() bool { return n.replayer.Status().Done+1 >= n
 const statusEvery = 2 * time.Second
 
 // showStatus updates the line that systemctl status shows, until ctx ends. It also wakes the reporter after a
-// panic, or when the list of full disks changes. In a new epoch it has the mounts checked, since another
+// panic, or when the list of full disks changes. In a new epoch it has deferred mail sent, since another
 // server may be the manager.
 func (n *nodeDaemon) showStatus(ctx context.Context) error {
 	shown, panicCount, epoch := "", n.panics.Count().Panics, n.replayer.Status().Epoch
@@ -268,7 +268,6 @@ func (n *nodeDaemon) showStatus(ctx context.Context) error {
 		s := n.replayer.Status()
 		if s.Epoch != epoch {
 			epoch = s.Epoch
-			n.mounts.Look()
 			mailserver.Retry(ctx, n.Root)
 		}
 		text := fmt.Sprintf("node %s of %s: %s, %d of %d records done", n.Identity.Name, n.Identity.ClusterName, s.State, s.Done, s.Head)

@@ -80,6 +80,7 @@ type Fetcher struct {
 	Now      func() time.Time
 	Log      *slog.Logger
 	Handle   func(cluster.Orders) // called with changed orders when they are saved; may be nil
+	Epoch    func(uint64)         // called with the manager's epoch, at the start and for each answer; may be nil
 
 	orders     cluster.Orders // as last received
 	handled    cluster.Orders // as last saved and passed to Handle
@@ -148,6 +149,9 @@ func (f *Fetcher) begin(ctx context.Context) error {
 	}
 	f.position, f.orders, f.epoch = f.Replayer.position, f.Replayer.orders, f.Replayer.epoch
 	f.handled, f.lastAnswer = f.orders, f.Replayer.answeredAt
+	if f.Epoch != nil {
+		f.Epoch(f.epoch)
+	}
 	if f.position.Seq > 0 {
 		// The signature proves the position to a manager that has lost these records. Without it, the manager
 		// waits for a page of this log.
@@ -251,6 +255,9 @@ func (f *Fetcher) deliver(ctx context.Context, answer *cluster.PollAnswer) error
 			return cluster.Refuse(cluster.Distrusted, "on the manager: iwx-cluster-setup status",
 				"the log from the manager failed verification, so none of it was run: %v", err)
 		}
+	}
+	if f.Epoch != nil {
+		f.Epoch(answer.Epoch)
 	}
 	if f.Profile != nil {
 		f.Profile.Receive(answer.Profile)

@@ -109,7 +109,7 @@ func (r *Reporter) Once(ctx context.Context) error {
 			report.Status.Profile = &profile
 		}
 		if r.Mounts != nil {
-			report.Status.Mounts = r.Mounts.Health()
+			report.Status.Mounts, report.Status.MountsEpoch = r.Mounts.Checked()
 		}
 		if r.Extend != nil {
 			r.Extend(&report.Status)

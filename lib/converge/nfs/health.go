@@ -80,7 +80,8 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []Health {
 			found[i].Error = err.Error()
 			continue
 		}
-		if here := host.ParseMounts(string(info)).At(m.Path); len(here) == 0 || !isNFS(here[0]) {
+		all := host.ParseMounts(string(info))
+		if here := all.At(m.Path); len(here) == 0 || !isNFS(here[0]) {
 			continue
 		} else if here[0].Source != m.Source {
 			found[i].Error = here[0].Source + " is mounted instead"
@@ -91,7 +92,15 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []Health {
 			defer cancel()
 			// A tool that ended before the probe was killed would leave it behind, hence the grace.
 			_, err := p.calls.Do(ctx, m.Path, p.Now(), probeGrace, func(ctx context.Context) error {
-				return panics.Try(p.Log, "check of "+m.Path, func() error { return p.Probe(ctx, m.Path) })
+				return panics.Try(p.Log, "check of "+m.Path, func() (err error) {
+					// If the share is a whole file system, its own handle survives a takeover, but those of its directories do not.
+					for _, path := range append([]string{m.Path}, views(all, m.Source)...) {
+						if err == nil {
+							err = p.Probe(ctx, path)
+						}
+					}
+					return err
+				})
 			})
 			switch {
 			case err == nil:

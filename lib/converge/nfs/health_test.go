@@ -33,6 +33,10 @@ func TestHealth(t *testing.T) {
 		{"answers", oneMount, func(context.Context, string) error { return nil }, OK, ""},
 		{"does not answer", oneMount, func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }, Hung, ""},
 		{"stale", oneMount, func(context.Context, string) error { return errors.New("Stale file handle") }, Missing, "Stale file handle"},
+		{"a stale view", oneMount + "92 1 0:42 / /run/view rw - autofs systemd-1 rw\n93 92 0:41 /home /run/view rw - nfs4 192.0.2.10:/srv/iwx/home rw\n",
+			func(_ context.Context, path string) error {
+				return map[string]error{"/run/view": errors.New("Stale file handle")}[path]
+			}, Missing, "Stale file handle"},
 		{"not mounted", "", nil, Missing, "it is not mounted"},
 		{"automount alone", "90 1 0:40 / /srv/iwx rw - autofs systemd-1 rw\n", nil, Missing, "it is not mounted"},
 		{"another", "91 1 0:41 / /srv/iwx rw - nfs4 other:/a rw\n", nil, Missing, "other:/a is mounted instead"},

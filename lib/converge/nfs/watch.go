@@ -52,8 +52,10 @@ type Watcher struct {
 
 	tries wait.Backoff // checks that found an unhealthy mount
 
-	mu     sync.Mutex
-	health []Health
+	mu      sync.Mutex
+	health  []Health
+	epoch   uint64 // the manager's
+	checked uint64 // the epoch in which the check for health began
 }
 
 // NewWatcher returns a watcher. It calls mounts before each check.
@@ -71,8 +73,22 @@ func (w *Watcher) Health() []Health {
 // Changed receives when Health has changed.
 func (w *Watcher) Changed() <-chan struct{} { return w.changed }
 
-// Look has Run check the mounts now. It does not block.
-func (w *Watcher) Look() { w.look.Set() }
+// SetEpoch notes the manager's epoch. In a new one, another server may export the shares, so Run checks the mounts at once.
+func (w *Watcher) SetEpoch(epoch uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if epoch != w.epoch {
+		w.epoch = epoch
+		w.look.Set()
+	}
+}
+
+// Checked returns Health, and the epoch in which it was found.
+func (w *Watcher) Checked() (health []Health, epoch uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.health), w.checked
+}
 
 // Run checks the mounts until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
@@ -94,7 +110,9 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 		}
 		return checkEvery
 	}
-	began := w.prober.Now()
+	w.mu.Lock()
+	began, epoch := w.prober.Now(), w.epoch
+	w.mu.Unlock()
 	var found []Health
 	if panics.Try(w.log, "mount check", func() error { found = w.prober.Check(ctx, mounts); return nil }) != nil {
 		return checkEvery
@@ -102,7 +120,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 	if ctx.Err() != nil {
 		return checkEvery // the probes were cancelled
 	}
-	if w.set(found) {
+	if w.set(found, epoch) {
 		w.tries.Reset() // it may soon change again
 		if slices.ContainsFunc(found, Health.stale) {
 			w.OnStale()
@@ -117,10 +135,10 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 }
 
 // set stores the results, logs what has changed, and reports whether anything has.
-func (w *Watcher) set(found []Health) bool {
+func (w *Watcher) set(found []Health, epoch uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if slices.Equal(found, w.health) {
+	if slices.Equal(found, w.health) && (epoch == w.checked || len(found) == 0) {
 		return false
 	}
 	for _, h := range found {
@@ -133,7 +151,7 @@ func (w *Watcher) set(found []Health) bool {
 			w.log.Warn("a mount is not healthy", "path", h.Path, "word", h.State, "error", h.Error)
 		}
 	}
-	w.health = found
+	w.health, w.checked = found, epoch
 	w.changed.Set()
 	return true
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,22 +57,28 @@ func TestWatcher(t *testing.T) {
 	}
 }
 
-// TestLook: a check that is asked for does not wait for the next regular one.
-func TestLook(t *testing.T) {
+// TestEpoch: a new epoch starts a check at once, and one that was already running does not count for it.
+func TestEpoch(t *testing.T) {
+	info := write(t, "mountinfo", oneMount)
 	synctest.Test(t, func(t *testing.T) {
-		var checks atomic.Int32
-		w := NewWatcher(&Prober{Now: time.Now}, func(context.Context) ([]Mount, error) { checks.Add(1); return nil, nil }, slog.New(slog.DiscardHandler))
+		answer := make(chan error)
+		prober := &Prober{Mountinfo: info, Now: time.Now, Probe: func(context.Context, string) error { return <-answer }}
+		w := NewWatcher(prober, func(context.Context) ([]Mount, error) {
+			return []Mount{{Path: "/srv/iwx", Source: "192.0.2.10:/srv/iwx"}}, nil
+		}, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- w.Run(ctx) }()
+		defer cancel()
+		go w.Run(ctx)
 		synctest.Wait()
-		w.Look()
-		synctest.Wait()
-		if n := checks.Load(); n != 2 {
-			t.Errorf("%d checks, want 2", n)
+		w.SetEpoch(2)
+		began := time.Now()
+		for _, want := range []uint64{0, 2} {
+			answer <- nil
+			synctest.Wait()
+			if health, epoch := w.Checked(); Worst(health) != nil || epoch != want || time.Since(began) > 0 {
+				t.Errorf("after %s: %v in epoch %d, want %d", time.Since(began), health, epoch, want)
+			}
 		}
-		cancel()
-		<-ended
 	})
 }
 

@@ -51,6 +51,10 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 	if err != nil {
 		return nil, err
 	}
+	epoch, err := s.Store.Epoch(ctx)
+	if err != nil {
+		return nil, err
+	}
 	// add appends a server with its readiness, which follows from its profile (doc), its report on that profile
 	// (status), its mounts, and its progress through the baseline.
 	add := func(server lb.Server, doc converge.Document, status *converge.Status, mounts []nfs.Health, baseline *cluster.Progress) {
@@ -78,8 +82,9 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 	for i := range nodes {
 		if n := &nodes[i]; n.Membership == cluster.Member {
 			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: []netip.Addr{n.Address}, Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
-			if n.NotConnected() && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {
-				list[len(list)-1].Unready = "it has not connected since the manager was restored, and may still have the old manager's shares mounted"
+			unchecked := n.NotConnected() || n.Status.MountsEpoch != 0 && n.Status.MountsEpoch < epoch
+			if unchecked && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {
+				list[len(list)-1].Unready = "it has not reported its mounts since the takeover, and may still have the old manager's shares"
 			}
 		}
 	}

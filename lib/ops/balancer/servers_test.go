@@ -314,9 +314,23 @@ func TestAfterTakeover(t *testing.T) {
 	if got, err := Servers(ctx, s, nil); err != nil || got[1].Unready != "" {
 		t.Errorf("before: %+v, %v", got, err)
 	}
-	_, err = s.Store.RaiseEpoch(ctx, 0, "promoted", 1)
+	epoch, err := s.Store.RaiseEpoch(ctx, 0, "promoted", 1)
 	must(t, err)
-	if got, err := Servers(ctx, s, nil); err != nil || !strings.HasPrefix(got[1].Unready, "it has not connected since") {
-		t.Errorf("after: %+v, %v", got, err)
+	unchecked := func() bool {
+		got, err := Servers(ctx, s, nil)
+		must(t, err)
+		return strings.HasPrefix(got[1].Unready, "it has not reported its mounts since")
+	}
+	if !unchecked() {
+		t.Error("ready before it has connected")
+	}
+	_, err = s.Store.SaveSyncState(ctx, nodes[0].ID, cluster.SyncState{})
+	must(t, err)
+	for _, checked := range []uint64{epoch - 1, epoch, 0} { // an earlier version sends none
+		nodes[0].Status.MountsEpoch = checked
+		must(t, s.Store.SaveReport(ctx, nodes[0].ID, time.Now(), nodes[0].Status, nil))
+		if got := unchecked(); got != (checked == epoch-1) {
+			t.Errorf("checked in epoch %d of %d: unready is %v", checked, epoch, got)
+		}
 	}
 }
