@@ -128,6 +128,7 @@ type Manager struct {
 	wrong     string        // the error of the profiles, as last logged; guarded by refresh
 	mu        sync.Mutex
 	presences map[string]*presence
+	polled    atomic.Bool
 	joins     limiter
 	reloads   reloads
 	fencing   sync.Mutex // held while Fence runs

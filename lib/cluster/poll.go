@@ -35,6 +35,9 @@ type presence struct {
 	complained time.Time // of the last log message about a refusal
 }
 
+// Polled reports whether any node has polled this manager since it started.
+func (m *Manager) Polled() bool { return m.polled.Load() }
+
 // presence returns the state of a node's connection, and creates it at the first call for that node.
 func (m *Manager) presence(id string) *presence {
 	m.mu.Lock()
@@ -182,6 +185,7 @@ func (m *Manager) poll(ctx context.Context, id string, remote netip.Addr, req *P
 	if err != nil {
 		return nil, err
 	}
+	m.polled.Store(true)
 	if err := m.updateSyncState(ctx, id, p, req); err != nil {
 		return nil, err
 	}

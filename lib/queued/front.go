@@ -31,6 +31,8 @@ type front struct {
 	backend *api.Backend
 	user    *host.Account // of iwx-api; nil: the user of this process
 
+	promoted bool // it also listens at its own address, where its predecessor looks for it; see rivals
+
 	listens chan struct{} // closed when the socket for iwx-api exists
 
 	mu   sync.Mutex
@@ -45,7 +47,11 @@ const frontUser = "iwx"
 func (f *front) publish(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	wanted := f.manager.rules.CurrentIdentity().ManagerAddresses()
+	id := f.manager.rules.CurrentIdentity()
+	wanted := id.ManagerAddresses()
+	if f.promoted && id.Address.IsValid() {
+		wanted = append(wanted, netip.AddrPortFrom(id.Address, id.Manager.Port()))
+	}
 	for _, at := range wanted {
 		if f.open[at] != nil {
 			continue

@@ -170,7 +170,11 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
-	m.front = &front{manager: m, listens: make(chan struct{}), open: map[netip.AddrPort]*net.TCPListener{}}
+	taken, err := m.Store.Takeover(ctx)
+	if err != nil {
+		return err
+	}
+	m.front = &front{manager: m, promoted: taken != nil && taken.Node != "", listens: make(chan struct{}), open: map[netip.AddrPort]*net.TCPListener{}}
 	m.front.backend = &api.Backend{Rules: m.rules, CA: m.ca, Users: []uint32{uint32(os.Geteuid())}, Now: m.ctx.Now, Log: m.log}
 	if !m.Sandboxed() {
 		user, err := host.LookupUser(ctx, frontUser)
@@ -184,7 +188,6 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	if err := m.front.publish(ctx); err != nil {
 		return err
 	}
-	var err error
 	if m.served, err = local.OpenServed(m.Paths); err != nil {
 		return err
 	}

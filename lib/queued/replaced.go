@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net/netip"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster"
@@ -26,54 +28,73 @@ const (
 // watchReplaced calls checkReplaced and retryUndo at intervals until ctx ends.
 func (m *managerDaemon) watchReplaced(ctx context.Context) error {
 	for wait.Sleep(ctx, replacedCheck) == nil {
-		_ = m.tryLogged(ctx, "cannot check whether another manager has the quorum IP", m.checkReplaced)
+		_ = m.tryLogged(ctx, "cannot check whether there is another manager", m.checkReplaced)
 		_ = m.tryLogged(ctx, "cannot check whether a switchover has failed", m.retryUndo)
 	}
 	return nil
 }
 
-// checkReplaced finds out whether the standby has taken over while this server was off. No node can report
-// that, since nodes connect to the quorum IP. If the quorum IP is not here, and a server answers there with a
-// manager's certificate, checkReplaced records it as the successor. It only acts if iwx manages the quorum
-// IP.
+// checkReplaced finds out whether another server has become the manager while this one was off, and records that. No node
+// can report it, since nodes connect to the quorum IP.
 func (m *managerDaemon) checkReplaced(ctx context.Context) error {
-	standby, err := m.Store.Standby(ctx)
-	if err != nil || !standby.Quorum || m.Sandboxed() {
+	rivals, err := m.rivals(ctx)
+	if err != nil || rivals == nil {
 		return err
-	}
-	addresses, err := host.Addresses()
-	if err != nil {
-		return err
-	}
-	id, err := m.Store.Identity(ctx)
-	if err != nil {
-		return err
-	}
-	if _, here := (host.Facts{Addresses: addresses}).Find(id.Manager.Addr()); here {
-		return nil
 	}
 	config, err := pki.ClientConfig(m.ca, m.creds, m.ctx.Now)
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, replacedLimit)
-	defer cancel()
-	conn, err := (&tls.Dialer{Config: config}).DialContext(limited, "tcp", id.Manager.String())
-	if err != nil {
-		return nil // nobody has the address, and this server takes it
+	i := slices.IndexFunc(rivals, func(r rival) bool {
+		ctx, cancel := context.WithTimeout(ctx, replacedLimit)
+		defer cancel()
+		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", r.at.String())
+		if err == nil { // it has a manager's certificate
+			conn.Close()
+		}
+		return err == nil
+	})
+	if i < 0 {
+		return nil
 	}
-	conn.Close()
 	epoch, err := m.Store.Epoch(ctx)
 	if err != nil {
 		return err
 	}
-	err = m.Store.SaveSuccessor(ctx, cluster.Successor{
-		OwnEpoch: epoch, Epoch: epoch + 1, Reason: fmt.Sprintf("another server is responding as the manager at the quorum IP %s", id.Manager.Addr()), At: m.ctx.Now(),
-	})
-	if err != nil {
+	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: rivals[i].reason, At: m.ctx.Now()}); err != nil {
 		return err
 	}
 	return m.rules.Refresh(ctx)
+}
+
+// rival is a place where a successor would answer, and what that would mean.
+type rival struct {
+	at     netip.AddrPort
+	reason string
+}
+
+// rivals returns where to look for a successor: at the quorum IP, if iwx manages it and it is not here, and at the standby's
+// own address. The second also works after this server has taken the quorum IP, which ARP does not prevent where a
+// provider routes it. A manager that nodes connect to leaves the question to them.
+func (m *managerDaemon) rivals(ctx context.Context) (list []rival, err error) {
+	standby, err := m.Store.Standby(ctx)
+	if err != nil || !standby.Quorum {
+		return nil, err
+	}
+	addresses, err := host.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	quorum := m.rules.CurrentIdentity().Manager
+	if _, here := (host.Facts{Addresses: addresses}).Find(quorum.Addr()); !here && !m.Sandboxed() {
+		list = append(list, rival{quorum, fmt.Sprintf("another server is responding as the manager at the quorum IP %s", quorum.Addr())})
+	}
+	for _, n := range m.rules.Members() {
+		if n.ID == standby.Node && n.Address != m.Identity.Address && !m.rules.Polled() { // a promoted server lists itself for a while
+			list = append(list, rival{netip.AddrPortFrom(n.Address, quorum.Port()), fmt.Sprintf("its standby %s is responding as the manager", n.Name)})
+		}
+	}
+	return list, nil
 }
 
 // giveUp stops the services that outlive the daemon, after another manager has replaced this one: writes to
