@@ -86,7 +86,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := s.keep(); err != nil {
 		return err
 	}
-	if err := s.endNode(ctx, a.Root); err != nil {
+	if err := s.endNode(ctx); err != nil {
 		return err
 	}
 	_, interrupted := os.Stat(s.applied()) // an earlier run, perhaps before the programs had what it wrote
@@ -171,23 +171,22 @@ func (s *server) keep() error {
 
 // endNode restores the originals of Postfix on a manager that was a node before. The manager's settings leave
 // alone what an administrator may have chosen there, such as a smart host, and a node's relay all mail to the
-// quorum IP, which is this server's own now. What the administrator has added since to the settings of shared stays.
-func (s *server) endNode(ctx context.Context, root string) error {
+// quorum IP, which is this server's own now. What the administrator has added since to the settings of shared stays, and so
+// does inet_interfaces, a change of which needs a restart.
+func (s *server) endNode(ctx context.Context) error {
 	if !s.spec.HasMailboxes {
 		return nil
 	}
 	if relays, err := s.relays(ctx); err != nil || !relays {
 		return err
 	}
-	if root == "" { // it would refuse mail until it has all settings; load starts it
-		if err := systemd.Do(ctx, "stop", "postfix.service"); err != nil {
-			return err
-		}
+	if err := s.pause(ctx); err != nil { // it would refuse mail until it has all settings
+		return err
 	}
 	if _, err := s.hold(ctx); err != nil {
 		return err
 	}
-	added, err := s.postconf(ctx, "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters", "smtpd_data_restrictions")
+	added, err := s.postconf(ctx, "inet_interfaces", "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters", "smtpd_data_restrictions")
 	if err != nil {
 		return err
 	}

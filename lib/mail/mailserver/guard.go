@@ -48,7 +48,7 @@ func GuardEndpoints(root string) (at guard.Endpoints) {
 func RunGuard(ctx context.Context, root string, service *guard.Service) error {
 	const poll = 2 * time.Second
 	reported := ""
-	for wait.Sleep(ctx, poll) == nil {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = poll {
 		at := GuardEndpoints(root)
 		if !at.Logins.IsValid() {
 			continue

@@ -5,14 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -42,8 +47,8 @@ func Flush(ctx context.Context, root string) error {
 	})
 }
 
-// StopRelay stops Postfix and Dovecot if they have the settings of a node, before this server takes the quorum IP: they
-// would then pass mail and logins to themselves. The settings of a manager start them again.
+// StopRelay pauses Postfix and stops Dovecot if they have the settings of a node, before this server takes the quorum IP:
+// they would then pass mail and logins to themselves. With the settings of a manager, they serve again.
 func StopRelay(ctx context.Context) error {
 	p := (&Applier{}).places()
 	if !p.isOurs() {
@@ -52,7 +57,44 @@ func StopRelay(ctx context.Context) error {
 	if relays, err := p.relays(ctx); err != nil || !relays {
 		return err
 	}
-	return systemd.Do(ctx, "stop", "postfix.service", "dovecot.service")
+	return errors.Join(systemd.Do(ctx, "stop --no-block", "dovecot.service"), p.pause(ctx))
+}
+
+// pause has Postfix close its ports and end all its services, until it is reloaded with another main.cf. Stopping and starting
+// it would take seconds longer, because it checks all its files then.
+func (p Places) pause(ctx context.Context) error {
+	queue, err := p.postconf(ctx, "-h", "queue_directory")
+	if err != nil {
+		return err
+	}
+	socket, release, err := sockets.Name(filepath.Join(queue, "public"), "showq")
+	if err != nil {
+		return err
+	}
+	defer release()
+	paused := func() (bool, error) {
+		conn, err := net.Dial("unix", socket)
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist), nil
+	}
+	if done, _ := paused(); done {
+		return nil
+	}
+	master, err := host.ReadPID(filepath.Join(queue, "pid/master.pid"))
+	if err != nil || master == 0 {
+		return err
+	}
+	if _, err := p.postconf(ctx, "-e", "master_service_disable = inet unix fifo pass"); err != nil {
+		return err
+	}
+	if err := syscall.Kill(master, syscall.SIGHUP); err != nil {
+		return fmt.Errorf("pause Postfix: %w", err)
+	}
+	ctx, cancel := fault.WithTimeout(ctx, time.Minute, "pause Postfix")
+	defer cancel()
+	return wait.Until(ctx, wait.Every(50*time.Millisecond), paused)
 }
 
 // relays reports whether Postfix has the settings of a node.

@@ -80,7 +80,7 @@ type mailStart struct {
 	done  <-chan error
 }
 
-// startMail stops a node's mail servers, and starts the manager's in the background, unless that has been done.
+// startMail halts a node's mail servers, and starts the manager's in the background, unless that has been done.
 func (p *promotion) startMail() error {
 	if p.mail != nil || !p.EnablesUnits() || p.QueueDaemon().Runs() {
 		return nil
