@@ -138,6 +138,10 @@ func (e *Exporter) Apply(ctx context.Context, item converge.Item) error {
 	return e.Systemctl(ctx, "start", ServerUnit)
 }
 
+// EndGrace has a running NFS server stop waiting for the clients that it had before its last start, which can take 90 s.
+// Until then it lets nobody open a file. Those of a former manager never return to reclaim anything.
+func EndGrace() { _ = os.WriteFile("/proc/fs/nfsd/v4_end_grace", []byte("Y\n"), 0) }
+
 // Remove implements converge.Applier. It keeps the content of the directory.
 func (e *Exporter) Remove(ctx context.Context, item converge.Item) error {
 	return e.change(ctx, func(x *exports) error {

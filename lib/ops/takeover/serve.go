@@ -77,6 +77,7 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 			}
 		}
 	}
+	nfs.EndGrace()
 	if len(balancing.Policies) > 0 {
 		_ = systemd.Do(p.Ctx, "start", local.BalanceUnit)
 		if !balancing.Stopped && !balancing.External {

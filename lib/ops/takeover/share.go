@@ -9,14 +9,18 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
 )
 
@@ -71,7 +75,19 @@ func (p *promotion) takeShares() error {
 	if err := systemd.EnableNow(p.Ctx, mounts...); err != nil {
 		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
+	dropEmptyViews()
 	return nil
+}
+
+// dropEmptyViews unmounts Apache's views of the sites. A request that came while no share was mounted has left one of an
+// empty directory, for which Apache answers 403. The next request mounts them again.
+func dropEmptyViews() {
+	info, _ := os.ReadFile(nfs.Mountinfo)
+	for _, m := range host.ParseMounts(string(info)) {
+		if host.Within(m.Path, vhost.MountRoot) && m.Type != "autofs" && !strings.HasPrefix(m.Type, "nfs") {
+			_ = unix.Unmount(m.Path, unix.MNT_DETACH) // iwx-site sync, at the end of the promotion, tries again
+		}
+	}
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.
