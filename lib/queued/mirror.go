@@ -60,6 +60,9 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	if req.Share == takeover.UsesShare {
 		return m.serveUses(ctx)
 	}
+	if req.Share == takeover.ReadyShare {
+		return nil, m.checkSwitch(ctx)
+	}
 	if req.Share == "" {
 		if m.switching.Load() || m.ended.Load() != nil {
 			return nil, errSwitching()

@@ -16,7 +16,9 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
+	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
+	"iwx/lib/lb/health"
 	"iwx/lib/lb/vip"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/command"
@@ -34,6 +36,7 @@ const (
 	stopLimit    = time.Minute            // for each step that stops something
 	backupLimit  = 5 * time.Minute        // for the last backup, with the wait for a running one
 	lastRequests = 5 * time.Second        // for the connections that are open
+	lastMessages = 2 * time.Second        // for those that deliver mail
 	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
 	stopCheck    = 100 * time.Millisecond // between two checks whether a step has ended
 )
@@ -77,6 +80,17 @@ func (m *managerDaemon) beginSwitch(ctx context.Context) error {
 	if wait.Until(limited, wait.Every(stopCheck), func() (bool, error) { return !m.switching.Load(), nil }) != nil {
 		return errSwitching()
 	}
+	if err := m.checkSwitch(ctx); err != nil {
+		return err
+	}
+	if !m.switching.CompareAndSwap(false, true) {
+		return errSwitching()
+	}
+	return nil
+}
+
+// checkSwitch returns a refusal if this manager cannot be replaced now.
+func (m *managerDaemon) checkSwitch(ctx context.Context) error {
 	if err := m.Store.MayAppend(ctx); err != nil {
 		return cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "the manager cannot be replaced now: %v", err)
 	}
@@ -84,9 +98,6 @@ func (m *managerDaemon) beginSwitch(ctx context.Context) error {
 	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
 	if err := balancer.CheckEnginesEmpty(ctx, m.Server); err != nil && !m.Balancer().Runs() {
 		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon is not running", err)
-	}
-	if !m.switching.CompareAndSwap(false, true) {
-		return errSwitching()
 	}
 	return nil
 }
@@ -123,13 +134,22 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
 	m.countRequests(ctx) // most of them, before anybody waits
 
-	// Delay new connections, give the open ones a moment to end, and then delay these too.
-	delayErr := m.delayClients(ctx, vip.Hold, switchLimit)
+	// Delay new connections, give the open ones a moment to end, and then delay these too. Mail goes on while the visitors
+	// finish. Nothing waits for mail clients, which stay connected all day.
+	var delivery, mailboxes []uint16
+	for _, service := range append(lb.Group("mail"), lb.ManageSieve()) {
+		if kind := service.Kind; kind == health.SMTP || kind == health.Submission || kind == health.SMTPS {
+			delivery = append(delivery, service.Port)
+		} else {
+			mailboxes = append(mailboxes, service.Port)
+		}
+	}
+	delayErr := m.drain(ctx, lastRequests, slices.Concat(delivery, mailboxes))
+	if delayErr == nil {
+		delayErr = m.drain(ctx, lastMessages, mailboxes)
+	}
 	if delayErr != nil {
 		m.log.Warn("clients will be refused during the switchover", "error", delayErr)
-	}
-	if err := m.waitUntil(ctx, lastRequests, m.checkIdle); err != nil {
-		m.log.Info("closing open connections", "error", err)
 	}
 	if delayErr == nil {
 		delayErr = m.delayClients(ctx, vip.DelayClients, switchLimit)
@@ -138,7 +158,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 		return err
 	}
 
-	// Stop the mail servers in the background while the exports are taken back.
+	// The mail servers stop in the background, during the next steps.
 	if err := m.controlMail(ctx, "stop --no-block"); err != nil {
 		return err
 	}
@@ -149,9 +169,6 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	}
 	// If clients are not delayed, remove the virtual IPs too: they reach this server's own programs there.
 	if err := m.releaseItems(ctx, func(item converge.Item) bool { return changesFiles(item) || delayErr != nil && isVirtual(item) }); err != nil {
-		return err
-	}
-	if err := m.controlMail(ctx, "stop"); err != nil {
 		return err
 	}
 	m.stopWrites(ctx)
@@ -171,7 +188,16 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	if err != nil {
 		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: journalctl -u iwx-queued")
 	}
-	return nil
+	return m.controlMail(ctx, "stop")
+}
+
+// drain delays new connections, except at the ports in open, and waits up to limit for the others to end.
+func (m *managerDaemon) drain(ctx context.Context, limit time.Duration, open []uint16) error {
+	err := m.delayClients(ctx, vip.Hold, switchLimit, open...)
+	if busy := m.waitUntil(ctx, limit, func(ctx context.Context) error { return m.checkIdle(ctx, open) }); busy != nil {
+		m.log.Info("closing open connections", "error", busy)
+	}
+	return err
 }
 
 // countRequests counts the requests for the sites since the last count, so that the last backup has them.
@@ -254,8 +280,8 @@ func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, chec
 }
 
 // delayClients calls how, vip.Hold or vip.DelayClients, to drop the packets of clients for limit at most. The
-// ports for servers and administrators stay open. With --root it does nothing.
-func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration) error {
+// ports for servers and administrators stay open, and so do those in open. With --root it does nothing.
+func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration, open ...uint16) error {
 	if m.Sandboxed() {
 		return nil
 	}
@@ -263,7 +289,7 @@ func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Conte
 	if err != nil {
 		return err
 	}
-	return how(ctx, command.Run, addresses, limit, except...)
+	return how(ctx, command.Run, addresses, limit, append(except, open...)...)
 }
 
 // clientAddresses returns the addresses at which clients reach this manager. except has the ports that
@@ -284,15 +310,15 @@ func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.
 	return addresses, except, nil
 }
 
-// checkIdle fails while an engine has open connections of clients.
-func (m *managerDaemon) checkIdle(ctx context.Context) error {
+// checkIdle fails while an engine has open connections of clients, except at some ports.
+func (m *managerDaemon) checkIdle(ctx context.Context, except []uint16) error {
 	for _, engine := range balancer.Engines(m.Server) {
 		sessions, err := engine.Sessions(ctx)
 		if err != nil {
 			continue // it does not exist here
 		}
 		for _, s := range sessions {
-			if s.Active > 0 {
+			if s.Active > 0 && !slices.Contains(except, s.Key.Port()) {
 				return fmt.Errorf("%s still has open connections", s.Key)
 			}
 		}

@@ -24,9 +24,9 @@
 //	           stop daemon     promote.go     stop daemon     promote.go
 //	           update mail     mail.go        stop manager    switchover.go
 //	           prepare         promote.go     copy rest       switchover.go
-//	           install         install.go     prepare         promote.go
+//	           install         promote.go     prepare         promote.go
 //	                                          release         switchover.go
-//	released   (never entered)                install         install.go
+//	released   (never entered)                install         promote.go
 //
 //	installed  mount           share.go       the same from here on
 //	           promote replica replica.go
@@ -36,6 +36,8 @@
 //	           merge           merge.go
 //	merged     finish          merge.go
 //	done
+//
+// Promote maps each action to its method; mount is takeShares, for example. install.go has what install shares with a restore.
 //
 // In the phase standby, this server is still a node, and after a failed switchover the manager serves again. Released
 // is stored with the mirror (standby.State.Ended), and lapses if a manager answers the mirror again. The later phases

@@ -95,7 +95,7 @@ func Next(f Facts) Step {
 		return step(Stop, "nothing is left to do")
 	case f.Phase == Done:
 		return step(Recheck, "this server is already the manager")
-	case f.DryRun && (f.Last == CheckHost || f.Phase == Installed || f.Phase == Merged):
+	case f.DryRun && (f.Phase == Installed || f.Phase == Merged):
 		return step(Describe, "this is a dry run")
 	case f.Phase == Merged:
 		return step(Finish, "this server is still listed as a node")
@@ -120,6 +120,12 @@ func after(last Action, steps ...Step) Step {
 	return steps[slices.IndexFunc(steps, func(s Step) bool { return s.Action == last })+1]
 }
 
+// rehearse returns the step of a dry run that follows last. It makes the checks among steps, and nothing else.
+func rehearse(last Action, steps []Step, checks ...Action) Step {
+	steps = slices.DeleteFunc(steps, func(s Step) bool { return !slices.Contains(checks, s.Action) })
+	return after(last, append(steps, step(Describe, "this is a dry run"))...)
+}
+
 func nextInSwitchover(f Facts) Step {
 	switch {
 	case f.Automatic:
@@ -133,7 +139,7 @@ func nextInSwitchover(f Facts) Step {
 		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-cluster-setup promote --force",
 			"this server has not finished its first copy of the site files, which can take hours")
 	}
-	return after(f.Last,
+	steps := []Step{
 		step(CheckHost, "the manager is responding, so this is a switchover"),
 		step(LockMirror, "the daemon must not copy at the same time"),
 		step(CopyMost, "copying files in advance shortens the downtime"),
@@ -143,7 +149,12 @@ func nextInSwitchover(f Facts) Step {
 		step(CopyRest, "files and databases have changed since the last copy"),
 		step(Prepare, "every step that can fail runs before the manager gives up its role"),
 		step(Release, "there must never be two managers"),
-		step(Install, "the old manager has handed over"))
+		step(Install, "the old manager has handed over"),
+	}
+	if f.DryRun {
+		return rehearse(f.Last, steps, CheckHost, LockMirror, CheckReplica)
+	}
+	return after(f.Last, steps...)
 }
 
 // longSilent is the longest time since the manager's last answer that a failover accepts without Force. After
@@ -162,11 +173,15 @@ func nextInFailover(f Facts) Step {
 	if f.Phase != Released {
 		steps = append(steps, step(UpdateMail, "mail has arrived, and UIDs have been used, since the last copy"))
 	}
-	switch f.Last {
-	case Probe:
+	switch {
+	case f.Last == Probe:
 		return step(OpenBackup, "the manager is not responding, so this is a failover")
-	case OpenBackup:
+	case f.Last == OpenBackup:
 		return judgeMirror(f)
+	case f.DryRun && f.Fenced:
+		return rehearse(f.Last, steps, CheckQuorum)
+	case f.DryRun: // until it is fenced, the manager may have the quorum IP
+		return rehearse(f.Last, nil)
 	}
 	return after(f.Last, append(steps,
 		step(Prepare, "this node's log has changes that are not in the backup"),

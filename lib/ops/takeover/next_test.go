@@ -80,7 +80,9 @@ func TestNext(t *testing.T) {
 		{Standby, PromoteOptions{Automatic: true}, "n", withFence},
 		{Standby, PromoteOptions{Force: true}, "n", withFence},
 		{Standby, dryRun, "n", "probe, open backup, check host, describe"},
-		{Standby, dryRun, "y", "probe, check host, describe"},
+		{Standby, dryRun, "yy", "probe, check host, lock mirror, check replica, describe"},
+		{Standby, dryRun, "ynn", "probe, check host, lock mirror, probe, open backup, check host, describe"},
+		{Standby, PromoteOptions{DryRun: true, Fenced: true}, "n", "probe, open backup, check host, check quorum, describe"},
 		{phase: Released, answers: "n", want: unfenced},
 		{phase: Released, answers: "ynn", want: "probe, check host, lock mirror, " + unfenced},
 		{phase: Released, answers: "yy", want: switchover}, // the manager was restored

@@ -40,7 +40,9 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 	if managerStopped && !primary.ReadOnly() {
 		return false, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB still accepts writes"), "on the manager: journalctl -u iwx-queued")
 	}
-	p.known.Mirror.Replica = asked
+	if p.known.Mirror.Replica = asked; p.known.DryRun {
+		return true, nil
+	}
 	return true, p.known.Mirror.Write(p.known.Spec.Directory)
 }
 

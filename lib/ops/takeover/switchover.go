@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/sys/atomicfile"
@@ -27,7 +28,7 @@ const longCopy = 3 * time.Minute
 // the manager would report this server as unreachable.
 //
 // It then waits until the manager is in no earlier switchover, which it shows by accepting the standby's key. That
-// needs the lock too: the manager takes one signed request of a node at a time.
+// needs the lock too: the manager takes one signed request of a node at a time. It fails if the manager would not hand over.
 func (p *promotion) lockMirror() (err error) {
 	if p.client, err = p.ManagerClient(p.Ctx, nil, p.Now); err != nil {
 		return err
@@ -54,9 +55,17 @@ func (p *promotion) lockMirror() (err error) {
 		_, err := p.client.Mirror(p.Ctx, p.recipient, "", false)
 		return err
 	})
-	p.known.Missed = !p.known.Answers
+	if p.known.Missed = !p.known.Answers; p.known.Missed {
+		return err
+	}
+	if _, err = p.client.Mirror(p.Ctx, p.recipient, ReadyShare, false); cluster.ReasonOf(err) == cluster.RefusedMalformed {
+		return nil // a manager of an earlier version objects only when it is asked to stop
+	}
 	return err
 }
+
+// ReadyShare is the name under which the standby asks whether the manager would hand over. No share has it.
+const ReadyShare = "ready"
 
 // copy makes one run of the mirror, with high priority. what names the step in the progress message.
 func (p *promotion) copy(what string) (err error) {
