@@ -16,6 +16,9 @@ import (
 // password derives the password of a site's database user from the CA key and the site's state. It therefore need
 // not be stored, and a manager that was restored from a backup knows it.
 func (s *Server) password(of *site.Site) string {
+	if of.DatabasePassword != "" {
+		return of.DatabasePassword
+	}
 	sum := hmac.New(sha256.New, s.key)
 	fmt.Fprintf(sum, "database of %s %d", of.User, of.CreatedAt.UnixMilli())
 	if of.DatabaseSalt != "" {
@@ -23,6 +26,9 @@ func (s *Server) password(of *site.Site) string {
 	}
 	return fmt.Sprintf("Iwx-%x", sum.Sum(nil)[:20]) // some servers require capitals and other characters
 }
+
+// Password returns the password that iwx has given the account of a site's database.
+func (s *Server) Password(of *site.Site) string { return s.password(of) }
 
 // accountName returns an account as SQL names it.
 func accountName(user, host string) string { return quoteText(user) + "@" + quoteText(host) }
@@ -76,17 +82,28 @@ func connectionLimit(of *site.Site) string {
 
 // LimitConnections sets or removes the connection limit of all accounts of a site's user. Open connections stay.
 func (s *Server) LimitConnections(ctx context.Context, of *site.Site, c *Content) error {
-	for _, host := range c.accounts[of.Database] {
-		if _, err := s.query(ctx, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(of.Database, host), of.InForce.Connections)); err != nil {
-			return err
+	users := []string{of.Database}
+	for _, u := range of.DatabaseUsers {
+		users = append(users, u.Name)
+	}
+	statements := []string{"DO 1"}
+	for _, user := range users {
+		for _, host := range c.accounts[user] {
+			statements = append(statements, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(user, host), of.InForce.Connections))
 		}
 	}
-	return nil
+	_, err := s.query(ctx, statements...)
+	return err
 }
 
 // letInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
 // network. They get the password that the user has now, which the customer may have changed.
 func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) error {
+	if statements := s.missingUsers(of, c); statements != nil {
+		if _, err := s.query(ctx, statements...); err != nil {
+			return err
+		}
+	}
 	hosts := c.accounts[of.Database]
 	missing := slices.DeleteFunc(slices.Clone(s.from), func(from string) bool { return slices.Contains(hosts, from) })
 	if len(missing) == 0 {
@@ -130,7 +147,7 @@ func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
 // Drop removes the database of a site, its user, and everything that restores have created beside it. Repeating it
 // is safe.
 func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
-	var statements []string
+	statements := revokeUsers(of, c)
 	copies := regexp.MustCompile("^" + regexp.QuoteMeta(of.Database) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
 	for name := range c.collations {
 		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
@@ -140,7 +157,7 @@ func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
 	}
 	loaders := loaderPrefix(of.Database)
 	for user, hosts := range c.accounts {
-		if user != of.Database && !strings.HasPrefix(user, loaders) {
+		if (user != of.Database || of.DatabaseUser(user) != nil) && !strings.HasPrefix(user, loaders) {
 			continue
 		}
 		for _, host := range hosts {

@@ -31,7 +31,7 @@ func busyName(name string) string {
 	return busyPrefix + name
 }
 
-var plainName = input.Pattern(`^[a-z0-9_-]{1,55}$`)
+var plainName = input.Pattern(`^[A-Za-z0-9_-]{1,55}$`)
 
 func markBusy(name string) string {
 	return "CREATE DATABASE IF NOT EXISTS " + quoteName(busyName(name))

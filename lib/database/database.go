@@ -2,8 +2,9 @@
 // that server is the manager's MariaDB, it also keeps a Replica on the standby. All work is done by mariadb(1) and
 // mariadb-dump(1), which no other package runs.
 //
-// A site has one database, and an account with all privileges on it. Both are named after the site's system user, so
-// their names contain only lower-case letters, digits, - and _, and statements can simply quote them. All other names
+// A site can have a database of its own, and its user can have more: see site.Site.EachDatabase. Each has an account
+// with the same name and all privileges on it. These names contain only letters, digits, - and _, so statements can
+// simply quote them. All other names
 // (tables, views, triggers) are chosen by customers and go through quoteName.
 //
 // A dump is a customer's SQL, and never runs as the administrator: see session.
@@ -142,13 +143,21 @@ func (s *Server) findClients(ctx context.Context, here *local.Server, source net
 	return nil
 }
 
-// Sites returns the sites that have a database.
+// Sites returns the databases of all sites, as site.AllDatabases does.
 func Sites(ctx context.Context, store *state.Store) (sites []*site.Site, err error) {
 	rows, err := store.Sites(ctx)
 	for i := range rows {
-		if rows[i].Database != "" && !rows[i].Deleted {
+		if !rows[i].Deleted {
 			sites = append(sites, &rows[i].Site)
 		}
 	}
-	return sites, err
+	return site.AllDatabases(sites), err
+}
+
+// Selector returns the arguments of iwx-site recover that choose the database of a site.
+func Selector(of *site.Site) string {
+	if of.Additional {
+		return of.Domain + " --database-name " + of.Database
+	}
+	return of.Domain + " --database"
 }

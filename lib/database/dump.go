@@ -29,7 +29,16 @@ import (
 const DumpName = "database.sql"
 
 // DumpOf returns the path of the last dump of a site's database, on the shared storage.
-func DumpOf(of *site.Site) string { return path.Join(of.Dir, DumpName) }
+func DumpOf(of *site.Site) string { return path.Join(of.Dir, fileName(of, DumpName)) }
+
+// fileName returns the name of a file that belongs to a database: database.sql for that of a user's first site,
+// and database-NAME.sql for the others.
+func fileName(of *site.Site, name string) string {
+	if of.Additional {
+		return strings.Replace(name, ".", "-"+of.Database+".", 1)
+	}
+	return name
+}
 
 // dumpPath is DumpOf below this server's root directory.
 func (s *Server) dumpPath(of *site.Site) string { return filepath.Join("/", s.homes.Root, DumpOf(of)) }
@@ -74,7 +83,7 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenVie
 	left, err := s.dumpTo(ctx, s.dumpPath(of), of.Database, c.collations[of.Database])
 	if err == nil && left.tables != nil {
 		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Database, cli.JoinAtMost(left.tables, 5), left.cause),
-			"repair them: %s; or restore them: iwx-site recover %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), of.Domain)
+			"repair them: %s; or restore them: iwx-site recover %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), strings.TrimSuffix(Selector(of), " --database"))
 	}
 	return left.views, err
 }

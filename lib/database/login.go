@@ -3,21 +3,29 @@ package database
 import (
 	"fmt"
 	"net"
+	"path"
 	"path/filepath"
+	"strings"
 
 	"iwx/lib/site"
 )
 
 // The files with the login, in the home of the site's user.
 const (
-	LoginPHP = "database.php"
+	loginPHP = "database.php"
 	loginCnf = ".my.cnf"
 	mark     = "made by iwx-site(8)"
 )
 
+// LoginFile returns the path of the PHP file with the login to a site's database.
+func LoginFile(of *site.Site) string { return path.Join(of.Home, fileName(of, loginPHP)) }
+
 // PutLogin writes database.php and .my.cnf, with the login to the site's database, into the home of its user.
 // It does not replace files that the user has made, and returns their paths in stay.
 func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
+	if of.DatabaseUser(of.Database) != nil { // only the customer knows the password
+		return nil, nil
+	}
 	address := s.Name
 	if s.Port != "3306" {
 		address = net.JoinHostPort(s.Name, s.Port)
@@ -27,15 +35,15 @@ func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
 		tls = "\n[client-mariadb]\n" + optionalTLS + "\n"
 	}
 	return s.putFiles(of, map[string]string{
-		LoginPHP: fmt.Sprintf(`<?php
+		loginPHP: fmt.Sprintf(`<?php
 // The database of %s, %s.
 // In wp-config.php, this line replaces the four definitions:
-// require __DIR__ . '/../home/%s';
+// require __DIR__ . '%s';
 define('DB_NAME', '%s');
 define('DB_USER', '%[4]s');
 define('DB_PASSWORD', '%s');
 define('DB_HOST', '%s');
-`, of.Domain, mark, LoginPHP, of.Database, password, address),
+`, of.Domain, mark, strings.Repeat("/..", strings.Count(of.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Database, password, address),
 		loginCnf: fmt.Sprintf(`# The database of %s, %s.
 [client]
 host = %s
@@ -51,15 +59,19 @@ database = %[5]s
 
 // RemoveLogin removes the files with the login.
 func (s *Server) RemoveLogin(of *site.Site) error {
-	_, err := s.putFiles(of, map[string]string{LoginPHP: "", loginCnf: ""})
+	_, err := s.putFiles(of, map[string]string{loginPHP: "", loginCnf: ""})
 	return err
 }
 
 // putFiles writes the login files, by name in texts, into the home of the site's user; "" removes a file. It
 // returns the paths of the files that it leaves alone because the user has made them.
 func (s *Server) putFiles(of *site.Site, texts map[string]string) (stay []string, err error) {
-	for _, name := range []string{LoginPHP, loginCnf} {
-		stays, err := s.homes.PutFile(of, name, texts[name], mark)
+	for _, kind := range []string{loginPHP, loginCnf} {
+		if of.Additional && kind == loginCnf { // the client reads only one
+			continue
+		}
+		name := fileName(of, kind)
+		stays, err := s.homes.PutFile(of, name, texts[kind], mark)
 		if err != nil {
 			return nil, err
 		}

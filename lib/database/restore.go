@@ -69,7 +69,7 @@ func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	switch {
 	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
 		return fault.Hint(fault.New(fault.Failed, "cannot replace individual tables: database %s is missing or only partially restored", live),
-			"restore the whole database: iwx-site recover %s --database", p.site.Domain)
+			"restore the whole database: iwx-site recover %s", Selector(p.site))
 	case replace || whole && !c.Has(live):
 		p.Replaces = c.hasTables[live]
 		return nil
@@ -104,17 +104,11 @@ func (p *Restore) String() string {
 // unchanged or Incomplete, and running it again is safe. It never changes a password.
 func (p *Restore) Run(ctx context.Context) error {
 	s := p.server
-	if err := os.MkdirAll(s.locks, 0o700); err != nil {
-		return err
-	}
-	lock, err := flock.Open(filepath.Join(s.locks, "restore-"+p.site.Database+".lock"))
+	unlock, err := s.lock(p.site)
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
-	if flock.TryLock(lock) != nil {
-		return fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", p.site.Database), "try again when it has finished")
-	}
+	defer unlock()
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
 	if err := s.letInIfMissing(ctx, p.site, p.content); err != nil {
@@ -124,6 +118,22 @@ func (p *Restore) Run(ctx context.Context) error {
 		return p.loadCopy(ctx)
 	}
 	return p.loadLive(ctx)
+}
+
+// lock keeps other processes from restoring or loading a database.
+func (s *Server) lock(of *site.Site) (unlock func(), err error) {
+	if err := os.MkdirAll(s.locks, 0o700); err != nil {
+		return nil, err
+	}
+	file, err := flock.Open(filepath.Join(s.locks, "restore-"+of.Database+".lock"))
+	if err != nil {
+		return nil, err
+	}
+	if flock.TryLock(file) != nil {
+		file.Close()
+		return nil, fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", of.Database), "try again when it has finished")
+	}
+	return func() { file.Close() }, nil
 }
 
 // collation returns the collation that the target gets, "" for the default.
@@ -287,12 +297,7 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 	if len(old) == 0 {
 		return nil, nil
 	}
-	for ; ; p.now = p.now.Add(time.Second) {
-		p.KeptDump = strings.TrimSuffix(s.dumpPath(p.site), ".sql") + p.keptSuffix() + ".sql"
-		if _, err := os.Lstat(p.KeptDump); err != nil && !p.content.Exists(live+p.keptSuffix()) {
-			break
-		}
-	}
+	p.KeptDump = s.keptPath(p.site, &p.now, p.content)
 	left, err := s.dumpTo(ctx, p.KeptDump, live, p.content.collations[live])
 	if left.tables != nil {
 		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+cli.JoinAtMost(left.tables, 10))
@@ -300,7 +305,17 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 	return left.tables, err
 }
 
-func (p *Restore) keptSuffix() string { return "_before" + p.now.Local().Format(timeSuffix) }
+func keptSuffix(now time.Time) string { return "_before" + now.Local().Format(timeSuffix) }
+
+// keptPath returns a new file for the present state of a database. It advances now until its keptSuffix is unused.
+func (s *Server) keptPath(of *site.Site, now *time.Time, c *Content) string {
+	for ; ; *now = now.Add(time.Second) {
+		file := strings.TrimSuffix(s.dumpPath(of), ".sql") + keptSuffix(*now) + ".sql"
+		if _, err := os.Lstat(file); err != nil && !c.Exists(of.Database+keptSuffix(*now)) {
+			return file
+		}
+	}
+}
 
 // movable reports whether the staged tables can be renamed into the site's database. A foreign key follows a table
 // that is renamed, and a column's default keeps naming the sequence in the staging database.
@@ -320,7 +335,7 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 // never sees an empty database, in which a program such as WordPress would offer its installer to any visitor.
 func (p *Restore) swap(ctx context.Context, old, staged []string) error {
 	live := p.site.Database
-	aside := live + p.keptSuffix()
+	aside := live + keptSuffix(p.now)
 	var statements, moves []string
 	move := func(tables []string, from, to string) {
 		for _, table := range tables {

@@ -152,7 +152,7 @@ func TestRestore(t *testing.T) {
 			f.restore(of, dump, Request{})
 			f.check(own.exec(f.Context(), "INSERT INTO post (id, text) VALUES (2, '')", "SELECT * FROM a", "CALL p()"))
 			_, err := f.RefreshLogin(f.Context(), of)
-			if _, statErr := os.Stat(f.homes.Root + of.Home + "/" + LoginPHP); err != nil || statErr == nil {
+			if _, statErr := os.Stat(f.homes.Root + LoginFile(of)); err != nil || statErr == nil {
 				f.Errorf("the login files got a password that does not work: %v", err)
 			}
 

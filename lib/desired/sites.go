@@ -129,6 +129,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 		return err
 	}
 	i.quotas(r, specs, homes)
+	site.MarkActive(specs, specs)
 	users := account.Accounts{Root: i.Server.Root}.Database()
 	shared, unitsOf := phpfpm.SharedPools(i.Server.Root), map[string]unit.Units{"": units}
 	for name, web := range webs {

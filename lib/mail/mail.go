@@ -53,6 +53,13 @@ func (a *Address) SetTargets(list []string) {
 // Domain returns the domain of an address.
 func Domain(address string) string { return address[strings.LastIndexByte(address, '@')+1:] }
 
+// HostedDomain is a domain whose mail the cluster handles.
+type HostedDomain struct {
+	Name     string
+	SendOnly bool   // its mailboxes are elsewhere
+	Key      string // see NewKey
+}
+
 // Host returns the name under which mail programs find the servers of a domain.
 func Host(domain string) string { return "mail." + domain }
 

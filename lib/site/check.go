@@ -73,8 +73,10 @@ func (s *Site) Check() error {
 		return bad("challenge directory", s.Challenges)
 	case s.Htaccess != "" && s.Htaccess != FullHtaccess && s.Htaccess != OwnHtaccess:
 		return bad("htaccess", s.Htaccess)
+	case s.OldHome != "" && !IsOldHome(s.OldHome, s.User):
+		return bad("old home", s.OldHome)
 	}
-	err := s.checkKind()
+	err := cmp.Or(s.checkKind(), s.checkDatabases())
 	if s.PHP != "" {
 		err = cmp.Or(err, CheckPHP(s.PHP))
 	}
@@ -107,16 +109,16 @@ func DecodeOrder(data []byte) (*Order, error) {
 	if o.WebServer != "" && !slices.Contains(host.WebServers(), o.WebServer) {
 		return nil, fault.New(fault.Usage, "web server %.100q is not one of %s", o.WebServer, strings.Join(host.WebServers(), ", "))
 	}
-	domains, users, ids := map[string]bool{}, map[string]bool{}, map[uint32]bool{}
+	domains, users, ids := map[string]bool{}, map[string]uint32{}, map[uint32]string{}
 	for i := range o.Specs {
 		s := &o.Specs[i]
 		if err := s.Check(); err != nil {
 			return nil, err
 		}
-		if domains[s.Domain] || users[s.User] || ids[s.UID] {
+		if domains[s.Domain] || cmp.Or(users[s.User], s.UID) != s.UID || cmp.Or(ids[s.UID], s.User) != s.User {
 			return nil, fault.New(fault.Usage, "site %s: its domain, user %s or id %d appears twice in the order", s.Domain, s.User, s.UID)
 		}
-		domains[s.Domain], users[s.User], ids[s.UID] = true, true, true
+		domains[s.Domain], users[s.User], ids[s.UID] = true, s.UID, s.User
 	}
 	return o, nil
 }

@@ -1,5 +1,18 @@
 package site
 
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha1"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
 // Database is a database of a user, beside those that belong to one of its sites. Like those, it has an account of
 // the same name.
 type Database struct {
@@ -17,4 +30,140 @@ type DatabaseUser struct {
 
 	// Grants has the privileges on each database, by its name: "ALL", or a list such as "SELECT, INSERT".
 	Grants map[string]string `json:"grants,omitempty"`
+}
+
+// Limits on the databases of a user. A restore adds 23 characters to a name, which can have 64.
+const (
+	MaxDatabases    = 500 // and as many DatabaseUsers
+	maxDatabaseName = 40
+)
+
+var (
+	databaseName     = input.Pattern(`^[A-Za-z0-9_][A-Za-z0-9_-]*$`)
+	reservedDatabase = input.Pattern(`(?i)^(mysql|mariadb|sys|root|public|debian-sys-maint|(information|performance)_schema|(test|iwx)([_-].*)?|.*_\d{8}_\d{6}(_part\d+)?)$`)
+	nativeHash       = input.Pattern(`^\*[0-9A-F]{40}$`)
+)
+
+// CheckDatabaseName fails if a customer cannot have a database or a database user with this name.
+func CheckDatabaseName(name string) error {
+	switch {
+	case !databaseName().MatchString(name) || len(name) > maxDatabaseName:
+		return fault.New(fault.Usage, "the name %.100q may only contain up to %d letters, digits, _ and -", name, maxDatabaseName)
+	case reservedDatabase().MatchString(name):
+		return fault.New(fault.Usage, "the name %s is reserved on the database server", name)
+	}
+	return nil
+}
+
+// HashDatabasePassword returns the Hash of a DatabaseUser with this password.
+func HashDatabasePassword(password string) string {
+	first := sha1.Sum([]byte(password))
+	return fmt.Sprintf("*%X", sha1.Sum(first[:]))
+}
+
+// AllPrivileges is the value in Grants for every privilege.
+const AllPrivileges = "ALL"
+
+// privileges are those that can be granted on one database.
+const privileges = "ALL,ALL PRIVILEGES,ALTER,ALTER ROUTINE,CREATE,CREATE ROUTINE,CREATE TEMPORARY TABLES,CREATE VIEW,DELETE,DELETE HISTORY," +
+	"DROP,EVENT,EXECUTE,INDEX,INSERT,LOCK TABLES,REFERENCES,SELECT,SHOW VIEW,TRIGGER,UPDATE"
+
+// CheckPrivileges fails unless list is a value for Grants.
+func CheckPrivileges(list string) error {
+	for privilege := range strings.SplitSeq(list, ",") {
+		if !slices.Contains(strings.Split(privileges, ","), strings.TrimSpace(privilege)) {
+			return fault.Hint(fault.New(fault.Usage, "%.50q is not a privilege on a database", strings.TrimSpace(privilege)), "use ALL, or a list such as SELECT,INSERT")
+		}
+	}
+	return nil
+}
+
+// checkDatabases validates the databases and database users of a site's user, which end up in SQL and in PHP.
+func (s *Site) checkDatabases() error {
+	if n := max(len(s.Databases), len(s.DatabaseUsers)); n > MaxDatabases {
+		return fault.New(fault.Usage, "too many databases or database users: %d; the limit is %d of each", n, MaxDatabases)
+	}
+	for _, d := range s.Databases {
+		if err := cmp.Or(CheckDatabaseName(d.Name), checkDatabasePassword(d.Password)); err != nil {
+			return fault.Errorf("database: %w", err)
+		}
+	}
+	for _, u := range s.DatabaseUsers {
+		err := CheckDatabaseName(u.Name)
+		if err == nil && !nativeHash().MatchString(u.Hash) {
+			err = fault.New(fault.Usage, "the password hash of %s is not * followed by 40 hex digits", u.Name)
+		}
+		for _, list := range u.Grants {
+			err = cmp.Or(err, CheckPrivileges(list))
+		}
+		if err != nil {
+			return fault.Errorf("database user: %w", err)
+		}
+	}
+	return checkDatabasePassword(s.DatabasePassword)
+}
+
+func checkDatabasePassword(password string) error {
+	if password != "" && (!databaseName().MatchString(password) || len(password) > 100) {
+		return fault.New(fault.Usage, "a database's own password may only contain up to 100 letters, digits, _ and -")
+	}
+	return nil
+}
+
+// NewDatabase returns a database with a random password.
+func NewDatabase(name string) Database {
+	return Database{Name: name, Password: "Iwx-" + rand.Text()} // some servers require several kinds of characters
+}
+
+// EachDatabase returns the site if it has a Database, and for each of its user's Databases a copy of the site
+// that has that one instead. So whatever works on the database of a site works on all of them.
+func (s *Site) EachDatabase() (list []*Site) {
+	if s.Database != "" {
+		list = append(list, s)
+	}
+	for _, d := range s.Databases {
+		with := *s
+		with.Database, with.DatabasePassword, with.Additional = d.Name, d.Password, true
+		list = append(list, &with)
+	}
+	return list
+}
+
+// AllDatabases is EachDatabase for several sites. A database that they share is listed once.
+func AllDatabases(sites []*Site) (list []*Site) {
+	seen := map[string]bool{}
+	for _, s := range sites {
+		for _, of := range s.EachDatabase() {
+			if !seen[of.Database] {
+				seen[of.Database], list = true, append(list, of)
+			}
+		}
+	}
+	return list
+}
+
+// DatabaseNames returns the names of the site's own database and of its user's Databases.
+func (s *Site) DatabaseNames() (names []string) {
+	for _, of := range s.EachDatabase() {
+		names = append(names, of.Database)
+	}
+	return names
+}
+
+// DatabaseUser returns the database user with this name, or nil.
+func (s *Site) DatabaseUser(name string) *DatabaseUser {
+	if i := slices.IndexFunc(s.DatabaseUsers, func(u DatabaseUser) bool { return u.Name == name }); i >= 0 {
+		return &s.DatabaseUsers[i]
+	}
+	return nil
+}
+
+// KeepGrants removes the privileges of the DatabaseUsers on all but these databases.
+func (s *Site) KeepGrants(databases []string) {
+	s.DatabaseUsers = slices.Clone(s.DatabaseUsers)
+	for i := range s.DatabaseUsers {
+		u := &s.DatabaseUsers[i]
+		u.Grants = maps.Clone(u.Grants)
+		maps.DeleteFunc(u.Grants, func(name, _ string) bool { return !slices.Contains(databases, name) })
+	}
 }

@@ -54,7 +54,7 @@ var (
 	plainURL  = input.Pattern(`^[\w.~:/?#\[\]@!&()*+,;=%-]+$`)
 )
 
-// SetDocroot sets the document root to a directory in public_html or home. It is absolute, or relative to
+// SetDocroot sets the document root to a directory in public_html, home or sites. It is absolute, or relative to
 // the site's directory; "" changes nothing. Dir must be set.
 func (s *Site) SetDocroot(dir string) error {
 	if dir == "" {
@@ -73,8 +73,8 @@ func (s *Site) SetDocroot(dir string) error {
 func checkDocroot(dir string) error {
 	top, below, _ := strings.Cut(dir, "/")
 	switch {
-	case top != RootName && top != HomeName || below == "" || path.Clean(dir) != dir:
-		return fault.Hint(fault.New(fault.Usage, "docroot %.100q is outside the site: expected a directory in its %s or %s", dir, RootName, HomeName), "for example: --docroot %s/public", RootName)
+	case top != RootName && top != HomeName && top != SitesName || below == "" || path.Clean(dir) != dir:
+		return fault.Hint(fault.New(fault.Usage, "docroot %.100q is outside the site: expected a directory in its %s, %s or %s", dir, RootName, HomeName, SitesName), "for example: --docroot %s/public", RootName)
 	case !plainPath().MatchString(dir):
 		return fault.New(fault.Usage, "docroot %.100q may only contain up to 500 letters, digits and / . _ + @ ~ -", dir)
 	}

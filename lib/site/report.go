@@ -53,13 +53,14 @@ type Report struct {
 
 // Format is the number of what a Spec can have, which nodes report. Since 1, an alias can be a wildcard,
 // and nodes report the extensions of PHP. Since FormatNewerPHP, they run a site with a newer version of PHP
-// if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits.
-const Format = FormatUnits
+// if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
+const Format = FormatShared
 
 // The first Format with each of these abilities.
 const (
 	FormatNewerPHP = 2
 	FormatUnits    = 3
+	FormatShared   = 4
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

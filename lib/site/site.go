@@ -54,6 +54,17 @@ type Site struct {
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
 
+	DatabasePassword string `json:"database_password,omitempty"` // replaces the derived one, for a database that was imported
+
+	// Additional is set if its user had another site first. Then the dump and the login of its database have the
+	// database's name. See CopyUser for what the sites of a user share.
+	Additional    bool           `json:"additional,omitempty"`
+	Databases     []Database     `json:"databases,omitempty"`
+	DatabaseUsers []DatabaseUser `json:"database_users,omitempty"`
+	OldHome       string         `json:"old_home,omitempty"` // a link to Home on every server, see IsOldHome
+	Origin        string         `json:"origin,omitempty"`   // identifies the account that the user was imported from
+	userActive    bool           // see MarkActive
+
 	Localhost bool   `json:"localhost,omitempty"`     // its programs reach the cluster's database server as localhost
 	Password  string `json:"sftp_password,omitempty"` // with which its user logs in by SFTP, as in shadow(5); "" for none
 }
@@ -135,6 +146,7 @@ type Intent struct {
 	At    time.Time `json:"at"`
 	By    string    `json:"by"`
 	Begun []Begun   `json:"begun"`
+	Loads bool      `json:"loads,omitempty"` // the run fills the databases that it creates
 }
 
 // Begun is one site of an intent.

@@ -56,7 +56,7 @@ func relative(paths []string) (list []string) {
 
 func (r *Repository) backup(ctx context.Context, paths []string, options ...string) (*Saved, error) {
 	var saved, skipped Saved
-	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", "." + database.DumpName + ".*.tmp"}, options...)
+	args := append([]string{"backup", "--json", "--exclude", StagePrefix + "*", "--exclude", "." + strings.Replace(database.DumpName, ".", "*.", 1) + ".*.tmp"}, options...)
 	err := r.restic(ctx, call{args: append(append(args, "--"), paths...), dir: r.root, stderr: func(line string) bool { return skipped.skip(r.root, line) }, stdout: func(out io.Reader) error {
 		for lines := json.NewDecoder(out); ; {
 			var line Saved

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
@@ -50,11 +52,12 @@ func LostSites(ctx context.Context, server *local.Server) ([]*site.Site, error) 
 	if err != nil {
 		return nil, err
 	}
-	var sites []*site.Site
+	byDir := map[string]*site.Site{} // the oldest of the sites that share one
 	for i := range rows {
-		if !rows[i].Deleted {
-			sites = append(sites, &rows[i].Site)
+		if s := &rows[i]; !s.Deleted && (byDir[s.Dir] == nil || s.CreatedAt.Before(byDir[s.Dir].CreatedAt)) {
+			byDir[s.Dir] = &s.Site
 		}
 	}
+	sites := slices.SortedFunc(maps.Values(byDir), func(a, b *site.Site) int { return strings.Compare(a.Domain, b.Domain) })
 	return account.Homes{Root: server.Root}.Lost(ctx, sites)
 }

@@ -14,8 +14,9 @@ import (
 // FormerSite is a deleted site, with the settings that it had. Its home and its snapshots still belong to it.
 type FormerSite struct {
 	site.Site
-	Pair  []byte    // its certificate and key, as PEM; empty for none
-	Since time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
+	Pair   []byte    // its certificate and key, as PEM; empty for none
+	Purged bool      // its files were deleted, but its user had other sites
+	Since  time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
 }
 
 // FormerSite returns the site with this domain that was deleted last, or nil.
@@ -26,12 +27,14 @@ func (s *Store) FormerSite(ctx context.Context, domain string) (*FormerSite, err
 // FormerSiteOfUser returns the deleted site that last had this user, or nil. If a site has taken the user
 // over since, Domain is that site's.
 func (s *Store) FormerSiteOfUser(ctx context.Context, user string) (*FormerSite, error) {
-	return s.formerSite(ctx, `user = ?`, user)
+	return s.formerSite(ctx, `user = ? ORDER BY seq DESC LIMIT 1`, user)
 }
 
 func (s *Store) formerSite(ctx context.Context, where string, arg string) (*FormerSite, error) {
-	columns := func(f *FormerSite) []any { return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair} }
-	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate FROM former_site WHERE `+where, arg))
+	columns := func(f *FormerSite) []any {
+		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged}
+	}
+	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate, coalesce(json_extract(site, '$.purged'), 0) FROM former_site WHERE `+where, arg))
 }
 
 // endSite removes a site that no server has any more, and records it as a former site.
@@ -41,7 +44,7 @@ func (t *tx) endSite(domain string) error {
 		`INSERT OR IGNORE INTO former_uid SELECT uid FROM site WHERE domain = ?`,
 		`INSERT OR REPLACE INTO former_site SELECT user, domain,
 			coalesce((SELECT since FROM former_site f WHERE f.user = site.user AND f.domain = site.domain), json_extract(spec, '$.created_at'), '0001-01-01T00:00:00Z'),
-			seq, json_remove(spec, '$.vhost', '$.pool', '$.gone'),
+			seq, json_set(json_remove(spec, '$.vhost', '$.pool', '$.gone'), '$.purged', purge AND (SELECT count(*) FROM site other WHERE other.uid = site.uid) > 1),
 			coalesce((SELECT pem FROM certificate WHERE digest = json_extract(spec, '$.certificate')), x''),
 			(SELECT json_group_object(name, zone) FROM ` + ownZones + `) FROM site WHERE domain = ?1`,
 		`DELETE FROM ` + ownZones,
@@ -59,11 +62,12 @@ func (t *tx) endSite(domain string) error {
 // its DNS records back.
 func (t *tx) succeedFormerSite(s *site.Site, revived bool) error {
 	if revived {
-		if err := t.exec(`INSERT OR IGNORE INTO zone SELECT z.key, z.value FROM former_site, json_each(zones) z WHERE user = ?`, s.User); err != nil {
+		if err := t.exec(`INSERT OR IGNORE INTO zone SELECT z.key, z.value FROM former_site, json_each(zones) z WHERE user = ? AND domain = ?`, s.User, s.Domain); err != nil {
 			return err
 		}
 	}
-	return t.exec(`UPDATE former_site SET domain = ?2 WHERE user = ?1 AND NOT EXISTS (SELECT 1 FROM site WHERE user = ?1)`, s.User, s.Domain)
+	return t.exec(`UPDATE OR REPLACE former_site SET domain = ?2 WHERE user = ?1 AND NOT EXISTS (SELECT 1 FROM site WHERE user = ?1)
+		AND NOT EXISTS (SELECT 1 FROM former_site WHERE user = ?1 AND domain = ?2)`, s.User, s.Domain)
 }
 
 // recordFormerSites is part of the migration that creates former_site: it finds the sites that were deleted

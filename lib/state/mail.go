@@ -82,9 +82,9 @@ func (t *tx) mailSenders() (map[string][]string, error) {
 	return groups(t, `SELECT user, name FROM site_name JOIN site USING (domain) ORDER BY name <> domain, name`)
 }
 
-// mailSites returns the sites whose programs can run.
+// mailSites returns the first site of each user whose programs can run.
 func (t *tx) mailSites() ([]mail.Site, error) {
-	return all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT domain, uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site ORDER BY uid`)
+	return all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT min(domain), uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site GROUP BY uid ORDER BY uid`)
 }
 
 // Mail returns the cluster's mail directory as the servers get it: domains, addresses, senders, DKIM keys and
@@ -162,8 +162,31 @@ func (s *Store) changeMail(ctx context.Context, change func(*tx) error) error {
 		if err := change(t); err != nil {
 			return err
 		}
-		return t.exec(`INSERT INTO mail_revision (id, revision) VALUES (1, hex(randomblob(8))) ON CONFLICT DO UPDATE SET revision = excluded.revision`)
+		return t.exec(newMailRevision)
 	})
+}
+
+const newMailRevision = `INSERT INTO mail_revision (id, revision) VALUES (1, hex(randomblob(8))) ON CONFLICT DO UPDATE SET revision = excluded.revision`
+
+// addMail adds mail domains and addresses. It fails if an address exists.
+func (t *tx) addMail(domains []mail.HostedDomain, addresses []mail.Address) error {
+	if len(domains)+len(addresses) == 0 {
+		return nil
+	}
+	if err := t.checkMailLimit(addresses...); err != nil {
+		return err
+	}
+	for _, d := range domains {
+		if err := t.putMailDomain(d.Name, d.Key, d.SendOnly); err != nil {
+			return err
+		}
+	}
+	for i := range addresses {
+		if err := t.exec(`INSERT INTO mail_address (name, address) VALUES (?, ?)`, addresses[i].Name, jsonText{&addresses[i]}); err != nil {
+			return err
+		}
+	}
+	return t.exec(newMailRevision)
 }
 
 // AddMailDomain adds a domain with mailboxes and its DKIM key, or gives mailboxes to a send-only domain.

@@ -1,4 +1,4 @@
--- Schema 28, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 29, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -155,13 +155,14 @@ CREATE TABLE former_manager (
 ) STRICT;
 
 CREATE TABLE former_site (
-    user TEXT PRIMARY KEY,
+    user TEXT NOT NULL,
     domain TEXT NOT NULL,
     since TEXT NOT NULL,
     seq INTEGER NOT NULL,
     site TEXT NOT NULL,
     certificate BLOB NOT NULL,
-    zones TEXT NOT NULL
+    zones TEXT NOT NULL,
+    PRIMARY KEY (user, domain)
 ) STRICT;
 CREATE INDEX former_site_domain ON former_site (domain);
 
@@ -346,12 +347,13 @@ CREATE TABLE settings (
 
 CREATE TABLE site (
     domain TEXT PRIMARY KEY,
-    user TEXT NOT NULL UNIQUE,
-    uid INTEGER NOT NULL UNIQUE,
+    user TEXT NOT NULL,
+    uid INTEGER NOT NULL,
     spec TEXT NOT NULL,
     seq INTEGER NOT NULL,
     purge INTEGER NOT NULL DEFAULT 0
 ) STRICT, WITHOUT ROWID;
+CREATE INDEX site_by_uid ON site (uid);
 CREATE INDEX site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
 CREATE INDEX site_challenges ON site (domain) WHERE json_extract(spec, '$.challenges') IS NOT NULL;
 CREATE INDEX site_deleted ON site (domain) WHERE json_extract(spec, '$.gone') IS NOT NULL;
@@ -362,6 +364,7 @@ CREATE TRIGGER site_limited_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 CREATE INDEX site_seq ON site (seq);
+CREATE INDEX site_user ON site (user);
 
 CREATE TABLE site_here (
     domain TEXT PRIMARY KEY,

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/dns"
+	"iwx/lib/mail"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -46,7 +48,7 @@ const (
 // CountSites returns the number of sites, of those with HTTPS, and of those with a database.
 func (s *Store) CountSites(ctx context.Context) (all, secure, databases int, err error) {
 	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT count(*), coalesce(sum(domain IN (`+secureSites+`)), 0), count(json_extract(spec, '$.database'))
+		return t.row(`SELECT count(*), coalesce(sum(domain IN (`+secureSites+`)), 0), count(coalesce(json_extract(spec, '$.database'), json_extract(spec, '$.databases')))
 			FROM site WHERE domain NOT IN (`+deletedSites+`)`, nil, []any{&all, &secure, &databases})
 	})
 	return all, secure, databases, err
@@ -137,6 +139,26 @@ func (s *Store) SiteOfUser(ctx context.Context, user string, uid uint32) (*SiteR
 	return first(get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE user = ? OR uid = ?`, user, uid) }))
 }
 
+// SitesOfUser returns the sites of the user with this id, by domain, with those that are being deleted.
+func (s *Store) SitesOfUser(ctx context.Context, uid uint32) ([]SiteRow, error) {
+	return get(ctx, s, func(t *tx) ([]SiteRow, error) {
+		return t.sites(`WHERE domain IN (SELECT domain FROM site WHERE uid = ?)`, uid)
+	})
+}
+
+// CheckDatabaseFree fails if another user than uid has a database or a database user with this name.
+func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) error {
+	rows, err := get(ctx, s, func(t *tx) ([]SiteRow, error) {
+		return t.sites(`WHERE uid <> ? AND instr(spec, json_quote(?))`, uid, name)
+	})
+	for i := range rows {
+		if slices.Contains(rows[i].DatabaseNames(), name) || rows[i].DatabaseUser(name) != nil {
+			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s", name, rows[i].Domain), "iwx-site database list %s", rows[i].Domain)
+		}
+	}
+	return err
+}
+
 // SiteNamed returns the site that answers to a name, its domain or an alias; nil
 // if none does.
 func (s *Store) SiteNamed(ctx context.Context, name string) (*SiteRow, error) {
@@ -185,6 +207,11 @@ type SiteChange struct {
 	Drafts       []Draft           // the entries for the nodes
 	Ended        []string          // domains to remove: no server has them any more
 	Revived      map[string]bool   // domains of deleted sites that return with their former settings
+
+	// What an imported account brings besides its sites.
+	Zones       []dns.Zone
+	MailDomains []mail.HostedDomain
+	Addresses   []mail.Address
 }
 
 // ChangeSites makes the change, queues its entries, and ends the intent. It returns the last entry. It
@@ -209,6 +236,14 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 			if err := t.putSite(&SiteRow{Spec: c.Specs[i], Seq: op.Seq, Purge: c.Purge}, c.WebServer); err != nil {
 				return err
 			}
+		}
+		for i := range c.Zones {
+			if err := t.exec(putZone, c.Zones[i].Name, jsonText{&c.Zones[i]}); err != nil {
+				return err
+			}
+		}
+		if err := t.addMail(c.MailDomains, c.Addresses); err != nil {
+			return err
 		}
 		for _, domain := range c.Ended {
 			if err := t.endSite(domain); err != nil {

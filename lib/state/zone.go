@@ -31,8 +31,10 @@ func (s *Store) Zone(ctx context.Context, name string) (*dns.Zone, error) {
 
 // PutZone saves a zone, in place of the one with that name. Repeating it changes nothing.
 func (s *Store) PutZone(ctx context.Context, z *dns.Zone) error {
-	return s.set(ctx, `INSERT INTO zone (name, zone) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET zone = ?2`, z.Name, jsonText{z})
+	return s.set(ctx, putZone, z.Name, jsonText{z})
 }
+
+const putZone = `INSERT INTO zone (name, zone) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET zone = ?2`
 
 // DeleteZone deletes a zone that the administrator has changed or made. Repeating it changes
 // nothing.

@@ -80,6 +80,7 @@ func Usage(c *cli.Context, server *local.Server, limit time.Duration) (list []Si
 	}
 	for i := range rows {
 		if sum, found := sums[rows[i].UID]; found && !rows[i].Deleted {
+			delete(sums, rows[i].UID) // once for all sites of the user
 			sum.Site = &rows[i]
 			list = append(list, sum)
 		}

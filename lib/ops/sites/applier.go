@@ -65,15 +65,6 @@ func newApplier(c *cli.Context, server *local.Server, web string, lock *os.File)
 // specs. It also removes the virtual hosts and units of leftovers, which are domains without a site. It is
 // idempotent. After an error, some steps may be done; the virtual hosts change all together or not at all.
 func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...string) error {
-	remaining := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
-	if err := a.accounts.Ensure(ctx, remaining...); err != nil {
-		return err
-	}
-	if a.homes != nil {
-		if err := a.homes(ctx, specs); err != nil {
-			return err
-		}
-	}
 	// Some files cover all sites of the server, so merge the specs into the stored sites.
 	read := a.store.NamesHere
 	if slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Deleted || s.Suspended }) {
@@ -88,6 +79,17 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 		return err
 	}
 	sites, logins := mergeSpecs(outlines, specs), mergeSpecs(specsOf(withKeys), specs)
+	remaining := slices.DeleteFunc(slices.Clone(specs), func(s site.Spec) bool { return s.Deleted })
+	site.MarkActive(remaining, sites)
+	site.MarkActive(logins, sites)
+	if err := a.accounts.Ensure(ctx, remaining...); err != nil {
+		return err
+	}
+	if a.homes != nil {
+		if err := a.homes(ctx, specs); err != nil {
+			return err
+		}
+	}
 	warning, err := sftp.Put(ctx, a.accounts.Root, logins)
 	if err != nil {
 		return err
@@ -198,6 +200,11 @@ func (a *applier) lockOut(ctx context.Context, specs, sites []site.Spec) error {
 		switch {
 		case active[spec.UID]:
 			continue
+		case inUse[spec.UID] && spec.Deleted: // only suspended sites are left
+			spec.Deleted, spec.Suspended = false, true
+			if err := a.accounts.Ensure(ctx, spec); err != nil {
+				return err
+			}
 		case inUse[spec.UID]:
 		case formerUser != nil: // the user was there before the site
 			spec.Deleted, spec.Suspended, spec.Home, spec.Shell = false, false, formerUser.Home, formerUser.Shell

@@ -2,11 +2,11 @@ package sites
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"iwx/lib/cli"
-	"iwx/lib/database"
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
@@ -25,10 +25,17 @@ type Change struct {
 	Taken    map[string]Takeover // what sites take over, by domain; nil for nothing
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
 
-	NewDatabases []*site.Site      // the sites that get one; Commit finds them
-	newLimits    []*site.Site      // those whose connection limit changes
-	databases    *database.Server  // where
-	content      *database.Content // of that server
+	Content Content // of an imported account; nil for none
+
+	NewDatabases []*site.Site // as site.Site.EachDatabase returns them; Commit finds them
+	databases    databaseChange
+}
+
+// Content fills the sites of a change before they are served. If the change fails, new homes and databases are
+// deleted with what is in them.
+type Content interface {
+	Place(ctx context.Context) error // before the homes are made
+	Load(ctx context.Context) error  // after the databases are created
 }
 
 // Takeover has the files and the user that a new site takes over.
@@ -43,18 +50,12 @@ type Takeover struct {
 // undoes what is left. awaited says that the caller waits for the nodes, so that they reload their web
 // servers at once.
 func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
+	defer func(asked int) { ch.Specs = ch.Specs[:asked] }(len(ch.Specs))
+	before, warnings, err := e.prepare(c, ch)
+	if err != nil {
+		return op, err
+	}
 	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
-		return op, err
-	}
-	before, err := e.storedSites(c, ch.Specs)
-	if err != nil {
-		return op, err
-	}
-	warnings, err := e.check(c, ch, before)
-	if err != nil {
-		return op, err
-	}
-	if err := e.checkDatabases(c, ch, before); err != nil {
 		return op, err
 	}
 	sessionWarnings, err := e.openSessions(c, ch, before)
@@ -76,7 +77,29 @@ func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
 		c.Warnf("%s", warning)
 	}
-	return op, e.applier.pruneCertificates(c)
+	return op, errors.Join(e.dropRemoved(c, &ch.databases), e.applier.pruneCertificates(c))
+}
+
+// Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
+func (e *Editor) Check(c *cli.Context, ch *Change) (warnings []string, err error) {
+	_, warnings, err = e.prepare(c, ch)
+	return append(ch.Warnings, warnings...), err
+}
+
+// prepare adds the other sites of the same users to a change, and checks it. It returns the sites before the
+// change, by domain.
+func (e *Editor) prepare(c *cli.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
+	users, err := e.shareSettings(c, ch)
+	if err == nil {
+		before, err = e.storedSites(c, ch.Specs)
+	}
+	if err == nil {
+		warnings, err = e.check(c, ch, before)
+	}
+	if err == nil {
+		err = e.checkDatabases(c, ch, users)
+	}
+	return before, warnings, err
 }
 
 // check fails if a DNS zone of the changed sites cannot be served, or a server lacks software that they need.
@@ -132,7 +155,7 @@ func (e *Editor) storedSites(ctx context.Context, specs []site.Spec) (map[string
 func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	var pools []site.Spec // other changes do not need Redis
 	for _, spec := range ch.Specs {
-		if row := before[spec.Domain]; !spec.Suspended && (row == nil || row.Suspended || row.Pool != spec.Pool) {
+		if row := before[spec.Domain]; !spec.Suspended && !spec.Deleted && (row == nil || row.Suspended || row.Pool != spec.Pool) {
 			pools = append(pools, spec)
 		}
 	}
@@ -158,7 +181,7 @@ func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*sta
 // saveIntent saves the intent of a change in the state, so that settleLeftovers can undo the change after a
 // crash.
 func (e *Editor) saveIntent(c *cli.Context, ch *Change) (*site.Intent, error) {
-	intent := &site.Intent{At: c.Now(), By: local.Operator(c)}
+	intent := &site.Intent{At: c.Now(), By: local.Operator(c), Loads: ch.Content != nil}
 	for _, spec := range ch.Specs {
 		taken := ch.Taken[spec.Domain]
 		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})
@@ -184,6 +207,11 @@ func (e *Editor) undo(c *cli.Context, cause error) error {
 func (e *Editor) applyHere(ctx context.Context, ch *Change, intent *site.Intent) error {
 	applier := e.applierFor(intent)
 	applier.homes = func(ctx context.Context, specs []site.Spec) error {
+		if ch.Content != nil {
+			if err := ch.Content.Place(ctx); err != nil {
+				return err
+			}
+		}
 		if err := e.makeHomes(ctx, specs); err != nil {
 			return err
 		}

@@ -2,65 +2,143 @@ package sites
 
 import (
 	"context"
+	"os"
+	"path"
+	"path/filepath"
+	"reflect"
 	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
+	"iwx/lib/local"
 	"iwx/lib/site"
+	"iwx/lib/site/account"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
-// checkDatabases notes in ch.NewDatabases the sites that get a database with this change, and fails if a name
-// is taken on the database server. before has the sites before the change, by domain. It creates nothing.
-func (e *Editor) checkDatabases(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (err error) {
-	for i := range ch.Specs {
-		s := &ch.Specs[i].Site
-		if row := before[s.Domain]; s.Database != "" && (row == nil || row.Database == "") {
-			ch.NewDatabases = append(ch.NewDatabases, s)
-		} else if s.Database != "" && !s.Suspended && (row.InForce.Connections != s.InForce.Connections || row.Suspended && s.InForce.Connections > 0) {
-			ch.newLimits = append(ch.newLimits, s)
+// databaseChange is what a change does on the database server, besides creating Change.NewDatabases.
+type databaseChange struct {
+	server  *database.Server
+	content *database.Content
+	limits  []*site.Site // databases whose connection limit changes
+	users   []user       // whose database users change
+	removed []*site.Site // databases to drop once the change is committed
+}
+
+// lacking returns those of the databases whose names are not among others.
+func lacking(databases, others []*site.Site) []*site.Site {
+	names := database.Names(others)
+	return slices.DeleteFunc(slices.Clone(databases), func(of *site.Site) bool { return slices.Contains(names, of.Database) })
+}
+
+// checkDatabases finds out what a change of these users does on the database server, and fails if a name is taken
+// there. It creates nothing.
+func (e *Editor) checkDatabases(c *cli.Context, ch *Change, users []user) (err error) {
+	d := &ch.databases
+	for _, u := range users {
+		before, after := site.AllDatabases(u.before), site.AllDatabases(u.after)
+		if len(u.after) == 0 {
+			continue
+		}
+		ch.NewDatabases = append(ch.NewDatabases, lacking(after, before)...)
+		d.removed = append(d.removed, lacking(before, after)...)
+		now, then := u.after[0], u.former()
+		resumed := then.Suspended && now.InForce.Connections > 0
+		if len(u.before) > 0 && !now.Suspended && (then.InForce.Connections != now.InForce.Connections || resumed) {
+			d.limits = append(d.limits, after...)
+		}
+		if len(now.DatabaseUsers)+len(then.DatabaseUsers) > 0 && !reflect.DeepEqual(now.DatabaseUsers, then.DatabaseUsers) {
+			d.users = append(d.users, u)
 		}
 	}
-	if len(ch.NewDatabases)+len(ch.newLimits) == 0 {
+	touched := slices.Concat(ch.NewDatabases, d.limits, d.removed)
+	if len(touched)+len(d.users) == 0 {
 		return nil
 	}
-	if ch.databases, err = database.Open(c, e.Server); err != nil {
+	if d.server, err = database.Open(c, e.Server); err != nil {
 		return err
 	}
-	if ch.content, err = ch.databases.Read(c, database.Names(slices.Concat(ch.NewDatabases, ch.newLimits))...); err != nil {
+	if d.content, err = d.server.Read(c, append(database.Names(touched), "mysql")...); err != nil {
 		return err
 	}
+	return e.checkNamesFree(c, d.content, users)
+}
+
+// checkNamesFree fails if a new database or database user has a name that is in use on the server. Names that
+// customers choose are also compared with the state, since the server may have lost its data.
+func (e *Editor) checkNamesFree(ctx context.Context, content *database.Content, users []user) error {
 	var wrong fault.List
-	for _, s := range ch.NewDatabases {
-		if err := ch.content.CheckFree(s.Database); err != nil {
-			wrong.Add(fault.Errorf("site %s: %w", s.Domain, err))
+	claimed := map[string]bool{}
+	for _, u := range users {
+		had := databaseNames(u.before)
+		for _, name := range databaseNames(u.after) {
+			if slices.Contains(had, name) {
+				continue
+			}
+			s := u.after[0]
+			err := content.CheckFree(name)
+			if err == nil && name != s.User {
+				err = e.Store.CheckDatabaseFree(ctx, name, s.UID)
+			}
+			if err == nil && claimed[name] {
+				err = fault.New(fault.Usage, "two users cannot both have a database named %s", name)
+			}
+			if claimed[name] = true; err != nil {
+				wrong.Add(fault.Errorf("site %s: %w", s.Domain, err))
+			}
 		}
 	}
 	return wrong.Join()
 }
 
-// makeDatabases creates the databases of ch.NewDatabases, and changes connection limits. It adds a warning if the home has the dump of a
-// former database, or a file of the user in place of a login file.
+// databaseNames returns the names of the databases and database users of one user's sites, each once.
+func databaseNames(sites []*site.Site) []string {
+	names := database.Names(site.AllDatabases(sites))
+	for _, s := range sites[:min(len(sites), 1)] {
+		for _, u := range s.DatabaseUsers {
+			names = append(names, u.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// makeDatabases creates and fills the new databases, and changes database users and connection limits. It adds a
+// warning if the home has the dump of a former database, or a file of the user in place of a login file.
 func (ch *Change) makeDatabases(ctx context.Context) error {
-	for _, s := range ch.newLimits {
-		if err := ch.databases.LimitConnections(ctx, s, ch.content); err != nil {
+	d := &ch.databases
+	for _, s := range d.limits {
+		if err := d.server.LimitConnections(ctx, s, d.content); err != nil {
 			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
 	}
 	for _, s := range ch.NewDatabases {
-		formerDump, err := ch.databases.Keep(s)
+		formerDump, err := d.server.Keep(s)
 		var userFiles []string
 		if err == nil {
-			userFiles, err = ch.databases.Create(ctx, s)
+			userFiles, err = d.server.Create(ctx, s)
 		}
 		if err != nil {
 			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
 		if formerDump != "" && !ch.Revived[s.Domain] {
-			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-site recover "+s.Domain+" --database")
+			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-site recover "+database.Selector(s))
 		}
-		ch.Warnings = append(ch.Warnings, LoginWarnings(userFiles)...)
+		if ch.Content == nil {
+			ch.Warnings = append(ch.Warnings, LoginWarnings(userFiles)...)
+		}
+	}
+	if ch.Content != nil {
+		if err := ch.Content.Load(ctx); err != nil {
+			return err
+		}
+	}
+	for _, u := range d.users {
+		if err := d.server.PutUsers(ctx, u.after[0], u.former().DatabaseUsers, site.AllDatabases(u.after), d.content); err != nil {
+			return fault.Errorf("site %s: %w", u.after[0].Domain, err)
+		}
 	}
 	return nil
 }
@@ -73,79 +151,130 @@ func LoginWarnings(files []string) (warnings []string) {
 	return warnings
 }
 
-// undoDatabases drops the empty databases that a failed change has created for the sites, and removes their
-// login files. It only warns of errors, so that a database server that is down does not block changes of
-// sites.
-func (e *Editor) undoDatabases(ctx context.Context, sites []*site.Site) {
-	if len(sites) == 0 {
-		return
-	}
-	server, err := database.Open(ctx, e.Server)
-	var content *database.Content
-	if err == nil {
-		content, err = server.Read(ctx, database.Names(sites)...)
-	}
-	for _, s := range sites {
-		if err == nil && content.Has(s.Database) { // somebody else's
+// undoDatabases drops the databases that a failed change of these users has created, removes their login files, and
+// resets the database users. Unless the change has loaded them, it only drops empty ones. It only warns of errors,
+// so that a database server that is down does not block changes of sites.
+func (e *Editor) undoDatabases(ctx context.Context, users []user, loaded bool) {
+	for _, u := range users {
+		if len(u.after) == 0 {
 			continue
+		}
+		stored := site.AllDatabases(u.before)
+		created, begun := lacking(site.AllDatabases(u.after), stored), u.after[0].DatabaseUsers
+		if len(created)+len(begun)+len(u.former().DatabaseUsers) == 0 {
+			continue
+		}
+		server, err := database.Open(ctx, e.Server)
+		var content *database.Content
+		if err == nil {
+			content, err = server.Read(ctx, database.Names(created)...)
+		}
+		for _, s := range created {
+			if err == nil && content.Has(s.Database) && !loaded { // somebody else's
+				continue
+			}
+			if err == nil {
+				err = server.Drop(ctx, s, content)
+			}
+			if err != nil {
+				e.applier.warnf("database %s may be left over: %s", s.Database, fault.Message(err))
+				continue
+			}
+			if err := server.RemoveLogin(s); err != nil {
+				e.applier.warnf("the login files of a dropped database may be left over: %s", fault.Message(err))
+			}
 		}
 		if err == nil {
-			err = server.Drop(ctx, s, content)
+			err = server.PutUsers(ctx, u.former(), begun, stored, content)
 		}
-		if err != nil {
-			e.applier.warnf("database %s may be left over: %s", s.Database, fault.Message(err))
-			continue
-		}
-		if err := server.RemoveLogin(s); err != nil {
-			e.applier.warnf("the login files of a dropped database may be left over: %s", fault.Message(err))
+		if err != nil && begun != nil {
+			e.applier.warnf("the database users of %s may be left half changed: %s", u.after[0].User, fault.Message(err))
 		}
 	}
 }
 
-// dropDatabases drops the databases of deleted sites. It dumps each to the home first, unless the home is
-// purged. It warns of errors, and returns the domains whose databases are kept for a later try.
-func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow) (kept []string) {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return r.Database == "" })
-	if len(rows) == 0 {
+// dropDatabases drops the databases and database users that only deleted sites have. It dumps each database to the
+// home first, unless the site is purged. It warns of errors, and returns the domains whose databases are kept for a
+// later try.
+func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users []user) (kept []string) {
+	purged := map[string]bool{}
+	for i := range rows {
+		purged[rows[i].Domain] = rows[i].Purge
+	}
+	var list, last []*site.Site // last has a site of each user that is deleted with its database users
+	for _, u := range users {
+		list = append(list, lacking(site.AllDatabases(u.before), site.AllDatabases(u.after))...)
+		if len(u.after) == 0 && u.former().DatabaseUsers != nil {
+			last = append(last, u.former())
+		}
+	}
+	if len(list)+len(last) == 0 {
 		return nil
 	}
 	if e.Config.Database.Server == "" {
-		for i := range rows {
-			e.applier.warnf("database %s of site %s was not dropped: database.server is not set in %s", rows[i].Database, rows[i].Domain, e.Paths.Config)
+		for _, s := range list {
+			e.applier.warnf("database %s of site %s was not dropped: database.server is not set in %s", s.Database, s.Domain, e.Paths.Config)
 		}
 		return nil
 	}
 	var content *database.Content
 	server, serverErr := database.Open(ctx, e.Server)
 	if serverErr == nil {
-		var names []string
-		for i := range rows {
-			names = append(names, rows[i].Database)
-		}
-		content, serverErr = server.Read(ctx, names...)
+		content, serverErr = server.Read(ctx, database.Names(list)...)
 	}
-	for i := range rows {
-		row := &rows[i]
+	for _, s := range list {
 		err := serverErr
-		if err == nil && !row.Purge {
-			done := e.slow("dump database " + row.Database)
-			var broken []string
-			broken, err = server.Dump(ctx, &row.Site, content)
-			done()
-			WarnBroken(e.applier.warnf, row.Database, broken)
-		}
 		if err == nil {
-			err = server.Drop(ctx, &row.Site, content)
-		}
-		if err == nil && !row.Purge {
-			err = server.RemoveLogin(&row.Site)
+			err = e.dropDatabase(ctx, server, content, s, purged[s.Domain])
 		}
 		if err != nil {
-			e.applier.warnf("database %s was kept: %s; iwx-queued will try every hour to dump and drop it, and then free the name", row.Database, fault.Message(err))
-			kept = append(kept, row.Domain)
+			e.applier.warnf("database %s was kept: %s; iwx-queued will try every hour to dump and drop it, and then free the name", s.Database, fault.Message(err))
+			kept = append(kept, s.Domain)
+		}
+	}
+	for _, s := range last {
+		err := serverErr
+		if err == nil {
+			err = server.PutUsers(ctx, &site.Site{}, s.DatabaseUsers, nil, content)
+		}
+		if err != nil {
+			e.applier.warnf("the database users of %s were kept: %s; iwx-queued will try every hour to drop them", s.User, fault.Message(err))
+			kept = append(kept, s.Domain)
 		}
 	}
 	return kept
+}
+
+// dropDatabase drops a database and removes its login. It leaves a last dump, or with purge none.
+func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, content *database.Content, s *site.Site, purge bool) error {
+	if purge {
+		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(s))) // there may be none
+	} else {
+		done := e.slow("dump database " + s.Database)
+		broken, err := server.Dump(ctx, s, content)
+		done()
+		if WarnBroken(e.applier.warnf, s.Database, broken); err != nil {
+			return err
+		}
+	}
+	if err := server.Drop(ctx, s, content); err != nil {
+		return err
+	}
+	if err := server.RemoveLogin(s); !purge {
+		return err
+	}
+	return nil
+}
+
+// dropRemoved drops the databases that a committed change has taken from their user.
+func (e *Editor) dropRemoved(ctx context.Context, d *databaseChange) error {
+	for _, s := range d.removed {
+		if err := e.dropDatabase(ctx, d.server, d.content, s, false); err != nil {
+			return fault.Hint(fault.Errorf("database %s no longer belongs to user %s, but was not dropped: %w", s.Database, s.User, err),
+				"drop it by hand: %s", d.server.ByHand("mariadb-admin", "drop", s.Database))
+		}
+	}
+	return nil
 }
 
 // WarnBroken names the views that the dump of a database lacks.
@@ -153,4 +282,18 @@ func WarnBroken(warnf func(format string, args ...any), name string, views []str
 	if len(views) > 0 {
 		warnf("the dump of database %s omits broken views: %s", name, cli.JoinAtMost(views, 10))
 	}
+}
+
+// OpenDump opens a dump that is to be loaded into a site's database. On the shared storage, it follows no link and
+// reads only the files of that site's user, since the customer could make root read another one's.
+func OpenDump(server *local.Server, of *site.Site, name string) (*os.File, error) {
+	file, err := filepath.Abs(name)
+	if err != nil {
+		return nil, err
+	}
+	if !host.Within(file, filepath.Join("/", server.Root, path.Dir(of.Dir))) {
+		f, err := os.Open(file)
+		return f, fault.WithCode(err, fault.Usage)
+	}
+	return account.Homes{Root: server.Root}.OpenFile(of, file)
 }

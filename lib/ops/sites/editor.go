@@ -209,8 +209,8 @@ func (e *Editor) settleLeftovers(ctx context.Context) error {
 // this server to its version in the state. A site that the state lacks is removed, with the home and the
 // database that the change has made for it. Then it deletes the intent. Repeating it is safe.
 func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
-	var specs []site.Spec
-	var homes, databases []*site.Site // to remove
+	var specs, wanted []site.Spec
+	var homes []*site.Site // to remove
 	for _, begun := range intent.Begun {
 		row, err := e.Store.SiteNamed(ctx, begun.Spec.Domain)
 		if err != nil {
@@ -228,12 +228,13 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 				homes = append(homes, &spec.Site)
 			}
 		}
-		specs = append(specs, spec)
-		if begun.Spec.Database != "" && (!inState || row.Database == "") {
-			databases = append(databases, &begun.Spec.Site)
-		}
+		specs, wanted = append(specs, spec), append(wanted, begun.Spec)
 	}
-	e.undoDatabases(ctx, databases)
+	users, err := e.usersOf(ctx, wanted)
+	if err != nil {
+		return err
+	}
+	e.undoDatabases(ctx, users, intent.Loads)
 	applier := e.applierFor(intent)
 	if err := applier.apply(ctx, specs); err != nil {
 		return err
@@ -294,19 +295,39 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	if err := e.applier.apply(ctx, specs); err != nil {
 		return err
 	}
-	if kept := e.dropDatabases(ctx, rows); len(kept) > 0 {
+	users, err := e.usersOf(ctx, specs)
+	if err != nil {
+		return err
+	}
+	others := map[uint32][]*site.Site{} // the sites that stay, by user
+	for _, u := range users {
+		others[u.former().UID] = u.after
+	}
+	keptFiles := maps.Clone(others)
+	for i := range rows {
+		if !rows[i].Purge {
+			keptFiles[rows[i].UID] = append(slices.Clip(keptFiles[rows[i].UID]), &rows[i].Site)
+		}
+	}
+	if kept := e.dropDatabases(ctx, rows, users); len(kept) > 0 {
 		isKept := func(domain string) bool { return slices.Contains(kept, domain) }
 		rows = slices.DeleteFunc(slices.Clone(rows), func(r state.SiteRow) bool { return isKept(r.Domain) })
 		domains = slices.DeleteFunc(domains, isKept)
 	}
 	for i := range rows {
-		if !rows[i].Purge {
-			continue
+		s, homes := &rows[i].Site, account.Homes{Root: e.Root}
+		switch {
+		case !rows[i].Purge:
+		case keptFiles[s.UID] != nil:
+			err = homes.RemoveRoot(s, keptFiles[s.UID])
+		default:
+			err = homes.Remove(ctx, s)
 		}
-		if err := (account.Homes{Root: e.Root}).Remove(ctx, &rows[i].Site); err != nil {
+		if err != nil {
 			return err
 		}
 	}
+	specs = slices.DeleteFunc(specs, func(s site.Spec) bool { return others[s.UID] != nil })
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
 		e.applier.warnf("%s; iwx-queued will try every hour to delete the user there, and will then free the name", fault.Message(err))
 		return e.applier.pruneCertificates(ctx)

@@ -116,7 +116,7 @@ func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWrit
 	owners, uids, homes := map[string]bool{}, map[string]uint32{}, s.Config.Homes()
 	firstUID, lastUID := s.Config.Site.UIDs()
 	for i := range sites {
-		owners[sites[i].Dir], uids[sites[i].Dir] = !sites[i].Deleted, sites[i].UID
+		owners[sites[i].Dir], uids[sites[i].Dir] = owners[sites[i].Dir] || !sites[i].Deleted, sites[i].UID
 	}
 	for i := range directory.Addresses {
 		a := &directory.Addresses[i]

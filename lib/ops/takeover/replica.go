@@ -127,7 +127,7 @@ func (d *databases) keepLaterDumps() {
 	}
 	content, err := database.ReplicaOf(d.Server).Content(d.Ctx)
 	for _, s := range sites {
-		d.later[s.Domain] = (err == nil && content.Has(s.Database)) || d.failed != nil
+		d.later[s.Domain] = d.later[s.Domain] || (err == nil && content.Has(s.Database)) || d.failed != nil
 		if !d.later[s.Domain] {
 			continue
 		}

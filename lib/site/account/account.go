@@ -28,7 +28,7 @@ type Accounts struct {
 }
 
 // Ensure makes the users of sites and their groups, or repairs their shells, homes and expiries.
-// While a site is suspended, nobody can log in as its user, and the user's crontab and at jobs do not
+// While all its sites are suspended, nobody can log in as a user, and the user's crontab and at jobs do not
 // run. Ensure fails if a name has another id, or an id another name. Repeating it is safe.
 func (a Accounts) Ensure(ctx context.Context, specs ...site.Spec) error {
 	// Create the files that the shadow tools expect below Root.
@@ -45,6 +45,7 @@ func (a Accounts) Ensure(ctx context.Context, specs ...site.Spec) error {
 			return err
 		}
 	}
+	specs = site.OnePerUser(specs)
 	a.createMany(ctx, specs)
 	db := a.databaseOf(specs)
 	for i := range specs {
@@ -91,7 +92,10 @@ func (a Accounts) ensure(ctx context.Context, db *Database, spec *site.Spec) err
 			}
 		}
 	}
-	if spec.Suspended {
+	if err := a.linkOldHome(&spec.Site); err != nil {
+		return err
+	}
+	if spec.Locked() {
 		return a.setJobsAside(spec)
 	}
 	return a.bringJobsBack(spec)
@@ -157,7 +161,7 @@ func (a Accounts) Remove(ctx context.Context, spec site.Spec) error {
 	id := fmt.Sprint(spec.UID)
 	e := a.Database().read(spec.User)
 	if !e.found || e.uid == id {
-		if err := a.setJobsAside(&spec); err != nil {
+		if err := errors.Join(a.setJobsAside(&spec), a.unlinkOldHome(&spec.Site)); err != nil {
 			return err
 		}
 	}

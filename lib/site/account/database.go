@@ -158,7 +158,7 @@ func (e *passwdEntry) differences(spec *site.Spec) (list []difference) {
 	}
 	if want := expiry(spec); e.expires != want {
 		what := "is not locked, although its site is suspended"
-		if !spec.Suspended {
+		if !spec.Locked() {
 			what = fmt.Sprintf("expires on day %s in shadow(5), although its site is not suspended", e.expires)
 		}
 		list = append(list, difference{"--expiredate", want, what})
@@ -169,7 +169,7 @@ func (e *passwdEntry) differences(spec *site.Spec) (list []difference) {
 // expiry returns the field of shadow(5). Day 1 locks an account: nobody can log in, not even with
 // a key.
 func expiry(spec *site.Spec) string {
-	if spec.Suspended {
+	if spec.Locked() {
 		return "1"
 	}
 	return ""

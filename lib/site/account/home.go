@@ -95,6 +95,11 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 	if err := h.moveToHome(dir, s, withoutRootsFiles); err != nil {
 		return err
 	}
+	if s.OwnRoot() != "" {
+		if err := h.makeOwnRoot(dir, s); err != nil {
+			return err
+		}
+	}
 	if s.PHP != "" {
 		if err := makePHP(dir, s); err != nil {
 			return err
@@ -106,16 +111,7 @@ func (h Homes) Make(_ context.Context, s *site.Site) error {
 // makePHP makes the directories that PHP writes to, below the site's directory siteDir. Their parent is
 // root's. Only the user can read them: with the sessions, others could take over the logins of visitors.
 func makePHP(siteDir *os.File, s *site.Site) error {
-	dir, st, err := makeDir(siteDir, site.PHPName)
-	if errors.Is(err, errNoDir) || err == nil && st.Uid != 0 { // the user made it before the site was converted
-		if err == nil {
-			dir.Close()
-		}
-		if err := putAside(siteDir, site.PHPName); err != nil {
-			return err
-		}
-		dir, _, err = makeDir(siteDir, site.PHPName)
-	}
+	dir, err := makeRootsDir(siteDir, site.PHPName)
 	if err != nil {
 		return err
 	}
@@ -134,6 +130,22 @@ func makePHP(siteDir *os.File, s *site.Site) error {
 		}
 	}
 	return dir.Chmod(dirMode)
+}
+
+// makeRootsDir opens or makes a directory of root's in the directory of a site. It renames anything else with that
+// name, which the user has made before the site was converted.
+func makeRootsDir(siteDir *os.File, name string) (*os.File, error) {
+	dir, st, err := makeDir(siteDir, name)
+	if errors.Is(err, errNoDir) || err == nil && st.Uid != 0 {
+		if err == nil {
+			dir.Close()
+		}
+		if err := putAside(siteDir, name); err != nil {
+			return nil, err
+		}
+		dir, _, err = makeDir(siteDir, name)
+	}
+	return dir, err
 }
 
 // maxTries limits how often root tries again while the user interferes.
@@ -310,6 +322,9 @@ type directory struct {
 
 func directories(s *site.Site) []directory {
 	list := []directory{{"directory", s.Dir, 0}, {"home", path.Join(s.Dir, site.HomeName), s.UID}, {"document root", s.Root, s.UID}}
+	if own := s.OwnRoot(); own != "" {
+		list = append(list, directory{"document root", path.Join(s.Dir, own), s.UID})
+	}
 	if s.PHP != "" {
 		for _, name := range site.PHPDirs() {
 			list = append(list, directory{"directory " + name + " for PHP", s.PHPDir(name), s.UID})

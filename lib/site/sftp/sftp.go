@@ -187,6 +187,7 @@ func (s sshd) render(specs []site.Spec) (text, user string) {
 	b.WriteString("# The users of sites. iwx-site(8) overwrites this file.\n")
 	for _, dir := range slices.Sorted(maps.Keys(users)) {
 		slices.Sort(users[dir])
+		users[dir] = slices.Compact(users[dir])
 		fmt.Fprintf(&b, "\nMatch User %s\n\tPubkeyAuthentication yes\n\tAllowUsers *\n\tAllowGroups *\n", strings.Join(users[dir], ","))
 		if dir == "" {
 			fmt.Fprintf(&b, "\tAuthorizedKeysFile %s/%%u .ssh/authorized_keys\n", s.keys())

@@ -19,7 +19,7 @@ type password struct {
 
 // read returns the hash of a password from standard input. On a terminal, it asks for the password twice.
 func (p password) read(c *cli.Context, m *mailboxes, name string) (string, error) {
-	text, err := readSecret(c, "password for "+name)
+	text, err := c.ReadSecret("password for " + name)
 	if err != nil {
 		return "", err
 	}
@@ -47,16 +47,6 @@ func (p password) read(c *cli.Context, m *mailboxes, name string) (string, error
 		return "", err
 	}
 	return hash, checkScheme(hash, schemes)
-}
-
-// readSecret reads a password from standard input. On a terminal, it asks for it.
-func readSecret(c *cli.Context, prompt string) (string, error) {
-	if c.IsTerminal(c.Stdin) {
-		return c.Secret(prompt)
-	}
-	const most = 4096 // bytes
-	text, _, err := c.ReadInput("-", most)
-	return strings.TrimRight(string(text), "\r\n"), err
 }
 
 // parseQuota reads a size; "none" is 0.

@@ -61,7 +61,7 @@ func (v *importVerb) source(c *cli.Context, account string) (mailimport.Source, 
 		return nil, err
 	}
 	server.User = cmp.Or(v.User, account)
-	if server.Password, err = readSecret(c, fmt.Sprintf("password for %s at %s", server.User, server)); err != nil {
+	if server.Password, err = c.ReadSecret(fmt.Sprintf("password for %s at %s", server.User, server)); err != nil {
 		return nil, err
 	}
 	if server.Password == "" {

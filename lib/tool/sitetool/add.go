@@ -25,6 +25,7 @@ import (
 // siteFlags are the settings of a new site.
 type siteFlags struct {
 	User                string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
+	Owner               string   `placeholder:"USER" complete:"user" help:"Add the site to this existing user, with whose other sites it shares the home, quota and limits."`
 	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Additional domain name for the site. May be repeated."`
 	Template            string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
@@ -110,7 +111,7 @@ func exposureWarnings(specs []site.Spec) (warnings []string) {
 func existingRules(server *local.Server, ch *sites.Change) (warnings []string) {
 	for i := range ch.Specs {
 		spec := &ch.Specs[i]
-		if ch.NewHomes[spec.Domain] {
+		if ch.NewHomes[spec.Domain] || spec.OwnRoot() != "" {
 			continue
 		}
 		settings, err := account.FindSettings(filepath.Join("/", server.Root, spec.DocumentRoot()))
@@ -185,7 +186,7 @@ func readWords(settings *plan.Settings, words []string) error {
 	for _, word := range words {
 		key, value, found := strings.Cut(word, "=")
 		field := map[string]*string{
-			"user": &settings.User, "template": &settings.Template, "tls": &settings.TLS, "tls-cert": &settings.TLSCert, "tls-key": &settings.TLSKey,
+			"user": &settings.User, "owner": &settings.Owner, "template": &settings.Template, "tls": &settings.TLS, "tls-cert": &settings.TLSCert, "tls-key": &settings.TLSKey,
 			"htaccess": &settings.Htaccess, "php": &settings.PHP, "quota": &settings.Quota, "mail-hourly": &settings.MailHourly,
 			"docroot": &settings.Docroot, "redirect": &settings.Redirect, "proxy": &settings.Proxy,
 			"memory": &settings.Memory, "cpu": &settings.CPU, "tasks": &settings.Tasks, "database-connections": &settings.DatabaseConnections,
@@ -202,7 +203,7 @@ func readWords(settings *plan.Settings, words []string) error {
 		case field != nil && found:
 			*field = value
 		default:
-			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, docroot=, redirect=, proxy=, memory=, cpu=, tasks=, database-connections=, database or shell", word), "iwx-site add --help")
+			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, owner=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, docroot=, redirect=, proxy=, memory=, cpu=, tasks=, database-connections=, database or shell", word), "iwx-site add --help")
 		}
 	}
 	return nil

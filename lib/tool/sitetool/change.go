@@ -42,7 +42,7 @@ func commit(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string,
 		c.Notef("%s; queued as %d for %s", done, op.Seq, cli.Count(len(nodes), "node", "nodes"))
 		editor.WarnIfDown(c, "nodes will apply the change once it is running")
 	}
-	if len(ch.NewDatabases) == 1 {
+	if len(ch.NewDatabases) == 1 && ch.Content == nil {
 		noteLogin(c, editor.Server, ch.NewDatabases[0])
 	}
 	return op.Seq, nil
@@ -70,5 +70,5 @@ func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flag
 
 // noteLogin says where the login for the database of a site is, and what to do with it.
 func noteLogin(c *cli.Context, server *local.Server, s *site.Site) {
-	c.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, s.Home, database.LoginPHP) + "; for WordPress, see iwx-wordpress(7)")
+	c.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, database.LoginFile(s)) + "; for WordPress, see iwx-wordpress(7)")
 }

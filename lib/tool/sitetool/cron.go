@@ -60,18 +60,23 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	jobServer := names[job.ReadLease(server.JobServer).Server]
 
 	var jobs []siteJob
+	listed, active := map[uint32]bool{}, map[uint32]bool{} // the sites of a user share its crontab
+	for i := range rows {
+		active[rows[i].UID] = active[rows[i].UID] || !rows[i].Suspended && !rows[i].Deleted
+	}
 	for i := range rows {
 		s := &rows[i]
-		if s.Crontab == "" || s.Deleted {
+		if s.Crontab == "" || s.Deleted || listed[s.UID] {
 			continue
 		}
+		listed[s.UID] = true
 		t, err := crontab.Parse("crontab of "+s.Domain, s.Crontab)
 		if err != nil {
 			return err
 		}
 		for _, j := range t.Jobs() {
 			one := siteJob{Job: j, site: &s.Site}
-			if !s.Suspended {
+			if active[s.UID] {
 				one.next, one.server = j.Next(c.Now().Local()), jobServer
 			}
 			jobs = append(jobs, one)

@@ -2,12 +2,14 @@ package sitetool
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
@@ -42,6 +44,15 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	what, homes := cli.Count(len(rows), "site", "sites"), "the homes"
 	if len(rows) == 1 {
 		what, homes = "site "+rows[0].Domain, "the home"
+	}
+	for i := range rows {
+		list, err := sites.OfUser(c, server, &rows[i].Site)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
+			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
+		}
 	}
 	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
 	if v.Purge {

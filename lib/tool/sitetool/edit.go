@@ -140,7 +140,7 @@ func changeOne(c *cli.Context, server *local.Server, name, done string, w await.
 		if err := p.RepairLogin(&spec.Site); err != nil {
 			return err
 		}
-		noteLogin(c, server, &spec.Site)
+		noteLogin(c, server, p.Repaired(&spec.Site))
 	}
 	if !changes {
 		return nil

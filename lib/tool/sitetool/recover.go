@@ -16,20 +16,21 @@ import (
 )
 
 type recoverVerb struct {
-	All      bool     `help:"Restore all sites, databases and mailboxes that are missing."`
-	Mail     bool     `help:"Restore missing and deleted messages in all mailboxes."`
-	Mailbox  string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
-	Folder   string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
-	Database bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
-	Table    []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
-	Dump     string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
-	Replace  bool     `help:"Replace the live files and database, keeping a copy of their current state."`
-	At       string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
-	Path     string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
-	To       string   `placeholder:"DIR" help:"Restore the files under this new name."`
-	User     string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
-	DryRun   bool     `help:"Show what would be restored, without changing anything."`
-	Domain   string   `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
+	All          bool     `help:"Restore all sites, databases and mailboxes that are missing."`
+	Mail         bool     `help:"Restore missing and deleted messages in all mailboxes."`
+	Mailbox      string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
+	Folder       string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
+	Database     bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
+	DatabaseName string   `placeholder:"NAME" help:"Restore this database of the site's user, instead of the site's own. Implies --database."`
+	Table        []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
+	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
+	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
+	At           string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
+	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
+	To           string   `placeholder:"DIR" help:"Restore the files under this new name."`
+	User         string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
+	DryRun       bool     `help:"Show what would be restored, without changing anything."`
+	Domain       string   `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 
 // Run restores one site or a part of it, everything that is missing, or mail.
@@ -71,6 +72,11 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
 			return err
 		}
 	}
+	if v.DatabaseName != "" {
+		if s, err = sites.FindDatabase(c, server, s, v.DatabaseName); err != nil {
+			return err
+		}
+	}
 	switch {
 	case v.isDatabase():
 		return r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
@@ -80,7 +86,9 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	return r.Files(s, v.Path, v.To)
 }
 
-func (v *recoverVerb) isDatabase() bool { return v.Database || v.Table != nil || v.Dump != "" }
+func (v *recoverVerb) isDatabase() bool {
+	return v.Database || v.Table != nil || v.Dump+v.DatabaseName != ""
+}
 
 // check fails if the flags do not go together.
 func (v *recoverVerb) check() error {

@@ -25,6 +25,7 @@ func Tool() cli.Tool {
 				iwx-site add blog.example --php --database --php-set memory_limit=512M
 				iwx-site add shop.example --user shop --tls-cert shop.pem --tls-key shop.key --wait
 				iwx-site add wiki.example --php --htaccess own
+				iwx-site add outlet.example --owner shop --php
 				iwx-site add app.example --proxy http://127.0.0.1:3000
 				iwx-site add old.example --redirect https://example.org/
 				iwx-site add --from sites.txt`,
@@ -88,6 +89,7 @@ type grammar struct {
 	Sync     syncVerb       `cmd:"" help:"Repair sites that differ from the manager's records."`
 	Renew    renewVerb      `cmd:"" help:"Renew certificates that are due."`
 	Import   importVerb     `cmd:"" help:"Import existing virtual hosts as sites."`
+	Database databaseVerbs  `cmd:"" help:"Manage the databases and database users of a site's user."`
 	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
 	Top      topVerb        `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
@@ -123,6 +125,13 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 		sites, _ := server.Store.Sites(c)
 		for i := range sites {
 			add(sites[i].Domain, sites[i].User)
+		}
+	case "user":
+		sites, _ := server.Store.Sites(c)
+		for i := range sites {
+			if !sites[i].Additional {
+				add(sites[i].User, sites[i].Domain)
+			}
 		}
 	case "key":
 		sites, _ := server.Store.Sites(c)

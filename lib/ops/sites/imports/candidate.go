@@ -266,10 +266,10 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	for _, err := range r.Errors {
 		cand.addObstacle(err)
 	}
-	if r.Owner != nil {
-		if err := p.CheckUser(r.Owner); err != nil {
+	if r.Existing != nil {
+		if err := p.CheckUser(r.Existing); err != nil {
 			cand.addObstacle(err, "--new-user")
-			r.Owner, cand.FormerUser = nil, nil
+			r.Existing, cand.FormerUser = nil, nil
 		}
 	}
 	if len(r.Errors) == 0 {
@@ -328,7 +328,7 @@ func (i *Importer) readContent(cand *Candidate) error {
 	if u := i.users.ByID(uid); u != nil {
 		cand.Owner = u.Name
 		if uid >= host.FirstUID && uid <= host.LastUID && !i.options.NewUser {
-			cand.request.Owner, cand.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}
+			cand.request.Existing, cand.FormerUser = u, &site.FormerUser{Home: u.Home, Shell: u.Shell}
 		}
 	}
 	if cand.From == "/" {

@@ -35,6 +35,7 @@ type needs struct {
 	own      string               // a site with --htaccess own, "" for none
 	isolated bool                 // one of those runs its Apache
 	limited  string               // a site with limits, "" for none
+	shared   string               // a site that shares its user, "" for none
 	wild     string               // a site with a wildcard as alias, "" for none
 }
 
@@ -69,6 +70,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
 			need.limited = spec.Domain
 		}
+		if spec.Additional {
+			need.shared = spec.Domain
+		}
 		need.sftp = need.sftp || len(spec.Keys) > 0
 		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
 			need.wild = spec.Domain
@@ -97,9 +101,11 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 	return need, nil
 }
 
-// checkOwn fails if a node cannot run a site's own Apache, by its last report.
+// checkOwn fails if a node cannot run a site's own Apache or have sites that share a user, by its last report.
 func (need *needs) checkOwn(n *cluster.Node) error {
 	switch {
+	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support several sites per user", need.shared, n.Name), "install this version on %s", n.Name)
 	case need.own == "":
 	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)

@@ -1,7 +1,11 @@
 package plan
 
 import (
+	"cmp"
 	"crypto/rand"
+	"maps"
+	"slices"
+	"strings"
 
 	"iwx/lib/database"
 	"iwx/lib/ops/sites"
@@ -10,16 +14,24 @@ import (
 )
 
 // setDatabase gives a site a database with the name of its user, or another name if the user existed before and its name
-// has other characters.
-func (p *Plan) setDatabase(s *site.Site) {
+// has other characters. For an additional site, the first label of the domain is appended.
+func (p *Plan) setDatabase(s *site.Site) error {
 	s.Database = s.User
 	if site.CheckUser(s.User) != nil {
 		s.Database = site.UserFor(s.Domain, func(name string) bool { return p.users[name] })
 	}
+	if !s.Additional {
+		return nil
+	}
+	others, err := p.sitesOfUser(s.UID)
+	taken, prefix := database.Names(site.AllDatabases(others)), s.User[:min(len(s.User), 15)]+"_" // MySQL allows 32 characters
+	s.Database = prefix + site.UserFor(s.Domain, func(name string) bool { return slices.Contains(taken, prefix+name) })
+	return err
 }
 
 // login is how a site logs in to its database, which exists or has to be made again.
 type login struct {
+	of      *site.Site // the database, if it is not the site's own
 	server  *database.Server
 	content *database.Content
 	rotated bool // the site gets a new password
@@ -38,7 +50,7 @@ func (p *Plan) checkLogin(s *site.Site) error {
 		return err
 	}
 	if !content.Exists(s.Database) && len(database.Lost(p.editor.Root, []*site.Site{s}, content)) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-site recover %s --database", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-site recover %s", database.Selector(s))
 	}
 	p.login = &login{server: server, content: content}
 	return nil
@@ -53,18 +65,23 @@ func (p *Plan) rotatePassword(s *site.Site) error {
 	if err := p.checkLogin(s); err != nil {
 		return err
 	}
-	s.DatabaseSalt, p.login.rotated = rand.Text(), true
+	s.DatabaseSalt, s.DatabasePassword, p.login.rotated = rand.Text(), "", true
+	s.DatabaseUsers = withoutUser(s.DatabaseUsers, s.Database)
 	return nil
 }
 
 // RepairsLogin reports whether the site that was edited keeps its database, and is to get a new login for it.
 func (p *Plan) RepairsLogin() bool { return p.login != nil }
 
+// Repaired returns the database whose login RepairLogin repairs.
+func (p *Plan) Repaired(s *site.Site) *site.Site { return cmp.Or(p.login.of, s) }
+
 // RepairLogin restores the database accounts of a site, and rewrites the files with its login. Call it last,
 // because running programs may have to log in again, and only if RepairsLogin returns true. Repeating it is
 // safe.
 func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	server, content := p.login.server, p.login.content
+	s = p.Repaired(s)
 	if content.Exists(s.Database) {
 		err = server.LetIn(p.ctx, s)
 	} else { // it never had tables
@@ -81,4 +98,68 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 		p.ctx.Warnf("%s", warning)
 	}
 	return err
+}
+
+func withoutUser(list []site.DatabaseUser, name string) []site.DatabaseUser {
+	return slices.DeleteFunc(slices.Clone(list), func(u site.DatabaseUser) bool { return u.Name == name })
+}
+
+// AddDatabase gives the user of a site another database. If the user has it already, its login is repaired.
+func (p *Plan) AddDatabase(s *site.Site, name string) error {
+	if of, _ := sites.FindDatabase(p.ctx, p.editor.Server, s, name); of != nil {
+		err := p.checkLogin(of)
+		if err == nil {
+			p.login.of = of
+		}
+		return err
+	}
+	s.Databases = append(slices.Clip(s.Databases), site.NewDatabase(name))
+	return site.CheckDatabaseName(name)
+}
+
+// DeleteDatabase takes a database from a site or its user.
+func (p *Plan) DeleteDatabase(s *site.Site, name string) error {
+	of, err := sites.FindDatabase(p.ctx, p.editor.Server, s, name)
+	switch {
+	case err != nil:
+		return err
+	case of.Domain != s.Domain:
+		return fault.Hint(fault.New(fault.Failed, "database %s belongs to site %s", name, of.Domain), "iwx-site database delete %s %s", of.Domain, name)
+	case s.Database == name:
+		s.Database, s.DatabasePassword, s.DatabaseSalt = "", "", rand.Text() // a later one gets another password
+	}
+	s.Databases = slices.DeleteFunc(slices.Clone(s.Databases), func(d site.Database) bool { return d.Name == name })
+	return nil
+}
+
+// PutDatabaseUser adds a database user to the user of a site, or changes it. grants are NAME or NAME=PRIVILEGES, and
+// revoke are names of databases. hash is "" to keep the password.
+func (p *Plan) PutDatabaseUser(s *site.Site, name, hash string, grants, revoke []string) error {
+	u := site.DatabaseUser{Name: name, Grants: map[string]string{}}
+	if old := s.DatabaseUser(name); old != nil {
+		u.Hash = old.Hash
+		maps.Copy(u.Grants, old.Grants)
+	}
+	u.Hash = cmp.Or(hash, u.Hash)
+	for _, name := range revoke {
+		if u.Grants[name] == "" {
+			return fault.Hint(fault.New(fault.Failed, "%s has no privileges on database %.100q", u.Name, name), "iwx-site database list %s", s.Domain)
+		}
+		delete(u.Grants, name)
+	}
+	for _, grant := range grants {
+		name, privileges, _ := strings.Cut(grant, "=")
+		if _, err := sites.FindDatabase(p.ctx, p.editor.Server, s, name); err != nil {
+			return err
+		}
+		u.Grants[name] = strings.ToUpper(cmp.Or(privileges, site.AllPrivileges))
+	}
+	s.DatabaseUsers = append(withoutUser(s.DatabaseUsers, name), u)
+	slices.SortFunc(s.DatabaseUsers, func(a, b site.DatabaseUser) int { return strings.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// DeleteDatabaseUser takes a database user from the user of a site.
+func (p *Plan) DeleteDatabaseUser(s *site.Site, name string) {
+	s.DatabaseUsers = withoutUser(s.DatabaseUsers, name)
 }

@@ -108,7 +108,9 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		if err := p.readUsers(); err != nil {
 			return err
 		}
-		p.setDatabase(s)
+		if err := p.setDatabase(s); err != nil {
+			return err
+		}
 	}
 
 	// Set the certificate, or check that the present one can cover the new aliases.

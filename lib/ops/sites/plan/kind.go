@@ -31,7 +31,7 @@ func (p *Plan) checkServed(s *site.Site) error {
 
 // warnOfDocroot warns if --docroot names a directory that does not exist yet.
 func (p *Plan) warnOfDocroot(s *site.Site, flag string) {
-	if flag == "" {
+	if flag == "" || s.Docroot == s.OwnRoot() && s.Docroot != "" {
 		return
 	}
 	if info, err := os.Stat(filepath.Join("/", p.editor.Root, s.DocumentRoot())); os.IsNotExist(err) || err == nil && !info.IsDir() {

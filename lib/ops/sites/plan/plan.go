@@ -171,10 +171,12 @@ func (p *Plan) Add(r *Request) error {
 	err := cmp.Or(p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
 	switch {
 	case err != nil:
-	case r.Owner != nil:
+	case r.Owner != "":
+		err = p.joinUser(&s, r)
+	case r.Existing != nil:
 		// The user stays, with its id. The home is a new one on the share, unless it exists already.
-		p.setHome(&s, r.Owner.Name)
-		s.UID, s.Shell = r.Owner.UID, r.Owner.Shell
+		p.setHome(&s, r.Existing.Name)
+		s.UID, s.Shell = r.Existing.UID, r.Existing.Shell
 		var found bool
 		_, found, err = ownerOf(p.editor.Root, s.Dir)
 		p.Change.NewHomes[s.Domain] = !found
@@ -187,8 +189,8 @@ func (p *Plan) Add(r *Request) error {
 	if err == nil {
 		err = cmp.Or(p.setQuota(&s, r.Quota), s.SetDocroot(r.Docroot))
 	}
-	if r.Database {
-		p.setDatabase(&s)
+	if err == nil && r.Database {
+		err = p.setDatabase(&s)
 	}
 	if err != nil {
 		return fault.Errorf("site %s: %w", s.Domain, err)
@@ -196,7 +198,7 @@ func (p *Plan) Add(r *Request) error {
 	if r.pair != nil {
 		p.setCertificate(&s, r.pair)
 	}
-	p.warnOfDocroot(&s, s.Docroot)
+	p.warnOfDocroot(&s, r.Docroot)
 	p.claim(&s)
 	p.added[s.Domain] = true
 	return p.Put(s)

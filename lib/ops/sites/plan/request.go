@@ -14,6 +14,7 @@ import (
 // Settings are what can be set of a new site, as the flags of iwx-site add have it.
 type Settings struct {
 	User                string
+	Owner               string
 	Alias               []string
 	Template            string
 	TLS                 string
@@ -38,11 +39,11 @@ type Settings struct {
 // Request asks for a new site.
 type Request struct {
 	Settings
-	Domain  string
-	Where   string           // put in front of errors: "line 3: ", or ""
-	Chain   string           // file with the certificates that signed the site's, "" for none
-	Owner   *account.Account // the user that it has already, nil for a new one
-	Replace bool             // the site replaces the virtual hosts that serve its names
+	Domain   string
+	Where    string           // put in front of errors: "line 3: ", or ""
+	Chain    string           // file with the certificates that signed the site's, "" for none
+	Existing *account.Account // the user that it has already, nil for a new one
+	Replace  bool             // the site replaces the virtual hosts that serve its names
 
 	// What Parse has read.
 	Site   site.Site  // without user and id
@@ -75,6 +76,9 @@ func (r *Request) Parse(c *cli.Context) {
 	}
 	if r.User != "" {
 		check(site.CheckUser(r.User))
+	}
+	if r.User != "" && r.Owner != "" {
+		check(fault.New(fault.Usage, "--user creates a user and --owner names an existing one; use only one of them"))
 	}
 	check(site.CheckTemplate(r.Template))
 	check(setHtaccess(s, r.Htaccess))

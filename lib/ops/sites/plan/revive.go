@@ -34,7 +34,11 @@ func (p *Plan) revive(former *state.FormerSite) error {
 	if err := p.readUsers(); err != nil {
 		return err
 	}
-	if err := p.newUser(&s, s.User); err != nil {
+	rejoined, err := p.rejoinUser(&s)
+	if err == nil && !rejoined {
+		err = p.newUser(&s, s.User)
+	}
+	if err != nil {
 		return fault.Hint(err, "restore only its files and its dump: iwx-site recover %[1]s --to /root/%[1]s", s.Domain)
 	}
 	if s.PHP != "" {

@@ -65,11 +65,18 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 	if err != nil {
 		return err
 	}
-	if former != nil && former.Domain != s.Domain {
+	own, err := p.editor.Store.FormerSite(p.ctx, s.Domain)
+	if err != nil {
+		return err
+	}
+	if former != nil && (own == nil || own.User != name) {
 		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s takes over user %s from the deleted site %s, along with any remaining files and snapshots", s.Domain, name, former.Domain))
 	}
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name }); i >= 0 {
-		return fault.New(fault.Usage, "user %s already belongs to %s, and sites cannot share a user", name, p.Change.Specs[i].Domain)
+		return fault.Hint(fault.New(fault.Usage, "user %s already belongs to %s", name, p.Change.Specs[i].Domain), "to give it another site, use owner=%s", name)
+	}
+	if p.siteUsers[name] {
+		return fault.Hint(fault.New(fault.Failed, "user %s already exists on this server or a node", name), "choose another name: --user NAME; or give that user another site: --owner %s", name)
 	}
 	if p.users[name] {
 		return fault.Hint(fault.New(fault.Failed, "user %s already exists on this server or a node", name), "choose another name: --user NAME")
@@ -216,7 +223,7 @@ func (p *Plan) CheckUser(u *account.Account) error {
 	}
 	for i := range p.Change.Specs {
 		if p.Change.Specs[i].User == u.Name {
-			return cannot("who also owns that of %s, and sites cannot share a user", p.Change.Specs[i].Domain)
+			return cannot("who also owns that of %s", p.Change.Specs[i].Domain)
 		}
 	}
 

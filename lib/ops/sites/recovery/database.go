@@ -44,6 +44,8 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 // directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
 func (r *Recovery) Database(s *site.Site, request database.Request) error {
 	switch {
+	case s.Database == "" && s.Databases != nil:
+		return fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
 	case s.Database == "":
 		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
 	case request.Dump != "":
@@ -59,7 +61,7 @@ func (r *Recovery) Database(s *site.Site, request database.Request) error {
 		request.Dump = r.onDisk(database.DumpOf(s))
 		return r.loadDatabase(s, request)
 	}
-	found, _, err := r.newest(s, database.DumpName)
+	found, _, err := r.newest(s, dumpName(s))
 	if err != nil {
 		return err
 	}

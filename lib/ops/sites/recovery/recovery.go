@@ -110,13 +110,13 @@ func (r *Recovery) originOf(s *site.Site) (origin, error) {
 		return origin{dir: path.Join(path.Dir(s.Dir), r.User)}, nil
 	}
 	o := origin{dir: s.Dir, since: s.CreatedAt}
-	former, err := r.Store.FormerSiteOfUser(r.ctx, s.User)
-	if former == nil || former.Domain != s.Domain {
+	former, err := r.Store.FormerSite(r.ctx, s.Domain)
+	if former == nil || former.User != s.User {
 		return o, err
 	}
 	o.since = former.Since
 	successor, err := r.Store.SiteOfUser(r.ctx, s.User, 0) // earlier versions gave a deleted site's user to others
-	if successor != nil && successor.Domain != s.Domain {
+	if successor != nil && successor.Domain != s.Domain && !successor.Additional && !s.Additional && successor.CreatedAt.After(s.CreatedAt) {
 		o.until = successor.CreatedAt
 	}
 	return o, err

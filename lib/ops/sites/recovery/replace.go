@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path"
@@ -22,20 +23,33 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 	if err != nil {
 		return err
 	}
-	if what != "." && !r.exists(s.Dir, what) {
-		return r.Files(s, what, "")
-	}
-	found, dir, err := r.newest(s, what)
+	sc, err := r.scopeOf(s, what)
 	if err != nil {
 		return err
 	}
-	withDatabase := what == "." && s.Database != ""
+	if what != "." && !r.exists(s.Dir, what) {
+		return r.Files(s, what, "")
+	}
+	if !r.exists(s.Dir) {
+		sc = scope{what: ".", databases: s.EachDatabase()}
+	}
+	found, dir, err := r.newest(s, sc.what)
+	if err != nil {
+		return err
+	}
 	if r.DryRun {
-		err := r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, what), found.Path, describe(found))
-		if err == nil && withDatabase {
-			err = r.planDatabase(s, found, dir)
+		err := r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, sc.what), found.Path, describe(found))
+		for _, of := range sc.databases {
+			err = cmp.Or(err, r.planDatabase(of, found, dir))
 		}
 		return err
+	}
+	copies := []snapshot.Copy{found}
+	if sc.what != "." && len(sc.databases) > 0 {
+		dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, dumpName(s))}, found.Snapshot)
+		if copies = append(copies, dumps...); err != nil {
+			return err
+		}
 	}
 	parent, err := r.homes.MakeParent(s)
 	if err != nil {
@@ -50,28 +64,30 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 				return err
 			}
 			r.ctx.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
-			return r.replaceDatabase(s, r.onDisk(database.DumpOf(s)))
+			return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
 		}
-		if withDatabase {
-			if err := r.replaceDatabase(s, stage.path(dir, database.DumpName)); err != nil {
-				return err
-			}
+		if err := r.replaceDatabases(sc.databases, stage.path(dir)); err != nil {
+			return err
 		}
-		aside, err := r.swapIn(s, stage.path(dir), what)
+		aside, err := r.swapIn(s, stage.path(dir), sc)
 		if err != nil {
 			return fault.Hint(err, "no files were lost; run the command again to complete the rollback")
 		}
-		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, what), describe(found), r.onDisk(s.Dir, aside))
+		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, sc.what), describe(found), r.onDisk(s.Dir, aside))
+		r.noteLeft(s, sc)
 		if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
 			r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", cli.Size(s.Quota))
 		}
-		return r.refreshLogin(s)
-	}, found)
+		for _, of := range s.EachDatabase() {
+			err = errors.Join(err, r.refreshLogin(of))
+		}
+		return err
+	}, copies...)
 }
 
 // planDatabase prints what a rollback to a copy of the site's directory dir would do to the database.
 func (r *Recovery) planDatabase(s *site.Site, found snapshot.Copy, dir string) error {
-	dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, database.DumpName)}, found.Snapshot)
+	dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, dumpName(s))}, found.Snapshot)
 	switch {
 	case err != nil:
 		return err
@@ -81,26 +97,34 @@ func (r *Recovery) planDatabase(s *site.Site, found snapshot.Copy, dir string) e
 	return r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", s.Database, cli.Size(dumps[0].Size))
 }
 
-// replaceDatabase replaces the database of a site, if it has one, with the file dump.
-func (r *Recovery) replaceDatabase(s *site.Site, dump string) error {
-	if s.Database == "" {
-		return nil
+// replaceDatabases replaces databases with their dumps in the directory dir.
+func (r *Recovery) replaceDatabases(list []*site.Site, dir string) error {
+	for _, of := range list {
+		dump := path.Join(dir, dumpName(of))
+		if _, err := os.Lstat(dump); errors.Is(err, os.ErrNotExist) {
+			r.ctx.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Database)
+		} else if err := r.loadDatabase(of, database.Request{Dump: dump, Replace: true}); err != nil {
+			return err
+		}
 	}
-	if _, err := os.Lstat(dump); errors.Is(err, os.ErrNotExist) {
-		r.ctx.Warnf("database %s is unchanged: the snapshot has no dump of it", s.Database)
-		return nil
-	}
-	return r.loadDatabase(s, database.Request{Dump: dump, Replace: true})
+	return nil
 }
 
-// swapIn replaces what, a path in the directory of a site, with its counterpart in the staged directory from. It
+// swapIn replaces sc.what, a path in the directory of a site, with its counterpart in the staged directory from. It
 // moves from into the site's directory first, and returns its name there: after the swap it has the previous files.
-func (r *Recovery) swapIn(s *site.Site, from, what string) (aside string, err error) {
-	names := []string{what}
-	if what == "." {
-		if names, err = rollbackNames(from, r.onDisk(s.Dir)); err != nil {
-			return "", err
-		}
+func (r *Recovery) swapIn(s *site.Site, from string, sc scope) (aside string, err error) {
+	names := []string{sc.what}
+	switch {
+	case sc.what == ".":
+		names, err = rollbackNames(from, r.onDisk(s.Dir))
+	case sc.spared != nil:
+		names, err = namesBesideSpared(from, r.onDisk(s.Dir), sc)
+	}
+	if err != nil {
+		return "", err
+	}
+	if sc.what != dumpName(s) {
+		_ = os.Remove(path.Join(from, dumpName(s))) // it is not one of the previous files
 	}
 	aside = r.freeName(s, replacedPrefix, r.ctx.Now())
 	if err := r.putBack(from, s, aside); err != nil {
@@ -126,7 +150,7 @@ func rollbackNames(staged, live string) (names []string, err error) {
 				if err := os.RemoveAll(path.Join(staged, name)); err != nil {
 					return nil, err
 				}
-			case dir == staged || name != site.HomeName && name != site.PHPName:
+			case dir == staged || name != site.HomeName && name != site.PHPName && name != site.SitesName:
 				names = append(names, name)
 			}
 		}

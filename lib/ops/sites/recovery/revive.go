@@ -28,6 +28,11 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 			return nil, false, fault.Errorf("site %s was deleted with its files: %w", s.Domain, damaged)
 		}
 	}
+	if hadHome && former.Purged {
+		bare := *s
+		bare.Database, bare.Databases = "", nil // they do not exist yet
+		damaged = errors.Join(r.Replace(&bare, s.RelativeRoot()), r.restoreDump(s))
+	}
 	if r.DryRun {
 		what := "its settings"
 		if s.Database != "" {
@@ -50,10 +55,20 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	editor.Unlock()
 	s = &change.Specs[0].Site
 	r.ctx.Notef("re-created site %s with its previous settings", s.Domain)
-	if s.Database != "" && r.exists(database.DumpOf(s)) {
-		err = r.loadDatabase(s, database.Request{Dump: r.onDisk(database.DumpOf(s))})
+	for _, of := range change.NewDatabases {
+		if r.exists(database.DumpOf(of)) {
+			err = errors.Join(err, r.loadDatabase(of, database.Request{Dump: r.onDisk(database.DumpOf(of))}))
+		}
 	}
 	return s, hadHome, errors.Join(err, damaged)
+}
+
+// restoreDump restores the last dump of a site that was purged while its user had other sites.
+func (r *Recovery) restoreDump(s *site.Site) error {
+	if s.Database == "" || r.exists(database.DumpOf(s)) {
+		return nil
+	}
+	return r.Files(s, dumpName(s), "")
 }
 
 // reserve plans the return of a site, and reserves its UID. Restoring the files may take hours, and other sites can be

@@ -1,0 +1,220 @@
+package database
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
+// This file loads dumps that iwx has not made: those of mysqldump, mariadb-dump or phpMyAdmin on any other server.
+// Security does not depend on how it reads them, since they run in a session.
+
+// Foreign is a dump from elsewhere.
+type Foreign struct {
+	File      *os.File // SQL, perhaps compressed with gzip
+	Of        string   // the only database that it may name; "" for any one
+	Replace   bool     // empty the database first
+	Collation string   // of the emptied database; "" for the default
+}
+
+// Load runs a dump in the database of a site, as its customer. If the database has tables, Load dumps it first,
+// returns the path of that dump, and restores it after a failure.
+func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time.Time) (kept string, err error) {
+	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
+	defer cancel()
+	unlock, err := s.lock(of)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	c, err := s.Read(ctx, of.Database)
+	if err != nil {
+		return "", err
+	}
+	if c.Has(of.Database) {
+		kept = s.keptPath(of, &now, c)
+		if _, err := s.dumpTo(ctx, kept, of.Database, c.collations[of.Database]); err != nil {
+			return "", fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
+		}
+	}
+	if err = s.loadForeign(ctx, of, dump); err == nil {
+		return kept, nil
+	}
+	if undoErr := s.Revert(context.WithoutCancel(ctx), of, kept); undoErr != nil {
+		return "", fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Database, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept, "no dump: it was empty"))
+	}
+	return "", fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Database, err)
+}
+
+// Revert undoes a Load that has returned kept, and deletes that file.
+func (s *Server) Revert(ctx context.Context, of *site.Site, kept string) error {
+	if kept == "" {
+		return s.exec(ctx, append(recreate(of.Database, ""), dropDatabase(busyName(of.Database)))...)
+	}
+	f, err := os.Open(kept)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := s.loadForeign(ctx, of, Foreign{File: f, Replace: true}); err != nil {
+		return err
+	}
+	return os.Remove(kept)
+}
+
+func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) error {
+	in := bufio.NewReaderSize(dump.File, lineBuffer)
+	size := maxStatement
+	if magic, _ := in.Peek(2); string(magic) == "\x1f\x8b" {
+		unzipped, err := gzip.NewReader(in)
+		if err != nil {
+			return err
+		}
+		in = bufio.NewReaderSize(unzipped, lineBuffer)
+	} else if info, err := dump.File.Stat(); err == nil && info.Mode().IsRegular() {
+		size = int(min(info.Size(), maxStatement))
+	}
+	restore, mysql, err := s.allowPacket(ctx, size)
+	if err != nil {
+		return err
+	}
+	defer restore()
+
+	filter := &foreignFilter{name: dump.Of, mysql: mysql}
+	prepare, finish := []string{markBusy(of.Database)}, []string{dropDatabase(busyName(of.Database))}
+	if dump.Replace {
+		prepare = append(prepare, recreate(of.Database, string(filter.collations([]byte(dump.Collation))))...)
+	}
+	owner, err := s.customer(ctx, of)
+	if err != nil {
+		return err
+	}
+	if owner == nil {
+		var create []string
+		owner, create = s.loader(of.Database, of.Database, of.UID)
+		prepare, finish = append(prepare, create...), append(finish, owner.retire(true)...)
+	}
+	if err := s.exec(ctx, prepare...); err != nil {
+		return err
+	}
+	if err := owner.run(ctx, func(to io.Writer) error { return filter.copy(to, in) }); err != nil {
+		return cmp.Or(filter.fault, err)
+	}
+	return s.exec(ctx, finish...)
+}
+
+// lineBuffer is the length of the longest line that foreignFilter edits. Only data has longer ones.
+const lineBuffer = 1 << 20
+
+// foreignFilter removes from a dump what ties it to its old server.
+type foreignFilter struct {
+	name  string // of the dumped database; "" until the dump names it
+	mysql bool   // the server is MySQL
+	own   *regexp.Regexp
+
+	skipping bool  // the rest of a statement
+	fault    error // of the dump itself, which comes before the client's error about half a statement
+}
+
+var (
+	dumpHeader    = input.Pattern(`^-- (MySQL|MariaDB) dump `)
+	databaseLine  = input.Pattern(`(?i)^(?:/\*!\d+ )?(?:USE|(?:CREATE|DROP) (?:DATABASE|SCHEMA)(?: /\*!\d+)?(?: IF (?:NOT )?EXISTS)?(?: ?\*/)?) +(` + identifier + `)`)
+	alterDatabase = input.Pattern(`^ALTER DATABASE ` + backquoted)
+	serverSetting = input.Pattern(`(?i)^SET (@@GLOBAL\.GTID_PURGED|@@SESSION\.SQL_LOG_BIN|@MYSQLDUMP_TEMP_LOG_BIN|GLOBAL gtid_slave_pos)`)
+	anyDefiner    = input.Pattern(`(?i)\bDEFINER *= *(?:` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?`)
+	mysqlUnicode  = input.Pattern(`\butf8mb4_(?:[a-z_]+_)?0900_\w+`)
+)
+
+// copy writes the edited dump. It leaves rows alone, and fails if a dump of mysqldump lacks its last line.
+func (f *foreignFilter) copy(to io.Writer, in *bufio.Reader) error {
+	if mark, _ := in.Peek(3); string(mark) == "\ufeff" {
+		_, _ = in.Discard(3)
+	}
+	w := bufio.NewWriterSize(to, 1<<16)
+	unfinished, empty := false, true
+	for start := true; ; {
+		part, err := in.ReadSlice('\n')
+		whole := start && !errors.Is(err, bufio.ErrBufferFull)
+		start, empty = !errors.Is(err, bufio.ErrBufferFull), empty && len(bytes.TrimSpace(part)) == 0
+		if whole && !hasPrefix(part, "INSERT ", "REPLACE ", "(") {
+			unfinished = dumpHeader().Match(part) || unfinished && !hasPrefix(part, trailer)
+			part = f.edit(part)
+		}
+		switch {
+		case f.fault != nil:
+		case err != nil && !errors.Is(err, bufio.ErrBufferFull) && !errors.Is(err, io.EOF):
+			f.fault = fault.Errorf("it is truncated or damaged: %w", err)
+		case errors.Is(err, io.EOF) && unfinished:
+			f.fault = fault.Errorf("it is truncated: its last line is not %q", trailer)
+		case errors.Is(err, io.EOF) && empty:
+			f.fault = fault.Errorf("it is empty")
+		}
+		if f.fault != nil {
+			return f.fault
+		}
+		if _, err := w.Write(part); err != nil {
+			return err
+		}
+		if errors.Is(err, io.EOF) {
+			return w.Flush()
+		}
+	}
+}
+
+// edit returns what replaces a line. A line that is left out becomes empty, so the line numbers in errors stay right.
+func (f *foreignFilter) edit(line []byte) []byte {
+	if m := databaseLine().FindSubmatch(line); m != nil {
+		name := strings.Trim(string(m[1]), "`\"")
+		if f.name = cmp.Or(f.name, name); name != f.name {
+			f.fault = fault.Hint(fault.Errorf("it names another database than %s: %.100q", f.name, name), "dump one database at a time")
+		}
+		f.skipping = true
+	}
+	if f.skipping = f.skipping || serverSetting().Match(line); f.skipping || hasPrefix(line, `/*M!999999\-`, `/*!999999\-`) {
+		f.skipping = f.skipping && !bytes.Contains(line, []byte(";"))
+		return []byte("\n")
+	}
+	if f.own == nil && f.name != "" {
+		f.own = ownQualifier(f.name)
+	}
+	if f.own != nil && bytes.Contains(line, []byte(quoteName(f.name)+".")) {
+		line = f.own.ReplaceAll(line, []byte("$1$2$3"))
+	}
+	if hasPrefix(line, "/*!", "CREATE ", "ALTER ") {
+		line = alterDatabase().ReplaceAll(anyDefiner().ReplaceAll(line, nil), []byte("ALTER DATABASE"))
+	}
+	return f.collations(line)
+}
+
+// collations replaces those of MySQL 8 with the closest that every MariaDB has.
+func (f *foreignFilter) collations(text []byte) []byte {
+	if f.mysql || !bytes.Contains(text, []byte("_0900_")) {
+		return text
+	}
+	return mysqlUnicode().ReplaceAllFunc(text, func(name []byte) []byte {
+		if slices.ContainsFunc([]string{"_bin", "_cs", "_ks"}, func(end string) bool { return bytes.HasSuffix(name, []byte(end)) }) {
+			return []byte("utf8mb4_bin")
+		}
+		return []byte("utf8mb4_unicode_520_ci")
+	})
+}
+
+// DumpTo writes a consistent dump of a site's database to a file, and returns the tables and views that it had to
+// leave out because they are broken.
+func (s *Server) DumpTo(ctx context.Context, of *site.Site, file string, c *Content) (broken []string, err error) {
+	left, err := s.dumpTo(ctx, file, of.Database, c.collations[of.Database])
+	return slices.Concat(left.tables, left.views), err
+}

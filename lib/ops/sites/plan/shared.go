@@ -1,0 +1,82 @@
+package plan
+
+import (
+	"cmp"
+	"path"
+	"slices"
+
+	"iwx/lib/ops/sites/render"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+)
+
+// sitesOfUser returns the sites of a user: first those of this change, then the stored ones. It leaves out those
+// that are being deleted.
+func (p *Plan) sitesOfUser(uid uint32) (list []*site.Site, err error) {
+	for i := range p.Change.Specs {
+		if s := &p.Change.Specs[i]; s.UID == uid && !s.Deleted {
+			list = append(list, &s.Site)
+		}
+	}
+	rows, err := p.editor.Store.SitesOfUser(p.ctx, uid)
+	for i := range rows {
+		if !rows[i].Deleted {
+			list = append(list, &rows[i].Site)
+		}
+	}
+	return list, err
+}
+
+// siteOfUser returns a site with the current settings of the named user, or nil if the user has none.
+func (p *Plan) siteOfUser(name string) (*site.Site, error) {
+	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name && !s.Deleted }); i >= 0 {
+		return &p.Change.Specs[i].Site, nil
+	}
+	row, err := p.editor.Store.SiteOfUser(p.ctx, name, 0)
+	if row == nil {
+		return nil, err
+	}
+	list, err := p.sitesOfUser(row.UID)
+	if len(list) == 0 {
+		return nil, err
+	}
+	return list[0], err
+}
+
+// joinUser makes s an additional site of the user r.Owner. The request's settings for the user apply to all its sites.
+func (p *Plan) joinUser(s *site.Site, r *Request) error {
+	other, err := p.siteOfUser(r.Owner)
+	if other == nil {
+		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "no site has the user %.100q", r.Owner), "iwx-site list; to create a user: --user NAME"))
+	}
+	s.CopyUser(other)
+	s.Additional, s.Docroot = true, path.Join(site.SitesName, s.Domain)
+	if r.Shell {
+		s.Shell = loginShell
+	}
+	if err := cmp.Or(s.Limits.Set(r.Memory, r.CPU, r.Tasks, r.DatabaseConnections), s.SetMailHourly(r.MailHourly), s.SetQuota(r.Quota)); err != nil {
+		return err
+	}
+	if p.added[other.Domain] { // Commit takes the user's settings from the first of its sites
+		s.InForce = render.Limits(p.editor.Server, s)
+		other.CopyUser(s)
+	}
+	return nil
+}
+
+// rejoinUser gives a deleted site the present settings of its user, if that user still has other sites or has been
+// restored with one.
+func (p *Plan) rejoinUser(s *site.Site) (rejoined bool, err error) {
+	other, err := p.siteOfUser(s.User)
+	if other == nil {
+		return false, err
+	}
+	if other.UID != s.UID {
+		former, err := p.editor.Store.FormerSite(p.ctx, other.Domain)
+		if former == nil || former.UID != s.UID {
+			return false, err
+		}
+	}
+	s.CopyUser(other)
+	return true, nil
+}
