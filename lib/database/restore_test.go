@@ -115,7 +115,7 @@ func TestRestore(t *testing.T) {
 			p, err := f.Plan(f.Context(), of, Request{Dump: f.file(dump), Replace: true, Now: *f.clock})
 			f.check(err)
 			defer p.Close()
-			f.admin("CREATE DATABASE stuck" + p.keptSuffix())
+			f.admin("CREATE DATABASE stuck" + keptSuffix(p.now))
 			f.fails(p.Run(f.Context()), "database stuck is unchanged: ")
 			f.same(of, live)
 			if f.content().Incomplete(of.Database) {

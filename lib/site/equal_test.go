@@ -9,7 +9,7 @@ import (
 // TestEqual changes each field in turn, so it also covers fields that are added later.
 func TestEqual(t *testing.T) {
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[Spec]()) {
-		if field.Anonymous {
+		if field.Anonymous || !field.IsExported() { // only exported fields are stored
 			continue
 		}
 		var changed Spec
