@@ -178,6 +178,11 @@ func TestOrder(t *testing.T) {
 	}
 	twin := example()
 	twin.Domain, twin.Aliases = "example.com", nil
+	data, _ = json.Marshal(Order{Specs: []Spec{example(), twin}})
+	if _, err := DecodeOrder(data); err != nil {
+		t.Errorf("two sites of one user: %v", err)
+	}
+	twin.UID++
 	for _, bad := range []Order{{WebServer: "caddy"}, {Specs: []Spec{example(), example()}}, {Specs: []Spec{example(), twin}}, {Specs: []Spec{{}}}} {
 		data, _ := json.Marshal(bad)
 		if _, err := DecodeOrder(data); fault.CodeOf(err) != fault.Usage {

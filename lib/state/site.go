@@ -288,6 +288,13 @@ const dropCertificates = `DELETE FROM certificate WHERE digest IN (SELECT value 
 // putSite saves a site and its names, and records in site_here that the manager's web server has
 // it. For a site that is being deleted, it leaves that record as it is.
 func (t *tx) putSite(row *SiteRow, webServer string) error {
+	other, err := first(all(t, column[string], `SELECT domain FROM site WHERE (user = ?1 OR uid = ?2) AND (user <> ?1 OR uid <> ?2) AND domain <> ?3`, row.User, row.UID, row.Domain))
+	if other != nil {
+		err = fault.New(fault.Failed, "site %s has either the user %s or the id %d, but not both", *other, row.User, row.UID)
+	}
+	if err != nil {
+		return err
+	}
 	if err := t.exec(`INSERT INTO site (domain, user, uid, spec, seq, purge) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
 		ON CONFLICT (domain) DO UPDATE SET user = ?2, uid = ?3, spec = ?4, seq = CASE ?5 WHEN 0 THEN seq ELSE ?5 END, purge = ?6`,
 		row.Domain, row.User, row.UID, jsonText{row.Spec}, row.Seq, row.Purge && row.Deleted); err != nil {

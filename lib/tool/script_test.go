@@ -38,6 +38,7 @@
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
+//	mariadbd ROOT ADDR   start an empty MariaDB
 //	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority_test.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
@@ -161,6 +162,7 @@ func TestScripts(t *testing.T) {
 			"freshmail": freshMail,
 			"rspamd":    rspamd,
 			"postsrsd":  postsrsd,
+			"mariadbd":  mariadbd,
 			"named":     named,
 			"authority": authority,
 
