@@ -10,11 +10,11 @@ import (
 	"iwx/lib/site"
 )
 
-// The files with the login, in the home of the site's user.
+// The files with the login, in the home of the site's user. Each contains LoginMark.
 const (
-	loginPHP = "database.php"
-	loginCnf = ".my.cnf"
-	mark     = "made by iwx-site(8)"
+	loginPHP  = "database.php"
+	loginCnf  = ".my.cnf"
+	LoginMark = "made by iwx-site(8)"
 )
 
 // LoginFile returns the path of the PHP file with the login to a site's database.
@@ -43,7 +43,7 @@ define('DB_NAME', '%s');
 define('DB_USER', '%[4]s');
 define('DB_PASSWORD', '%s');
 define('DB_HOST', '%s');
-`, of.Domain, mark, strings.Repeat("/..", strings.Count(of.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Database, password, address),
+`, of.Domain, LoginMark, strings.Repeat("/..", strings.Count(of.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Database, password, address),
 		loginCnf: fmt.Sprintf(`# The database of %s, %s.
 [client]
 host = %s
@@ -53,7 +53,7 @@ password = %s
 %s
 [mysql]
 database = %[5]s
-`, of.Domain, mark, s.Name, s.Port, of.Database, password, tls),
+`, of.Domain, LoginMark, s.Name, s.Port, of.Database, password, tls),
 	})
 }
 
@@ -71,7 +71,7 @@ func (s *Server) putFiles(of *site.Site, texts map[string]string) (stay []string
 			continue
 		}
 		name := fileName(of, kind)
-		stays, err := s.homes.PutFile(of, name, texts[kind], mark)
+		stays, err := s.homes.PutFile(of, name, texts[kind], LoginMark)
 		if err != nil {
 			return nil, err
 		}

@@ -103,8 +103,13 @@ func (s *Site) checkDatabases() error {
 	return checkDatabasePassword(s.DatabasePassword)
 }
 
+// IsDatabasePassword reports whether a Database can have this password. It needs no quoting anywhere.
+func IsDatabasePassword(password string) bool {
+	return databaseName().MatchString(password) && len(password) <= 100
+}
+
 func checkDatabasePassword(password string) error {
-	if password != "" && (!databaseName().MatchString(password) || len(password) > 100) {
+	if password != "" && !IsDatabasePassword(password) {
 		return fault.New(fault.Usage, "a database's own password may only contain up to 100 letters, digits, _ and -")
 	}
 	return nil

@@ -24,6 +24,11 @@ func (s *Site) CopyUser(from *Site) {
 	s.OldHome, s.Origin = from.OldHome, from.Origin
 }
 
+// HasShell reports whether the site's user can log in to a shell.
+func (s *Site) HasShell() bool {
+	return !slices.Contains([]string{"nologin", "false"}, path.Base(s.Shell))
+}
+
 // Locked reports whether the site's user cannot log in or run jobs, because all of its sites are suspended. Call
 // MarkActive first.
 func (s *Site) Locked() bool { return s.Suspended && !s.userActive }

@@ -53,10 +53,12 @@ func layers() [][]string {
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/feature", "lib/ops/remote", "lib/ops/setup", "lib/ops/takeover"},
+		// the DNS records for mail
+		{"lib/ops/maildns"},
 		// the archive of an account
 		{"lib/archive"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery"},
+		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

@@ -113,3 +113,16 @@ func FindDatabase(ctx context.Context, server *local.Server, s *site.Site, name 
 	}
 	return nil, cmp.Or(err, fault.Hint(fault.New(fault.Failed, "user %s has no database named %.100q", s.User, name), "iwx-site database list %s", s.Domain))
 }
+
+// FindUser returns a site of the named user that is not being deleted, or nil.
+func FindUser(ctx context.Context, server *local.Server, name string) (*site.Site, error) {
+	row, err := server.Store.SiteOfUser(ctx, name, 0)
+	if row == nil {
+		return nil, err
+	}
+	list, err := OfUser(ctx, server, &row.Site)
+	if row.Deleted {
+		list = append(list[1:], nil)
+	}
+	return list[0], err
+}

@@ -120,6 +120,9 @@ func renameNew(from string, dir int, name string) error {
 	return unix.Renameat(unix.AT_FDCWD, from, dir, name)
 }
 
+// ReplacedPrefix begins the name of a directory, in that of a site, with the files that Exchange has swapped out.
+const ReplacedPrefix = "replaced-"
+
 // Exchange swaps files or directories of a site with their counterparts in aside, a directory in the site's
 // directory. names are relative to both, and may be missing in one of them. It follows no link and deletes
 // nothing, so an interruption only leaves some of them unswapped.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/maildns"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -46,7 +47,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: m.backupServers(c, defaults.Servers)}
+	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: maildns.BackupServers(c, m.Server, defaults.Servers)}
 	d.checkNames(c)
 	if v.Outside != "" {
 		other, err := site.ParseDomain(v.Outside)
@@ -151,7 +152,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 		detail = ""
 		if !slices.ContainsFunc(servers, func(name string) bool {
 			addrs, _ := d.resolver.addresses(ctx, name)
-			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == backupHost(node.Name)+"."+d.domain
+			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == maildns.BackupHost(node.Name)+"."+d.domain
 		}) {
 			detail = "no MX record of " + d.domain + " leads to " + node.Name
 		}

@@ -92,12 +92,6 @@ func (r resolver) reverseNames(ctx context.Context, addr netip.Addr) ([]string, 
 	return list, err
 }
 
-// isSPF reports whether the text of a TXT record is an SPF record: RFC 7208 §4.5.
-func isSPF(text string) bool {
-	version, _, _ := strings.Cut(text, " ")
-	return strings.EqualFold(version, "v=spf1")
-}
-
 // leadsHere reports whether one of a domain's mail servers is this cluster.
 func (r resolver) leadsHere(ctx context.Context, domain string, hosts []string, cluster *dns.Defaults) bool {
 	own := slices.Clone(cluster.Mail)

@@ -73,11 +73,6 @@ func TestSPF(t *testing.T) {
 			t.Errorf("%q: got %q, want %q", records, got, want)
 		}
 	}
-	for data, want := range map[string]bool{`"v=spf10 all"`: false, `"V=SPF1" " all"`: true} {
-		if sameKind(unquote(data), "v=spf1 mx") != want {
-			t.Errorf("domain add takes %s for an SPF record: %t", data, !want)
-		}
-	}
 }
 
 // TestBothFamilies: the IPv6 address is checked even if the IPv4 one is in order.
@@ -86,8 +81,5 @@ func TestBothFamilies(t *testing.T) {
 		if got := checked(t, item, "v=spf1 ip4:192.0.2.1 -all", "192.0.2.1", "2001:db8::7"); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", item, got, want)
 		}
-	}
-	if got := spfTerms([]netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::7")}); got != " ip4:192.0.2.1 ip6:2001:db8::7" {
-		t.Errorf("SPF terms: %q", got)
 	}
 }

@@ -27,12 +27,19 @@ type importVerb struct {
 	Open     []string `sep:"none" placeholder:"PATH" help:"Import a virtual host even if this denied path becomes accessible; a trailing slash includes everything below it. May be repeated."`
 	Changed  bool     `help:"With --yes, also import virtual hosts whose responses would change."`
 	NewUser  bool     `help:"Create a new user for each site, regardless of who owns its files."`
+	archiveFlags
 	await.Flags
 	Domains []string `arg:"" optional:"" name:"domain" complete:"vhost" help:"Domains to import (default: all)."`
 }
 
 // Run shows the plan, asks, and makes sites of the virtual hosts that can become sites.
 func (v *importVerb) Run(c *cli.Context) error {
+	if v.Archive != nil {
+		return v.importArchives(c)
+	}
+	if v.User != "" || v.Share != nil || v.NoMail {
+		return fault.New(fault.Usage, "--user, --share and --no-mail require --archive")
+	}
 	var domains []string
 	for _, name := range v.Domains {
 		domain, err := site.ParseDomain(name)

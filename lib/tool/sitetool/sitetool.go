@@ -42,7 +42,15 @@ func Tool() cli.Tool {
 				iwx-site sync --all --dry-run`,
 			"import": `iwx-site import --dry-run
 				iwx-site import example.org
-				iwx-site import --new-user --yes --wait`,
+				iwx-site import --new-user --yes --wait
+				iwx-site import --dry-run --archive cpmove-*.tar.gz`,
+			"export": `iwx-site export example.org
+				iwx-site export --user ann --to /root/ann.tar.gz`,
+			"clone":             `iwx-site clone example.org staging.example.org`,
+			"rename":            `iwx-site rename example.org example.net`,
+			"database add":      `iwx-site database add example.org ann_wiki`,
+			"database load":     `iwx-site database load example.org ann_wiki wiki.sql.gz`,
+			"database user add": `iwx-site database user add example.org ann_report --grant ann_wiki=SELECT`,
 			"key add": `iwx-site key add example.org ann.pub
 				ssh-add -L | iwx-site key add example.org -`,
 			"key delete": `iwx-site key delete example.org ann@laptop`,
@@ -88,7 +96,10 @@ type grammar struct {
 	Check    checkVerb      `cmd:"" help:"Check the sites on every server for differences."`
 	Sync     syncVerb       `cmd:"" help:"Repair sites that differ from the manager's records."`
 	Renew    renewVerb      `cmd:"" help:"Renew certificates that are due."`
-	Import   importVerb     `cmd:"" help:"Import existing virtual hosts as sites."`
+	Import   importVerb     `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
+	Export   exportVerb     `cmd:"" help:"Write everything about a site or a user to an archive."`
+	Clone    cloneVerb      `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
+	Rename   renameVerb     `cmd:"" help:"Change a site's domain name."`
 	Database databaseVerbs  `cmd:"" help:"Manage the databases and database users of a site's user."`
 	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`

@@ -70,7 +70,7 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.InForce.OfProcesses() != (site.Limits{}) && !spec.Suspended {
 			need.limited = spec.Domain
 		}
-		if spec.Additional {
+		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
 		}
 		need.sftp = need.sftp || len(spec.Keys) > 0

@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 
+	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -32,15 +33,7 @@ func (p *Plan) siteOfUser(name string) (*site.Site, error) {
 	if i := slices.IndexFunc(p.Change.Specs, func(s site.Spec) bool { return s.User == name && !s.Deleted }); i >= 0 {
 		return &p.Change.Specs[i].Site, nil
 	}
-	row, err := p.editor.Store.SiteOfUser(p.ctx, name, 0)
-	if row == nil {
-		return nil, err
-	}
-	list, err := p.sitesOfUser(row.UID)
-	if len(list) == 0 {
-		return nil, err
-	}
-	return list[0], err
+	return sites.FindUser(p.ctx, p.editor.Server, name)
 }
 
 // joinUser makes s an additional site of the user r.Owner. The request's settings for the user apply to all its sites.

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -77,8 +78,8 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 
 // The beginnings of the names of directories that restores create in the directory of a site.
 const (
-	recoveredPrefix = "recovered-" // files from a snapshot
-	replacedPrefix  = "replaced-"  // the files that a rollback has replaced
+	recoveredPrefix = "recovered-"           // files from a snapshot
+	replacedPrefix  = account.ReplacedPrefix // the files that a rollback has replaced
 )
 
 // freeName returns an unused name in the directory of a site.

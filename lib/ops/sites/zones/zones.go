@@ -33,14 +33,14 @@ func Read(ctx context.Context, server *local.Server) (*Zones, error) {
 	return z, err
 }
 
-// ReadAround is Read with only the zones above, beside and beneath a domain. These are enough to find and change
-// its zone.
-func ReadAround(ctx context.Context, server *local.Server, domain string) (*Zones, error) {
+// ReadAround is Read with only the zones above, beside and beneath some domains. These are enough to find and
+// change their zones.
+func ReadAround(ctx context.Context, server *local.Server, domains ...string) (*Zones, error) {
 	z, err := withoutList(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	names, edited, err := related(ctx, server.Store, []string{domain})
+	names, edited, err := related(ctx, server.Store, domains)
 	if err != nil {
 		return nil, err
 	}

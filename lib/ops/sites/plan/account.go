@@ -1,0 +1,227 @@
+package plan
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"iwx/lib/archive"
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/vhost"
+	"iwx/lib/sys/fault"
+)
+
+// Import is an account from an archive.
+type Import struct {
+	*archive.Account
+	As      string // the name of its user here; "" for the one in the archive
+	Trusted bool   // it is this cluster's own, so it may have settings that reach beyond the account
+	Bytes   int64  // of its files
+
+	// HasFile reports whether the archive has a file, by its path in the user's directory.
+	HasFile func(name string) bool
+
+	// Plan.Account sets these.
+	Before []*site.Site // the user's sites, if an earlier archive of the account was imported
+}
+
+// Skip notes something that is not carried over.
+func (i *Import) Skip(format string, args ...any) {
+	i.Skipped = append(i.Skipped, fmt.Sprintf(format, args...))
+}
+
+// origin identifies the account in later archives.
+func (i *Import) origin() string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, i.User, " ", cmp.Or(i.ID, i.Sites[0].Domain))))
+}
+
+// Account plans the sites of an account, with its user and its databases. If the account was imported before,
+// the existing sites keep their settings, and what is new is added. The first of the change's specs has the settings
+// of the user.
+func (p *Plan) Account(i *Import) error {
+	for _, s := range i.Sites {
+		row, err := p.editor.Store.SiteNamed(p.ctx, s.Domain)
+		if err != nil {
+			return err
+		}
+		if row != nil && !row.Deleted && row.Origin == i.origin() && cmp.Or(i.As, row.User) == row.User {
+			if i.Before, err = sites.OfUser(p.ctx, p.editor.Server, &row.Site); err != nil {
+				return err
+			}
+			break
+		}
+	}
+	if i.Before != nil {
+		s := *i.Before[0]
+		i.addDatabases(&s)
+		if err := p.Put(s); err != nil {
+			return err
+		}
+	}
+	for n := range i.Sites {
+		s := &i.Sites[n]
+		if slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), s.Domain) }) {
+			continue
+		}
+		r, err := p.requestFor(i, s)
+		if err == nil {
+			err = p.Add(r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	p.Change.LastUID = p.last
+	if first := &p.Change.Specs[0]; i.Before == nil && !p.Change.NewHomes[first.Domain] {
+		return fault.Hint(fault.New(fault.Failed, "%s still has the files of a deleted site", first.Dir), "move it out of the way, or choose another user: --user NAME")
+	}
+	return nil
+}
+
+// addDatabases gives the user of s those of the account's databases that it lacks and that belong to no new site, and
+// the account's database users.
+func (i *Import) addDatabases(s *site.Site) {
+	had := site.AllDatabases(i.Before)
+	s.Databases = slices.Clone(s.Databases)
+	users := slices.Clone(i.DatabaseUsers)
+	for n := range i.Databases {
+		d := &i.Databases[n]
+		if !site.IsDatabasePassword(d.Password) {
+			if d.Password != "" && !slices.ContainsFunc(users, func(u site.DatabaseUser) bool { return u.Name == d.Name }) {
+				users = append(users, site.DatabaseUser{Name: d.Name, Hash: site.HashDatabasePassword(d.Password)})
+			}
+			d.Password = site.NewDatabase(d.Name).Password
+		}
+		ofNewSite := slices.ContainsFunc(i.Sites, func(o archive.Site) bool {
+			return o.Database == d.Name && !slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), o.Domain) })
+		})
+		if !ofNewSite && !slices.ContainsFunc(had, func(of *site.Site) bool { return of.Database == d.Name }) {
+			s.Databases = append(s.Databases, site.Database{Name: d.Name, Password: d.Password})
+		}
+	}
+	for _, u := range users {
+		s.DatabaseUsers = append(withoutUser(s.DatabaseUsers, u.Name), u)
+	}
+}
+
+// requestFor converts a site of an account. What this cluster cannot or must not take over is left out and noted.
+func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
+	r := &Request{Domain: from.Domain}
+	r.Docroot = cmp.Or(from.Docroot, site.RootName)
+	r.Site = site.Site{
+		Domain: from.Domain, Aliases: from.Aliases, Template: cmp.Or(from.Template, "default"), Htaccess: from.Htaccess,
+		Index: from.Index, NotFound: from.NotFound, Closed: from.Closed, PHPSettings: from.PHPSettings,
+		Redirect: from.Redirect, Proxy: from.Proxy, Suspended: from.Suspended, Localhost: true,
+		Shell: noShell, CreatedAt: p.ctx.Now().UTC(), CreatedBy: local.Operator(p.ctx),
+	}
+	s := &r.Site
+	if len(p.Change.Specs) > 0 {
+		r.Owner = p.Change.Specs[0].User
+	} else if err := p.setImportedUser(i, r); err != nil {
+		return nil, err
+	}
+	if at := slices.IndexFunc(i.Databases, func(d site.Database) bool { return d.Name == from.Database }); at >= 0 {
+		s.Database, s.DatabasePassword = from.Database, i.Databases[at].Password
+		s.Additional = i.HasFile(site.HomeName + "/database-" + s.Database + ".php") // its programs read that file
+		if err := site.CheckDatabaseName(s.Database); err != nil {
+			return nil, fault.Errorf("database: %w", err)
+		}
+	}
+
+	if s.Htaccess == site.FullHtaccess && !i.Trusted {
+		s.Htaccess = site.OwnHtaccess
+		i.Skip("%s gets --htaccess own instead of full, which would let it read other sites", s.Domain)
+	}
+	if s.Proxy != "" && !i.Trusted {
+		i.Skip("%s is not forwarded to its application, since that address may be another one here; to forward it: iwx-site edit %[1]s --proxy %s", s.Domain, s.Proxy)
+		s.Proxy, s.Closed = "", append(s.Closed, "^/") // its files were not public
+	}
+	if p.editor.Web != nil {
+		if _, err := vhost.FindTemplate(p.editor.Root, s.Template, p.editor.Web.Syntax); err != nil {
+			i.Skip("%s gets the default template, since there is none named %s here", s.Domain, s.Template)
+			s.Template = "default"
+		}
+	}
+	r.PHP = from.PHP
+	if _, err := phpfpm.Named(p.editor.Root, from.PHP); from.PHP == "yes" || from.PHP != "" && err != nil {
+		r.PHP = newestPHP
+		if err := p.setPHP(s, newestPHP); err != nil {
+			return nil, fault.Errorf("site %s: %w", s.Domain, err)
+		}
+		if from.PHP != "yes" {
+			i.Skip("%s runs PHP %s instead of %s, which is not installed", s.Domain, s.PHP, from.PHP)
+		}
+	}
+
+	if from.Certificate != "" {
+		if pair, err := site.ParsePair([]byte(from.Certificate), []byte(from.Certificate), s.Names(), p.ctx.Now()); err != nil {
+			i.Skip("the certificate of %s: %s; to get a new one: iwx-site edit %[1]s --tls auto", s.Domain, fault.Message(err))
+		} else {
+			p.setCertificate(s, pair)
+		}
+	}
+	if from.AutoTLS && p.setAuthority(s) != nil {
+		s.Challenges = ""
+		i.Skip("the certificate of %s is not renewed automatically; to see why: iwx-site edit %[1]s --tls auto", s.Domain)
+	}
+	return r, nil
+}
+
+// setImportedUser puts the settings of an account's user into the request for its first site.
+func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
+	s := &r.Site
+	r.User = cmp.Or(i.As, i.User)
+	if wrong := site.CheckUser(r.User); wrong != nil && i.As != "" {
+		return wrong
+	} else if wrong != nil {
+		if err = p.readUsers(); err == nil {
+			r.User, err = p.userFor(s.Domain)
+		}
+		if i.User != "" {
+			i.Skip("the user is named %s: %s", r.User, fault.Message(wrong))
+		}
+	}
+	s.Keys, s.Password, s.Crontab, s.Limits, s.MailHourly, s.Origin = i.Keys, i.Password, i.Crontab, i.Limits, i.MailHourly, i.origin()
+	if i.Shell {
+		s.Shell = loginShell
+	}
+	if site.IsOldHome(i.OldHome, r.User) && filepath.Dir(i.OldHome) != p.editor.Config.Homes() {
+		s.OldHome = i.OldHome
+	} else if i.OldHome != "" {
+		i.Skip("paths that begin with %s do not lead to the new home; change them in the account's files, databases and crontab", i.OldHome)
+	}
+	switch {
+	case i.Quota == 0:
+	case p.editor.Config.Storage.Server != "" || account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))) != nil:
+		i.Skip("the quota of %s, since the storage here does not enforce quotas; see iwx-site-files(7)", cli.Size(i.Quota))
+	case i.Bytes > i.Quota:
+		i.Skip("the quota of %s, since the files already take %s; set another: iwx-site edit %s --quota SIZE", cli.Size(i.Quota), cli.Size(i.Bytes), s.Domain)
+	default:
+		s.Quota = i.Quota
+	}
+	i.addDatabases(s)
+	return err
+}
+
+// UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from
+// the domain. It fails if the domain or the name is taken, so that nothing is copied in vain.
+func UserForCopy(c *cli.Context, server *local.Server, domain, name string) (string, error) {
+	editor, err := sites.Look(c, server)
+	if err != nil {
+		return "", err
+	}
+	r := Request{Domain: domain, Settings: Settings{User: name, Template: "default"}}
+	r.Parse(c)
+	ch, err := NewSites(c, editor, []Request{r})
+	if err != nil {
+		return "", err
+	}
+	return ch.Specs[0].User, nil
+}

@@ -1,0 +1,191 @@
+// Package transfer moves accounts into and out of the cluster: it exports one to an archive, imports one from an
+// archive of iwx or cPanel, and clones a site by doing both. Package archive has the format.
+package transfer
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/archive"
+	"iwx/lib/cli"
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/wait"
+)
+
+// Export is some sites of one user, with everything that belongs to them and to that user.
+type Export struct {
+	*archive.Account
+	server    *local.Server
+	ctx       *cli.Context
+	sites     []*site.Site
+	others    []*site.Site // the user's sites that are left out
+	databases *database.Server
+}
+
+// NewExport describes a site, or with wholeUser all the sites of its user.
+func NewExport(c *cli.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+	e, err := describeSites(c, server, s, wholeUser)
+	if err != nil {
+		return nil, err
+	}
+	return e, e.describeDomains()
+}
+
+// describeSites is NewExport without zones and mail.
+func describeSites(c *cli.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+	list, err := sites.OfUser(c, server, s)
+	if err != nil {
+		return nil, err
+	}
+	e := &Export{server: server, ctx: c, sites: list[:1], others: list[1:]}
+	if wholeUser {
+		e.sites, e.others = list, nil
+		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	}
+	e.Account = &archive.Account{
+		Version: archive.Version, User: s.User, ID: fmt.Sprintf("%s-%d", server.Identity.ClusterID, s.UID), OldHome: s.OldHome,
+		Shell: s.HasShell(), Password: s.Password, Keys: s.Keys,
+		Crontab: s.Crontab, Quota: s.Quota, Limits: s.Limits, MailHourly: s.MailHourly,
+	}
+	for _, s := range e.sites {
+		var pem []byte
+		if s.Certificate != "" {
+			if pem, err = server.Store.SiteCertificate(c, s.Certificate); err != nil {
+				return nil, err
+			}
+		}
+		e.Sites = append(e.Sites, archive.Site{
+			Domain: s.Domain, Aliases: s.Aliases, Docroot: s.Docroot, Htaccess: s.Htaccess, Template: s.Template,
+			Index: s.Index, NotFound: s.NotFound, Closed: s.Closed, PHP: s.PHP, PHPSettings: s.PHPSettings, Redirect: s.Redirect, Proxy: s.Proxy,
+			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "", Suspended: s.Suspended,
+		})
+	}
+	return e, e.describeDatabases()
+}
+
+// describeDatabases adds the databases and their users, with the passwords that these have now: a customer can
+// change them by SQL.
+func (e *Export) describeDatabases() (err error) {
+	list := site.AllDatabases(e.sites)
+	if list == nil {
+		return nil
+	}
+	if e.databases, err = database.Open(e.ctx, e.server); err != nil {
+		return err
+	}
+	user := *e.sites[0]
+	names := database.Names(list)
+	user.KeepGrants(names)
+	for _, u := range user.DatabaseUsers {
+		names = append(names, u.Name)
+	}
+	hashes, err := e.databases.Hashes(e.ctx, names)
+	for _, u := range user.DatabaseUsers {
+		u.Hash = cmp.Or(hashes[u.Name], u.Hash)
+		e.DatabaseUsers = append(e.DatabaseUsers, u)
+	}
+	for _, of := range list {
+		d := site.Database{Name: of.Database, Password: e.databases.Password(of)}
+		if hash := hashes[d.Name]; hash != "" && hash != site.HashDatabasePassword(d.Password) && user.DatabaseUser(d.Name) == nil {
+			e.DatabaseUsers = append(e.DatabaseUsers, site.DatabaseUser{Name: d.Name, Hash: hash})
+		}
+		e.Databases = append(e.Databases, d)
+	}
+	return err
+}
+
+// Write writes the archive, and returns a sentence for each thing that it has left out. compression is as for
+// archive.NewWriter.
+func (e *Export) Write(to io.Writer, compression string) (skipped []string, err error) {
+	s := e.sites[0]
+	stage, err := snapshot.NewStage(filepath.Join("/", e.server.Root, path.Dir(s.Dir)))
+	if err != nil {
+		return nil, err
+	}
+	defer stage.Remove()
+	w := archive.NewWriter(to, compression)
+	if err := w.Account(e.Account); err != nil {
+		return nil, err
+	}
+	if skipped, err = e.writeDatabases(w, filepath.Join(stage.Dir, "dump")); err != nil {
+		return nil, err
+	}
+	wait.Report(e.ctx, "files")
+	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir), e.skipper()); err != nil {
+		return nil, err
+	}
+	if err := e.writeMail(w, filepath.Join(stage.Dir, "note")); err != nil {
+		return nil, err
+	}
+	return append(skipped, w.Skipped...), w.Close()
+}
+
+// writeDatabases adds a new dump of each database. They pass through a file, since a tar header needs their size.
+func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []string, err error) {
+	list := site.AllDatabases(e.sites)
+	if list == nil {
+		return nil, nil
+	}
+	content, err := e.databases.Read(e.ctx, database.Names(list)...)
+	if err != nil {
+		return nil, err
+	}
+	for _, of := range list {
+		if !content.Exists(of.Database) || content.Incomplete(of.Database) {
+			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Database), "iwx-site recover %s", database.Selector(of))
+		}
+		wait.Report(e.ctx, "database %s", of.Database)
+		broken, err := e.databases.DumpTo(e.ctx, of, scratch, content)
+		if err == nil {
+			err = w.File(path.Join(archive.DatabasesDir, of.Database+".sql"), scratch)
+		}
+		if err = cmp.Or(err, os.Remove(scratch)); err != nil {
+			return nil, err
+		}
+		if broken != nil {
+			skipped = append(skipped, fmt.Sprintf("broken tables or views of database %s: %s", of.Database, cli.JoinAtMost(broken, 10)))
+		}
+	}
+	return skipped, nil
+}
+
+// skipper returns what to leave out of the user's directory: dumps, sessions and the results of restores, and the files
+// of the sites that are not exported.
+func (e *Export) skipper() func(relative string) bool {
+	homes := account.Homes{Root: e.server.Root}
+	own, foreign := homes.Roots(e.sites), homes.Roots(e.others)
+	var logins []string
+	for _, s := range e.others {
+		if s.Database != "" {
+			logins = append(logins, strings.TrimPrefix(database.LoginFile(s), s.Dir+"/"))
+		}
+	}
+	innermost := func(roots []string, name string) (length int) {
+		for _, root := range roots {
+			if host.Within("/"+name, "/"+root) {
+				length = max(length, len(root))
+			}
+		}
+		return length
+	}
+	return func(name string) bool {
+		if top, _, _ := strings.Cut(name, "/"); !slices.Contains([]string{site.HomeName, site.RootName, site.SitesName}, top) || slices.Contains(logins, name) {
+			return true
+		}
+		leadsToOwn, _ := site.Spared(name, own)
+		return leadsToOwn == nil && innermost(foreign, name) > innermost(own, name)
+	}
+}

@@ -1,0 +1,301 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"iwx/lib/archive"
+	"iwx/lib/archive/cpanel"
+	"iwx/lib/cli"
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/ops/maildns"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
+)
+
+// Options apply to all imports of an Importer.
+type Options struct {
+	User   string   // the name of the user here; "" for the one in the archive
+	Share  []string // domains that the account may share with other customers
+	NoMail bool     // leave out mail domains and mailboxes
+	DryRun bool
+	Await  bool // the caller will wait for the nodes
+
+	// ConfirmMail is asked before the cluster gets its first mail domain.
+	ConfirmMail func() error
+}
+
+// Importer imports accounts, one after another. Call Finish after the last.
+type Importer struct {
+	Options
+	Editor *sites.Editor // of the last import, no longer locked
+	Seq    uint64        // the last entry that it has queued
+
+	server   *local.Server
+	ctx      *cli.Context
+	mailDNS  *maildns.Cluster
+	unserved bool // the mail servers do not know the latest addresses yet
+}
+
+// New returns an Importer. It fails if the storage is not ready.
+func New(c *cli.Context, server *local.Server, o Options) (*Importer, error) {
+	return &Importer{Options: o, server: server, ctx: c}, sites.CheckShare(c, server)
+}
+
+// Result is what an import has done, or would do.
+type Result struct {
+	User      string
+	Sites     []*site.Site // all that the archive describes, as they are here
+	Refreshed bool         // the account was imported before
+	Items     []Item
+	Skipped   []string // what was not carried over, a sentence each
+	Notes     []string // where the replaced files and databases are
+}
+
+// Item is one part of an account.
+type Item struct {
+	Action string // "create", "refresh" or "keep"
+	Kind   string
+	Name   string
+	Detail string
+}
+
+// run is the import of one account.
+type run struct {
+	*Importer
+	*plan.Import
+	result  Result
+	stage   string            // the unpacked archive
+	dumps   map[string]string // the name in the archive of a database that has another here
+	change  *sites.Change
+	undo    []func(context.Context) error // what Commit does not undo by itself
+	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
+
+	mailStage *snapshot.Stage
+}
+
+// Import imports the account in an archive, completely or not at all. If an earlier archive of the account was
+// imported, it replaces the files and databases, keeps the former ones, and adds the missing mail.
+func (m *Importer) Import(file string) (*Result, error) {
+	return m.importFrom(file, &run{Importer: m, Import: &plan.Import{As: m.Options.User}})
+}
+
+func (m *Importer) importFrom(file string, r *run) (*Result, error) {
+	homes := account.Homes{Root: m.server.Root}
+	parent, err := homes.MakeParent(&site.Site{Dir: path.Join(m.server.Config.Homes(), "user")})
+	if err != nil {
+		return nil, err
+	}
+	stage, err := snapshot.NewStage(parent)
+	if err != nil {
+		return nil, err
+	}
+	defer stage.Remove()
+	r.stage = filepath.Join(stage.Dir, "archive")
+	if err := r.read(file); err != nil {
+		return nil, err
+	}
+	defer r.removeMailStage()
+	if m.DryRun {
+		err = r.rehearse()
+	} else {
+		err = r.commit()
+	}
+	r.result.Skipped = r.Skipped
+	return &r.result, err
+}
+
+// read unpacks the archive, and reads the description of its account.
+func (r *run) read(file string) (err error) {
+	if err := os.Mkdir(r.stage, 0o700); err != nil {
+		return err
+	}
+	defer r.ctx.AnnounceIfSlow("unpack " + file)()
+	progress := func(done, total int64) { wait.Report(r.ctx, "%s of %s", cli.Size(done), cli.Size(max(done, total))) }
+	stats, err := archive.Unpack(r.ctx, file, r.stage, archive.Options{Skim: r.DryRun, Progress: progress})
+	switch {
+	case err != nil:
+	case cpanel.Is(r.stage):
+		r.Account, err = cpanel.Translate(r.ctx, r.stage)
+	default:
+		r.Account, err = archive.Read(r.stage)
+	}
+	if err != nil {
+		return err
+	}
+	r.Skipped = append(r.Skipped, stats.Skipped...)
+	r.HasFile = func(name string) bool {
+		_, err := os.Lstat(r.staged(archive.FilesDir, name))
+		return err == nil
+	}
+	if r.Quota > 0 && stats.Bytes > r.Quota { // mail and dumps do not count
+		if r.Bytes, err = r.sizeOfFiles(); err != nil {
+			return err
+		}
+	}
+	if r.prepare != nil {
+		return r.prepare(r)
+	}
+	return nil
+}
+
+func (r *run) staged(name ...string) string {
+	return filepath.Join(append([]string{r.stage}, name...)...)
+}
+
+// plan makes the change, and lists it in the result.
+func (r *run) plan(editor *sites.Editor) error {
+	directory, err := r.server.Store.MailAsEntered(r.ctx)
+	if err != nil {
+		return err
+	}
+	p := plan.New(r.ctx, editor)
+	r.change = p.Change
+	if err := p.Account(r.Import); err != nil {
+		return err
+	}
+	if !r.Trusted {
+		if err := r.checkNames(directory); err != nil {
+			return err
+		}
+	}
+	if err := r.planMail(directory); err != nil {
+		return err
+	}
+	if err := r.planZones(); err != nil {
+		return err
+	}
+	r.list(directory)
+	return nil
+}
+
+// rehearse makes all checks of an import.
+func (r *run) rehearse() error {
+	editor, err := sites.Look(r.ctx, r.server)
+	if err == nil {
+		err = r.plan(editor)
+	}
+	if err != nil {
+		return err
+	}
+	warnings, err := editor.Check(r.ctx, r.change)
+	for _, warning := range warnings {
+		r.ctx.Warnf("%s", warning)
+	}
+	return err
+}
+
+// commit imports the unpacked account.
+func (r *run) commit() error {
+	if err := r.stageMail(); err != nil { // before the lock: it may copy everything to another disk
+		return err
+	}
+	editor, err := sites.Lock(r.ctx, r.server)
+	if err != nil {
+		return err
+	}
+	defer editor.Unlock()
+	if err := r.plan(editor); err != nil {
+		return err
+	}
+	r.change.Content = &content{r, editor}
+	op, err := editor.Commit(r.ctx, r.change, r.Await)
+	if err != nil && op.Seq == 0 {
+		for _, undo := range slices.Backward(r.undo) {
+			if failed := undo(context.WithoutCancel(r.ctx)); failed != nil {
+				err = errors.Join(err, fault.Errorf("the rollback also failed: %w", failed))
+			}
+		}
+		return err
+	}
+	editor.Unlock()
+	r.Editor, r.Seq = editor, op.Seq
+	r.unserved = r.unserved || len(r.change.MailDomains)+len(r.change.Addresses) > 0
+	if err := errors.Join(err, r.mergeMail()); err != nil {
+		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
+	}
+	return nil
+}
+
+// content implements sites.Content.
+type content struct {
+	*run
+	editor *sites.Editor
+}
+
+// Load fills the databases, and then puts the new mailboxes into place.
+func (c *content) Load(ctx context.Context) error {
+	if err := c.loadDatabases(ctx); err != nil {
+		return err
+	}
+	return c.placeMail(ctx)
+}
+
+func (r *run) loadDatabases(ctx context.Context) error {
+	if len(r.Databases) == 0 {
+		return nil
+	}
+	server, err := database.Open(ctx, r.server)
+	if err != nil {
+		return err
+	}
+	for _, of := range site.AllDatabases(r.ofUser()) {
+		i := slices.IndexFunc(r.Databases, func(d site.Database) bool { return d.Name == of.Database })
+		if i < 0 {
+			continue
+		}
+		if err := r.loadDatabase(ctx, server, of, r.Databases[i].Collation); err != nil {
+			return fault.Errorf("database %s: %w", of.Database, err)
+		}
+	}
+	return nil
+}
+
+func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *site.Site, collation string) error {
+	name := cmp.Or(r.dumps[of.Database], of.Database)
+	file, err := os.Open(r.staged(archive.DatabasesDir, name+".sql"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	defer r.ctx.AnnounceIfSlow("load database " + of.Database)()
+	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation}, r.ctx.Now())
+	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Database) {
+		return err
+	}
+	r.undo = append(r.undo, func(ctx context.Context) error { return server.Revert(ctx, of, kept) })
+	if kept != "" {
+		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Database, kept))
+	}
+	_, err = server.RefreshLogin(ctx, of) // the archive's home has the old server's
+	return err
+}
+
+// ofUser returns the user's sites after the change.
+func (r *run) ofUser() (list []*site.Site) {
+	for i := range r.change.Specs {
+		list = append(list, &r.change.Specs[i].Site)
+	}
+	for _, s := range r.Before {
+		if !slices.Contains(site.Domains(list), s.Domain) {
+			list = append(list, s)
+		}
+	}
+	return list
+}

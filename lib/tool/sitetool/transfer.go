@@ -1,0 +1,249 @@
+package sitetool
+
+import (
+	"cmp"
+	"io"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/transfer"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+)
+
+type exportVerb struct {
+	User   string `placeholder:"NAME" complete:"user" help:"Export all sites of this user."`
+	To     string `placeholder:"FILE" complete:"file" help:"Archive to write, compressed if it ends in .gz or .zst, or - for standard output (default: NAME.tar.zst)."`
+	Domain string `arg:"" optional:"" complete:"site" help:"The site's domain name."`
+}
+
+// Run writes the archive of a site or a user. It replaces no file, and leaves none if it fails.
+func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
+	s, err := v.find(c, server)
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(v.To, cmp.Or(v.User, s.Domain)+".tar.zst")
+	if _, err := os.Lstat(name); name != "-" && err == nil {
+		return fault.Hint(fault.New(fault.Failed, "%s already exists", name), "choose another name: --to FILE")
+	}
+	if name == "-" && c.IsTerminal(c.Stdout) {
+		return fault.Hint(fault.New(fault.Usage, "refusing to write an archive to a terminal"), "redirect the output, or use --to FILE")
+	}
+	e, err := transfer.NewExport(c, server, s, v.User != "")
+	if err != nil {
+		return err
+	}
+	var to io.Writer = c.Stdout
+	commit := func() error { return nil }
+	if name != "-" {
+		file, err := atomicfile.Create(name, 0o600)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		to, commit = file, file.Commit
+	}
+	done := c.AnnounceIfSlow("write " + name)
+	skipped, err := e.Write(to, map[string]string{".gz": "gzip", ".tgz": "gzip", ".zst": "zstd"}[path.Ext(name)])
+	if done(); err == nil {
+		err = commit()
+	}
+	if err != nil {
+		return err
+	}
+	for _, text := range skipped {
+		c.Warnf("not exported: %s", text)
+	}
+	c.Notef("exported %s of user %s to %s; it contains passwords and private keys", cli.Count(len(e.Sites), "site", "sites"), s.User, map[bool]string{true: "standard output", false: name}[name == "-"])
+	return nil
+}
+
+// find returns the site, or one of the user's.
+func (v *exportVerb) find(c *cli.Context, server *local.Server) (*site.Site, error) {
+	if (v.User == "") == (v.Domain == "") {
+		return nil, fault.Hint(fault.New(fault.Usage, "specify either a site or --user"), "iwx-site export example.org\niwx-site export --user ann")
+	}
+	if v.Domain != "" {
+		row, err := sites.Find(c, server, v.Domain)
+		if err != nil {
+			return nil, err
+		}
+		return &row.Site, nil
+	}
+	s, err := sites.FindUser(c, server, v.User)
+	if s == nil {
+		return nil, cmp.Or(err, fault.Hint(fault.New(fault.Failed, "no site has the user %.100q", v.User), "iwx-site list"))
+	}
+	return s, nil
+}
+
+// archiveFlags are the flags of import for archives.
+type archiveFlags struct {
+	Archive []string `sep:"none" placeholder:"FILE" complete:"file" help:"Import the account in this archive from iwx-site export or cPanel; see iwx-migrate(7). May be repeated, and further arguments are archives too."`
+	User    string   `placeholder:"NAME" help:"With --archive, give the account's user this name."`
+	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow names at or below this domain even if another site, zone or mail domain has one. May be repeated."`
+	NoMail  bool     `help:"With --archive, leave out mail domains and mailboxes."`
+}
+
+// importedItem is a row of the plan of an import.
+type importedItem struct {
+	archive string
+	transfer.Item
+}
+
+// importArchives imports one account after another. One that fails does not stop the others.
+func (v *importVerb) importArchives(c *cli.Context) error {
+	files := slices.Concat(v.Archive, v.Domains)
+	switch {
+	case v.User != "" && len(files) > 1:
+		return fault.New(fault.Usage, "--user can only be used with one archive")
+	case v.Template != "default" || v.Htaccess != "" || v.Drop != nil || v.Open != nil || v.Changed || v.NewUser:
+		return fault.New(fault.Usage, "--template, --htaccess, --drop, --open, --changed and --new-user only apply to virtual hosts, not to --archive")
+	}
+	options := transfer.Options{User: v.User, NoMail: v.NoMail, DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
+		return c.Confirm(v.Yes.Yes, "this is the cluster's first mail domain: replace the configuration of Dovecot and Postfix on the manager and all nodes?")
+	}}
+	for _, name := range v.Share {
+		domain, err := site.ParseDomain(name)
+		if err != nil {
+			return err
+		}
+		options.Share = append(options.Share, domain)
+	}
+	server, err := open(c)
+	if err != nil {
+		return err
+	}
+	importer, err := transfer.New(c, server, options)
+	if err != nil {
+		return err
+	}
+	var failed fault.List
+	var rows []importedItem
+	for _, file := range files {
+		result, err := importer.Import(file)
+		if c.Err() != nil {
+			return c.Err()
+		}
+		if err != nil {
+			if failed.Add(fault.Errorf("%s: %w", file, err)); len(files) > 1 {
+				c.Warnf("%s was not imported; the reason follows at the end", file)
+			}
+			continue
+		}
+		for _, item := range result.Items {
+			rows = append(rows, importedItem{file, item})
+		}
+		for _, text := range result.Skipped {
+			rows = append(rows, importedItem{file, transfer.Item{Action: "skip", Detail: text}})
+		}
+		if !v.DryRun {
+			report(c, result, map[bool]string{false: "imported", true: "refreshed"}[result.Refreshed]+" user "+result.User+" from "+file+": "+summary(result))
+		}
+	}
+	if rows != nil && (v.DryRun || !v.Human()) {
+		failed.Add(cli.Table[importedItem]{Singular: "item", Plural: "items", Columns: []cli.Column[importedItem]{
+			{Name: "archive", Value: func(i importedItem) any { return i.archive }, Detail: len(files) == 1},
+			{Name: "action", Value: func(i importedItem) any { return i.Action }},
+			{Name: "kind", Value: func(i importedItem) any { return i.Kind }},
+			{Name: "name", Value: func(i importedItem) any { return i.Name }},
+			{Name: "detail", Value: func(i importedItem) any { return i.Detail }, Wrap: true},
+		}}.Write(c, v.Output, rows))
+	}
+	failed.Add(finish(c, importer, v.Flags))
+	return failed.Join()
+}
+
+// summary returns "2 sites, 1 database, 5 mailboxes".
+func summary(result *transfer.Result) string {
+	counts := map[string]int{}
+	for _, item := range result.Items {
+		counts[item.Kind]++
+	}
+	return strings.Join([]string{cli.Count(counts["site"], "site", "sites"), cli.Count(counts["database"], "database", "databases"), cli.Count(counts["mailbox"], "mailbox", "mailboxes")}, ", ")
+}
+
+// report prints what was not carried over, and then done.
+func report(c *cli.Context, result *transfer.Result, done string) {
+	for _, text := range result.Skipped {
+		c.Warnf("%s: not carried over: %s", result.User, text)
+	}
+	c.Notef("%s", done)
+	for _, text := range result.Notes {
+		c.Notef("%s", text)
+	}
+}
+
+// finish has the imported accounts served, and waits for the nodes if the flags say so.
+func finish(c *cli.Context, importer *transfer.Importer, w await.Flags) error {
+	if err := importer.Finish(); err != nil || importer.Editor == nil {
+		return err
+	}
+	importer.Editor.WarnIfDown(c, "nodes will apply the change once it is running")
+	return awaitServers(c, importer.Editor, importer.Seq, w)
+}
+
+type cloneVerb struct {
+	User string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
+	await.Flags
+	Domain string `arg:"" complete:"site" help:"The site to copy."`
+	Copy   string `arg:"" help:"Domain name of the copy, such as staging.example.org."`
+}
+
+// Run copies a site with its files and databases.
+func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
+	row, err := sites.Find(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	importer, err := transfer.New(c, server, transfer.Options{User: v.User, Await: v.Wanted()})
+	if err != nil {
+		return err
+	}
+	result, err := importer.Clone(&row.Site, v.Copy)
+	if err != nil {
+		return err
+	}
+	report(c, result, "copied site "+row.Domain+" to "+result.Sites[0].Domain+", user "+result.User)
+	return finish(c, importer, v.Flags)
+}
+
+type renameVerb struct {
+	Timeout time.Duration `default:"5m" placeholder:"TIME" help:"Maximum time to wait for the nodes."`
+	Domain  string        `arg:"" complete:"site" help:"The site's domain name."`
+	New     string        `arg:"" help:"Its new domain name."`
+}
+
+// Run gives a site another domain, and waits until no node serves the old one.
+func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
+	editor, row, err := lockSite(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	p := plan.New(c, editor)
+	if err := p.Rename(row, v.New); err != nil {
+		return err
+	}
+	old, renamed := p.Change.Specs[0], p.Change.Specs[1]
+	w := await.Flags{Asked: true, Timeout: v.Timeout}
+	seq, err := commit(c, editor, p.Change, "renamed site "+old.Domain+" to "+renamed.Domain, w)
+	if err != nil {
+		return err
+	}
+	if err := w.Wait(c, server, seq, sites.Baseline()); err != nil {
+		return fault.Hint(err, "the name %s is freed once all nodes have caught up", old.Domain)
+	}
+	c.Hint("to redirect the old name: iwx-site add " + old.Domain + " --owner " + old.User + " --redirect https://" + renamed.Domain + "/")
+	return editor.Remove(c, []state.SiteRow{{Spec: old}})
+}
