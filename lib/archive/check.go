@@ -51,6 +51,9 @@ func IsDocroot(dir string) bool {
 	return len(dir) <= 500 && docrootPath().MatchString(dir) && path.Clean(dir) == dir
 }
 
+// IsPassword reports whether Account.Password can be hash.
+func IsPassword(hash string) bool { return shadowHash().MatchString(hash) }
+
 // IsDatabaseName reports whether a database or a database user can have the name.
 func IsDatabaseName(name string) bool { return databaseName().MatchString(name) }
 
@@ -120,7 +123,7 @@ func (a *Account) checkUser() error {
 		return fmt.Errorf("id must be at most 200 ASCII characters without spaces")
 	case a.OldHome != "" && !IsOldHome(a.OldHome):
 		return fmt.Errorf("old_home %.100q is not a path such as /home/ann or /home2/ann", a.OldHome)
-	case a.Password != "" && !shadowHash().MatchString(a.Password):
+	case a.Password != "" && !IsPassword(a.Password):
 		return fmt.Errorf("password is not a hash as in shadow(5)")
 	}
 	const huge = 1 << 60

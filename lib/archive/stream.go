@@ -20,9 +20,9 @@ const (
 	chunks    = 16
 )
 
-// decompress recognizes the compression of r by its first bytes.
-func decompress(r io.Reader) (io.ReadCloser, error) {
-	buffered := bufio.NewReaderSize(r, chunkSize)
+// Decompress returns the content of r, which may be compressed with gzip, zstd or bzip2.
+func Decompress(r io.Reader) (io.ReadCloser, error) {
+	buffered := bufio.NewReader(r)
 	head, _ := buffered.Peek(10) // an error comes again with the next read
 	has := func(magic string) bool { return bytes.HasPrefix(head, []byte(magic)) }
 	switch {
@@ -67,7 +67,7 @@ func newReadAhead(ctx context.Context, source io.Reader) *readAhead {
 }
 
 func (r *readAhead) fill(ctx context.Context, source io.Reader) error {
-	plain, err := decompress(source)
+	plain, err := Decompress(bufio.NewReaderSize(source, chunkSize))
 	if err != nil {
 		return err
 	}

@@ -66,8 +66,8 @@ func Unpack(ctx context.Context, file, dir string, o Options) (Stats, error) {
 	u := &unpacker{ctx: ctx, Options: o, links: links{aside: map[string]string{}}, buffer: make([]byte, chunkSize)}
 	u.MaxBytes, u.MaxEntries = cmp.Or(o.MaxBytes, MaxBytes), cmp.Or(o.MaxEntries, MaxEntries)
 	u.at = cursor{root: int(root.Fd()), created: func() error { return u.reserve(1, blockSize) }}
-	if err := u.measure(); err != nil {
-		return Stats{}, &os.PathError{Op: "statfs", Path: dir, Err: err}
+	if u.space, u.inodes, err = Room(dir); err != nil {
+		return Stats{}, err
 	}
 	stream := newReadAhead(ctx, &progress{Reader: in, total: info.Size(), report: o.Progress})
 	defer stream.Close()
@@ -105,18 +105,17 @@ type unpacker struct {
 	links
 }
 
-// measure finds out how much room there is. It leaves a little for the sites that are running.
-func (u *unpacker) measure() error {
+// Room returns how many bytes and inodes an archive may use in dir. It leaves a little for the running sites.
+func Room(dir string) (space, inodes int64, err error) {
 	var fs unix.Statfs_t
-	if err := unix.Fstatfs(u.at.root, &fs); err != nil {
-		return err
+	if err := unix.Statfs(dir, &fs); err != nil {
+		return 0, 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	free := int64(fs.Bavail) * int64(fs.Bsize)
-	u.space, u.inodes = free-min(free/20, 1<<30), int64(fs.Ffree-fs.Ffree/20)
+	space, inodes = int64(fs.Bavail)*int64(fs.Bsize), int64(fs.Ffree-fs.Ffree/20)
 	if fs.Files == 0 { // allocated on demand
-		u.inodes = 1 << 62
+		inodes = 1 << 62
 	}
-	return nil
+	return space - min(space/20, 1<<30), inodes, nil
 }
 
 // reserve accounts for new files and their space.

@@ -56,7 +56,7 @@ func layers() [][]string {
 		// the DNS records for mail
 		{"lib/ops/maildns"},
 		// the archive of an account
-		{"lib/archive"},
+		{"lib/archive", "lib/archive/cpanel"},
 		// changing the sites of a cluster
 		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
 		// the daemon
@@ -92,6 +92,7 @@ func drivers() map[string]string {
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",
 		"blitiri.com.ar/go/spf":                    "lib/tool/mailtool",
+		"go.yaml.in/yaml":                          "lib/archive/cpanel",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",
 		"github.com/klauspost/compress":            "lib/archive",
 		"modernc.org/sqlite":                       "lib/state",
