@@ -214,7 +214,7 @@ func (b *bounds) status(s *Status) {
 		r := s.Sites
 		b.numbers("site check request or entry number", r.Seen, r.Done)
 		b.sizes("number of sites or faults", int64(r.Sites), int64(r.More))
-		b.names("digest of the sites", r.Digest)
+		b.names("digest of the sites", r.Digest, r.Access)
 		b.texts(&r.Error)
 		b.texts(&r.NoOwnApache)
 		for _, list := range [][]site.Drift{r.Drifts, r.Busy, r.Limited, r.Failing} {

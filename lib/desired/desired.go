@@ -40,6 +40,7 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/site/localhost"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/sftp"
 	"iwx/lib/state"
@@ -77,6 +78,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run}
 	}
 	list[failover.Kind], list[failover.KindCorosync] = passiveApplier[failover.Spec]{}, failover.Corosync{Root: s.Root}
+	list[localhost.Kind] = localhost.Applier{Paths: s.Paths}
 	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
 
 	// While this applier changes the configuration of a program, nothing reloads that or changes sites, so
@@ -123,7 +125,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		Limits: map[string]time.Duration{
 			backup.CopyKind: copyLimit, KindDNS: zonesLimit,
 			nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
-			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit,
+			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit, localhost.Kind: unitsLimit,
 		},
 		Now: now, Log: log,
 	}
@@ -344,6 +346,9 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 			profile.add(converge.Make(KindDNS, "zones", bind.Secondary{Primaries: primaries, Key: key}))
 		}
 		c.addWeb(&profile)
+		if n.MailRelay { // an older node is not reported for lacking it: its sites work as before
+			c.addLocalhost(&profile)
+		}
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {
@@ -450,6 +455,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 		profile.add(converge.Make(KindDNS, "zones", hex.EncodeToString(sum[:6])))
 	}
 	c.addWeb(&profile)
+	c.addLocalhost(&profile)
 	c.addMail(&profile, nil, nil)
 	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile)

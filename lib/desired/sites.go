@@ -83,7 +83,7 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	for n := range here {
 		specs[n] = here[n].Spec
 	}
-	r.Sites, r.Digest = len(specs), site.Digest(specs)
+	r.Sites, r.Digest, r.Access = len(specs), site.Digest(specs), site.AccessDigest(specs)
 	intent, err := i.Server.Store.SiteIntent(ctx)
 	if err != nil {
 		return err

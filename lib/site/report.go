@@ -18,6 +18,7 @@ type Report struct {
 	Done   uint64  `json:"done,omitempty"`   // the node had settled every entry of the queue up to this one
 	Sites  int     `json:"sites,omitempty"`  // number of sites on the server
 	Digest string  `json:"digest,omitempty"` // Digest of their desired state
+	Access string  `json:"access,omitempty"` // their AccessDigest; "" from version 0.1
 	Drifts []Drift `json:"faults,omitempty"` // first those of the whole server, then by domain; up to MaxDrifts
 	More   int     `json:"more,omitempty"`   // number of drifts beyond those
 	Error  string  `json:"error,omitempty"`  // why the server could not compare them

@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/site/job"
+	"iwx/lib/site/localhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
@@ -103,6 +104,9 @@ func (c Cron) render(s *site.Spec) (string, error) {
 	}
 	set("SHELL", c.Shell)
 	set(job.LeaseVar, c.Paths.JobLease)
+	if s.Localhost {
+		set(localhost.Variable, localhost.Setting(c.Paths))
+	}
 	variables, commands := map[string]string{}, map[string]bool{}
 	for _, line := range t.lines {
 		switch l := line.(type) {

@@ -187,3 +187,13 @@ func TestPut(t *testing.T) {
 	put("iwx-two php", two)
 	put("php")
 }
+
+// TestLocalhost: only the jobs of a site with Localhost get the PHP settings for it.
+func TestLocalhost(t *testing.T) {
+	for _, on := range []bool{false, true} {
+		text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: site.Site{User: "u", Crontab: "@daily php job.php", Localhost: on}})
+		if err != nil || strings.Contains(text, "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost\"\n") != on {
+			t.Errorf("%v: %v\n%s", on, err, text)
+		}
+	}
+}

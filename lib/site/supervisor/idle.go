@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/host"
@@ -204,7 +205,7 @@ func (b *bases) of(site *unit.Site, svc *unit.Service) string {
 		apache, _ := unit.ApacheProgram(b.root)
 		files = []string{apache}
 	} else if php, err := phpfpm.Running(b.root, svc.PHP); err == nil {
-		files = php.Files()
+		files = append(php.Files(), localhost.PHPFile(host.At(b.root)))
 	}
 	b.known[key] = strings.Join(append(parts, stamps(files)), " ")
 	return b.known[key]

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
@@ -211,6 +212,9 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Comma
 	cache, err := s.caches.make(site, stamps(php.Files())+svc.Config)
 	c.Argv = slices.Concat(domain, php.Command(config, cache))
 	c.Env = append(c.Env, "FPM_SOCKETS="+s.SiteSocket(svc.Name)+"=3")
+	if svc.Localhost {
+		c.Env = append(c.Env, localhost.Variable+"="+localhost.Setting(s.Paths))
+	}
 	return c, err
 }
 

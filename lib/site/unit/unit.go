@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"iwx/lib/site"
+	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
@@ -43,6 +44,8 @@ type Service struct {
 	Client  uint32 `json:"client"`        // the only user who can connect
 	Workers int    `json:"workers"`       // requests that it serves at a time
 	Config  string `json:"config"`        // text of its configuration file
+
+	Localhost bool `json:"localhost,omitempty"` // its PHP gets the settings of package localhost
 }
 
 // Program returns the service's program for messages.
@@ -83,6 +86,9 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	if spec.Pool != "" {
 		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser}
 		php.Config, php.Workers = phpfpm.OwnMaster(vhost.WithRoot(u.Root, spec.Pool), u.SiteSocket(php.Name))
+		if php.Localhost = spec.Localhost; php.Localhost { // for a php(1) that a page runs
+			php.Config += "env[" + localhost.Variable + `] = "` + localhost.Setting(u.Paths) + "\"\n"
+		}
 		if spec.HasOwnApache() {
 			php.Client = spec.UID
 		}

@@ -50,6 +50,9 @@ type Paths struct {
 	SiteCache   string // 0711, opcache files of each site
 	SiteLog     string // messages of those services
 
+	SiteDatabase string // socket that leads to the database server, package localhost
+	Localhost    string // 0755, that server's address, and the PHP settings for the socket
+
 	MachineID string // machine-id(5)
 	Hostname  string // hostname(5)
 	OSRelease string // os-release(5)
@@ -105,6 +108,8 @@ func At(root string) Paths {
 		SiteJobs:     at("run/iwx-web/jobs"),
 		SiteCache:    at("var/cache/iwx-sites"),
 		SiteLog:      at("var/log/iwx-sited.log"),
+		SiteDatabase: at("run/iwx-web/database"),
+		Localhost:    at("etc/iwx-localhost"),
 		MachineID:    at("etc/machine-id"),
 		Hostname:     at("etc/hostname"),
 		OSRelease:    at("etc/os-release"),

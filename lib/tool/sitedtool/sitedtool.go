@@ -35,6 +35,8 @@ func Tool() cli.Tool {
 type grammar struct {
 	TLS    bool     `name:"tls" hidden:"" help:"Use TLS for the connections to the web server (internal)."`
 	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
+
+	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
 }
 
 // Daemon implements cli.Daemon.
@@ -45,6 +47,9 @@ func (*grammar) Daemon() {}
 func (g *grammar) Run(c *cli.Context) error {
 	if g.Server != nil {
 		return g.relay(c)
+	}
+	if g.Localhost {
+		return forward(c)
 	}
 	self, err := os.Executable()
 	if err != nil {

@@ -39,6 +39,8 @@ type editFlags struct {
 	DatabaseConnections string   `placeholder:"N" help:"Maximum database connections: a number, \"none\" or \"default\"."`
 	Database            bool     `help:"Create a database and write its credentials to the site's home, or repair the credentials of an existing one."`
 	NewDatabasePassword bool     `help:"Change the database password, close the database user's connections, and rewrite the login files."`
+	Localhost           bool     `xor:"localhost" help:"Make the database host localhost lead to the cluster's database server, as it does for new sites."`
+	NoLocalhost         bool     `xor:"localhost" help:"Make localhost lead to PHP's default socket on each server."`
 	Shell               bool     `xor:"shell" help:"Allow shell logins."`
 	NoShell             bool     `xor:"shell" help:"Disable shell logins."`
 }

@@ -94,6 +94,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "cpu", Head: "CPU%", Value: func(s state.SiteRow) any { return limit(s.InForce.CPU) }, Detail: true},
 		{Name: "tasks", Value: func(s state.SiteRow) any { return limit(s.InForce.Tasks) }, Detail: true},
 		{Name: "database_connections", Value: func(s state.SiteRow) any { return limit(s.InForce.Connections) }, Detail: true},
+		{Name: "localhost", Value: func(s state.SiteRow) any { return s.Localhost }, Detail: true},
 	}}
 }
 

@@ -37,6 +37,8 @@ type needs struct {
 	limited  string               // a site with limits, "" for none
 	shared   string               // a site that shares its user, "" for none
 	wild     string               // a site with a wildcard as alias, "" for none
+
+	localhost string // a site that reaches database.server as localhost, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -72,6 +74,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		}
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
+		}
+		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
+			need.localhost = spec.Domain
 		}
 		need.sftp = need.sftp || len(spec.Keys) > 0
 		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
@@ -162,7 +167,7 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 	if err != nil {
 		return nil, err
 	}
-	warnings = append(warnings, need.unenforced(s, nodes)...)
+	warnings = slices.Concat(warnings, need.unenforced(s, nodes), need.withoutAccess(nodes))
 	for i := range nodes {
 		if n := &nodes[i]; n.QueueState() == cluster.StateUnreachable {
 			if need.rejectsWildcards(n) {

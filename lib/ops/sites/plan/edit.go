@@ -37,6 +37,8 @@ type Edit struct {
 	DatabaseConnections string
 	Database            bool
 	NewDatabasePassword bool
+	Localhost           bool
+	NoLocalhost         bool
 	Shell               bool
 	NoShell             bool
 }
@@ -81,6 +83,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	case v.NoShell:
 		s.Shell = noShell
 	}
+	s.Localhost = (s.Localhost || v.Localhost) && !v.NoLocalhost
 	p.htaccess = v.Htaccess != ""
 	if err := cmp.Or(setPages(s, v.Index, v.Missing), setClosed(s, v.Close, v.NoClose)); err != nil {
 		return err

@@ -151,6 +151,7 @@ func (p *Plan) claim(s *site.Site) {
 // home, PHP version, certificate and database. The request must have been parsed without errors.
 func (p *Plan) Add(r *Request) error {
 	s := r.Site
+	s.Localhost = !r.Replace // an existing virtual host may use a MariaDB on its own server
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}

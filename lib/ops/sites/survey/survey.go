@@ -94,6 +94,7 @@ type survey struct {
 	number  uint64 // of the request to check
 	last    uint64 // the last entry of the queue about sites
 	digest  string // of the sites that a node should have; "" while they are being changed
+	access  string // their site.AccessDigest
 	timeout time.Duration
 	now     time.Time
 }
@@ -106,6 +107,10 @@ func expected(rows []state.SiteRow) (last uint64, digest string) {
 		specs[i], last = rows[i].Spec, max(last, rows[i].Seq)
 	}
 	return last, site.Digest(specs)
+}
+
+func accessDigest(rows []state.SiteRow) string {
+	return site.AccessDigest(lists.Map(rows, func(row state.SiteRow) site.Spec { return row.Spec }))
 }
 
 // Ask has servers check their sites, all at once, and returns their answers, the manager's first.
@@ -133,7 +138,8 @@ func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Du
 		return nil, err
 	}
 	_, digest := expected(before)
-	if s.last, s.digest = expected(after); s.digest != digest {
+	s.access = accessDigest(after)
+	if s.last, s.digest = expected(after); s.digest != digest || s.access != accessDigest(before) {
 		s.digest = ""
 	}
 	s.now = c.Now()
@@ -168,6 +174,8 @@ func (s *survey) judge(n *cluster.Node) Answer {
 			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has only finished entry %d of %d", n.QueueState(), r.Done, s.last)
 		case s.digest != "" && r.Digest != s.digest:
 			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
+		case s.digest != "" && r.Access != "" && r.Access != s.access:
+			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites lack settings for localhost or passwords, as after an upgrade")
 		}
 	}
 	return a

@@ -1,0 +1,134 @@
+package localhost
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
+)
+
+// MaxPerUser is how many connections one user can have open, which is also the highest php.max_children. Each takes
+// two file descriptors, of the 524,288 that the unit allows.
+const MaxPerUser = 1000
+
+// dialLimit outlasts a switchover, during which the quorum IP does not answer.
+const dialLimit = 30 * time.Second
+
+// Forwarder passes connections from a Unix socket on to the database server. It reads the server's address for each
+// connection, and so never needs a reload.
+//
+// systemd-socket-proxyd(8) has only one limit for all users, which a single site could use up.
+type Forwarder struct {
+	Paths host.Paths
+	Log   *slog.Logger
+
+	mu      sync.Mutex
+	open    map[uint32]int // connections by user
+	failing bool           // the last attempt did not reach the server
+}
+
+// Serve accepts connections until ctx ends, and then waits until the open ones have ended.
+func (f *Forwarder) Serve(ctx context.Context, listener *net.UnixListener) error {
+	f.open = map[uint32]int{}
+	context.AfterFunc(ctx, func() { listener.Close() })
+	var connections sync.WaitGroup
+	for ctx.Err() == nil {
+		client, err := listener.AcceptUnix()
+		if err != nil {
+			_ = wait.Sleep(ctx, 10*time.Millisecond) // out of file descriptors, or closed
+			continue
+		}
+		connections.Go(func() {
+			defer client.Close()
+			_ = panics.Try(f.Log, "forward a connection", func() error { return f.forward(client) }) // the client sees the error
+		})
+	}
+	connections.Wait()
+	return nil
+}
+
+// Numbers of MariaDB's errors.
+const (
+	tooManyConnections = 1203 // ER_TOO_MANY_USER_CONNECTIONS
+	cannotConnect      = 1429 // ER_CONNECT_TO_FOREIGN_DATA_SOURCE
+)
+
+func (f *Forwarder) forward(client *net.UnixConn) error {
+	var peer *unix.Ucred
+	if err := sockets.Control(client, func(fd int) (err error) {
+		peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+		return err
+	}); err != nil {
+		return err
+	}
+	defer f.count(peer.Uid, -1)
+	if f.count(peer.Uid, 1) > MaxPerUser {
+		return refuse(client, tooManyConnections, fmt.Sprintf("This site already has %d database connections to localhost", MaxPerUser))
+	}
+	server, err := f.dial()
+	if err != nil {
+		return refuse(client, cannotConnect, "Cannot reach the database server: "+err.Error())
+	}
+	sockets.Join(copying{client}, copying{server})
+	return nil
+}
+
+// count changes the number of a user's connections, and returns it.
+func (f *Forwarder) count(uid uint32, change int) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.open[uid] += change
+	return f.open[uid]
+}
+
+// dial connects to the database server, and logs when that begins or ceases to fail. TCP keepalive, which is on by
+// default, ends the connections to a manager that was replaced.
+func (f *Forwarder) dial() (conn net.Conn, err error) {
+	address, err := os.ReadFile(serverFile(f.Paths))
+	if err == nil {
+		conn, err = net.DialTimeout("tcp", strings.TrimSpace(string(address)), dialLimit)
+	}
+	f.mu.Lock()
+	failed := f.failing
+	f.failing = err != nil
+	f.mu.Unlock()
+	if err != nil && !failed {
+		f.Log.Warn("cannot reach the database server", "error", err)
+	} else if err == nil && failed {
+		f.Log.Info("the database server is reachable again")
+	}
+	return conn, err
+}
+
+// refuse sends an error packet in place of the server's greeting, as MariaDB does when it is full. The application
+// shows that text, instead of "server has gone away".
+func refuse(client net.Conn, number uint16, text string) error {
+	body := append(binary.LittleEndian.AppendUint16([]byte{0xff}, number), text...)
+	_, err := client.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(len(body))), body...)) // the fourth byte is the packet's number
+	return err
+}
+
+// copying is a connection that io.Copy reads through a reused buffer. Otherwise it would use splice(2), whose pipes
+// triple the file descriptors of a connection.
+type copying struct{ net.Conn }
+
+var buffers = sync.Pool{New: func() any { return new([16 << 10]byte) }}
+
+func (c copying) WriteTo(w io.Writer) (int64, error) {
+	buffer := buffers.Get().(*[16 << 10]byte)
+	defer buffers.Put(buffer)
+	return io.CopyBuffer(w, struct{ io.Reader }{c.Conn}, buffer[:])
+}
