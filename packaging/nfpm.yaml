@@ -42,7 +42,7 @@ overrides:
     depends:
       - default-systemd-sysusers | systemd-sysusers
       - default-systemd-tmpfiles | systemd-tmpfiles
-    recommends: [cron | cron-daemon, nfs-common]
+    recommends: [cron | cron-daemon, nfs-common, openssl]
     suggests: [nfs-kernel-server, corosync, haproxy, restic, rsync]
     scripts:
       preinstall: scripts/deb/preinst
@@ -51,7 +51,7 @@ overrides:
       postremove: scripts/deb/postrm
   rpm:
     depends: [systemd]
-    recommends: [cronie, nfs-utils]
+    recommends: [cronie, nfs-utils, openssl]
     suggests: [haproxy, ipvsadm, selinux-policy-targeted] # the policy comes before the module for it
     scripts:
       preinstall: scripts/rpm/pre

@@ -79,6 +79,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 	}
 	list[failover.Kind], list[failover.KindCorosync] = passiveApplier[failover.Spec]{}, failover.Corosync{Root: s.Root}
 	list[localhost.Kind] = localhost.Applier{Paths: s.Paths}
+	list[sftp.PasswordKind] = passwordApplier{s}
 	list[KindWeb] = ReloadLimiter{Server: s, Now: now}
 
 	// While this applier changes the configuration of a program, nothing reloads that or changes sites, so
@@ -125,7 +126,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 		Limits: map[string]time.Duration{
 			backup.CopyKind: copyLimit, KindDNS: zonesLimit,
 			nfs.KindMount: unitsLimit, nfs.KindExport: unitsLimit, endpoint.Kind: unitsLimit, mailserver.Kind: unitsLimit, realip.Kind: unitsLimit, KindWeb: unitsLimit,
-			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit, localhost.Kind: unitsLimit,
+			failover.KindCorosync: unitsLimit, sftp.Kind: unitsLimit, sftp.PasswordKind: unitsLimit, localhost.Kind: unitsLimit,
 		},
 		Now: now, Log: log,
 	}
@@ -349,6 +350,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		if n.MailRelay { // an older node is not reported for lacking it: its sites work as before
 			c.addLocalhost(&profile)
 		}
+		c.addPasswords(&profile)
 		// Some nodes alert the administrators when the manager is silent.
 		var alerts []string
 		if slices.Contains(reporters, n.ID) {
@@ -423,7 +425,7 @@ func knows(n *cluster.Registration, item converge.Item) bool {
 	if item.Kind == mailserver.Kind {
 		return n.Mail
 	}
-	if item.Kind == realip.Kind && item.Name == lb.ManageSieve().Name {
+	if item.Kind == sftp.PasswordKind || item.Kind == realip.Kind && item.Name == lb.ManageSieve().Name {
 		return n.MailRelay
 	}
 	return !n.SharesKey || item.Kind != realip.Kind || item.Name != realip.DefaultHost
@@ -456,6 +458,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	}
 	c.addWeb(&profile)
 	c.addLocalhost(&profile)
+	c.addPasswords(&profile)
 	c.addMail(&profile, nil, nil)
 	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile)

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/converge/nfs"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/realip"
+	"iwx/lib/site/sftp"
 )
 
 // Eligibility says whether the profile and the mounts of a server allow it traffic.
@@ -70,7 +71,7 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []nfs.Healt
 // matters reports whether clients notice that a server has not applied an item of this kind. They
 // do not notice copies of backups, and can ask other servers for names. A server that exports a
 // share has its files anyway, and serves clients also if it does not know their addresses. Without mail
-// programs it still serves sites.
+// programs or SFTP passwords it still serves sites.
 func matters(kind string) bool {
-	return kind != backup.CopyKind && kind != KindDNS && kind != nfs.KindExport && kind != realip.Kind && kind != mailserver.Kind
+	return kind != backup.CopyKind && kind != KindDNS && kind != nfs.KindExport && kind != realip.Kind && kind != mailserver.Kind && kind != sftp.PasswordKind
 }

@@ -83,6 +83,9 @@ func (s *Site) Check() error {
 	for _, setting := range s.PHPSettings {
 		err = cmp.Or(err, checkPHPSetting(setting))
 	}
+	if s.Password != "" {
+		err = cmp.Or(err, CheckPassword(s.Password))
+	}
 	for _, key := range s.Keys {
 		parsed, wrong := ParseKey(key)
 		if wrong == nil && parsed.Line != key {

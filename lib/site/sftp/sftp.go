@@ -1,5 +1,5 @@
-// Package sftp lets the users of sites log in at OpenSSH's sshd(8) with the keys of their sites. Users
-// without a shell get SFTP alone, in the directory of their site alone.
+// Package sftp lets the users of sites log in at OpenSSH's sshd(8) with the keys or passwords of their
+// sites. Users without a shell get SFTP alone, in the directory of their site alone.
 //
 // It owns a directory with a file of keys for each user, and a file that sshd_config(5) includes. Both
 // are root's: no user can change what sshd trusts.
@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"iwx/lib/site"
+	"iwx/lib/site/localhost"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -77,7 +78,15 @@ func Put(ctx context.Context, root string, specs []site.Spec) (warning string, e
 		}
 	}
 
-	// Write the file that sshd_config includes, and have sshd test and load it.
+	warning, err = s.configure(ctx, specs)
+	if err != nil {
+		return "", err
+	}
+	return warning, s.putPasswords(specs) // last, when their users are confined
+}
+
+// configure writes the file that sshd_config includes, and has sshd test and load it.
+func (s sshd) configure(ctx context.Context, specs []site.Spec) (warning string, err error) {
 	old, err := atomicfile.ReadText(s.included())
 	if err != nil {
 		return "", err
@@ -117,7 +126,9 @@ func Warning(err error) string {
 func isUser(spec *site.Spec) bool { return spec.Keys != nil }
 
 // RemoveKeys has sshd admit no user of a site. The users that are left here stay confined.
-func RemoveKeys(root string) error { return os.RemoveAll(sshd(root).keys()) }
+func RemoveKeys(root string) error {
+	return errors.Join(os.RemoveAll(sshd(root).keys()), AllowPasswords(root, false))
+}
 
 // Differences returns how sshd's settings and keys for these sites differ from what Put writes. specs has
 // all sites of the server.
@@ -131,6 +142,9 @@ func Differences(ctx context.Context, root string, specs []site.Spec) (list []si
 		list = append(list, site.Drift{Description: "the sshd settings for site users were changed: " + s.included()})
 	} else if err := s.check(ctx, user); err != nil {
 		list = append(list, site.Drift{Description: Warning(err), NotFixedBySync: true})
+	}
+	if len(s.changedPasswordFiles(specs)) > 0 {
+		list = append(list, site.Drift{Description: "the SFTP passwords were changed: " + s.passwords()})
 	}
 	for i := range specs {
 		if isUser(&specs[i]) {
@@ -170,33 +184,48 @@ func textOf(spec *site.Spec) string { return strings.Join(append(slices.Clone(sp
 // one such user for tests. Both are "" if there is none. Users without a shell get only SFTP, in a chroot.
 // The blocks override the administrator's settings, such as AllowUsers.
 func (s sshd) render(specs []site.Spec) (text, user string) {
-	users := map[string][]string{} // by the directory that contains those of their sites; "" for users with a shell
+	passwords := exists(s.passwords())
+	blocks := map[string]string{} // by user; a site that is Deleted counts only if the user has no other
 	for i := range specs {
-		if spec := &specs[i]; isUser(spec) {
-			dir := ""
-			if slices.Contains([]string{"nologin", "false"}, path.Base(spec.Shell)) {
-				dir = s.at(path.Dir(spec.Dir))
-			}
-			users[dir], user = append(users[dir], spec.User), spec.User
+		if spec := &specs[i]; isUser(spec) && (!spec.Deleted || blocks[spec.User] == "") {
+			blocks[spec.User], user = s.block(spec, passwords && spec.Password != ""), spec.User
 		}
 	}
 	if user == "" {
 		return "", ""
 	}
+	users := map[string][]string{} // by block
+	for _, name := range slices.Sorted(maps.Keys(blocks)) {
+		users[blocks[name]] = append(users[blocks[name]], name)
+	}
 	var b strings.Builder
 	b.WriteString("# The users of sites. iwx-site(8) overwrites this file.\n")
-	for _, dir := range slices.Sorted(maps.Keys(users)) {
-		slices.Sort(users[dir])
-		users[dir] = slices.Compact(users[dir])
-		fmt.Fprintf(&b, "\nMatch User %s\n\tPubkeyAuthentication yes\n\tAllowUsers *\n\tAllowGroups *\n", strings.Join(users[dir], ","))
-		if dir == "" {
-			fmt.Fprintf(&b, "\tAuthorizedKeysFile %s/%%u .ssh/authorized_keys\n", s.keys())
-			continue
-		}
-		fmt.Fprintf(&b, "\tAuthorizedKeysFile %s/%%u\n\tAuthenticationMethods publickey\n\tChrootDirectory %s/%%u\n", s.keys(), dir)
-		b.WriteString("\tForceCommand internal-sftp -d /" + site.RootName + "\n\tDisableForwarding yes\n\tPermitTTY no\n")
+	for _, block := range slices.SortedFunc(maps.Keys(users), shellsFirst) {
+		fmt.Fprintf(&b, "\nMatch User %s\n%s", strings.Join(users[block], ","), block)
 	}
 	return b.String(), user
+}
+
+// shellsFirst orders blocks as version 0.1 did, whose file must not count as changed.
+func shellsFirst(a, b string) int {
+	return cmp.Or(cmp.Compare(strings.Count(a, "\tChroot"), strings.Count(b, "\tChroot")), cmp.Compare(a, b))
+}
+
+// block returns the settings for the user of a site.
+func (s sshd) block(spec *site.Spec, password bool) string {
+	text, methods := "\tPubkeyAuthentication yes\n\tAllowUsers *\n\tAllowGroups *\n\tAuthorizedKeysFile "+s.keys()+"/%u", ""
+	if password {
+		methods = "\tAuthenticationMethods publickey password\n\tPasswordAuthentication yes\n"
+	}
+	if slices.Contains([]string{"nologin", "false"}, path.Base(spec.Shell)) {
+		return text + "\n" + cmp.Or(methods, "\tAuthenticationMethods publickey\n") + "\tChrootDirectory " + s.at(path.Dir(spec.Dir)) + "/%u\n" +
+			"\tForceCommand internal-sftp -d /" + site.RootName + "\n\tDisableForwarding yes\n\tPermitTTY no\n"
+	}
+	text += " .ssh/authorized_keys\n" + methods
+	if spec.Localhost {
+		text += "\tSetEnv " + localhost.Variable + "=" + localhost.Setting(host.At(string(s))) + "\n"
+	}
+	return text
 }
 
 // write writes the included file; "" removes it.
@@ -238,6 +267,11 @@ func (s sshd) settings(ctx context.Context, user string) (string, error) {
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 		return "", err
 	}
+	return s.effective(ctx, user)
+}
+
+// effective is settings while sshd runs.
+func (s sshd) effective(ctx context.Context, user string) (string, error) {
 	const limit = 30 * time.Second
 	ctx, cancel := fault.WithTimeout(ctx, limit, "sshd -T")
 	defer cancel()

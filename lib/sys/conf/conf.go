@@ -110,6 +110,8 @@ type Site struct {
 
 	Htaccess string `toml:"htaccess" default:"limited" enum:"limited,own" doc:"The --htaccess value of new sites. With own, each site gets its own Apache, and all .htaccess rules work. See iwx-htaccess(7)."`
 
+	SFTPPasswords bool `toml:"sftp_passwords" default:"false" doc:"Let site users log in with the password that iwx-site password has set. This adds two lines to /etc/pam.d/sshd on every server. See iwx-site-files(7)."`
+
 	Memory              string `toml:"memory" default:"" rule:"size" doc:"Default memory limit of a site on each server, such as 1G. Empty means no limit. Run iwx-site template apply after a change."`
 	CPUPercent          int    `toml:"cpu_percent" default:"0" min:"0" max:"1000000" doc:"Default CPU limit of a site on each server, in percent of one processor. 0 means no limit. Run iwx-site template apply after a change."`
 	Tasks               int    `toml:"tasks" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's processes and threads on each server. 0 means no limit. Run iwx-site template apply after a change."`

@@ -37,6 +37,7 @@ type grammar struct {
 	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
 
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
+	Login     bool `hidden:"" help:"Check an SFTP password for PAM (internal)."`
 }
 
 // Daemon implements cli.Daemon.
@@ -47,6 +48,9 @@ func (*grammar) Daemon() {}
 func (g *grammar) Run(c *cli.Context) error {
 	if g.Server != nil {
 		return g.relay(c)
+	}
+	if g.Login {
+		return login(c)
 	}
 	if g.Localhost {
 		return forward(c)

@@ -95,6 +95,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 		{Name: "tasks", Value: func(s state.SiteRow) any { return limit(s.InForce.Tasks) }, Detail: true},
 		{Name: "database_connections", Value: func(s state.SiteRow) any { return limit(s.InForce.Connections) }, Detail: true},
 		{Name: "localhost", Value: func(s state.SiteRow) any { return s.Localhost }, Detail: true},
+		{Name: "sftp_password", Head: "SFTP password", Value: func(s state.SiteRow) any { return s.Password != "" }, Detail: true},
 	}}
 }
 

@@ -54,6 +54,9 @@ func Tool() cli.Tool {
 			"key add": `iwx-site key add example.org ann.pub
 				ssh-add -L | iwx-site key add example.org -`,
 			"key delete": `iwx-site key delete example.org ann@laptop`,
+			"password": `iwx-site password example.org
+				iwx-site password example.org --hash <hash.txt
+				iwx-site password example.org --delete`,
 			"log": `iwx-site log -f example.org
 				iwx-site log -n 10000 --plain example.org | goaccess -`,
 			"traffic": `iwx-site traffic
@@ -102,6 +105,7 @@ type grammar struct {
 	Rename   renameVerb     `cmd:"" help:"Change a site's domain name."`
 	Database databaseVerbs  `cmd:"" help:"Manage the databases and database users of a site's user."`
 	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
+	Password passwordVerb   `cmd:"" help:"Set or delete a site's SFTP password."`
 	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
 	Top      topVerb        `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
 	Traffic  trafficVerb    `cmd:"" help:"List requests and bytes sent per site, across all servers."`

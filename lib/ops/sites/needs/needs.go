@@ -78,7 +78,7 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
 			need.localhost = spec.Domain
 		}
-		need.sftp = need.sftp || len(spec.Keys) > 0
+		need.sftp = need.sftp || len(spec.Keys) > 0 || spec.Password != ""
 		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
 			need.wild = spec.Domain
 		}

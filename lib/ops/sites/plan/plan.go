@@ -209,6 +209,9 @@ func (p *Plan) Add(r *Request) error {
 // layout, in the user's own directory, gets the layout of new sites.
 func (p *Plan) Put(s site.Site) error {
 	s.SetDir(s.Dir)
+	if s.Password != "" && s.Keys == nil { // sshd confines the user from now on, also once the password is gone
+		s.Keys = []string{}
+	}
 	s.InForce = render.Limits(p.editor.Server, &s)
 	if err := cmp.Or(s.Check(), p.CheckStored(&s), p.checkServed(&s)); err != nil {
 		return err
