@@ -145,7 +145,7 @@ func Sweep(paths host.Paths) (kept string, err error) {
 	if err := vhost.Forget(paths.Root); err != nil {
 		return "", err
 	}
-	for _, path := range []string{paths.Work, paths.Panics, paths.Traffic, filepath.Dir(paths.JobLease)} {
+	for _, path := range []string{paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}

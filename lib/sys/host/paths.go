@@ -22,6 +22,7 @@ type Paths struct {
 	HAProxyRun   string // its sockets; gone when it ends
 	Panics       string // 0700, the panic counts of the daemons
 	Traffic      string // 0600, the counted requests for sites, package weblog
+	DiskUsage    string // 0600, on the manager: the space that the users of sites take up, package disk
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
@@ -83,6 +84,7 @@ func At(root string) Paths {
 		HAProxyRun:   at("run/iwx-haproxy"),
 		Panics:       at("var/lib/iwx/panics"),
 		Traffic:      at("var/lib/iwx/traffic.json"),
+		DiskUsage:    at("var/lib/iwx/disk.json"),
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
 		Run:          at("run/iwx"),

@@ -18,15 +18,21 @@ import (
 
 type listVerb struct {
 	cli.Output
+	diskFlag
 }
 
 // Run lists the sites.
 func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
+	if err := v.measure(c, server, func(*site.Site) bool { return true }); err != nil {
+		return err
+	}
 	sites, err := server.Store.Sites(c)
 	if err != nil {
 		return err
 	}
-	return siteTable(server).Write(c, v.Output, sites)
+	table := siteTable(server)
+	table.Columns = append(table.Columns, diskColumns(server, v.Output)...)
+	return table.Write(c, v.Output, sites)
 }
 
 // siteTable returns the table of iwx-site list and show, with a row for each site.
@@ -101,6 +107,7 @@ func siteTable(server *local.Server) cli.Table[state.SiteRow] {
 
 type showVerb struct {
 	cli.Output
+	diskFlag
 	Domain string `arg:"" complete:"site" help:"The site's domain name or one of its aliases."`
 }
 
@@ -108,6 +115,9 @@ type showVerb struct {
 func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	row, err := sites.Find(c, server, v.Domain)
 	if err != nil {
+		return err
+	}
+	if err := v.measure(c, server, func(s *site.Site) bool { return s.Domain == row.Domain }); err != nil {
 		return err
 	}
 	nodes, _, err := nodestatus.Nodes(c, server)
@@ -132,6 +142,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 
 	// For people, the nodes are a table of their own.
 	table := siteTable(server)
+	table.Columns = append(table.Columns, diskColumns(server, v.Output)...)
 	if !v.Human() || v.Columns != nil {
 		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
 		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})

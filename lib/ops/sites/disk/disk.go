@@ -1,0 +1,218 @@
+// Package disk measures the space that the users of sites take up with files, databases and mail. That can take
+// minutes, so the manager's daemon does it in the background, and the results are kept in a file.
+package disk
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/wait"
+)
+
+// Usage is what one user takes up, in bytes. A figure is nil if there is nothing of its kind, or if it is unknown.
+type Usage struct {
+	Files     *int64        `json:"files,omitempty"`
+	Databases *int64        `json:"databases,omitempty"`
+	Mail      *int64        `json:"mail,omitempty"`
+	At        time.Time     `json:"at"`
+	Took      time.Duration `json:"took"` // its share of the time for measuring
+}
+
+// Figures holds the last Usage of each user.
+type Figures map[string]Usage
+
+// key includes the UID, since a new site can have the user name of a deleted one.
+func key(s *site.Site) string { return s.User + ":" + strconv.Itoa(int(s.UID)) }
+
+// Of returns the usage of a site's user. Its time is zero if it has not been measured yet.
+func (f Figures) Of(s *site.Site) Usage { return f[key(s)] }
+
+// Read returns the stored figures. A missing or damaged file has none, so all are measured again.
+func Read(server *local.Server) Figures {
+	f := Figures{}
+	if text, err := os.ReadFile(server.DiskUsage); err != nil || json.Unmarshal(text, &f) != nil || f == nil {
+		return Figures{}
+	}
+	return f
+}
+
+// Due returns a test for the users whose figures are missing or old: older than an hour, or than it takes for
+// measuring to use only 5% of the time, but a day at most.
+func (f Figures) Due(now time.Time) func(*site.Site) bool {
+	var all time.Duration
+	for _, u := range f {
+		all += u.Took
+	}
+	interval := min(max(time.Hour, 20*all), 24*time.Hour)
+	return func(s *site.Site) bool { return now.Sub(f.Of(s).At).Abs() >= interval }
+}
+
+// batch is how many users share one run of du(1) and of the database client.
+const batch = 200
+
+// Measure measures the users that have a site for which wanted returns true, and stores the results. If a part
+// cannot be measured, it stores the others and returns an error. It blocks while the storage does not answer.
+func Measure(ctx context.Context, server *local.Server, now func() time.Time, wanted func(*site.Site) bool) error {
+	rows, err := server.Store.Sites(ctx)
+	if err != nil {
+		return err
+	}
+	users := map[string][]*site.Site{}
+	for i := range rows {
+		users[key(&rows[i].Site)] = append(users[key(&rows[i].Site)], &rows[i].Site)
+	}
+	due := slices.DeleteFunc(slices.Sorted(maps.Keys(users)), func(user string) bool { return !slices.ContainsFunc(users[user], wanted) })
+	var first error
+	for some := range slices.Chunk(due, batch) {
+		at, took := now(), wait.Stopwatch()
+		results, failed := measure(ctx, server, users, some)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if first == nil {
+			first = failed
+		}
+		err := update(server, func(f Figures) {
+			maps.DeleteFunc(f, func(user string, _ Usage) bool { return users[user] == nil })
+			for i, user := range some {
+				results[i].At, results[i].Took = at, took()/time.Duration(len(some))
+				f[user] = results[i]
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return first
+}
+
+// update changes the stored figures. The daemon and a tool may do that at the same time.
+func update(server *local.Server, change func(Figures)) error {
+	if err := atomicfile.MkdirAll(server.Run, 0o700); err != nil {
+		return err
+	}
+	lock, err := flock.Open(filepath.Join(server.Run, "disk.lock"))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := flock.Lock(lock); err != nil {
+		return err
+	}
+	f := Read(server)
+	change(f)
+	text, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(server.DiskUsage, text, 0o600)
+}
+
+// measure returns the usage of some users, without the times.
+func measure(ctx context.Context, server *local.Server, users map[string][]*site.Site, some []string) ([]Usage, error) {
+	type parts struct{ files, databases, mail []string }
+	results, of := make([]Usage, len(some)), make([]parts, len(some))
+	var dirs, databases []string
+	for i, user := range some {
+		p, first := &of[i], users[user][0]
+		if space, err := (account.Homes{Root: server.Root}).Space(first); err == nil { // with quotas, the file system knows
+			results[i].Files = &space.Used
+		} else {
+			p.files = usersEntries(filepath.Join("/", server.Root, first.Dir), first.UID)
+		}
+		for _, s := range users[user] {
+			if s.Database != "" {
+				p.databases = append(p.databases, s.Database)
+			}
+			for _, name := range s.Names() {
+				if dir := filepath.Join("/", server.Root, mailserver.Mailboxes, name); isDir(dir) {
+					p.mail = append(p.mail, dir)
+				}
+			}
+		}
+		p.databases = slices.Compact(slices.Sorted(slices.Values(p.databases)))
+		dirs, databases = slices.Concat(dirs, p.files, p.mail), append(databases, p.databases...)
+	}
+	onDisk, err := du(ctx, dirs)
+	inDatabases, failed := database.Sizes(ctx, server, databases)
+	for i := range results {
+		if results[i].Files == nil {
+			results[i].Files = sum(onDisk, of[i].files)
+		}
+		results[i].Databases, results[i].Mail = sum(inDatabases, of[i].databases), sum(onDisk, of[i].mail)
+	}
+	return results, errors.Join(err, failed)
+}
+
+func isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
+
+// usersEntries returns the paths that count in a site's directory. As with a quota, root's database dumps do not.
+func usersEntries(dir string, uid uint32) (paths []string) {
+	if info, err := os.Stat(dir); err == nil && info.Sys().(*syscall.Stat_t).Uid == uid { // the first release's layout
+		return []string{dir}
+	}
+	entries, _ := os.ReadDir(dir) // iwx-site check reports a missing one
+	for _, e := range entries {
+		if e.IsDir() {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
+}
+
+// sum adds up the sizes of names. It returns nil if none of them has one.
+func sum(sizes map[string]int64, names []string) *int64 {
+	total, found := int64(0), false
+	for _, name := range names {
+		size, known := sizes[name]
+		total, found = total+size, found || known
+	}
+	if !found {
+		return nil
+	}
+	return &total
+}
+
+// du returns the space that each directory takes up. du(1) follows no symbolic link, counts hard links once, and
+// copes with trees of any depth.
+func du(ctx context.Context, dirs []string) (map[string]int64, error) {
+	if dirs == nil {
+		return nil, nil
+	}
+	cmd := exec.CommandContext(ctx, "nice", "du", "--summarize", "--one-file-system", "--block-size=1", "--null", "--files0-from=-")
+	cmd.Stdin = strings.NewReader(strings.Join(dirs, "\x00") + "\x00")
+	out, err := cmd.Output()
+	if err != nil && (len(out) == 0 || cmd.ProcessState.ExitCode() != 1) { // it also fails when a file vanishes meanwhile
+		return nil, fmt.Errorf("du: %w", err)
+	}
+	sizes := map[string]int64{}
+	for line := range bytes.SplitSeq(out, []byte{0}) {
+		number, dir, _ := strings.Cut(string(line), "\t")
+		if size, err := strconv.ParseInt(number, 10, 64); err == nil {
+			sizes[dir] = size
+		}
+	}
+	return sizes, nil
+}
