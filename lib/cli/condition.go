@@ -204,7 +204,7 @@ func (c *Context) FinishStatus(o Output, list []Condition) error {
 	}
 	for i, hint := range hints {
 		if i == maxHints {
-			c.Hint(fmt.Sprintf("and %d more: list each one separately to see them", len(hints)-i))
+			c.Hint(fmt.Sprintf("%d more hints are not shown; check each server separately to see them", len(hints)-i))
 			break
 		}
 		c.Hint(Condition{Hint: hint}.hint(nodes[hint]))

@@ -156,7 +156,7 @@ func TestHints(t *testing.T) {
 	for i := range 9 {
 		apart = append(apart, blocked("web"+string(rune('1'+i)), "halted", uint64(i+1)))
 	}
-	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "and 3 more: list each one separately to see them" {
+	if _, got := shown(t, apart...); len(got) != 7 || got[6] != "3 more hints are not shown; check each server separately to see them" {
 		t.Errorf("%q", got)
 	}
 }

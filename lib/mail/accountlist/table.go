@@ -179,7 +179,7 @@ func (p *parser) readRow(e *Entry, t *table, cells []string) error {
 	}
 	if err := p.setName(e, cell(address, login), cell(domain)); err != nil {
 		if t.header == nil {
-			err = fault.Hint(err, "%s\nunless the columns are address, password and quota, name them in a header", fault.HintOf(err))
+			err = fault.Hint(err, "%s\nwithout a header line, the columns must be address, password and quota", fault.HintOf(err))
 		}
 		return err
 	}
