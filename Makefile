@@ -23,7 +23,7 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-mail bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
+.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
@@ -86,6 +86,10 @@ bench-large: build
 # What a snapshot, a restore and a new database cost with 1,000 sites.
 bench-backups: build
 	$(GO) run ./testscripts/bench bin backups
+
+# What importing cPanel accounts costs, compared with tar and mariadb. It needs 25 GB in TMPDIR.
+bench-migration: build
+	$(GO) run ./testscripts/bench $(BIN) migration
 
 # Mail: logins, deliveries and memory compared with a plain server, and 2,000 connections through two nodes.
 bench-mail: build

@@ -22,8 +22,8 @@ import (
 // Limits of a description.
 const (
 	maxSites     = 2000
-	maxNames     = 10_000 // of all sites; also zones and mail domains
-	maxDatabases = 2000   // also their users
+	maxNames     = 10_000                       // of all sites; also zones and mail domains
+	maxDatabases = site.MaxDatabases + maxSites // each site can have one of its own
 	maxRecords   = 200_000
 	maxList      = 1000 // of other lists
 	maxSkipped   = 100_000
@@ -34,7 +34,6 @@ var (
 	userName     = input.Pattern(`^[a-z0-9][a-z0-9._-]{0,31}$`)
 	accountID    = input.Pattern(`^[!-~]{0,200}$`)
 	oldHomePath  = input.Pattern(`^/home[0-9]{0,3}/[a-z0-9][a-z0-9._-]{0,63}$`)
-	shadowHash   = input.Pattern(`^\$[0-9a-z]{1,2}\$[./0-9A-Za-z$=+_-]{20,250}$`)
 	docrootPath  = input.Pattern(`^(home|public_html|sites)(/[\pL\pN._+@~-]+)*$`)
 	indexName    = input.Pattern(`^[\w.+~-]{1,100}$`)
 	databaseName = input.Pattern(`^[A-Za-z0-9_-]{1,40}$`)
@@ -50,9 +49,6 @@ func IsOldHome(dir string) bool { return oldHomePath().MatchString(dir) }
 func IsDocroot(dir string) bool {
 	return len(dir) <= 500 && docrootPath().MatchString(dir) && path.Clean(dir) == dir
 }
-
-// IsPassword reports whether Account.Password can be hash.
-func IsPassword(hash string) bool { return shadowHash().MatchString(hash) }
 
 // IsDatabaseName reports whether a database or a database user can have the name.
 func IsDatabaseName(name string) bool { return databaseName().MatchString(name) }
@@ -123,8 +119,9 @@ func (a *Account) checkUser() error {
 		return fmt.Errorf("id must be at most 200 ASCII characters without spaces")
 	case a.OldHome != "" && !IsOldHome(a.OldHome):
 		return fmt.Errorf("old_home %.100q is not a path such as /home/ann or /home2/ann", a.OldHome)
-	case a.Password != "" && !IsPassword(a.Password):
-		return fmt.Errorf("password is not a hash as in shadow(5)")
+	}
+	if err := site.CheckPassword(a.Password); a.Password != "" && err != nil {
+		return err
 	}
 	const huge = 1 << 60
 	l := a.Limits

@@ -50,7 +50,13 @@ func (c *Context) finish(err error) int {
 		fmt.Fprintf(c.Stderr, "%s: %v\n", c.Tool, stopped)
 		return 128 + int(stopped.signal)
 	}
-	// Print joined errors each with their own hint, but the same hint only once.
+	c.PrintError(err)
+	return int(fault.CodeOf(err))
+}
+
+// PrintError prints an error as a verb's result is printed, for a verb that continues after it. Joined errors each
+// get their own hint, but the same hint is printed only once.
+func (c *Context) PrintError(err error) {
 	list := splitJoined(err)
 	for i, one := range list {
 		for line := range strings.Lines(strings.TrimRight(fault.Message(one), "\n")) {
@@ -61,7 +67,6 @@ func (c *Context) finish(err error) int {
 			c.Hint(hint)
 		}
 	}
-	return int(fault.CodeOf(err))
 }
 
 // hintOf returns the hint of an error, or "". For common errors about a file that have no hint, it

@@ -270,13 +270,3 @@ func (f *frame) drawn(fd int) string {
 	text := strings.Join(lines[:min(len(lines), height-1)], "")
 	return strings.ReplaceAll(text, "\n", clearRight+"\n") + clearBelow
 }
-
-// ReadSecret asks for a password on a terminal, and otherwise reads it from standard input.
-func (c *Context) ReadSecret(prompt string) (string, error) {
-	if c.IsTerminal(c.Stdin) {
-		return c.Secret(prompt)
-	}
-	const most = 4096 // bytes
-	text, _, err := c.ReadInput("-", most)
-	return strings.TrimRight(string(text), "\r\n"), err
-}

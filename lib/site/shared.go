@@ -21,7 +21,7 @@ func (s *Site) CopyUser(from *Site) {
 	s.Shell, s.Keys, s.Password, s.Crontab = from.Shell, from.Keys, from.Password, from.Crontab
 	s.Quota, s.MailHourly, s.Limits, s.InForce = from.Quota, from.MailHourly, from.Limits, from.InForce
 	s.Databases, s.DatabaseUsers = from.Databases, from.DatabaseUsers
-	s.OldHome, s.Origin = from.OldHome, from.Origin
+	s.OldHome, s.Origin, s.Localhost = from.OldHome, from.Origin, from.Localhost
 }
 
 // HasShell reports whether the site's user can log in to a shell.

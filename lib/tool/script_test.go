@@ -43,6 +43,7 @@
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority_test.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
+//	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
 //	fill NODES           fill the state of a cluster of web1 and web2, see released_test.go
 //	rows ROOT FILE       write the rows of a state to a file, and print the empty tables
 //	kept ROOT FILE [EXCEPTIONS]  fail unless a state still has these rows
@@ -85,6 +86,7 @@ import (
 	"iwx/lib/tool/queuetool"
 	"iwx/lib/tool/setuptool"
 	"iwx/lib/tool/sitetool"
+	"iwx/testscripts/cpmove"
 )
 
 var update = flag.Bool("update", false, "write golden outputs into the scripts")
@@ -116,6 +118,7 @@ func TestMain(m *testing.M) {
 		runtime.LockOSThread()
 		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}
+	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
 	commands["visit"] = visit
 	commands["ask"] = ask
 	commands["resolve"] = resolve

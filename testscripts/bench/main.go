@@ -13,6 +13,7 @@
 //	bench BINDIR hostile    (root)
 //	bench BINDIR large      (root)
 //	bench BINDIR backups    (root)
+//	bench BINDIR migration  (root)
 //	bench BINDIR mail [capacity|logins|deliveries|memory...]    (root)
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick].
@@ -46,14 +47,14 @@ func run(args []string) error {
 	if len(args) > 2 && (args[1] == "mail" || args[1] == "mail-there") {
 		args, rows = args[:2], args[2:]
 	}
-	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "mail"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"hostile", "large", "backups", "migration", "mail"}, args[1]) {
 		return inOwnNetwork(append([]string{args[0], args[1] + "-there"}, rows...)...)
 	}
 	if args[0] == "attack" { // and the hostile connections
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -89,6 +90,8 @@ func run(args []string) error {
 		return b.large()
 	case "backups-there":
 		return b.backups()
+	case "migration-there":
+		return b.migration()
 	}
 	b.versions()
 	if err := b.programs(); err != nil {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"iwx/testscripts/cpmove"
 )
 
 // application writes the archive of a web application to a file of the script. See testscripts/application.
@@ -20,4 +22,12 @@ func (s *session) application(ts *testscript.TestScript, neg bool, args []string
 	file := ts.MkAbs(args[1])
 	ts.Check(os.MkdirAll(filepath.Dir(file), 0o755))
 	ts.Check(command(s.ctx, "cp", strings.TrimSpace(string(archive)), file))
+}
+
+// generateAccount writes a cPanel archive. The arguments are those of testscripts/cpmove/generate.
+func generateAccount(ts *testscript.TestScript, neg bool, args []string) {
+	never(ts, neg)
+	if cpmove.Main(args, ts.Stderr()) != 0 {
+		ts.Fatalf("cpmove failed")
+	}
 }

@@ -62,6 +62,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	internet DIR [ADDRESS]  simulate hosts of the internet, see internet.go
 //	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki or mediawiki to a file;
 //	                        "client NAME" uses the application, see testscripts/browser
+//	cpmove [OPTION...] PATH write a cPanel archive, see testscripts/cpmove
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go
 //	tests SERVER PACKAGE [VARIABLE=VALUE...]
 //	                        run a package's tests there, also those with the tag lab
@@ -93,6 +94,7 @@ func (s *session) Commands() map[string]scriptCommand {
 		"measure":     s.measure,
 		"internet":    s.internet,
 		"application": s.application,
+		"cpmove":      generateAccount,
 		"follow":      s.follow,
 		"tests":       s.tests,
 	}

@@ -113,7 +113,7 @@ func (t *translator) readUser() {
 	if shell := t.line("shell"); shell != "" {
 		a.Shell = !slices.Contains([]string{"noshell", "nologin", "false"}, path.Base(shell))
 	}
-	if hash, _ := unlock(t.line("shadow")); archive.IsPassword(hash) {
+	if hash, _ := unlock(t.line("shadow")); site.CheckPassword(hash) == nil {
 		a.Password = hash
 	} else if hash != "" {
 		t.skip("the account's own password has a hash that is not supported")

@@ -2,7 +2,13 @@ package cpanel
 
 import (
 	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
+	"encoding/pem"
 	"flag"
 	"io/fs"
 	"os"
@@ -12,6 +18,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/diff"
 	"github.com/rogpeppe/go-internal/txtar"
@@ -117,6 +124,15 @@ func plant(t testing.TB, text string) string {
 	return dir
 }
 
+// selfSigned returns a key and a certificate such as cPanel creates for a domain without a real one.
+func selfSigned() string {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	own := &x509.Certificate{Subject: pkix.Name{CommonName: "a.example"}, DNSNames: []string{"a.example", "www.a.example"}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	certificate, _ := x509.CreateCertificate(rand.Reader, own, own, key.Public(), key)
+	private, _ := x509.MarshalECPrivateKey(key)
+	return string(append(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: private}), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})...))
+}
+
 // variants are additions to the minimal account, each with a text that the description or the error must contain.
 func variants() [][2]string {
 	zone := func(records string) string { return "-- dnszones/a.example.db --\n$TTL 60\n" + records + "\n" }
@@ -130,6 +146,7 @@ func variants() [][2]string {
 		{"-- userdata/main --\nsub_domains: ['*.a.example']\n-- userdata/_wildcard_.a.example --\ndocumentroot: /home/ann/public_html", `"aliases":["*.a.example","www.a.example"]`},
 		{"-- homedir_paths --\n/home/root", `the old home \"/home/root\" will not exist`},
 		{"-- files/php-fpm/x --\n-- mail/ann@a.example/cur/1 --", `\"files\" is not part of a cPanel archive`},
+		{"-- apache_tls/a.example --\n" + selfSigned(), `"php":"yes","auto_tls":true}`},
 		{"-- apache_tls/a.example --\nnonsense", "the certificate cannot be used"},
 		{zone("@ IN A 1.2"), "dnszones/a.example.db:2"},
 		{zone("@ IN A 203.0.113.9\nwww IN CNAME @"), `{"name":"www","type":"CNAME","ttl":60,"data":["a.example."]},{"name":"@","type":"AAAA","ttl":0,"data":null}`},

@@ -278,12 +278,13 @@ func (t *translator) readCertificates() {
 		}
 		leaf := parsed.Leaf
 		issuer := leaf.Issuer.String()
-		s.Certificate = string(pair.PEM)
-		s.AutoTLS = issuer == leaf.Subject.String() || // AutoSSL replaces those
-			(strings.Contains(issuer, "Let's Encrypt") || strings.Contains(issuer, "cPanel")) && leaf.NotAfter.Sub(leaf.NotBefore) < 100*24*time.Hour
-		if issuer == leaf.Subject.String() {
-			t.skip("%s: the certificate is self-signed, and HTTP is redirected to HTTPS here, so visitors see a warning until it is replaced", s.Domain)
+		if issuer == leaf.Subject.String() { // with it, HTTP would redirect all visitors to a warning
+			s.AutoTLS = true
+			t.skip("%s: the self-signed certificate is left out, so the site has no HTTPS until it gets a real one", s.Domain)
+			continue
 		}
+		s.Certificate = string(pair.PEM)
+		s.AutoTLS = (strings.Contains(issuer, "Let's Encrypt") || strings.Contains(issuer, "cPanel")) && leaf.NotAfter.Sub(leaf.NotBefore) < 100*24*time.Hour
 
 		var covered, dropped, apart []string
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(s.Aliases))) {

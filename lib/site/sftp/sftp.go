@@ -186,9 +186,10 @@ func textOf(spec *site.Spec) string { return strings.Join(append(slices.Clone(sp
 func (s sshd) render(specs []site.Spec) (text, user string) {
 	passwords := exists(s.passwords())
 	blocks := map[string]string{} // by user; a site that is Deleted counts only if the user has no other
+	start := startDirectories(specs)
 	for i := range specs {
 		if spec := &specs[i]; isUser(spec) && (!spec.Deleted || blocks[spec.User] == "") {
-			blocks[spec.User], user = s.block(spec, passwords && spec.Password != ""), spec.User
+			blocks[spec.User], user = s.block(spec, passwords && spec.Password != "", start[spec.User]), spec.User
 		}
 	}
 	if user == "" {
@@ -206,20 +207,35 @@ func (s sshd) render(specs []site.Spec) (text, user string) {
 	return b.String(), user
 }
 
+// startDirectories returns the directory in which each user's SFTP sessions begin. That is the home if the first site
+// of the user is served from there, as those from cPanel are.
+func startDirectories(specs []site.Spec) map[string]string {
+	start := map[string]string{}
+	for i := range specs {
+		if spec := &specs[i]; start[spec.User] == "" || !spec.Additional {
+			start[spec.User] = site.RootName
+			if strings.HasPrefix(spec.Docroot, site.HomeName+"/") {
+				start[spec.User] = site.HomeName
+			}
+		}
+	}
+	return start
+}
+
 // shellsFirst orders blocks as version 0.1 did, whose file must not count as changed.
 func shellsFirst(a, b string) int {
 	return cmp.Or(cmp.Compare(strings.Count(a, "\tChroot"), strings.Count(b, "\tChroot")), cmp.Compare(a, b))
 }
 
 // block returns the settings for the user of a site.
-func (s sshd) block(spec *site.Spec, password bool) string {
+func (s sshd) block(spec *site.Spec, password bool, start string) string {
 	text, methods := "\tPubkeyAuthentication yes\n\tAllowUsers *\n\tAllowGroups *\n\tAuthorizedKeysFile "+s.keys()+"/%u", ""
 	if password {
 		methods = "\tAuthenticationMethods publickey password\n\tPasswordAuthentication yes\n"
 	}
 	if slices.Contains([]string{"nologin", "false"}, path.Base(spec.Shell)) {
 		return text + "\n" + cmp.Or(methods, "\tAuthenticationMethods publickey\n") + "\tChrootDirectory " + s.at(path.Dir(spec.Dir)) + "/%u\n" +
-			"\tForceCommand internal-sftp -d /" + site.RootName + "\n\tDisableForwarding yes\n\tPermitTTY no\n"
+			"\tForceCommand internal-sftp -d /" + start + "\n\tDisableForwarding yes\n\tPermitTTY no\n"
 	}
 	text += " .ssh/authorized_keys\n" + methods
 	if spec.Localhost {

@@ -152,7 +152,7 @@ func (f *grantFlags) hash(c *cli.Context, user string) (string, error) {
 	if f.Hash != "" {
 		return strings.ToUpper(f.Hash), nil
 	}
-	password, err := c.ReadSecret("password for database user " + user)
+	password, err := c.ReadNewSecret("password for database user " + user)
 	if err == nil && password == "" {
 		err = fault.New(fault.Usage, "the password is empty")
 	}

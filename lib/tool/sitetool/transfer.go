@@ -131,15 +131,16 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	}
 	var failed fault.List
 	var rows []importedItem
+	var bad []string
+	var code fault.Code
 	for _, file := range files {
 		result, err := importer.Import(file)
 		if c.Err() != nil {
 			return c.Err()
 		}
 		if err != nil {
-			if failed.Add(fault.Errorf("%s: %w", file, err)); len(files) > 1 {
-				c.Warnf("%s was not imported; the reason follows at the end", file)
-			}
+			c.PrintError(fault.Errorf("%s: %w", file, err))
+			bad, code = append(bad, file), cmp.Or(code, fault.CodeOf(err))
 			continue
 		}
 		for _, item := range result.Items {
@@ -162,7 +163,10 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		}}.Write(c, v.Output, rows))
 	}
 	failed.Add(finish(c, importer, v.Flags))
-	return failed.Join()
+	if bad != nil && len(files) > 1 {
+		failed.Add(fault.New(code, "%d of %d archives failed: %s", len(bad), len(files), strings.Join(bad, " ")))
+	}
+	return cmp.Or(failed.Join(), cli.Exit(code))
 }
 
 // summary returns "2 sites, 1 database, 5 mailboxes".
@@ -174,10 +178,10 @@ func summary(result *transfer.Result) string {
 	return strings.Join([]string{cli.Count(counts["site"], "site", "sites"), cli.Count(counts["database"], "database", "databases"), cli.Count(counts["mailbox"], "mailbox", "mailboxes")}, ", ")
 }
 
-// report prints what was not carried over, and then done.
+// report prints what was left out or changed, and then done.
 func report(c *cli.Context, result *transfer.Result, done string) {
 	for _, text := range result.Skipped {
-		c.Warnf("%s: not carried over: %s", result.User, text)
+		c.Warnf("%s: %s", result.User, text)
 	}
 	c.Notef("%s", done)
 	for _, text := range result.Notes {

@@ -162,7 +162,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 
 	if from.Certificate != "" {
 		if pair, err := site.ParsePair([]byte(from.Certificate), []byte(from.Certificate), s.Names(), p.ctx.Now()); err != nil {
-			i.Skip("the certificate of %s: %s; to get a new one: iwx-site edit %[1]s --tls auto", s.Domain, fault.Message(err))
+			i.Skip("the certificate of %s is left out: %s; to get a new one: iwx-site edit %[1]s --tls auto", s.Domain, fault.Message(err))
 		} else {
 			p.setCertificate(s, pair)
 		}
@@ -200,9 +200,9 @@ func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
 	switch {
 	case i.Quota == 0:
 	case p.editor.Config.Storage.Server != "" || account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))) != nil:
-		i.Skip("the quota of %s, since the storage here does not enforce quotas; see iwx-site-files(7)", cli.Size(i.Quota))
+		i.Skip("the quota of %s is not set, because the storage here does not enforce quotas; see iwx-site-files(7)", cli.Size(i.Quota))
 	case i.Bytes > i.Quota:
-		i.Skip("the quota of %s, since the files already take %s; set another: iwx-site edit %s --quota SIZE", cli.Size(i.Quota), cli.Size(i.Bytes), s.Domain)
+		i.Skip("the quota of %s is not set, because the files already take %s; set another: iwx-site edit %s --quota SIZE", cli.Size(i.Quota), cli.Size(i.Bytes), s.Domain)
 	default:
 		s.Quota = i.Quota
 	}

@@ -68,7 +68,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 func (r *run) makeCopy(original *site.Site, domain string) error {
 	s := &r.Sites[0]
 	if r.Crontab != "" {
-		r.Skip("the crontab, so that no job runs twice; to copy it: iwx-site cron show %s | iwx-site cron set %s -", s.Domain, domain)
+		r.Skip("the crontab is not copied, so that no job runs twice; to copy it: iwx-site cron show %s | iwx-site cron set %s -", s.Domain, domain)
 	}
 	s.Domain, s.Aliases, s.Certificate, s.AutoTLS, s.Suspended = domain, nil, "", false, false
 	r.ID, r.OldHome, r.Crontab, r.DatabaseUsers = rand.Text(), "", "", nil
@@ -145,7 +145,7 @@ func (r *run) adaptSettings(original *site.Site, renamed map[string]site.Databas
 	})
 	if slices.Sort(suspects); suspects != nil {
 		r.Sites[0].Suspended = true
-		r.Skip("the database settings in %s, which would let the copy change the original's data; it is suspended until you edit them and run: iwx-site resume %s",
+		r.Skip("the copy is suspended, because the settings in %s still name the original's database; edit them and run: iwx-site resume %s",
 			cli.JoinAtMost(suspects, 10), domain)
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"iwx/lib/archive"
+	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
@@ -162,10 +163,10 @@ func (r *run) planZones() error {
 	}
 	if r.server.Config.DNS.Provider == "none" {
 		for _, zone := range r.Zones {
-			r.Skip("the DNS records of %s, since this cluster serves no zones", zone.Name)
+			r.Skip("the DNS records of %s are left out, because this cluster serves no zones", zone.Name)
 		}
 		for _, d := range r.change.MailDomains {
-			r.Skip("the DNS records for the mail of %s; to print them: iwx-mail domain add%s %[1]s", d.Name, map[bool]string{true: " --send-only"}[d.SendOnly])
+			r.Skip("the mail of %s needs records at its DNS provider; to print them: iwx-mail domain add%s %[1]s", d.Name, map[bool]string{true: " --send-only"}[d.SendOnly])
 		}
 		return nil
 	}
@@ -185,9 +186,9 @@ func (r *run) planZones() error {
 		names = append(names, zone.Name)
 	}
 	for _, zone := range r.Zones {
-		if slices.ContainsFunc(stored, func(old dns.Zone) bool { return old.Name == zone.Name }) {
-			if r.Before == nil {
-				r.Skip("the DNS records of %s, since that zone already exists here", zone.Name)
+		if i := slices.IndexFunc(stored, func(old dns.Zone) bool { return old.Name == zone.Name }); i >= 0 {
+			if lacks := missingRecords(&stored[i], &zone); lacks != nil {
+				r.Skip("zone %s already exists here, so these records are left out: %s", zone.Name, cli.JoinAtMost(lacks, 20))
 			}
 			continue
 		}
@@ -220,6 +221,24 @@ func (r *run) planZones() error {
 		r.change.Zones = append(r.change.Zones, zone)
 	}
 	return nil
+}
+
+// missingRecords returns the name and type of each set in from that has a record which zone lacks. It ignores SPF
+// records, which the import changes.
+func missingRecords(zone, from *dns.Zone) (list []string) {
+	has := map[dns.Key][]string{}
+	for _, set := range zone.Sets {
+		has[set.Key()] = set.Data
+	}
+	for _, set := range from.Sets {
+		lacks := func(data string) bool {
+			return !slices.Contains(has[set.Key()], data) && !strings.HasPrefix(data, `"v=spf1`)
+		}
+		if slices.ContainsFunc(set.Data, lacks) {
+			list = append(list, set.Name+" "+set.Type)
+		}
+	}
+	return list
 }
 
 // addMailRecords adds what a zone lacks for the mail of a domain, and lets its SPF record allow this cluster.
@@ -259,7 +278,7 @@ func (r *run) addMailRecords(defaults *dns.Defaults, zone *dns.Zone, d mail.Host
 			_, err = zone.Add(defaults, key, data, nil)
 		}
 		if err != nil { // the account has a CNAME record there, say
-			r.Skip("the %s record %s in zone %s, which mail needs: %s", record.Kind, record.Name, zone.Name, fault.Message(err))
+			r.Skip("the %s record %s in zone %s, which mail needs, cannot be added: %s", record.Kind, record.Name, zone.Name, fault.Message(err))
 		}
 	}
 	return nil

@@ -136,7 +136,9 @@ func (r *run) read(file string) (err error) {
 	if err != nil {
 		return err
 	}
-	r.Skipped = append(r.Skipped, stats.Skipped...)
+	for _, text := range stats.Skipped {
+		r.Skip("left out: %s", text)
+	}
 	r.HasFile = func(name string) bool {
 		_, err := os.Lstat(r.staged(archive.FilesDir, name))
 		return err == nil

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,12 +32,15 @@ func (r *run) list(directory *mail.Directory) {
 		exists := slices.Contains(site.Domains(r.Before), s.Domain)
 		add(exists, "keep", "site", s.Domain, s.RelativeRoot(), when(s.PHP != "", "PHP "+s.PHP), when(s.Certificate != "", "certificate"),
 			when(s.Redirect != "", "redirects to "+s.Redirect), when(s.Suspended, "suspended"), when(s.Aliases != nil, "also "+strings.Join(s.Aliases, " ")))
+		if exists && (cmp.Or(from.Docroot, site.RootName) != s.RelativeRoot() || from.Redirect != s.Redirect || from.Suspended != s.Suspended) {
+			r.Skip("the document root, redirect or suspension of %s differs in the archive, and stays as it is here", s.Domain)
+		}
 		if lacks := slices.DeleteFunc(slices.Clone(from.Aliases), func(name string) bool { return slices.Contains(s.Aliases, name) }); len(lacks) > 0 {
-			r.Skip("the new aliases of %s; to add them: iwx-site edit %[1]s --alias %s", s.Domain, strings.Join(lacks, " --alias "))
+			r.Skip("%s has new aliases; to add them: iwx-site edit %[1]s --alias %s", s.Domain, strings.Join(lacks, " --alias "))
 		}
 	}
-	if r.result.Refreshed && r.Crontab != user.Crontab {
-		r.Skip("the crontab, which differs from the one here")
+	if r.result.Refreshed {
+		r.listDifferences(user)
 	}
 	had := database.Names(site.AllDatabases(r.Before))
 	for _, d := range r.Databases {
@@ -62,5 +66,18 @@ func (r *run) list(directory *mail.Directory) {
 		} else {
 			add(exists, "refresh", "mailbox", a.Name, when(a.Quota > 0, "quota "+cli.Size(a.Quota)), when(a.Suspended, "suspended"), targets)
 		}
+	}
+}
+
+// listDifferences notes the settings of the user that a refresh leaves as they are here.
+func (r *run) listDifferences(user *site.Site) {
+	if r.Crontab != user.Crontab {
+		r.Skip("the crontab differs in the archive, and stays as it is here")
+	}
+	if r.Password != user.Password {
+		r.Skip("the SFTP password differs in the archive, and stays as it is here")
+	}
+	if !slices.Equal(r.Keys, user.Keys) {
+		r.Skip("the SSH keys differ in the archive, and stay as they are here")
 	}
 }

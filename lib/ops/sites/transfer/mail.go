@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -18,7 +19,6 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
-	"iwx/lib/mail/mailimport"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
@@ -80,7 +80,7 @@ func (e *Export) writeMail(w *archive.Writer, scratch string) error {
 // planMail adds the mail domains and addresses that the cluster lacks to the change.
 func (r *run) planMail(directory *mail.Directory) error {
 	if r.NoMail && len(r.MailDomains) > 0 {
-		r.Skip("%s and %s, because of --no-mail", cli.Count(len(r.MailDomains), "mail domain", "mail domains"), cli.Count(len(r.Addresses), "address", "addresses"))
+		r.Skip("%s and %s are left out because of --no-mail", cli.Count(len(r.MailDomains), "mail domain", "mail domains"), cli.Count(len(r.Addresses), "address", "addresses"))
 		r.MailDomains, r.Addresses = nil, nil
 	}
 	present := slices.Concat(directory.Domains, directory.SendOnly)
@@ -113,11 +113,11 @@ func (r *run) planMail(directory *mail.Directory) error {
 			a.Created = r.ctx.Now().UTC()
 			r.change.Addresses = append(r.change.Addresses, a)
 		case old.IsAlias() && !a.IsAlias():
-			r.Skip("the mailbox %s, since that address is an alias here", a.Name)
+			r.Skip("the mailbox %s is left out, because that address is an alias here", a.Name)
 		case old.Hash != a.Hash:
-			r.Skip("the password of %s, which differs from the one here", a.Name)
+			r.Skip("the password of %s differs in the archive, and stays as it is here", a.Name)
 		case !slices.Equal(old.Targets(), a.Targets()):
-			r.Skip("the forwarding of %s, which differs from the one here", a.Name)
+			r.Skip("the forwarding of %s differs in the archive, and stays as it is here", a.Name)
 		}
 	}
 	return nil
@@ -268,12 +268,21 @@ func (r *run) mergeMailbox(address string) error {
 	if _, err := os.Lstat(r.staged(archive.MailDir, address)); err != nil {
 		return nil
 	}
-	source, err := mailimport.FindDirectory(r.staged(archive.MailDir, address))
+	self, err := os.Executable()
 	if err = cmp.Or(err, r.Finish()); err != nil {
 		return err
 	}
-	result, err := mailimport.Run(r.ctx, r.server.Root, address, source, func(copied, total int) { wait.Report(r.ctx, "%d of %d messages", copied, total) })
-	return cmp.Or(err, result.Problems.Join())
+	args := []string{"import", address, r.staged(archive.MailDir, address)}
+	if r.server.Sandboxed() {
+		args = append(args, "--root", r.server.Root)
+	}
+	var output strings.Builder
+	cmd := exec.CommandContext(r.ctx, filepath.Join(filepath.Dir(self), "iwx-mail"), args...)
+	cmd.Stderr = &output
+	if err := cmd.Run(); err != nil {
+		return fault.Errorf("iwx-mail import: %w\n%s", err, &output)
+	}
+	return nil
 }
 
 // Finish has the manager's mail server load the imported addresses. The nodes follow by themselves.
