@@ -67,8 +67,9 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 
 		// List the services that expect the PROXY protocol, by the profile and the server's report. The
 		// server may have applied an older profile: the checks find out whether it works. An external
-		// balancer has its own list of ports.
-		for _, item := range doc.Items {
+		// balancer has its own list of ports. LoadTraffic does not know what a node's version supports, but the
+		// report shows it.
+		for _, item := range slices.Concat(doc.Items, doc.Unknown) {
 			if status != nil && item.Kind == realip.Kind && !known.Balancing.External && slices.ContainsFunc(status.Items, func(r converge.Result) bool {
 				return r.String() == item.String() && r.State == converge.StateOK && !r.Removal
 			}) {

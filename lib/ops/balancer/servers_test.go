@@ -97,6 +97,26 @@ func TestNewNodeWaitsForItsBaseline(t *testing.T) {
 	}
 }
 
+// Only nodes of a recent version get a PROXY port for ManageSieve, and the balancer must use it there alone.
+func TestManageSieveIsProxied(t *testing.T) {
+	ctx, vip := t.Context(), netip.MustParseAddr("192.0.2.100")
+	s := newManager(t)
+	joinNodes(t, s, 2)
+	_, err := s.Store.SaveSyncState(ctx, "n0", cluster.SyncState{Seen: time.Now(), Mail: true, MailRelay: true})
+	must(t, err)
+	must(t, s.Store.ChangeBalancing(ctx, func(lb.Setup) (lb.Setup, error) {
+		return lb.Setup{Engine: "haproxy", VIPs: []lb.VIP{{Addr: vip}}, Policies: []lb.Policy{{Service: "tcp", VIP: vip, Port: 4190, ServerPort: 4190, Forwarding: lb.Proxy}}}, nil
+	}))
+	applies(t, s, 0)
+	servers, err := Servers(ctx, s, nil)
+	must(t, err)
+	for i, want := range []bool{true, true, false} {
+		if slices.Contains(servers[i].Proxied, "sieve") != want {
+			t.Errorf("%s has PROXY ports for %q", servers[i].Name, servers[i].Proxied)
+		}
+	}
+}
+
 // newManager returns a manager below a root of its own whose BIND serves zones.
 func newManager(t testing.TB) *local.Server {
 	t.Helper()
