@@ -100,3 +100,15 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestExampleOfManual(t *testing.T) {
+	page, err := os.ReadFile("../../man/iwx-archive.5")
+	must(t, err)
+	_, example, _ := strings.Cut(string(page), ".Sh EXAMPLE\n.Bd -literal\n")
+	example, _, _ = strings.Cut(example, ".Ed\n")
+	a, err := Read(describe(t, strings.ReplaceAll(example, `\e`, `\`)))
+	must(t, err)
+	if len(a.Sites) != 2 || len(a.Addresses) != 2 {
+		t.Errorf("got %+v", a)
+	}
+}

@@ -65,8 +65,12 @@ func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
 
 // letIn returns the statements of LetIn.
 func (s *Server) letIn(of *site.Site) (statements []string) {
+	password := " IDENTIFIED BY '" + s.password(of) + "'"
+	if u := of.DatabaseUser(of.Database); u != nil { // the customer has chosen it
+		password = withHash(u.Hash)
+	}
 	for _, from := range s.from {
-		login := accountName(of.Database, from) + " IDENTIFIED BY '" + s.password(of) + "'" + connectionLimit(of)
+		login := accountName(of.Database, from) + password + connectionLimit(of)
 		statements = append(statements, "CREATE USER IF NOT EXISTS "+login, "ALTER USER "+login)
 	}
 	return append(statements, s.grant("ALL", of.Database, of.Database)...)

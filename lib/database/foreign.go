@@ -46,7 +46,11 @@ func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time
 	}
 	if c.Has(of.Database) {
 		kept = s.keptPath(of, &now, c)
-		if _, err := s.dumpTo(ctx, kept, of.Database, c.collations[of.Database]); err != nil {
+		left, err := s.dumpTo(ctx, kept, of.Database, c.collations[of.Database])
+		if err == nil && left.tables != nil {
+			err = fault.Hint(fault.Errorf("table %s: %w", left.tables[0], left.cause), "repair or drop that table first")
+		}
+		if err != nil {
 			return "", fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
 		}
 	}

@@ -180,7 +180,7 @@ func (g *generator) add(files []txtar.File) {
 		case "dump":
 			if g.Dump != "" {
 				dump, err := os.ReadFile(g.Dump)
-				f.Data, g.err = append(f.Data, dump...), cmp.Or(g.err, err)
+				f.Data, g.err = slices.Concat(f.Data, dump), cmp.Or(g.err, err)
 			}
 		}
 		if g.Later && strings.HasSuffix(h.Name, "/page.html") {

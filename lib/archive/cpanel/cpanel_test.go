@@ -147,6 +147,7 @@ func variants() [][2]string {
 		{"-- homedir_paths --\n/home/root", `the old home \"/home/root\" will not exist`},
 		{"-- files/php-fpm/x --\n-- mail/ann@a.example/cur/1 --", `\"files\" is not part of a cPanel archive`},
 		{"-- apache_tls/a.example --\n" + selfSigned(), `"php":"yes","auto_tls":true}`},
+		{"-- homedir/app/.env --\nDB_HOST=127.0.0.1", "change it to localhost"},
 		{"-- apache_tls/a.example --\nnonsense", "the certificate cannot be used"},
 		{zone("@ IN A 1.2"), "dnszones/a.example.db:2"},
 		{zone("@ IN A 203.0.113.9\nwww IN CNAME @"), `{"name":"www","type":"CNAME","ttl":60,"data":["a.example."]},{"name":"@","type":"AAAA","ttl":0,"data":null}`},

@@ -31,6 +31,8 @@ func (t *translator) adaptFiles() {
 			return t.ctx.Err()
 		case name == ".user.ini":
 			adapt = t.adaptUserINI
+		case name == "wp-config.php" || name == ".env":
+			adapt = t.noteLoopback
 		case name == "php.ini" && t.siteAt(dir) != nil && !t.exists(dir+"/.user.ini"):
 			t.skip("%.300q is not read here; move its settings to .user.ini", shown(dir+"/php.ini"))
 			return nil
@@ -73,6 +75,16 @@ var serverPath = input.Pattern(`(?m)^[ \t]*[\w.]+[ \t]*=[ \t"']*/(var/cpanel|opt
 // adaptUserINI disables settings with paths of the old server. cPanel's editor sets session.save_path to one.
 func (t *translator) adaptUserINI(_, text string) string {
 	return serverPath().ReplaceAllString(text, ";"+disabled[1:]+"$0")
+}
+
+var loopbackDatabase = input.Pattern(`(?m)^[^#/\n]*(DB_HOST|DATABASE_URL).*127\.0\.0\.1`)
+
+// noteLoopback reports an application that connects to its database by TCP. Only the socket for localhost leads there.
+func (t *translator) noteLoopback(name, text string) string {
+	if loopbackDatabase().MatchString(text) {
+		t.skip("%.300q: the database host 127.0.0.1 does not work here; change it to localhost", shown(name))
+	}
+	return text
 }
 
 var (

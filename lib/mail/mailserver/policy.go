@@ -75,8 +75,8 @@ func (s *server) writeSessions(ctx context.Context, d *mail.Directory) error {
 // senders returns the file that tells policy.lua who may send what, and how much.
 func (p Places) senders() string { return filepath.Join(p.Rspamd, "iwx/senders") }
 
-// defaultHourly is the limit of an account while mail.account_hourly is not set.
-const defaultHourly = 500
+// DefaultHourly is the limit of an account while mail.account_hourly is not set.
+const DefaultHourly = 500
 
 // sendersFile returns the content of that file. sieve and postfix are the UIDs with which Dovecot sends mail, and
 // postsuper(1) requeues it.
@@ -117,7 +117,7 @@ func (s *server) sendersFile(d *mail.Directory, sieve, postfix uint32) string {
 		}
 		limit, state := cmp.Or(a.Hourly, s.spec.AccountHourly), "hold"
 		if a.Hourly == 0 && limit < 0 {
-			if limit = defaultHourly; d.AlertOnly {
+			if limit = DefaultHourly; d.AlertOnly {
 				state = "alert"
 			}
 		}

@@ -69,6 +69,7 @@ func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error
 	c.Cleanup(func() { lock.Close() })
 	editor, err := open(c, server, lock)
 	if err == nil {
+		editor.warnOfKilledRefresh(c)
 		err = editor.settleLeftovers(c)
 	}
 	if err != nil {
@@ -173,6 +174,14 @@ func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets)
 	}
 	body, err := command.Encode()
 	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
+}
+
+// warnOfKilledRefresh says if an import was killed while it replaced the content of an existing account. Undoing the
+// change does not bring the former content back.
+func (e *Editor) warnOfKilledRefresh(c *cli.Context) {
+	if intent, _ := e.Store.SiteIntent(c); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
+		c.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", intent.Begun[0].Spec.User)
+	}
 }
 
 // settleLeftovers cleans up after earlier runs. It finishes an interrupted change if that was committed to

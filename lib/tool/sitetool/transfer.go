@@ -92,7 +92,7 @@ func (v *exportVerb) find(c *cli.Context, server *local.Server) (*site.Site, err
 type archiveFlags struct {
 	Archive []string `sep:"none" placeholder:"FILE" complete:"file" help:"Import the account in this archive from iwx-site export or cPanel; see iwx-migrate(7). May be repeated, and further arguments are archives too."`
 	User    string   `placeholder:"NAME" help:"With --archive, give the account's user this name."`
-	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow names at or below this domain even if another site, zone or mail domain has one. May be repeated."`
+	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow an overlap with this name of another site, zone or mail domain; *.DOMAIN allows only names below it. May be repeated."`
 	NoMail  bool     `help:"With --archive, leave out mail domains and mailboxes."`
 }
 
@@ -115,11 +115,12 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		return c.Confirm(v.Yes.Yes, "this is the cluster's first mail domain: replace the configuration of Dovecot and Postfix on the manager and all nodes?")
 	}}
 	for _, name := range v.Share {
-		domain, err := site.ParseDomain(name)
+		plain := strings.TrimPrefix(name, site.Wildcard)
+		domain, err := site.ParseDomain(plain)
 		if err != nil {
 			return err
 		}
-		options.Share = append(options.Share, domain)
+		options.Share = append(options.Share, strings.TrimSuffix(name, plain)+domain)
 	}
 	server, err := open(c)
 	if err != nil {
@@ -135,7 +136,8 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	var code fault.Code
 	for _, file := range files {
 		result, err := importer.Import(file)
-		if c.Err() != nil {
+		if c.Err() != nil && err != nil {
+			c.PrintError(fault.Errorf("%s: %w", file, err)) // it says whether the rollback has worked
 			return c.Err()
 		}
 		if err != nil {

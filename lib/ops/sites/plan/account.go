@@ -2,8 +2,10 @@ package plan
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -11,6 +13,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/phpfpm"
@@ -37,9 +40,9 @@ func (i *Import) Skip(format string, args ...any) {
 	i.Skipped = append(i.Skipped, fmt.Sprintf(format, args...))
 }
 
-// origin identifies the account in later archives.
+// origin identifies the account in later archives. One without an ID cannot be refreshed, since anyone could pose as it.
 func (i *Import) origin() string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, i.User, " ", cmp.Or(i.ID, i.Sites[0].Domain))))
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, i.User, " ", cmp.Or(i.ID, rand.Text()))))
 }
 
 // Account plans the sites of an account, with its user and its databases. If the account was imported before,
@@ -58,10 +61,16 @@ func (p *Plan) Account(i *Import) error {
 			break
 		}
 	}
-	if i.Before != nil {
-		s := *i.Before[0]
-		i.addDatabases(&s)
-		if err := p.Put(s); err != nil {
+	for n, old := range i.Before {
+		s := *old
+		if n == 0 {
+			i.addDatabases(&s)
+		}
+		err := p.renewCertificate(i, &s)
+		if err == nil && (n == 0 || s.Certificate != old.Certificate) {
+			err = p.Put(s)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -82,6 +91,33 @@ func (p *Plan) Account(i *Import) error {
 	if first := &p.Change.Specs[0]; i.Before == nil && !p.Change.NewHomes[first.Domain] {
 		return fault.Hint(fault.New(fault.Failed, "%s still has the files of a deleted site", first.Dir), "move it out of the way, or choose another user: --user NAME")
 	}
+	return nil
+}
+
+// renewCertificate gives a site the certificate from a newer archive, if that one expires later than its own.
+func (p *Plan) renewCertificate(i *Import, s *site.Site) error {
+	at := slices.IndexFunc(i.Sites, func(from archive.Site) bool { return from.Domain == s.Domain && from.Certificate != "" })
+	if at < 0 {
+		return nil
+	}
+	pem := []byte(i.Sites[at].Certificate)
+	pair, err := site.ParsePair(pem, pem, s.Names(), p.ctx.Now())
+	if err != nil {
+		i.Skip("the certificate of %s is left out: %s", s.Domain, fault.Message(err))
+		return nil
+	}
+	if s.Certificate != "" {
+		present, err := p.editor.Store.SiteCertificate(p.ctx, s.Certificate)
+		if err != nil {
+			return err
+		}
+		if expires, err := site.Expires(present); err != nil || !pair.Expires.After(expires) {
+			return err
+		}
+	}
+	challenges := s.Challenges
+	p.setCertificate(s, pair)
+	s.Challenges = challenges
 	return nil
 }
 
@@ -189,10 +225,13 @@ func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
 		}
 	}
 	s.Keys, s.Password, s.Crontab, s.Limits, s.MailHourly, s.Origin = i.Keys, i.Password, i.Crontab, i.Limits, i.MailHourly, i.origin()
+	if !i.Trusted {
+		p.capLimits(i, s)
+	}
 	if i.Shell {
 		s.Shell = loginShell
 	}
-	if site.IsOldHome(i.OldHome, r.User) && filepath.Dir(i.OldHome) != p.editor.Config.Homes() {
+	if _, free := os.Lstat(filepath.Join("/", p.editor.Root, i.OldHome)); free != nil && site.IsOldHome(i.OldHome, r.User) && filepath.Dir(i.OldHome) != p.editor.Config.Homes() {
 		s.OldHome = i.OldHome
 	} else if i.OldHome != "" {
 		i.Skip("paths that begin with %s do not lead to the new home; change them in the account's files, databases and crontab", i.OldHome)
@@ -208,6 +247,23 @@ func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
 	}
 	i.addDatabases(s)
 	return err
+}
+
+// capLimits keeps an archive from lifting the limits that the cluster has for all users.
+func (p *Plan) capLimits(i *Import, s *site.Site) {
+	capped := func(flag string, value, most int64) int64 {
+		if value == site.Unlimited || most > 0 && value > most {
+			i.Skip("the archive's %s limit is above the cluster's default, so the default applies; to change it: iwx-site edit %s --%[1]s", flag, s.Domain)
+			return 0
+		}
+		return value
+	}
+	l, most := s.Limits, render.Limits(p.editor.Server, &site.Site{})
+	s.Limits = site.Limits{
+		Memory: capped("memory", l.Memory, most.Memory), CPU: capped("cpu", l.CPU, most.CPU),
+		Tasks: capped("tasks", l.Tasks, most.Tasks), Connections: capped("database-connections", l.Connections, most.Connections),
+	}
+	s.MailHourly = int(capped("mail-hourly", int64(s.MailHourly), int64(p.editor.Config.Mail.SiteHourly)))
 }
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from

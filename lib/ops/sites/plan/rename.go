@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"iwx/lib/dns"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -82,10 +83,8 @@ func (p *Plan) renameZone(from, to string) error {
 		return err
 	}
 	if slices.Contains(slices.Concat(directory.Domains, directory.SendOnly), from) {
-		old.Imported = true
-		p.Change.Zones = append(p.Change.Zones, *old)
 		p.Change.Warnings = append(p.Change.Warnings, "the mail and the DNS records of "+from+" stay with that domain; for mail at the new one: iwx-mail domain add "+to)
-		return nil
+		return p.keepZone(old)
 	}
 	if present, err := p.editor.Store.Zone(p.ctx, to); present != nil || err != nil {
 		return err
@@ -102,4 +101,21 @@ func (p *Plan) renameZone(from, to string) error {
 	}
 	p.Change.Zones = append(p.Change.Zones, zone)
 	return nil
+}
+
+// keepZone lets a zone outlive its site. Such a zone gets no records from the template, so those for mail are stored.
+func (p *Plan) keepZone(zone *dns.Zone) error {
+	around, err := zones.ReadAround(p.ctx, p.editor.Server, zone.Name)
+	if err != nil {
+		return err
+	}
+	served, err := zone.Compose(around.Defaults)
+	for _, set := range served {
+		if !set.Custom && set.Type != "NS" && (set.Name != dns.Apex && set.Name != "www" || set.Type != "A" && set.Type != "AAAA") {
+			zone.Sets = append(zone.Sets, set)
+		}
+	}
+	zone.Imported = true
+	p.Change.Zones = append(p.Change.Zones, *zone)
+	return err
 }

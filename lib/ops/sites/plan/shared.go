@@ -58,10 +58,17 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 }
 
 // rejoinUser gives a deleted site the present settings of its user, if that user still has other sites or has been
-// restored with one.
+// restored with one. Otherwise it gets those that the user had last.
 func (p *Plan) rejoinUser(s *site.Site) (rejoined bool, err error) {
 	other, err := p.siteOfUser(s.User)
+	if err != nil {
+		return false, err
+	}
 	if other == nil {
+		last, err := p.editor.Store.FormerSiteOfUser(p.ctx, s.User)
+		if last != nil && last.UID == s.UID {
+			s.CopyUser(&last.Site)
+		}
 		return false, err
 	}
 	if other.UID != s.UID {

@@ -27,6 +27,10 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 	if err != nil {
 		return err
 	}
+	if what == "." && sc.shared {
+		return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, sc.what),
+			"to roll back the files of both: iwx-site recover %s --path %s --replace", s.Domain, sc.what)
+	}
 	if what != "." && !r.exists(s.Dir, what) {
 		return r.Files(s, what, "")
 	}

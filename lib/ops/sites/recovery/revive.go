@@ -31,7 +31,11 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	if hadHome && former.Purged {
 		bare := *s
 		bare.Database, bare.Databases = "", nil // they do not exist yet
-		damaged = errors.Join(r.Replace(&bare, s.RelativeRoot()), r.restoreDump(s))
+		sc, err := r.scopeOf(&bare, s.RelativeRoot())
+		if err == nil && !sc.shared { // otherwise the purge has left the files
+			err = r.Replace(&bare, sc.what)
+		}
+		damaged = errors.Join(err, r.restoreDump(s))
 	}
 	if r.DryRun {
 		what := "its settings"

@@ -17,6 +17,7 @@ import (
 type scope struct {
 	what      string       // relative to the site's directory
 	spared    []string     // entries of that directory that lead to the document roots of the user's other sites
+	shared    bool         // it is the document root of another site too
 	databases []*site.Site // to roll back as well
 	left      []string     // databases that other sites may use too
 }
@@ -33,7 +34,7 @@ func (r *Recovery) scopeOf(s *site.Site, what string) (sc scope, err error) {
 		sc.what, sc.databases = s.RelativeRoot(), slices.DeleteFunc(sc.databases, func(of *site.Site) bool { return of != s })
 		sc.left = slices.DeleteFunc(s.DatabaseNames(), func(name string) bool { return name == s.Database })
 	}
-	sc.spared, _ = site.Spared(sc.what, r.homes.Roots(others))
+	sc.spared, sc.shared = site.Spared(sc.what, r.homes.Roots(others))
 	return sc, err
 }
 

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // This file decides whose a domain is, and carries zones over.
@@ -49,6 +50,14 @@ func (e *Export) describeDomains() error {
 	for _, name := range slices.Concat(directory.Domains, directory.SendOnly) {
 		if isOwn(name) {
 			e.MailDomains = append(e.MailDomains, archive.MailDomain{Name: name, SendOnly: slices.Contains(directory.SendOnly, name), Key: directory.Keys[name]})
+		} else if ownerOf(names, name) == "" {
+			former, err := e.server.Store.FormerSite(e.ctx, name)
+			if err != nil {
+				return err
+			}
+			if former != nil && former.UID == e.sites[0].UID {
+				e.Skipped = append(e.Skipped, "the mail of "+name+" is left out, because no site has that name any more; to include it, add the name as an alias")
+			}
 		}
 	}
 	e.Addresses = slices.DeleteFunc(directory.Addresses, func(a mail.Address) bool { return !isOwn(mail.Domain(a.Name)) })
@@ -144,11 +153,33 @@ func (r *run) checkNames(directory *mail.Directory) error {
 				continue
 			}
 			for other, what := range taken {
-				shared := map[bool]string{true: other, false: name}[below(name, other)]
-				if (below(name, other) || below(other, name)) && !slices.ContainsFunc(r.Share, func(domain string) bool { return below(shared, domain) }) {
-					return fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which belongs to someone else", name, what), "if that is intended: --share %s", shared)
+				share := other
+				if name != other && below(name, other) {
+					share = site.Wildcard + other
+				}
+				if (below(name, other) || below(other, name)) && !slices.Contains(r.Share, share) && !slices.Contains(r.Share, other) {
+					return fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which belongs to someone else", name, what), "if that is intended: --share '%s'", share)
 				}
 			}
+		}
+	}
+	return r.checkOwners(sites)
+}
+
+// checkOwners fails if one of the account's zones or mail domains belongs to another user's site that lies below one
+// of the account's own. sites has the domain for each name of a site.
+func (r *run) checkOwners(sites map[string]string) error {
+	own := r.ofUser()
+	for _, s := range own {
+		for _, name := range s.Names() {
+			sites[name] = s.Domain
+		}
+	}
+	domains := site.Domains(own)
+	names := slices.Concat(lists.Map(r.Zones, func(z dns.Zone) string { return z.Name }), lists.Map(r.MailDomains, func(d archive.MailDomain) string { return d.Name }))
+	for _, name := range names {
+		if owner := ownerOf(sites, name); !slices.Contains(domains, owner) {
+			return fault.New(fault.Failed, "the archive has DNS records or mail for %s, which is not a domain of this account here", name)
 		}
 	}
 	return nil

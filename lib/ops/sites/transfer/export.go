@@ -4,6 +4,8 @@ package transfer
 
 import (
 	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"os"
@@ -14,6 +16,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/cli"
+	"iwx/lib/cluster/pki"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
@@ -55,8 +58,14 @@ func describeSites(c *cli.Context, server *local.Server, s *site.Site, wholeUser
 		e.sites, e.others = list, nil
 		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	}
+	key, err := os.ReadFile(pki.Store{Dir: server.PKI}.CAKeyFile())
+	if err != nil {
+		return nil, err
+	}
+	id := hmac.New(sha256.New, key) // so that one customer's archive does not give away the ID of another's
+	fmt.Fprintf(id, "archive of %s %d", s.User, s.UID)
 	e.Account = &archive.Account{
-		Version: archive.Version, User: s.User, ID: fmt.Sprintf("%s-%d", server.Identity.ClusterID, s.UID), OldHome: s.OldHome,
+		Version: archive.Version, User: s.User, ID: fmt.Sprintf("iwx-%.16x", id.Sum(nil)), OldHome: s.OldHome,
 		Shell: s.HasShell(), Password: s.Password, Keys: s.Keys,
 		Crontab: s.Crontab, Quota: s.Quota, Limits: s.Limits, MailHourly: s.MailHourly,
 	}
@@ -130,7 +139,7 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 	if err := e.writeMail(w, filepath.Join(stage.Dir, "note")); err != nil {
 		return nil, err
 	}
-	return append(skipped, w.Skipped...), w.Close()
+	return slices.Concat(e.Skipped, skipped, w.Skipped), w.Close()
 }
 
 // writeDatabases adds a new dump of each database. They pass through a file, since a tar header needs their size.

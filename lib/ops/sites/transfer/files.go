@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -69,21 +71,65 @@ func (c *content) Place(ctx context.Context) error {
 	if err := atomicfile.RenameNew(files, filepath.Join(dir, aside)); err != nil {
 		return err
 	}
-	var swapped []string
+	var swapped []string // the latest first
 	c.undo = append(c.undo, func(context.Context) error {
 		if err := homes.Exchange(s, aside, swapped); err != nil {
 			return err
 		}
 		return os.RemoveAll(filepath.Join(dir, aside))
 	})
-	for _, name := range tops {
+	for _, name := range c.swaps(dir, aside, tops) {
 		if err := homes.Exchange(s, aside, []string{name}); err != nil {
 			return err
 		}
-		swapped = append(swapped, name)
+		swapped = slices.Insert(swapped, 0, name)
 	}
-	c.result.Notes = append(c.result.Notes, "the previous files are in "+filepath.Join(dir, aside))
+	c.replaced = filepath.Join(dir, aside)
+	c.result.Notes = append(c.result.Notes, "the previous files are in "+c.replaced)
 	return nil
+}
+
+// swaps returns the paths to exchange between the live files in dir and those of the archive in its subdirectory
+// aside, outermost first. Exchanging the document root of a site that the archive lacks brings that root back.
+func (r *run) swaps(dir, aside string, tops []string) (list []string) {
+	fromArchive := map[string]bool{}
+	for _, top := range tops {
+		fromArchive[top] = true
+	}
+	described := map[string]bool{}
+	for _, s := range r.ofUser() {
+		root := s.RelativeRoot()
+		if slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) }) {
+			if _, err := os.Lstat(filepath.Join(dir, aside, root)); err == nil {
+				described[root] = true
+			}
+		} else if _, err := os.Lstat(filepath.Join(dir, root)); err == nil {
+			fromArchive[root] = false
+		}
+	}
+	maps.Copy(fromArchive, described)
+	for _, name := range slices.Sorted(maps.Keys(fromArchive)) {
+		outer, inherited := name, false
+		for found := false; !found && outer != "."; {
+			outer = path.Dir(outer)
+			inherited, found = fromArchive[outer]
+		}
+		if fromArchive[name] != inherited {
+			list = append(list, name)
+		}
+	}
+	return list
+}
+
+// releaseQuota gives the files that a refresh has replaced to root, or they would count against the user's quota.
+func (r *run) releaseQuota() error {
+	if r.replaced == "" || r.change.Specs[0].Quota == 0 {
+		return nil
+	}
+	if err := os.Chmod(r.replaced, 0o700); err != nil {
+		return err
+	}
+	return walk(r.replaced, ".", func(in *os.Root, _ string, e fs.DirEntry) error { return in.Lchown(e.Name(), 0, -1) })
 }
 
 // handOver gives the staged files the owners and modes that account.Homes.Make gives those of a new site. It

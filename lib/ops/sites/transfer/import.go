@@ -29,7 +29,7 @@ import (
 // Options apply to all imports of an Importer.
 type Options struct {
 	User   string   // the name of the user here; "" for the one in the archive
-	Share  []string // domains that the account may share with other customers
+	Share  []string // names of others that the account may overlap with; *.NAME for only those below it
 	NoMail bool     // leave out mail domains and mailboxes
 	DryRun bool
 	Await  bool // the caller will wait for the nodes
@@ -85,6 +85,7 @@ type run struct {
 	prepare func(*run) error              // changes the description and the files before they are planned; may be nil
 
 	mailStage *snapshot.Stage
+	replaced  string // the directory with the files that a refresh has replaced
 }
 
 // Import imports the account in an archive, completely or not at all. If an earlier archive of the account was
@@ -226,7 +227,7 @@ func (r *run) commit() error {
 	editor.Unlock()
 	r.Editor, r.Seq = editor, op.Seq
 	r.unserved = r.unserved || len(r.change.MailDomains)+len(r.change.Addresses) > 0
-	if err := errors.Join(err, r.mergeMail()); err != nil {
+	if err := errors.Join(err, r.releaseQuota(), r.mergeMail()); err != nil {
 		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
 	}
 	return nil

@@ -95,6 +95,9 @@ func (r *run) planMail(directory *mail.Directory) error {
 	}
 	for _, d := range r.MailDomains {
 		if slices.Contains(present, d.Name) {
+			if slices.Contains(directory.SendOnly, d.Name) != d.SendOnly {
+				r.Skip("mail domain %s is send-only either here or in the archive, and stays as it is here", d.Name)
+			}
 			continue
 		}
 		if d.Key == "" {
@@ -111,6 +114,10 @@ func (r *run) planMail(directory *mail.Directory) error {
 			r.change.Addresses = append(r.change.Addresses, a)
 		case old == nil:
 			a.Created = r.ctx.Now().UTC()
+			if most := cmp.Or(max(r.server.Config.Mail.AccountHourly, 0), mailserver.DefaultHourly); a.Hourly < 0 || a.Hourly > most {
+				r.Skip("%s gets the cluster's hourly limit instead of a higher one; to change it: iwx-mail edit %[1]s --hourly", a.Name)
+				a.Hourly = 0
+			}
 			r.change.Addresses = append(r.change.Addresses, a)
 		case old.IsAlias() && !a.IsAlias():
 			r.Skip("the mailbox %s is left out, because that address is an alias here", a.Name)
@@ -118,6 +125,8 @@ func (r *run) planMail(directory *mail.Directory) error {
 			r.Skip("the password of %s differs in the archive, and stays as it is here", a.Name)
 		case !slices.Equal(old.Targets(), a.Targets()):
 			r.Skip("the forwarding of %s differs in the archive, and stays as it is here", a.Name)
+		case old.Quota != a.Quota || old.Suspended != a.Suspended:
+			r.Skip("the quota or suspension of %s differs in the archive, and stays as it is here", a.Name)
 		}
 	}
 	return nil
