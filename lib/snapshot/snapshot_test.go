@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -249,4 +250,24 @@ func TestStages(t *testing.T) {
 	if err := errors.Join(first.Remove(), second.Remove()); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestStagesAtOnce(t *testing.T) {
+	parent := t.TempDir()
+	var runs sync.WaitGroup
+	for range 8 {
+		runs.Go(func() {
+			for range 100 {
+				stage, err := NewStage(parent)
+				if err == nil {
+					err = errors.Join(os.WriteFile(filepath.Join(stage.Dir, "file"), nil, 0o600), stage.Remove())
+				}
+				if err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	runs.Wait()
 }

@@ -29,18 +29,26 @@ func NewStage(parent string) (*Stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp(parent, StagePrefix+"*") // 0700
-	if err != nil {
-		return nil, err
+	for {
+		dir, err := os.MkdirTemp(parent, StagePrefix+"*") // 0700
+		if err != nil {
+			return nil, err
+		}
+		lock, err := os.Open(dir)
+		if err == nil {
+			err = flock.Lock(lock)
+		}
+		if err == nil {
+			_, err = os.Lstat(dir)
+		}
+		if err == nil {
+			return &Stage{dir, lock}, nil
+		}
+		// Until it was locked, another run could take it for a leftover.
+		if lock.Close(); !errors.Is(err, fs.ErrNotExist) {
+			return nil, errors.Join(err, os.Remove(dir))
+		}
 	}
-	s := &Stage{Dir: dir}
-	if s.lock, err = os.Open(dir); err == nil {
-		err = flock.TryLock(s.lock)
-	}
-	if err != nil {
-		return nil, errors.Join(err, s.Remove())
-	}
-	return s, nil
 }
 
 // sweep removes a stage, unless a run still uses it.
