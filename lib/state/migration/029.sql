@@ -2,6 +2,9 @@
 CREATE TABLE site_028 AS SELECT * FROM site;
 CREATE TABLE site_name_028 AS SELECT * FROM site_name;
 CREATE TABLE former_site_028 AS SELECT * FROM former_site;
+-- Dropping site deletes the rows that refer to it.
+CREATE TABLE acme_certificate_028 AS SELECT * FROM acme_certificate;
+CREATE TABLE acme_record_028 AS SELECT * FROM acme_record;
 DROP TABLE site_name;
 DROP TABLE site;
 DROP TABLE former_site;
@@ -32,6 +35,10 @@ CREATE TABLE former_site (
 INSERT INTO site SELECT domain, user, uid, spec, seq, purge FROM site_028;
 INSERT INTO site_name SELECT name, domain FROM site_name_028;
 INSERT INTO former_site SELECT user, domain, since, seq, site, certificate, zones FROM former_site_028;
+INSERT INTO acme_certificate SELECT * FROM acme_certificate_028;
+INSERT INTO acme_record SELECT * FROM acme_record_028;
+DROP TABLE acme_certificate_028;
+DROP TABLE acme_record_028;
 DROP TABLE site_028;
 DROP TABLE site_name_028;
 DROP TABLE former_site_028;
