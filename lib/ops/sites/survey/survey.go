@@ -94,7 +94,7 @@ type survey struct {
 	number  uint64 // of the request to check
 	last    uint64 // the last entry of the queue about sites
 	digest  string // of the sites that a node should have; "" while they are being changed
-	access  string // their site.AccessDigest
+	access  string // their site.AccessDigest; "" if it makes no difference
 	timeout time.Duration
 	now     time.Time
 }
@@ -142,6 +142,9 @@ func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Du
 	if s.last, s.digest = expected(after); s.digest != digest || s.access != accessDigest(before) {
 		s.digest = ""
 	}
+	if server.Config.Database.Server == "" && !slices.ContainsFunc(after, func(row state.SiteRow) bool { return row.Password != "" }) {
+		s.access = ""
+	}
 	s.now = c.Now()
 	for i := range nodes {
 		list = append(list, s.judge(&nodes[i]))
@@ -174,7 +177,7 @@ func (s *survey) judge(n *cluster.Node) Answer {
 			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has only finished entry %d of %d", n.QueueState(), r.Done, s.last)
 		case s.digest != "" && r.Digest != s.digest:
 			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
-		case s.digest != "" && r.Access != "" && r.Access != s.access:
+		case s.digest != "" && s.access != "" && r.Access != "" && r.Access != s.access:
 			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites lack settings for localhost or passwords, as after an upgrade")
 		}
 	}
