@@ -180,7 +180,9 @@ func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets)
 // change does not bring the former content back.
 func (e *Editor) warnOfKilledRefresh(c *cli.Context) {
 	if intent, _ := e.Store.SiteIntent(c); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
-		c.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", intent.Begun[0].Spec.User)
+		s := &intent.Begun[0].Spec
+		c.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", s.User)
+		c.Hint("what it has replaced is in " + s.Dir + ", as replaced-* and *_before_*.sql")
 	}
 }
 

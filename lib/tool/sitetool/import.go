@@ -3,6 +3,8 @@ package sitetool
 import (
 	"cmp"
 	"fmt"
+	"os"
+	"path"
 	"slices"
 	"strings"
 
@@ -42,6 +44,9 @@ func (v *importVerb) Run(c *cli.Context) error {
 	}
 	var domains []string
 	for _, name := range v.Domains {
+		if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() && slices.Contains([]string{".tar", ".gz", ".tgz", ".zst", ".bz2"}, path.Ext(name)) {
+			return fault.Hint(fault.New(fault.Usage, "%s is a file, not a domain", name), "to import the account in it: iwx-site import --archive %s", name)
+		}
 		domain, err := site.ParseDomain(name)
 		if err != nil {
 			return err

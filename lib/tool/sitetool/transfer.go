@@ -2,7 +2,9 @@ package sitetool
 
 import (
 	"cmp"
+	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -136,12 +138,13 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	var code fault.Code
 	for _, file := range files {
 		result, err := importer.Import(file)
-		if c.Err() != nil && err != nil {
-			c.PrintError(fault.Errorf("%s: %w", file, err)) // it says whether the rollback has worked
-			return c.Err()
-		}
 		if err != nil {
-			c.PrintError(fault.Errorf("%s: %w", file, err))
+			if about, is := errors.AsType[*fs.PathError](err); !is || about.Path != file {
+				err = fault.Errorf("%s: %w", file, err)
+			}
+			if c.PrintError(err); c.Err() != nil {
+				return c.Err()
+			}
 			bad, code = append(bad, file), cmp.Or(code, fault.CodeOf(err))
 			continue
 		}

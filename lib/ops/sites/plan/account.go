@@ -151,6 +151,7 @@ func (i *Import) addDatabases(s *site.Site) {
 func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	r := &Request{Domain: from.Domain}
 	r.Docroot = cmp.Or(from.Docroot, site.RootName)
+	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
 	r.Site = site.Site{
 		Domain: from.Domain, Aliases: from.Aliases, Template: cmp.Or(from.Template, "default"), Htaccess: from.Htaccess,
 		Index: from.Index, NotFound: from.NotFound, Closed: from.Closed, PHPSettings: from.PHPSettings,

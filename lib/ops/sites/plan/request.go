@@ -44,6 +44,7 @@ type Request struct {
 	Chain    string           // file with the certificates that signed the site's, "" for none
 	Existing *account.Account // the user that it has already, nil for a new one
 	Replace  bool             // the site replaces the virtual hosts that serve its names
+	hasRoot  bool             // its document root comes with the change
 
 	// What Parse has read.
 	Site   site.Site  // without user and id
