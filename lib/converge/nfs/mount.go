@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -232,8 +231,12 @@ func (g *mounting) apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, statErr := os.Lstat(g.Path)
-	if strings.HasSuffix(old, madeNote) || errors.Is(statErr, fs.ErrNotExist) {
+	missing := false
+	if len(g.here) == 0 { // looking at a mount would wait for its server
+		_, err := os.Lstat(g.Path)
+		missing = errors.Is(err, fs.ErrNotExist)
+	}
+	if strings.HasSuffix(old, madeNote) || missing {
 		text += madeNote
 	}
 	if err := atomicfile.Write(g.file("mount"), []byte(text), 0o644); err != nil {
@@ -242,7 +245,7 @@ func (g *mounting) apply(ctx context.Context) error {
 	if err := atomicfile.Write(g.file("automount"), []byte(automountUnit(g.Path)), 0o644); err != nil {
 		return err
 	}
-	if errors.Is(statErr, fs.ErrNotExist) {
+	if missing {
 		if err := atomicfile.MkdirAll(g.Path, 0o755); err != nil {
 			return err
 		}
@@ -291,9 +294,6 @@ func (g *mounting) unmount(ctx context.Context, source string) error {
 	return nil
 }
 
-// detachLimit is the time in which systemd has detached a mount, and those that depend on it.
-const detachLimit = 30 * time.Second
-
 // detach stops the mount's unit, and kills umount(8) as soon as the mount is gone. Otherwise umount would
 // wait for the dead server until the unit times out, and delay the mount from the standby. It fails only if
 // ctx ends.
@@ -315,21 +315,15 @@ func (g *mounting) detach(ctx context.Context, source string) error {
 	return ctx.Err()
 }
 
-// detachViews lazily unmounts the automounts that show a part of the share (see views). It kills each
-// umount(8) as soon as its mount is gone, since it would wait for the dead server.
+// detachViews lazily unmounts the automounts that show a part of the share (see views). iwx-site check reports
+// any that remain.
 func (g *mounting) detachViews(ctx context.Context, source string) {
 	remaining := func() []string {
 		info, _ := os.ReadFile(g.Mountinfo)
 		return views(host.ParseMounts(string(info)), source)
 	}
 	for _, path := range remaining() {
-		umount := exec.Command("umount", "--lazy", "--no-canonicalize", "--internal-only", path)
-		if umount.Start() != nil {
-			continue // iwx-site check reports the view
-		}
-		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return !slices.Contains(remaining(), path), nil })
-		_ = umount.Process.Kill()
-		_ = umount.Wait()
+		release(ctx, func() bool { return !slices.Contains(remaining(), path) }, "umount", "--lazy", "--no-canonicalize", "--internal-only", path)
 	}
 }
 
@@ -381,9 +375,7 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 		return err
 	}
 	if made {
-		if err := removeEmpty(g.Path); err != nil {
-			return err
-		}
+		removeMountPoint(ctx, g.Path)
 	}
 	if err := atomicfile.Remove(m.Client.Options); err != nil { // another share makes it again
 		return err

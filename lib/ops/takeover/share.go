@@ -72,7 +72,11 @@ func (p *promotion) takeShares() error {
 	if mounted, _ := systemd.IsActive(p.Ctx, mounts...); mounted {
 		return nil
 	}
-	if err := systemd.EnableNow(p.Ctx, mounts...); err != nil {
+	// A request to Apache may have started the node's unit of that name again, which would wait for the old manager.
+	if err = systemd.Do(p.Ctx, "enable", mounts...); err == nil {
+		err = systemd.Do(p.Ctx, "restart", mounts...)
+	}
+	if err != nil {
 		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
 	dropEmptyViews()
