@@ -212,7 +212,7 @@ type Priority int // as in nice(1); with it goes that of its reads and writes
 
 // The priorities.
 const (
-	Background Priority = 19 // visitors come first
+	Background Priority = 10 // visitors come first; at 19, the mirror of a busy manager falls far behind
 	Urgent     Priority = 0  // visitors wait for it
 )
 
