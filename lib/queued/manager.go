@@ -219,6 +219,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "site cleanup", Run: m.tidySites},
 		daemon.Member{Name: "traffic", Run: m.traffic.run},
 		daemon.Member{Name: "disk usage", Run: m.measureDisk},
+		daemon.Member{Name: "flush", Run: m.flushShares},
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
 		daemon.Member{Name: "shutdown", Run: m.announceShutdown},
