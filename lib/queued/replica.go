@@ -80,6 +80,7 @@ func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipi
 	current, replicaErr := database.ReplicaOf(n.Server).Keep(ctx, primary, min(spec.Interval, database.CatchUp), func() {
 		n.log.Info("copying the manager's databases")
 		state.Replica = time.Time{}
+		_ = n.tryLogged(ctx, "cannot note that the replica is incomplete", func(context.Context) error { return state.Write(spec.Directory) })
 		copying := *status
 		copying.Replica = &cluster.ReplicaStatus{}
 		describeMirror(&copying, spec)

@@ -72,6 +72,9 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 		return state, err
 	}
 	state.Began, state.Ended = m.Now(), time.Time{} // the manager has answered
+	if state.LastFullCopy.IsZero() {
+		state.Databases = true // until the manager says otherwise, or a failover could start without them
+	}
 	if err := state.Write(spec.Directory); err != nil {
 		return state, err
 	}
@@ -281,7 +284,7 @@ func Serve(ctx context.Context, dir, share string, full bool, priority Priority,
 		return nil, err
 	}
 	go func() {
-		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil {
+		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil && cmd.ProcessState.ExitCode() != vanished {
 			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", output.String())
 		}
 	}()

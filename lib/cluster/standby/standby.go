@@ -112,7 +112,7 @@ type State struct {
 
 	Replica time.Time `json:"replica,omitzero"` // when this server's MariaDB last had all that the manager's had; zero: never
 
-	Databases bool     `json:"databases,omitempty"` // the sites' databases are on the manager
+	Databases bool     `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
 	Lacks     []Lack   `json:"lacks,omitempty"`
 	Units     []string `json:"units,omitempty"`    // optional ones that are enabled on the manager
 	Settings  string   `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's

@@ -196,6 +196,21 @@ func TestSlowFirst(t *testing.T) {
 	}
 }
 
+// TestDatabasesAreAssumed: the files are copied before the manager is asked about its databases. Until then, the standby
+// must not look complete.
+func TestDatabasesAreAssumed(t *testing.T) {
+	s := newShare(t)
+	for _, want := range []bool{true, false} {
+		state, err := s.Run(t.Context(), s.spec)
+		must(t, err)
+		if state.Databases != want {
+			t.Errorf("Databases is %v, want %v", state.Databases, want)
+		}
+		state.Databases = false
+		must(t, state.Write(s.spec.Directory))
+	}
+}
+
 // TestAlwaysSlow: a mirror whose runs always take hours is old after three that failed, and not after one.
 func TestAlwaysSlow(t *testing.T) {
 	s := newShare(t)
