@@ -156,7 +156,7 @@ func (r *rejoining) makePlan() error {
 			r.plan.InPlace = append(r.plan.InPlace, share)
 		} else if unix.Statx(unix.AT_FDCWD, path, 0, 0, &info) == nil && info.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 			return fault.Hint(fault.New(fault.Failed, "%s is a separate file system, which a standby must mount at %s", path, files),
-				"change its mount point in /etc/fstab, then: umount %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", path, files)
+				"change its mount point in /etc/fstab, then: umount --lazy %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", path, files)
 		}
 	}
 	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)
