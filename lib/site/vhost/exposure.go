@@ -164,12 +164,13 @@ func unshareNetwork() error {
 		return err
 	}
 	defer unix.Close(fd)
-	for label, addr := range map[string]byte{"lo:1": 1, "lo:2": 129} { // 1.0.0.1/1 and 129.0.0.1/1, netdevice(7)
-		lo, err := unix.NewIfreq(label)
+	// 1.0.0.1/8, 2.0.0.1/7, … 128.0.0.1/1; see netdevice(7). The kernel adds no route for a network that starts at 0.0.0.0.
+	for bit := range 8 {
+		lo, err := unix.NewIfreq(fmt.Sprint("lo:", bit))
 		if err == nil {
 			err = errors.Join(
-				lo.SetInet4Addr([]byte{addr, 0, 0, 1}), unix.IoctlIfreq(fd, unix.SIOCSIFADDR, lo),
-				lo.SetInet4Addr([]byte{128, 0, 0, 0}), unix.IoctlIfreq(fd, unix.SIOCSIFNETMASK, lo))
+				lo.SetInet4Addr([]byte{1 << bit, 0, 0, 1}), unix.IoctlIfreq(fd, unix.SIOCSIFADDR, lo),
+				lo.SetInet4Addr([]byte{byte(0xff) << bit, 0, 0, 0}), unix.IoctlIfreq(fd, unix.SIOCSIFNETMASK, lo))
 		}
 		if err != nil {
 			return fmt.Errorf("address of loopback: %w", err)
@@ -433,7 +434,8 @@ func (t *trial) try(ctx context.Context, a *attack) (succeeded bool, answer stri
 			}
 		})
 	}()
-	for n := 0; n < a.race && !succeeded && err == nil; n++ {
+	const longest = 5 * time.Second // with one processor, the exchanges slow the requests down
+	for n, took := 0, wait.Stopwatch(); n < a.race && took() < longest && !succeeded && err == nil; n++ {
 		succeeded, answer, err = t.ask(ctx, a)
 	}
 	close(stop)

@@ -35,6 +35,8 @@ Mutex posixsem
 TypesConfig /dev/null
 `+modules.String()+`Listen 80
 Listen 192.0.2.1:81
+Listen 10.0.0.1:81
+Listen 100.64.0.1:81
 <Directory />
 	Options FollowSymLinks
 	AllowOverride None
