@@ -6,12 +6,24 @@ import (
 	"path/filepath"
 )
 
+// installRPM installs iwx on a server of the release el. rpm does not know Debian's packages, so a script then answers
+// iwx's queries in its place: everything is installed.
+const installRPM = `set -e
+rpm --install --nodeps /lab/iwx-*.rpm
+cat >/usr/local/bin/rpm <<'END'
+#!/bin/sh
+[ "$1 $2" = '-q --qf' ] || exec /usr/bin/rpm "$@"
+shift 3
+printf '%s installed\n' "$@"
+END
+chmod 755 /usr/local/bin/rpm`
+
 // install starts one server, installs the tested package on it as an administrator would, and keeps
 // its disk as the seed of all others.
 func (l *Lab) install(ctx context.Context) error {
-	pattern, install := "iwx_*.deb", "dpkg --install"
+	pattern, install := "iwx_*.deb", "dpkg --install /lab/iwx_*.deb"
 	if l.system == el {
-		pattern, install = "iwx-*.rpm", "rpm --install --nodeps" // rpm does not know Debian's packages
+		pattern, install = "iwx-*.rpm", installRPM
 	}
 	packages, err := filepath.Glob(filepath.Join(l.dist, pattern))
 	if err != nil {
@@ -26,7 +38,7 @@ func (l *Lab) install(ctx context.Context) error {
 	if l.system == bare {
 		return nil
 	}
-	return l.grow(ctx, install+" /lab/"+pattern)
+	return l.grow(ctx, install)
 }
 
 // grow makes the seed: a new server on which a shell command was run.

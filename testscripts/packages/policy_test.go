@@ -15,7 +15,8 @@ import (
 // allow: domain, type, class and permissions.
 const accesses = `
 httpd_t nfs_t dir add_name create getattr open read remove_name rename reparent rmdir search setattr write
-httpd_t nfs_t file append create getattr link lock map open read rename setattr unlink write
+httpd_t nfs_t file append create execute execute_no_trans getattr link lock map open read rename setattr unlink write
+httpd_t httpd_sys_rw_content_t file execute execute_no_trans map
 httpd_t nfs_t lnk_file create getattr read rename unlink
 httpd_t pki_kra_port_t tcp_socket name_bind
 httpd_t httpd_t process setrlimit

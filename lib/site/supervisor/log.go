@@ -55,7 +55,7 @@ func printable(text string) string {
 }
 
 // pipe returns the output for a service, whose lines go to the log until all copies of it are closed. lastLine
-// waits briefly for that, and returns the last line that is not a summary of the others.
+// waits briefly for that, and returns the last line that is neither a notice nor a summary of the others.
 func (l *siteLog) pipe(site *unit.Site, program string, now func() time.Time) (output *os.File, lastLine func() string, err error) {
 	input, output, err := os.Pipe()
 	if err != nil {
@@ -85,7 +85,7 @@ func (l *siteLog) pipe(site *unit.Site, program string, now func() time.Time) (o
 				l.write(now(), site.Domain, program, "too many messages; dropping the rest of this minute's")
 			case text != "":
 				l.write(now(), site.Domain, program, text)
-				if !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, unit.Daemon+":") {
+				if !strings.HasSuffix(text, "FPM initialization failed") && !strings.HasPrefix(text, unit.Daemon+":") && !strings.HasPrefix(text, "[core:notice]") {
 					last.Store(text)
 				}
 			}

@@ -172,11 +172,23 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	if err == nil {
 		return nil
 	}
-	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // orphaned workers would go on accepting requests
+	killSession(cmd.Process.Pid)
 	if line := lastLine(); line != "" {
 		return fmt.Errorf("%w: %s", err, line)
 	}
 	return err
+}
+
+// killSession kills what a crashed service has left. PHP's workers would go on accepting requests. Apache has a
+// process group of its own, and SELinux clears its parent death signal.
+func killSession(leader int) {
+	_ = syscall.Kill(-leader, syscall.SIGKILL) // it may be empty
+	table, _ := process.List()
+	for _, p := range table {
+		if p.Session == leader {
+			_ = syscall.Kill(p.PID, syscall.SIGKILL) // it may have exited
+		}
+	}
 }
 
 // command writes the configuration of a service, and returns how to start it.
@@ -191,7 +203,7 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Comma
 	var domain []string
 	if !s.Sandboxed() {
 		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
-		if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && hasPolicy() {
+		if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && hasPolicy() && !s.trial {
 			domain, c.Label = []string{"runcon", "-t", "httpd_t", "--"}, "system_u:object_r:httpd_tmp_t:s0"
 		}
 	}
@@ -274,7 +286,7 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	if err != nil {
 		return nil, err
 	}
-	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, unit.Daemon)}
+	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, unit.Daemon), trial: true}
 	s.SiteRun, s.SiteScratch = dir, filepath.Join(dir, "scratch")
 	config, err := unit.ApacheConfig(s.Paths, f, "")
 	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {

@@ -38,6 +38,7 @@ type Supervisor struct {
 	caches  caches
 	refuser refuser
 	epoll   int
+	trial   bool // services run unconfined, because SELinux would keep them from the files of a trial
 
 	mu       sync.Mutex // for the following, and for all fields of services and runs
 	sites    map[string]*unit.Site
