@@ -91,7 +91,7 @@ func (s *Server) optionsError(lines []string) error {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s needs different settings: %s", s, strings.Join(lines, ", ")),
-		"change them on that server as described in iwx-database(7), then: systemctl restart mariadb")
+		"run iwx-cluster-setup enable database on the manager; or change them on that server as described in iwx-database(7), then: systemctl restart mariadb")
 }
 
 // replicaStatus returns the columns of SHOW SLAVE STATUS by name; none if the server is no replica.
