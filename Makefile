@@ -87,7 +87,7 @@ bench-large: build
 bench-backups: build
 	$(GO) run ./testscripts/bench bin backups
 
-# What importing cPanel accounts costs, compared with tar and mariadb. It needs 25 GB in TMPDIR.
+# What importing cPanel accounts costs, compared with tar and mariadb. It needs 30 GB in TMPDIR.
 bench-migration: build
 	$(GO) run ./testscripts/bench $(BIN) migration
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/testenv"
 	"iwx/testscripts/cpmove"
 	"iwx/testscripts/load"
 )
@@ -40,7 +41,7 @@ func (b *bench) migration() error {
 		return err
 	}
 	table := "\n| | tar and mariadb | iwx-site import | ratio | peak memory |\n|---|---|---|---|---|\n"
-	for i, row := range []struct{ accounts, megabytes int }{{100, 20}, {1, 1000}, {1, 10_000}} {
+	for i, row := range []struct{ accounts, megabytes int }{{100, 100}, {1, 10}, {1, 1000}, {1, 10_000}} {
 		accounts, megabytes := load.Count(row.accounts), load.Count(row.megabytes)
 		files, err := h.writeArchives(fmt.Sprintf("row%d", i), accounts, megabytes)
 		if err != nil {
@@ -73,7 +74,12 @@ func (h *hosting) prepareImports() error {
 	for name, text := range serviceFiles() {
 		files[name] = text
 	}
+	files["etc/apache2/sites-enabled/own.conf"] = "LoadModule proxy_http_module /usr/lib/apache2/modules/mod_proxy_http.so\n"
 	if err := (&mailCluster{cluster: h.cluster}).layOut("manager", mailManager, files); err != nil {
+		return err
+	}
+	php := testenv.PHP()
+	if err := h.shell("mkdir -p usr/sbin etc/php/" + php + "/fpm/pool.d && ln -s /usr/sbin/php-fpm" + php + " usr/sbin")(0); err != nil {
 		return err
 	}
 	return h.startMariaDB(filepath.Join(h.dir, "manager"), 3306)
