@@ -23,7 +23,7 @@ import (
 	"iwx/testscripts/load"
 )
 
-// mail loads the whole cluster, and then compares the manager's mail server with a plain one. rows selects some of the
+// mail loads the whole cluster, and then compares the manager's mail server with two stand-alone ones. rows selects some of the
 // measurements.
 func (b *bench) mail(rows []string) error {
 	all := []string{"capacity", "logins", "deliveries", "memory"}
@@ -74,17 +74,17 @@ func (b *bench) mail(rows []string) error {
 	return nil
 }
 
-// compare measures both servers in turns, after a round that creates the mailboxes. Each goes first in every other round.
+// compare measures the servers in turns, after a round that creates the mailboxes. They take turns to go first.
 func (c *mailCluster) compare(what string, rounds, batch int, do func(server, addr string, batch int) (float64, error)) error {
 	sides := []struct {
 		server, addr string
 		figures      []float64
 		cpu          map[string]time.Duration
-	}{{server: "manager", addr: mailManager}, {server: "plain", addr: plainServer}}
+	}{{server: "manager", addr: mailManager}, {server: "plain", addr: plainServer}, {server: "minimal", addr: minimalServer}}
 	rounds = load.Count(rounds)
 	for round := range 1 + rounds {
 		for turn := range sides {
-			s := &sides[(round+turn)%2]
+			s := &sides[(round+turn)%len(sides)]
 			before := c.cpuTimes(s.addr)
 			figure, err := do(s.server, s.addr, batch)
 			if err != nil {
@@ -101,8 +101,11 @@ func (c *mailCluster) compare(what string, rounds, batch int, do func(server, ad
 		}
 	}
 	median := func(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
-	iwx, plain := sides[0].figures, sides[1].figures
-	c.b.report(what, "90 %", "iwx %.0f, plain %.0f: %.0f %%  (%.0f, %.0f)", median(iwx), median(plain), 100*median(iwx)/median(plain), iwx, plain)
+	iwx := sides[0].figures
+	c.b.report(what, "90 %", "iwx %.0f  %.0f", median(iwx), iwx)
+	for _, s := range sides[1:] {
+		c.b.report("  "+s.server, "", "%.0f, iwx has %.0f %%  %.0f", median(s.figures), 100*median(iwx)/median(s.figures), s.figures)
+	}
 	for _, s := range sides {
 		total, parts := time.Duration(0), []string{}
 		for _, program := range slices.Sorted(maps.Keys(s.cpu)) {
@@ -194,7 +197,14 @@ func (c *mailCluster) logins(_, addr string, n int) (float64, error) {
 	return float64(n) / time.Since(begin).Seconds(), err
 }
 
-// sendMail sends a message of 5 KB over a new connection.
+// mailText returns a message of 5 KB. Its number sets it apart from others.
+func mailText(account, number int) string {
+	now := time.Now()
+	return fmt.Sprintf("From: Eve <eve@sender.example>\nTo: %s\nSubject: Minutes\nDate: %s\nMessage-ID: <%d@sender.example>\nMIME-Version: 1.0\nContent-Type: text/plain\n\nMeeting %d\n%s",
+		mailAccount(account), now.Format(time.RFC1123Z), now.UnixNano(), number, strings.Repeat("Here are the minutes of the meeting that we had last Thursday.\n", 80))
+}
+
+// sendMail sends a message over a new connection.
 func sendMail(addr string, account int) error {
 	conn, err := fromOutside().Dial("tcp", addr+":25")
 	if err != nil {
@@ -213,10 +223,8 @@ func sendMail(addr string, account int) error {
 	if err != nil {
 		return err
 	}
-	now := time.Now()
-	fmt.Fprintf(w, "From: Eve <eve@sender.example>\nTo: %s\nSubject: Minutes\nDate: %s\nMessage-ID: <%d@sender.example>\nMIME-Version: 1.0\nContent-Type: text/plain\n\n%s",
-		mailAccount(account), now.Format(time.RFC1123Z), now.UnixNano(), strings.Repeat("Here are the minutes of the meeting that we had last Thursday.\n", 80))
-	return errors.Join(w.Close(), client.Quit())
+	_, err = io.WriteString(w, mailText(account, time.Now().Nanosecond()))
+	return errors.Join(err, w.Close(), client.Quit())
 }
 
 func (c *mailCluster) deliveries(server, addr string, n int) (float64, error) {

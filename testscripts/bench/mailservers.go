@@ -19,12 +19,13 @@ import (
 	"iwx/testscripts/load"
 )
 
-// The addresses of the mail servers. plainServer is the one that iwx is compared with.
+// The addresses of the mail servers. iwx is compared with plainServer and minimalServer.
 const (
-	mailManager = "127.0.0.2"
-	mailQuorum  = "127.0.0.3" // Postfix would take 127.0.0.1 for its own address, and relay nothing to it
-	plainServer = "127.0.2.1"
-	nameServer  = "127.0.0.53"
+	mailManager   = "127.0.0.2"
+	mailQuorum    = "127.0.0.3" // Postfix would take 127.0.0.1 for its own address, and relay nothing to it
+	plainServer   = "127.0.2.1"
+	minimalServer = "127.0.2.2"
+	nameServer    = "127.0.0.53"
 )
 
 const (
@@ -80,10 +81,9 @@ postlog unix-dgram n - n - 1 postlogd
 	return files
 }
 
-// plainFiles add a tuned configuration for Dovecot 2.3, Postfix and rspamd that offers users the same: TLS, the same
-// hashes, standard folders, quotas that are checked during SMTP, a scan of each message, Sieve to file spam, and a
-// classifier that learns from moves into Junk.
-func plainFiles(accounts int) map[string]string {
+// minimalFiles add a tuned configuration for Dovecot 2.3, Postfix and rspamd with TLS, the same hashes, the standard
+// folders, a scan of each message, and Sieve to file spam.
+func minimalFiles(accounts int) map[string]string {
 	files := commonFiles()
 	for n := range accounts {
 		files["etc/dovecot/users"] += mailAccount(n) + ":" + mailHash + "\n"
@@ -94,7 +94,7 @@ func plainFiles(accounts int) map[string]string {
 	}
 	files["etc/postfix/main.cf"] += `mydestination =
 mynetworks = ADDR
-smtpd_relay_restrictions = reject_unauth_destination, check_policy_service unix:private/quota-status
+smtpd_relay_restrictions = reject_unauth_destination
 virtual_mailbox_domains = hash:ROOT/etc/postfix/users
 virtual_mailbox_maps = hash:ROOT/etc/postfix/users
 virtual_transport = lmtp:unix:private/dovecot-lmtp
@@ -102,8 +102,7 @@ smtpd_milters = inet:ADDR:11332
 `
 	files["etc/rspamd/local.d/worker-proxy.inc"] = fmt.Sprintf("bind_socket = \"ADDR:11332\";\ncount = %d;\nupstream \"local\" {\n  default = yes;\n  self_scan = yes;\n}\n", max(runtime.NumCPU()/2, 1))
 	files["etc/rspamd/local.d/worker-normal.inc"] = "enabled = false;\n"
-	files["etc/rspamd/local.d/classifier-bayes.conf"] = plainBayes
-	files["etc/dovecot/learn.sieve"] = "require [\"copy\", \"vnd.dovecot.pipe\"];\npipe :copy \"rspamc\" [\"learn_spam\"];\n"
+	files["etc/rspamd/local.d/worker-controller.inc"] = "bind_socket = \"ROOT/run/rspamd/controller mode=0666\";\n"
 	files["etc/dovecot/spam.sieve"] = "require \"fileinto\";\nif header :is \"X-Spam\" \"Yes\" { fileinto \"Junk\"; }\n"
 	files["etc/dovecot/dovecot.conf"] = fmt.Sprintf(`protocols = imap lmtp
 listen = ADDR
@@ -113,30 +112,11 @@ default_client_limit = 10000
 default_vsz_limit = 1G
 first_valid_uid = 1
 mail_location = maildir:~/Maildir
-mail_plugins = quota
 plugin {
-  quota = count:User quota
-  quota_vsizes = yes
-  quota_rule = *:storage=1G
   sieve_before = ROOT/etc/dovecot/spam.sieve
-  sieve_plugins = sieve_imapsieve sieve_extprograms
-  sieve_global_extensions = +vnd.dovecot.pipe
-  sieve_pipe_bin_dir = /usr/bin
-  imapsieve_mailbox1_name = Junk
-  imapsieve_mailbox1_causes = COPY
-  imapsieve_mailbox1_before = ROOT/etc/dovecot/learn.sieve
-}
-protocol imap {
-  mail_plugins = quota imap_quota imap_sieve
-}
-service quota-status {
-  executable = quota-status -p postfix
-  unix_listener ROOT/spool/private/quota-status {
-    user = postfix
-  }
 }
 protocol lmtp {
-  mail_plugins = quota sieve
+  mail_plugins = sieve
 }
 passdb {
   driver = passwd-file
@@ -168,36 +148,63 @@ service lmtp {
 	return files
 }
 
-const plainBayes = `backend = "sqlite3";
-cache {
-  path = "${DBDIR}/learn_cache.sqlite";
+// plainFiles add what else iwx offers its users: quotas that are checked during SMTP, and a classifier that learns from
+// moves into Junk. It uses Redis, as rspamd recommends.
+func plainFiles(accounts int) map[string]string {
+	files := minimalFiles(accounts)
+	files["etc/postfix/main.cf"] += "smtpd_recipient_restrictions = check_policy_service unix:private/quota-status\n"
+	files["etc/rspamd/local.d/classifier-bayes.conf"] = "servers = \"ROOT/run/redis\";\n"
+	files["etc/dovecot/learn.sieve"] = "require [\"copy\", \"vnd.dovecot.pipe\"];\npipe :copy \"rspamc\" [\"learn_spam\"];\n"
+	files["etc/dovecot/dovecot.conf"] = "mail_plugins = quota\n" + files["etc/dovecot/dovecot.conf"] // before any protocol block
+	files["etc/dovecot/local.conf"] += `plugin {
+  quota = count:User quota
+  quota_vsizes = yes
+  quota_rule = *:storage=1G
+  sieve_plugins = sieve_imapsieve sieve_extprograms
+  sieve_global_extensions = +vnd.dovecot.pipe
+  sieve_pipe_bin_dir = /usr/bin
+  imapsieve_mailbox1_name = Junk
+  imapsieve_mailbox1_causes = COPY
+  imapsieve_mailbox1_before = ROOT/etc/dovecot/learn.sieve
 }
-statfile {
-  symbol = "BAYES_HAM";
-  path = "${DBDIR}/ham.sqlite";
-  spam = false;
+protocol imap {
+  mail_plugins = quota imap_quota imap_sieve
 }
-statfile {
-  symbol = "BAYES_SPAM";
-  path = "${DBDIR}/spam.sqlite";
-  spam = true;
+protocol lmtp {
+  mail_plugins = quota sieve
+}
+service quota-status {
+  executable = quota-status -p postfix
+  unix_listener ROOT/spool/private/quota-status {
+    user = postfix
+  }
 }
 `
+	return files
+}
 
-// mailCluster is a cluster with mail servers, and a plain server next to it.
+// mailCluster is a cluster with mail servers, and two stand-alone servers next to it.
 type mailCluster struct {
 	*cluster
 	programs map[string]map[string]int // PIDs of the main processes, by address and name
 }
 
-// layOut writes the files of a server, and creates the directories of its programs.
-func (c *mailCluster) layOut(server, addr string, files map[string]string) error {
+// write writes files below a server's root directory, replacing the words ROOT and ADDR.
+func (c *mailCluster) write(server, addr string, files map[string]string) error {
 	root := filepath.Join(c.dir, server)
 	for name, text := range files {
 		path := filepath.Join(root, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(strings.NewReplacer("ROOT", root, "ADDR", addr).Replace(text)), 0o644)); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// layOut writes the files of a server, and creates the directories of its programs.
+func (c *mailCluster) layOut(server, addr string, files map[string]string) error {
+	if err := c.write(server, addr, files); err != nil {
+		return err
 	}
 	return c.shell(server, `mkdir -p spool data mail run/rspamd && chmod a+x . .. ../.. etc run && chown postfix data && chown mail mail && chown _rspamd run/rspamd &&
 		postfix -c "$PWD/etc/postfix" check`)
@@ -224,6 +231,9 @@ func (c *mailCluster) start(server, addr, milter string) error {
 			"--var=LOCAL_CONFDIR=" + root + "/etc/rspamd", "--var=DBDIR=" + run, "--var=RUNDIR=" + run, "--var=LOGDIR=" + run},
 	}
 	delete(programs, "")
+	if addr == plainServer {
+		programs[root+"/run/redis"] = []string{"redis-server", "--port", "0", "--unixsocket", root + "/run/redis", "--unixsocketperm", "666", "--save", ""}
+	}
 	for at, args := range programs {
 		cmd := exec.Command(args[0], args[1:]...)
 		cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
@@ -254,7 +264,7 @@ func eventually(what string, holds func() bool) error {
 	return errors.New("not within two minutes: " + what)
 }
 
-// startMail gives the manager, two nodes and the plain server this many mailboxes, and starts their programs.
+// startMail gives the manager, two nodes and the stand-alone servers this many mailboxes, and starts their programs.
 func (c *mailCluster) startMail(accounts int) error {
 	servers := map[string]string{"manager": mailManager}
 	for i := range c.nodes {
@@ -304,14 +314,38 @@ func (c *mailCluster) startMail(accounts int) error {
 			return err
 		}
 	}
-	if err := c.layOut("plain", plainServer, plainFiles(accounts)); err != nil {
-		return err
-	}
-	if err := c.shell("plain", `postmap -c "$PWD/etc/postfix" etc/postfix/users && sievec -c etc/dovecot/dovecot.conf etc/dovecot/spam.sieve`); err != nil {
-		return err
+	for _, s := range []struct {
+		server, addr string
+		files        map[string]string
+	}{{"plain", plainServer, plainFiles(accounts)}, {"minimal", minimalServer, minimalFiles(accounts)}} {
+		if err := c.layOut(s.server, s.addr, s.files); err != nil {
+			return err
+		}
+		if err := c.shell(s.server, `postmap -c "$PWD/etc/postfix" etc/postfix/users && sievec -c etc/dovecot/dovecot.conf etc/dovecot/spam.sieve`); err != nil {
+			return err
+		}
+		if err := c.start(s.server, s.addr, s.addr+":11332"); err != nil {
+			return err
+		}
 	}
 	load.Pause(5 * time.Second) // the daemons settle
-	return c.start("plain", plainServer, plainServer+":11332")
+	return errors.Join(c.train("manager", "spool/iwx-controller/socket"), c.train("plain", "run/rspamd/controller"))
+}
+
+// train teaches a server's classifier enough messages to take effect, and checks that it does. An untrained one may
+// skip its lookups.
+func (c *mailCluster) train(server, controller string) error {
+	const minLearns = 200 // rspamd's default
+	files := map[string]string{"probe": mailText(0, -1)}
+	for n := range minLearns + 10 {
+		files[fmt.Sprint("ham/", n)] = mailText(n, n)
+		files[fmt.Sprint("spam/", n)] = fmt.Sprintf("Subject: Offer %d\n\nBuy cheap watches today and win prize number %[1]d in our great lottery for lucky customers only\n", n)
+	}
+	if err := c.write(server, "", files); err != nil {
+		return err
+	}
+	return c.shell(server, `ask() { rspamc -n 1 -h "$PWD/`+controller+`" "$@"; }
+		{ ask learn_ham ham && ask learn_spam spam; } >learned && ask symbols probe >verdict && grep BAYES_HAM verdict || { tail learned verdict; exit 1; }`)
 }
 
 // denyNames answers every DNS query with "no such name", so that rspamd waits for none.
