@@ -79,9 +79,10 @@ auth_policy_check_after_auth = no
 }
 {{else}}auth_policy_request_attributes = login=%{requested_username} pwhash=%{hashed_password} remote=%{rip} device_id=%{client_id} peer=%{real_rip} peer_port=%{real_lport}
 {{end}}imap_id_retain = yes
+# The penalty's socket is renamed rather than disabled: Dovecot crashes if a later reload adds it again.
 service anvil {
   unix_listener anvil-auth-penalty {
-    mode = 0
+    path = anvil-no-penalty
   }
 }
 

@@ -249,14 +249,20 @@ func Found(ctx context.Context, root string) (settings []string, err error) {
 	return settings, err
 }
 
+// baseDir returns the directory with Dovecot's sockets.
+func (p Places) baseDir(ctx context.Context) (string, error) {
+	setting, err := command.Output(ctx, "doveconf", "-c", p.config(), "base_dir")
+	_, dir, _ := strings.Cut(setting, " = ")
+	return dir, err
+}
+
 // Kick ends the connections of mail programs to an account, if Dovecot runs.
 func Kick(ctx context.Context, root, address string) error {
 	p := (&Applier{Root: root}).places()
-	base, err := command.Output(ctx, "doveconf", "-c", p.config(), "base_dir")
+	dir, err := p.baseDir(ctx)
 	if err != nil {
 		return err
 	}
-	_, dir, _ := strings.Cut(base, " = ")
 	if pid, err := host.ReadPID(filepath.Join(dir, "master.pid")); err != nil || pid == 0 {
 		return err
 	}

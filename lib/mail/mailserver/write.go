@@ -196,6 +196,14 @@ func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads
 			}
 			return need, err
 		}
+		// A reload keeps the socket of Dovecot's own login penalty under its old name, see dovecotConf.
+		dir, err := s.baseDir(ctx)
+		if err == nil {
+			err = atomicfile.Remove(filepath.Join(dir, "anvil-auth-penalty"))
+		}
+		if err != nil {
+			return need, err
+		}
 	}
 	if s.dovecot.Sieve && s.spec.HasMailboxes {
 		if err := errors.Join(s.writeRules(ctx, d), s.writeLearning(ctx)); err != nil {
