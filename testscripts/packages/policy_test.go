@@ -30,6 +30,8 @@ dovecot_t nmea_port_t tcp_socket name_bind
 dovecot_t unreserved_port_t tcp_socket name_bind
 dovecot_t dovecot_etc_t file execute execute_no_trans
 dovecot_t dovecot_deliver_exec_t file execute execute_no_trans getattr map open read
+dovecot_t postfix_spool_t sock_file getattr write
+dovecot_t unconfined_service_t unix_stream_socket connectto
 dovecot_auth_t reserved_port_t tcp_socket name_connect
 postfix_smtpd_t postfix_spool_t sock_file write
 postfix_smtpd_t unconfined_service_t unix_stream_socket connectto
