@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -94,7 +95,24 @@ func (p Places) pause(ctx context.Context) error {
 	}
 	ctx, cancel := fault.WithTimeout(ctx, time.Minute, "pause Postfix")
 	defer cancel()
-	return wait.Until(ctx, wait.Every(50*time.Millisecond), paused)
+	return wait.Until(ctx, wait.Every(50*time.Millisecond), func() (bool, error) {
+		closed, _ := paused()
+		found, err := endServices(master)
+		return closed && !found, err
+	})
+}
+
+// endServices terminates the processes of Postfix's master, and reports whether there were any. The master does that
+// itself for a disabled service, and nothing else until they have ended. But Debian 13 does not let it send them
+// signals, and one that talks to a lost manager would take up to ten minutes.
+func endServices(master int) (found bool, err error) {
+	children, err := process.Children(master)
+	for _, child := range children {
+		if child.Name != "postlogd" { // its type of service stays enabled
+			found, _ = true, syscall.Kill(child.PID, syscall.SIGTERM)
+		}
+	}
+	return found, err
 }
 
 // relays reports whether Postfix has the settings of a node.
