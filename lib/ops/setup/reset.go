@@ -10,10 +10,12 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/local"
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/systemd"
 )
 
 // leaveLimit limits the time in which a node tries to notify the manager that it leaves.
@@ -100,6 +102,11 @@ func (here *Host) reset(notify bool) error {
 	defer release.Close()
 	if err := here.listStrandedFiles(); err != nil {
 		return err
+	}
+	if here.Identity != nil && here.IsManager() && here.EnablesUnits() { // iwx-lb start enables it, and on a node it would fail for ever
+		if err := systemd.Do(here.Ctx, "disable --no-reload", local.BalanceUnit); err != nil {
+			return err
+		}
 	}
 	held := 0
 	if here.Identity != nil {
