@@ -158,12 +158,21 @@ func (l *Lab) script(ctx context.Context, file string) (r result) {
 	log := &verdict{verbose: l.verbose}
 	log.do(func() {
 		testscript.RunT(log, testscript.Params{
-			Files: []string{file}, Cmds: s.Commands(), Setup: s.setup, WorkdirRoot: work,
+			Files: []string{file}, Cmds: s.Commands(), Setup: s.setup, Condition: s.condition, WorkdirRoot: work,
 			RequireUniqueNames: true, RequireExplicitExec: true, Deadline: begin.Add(l.scriptLimit),
 		})
 	})
 	r.failed, r.figures, r.log = log.failed, s.figures.String(), log.text.String()
 	return r
+}
+
+// condition implements [script:NAME], for a script with symbolic links to it.
+func (s *session) condition(text string) (bool, error) {
+	name, known := strings.CutPrefix(text, "script:")
+	if !known {
+		return false, fmt.Errorf("unknown condition %q", text)
+	}
+	return name == s.name, nil
 }
 
 // setup sets the variables of a script.

@@ -96,6 +96,8 @@ func TestCommands(t *testing.T) {
 		{"given nofile on web1 cat", "nofile: no such file"},
 		{"on web9 true", "there is no server web9"},
 		{"on web1", "usage: on SERVER CMD..."},
+		{"[script:another] on web1 false", ""},
+		{"[!script:another] on web1 false", "exit status 1"},
 		{"client echo $WEB1 $QUORUM\nstdout '^10.77.0.11 10.77.0.10$'", ""},
 		{"exits 3 on web1 sh -c 'exit 3'", ""},
 		{"exits 3 on web1 sh -c 'exit 4'", "exit code 4, want 3"},
