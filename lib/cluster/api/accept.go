@@ -22,7 +22,7 @@ import (
 const (
 	maxStrangers = 512 // connections without a member's certificate, in all
 	maxAddress   = 32  // and from one host
-	maxNode      = 4   // connections with the certificate of one node
+	maxNode      = 8   // connections with the certificate of one node: those of its daemon, of the mirror, and of a tool
 )
 
 // maxOpening limits the bytes that a peer sends before its first request is complete. TLS
@@ -45,7 +45,7 @@ const (
 const (
 	rest     = 7
 	maxRest  = 5 * time.Millisecond
-	fewConns = maxNode
+	fewConns = maxRequests
 )
 
 // keepAlive returns settings that detect within half a minute that a peer has vanished from the

@@ -38,6 +38,9 @@ const (
 	backupWait = 10 * time.Minute // others may come first: see maxTransfers
 )
 
+// maxRequests limits the connections of a client. Upgraded ones, such as the mirror's, do not count.
+const maxRequests = 4
+
 // maxAnswer limits the size of an answer: a page with one entry of the largest size, in base64.
 const maxAnswer = 16 << 20
 
@@ -70,7 +73,7 @@ func NewClient(managers []netip.AddrPort, local netip.Addr, config *tls.Config) 
 	c.transport = &http.Transport{
 		DialTLSContext:      c.addresses.dial,
 		MaxIdleConnsPerHost: 3, // the poll, the reports, the pulse
-		MaxConnsPerHost:     maxNode,
+		MaxConnsPerHost:     maxRequests,
 		DisableCompression:  true,
 	}
 	c.http = &http.Client{

@@ -336,7 +336,7 @@ func TestStrangersAtMembers(t *testing.T) {
 }
 
 // TestConnectionsOfNode: a node can always connect again, as after broken links, and keeps at most
-// four connections.
+// eight connections.
 func TestConnectionsOfNode(t *testing.T) {
 	t.Parallel()
 	l := serve(t)
@@ -344,7 +344,7 @@ func TestConnectionsOfNode(t *testing.T) {
 	config := pki.FetchConfig()
 	config.Certificates = []tls.Certificate{*m.cert}
 	var conns []net.Conn
-	for range 6 {
+	for range 10 {
 		conn, err := tls.Dial("tcp", l.at.String(), config)
 		must(t, err)
 		defer conn.Close()
