@@ -43,6 +43,7 @@ import (
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/sftp"
+	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
@@ -72,7 +73,8 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			Try: func(ctx context.Context, source string) error {
 				return nfs.Try(ctx, command.Run, s.Run, source, false)
 			},
-			Health: func(ctx context.Context, m nfs.Mount) nfs.Health { return prober.Check(ctx, []nfs.Mount{m})[0] },
+			Health:  func(ctx context.Context, m nfs.Mount) nfs.Health { return prober.Check(ctx, []nfs.Mount{m})[0] },
+			Mounted: vhost.DropLocalViews,
 		}
 		list[sftp.Kind] = sftp.Applier{Run: s.Run}
 		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run}

@@ -41,6 +41,8 @@ type Mounter struct {
 	Try func(ctx context.Context, source string) error
 	// Health returns the health of a mount, see Prober.
 	Health func(ctx context.Context, m Mount) Health
+	// Mounted, unless nil, is called after Apply has mounted a share.
+	Mounted func(path string)
 }
 
 // mounting is a mount that is checked or changed.
@@ -192,7 +194,11 @@ func (m *Mounter) Apply(ctx context.Context, item converge.Item) error {
 	if err == nil {
 		err = m.Client.setIdentifier(host.ParseMounts(string(info)))
 	}
-	return cmp.Or(g.apply(ctx), portsErr, err)
+	mountErr := g.apply(ctx)
+	if mountErr == nil && m.Mounted != nil {
+		m.Mounted(g.Path)
+	}
+	return cmp.Or(mountErr, portsErr, err)
 }
 
 // setSourcePorts keeps mounts away from the ports of services. A connection that is already open keeps its

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
@@ -20,7 +18,6 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
 )
 
@@ -79,19 +76,10 @@ func (p *promotion) takeShares() error {
 	if err != nil {
 		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
 	}
-	dropEmptyViews()
-	return nil
-}
-
-// dropEmptyViews unmounts Apache's views of the sites. A request that came while no share was mounted has left one of an
-// empty directory, for which Apache answers 403. The next request mounts them again.
-func dropEmptyViews() {
-	info, _ := os.ReadFile(nfs.Mountinfo)
-	for _, m := range host.ParseMounts(string(info)) {
-		if host.Within(m.Path, vhost.MountRoot) && m.Type != "autofs" && !strings.HasPrefix(m.Type, "nfs") {
-			_ = unix.Unmount(m.Path, unix.MNT_DETACH) // iwx-site sync, at the end of the promotion, tries again
-		}
+	for _, share := range shares {
+		vhost.DropLocalViews(share)
 	}
+	return nil
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 
 	"iwx/lib/converge/nfs"
 	"iwx/lib/sys/atomicfile"
@@ -84,6 +85,18 @@ func (s *Server) unmountStale(ctx context.Context, dir string) error {
 	}
 	_, err := Run(ctx, "umount", "--lazy", MountRoot+dir, sourceRoot+dir)
 	return err
+}
+
+// DropLocalViews unmounts Apache's views of a share that has just been mounted, except those of NFS. A request that came
+// before has left one of an empty directory, for which Apache answers 403. The next request mounts them again.
+func DropLocalViews(share string) {
+	info, _ := os.ReadFile(nfs.Mountinfo)
+	for _, m := range host.ParseMounts(string(info)) {
+		isView := host.Within(m.Path, MountRoot+share) || host.Within(m.Path, sourceRoot+share)
+		if isView && m.Type != "autofs" && !strings.HasPrefix(m.Type, "nfs") {
+			_ = syscall.Unmount(m.Path, syscall.MNT_DETACH) // iwx-site check reports one that stays
+		}
+	}
 }
 
 // isMountStale reports whether Apache's mount of dir shows another directory than dir itself, by device and
