@@ -116,6 +116,7 @@ quick-queue:
 	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) hostile
 	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) large
 	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) backups
+	$(AS_ROOT) $(GO) run ./testscripts/bench $(BIN) migration
 
 quick-lb:
 	$(AS_ROOT) $(GO) run ./testscripts/benchlb $(BIN)
