@@ -132,7 +132,9 @@ local {{.Manager}} {
   login_trusted_networks ={{range .Nodes}} {{.}}{{end}}
 }
 {{end}}first_valid_uid = 1
-{{if .New}}mail_driver = maildir
+{{if .New}}# Postfix limits concurrent deliveries. Dovecot's lower default would defer a backlog for one mailbox.
+lmtp_user_concurrency_limit = unlimited
+mail_driver = maildir
 mail_path = ~/Maildir
 mail_plugins {
   quota = yes
