@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/host"
 	"iwx/testscripts/load"
 )
 
@@ -125,6 +127,15 @@ func (c *cluster) stop() {
 	}
 	for _, p := range c.procs {
 		_ = p.Wait()
+	}
+	// The forwarder to the database outlives the daemon that started it.
+	files, _ := filepath.Glob(host.At(filepath.Join(c.dir, "*")).SiteDatabase + ".pid")
+	for _, file := range files {
+		if pid, _ := host.ReadPID(file); pid != 0 {
+			if running, _ := flock.IsLocked(file); running {
+				_ = syscall.Kill(pid, syscall.SIGTERM)
+			}
+		}
 	}
 }
 
