@@ -107,6 +107,9 @@ func (p *pass) change(ctx context.Context, item Item, removal bool) (state strin
 // callGrace is how long a call may take to notice that its deadline has passed.
 const callGrace = 2 * time.Second
 
+// Finisher is an Applier that completes a change once it has begun, even if it is cancelled. The lock is held until then.
+type Finisher interface{ Finishes() }
+
 // check returns what the item's applier would change, "" for nothing.
 func (c *Converger) check(ctx context.Context, item Item) (change string, err error) {
 	applier := c.Appliers[item.Kind]
@@ -131,7 +134,11 @@ func (c *Converger) call(ctx context.Context, item Item, method func(context.Con
 	limit := cmp.Or(c.Limits[item.Kind], c.Limit, callLimit)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	since, err := c.calls.Do(ctx, item.String(), c.Now(), callGrace, func(ctx context.Context) error {
+	grace := callGrace
+	if _, finishes := c.Appliers[item.Kind].(Finisher); finishes {
+		grace = limit
+	}
+	since, err := c.calls.Do(ctx, item.String(), c.Now(), grace, func(ctx context.Context) error {
 		return panics.Try(c.Log, "item "+item.String()+" of the profile", func() error { return method(ctx) })
 	})
 	switch {

@@ -65,6 +65,9 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	return "", nil
 }
 
+// Finishes implements converge.Finisher.
+func (a *Applier) Finishes() {}
+
 // Apply implements converge.Applier.
 func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	s, err := a.find(ctx, item)
