@@ -17,11 +17,6 @@ func (l *Lab) Cluster(ctx context.Context, nodes []string) (recovery []byte, err
 	if err := l.Fresh(ctx, append([]string{"manager"}, nodes...)); err != nil {
 		return nil, err
 	}
-	if l.system == el {
-		if err := l.each(append([]string{"manager"}, nodes...), func(s *Server) error { return remedy(ctx, s) }); err != nil {
-			return nil, err
-		}
-	}
 	manager := l.servers["manager"]
 	recovery, err = manager.Do(ctx, nil, "iwx-cluster-setup", "manager", "--name", clusterName,
 		"--quorum-ip", fmt.Sprint(clusterNet, quorum))
@@ -32,16 +27,6 @@ func (l *Lab) Cluster(ctx context.Context, nodes []string) (recovery []byte, err
 		return nil, err
 	}
 	return recovery, l.current(ctx, len(nodes))
-}
-
-// remedy runs the commands that preflight suggests for firewalld and SELinux.
-func remedy(ctx context.Context, s *Server) error {
-	argv := []string{"sh", "-c", `for check in firewall selinux; do until remedy $check "$@"; do sleep 1; done; done`, "sh"}
-	if s.name == "manager" {
-		argv = append(argv, "--quorum-ip", fmt.Sprint(clusterNet, quorum))
-	}
-	_, err := s.Do(ctx, nil, argv...)
-	return err
 }
 
 // join makes a server a node, with a token from the manager.

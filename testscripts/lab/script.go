@@ -188,7 +188,6 @@ func (s *session) setup(env *testscript.Env) error {
 	env.Setenv("SHARE", s.lab.share()) // which the servers see as /lab
 	env.Setenv("CLIENT", clusterNet+clientHost)
 	env.Setenv("VIP", clusterNet+virtual)
-	env.Setenv("RELEASE", s.lab.system)
 	env.Setenv("PHP", releases()[s.lab.system].PHP)
 	for _, h := range hosts() {
 		env.Setenv(strings.ToUpper(h.name), h.address())
