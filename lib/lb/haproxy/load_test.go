@@ -175,7 +175,7 @@ func TestLateServerIsNotDown(t *testing.T) {
 	e, key := newEngine(t), testenv.FreePort(t, "127.0.0.9")
 	a, late := newEcho(t, "web1", "127.0.0.1"), listener(t)
 	apply(t, e, table1(key, lb.Virtual{}, reals{a.addr: a.real(100), addr(late.Addr().String()): {Name: "web2", Weight: 100}}))
-	testenv.Until(t, "its first check has passed", func() bool { state, _ := web2(t, e); return state == "UP" })
+	awaitFirstCheck(t, e)
 	// Fill the queue of connections, so that the kernel ignores others.
 	raw, err := late.(*net.TCPListener).SyscallConn()
 	if err == nil {
@@ -199,6 +199,7 @@ func TestDeadServerIsLeftAtOnce(t *testing.T) {
 	e, key := newEngine(t), testenv.FreePort(t, "127.0.0.9")
 	a, b := newEcho(t, "web1", "127.0.0.1"), newEcho(t, "web2", "127.0.0.1")
 	apply(t, e, table1(key, lb.Virtual{}, reals{a.addr: a.real(100), b.addr: b.real(100)}))
+	awaitFirstCheck(t, e)
 	b.listener.Close()
 	afterThreeFailures(t, e, key)
 	failed := time.Now()
@@ -206,16 +207,25 @@ func TestDeadServerIsLeftAtOnce(t *testing.T) {
 	t.Logf("down %v after the third failure", time.Since(failed))
 }
 
+// awaitFirstCheck waits until web2 has passed the check that HAProxy makes of a new server. A server that fails
+// this check is down before any connection has reached it.
+func awaitFirstCheck(t *testing.T, e *Engine) {
+	t.Helper()
+	testenv.Until(t, "its first check has passed", func() bool { state, _ := web2(t, e); return state == "UP" })
+}
+
 // afterThreeFailures makes connections until three of them were passed on from web2 to web1, and returns the
 // state of web2.
-func afterThreeFailures(t *testing.T, e *Engine, key netip.AddrPort) string {
+func afterThreeFailures(t *testing.T, e *Engine, key netip.AddrPort) (state string) {
 	t.Helper()
-	for {
-		if state, failures := web2(t, e); failures >= 3 {
-			return state
+	testenv.Until(t, "three connections to web2 have failed", func() bool {
+		var failures int
+		if state, failures = web2(t, e); failures < 3 {
+			mustDial(t, key).Close()
 		}
-		mustDial(t, key).Close()
-	}
+		return failures >= 3
+	})
+	return state
 }
 
 // web2 returns the state of the server web2, "UP" or "UP 1/2", and how many connections were passed on to another one.
