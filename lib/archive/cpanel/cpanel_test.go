@@ -204,6 +204,9 @@ func FuzzTranslate(f *testing.F) {
 		f.Add(v[0])
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		if strings.Contains(text, "-- --") { // txtar.Parse panics on a marker without a name
+			return
+		}
 		dir := plant(t, text)
 		if _, err := Translate(t.Context(), dir); err == nil && Is(dir) {
 			t.Error("still a cPanel archive")
