@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/atomicfile"
 )
 
 // flushShares writes the shares to disk every second while there is a standby. What the nodes write is on disk when
@@ -28,22 +26,13 @@ func (m *managerDaemon) flushShares(ctx context.Context) error {
 			return nil
 		}
 		for _, share := range c.Mirrored() {
-			if share != mailserver.Mailboxes { // Dovecot flushes each message
-				err = errors.Join(err, syncFilesystem(share))
+			if share == mailserver.Mailboxes { // Dovecot flushes each message
+				continue
+			}
+			if failed := atomicfile.SyncFileSystem(share); !errors.Is(failed, fs.ErrNotExist) { // the export reports a missing share
+				err = errors.Join(err, failed)
 			}
 		}
 		return err
 	})
-}
-
-func syncFilesystem(path string) error {
-	dir, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // its export reports that
-	}
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return os.NewSyscallError("syncfs "+path, unix.Syncfs(int(dir.Fd())))
 }

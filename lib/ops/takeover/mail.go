@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
@@ -17,6 +15,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -25,12 +24,10 @@ import (
 // inventory. If the promotion goes no further, the next run of the mirror undoes it.
 func (p *promotion) updateMail() error {
 	root := standby.Files(p.known.Spec.Directory, mailserver.Mailboxes)
-	dir, err := os.Open(root)
+	_, err := os.Stat(root)
 	if err != nil || !slices.Contains(p.known.Spec.Shares, mailserver.Mailboxes) {
-		dir.Close()
 		return nil // there is no mail
 	}
-	defer dir.Close()
 	defer p.AnnounceIfSlow("update the mailboxes")()
 	p.lateMail, err = mailcopy.SpoolOf(p.known.Spec.Directory).Restore(root, func(m maildir.Path) { p.messages.AddMessage(m, nil) })
 	if err != nil {
@@ -47,7 +44,7 @@ func (p *promotion) updateMail() error {
 		})
 	})
 	if err == nil {
-		err = unix.Syncfs(int(dir.Fd()))
+		err = atomicfile.SyncFileSystem(root)
 	}
 	if err != nil {
 		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-cluster-setup promote", root)

@@ -68,7 +68,7 @@ func writeTogether(list []New) (err error) {
 		dirs[filepath.Dir(n.Path)] = true
 	}
 	for dir := range dirs {
-		if err := syncFileSystem(dir); err != nil {
+		if err := SyncFileSystem(dir); err != nil {
 			return err
 		}
 	}
@@ -85,8 +85,8 @@ func writeTogether(list []New) (err error) {
 	return nil
 }
 
-// syncFileSystem writes everything to the disk that was written to the file system of a directory, syncfs(2).
-func syncFileSystem(dir string) error {
+// SyncFileSystem flushes the whole file system that holds dir, with syncfs(2).
+func SyncFileSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

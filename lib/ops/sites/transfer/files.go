@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/archive"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -53,7 +51,7 @@ func (c *content) Place(ctx context.Context) error {
 	}
 	tops, err := c.handOver(ctx, s)
 	if err == nil {
-		err = syncDisk(files)
+		err = atomicfile.SyncFileSystem(files) // the archive was unpacked without syncing
 	}
 	if err != nil {
 		return err
@@ -169,14 +167,4 @@ func (c *content) handOver(ctx context.Context, s *site.Site) (tops []string, er
 		return err
 	})
 	return tops, err
-}
-
-// syncDisk writes the file system of a directory to its disk. The archive was unpacked without that.
-func syncDisk(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
 }

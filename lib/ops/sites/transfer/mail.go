@@ -184,7 +184,7 @@ func (r *run) stageMail() (err error) {
 		}
 		return cmp.Or(err, r.ctx.Err())
 	})
-	return cmp.Or(err, syncDisk(r.mailStage.Dir))
+	return cmp.Or(err, atomicfile.SyncFileSystem(r.mailStage.Dir))
 }
 
 func (r *run) stagedHome(address string) string { return filepath.Join(r.mailStage.Dir, address) }
