@@ -20,10 +20,13 @@ func Running(root, version string) (*Server, error) {
 	return Named(root, versionFor(Installed(root), version))
 }
 
-// Command returns the command that runs a master with a configuration from OwnMaster. cache is a directory on the
-// local disk for its compiled scripts.
-func (s *Server) Command(config, cache string) []string {
-	return []string{s.program(), "--nodaemonize", "--force-stderr", "--fpm-config", config, "-d", "opcache.file_cache=" + cache, "-d", "opcache.lockfile_path=" + cache}
+// Command returns the command that runs a master with a configuration from OwnMaster.
+func (s *Server) Command(config string, cache Cache) []string {
+	scripts := cache.Dir
+	if cache.Off {
+		scripts = ""
+	}
+	return []string{s.program(), "--nodaemonize", "--force-stderr", "--fpm-config", config, "-d", "opcache.file_cache=" + scripts, "-d", "opcache.lockfile_path=" + cache.Dir}
 }
 
 // Files returns the paths that change when PHP or an extension is installed or configured.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/wait"
 )
@@ -29,6 +30,26 @@ type caches struct {
 	dir   string
 	mu    sync.Mutex
 	sizes map[string]int64 // bytes by key, unless the cache has changed since
+}
+
+// cacheOf returns the cache for a service that is about to start. Only PHP has one.
+func (s *Supervisor) cacheOf(site *unit.Site, svc *unit.Service) (phpfpm.Cache, error) {
+	if svc.PHP == "" {
+		return phpfpm.Cache{}, nil
+	}
+	php, err := phpfpm.Running(s.Root, svc.PHP)
+	if err != nil {
+		return phpfpm.Cache{}, err
+	}
+	dir, err := s.caches.make(site, stamps(php.Files())+svc.Config)
+	if err != nil {
+		return phpfpm.Cache{}, err
+	}
+	cache := phpfpm.OpenCache(dir)
+	if cache.Off {
+		s.siteLog.write(s.Now(), site.Domain, "iwx", "PHP starts slowly because opcache.interned_strings_buffer is too small for this site; see iwx-sited(8)")
+	}
+	return cache, nil
 }
 
 // make returns the directory for a site's compiled scripts, in its cache. The modification time of the cache is that

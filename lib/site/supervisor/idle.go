@@ -155,17 +155,24 @@ func (s *Supervisor) stopOutdated() {
 	}
 }
 
-// followDirectory stops a run once the site's directory is a different one, as after a restore, or until ctx ends.
-// The run's mount would keep showing the old one. Each run checks for itself, since the storage may hang.
-func (s *Supervisor) followDirectory(ctx context.Context, svc *service, r *run, path string, dir fs.FileInfo) {
+// isReplaced reports whether path is no longer the directory dir. A run keeps seeing the directory that it started
+// with, also after a restore or a new mount of the share.
+func isReplaced(path string, dir fs.FileInfo) bool {
+	now, err := os.Stat(path)
+	return err != nil || !os.SameFile(dir, now)
+}
+
+// stopWhen stops a run once it is outdated. It only asks while the run is in use, and without the lock, since the
+// storage may hang.
+func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, outdated func() bool) {
 	const every = 2 * time.Second
 	for wait.Sleep(ctx, every) == nil {
 		var inUse bool
-		s.locked("check a directory", func() { inUse = s.Now().Sub(r.used) < 2*every })
+		s.locked("check a service", func() { inUse = s.Now().Sub(r.used) < 2*every })
 		if !inUse {
 			continue
 		}
-		if now, err := os.Stat(path); err != nil || !os.SameFile(dir, now) {
+		if outdated() {
 			s.locked("stop a service", func() {
 				if svc.run == r {
 					s.stop(svc)

@@ -137,7 +137,11 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 		return err
 	}
 	defer output.Close()
-	c, err := s.command(site, svc)
+	cache, err := s.cacheOf(site, svc)
+	if err != nil {
+		return err
+	}
+	c, err := s.command(site, svc, cache)
 	if err != nil {
 		return err
 	}
@@ -164,7 +168,10 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	socket.Close()
 	output.Close()
 	running, done := context.WithCancel(context.Background())
-	go panics.Catch(func() error { s.followDirectory(running, of, r, site.Dir, dir); return nil })
+	go panics.Catch(func() error {
+		s.stopWhen(running, of, r, func() bool { return isReplaced(site.Dir, dir) || cache.Overflowed() })
+		return nil
+	})
 	err = cmd.Wait()
 	done()
 	_ = os.Remove(s.runRecord(cmd.Process.Pid)) // stopLeftovers ignores a stale one
@@ -192,10 +199,10 @@ func killSession(leader int) {
 }
 
 // command writes the configuration of a service, and returns how to start it.
-func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Command, error) {
-	config := s.configFile(svc.Name)
-	if text, _ := atomicfile.ReadText(config); text != svc.Config {
-		if err := atomicfile.WriteAs(config, []byte(svc.Config), 0o640, 0, int(site.UID)); err != nil { // it can contain a password
+func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Cache) (*sandbox.Command, error) {
+	config, want := s.configFile(svc.Name), svc.Config+cache.PoolSettings()
+	if text, _ := atomicfile.ReadText(config); text != want {
+		if err := atomicfile.WriteAs(config, []byte(want), 0o640, 0, int(site.UID)); err != nil { // it can contain a password
 			return nil, err
 		}
 	}
@@ -221,13 +228,12 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service) (*sandbox.Comma
 	if err != nil {
 		return nil, err
 	}
-	cache, err := s.caches.make(site, stamps(php.Files())+svc.Config)
 	c.Argv = slices.Concat(domain, php.Command(config, cache))
 	c.Env = append(c.Env, "FPM_SOCKETS="+s.SiteSocket(svc.Name)+"=3")
 	if svc.Localhost {
 		c.Env = append(c.Env, localhost.Variable+"="+localhost.Setting(s.Paths))
 	}
-	return c, err
+	return c, nil
 }
 
 func hasPolicy() bool {
@@ -292,7 +298,7 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {
 		return nil, err
 	}
-	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config})
+	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, phpfpm.Cache{})
 	if err != nil {
 		return nil, err
 	}
