@@ -83,8 +83,12 @@ func (s *Server) unmountStale(ctx context.Context, dir string) error {
 	if stale, _ := s.isMountStale(ctx, dir); !stale { // WhyUnmounted reports an error
 		return nil
 	}
-	_, err := Run(ctx, "umount", "--lazy", MountRoot+dir, sourceRoot+dir)
-	return err
+	// The daemon may have unmounted both by now, and then unmounting MountRoot+dir would remove the automount itself.
+	// A restart drops whatever is there, and also brings back an automount that is gone.
+	if err := syscall.Unmount(sourceRoot+dir, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
+		return &os.PathError{Op: "unmount", Path: sourceRoot + dir, Err: err}
+	}
+	return systemd.Do(ctx, "restart", nfs.UnitName(MountRoot+dir, "automount"))
 }
 
 // DropLocalViews unmounts Apache's views of a share that has just been mounted, except those of NFS. A request that came

@@ -32,6 +32,7 @@ case "$1 $2 $4" in
 *" show "*) cat "$(dirname "$0")/pid" ;;
 *" enable --") mkdir remote-fs.target.wants && ln -s "../$5" remote-fs.target.wants && up "${5%.automount}.mount" ;; # with --now
 *" stop "*.automount) for unit in *.mount; do umount "$(get Where "$unit")" || exit; done ;;
+*" restart "*.automount) umount --lazy "$(get Where "$4")" ;;
 *" start "*) up "$4" ;;
 *" disable "*) rm -r remote-fs.target.wants ;;
 esac
