@@ -26,6 +26,9 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 	}
 	seen := map[string]string{}
 	for _, name := range scripts {
+		if first := firstCommand(t, name); first != "cluster" && first != "servers" {
+			t.Errorf("%s begins with %s, not with servers of its own: cluster ... or servers ...", name, first)
+		}
 		if _, err := os.Readlink(name); err == nil {
 			continue // it runs another script, whose name selects a variant
 		}
@@ -37,19 +40,24 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 			t.Errorf("%s and %s prove the same: %s", seen[proves], name, proves)
 		}
 		seen[proves] = name
-		if first := firstCommand(t, name); first != "cluster" && first != "servers" {
-			t.Errorf("%s begins with %s, not with servers of its own: cluster ... or servers ...", name, first)
-		}
 	}
 }
 
+// firstCommand returns the first command that runs under this name of a script.
 func firstCommand(t *testing.T, script string) string {
 	text, err := os.ReadFile(script)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 0 && !strings.HasPrefix(f[0], "#") && f[0] != "env" && f[0] != "alone" && f[0] != "memory" {
+		f := strings.Fields(line)
+		if len(f) > 1 && strings.HasPrefix(f[0], "[") {
+			if isOwn := strings.HasSuffix(f[0], "script:"+scriptName(script)+"]"); isOwn == strings.HasPrefix(f[0], "[!") {
+				continue
+			}
+			f = f[1:]
+		}
+		if len(f) > 0 && !strings.HasPrefix(f[0], "#") && f[0] != "env" && f[0] != "alone" && f[0] != "memory" {
 			return f[0]
 		}
 	}
