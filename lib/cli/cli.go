@@ -133,7 +133,12 @@ func Main(t Tool, args []string, stdin io.Reader, stdout, stderr io.Writer) (cod
 // interrupted is the cause of a context that a signal cancelled.
 type interrupted struct{ signal syscall.Signal }
 
-func (i interrupted) Error() string { return "interrupted (" + i.signal.String() + ")" }
+func (i interrupted) Error() string {
+	if i.signal == syscall.SIGINT {
+		return "interrupted"
+	}
+	return "interrupted (" + i.signal.String() + ")"
+}
 
 // run parses args and runs the verb that they name. For "__complete" it answers the completion request of
 // a shell instead.

@@ -221,8 +221,18 @@ func TestSignalCancelsTheVerb(t *testing.T) {
 	}
 	defer in.Close()
 	defer held.Close()
-	for i, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM} {
-		cmd := sampleProcess(t, "fail", []string{"wait", "read"}[i/2])
+	for _, tt := range []struct {
+		how  string
+		sig  syscall.Signal
+		want string
+	}{
+		{"wait", syscall.SIGINT, "sample: interrupted\n"},
+		{"wait", syscall.SIGTERM, "sample: interrupted (terminated)\n"},
+		{"read", syscall.SIGINT, "sample: interrupted\n"},
+		{"read", syscall.SIGTERM, "sample: interrupted (terminated)\n"},
+		{"unfinished", syscall.SIGINT, "sample: interrupted\nhint: to finish, run this command again\n"},
+	} {
+		cmd, sig := sampleProcess(t, "fail", tt.how), tt.sig
 		cmd.Stdin = in
 		pipe, err := cmd.StderrPipe()
 		if err != nil {
@@ -241,7 +251,7 @@ func TestSignalCancelsTheVerb(t *testing.T) {
 		if code := cmd.ProcessState.ExitCode(); code != 128+int(sig) {
 			t.Errorf("%v: exit code %d", sig, code)
 		}
-		check(t, "stderr", string(rest), "sample: interrupted ("+sig.String()+")\n")
+		check(t, "stderr", string(rest), tt.want)
 	}
 }
 

@@ -135,18 +135,19 @@ func Conditions(list []Condition, now time.Time) Block {
 func Problems(list []Condition, now time.Time) (lines []Mark) {
 	problemOf := func(c Condition) Condition { return Condition{Kind: c.Kind, Item: c.Item, State: c.State} }
 	worst := NeedingAttention(list)
-	nodes := map[Condition][]string{}
+	nodes, shown := map[Condition][]string{}, map[Condition]bool{}
 	for _, c := range worst {
-		if c.Node != "" {
+		if c.Node != "" && !slices.Contains(nodes[problemOf(c)], c.Node) {
 			nodes[problemOf(c)] = append(nodes[problemOf(c)], c.Node)
 		}
 	}
 	for _, c := range worst {
 		text := c.Describe(now)
 		if names := nodes[problemOf(c)]; c.Node != "" && len(names) > 1 {
-			if c.Node != names[0] {
+			if shown[problemOf(c)] {
 				continue
 			}
+			shown[problemOf(c)] = true
 			text = problemOf(c).Describe(now) + " on " + JoinAtMost(names, 5)
 		}
 		lines = append(lines, Mark{Text: "  " + text, Level: c.Mark().Level})

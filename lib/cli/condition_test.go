@@ -54,3 +54,13 @@ func TestFinishStatus(t *testing.T) {
 		t.Errorf("for scripts: exit code %d, %q", code, stderr.String())
 	}
 }
+
+// TestProblemsNamesNodesOnce: a node may report the same problem twice.
+func TestProblemsNamesNodesOnce(t *testing.T) {
+	halted := conditions()[3]
+	on := func(node string) Condition { c := halted; c.Node = node; return c }
+	lines := Problems([]Condition{on("web2"), on("web2"), on("web3")}, time.Time{})
+	if len(lines) != 1 || !strings.HasSuffix(lines[0].Text, " on "+JoinAtMost([]string{"web2", "web3"}, 5)) {
+		t.Errorf("%+v", lines)
+	}
+}

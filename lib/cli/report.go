@@ -27,6 +27,9 @@ func Exit(code fault.Code) error {
 	return &fault.Error{Code: code, Err: errSilent}
 }
 
+// ErrUnfinished is returned by a verb that a signal has interrupted halfway, and that continues when it is run again.
+var ErrUnfinished = fmt.Errorf("unfinished: %w", context.Canceled)
+
 var errSilent = errors.New("already reported")
 
 // finish flushes standard output, prints the error of a verb with its hint, and returns the exit code. A
@@ -48,6 +51,9 @@ func (c *Context) finish(err error) int {
 		return int(fault.CodeOf(err))
 	case errors.Is(err, context.Canceled) && errors.As(context.Cause(c), &stopped):
 		fmt.Fprintf(c.Stderr, "%s: %v\n", c.Tool, stopped)
+		if errors.Is(err, ErrUnfinished) {
+			c.Hint("to finish, run this command again")
+		}
 		return 128 + int(stopped.signal)
 	}
 	c.PrintError(err)

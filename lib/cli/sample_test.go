@@ -86,7 +86,7 @@ func (v *addVerb) Run(c *Context) error {
 }
 
 type failVerb struct {
-	How string `arg:"" enum:"hint,join,silent,panic,lines,wait,read,hang,confirm,secret,progress,redraw,missing,below,directory" help:"Which way."`
+	How string `arg:"" enum:"hint,join,silent,panic,lines,wait,unfinished,read,hang,confirm,secret,progress,redraw,missing,below,directory" help:"Which way."`
 	Yes
 }
 
@@ -107,6 +107,10 @@ func (v *failVerb) Run(c *Context) error {
 		c.Notef("waiting")
 		<-c.Done()
 		return fmt.Errorf("poll: %w", c.Err())
+	case "unfinished":
+		c.Notef("waiting")
+		<-c.Done()
+		return ErrUnfinished
 	case "read":
 		c.Notef("waiting")
 		_, err := io.ReadAll(c.Stdin)

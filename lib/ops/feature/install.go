@@ -168,8 +168,7 @@ func (i *Installer) Run(names []string) error {
 			}
 		}
 		if i.c.Err() != nil {
-			i.c.Notef("hint: to finish, run this command again")
-			return i.c.Err()
+			return cli.ErrUnfinished
 		} else if err != nil && !errors.Is(err, errSkipped) {
 			return err
 		}
