@@ -42,6 +42,22 @@ func node() *Spec {
 	return &Spec{Manager: netip.MustParseAddr("192.0.2.1"), Local: manager().Local, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Revision: "r1", Alerts: []string{"root", "ann@example.org", "ops@elsewhere.example"}}
 }
 
+// TestMainCFIsBackdated: Postfix's programs wait for a main.cf that is less than two seconds old.
+func TestMainCFIsBackdated(t *testing.T) {
+	testenv.Need(t, "postconf")
+	p := Places{Postfix: t.TempDir()}
+	file := filepath.Join(p.Postfix, "main.cf")
+	if err := os.WriteFile(file, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.postconf(t.Context(), "-e", "relayhost = smart.example"); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(file); err != nil || time.Since(info.ModTime()) < 2*time.Second {
+		t.Errorf("main.cf: %v, %v", info, err)
+	}
+}
+
 // TestPasswordFile: a suspended account has no password that anybody knows, an alias no line, and on a node
 // each account leads to the manager.
 func TestPasswordFile(t *testing.T) {

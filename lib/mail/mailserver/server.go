@@ -110,7 +110,22 @@ func (a *Applier) places() Places {
 }
 
 func (p Places) postconf(ctx context.Context, args ...string) (string, error) {
-	return command.Output(ctx, "postconf", append([]string{"-c", p.Postfix}, args...)...)
+	out, err := command.Output(ctx, "postconf", append([]string{"-c", p.Postfix}, args...)...)
+	if err == nil && len(args) > 0 && args[0] == "-e" {
+		err = p.backdate()
+	}
+	return out, err
+}
+
+// backdate makes main.cf look a few seconds old after iwx has replaced it. Every Postfix program waits until the file
+// has been unchanged for two seconds, in case an editor is still writing it.
+func (p Places) backdate() error {
+	file := filepath.Join(p.Postfix, "main.cf")
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	return os.Chtimes(file, time.Time{}, info.ModTime().Add(-3*time.Second))
 }
 
 // applied returns the file with the digest of the item that was applied last. It is missing while one is

@@ -162,11 +162,13 @@ func (p postfix) master(ctx context.Context) (int, error) {
 	return host.ReadPID(filepath.Join(queue, "pid", "master.pid"))
 }
 
-// Reload has Postfix read its configuration. Connections stay open.
+// Reload has Postfix read its configuration, if it is running. Connections stay open.
 func (p postfix) Reload(ctx context.Context) error {
-	if _, err := command.Output(ctx, "postfix", "-c", p.config(), "status"); err != nil {
-		return nil // it does not run
-	}
 	_, err := command.Output(ctx, "postfix", "-c", p.config(), "reload")
+	if err != nil && ctx.Err() == nil {
+		if _, stopped := command.Output(ctx, "postfix", "-c", p.config(), "status"); stopped != nil {
+			return nil
+		}
+	}
 	return err
 }
