@@ -43,6 +43,8 @@ type Mounter struct {
 	Health func(ctx context.Context, m Mount) Health
 	// Mounted, unless nil, is called after Apply has mounted a share.
 	Mounted func(path string)
+	// NoReload leaves the daemon-reload at the end of Remove to the caller.
+	NoReload bool
 }
 
 // mounting is a mount that is checked or changed.
@@ -391,6 +393,9 @@ func (m *Mounter) Remove(ctx context.Context, item converge.Item) error {
 		if err := atomicfile.Remove(g.file(suffix)); err != nil {
 			return err
 		}
+	}
+	if m.NoReload {
+		return nil
 	}
 	return m.Systemctl(ctx, "daemon-reload")
 }

@@ -136,7 +136,7 @@ func (here *Host) UnitStep(units ...string) Step {
 					return err
 				}
 			}
-			err := systemd.EnableNow(here.Ctx, units...)
+			err := systemd.KeepRunning(here.Ctx, units...)
 			if err != nil && fault.HintOf(err) == "" {
 				err = fault.Hint(err, "everything else is done; fix the cause and run this again")
 			}

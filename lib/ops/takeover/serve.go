@@ -37,10 +37,6 @@ func (p *promotion) serve() error {
 	if err != nil {
 		return err
 	}
-	units := []string{local.DaemonUnit, setup.BackupTimer}
-	if len(balancing.Policies) > 0 {
-		units = append(units, local.BalanceUnit)
-	}
 	if p.EnablesUnits() && !p.QueueDaemon().Runs() { // else the daemon has done it
 		if err := p.beginServing(&balancing); err != nil {
 			return err
@@ -49,12 +45,21 @@ func (p *promotion) serve() error {
 		return err
 	}
 	p.closeHandover()
-	_, err = p.TakeSteps([]setup.Step{p.UnitStep(units...)}) // last, as systemd's reload is slow
+	_, err = p.TakeSteps([]setup.Step{p.UnitStep(managerUnits(&balancing)...)})
 	if err == nil && !p.QueueDaemon().Runs() {
 		err = fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued is not running, so the other nodes cannot connect"),
 			"%s\nthen: iwx-cluster-setup promote", p.QueueDaemon().Hint())
 	}
 	return err
+}
+
+// managerUnits returns the units that a manager with these balancer settings runs.
+func managerUnits(balancing *lb.Setup) []string {
+	units := []string{local.DaemonUnit, setup.BackupTimer}
+	if len(balancing.Policies) > 0 {
+		units = append(units, local.BalanceUnit)
+	}
+	return units
 }
 
 // beginServing exports the shares, starts the engine, takes the addresses, and starts the daemon. Clients

@@ -70,7 +70,7 @@ func (p *promotion) takeShares() error {
 		return nil
 	}
 	// A request to Apache may have started the node's unit of that name again, which would wait for the old manager.
-	if err = systemd.Do(p.Ctx, "enable", mounts...); err == nil {
+	if err = p.enableWithManager(mounts); err == nil {
 		err = systemd.Do(p.Ctx, "restart", mounts...)
 	}
 	if err != nil {
@@ -82,6 +82,25 @@ func (p *promotion) takeShares() error {
 	return nil
 }
 
+// enableWithManager enables the mounts together with the manager's units, which serve starts. Each call of systemctl
+// enable makes systemd reload all units, and clients are waiting.
+func (p *promotion) enableWithManager(mounts []string) error {
+	if !p.EnablesUnits() {
+		return systemd.Do(p.Ctx, "enable", mounts...)
+	}
+	balancing, err := p.Store.Balancing(p.Ctx)
+	if err != nil {
+		return err
+	}
+	units := managerUnits(&balancing)
+	for _, unit := range units {
+		if err := p.NoteForReset(teardown.Unit, unit); err != nil {
+			return err
+		}
+	}
+	return systemd.Do(p.Ctx, "enable", append(units, mounts...)...)
+}
+
 // unmountShares removes the NFS mounts that this server has made as a node.
 func (p *promotion) unmountShares(ctx context.Context) error {
 	journal := p.Store.Profile()
@@ -90,11 +109,15 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 		return err
 	}
 	mounter, _ := p.Converger().Appliers[nfs.KindMount].(*nfs.Mounter)
-	if mounter != nil && p.IsManager() { // their server is gone, which would take seconds to find out
+	if mounter == nil {
+		return nil
+	}
+	mounter.NoReload = true // systemd reloads when the path gets its next unit
+	if p.IsManager() {      // their server is gone, which would take seconds to find out
 		mounter.Health = func(_ context.Context, m nfs.Mount) nfs.Health { return nfs.Health{Path: m.Path, State: nfs.Hung} }
 	}
 	for _, item := range saved.Begun {
-		if item.Kind != nfs.KindMount || mounter == nil {
+		if item.Kind != nfs.KindMount {
 			continue
 		}
 		err := mounter.Remove(ctx, item)
