@@ -189,6 +189,9 @@ func (s *server) endNode(ctx context.Context) error {
 	if _, err := s.hold(ctx); err != nil {
 		return err
 	}
+	if err := atomicfile.Write(s.promoted(), nil, 0o600); err != nil {
+		return err
+	}
 	added, err := s.postconf(ctx, "inet_interfaces", "local_login_sender_maps", "sender_canonical_maps", "smtpd_milters", "non_smtpd_milters", "smtpd_data_restrictions")
 	if err != nil {
 		return err

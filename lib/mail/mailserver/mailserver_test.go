@@ -42,6 +42,28 @@ func node() *Spec {
 	return &Spec{Manager: netip.MustParseAddr("192.0.2.1"), Local: manager().Local, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Revision: "r1", Alerts: []string{"root", "ann@example.org", "ops@elsewhere.example"}}
 }
 
+// checkFilterGrace checks that a server that was just promoted defers mail while rspamd is down, but only for a while.
+func checkFilterGrace(t *testing.T, a *Applier, item converge.Item) {
+	t.Helper()
+	testenv.Need(t, "rspamd")
+	p := a.places()
+	if is, err := p.postconf(t.Context(), "-h", "smtpd_milters"); is != strictMilter {
+		t.Errorf("just promoted: %q, %v", is, err)
+	}
+	if err := os.Chtimes(p.promoted(), time.Time{}, time.Now().Add(-filterGrace)); err != nil {
+		t.Fatal(err)
+	}
+	if change, err := a.Check(t.Context(), item); change == "" || err != nil {
+		t.Errorf("later, nothing to change: %v", err)
+	}
+	if err := a.Apply(t.Context(), item); err != nil {
+		t.Fatal(err)
+	}
+	if is, err := p.postconf(t.Context(), "-h", "smtpd_milters"); is != milter {
+		t.Errorf("later: %q, %v", is, err)
+	}
+}
+
 // TestMainCFIsBackdated: Postfix's programs wait for a main.cf that is less than two seconds old.
 func TestMainCFIsBackdated(t *testing.T) {
 	testenv.Need(t, "postconf")
@@ -206,6 +228,7 @@ func TestApply(t *testing.T) {
 			if is, err := a.places().postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || !strings.HasPrefix(is, "inline:{{shop=shop @company.example}}") {
 				t.Errorf("promoted: senders of users: %q, %v", is, err)
 			}
+			checkFilterGrace(t, a, item)
 		}
 		queue(t, a.Root, "deferred/5/5B1F2A3C")
 		if count, err := Hold(t.Context(), a.Root); count != 1 || err != nil {

@@ -109,6 +109,9 @@ func (s *Spec) messageSize() int64 { return int64(cmp.Or(s.MessageMiB, 50)) << 2
 // notices and has it restarted.
 const milter = "{ unix:" + milterSocket + ", default_action=accept }"
 
+// strictMilter replaces milter after a takeover, see justPromoted. While rspamd does not answer, mail is deferred.
+const strictMilter = "{ unix:" + milterSocket + ", default_action=tempfail }"
+
 // formerMilter returns the entry that earlier versions made.
 func (s *Spec) formerMilter() string {
 	return "{ inet:" + netip.AddrPortFrom(s.loopback(), 11332).String() + ", default_action=accept }"

@@ -201,7 +201,11 @@ const anySender = "static:*"
 func (s *server) shared(ctx context.Context) (list []string, err error) {
 	type setting struct{ name, own string }
 	table := func(name string) string { return s.tables + ":" + s.Table(name) }
-	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", milter}, {"non_smtpd_milters", milter},
+	filter := milter
+	if s.justPromoted() {
+		filter = strictMilter
+	}
+	settings := []setting{{"local_login_sender_maps", table(logins)}, {"sender_canonical_maps", table("senders")}, {"smtpd_milters", filter}, {"non_smtpd_milters", filter},
 		{"smtpd_restriction_classes", askUser + " " + checkSender}, {"smtpd_data_restrictions", checkSender}}
 	if s.spec.HasMailboxes {
 		settings = append(settings, setting{"transport_maps", table("transport")}, setting{"alias_maps", table("forwards")}, setting{"milter_header_checks", "regexp:" + s.Table("filtered")})
@@ -216,13 +220,13 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 	}
 	for _, setting := range settings {
 		value, known := values[setting.name]
-		others := strings.Trim(strings.NewReplacer(setting.own, "", s.spec.formerMilter(), "", userPolicy, "").Replace(value), " ,")
+		others := strings.Trim(strings.NewReplacer(setting.own, "", milter, "", strictMilter, "", s.spec.formerMilter(), "", userPolicy, "").Replace(value), " ,")
 		switch {
 		case !known:
 			continue
 		case setting.name == "transport_maps":
 			value = strings.TrimSpace(setting.own + " " + others) // the first one wins
-		case setting.own == milter && !s.filter:
+		case setting.own == filter && !s.filter:
 			value = others
 		case setting.name == "local_login_sender_maps": // before the default, with which all others can use any sender
 			others, all := strings.CutSuffix(others, anySender)

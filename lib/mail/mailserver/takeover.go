@@ -12,6 +12,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/wait"
 )
 
 // Part is a program that only the manager's mail server uses.
@@ -38,6 +39,19 @@ func Has(ctx context.Context, root string, part Part) bool {
 	libexec, _ := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
 	_, err := os.Stat(filepath.Join(libexec, "lmtp"))
 	return err == nil
+}
+
+// promoted returns the file whose time says when this server, a former node, got the manager's mail settings.
+func (p Places) promoted() string { return filepath.Join(p.Postfix, "iwx/promoted") }
+
+// filterGrace is how long mail waits for rspamd after a takeover.
+const filterGrace = 5 * time.Minute
+
+// justPromoted reports whether this server became the manager within filterGrace. rspamd restarts then, just as the nodes
+// pass on the mail that they have queued, which must not go out unsigned or unchecked.
+func (p Places) justPromoted() bool {
+	info, err := os.Stat(p.promoted())
+	return err == nil && wait.FileAge(info.ModTime()) < filterGrace
 }
 
 // DropDelivered removes the messages from a replaced manager's queue that all their recipients have in mailboxes,
