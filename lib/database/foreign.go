@@ -91,13 +91,16 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	} else if info, err := dump.File.Stat(); err == nil && info.Mode().IsRegular() {
 		size = int(min(info.Size(), maxStatement))
 	}
-	restore, mysql, err := s.allowPacket(ctx, size)
+	if err := checkText(in); err != nil {
+		return err
+	}
+	restore, version, err := s.allowPacket(ctx, size)
 	if err != nil {
 		return err
 	}
 	defer restore()
 
-	filter := &foreignFilter{name: dump.Of, mysql: mysql}
+	filter := &foreignFilter{name: dump.Of, version: version, delimiter: ";"}
 	prepare, finish := []string{markBusy(of.Database)}, []string{dropDatabase(busyName(of.Database))}
 	if dump.Replace {
 		prepare = append(prepare, recreate(of.Database, string(filter.collations([]byte(dump.Collation))))...)
@@ -120,26 +123,49 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	return s.exec(ctx, finish...)
 }
 
+// checkText fails if a dump has to be unpacked or converted first.
+func checkText(in *bufio.Reader) error {
+	head, _ := in.Peek(4)
+	if hasPrefix(head, "\xff\xfe", "\xfe\xff") {
+		return fault.Hint(fault.Errorf("it is encoded in UTF-16"), "PowerShell's > does that, and can damage the data; dump it again with mysqldump --result-file=FILE")
+	}
+	for magic, format := range map[string]string{"PK\x03\x04": "zip", "BZh": "bzip2", "\xfd7zX": "xz", "\x28\xb5\x2f\xfd": "zstd"} {
+		if hasPrefix(head, magic) {
+			return fault.Hint(fault.Errorf("it is compressed with %s", format), "unpack it first; only gzip is supported")
+		}
+	}
+	return nil
+}
+
 // lineBuffer is the length of the longest line that foreignFilter edits. Only data has longer ones.
 const lineBuffer = 1 << 20
 
 // foreignFilter removes from a dump what ties it to its old server.
 type foreignFilter struct {
-	name  string // of the dumped database; "" until the dump names it
-	mysql bool   // the server is MySQL
-	own   *regexp.Regexp
+	name    string // of the dumped database; "" until the dump names it
+	version string // of the server
+	own     *regexp.Regexp
 
-	skipping bool  // the rest of a statement
-	fault    error // of the dump itself, which comes before the client's error about half a statement
+	delimiter string
+	rows      rowScanner
+	skipping  bool  // the rest of a statement
+	fault     error // of the dump itself, which comes before the client's error about half a statement
 }
 
 var (
 	dumpHeader    = input.Pattern(`^-- (MySQL|MariaDB) dump `)
-	databaseLine  = input.Pattern(`(?i)^(?:/\*!\d+ )?(?:USE|(?:CREATE|DROP) (?:DATABASE|SCHEMA)(?: /\*!\d+)?(?: IF (?:NOT )?EXISTS)?(?: ?\*/)?) +(` + identifier + `)`)
+	rowsStart     = input.Pattern(`(?i)^\s*(INSERT|REPLACE)\s`)
+	delimiterLine = input.Pattern(`(?i)^\s*DELIMITER +(\S+)\s*$`)
+	useLine       = input.Pattern(`(?i)^(?:/\*!\d+ )?USE +(` + backquoted + `|"[^"]*"|[\w-]+)\s*(?:$|[;$/|*#]|-- )`)
+	databaseLine  = input.Pattern(`(?i)^(?:/\*!\d+ )?(?:CREATE|DROP) (?:DATABASE|SCHEMA)(?: /\*!\d+)?(?: IF (?:NOT )?EXISTS)?(?: ?\*/)? +(` + identifier + `)`)
+	definition    = input.Pattern(`(?i)^\s*(/\*!|(CREATE|ALTER|DEFINER)\b)`)
+	triggerHeader = input.Pattern(`(?i)'(?:[^'\\]|\\.)*'|\b((?:TRIGGER(?: IF EXISTS)?|(?:BEFORE|AFTER) +(?:INSERT|UPDATE|DELETE) +ON) +)(` + identifier + `)\.`) // or a string, to skip it
 	alterDatabase = input.Pattern(`^ALTER DATABASE ` + backquoted)
 	serverSetting = input.Pattern(`(?i)^SET (@@GLOBAL\.GTID_PURGED|@@SESSION\.SQL_LOG_BIN|@MYSQLDUMP_TEMP_LOG_BIN|GLOBAL gtid_slave_pos)`)
-	anyDefiner    = input.Pattern(`(?i)\bDEFINER *= *(?:` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?`)
+	anyDefiner    = input.Pattern(`(?i)\bDEFINER *= *(?:CURRENT_USER\(\)|` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?`)
 	mysqlUnicode  = input.Pattern(`\butf8mb4_(?:[a-z_]+_)?0900_\w+`)
+	mariaUnicode  = input.Pattern(`\butf8mb[34]_uca1400_\w+`)
+	earlyMariaDB  = input.Pattern(`^10\.\d\.`) // 10.10 added uca1400
 )
 
 // copy writes the edited dump. It leaves rows alone, and fails if a dump of mysqldump lacks its last line.
@@ -151,15 +177,19 @@ func (f *foreignFilter) copy(to io.Writer, in *bufio.Reader) error {
 	unfinished, empty := false, true
 	for start := true; ; {
 		part, err := in.ReadSlice('\n')
-		whole := start && !errors.Is(err, bufio.ErrBufferFull)
-		start, empty = !errors.Is(err, bufio.ErrBufferFull), empty && len(bytes.TrimSpace(part)) == 0
-		if whole && !hasPrefix(part, "INSERT ", "REPLACE ", "(") {
+		partial := errors.Is(err, bufio.ErrBufferFull)
+		empty = empty && len(bytes.TrimSpace(part)) == 0
+		if start && !partial && !f.isRows(part) {
 			unfinished = dumpHeader().Match(part) || unfinished && !hasPrefix(part, trailer)
 			part = f.edit(part)
 		}
+		if f.isRows(part) {
+			f.rows.scan(part)
+		}
+		start = !partial
 		switch {
 		case f.fault != nil:
-		case err != nil && !errors.Is(err, bufio.ErrBufferFull) && !errors.Is(err, io.EOF):
+		case err != nil && !partial && !errors.Is(err, io.EOF):
 			f.fault = fault.Errorf("it is truncated or damaged: %w", err)
 		case errors.Is(err, io.EOF) && unfinished:
 			f.fault = fault.Errorf("it is truncated: its last line is not %q", trailer)
@@ -178,17 +208,71 @@ func (f *foreignFilter) copy(to io.Writer, in *bufio.Reader) error {
 	}
 }
 
+// isRows reports whether a line begins or continues a statement with rows. Only stored programs need another delimiter.
+func (f *foreignFilter) isRows(line []byte) bool {
+	return f.rows.open || f.delimiter == ";" && rowsStart().Match(line)
+}
+
+// rowScanner finds the end of an INSERT statement, whose values may have lines that look like other statements.
+type rowScanner struct {
+	open    bool // the statement has not ended
+	quote   byte // the mark that is open, '*' in a comment, or 0
+	escaped bool // the last byte was a backslash in a string
+}
+
+// scan reads the next line, or part of one.
+func (r *rowScanner) scan(text []byte) {
+	for i, c := range text {
+		switch {
+		case r.escaped:
+			r.escaped = false
+		case r.quote == '*':
+			if c == '/' && i > 0 && text[i-1] == '*' {
+				r.quote = 0
+			}
+		case r.quote != 0:
+			if r.escaped = c == '\\' && r.quote != '`'; c == r.quote {
+				r.quote = 0
+			}
+		case c == '\'' || c == '"' || c == '`':
+			r.quote = c
+		case c == '/' && hasPrefix(text[i:], "/*"):
+			r.quote = '*'
+		case c == '#' || c == '-' && hasPrefix(text[i:], "-- "):
+			return
+		case c > ' ':
+			r.open = c != ';'
+		}
+	}
+	r.open = r.open || r.quote != 0
+}
+
 // edit returns what replaces a line. A line that is left out becomes empty, so the line numbers in errors stay right.
 func (f *foreignFilter) edit(line []byte) []byte {
-	if m := databaseLine().FindSubmatch(line); m != nil {
+	if m := delimiterLine().FindSubmatch(line); m != nil {
+		f.delimiter = string(m[1])
+		return []byte("DELIMITER " + f.delimiter + "\n") // the client would take a carriage return as part of it
+	}
+	use := useLine().FindSubmatch(line)
+	if m := append(databaseLine().FindSubmatch(line), use...); m != nil {
 		name := strings.Trim(string(m[1]), "`\"")
 		if f.name = cmp.Or(f.name, name); name != f.name {
 			f.fault = fault.Hint(fault.Errorf("it names another database than %s: %.100q", f.name, name), "dump one database at a time")
 		}
 		f.skipping = true
 	}
-	if f.skipping = f.skipping || serverSetting().Match(line); f.skipping || hasPrefix(line, `/*M!999999\-`, `/*!999999\-`) {
-		f.skipping = f.skipping && !bytes.Contains(line, []byte(";"))
+	if f.skipping || serverSetting().Match(line) {
+		_, rest, ended := bytes.Cut(line, []byte(f.delimiter))
+		f.skipping = !ended && use == nil // USE needs no delimiter
+		switch rest = bytes.TrimLeft(rest, " \t"); {
+		case !ended:
+			return []byte("\n")
+		case f.isRows(rest):
+			return rest
+		}
+		return f.edit(rest)
+	}
+	if hasPrefix(line, `/*M!999999\-`, `/*!999999\-`) {
 		return []byte("\n")
 	}
 	if f.own == nil && f.name != "" {
@@ -197,23 +281,38 @@ func (f *foreignFilter) edit(line []byte) []byte {
 	if f.own != nil && bytes.Contains(line, []byte(quoteName(f.name)+".")) {
 		line = f.own.ReplaceAll(line, []byte("$1$2$3"))
 	}
-	if hasPrefix(line, "/*!", "CREATE ", "ALTER ") {
+	if definition().Match(line) {
 		line = alterDatabase().ReplaceAll(anyDefiner().ReplaceAll(line, nil), []byte("ALTER DATABASE"))
 	}
-	return f.collations(line)
+	return f.collations(f.unqualifyTrigger(line))
 }
 
-// collations replaces those of MySQL 8 with the closest that every MariaDB has.
-func (f *foreignFilter) collations(text []byte) []byte {
-	if f.mysql || !bytes.Contains(text, []byte("_0900_")) {
-		return text
-	}
-	return mysqlUnicode().ReplaceAllFunc(text, func(name []byte) []byte {
-		if slices.ContainsFunc([]string{"_bin", "_cs", "_ks"}, func(end string) bool { return bytes.HasSuffix(name, []byte(end)) }) {
-			return []byte("utf8mb4_bin")
+// unqualifyTrigger removes the dumped database from a trigger's header, which the server keeps as it was typed.
+func (f *foreignFilter) unqualifyTrigger(line []byte) []byte {
+	return triggerHeader().ReplaceAllFunc(line, func(header []byte) []byte {
+		if m := triggerHeader().FindSubmatch(header); m[1] != nil && (f.name == "" || f.name == strings.Trim(string(m[2]), "`\"")) {
+			return m[1]
 		}
-		return []byte("utf8mb4_unicode_520_ci")
+		return header
 	})
+}
+
+// collations replaces the Unicode collations that the server may lack with the closest that every server has.
+func (f *foreignFilter) collations(text []byte) []byte {
+	closest := func(name []byte) []byte {
+		charset, _, _ := strings.Cut(string(name), "_")
+		if slices.ContainsFunc([]string{"_bin", "_cs", "_ks"}, func(end string) bool { return bytes.HasSuffix(name, []byte(end)) }) {
+			return []byte(charset + "_bin")
+		}
+		return []byte(charset + "_unicode_520_ci")
+	}
+	if bytes.Contains(text, []byte("_0900_")) && !isMySQL(f.version) {
+		text = mysqlUnicode().ReplaceAllFunc(text, closest)
+	}
+	if bytes.Contains(text, []byte("_uca1400_")) && (isMySQL(f.version) || earlyMariaDB().MatchString(f.version)) {
+		text = mariaUnicode().ReplaceAllFunc(text, closest)
+	}
+	return text
 }
 
 // DumpTo writes a consistent dump of a site's database to a file, and returns the tables and views that it had to

@@ -115,8 +115,8 @@ func (d *source) feed(edit func(*statement) []byte) func(io.Writer) error {
 
 // allowPacket lets new sessions send a statement of size bytes, until restore is called: a row grows to twice its
 // size in a dump, and a session cannot raise its own limit. If the administrator may not raise it either, loading
-// fails with the right hint. mysql reports that the server is not MariaDB.
-func (s *Server) allowPacket(ctx context.Context, size int) (restore func(), mysql bool, err error) {
+// fails with the right hint. version is that of the server.
+func (s *Server) allowPacket(ctx context.Context, size int) (restore func(), version string, err error) {
 	rows, err := s.query(ctx, "SELECT @@global.max_allowed_packet, @@version")
 	limit, version, _ := strings.Cut(strings.Join(rows, ""), "\t")
 	restore = func() {}
@@ -125,12 +125,14 @@ func (s *Server) allowPacket(ctx context.Context, size int) (restore func(), mys
 			restore = func() { _, _ = s.query(context.WithoutCancel(ctx), "SET GLOBAL max_allowed_packet = "+limit) }
 		}
 	}
-	return restore, !strings.Contains(version, "MariaDB"), err
+	return restore, version, err
 }
+
+func isMySQL(version string) bool { return !strings.Contains(version, "MariaDB") }
 
 // loadTables creates and fills the tables of a dump in the session's database.
 func (l *session) loadTables(ctx context.Context, d *source) error {
-	restore, mysql, err := l.server.allowPacket(ctx, d.longest)
+	restore, version, err := l.server.allowPacket(ctx, d.longest)
 	if err != nil {
 		return err
 	}
@@ -142,7 +144,7 @@ func (l *session) loadTables(ctx context.Context, d *source) error {
 			generated = findGenerated(st.text)
 			return d.own.ReplaceAll(st.text, []byte("$1$2$3"))
 		case d.sequences && hasPrefix(st.text, "LOCK TABLES "): // it would lock the sequence out
-		case mysql && generated.some && hasPrefix(st.text, "INSERT "):
+		case generated.some && isMySQL(version) && hasPrefix(st.text, "INSERT "):
 			return generated.withDefaults(st.text)
 		case st.role == tablePart || st.role == setting:
 			return st.text
