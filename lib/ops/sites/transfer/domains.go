@@ -189,8 +189,8 @@ func (r *run) checkOwners(sites map[string]string) error {
 // here already stays as it is, apart from those.
 func (r *run) planZones() error {
 	var names []string
-	for i := range r.change.Specs {
-		names = append(names, r.change.Specs[i].Names()...)
+	for _, s := range r.ofUser() { // a refresh has only some of them in its change
+		names = append(names, s.Names()...)
 	}
 	if r.server.Config.DNS.Provider == "none" {
 		for _, zone := range r.Zones {

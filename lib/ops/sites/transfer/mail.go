@@ -272,6 +272,9 @@ func (r *run) mergeMailbox(address string) error {
 		if err == nil {
 			_, err = maildir.Merge(r.stagedHome(address), home, "")
 		}
+		if err == nil {
+			err = maildir.AdoptUIDs(r.stagedHome(address), home)
+		}
 		return err
 	}
 	if _, err := os.Lstat(r.staged(archive.MailDir, address)); err != nil {
