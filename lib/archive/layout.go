@@ -70,7 +70,7 @@ func (p place) describes() bool {
 }
 
 var (
-	panelSettings = input.Pattern(`^(etc|\.ssh|\.cpanel|\.autorespond)/|(^|/)(\.htaccess|\.user\.ini|php\.ini|wp-config\.php|\.env)$`)
+	panelSettings = input.Pattern(`^(etc|\.ssh|\.cpanel|\.autorespond)/|(^|/)(\.htaccess|\.user\.ini|php\.ini|wp-config\.php|configuration\.php|\.env)$`)
 
 	// Interpreters are at the same path on most servers. Virtual environments link to them.
 	interpreter = input.Pattern(`^/usr/bin/(python|node|nodejs|perl|php|ruby)[0-9.]*$`)

@@ -146,8 +146,14 @@ func variants() [][2]string {
 		{"-- userdata/main --\nsub_domains: ['*.a.example']\n-- userdata/_wildcard_.a.example --\ndocumentroot: /home/ann/public_html", `"aliases":["*.a.example","www.a.example"]`},
 		{"-- homedir_paths --\n/home/root", `the old home \"/home/root\" will not exist`},
 		{"-- files/php-fpm/x --\n-- mail/ann@a.example/cur/1 --", `\"files\" is not part of a cPanel archive`},
-		{"-- apache_tls/a.example --\n" + selfSigned(), `"php":"yes","auto_tls":true}`},
+		{"-- apache_tls/a.example --\n" + selfSigned(), `"php":"yes","php_settings":["short_open_tag=on"],"auto_tls":true}`},
 		{"-- homedir/app/.env --\nDB_HOST=127.0.0.1", "change it to localhost"},
+		{"-- homedir/wp-config.php --\ndefine('DB_HOST', 'localhost:/var/lib/mysql/mysql.sock');", "host /var/lib/mysql/mysql.sock does not work"},
+		{"-- homedir/configuration.php --\n\tpublic $host = '192.0.2.1:3306';", "host 192.0.2.1 does not work"},
+		{"-- homedir/public_html/.user.ini --\nshort_open_tag = Off", `"php":"yes"}`},
+		{"-- homedir/public_html/about.shtml --", ".shtml pages need"},
+		{"-- homedir/public_html/.htaccess --\nSSLRequireSSL", "SSLRequireSSL is not supported"},
+		{"-- cron/ann --\n@daily /opt/alt/php74/usr/bin/php a", "called PHP 7.4 now"},
 		{"-- apache_tls/a.example --\nnonsense", "the certificate cannot be used"},
 		{zone("@ IN A 1.2"), "dnszones/a.example.db:2"},
 		{zone("@ IN A 203.0.113.9\nwww IN CNAME @"), `{"name":"www","type":"CNAME","ttl":60,"data":["a.example."]},{"name":"@","type":"AAAA","ttl":0,"data":null}`},
@@ -193,7 +199,7 @@ func TestNamesWithoutCertificateBecomeASite(t *testing.T) {
 	must(t, os.WriteFile(dir+"/userdata/main", []byte(strings.Replace(string(index), "also-", "other-", 1)), 0o600))
 	a, err := Translate(t.Context(), dir)
 	must(t, err)
-	want := archive.Site{Domain: "other-ann.example", Aliases: []string{"www.other-ann.example"}, Docroot: "home/public_html/shop", Htaccess: "own", NotFound: true, PHP: "7.4"}
+	want := archive.Site{Domain: "other-ann.example", Aliases: []string{"www.other-ann.example"}, Docroot: "home/public_html/shop", Htaccess: "own", NotFound: true, PHP: "7.4", PHPSettings: []string{"short_open_tag=on"}}
 	if got := a.Sites[len(a.Sites)-1]; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}

@@ -1,6 +1,7 @@
 package cpanel
 
 import (
+	"slices"
 	"strings"
 
 	"iwx/lib/site/crontab"
@@ -18,8 +19,10 @@ var (
 // readCrontab replaces cPanel's PHP and shell. Lines that cannot work here become comments.
 func (t *translator) readCrontab() {
 	var out strings.Builder
+	var versions []string // of PHP
 	jobs := 0
 	for line := range strings.Lines(string(input.Text(t.read("cron/" + t.account.User)))) {
+		version := versionIn(strings.Replace(panelPHP().FindString(line), "/alt/", "/alt-", 1))
 		line = panelPHP().ReplaceAllString(strings.TrimSpace(line), "${1}/usr/bin/php${2}")
 		line = panelShell().ReplaceAllString(line, "SHELL=/bin/bash")
 		table, err := crontab.Parse("", line+"\n@daily true\n") // a crontab needs a job
@@ -32,11 +35,17 @@ func (t *translator) readCrontab() {
 			line = disabled + line
 		default:
 			jobs += len(table.Jobs()) - 1
+			if version != "" && line[0] != '#' && !slices.Contains(versions, version) {
+				versions = append(versions, version)
+			}
 		}
 		if out.WriteString(strings.ToValidUTF8(line, "?") + "\n"); out.Len() > crontab.MaxSize {
 			t.skip("the crontab is left out: it is larger than %d KiB", crontab.MaxSize>>10)
 			return
 		}
+	}
+	if versions != nil {
+		t.skip("cron jobs that called PHP %s now call /usr/bin/php, the server's default version", strings.Join(versions, " or "))
 	}
 	if jobs > 0 {
 		t.account.Crontab = out.String()

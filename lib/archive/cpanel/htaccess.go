@@ -22,6 +22,7 @@ const disabled = "# disabled by iwx-site import: "
 // adaptFiles adapts the .htaccess and .user.ini files in the whole home, since links can lead anywhere in it.
 func (t *translator) adaptFiles() {
 	changed := map[string]bool{} // a directory can list a replaced file again
+	includes, first := false, len(t.account.Skipped)
 	t.fail(archive.Walk(t.root, home, func(_ *os.Root, dir string, e fs.DirEntry) error {
 		adapt := t.adaptHtaccess
 		switch name := e.Name(); {
@@ -31,10 +32,14 @@ func (t *translator) adaptFiles() {
 			return t.ctx.Err()
 		case name == ".user.ini":
 			adapt = t.adaptUserINI
-		case name == "wp-config.php" || name == ".env":
-			adapt = t.noteLoopback
+		case name == "wp-config.php" || name == "configuration.php" || name == ".env":
+			adapt = t.noteDatabaseHost
 		case name == "php.ini" && t.siteAt(dir) != nil && !t.exists(dir+"/.user.ini"):
 			t.skip("%.300q is not read here; move its settings to .user.ini", shown(dir+"/php.ini"))
+			return nil
+		case !includes && includesPage().MatchString(name):
+			includes = true
+			t.skip(`.shtml pages need "Options +IncludesNoExec" and "AddOutputFilter INCLUDES .shtml" in .htaccess`)
 			return nil
 		case name != ".htaccess":
 			return nil
@@ -56,7 +61,14 @@ func (t *translator) adaptFiles() {
 		t.fail(err)
 		return t.err
 	}))
+
+	// The walk has no order. Each note begins with its file.
+	file := func(note string) string { name, _, _ := strings.Cut(note, `": `); return name }
+	slices.SortStableFunc(t.account.Skipped[first:], func(a, b string) int { return strings.Compare(file(a), file(b)) })
 }
+
+// includesPage matches pages with server-side includes, except cPanel's error pages, such as 404.shtml.
+var includesPage = input.Pattern(`^\d*\D.*\.shtml$`)
 
 // shown returns the path of a file in the home as its owner knows it.
 func shown(name string) string { return "~" + strings.TrimPrefix(name, home) }
@@ -77,12 +89,16 @@ func (t *translator) adaptUserINI(_, text string) string {
 	return serverPath().ReplaceAllString(text, ";"+disabled[1:]+"$0")
 }
 
-var loopbackDatabase = input.Pattern(`(?m)^[^#/\n]*(DB_HOST|DATABASE_URL).*127\.0\.0\.1`)
+var databaseHost = input.Pattern(`(?m)^[^#/\n]*(?:DB_HOST|DB_SOCKET|DATABASE_URL|public \$host\b).*?(\b\d+(?:\.\d+){3}|/[\w/]+\.sock)`)
 
-// noteLoopback reports an application that connects to its database by TCP. Only the socket for localhost leads there.
-func (t *translator) noteLoopback(name, text string) string {
-	if loopbackDatabase().MatchString(text) {
-		t.skip("%.300q: the database host 127.0.0.1 does not work here; change it to localhost", shown(name))
+// noteDatabaseHost reports an application that connects to the old server's database by an address or the path of a
+// socket. Only localhost leads to the imported one.
+func (t *translator) noteDatabaseHost(name, text string) string {
+	for _, m := range databaseHost().FindAllStringSubmatch(text, -1) {
+		if host := m[1]; host == "127.0.0.1" || host[0] == '/' || t.old.has(host) {
+			t.skip("%.300q: the database host %.100s does not work here; change it to localhost", shown(name), host)
+			break
+		}
 	}
 	return text
 }
@@ -90,6 +106,9 @@ func (t *translator) noteLoopback(name, text string) string {
 var (
 	logicalLine = input.Pattern(`(?:[^\n]*\\\r?\n)*[^\n]*\n?`)
 	phpHandler  = input.Pattern(`(?i)php|^(proxy:|fcgid-script$)`)
+
+	// Directives of LiteSpeed and of modules that the site's Apache lacks. Each would cause status 500.
+	otherModule = input.Pattern(`^(cache(lookup|enable|disable|keymodify)|secfilter|secrule|modpagespeed|mod_gzip_|php_admin_|ssloptions)`)
 
 	// The site's Apache runs .php, and refuses to send these others.
 	protected = input.Pattern(`(?i)^(php[^.]*|phtml|phar|pht|inc)$`)
@@ -114,6 +133,7 @@ func (t *translator) adaptHtaccess(name, text string) string {
 		noted[format] = true
 	}
 	unquote := strings.NewReplacer("\\\r\n", "", "\\\n", "", `"`, "", "'", "", "\ufeff", "")
+	text = strings.TrimPrefix(text, "\ufeff") // Apache takes it for part of a directive
 	for _, line := range logicalLine().FindAllString(text, -1) {
 		words := append(strings.Fields(unquote.Replace(line)), "", "")
 		guarded := slices.ContainsFunc(sections, func(s string) bool { return strings.HasPrefix(s, "<ifmodule") && !strings.Contains(s, "mime") })
@@ -143,6 +163,11 @@ func (t *translator) adaptHtaccess(name, text string) string {
 		case directive == "php_value", directive == "php_flag":
 			disable = true
 			note("php_value and php_flag are disabled; move these settings to .user.ini")
+		case otherModule().MatchString(directive):
+			disable = true
+			note("directives of modules that are not available here, such as %.50s, are disabled", words[0])
+		case strings.HasPrefix(directive, "ssl"): // it restricts access, so it must not just be disabled
+			note("%.50s is not supported, so this directory answers with status 500 until you remove it", words[0])
 		case strings.HasPrefix(directive, "passenger"):
 			disable, instead = true, "Require all denied\n"
 			note("Passenger applications are not supported, so this directory is denied; see iwx-proxy(7)")

@@ -133,6 +133,8 @@ func versionIn(text string) string {
 	return ""
 }
 
+var shortTags = input.Pattern(`(?m)^\s*short_open_tag\s*=`)
+
 func (t *translator) addSite(v vhost) {
 	data := t.document("userdata/" + v.name)
 	names := append(slices.Clone(v.domains), v.name)
@@ -169,6 +171,10 @@ func (t *translator) addSite(v vhost) {
 	s.Docroot = path.Join(site.HomeName, dir)
 	dir = path.Join(home, dir)
 	has := func(name string) bool { return t.exists(path.Join(dir, name)) }
+	// Distributions turn off PHP's default, and a script that begins with <? is then sent as text.
+	if ini, _ := archive.ReadFile(t.root, dir+"/.user.ini", maxFile); !shortTags().Match(input.Text(ini)) {
+		s.PHPSettings = []string{"short_open_tag=on"}
+	}
 	usual := []string{"index.php", "index.html", "index.htm"}
 	further := []string{"index.shtml", "index.xhtml", "Default.html", "Default.htm", "default.html", "default.htm", "home.html", "home.htm"}
 	if i := slices.IndexFunc(further, has); i >= 0 && !slices.ContainsFunc(usual, has) {
