@@ -132,12 +132,13 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	defer importer.Close()
 	var failed fault.List
 	var rows []importedItem
 	var bad []string
 	var code fault.Code
-	for _, file := range files {
-		result, err := importer.Import(file)
+	for i, file := range files {
+		result, err := importer.Import(file, cmp.Or(files[i+1:]...))
 		if err != nil {
 			if about, is := errors.AsType[*fs.PathError](err); !is || about.Path != file {
 				err = fault.Errorf("%s: %w", file, err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 
@@ -20,7 +19,6 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
-	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -47,6 +45,7 @@ type Importer struct {
 	server   *local.Server
 	ctx      *cli.Context
 	mailDNS  *maildns.Cluster
+	ahead    *ahead
 	unserved bool // the mail servers do not know the latest addresses yet
 }
 
@@ -79,6 +78,7 @@ type run struct {
 	*plan.Import
 	result  Result
 	stage   string            // the unpacked archive
+	next    string            // the archive that follows; may be ""
 	dumps   map[string]string // the name in the archive of a database that has another here
 	change  *sites.Change
 	undo    []func(context.Context) error // what Commit does not undo by itself
@@ -90,23 +90,25 @@ type run struct {
 
 // Import imports the account in an archive, completely or not at all. If an earlier archive of the account was
 // imported, it replaces the files and databases, keeps the former ones, and adds the missing mail.
-func (m *Importer) Import(file string) (*Result, error) {
-	return m.importFrom(file, &run{Importer: m, Import: &plan.Import{As: m.Options.User}})
+//
+// next is the archive that will follow, or "". It may be unpacked meanwhile, so call Close in the end.
+func (m *Importer) Import(file, next string) (*Result, error) {
+	return m.importFrom(file, &run{Importer: m, Import: &plan.Import{As: m.Options.User}, next: next})
 }
 
-func (m *Importer) importFrom(file string, r *run) (*Result, error) {
-	homes := account.Homes{Root: m.server.Root}
-	parent, err := homes.MakeParent(&site.Site{Dir: path.Join(m.server.Config.Homes(), "user")})
-	if err != nil {
-		return nil, err
+func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
+	done := m.ctx.AnnounceIfSlow("unpack " + file)
+	stage := m.takeAhead(file)
+	if stage == nil {
+		progress := func(done, total int64) { wait.Report(m.ctx, "%s of %s", cli.Size(done), cli.Size(max(done, total))) }
+		stage, err = m.unpack(m.ctx, file, archive.Options{Skim: m.DryRun, Progress: progress})
 	}
-	stage, err := snapshot.NewStage(parent)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		defer stage.Remove()
+		r.stage = stage.dir()
+		err = r.read(stage.stats)
 	}
-	defer stage.Remove()
-	r.stage = filepath.Join(stage.Dir, "archive")
-	if err := r.read(file); err != nil {
+	if done(); err != nil {
 		return nil, err
 	}
 	defer r.removeMailStage()
@@ -119,19 +121,11 @@ func (m *Importer) importFrom(file string, r *run) (*Result, error) {
 	return &r.result, err
 }
 
-// read unpacks the archive, and reads the description of its account.
-func (r *run) read(file string) (err error) {
-	if err := os.Mkdir(r.stage, 0o700); err != nil {
-		return err
-	}
-	defer r.ctx.AnnounceIfSlow("unpack " + file)()
-	progress := func(done, total int64) { wait.Report(r.ctx, "%s of %s", cli.Size(done), cli.Size(max(done, total))) }
-	stats, err := archive.Unpack(r.ctx, file, r.stage, archive.Options{Skim: r.DryRun, Progress: progress})
-	switch {
-	case err != nil:
-	case cpanel.Is(r.stage):
+// read reads the description of the unpacked account.
+func (r *run) read(stats archive.Stats) (err error) {
+	if cpanel.Is(r.stage) {
 		r.Account, err = cpanel.Translate(r.ctx, r.stage)
-	default:
+	} else {
 		r.Account, err = archive.Read(r.stage)
 	}
 	if err != nil {
@@ -241,6 +235,7 @@ type content struct {
 
 // Load fills the databases, and then puts the new mailboxes into place.
 func (c *content) Load(ctx context.Context) error {
+	c.unpackAhead(c.next, c.stage) // only now, or Place would have to sync those files too
 	if err := c.loadDatabases(ctx); err != nil {
 		return err
 	}
