@@ -216,11 +216,11 @@ func (a *Applier) load(ctx context.Context, need reloads) (err error) {
 		// A program that starts now needs no reload.
 		if runs, _ := systemd.IsActive(ctx, "postfix.service"); !runs {
 			need.postfix, need.restartPostfix = false, false
+			err = systemd.Do(ctx, "start", "postfix.service") // its first start creates the directory for Dovecot's sockets
 		}
 		if runs, _ := systemd.IsActive(ctx, "dovecot.service"); !runs {
 			need.dovecot, need.restartDovecot = false, false
 		}
-		err = systemd.Do(ctx, "start", "postfix.service") // its first start creates the directory for Dovecot's sockets
 		if err == nil {
 			err = systemd.KeepRunning(ctx, "dovecot.service", "postfix.service")
 		}

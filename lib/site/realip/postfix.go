@@ -2,6 +2,7 @@ package realip
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -9,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"iwx/lib/lb"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/process"
 )
 
 // postfix is Postfix, for one service. put adds an entry to master.cf(5) like the one for ordinary
@@ -162,13 +165,22 @@ func (p postfix) master(ctx context.Context) (int, error) {
 	return host.ReadPID(filepath.Join(queue, "pid", "master.pid"))
 }
 
-// Reload has Postfix read its configuration, if it is running. Connections stay open.
+// Reload has Postfix read its configuration, if it is running. Connections stay open. It signals the master as "postfix
+// reload" would, without that script's scan of the whole queue.
 func (p postfix) Reload(ctx context.Context) error {
-	_, err := command.Output(ctx, "postfix", "-c", p.config(), "reload")
-	if err != nil && ctx.Err() == nil {
-		if _, stopped := command.Output(ctx, "postfix", "-c", p.config(), "status"); stopped != nil {
-			return nil
-		}
+	_, missing := exec.LookPath("postconf")
+	if _, err := os.Stat(filepath.Join(p.config(), "main.cf")); err != nil || missing != nil {
+		return nil // it is not installed
 	}
-	return err
+	pid, err := p.master(ctx)
+	if err != nil || pid == 0 {
+		return err
+	}
+	if master, err := process.Get(pid); err != nil || master.Name != "master" {
+		return nil // Postfix leaves its pid file behind
+	}
+	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil && !errors.Is(err, syscall.ESRCH) {
+		return fmt.Errorf("reload Postfix, process %d: %w", pid, err)
+	}
+	return nil
 }
