@@ -47,6 +47,7 @@ func (c Corosync) render(ring *Ring) string {
 	cluster_name: iwx
 	transport: knet
 	token: 1500
+	token_coefficient: 0
 	crypto_cipher: aes256
 	crypto_hash: sha256
 	keyfile: ` + c.key() + `
