@@ -409,7 +409,7 @@ func (c *Cluster) reporters() (ids []string) {
 }
 
 // Mirrored returns the directories that the standby copies: all that are on the manager's disk alone. The
-// mailboxes are, also if an external server has the shares.
+// mailboxes are, even if an external server has the shares. They come last, since mail continues in a switchover until then.
 func (c *Cluster) Mirrored() (paths []string) {
 	if c.Config.Storage.Server == "" {
 		paths = c.Config.Storage.Paths()

@@ -80,6 +80,14 @@ func Group(name string) []Service {
 	return nil
 }
 
+// MailPorts returns the ports of the group "mail" and of ManageSieve.
+func MailPorts() (ports []uint16) {
+	for _, s := range append(Group("mail"), ManageSieve()) {
+		ports = append(ports, s.Port)
+	}
+	return ports
+}
+
 // Lookup returns the service with a name or a port. A port without a name is the
 // service "tcp".
 func Lookup(text string) (Service, error) {

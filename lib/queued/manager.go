@@ -74,7 +74,9 @@ type managerDaemon struct {
 
 	switching atomic.Bool                              // a planned switch is running, or being undone
 	released  atomic.Pointer[func(converge.Item) bool] // selects the items of the profile that the switch has taken back
-	ended     atomic.Pointer[cluster.Successor]        // set when the standby has taken over
+
+	beforeMailCopy atomic.Pointer[func() error]      // stops mail, once; nil outside a switch
+	ended          atomic.Pointer[cluster.Successor] // set when the standby has taken over
 }
 
 // managerHeapPercent replaces heapPercent on the manager, whose daemon has more work: this costs a

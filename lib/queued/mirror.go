@@ -93,6 +93,9 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	if err != nil {
 		return nil, cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "%s", fault.Message(err))
 	}
+	if stop := m.beforeMailCopy.Load(); stop != nil && req.Share == mailserver.Mailboxes {
+		return m.afterMailStops(*stop, file)
+	}
 	return file, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -107,7 +108,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 		return fault.WithCode(fmt.Errorf("%s; some of its services are still running: %w", successor, err), fault.Failed)
 	}
 	// A switch has stopped Postfix, maybe under an earlier daemon.
-	_ = m.tryLogged(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.controlMail(ctx, "start --no-block") })
+	_ = m.tryLogged(ctx, "cannot start Postfix, which this server's own mail needs", func(ctx context.Context) error { return m.controlMail(ctx, mailserver.Start) })
 	if !m.Sandboxed() {
 		vip.Release(ctx, command.Run)
 		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.

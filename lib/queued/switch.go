@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"iwx/lib/cluster"
@@ -18,14 +19,12 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
-	"iwx/lib/lb/health"
 	"iwx/lib/lb/vip"
+	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
-	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -96,7 +95,7 @@ func (m *managerDaemon) checkSwitch(ctx context.Context) error {
 	}
 
 	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
-	if err := balancer.CheckEnginesEmpty(ctx, m.Server); err != nil && !m.Balancer().Runs() {
+	if err := balancer.CheckSitesStopped(ctx, m.Server); err != nil && !m.Balancer().Runs() {
 		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon is not running", err)
 	}
 	return nil
@@ -114,10 +113,20 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	m.log.Info("the standby is taking over; sites are unavailable until it has finished", "node", to.Name)
 	file := m.switchBackup()
 	defer os.Remove(file)
+	stopMail := sync.OnceValue(func() error { return m.tryLogged(ctx, "cannot stop the mail servers", m.stopMail) })
+	m.beforeMailCopy.Store(&stopMail)
+	defer m.beforeMailCopy.Store(nil)
 	err := m.tryLogged(ctx, "the standby has not taken over; this manager keeps serving", func(ctx context.Context) error {
-		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error { return m.endRole(ctx, to.Name) })
+		return standby.Yield(conn, func() (string, error) { return file, m.stopServing(ctx, to, file) }, func() error {
+			if err := stopMail(); err != nil { // in case the standby has not asked for the mailboxes
+				return err
+			}
+			return m.endRole(ctx, to.Name)
+		})
 	})
 	if err != nil {
+		cancel()
+		_ = stopMail() // waits for a call in progress, which must not outlast the undoing
 		m.undoSwitch()
 		return
 	}
@@ -128,38 +137,17 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	_ = m.tryLogged(ctx, "cannot release the addresses yet", m.leaveAddresses)
 }
 
-// stopServing stops everything through which clients change the state, files or databases, and writes a last
+// stopServing stops everything through which clients change the state, site files or databases, and writes a last
 // backup to file. The packets of clients are dropped meanwhile, so that they wait and are not refused. to is
-// the standby.
+// the standby. Mail continues until stopMail.
 func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registration, file string) error {
 	m.countRequests(ctx) // most of them, before anybody waits
 
-	// Delay new connections, give the open ones a moment to end, and then delay these too. Mail goes on while the visitors
-	// finish. Nothing waits for mail clients, which stay connected all day.
-	var delivery, mailboxes []uint16
-	for _, service := range append(lb.Group("mail"), lb.ManageSieve()) {
-		if kind := service.Kind; kind == health.SMTP || kind == health.Submission || kind == health.SMTPS {
-			delivery = append(delivery, service.Port)
-		} else {
-			mailboxes = append(mailboxes, service.Port)
-		}
-	}
-	delayErr := m.drain(ctx, lastRequests, slices.Concat(delivery, mailboxes))
-	if delayErr == nil {
-		delayErr = m.drain(ctx, lastMessages, mailboxes)
-	}
+	delayErr := m.drainVisitors(ctx)
 	if delayErr != nil {
 		m.log.Warn("clients will be refused during the switchover", "error", delayErr)
 	}
-	if delayErr == nil {
-		delayErr = m.delayClients(ctx, vip.DelayClients, switchLimit)
-	}
 	if err := m.stopChanges(ctx, to.Name); err != nil {
-		return err
-	}
-
-	// The mail servers stop in the background, during the next steps.
-	if err := m.controlMail(ctx, "stop --no-block"); err != nil {
 		return err
 	}
 	if !m.Sandboxed() {
@@ -188,16 +176,25 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 	if err != nil {
 		return fault.Hint(fmt.Errorf("iwx-cluster-setup backup: %w", err), "on the manager: journalctl -u iwx-queued")
 	}
-	return m.controlMail(ctx, "stop")
+	return nil
 }
 
-// drain delays new connections, except at the ports in open, and waits up to limit for the others to end.
-func (m *managerDaemon) drain(ctx context.Context, limit time.Duration, open []uint16) error {
-	err := m.delayClients(ctx, vip.Hold, switchLimit, open...)
-	if busy := m.waitUntil(ctx, limit, func(ctx context.Context) error { return m.checkIdle(ctx, open) }); busy != nil {
+// drainVisitors delays new connections, gives the open ones a moment to end, and then delays these too. It spares mail.
+func (m *managerDaemon) drainVisitors(ctx context.Context) error {
+	mail := lb.MailPorts()
+	err := m.delayClients(ctx, vip.Hold, switchLimit, mail...)
+	m.awaitIdle(ctx, lastRequests, func(port uint16) bool { return !slices.Contains(mail, port) })
+	if err != nil {
+		return err
+	}
+	return m.delayClients(ctx, vip.DelayClients, switchLimit, mail...)
+}
+
+// awaitIdle waits up to limit for the clients' connections to the selected ports to end.
+func (m *managerDaemon) awaitIdle(ctx context.Context, limit time.Duration, selected func(port uint16) bool) {
+	if busy := m.waitUntil(ctx, limit, func(ctx context.Context) error { return m.checkIdle(ctx, selected) }); busy != nil {
 		m.log.Info("closing open connections", "error", busy)
 	}
-	return err
 }
 
 // countRequests counts the requests for the sites since the last count, so that the last backup has them.
@@ -206,7 +203,7 @@ func (m *managerDaemon) countRequests(ctx context.Context) {
 }
 
 // stopChanges records the node named to as the coming successor. From then on the state takes no changes, and
-// only that node is answered. It waits until iwx-lb daemon has emptied the engines.
+// only that node is answered. It waits until iwx-lb daemon has stopped balancing the sites.
 func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 	epoch, err := m.Store.Epoch(ctx)
 	if err != nil {
@@ -219,7 +216,7 @@ func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 		return err
 	}
 	m.PokeBalance()
-	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckEnginesEmpty(ctx, m.Server) })
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckSitesStopped(ctx, m.Server) })
 }
 
 // changesFiles reports whether clients change files through an item of the manager's profile.
@@ -310,30 +307,20 @@ func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.
 	return addresses, except, nil
 }
 
-// checkIdle fails while an engine has open connections of clients, except at some ports.
-func (m *managerDaemon) checkIdle(ctx context.Context, except []uint16) error {
+// checkIdle fails while an engine has open connections of clients at the selected ports.
+func (m *managerDaemon) checkIdle(ctx context.Context, selected func(port uint16) bool) error {
 	for _, engine := range balancer.Engines(m.Server) {
 		sessions, err := engine.Sessions(ctx)
 		if err != nil {
 			continue // it does not exist here
 		}
 		for _, s := range sessions {
-			if s.Active > 0 && !slices.Contains(except, s.Key.Port()) {
+			if s.Active > 0 && selected(s.Key.Port()) {
 				return fmt.Errorf("%s still has open connections", s.Key)
 			}
 		}
 	}
 	return nil
-}
-
-// controlMail runs systemctl with verb, such as "stop --no-block", for Postfix and Dovecot. It does nothing
-// in a cluster without mail, with --root, or without systemd.
-func (m *managerDaemon) controlMail(ctx context.Context, verb string) error {
-	revision, _, err := m.Store.MailRevision(ctx)
-	if err != nil || revision == "" || m.Sandboxed() || !host.SystemdRunning() {
-		return err
-	}
-	return systemd.Do(ctx, verb, "postfix.service", "dovecot.service")
 }
 
 // endRole records that the node of that name has replaced this manager. The daemon ends after that.
@@ -374,7 +361,7 @@ func (m *managerDaemon) undoSwitch() {
 	_ = m.tryLogged(ctx, "cannot start the mail servers again", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, stopLimit/2) // the sites do not wait for it
 		defer cancel()
-		return m.controlMail(ctx, "start --no-block")
+		return m.controlMail(ctx, mailserver.Start)
 	})
 	_ = m.tryLogged(ctx, "cannot resume service after a cancelled switchover", func(ctx context.Context) error {
 		if err := m.Store.EndSwitch(ctx); err != nil {

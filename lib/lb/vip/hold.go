@@ -21,19 +21,34 @@ const (
 	fileTable = "inet iwx-files"
 )
 
+// firstPacket matches the packet that opens a TCP connection.
+const firstPacket = "tcp flags & (syn | ack) == syn"
+
 // Command runs a program, and returns its output.
 type Command = func(ctx context.Context, name string, args ...string) ([]byte, error)
 
 // Hold drops the first packet of every new TCP connection to the addresses, except at some ports. Clients repeat it
 // after 1, 3 and 7 seconds. Connections that are open go on.
 func Hold(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
-	return drop(ctx, command, "tcp flags & (syn | ack) == syn", addresses, limit, except)
+	return drop(ctx, command, firstPacket, addresses, limit, except)
 }
 
 // DelayClients drops all TCP packets to the addresses, except at some ports. It replaces Hold. Nothing that clients send
 // is refused while the programs that they are connected to end.
 func DelayClients(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
 	return drop(ctx, command, "meta l4proto tcp", addresses, limit, except)
+}
+
+// HoldPorts also holds new connections to ports that Hold or DelayClients has spared, at the same addresses and until the
+// same time.
+func HoldPorts(ctx context.Context, command Command, ports []uint16) error {
+	text := ""
+	for _, port := range ports {
+		for _, to := range []string{"ip daddr @ipv4", "ip6 daddr @ipv6"} {
+			text += fmt.Sprintf("insert rule %s in %s tcp dport %d %s drop; ", holdTable, to, port, firstPacket)
+		}
+	}
+	return nft(ctx, command, text)
 }
 
 // drop installs nftables rules that drop the packets to the addresses that fit match, an nft expression,

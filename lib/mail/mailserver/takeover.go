@@ -6,12 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/process"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -39,6 +42,32 @@ func Has(ctx context.Context, root string, part Part) bool {
 	libexec, _ := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
 	_, err := os.Stat(filepath.Join(libexec, "lmtp"))
 	return err == nil
+}
+
+// Start begins to start Postfix and Dovecot.
+func Start(ctx context.Context) error {
+	return systemd.Do(ctx, "start --no-block", "postfix.service", "dovecot.service")
+}
+
+// Stop begins to stop Postfix and Dovecot, and returns once nothing can write to the mailboxes. Their units take more than
+// a second longer.
+func Stop(ctx context.Context) error {
+	_ = systemd.Do(ctx, "kill", "dovecot.service") // fails if it does not run; stop would signal the sessions last
+	if err := systemd.Do(ctx, "stop --no-block", "postfix.service", "dovecot.service"); err != nil {
+		return err
+	}
+	writes := func(p process.Process) bool {
+		return p.State != 'Z' && slices.Contains([]string{"imap", "pop3", "lmtp", "managesieve", "indexer-worker", "dovecot-lda"}, p.Name)
+	}
+	soon, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if wait.Until(soon, wait.Every(50*time.Millisecond), func() (bool, error) {
+		all, err := process.List()
+		return !slices.ContainsFunc(all, writes), err
+	}) == nil {
+		return nil
+	}
+	return systemd.Do(ctx, "stop", "postfix.service", "dovecot.service")
 }
 
 // promoted returns the file whose time says when this server, a former node, got the manager's mail settings.

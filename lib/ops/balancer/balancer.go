@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -138,15 +139,16 @@ func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
 	return err
 }
 
-// CheckEnginesEmpty returns an error while an engine still has virtual services. The daemon removes them after a planned
-// switch of the manager has begun.
-func CheckEnginesEmpty(ctx context.Context, s *local.Server) error {
+// CheckSitesStopped returns an error while an engine still has virtual services other than mail. The daemon removes them
+// once a switchover has begun.
+func CheckSitesStopped(ctx context.Context, s *local.Server) error {
 	for name, engine := range Engines(s) {
-		table, observeErr := engine.Observe(ctx)
-		if observeErr != nil || len(table) == 0 { // an engine that cannot be read does not exist here
-			continue
+		table, _ := engine.Observe(ctx) // an engine that cannot be read does not exist here
+		for key := range table {
+			if !slices.Contains(lb.MailPorts(), key.Port()) {
+				return fmt.Errorf("engine %s is still balancing", name)
+			}
 		}
-		return fmt.Errorf("engine %s is still balancing", name)
 	}
 	return nil
 }
@@ -208,9 +210,6 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	if err != nil {
 		return err
 	}
-	if successor.Switching() { // the standby balances next, or this server again
-		setup.Policies = nil
-	}
 
 	// The nodes' profiles follow the present settings. If those cannot be read, use the settings from the
 	// start of the daemon.
@@ -221,6 +220,12 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	servers, err := Servers(ctx, &current, b.mounts.Health())
 	if err != nil {
 		return err
+	}
+	if successor.Switching() { // only mail continues, and the servers no longer report their readiness
+		setup.Policies = slices.DeleteFunc(setup.Policies, func(p lb.Policy) bool { return !slices.Contains(lb.MailPorts(), p.Port) })
+		if former := b.wanted.Load(); former != nil {
+			servers = former.servers
+		}
 	}
 	next := &wanted{setup: setup, servers: servers, targets: lb.Targets(setup, servers)}
 	if former := b.wanted.Swap(next); former == nil || !reflect.DeepEqual(former, next) {
