@@ -73,8 +73,9 @@ func (p *promotion) reportLosses() {
 // mailStart is the background work that gives Postfix and Dovecot the settings of a manager. The daemon would do
 // that only after the rest of the profile.
 type mailStart struct {
-	begin func() // once the addresses are here, which the two may have to bind
-	done  <-chan error
+	begin   func()          // once the addresses are here, which the two may have to bind
+	pending context.Context // ends when they have been started, or that has failed
+	done    <-chan error
 }
 
 // startMail halts a node's mail servers, and starts the manager's in the background, unless that has been done.
@@ -96,9 +97,11 @@ func (p *promotion) startMail() error {
 	}) {
 		begin()
 	}
-	p.mail = &mailStart{begin, p.inBackground(func(ctx context.Context) error {
+	pending, started := context.WithCancel(p.Ctx)
+	p.mail = &mailStart{begin, pending, p.inBackground(func(ctx context.Context) error {
 		<-addresses.Done()
 		defer mailserver.Retry(ctx, p.Root) // what came before Dovecot had started
+		defer started()
 		return desired.ServeMail(ctx, p.Server, p.Now)
 	})}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"iwx/lib/cluster/failover"
@@ -27,6 +28,7 @@ import (
 // Times in which a new manager begins to serve.
 const (
 	engineLimit = 20 * time.Second // for the engine; clients wait
+	firstChecks = time.Second      // for the balancer to check the services that are running
 	freeLimit   = 30 * time.Second // for an old manager to give up its addresses
 	routeLimit  = time.Minute      // for one run of standby.address_command
 )
@@ -83,12 +85,10 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		}
 	}
 	nfs.EndGrace()
-	if len(balancing.Policies) > 0 {
-		_ = systemd.Do(p.Ctx, "start", local.BalanceUnit)
-		if !balancing.Stopped && !balancing.External {
-			defer p.holdClients(balancing)()
-		}
-	}
+	release := p.holdClients(balancing)
+	defer release()
+	balance := p.startBalancer(balancing)
+	defer balance()
 	p.closeHandover()
 	if err := p.routeAddresses(); err != nil {
 		return err
@@ -97,15 +97,31 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 		return err
 	}
 	p.mail.begin()
+	if balance(); balances(balancing) && p.awaitPool(firstChecks, len(balancing.Policies)) { // before the daemon takes up the processors
+		release()
+	}
 	_ = systemd.Do(p.Ctx, "start", local.DaemonUnit)
 	return nil
 }
 
-// holdClients delays new connections to the virtual IPs if the engine has no server for them yet. That is so
-// if this is the only server, until iwx-queued has applied the profile. release waits up to engineLimit for a
-// server, and lets the clients in.
+// startBalancer starts iwx-lb as soon as mail is being served, because a service that fails its first check takes
+// seconds to enter the pool. now starts it in any case, and waits for that.
+func (p *promotion) startBalancer(balancing *lb.Setup) (now func()) {
+	if len(balancing.Policies) == 0 {
+		return func() {}
+	}
+	due, hurry := context.WithCancel(p.mail.pending)
+	started := p.inBackground(func(ctx context.Context) error {
+		<-due.Done()
+		return systemd.Do(ctx, "start", local.BalanceUnit)
+	})
+	return sync.OnceFunc(func() { hurry(); <-started })
+}
+
+// holdClients delays new connections to the virtual IPs. release waits up to engineLimit until the engine has a server,
+// and lets the clients in; repeating it does nothing. If this is the only server, iwx-queued has to apply the profile first.
 func (p *promotion) holdClients(balancing *lb.Setup) (release func()) {
-	if p.balances() {
+	if !balances(balancing) {
 		return func() {}
 	}
 	var addresses []netip.Addr
@@ -114,31 +130,35 @@ func (p *promotion) holdClients(balancing *lb.Setup) (release func()) {
 	}
 	const ssh = 22
 	_ = vip.Hold(p.Ctx, command.Run, addresses, freeLimit+engineLimit, ssh) // without nft(8), they are refused
-	return func() {
+	return sync.OnceFunc(func() {
 		defer p.AnnounceIfSlow("wait for the load balancer")()
-		ctx, cancel := context.WithTimeout(p.Ctx, engineLimit)
-		defer cancel()
-		_ = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) { return p.balances(), nil })
+		p.awaitPool(engineLimit, 1)
 		vip.Release(context.WithoutCancel(p.Ctx), command.Run)
-	}
+	})
 }
 
-// balances reports whether an engine has a server for new connections.
-func (p *promotion) balances() bool {
-	for _, engine := range balancer.Engines(p.Server) {
-		table, err := engine.Observe(p.Ctx)
-		if err != nil {
-			continue // it does not exist here
-		}
-		for _, service := range table {
-			for _, server := range service.Servers {
-				if server.Weight > 0 {
-					return true
+// balances reports whether these settings use an engine.
+func balances(s *lb.Setup) bool { return len(s.Policies) > 0 && !s.Stopped && !s.External }
+
+// awaitPool waits up to limit until this many virtual services have a server for new connections, and reports whether they do.
+func (p *promotion) awaitPool(limit time.Duration, services int) bool {
+	ctx, cancel := context.WithTimeout(p.Ctx, limit)
+	defer cancel()
+	return wait.Until(ctx, wait.Every(100*time.Millisecond), func() (bool, error) {
+		ready := 0
+		for _, engine := range balancer.Engines(p.Server) {
+			table, _ := engine.Observe(ctx) // it may not exist here
+			for _, service := range table {
+				for _, server := range service.Servers {
+					if server.Weight > 0 {
+						ready++
+						break
+					}
 				}
 			}
 		}
-	}
-	return false
+		return ready >= services, nil
+	}) == nil
 }
 
 // begin returns the items of a kind, and records them as begun in the journal, so that reset takes them back.

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -144,18 +145,21 @@ func (p *promotion) receiveLastBackup(conn io.ReadWriteCloser, name string) (han
 // copyRest copies the last files and database writes of the stopped manager, and unmounts its shares.
 func (p *promotion) copyRest() (err error) {
 	if p.backup.config.Storage.Server == "" { // at the same time, since clients wait
-		unmounted := p.inBackground(p.unmountShares)
+		unmounted := p.inBackground(func(ctx context.Context) error {
+			if err := p.unmountShares(ctx); err != nil || p.Sandboxed() {
+				return err
+			}
+			p.forgotMounts = true
+			return systemd.Do(ctx, "daemon-reload")
+		})
 		defer func() { err = cmp.Or(err, <-unmounted) }()
-	}
-	if err := p.copy("copy the last files"); err != nil {
-		return err
 	}
 	if p.replica {
 		if _, err := p.awaitReplica(true); err != nil {
 			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", fault.HintOf(err))
 		}
 	}
-	return nil
+	return p.copy("copy the last files") // last, since it makes the manager stop mail
 }
 
 // release tells the old manager to end its role for good. It records that in the state of the mirror,
