@@ -37,7 +37,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	cluster [NODE...]       start the manager and these nodes, and join them; the file
 //	                        recovery.key has the recovery key
 //	servers NAME...         start more servers, with iwx installed and not set up
-//	alone SERVER            before these: reserve a processor for that server
+//	alone SERVER            reserve a processor for that server
 //	memory SIZE             before these: give the servers this much memory, such as 2G
 //	on SERVER CMD...        run a command there; "! on" expects it to fail
 //	client CMD...           run a command on the client, in the cluster's network
@@ -116,9 +116,11 @@ func (s *session) servers(ts *testscript.TestScript, neg bool, names []string) {
 func (s *session) alone(ts *testscript.TestScript, neg bool, args []string) {
 	never(ts, neg)
 	usage(ts, len(args) == 1, "alone SERVER")
-	server := s.server(ts, args[0])
-	s.lab.alone.Store(server)
+	s.lab.alone.Store(s.server(ts, args[0]))
 	ts.Defer(func() { s.lab.alone.Store(nil) })
+	for _, server := range s.lab.servers {
+		ts.Check(server.pin())
+	}
 }
 
 func (s *session) memory(ts *testscript.TestScript, neg bool, args []string) {
@@ -138,6 +140,7 @@ func (s *session) takeovers(ts *testscript.TestScript, neg bool, args []string) 
 	for range rounds {
 		step("ready")
 		manager.Cut()
+		s.alone(ts, false, []string{standby.name}) // as a real server would be
 		step("lost")
 		ts.Check(manager.On(s.ctx))
 		step("back")

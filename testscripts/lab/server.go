@@ -16,7 +16,10 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/process"
+
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
 )
 
 // host is a server that a script can use.
@@ -111,7 +114,7 @@ func (s *Server) start(ctx context.Context) error {
 		return err
 	}
 	defer console.Close()
-	cmd := exec.Command("ip", append([]string{"netns", "exec", s.lab.net.Name, "taskset", "--cpu-list", s.cpu(), "linux.uml"}, s.kernelArgs()...)...)
+	cmd := exec.Command("ip", append([]string{"netns", "exec", s.lab.net.Name, "taskset", "--cpu-list", strconv.Itoa(s.cpu()), "linux.uml"}, s.kernelArgs()...)...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = console, console, s.lab.dir
 	cmd.Env = append(os.Environ(), "TMPDIR="+memoryDir())
 	// Use a session of its own, which a power cut ends.
@@ -127,15 +130,35 @@ func (s *Server) start(ctx context.Context) error {
 // cpu returns the processor of the server. Its kernel and its processes never run at the same time;
 // on two processors, each system call would wake the other one. Of two processors, the manager and web1 get
 // different ones, and so do web1 and web2, unless a server is to be alone on the first.
-func (s *Server) cpu() string {
+func (s *Server) cpu() int {
 	turn, count := s.last+s.last/10, runtime.NumCPU()
 	switch alone := s.lab.alone.Load(); {
 	case alone == nil || count == 1:
-		return strconv.Itoa(turn % count)
+		return turn % count
 	case alone == s:
-		return "0"
+		return 0
 	}
-	return strconv.Itoa(1 + turn%(count-1))
+	return 1 + turn%(count-1)
+}
+
+// pin moves a running server to its processor.
+func (s *Server) pin() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.kernel == nil {
+		return nil
+	}
+	var set unix.CPUSet
+	set.Set(s.cpu())
+	threads, _ := process.Threads(s.kernel.Process.Pid) // first, so that new processes inherit it
+	for _, p := range threads {
+		unix.SchedSetaffinity(p.PID, &set)
+	}
+	all, err := process.List()
+	for _, p := range process.Descendants(all, s.kernel.Process.Pid) {
+		unix.SchedSetaffinity(p.PID, &set) // it may have ended
+	}
+	return err
 }
 
 // kernelArgs returns the kernel's command line. The machine-id is derived from the name, since
