@@ -96,6 +96,27 @@ func TestHold(t *testing.T) {
 	}
 }
 
+// TestHoldPorts: a port that was spared takes no new connections, and keeps those that are open.
+func TestHoldPorts(t *testing.T) {
+	testenv.Need(t, "nft")
+	manager, node := link(t)
+	for _, at := range []string{"192.0.2.1", "2001:db8::1"} {
+		manager.listen(at)
+		manager.do(func() {
+			must(t, vip.DelayClients(t.Context(), run, []netip.Addr{netip.MustParseAddr(at)}, time.Hour, 22, 80))
+		})
+		open, err := node.connect(at, "80", testenv.Wait())
+		must(t, err)
+		manager.do(func() { must(t, vip.HoldPorts(t.Context(), run, []uint16{80})) })
+		if _, err := node.connect(at, "80", short); !late(err) {
+			t.Errorf("%s: a new connection: %v", at, err)
+		}
+		must(t, ask(open, testenv.Wait()))
+		_, err = node.connect(at, "22", testenv.Wait())
+		must(t, err)
+	}
+}
+
 // TestDelayClients: open connections wait too, and get their answers later. Then CutClients resets them, also while
 // their clients wait, and no other ones.
 func TestDelayClients(t *testing.T) {
