@@ -185,7 +185,7 @@ func (here *Host) PrintWarnings(checks []preflight.Check) {
 // ClockResult returns the result for the difference between the manager's clock and this one.
 func ClockResult(ahead time.Duration) preflight.Result {
 	if ahead.Abs() <= join.MaxSkew {
-		return preflight.Result{Status: preflight.OK, Detail: "the clocks differ by less than " + strconv.Itoa(int(join.MaxSkew.Seconds())) + " s away"}
+		return preflight.Result{Status: preflight.OK, Detail: "the clocks differ by less than " + strconv.Itoa(int(join.MaxSkew.Seconds())) + " s"}
 	}
 	direction := "behind"
 	if ahead < 0 {
