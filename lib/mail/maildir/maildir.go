@@ -105,42 +105,6 @@ func Merge(restored, live, folder string) (merged Merged, err error) {
 	return merged, cmp.Or(err, subscribe(restored, live, added))
 }
 
-// AdoptUIDs follows a Merge from another server's mailbox, and gives the messages the UIDs that they have there. Clients
-// cache messages by UID, so they would otherwise show wrong ones and miss new ones. Dovecot numbers the other
-// messages again.
-func AdoptUIDs(merged, live string) error {
-	const list = "dovecot-uidlist"
-	entries, _ := os.ReadDir(filepath.Join(merged, inbox)) // Merge may have moved all of it
-	folders := []string{inbox}
-	for _, e := range entries {
-		if e.IsDir() && e.Name()[0] == '.' {
-			folders = append(folders, filepath.Join(inbox, e.Name()))
-		}
-	}
-	for _, folder := range folders {
-		from, dir := filepath.Join(merged, folder, list), filepath.Join(live, folder)
-		if info, err := os.Lstat(from); err != nil || !info.Mode().IsRegular() {
-			continue
-		}
-		err := cmp.Or(os.Rename(from, filepath.Join(dir, list)), removePrefixed(dir, "dovecot.index"), atomicfile.SyncDir(dir))
-		if err != nil {
-			return err
-		}
-	}
-	return removePrefixed(filepath.Join(live, inbox), "dovecot.list.index")
-}
-
-// removePrefixed removes the entries of dir whose names begin with prefix.
-func removePrefixed(dir, prefix string) error {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), prefix) {
-			err = cmp.Or(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-		}
-	}
-	return err
-}
-
 // message identifies a message in a mailbox.
 type message struct{ folder, id string }
 

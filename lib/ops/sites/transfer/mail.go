@@ -174,9 +174,13 @@ func (r *run) stageMail() (err error) {
 			return fault.Errorf("mailbox %s: %w", e.Name(), err)
 		}
 	}
-	err = walk(r.mailStage.Dir, ".", func(in *os.Root, _ string, e fs.DirEntry) error {
+	var folders []string
+	err = walk(r.mailStage.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		if !e.IsDir() && isCache(e.Name()) {
 			return in.Remove(e.Name())
+		}
+		if e.Name() == "dovecot-uidlist" && e.Type().IsRegular() {
+			folders = append(folders, filepath.Join(r.mailStage.Dir, dir))
 		}
 		err := in.Lchown(e.Name(), int(owner.UID), int(owner.GID))
 		if err == nil && e.IsDir() {
@@ -184,6 +188,10 @@ func (r *run) stageMail() (err error) {
 		}
 		return cmp.Or(err, r.ctx.Err())
 	})
+	// The old server keeps receiving mail, which clients cache under the next UIDs.
+	for _, folder := range folders {
+		err = cmp.Or(err, maildir.SkipUIDs(folder))
+	}
 	return cmp.Or(err, atomicfile.SyncFileSystem(r.mailStage.Dir))
 }
 
@@ -271,9 +279,6 @@ func (r *run) mergeMailbox(address string) error {
 		home, err := mailserver.MakeHome(r.ctx, r.server.Root, address)
 		if err == nil {
 			_, err = maildir.Merge(r.stagedHome(address), home, "")
-		}
-		if err == nil {
-			err = maildir.AdoptUIDs(r.stagedHome(address), home)
 		}
 		return err
 	}
