@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"slices"
 
+	"iwx/lib/alert"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
+	"iwx/lib/cluster/failover"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/mail/mailserver"
@@ -71,7 +74,12 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []nfs.Healt
 // matters reports whether clients notice that a server has not applied an item of this kind. They
 // do not notice copies of backups, and can ask other servers for names. A server that exports a
 // share has its files anyway, and serves clients also if it does not know their addresses. Without mail
-// programs or SFTP passwords it still serves sites.
+// programs or SFTP it still serves sites. A fault in alerts or failover must never cause an outage.
 func matters(kind string) bool {
-	return kind != backup.CopyKind && kind != KindDNS && kind != nfs.KindExport && kind != realip.Kind && kind != mailserver.Kind && kind != sftp.PasswordKind
+	switch kind {
+	case backup.CopyKind, KindDNS, nfs.KindExport, realip.Kind, mailserver.Kind, sftp.Kind, sftp.PasswordKind,
+		alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
+		return false
+	}
+	return true
 }
