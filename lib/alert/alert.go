@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/sys/wait"
 )
 
@@ -40,6 +41,9 @@ const (
 // planned is the time for which a drained server may be unreachable: it reboots.
 const planned = 15 * time.Minute
 
+// rearming is the time for which automatic failover may not be ready: after a takeover, the old manager has to rejoin.
+const rearming = 5 * time.Minute
+
 // Problems groups the conditions of a cluster by server and kind, the most severe first. It leaves out
 // warnings about sites, and all other conditions of an unreachable server. Conditions without the name of a
 // server are the manager's. drained reports whether a node is drained.
@@ -63,6 +67,9 @@ func Problems(list []cli.Condition, manager string, drained func(node string) bo
 			}
 			if p.Silent && drained(server) {
 				p.Wait = planned
+			}
+			if c.Kind == failover.Kind && c.State == string(failover.NotReady) {
+				p.Wait = rearming
 			}
 			problems = append(problems, p)
 		}

@@ -66,6 +66,7 @@ func TestNext(t *testing.T) {
 		}
 		flap = append(flap, s)
 	}
+	unarmed := one("web1", "failover", "not ready")
 	for name, steps := range map[string][]step{
 		"a node dies and returns": {
 			{0, down("web2"), ""}, {50 * time.Second, down("web2"), ""}, {time.Minute, down("web2"), "web2: unreachable"}, {2 * time.Minute, down("web2"), ""},
@@ -91,7 +92,9 @@ func TestNext(t *testing.T) {
 			{0, hung, ""}, {time.Minute, hung, "web1: storage hung"}, {2 * time.Minute, down("web1"), ""}, {3 * time.Minute, down("web1"), "web1: unreachable"},
 			{4 * time.Minute, hung, ""}, {5 * time.Minute, hung, "over: web1: unreachable"}, {6 * time.Minute, nil, ""}, {7 * time.Minute, nil, "over: web1: storage hung"},
 		},
-		"a drained node reboots": {{0, down("drained"), ""}, {14 * time.Minute, down("drained"), ""}, {15 * time.Minute, nil, ""}, {17 * time.Minute, nil, ""}},
+		"a drained node reboots":  {{0, down("drained"), ""}, {14 * time.Minute, down("drained"), ""}, {15 * time.Minute, nil, ""}, {17 * time.Minute, nil, ""}},
+		"the old manager rejoins": {{0, unarmed, ""}, {4 * time.Minute, unarmed, ""}, {5 * time.Minute, nil, ""}, {7 * time.Minute, nil, ""}},
+		"it does not rejoin":      {{0, unarmed, ""}, {5 * time.Minute, unarmed, "web1: failover not ready"}},
 		"a drained node stays away": {
 			{0, slices.Concat(down("drained"), halted), ""}, {time.Minute, slices.Concat(down("drained"), halted), "web1: halted"},
 			{16 * time.Minute, slices.Concat(down("drained"), halted), "drained: unreachable"},
