@@ -2,7 +2,6 @@ package queued
 
 import (
 	"context"
-	"io"
 	"os"
 	"slices"
 
@@ -12,7 +11,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
 )
 
 // In a switchover, mail continues until the standby asks for the mailboxes, which it copies last. So the downtime of
@@ -26,12 +25,8 @@ func (m *managerDaemon) afterMailStops(stop func() error, rsync *os.File) (*os.F
 		if err := stop(); err != nil {
 			return err
 		}
-		go func() {
-			defer rsync.Close()
-			_ = panics.Catch(func() error { _, err := io.Copy(rsync, conn); return err })
-		}()
-		_, err := io.Copy(conn, rsync)
-		return err
+		sockets.Join(conn, rsync)
+		return nil
 	})
 	if err != nil {
 		rsync.Close()
