@@ -24,7 +24,6 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/systemd"
 )
 
 // ownLog has the records of this node beyond a backup, and its attempts at them.
@@ -215,9 +214,6 @@ func (p *promotion) finish() error {
 	p.Poke()
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
-	if p.forgotMounts {
-		_ = systemd.Do(p.Ctx, "daemon-reload") // or systemctl would warn of changed unit files, see enableWithManager
-	}
 	p.Notef("next, on the old manager, to make it the standby and recover its stranded mail and files: iwx-cluster-setup rejoin")
 	p.Notef("if it is gone for good, choose another standby: iwx-node edit NAME --standby")
 	if err := p.enter(Done); err != nil {

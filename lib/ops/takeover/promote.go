@@ -66,8 +66,6 @@ type promotion struct {
 	handover  *standby.Handover // the old manager keeps its addresses until this is closed
 	replica   bool              // the databases come along in a switchover
 	databases *databases
-
-	forgotMounts bool // systemd has reloaded its units without the node's mounts
 }
 
 // Promote makes the standby the manager: by a switchover if the manager answers, otherwise by a failover. After

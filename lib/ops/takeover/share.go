@@ -83,15 +83,10 @@ func (p *promotion) takeShares() error {
 }
 
 // enableWithManager enables the mounts together with the manager's units, which serve starts. Each call of systemctl
-// enable makes systemd reload all units, and clients are waiting. Once it has forgotten the node's mounts, it finds the new
-// ones without that.
+// enable makes systemd reload all units, and clients are waiting.
 func (p *promotion) enableWithManager(mounts []string) error {
-	enable := "enable"
-	if p.forgotMounts {
-		enable += " --no-reload"
-	}
 	if !p.EnablesUnits() {
-		return systemd.Do(p.Ctx, enable, mounts...)
+		return systemd.Do(p.Ctx, "enable", mounts...)
 	}
 	balancing, err := p.Store.Balancing(p.Ctx)
 	if err != nil {
@@ -103,7 +98,7 @@ func (p *promotion) enableWithManager(mounts []string) error {
 			return err
 		}
 	}
-	return systemd.Do(p.Ctx, enable, append(units, mounts...)...)
+	return systemd.Do(p.Ctx, "enable", append(units, mounts...)...)
 }
 
 // unmountShares removes the NFS mounts that this server has made as a node.

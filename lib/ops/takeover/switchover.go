@@ -17,7 +17,6 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
-	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -145,13 +144,7 @@ func (p *promotion) receiveLastBackup(conn io.ReadWriteCloser, name string) (han
 // copyRest copies the last files and database writes of the stopped manager, and unmounts its shares.
 func (p *promotion) copyRest() (err error) {
 	if p.backup.config.Storage.Server == "" { // at the same time, since clients wait
-		unmounted := p.inBackground(func(ctx context.Context) error {
-			if err := p.unmountShares(ctx); err != nil || p.Sandboxed() {
-				return err
-			}
-			p.forgotMounts = true
-			return systemd.Do(ctx, "daemon-reload")
-		})
+		unmounted := p.inBackground(p.unmountShares)
 		defer func() { err = cmp.Or(err, <-unmounted) }()
 	}
 	if p.replica {
