@@ -95,7 +95,7 @@ func (m *managerDaemon) checkSwitch(ctx context.Context) error {
 	}
 
 	// Without iwx-lb daemon, nothing would empty the engine, or fill it again after a failed switch.
-	if err := balancer.CheckSitesStopped(ctx, m.Server); err != nil && !m.Balancer().Runs() {
+	if err := balancer.CheckStopped(ctx, m.Server); err != nil && !m.Balancer().Runs() {
 		return cluster.Refuse(cluster.RefusedFailed, "on the manager: "+m.Balancer().Hint(), "the manager cannot be replaced now: %v, and iwx-lb daemon is not running", err)
 	}
 	return nil
@@ -216,7 +216,7 @@ func (m *managerDaemon) stopChanges(ctx context.Context, to string) error {
 		return err
 	}
 	m.PokeBalance()
-	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckSitesStopped(ctx, m.Server) })
+	return m.waitUntil(ctx, stopLimit, func(ctx context.Context) error { return balancer.CheckStopped(ctx, m.Server, lb.MailPorts()...) })
 }
 
 // changesFiles reports whether clients change files through an item of the manager's profile.

@@ -139,13 +139,13 @@ func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
 	return err
 }
 
-// CheckSitesStopped returns an error while an engine still has virtual services other than mail. The daemon removes them
-// once a switchover has begun.
-func CheckSitesStopped(ctx context.Context, s *local.Server) error {
+// CheckStopped returns an error while an engine still has virtual services on ports other than except. The daemon removes
+// them during a switchover, those for mail last.
+func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error {
 	for name, engine := range Engines(s) {
 		table, _ := engine.Observe(ctx) // an engine that cannot be read does not exist here
 		for key := range table {
-			if !slices.Contains(lb.MailPorts(), key.Port()) {
+			if !slices.Contains(except, key.Port()) {
 				return fmt.Errorf("engine %s is still balancing", name)
 			}
 		}
