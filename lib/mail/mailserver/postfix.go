@@ -76,6 +76,7 @@ func nodeCF(p Places, s *Spec, table func(string) string) []string {
 		"queue_run_delay = 30s", // by default, mail would arrive up to 70 minutes after the manager is back
 		"minimal_backoff_time = 30s",
 		"maximal_backoff_time = 30s",
+		"smtp_helo_timeout = 60s", // by default, a manager that hangs would hold a message for five minutes
 		"smtp_tls_security_level = encrypt",
 		"smtp_tls_chain_files = " + p.clusterCertificate(),
 		"relay_transport = relay",
