@@ -93,6 +93,9 @@ var steps = []step{
 		}
 		return h.s.Admit(ctx, token, func(k *cluster.Token, nodes []cluster.Node, head uint64) (list []cluster.Node, err error) {
 			for _, n := range nodes {
+				if n.ID == id && n.Membership != cluster.Member {
+					return nil, errors.New("a former member joins with a new ID")
+				}
 				if n.Name == name && n.ID != id && n.Membership.InCluster() {
 					n.Membership, n.EndedAt, n.EndedBy = cluster.Deleted, h.tick(), "its replacement"
 					list = append(list, n)
