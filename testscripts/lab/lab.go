@@ -33,6 +33,7 @@ type Lab struct {
 	// reach runs a command on a server.
 	reach func(context.Context, *Server, Command) error
 
+	shift  int                    // added to each server's processor, so that the managers of several labs get different ones
 	alone  atomic.Pointer[Server] // has a processor that the others do not get; nil: none
 	memory atomic.Pointer[string] // of each server; nil for the default
 }
@@ -47,7 +48,11 @@ func (l *Lab) Beside(ctx context.Context, n int) (*Lab, error) {
 	o := l.options
 	o.logs = l.logDir()
 	o.name = fmt.Sprint(o.name, n)
-	return open(ctx, o, l.seed)
+	other, err := open(ctx, o, l.seed)
+	if err == nil {
+		other.shift = n - 1
+	}
+	return other, err
 }
 
 // open makes a lab. Without a seed, it makes one and installs iwx there.

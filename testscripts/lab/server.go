@@ -131,7 +131,7 @@ func (s *Server) start(ctx context.Context) error {
 // on two processors, each system call would wake the other one. Of two processors, the manager and web1 get
 // different ones, and so do web1 and web2, unless a server is to be alone on the first.
 func (s *Server) cpu() int {
-	turn, count := s.last+s.last/10, runtime.NumCPU()
+	turn, count := s.last+s.last/10+s.lab.shift, runtime.NumCPU()
 	switch alone := s.lab.alone.Load(); {
 	case alone == nil || count == 1:
 		return turn % count
