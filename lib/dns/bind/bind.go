@@ -286,14 +286,11 @@ func (s *Server) Leave(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, path := range slices.Compact([]string{o.file, s.include}) {
+	for _, path := range []string{o.includedBy[s.options()], o.includedBy[s.ours()], s.include} {
 		if !exists(path) {
 			continue // it was removed, and our lines with it
 		}
-		err := p.edit(path, func(text string) string {
-			return strings.NewReplacer(includeLine(s.ours()), "", includeLine(s.options()), "").Replace(text)
-		})
-		if err != nil {
+		if err := p.edit(path, s.withoutIncludes); err != nil {
 			return err
 		}
 	}

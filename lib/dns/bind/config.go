@@ -111,10 +111,11 @@ func (s *Server) statements() ([]statement, error) {
 
 // expand replaces the include statements in list, also those in blocks, with the statements of the included
 // files, and records the file of each statement. list comes from file, which is included depth levels deep.
-// The files that iwx has written are left out.
+// Statements that include a file of iwx are kept instead.
 func (s *Server) expand(list []statement, file string, depth int) (expanded []statement, err error) {
 	for _, st := range list {
-		if !st.is("include") || len(st.words) != 2 {
+		name := s.included(st)
+		if name == "" || s.owns(name) {
 			st.file = file
 			if st.block, err = s.expand(st.block, file, depth); err != nil {
 				return nil, err
@@ -122,11 +123,7 @@ func (s *Server) expand(list []statement, file string, depth int) (expanded []st
 			expanded = append(expanded, st)
 			continue
 		}
-		name := st.words[1]
-		if !filepath.IsAbs(name) {
-			name = filepath.Join(s.dir, name)
-		}
-		if name == s.ours() || name == s.options() || depth > maxDepth {
+		if depth > maxDepth {
 			continue
 		}
 		text, err := atomicfile.ReadText(name)
@@ -141,6 +138,20 @@ func (s *Server) expand(list []statement, file string, depth int) (expanded []st
 	}
 	return expanded, nil
 }
+
+// included returns the path that an include statement names; "" for other statements.
+func (s *Server) included(st statement) string {
+	switch {
+	case !st.is("include") || len(st.words) != 2:
+		return ""
+	case filepath.IsAbs(st.words[1]):
+		return st.words[1]
+	}
+	return filepath.Join(s.dir, st.words[1])
+}
+
+// owns reports whether path is one of our configuration files.
+func (s *Server) owns(path string) bool { return path == s.ours() || path == s.options() }
 
 // zoneStatement returns the administrator's statement of a zone; nil without one.
 func (s *Server) zoneStatement(zone string) (*statement, error) {
@@ -160,15 +171,22 @@ type options struct {
 	names  map[string]bool
 	port   uint16
 	local  []string // listen-on and listen-on-v6 that name a loopback address, if no other address is named
+
+	includedBy map[string]string // for each of our files that named reads, the file that includes it
 }
 
 // readOptions reads the options statement of the administrator's named.conf: where it is, which options it
 // sets, the port, and whether named listens only at loopback.
 func (s *Server) readOptions() (options, error) {
-	o := options{names: map[string]bool{}, port: 53}
+	o := options{names: map[string]bool{}, port: 53, includedBy: map[string]string{}}
 	reachable := false // named listens at an address other than loopback
 	list, err := s.statements()
 	for _, st := range list {
+		for _, line := range append([]statement{st}, st.block...) {
+			if name := s.included(line); name != "" {
+				o.includedBy[name] = line.file
+			}
+		}
 		if !st.is("options") || st.inside == 0 {
 			continue
 		}
@@ -206,7 +224,7 @@ func includeLine(file string) string {
 
 // withLine inserts line into text at offset, as a line of its own, unless text contains it already.
 func withLine(text, line string, offset int) string {
-	if strings.Contains(text, line) {
+	if strings.Contains("\n"+text, "\n"+line) {
 		return text
 	}
 	before, after := text[:offset], text[offset:]
@@ -214,4 +232,16 @@ func withLine(text, line string, offset int) string {
 		before += "\n"
 	}
 	return before + line + strings.TrimPrefix(after, "\n")
+}
+
+// withoutIncludes removes the lines that only include one of our files.
+func (s *Server) withoutIncludes(text string) string {
+	var kept strings.Builder
+	for line := range strings.Lines(text) {
+		p := parser{text: line}
+		if st := (statement{words: []string{p.next(), strings.Trim(p.next(), `"`)}}); !s.owns(s.included(st)) || p.next() != ";" || p.next() != "" {
+			kept.WriteString(line)
+		}
+	}
+	return kept.String()
 }

@@ -145,11 +145,14 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 		}
 		p.conf = p.conf || changes
 	}
-	if o.file != "" {
+	if o.file != "" && o.includedBy[s.options()] == "" {
 		err := p.edit(o.file, func(text string) string { return withLine(text, includeLine(s.options()), o.inside) })
 		if err != nil {
 			return err
 		}
+	}
+	if o.includedBy[s.ours()] != "" {
+		return nil
 	}
 	return p.edit(s.include, func(text string) string { return withLine(text, includeLine(s.ours()), len(text)) })
 }
