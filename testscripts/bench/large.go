@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,6 +26,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 	"iwx/testscripts/load"
 )
@@ -418,12 +420,14 @@ IncludeOptional sites-enabled/*.conf
 // services installs apache2 and BIND for the manager, and starts BIND. Its ports end with the number.
 func (c *cluster) services(number int) error {
 	root := filepath.Join(c.dir, "manager")
-	for name, text := range serviceFiles() {
-		path := filepath.Join(root, name)
+	files := serviceFiles()
+	// The daemon is already running. In this order, each main file appears after the files that it includes.
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(files))) {
+		path, text := filepath.Join(root, name), files[name]
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(path, []byte(strings.NewReplacer("ROOT", root, "NUMBER", strconv.Itoa(number)).Replace(text)), 0o644); err != nil {
+		if err := atomicfile.Write(path, []byte(strings.NewReplacer("ROOT", root, "NUMBER", strconv.Itoa(number)).Replace(text)), 0o644); err != nil {
 			return err
 		}
 	}
