@@ -16,7 +16,8 @@ func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
 	root := ts.MkAbs(args[0])
 	socket := filepath.Join(root, "run/mysqld/mysqld.sock")
 	ts.Check(os.MkdirAll(filepath.Dir(socket), 0o755))
-	options := []string{"--no-defaults", "--user=root", "--datadir=" + filepath.Join(root, "mariadb"), "--skip-name-resolve",
+	// A starting server deletes all temporary tables in its tmpdir, including those of other servers.
+	options := []string{"--no-defaults", "--user=root", "--datadir=" + filepath.Join(root, "mariadb"), "--tmpdir=" + filepath.Dir(socket), "--skip-name-resolve",
 		"--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0", "--debug-no-sync"}
 	if out, err := exec.Command("mariadb-install-db", append(options, "--auth-root-authentication-method=socket", "--skip-test-db")...).CombinedOutput(); err != nil {
 		ts.Fatalf("mariadb-install-db: %v\n%s", err, out)

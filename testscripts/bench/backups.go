@@ -162,11 +162,11 @@ func (h *hosting) populate(port int) error {
 
 // startMariaDB starts a server with its default settings, and waits until it answers.
 func (h *hosting) startMariaDB(root string, port int) error {
-	if err := h.shell("mariadb-install-db --no-defaults --datadir=$PWD/mysql --auth-root-authentication-method=socket --skip-test-db")(0); err != nil {
+	if err := h.shell("mariadb-install-db --no-defaults --datadir=$PWD/mysql --tmpdir=$PWD --auth-root-authentication-method=socket --skip-test-db")(0); err != nil {
 		return err
 	}
 	server := exec.Command("mariadbd", "--no-defaults", "--user=root", "--datadir="+root+"/mysql", "--socket="+root+"/run/mysqld/mysqld.sock",
-		"--bind-address=127.0.0.2", fmt.Sprint("--port=", port), "--skip-name-resolve")
+		"--tmpdir="+root, "--bind-address=127.0.0.2", fmt.Sprint("--port=", port), "--skip-name-resolve")
 	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := server.Start(); err != nil {
 		return err

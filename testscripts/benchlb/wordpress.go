@@ -90,11 +90,11 @@ func (f *field) copyWordPress(ctx context.Context, root string) error {
 
 // startDatabase starts MariaDB with an empty database for WordPress.
 func (c *cluster) startDatabase(ctx context.Context) error {
-	data := "--datadir=" + filepath.Join(c.dir, "mariadb")
-	if err := succeeds(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", data, "--user=root", "--skip-test-db")); err != nil {
+	data, tmp := "--datadir="+filepath.Join(c.dir, "mariadb"), "--tmpdir="+c.dir
+	if err := succeeds(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", data, tmp, "--user=root", "--skip-test-db")); err != nil {
 		return err
 	}
-	p, err := c.f.start(ctx, databaseHost, nil, "mariadbd", "--no-defaults", data, "--user=root", "--skip-name-resolve", c.databaseSocket())
+	p, err := c.f.start(ctx, databaseHost, nil, "mariadbd", "--no-defaults", data, tmp, "--user=root", "--skip-name-resolve", c.databaseSocket())
 	if err != nil {
 		return err
 	}
