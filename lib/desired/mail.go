@@ -125,7 +125,12 @@ func (c *Cluster) senders() (list []netip.Prefix) {
 
 // mailApplier returns the applier of mailserver.Kind.
 func mailApplier(s *local.Server, now func() time.Time) *mailserver.Applier {
-	return &mailserver.Applier{Root: s.Root, Identity: func() (mailserver.Identity, error) { return mailIdentity(s) }, Directory: func(ctx context.Context) (*mail.Directory, error) {
+	identity := func() (mailserver.Identity, error) { return mailIdentity(s) }
+	handingOver := func(ctx context.Context) bool {
+		successor, err := s.Store.Successor(ctx)
+		return s.IsManager() && (err != nil || successor != nil)
+	}
+	return &mailserver.Applier{Root: s.Root, Identity: identity, HandingOver: handingOver, Directory: func(ctx context.Context) (*mail.Directory, error) {
 		if s.IsManager() {
 			return s.Store.Mail(ctx)
 		}

@@ -24,6 +24,9 @@ type Applier struct {
 	Root      string                                             // "" for the server itself
 	Directory func(ctx context.Context) (*mail.Directory, error) // from the manager
 	Identity  func() (Identity, error)                           // nil: the server has none
+
+	// HandingOver reports whether another manager is taking over, or has done so. Stop can leave the units failed then.
+	HandingOver func(context.Context) bool
 }
 
 // Check implements converge.Applier.
@@ -61,6 +64,8 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 		return "start rspamd, which signs mail", nil
 	case !s.srsRuns(ctx):
 		return "start postsrsd, which rewrites the senders of forwarded mail", nil
+	case a.failedUnits(ctx) != nil:
+		return "start Postfix or Dovecot again after a failure", nil
 	}
 	return "", nil
 }
@@ -143,7 +148,29 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify()
 	}
-	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.spec.Proxy.guard(ctx))
+	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.spec.Proxy.guard(ctx), a.startFailed(ctx))
+}
+
+// failedUnits returns the failed units of Postfix and Dovecot, unless mail is meant to be down. On Debian 12, Postfix runs
+// in the second one.
+func (a *Applier) failedUnits(ctx context.Context) []string {
+	failed := systemd.Failed(ctx, "postfix.service", "postfix@-.service", "dovecot.service")
+	if failed != nil && a.HandingOver != nil && a.HandingOver(ctx) {
+		return nil
+	}
+	return failed
+}
+
+// startFailed starts what has crashed, or has timed out during a slow boot. Debian's units do not restart by themselves.
+func (a *Applier) startFailed(ctx context.Context) error {
+	units := a.failedUnits(ctx)
+	if units == nil {
+		return nil
+	}
+	if err := systemd.Do(ctx, "start", units...); err != nil {
+		return fault.Hint(err, "journalctl -u dovecot -u postfix")
+	}
+	return nil
 }
 
 // Former ends the names of the copies of originals.

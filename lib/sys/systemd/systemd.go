@@ -86,6 +86,18 @@ func IsActive(ctx context.Context, units ...string) (bool, error) {
 	return allAre(ctx, "ActiveState", "active", units)
 }
 
+// Failed returns those of the units that have crashed or could not start. One that was stopped cleanly is not among them.
+func Failed(ctx context.Context, units ...string) (failed []string) {
+	out, _, _ := systemctl(ctx, "show --value --property=ActiveState", units...)
+	states := strings.Fields(out)
+	for i, unit := range units {
+		if i < len(states) && states[i] == "failed" {
+			failed = append(failed, unit)
+		}
+	}
+	return failed
+}
+
 // allAre reports whether a property of all units has a value.
 func allAre(ctx context.Context, property, value string, units []string) (bool, error) {
 	values, _, err := systemctl(ctx, "show --value --property="+property, units...)
