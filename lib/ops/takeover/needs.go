@@ -17,6 +17,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
+	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
@@ -42,6 +43,8 @@ type Uses struct {
 	Needs    []string `json:"needs"`    // by name
 	Units    []string `json:"units"`    // optional ones that are enabled
 	Redis    string   `json:"redis"`    // the login in php.redis_login
+
+	Proxied []netip.AddrPort `json:"proxied"` // where HAProxy listens, without the mail ports that a takeover frees
 }
 
 // need is something that the manager's work may depend on.
@@ -49,7 +52,7 @@ type need struct {
 	name    string
 	without string                                          // what does not work then
 	check   func(ctx context.Context) (ok bool, fix string) // on this server
-	remote  bool                                            // it makes a connection, so the manager skips the check
+	remote  bool                                            // the manager skips the check, which makes a connection or binds a port
 }
 
 // survey makes the checks on one server. Config is the manager's.
@@ -57,6 +60,7 @@ type survey struct {
 	*local.Server
 	cluster *desired.Cluster // nil on the standby, which gets the names of the needs instead
 	redis   string
+	proxied []netip.AddrPort
 }
 
 // needs returns what the manager may use, given its settings and its cluster.
@@ -71,7 +75,7 @@ func (s *survey) needs() (list []need) {
 		}})
 	}
 	fromPreflight := func(name, without string) {
-		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) { return s.preflight(ctx, name) }})
+		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) { return passes(ctx, s.asManager(ctx).Probes(), name) }})
 	}
 	if ownShares(config) != nil {
 		fromPreflight(preflight.NameNFSServer, "the nodes would have no site files")
@@ -81,6 +85,9 @@ func (s *survey) needs() (list []need) {
 		if uses(func(c *desired.Cluster) bool { return c.Balancing.Engine == "haproxy" }) {
 			program("haproxy", "haproxy", "no service would be balanced")
 		}
+	}
+	if len(s.proxied) > 0 {
+		list = append(list, need{name: preflight.NameListeners, without: "another program would block a port that HAProxy needs", check: s.listeners, remote: true})
 	}
 	if uses(func(c *desired.Cluster) bool { return c.Mail.Revision != "" }) {
 		for _, part := range []struct {
@@ -140,11 +147,26 @@ func (s *survey) files() (list []need) {
 	return list
 }
 
-// preflight runs one of the manager's preflight checks.
-func (s *survey) preflight(ctx context.Context, name string) (ok bool, fix string) {
+// asManager describes this server for the manager's preflight checks.
+func (s *survey) asManager(ctx context.Context) preflight.Host {
 	here := &setup.Host{Server: s.Server, Ctx: ctx}
 	here.Facts, _ = host.Read(s.Root)
-	probes := slices.DeleteFunc(here.PreflightHost(preflight.Manager).Probes(), func(p preflight.Probe) bool { return p.Name != name })
+	return here.PreflightHost(preflight.Manager)
+}
+
+// listeners checks that HAProxy could listen here where it does on the manager.
+func (s *survey) listeners(ctx context.Context) (ok bool, fix string) {
+	b := preflight.Balance{Host: s.asManager(ctx), Setup: lb.Setup{Engine: "haproxy"}}
+	for _, at := range s.proxied {
+		b.Setup.VIPs = append(b.Setup.VIPs, lb.VIP{Addr: at.Addr()})
+		b.Setup.Policies = append(b.Setup.Policies, lb.Policy{VIP: at.Addr(), Port: at.Port()})
+	}
+	return passes(ctx, b.Probes(), preflight.NameListeners)
+}
+
+// passes runs the probe of that name.
+func passes(ctx context.Context, probes []preflight.Probe, name string) (ok bool, fix string) {
+	probes = slices.DeleteFunc(probes, func(p preflight.Probe) bool { return p.Name != name })
 	for _, check := range preflight.Run(ctx, probes, setup.CheckLimit) {
 		if check.Remedy != "" {
 			return false, check.Remedy
@@ -223,7 +245,10 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 	if file := s.Config.PHP.RedisLogin; file != "" {
 		u.Redis, _ = atomicfile.ReadText(filepath.Join("/", s.Root, file))
 	}
-	for _, n := range (&survey{Server: s, cluster: c}).needs() {
+	if b := &c.Balancing; b.Engine == "haproxy" && !b.External && !s.Sandboxed() { // under --root, both may share one network
+		u.Proxied = proxied(c)
+	}
+	for _, n := range (&survey{Server: s, cluster: c, proxied: u.Proxied}).needs() {
 		ok := n.remote
 		if !ok {
 			ok, _ = n.check(ctx)
@@ -240,6 +265,16 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 	return u, ctx.Err()
 }
 
+// proxied returns Uses.Proxied.
+func proxied(c *desired.Cluster) (list []netip.AddrPort) {
+	for _, p := range c.Balancing.Policies {
+		if c.Mail.Revision == "" || !slices.Contains(lb.MailPorts(), p.Port) {
+			list = append(list, p.Key())
+		}
+	}
+	return list
+}
+
 // checkLimit limits one check on the standby.
 const checkLimit = 20 * time.Second
 
@@ -249,7 +284,7 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []standby.La
 	if server.Config, err = conf.Parse("the manager's iwx.toml", []byte(u.Settings)); err != nil {
 		return []standby.Lack{{Name: "settings", Detail: "it cannot read " + strings.Join(strings.Fields(fault.Message(err)), " "), Hint: "install the manager's version of iwx"}}, nil
 	}
-	for _, n := range (&survey{Server: &server, redis: u.Redis}).needs() {
+	for _, n := range (&survey{Server: &server, redis: u.Redis, proxied: u.Proxied}).needs() {
 		if !slices.Contains(u.Needs, n.name) {
 			continue
 		}

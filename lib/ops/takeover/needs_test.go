@@ -178,3 +178,26 @@ func TestSessionServer(t *testing.T) {
 		t.Error("a stopped server is not noticed")
 	}
 }
+
+// TestLacksPort: the standby names a program that would keep HAProxy from listening.
+func TestLacksPort(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	at := netip.MustParseAddrPort(l.Addr().String())
+	policies := []lb.Policy{{VIP: at.Addr(), Port: at.Port()}, {VIP: at.Addr(), Port: 993}}
+	u := Uses{Needs: []string{"listeners"}, Proxied: proxied(&desired.Cluster{Mail: desired.Mail{Revision: "1"}, Balancing: lb.Setup{Policies: policies}})}
+	if !slices.Equal(u.Proxied, []netip.AddrPort{at}) {
+		t.Fatalf("got %v, want only %v", u.Proxied, at)
+	}
+	standby := bare(t, "")
+	if hints := lacking(t, standby, u); !strings.Contains(hints["listeners"], "listen only on") {
+		t.Errorf("while the port is in use: %q", hints)
+	}
+	l.Close()
+	if hints := lacking(t, standby, u); len(hints) > 0 {
+		t.Errorf("once it is free: %q", hints)
+	}
+}
