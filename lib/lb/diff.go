@@ -45,7 +45,7 @@ func Diff(desired, actual Table) []Operation {
 	for _, key := range sorted(desired) {
 		want := desired[key]
 		present, exists := actual[key]
-		if !exists {
+		if !exists || present.Unknown {
 			ops = append(ops, Operation{Verb: AddService, Key: key, Virtual: want})
 			continue
 		}

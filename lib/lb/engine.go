@@ -122,6 +122,7 @@ type Virtual struct {
 	Proxy       bool                    `json:"proxy,omitempty"` // the real servers expect the PROXY protocol, v2
 	HTTP        bool                    `json:"http,omitempty"`  // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
 	Servers     map[netip.AddrPort]Real `json:"-"`
+	Unknown     bool                    `json:"-"` // the engine balances it, but cannot tell how; Diff replaces or deletes it
 }
 
 // Real is a real server of a virtual service in an engine.

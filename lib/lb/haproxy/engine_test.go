@@ -421,7 +421,7 @@ func TestInterruptedChangeIsMadeGood(t *testing.T) {
 	if err := atomicfile.Write(e.config, []byte(e.configText(changed)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := observe(t, e); len(got) != 0 {
+	if got := observe(t, e); len(got) != 1 || !got[key].Unknown {
 		t.Errorf("the engine reports an unknown configuration as %v", got)
 	}
 	apply(t, e, changed)
@@ -435,6 +435,14 @@ func TestInterruptedChangeIsMadeGood(t *testing.T) {
 		}
 		apply(t, e, want)
 		mustDial(t, key)
+
+		// A replaced manager has to stop balancing in this state too.
+		if err := spoil(); err != nil {
+			t.Fatal(err)
+		}
+		apply(t, e, lb.Table{})
+		testenv.Until(t, "it takes no connection", func() bool { _, err := dial(key); return err != nil })
+		apply(t, e, want)
 	}
 }
 

@@ -94,13 +94,26 @@ func layoutAt(paths host.Paths) layout {
 }
 
 // Observe implements lb.Engine. It returns the services and servers of the running worker; none if
-// HAProxy does not run.
+// HAProxy does not run. After an interrupted reload, only the services' addresses are known.
 func (e *Engine) Observe(ctx context.Context) (lb.Table, error) {
 	w, err := e.observe(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return w.table(), nil
+	table := w.table()
+	if !w.running || w.services != nil {
+		return table, nil
+	}
+	names, err := e.stats.ask(ctx, "show backend")
+	if err != nil && !errors.Is(err, errNotRunning) {
+		return nil, err
+	}
+	for name := range strings.FieldsSeq(names) {
+		if key, err := parsePlain(name); err == nil {
+			table[key] = lb.Virtual{Name: key.String(), Unknown: true}
+		}
+	}
+	return table, nil
 }
 
 // worker has the configuration of the running worker.
