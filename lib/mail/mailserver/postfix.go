@@ -135,6 +135,8 @@ func (s *server) replacements() []replacement {
 		{"relay_transport", "error", "relay"},
 		{"smtp_tls_security_level", "", "may"},
 		{"delay_warning_time", "0h", "4h"},
+		{"minimal_backoff_time", "300s", "60s"}, // or a delivery that a reload of Dovecot interrupts waits up to ten minutes
+		{"queue_run_delay", "300s", "60s"},
 	}...)
 }
 
