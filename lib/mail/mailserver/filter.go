@@ -74,7 +74,7 @@ func FilterConf(p Places, s *Spec) map[string]string {
 		fmt.Fprintf(&nodes, "%q, ", node)
 	}
 	return map[string]string{
-		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts = %q, %q\n", p.senders(), p.Counts) + policyRules, // Lua skips a first line with #
+		"rspamd.lua": head + "-- Put your own Lua rules in rspamd.local.lua.\n" + fmt.Sprintf("local senders, counts = %q, %q\n", p.senders(), p.Counts) + policyRules + classifierRules, // Lua skips a first line with #
 
 		"dkim_signing.conf": head + "sign_condition = \"return function(task) return iwx_signature(task) end\";\n",
 

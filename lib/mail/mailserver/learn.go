@@ -2,6 +2,7 @@ package mailserver
 
 import (
 	"context"
+	_ "embed"
 	"errors"
 	"path/filepath"
 	"strings"
@@ -29,6 +30,11 @@ statfile {
   spam = true;
 }
 `
+
+// classifierRules follow policyRules in rspamd.
+//
+//go:embed classifier.lua
+var classifierRules string
 
 // hasOwnBayes reports whether the administrator has set up the classifier or Redis. bayesConf would discard what
 // it has learned.
