@@ -309,10 +309,10 @@ func (m *managerDaemon) clientAddresses(ctx context.Context) (addresses []netip.
 
 // checkIdle fails while an engine has open connections of clients at the selected ports.
 func (m *managerDaemon) checkIdle(ctx context.Context, selected func(port uint16) bool) error {
-	for _, engine := range balancer.Engines(m.Server) {
+	for _, engine := range balancer.UsableEngines(ctx, m.Server) {
 		sessions, err := engine.Sessions(ctx)
 		if err != nil {
-			continue // it does not exist here
+			return err
 		}
 		for _, s := range sessions {
 			if s.Active > 0 && selected(s.Key.Port()) {

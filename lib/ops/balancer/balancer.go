@@ -126,24 +126,28 @@ func (b *balancer) emptyIfReplaced(ctx context.Context, err error) error {
 	if readErr != nil || successor == nil || successor.Switching() {
 		return err
 	}
-	for name, engine := range Engines(b.Server) {
-		table, observeErr := engine.Observe(ctx)
-		if observeErr != nil {
-			continue // it does not exist here
+	for name, engine := range UsableEngines(ctx, b.Server) {
+		table, engineErr := engine.Observe(ctx)
+		if engineErr == nil {
+			engineErr = engine.Apply(ctx, lb.Diff(lb.Table{}, table))
 		}
-		if applyErr := engine.Apply(ctx, lb.Diff(lb.Table{}, table)); applyErr != nil {
-			return fault.WithCode(fmt.Errorf("%s; engine %s is still balancing: %w", successor, name, applyErr), fault.Failed)
+		if engineErr != nil {
+			err = fault.WithCode(fmt.Errorf("%s; engine %s is still balancing: %w", successor, name, engineErr), fault.Failed)
+			continue
 		}
 		b.log.Info("engine cleared: this manager was replaced", "engine", name, "services", len(table))
 	}
 	return err
 }
 
-// CheckStopped returns an error while an engine still has virtual services on ports other than except. The daemon removes
-// them during a switchover, those for mail last.
+// CheckStopped returns an error while an engine still has virtual services on ports other than except, or does not
+// answer. The daemon removes them during a switchover, those for mail last.
 func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error {
-	for name, engine := range Engines(s) {
-		table, _ := engine.Observe(ctx) // an engine that cannot be read does not exist here
+	for name, engine := range UsableEngines(ctx, s) {
+		table, err := engine.Observe(ctx)
+		if err != nil {
+			return fmt.Errorf("engine %s may still be balancing: %w", name, err)
+		}
 		for key := range table {
 			if !slices.Contains(except, key.Port()) {
 				return fmt.Errorf("engine %s is still balancing", name)
@@ -345,6 +349,16 @@ func Engines(s *local.Server) map[string]lb.Engine {
 			setup, err := s.Store.Balancing(ctx)
 			return setup.Addrs(), err
 		})
+	}
+	return engines
+}
+
+// UsableEngines returns Engines without ipvs if the kernel lacks it, so that any error of an engine is a real one. An
+// HAProxy that is not installed or not running reports no services.
+func UsableEngines(ctx context.Context, s *local.Server) map[string]lb.Engine {
+	engines := Engines(s)
+	if Usable(context.WithoutCancel(ctx), s, "ipvs") != nil {
+		delete(engines, "ipvs")
 	}
 	return engines
 }

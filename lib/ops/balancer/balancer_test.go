@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"os"
 	"strings"
@@ -50,6 +51,28 @@ func server(t *testing.T, log *bytes.Buffer) (*cli.Context, *local.Server, conte
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &cli.Context{Context: ctx, Tool: "iwx-lb", Root: root, Stderr: log, Now: time.Now, Getenv: func(string) string { return "" }}
 	return c, &local.Server{Paths: paths, Config: conf.Default(), Store: store, Identity: id}, cancel
+}
+
+// TestSilentEngineIsNotStopped: a switchover must not take an HAProxy that hangs for one that has stopped.
+func TestSilentEngineIsNotStopped(t *testing.T) {
+	_, s, cancel := server(t, new(bytes.Buffer))
+	defer cancel()
+	if err := CheckStopped(t.Context(), s); err != nil {
+		t.Fatalf("without HAProxy: %v", err)
+	}
+	if err := os.MkdirAll(s.HAProxyRun, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	silent, err := net.Listen("unix", s.HAProxyRun+"/stats")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	ctx, stop := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer stop()
+	if err := CheckStopped(ctx, s); err == nil || !strings.Contains(err.Error(), "haproxy may still be balancing") {
+		t.Errorf("got %v", err)
+	}
 }
 
 // TestDaemonOutlivesPanics: after a panic in any work the daemon goes on and counts it, and the
