@@ -2,7 +2,9 @@ package takeover
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +15,7 @@ import (
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/mail/guard"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
@@ -68,6 +71,18 @@ func (p *promotion) reportLosses() {
 	if len(p.known.Spec.Shares) > 0 {
 		p.Notef("recent uploads and queued mail are unavailable until the old manager rejoins")
 	}
+}
+
+// guardLogins runs this node's mail guard in place of the stopped daemon, until stop is called. The node keeps getting
+// mail clients during a switchover, and without a guard Dovecot delays each login by two seconds.
+func (p *promotion) guardLogins() (stop func()) {
+	service := &guard.Service{Now: p.Now, Log: slog.New(slog.DiscardHandler), Manager: func(context.Context, *guard.Question) (*guard.Answer, error) {
+		return nil, errors.New("the manager is being replaced")
+	}}
+	ctx, cancel := context.WithCancel(context.Background())
+	root := p.Root
+	done := p.inBackground(func(context.Context) error { return mailserver.RunGuard(ctx, root, service) })
+	return func() { cancel(); <-done }
 }
 
 // mailStart is the background work that gives Postfix and Dovecot the settings of a manager. The daemon would do

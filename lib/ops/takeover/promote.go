@@ -346,7 +346,7 @@ func (p *promotion) stopDaemon() error {
 	if err != nil {
 		return err
 	}
-	p.held = append(p.held, func() { lock.Close() })
+	p.held = append(p.held, func() { lock.Close() }, p.guardLogins())
 	const step = "stop the site change that is running here"
 	defer p.AnnounceIfSlow(step)()
 	ctx, cancel := fault.WithTimeout(p.Ctx, attempt.KillAfter+time.Minute, step)
