@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/sockets"
 )
 
 // Limits on one command. An answer is a line for each server.
@@ -33,7 +35,12 @@ type commandSocket string
 func (s commandSocket) ask(ctx context.Context, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", string(s))
+	name, release, err := sockets.Name(filepath.Split(string(s)))
+	if err != nil {
+		return "", commandError(command, err)
+	}
+	defer release()
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", name)
 	if err != nil {
 		return "", commandError(command, err)
 	}

@@ -57,7 +57,8 @@ func server(t *testing.T, log *bytes.Buffer) (*cli.Context, *local.Server, conte
 func TestSilentEngineIsNotStopped(t *testing.T) {
 	_, s, cancel := server(t, new(bytes.Buffer))
 	defer cancel()
-	if err := CheckStopped(t.Context(), s); err != nil {
+	deep := &local.Server{Paths: host.At(t.TempDir() + strings.Repeat("/long", 25))}
+	if err := errors.Join(CheckStopped(t.Context(), s), CheckStopped(t.Context(), deep)); err != nil {
 		t.Fatalf("without HAProxy: %v", err)
 	}
 	if err := os.MkdirAll(s.HAProxyRun, 0o700); err != nil {
