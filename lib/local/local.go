@@ -35,6 +35,7 @@ type Server struct {
 
 // Open opens the server below the context's root, and closes it when the verb has ended.
 func Open(c *cli.Context) (*Server, error) {
+	Attribute(c)
 	paths := host.At(c.Root)
 	config, err := conf.Load(c, paths.Config)
 	if err != nil {
@@ -50,7 +51,6 @@ func Open(c *cli.Context) (*Server, error) {
 		return nil, err
 	}
 	c.Cleanup(func() { store.Close() })
-	Attribute(c)
 	return &Server{Paths: paths, Config: config, Store: store, Identity: id}, nil
 }
 
@@ -58,8 +58,12 @@ func Open(c *cli.Context) (*Server, error) {
 const longestCommand = 500
 
 // Attribute adds the operator and the command line to the context, so that the log records them with each
-// change of the state that this tool makes.
+// change of the state that this tool makes. The first call modifies c, so it must precede any query: SQLite's driver
+// reads the context from goroutines that can outlive the query.
 func Attribute(c *cli.Context) {
+	if state.AuthorOf(c) != nil {
+		return
+	}
 	c.Context = state.WithAuthor(c.Context, sync.OnceValues(func() (string, string) {
 		sensitive := slices.ContainsFunc(c.Args, func(arg string) bool { return strings.HasPrefix(arg, "--sensitive") }) // iwx-queue add
 		command := queue.Command{Argv: append([]string{c.Tool}, c.Args...), Sensitive: sensitive}

@@ -180,6 +180,12 @@ func WithAuthor(ctx context.Context, a Author) context.Context {
 	return context.WithValue(ctx, authorKey{}, a)
 }
 
+// AuthorOf returns the author of a context, or nil.
+func AuthorOf(ctx context.Context) Author {
+	author, _ := ctx.Value(authorKey{}).(Author)
+	return author
+}
+
 // DataKeys returns the keys of all changes in the log, by generation: none on a node.
 func (s *Store) DataKeys(ctx context.Context) (map[uint64][]byte, error) {
 	return get(ctx, s, func(t *tx) (map[uint64][]byte, error) {
@@ -215,7 +221,7 @@ func (t *tx) recordChange(ctx context.Context) error {
 		return t.noteUnrecordedChange()
 	}
 	bodies, size := make([][]byte, len(parts)), t.conn.capture.appendedSize
-	author, _ := ctx.Value(authorKey{}).(Author)
+	author := AuthorOf(ctx)
 	for i, part := range parts {
 		if author != nil {
 			part.By, part.Command = author()
