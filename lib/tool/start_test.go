@@ -1,3 +1,6 @@
+// The race detector makes sync.Pool drop items at random, which multiplies the allocations that are measured here.
+//go:build !race
+
 package tool_test
 
 import (
