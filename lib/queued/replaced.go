@@ -112,7 +112,7 @@ func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor
 	if !m.Sandboxed() {
 		vip.Release(ctx, command.Run)
 		// Drop, and do not refuse, connections that still arrive here: TCP repeats them to the new manager.
-		_ = m.delayClients(ctx, vip.Hold, lastRequests)
+		_ = m.delayClients(ctx, vip.Hold, shortDelay)
 		if err := systemd.DisableNow(ctx, "iwx-backup.timer"); err != nil {
 			m.log.Warn("cannot disable this server's backup timer", "error", err)
 		}

@@ -34,8 +34,8 @@ const (
 	undoLimit    = 10 * time.Second       // for an earlier switch to be undone; the standby waits 20 s for an answer
 	stopLimit    = time.Minute            // for each step that stops something
 	backupLimit  = 5 * time.Minute        // for the last backup, with the wait for a running one
-	lastRequests = 5 * time.Second        // for the connections that are open
-	lastMessages = 2 * time.Second        // for those that deliver mail
+	shortDelay   = 5 * time.Second        // for clients, while services start or stop
+	lastMessages = 2 * time.Second        // for open connections that deliver mail
 	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
 	stopCheck    = 100 * time.Millisecond // between two checks whether a step has ended
 )
@@ -183,7 +183,7 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 func (m *managerDaemon) drainVisitors(ctx context.Context) error {
 	mail := lb.MailPorts()
 	err := m.delayClients(ctx, vip.Hold, switchLimit, mail...)
-	m.awaitIdle(ctx, lastRequests, func(port uint16) bool { return !slices.Contains(mail, port) })
+	m.awaitIdle(ctx, m.config.Load().Standby.DrainTimeout, func(port uint16) bool { return !slices.Contains(mail, port) })
 	if err != nil {
 		return err
 	}
@@ -379,8 +379,8 @@ func (m *managerDaemon) undoSwitch() {
 	// already logged why delaying fails, if it does.
 	ctx, cancel = context.WithTimeout(context.WithoutCancel(m.ctx), stopLimit)
 	defer cancel()
-	_ = m.delayClients(ctx, vip.Hold, lastRequests)
+	_ = m.delayClients(ctx, vip.Hold, shortDelay)
 	if !m.Sandboxed() {
-		_ = vip.DelayFiles(ctx, command.Run, lastRequests, m.rules.CurrentIdentity().Address)
+		_ = vip.DelayFiles(ctx, command.Run, shortDelay, m.rules.CurrentIdentity().Address)
 	}
 }
