@@ -37,6 +37,7 @@ const (
 	shortDelay   = 5 * time.Second        // for clients, while services start or stop
 	lastMessages = 2 * time.Second        // for open connections that deliver mail
 	serveLimit   = time.Minute            // for the standby to serve the sites, once it is the manager
+	roundTrip    = 300 * time.Millisecond // for TCP handshakes in progress, which the engines do not count as open connections
 	stopCheck    = 100 * time.Millisecond // between two checks whether a step has ended
 )
 
@@ -182,7 +183,14 @@ func (m *managerDaemon) stopServing(ctx context.Context, to *cluster.Registratio
 // drainVisitors delays new connections, gives the open ones a moment to end, and then delays these too. It spares mail.
 func (m *managerDaemon) drainVisitors(ctx context.Context) error {
 	mail := lb.MailPorts()
-	err := m.delayClients(ctx, vip.Hold, switchLimit, mail...)
+	var nodes []netip.Addr
+	for _, node := range m.rules.Members() {
+		if node.Address.IsValid() {
+			nodes = append(nodes, node.Address)
+		}
+	}
+	err := m.delayClients(ctx, vip.HoldAllBut(nodes), switchLimit, mail...)
+	_ = wait.Sleep(ctx, roundTrip)
 	m.awaitIdle(ctx, m.config.Load().Standby.DrainTimeout, func(port uint16) bool { return !slices.Contains(mail, port) })
 	if err != nil {
 		return err
@@ -276,9 +284,9 @@ func (m *managerDaemon) waitUntil(ctx context.Context, limit time.Duration, chec
 	}
 }
 
-// delayClients calls how, vip.Hold or vip.DelayClients, to drop the packets of clients for limit at most. The
+// delayClients calls how to drop the packets of clients for limit at most. The
 // ports for servers and administrators stay open, and so do those in open. With --root it does nothing.
-func (m *managerDaemon) delayClients(ctx context.Context, how func(context.Context, vip.Command, []netip.Addr, time.Duration, ...uint16) error, limit time.Duration, open ...uint16) error {
+func (m *managerDaemon) delayClients(ctx context.Context, how vip.Delay, limit time.Duration, open ...uint16) error {
 	if m.Sandboxed() {
 		return nil
 	}

@@ -27,10 +27,33 @@ const firstPacket = "tcp flags & (syn | ack) == syn"
 // Command runs a program, and returns its output.
 type Command = func(ctx context.Context, name string, args ...string) ([]byte, error)
 
+// Delay is Hold, DelayClients, or a result of HoldAllBut.
+type Delay func(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error
+
 // Hold drops the first packet of every new TCP connection to the addresses, except at some ports. Clients repeat it
 // after 1, 3 and 7 seconds. Connections that are open go on.
 func Hold(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
 	return drop(ctx, command, firstPacket, addresses, limit, except)
+}
+
+// HoldAllBut returns a Hold that still accepts new connections from this server and from the given ones. A request in
+// progress may need them to finish, to reach its database for example.
+func HoldAllBut(servers []netip.Addr) Delay {
+	accept := []string{"iif lo"}
+	for _, addr := range servers {
+		accept = append(accept, from(addr))
+	}
+	return func(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
+		return drop(ctx, command, firstPacket, addresses, limit, except, accept...)
+	}
+}
+
+// from returns the nft expression that matches packets from addr.
+func from(addr netip.Addr) string {
+	if addr.Is6() {
+		return "ip6 saddr " + addr.String()
+	}
+	return "ip saddr " + addr.String()
 }
 
 // DelayClients drops all TCP packets to the addresses, except at some ports. It replaces Hold. Nothing that clients send
@@ -52,10 +75,13 @@ func HoldPorts(ctx context.Context, command Command, ports []uint16) error {
 }
 
 // drop installs nftables rules that drop the packets to the addresses that fit match, an nft expression,
-// except at the ports in except. It replaces earlier such rules. The addresses expire from their set after
-// limit, so the kernel ends the dropping even if this process dies.
-func drop(ctx context.Context, command Command, match string, addresses []netip.Addr, limit time.Duration, except []uint16) error {
+// unless they go to a port in except or fit an expression in accept. It replaces earlier such rules. The addresses
+// expire from their set after limit, so the kernel ends the dropping even if this process dies.
+func drop(ctx context.Context, command Command, match string, addresses []netip.Addr, limit time.Duration, except []uint16, accept ...string) error {
 	text := newTable(holdTable)
+	for _, expression := range accept {
+		text += fmt.Sprintf("add rule %s in %s accept; ", holdTable, expression)
+	}
 	for _, port := range except {
 		text += fmt.Sprintf("add rule %s in tcp dport %d accept; ", holdTable, port)
 	}
@@ -77,13 +103,9 @@ func drop(ctx context.Context, command Command, match string, addresses []netip.
 // as it takes, so the programs that use the files see a delay and no error.
 func DelayFiles(ctx context.Context, command Command, limit time.Duration, except netip.Addr) error {
 	const nfsd = 2049
-	family := "ip"
-	if except.Is6() {
-		family = "ip6"
-	}
 	text := newTable(fileTable) +
 		fmt.Sprintf("add set %s ports { type inet_service; flags timeout; }; ", fileTable) +
-		fmt.Sprintf("add rule %s in %s saddr %s accept; ", fileTable, family, except) +
+		fmt.Sprintf("add rule %s in %s accept; ", fileTable, from(except)) +
 		fmt.Sprintf("add rule %s in tcp dport @ports drop; ", fileTable) +
 		fmt.Sprintf("add element %s ports { %d timeout %ds }; ", fileTable, nfsd, int(limit.Seconds()))
 	return nft(ctx, command, text)

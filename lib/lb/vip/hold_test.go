@@ -96,6 +96,29 @@ func TestHold(t *testing.T) {
 	}
 }
 
+// TestHoldAllBut: the manager and the listed servers can still connect, and all others wait.
+func TestHoldAllBut(t *testing.T) {
+	testenv.Need(t, "nft")
+	manager, node := link(t)
+	for _, prefix := range []string{"192.0.2.", "2001:db8::"} {
+		at := prefix + "1"
+		manager.listen(at)
+		holdAllBut := func(server string) {
+			hold := vip.HoldAllBut([]netip.Addr{netip.MustParseAddr(server)})
+			manager.do(func() { must(t, hold(t.Context(), run, []netip.Addr{netip.MustParseAddr(at)}, time.Hour)) })
+		}
+		holdAllBut(prefix + "3")
+		if _, err := node.connect(at, "80", short); !late(err) {
+			t.Errorf("%s: a connection from an unlisted server: %v", at, err)
+		}
+		_, err := manager.connect(at, "80", testenv.Wait())
+		must(t, err)
+		holdAllBut(prefix + "2")
+		_, err = node.connect(at, "80", testenv.Wait())
+		must(t, err)
+	}
+}
+
 // TestHoldPorts: a port that was spared takes no new connections, and keeps those that are open.
 func TestHoldPorts(t *testing.T) {
 	testenv.Need(t, "nft")
