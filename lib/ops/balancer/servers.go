@@ -81,7 +81,8 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 	id := s.Identity
 	add(lb.Server{ID: lb.ManagerID, Name: id.Name, Addrs: []netip.Addr{id.Address}, Manager: true}, managerDoc, &saved.Status, mounts, nil)
 	for i := range nodes {
-		if n := &nodes[i]; n.Membership == cluster.Member {
+		// Until its promotion ends, the manager is also listed as a node, whose stale status must not decide its weight.
+		if n := &nodes[i]; n.Membership == cluster.Member && (n.Name != id.Name || n.Address != id.Address) {
 			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: []netip.Addr{n.Address}, Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
 			unchecked := n.NotConnected() || n.Status.MountsEpoch != 0 && n.Status.MountsEpoch < epoch
 			if unchecked && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {

@@ -75,6 +75,18 @@ func TestManagerWithoutNeeds(t *testing.T) {
 	}
 }
 
+// TestPromotedManagerIsListedOnce: the node that the manager used to be is not a second server at its address.
+func TestPromotedManagerIsListedOnce(t *testing.T) {
+	s := newManager(t)
+	joinNodes(t, s, 2)
+	nodes, err := s.Store.Members(t.Context())
+	must(t, err)
+	s.Identity.Name, s.Identity.Address = nodes[0].Name, nodes[0].Address
+	if got, err := Servers(t.Context(), s, nil); err != nil || len(got) != 2 || !got[0].Manager || got[1].ID != nodes[1].ID {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
 // TestNewNodeWaitsForItsBaseline: a node gets no traffic before it has replayed the baseline, which
 // includes the sites, even if everything else is ready.
 func TestNewNodeWaitsForItsBaseline(t *testing.T) {
