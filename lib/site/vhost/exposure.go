@@ -434,7 +434,7 @@ func (t *trial) try(ctx context.Context, a *attack) (succeeded bool, answer stri
 			}
 		})
 	}()
-	const longest = 5 * time.Second // with one processor, the exchanges slow the requests down
+	longest := time.Duration(a.race) * 2500 * time.Microsecond // with one processor, the exchanges slow the requests down
 	for n, took := 0, wait.Stopwatch(); n < a.race && took() < longest && !succeeded && err == nil; n++ {
 		succeeded, answer, err = t.ask(ctx, a)
 	}
