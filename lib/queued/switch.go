@@ -127,7 +127,9 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	})
 	if err != nil {
 		cancel()
-		_ = stopMail() // waits for a call in progress, which must not outlast the undoing
+		if stopMail() == nil { // waits for a call in progress, which must not outlast the undoing
+			m.dropDelivered()
+		}
 		m.undoSwitch()
 		return
 	}
@@ -136,6 +138,7 @@ func (m *managerDaemon) handOver(conn *os.File, to *cluster.Registration) {
 	_ = conn.SetDeadline(m.ctx.Now().Add(serveLimit))
 	_, _ = io.Copy(io.Discard, conn)
 	_ = m.tryLogged(ctx, "cannot release the addresses yet", m.leaveAddresses)
+	m.dropDelivered()
 }
 
 // stopServing stops everything through which clients change the state, site files or databases, and writes a last

@@ -53,7 +53,16 @@ func (m *managerDaemon) stopMail(ctx context.Context) error {
 	return m.controlMail(ctx, mailserver.Stop)
 }
 
-// controlMail calls mailserver.Start or Stop. It does nothing in a cluster without mail, with --root, or without systemd.
+// dropDelivered removes the messages from the queue that Dovecot had stored, but not confirmed, when stopMail ended it.
+func (m *managerDaemon) dropDelivered() {
+	ctx, cancel := context.WithTimeout(m.ctx, undoLimit)
+	defer cancel()
+	_ = m.tryLogged(ctx, "the last messages in the mail queue may be delivered twice", func(ctx context.Context) error {
+		return m.controlMail(ctx, func(ctx context.Context) error { return mailserver.DropDelivered(ctx, m.Root, mailserver.Mailboxes) })
+	})
+}
+
+// controlMail runs an action on the mail servers. It does nothing in a cluster without mail, with --root, or without systemd.
 func (m *managerDaemon) controlMail(ctx context.Context, do func(context.Context) error) error {
 	revision, _, err := m.Store.MailRevision(ctx)
 	if err != nil || revision == "" || m.Sandboxed() || !host.SystemdRunning() {

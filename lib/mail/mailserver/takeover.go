@@ -83,8 +83,10 @@ func (p Places) justPromoted() bool {
 	return err == nil && wait.FileAge(info.ModTime()) < filterGrace
 }
 
-// DropDelivered removes the messages from a replaced manager's queue that all their recipients have in mailboxes,
-// this server's own. Postfix does not sync the removal of a delivered message, so a power cut brings the last ones back.
+// DropDelivered removes the messages from a manager's queue that all their recipients have in mailboxes, this server's
+// own. A power cut leaves such messages, because Postfix does not sync their removal, and so does stopping Dovecot
+// during a delivery. The Sieve rule against duplicates can miss them: concurrent deliveries to one mailbox overwrite
+// each other's entries in Dovecot's duplicate database.
 func DropDelivered(ctx context.Context, root, mailboxes string) error {
 	p := PlacesAt(root)
 	if _, err := os.Stat(filepath.Join(p.Postfix, "main.cf")); err != nil {
@@ -94,7 +96,7 @@ func DropDelivered(ctx context.Context, root, mailboxes string) error {
 		return nil
 	}
 	list, err := Queue(ctx, root)
-	if err != nil {
+	if err != nil || len(list) == 0 {
 		return err
 	}
 	since, pending := map[string]time.Time{}, map[string]map[string]bool{} // by mailbox; pending has queue IDs
