@@ -152,10 +152,10 @@ func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
 // is safe.
 func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
 	statements := revokeUsers(of, c)
-	copies := regexp.MustCompile("^" + regexp.QuoteMeta(of.Database) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
+	copies := regexp.MustCompile("^" + regexp.QuoteMeta(stem(of.Database)) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
 	for name := range c.collations {
 		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
-		if base == of.Database || copies.MatchString(base) && c.accounts[base] == nil {
+		if base == of.Database || base == stem(of.Database) || name == busyName(of.Database) || copies.MatchString(base) && c.accounts[base] == nil {
 			statements = append(statements, "DROP DATABASE IF EXISTS "+quoteName(name))
 		}
 	}

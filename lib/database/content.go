@@ -31,6 +31,14 @@ func busyName(name string) string {
 	return busyPrefix + name
 }
 
+// stem returns what the names of a database's copies begin with. It leaves room for their prefixes and suffixes.
+func stem(name string) string {
+	if len(name) <= site.ShortDatabaseName {
+		return name
+	}
+	return fmt.Sprintf("%s$%.6x", strings.ReplaceAll(name[:20], "_", "-"), sha256.Sum256([]byte(name)))
+}
+
 var plainName = input.Pattern(`^[A-Za-z0-9_-]{1,55}$`)
 
 func markBusy(name string) string {

@@ -1,7 +1,10 @@
 package database
 
 import (
+	"fmt"
+	"io"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,24 +12,40 @@ import (
 )
 
 // load replaces a site's database by a dump from elsewhere, with ` for ´.
-func (f fixture) load(of *site.Site, dump string) error {
+func (f fixture) load(of *site.Site, dump string) (warnings string, err error) {
 	file, err := os.Open(f.file(strings.ReplaceAll(dump, "´", "`")))
 	f.check(err)
 	defer file.Close()
-	_, err = f.Load(f.Context(), of, Foreign{File: file, Replace: true}, *f.clock)
-	return err
+	warnf := func(format string, args ...any) { warnings += fmt.Sprintf(format, args...) + "\n" }
+	_, err = f.Load(f.Context(), of, Foreign{File: file, Replace: true, Warnf: warnf}, *f.clock)
+	return warnings, err
 }
 
 func TestLoad(t *testing.T) {
 	const table = "CREATE TABLE t (x longtext);\n"
-	loads := func(dump, query, want string) func(fixture) {
+	loads := func(dump, query, want string, warned ...string) func(fixture) {
 		return func(f fixture) {
-			f.check(f.load(f.site("shop", "DO 1"), dump))
+			warnings, err := f.load(f.site("shop", "DO 1"), dump)
+			f.check(err)
+			if strings.Count(warnings, "\n") != len(warned) || slices.ContainsFunc(warned, func(w string) bool { return !strings.Contains(warnings, w) }) {
+				f.Errorf("got warnings %q, want %q", warnings, warned)
+			}
 			f.expect("USE shop; "+query, want)
 		}
 	}
 	refuses := func(dump, want string) func(fixture) {
-		return func(f fixture) { f.fails(f.load(f.site("shop", "DO 1"), dump), want) }
+		return func(f fixture) {
+			_, err := f.load(f.site("shop", "DO 1"), dump)
+			f.fails(err, want)
+			f.expect("SHOW TABLES FROM shop", "")
+		}
+	}
+	const lax = "SET sql_mode = '';\n"
+	columns := func(n int, kind string) (list string) {
+		for i := range n {
+			list += fmt.Sprintf(", c%d %s", i, kind)
+		}
+		return list
 	}
 	const long = "INSERT INTO t VALUES ('"
 	withServer(t, map[string]func(fixture){
@@ -48,17 +67,89 @@ func TestLoad(t *testing.T) {
 		"two databases on one line":  refuses("USE old; USE other;\n", "another database"),
 		"UTF-16":                     refuses("\xff\xfeD\x00O\x00", "it is encoded in UTF-16"),
 		"zip":                        refuses("PK\x03\x04\x14\x00", "it is compressed with zip"),
+
+		"Windows-1252 in a row":        refuses(lax+table+"INSERT INTO t VALUES ('Gr\xfc\xdfe');\n", "Incorrect string value"),
+		"Windows-1252 in a definition": refuses(lax+"CREATE TABLE t (x enum('\xfc'));\n", "line 2 is not valid UTF-8"),
+		"declared latin1":              loads("SET NAMES latin1;\n"+table+"INSERT INTO t VALUES ('Gr\xfc\xdfe');\n", "SELECT x FROM t", "Grüße"),
+		"raw bytes":                    loads(lax+"CREATE TABLE t (x blob);\nINSERT INTO t VALUES ('\xfc\r\n');\n", "SELECT HEX(x) FROM t", "FC0D0A"),
+		"a value is too long":          refuses(lax+"CREATE TABLE t (x char(1), g int AS (1));\nINSERT INTO t VALUES "+strings.Repeat("('a', 1), ", 99)+"('ab', 1);\n", "column 'x' at row 100"),
+		"an empty ENUM":                loads(lax+"CREATE TABLE t (x enum('a'));\nINSERT INTO t VALUES ('');\n", "SELECT x + 0 FROM t", "0", "column 'x'"),
+		"autocommit is off":            loads("SET autocommit = 0;\n"+table+"INSERT INTO t VALUES (1);\n", "SELECT x FROM t", "1"),
+		"an error has its line":        refuses("-- a\n/* b\n*/\n"+table+"\nINSERT INTO gone\nVALUES (1);\nDO 1;\n", "at line 6: Table"),
+		"a command of the client":      refuses(table+"\\q\nINSERT INTO t VALUES (1);\n", "ERROR"),
+		"carriage returns":             refuses("DO 1;\r-- a\rDO 2;\r", "carriage return"),
+		"the dumper's warnings":        loads("mysqldump: [Warning] Don't.\nEnter password: -- a\n"+table, "SHOW TABLES", "t"),
+		"the dumper's errors":          refuses(table+"-- Error reading data for table old.t: #1194\n", "it is incomplete: line 2"),
+		"distinct keys": loads("CREATE TABLE t (x varchar(9) UNIQUE COMMENT 'COLLATE utf8mb4_0900_bin') COLLATE='utf8mb4_es_0900_ai_ci';\nINSERT INTO t VALUES ('n'), ('n '), ('ñ');\n",
+			"SELECT COUNT(*) FROM t WHERE x = 'N'; SELECT column_comment FROM information_schema.columns WHERE table_schema = 'shop'", "1|COLLATE utf8mb4_0900_bin"),
+		"row formats": loads("CREATE TABLE a (x int) ENGINE=InnoDB ROW_FORMAT=FIXED;\nCREATE TABLE b (x int"+columns(12, "text")+") ENGINE=InnoDB ROW_FORMAT=COMPACT;\nCREATE TABLE c (x int"+columns(60, "varchar(50)")+");\n",
+			"ALTER TABLE a FORCE; ALTER TABLE b FORCE; SHOW TABLES", "a|b|c"),
+		"broken views and triggers": loads(table+"CREATE TABLE ´stale´ (\n);\nCREATE VIEW stale AS\nSELECT * FROM gone;\nCREATE VIEW early AS SELECT * FROM late;\nCREATE VIEW late AS SELECT 1;\n"+
+			"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.gone = 1;\nCREATE VIEW f AS SELECT ´gone´();\n", "SHOW TABLES", "early|late|t", "view stale at line 4", "trigger g", "view f"),
+		"a function of MySQL": refuses("CREATE VIEW v AS SELECT json_storage_size('1');\n", "does not exist"),
+		"a qualified view":    loads("-- Database: ´t´\n"+table+"CREATE VIEW ´t´.´v´ AS SELECT COUNT(´t´.´t´.´x´) AS a, COUNT(´t´.´x´) AS b FROM ´t´.´t´;\n", "SELECT * FROM v", "0 0"),
+
+		"real dumps": func(f fixture) {
+			of := f.site("real", everything+"; SET sql_mode = "+dumpMode+"; CREATE TABLE z (id int AUTO_INCREMENT KEY, d date); INSERT INTO z VALUES (0, '2020-02-31')")
+			dump := f.dump(of)
+			var compact strings.Builder
+			f.check(f.runDumper(f.Context(), &compact, f.patience, "", "--compact", of.Database))
+			for _, text := range []string{dump, "\ufeff" + strings.ReplaceAll(dump, "\n", "\r\n"), setCollation + "latin1_german1_ci;\n" + compact.String()} {
+				_, err := f.load(of, text)
+				f.check(err)
+				f.same(of, dump)
+			}
+		},
+		"a long name": func(f fixture) {
+			of := f.site("long_"+strings.Repeat("n", 58), oneTable)
+			dump := f.dump(of)
+			_, err := f.load(of, dump)
+			f.check(err)
+			for _, r := range []Request{{}, {Tables: []string{"t"}}, {Replace: true}} {
+				f.as(of, "SELECT * FROM "+quoteName(f.restore(of, dump, r).Target)+".t")
+			}
+			f.check(f.Drop(f.Context(), of, f.content()))
+			f.expect("SHOW DATABASES LIKE '%long%'", "")
+		},
 	})
+}
+
+// TestTruncated cuts each kind of dump at every byte between its header and its footer.
+func TestTruncated(t *testing.T) {
+	const body = "CREATE TABLE t (x text);\n/* rows */\nINSERT INTO t VALUES ('a;\n'),\n('b');\n-- keys\nALTER TABLE t ADD KEY (x);\n"
+	read := func(dump string) error {
+		s, _, err := openScript(strings.NewReader(dump))
+		for err == nil {
+			err = s.next()
+		}
+		return err
+	}
+	for header, footer := range map[string]string{
+		"-- MySQL dump 10.13\n":                trailer,
+		"-- Adminer 4.8.1 MySQL 8.0.36 dump\n": "-- 2026-01-02 03:04:05\n",
+		"START TRANSACTION;\n":                 "COMMIT;",
+		"/*!40101 SET @OLD_CHARACTER_SET_CLIENT=@@CHARACTER_SET_CLIENT */;\n": "/*!40101 SET CHARACTER_SET_CLIENT=@OLD_CHARACTER_SET_CLIENT */;\n",
+	} {
+		for n := range len(body) + 1 {
+			if err := read(header + body[:n]); !strings.Contains(err.Error(), "truncated") {
+				t.Errorf("%q: %v", header+body[:n], err)
+			}
+		}
+		for _, end := range []string{footer, trailer} {
+			if err := read(header + body + end); err != io.EOF {
+				t.Errorf("%q: %v", header, err)
+			}
+		}
+	}
 }
 
 func TestCollations(t *testing.T) {
 	for version, want := range map[string]string{
-		"10.5.27-MariaDB": "utf8mb4_bin utf8mb4_unicode_520_ci",
-		"10.11.6-MariaDB": "utf8mb4_bin utf8mb4_uca1400_ai_ci",
+		"10.5.27-MariaDB": "utf8mb4_nopad_bin utf8mb4_unicode_520_ci",
+		"10.11.6-MariaDB": "utf8mb4_uca1400_nopad_as_cs utf8mb4_uca1400_ai_ci",
 		"8.0.36":          "utf8mb4_0900_as_cs utf8mb4_unicode_520_ci",
 	} {
-		f := foreignFilter{version: version}
-		if got := string(f.collations([]byte("utf8mb4_0900_as_cs utf8mb4_uca1400_ai_ci"))); got != want {
+		if got := closestCollation("utf8mb4_0900_as_cs", version) + " " + closestCollation("utf8mb4_uca1400_ai_ci", version); got != want {
 			t.Errorf("%s: got %s, want %s", version, got, want)
 		}
 	}

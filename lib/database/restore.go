@@ -61,7 +61,7 @@ func (s *Server) Plan(ctx context.Context, of *site.Site, r Request) (*Restore, 
 
 func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	live := p.site.Database
-	beside := live + p.dump.time.Local().Format(timeSuffix)
+	beside := stem(live) + p.dump.time.Local().Format(timeSuffix)
 	if p.content, err = p.server.Read(ctx, live, beside); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 // loadLive loads the dump into a staging database, which shows whether it is good, and only then into the site's.
 func (p *Restore) loadLive(ctx context.Context) error {
 	s, live := p.server, p.site.Database
-	staging, create := s.loader(live, stagingPrefix+live, p.site.UID)
+	staging, create := s.loader(live, stagingPrefix+stem(live), p.site.UID)
 	defer func() { // if this fails, the next run drops them
 		_ = s.exec(context.WithoutCancel(ctx), append(staging.retire(false), dropDatabase(staging.database))...)
 	}()
@@ -311,7 +311,7 @@ func keptSuffix(now time.Time) string { return "_before" + now.Local().Format(ti
 func (s *Server) keptPath(of *site.Site, now *time.Time, c *Content) string {
 	for ; ; *now = now.Add(time.Second) {
 		file := strings.TrimSuffix(s.dumpPath(of), ".sql") + keptSuffix(*now) + ".sql"
-		if _, err := os.Lstat(file); err != nil && !c.Exists(of.Database+keptSuffix(*now)) {
+		if _, err := os.Lstat(file); err != nil && !c.Exists(stem(of.Database)+keptSuffix(*now)) {
 			return file
 		}
 	}
@@ -335,7 +335,7 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 // never sees an empty database, in which a program such as WordPress would offer its installer to any visitor.
 func (p *Restore) swap(ctx context.Context, old, staged []string) error {
 	live := p.site.Database
-	aside := live + keptSuffix(p.now)
+	aside := stem(live) + keptSuffix(p.now)
 	var statements, moves []string
 	move := func(tables []string, from, to string) {
 		for _, table := range tables {
@@ -343,7 +343,7 @@ func (p *Restore) swap(ctx context.Context, old, staged []string) error {
 		}
 	}
 	move(old, live, aside)
-	move(staged, stagingPrefix+live, live)
+	move(staged, stagingPrefix+stem(live), live)
 	if moves == nil {
 		return nil
 	}

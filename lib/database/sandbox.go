@@ -126,7 +126,7 @@ func (b *Sandbox) Load(ctx context.Context, name, dump string) error {
 	defer d.close()
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	loader, create := s.loader(name, stagingPrefix+name, nobody)
+	loader, create := s.loader(name, stagingPrefix+stem(name), nobody)
 	if err := s.exec(ctx, append(recreate(loader.database, d.collation), create...)...); err != nil {
 		return err
 	}

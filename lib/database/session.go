@@ -82,7 +82,8 @@ func (l *session) command(ctx context.Context, args ...string) *exec.Cmd {
 	}
 	args = append(append(append(connect, batchOptions()...), "--comments", "--user="+l.user), args...)
 	if l.database != "" {
-		args = append(args, "--database="+l.database)
+		// In strict mode, InnoDB refuses tables that older servers have accepted, because a row might not fit.
+		args = append(args, "--database="+l.database, "--init-command=SET @iwx = 1 /*M! , innodb_strict_mode = 0 */")
 	}
 	cmd := exec.CommandContext(ctx, shell, args...)
 	cmd.Dir = "/"
@@ -102,7 +103,11 @@ func unprivileged(uid uint32) *syscall.SysProcAttr {
 
 // run runs the SQL that feed writes, and stops at the first error.
 func (l *session) run(ctx context.Context, feed func(io.Writer) error) error {
-	err := l.server.runClient(ctx, l.command(ctx), feed)
+	return blameDump(l.server.runClient(ctx, l.command(ctx), feed))
+}
+
+// blameDump corrects the explanation of a session's error.
+func blameDump(err error) error {
 	if e := (*sqlError)(nil); errors.As(err, &e) && e.denied() { // not the administrator's privileges, as explain assumes
 		return fault.Errorf("the dump requires privileges outside its own database: %w", e)
 	}

@@ -83,9 +83,9 @@ func scan(dump io.Reader, use func(*statement) error) (notes []string, err error
 }
 
 // appendLine appends the next line to text.
-func (s *scanner) appendLine(text []byte) ([]byte, error) {
+func appendLine(in *bufio.Reader, text []byte) ([]byte, error) {
 	for start := len(text); ; {
-		part, err := s.in.ReadSlice('\n')
+		part, err := in.ReadSlice('\n')
 		switch text = append(text, part...); {
 		case len(text) > maxStatement:
 			return nil, fault.New(fault.Failed, "it contains a statement larger than 1 GiB, which no server accepts")
@@ -101,7 +101,7 @@ func (s *scanner) appendLine(text []byte) ([]byte, error) {
 func (s *scanner) next() (err error) {
 	text := s.current.text
 	for between := true; between; {
-		if text, err = s.appendLine(text[:0]); err != nil {
+		if text, err = appendLine(s.in, text[:0]); err != nil {
 			return err
 		}
 		line := bytes.TrimSpace(text)
@@ -132,7 +132,7 @@ func (s *scanner) next() (err error) {
 			}
 		}
 		start = len(text)
-		if text, err = s.appendLine(text); err != nil {
+		if text, err = appendLine(s.in, text); err != nil {
 			return err
 		}
 	}

@@ -32,10 +32,13 @@ type DatabaseUser struct {
 	Grants map[string]string `json:"grants,omitempty"`
 }
 
-// Limits on the databases of a user. A restore adds 23 characters to a name, which can have 64.
+// Limits on the databases of a user.
 const (
 	MaxDatabases    = 500 // and as many DatabaseUsers
-	maxDatabaseName = 40
+	maxDatabaseName = 64  // in a grant, where each _ is escaped
+
+	// ShortDatabaseName is the longest name that leaves room for the 23 characters which a restore adds to it.
+	ShortDatabaseName = 40
 )
 
 var (
@@ -47,8 +50,8 @@ var (
 // CheckDatabaseName fails if a customer cannot have a database or a database user with this name.
 func CheckDatabaseName(name string) error {
 	switch {
-	case !databaseName().MatchString(name) || len(name) > maxDatabaseName:
-		return fault.New(fault.Usage, "the name %.100q may only contain up to %d letters, digits, _ and -", name, maxDatabaseName)
+	case !databaseName().MatchString(name) || len(name) > ShortDatabaseName && len(name)+strings.Count(name, "_") > maxDatabaseName:
+		return fault.New(fault.Usage, "the name %.100q may only contain up to %d letters, digits, _ and -, with each _ counting as two", name, maxDatabaseName)
 	case reservedDatabase().MatchString(name):
 		return fault.New(fault.Usage, "the name %s is reserved on the database server", name)
 	}

@@ -131,7 +131,7 @@ func (v *databaseLoadVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	done := c.AnnounceIfSlow("load " + v.File)
-	kept, err := databases.Load(c, of, database.Foreign{File: file, Replace: v.Replace}, c.Now())
+	kept, err := databases.Load(c, of, database.Foreign{File: file, Replace: v.Replace, Warnf: c.Warnf}, c.Now())
 	if done(); err != nil {
 		return fault.Errorf("%s: %w", v.File, err)
 	}

@@ -1,0 +1,142 @@
+package database
+
+import (
+	"bytes"
+	"cmp"
+	"regexp"
+	"strings"
+
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
+// foreignFilter removes from a dump's statements what ties them to their old server. It leaves rows alone.
+type foreignFilter struct {
+	*script
+	name    string // of the dumped database; "" until the dump names it
+	version string // of the server
+	replace bool   // the dump defines the whole database
+}
+
+// orText ends a pattern for replaceCode. It matches strings, quoted names and comments, so that they are skipped.
+const orText = `|(?s:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|/\*[^!M].*?\*/)|` + backquoted + `|(?:-- |#).*`
+
+// replaceCode replaces those matches of a pattern in which its first group takes part.
+func replaceCode(text []byte, pattern *regexp.Regexp, with func(groups []string) string) []byte {
+	return pattern.ReplaceAllFunc(text, func(match []byte) []byte {
+		if m := pattern.FindStringSubmatch(string(match)); m != nil && m[1] != "" {
+			return []byte(with(m))
+		}
+		return match
+	})
+}
+
+const statementStart = `(?i)^(?:/\*!\d+ )?`
+
+var (
+	namesDatabase = input.Pattern(statementStart + `(?:USE\b|(?:CREATE|DROP)\s+(?:DATABASE|SCHEMA)(?: /\*!\d+)?(?:\s+IF (?:NOT )?EXISTS)?(?: ?\*/)?)\s*([\w-]+|` + identifier + `)`)
+	charsetClause = input.Pattern(`(?i) (CHARACTER SET|CHARSET|COLLATE)[ =]+\w+`)
+	alterDatabase = input.Pattern(`^ALTER DATABASE ` + backquoted)
+	serverSetting = input.Pattern(statementStart + `SET (@@GLOBAL\.GTID_PURGED|@@SESSION\.SQL_LOG_BIN|@MYSQLDUMP_TEMP_LOG_BIN|GLOBAL gtid_slave_pos)`)
+	emptyStandIn  = input.Pattern(`^CREATE TABLE (IF NOT EXISTS )?` + backquoted + `\s*\(\s*\)\s*$`) // for a broken view
+	createTable   = input.Pattern(`(?i)^CREATE\s+TABLE\b`)
+	createsObject = input.Pattern(statementStart + `CREATE(?:\s|\*/|/\*!\d+|OR REPLACE|ALGORITHM *= *\w+|SQL SECURITY \w+)+(VIEW|TRIGGER)\s+(` + identifier + `)`)
+
+	anyDefiner    = input.Pattern(`(?i)(\bDEFINER *= *(?:CURRENT_USER\(\)|` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?)` + orText)
+	triggerHeader = input.Pattern(`(?i)\b((?:TRIGGER(?: IF EXISTS)?|(?:BEFORE|AFTER)\s+(?:INSERT|UPDATE|DELETE)\s+ON)\s+)(` + identifier + `)\.` + orText)
+	newCollation  = input.Pattern("(?i)(\\b(?:COLLATE|collation_\\w+)[\\s=]+['\"`]?)(utf8\\w+_(?:0900|uca1400)_\\w+)(['\"`]?)" + orText)
+	oldRowFormat  = input.Pattern(`(?i)(\bENGINE *= *InnoDB\b[^']*\bROW_FORMAT *= *)(?:FIXED|COMPACT|REDUNDANT|PAGE)` + orText)
+	earlyMariaDB  = input.Pattern(`^10\.\d\.`) // 10.10 added uca1400
+)
+
+// adapt returns what replaces the current statement, or nil to leave it out.
+func (f *foreignFilter) adapt() ([]byte, error) {
+	text := f.text
+	switch m := namesDatabase().FindSubmatch(head(text)); {
+	case f.isRows():
+		return text, nil
+	case m != nil:
+		name := strings.Trim(string(m[1]), "`\"")
+		if f.name = cmp.Or(f.name, name); name != f.name {
+			return nil, fault.Hint(fault.Errorf("it names another database than %s: %.100q", f.name, name), "dump one database at a time")
+		}
+		clauses := charsetClause().FindAll(text, 2)
+		if clauses == nil || !f.replace {
+			return nil, nil
+		}
+		text = append([]byte("ALTER DATABASE"), bytes.Join(clauses, nil)...)
+	case serverSetting().Match(text), emptyStandIn().Match(text):
+		return nil, nil
+	case f.mode == nil && hasPrefix(text, "/*!40101 SET @saved_cs_client"):
+		// mysqldump --compact omits the settings that its rows depend on.
+		return []byte("SET @saved_cs_client = @@character_set_client, foreign_key_checks = 0, time_zone = '+00:00', sql_mode = " + dumpMode), nil
+	case settingStart().Match(text):
+		text = bytes.Replace(text, []byte("@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO'"), []byte("@@SQL_MODE, SQL_MODE="+dumpMode), 1)
+	case createTable().Match(text):
+		text = bytes.ReplaceAll(f.unqualify(text), []byte("/*!80023 INVISIBLE */"), []byte("INVISIBLE"))
+		if !f.own { // DYNAMIC holds every row that the older formats do, and InnoDB has no FIXED.
+			text = replaceCode(text, oldRowFormat(), func(m []string) string { return m[1] + "DYNAMIC" })
+		}
+	default:
+		text = replaceCode(text, anyDefiner(), func([]string) string { return "" })
+		text = f.unqualify(alterDatabase().ReplaceAll(text, []byte("ALTER DATABASE")))
+		text = replaceCode(text, triggerHeader(), func(m []string) string { // The server keeps a header as it was typed.
+			if f.name == "" || f.name == strings.Trim(m[2], "`\"") {
+				return m[1]
+			}
+			return m[0]
+		})
+	}
+	return replaceCode(text, newCollation(), func(m []string) string { return m[1] + closestCollation(m[2], f.version) + m[3] }), nil
+}
+
+// dumpMode is the sql_mode in which the server accepts every value that a table can hold.
+const dumpMode = "'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"
+
+// unqualify removes the name of the dumped database where it cannot be that of a table.
+func (f *foreignFilter) unqualify(text []byte) []byte {
+	name := cmp.Or(f.name, f.titled)
+	q := quoteName(name) + "."
+	if !bytes.Contains(text, []byte(q)) {
+		return text
+	}
+	q = regexp.QuoteMeta(q)
+	table := regexp.MustCompile(`((\b(?i:from|join|view)\s+\(*)` + q + `|` + q + `(` + backquoted + `\.))` + orText)
+	return replaceCode(ownQualifier(name).ReplaceAll(text, []byte("$1$2$3")), table, func(m []string) string { return m[2] + m[3] })
+}
+
+// languages has MariaDB's names for the languages in MySQL's collations. Some sort as the default does.
+var languages = map[string]string{
+	"": "", "bg_": "", "mn_cyrl_": "", "ru_": "", "bs_": "croatian_", "cs_": "czech_", "da_": "danish_", "de_pb_": "german2_",
+	"eo_": "esperanto_", "es_": "spanish_", "es_trad_": "spanish2_", "et_": "estonian_", "gl_": "spanish_", "hr_": "croatian_",
+	"hu_": "hungarian_", "is_": "icelandic_", "la_": "roman_", "lt_": "lithuanian_", "lv_": "latvian_", "nb_": "danish_",
+	"nn_": "danish_", "pl_": "polish_", "ro_": "romanian_", "sk_": "slovak_", "sl_": "slovenian_", "sr_latn_": "croatian_",
+	"sv_": "swedish_", "tr_": "turkish_", "vi_": "vietnamese_",
+}
+
+// closestCollation replaces a Unicode collation that the server may lack. The result tells apart what the original
+// does, such as accents and trailing spaces, or unique keys would collide.
+func closestCollation(name, version string) string {
+	charset, rest, _ := strings.Cut(strings.ToLower(name), "_")
+	code, strength, fromMySQL := strings.Cut(rest, "0900_")
+	language, known := languages[code]
+	mysql, early := isMySQL(version), earlyMariaDB().MatchString(version)
+	noPad, plain := fromMySQL || strings.Contains(rest, "nopad_"), strings.HasSuffix(rest, "_ai_ci")
+	switch {
+	case fromMySQL && mysql, !fromMySQL && (!strings.HasPrefix(rest, "uca1400_") || !mysql && !early):
+		return name
+	case fromMySQL && !early && known && strength != "bin":
+		return charset + "_uca1400_" + language + "nopad_" + strength
+	case noPad && mysql && plain:
+		return charset + "_0900_ai_ci"
+	case noPad && mysql:
+		return charset + "_0900_bin"
+	case noPad && plain:
+		return charset + "_unicode_520_nopad_ci"
+	case noPad:
+		return charset + "_nopad_bin"
+	case plain:
+		return charset + "_unicode_520_ci"
+	}
+	return charset + "_bin"
+}
