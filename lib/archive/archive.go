@@ -6,6 +6,8 @@
 package archive
 
 import (
+	"cmp"
+
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/site"
@@ -70,6 +72,9 @@ type Site struct {
 	AutoTLS     bool     `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
 	Suspended   bool     `json:"suspended,omitempty"`
 }
+
+// Root returns the document root, relative to FilesDir.
+func (s *Site) Root() string { return cmp.Or(s.Docroot, site.RootName) }
 
 // MailDomain is a domain whose mail belongs to the account.
 type MailDomain struct {

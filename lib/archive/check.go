@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -33,16 +34,16 @@ const (
 var (
 	userName     = input.Pattern(`^[a-z0-9][a-z0-9._-]{0,31}$`)
 	accountID    = input.Pattern(`^[!-~]{0,200}$`)
-	oldHomePath  = input.Pattern(`^/home[0-9]{0,3}/[a-z0-9][a-z0-9._-]{0,63}$`)
+	oldHomePath  = input.Pattern(`^((/chroot|/usr)?/home[0-9]{0,3}|/var/www(/vhosts)?)/[a-z0-9][a-z0-9._-]{0,63}$`)
 	docrootPath  = input.Pattern(`^(home|public_html|sites)(/[\pL\pN._+@~-]+)*$`)
 	indexName    = input.Pattern(`^[\w.+~-]{1,100}$`)
-	databaseName = input.Pattern(`^[A-Za-z0-9_-]{1,40}$`)
+	databaseName = input.Pattern(`^[A-Za-z0-9_-]{1,64}$`)
 	nativeHash   = input.Pattern(`^\*[0-9A-F]{40}$`)
 	collation    = input.Pattern(`^[a-z0-9_]{0,64}$`)
 	printable    = input.Pattern(`^[ -~]{0,200}$`)
 )
 
-// IsOldHome reports whether Account.OldHome can be dir. Root creates a link there on every server.
+// IsOldHome reports whether Account.OldHome can be dir. Only those of site.IsOldHome become links.
 func IsOldHome(dir string) bool { return oldHomePath().MatchString(dir) }
 
 // IsDocroot reports whether Site.Docroot can be dir.
@@ -65,13 +66,11 @@ func Privileges() []string {
 // stores. It fails with fault.Usage. Whether a name is reserved or taken is for the cluster to decide.
 func (a *Account) Check() error {
 	own := names{}
-	err := a.checkUser()
-	for _, check := range []func(names) error{a.checkSites, a.checkDatabases, a.checkZones, a.checkMail} {
-		if err == nil {
-			err = check(own)
-		}
+	user, domains := a.checkUser(), a.checkSites(own)
+	if domains == nil {
+		domains = errors.Join(a.checkZones(own), a.checkMail(own))
 	}
-	return fault.WithCode(err, fault.Usage)
+	return fault.WithCode(errors.Join(user, domains, a.checkDatabases()), fault.Usage)
 }
 
 // names is a set of names.
@@ -118,7 +117,7 @@ func (a *Account) checkUser() error {
 	case !accountID().MatchString(a.ID):
 		return fmt.Errorf("id must be at most 200 ASCII characters without spaces")
 	case a.OldHome != "" && !IsOldHome(a.OldHome):
-		return fmt.Errorf("old_home %.100q is not a path such as /home/ann or /home2/ann", a.OldHome)
+		return fmt.Errorf("old_home %.100q is not a path such as /home/ann or /chroot/home/ann", a.OldHome)
 	}
 	if err := site.CheckPassword(a.Password); a.Password != "" && err != nil {
 		return err
@@ -159,21 +158,22 @@ func (a *Account) checkSites(own names) error {
 	if err := atMost("sites", len(a.Sites), maxSites); err != nil {
 		return err
 	}
+	var wrong []error
 	for i := range a.Sites {
 		s := &a.Sites[i]
 		if err := atMost("domains and aliases", len(own)+1+len(s.Aliases), maxNames); err != nil {
 			return err
 		}
-		if err := s.check(); err != nil {
-			return err
+		if domain, err := site.ParseDomain(s.Domain); err == nil && path.Clean(s.Docroot) == site.HomeName {
+			s.Docroot = path.Join(SitesDir, domain)
+			a.Skipped = append(a.Skipped, fmt.Sprintf("%s would publish the whole home, so it gets the empty document root %s; move its files there", domain, s.Docroot))
 		}
+		wrong = append(wrong, s.check())
 		for _, name := range append([]string{s.Domain}, s.Aliases...) {
-			if err := own.add("domain", name); err != nil {
-				return err
-			}
+			wrong = append(wrong, own.add("domain", name))
 		}
 	}
-	return nil
+	return errors.Join(wrong...)
 }
 
 func (s *Site) check() (err error) {
@@ -228,11 +228,11 @@ func (s *Site) checkContent() error {
 	return nil
 }
 
-func (a *Account) checkDatabases(names) error {
+func (a *Account) checkDatabases() error {
 	if err := cmp.Or(atMost("databases", len(a.Databases), maxDatabases), atMost("database users", len(a.DatabaseUsers), maxDatabases)); err != nil {
 		return err
 	}
-	const rule = "names have up to 40 letters, digits, _ and -"
+	const rule = "names have up to 64 letters, digits, _ and -"
 	databases, users, ofSites := names{}, names{}, names{}
 	for _, d := range a.Databases {
 		switch {

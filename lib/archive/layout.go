@@ -57,27 +57,31 @@ func (p place) isUsers() bool {
 	return p.tree == FilesDir || p.tree == panelHome && !strings.HasPrefix(p.rest, "mail/")
 }
 
-// describes reports whether Read or cpanel.Translate may need a file's content.
+// describes reports whether a dry run may need a file's content.
 func (p place) describes() bool {
 	switch p.tree {
 	case FilesDir:
-		return false
+		return path.Base(p.rest) == ".htaccess"
 	case panelHome:
-		return panelSettings().MatchString(p.rest)
+		return panelSettings().MatchString(p.rest) || IsOwnScript(p.rest)
 	}
-	return !strings.HasPrefix(p.rest, MailDir+"/") && !strings.HasPrefix(p.rest, DatabasesDir+"/") &&
-		!(strings.HasPrefix(p.rest, "mysql/") && !strings.HasSuffix(p.rest, ".create"))
+	return !strings.HasPrefix(p.rest, MailDir+"/")
+}
+
+// IsOwnScript reports whether a path in the home is that of a PHP script outside the usual libraries.
+func IsOwnScript(name string) bool {
+	return strings.HasSuffix(name, ".php") && !libraries().MatchString(name)
 }
 
 var (
-	panelSettings = input.Pattern(`^(etc|\.ssh|\.cpanel|\.autorespond)/|(^|/)(\.htaccess|\.user\.ini|php\.ini|wp-config\.php|configuration\.php|\.env)$`)
+	panelSettings = input.Pattern(`^(etc|\.ssh|\.cpanel|\.autorespond|\.cl\.selector)/|(^|/)(\.htaccess|\.user\.ini|php\.ini|wp-config\.php|configuration\.php|\.env)$`)
 
 	// Interpreters are at the same path on most servers. Virtual environments link to them.
 	interpreter = input.Pattern(`^/usr/bin/(python|node|nodejs|perl|php|ruby)[0-9.]*$`)
 
-	// Ordinary accounts have links to the old server's software and logs, and links that the panel has created.
-	serverTarget = input.Pattern(`^/(usr|opt|bin|lib|lib64|var/cpanel|(etc/apache2/logs|etc/httpd|var/log/apache2)/domlogs)/`)
-	panelLink    = input.Pattern(`^(access-logs$|(\.cagefs|\.cl\.selector|\.cpanel|\.cphorde|virtualenv|nodevenv|rubyvenv)(/|$))`)
+	// Without these, an account would lack all of its files, a database or a mailbox.
+	essential = input.Pattern(`^(files|mail(/[^/]+@[^/]+(/cur|/new)?)?|(databases|mysql)(/[^/]+\.sql(\.gz)?)?|homedir(/mail(/[^./][^/]*(/[^./][^/]*)?)?)?)$`)
+	libraries = input.Pattern(`/(vendor|node_modules|wp-(admin|includes|content)|libraries|cache)/`)
 )
 
 // A verdict is what becomes of a symbolic link.
@@ -85,7 +89,7 @@ type verdict int
 
 const (
 	keep    verdict = iota
-	drop            // it leads to the old server's own files, or is not among the user's files
+	drop            // it is not among the user's files
 	outside         // it leads outside the account
 )
 
@@ -122,11 +126,8 @@ func judge(p place, target string, homes []home) (string, verdict) {
 			return relative(dir, path.Join(h.dir, below)), keep
 		}
 	}
-	switch {
-	case interpreter().MatchString(target):
+	if interpreter().MatchString(target) {
 		return target, keep
-	case serverTarget().MatchString(target), p.tree == panelHome && panelLink().MatchString(p.rest):
-		return "", drop
 	}
 	return "", outside
 }

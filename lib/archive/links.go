@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/input"
 )
 
@@ -55,7 +56,9 @@ func (u *unpacker) learn(name, base string) {
 			OldHome string `json:"old_home"`
 		}
 		if json.Unmarshal(input.Text(data), &a) == nil && a.OldHome != "" {
-			u.homes = append(u.homes, oldHome(path.Clean(a.OldHome)))
+			for _, dir := range site.OldHomePaths(path.Clean(a.OldHome)) {
+				u.homes = append(u.homes, oldHome(dir))
+			}
 		}
 		return
 	}
@@ -90,19 +93,19 @@ func (u *unpacker) symlink(name, target string, mtime unix.Timespec) error {
 		})
 	case p.tree != "" && u.aside != nil && (!u.settled || m != nil && u.user == "" && p.tree == panelHome):
 		u.waiting = append(u.waiting, waitingLink{name, mtime})
-	case v == outside:
-		return refusal(fmt.Sprintf("is a symbolic link to %.300q, outside the account", target))
+	case essential().MatchString(name[len(p.top):]):
+		return refusal(fmt.Sprintf("is a symbolic link to %.300q, so the archive lacks its content", target))
 	case p.tree == "":
 		u.notes.add("%.300q is a symbolic link, which only the user's files may contain", p.rest)
 	default:
-		u.notes.add("%.300q is a symbolic link to the old server's %.300q", name[len(p.top):], target)
+		u.notes.add("%.300q is a symbolic link to %.300q, outside the account", name[len(p.top):], target)
 	}
 	if u.aside == nil {
 		return nil
 	}
 	u.aside[name] = target
 	if u.asideSize += len(name) + len(target); len(u.aside) > maxSetAside || len(u.waiting) > maxSetAside || u.asideSize > maxAccount {
-		return refusal(fmt.Sprintf("exceeds the limit of %d absolute symbolic links", maxSetAside))
+		return excess(fmt.Sprintf("exceeds the limit of %d absolute symbolic links", maxSetAside))
 	}
 	return nil
 }
@@ -127,7 +130,7 @@ func (u *unpacker) finishLinks() error {
 	u.aside = nil
 	for _, link := range u.waiting {
 		if target, found := targets[link.name]; found {
-			if err := u.symlink(link.name, target, link.mtime); err != nil {
+			if err := u.symlink(link.name, target, link.mtime); u.isFatal(link.name, err) {
 				return u.explain(link.name, err)
 			}
 		}
@@ -172,6 +175,9 @@ func (u *unpacker) hardLink(name string, h *tar.Header, prefix string) error {
 	}
 
 	// Mail and dumps get another owner than the user's files, so they must not share an inode with them.
+	if st.Mode&0o400 == 0 {
+		return refusal(fmt.Sprintf("is a hard link to %.300q, which is unreadable", h.Linkname))
+	}
 	fd, err := unix.Openat(dir, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ import (
 // Read returns the checked description of an unpacked archive. It also checks the layout. FilesDir has nothing but the
 // directories home, public_html and sites. DatabasesDir has only regular files, each the dump of a described
 // database. MailDir has only directories of described accounts, without symbolic links. Any of these may be missing.
+// Stray files are removed and noted. If only the layout is wrong, Read returns both the description and the error.
 func Read(dir string) (*Account, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -42,10 +43,7 @@ func Read(dir string) (*Account, error) {
 	if err != nil {
 		return nil, fault.Hint(fault.New(fault.Usage, "%s: %w", AccountFile, err), "see iwx-archive(5)")
 	}
-	if err := a.checkLayout(root); err != nil {
-		return nil, err
-	}
-	return a, nil
+	return a, a.checkLayout(root)
 }
 
 func decode(data []byte) (*Account, error) {
@@ -99,11 +97,15 @@ func (a *Account) checkLayout(root *os.Root) error {
 		DatabasesDir: "it is not NAME.sql for a database in " + AccountFile,
 		MailDir:      "it is not the address of a mail account in " + AccountFile,
 	}
-	bad := func(format string, args ...any) error {
-		return fault.Hint(fault.New(fault.Usage, format, args...), "see iwx-archive(5)")
+	var wrong []error
+	bad := func(format string, args ...any) {
+		if len(wrong) < maxNotes {
+			wrong = append(wrong, fault.Hint(fault.New(fault.Usage, format, args...), "see iwx-archive(5)"))
+		}
 	}
+	const sites = FilesDir + "/" + SitesDir
 	var others notes
-	for _, dir := range []string{".", FilesDir, DatabasesDir, MailDir} {
+	for _, dir := range []string{".", FilesDir, sites, DatabasesDir, MailDir} {
 		entries, err := List(root, dir)
 		if err != nil {
 			return err
@@ -113,23 +115,33 @@ func (a *Account) checkLayout(root *os.Root) error {
 			switch kind, found := known[name]; {
 			case !found && dir == ".":
 				others.add("%.300q is not part of the archive format", name)
+			case dir == sites && e.IsDir():
+			case dir == sites, !found && e.Type().IsRegular() && (dir == FilesDir || !dumpOrMailbox().MatchString(e.Name())):
+				others.add("%.300q is not part of the archive format", name)
+				if err := root.Remove(name); err != nil {
+					return err
+				}
 			case !found:
-				return bad("unexpected entry %.300q: %s", name, expected[dir])
+				bad("unexpected entry %.300q: %s", name, expected[dir])
 			case e.Type() != kind && kind.IsDir():
-				return bad("entry %.300q is not a directory", name)
+				bad("entry %.300q is not a directory", name)
 			case e.Type() != kind:
-				return bad("entry %.300q is not a regular file", name)
+				bad("entry %.300q is not a regular file", name)
 			}
 		}
 	}
 	a.Skipped = append(a.Skipped, others.all()...)
-	return Walk(root, MailDir, func(_ *os.Root, dir string, e fs.DirEntry) error {
+	err := Walk(root, MailDir, func(_ *os.Root, dir string, e fs.DirEntry) error {
 		if !e.IsDir() && !e.Type().IsRegular() {
-			return bad("entry %.300q is not allowed: a mailbox may only contain directories and regular files", path.Join(dir, e.Name()))
+			bad("entry %.300q is not allowed: a mailbox may only contain directories and regular files", path.Join(dir, e.Name()))
 		}
 		return nil
 	})
+	return errors.Join(append(wrong, err)...)
 }
+
+// dumpOrMailbox matches the names of files that are misnamed data rather than strays.
+var dumpOrMailbox = input.Pattern(`(?i)^[^.].*(\.sql(\.(gz|bz2|xz|zst|zip))?$|@)`)
 
 // ReadFile reads a regular file of at most limit bytes from an unpacked archive.
 func ReadFile(root *os.Root, name string, limit int64) ([]byte, error) {

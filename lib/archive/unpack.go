@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -21,8 +22,8 @@ import (
 
 // Options are the options of Unpack.
 type Options struct {
-	// Skim performs all checks, but writes only the content that describes the account. Other files have
-	// their size and no data.
+	// Skim performs all checks, but writes only the content that describes the account, and the dumps. Other
+	// files have their size and no data.
 	Skim bool
 
 	// Progress, if not nil, is called from another goroutine with the bytes of the archive file that have been
@@ -35,17 +36,22 @@ type Options struct {
 
 // Stats is the result of Unpack.
 type Stats struct {
-	Entries int64
-	Bytes   int64    // of all files, without the holes of sparse ones
-	Skipped []string // a sentence for each entry that was left out; Account.Skipped does not have these
+	Entries    int64
+	Bytes      int64    // of all files, without the holes of sparse ones
+	Skipped    []string // a sentence for each entry that was left out; Account.Skipped does not have these
+	SetID      int      // how many files have lost their setuid or setgid bit
+	FirstSetID string   // the first of them
+
+	// Digest identifies the uncompressed archive. It is also set if entries were refused but the rest was unpacked.
+	Digest string
 }
 
 // Unpack extracts a tar archive, uncompressed or compressed with gzip, zstd or bzip2, into the empty directory dir.
 // If the archive has a single top directory, dir gets the contents of that. No other user may be able to reach dir.
 // For root, dir and all that is in it belong to Nobody.
 //
-// An archive that iwx-archive(5) does not allow is refused with fault.Usage and the name of the entry. After an
-// error, the caller removes dir.
+// An archive that iwx-archive(5) does not allow is refused with fault.Usage and the names of the entries. After
+// an error, the caller removes dir.
 func Unpack(ctx context.Context, file, dir string, o Options) (Stats, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,7 +69,7 @@ func Unpack(ctx context.Context, file, dir string, o Options) (Stats, error) {
 		return Stats{}, err
 	}
 	defer root.Close()
-	u := &unpacker{ctx: ctx, Options: o, links: links{aside: map[string]string{}}, buffer: make([]byte, chunkSize)}
+	u := &unpacker{ctx: ctx, Options: o, locked: map[string]uint32{}, links: links{aside: map[string]string{}}, buffer: make([]byte, chunkSize)}
 	u.MaxBytes, u.MaxEntries = cmp.Or(o.MaxBytes, MaxBytes), cmp.Or(o.MaxEntries, MaxEntries)
 	u.at = cursor{root: int(root.Fd()), created: func() error { return u.reserve(1, blockSize) }}
 	if u.space, u.inodes, err = Room(dir); err != nil {
@@ -72,18 +78,36 @@ func Unpack(ctx context.Context, file, dir string, o Options) (Stats, error) {
 	stream := newReadAhead(ctx, &progress{Reader: in, total: info.Size(), report: o.Progress})
 	defer stream.Close()
 	defer cancel() // ends a read from a pipe
+	digest := sha256.New()
 	err = unprivileged(root, func() error {
-		err := u.extract(stream, "")
+		err := u.extract(io.TeeReader(stream, digest), "")
 		if err == nil {
 			err = u.finishLinks()
 		}
 		return cmp.Or(err, u.at.close())
 	})
 	if err == nil {
-		err = hoist(dir)
+		err = cmp.Or(u.lockDirectories(), hoist(dir))
+	}
+	if err == nil {
+		u.stats.Digest = fmt.Sprintf("%x", digest.Sum(nil))
 	}
 	u.stats.Skipped = u.notes.all()
-	return u.stats, err
+	return u.stats, errors.Join(append(u.refused, err)...)
+}
+
+// lockDirectories takes away the owner's permissions that were only needed to fill the directories. Nobody but root
+// could use or remove them afterwards.
+func (u *unpacker) lockDirectories() error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	for name, mode := range u.locked { // No entry can replace a directory, so these paths have no links.
+		if err := unix.Fchmodat(u.at.root, name, mode, 0); err != nil {
+			return u.explain(name, err)
+		}
+	}
+	return nil
 }
 
 const blockSize = 4096
@@ -96,6 +120,10 @@ type unpacker struct {
 	stats  Stats
 	notes  notes
 	last   string // the name of the latest entry
+
+	refused    []error
+	locked     map[string]uint32 // the modes of the directories whose owner lacks a permission
+	lockedSize int               // of their names
 
 	space, inodes int64 // what the archive may use
 	usedSpace     int64
@@ -124,11 +152,11 @@ func (u *unpacker) reserve(inodes, size int64) error {
 	u.usedSpace += (size + blockSize - 1) / blockSize * blockSize
 	switch {
 	case u.usedInodes > u.MaxEntries:
-		return refusal(fmt.Sprintf("exceeds the limit of %d entries", u.MaxEntries))
+		return excess(fmt.Sprintf("exceeds the limit of %d entries", u.MaxEntries))
 	case u.usedSpace > u.space:
-		return refusal(fmt.Sprintf("does not fit: the archive unpacks to more than the free space, %d MiB", u.space>>20))
+		return excess(fmt.Sprintf("does not fit: the archive unpacks to more than the free space, %d MiB", u.space>>20))
 	case u.usedInodes > u.inodes:
-		return refusal(fmt.Sprintf("does not fit: the file system has only %d free inodes", u.inodes))
+		return excess(fmt.Sprintf("does not fit: the file system has only %d free inodes", u.inodes))
 	}
 	return nil
 }
@@ -136,7 +164,7 @@ func (u *unpacker) reserve(inodes, size int64) error {
 // grow accounts for data.
 func (u *unpacker) grow(size int64) error {
 	if size > u.MaxBytes-u.stats.Bytes {
-		return refusal(fmt.Sprintf("exceeds the limit of %d MiB for all files", u.MaxBytes>>20))
+		return excess(fmt.Sprintf("exceeds the limit of %d MiB for all files", u.MaxBytes>>20))
 	}
 	u.stats.Bytes += size
 	return u.reserve(0, size)
@@ -146,6 +174,23 @@ func (u *unpacker) grow(size int64) error {
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
+
+// An excess is like a refusal, for a limit. Nothing more is unpacked after it.
+type excess string
+
+func (e excess) Error() string { return string(e) }
+
+// isFatal reports whether an entry's error ends the unpacking. It collects refusals, so that all can be fixed at once.
+func (u *unpacker) isFatal(name string, err error) bool {
+	switch err.(type) {
+	case refusal, notDirectory:
+		if len(u.refused) < maxNotes {
+			u.refused = append(u.refused, u.explain(name, err))
+			return false
+		}
+	}
+	return err != nil
+}
 
 // unreadable marks an error as one of reading the archive.
 type unreadable struct{ error }
@@ -159,9 +204,9 @@ func (u *unpacker) explain(name string, err error) error {
 		err = refusal(fmt.Sprintf("would be written through %.300q, which is a symbolic link or a file", string(through)))
 	}
 	switch err := err.(type) {
-	case refusal:
+	case refusal, excess:
 		refused := fault.New(fault.Usage, "entry %.300q %s", name, err)
-		if strings.HasPrefix(string(err), "does not fit") {
+		if strings.HasPrefix(err.Error(), "does not fit") {
 			return fault.Hint(refused, "free some space on the shared storage")
 		}
 		return fault.Hint(refused, "remove it from the account and create the archive again; see iwx-archive(5)")
@@ -203,7 +248,7 @@ func (u *unpacker) extract(stream io.Reader, prefix string) error {
 			return u.damaged(err)
 		}
 		u.last = prefix + h.Name
-		if err := u.entry(r, h, prefix); err != nil {
+		if err := u.entry(r, h, prefix); u.isFatal(prefix+h.Name, err) {
 			return u.explain(prefix+h.Name, err)
 		}
 	}
@@ -231,7 +276,7 @@ func isZero(data []byte) bool {
 
 func (u *unpacker) entry(r io.Reader, h *tar.Header, prefix string) error {
 	if u.stats.Entries++; u.stats.Entries > u.MaxEntries {
-		return refusal(fmt.Sprintf("exceeds the limit of %d entries", u.MaxEntries))
+		return excess(fmt.Sprintf("exceeds the limit of %d entries", u.MaxEntries))
 	}
 	const volumeLabel = 'V'
 	if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == volumeLabel {
@@ -244,8 +289,8 @@ func (u *unpacker) entry(r io.Reader, h *tar.Header, prefix string) error {
 	if name == "" && h.Typeflag != tar.TypeDir {
 		return refusal("has no name")
 	}
-	if name = strings.TrimSuffix(prefix+name, "/"); name == "" {
-		return nil
+	if name = strings.TrimSuffix(prefix+name, "/"); name == "" || strings.HasPrefix(name, "._") && h.Typeflag == tar.TypeReg {
+		return nil // The latter is what macOS puts beside the top directory.
 	}
 	if err := u.checkAside(name); err != nil {
 		return err
@@ -266,7 +311,8 @@ func (u *unpacker) entry(r io.Reader, h *tar.Header, prefix string) error {
 		u.notes.add("%.300q is a named pipe", name[len(placeOf(name).top):])
 		return nil
 	case tar.TypeChar, tar.TypeBlock:
-		return refusal("is a device")
+		u.notes.add("%.300q is a device", name[len(placeOf(name).top):])
+		return nil
 	}
 	return refusal(fmt.Sprintf("has the unsupported type %q", h.Typeflag))
 }
@@ -277,6 +323,12 @@ func (u *unpacker) directory(name string, h *tar.Header) error {
 		return err
 	}
 	u.at.open[len(u.at.open)-1].mtime = timespec(h.ModTime)
+	if delete(u.locked, name); h.Mode&0o700 != 0o700 && placeOf(name).isUsers() {
+		u.locked[name] = uint32(h.Mode & 0o3777)
+		if u.lockedSize += len(name); u.lockedSize > maxAccount {
+			return excess(fmt.Sprintf("exceeds the limit of %d MiB for the paths of read-only directories", maxAccount>>20))
+		}
+	}
 	return unix.Fchmod(fd, uint32(h.Mode&0o3777|0o700))
 }
 
@@ -304,10 +356,8 @@ func (u *unpacker) create(name string, f func(dir int, base string) error) error
 func (u *unpacker) file(name string, h *tar.Header, r io.Reader) error {
 	sparse := isSparse(h)
 	switch {
-	case h.Mode&(unix.S_ISUID|unix.S_ISGID) != 0:
-		return refusal("is a setuid or setgid file")
 	case sparse && h.Size > maxSparse-u.sparse:
-		return refusal(fmt.Sprintf("exceeds the limit of %d GiB for sparse files", maxSparse>>30))
+		return excess(fmt.Sprintf("exceeds the limit of %d GiB for sparse files", maxSparse>>30))
 	case sparse:
 		u.sparse += h.Size
 	default:
@@ -316,14 +366,21 @@ func (u *unpacker) file(name string, h *tar.Header, r io.Reader) error {
 		}
 	}
 	p := placeOf(name)
-	write := !u.Skim || p.describes() && h.Size <= maxAccount
+	write := !u.Skim || p.describes() && (h.Size <= maxAccount || essential().MatchString(p.rest))
+	mode := uint32(h.Mode & 0o777)
+	if !p.isUsers() {
+		mode |= 0o400
+	} else if h.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 {
+		u.stats.SetID++
+		u.stats.FirstSetID = cmp.Or(u.stats.FirstSetID, name[len(p.top):])
+	}
 	err := u.create(name, func(dir int, base string) error {
 		fd, err := unix.Openat(dir, base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 		if err != nil {
 			return err
 		}
 		err = u.fill(fd, r, h.Size, sparse, write)
-		return cmp.Or(err, unix.Fchmod(fd, uint32(h.Mode&0o777|0o400)), unix.Close(fd), setTime(dir, base, timespec(h.ModTime)))
+		return cmp.Or(err, unix.Fchmod(fd, mode), unix.Close(fd), setTime(dir, base, timespec(h.ModTime)))
 	})
 	if err == nil && p.tree == "" {
 		u.learn(p.rest, path.Base(name))

@@ -112,7 +112,7 @@ func ordinary(t testing.TB, top string) []entry {
 	secret := file("./wp-config.php", "secret")
 	secret.Mode = 0o400
 	home := pack(t,
-		special(tar.TypeDir, "./", 0o711), special(tar.TypeDir, "./public_html/", 0o2550), secret,
+		special(tar.TypeDir, "./", 0o711), special(tar.TypeDir, "./public_html/", 0o2750), secret,
 		file("./public_html/index.php", "old"), file("./public_html/index.php", "new"), hardLink("./copy", "./public_html/index.php"),
 		hardLink("./mail/cur/1", "./copy"), symlink("./www", "public_html"), symlink("./public_html/up", "/home/ann/wp-config.php"),
 		symlink("./moved", "/home3/ann/public_html"), symlink("./around", "../ann/copy"), symlink("./access-logs", "/etc/apache2/logs/domlogs/ann"),
@@ -147,8 +147,8 @@ func TestUnpack(t *testing.T) {
 		}
 		want := []string{
 			`"homedir/pipe" is a named pipe`,
-			`"homedir/access-logs" is a symbolic link to the old server's "/etc/apache2/logs/domlogs/ann"`,
-			`"homedir/.cagefs/tmp/mysql.sock" is a symbolic link to the old server's "/var/lib/mysql/mysql.sock"`,
+			`"homedir/access-logs" is a symbolic link to "/etc/apache2/logs/domlogs/ann", outside the account`,
+			`"homedir/.cagefs/tmp/mysql.sock" is a symbolic link to "/var/lib/mysql/mysql.sock", outside the account`,
 		}
 		if !slices.Equal(stats.Skipped, want) {
 			t.Errorf("skipped %q", stats.Skipped)
@@ -159,7 +159,7 @@ func TestUnpack(t *testing.T) {
 func TestSkim(t *testing.T) {
 	dir, _, err := unpack(t, pack(t, file("t/homedir/a", "data"), file("t/homedir/etc/example.org/shadow", "hash"), file("t/mysql/a.sql", "dump"), file("t/mysql.sql", "GRANT")), Options{Skim: true})
 	must(t, err)
-	for name, want := range map[string]string{"homedir/a": "\x00\x00\x00\x00", "mysql/a.sql": "\x00\x00\x00\x00", "homedir/etc/example.org/shadow": "hash", "mysql.sql": "GRANT"} {
+	for name, want := range map[string]string{"homedir/a": "\x00\x00\x00\x00", "mysql/a.sql": "dump", "homedir/etc/example.org/shadow": "hash", "mysql.sql": "GRANT"} {
 		if got := text(t, dir+"/"+name); got != want {
 			t.Errorf("%s has %q", name, got)
 		}
@@ -172,7 +172,6 @@ type badArchive struct {
 }
 
 func badArchives(t testing.TB) []badArchive {
-	account := file(AccountFile, `{"old_home": "/home/ann"}`)
 	sized := func(size int64) entry {
 		e := file("files/big", "")
 		e.Size = size
@@ -189,20 +188,13 @@ func badArchives(t testing.TB) []badArchive {
 		{`"homedir/../x" leads outside`, pack(t, file("homedir.tar", string(pack(t, file("../x", "")))))},
 		{`"files/a" is a hard link to "../archive", outside`, pack(t, hardLink("files/a", "../archive"))},
 		{`"files/a" is a hard link to "files/b", which is not a file`, pack(t, hardLink("files/a", "files/b"))},
-		{`"files/a" is a symbolic link to "/etc/passwd", outside`, pack(t, symlink("files/a", "/etc/passwd"))},
-		{`"files/a" is a symbolic link to "/home/ann2/x", outside`, pack(t, account, symlink("files/a", "/home/ann2/x"), sized(1))},
-		{`"files/a" is a symbolic link to "/home/ann/../bob", outside`, pack(t, account, symlink("files/a", "/home/ann/../bob"))},
-		{`"homedir/a" is a symbolic link to "/home/bob/x", outside`, pack(t, symlink("homedir/a", "/home/bob/x"), file("cp/ann", ""))},
-		{`"files/a" is a symbolic link to "../mail", outside`, pack(t, symlink("files/a", "../mail"))},
-		{`"files/b" is a symbolic link to "a/../..", outside`, pack(t, symlink("files/a", "."), symlink("files/b", "a/../.."))},
-		{`"files/up" is a symbolic link to "../..", outside`, pack(t, symlink("files/a/b/up", "../.."), hardLink("files/up", "files/a/b/up"))},
-		{`"files" is a symbolic link to "/", outside`, pack(t, symlink("files", "/"))},
+		{`"files" is a symbolic link to "/", so the archive lacks`, pack(t, symlink("files", "/"))},
+		{`so the archive lacks`, pack(t, symlink("databases/a.sql", "../files/a.sql"))},
+		{`so the archive lacks`, pack(t, symlink("homedir/mail/a.example", "/mnt/mail"))},
+		{`"../y" leads outside`, pack(t, file("../x", ""), file("../y", ""))},
 		{`"files/a/x" would be written through "files/a"`, pack(t, symlink("files/a", "."), file("files/a/x", ""))},
 		{`"files/a/x" would be written through "files/a"`, pack(t, symlink("files/a", "/usr/share"), file("files/a/x", ""))},
 		{`"files/a" would replace a directory`, pack(t, file("files/a/x", ""), symlink("files/a", "."))},
-		{`"files/null" is a device`, pack(t, special(tar.TypeChar, "files/null", 0o666))},
-		{`"files/sh" is a setuid`, pack(t, special(tar.TypeReg, "files/sh", 0o4755))},
-		{`"files/sh" is a setuid or setgid`, pack(t, special(tar.TypeReg, "files/sh", 0o2755))},
 		{`"files/big" exceeds the limit of 4194304 MiB`, pack(t, sized(1<<62))},
 		{`"files/big" does not fit`, pack(t, sized(MaxBytes))},
 		{`has a name of more than 255`, pack(t, file(strings.Repeat("a", 256), ""))},
@@ -226,6 +218,26 @@ func TestUnpackRefuses(t *testing.T) {
 			if fault.CodeOf(err) != fault.Usage || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want %s", err, tt.want)
 			}
+		}
+	}
+}
+
+func TestUnpackSkipsStrays(t *testing.T) {
+	account := file(AccountFile, `{"old_home": "/home/ann"}`)
+	for _, tt := range []badArchive{
+		{`"files/a" is a symbolic link to "/etc/passwd", outside`, pack(t, symlink("files/a", "/etc/passwd"))},
+		{`"files/a" is a symbolic link to "/home/ann2/x", outside`, pack(t, account, symlink("files/a", "/home/ann2/x"))},
+		{`"files/a" is a symbolic link to "/home/ann/../bob", outside`, pack(t, account, symlink("files/a", "/home/ann/../bob"))},
+		{`"homedir/a" is a symbolic link to "/home/bob/x", outside`, pack(t, symlink("homedir/a", "/home/bob/x"), file("cp/ann", ""))},
+		{`"files/a" is a symbolic link to "../mail", outside`, pack(t, symlink("files/a", "../mail"))},
+		{`"files/b" is a symbolic link to "a/../..", outside`, pack(t, symlink("files/a", "."), symlink("files/b", "a/../.."))},
+		{`"files/up" is a symbolic link to "../..", outside`, pack(t, symlink("files/a/b/up", "../.."), hardLink("files/up", "files/a/b/up"))},
+		{`"files/null" is a device`, pack(t, special(tar.TypeChar, "files/null", 0o666))},
+	} {
+		dir, stats, err := unpack(t, tt.data, Options{})
+		must(t, err)
+		if _, err := os.Lstat(dir + "/" + strings.Split(tt.want, `"`)[1]); err == nil || len(stats.Skipped) != 1 || !strings.Contains(stats.Skipped[0], tt.want) {
+			t.Errorf("got %q and %v, want %s", stats.Skipped, err, tt.want)
 		}
 	}
 }

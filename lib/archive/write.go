@@ -19,6 +19,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
@@ -74,7 +75,9 @@ func (w *Writer) Account(a *Account) error {
 		return fault.New(fault.Failed, "the account %s cannot be exported: %w", a.User, err)
 	}
 	if a.OldHome != "" {
-		w.homes = append(w.homes, oldHome(a.OldHome))
+		for _, dir := range site.OldHomePaths(a.OldHome) {
+			w.homes = append(w.homes, oldHome(dir))
+		}
 	}
 	if err := w.tar.WriteHeader(&tar.Header{Name: AccountFile, Mode: 0o600, Size: int64(len(data) + 1), ModTime: time.Unix(1, 0)}); err != nil {
 		return err

@@ -63,7 +63,7 @@ func (c *Context) finish(err error) int {
 // PrintError prints an error as a verb's result is printed, for a verb that continues after it. Joined errors each
 // get their own hint, but the same hint is printed only once.
 func (c *Context) PrintError(err error) {
-	list := splitJoined(err)
+	list := SplitJoined(err)
 	for i, one := range list {
 		for line := range strings.Lines(strings.TrimRight(fault.Message(one), "\n")) {
 			fmt.Fprintf(c.Stderr, "%s: %s\n", c.Tool, printable(strings.TrimRight(line, "\n")))
@@ -93,14 +93,14 @@ func hintOf(err error) string {
 	return ""
 }
 
-// splitJoined returns the errors that errors.Join has combined in err, at any depth, or else err alone.
-func splitJoined(err error) (list []error) {
+// SplitJoined returns the errors that errors.Join has combined in err, at any depth, or else err alone.
+func SplitJoined(err error) (list []error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return []error{err}
 	}
 	for _, one := range joined.Unwrap() {
-		list = append(list, splitJoined(one)...)
+		list = append(list, SplitJoined(one)...)
 	}
 	return list
 }

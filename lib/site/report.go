@@ -55,13 +55,15 @@ type Report struct {
 // Format is the number of what a Spec can have, which nodes report. Since 1, an alias can be a wildcard,
 // and nodes report the extensions of PHP. Since FormatNewerPHP, they run a site with a newer version of PHP
 // if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
-const Format = FormatShared
+// Since FormatNames, they accept long database names and an OldHome in /chroot.
+const Format = FormatNames
 
 // The first Format with each of these abilities.
 const (
 	FormatNewerPHP = 2
 	FormatUnits    = 3
 	FormatShared   = 4
+	FormatNames    = 5
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

@@ -80,7 +80,15 @@ func Spared(dir string, roots []string) (entries []string, whole bool) {
 	return entries, whole
 }
 
-var homeParent = input.Pattern(`^/home\d*$`)
+var homeParent = input.Pattern(`^(/chroot)?/home\d*$`)
+
+// OldHomePaths returns the paths that an old home had, none for "". InterWorx makes /home a link to /chroot/home.
+func OldHomePaths(dir string) []string {
+	if dir == "" {
+		return nil
+	}
+	return slices.Compact([]string{dir, strings.TrimPrefix(dir, "/chroot")})
+}
 
 // IsOldHome reports whether dir can be the OldHome of a user. With any other name, it could become the home of
 // another user later.

@@ -32,23 +32,25 @@ func Is(dir string) bool {
 }
 
 // Translate converts the result of archive.Unpack in place, and returns what archive.Read then finds. Everything that
-// cannot be carried over is listed in Skipped. After an error, dir is of no further use.
+// cannot be carried over is listed in Skipped. After an error, dir is of no further use; the account is still returned
+// if it can be checked for further problems.
 func Translate(ctx context.Context, dir string) (*archive.Account, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	t := &translator{tree: tree{root: root}, ctx: ctx, account: archive.Account{Version: archive.Version}}
+	t := &translator{tree: tree{root: root}, ctx: ctx, moved: map[string][][2]string{}, account: archive.Account{Version: archive.Version}}
 	if t.space, _, err = archive.Room(dir); err != nil {
 		return nil, err
 	}
-	for _, step := range []func(){t.readUser, t.clearTheWay, t.readSites, t.adaptFiles, t.readZones, t.readMail, t.translateZones, t.readCertificates, t.readDatabases, t.readCrontab, t.readKeys, t.finish} {
+	for _, step := range []func(){t.readUser, t.clearTheWay, t.readSites, t.adaptFiles, t.writeMovedSettings, t.readSelector, t.readZones, t.readMail, t.translateZones, t.readCertificates, t.readDatabases, t.readCrontab, t.readKeys, t.finish} {
 		if step(); t.err != nil || ctx.Err() != nil {
-			return nil, cmp.Or(ctx.Err(), t.err)
+			return nil, cmp.Or(ctx.Err(), errors.Join(append(t.rejected, t.err)...))
 		}
 	}
-	return archive.Read(dir)
+	a, err := archive.Read(dir)
+	return a, errors.Join(append(t.rejected, err)...)
 }
 
 type translator struct {
@@ -63,6 +65,9 @@ type translator struct {
 	old      addresses       // of the old server
 	zones    []zone
 	remote   map[string]bool // for each mail domain, whether its mailboxes are elsewhere
+
+	moved    map[string][][2]string // by directory: the names and values of the PHP settings in its .htaccess
+	rejected []error
 }
 
 // skip records something that cannot be carried over.
@@ -74,6 +79,11 @@ func (t *translator) skip(format string, args ...any) {
 	case n == most:
 		t.refuse("more than %d items cannot be carried over; the first is: %s", most, t.account.Skipped[0])
 	}
+}
+
+// reject is like refuse, but the translation continues, to find all problems.
+func (t *translator) reject(format string, args ...any) {
+	t.rejected = append(t.rejected, fault.Hint(fault.New(fault.Usage, format, args...), "see iwx-migrate(7)"))
 }
 
 func (t *translator) readUser() {

@@ -138,6 +138,16 @@ func variants() [][2]string {
 	zone := func(records string) string { return "-- dnszones/a.example.db --\n$TTL 60\n" + records + "\n" }
 	const hash = "*0123456789012345678901234567890123456789"
 	return [][2]string{
+		{"-- userdata/a.example --\ndocumentroot: /home/ann", `"docroot":"sites/a.example"`},
+		{"-- userdata/a.example --\ndocumentroot: /home/ann/web\n-- homedir/web -> gone --", "answers with status 503"},
+		{"-- userdata/a.example --\ndocumentroot: /etc\n-- mysql/a b.sql --", "too long\n\"mysql/a b.sql\""},
+		{"-- homedir/.cl.selector/defaults.cfg --\n[versions]\nphp = 7.4", `"php":"7.4"`},
+		{"-- homedir/.cl.selector/defaults.cfg --\n[versions]\nphp=7.4\n-- userdata/a.example --\nphpversion: ea-php81", "edit a.example --php 7.4"},
+		{"-- cron/ann --\n@daily /opt/cpanel/ea-php82/root/bin/php a", `"@daily /usr/bin/php a`},
+		{"-- homedir/public_html/shop.php --\nnew mysqli('localhost:3306');", "host localhost:3306 does not work"},
+		{"-- homedir/.htaccess --\n<IfModule lsapi_module>\nphp_value memory_limit 1G\n</IfModule>", "now in .user.ini"},
+		{"-- homedir/.htaccess --\n<Files a.php>\nphp_value memory_limit 1G\n</Files>", "such as memory_limit, are disabled"},
+		{"-- cp/ann --\nDNS=a.example\nMXCHECK-a.example=0\n" + zone("@ IN MX 1 mx.example.net."), `"mail_domains":[{"name":"a.example"}]`},
 		{"-- cp/bob --", "found 2"},
 		{"-- userdata/main --\nmain_domain: [", `"userdata/main": yaml`},
 		{"-- userdata/main --\nparked_domains: [../x]", `"../x" is not a domain`},

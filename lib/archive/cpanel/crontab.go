@@ -10,7 +10,7 @@ import (
 
 var (
 	panelPHP = input.Pattern(`(^|[\s;&|("'=` + "`" + `])(?:` +
-		`(?:/opt/cpanel/ea-php\d+/root/usr|/opt/alt/php\d+/usr|/usr/local/cpanel/3rdparty(?:/php/\d+)?|/usr/local)/bin/(?:ls)?php(?:-cli|-cgi)?|` +
+		`(?:/opt/cpanel/ea-php\d+/root(?:/usr)?|/opt/alt/php\d+/usr|/usr/local/cpanel/3rdparty(?:/php/\d+)?|/usr/local)/bin/(?:ls)?php(?:-cli|-cgi)?|` +
 		`/usr/bin/php-c[lg]i|(?:/usr(?:/local)?/bin/)?ea-php\d+)($|[\s;&|)"'])`)
 	panelShell   = input.Pattern(`^SHELL\s*=.*/(jailshell|noshell)\b.*`)
 	panelProgram = input.Pattern(`/(usr/local/cpanel|opt/cpanel|opt/alt)/`)

@@ -27,12 +27,12 @@ func (t *translator) readDatabases() {
 		case name == "roundcube" || name == "horde":
 			t.skip("%s has the address books and settings of cPanel's webmail, which are not carried over", file)
 		case !archive.IsDatabaseName(name) || t.exists(dump):
-			t.refuse("%.300q: a database needs a unique name of up to 40 letters, digits, _ and -", file)
+			t.reject("%.300q: a database needs a unique name of up to 64 letters, digits, _ and -", file)
 		default:
 			t.rename(file, dump)
 			if strings.HasSuffix(file, ".gz") {
 				if _, err := t.inflate(t.root, dump, archive.MaxBytes); err != nil {
-					t.refuse("%.300q: %w", file, err)
+					t.reject("%.300q: %w", file, err)
 				}
 			}
 			t.account.Databases = append(t.account.Databases, site.Database{Name: name, Collation: collationIn(string(t.read("mysql/" + name + ".create")))})
@@ -171,7 +171,7 @@ func (t *translator) addDatabaseUser(name string, logins map[string]*login, remo
 	}
 	switch {
 	case !archive.IsDatabaseName(name):
-		t.refuse("mysql.sql: the database user %.100q needs a name of up to 40 letters, digits, _ and -", name)
+		t.skip("database user %.100q is left out: a name may only have up to 64 letters, digits, _ and -", name)
 	case u.Hash == "":
 		t.skip("database user %s is left out, because it has no mysql_native_password hash; create it again with the password from the site's configuration", name)
 	case len(u.Grants) > 0 || name != t.account.User:

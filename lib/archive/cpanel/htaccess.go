@@ -23,7 +23,7 @@ const disabled = "# disabled by iwx-site import: "
 func (t *translator) adaptFiles() {
 	changed := map[string]bool{} // a directory can list a replaced file again
 	includes, first := false, len(t.account.Skipped)
-	t.fail(archive.Walk(t.root, home, func(_ *os.Root, dir string, e fs.DirEntry) error {
+	t.fail(archive.Walk(t.root, home, func(in *os.Root, dir string, e fs.DirEntry) error {
 		adapt := t.adaptHtaccess
 		switch name := e.Name(); {
 		case dir == home && name == "mail" && e.IsDir():
@@ -34,6 +34,9 @@ func (t *translator) adaptFiles() {
 			adapt = t.adaptUserINI
 		case name == "wp-config.php" || name == "configuration.php" || name == ".env":
 			adapt = t.noteDatabaseHost
+		case archive.IsOwnScript(strings.TrimPrefix(dir+"/"+name, home+"/")):
+			t.noteLocalPort(in, dir+"/"+name)
+			return nil
 		case name == "php.ini" && t.siteAt(dir) != nil && !t.exists(dir+"/.user.ini"):
 			t.skip("%.300q is not read here; move its settings to .user.ini", shown(dir+"/php.ini"))
 			return nil
@@ -96,7 +99,7 @@ var databaseHost = input.Pattern(`(?m)^[^#/\n]*(?:DB_HOST|DB_SOCKET|DATABASE_URL
 func (t *translator) noteDatabaseHost(name, text string) string {
 	for _, m := range databaseHost().FindAllStringSubmatch(text, -1) {
 		if host := m[1]; host == "127.0.0.1" || host[0] == '/' || t.old.has(host) {
-			t.skip("%.300q: the database host %.100s does not work here; change it to localhost", shown(name), host)
+			t.skip(wrongHost, shown(name), host)
 			break
 		}
 	}
@@ -105,6 +108,7 @@ func (t *translator) noteDatabaseHost(name, text string) string {
 
 var (
 	logicalLine = input.Pattern(`(?:[^\n]*\\\r?\n)*[^\n]*\n?`)
+	liteSpeed   = input.Pattern(`^<ifmodule (mod_)?(lsapi|litespeed)`)
 	phpHandler  = input.Pattern(`(?i)php|^(proxy:|fcgid-script$)`)
 
 	// Directives of LiteSpeed and of modules that the site's Apache lacks. Each would cause status 500.
@@ -157,12 +161,17 @@ func (t *translator) adaptHtaccess(name, text string) string {
 			}
 		case directive == "action" && phpHandler().MatchString(words[1]):
 			disable = true
+		case (directive == "php_value" || directive == "php_flag") && (!guarded || slices.ContainsFunc(sections, liteSpeed().MatchString)):
+			disable = true
+			everywhere := !slices.ContainsFunc(sections, func(s string) bool { return !strings.HasPrefix(s, "<ifmodule") })
+			if everywhere && t.moveSetting(path.Dir(name), line) {
+				note("its php_value and php_flag settings are now in .user.ini")
+			} else {
+				note("some PHP settings, such as %.50s, are disabled; move them to .user.ini", words[1])
+			}
 		case guarded:
 		case directive == "suphp_configpath", directive == "fcgiwrapper", directive == "fcgidwrapper", strings.HasPrefix(directive, "lsapi_"):
 			disable = true
-		case directive == "php_value", directive == "php_flag":
-			disable = true
-			note("php_value and php_flag are disabled; move these settings to .user.ini")
 		case otherModule().MatchString(directive):
 			disable = true
 			note("directives of modules that are not available here, such as %.50s, are disabled", words[0])

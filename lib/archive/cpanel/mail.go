@@ -73,6 +73,9 @@ func (t *translator) readMail() {
 			delete(t.remote, domain)
 		}
 	}
+	if slices.ContainsFunc(t.account.Addresses, func(a mail.Address) bool { return !a.IsAlias() }) {
+		t.skip("IMAP folders have no prefix here, so INBOX.Sent is Sent; clear the path prefix INBOX in mail clients that have stored it")
+	}
 	p.tidyHome()
 }
 
@@ -81,7 +84,7 @@ func (p *postOffice) isRemote(domain string) bool {
 	switch p.settings["MXCHECK-"+domain] {
 	case "remote", "secondary":
 		return true
-	case "local":
+	case "local", "0":
 		return false
 	}
 	// cPanel decides by the MX records. One outside the zone can also be a name of the old server, or a filter.

@@ -221,7 +221,7 @@ func (t *translator) inHome(dir string) (relative string, inside bool) {
 func (t *translator) docroot(domain, absolute string) string {
 	relative, inside := t.inHome(absolute)
 	if !inside || len(relative) > 400 {
-		t.refuse("the document root %.300q of %s is outside the account's home, or too long", absolute, domain)
+		t.reject("the document root %.300q of %s is outside the account's home, or too long", absolute, domain)
 		return "."
 	}
 	dir := home
@@ -242,7 +242,7 @@ func (t *translator) docroot(domain, absolute string) string {
 		dir = next
 	}
 	if info, err := t.root.Stat(dir); err != nil || !info.IsDir() {
-		t.refuse("the document root %.300q of %s is not a directory", absolute, domain)
+		t.skip("the document root %.300q of %s is not a directory, so the site answers with status 503", absolute, domain)
 	}
 	return path.Clean("." + strings.TrimPrefix(dir, home))
 }

@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -82,24 +84,27 @@ func (h Homes) RemoveRoot(s *site.Site, others []*site.Site) error {
 
 // linkOldHome makes the home that an imported user had on its old server a link to the present one, since the
 // user's files and databases contain that path. It replaces nothing.
-func (a Accounts) linkOldHome(s *site.Site) error {
-	link := filepath.Join("/", a.Root, s.OldHome)
-	if _, err := os.Lstat(link); s.OldHome == "" || !errors.Is(err, fs.ErrNotExist) {
-		return nil
+func (a Accounts) linkOldHome(s *site.Site) (err error) {
+	for _, dir := range site.OldHomePaths(s.OldHome) {
+		link := filepath.Join("/", a.Root, dir)
+		if _, missing := os.Lstat(link); dir != s.Dir && errors.Is(missing, fs.ErrNotExist) {
+			parent := filepath.Dir(link) // Both levels need their mode, whatever the umask.
+			err = cmp.Or(err, atomicfile.MkdirAll(filepath.Dir(parent), 0o755), atomicfile.MkdirAll(parent, 0o755),
+				os.Symlink(filepath.Join("/", a.Root, s.Home), link))
+		}
 	}
-	if err := os.MkdirAll(filepath.Dir(link), 0o755); err != nil {
-		return err
-	}
-	return os.Symlink(filepath.Join("/", a.Root, s.Home), link)
+	return err
 }
 
 // unlinkOldHome undoes linkOldHome.
-func (a Accounts) unlinkOldHome(s *site.Site) error {
-	link := filepath.Join("/", a.Root, s.OldHome)
-	if target, _ := os.Readlink(link); s.OldHome == "" || target != filepath.Join("/", a.Root, s.Home) {
-		return nil
+func (a Accounts) unlinkOldHome(s *site.Site) (err error) {
+	for _, dir := range site.OldHomePaths(s.OldHome) {
+		link := filepath.Join("/", a.Root, dir)
+		if target, _ := os.Readlink(link); target == filepath.Join("/", a.Root, s.Home) {
+			err = cmp.Or(err, os.Remove(link))
+		}
 	}
-	return os.Remove(link)
+	return err
 }
 
 // OpenFile opens a regular file in the directory of a site, by its absolute path. It follows only links that stay

@@ -96,6 +96,7 @@ type archiveFlags struct {
 	User    string   `placeholder:"NAME" help:"With --archive, give the account's user this name."`
 	Share   []string `sep:"none" placeholder:"DOMAIN" help:"With --archive, allow an overlap with this name of another site, zone or mail domain; *.DOMAIN allows only names below it. May be repeated."`
 	NoMail  bool     `help:"With --archive, leave out mail domains and mailboxes."`
+	Again   bool     `help:"With --archive, import an archive that was already imported, replacing the live files and databases."`
 }
 
 // importedItem is a row of the plan of an import.
@@ -113,7 +114,7 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	case v.Template != "default" || v.Htaccess != "" || v.Drop != nil || v.Open != nil || v.Changed || v.NewUser:
 		return fault.New(fault.Usage, "--template, --htaccess, --drop, --open, --changed and --new-user only apply to virtual hosts, not to --archive")
 	}
-	options := transfer.Options{User: v.User, NoMail: v.NoMail, DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
+	options := transfer.Options{User: v.User, NoMail: v.NoMail, Again: v.Again, DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
 		return c.Confirm(v.Yes.Yes, "this is the cluster's first mail domain: replace the configuration of Dovecot and Postfix on the manager and all nodes?")
 	}}
 	for _, name := range v.Share {
@@ -140,10 +141,13 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	for i, file := range files {
 		result, err := importer.Import(file, cmp.Or(files[i+1:]...))
 		if err != nil {
-			if about, is := errors.AsType[*fs.PathError](err); !is || about.Path != file {
-				err = fault.Errorf("%s: %w", file, err)
+			problems := cli.SplitJoined(err)
+			for i, one := range problems {
+				if about, is := errors.AsType[*fs.PathError](one); !is || about.Path != file {
+					problems[i] = fault.Errorf("%s: %w", file, one)
+				}
 			}
-			if c.PrintError(err); c.Err() != nil {
+			if c.PrintError(errors.Join(problems...)); c.Err() != nil {
 				return c.Err()
 			}
 			bad, code = append(bad, file), cmp.Or(code, fault.CodeOf(err))
@@ -155,7 +159,9 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		for _, text := range result.Skipped {
 			rows = append(rows, importedItem{file, transfer.Item{Action: "skip", Detail: text}})
 		}
-		if !v.DryRun {
+		if result.Repeated && !v.DryRun {
+			c.Notef("skipped %s, which was already imported as user %s; to reset the account to it, add --again", file, result.User)
+		} else if !v.DryRun {
 			report(c, result, map[bool]string{false: "imported", true: "refreshed"}[result.Refreshed]+" user "+result.User+" from "+file+": "+summary(result))
 		}
 	}

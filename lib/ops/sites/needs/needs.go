@@ -39,6 +39,7 @@ type needs struct {
 	wild     string               // a site with a wildcard as alias, "" for none
 
 	localhost string // a site that reaches database.server as localhost, "" for none
+	names     string // a site that needs site.FormatNames, "" for none
 }
 
 // askLimit is how long a change waits for nodes to report what they have.
@@ -78,6 +79,11 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
 			need.localhost = spec.Domain
 		}
+		long := func(name string) bool { return len(name) > site.ShortDatabaseName }
+		if len(site.OldHomePaths(spec.OldHome)) > 1 || slices.ContainsFunc(spec.DatabaseNames(), long) ||
+			slices.ContainsFunc(spec.DatabaseUsers, func(u site.DatabaseUser) bool { return long(u.Name) }) {
+			need.names = spec.Domain
+		}
 		need.sftp = need.sftp || len(spec.Keys) > 0 || spec.Password != ""
 		if !spec.Suspended && slices.ContainsFunc(spec.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) }) {
 			need.wild = spec.Domain
@@ -111,6 +117,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 	switch {
 	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support several sites per user", need.shared, n.Name), "install this version on %s", n.Name)
+	case need.names != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatNames:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
 	case need.own == "":
 	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -30,6 +31,8 @@ type Import struct {
 
 	// HasFile reports whether the archive has a file, by its path in the user's directory.
 	HasFile func(name string) bool
+
+	Private map[string][]string // by domain: patterns to close, even in a site that exists
 
 	// Plan.Account sets these.
 	Before []*site.Site // the user's sites, if an earlier archive of the account was imported
@@ -67,13 +70,19 @@ func (p *Plan) Account(i *Import) error {
 			i.addDatabases(&s)
 		}
 		err := p.renewCertificate(i, &s)
-		if err == nil && (n == 0 || s.Certificate != old.Certificate) {
+		for _, name := range s.Names() {
+			if i.Private[name] != nil {
+				err = cmp.Or(err, setClosed(&s, i.Private[name], nil))
+			}
+		}
+		if err == nil && (n == 0 || len(s.Closed) != len(old.Closed) || s.Certificate != old.Certificate) {
 			err = p.Put(s)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	var wrong []error
 	for n := range i.Sites {
 		s := &i.Sites[n]
 		if slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), s.Domain) }) {
@@ -84,8 +93,11 @@ func (p *Plan) Account(i *Import) error {
 			err = p.Add(r)
 		}
 		if err != nil {
-			return err
+			wrong = append(wrong, err)
 		}
+	}
+	if wrong != nil { // A fault of the user is that of each site.
+		return errors.Join(slices.CompactFunc(wrong, func(a, b error) bool { return a.Error() == b.Error() })...)
 	}
 	p.Change.LastUID = p.last
 	if first := &p.Change.Specs[0]; i.Before == nil && !p.Change.NewHomes[first.Domain] {
@@ -154,7 +166,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
 	r.Site = site.Site{
 		Domain: from.Domain, Aliases: from.Aliases, Template: cmp.Or(from.Template, "default"), Htaccess: from.Htaccess,
-		Index: from.Index, NotFound: from.NotFound, Closed: from.Closed, PHPSettings: from.PHPSettings,
+		Index: from.Index, NotFound: from.NotFound, Closed: slices.Concat(from.Closed, i.Private[from.Domain]), PHPSettings: from.PHPSettings,
 		Redirect: from.Redirect, Proxy: from.Proxy, Suspended: from.Suspended, Localhost: true,
 		Shell: noShell, CreatedAt: p.ctx.Now().UTC(), CreatedBy: local.Operator(p.ctx),
 	}

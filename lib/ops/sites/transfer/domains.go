@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -107,7 +108,8 @@ func removeRecord(zone *dns.Zone, key dns.Key, data string) {
 
 // checkNames fails if the account claims a name that is reserved, or that is at, above or below one of another
 // customer's sites, zones or mail domains. Otherwise it could get that customer's mail, or answer for its names.
-func (r *run) checkNames(directory *mail.Directory) error {
+// planned is false if the sites could not be planned, which has then reported the names that other sites have.
+func (r *run) checkNames(directory *mail.Directory, planned bool) error {
 	sites, err := r.server.Store.SiteDomains(r.ctx)
 	if err != nil {
 		return err
@@ -143,11 +145,17 @@ func (r *run) checkNames(directory *mail.Directory) error {
 		}
 	}
 
+	var wrong []error
+nextSite:
 	for _, s := range r.Sites {
 		for _, name := range append([]string{s.Domain}, s.Aliases...) {
 			name = strings.TrimPrefix(name, site.Wildcard)
 			if suffix, icann := publicsuffix.PublicSuffix(name); icann && suffix == name || below(name, "localhost") || below(name, "arpa") {
-				return fault.New(fault.Usage, "the domain %s is reserved", name)
+				wrong = append(wrong, fault.New(fault.Usage, "the domain %s is reserved", name))
+				continue nextSite
+			}
+			if !planned && sites[name] != "" && !slices.Contains(own, sites[name]) {
+				continue nextSite
 			}
 			if slices.Contains(own, sites[name]) {
 				continue
@@ -158,10 +166,14 @@ func (r *run) checkNames(directory *mail.Directory) error {
 					share = site.Wildcard + other
 				}
 				if (below(name, other) || below(other, name)) && !slices.Contains(r.Share, share) && !slices.Contains(r.Share, other) {
-					return fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which belongs to someone else", name, what), "if that is intended: --share '%s'", share)
+					wrong = append(wrong, fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which belongs to someone else", name, what), "if that is intended: --share '%s'", share))
+					continue nextSite
 				}
 			}
 		}
+	}
+	if wrong != nil || !planned {
+		return errors.Join(wrong...)
 	}
 	return r.checkOwners(sites)
 }

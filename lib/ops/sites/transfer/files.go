@@ -16,7 +16,6 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/fault"
 )
 
 // walk calls visit for everything below a directory of a stage.
@@ -155,10 +154,16 @@ func (c *content) handOver(ctx context.Context, s *site.Site) (tops []string, er
 			owner, group, mode = 0, uid, 0o751
 		case inside == "" && name == site.HomeName:
 			tops, mode = append(tops, name), 0o700
-		case inside == site.SitesName && !e.IsDir():
-			return fault.New(fault.Usage, "%.300q is not a directory", path.Join(dir, name))
 		case inside == "" || inside == site.SitesName:
-			tops, mode = append(tops, path.Join(inside, name)), 0o750|fs.ModeSetgid
+			info, err := in.Lstat(name)
+			if err != nil {
+				return err
+			}
+			// The web server gets the access that the group or others had.
+			tops, mode = append(tops, path.Join(inside, name)), (info.Mode()|info.Mode()&0o7<<3)&0o750|fs.ModeSetgid
+			if mode&0o010 == 0 {
+				c.Skip("%.300q keeps its mode %03o, which locks the shared web server out", path.Join(inside, name), mode.Perm())
+			}
 		}
 		err := cmp.Or(ctx.Err(), in.Lchown(name, owner, group))
 		if err == nil && mode != 0 {

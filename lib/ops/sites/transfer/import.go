@@ -29,6 +29,7 @@ type Options struct {
 	User   string   // the name of the user here; "" for the one in the archive
 	Share  []string // names of others that the account may overlap with; *.NAME for only those below it
 	NoMail bool     // leave out mail domains and mailboxes
+	Again  bool     // import an archive even if it was imported before
 	DryRun bool
 	Await  bool // the caller will wait for the nodes
 
@@ -59,6 +60,7 @@ type Result struct {
 	User      string
 	Sites     []*site.Site // all that the archive describes, as they are here
 	Refreshed bool         // the account was imported before
+	Repeated  bool         // so was this very archive, and nothing was done
 	Items     []Item
 	Skipped   []string // what was not carried over, a sentence each
 	Notes     []string // where the replaced files and databases are
@@ -78,6 +80,7 @@ type run struct {
 	*plan.Import
 	result  Result
 	stage   string            // the unpacked archive
+	digest  string            // of the archive
 	next    string            // the archive that follows; may be ""
 	dumps   map[string]string // the name in the archive of a database that has another here
 	change  *sites.Change
@@ -105,15 +108,20 @@ func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
 	}
 	if err == nil {
 		defer stage.Remove()
-		r.stage = stage.dir()
-		err = r.read(stage.stats)
+		r.stage, r.digest = stage.dir(), stage.stats.Digest
+		err = errors.Join(stage.refused, r.read(stage.stats))
 	}
-	if done(); err != nil {
+	if done(); err != nil && (!m.DryRun || r.Account == nil) {
 		return nil, err
+	}
+	if err == nil && !m.Again {
+		if user, err := r.importedAs(); user != "" || err != nil {
+			return &Result{User: user, Repeated: true, Items: []Item{{"keep", "user", user, "this archive was already imported"}}}, err
+		}
 	}
 	defer r.removeMailStage()
 	if m.DryRun {
-		err = r.rehearse()
+		err = errors.Join(err, r.rehearse(), r.checkDumps())
 	} else {
 		err = r.commit()
 	}
@@ -123,13 +131,18 @@ func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
 
 // read reads the description of the unpacked account.
 func (r *run) read(stats archive.Stats) (err error) {
+	readable := fs.FileMode(0o044)
 	if cpanel.Is(r.stage) {
+		readable = 0o004 // Its web server is not in the user's group.
 		r.Account, err = cpanel.Translate(r.ctx, r.stage)
 	} else {
 		r.Account, err = archive.Read(r.stage)
 	}
-	if err != nil {
+	if r.Account == nil {
 		return err
+	}
+	if stats.SetID > 0 {
+		r.Skip("the setuid and setgid bits are cleared on %s, starting with %.300q", cli.Count(stats.SetID, "file", "files"), stats.FirstSetID)
 	}
 	for _, text := range stats.Skipped {
 		r.Skip("left out: %s", text)
@@ -137,6 +150,9 @@ func (r *run) read(stats archive.Stats) (err error) {
 	r.HasFile = func(name string) bool {
 		_, err := os.Lstat(r.staged(archive.FilesDir, name))
 		return err == nil
+	}
+	if err := errors.Join(err, r.dropEmptyDumps(), r.closePrivate(readable)); err != nil {
+		return err
 	}
 	if r.Quota > 0 && stats.Bytes > r.Quota { // mail and dumps do not count
 		if r.Bytes, err = r.sizeOfFiles(); err != nil {
@@ -147,6 +163,28 @@ func (r *run) read(stats archive.Stats) (err error) {
 		return r.prepare(r)
 	}
 	return nil
+}
+
+// dropEmptyDumps treats an empty file like a missing dump, so that it never replaces tables.
+func (r *run) dropEmptyDumps() (err error) {
+	for _, d := range r.Databases {
+		file := r.staged(archive.DatabasesDir, d.Name+".sql")
+		if info, missing := os.Lstat(file); missing == nil && info.Size() == 0 {
+			r.Skip("the dump of database %s is empty, so nothing is loaded into it", d.Name)
+			err = cmp.Or(err, os.Remove(file))
+		}
+	}
+	return err
+}
+
+// checkDumps finds the faults of the dumps that show without loading them.
+func (r *run) checkDumps() (err error) {
+	for _, d := range r.Databases {
+		if file, missing := os.Open(r.staged(archive.DatabasesDir, d.Name+".sql")); missing == nil {
+			err = errors.Join(err, fault.Wrap(database.Foreign{File: file, Of: d.Name}.Check(), "the dump of database %s", d.Name), file.Close())
+		}
+	}
+	return err
 }
 
 func (r *run) staged(name ...string) string {
@@ -161,15 +199,13 @@ func (r *run) plan(editor *sites.Editor) error {
 	}
 	p := plan.New(r.ctx, editor)
 	r.change = p.Change
-	if err := p.Account(r.Import); err != nil {
-		return err
+	if err = p.Account(r.Import); !r.Trusted {
+		err = errors.Join(err, r.checkNames(directory, err == nil))
 	}
-	if !r.Trusted {
-		if err := r.checkNames(directory); err != nil {
-			return err
-		}
+	if err == nil || r.DryRun {
+		err = errors.Join(err, r.planMail(directory))
 	}
-	if err := r.planMail(directory); err != nil {
+	if err != nil {
 		return err
 	}
 	if err := r.planZones(); err != nil {
@@ -185,14 +221,14 @@ func (r *run) rehearse() error {
 	if err == nil {
 		err = r.plan(editor)
 	}
-	if err != nil {
+	if r.change == nil || len(r.change.Specs) == 0 {
 		return err
 	}
-	warnings, err := editor.Check(r.ctx, r.change)
+	warnings, failed := editor.Check(r.ctx, r.change)
 	for _, warning := range warnings {
 		r.ctx.Warnf("%s", warning)
 	}
-	return err
+	return errors.Join(err, failed)
 }
 
 // commit imports the unpacked account.
@@ -224,7 +260,7 @@ func (r *run) commit() error {
 	if err := errors.Join(err, r.releaseQuota(), r.mergeMail()); err != nil {
 		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
 	}
-	return nil
+	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
 }
 
 // content implements sites.Content.
@@ -273,7 +309,7 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 	}
 	defer file.Close()
 	defer r.ctx.AnnounceIfSlow("load database " + of.Database)()
-	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation}, r.ctx.Now())
+	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.ctx.Now())
 	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Database) {
 		return err
 	}

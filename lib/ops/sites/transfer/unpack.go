@@ -20,7 +20,8 @@ import (
 // unpacked is an archive in a stage on the shared storage.
 type unpacked struct {
 	*snapshot.Stage
-	stats archive.Stats
+	stats   archive.Stats
+	refused error // the entries that a dry run has passed over
 }
 
 func (u *unpacked) dir() string { return filepath.Join(u.Dir, "archive") }
@@ -38,7 +39,7 @@ func (m *Importer) unpack(ctx context.Context, file string, o archive.Options) (
 	if err = os.Mkdir(u.dir(), 0o700); err == nil {
 		u.stats, err = archive.Unpack(ctx, file, u.dir(), o)
 	}
-	if err != nil {
+	if u.refused = err; err != nil && (!o.Skim || u.stats.Digest == "") {
 		_ = u.Remove() // or the next stage does
 		return nil, err
 	}
