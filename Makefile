@@ -9,7 +9,7 @@ UNITDIR    ?= /usr/lib/systemd/system
 ZSHDIR     ?= /usr/share/zsh/vendor-completions
 BIN        ?= bin
 DIST       ?= dist
-override VERSION := $(or $(VERSION),$(shell ./packaging/version 2>/dev/null))
+override VERSION := $(or $(VERSION),$(shell ./packaging/version))
 
 TOOLS   := iwx-cluster-setup iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site
 GO      ?= go
@@ -23,15 +23,30 @@ export GOFLAGS ?= -trimpath -buildvcs=false
 # All times in the packages: the same commit gives the same bytes.
 export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
-.PHONY: build prepare check check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el numbered packages repo dist later clean
+.PHONY: build prepare check check-services repeat check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
 
 build:
 	$(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
 
-# The README's test command: installs what the tests need, then runs all tests except
-# those of whole servers.
-check:
-	./testscripts/parts prepare vet staticcheck test race bench-quick demo
+# The compiler, the linker and the analysers spend much of their time collecting garbage. Trade some memory for that.
+LESS_GC := GOGC=400 GOMEMLIMIT=2GiB
+
+# The tiers of the tests; see CONTRIBUTING.md. AREA=mail limits a tier to one area.
+SUITE = $(LESS_GC) $(GO) run ./testscripts/suite -area '$(AREA)' -repeat '$(or $(REPEAT),0)'
+
+# The quick tier needs only Go and make.
+check: vet
+	@$(SUITE) quick
+
+# The services tier runs what the quick tier skips. If a program cannot be installed, the other tests still run.
+check-services:
+	@./testscripts/prepare; prepared=$$?; $(SUITE) -skip '$(SLOW)' services && exit $$prepared
+
+# Runs a tier N times without the test cache, and counts the failures of each test.
+TIER ?= check
+N    ?= 10
+repeat:
+	@$(MAKE) --no-print-directory $(TIER) REPEAT=$(N)
 
 prepare:
 	./testscripts/prepare
@@ -39,41 +54,39 @@ prepare:
 # On a new machine, most of its time goes into the libraries, whose results it keeps.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 staticcheck:
-	$(GO) run $(STATICCHECK) ./...
+	$(LESS_GC) $(GO) run $(STATICCHECK) ./...
 
 vet:
-	@test -z "$$(gofmt -l cmd lib testscripts)" || { gofmt -l cmd lib testscripts; echo 'error: gofmt would change these files'; exit 1; }
-	$(GO) vet ./...
+	@files=$$("$$($(GO) env GOROOT)/bin/gofmt" -l cmd lib packaging testscripts) && test -z "$$files" || \
+	  { echo "$$files"; echo 'error: gofmt would change these files'; exit 1; }
+	$(LESS_GC) $(GO) vet ./...
 
 # The thorough tier, to run before a task is done: also the slow tests, the race detector over
 # everything, and all scripts of the lab. It takes an hour or two.
-check-all: check test-slow histories race-all lab
+check-all: check check-services staticcheck bench-quick demo test-slow histories race-all lab
 	$(MAKE) lab RELEASE=bare KERNEL=testing
 
 # What a replica and a restored manager get back of the state, after many random histories.
 histories:
-	IWX_HISTORIES=1000 ./testscripts/test -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
+	IWX_HISTORIES=1000 $(SUITE) only -timeout 60m -run 'TestReplicaFollows|TestRecoverChanges' ./lib/state
 
 # Tests that take long, and repeat at a larger size or with more kills what others test.
 SLOW := TestScripts/^(mail-many|mail-old-node|site-large|slow-systemd)$$|TestPackages/release|TestLargeChange|TestThousandChangesUnderLoadLoseNothing|Test(Convert|Import)SurvivesKills
 
-# The packages that take longest come first, or the others would have ended long before them.
-# Much of their time is waiting, so that more tests than processors run at a time.
-test:
-	./testscripts/test -p 3 -parallel 4 -timeout 40m -skip '$(SLOW)' ./lib/tool ./testscripts/packages ./...
+test: check check-services
 
 test-slow:
-	./testscripts/test -parallel 4 -timeout 40m -run '$(SLOW)' ./...
+	$(SUITE) only -parallel 4 -timeout 40m -run '$(SLOW)' ./...
 
 # The race detector, on the checks of services, where it has found faults, and on what follows them.
 # race-all looks at everything. Randomized tests run fewer rounds with -short: further
 # kills show the detector nothing new. SQLite, translated from C, is left out: it would take most of the time.
-RACE = CGO_ENABLED=1 ./testscripts/test -race -gcflags='modernc.org/sqlite/lib=-race=false' -short
+RACE = $(SUITE) only -race -gcflags='modernc.org/sqlite/lib=-race=false' -short
 race:
 	$(RACE) -timeout 25m ./lib/lb/health ./lib/ops/balancer
 
 race-all:
-	$(RACE) -timeout 60m ./lib/...
+	$(RACE) -timeout 60m ./lib/... ./testscripts/tools/...
 
 bench: build
 	./testscripts/prepare bench
@@ -157,14 +170,10 @@ lab-shell: packages
 
 # The same packages, with the next version number.
 LATER = $(shell echo $(VERSION) | awk -F. -v OFS=. '{ $$NF = $$NF + 1; print }')
-later: numbered
+later:
 	$(MAKE) -s packages COMPRESS=$(COMPRESS) VERSION=$(LATER) DIST='$(DIST)/later' BIN='$(DIST)/later/bin'
 
-# If the version is unknown, build makes that of go build. What is installed needs its own.
-numbered:
-	@test -n '$(VERSION)' || ./packaging/version
-
-install: numbered build
+install: build
 	install -d $(DESTDIR)$(SBINDIR) $(DESTDIR)$(LIBEXECDIR) $(DESTDIR)$(UNITDIR)
 	install -m 755 $(addprefix $(BIN)/,$(TOOLS)) $(DESTDIR)$(SBINDIR)
 	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-sited $(DESTDIR)$(LIBEXECDIR)
@@ -191,7 +200,7 @@ install-el: install
 # The best compression takes a minute, so the lab and the tests use COMPRESS=fast.
 COMPRESS ?= best
 lab lab-upgrade lab-shell bench-lb later: COMPRESS = fast
-packages: numbered build
+packages: build
 	rm -f '$(DIST)'/iwx_*.deb '$(DIST)'/iwx-*.rpm
 	./packaging/stage '$(DIST)/stage' '$(VERSION)'
 	for p in deb rpm; do (cd '$(DIST)/stage' && export VERSION='$(VERSION)' ARCH=$$($(GO) env GOARCH) && \
@@ -200,13 +209,13 @@ packages: numbered build
 
 # $(DIST)/repo gets a repository for apt and dnf with packages for each of ARCHES, signed by KEY.
 ARCHES ?= amd64 arm64
-repo: numbered
+repo:
 	./packaging/repo '$(DIST)/repo' '$(KEY)'
 	for a in $(ARCHES); do $(MAKE) -s packages VERSION='$(VERSION)' GOARCH=$$a DIST='$(DIST)'/$$a BIN='$(DIST)'/$$a/bin || exit 1; done
 	./packaging/repo '$(DIST)/repo' '$(KEY)' $(ARCHES:%='$(DIST)'/%/iwx[-_]*)
 
 # The source with its version, for those who build without git.
-dist: numbered
+dist:
 	mkdir -p '$(DIST)'
 	git archive --prefix='iwx-$(VERSION)/' --add-virtual-file='iwx-$(VERSION)/VERSION:$(VERSION)' -o '$(DIST)/iwx-$(VERSION).tar.gz' HEAD
 

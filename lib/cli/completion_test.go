@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"iwx/lib/sys/testenv"
 )
 
 // shellDir returns a directory, first in PATH, with the sample tool, a file to complete, and the
@@ -107,9 +109,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	shells := map[string]completer{"bash": bashOffers, "zsh": zshOffers, "fish": fishOffers}
 	for shell, offers := range shells {
 		t.Run(shell, func(t *testing.T) {
-			if _, err := exec.LookPath(shell); err != nil {
-				t.Skip(shell + " is not installed")
-			}
+			testenv.Need(t, shell)
 			dir := shellDir(t)
 			for _, tt := range completions {
 				got := offers(t, dir, tt.line)
@@ -142,9 +142,7 @@ func TestCompletionAfterEquals(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.shell, func(t *testing.T) {
-			if _, err := exec.LookPath(tt.shell); err != nil {
-				t.Skip(tt.shell + " is not installed")
-			}
+			testenv.Need(t, tt.shell)
 			if got := tt.offers(t, shellDir(t), tt.line); !slices.Equal(got, tt.want) {
 				t.Errorf("%q: got %q, want %q", tt.line, got, tt.want)
 			}
@@ -164,9 +162,7 @@ func TestCompletionDescriptions(t *testing.T) {
 	}}
 	for shell, want := range wants {
 		t.Run(shell, func(t *testing.T) {
-			if _, err := exec.LookPath(shell); err != nil {
-				t.Skip(shell + " is not installed")
-			}
+			testenv.Need(t, shell)
 			if got := offers[shell](t, shellDir(t), "sample add --node "); !slices.Contains(got, want) {
 				t.Errorf("got %q, want %q among them", got, want)
 			}

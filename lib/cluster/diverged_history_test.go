@@ -20,6 +20,7 @@ import (
 	"iwx/lib/queue/attempt"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 // TestHistories restores managers to older states, in clusters with random
@@ -30,6 +31,7 @@ import (
 // node has the manager's log, has run nothing twice, and the queue goes on.
 // IWX_SIM_SEED=N repeats one.
 func TestHistories(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	seeds := uint64(40)
 	if testing.Short() {

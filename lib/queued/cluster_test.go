@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"reflect"
 	"testing"
@@ -110,10 +109,7 @@ func buildShim() error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command("go", "build", "-o", filepath.Dir(self), "iwx/cmd/iwx-attempt", "iwx/cmd/iwx-api")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	cmd.Stderr = os.Stderr
-	return cmd.Run()
+	return testenv.Build(filepath.Dir(self), "iwx-attempt", "iwx-api")
 }
 
 // awaitAPI waits until the manager listens.

@@ -217,6 +217,7 @@ func (c *testCluster) threeEntries(t *testing.T, file string, round int) string 
 // TestNodeKilledAtEveryEdge kills the node's daemon at every edge of replaying
 // three commands.
 func TestNodeKilledAtEveryEdge(t *testing.T) {
+	testenv.Long(t)
 	c := newTestCluster(t, 1)
 	manager := process(t, c.root, 0)
 	defer end(manager)
@@ -255,6 +256,7 @@ func TestNodeKilledAtEveryEdge(t *testing.T) {
 // TestManagerKilledAtEveryEdge kills the manager's daemon at every edge of
 // serving them, while the node goes on. The log then still has all changes of its state.
 func TestManagerKilledAtEveryEdge(t *testing.T) {
+	testenv.Long(t)
 	c := newTestCluster(t, 1)
 	begins := process(t, c.root, 0)
 	testenv.Until(t, "changes are recorded", func() bool {

@@ -8,17 +8,14 @@ import (
 	"testing"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/testenv"
 )
 
 // TestConffile: an upgrade does not stop at a configuration file that was changed
 // here, and keeps it; an option selects the package's file.
 func TestConffile(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("dpkg installs for root only")
-	}
-	if _, err := exec.LookPath("dpkg-deb"); err != nil {
-		t.Skip("this is no Debian: ", err)
-	}
+	testenv.NeedRoot(t)
+	testenv.Need(t, "dpkg-deb")
 	var debs [3]string
 	for version := range debs {
 		tree := t.TempDir()

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 func lookup(env []string, key string) string {
@@ -113,9 +114,7 @@ func TestSpecUser(t *testing.T) {
 
 // TestSpecDirectoryUser: a user that is in no file is found through getent(1).
 func TestSpecDirectoryUser(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can run commands as others")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	script := "#!/bin/sh\ncase \"$1 $2\" in\n'passwd ldapuser') echo 'ldapuser:*:70001:70002::/home/ldap:/bin/sh';;\n" +
 		"'initgroups ldapuser') echo 'ldapuser 70002 70003';;\n'passwd slow') exit 3;;\n*) exit 2;;\nesac\n"

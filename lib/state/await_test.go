@@ -11,6 +11,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 // withNodes returns a manager with members of these ids and names, whose log has
@@ -51,6 +52,7 @@ func nodeOf(t *testing.T, s *state.Store, id string) cluster.Node {
 // TestNothingIsQueuedMeanwhile: after a restore, and while a node is ahead of the log, nothing can
 // be queued until the nodes have connected or an operator has decided.
 func TestNothingIsQueuedMeanwhile(t *testing.T) {
+	testenv.Long(t)
 	writers := map[string]func(s *state.Store) error{
 		"append": func(s *state.Store) error { _, err := s.Append(t.Context(), draft("new")); return err },
 		"many":   func(s *state.Store) error { _, err := s.Append(t.Context(), draft("new"), draft("newer")); return err },

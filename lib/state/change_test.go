@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/replay"
 	"iwx/lib/dns"
 	"iwx/lib/queue"
+	"iwx/lib/sys/testenv"
 )
 
 // testKey is the key of the first generation in these tests.
@@ -150,6 +151,7 @@ func TestStateRecorded(t *testing.T) {
 // TestStateRecordedBySize: large changes have the whole state recorded again sooner. So a node
 // keeps at most MaxKept, if the state is not larger than KeptByNodes allows.
 func TestStateRecordedBySize(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	c := newTemplate(t)
 	s, node := c.open(t), c.open(t)

@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/state"
+	"iwx/lib/sys/testenv"
 )
 
 // left returns the entries and attempts of a node that are still there, the newest first.
@@ -63,6 +64,7 @@ func noise() cluster.Output {
 // TestHistoryQuota: the state stays small whatever a node reports, and its newest attempts
 // stay. When the node is deleted, so are the outputs.
 func TestHistoryQuota(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	s := newManager(t)
 	admit(t, s, member("n1", "web1"), member("n2", "web2"))

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"database/sql"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // firstRelease returns the path of a state with schema 1 that has some rows.
@@ -21,7 +21,7 @@ func firstRelease(t *testing.T, rows string) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "state.db")
-	db, err := sql.Open("sqlite", path)
+	db, err := testenv.OpenState(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestMigrateUnreleased(t *testing.T) {
 // TestMigrationsKeepColumns: processes of the earlier version, which run until the upgrade is over, read them.
 func TestMigrationsKeepColumns(t *testing.T) {
 	t.Parallel()
-	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "state.db"))
+	db, err := testenv.OpenState(filepath.Join(t.TempDir(), "state.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

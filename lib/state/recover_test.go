@@ -17,12 +17,14 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // TestRecoverChanges: a manager is restored from a backup, and recovers the log from a node. Its
 // state is then as of the last record that the node has, and its log describes this state
 // completely. Until then, nothing else can be changed.
 func TestRecoverChanges(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	histories(t, func(h *history, c *template) {
 		h.do(h.IntN(30))

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/dns"
 	"iwx/lib/queue"
+	"iwx/lib/sys/testenv"
 )
 
 // recordState records the whole state again.
@@ -116,6 +117,7 @@ func digests(t *testing.T, s *Store) map[string]queue.Hash {
 // TestReplicaFollows: after any change of a manager, a replica that applies the log has the same
 // content in every replicated table.
 func TestReplicaFollows(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	histories(t, func(h *history, _ *template) {
 		for range 60 {
@@ -169,6 +171,7 @@ func TestKilledBetweenChanges(t *testing.T) {
 // TestLargeChange: if a change is too large for a page of the log, the whole state is recorded
 // instead, in several pages.
 func TestLargeChange(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	c := newTemplate(t)
 	h := &history{T: t, Rand: rand.New(rand.NewPCG(1, 0)), s: c.open(t), replica: c.open(t)}

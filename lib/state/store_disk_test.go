@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 // mountKey tells the test binary that it is in a mount namespace of its own.
@@ -25,6 +26,7 @@ const mountKey = "IWX_STATE_MOUNTS"
 // the kernel gives one.
 func ownMounts(t *testing.T) bool {
 	t.Helper()
+	testenv.NeedServices(t)
 	if os.Getenv(mountKey) != "" {
 		// Mounts here must not be visible outside.
 		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
@@ -42,22 +44,13 @@ func ownMounts(t *testing.T) bool {
 	}
 	out, err := cmd.CombinedOutput()
 	if cmd.Process == nil {
-		cannot(t, "no mount namespace can be had: %v", err)
+		t.Skipf("no mount namespace can be had: %v", err)
 		return false
 	}
 	if err != nil || !strings.Contains(string(out), "PASS: "+t.Name()) {
 		t.Errorf("in a mount namespace: %v\n%s", err, out)
 	}
 	return false
-}
-
-// cannot skips a test that this machine cannot run. In CI that is a failure.
-func cannot(t *testing.T, format string, args ...any) {
-	t.Helper()
-	if os.Getenv("CI") == "true" {
-		t.Fatalf("CI has to run this: "+format, args...)
-	}
-	t.Skipf("NOT RUN, and so nothing is known of it here: "+format, args...)
 }
 
 // TestDiskFull fills the disk completely: an entry is refused with a clear error and is not in the
@@ -161,20 +154,14 @@ const (
 // TestPowerCut cuts the power of the disk while a process appends. Data that was not synced is
 // lost, but no acknowledged entry.
 func TestPowerCut(t *testing.T) {
+	testenv.NeedRoot(t)
 	rounds := 6
 	if testing.Short() {
 		rounds = 1
 	}
-	if os.Getuid() != 0 {
-		cannot(t, "a power cut needs root, to mount a separate file system")
-	}
-	for _, tool := range []string{"mkfs.ext4", "mount", "umount"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			cannot(t, "a power cut needs %s (Debian: apt-get install e2fsprogs mount)", tool)
-		}
-	}
+	testenv.Need(t, "mkfs.ext4", "mount", "umount")
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
-		cannot(t, "a power cut needs a loop device: %v", err)
+		t.Skipf("a power cut needs a loop device: %v", err)
 	}
 	if !ownMounts(t) {
 		return

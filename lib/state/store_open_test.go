@@ -2,7 +2,6 @@ package state_test
 
 import (
 	"context"
-	"database/sql"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 // closedManager makes a manager's state with some entries and closes it.
@@ -137,7 +137,7 @@ func TestOpenDamaged(t *testing.T) {
 func TestOpenNewer(t *testing.T) {
 	t.Parallel()
 	path := closedManager(t)
-	db, err := sql.Open("sqlite", path)
+	db, err := testenv.OpenState(path)
 	if err != nil {
 		t.Fatal(err)
 	}

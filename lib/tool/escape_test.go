@@ -1,7 +1,6 @@
 package tool_test
 
 import (
-	"database/sql"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -20,6 +19,8 @@ import (
 	sitepkg "iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
+	"iwx/testscripts/harness"
 )
 
 // planted is a text that retitles the terminal, colours, hides what is before it, and
@@ -40,9 +41,10 @@ func looks() map[string][][]string {
 // TestStoredTextIsEscaped writes escape sequences into each column of the state in turn, as a node,
 // a customer or a file could bring them there, and runs all commands that show data.
 func TestStoredTextIsEscaped(t *testing.T) {
+	testenv.Long(t)
 	root := t.TempDir()
 	t.Setenv("IWX_ROOT", root)
-	ended(t, tools()["iwx-cluster-setup"], "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2", "--name", "c")
+	ended(t, harness.Tools()["iwx-cluster-setup"], "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2", "--name", "c")
 	path := host.At(root).State
 	populate(t, path)
 	clean, err := os.ReadFile(path)
@@ -66,7 +68,7 @@ func TestStoredTextIsEscaped(t *testing.T) {
 				case format != "":
 					line = append(slices.Clone(line), format)
 				}
-				text := ended(t, tools()[name], line...)
+				text := ended(t, harness.Tools()[name], line...)
 				if bad := strings.IndexFunc(strings.ToValidUTF8(text, "\x00"), func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }); bad >= 0 || !utf8.ValidString(text) {
 					t.Errorf("%s %q with escapes in %q:\n%q", name, line, columns[i-1], text)
 				}
@@ -144,7 +146,7 @@ func textColumns(t *testing.T, path string) (list []string) {
 // plant adds the text to what the columns hold; to each text in it where that is JSON.
 func plant(t *testing.T, path string, columns ...string) {
 	t.Helper()
-	db, err := sql.Open("sqlite", path)
+	db, err := testenv.OpenState(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +201,7 @@ func poison(value any) any {
 
 func query(t *testing.T, path, text string, row func(values []any)) {
 	t.Helper()
-	db, err := sql.Open("sqlite", path)
+	db, err := testenv.OpenState(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
+	"iwx/testscripts/harness"
 )
 
 const pagesDir = "../../man"
@@ -45,7 +46,7 @@ func file(t *testing.T, path string) []byte {
 // without completion.
 func TestPagesAreOfThisSuite(t *testing.T) {
 	pages := helperPages()
-	for name := range tools() {
+	for name := range harness.Tools() {
 		pages = append(pages, name+".8")
 		for _, script := range []string{"iwx.bash", "_iwx", "iwx.fish"} {
 			if !regexp.MustCompile(name + `\b`).Match(file(t, filepath.Join("../../completions", script))) {

@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/testenv"
 	"iwx/lib/tool/apitool"
 	"iwx/lib/tool/sitedtool"
+	"iwx/testscripts/harness"
 )
 
 // TestUnitsWithWrongFlags: systemd does not restart a daemon whose unit has a wrong command line.
@@ -36,7 +37,7 @@ func TestUnitsWithWrongFlags(t *testing.T) {
 		}
 		tested++
 		name, args := string(start[1]), strings.Fields(string(start[2]))
-		tool := tools()[name]
+		tool := harness.Tools()[name]
 		switch name {
 		case "iwx-api":
 			tool = apitool.Tool()

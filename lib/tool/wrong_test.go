@@ -11,6 +11,8 @@ import (
 	"github.com/alecthomas/kong"
 
 	"iwx/lib/cli"
+	"iwx/lib/sys/testenv"
+	"iwx/testscripts/harness"
 )
 
 // rawPhrases match error texts of libraries, which no administrator should see.
@@ -30,7 +32,8 @@ func rawPhrases() []*regexp.Regexp {
 // TestWrongCommands passes wrong values to every flag and argument of every tool, on a server
 // without a setup and on a manager, and checks that the errors are readable.
 func TestWrongCommands(t *testing.T) {
-	for name, tool := range tools() {
+	testenv.Long(t)
+	for name, tool := range harness.Tools() {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("IWX_ROOT", t.TempDir())
 			wrongCommands(t, tool)
@@ -39,11 +42,11 @@ func TestWrongCommands(t *testing.T) {
 	for _, name := range []string{"iwx-lb", "iwx-node", "iwx-queue", "iwx-site"} {
 		t.Run(name+" on a manager", func(t *testing.T) {
 			t.Setenv("IWX_ROOT", t.TempDir())
-			ended(t, tools()["iwx-cluster-setup"], "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2", "--name", "c")
-			if text := ended(t, tools()["iwx-cluster-setup"], "status"); !strings.Contains(text, "127.0.0.1") {
+			ended(t, harness.Tools()["iwx-cluster-setup"], "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2", "--name", "c")
+			if text := ended(t, harness.Tools()["iwx-cluster-setup"], "status"); !strings.Contains(text, "127.0.0.1") {
 				t.Fatalf("no manager: %s", text)
 			}
-			wrongCommands(t, tools()[name])
+			wrongCommands(t, harness.Tools()[name])
 		})
 	}
 }

@@ -97,7 +97,7 @@ func drivers() map[string]string {
 		"github.com/klauspost/compress":            "lib/archive",
 		"modernc.org/sqlite":                       "lib/state",
 		"mvdan.cc/sh/v3":                           "lib/queue/lint",
-		"database/sql":                             "lib/state",
+		"database/sql":                             "lib/sys/testenv lib/state",
 	}
 }
 

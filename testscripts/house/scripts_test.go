@@ -3,6 +3,7 @@ package house_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -18,6 +19,7 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 	if err != nil || len(scripts) == 0 || len(lab) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}
+	stop := regexp.MustCompile(`^(\[\S+\] +)*stop\b`)
 	const most = 100 // commands
 	for _, name := range append(scripts, lab...) {
 		text, err := os.ReadFile(name)
@@ -32,6 +34,9 @@ func TestScriptsSayWhatTheyProve(t *testing.T) {
 		for line := range strings.Lines(body) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 				commands++
+			}
+			if strings.HasPrefix(name, "../tools/") && stop.MatchString(line) {
+				t.Errorf("%s: stop lets a script pass without running; use skip, or end ROOT for a daemon", name)
 			}
 		}
 		if commands > most {

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"iwx/lib/sys/testenv"
 )
 
 // TestDialLeavesTheProcessOutside: after any number of connections, the lab's process is not in the
 // lab's network, whose processes it ends.
 func TestDialLeavesTheProcessOutside(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	n, err := NewNetwork(t.Context(), "iwx-lab-dial")
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Quick reports whether a benchmark only has to show that it works, as in `make check`: then QUICK
+// Quick reports whether a benchmark only has to show that it works, as in `make bench-quick`: then QUICK
 // is set, it does everything once and with few of each, and its figures mean nothing.
 func Quick() bool { return os.Getenv("QUICK") != "" }
 

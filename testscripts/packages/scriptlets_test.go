@@ -3,7 +3,6 @@ package packages_test
 import (
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,20 +24,11 @@ func TestScriptlets(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.Need(t, "make", "dnf", "rpmbuild", "rpmlint", "unshare")
 	know(t)
-	if exec.Command("git", "cat-file", "-e", released).Run() != nil {
-		t.Skip(testenv.ErrNoHistory)
+	if !testenv.HasCommit(released) {
+		t.Skip("this clone lacks the release; git fetch --unshallow gets it")
 	}
 	dir := t.TempDir()
-	source, bin := filepath.Join(dir, "source"), filepath.Join(dir, "bin")
-	program, err := os.ReadFile("/bin/true") // the programs do not matter, and building them takes long
-	if err := errors.Join(err, os.Mkdir(bin, 0o755)); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range names(t, "cmd") {
-		if err := os.WriteFile(filepath.Join(bin, name), append(program, name...), 0o755); err != nil { // rpmlint finds equal files
-			t.Fatal(err)
-		}
-	}
+	source, bin := filepath.Join(dir, "source"), standIns(t)
 	run(t, "make", "-s", "-o", "build", "packages", "VERSION=0.1.9999", "BIN="+bin, "DIST="+filepath.Join(dir, "new"))
 	run(t, "sh", "-euc", `mkdir "$0"; git archive "$1" | tar -x -C "$0"`, source, released)
 	run(t, "make", "-s", "-C", source, "-o", "build", "packages", "VERSION=0.1.1", "BIN="+bin, "DIST="+filepath.Join(dir, "old"))
@@ -211,4 +201,20 @@ func (s copied) rpmlint(rpm string) {
 		chmod 755 /usr/bin/cpio
 		rpmlint --strict --ignore-unused-rpmlintrc --rpmlintrc /tmp/rpmlintrc "/tmp/$0"
 		mv /usr/bin/cpio.real /usr/bin/cpio`, filepath.Base(rpm))
+}
+
+// standIns returns a directory with a stand-in for each program, since building the real ones takes long.
+func standIns(t *testing.T) string {
+	t.Helper()
+	bin := t.TempDir()
+	program, err := os.ReadFile("/bin/true")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names(t, "cmd") {
+		if err := os.WriteFile(filepath.Join(bin, name), append(program, name...), 0o755); err != nil { // rpmlint finds equal files
+			t.Fatal(err)
+		}
+	}
+	return bin
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -212,10 +211,8 @@ func (l *lab) awaitDone(seq uint64, nodes ...*replica) {
 func buildShim(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "iwx-attempt")
-	build := exec.Command("go", "build", "-o", path, "iwx/cmd/iwx-attempt")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%s%v", out, err)
+	if err := testenv.Build(filepath.Dir(path), "iwx-attempt"); err != nil {
+		t.Fatal(err)
 	}
 	return path
 }

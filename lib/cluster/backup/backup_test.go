@@ -21,6 +21,7 @@ import (
 	"filippo.io/age"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 func recoveryKey(t testing.TB) (identity, recipient string) {
@@ -425,9 +426,7 @@ func TestFileAt(t *testing.T) {
 
 // age and tar can open a backup, as the package comment says.
 func TestOpensWithAgeAndTar(t *testing.T) {
-	if _, err := exec.LookPath("tar"); err != nil {
-		t.Skip("tar is not installed")
-	}
+	testenv.Need(t, "tar")
 	identity, recipient := recoveryKey(t)
 	id, err := age.ParseX25519Identity(identity)
 	if err != nil {

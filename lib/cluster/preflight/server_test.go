@@ -253,6 +253,7 @@ func TestDisk(t *testing.T) {
 
 // A tmpfs of one megabyte, mounted where tests may do that.
 func TestSmallDisk(t *testing.T) {
+	testenv.NeedRoot(t)
 	s := fake(t)
 	s.Paths.Lib = t.TempDir()
 	if err := unix.Mount("tmpfs", s.Paths.Lib, "tmpfs", 0, "size=1m"); err != nil {

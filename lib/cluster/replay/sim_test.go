@@ -35,6 +35,7 @@ import (
 // TestSimulation: the seed fixes the faults, though not the order in which goroutines run. Repeat one
 // that failed some times: IWX_SIM_SEED=N go test -run Simulation.
 func TestSimulation(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	seeds := uint64(300)
 	if testing.Short() {

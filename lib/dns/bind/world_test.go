@@ -31,9 +31,7 @@ func alone(t *testing.T) bool {
 		mustRun(t, "ip", "link", "set", "lo", "up")
 		return true
 	}
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), here+"=yes")
 	out, err := cmd.CombinedOutput()

@@ -234,6 +234,7 @@ func TestStrangers(t *testing.T) {
 // ownAddress returns an address of this machine that is not a loopback address.
 func ownAddress(t *testing.T) netip.Addr {
 	t.Helper()
+	testenv.NeedServices(t)
 	list, err := net.InterfaceAddrs()
 	must(t, err)
 	for _, a := range list {

@@ -297,9 +297,7 @@ func TestNodeThatIsCutOffCostsNoConnection(t *testing.T) {
 // again repeats the calling test in a network namespace.
 func again(t *testing.T) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	cmd := exec.Command("unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), "IWX_BALANCER_NAMESPACE=yes")
 	out, err := cmd.CombinedOutput()

@@ -118,9 +118,7 @@ func TestManySockets(t *testing.T) {
 // namespace moves the test to a new network namespace. Its thread is not used again.
 func namespace(t *testing.T) (ip func(args ...string)) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("network namespaces are for root")
-	}
+	testenv.NeedRoot(t)
 	runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 	must(t, unix.Unshare(unix.CLONE_NEWNET))
 	return func(args ...string) {

@@ -37,9 +37,7 @@ type server struct {
 // addresses 192.0.2.1 and .2, 2001:db8::1 and ::2.
 func link(t *testing.T) (manager, node *server) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	manager, node = newServer(t), newServer(t)
 	manager.ip("link add eth0 address 02:00:00:00:00:01 type veth peer name eth0 address 02:00:00:00:00:02 netns " + strconv.Itoa(node.pid))
 	for i, s := range []*server{manager, node} {

@@ -1,7 +1,6 @@
 package takeover
 
 import (
-	"database/sql"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // TestPromoteWarnsOfFirewall: the warning names the ports that this server needs as the manager.
@@ -90,7 +90,7 @@ func oldState(t *testing.T, insert string) *state.Store {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	db, err := sql.Open("sqlite", path)
+	db, err := testenv.OpenState(path)
 	if err != nil {
 		t.Fatal(err)
 	}

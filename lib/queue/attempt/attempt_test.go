@@ -67,10 +67,8 @@ func buildAndRun(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	shimPath = filepath.Join(dir, "iwx-attempt")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", shimPath, "iwx/cmd/iwx-attempt")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "%s%v\n", out, err)
+	if err := testenv.Build(dir, "iwx-attempt"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	return m.Run()

@@ -131,9 +131,7 @@ func TestShimResetsSignals(t *testing.T) {
 
 // If the shim's user may not kill a process, that is reported, and the queue does not hang.
 func TestUnkillable(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("making a set-user-id program takes root")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	open(t, dir)
 	sleep := copyProgram(t, dir, "sleep", 0o755)

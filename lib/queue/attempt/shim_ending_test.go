@@ -145,6 +145,7 @@ func TestLeftoversEnd(t *testing.T) {
 // mount mounts a file system for the test, or skips it.
 func mount(t *testing.T, kind, options string) string {
 	t.Helper()
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	if err := syscall.Mount("iwx-test", dir, kind, 0, options); err != nil {
 		t.Skip("mounting takes root: ", err)

@@ -52,6 +52,7 @@ func TestLeftIsNamed(t *testing.T) {
 // frozen returns a file system on which every writer hangs until thaw.
 func frozen(t *testing.T) (dir string, thaw func()) {
 	t.Helper()
+	testenv.NeedRoot(t)
 	dir = t.TempDir()
 	image := filepath.Join(t.TempDir(), "image")
 	for _, argv := range [][]string{

@@ -73,9 +73,7 @@ func ip(t *testing.T, pid int, line string) {
 // "there", whose hardware addresses end in 1 and 7.
 func twoHosts(t *testing.T) (here, there int) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	here, there = namespace(t), namespace(t)
 	ip(t, here, "link add here address 02:00:00:00:00:01 type veth peer name there address 02:00:00:00:00:07 netns "+strconv.Itoa(there))
 	ip(t, here, "link set here up")

@@ -157,6 +157,7 @@ func TestTransient(t *testing.T) {
 		}
 		return
 	}
+	testenv.NeedRoot(t)
 	tr := NewTransient()
 	defer tr.Close()
 	name := fmt.Sprintf("iwx-test-%d.service", os.Getpid())

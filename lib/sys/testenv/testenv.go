@@ -1,9 +1,9 @@
 // Package testenv checks what tests need of their machine: programs, root, and time.
 // Only tests import it.
 //
-// A test that needs something this machine lacks is skipped with a message, so that go
-// test ./... passes on any machine with Go. In CI a skip is a failure
-// (testscripts/test).
+// Tests come in two tiers. The quick tier, which is the default, needs nothing but Go: a test that asks for root, a
+// program or an earlier release is skipped even if the machine has it, so that the result is the same everywhere.
+// With IWX_SERVICES=1 such tests run, unless the machine lacks what they need. In CI, that skip is a failure.
 package testenv
 
 import (
@@ -61,9 +61,27 @@ func Until(t testing.TB, what string, done func() bool) {
 	}
 }
 
-// Need skips the test unless the programs are installed.
+// Services reports whether the tests of the services tier should run.
+func Services() bool { return os.Getenv("IWX_SERVICES") == "1" }
+
+// NeedServices leaves a test to the services tier. Call it directly for a test that depends on the machine.
+func NeedServices(t testing.TB) {
+	t.Helper()
+	if !Services() {
+		t.Skip("this test runs in make check-services, or with IWX_SERVICES=1")
+	}
+}
+
+// Long leaves a test to the services tier because it takes more than a few seconds.
+func Long(t testing.TB) {
+	t.Helper()
+	NeedServices(t)
+}
+
+// Need skips the test unless it may use the programs.
 func Need(t testing.TB, programs ...string) {
 	t.Helper()
+	NeedServices(t)
 	for _, name := range programs {
 		if !Installed(name) {
 			t.Skipf("%s is not installed; testscripts/prepare installs it", name)
@@ -71,8 +89,11 @@ func Need(t testing.TB, programs ...string) {
 	}
 }
 
-// Installed reports whether a program is in PATH or in /usr/sbin, where daemons are.
+// Installed reports whether this is the services tier, and a program is in PATH or in /usr/sbin.
 func Installed(program string) bool {
+	if !Services() {
+		return false
+	}
 	if _, err := exec.LookPath(program); err == nil {
 		return true
 	}
@@ -83,13 +104,14 @@ func Installed(program string) bool {
 // NeedRoot skips the test unless it runs as root.
 func NeedRoot(t testing.TB) {
 	t.Helper()
+	NeedServices(t)
 	if !Root() {
-		t.Skip("this takes root")
+		t.Skip("this test needs root")
 	}
 }
 
-// Root reports whether the tests run as root.
-func Root() bool { return os.Geteuid() == 0 }
+// Root reports whether this is the services tier, and the tests run as root.
+func Root() bool { return Services() && os.Geteuid() == 0 }
 
 // FreePort returns an address of a host with a port that stays free until the test, or a
 // program that it starts, listens there. The kernel picks ports from 32768 on for

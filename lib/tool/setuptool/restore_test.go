@@ -1,7 +1,6 @@
 package setuptool
 
 import (
-	"database/sql"
 	"errors"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // backup makes a backup of the rig's manager, and returns it with its key.
@@ -145,7 +145,7 @@ func TestRestoreAgain(t *testing.T) {
 	if _, err := r.restore(&v); err != nil {
 		t.Fatal(err)
 	}
-	db, err := sql.Open("sqlite", host.At(r.manager).State)
+	db, err := testenv.OpenState(host.At(r.manager).State)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // partVariable makes the test program one end of a path test, "manager" or "node", in the network
@@ -123,9 +124,7 @@ func (n *namespace) ip(line string) { n.Helper(); n.run("", "ip", strings.Fields
 // bridge.
 func provider(t *testing.T) (between, manager, node *namespace) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("making network namespaces needs root")
-	}
+	testenv.NeedRoot(t)
 	between, manager, node = newNamespace(t), newNamespace(t), newNamespace(t)
 	between.ip("link add bridge type bridge")
 	between.ip("link set bridge up")

@@ -1,0 +1,117 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"iwx/lib/cluster"
+	"iwx/lib/state"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
+)
+
+// makeCluster sets up a manager and joins nodes, with the tools themselves.
+func makeCluster(ts *testscript.TestScript, neg bool, args []string) {
+	if neg {
+		ts.Fatalf("usage: cluster [NAME...]")
+	}
+	root := ts.Getenv("M")
+	ts.Check(ts.Exec("iwx-cluster-setup", "--root", root, "manager", "--name", "demo",
+		"--quorum-ip", ts.Getenv("MGR"), "--address", ts.Getenv("MGR2")))
+	ts.Check(os.WriteFile(ts.MkAbs("recovery.key"), []byte(ts.ReadFile("stdout")), 0o600))
+	start(ts, false, []string{root})
+	for _, name := range args {
+		number := strings.TrimPrefix(name, "web")
+		node := ts.Getenv("W" + number)
+		ts.Check(ts.Exec("iwx-node", "--root", root, "add", name))
+		token := ts.MkAbs(name + ".token")
+		ts.Check(os.WriteFile(token, []byte(ts.ReadFile("stdout")), 0o600))
+		ts.Check(ts.Exec("iwx-cluster-setup", "--root", node, "node", "--address", ts.Getenv("N"+number), token))
+		start(ts, false, []string{node})
+	}
+	numberEntries(ts, root)
+}
+
+// firstEntry is the number that the first entry in a cluster's queue gets.
+const firstEntry = 101
+
+// numberEntries waits until the nodes have reported what they are, and then changes the state of
+// the manager until the log has a fixed length: changes take numbers of it, and how many there
+// are so far differs from run to run. The entries of an earlier version, whose state this one would
+// upgrade, keep their numbers.
+func numberEntries(ts *testscript.TestScript, root string) {
+	ctx := context.Background()
+	file, err := testenv.OpenState(host.At(root).State)
+	ts.Check(err)
+	var schema int
+	err = file.QueryRow(`PRAGMA user_version`).Scan(&schema)
+	ts.Check(errors.Join(err, file.Close()))
+	if schema < state.Schema {
+		return
+	}
+	store, err := state.Open(ctx, host.At(root).State)
+	ts.Check(err)
+	defer store.Close()
+	until(ts, "all nodes have reported", func() bool {
+		nodes, err := store.Registrations(ctx)
+		ts.Check(err)
+		members, err := store.Members(ctx)
+		ts.Check(err)
+		recorded, err := store.RecordsChanges(ctx)
+		ts.Check(err)
+		// The first poll sets Mail, which changes the state.
+		return recorded && !slices.ContainsFunc(nodes, func(n cluster.Registration) bool { return !n.Mail }) &&
+			!slices.ContainsFunc(members, func(n cluster.Node) bool { return n.FactsAt.IsZero() })
+	})
+	awaitNodes(ts, root, nil, func(profile string) bool { return profile != "pending" })
+	head, err := store.Head(ctx)
+	ts.Check(err)
+	if head.Seq+2 >= firstEntry {
+		ts.Fatalf("the log has %d records already", head.Seq)
+	}
+	var changes sync.WaitGroup // they are committed together
+	failed := make([]error, firstEntry)
+	for i := head.Seq + 2; i < firstEntry; i++ {
+		changes.Go(func() { failed[i] = store.SaveSettings(ctx, fmt.Sprint("# ", i)) })
+	}
+	changes.Wait()
+	settings := ts.ReadFile(host.At(root).Config) // as they were
+	ts.Check(errors.Join(append(failed, store.SaveSettings(ctx, settings))...))
+}
+
+// unrecorded makes the state below a root, whose daemon does not run, one of an earlier version,
+// which recorded no changes.
+func unrecorded(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: unrecorded ROOT")
+	}
+	file, err := testenv.OpenState(host.At(args[0]).State)
+	ts.Check(err)
+	_, err = file.Exec(`DELETE FROM data_key`)
+	ts.Check(errors.Join(err, file.Close()))
+}
+
+// readdress changes the address of the server below a root, whose daemon does
+// not run: such a server has the address given at setup.
+func readdress(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: readdress ROOT IP")
+	}
+	address, err := netip.ParseAddr(args[1])
+	ts.Check(err)
+	store, err := state.Open(context.Background(), host.At(args[0]).State)
+	ts.Check(err)
+	defer store.Close()
+	id, err := store.Identity(context.Background())
+	ts.Check(err)
+	id.Address = address
+	ts.Check(store.SetIdentity(context.Background(), id))
+}

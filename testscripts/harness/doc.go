@@ -1,0 +1,63 @@
+// Package harness runs the scripts in testscripts/tools: whole tools, as processes,
+// each server in a root directory of its own on loopback addresses.
+//
+// The format is that of testscript (github.com/rogpeppe/go-internal). A script
+// finds these variables:
+//
+//	$MGR, $MGR2        quorum IP and own address of the manager
+//	$N1 $N2 $N3        addresses of three nodes
+//	$M $W1 $W2 $W3     root directories: manager, nodes web1, web2, web3
+//	$WAIT              how long to wait for an event, for --timeout
+//
+// and these commands beside the tools and testscript's own:
+//
+//	exits CODE CMD...    run a command, and expect this exit code; output as with exec
+//	settle [ROOT] [NODE[=STATE]...]  wait until the cluster has settled, see settle.go
+//	wait-for CMD...      repeat a command until it succeeds; for events that settle does not cover
+//	locked ROOT CMD...   run a command while the daemon there cannot apply its profile
+//	start ROOT           start iwx-queued there, and wait until it runs
+//	end ROOT             end it with SIGTERM, and wait for the end
+//	signal SIG ROOT      send it a signal, and wait for the effect: HUP, STOP, CONT, TERM, KILL
+//	cluster [NAME...]    set up and start the manager at $M and these nodes;
+//	                     web1 gets $W1 and $N1, and so on; the first entry gets number 101
+//	unrecorded ROOT      change the state there to that of an earlier version, which recorded no changes
+//	version [COMMIT]     use the tools of an earlier commit from here on, or this version's
+//	                     again; [!commit:COMMIT] is true in a clone that lacks the commit
+//	readdress ROOT IP    change the address of the server there, whose daemon must not run
+//	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
+//	                     end and signal, its name is ROOT/lb
+//	serve ADDR NAME      start a web server at ADDR that answers with NAME; ! serve ADDR ends it
+//	exec visit ADDR [N]  send N requests, and print how many each server answered
+//	visits ADDR RATE     send this many requests a second
+//	visited              end that, and fail if a request was lost
+//	apache ROOT ADDR     start an apache2 with its files below ROOT, on ports 80 and 443
+//	modules ROOT NAME...  load more modules into that apache2
+//	nginx ROOT ADDR      start an nginx, on port 80
+//	fpm ROOT VERSION     start a PHP-FPM
+//	el ROOT...           have the servers there be of Enterprise Linux, before they are set up
+//	httpd ROOT ADDR      start an apache2 as httpd there, with the files of its packages
+//	mail ROOT ADDR       start a dovecot and a postfix
+//	freshmail ROOT ADDRS  the same, for iwx-mail to configure
+//	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
+//	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
+//	mariadbd ROOT ADDR   start an empty MariaDB
+//	postsrsd ROOT ADDR   start a postsrsd likewise
+//	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go
+//	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
+//	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
+//	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
+//	fill NODES           fill the state of a cluster of web1 and web2, see released.go
+//	rows ROOT FILE       write the rows of a state to a file, and print the empty tables
+//	kept ROOT FILE [EXCEPTIONS]  fail unless a state still has these rows
+//	columns FILE         fail unless commands begin with the columns in a file, see columns.go
+//	record-columns COMMANDS FILE  write such a file for the commands in a file
+//	norm [RE=TEXT...]    replace what differs between runs in the last output: ids, keys,
+//	                     times, addresses, process ids, and text that matches RE
+//
+// A script begins with what it needs: [!root] skip, [!installed:PROGRAM] skip, [!commit:COMMIT] skip or
+// [!authority] skip. These conditions hold only in the services tier (see package testenv), and so does [services],
+// which is for scripts that merely take long.
+//
+// Golden outputs are compared with cmp after norm, and updated with
+// go test ./testscripts/tools/AREA -update.
+package harness

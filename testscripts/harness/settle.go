@@ -1,0 +1,80 @@
+package harness
+
+import (
+	"cmp"
+	"path/filepath"
+	"strings"
+
+	"github.com/rogpeppe/go-internal/testscript"
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/host"
+)
+
+// settle is the command "settle [ROOT] [NODE[=STATE]...]". It waits until the manager knows that the nodes (by default
+// all) have replayed the whole queue and applied their profiles, and until no daemon is still applying one.
+//
+// NODE=STATE expects another state than current, such as halted. ROOT is the manager's, and defaults to $IWX_ROOT
+// or $M.
+func settle(ts *testscript.TestScript, neg bool, args []string) {
+	if neg {
+		ts.Fatalf("usage: settle [ROOT] [NODE[=STATE]...]")
+	}
+	root := cmp.Or(ts.Getenv("IWX_ROOT"), ts.Getenv("M"))
+	if len(args) > 0 && filepath.IsAbs(args[0]) {
+		root, args = args[0], args[1:]
+	}
+	states := map[string]string{}
+	for _, arg := range args {
+		node, state, _ := strings.Cut(arg, "=")
+		states[node] = cmp.Or(state, "current")
+	}
+	awaitNodes(ts, root, states, func(profile string) bool { return profile == "ok" })
+	for server := range running(ts) {
+		if listens(server) {
+			lockProfile(ts, server)()
+		}
+	}
+}
+
+// awaitNodes waits until the nodes have the given states, or all are current if there are none, and accept is true
+// of their profile columns. The profile of a node that is cut off from the manager does not count.
+func awaitNodes(ts *testscript.TestScript, root string, states map[string]string, accept func(profile string) bool) {
+	until(ts, "the cluster settles", func() bool {
+		ts.Check(ts.Exec("iwx-node", "--root", root, "list", "-H", "-o", "node,state,profile"))
+		found := 0
+		for line := range strings.Lines(ts.ReadFile("stdout")) {
+			fields := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+			node, state, profile := fields[0], fields[1], fields[2]
+			if len(states) > 0 && states[node] == "" {
+				continue
+			}
+			cutOff := state == "unreachable" || state == "diverged"
+			if state != cmp.Or(states[node], "current") || !cutOff && !accept(profile) {
+				return false
+			}
+			found++
+		}
+		return found >= len(states)
+	})
+}
+
+// locked is the command "locked ROOT CMD...". Use it to change files that the daemon there would restore.
+func locked(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: locked ROOT CMD...")
+	}
+	defer lockProfile(ts, args[0])()
+	ts.Check(ts.Exec(args[1], args[2:]...))
+}
+
+// lockProfile takes the lock that a server holds while it applies its profile.
+func lockProfile(ts *testscript.TestScript, root string) (unlock func()) {
+	lock, err := flock.Open(filepath.Join(host.At(root).Run, "profile.lock"))
+	ts.Check(err)
+	until(ts, "the server below "+root+" has applied its profile", func() bool {
+		return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+	})
+	return func() { lock.Close() }
+}
