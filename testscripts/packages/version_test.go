@@ -2,7 +2,6 @@ package packages_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,8 +10,7 @@ import (
 )
 
 // TestVersion: each commit has a higher version than those before it, also for dpkg and rpm. Source
-// from make dist has that of its commit, and in a clone without the older commits make packages ends
-// with the command that gets them.
+// from make dist has that of its commit, and a shallow clone or a plain archive has the changelog's, with a suffix.
 func TestVersion(t *testing.T) {
 	testenv.Need(t, "git", "make", "dpkg", "rpm")
 	know(t)
@@ -43,10 +41,25 @@ func TestVersion(t *testing.T) {
 	}
 
 	run(t, "git", "clone", "-q", "--depth", "1", "file://"+clone, shallow)
-	out, err := exec.Command("make", "-s", "-C", shallow, "numbered").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "hint: git fetch --unshallow") {
-		t.Errorf("shallow clone: %v\n%s", err, out)
+	plain := filepath.Join(clone, "plain") // The repository around it is not its own.
+	run(t, "sh", "-ec", `mkdir "$0"; git archive HEAD | tar -xC "$0"`, plain)
+	latest := strings.Trim(strings.Fields(run(t, "head", "-n", "1", plain+"/packaging/changelog"))[1], "()")
+	for _, source := range []string{shallow, plain} {
+		if got := version(source); got != latest+"+local" {
+			t.Errorf("%s has version %q, want %s+local", source, got, latest)
+		}
 	}
+
+	// make packages runs make install too.
+	dist := filepath.Join(dir, "dist")
+	run(t, "make", "-s", "-C", plain, "-o", "build", "packages", "BIN="+standIns(t), "DIST="+dist)
+	deb := run(t, "dpkg-deb", "-f", only(t, dist, "*.deb"), "Version")
+	rpm := run(t, "rpm", "-qp", "--qf", "%{VERSION}\n", only(t, dist, "*.rpm"))
+	if deb != latest+"+local\n" || rpm != deb {
+		t.Errorf("the packages of a plain archive have the versions %q and %q", deb, rpm)
+	}
+	run(t, "dpkg", "--compare-versions", latest, "lt", latest+"+local")
+	run(t, "dpkg", "--compare-versions", latest+"+local", "lt", versions[2])
 }
 
 // commit adds a commit to a clone.
