@@ -78,7 +78,7 @@ func TestLoad(t *testing.T) {
 		"an error has its line":        refuses("-- a\n/* b\n*/\n"+table+"\nINSERT INTO gone\nVALUES (1);\nDO 1;\n", "at line 6: Table"),
 		"a command of the client":      refuses(table+"\\q\nINSERT INTO t VALUES (1);\n", "ERROR"),
 		"carriage returns":             refuses("DO 1;\r-- a\rDO 2;\r", "carriage return"),
-		"the dumper's warnings":        loads("mysqldump: [Warning] Don't.\nEnter password: -- a\n"+table, "SHOW TABLES", "t"),
+		"the dumper's warnings":        loads("mysqldump: [Warning] Don't.\nIn order to ensure it, do.\nEnter password: -- a\n"+table, "SHOW TABLES", "t"),
 		"the dumper's errors":          refuses(table+"-- Error reading data for table old.t: #1194\n", "it is incomplete: line 2"),
 		"distinct keys": loads("CREATE TABLE t (x varchar(9) UNIQUE COMMENT 'COLLATE utf8mb4_0900_bin') COLLATE='utf8mb4_es_0900_ai_ci';\nINSERT INTO t VALUES ('n'), ('n '), ('ñ');\n",
 			"SELECT COUNT(*) FROM t WHERE x = 'N'; SELECT column_comment FROM information_schema.columns WHERE table_schema = 'shop'", "1|COLLATE utf8mb4_0900_bin"),

@@ -76,7 +76,7 @@ var (
 	useStart      = input.Pattern("(?i)^USE[\\s`]")
 
 	// The dumper's messages end up in a dump that was redirected with 2>&1, or written to a terminal.
-	remark       = input.Pattern(`^(--|#|/\*M?!999999\\-|(?i:warning): |\S*(mysql|mariadb-)dump(\.exe)?: )`)
+	remark       = input.Pattern(`^(--|#|/\*M?!999999\\-|(?i:warning): |In order to ensure |\S*(mysql|mariadb-)dump(\.exe)?: )`)
 	dumperError  = input.Pattern(`^(\S*dump(\.exe)?: (Error|Got err|Couldn't|\[ERROR)|-- (Error reading (data|structure)|insufficient privileges to ))`)
 	brokenView   = input.Pattern(`^-- failed on view |#1356\b|\(1356\)`)
 	titleComment = input.Pattern("^-- (?:Host: .*)?Database: `?([\\w-]+)")
