@@ -2,8 +2,8 @@ package database
 
 import (
 	"context"
-	"os"
 	"path/filepath"
+	"strings"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
@@ -64,34 +64,36 @@ func OnManager(ctx context.Context, here *local.Server) (bool, error) {
 }
 
 // Retire prepares the MariaDB of a replaced manager for a first copy. It dumps each database into dir, and marks it
-// as incomplete, so that the first copy replaces it. Repeating it is safe.
+// as incomplete, so that the first copy replaces it. That includes databases that are marked already: an interrupted
+// restore leaves the same mark, and no dump. Repeating it is safe.
 func (r *Replica) Retire(ctx context.Context, dir string) error {
 	s := r.server
-	names, _, err := r.classifyDatabases(ctx)
-	if err != nil || names == nil {
+	if err := s.execLocally(ctx, "SET GLOBAL read_only = 1"); err != nil { // a later write would be in no dump
+		return err
+	}
+	list, _, err := s.schemas(ctx)
+	if err != nil {
 		return err
 	}
 	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	for _, name := range names {
-		file, err := os.OpenFile(filepath.Join(dir, filepath.Base(name+".sql")), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-		if err != nil {
-			return err
+	var marks []string
+	for _, d := range list {
+		if !d.used {
+			continue
 		}
-		err = r.dumpAll(ctx, file, name)
-		if file.Close(); err != nil {
-			return fault.Errorf("dump of database %s: %w", name, err)
+		file := strings.NewReplacer("%", "%25", "/", "%2F").Replace(d.Name) + ".sql"
+		if err := r.dumpAll(ctx, filepath.Join(dir, file), d.Name); err != nil {
+			return fault.Errorf("dump of database %s: %w", d.Name, err)
 		}
-		if err := s.execLocally(ctx, markBusy(name)); err != nil {
-			return err
-		}
+		marks = append(marks, markBusy(d.Name))
 	}
-	return nil
+	return s.exec(ctx, append([]string{unlogged}, marks...)...)
 }
 
-// dumpAll writes a database to a file, except views that cannot be read.
-func (r *Replica) dumpAll(ctx context.Context, to *os.File, name string) error {
+// dumpAll writes a database to disk, except views that cannot be read. After an error, an earlier dump is untouched.
+func (r *Replica) dumpAll(ctx context.Context, path, name string) error {
 	s := r.server
 	objects, err := s.objects(ctx, name)
 	if err != nil {
@@ -105,8 +107,13 @@ func (r *Replica) dumpAll(ctx context.Context, to *os.File, name string) error {
 	for _, view := range broken {
 		args = append(args, "--ignore-table="+name+"."+view)
 	}
+	to, err := atomicfile.Create(path, 0o600)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
 	if err := s.runDumper(ctx, to, stallLimit, name, append(args, "--", name)...); err != nil {
 		return err
 	}
-	return to.Sync()
+	return to.Commit()
 }

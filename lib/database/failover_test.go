@@ -1,0 +1,37 @@
+package database
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestFailover(t *testing.T) {
+	withServer(t, map[string]func(fixture){"retire": testRetire})
+}
+
+// testRetire checks that whatever the first copy will drop has a dump of its own, with its latest rows.
+func testRetire(f fixture) {
+	files := map[string]string{"shop": "shop.sql", "old/shop": "old%2Fshop.sql", "half": "half.sql"}
+	for name := range files {
+		f.admin("CREATE DATABASE ´" + name + "´; CREATE TABLE ´" + name + "´.t (x TEXT)")
+	}
+	f.admin(markBusy("half"))
+	r, dir := &Replica{server: f.Server}, f.TempDir()
+	for _, run := range []string{"first ", "second "} {
+		for name := range files {
+			f.admin("INSERT INTO ´" + name + "´.t VALUES ('" + run + name + "')")
+		}
+		f.check(r.Retire(f.Context(), dir))
+		for name, file := range files {
+			if dump, err := os.ReadFile(filepath.Join(dir, file)); !strings.Contains(string(dump), run+name) {
+				f.Errorf("%s lacks the row %q: %v", file, run+name, err)
+			}
+		}
+	}
+	if foreign, _, err := r.classifyDatabases(f.Context()); foreign != nil || err != nil {
+		f.Errorf("still in the way of a first copy: %q, %v", foreign, err)
+	}
+	f.expect("SELECT @@read_only + 0; SET GLOBAL read_only = 0", "1")
+}
