@@ -129,6 +129,7 @@ type Manager struct {
 	mu        sync.Mutex
 	presences map[string]*presence
 	polled    atomic.Bool
+	claim     atomic.Pointer[Claim] // as last signed
 	joins     limiter
 	reloads   reloads
 	fencing   sync.Mutex // held while Fence runs

@@ -386,6 +386,7 @@ type CAAnswer struct {
 	ClusterID string `json:"cluster_id"`
 	CA        string `json:"ca"` // PEM
 	Time      int64  `json:"time"`
+	Claim     *Claim `json:"claim,omitempty"` // earlier versions make none
 }
 
 // JoinRequest presents a token.

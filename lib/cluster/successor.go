@@ -12,7 +12,7 @@ import (
 )
 
 // Successor is the manager that has replaced this one, as after a restore on another machine. The proof
-// is a record of a later epoch that a node has, signed with the cluster's log key. A manager with a
+// is a record of a later epoch that a node has, or the other manager's Claim. A manager with a
 // successor serves nothing, neither nodes nor clients, and queues nothing.
 type Successor struct {
 	OwnEpoch uint64 // the epoch of this manager

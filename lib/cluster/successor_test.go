@@ -1,6 +1,8 @@
 package cluster_test
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
 
 	"iwx/lib/cluster"
@@ -91,6 +93,42 @@ func TestRestoredAgain(t *testing.T) {
 				epoch, err := l.store.Epoch(t.Context())
 				if err != nil || epoch != tt.epoch || (l.Successor() != nil) != tt.fenced {
 					t.Errorf("epoch %d, successor %v, %v", epoch, l.Successor(), err)
+				}
+			})
+		})
+	}
+}
+
+// TestMeet checks which other managers make one in epoch 2 stand down.
+func TestMeet(t *testing.T) {
+	for name, tt := range map[string]struct {
+		claim         *cluster.Claim
+		forged, later bool
+		want          uint64 // the successor's epoch
+	}{
+		"predecessor":          {claim: &cluster.Claim{Epoch: 1, Began: 99}, later: true},
+		"itself":               {claim: &cluster.Claim{Epoch: 2, Began: 10}, later: true},
+		"earlier restore":      {claim: &cluster.Claim{Epoch: 2, Began: 9}},
+		"later restore":        {claim: &cluster.Claim{Epoch: 2, Began: 11}, want: 3},
+		"successor":            {claim: &cluster.Claim{Epoch: 5, Began: 1}, want: 5},
+		"forged":               {claim: &cluster.Claim{Epoch: 1}, forged: true, later: true},
+		"released predecessor": {},
+		"released successor":   {later: true, want: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onManager(t, func(t *testing.T, l *lab) {
+				_, err := l.store.RaiseEpoch(t.Context(), 0, "promoted", 10)
+				must(t, err)
+				l.refresh()
+				if c := tt.claim; c != nil { // other versions verify exactly these bytes
+					c.Signature = l.Signer.SignAnswer("", []byte(`["`+cluster.PathCA+`",""]`), fmt.Appendf(nil, "%d %d", c.Epoch, c.Began))
+				}
+				if tt.forged {
+					tt.claim.Epoch = 9
+				}
+				must(t, l.Meet(t.Context(), cluster.Rival{Claim: tt.claim, Later: tt.later}))
+				if got := cmp.Or(l.Successor(), &cluster.Successor{}).Epoch; got != tt.want {
+					t.Errorf("replaced by epoch %d, want %d", got, tt.want)
 				}
 			})
 		})

@@ -47,6 +47,10 @@ const frontUser = "iwx"
 func (f *front) publish(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	claim, err := f.manager.rules.Claim(ctx)
+	if err != nil {
+		return err
+	}
 	id := f.manager.rules.CurrentIdentity()
 	wanted := id.ManagerAddresses()
 	if f.promoted && id.Address.IsValid() {
@@ -69,7 +73,7 @@ func (f *front) publish(ctx context.Context) error {
 			delete(f.open, at)
 		}
 	}
-	err := f.backend.Offer(api.Offer{Creds: f.manager.creds, Listeners: f.open, Members: f.manager.rules.Members(), Level: f.manager.level.Level().String()})
+	err = f.backend.Offer(api.Offer{Claim: claim, Creds: f.manager.creds, Listeners: f.open, Members: f.manager.rules.Members(), Level: f.manager.level.Level().String()})
 	for _, l := range former {
 		l.Close()
 	}

@@ -2,14 +2,13 @@ package queued
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/pki"
+	"iwx/lib/cluster/api"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/mail/mailserver"
@@ -39,44 +38,32 @@ func (m *managerDaemon) watchReplaced(ctx context.Context) error {
 // can report it, since nodes connect to the quorum IP.
 func (m *managerDaemon) checkReplaced(ctx context.Context) error {
 	rivals, err := m.rivals(ctx)
-	if err != nil || rivals == nil {
+	if err != nil || m.ended.Load() != nil {
 		return err
 	}
-	config, err := pki.ClientConfig(m.ca, m.creds, m.ctx.Now)
-	if err != nil {
-		return err
-	}
-	i := slices.IndexFunc(rivals, func(r rival) bool {
-		ctx, cancel := context.WithTimeout(ctx, replacedLimit)
-		defer cancel()
-		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", r.at.String())
-		if err == nil { // it has a manager's certificate
-			conn.Close()
+	for _, r := range rivals {
+		limited, cancel := context.WithTimeout(ctx, replacedLimit)
+		r.Claim, err = api.FetchClaim(limited, r.at, netip.Addr{}, m.ca, m.ctx.Now)
+		if cancel(); err != nil {
+			continue // no manager is there
 		}
-		return err == nil
-	})
-	if i < 0 {
-		return nil
+		if err := m.rules.Meet(ctx, r.Rival); err != nil || m.rules.Successor() != nil {
+			return err
+		}
+		m.log.Warn("another server acts as the manager, but has no proof of a later epoch; if this lasts, power it off", "address", r.at)
 	}
-	epoch, err := m.Store.Epoch(ctx)
-	if err != nil {
-		return err
-	}
-	if err := m.Store.SaveSuccessor(ctx, cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: rivals[i].reason, At: m.ctx.Now()}); err != nil {
-		return err
-	}
-	return m.rules.Refresh(ctx)
+	return nil
 }
 
 // rival is a place where a successor would answer, and what that would mean.
 type rival struct {
-	at     netip.AddrPort
-	reason string
+	cluster.Rival
+	at netip.AddrPort
 }
 
 // rivals returns where to look for a successor: at the quorum IP, if iwx manages it and it is not here, and at the standby's
 // own address. The second also works after this server has taken the quorum IP, which ARP does not prevent where a
-// provider routes it. A manager that nodes connect to leaves the question to them.
+// provider routes it.
 func (m *managerDaemon) rivals(ctx context.Context) (list []rival, err error) {
 	standby, err := m.Store.Standby(ctx)
 	if err != nil || !standby.Quorum {
@@ -87,15 +74,41 @@ func (m *managerDaemon) rivals(ctx context.Context) (list []rival, err error) {
 		return nil, err
 	}
 	quorum := m.rules.CurrentIdentity().Manager
-	if _, here := (host.Facts{Addresses: addresses}).Find(quorum.Addr()); !here && !m.Sandboxed() {
-		list = append(list, rival{quorum, fmt.Sprintf("another server is responding as the manager at the quorum IP %s", quorum.Addr())})
-	}
 	for _, n := range m.rules.Members() {
-		if n.ID == standby.Node && n.Address != m.Identity.Address && !m.rules.Polled() { // a promoted server lists itself for a while
-			list = append(list, rival{netip.AddrPortFrom(n.Address, quorum.Port()), fmt.Sprintf("its standby %s is responding as the manager", n.Name)})
+		if n.ID == standby.Node && n.Address != m.Identity.Address { // a promoted server lists itself for a while
+			// Without a claim, a manager that nodes connect to leaves the question to them.
+			r := cluster.Rival{Later: !m.rules.Polled(), Reason: fmt.Sprintf("its standby %s is responding as the manager", n.Name)}
+			list = append(list, rival{r, netip.AddrPortFrom(n.Address, quorum.Port())})
 		}
 	}
-	return list, nil
+	_, here := host.Facts{Addresses: addresses}.Find(quorum.Addr())
+	if m.Sandboxed() { // an address belongs to whoever listens there
+		here = m.front != nil
+	}
+	if here {
+		return list, nil
+	}
+	r := cluster.Rival{Reason: fmt.Sprintf("another server is responding as the manager at the quorum IP %s", quorum.Addr())}
+	r.Later, err = m.noPredecessorLeft(ctx)
+	return append(list, rival{r, quorum}), err
+}
+
+// noPredecessorLeft reports whether no earlier manager can come back: there was none, or all have rejoined. A restore
+// does not record which server it replaces.
+func (m *managerDaemon) noPredecessorLeft(ctx context.Context) (bool, error) {
+	if epoch, err := m.Store.Epoch(ctx); err != nil || epoch == 1 {
+		return err == nil, err
+	}
+	if taken, err := m.Store.Takeover(ctx); err != nil || taken == nil || taken.Node == "" {
+		return false, err
+	}
+	formers, err := m.Store.FormerManagers(ctx)
+	for _, f := range formers {
+		if f.Name != m.Identity.Name && !slices.ContainsFunc(m.rules.Members(), func(n cluster.Registration) bool { return n.Name == f.Name }) {
+			return false, nil
+		}
+	}
+	return len(formers) > 0, err
 }
 
 // giveUp stops the services that outlive the daemon, after another manager has replaced this one: writes to

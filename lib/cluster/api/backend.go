@@ -69,6 +69,7 @@ type Offer struct {
 	Creds     *pki.Credentials // of the manager
 	Listeners map[netip.AddrPort]*net.TCPListener
 	Members   []cluster.Registration
+	Claim     *cluster.Claim
 	Level     string // of the log
 }
 
@@ -80,6 +81,7 @@ type wireOffer struct {
 	listen    []netip.AddrPort
 	leaf      *x509.Certificate
 	level     string
+	claim     *cluster.Claim
 }
 
 // memberKeys holds what iwx-api needs of a node. A change of any field gives a new revision.
@@ -92,13 +94,13 @@ type memberKeys struct {
 
 // is reports whether two offers are the same. It is called at every change of the state.
 func (o *wireOffer) is(other *wireOffer) bool {
-	return o.leaf == other.leaf && o.level == other.level && slices.Equal(o.listen, other.listen) && slices.Equal(o.members, other.members)
+	return o.leaf == other.leaf && o.claim == other.claim && o.level == other.level && slices.Equal(o.listen, other.listen) && slices.Equal(o.members, other.members)
 }
 
 // Offer sends iwx-api new settings, unless they are the same as the last ones. The caller keeps the listeners
 // open until it has called Offer without them.
 func (b *Backend) Offer(o Offer) error {
-	next := wireOffer{leaf: o.Creds.Leaf(), level: o.Level, listen: slices.SortedFunc(maps.Keys(o.Listeners), netip.AddrPort.Compare)}
+	next := wireOffer{leaf: o.Creds.Leaf(), claim: o.Claim, level: o.Level, listen: slices.SortedFunc(maps.Keys(o.Listeners), netip.AddrPort.Compare)}
 	for _, n := range o.Members {
 		next.members = append(next.members, memberKeys{
 			n.ID, n.Membership, n.Certificate.Serial, n.FormerSerial, n.Orders.Rekey, n.Address, n.SourceAddr, n.FormerAddr,
@@ -110,7 +112,7 @@ func (b *Backend) Offer(o Offer) error {
 		return nil
 	}
 	b.revision++
-	s := apiSettings{CA: b.CA.Raw, Level: o.Level, Listen: next.listen, Revision: b.revision}
+	s := apiSettings{CA: b.CA.Raw, Claim: o.Claim, Level: o.Level, Listen: next.listen, Revision: b.revision}
 	for _, m := range next.members {
 		for _, addr := range []netip.Addr{m.address, m.connects, m.formerly} {
 			if addr.IsValid() {

@@ -285,6 +285,20 @@ func FetchCA(ctx context.Context, manager netip.AddrPort, local netip.Addr, now 
 	return ca, ahead, err
 }
 
+// FetchClaim returns the unverified claim of a manager, nil if its version makes none. It fails unless the server has a
+// manager's certificate from ca.
+func FetchClaim(ctx context.Context, manager netip.AddrPort, local netip.Addr, ca *x509.Certificate, now func() time.Time) (*cluster.Claim, error) {
+	config, err := pki.ClientConfig(ca, &pki.Credentials{}, now)
+	if err != nil {
+		return nil, err
+	}
+	c := NewClient([]netip.AddrPort{manager}, local, config)
+	defer c.Close()
+	var answer cluster.CAAnswer
+	err = c.brief(ctx, http.MethodGet, cluster.PathCA, nil, &answer)
+	return answer.Claim, err
+}
+
 // brief is call for a request that the manager answers at once.
 func (c *Client) brief(ctx context.Context, method, path string, req, answer any) error {
 	return c.call(ctx, callWait, method, path, req, answer)

@@ -81,6 +81,7 @@ func (f *Front) apply(s apiSettings, sockets []*os.File, fail func(error)) error
 		}
 		f.server = &Server{remote: f.remote, CA: ca, Creds: &pki.Credentials{}, Now: f.Now, Log: f.Log}
 	}
+	f.server.claim.Store(s.Claim)
 	if err := f.server.Creds.Use(s.Serve); err != nil {
 		return err
 	}

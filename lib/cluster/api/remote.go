@@ -65,6 +65,7 @@ type apiSettings struct {
 	Members  []netip.Addr     `json:"members"`  // addresses from which members connect
 	Revision uint64           `json:"revision"` // after a change, ask again about each certificate
 	Level    string           `json:"level"`    // of the log
+	Claim    *cluster.Claim   `json:"claim,omitempty"`
 }
 
 // remote forwards requests from iwx-api to iwx-queued, which checks them again.

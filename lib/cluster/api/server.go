@@ -32,6 +32,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"iwx/lib/cluster"
@@ -94,6 +95,7 @@ type Server struct {
 	pool     sockets.Pool
 	limits   semaphores
 	verifier pki.Verifier
+	claim    atomic.Pointer[cluster.Claim]
 }
 
 // backend answers requests: the rules in this process, or iwx-queued.
@@ -284,7 +286,8 @@ func (s *Server) ca(*call) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(&cluster.CAAnswer{ClusterID: id, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.CA.Raw})), Time: s.Now().UnixMilli()})
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.CA.Raw})
+	return json.Marshal(&cluster.CAAnswer{ClusterID: id, CA: string(ca), Time: s.Now().UnixMilli(), Claim: s.claim.Load()})
 }
 
 // join forwards a request to join. It reads the body only if the server may try to join, and a large one only

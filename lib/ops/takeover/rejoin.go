@@ -18,7 +18,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
-	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/stranded"
@@ -163,19 +162,32 @@ func (r *rejoining) makePlan() error {
 	return err
 }
 
-// reachSuccessor fails unless a manager of this cluster answers within patience.
-func (r *rejoining) reachSuccessor(token *join.Token, patience time.Duration) (err error) {
+// reachSuccessor fails unless a manager of this cluster answers within patience, and is not older than this one.
+// Earlier versions could record a predecessor as the successor, whose stale data would then replace this server's.
+func (r *rejoining) reachSuccessor(token *join.Token, patience time.Duration) error {
 	defer r.AnnounceIfSlow("contact the new manager")()
+	ca, err := r.Keys.Root()
+	if err != nil {
+		return err
+	}
+	own, err := cluster.ReadClaim(r.Ctx, r.Store)
+	if err != nil {
+		return err
+	}
+	var claim *cluster.Claim
 	took := wait.Stopwatch()
 	_ = wait.Until(r.Ctx, wait.Every(time.Second), func() (bool, error) {
-		ca, _, failed := api.FetchCA(r.Ctx, token.Manager, r.Address, r.Now)
-		if err = failed; err == nil {
-			err = pki.CheckPin(ca, token.Pin)
+		if claim, err = api.FetchClaim(r.Ctx, token.Manager, r.Address, ca, r.Now); err == nil && claim != nil {
+			err = claim.Verify(r.Identity.LogKey, r.Identity.ClusterID)
 		}
 		return err == nil || took() > patience, nil
 	})
 	if err != nil {
 		return fault.Hint(fmt.Errorf("nothing was changed, because the new manager cannot be reached: %w", err), "on the new manager: iwx-cluster-setup status")
+	}
+	if claim != nil && own.Supersedes(claim) {
+		return fault.Hint(fault.New(fault.Failed, "nothing was changed, because the manager at %s (epoch %d) is older than this one (epoch %d)", token.Manager, claim.Epoch, own.Epoch),
+			"power that server off, then make this one the manager again: iwx-cluster-setup restore BACKUP --force")
 	}
 	return nil
 }
