@@ -2,6 +2,7 @@ package standby
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,7 +62,7 @@ type Mirror struct {
 }
 
 // Run copies every share of spec from the manager, and saves and returns the state of the mirror. The caller
-// holds Lock. State.LastFullCopy advances only if all shares were copied: a run that was cut short leaves a mix of
+// holds Lock. State.LastFullCopy advances only if all shares are on disk: a run that was cut short leaves a mix of
 // old and new files.
 func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err := atomicfile.MkdirAll(spec.Directory, 0o700); err != nil {
@@ -128,9 +129,10 @@ func (m *Mirror) copy(ctx context.Context, share, to string, options []string) e
 		err = m.rsync(ctx, share, to, append(slices.Clone(options), "--ignore-errors"))
 	}
 	if errors.Is(err, errTooDeep) {
-		return nil // the snapshots report these paths
+		err = nil // the snapshots report these paths
 	}
-	return err
+	// rsync leaves the files in memory, where a power cut would empty them. Each share may be a file system of its own.
+	return cmp.Or(err, atomicfile.SyncFileSystem(to))
 }
 
 // rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the

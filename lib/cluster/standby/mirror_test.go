@@ -5,7 +5,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,6 +38,29 @@ func TestFormerManager(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, text, err)
 		}
 	}
+}
+
+// TestPowerCut copies the disk below a share's mirror right after a run, which is what a power cut would leave.
+func TestPowerCut(t *testing.T) {
+	testenv.NeedRoot(t)
+	testenv.Need(t, "mkfs.ext4")
+	s, dir := newShare(t), t.TempDir()
+	runtime.LockOSThread() // the thread ends with the test, and its mounts with it
+	must(t, syscall.Unshare(syscall.CLONE_NEWNS))
+	must(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""))
+	files := standby.Files(s.spec.Directory, "/srv/iwx")
+	sh := func(script string) {
+		t.Helper()
+		if out, err := exec.Command("sh", "-ec", "cd $0; "+script, dir, s.path, files).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	sh(`truncate -s 16M disk; mkfs.ext4 -q disk; mkdir -p $2; mount -o loop disk $2; rmdir $2/lost+found`)
+	defer syscall.Unmount(files, syscall.MNT_DETACH)
+	sh(`for n in $(seq 50); do echo $n >$1/$n; done`)
+	_, err := s.Run(t.Context(), s.spec)
+	must(t, err)
+	sh(`cp disk cut; umount -l $2; mount -o loop cut $2; diff -r $1 $2`)
 }
 
 // BenchmarkMirror copies 100,000 files of 4 KB, of which one in a hundred has changed: by the mirror, and by plain rsync

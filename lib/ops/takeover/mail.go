@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
@@ -32,6 +33,11 @@ func (p *promotion) updateMail() error {
 		return nil // there is no mail
 	}
 	defer p.AnnounceIfSlow("update the mailboxes")()
+	if mirror := p.known.Mirror; !mirror.Began.Equal(mirror.LastFullCopy) {
+		if err := dropEmptyMessages(root, mirror.LastFullCopy.Add(-stranded.Margin)); err != nil {
+			p.Warnf("some recent messages may be empty: %s", fault.Message(err))
+		}
+	}
 	p.lateMail, err = mailcopy.SpoolOf(p.known.Spec.Directory).Restore(root, func(m maildir.Path) { p.messages.AddMessage(m, nil) })
 	if err != nil {
 		p.Warnf("some recent mail is missing until the old manager rejoins: %s", fault.Message(err))
@@ -53,6 +59,20 @@ func (p *promotion) updateMail() error {
 		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-cluster-setup promote", root)
 	}
 	return nil
+}
+
+// dropEmptyMessages removes the recent messages that a power cut has emptied during a run of the mirror. They would
+// keep out the intact copies in the spool and on the old manager.
+func dropEmptyMessages(root string, since time.Time) error {
+	return maildir.Folders(root, func(folder string) error {
+		return maildir.Since(root, folder, since, func(m maildir.Path) error {
+			file := filepath.Join(root, string(m))
+			if info, err := os.Lstat(file); err != nil || info.Size() > 0 {
+				return err
+			}
+			return os.Remove(file)
+		})
+	})
 }
 
 // reportLosses says what a failover may have left on the old manager.

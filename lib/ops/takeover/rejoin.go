@@ -305,7 +305,9 @@ func move(ctx context.Context, from, to string) error {
 	if _, err := command.Output(ctx, "rsync", "-aHAXS", "--numeric-ids", from+"/", to+"/"); err != nil {
 		return err
 	}
-	unix.Sync()
+	if err := atomicfile.SyncFileSystem(to); err != nil {
+		return err
+	}
 	entries, err := os.ReadDir(from)
 	for _, e := range entries {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(from, e.Name())))

@@ -94,7 +94,9 @@ func (s Spool) Receive(conn io.ReadWriteCloser, since time.Time, complete func()
 		case f.Error != "":
 			err = errors.New(f.Error)
 		case f.Path == nil:
-			err = os.WriteFile(s.stamp(), []byte("\n"), 0o600)
+			if err = atomicfile.SyncDir(string(s)); err == nil {
+				err = os.WriteFile(s.stamp(), []byte("\n"), 0o600)
+			}
 			complete()
 		case f.Deleted:
 			if err = os.Remove(s.file(maildir.Path(f.Path))); errors.Is(err, fs.ErrNotExist) {
@@ -109,7 +111,7 @@ func (s Spool) Receive(conn io.ReadWriteCloser, since time.Time, complete func()
 	}
 }
 
-// store writes a copy without syncing it: the manager has the original.
+// store writes a copy to disk. Receive syncs its name before it declares the spool complete.
 func (s Spool) store(f frame, line []byte, text io.Reader) error {
 	file, err := os.OpenFile(filepath.Join(string(s), ".part"), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -118,7 +120,7 @@ func (s Spool) store(f frame, line []byte, text io.Reader) error {
 	if _, err = file.Write(line); err == nil {
 		_, err = io.CopyN(file, text, f.Size)
 	}
-	if err := errors.Join(err, file.Close()); err != nil {
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return err
 	}
 	return os.Rename(file.Name(), s.file(maildir.Path(f.Path)))
