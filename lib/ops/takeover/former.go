@@ -104,6 +104,7 @@ func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWrit
 	case !former.Listed:
 		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-cluster-setup promote", "the manager's promotion has not finished")
 	}
+	m.Kept = filepath.Join(mirrorDir(s), "replaced", former.Replaced.UTC().Format("20060102T150405Z")+"-merge")
 	sites, err := s.Store.Sites(ctx)
 	if err != nil {
 		return nil, err

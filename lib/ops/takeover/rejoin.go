@@ -340,6 +340,9 @@ func (r *rejoining) merge() error {
 		r.Printf("%s\n", line)
 	}
 	r.Notef("merged %s and %s", cli.Count(result.Messages, "message", "messages"), cli.Count(result.Files, "file", "files"))
+	if result.Replaced > 0 {
+		r.Notef("the manager keeps the previous version of %s in %s", cli.Count(result.Replaced, "file", "files"), result.Kept)
+	}
 	if count := len(result.Conflicts) + result.More; count > 0 {
 		r.Warnf("%s; the manager lists them in %s", cli.Count(count, "conflict", "conflicts"), result.Log)
 	}

@@ -2,7 +2,7 @@
 //
 // A promotion takes an Inventory of what the mirror had. When the old manager returns, it sends what changed there
 // since the last run of the mirror and is not in that inventory. So whatever has been deleted since the takeover stays
-// deleted. A merge overwrites nothing: a file that differs is put beside the current one.
+// deleted. The inventory is also the base of a three-way merge, whose rules are in threeway.go.
 //
 //	new manager  a greeting, and the inventory
 //	old manager  entries, each followed by its content, and then an empty one
@@ -23,10 +23,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/host"
 )
 
 // Share is the name under which the old manager asks for a merge. No share has it: their names are paths.
@@ -45,7 +47,11 @@ type Former struct {
 	Replaced time.Time  `json:"replaced"`
 	Planned  bool       `json:"planned,omitempty"` // its mail had been stopped before the last copy
 	Listed   bool       `json:"listed,omitempty"`  // the inventory is complete
+	Modes    bool       `json:"modes,omitempty"`   // it has mode keys and late keys, which earlier versions do not write
 }
+
+// before reports whether a file on the new manager last changed before the takeover.
+func (f *Former) before(info fs.FileInfo) bool { return changeTime(info).Before(f.Replaced) }
 
 // Inventory is the directory that describes what the mirror had when it was promoted.
 type Inventory string
@@ -94,6 +100,21 @@ func pathKey(path string) uint64 { return keyOf("path", path) }
 
 func versionKey(path string, size int64, modified time.Time) uint64 {
 	return keyOf("version", path, size, modified.UnixNano())
+}
+
+func modeKey(path string, mode fs.FileMode) uint64 { return keyOf("mode", path, uint32(mode)) }
+
+// lateKey marks a path that changed between the takeover and the inventory. Its other keys may not describe the mirror.
+func lateKey(path string) uint64 { return keyOf("late", path) }
+
+// changeTime returns a file's ctime, which an upload cannot set.
+func changeTime(info fs.FileInfo) time.Time {
+	return time.Unix(info.Sys().(*syscall.Stat_t).Ctim.Unix())
+}
+
+// mayHaveMoved reports whether the last change of a directory was to itself, such as a rename, and not to its contents.
+func mayHaveMoved(info fs.FileInfo) bool {
+	return info.IsDir() && !changeTime(info).Equal(info.ModTime())
 }
 
 func messageKey(p maildir.Path) uint64 { return keyOf("message", p.ID()) }
@@ -149,8 +170,15 @@ func (v Inventory) AddFiles(ctx context.Context, root string, shares []string) e
 		return err
 	}
 	var keys Keys
+	moved := "" // a directory that may have been renamed since the takeover
 	err = walk(ctx, root, shares, func(path string, info fs.FileInfo) error {
-		if keys = append(keys, pathKey(path)); !info.IsDir() {
+		if inMoved := moved != "" && host.Within(path, moved); inMoved || !former.before(info) {
+			keys = append(keys, lateKey(path))
+			if !inMoved && mayHaveMoved(info) {
+				moved = path
+			}
+		}
+		if keys = append(keys, pathKey(path), modeKey(path, info.Mode())); !info.IsDir() {
 			keys = append(keys, versionKey(path, info.Size(), info.ModTime()))
 		}
 		return nil
@@ -165,7 +193,7 @@ func (v Inventory) AddFiles(ctx context.Context, root string, shares []string) e
 	if err != nil {
 		return err
 	}
-	former.Listed = true
+	former.Listed, former.Modes = true, true
 	return v.setFormer(former)
 }
 

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -36,6 +36,7 @@ type Merger struct {
 	Root      string // "" for this server
 	Shares    []string
 	Mailboxes string
+	Kept      string // the directory for the files that the merge replaces
 
 	// Exists reports whether the site or mailbox of a path, whose owner was uid, is still in the cluster.
 	Exists func(path string, uid uint32) bool
@@ -43,6 +44,7 @@ type Merger struct {
 	former    *Former
 	known     Keys
 	delivered map[uint64]bool // in this merge
+	done      Keys            // of what this merge has handled; see commit
 	keys, log *os.File
 	adder     maildir.Adder
 	result    Result
@@ -80,10 +82,12 @@ func (m *Merger) Serve(conn io.ReadWriter) (*Result, error) {
 	for in := bufio.NewReader(conn); ; {
 		var e entry
 		if err := readLine(in, &e); err != nil {
-			return nil, err
+			return nil, errors.Join(err, m.commit())
 		}
 		if e.Path == nil {
-			unix.Sync() // the old manager is about to give up its copies
+			if err := m.commit(); err != nil {
+				m.result.Error = cmp.Or(m.result.Error, fault.Message(err))
+			}
 			return &m.result, json.NewEncoder(conn).Encode(m.result)
 		}
 		content := &exactly{in, e.Size}
@@ -91,9 +95,24 @@ func (m *Merger) Serve(conn io.ReadWriter) (*Result, error) {
 			m.result.Error = cmp.Or(m.result.Error, fmt.Sprintf("%q: %s", e.Path, fault.Message(err)))
 		}
 		if _, err := io.Copy(io.Discard, content); err != nil {
-			return nil, err
+			return nil, errors.Join(err, m.commit())
 		}
 	}
+}
+
+// commit writes the merged files to disk, and only then adds them to the inventory: the old manager will not send them
+// again, and is about to give up its copies.
+func (m *Merger) commit() error {
+	for _, share := range append([]string{m.Mailboxes}, m.Shares...) {
+		if err := atomicfile.SyncFileSystem(filepath.Join("/", m.Root, share)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := m.log.Sync(); err != nil {
+		return err
+	}
+	_, err := m.keys.Write(m.done.encode())
+	return cmp.Or(err, m.keys.Sync())
 }
 
 // exactly reads a number of bytes, and fails if there are fewer.
@@ -116,7 +135,10 @@ func (r *exactly) Read(p []byte) (int, error) {
 
 func (m *Merger) merge(e *entry, content io.Reader) error {
 	path := string(e.Path)
-	done := Keys{pathKey(path), versionKey(path, e.Size, time.Unix(0, e.Modified))}
+	if e.Listing {
+		return m.listDeletions(path, content)
+	}
+	done := Keys{pathKey(path), modeKey(path, e.Mode), versionKey(path, e.Size, time.Unix(0, e.Modified))}
 	var err error
 	if p := maildir.Path(path); p.Valid() {
 		done, err = m.mergeMessage(p, e, content)
@@ -124,7 +146,7 @@ func (m *Merger) merge(e *entry, content io.Reader) error {
 		err = m.mergeFile(path, e, content)
 	}
 	if err == nil {
-		_, err = m.keys.Write(done.encode())
+		m.done = append(m.done, done...)
 	}
 	return err
 }
@@ -162,9 +184,8 @@ func (m *Merger) mergeMessage(p maildir.Path, e *entry, content io.Reader) (done
 
 // mergeFile merges a directory, file or link. Customers control the directories, so it follows no links.
 func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
-	i := slices.IndexFunc(m.Shares, func(share string) bool { return host.Within(path, share) && path != share })
-	if i < 0 || filepath.Clean(path) != path {
-		return errors.New("it is not in a share")
+	if filepath.Clean(path) != path {
+		return errNoShare
 	}
 	leaveOut := func(why string) error {
 		if e.Mode.IsDir() { // its files are listed
@@ -175,7 +196,7 @@ func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
 	if !m.Exists(path, uint32(e.UID)) {
 		return leaveOut("its site has been deleted")
 	}
-	dir, err := openBelow(filepath.Join("/", m.Root, m.Shares[i]), strings.TrimPrefix(filepath.Dir(path), m.Shares[i]))
+	dir, err := m.openDir(filepath.Dir(path))
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
 		return leaveOut("its directory has been deleted or replaced")
 	}
@@ -193,7 +214,7 @@ func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
 	case !exists && m.known.has(pathKey(path)):
 		return leaveOut("it has been deleted")
 	case e.Mode.IsDir() && exists:
-		return nil
+		return m.mergeDirMode(dir, path, e)
 	case e.Mode.IsDir():
 		return makeDir(dir, name, e)
 	case e.Mode.Type() == fs.ModeSymlink:
@@ -202,18 +223,29 @@ func (m *Merger) mergeFile(path string, e *entry, content io.Reader) error {
 		return leaveOut("it is a large sparse file")
 	}
 	// No quota limits this, and hard links arrive as copies.
-	var disk unix.Statfs_t
-	if unix.Fstatfs(dir, &disk) == nil && e.Size > int64(disk.Bavail)*int64(disk.Bsize)-diskReserve {
+	if !hasRoom(dir, e.Size) {
 		return leaveOut("there is not enough free space")
 	}
 	return m.mergeContent(dir, path, e, content)
 }
 
-// openBelow opens a directory below top.
-func openBelow(top, path string) (fd int, err error) {
+// hasRoom reports whether the file system of an open file can spare that many bytes.
+func hasRoom(fd int, size int64) bool {
+	var disk unix.Statfs_t
+	return unix.Fstatfs(fd, &disk) != nil || size <= int64(disk.Bavail)*int64(disk.Bsize)-diskReserve
+}
+
+var errNoShare = errors.New("it is not in a share")
+
+// openDir opens a share, or a directory in one.
+func (m *Merger) openDir(path string) (fd int, err error) {
+	i := slices.IndexFunc(m.Shares, func(share string) bool { return host.Within(path, share) })
+	if i < 0 || filepath.Clean(path) != path {
+		return -1, errNoShare
+	}
 	const flags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
-	fd, err = unix.Open(top, flags, 0)
-	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+	fd, err = unix.Open(filepath.Join("/", m.Root, m.Shares[i]), flags, 0)
+	for name := range strings.FieldsFuncSeq(strings.TrimPrefix(path, m.Shares[i]), func(r rune) bool { return r == '/' }) {
 		if err != nil {
 			break
 		}
@@ -250,22 +282,24 @@ func (m *Merger) mergeLink(dir int, path string, e *entry, content io.Reader) er
 	case !errors.Is(err, unix.EEXIST):
 		return err
 	}
-	if n, err := unix.Readlinkat(dir, name, live); err == nil && bytes.Equal(live[:n], target) {
-		return nil
+	if n, err := unix.Readlinkat(dir, name, live); err == nil {
+		if bytes.Equal(live[:n], target) || m.replaceLink(dir, path, e, string(live[:n]), string(target)) == nil {
+			return nil
+		}
 	}
 	return m.conflict("%q was not merged: on %s it is a link to %q", path, m.former.Name, target)
 }
 
 func (m *Merger) mergeContent(dir int, path string, e *entry, content io.Reader) error {
 	name, temporary := filepath.Base(path), ".iwx-"+rand.Text()
-	fd, err := unix.Openat(dir, temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	fd, err := unix.Openat(dir, temporary, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return err
 	}
-	file, sum := os.NewFile(uintptr(fd), path), sha256.New()
+	file := os.NewFile(uintptr(fd), path)
 	defer file.Close()
 	defer unix.Unlinkat(dir, temporary, 0)
-	if _, err := io.Copy(io.MultiWriter(file, sum), content); err != nil {
+	if _, err := io.Copy(file, content); err != nil {
 		return err
 	}
 	modified := unix.NsecToTimeval(e.Modified)
@@ -278,30 +312,20 @@ func (m *Merger) mergeContent(dir int, path string, e *entry, content io.Reader)
 		return errors.Join(file.Chown(e.UID, e.GID), file.Chmod(e.Mode.Perm()))
 	case !errors.Is(err, unix.EEXIST):
 		return err
-	case hasContent(dir, name, e.Size, sum.Sum(nil)):
+	}
+	why := m.update(dir, path, e, file, temporary)
+	if why == nil {
 		return nil
 	}
 	// The copy stays root's: a web server that runs as the site's user would serve its text.
+	if err := errors.Join(file.Chown(os.Geteuid(), os.Getegid()), file.Chmod(0o600)); err != nil {
+		return err
+	}
 	beside := fmt.Sprintf("%s.%s-%s", name[:min(len(name), 150)], m.former.Name, time.Unix(0, e.Modified).UTC().Format("20060102T150405Z"))
 	if err := unix.Renameat2(dir, temporary, dir, beside, unix.RENAME_NOREPLACE); errors.Is(err, unix.EEXIST) {
 		return m.conflict("%q was not merged: it differs, and %q exists too", path, beside)
 	} else if err != nil {
 		return err
 	}
-	return m.conflict("%q differs: the version from %s is beside it, as %q", path, m.former.Name, beside)
-}
-
-// hasContent reports whether a name in dir is a regular file with that size and SHA-256.
-func hasContent(dir int, name string, size int64, sum []byte) bool {
-	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return false
-	}
-	file, hash := os.NewFile(uintptr(fd), name), sha256.New()
-	defer file.Close()
-	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() != size {
-		return false
-	}
-	_, err = io.Copy(hash, file)
-	return err == nil && bytes.Equal(hash.Sum(nil), sum)
+	return m.conflict("%q differs (%v): the version from %s is beside it, as %q", path, why, m.former.Name, beside)
 }

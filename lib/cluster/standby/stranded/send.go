@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"iwx/lib/mail/maildir"
 	"iwx/lib/sys/host"
@@ -33,11 +32,15 @@ type entry struct {
 	GID      int         `json:"gid,omitempty"`
 	Modified int64       `json:"modified,omitempty"` // Unix nanoseconds
 	Size     int64       `json:"size,omitempty"`
-	Sparse   bool        `json:"sparse,omitempty"` // its holes are too large to send, so it has no content
+	Sparse   bool        `json:"sparse,omitempty"`  // its holes are too large to send, so it has no content
+	Listing  bool        `json:"listing,omitempty"` // the content is the path keys of everything in this directory
 }
 
 // maxHoles limits the bytes that a sparse file gains in a merge.
 const maxHoles = 64 << 20
+
+// maxListing limits a listing, in bytes. That is enough for four million names.
+const maxListing = 32 << 20
 
 // Result is the outcome of a merge.
 type Result struct {
@@ -46,6 +49,8 @@ type Result struct {
 	Conflicts []string `json:"conflicts,omitempty"` // a sentence each, at most maxConflicts
 	More      int      `json:"more,omitempty"`      // further conflicts, which only Log has
 	Log       string   `json:"log"`                 // on the new manager
+	Replaced  int      `json:"replaced,omitempty"`  // how many of the files have replaced an older version
+	Kept      string   `json:"kept,omitempty"`      // the directory on the new manager that has those versions
 	Error     string   `json:"error,omitempty"`
 }
 
@@ -89,21 +94,56 @@ func Send(ctx context.Context, conn io.ReadWriter, root string) (*Result, error)
 	return result, nil
 }
 
+// sendFiles sends what has changed since the last run of the mirror.
 func sendFiles(ctx context.Context, out io.Writer, root string, g *greeting, known Keys) error {
-	fresh := "" // a directory that the mirror lacked; if it was renamed, its contents look old
-	return walk(ctx, root, g.Shares, func(path string, info fs.FileInfo) error {
-		changed := time.Unix(info.Sys().(*syscall.Stat_t).Ctim.Unix()) // an upload can set the other times
-		inFresh := fresh != "" && host.Within(path, fresh)
+	// The contents of a renamed directory look old. fresh is one that the mirror lacked, and moved is one that may have
+	// taken the place of another, as in the update of a plugin.
+	var fresh, moved string
+	var listings []string
+	err := walk(ctx, root, g.Shares, func(path string, info fs.FileInfo) error {
+		inFresh, inMoved := fresh != "" && host.Within(path, fresh), moved != "" && host.Within(path, moved)
+		if changeTime(info).Before(g.Since) && !inFresh && (!inMoved || known.has(lateKey(path)) || known.has(lateKey(filepath.Dir(path)))) {
+			return nil
+		}
+		mirrored := known.has(versionKey(path, info.Size(), info.ModTime()))
 		switch {
-		case changed.Before(g.Since) && !inFresh:
-			return nil
-		case info.IsDir() && known.has(pathKey(path)), known.has(versionKey(path, info.Size(), info.ModTime())):
-			return nil
+		case info.IsDir() && known.has(pathKey(path)):
+			mirrored, listings = true, append(listings, path)
+			if g.Modes && !inMoved && mayHaveMoved(info) {
+				moved = path
+			}
 		case info.IsDir() && !inFresh:
 			fresh = path
 		}
+		if mirrored && (!g.Modes || known.has(modeKey(path, info.Mode()))) {
+			return nil
+		}
 		return send(out, path, filepath.Join(root, path))
 	})
+	for _, path := range append(listings, g.Shares...) {
+		if err == nil && g.Modes {
+			err = sendListing(out, path, filepath.Join(root, path))
+		}
+	}
+	return err
+}
+
+// sendListing sends what a directory contains, from which the new manager learns what has been deleted.
+func sendListing(out io.Writer, path, dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil || 8*len(entries) > maxListing {
+		return nil // like walk, skip what cannot be read
+	}
+	var keys Keys
+	for _, e := range entries {
+		keys = append(keys, pathKey(filepath.Join(path, e.Name())))
+	}
+	data := keys.encode()
+	if err := json.NewEncoder(out).Encode(entry{Path: []byte(path), Size: int64(len(data)), Listing: true}); err != nil {
+		return err
+	}
+	_, err = out.Write(data)
+	return err
 }
 
 // send sends the entry for a file, and its content.

@@ -11,10 +11,9 @@ import (
 	"iwx/lib/mail/maildir"
 )
 
-// TestMerge covers what the tools' scripts do not: links in the way, odd names, repeated deliveries, and a second merge.
-func TestMerge(t *testing.T) {
-	dir := t.TempDir()
-	sh := func(script string) string {
+// shellIn returns a function that runs a script in dir, and returns its output on one line.
+func shellIn(t *testing.T, dir string) func(string) string {
+	return func(script string) string {
 		cmd := exec.Command("sh", "-ec", script)
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()
@@ -23,6 +22,25 @@ func TestMerge(t *testing.T) {
 		}
 		return strings.Join(strings.Fields(string(out)), " ")
 	}
+}
+
+// mergeIn merges dir/old into dir/new.
+func mergeIn(t *testing.T, dir string) *Result {
+	a, b := net.Pipe()
+	defer a.Close()
+	m := &Merger{Inventory: InventoryOf(dir), Root: dir + "/new", Kept: dir + "/kept", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string, uint32) bool { return true }}
+	go func() { m.Serve(b); b.Close() }()
+	result, err := Send(t.Context(), a, dir+"/old")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
+}
+
+// TestMerge covers what the tools' scripts do not: links in the way, odd names, repeated deliveries, and a second merge.
+func TestMerge(t *testing.T) {
+	dir := t.TempDir()
+	sh := shellIn(t, dir)
 	const deliver = `deliver() { mkdir -p $1/mail/d/ann/Maildir/new; printf 'Return-Path: <>\nReceived: by a with LMTP id %s\nReceived: by a id %s;\n\n' $2 $3 >$1/mail/d/ann/Maildir/new/2000000000.$2; }; `
 	sh(deliver + `mkdir -p old/srv/a/up old/srv/b; deliver old first Q1; cp -a old new`)
 	inventory, known := InventoryOf(dir), Keys{}
@@ -38,18 +56,7 @@ func TestMerge(t *testing.T) {
 	sh(deliver + `echo x | tee old/srv/a/up/file old/srv/a/setuid >"old/srv/a/$(printf '\377\n.')"; chmod 4755 old/srv/a/setuid; truncate -s 1T old/srv/a/sparse
 		deliver old again Q1; deliver old second Q2; deliver old secondagain Q2
 		rmdir new/srv/a/up; ln -s ../b new/srv/a/up; rm new/mail/d/ann/Maildir/new/*`)
-	merge := func() *Result {
-		a, b := net.Pipe()
-		defer a.Close()
-		m := &Merger{Inventory: inventory, Root: dir + "/new", Shares: []string{"/srv"}, Mailboxes: "/mail", Exists: func(string, uint32) bool { return true }}
-		go func() { m.Serve(b); b.Close() }()
-		result, err := Send(t.Context(), a, dir+"/old")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return result
-	}
-	if r := merge(); r.Messages != 1 || r.Files != 2 || len(r.Conflicts) != 2 {
+	if r := mergeIn(t, dir); r.Messages != 1 || r.Files != 2 || len(r.Conflicts) != 2 {
 		t.Errorf("%+v", r)
 	}
 	if got := sh(`ls new/srv/b new/mail/d/ann/Maildir/new; stat -c %a new/srv/a/setuid`); got != "new/mail/d/ann/Maildir/new: 2000000000.second new/srv/b: 755" {
@@ -59,7 +66,7 @@ func TestMerge(t *testing.T) {
 		t.Error(err)
 	}
 	sh(`rm old/srv/a/sparse new/srv/a/setuid new/mail/d/ann/Maildir/new/*`)
-	if r := merge(); r.Messages+r.Files+len(r.Conflicts) != 0 {
+	if r := mergeIn(t, dir); r.Messages+r.Files+len(r.Conflicts) != 0 {
 		t.Errorf("the second merge: %+v", r)
 	}
 }
