@@ -27,6 +27,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -42,8 +43,9 @@ type rejoinPlan struct {
 	Name      string     `json:"name"`
 	Address   netip.Addr `json:"address,omitzero"` // with --root
 	Token     string     `json:"token"`
-	Shares    []string   `json:"shares"`   // and the mailboxes
-	InPlace   []string   `json:"in_place"` // those that are mounted from the mirror, since this server was promoted
+	Shares    []string   `json:"shares"`          // and the mailboxes
+	InPlace   []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
+	Disks     []string   `json:"disks,omitempty"` // those that are file systems of their own
 	Databases bool       `json:"databases"`
 	Aside     string     `json:"aside"` // the directory for what is in the way
 }
@@ -81,6 +83,10 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 		return err
 	}
 	if o.DryRun {
+		for _, share := range r.plan.Disks {
+			m := r.remountOf(share)
+			here.Printf("would change the mount point %s to %s in %s\n", m.from, m.to, m.fstab)
+		}
 		return here.Printf("would rejoin the cluster as the standby %s, merge the mail and files that only this server has, and keep the rest in %s\n", r.plan.Name, filepath.Dir(r.plan.Aside))
 	}
 	if err := here.Lock(); err != nil {
@@ -147,15 +153,13 @@ func (r *rejoining) makePlan() error {
 	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
 		Aside: filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
 	for _, share := range r.plan.Shares {
-		path, files := filepath.Join("/", r.Root, share), standby.Files(dir, share)
-		live, _ := os.Stat(path)
-		mirror, _ := os.Stat(files)
-		var info unix.Statx_t
-		if os.SameFile(live, mirror) {
+		if m := r.remountOf(share); sameFile(m.from, m.to) {
 			r.plan.InPlace = append(r.plan.InPlace, share)
-		} else if unix.Statx(unix.AT_FDCWD, path, 0, 0, &info) == nil && info.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
-			return fault.Hint(fault.New(fault.Failed, "%s is a separate file system, which a standby must mount at %s", path, files),
-				"change its mount point in /etc/fstab, then: umount --lazy %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", path, files)
+		} else if isMountPoint(m.from) {
+			if _, err := m.edited(); err != nil {
+				return err
+			}
+			r.plan.Disks = append(r.plan.Disks, share)
 		}
 	}
 	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)
@@ -270,32 +274,60 @@ func (r *rejoining) join() error {
 	return nil
 }
 
+func (r *rejoining) remountOf(share string) remount {
+	return remount{filepath.Join("/", r.Root, "etc/fstab"), filepath.Join("/", r.Root, share), standby.Files(mirrorDir(r.Server), share)}
+}
+
 // moveShare makes a share the mirror's copy of it, and moves aside what is in the way.
 func (r *rejoining) moveShare(share string) error {
-	path, files, aside := filepath.Join("/", r.Root, share), standby.Files(mirrorDir(r.Server), share), filepath.Join(r.plan.Aside, share)
-	if entries, _ := os.ReadDir(path); len(entries) == 0 {
+	defer r.AnnounceIfSlow("move " + share)()
+	m, aside := r.remountOf(share), filepath.Join(r.plan.Aside, share)
+	disk := slices.Contains(r.plan.Disks, share)
+	switch {
+	case slices.Contains(r.plan.InPlace, share): // the mount has hidden these files
+		return move(r.Ctx, m.from, aside)
+	case !disk && isEmpty(m.from):
 		return nil
 	}
-	defer r.AnnounceIfSlow("move " + share)()
-	if slices.Contains(r.plan.InPlace, share) { // the mount has hidden these files
-		return move(r.Ctx, path, aside)
-	}
-	cleared := filepath.Join(r.plan.Aside, ".cleared", share) // from then on, files has a part of the share
-	if setup.IsMissing(cleared) {
-		if entries, _ := os.ReadDir(files); len(entries) > 0 {
-			if err := move(r.Ctx, files, aside); err != nil {
-				return err
-			}
+	cleared := filepath.Join(r.plan.Aside, ".cleared", share) // from then on, the mirror has a part of the share
+	if setup.IsMissing(cleared) && !(disk && isMountPoint(m.to)) {
+		if err := move(r.Ctx, m.to, aside); err != nil {
+			return err
 		}
 		if err := atomicfile.MkdirAll(cleared, 0o700); err != nil {
 			return err
 		}
 	}
-	return move(r.Ctx, path, files)
+	if !disk {
+		return move(r.Ctx, m.from, m.to)
+	}
+	if isMountPoint(m.from) {
+		if err := m.run(r.Ctx); err != nil {
+			return err
+		}
+		r.Notef("changed the mount point %s to %s in %s", m.from, m.to, m.fstab)
+	}
+	if !isMountPoint(m.to) {
+		return m.byHand("it is not mounted")
+	}
+	if r.EnablesUnits() { // a node's mount has the same name as the unit that systemd made of the old entry
+		if err := systemd.Do(r.Ctx, "daemon-reload"); err != nil {
+			return err
+		}
+	}
+	return move(r.Ctx, m.from, aside+".hidden")
 }
 
-// move moves a directory, also to another file system. Repeating it continues.
+func isEmpty(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	return len(entries) == 0
+}
+
+// move moves a directory unless it is empty, also to another file system. Repeating it continues.
 func move(ctx context.Context, from, to string) error {
+	if isEmpty(from) {
+		return nil
+	}
 	if err := atomicfile.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
