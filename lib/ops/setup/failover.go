@@ -35,6 +35,9 @@ func (r *inspection) reportFailover(rows []nodestatus.Row) error {
 	if err != nil || f.Witness == "" {
 		return err
 	}
+	if successor, err := r.Store.Successor(r.ctx); err != nil || successor != nil && !successor.Switching() {
+		return err // the standby's last report is from before it took over
+	}
 	saved, err := r.Store.Standby(r.ctx)
 	if err != nil {
 		return err

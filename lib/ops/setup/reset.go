@@ -41,6 +41,9 @@ func (here *Host) Reset(o ResetOptions) error {
 			return err
 		}
 		if len(members) > 0 {
+			if err := here.CheckFence(here.Ctx, fault.Failed); err != nil {
+				return err // the nodes are its successor's, and must not be reset
+			}
 			names := lists.Map(members, func(n cluster.Node) string { return n.Name })
 			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", cli.JoinAtMost(names, 12)),
 				"remove them first by running on each: iwx-cluster-setup reset\nor abandon them: iwx-cluster-setup reset --force")
