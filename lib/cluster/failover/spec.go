@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -148,7 +149,32 @@ func (f *Fence) Check() error {
 	if strings.TrimSpace(f.Off) == strings.TrimSpace(f.Test) {
 		return fault.Hint(fault.New(fault.Failed, "standby.fence_test is the same as standby.fence, so a test would power the manager off"), hint)
 	}
+	if action := powerAction(f.Test); action != "" {
+		return fault.Hint(fault.New(fault.Failed, "standby.fence_test would send %q to the manager's power control; it must only ask for the status", action),
+			"fence agents reboot unless they are given -o status; "+hint)
+	}
 	return nil
+}
+
+// powerAction returns the action with which a call of a fence agent or ipmitool would change a server's power, or "".
+// It only catches mistakes. An agent is told from an administrator's script by the options that name its device.
+func powerAction(command string) string {
+	command = strings.NewReplacer("\\\n", " ", `\n`, " ", `"`, "", "'", "").Replace(command)
+	find := func(pattern string) []string { return regexp.MustCompile(pattern).FindStringSubmatch(command) }
+	if m := find(`\bipmitool\s[^|;&\n]*\bpower\s+(on|off|cycle|reset|soft|diag)\b`); m != nil {
+		return m[1]
+	}
+	if find(`\bfence_\w+(\s|$)`) == nil || find(`\bfence_\w+[^|;&\n]*\s(-[an]|--ip|--plug)|\b(ip|ipaddr|plug)=`) == nil {
+		return ""
+	}
+	const action = `(?i)(?:\s-[a-z]?o\s*|--action\s+|\baction=)`
+	if m := find(action + `(on|off|reboot|diag)\b`); m != nil {
+		return m[1]
+	}
+	if find(action+`(status|monitor|list|\$)`) == nil {
+		return "reboot"
+	}
+	return ""
 }
 
 // PowerOff runs the fence command.
