@@ -109,7 +109,7 @@ func (s *sentry) run(ctx context.Context) error {
 // watch starts the work of the witness or the standby in one ring. stop ends it.
 func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	observer := &failover.Observer{Clock: job.Clock}
+	observer := failover.NewObserver(job.Clock, failover.ReadObserved(s.Run, spec.RingID()))
 	s.observer.Store(observer)
 	var running sync.WaitGroup
 	repeat := func(what string, pause time.Duration, do func(context.Context) error) {
@@ -122,6 +122,7 @@ func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 		answers := err != nil || failover.Answers(ctx, id.Manager)
 		if ctx.Err() == nil {
 			observer.Note(answers)
+			err = cmp.Or(err, observer.Observed().Write(s.Run, spec.RingID()))
 		}
 		return err
 	})

@@ -120,7 +120,7 @@ func (w *world) disturb() {
 	case 6:
 		s.clock += time.Duration(w.Int64N(int64(time.Hour))) + blind
 	case 7: // its daemon restarts
-		s.observer = &Observer{Clock: s.observer.Clock}
+		s.observer = NewObserver(s.observer.Clock, s.observer.Observed())
 	case 8:
 		w.fenceWorks = !w.fenceWorks
 	}
@@ -162,7 +162,8 @@ func (w *world) tick(t *testing.T) {
 }
 
 // TestSimulation: under random power cuts, cut links, restarts and clock jumps, there are never two managers, and none
-// is fenced unless it has been out of everybody's reach for the delay. A plain power cut always leads to a failover.
+// is fenced unless it has been out of everybody's reach for the delay. A plain power cut always leads to a failover,
+// even if the witness's daemon restarts during the delay.
 func TestSimulation(t *testing.T) {
 	failovers := 0
 	for seed := range uint64(300) {
@@ -190,7 +191,10 @@ func TestSimulation(t *testing.T) {
 		}
 		run(time.Minute, false)
 		w.servers[w.manager].on = false
-		if run(delay+2*time.Second, false); w.failovers != 1 {
+		restart, witness := time.Duration(w.IntN(60))*time.Second, w.servers[2]
+		run(restart, false)
+		witness.observer = NewObserver(witness.observer.Clock, witness.observer.Observed())
+		if run(delay+2*time.Second-restart, false); w.failovers != 1 {
 			t.Fatalf("seed %d: %d failovers after a power cut", seed, w.failovers)
 		}
 	}

@@ -35,6 +35,32 @@ func (s Saved) Write(run string) error {
 	return atomicfile.Write(savedFile(run), text, 0o600)
 }
 
+// Observed is what an Observer keeps below /run. Its times are since the boot.
+type Observed struct {
+	Ring   string        `json:"ring"` // a digest
+	Probed time.Duration `json:"probed"`
+	Heard  time.Duration `json:"heard"`
+	Away   time.Duration `json:"away"`
+}
+
+func observedFile(run string) string { return filepath.Join(run, "failover.observed") }
+
+// ReadObserved returns the zero Observed if there is none for the ring.
+func ReadObserved(run, ring string) (o Observed) {
+	text, _ := os.ReadFile(observedFile(run))
+	if json.Unmarshal(text, &o) != nil || o.Ring != ring {
+		return Observed{}
+	}
+	return o
+}
+
+// Write stores it for a ring.
+func (o Observed) Write(run, ring string) error {
+	o.Ring = ring
+	text, _ := json.Marshal(o)
+	return atomicfile.Write(observedFile(run), text, 0o600)
+}
+
 // PauseFile returns the file with the end of a pause that was set on the standby itself, in RFC 3339.
 func PauseFile(run string) string { return filepath.Join(run, "failover.pause") }
 

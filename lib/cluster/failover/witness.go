@@ -52,18 +52,40 @@ func Answers(ctx context.Context, api netip.AddrPort) bool {
 type Observer struct {
 	Clock func() time.Duration // since the boot
 
-	mu          sync.Mutex
-	answers     bool
-	heard, away time.Duration // by Clock
+	mu                  sync.Mutex
+	before              Observed // by the previous daemon
+	answers             bool
+	probed, heard, away time.Duration // by Clock
+}
+
+// NewObserver returns an observer that continues where the previous daemon has stopped.
+func NewObserver(clock func() time.Duration, before Observed) *Observer {
+	return &Observer{Clock: clock, before: before, away: before.Away}
 }
 
 // Note records the result of a probe.
 func (o *Observer) Note(answers bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.answers = answers; answers || o.heard == 0 { // nothing is known of the time before the first probe
-		o.heard = o.Clock()
+	now := o.Clock()
+	if o.heard == 0 { // the first probe
+		o.heard = now
+		// Starting the silence over would look as if the manager had outlived its contact with the standby. But it may
+		// really have, if it was answering before a long gap.
+		if b := o.before; b.Heard != 0 && b.Probed <= now && (b.Heard < b.Probed || now-b.Probed <= outOfTouch) {
+			o.heard = b.Heard
+		}
 	}
+	if o.probed, o.answers = now, answers; answers {
+		o.heard = now
+	}
+}
+
+// Observed returns what the next daemon needs to continue.
+func (o *Observer) Observed() Observed {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away}
 }
 
 // Probed reports whether there has been a probe.
