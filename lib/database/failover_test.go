@@ -8,7 +8,16 @@ import (
 )
 
 func TestFailover(t *testing.T) {
-	withServer(t, map[string]func(fixture){"retire": testRetire})
+	withServer(t, map[string]func(fixture){"retire": testRetire, "writable": testWritable})
+}
+
+func testWritable(f fixture) {
+	f.check(f.checkWritable(f.Context()))
+	f.admin("SET GLOBAL read_only = 1")
+	defer f.admin("SET GLOBAL read_only = 0")
+	_, err := (&Replica{server: f.Server}).FinishPromotion(f.Context()) // it must not overrule an administrator
+	f.check(err)
+	f.fails(f.checkWritable(f.Context()), "is read-only")
 }
 
 // testRetire checks that whatever the first copy will drop has a dump of its own, with its latest rows.

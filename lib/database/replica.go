@@ -208,7 +208,7 @@ func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err
 		return false, err
 	}
 	if status["Master_User"] == replicaUser {
-		if err := r.drain(ctx, status); err != nil && !force {
+		if err := r.drain(ctx, status, CatchUp); err != nil && !force {
 			return true, err
 		}
 		return true, r.detach(ctx)
@@ -220,9 +220,25 @@ func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err
 	return false, s.execLocally(ctx, "SET GLOBAL read_only = 0")
 }
 
-// drain stops the replica's IO thread, and waits up to CatchUp until its SQL thread has applied the relay
+// FinishPromotion is Promote for a daemon: it does not wait, and leaves a server that is not a replica alone. It does
+// not retry a change that has failed, since part of that may have been applied to a table without transactions.
+func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err error) {
+	status, err := r.server.replicaStatus(ctx)
+	switch {
+	case status["Master_User"] != replicaUser:
+		return false, err
+	case status["Slave_SQL_Running"] != "Yes" && status["Last_SQL_Error"] != "":
+		return true, r.stoppedError(status)
+	}
+	if err := r.drain(ctx, status, 0); err != nil {
+		return true, err
+	}
+	return true, r.detach(ctx)
+}
+
+// drain stops the replica's IO thread, and waits up to limit until its SQL thread has applied the relay
 // log. status is from replicaStatus.
-func (r *Replica) drain(ctx context.Context, status map[string]string) error {
+func (r *Replica) drain(ctx context.Context, status map[string]string, limit time.Duration) error {
 	s := r.server
 	var statements []string
 	if status["Slave_SQL_Running"] != "Yes" {
@@ -235,7 +251,7 @@ func (r *Replica) drain(ctx context.Context, status map[string]string) error {
 	if err := s.execLocally(ctx, append(statements, "STOP SLAVE IO_THREAD")...); err != nil {
 		return err
 	}
-	err := wait.Until(ctx, wait.Every(replicaCheck), within(CatchUp, func() (bool, error) {
+	err := wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (bool, error) {
 		status, err := s.replicaStatus(ctx)
 		switch {
 		case err != nil:

@@ -140,6 +140,7 @@ func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, d
 	if _, list, err = setup.Conditions(&c, m.current()); err != nil {
 		return nil, nil, err
 	}
+	list = append(list, m.databaseConditions(ctx)...)
 	balancing, err := m.Store.Balancing(ctx)
 	isDrained := map[string]bool{}
 	for _, n := range m.rules.Members() {

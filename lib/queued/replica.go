@@ -6,11 +6,14 @@ import (
 	"os"
 	"time"
 
+	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
 	"iwx/lib/local"
+	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/wait"
 )
 
 // currentServer returns a copy of m.Server with the current settings and identity.
@@ -55,6 +58,47 @@ func (m *managerDaemon) allowWrites(ctx context.Context) {
 		}
 		return err
 	})
+}
+
+// Times of the manager's checks of its database server.
+const (
+	databaseCheck = 5 * time.Second
+	databaseLimit = 15 * time.Second
+)
+
+// finishPromotion makes MariaDB the primary if it was still catching up, or not running, when this server took over.
+func (m *managerDaemon) finishPromotion(ctx context.Context) error {
+	last := ""
+	_ = wait.Until(ctx, wait.Every(databaseCheck), func() (bool, error) {
+		if m.switching.Load() {
+			return false, nil
+		}
+		wasReplica, err := takeover.FinishReplica(ctx, m.current())
+		switch {
+		case err == nil && wasReplica:
+			m.log.Info("the database replica is now the primary")
+		case err != nil && err.Error() != last && ctx.Err() == nil:
+			m.log.Warn("waiting to make MariaDB the primary", "reason", err)
+			last = err.Error()
+		}
+		return err == nil, nil
+	})
+	<-ctx.Done()
+	return nil
+}
+
+// databaseConditions reports a database server that does not accept writes.
+func (m *managerDaemon) databaseConditions(ctx context.Context) []cli.Condition {
+	here := m.current()
+	if here.Config.Database.Server == "" {
+		return nil
+	}
+	ctx, cancel := fault.WithTimeout(ctx, databaseLimit, "the database server")
+	defer cancel()
+	if err := database.CheckWritable(ctx, here); err != nil {
+		return []cli.Condition{{Kind: "databases", State: "not writable", Severity: cli.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
+	}
+	return nil
 }
 
 // keepReplica makes this node's MariaDB a replica of the manager's, or checks that it is current. It puts the

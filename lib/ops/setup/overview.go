@@ -140,7 +140,7 @@ func (o *overview) databases(n int) cli.Mark {
 	ctx, cancel := context.WithTimeout(o.c, askLimit)
 	defer cancel()
 	text := cli.Count(n, "database", "databases") + " on " + o.Config.Database.Server
-	switch err := database.Ping(ctx, o.Server); {
+	switch err := database.CheckWritable(ctx, o.Server); {
 	case err == nil:
 		return cli.Mark{Text: text + ": ok", Level: cli.Good}
 	case ctx.Err() != nil:

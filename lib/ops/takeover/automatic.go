@@ -130,6 +130,10 @@ func RunFailover(here *setup.Host) error {
 	verdict, lines := "failover done", slices.DeleteFunc(said.lines, func(line string) bool { return strings.HasPrefix(line, "phase ") })
 	if err != nil {
 		verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: fix the cause, then on "+here.Identity.Name+": iwx-cluster-setup promote")
+	} else if used, _ := database.OnManager(here.Ctx, here.Server); used {
+		if err := database.CheckWritable(here.Ctx, here.Server); err != nil {
+			verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: "+fault.HintOf(err))
+		}
 	}
 	message := &alert.Message{
 		Subject: fmt.Sprintf("[%s] %s: %s; it has replaced %s as the manager", here.Identity.ClusterName, here.Identity.Name, verdict, attempt.Manager),

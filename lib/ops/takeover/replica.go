@@ -1,6 +1,8 @@
 package takeover
 
 import (
+	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -10,10 +12,12 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/site"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/wait"
 )
 
@@ -85,16 +89,45 @@ func (p *promotion) promoteReplica() *databases {
 	defer p.AnnounceIfSlow("wait for the replica to apply the changes it has received")()
 	mirror, _ := standby.ReadState(filepath.Join("/", p.Root, p.Config.Standby.Directory)) // without it, all dumps count as later
 	d := &databases{Host: p.Host, current: mirror.Replica, later: map[string]bool{}}
-	wasReplica, err := database.ReplicaOf(p.Server).Promote(p.Ctx, p.known.Force)
+	wasReplica, err := lockReplica(p.Ctx, p.Server, func(r *database.Replica) (bool, error) { return r.Promote(p.Ctx, p.known.Force) })
 	switch {
 	case wasReplica && err == nil:
 		p.Notef("the database replica is now the primary")
+	case wasReplica && fault.CodeOf(err) == fault.Busy:
+		d.failed = fault.Hint(err, "iwx-queued makes it the primary once it has caught up\nto continue without the unapplied changes: iwx-cluster-setup promote --force")
 	case wasReplica:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto continue without the unapplied changes: iwx-cluster-setup promote --force")
 	case err != nil && !d.current.IsZero():
 		d.failed = fault.Hint(err, "%s\nthen: iwx-cluster-setup promote", fault.HintOf(err))
 	}
 	return d
+}
+
+// lockReplica keeps a promotion and the daemon from promoting the replica at the same time.
+func lockReplica(ctx context.Context, s *local.Server, promote func(*database.Replica) (bool, error)) (wasReplica bool, err error) {
+	var lock io.Closer
+	err = wait.Until(ctx, wait.Every(100*time.Millisecond), func() (done bool, err error) {
+		if lock, err = standby.Lock(mirrorDir(s)); errors.Is(err, flock.ErrTaken) {
+			return false, nil
+		}
+		return true, err
+	})
+	if err != nil {
+		return false, err
+	}
+	defer lock.Close()
+	return promote(database.ReplicaOf(s))
+}
+
+// FinishReplica promotes the replica that a takeover has left on the manager s. It fails until that has caught up.
+func FinishReplica(ctx context.Context, s *local.Server) (wasReplica bool, err error) {
+	if taken, err := s.Store.Takeover(ctx); err != nil || taken == nil || taken.Node == "" {
+		return false, err
+	}
+	if used, err := database.OnManager(ctx, s); !used {
+		return false, err
+	}
+	return lockReplica(ctx, s, func(r *database.Replica) (bool, error) { return r.FinishPromotion(ctx) })
 }
 
 // takeDatabases gives the sites their databases. finish reports any problem.
@@ -157,6 +190,11 @@ func (d *databases) report() {
 		}
 		d.Warnf("%s; the last dump may be newer than the database for: %s", why, cli.JoinAtMost(later, 10))
 		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
+	}
+	if d.failed != nil {
+		if exists, err := database.ReplicaOf(d.Server).Exists(d.Ctx); !exists && err == nil {
+			d.failed = nil // the daemon has promoted it meanwhile
+		}
 	}
 	if d.failed != nil {
 		d.Warnf("the database replica is not the primary yet, so the sites cannot write: %s", fault.Message(d.failed))

@@ -1,0 +1,51 @@
+package database
+
+import (
+	"context"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// minFree is the free space, in bytes, below which a server's disk counts as full.
+const minFree = 1 << 20
+
+// CheckWritable fails unless the server that the settings name accepts the sites' writes. A trial write would not tell,
+// because the administrator may write to a read-only server, and a write to a full disk hangs.
+func CheckWritable(ctx context.Context, here *local.Server) error {
+	s, err := Open(ctx, here)
+	if err != nil {
+		return err
+	}
+	return s.checkWritable(ctx)
+}
+
+func (s *Server) checkWritable(ctx context.Context) error {
+	rows, err := s.query(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('datadir', 'read_only', 'innodb_read_only')")
+	for _, row := range rows {
+		switch f := columns(row); {
+		case f[0] != "datadir" && f[1] != "OFF":
+			return s.readOnlyError(ctx, f[0])
+		case f[0] == "datadir" && s.login == "": // it is on this machine
+			if disk, err := host.FilesystemOf(f[1]); err == nil && disk.Free < minFree {
+				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, cli.Size(int64(disk.Free))), "free up space: df -h %s", f[1])
+			}
+		}
+	}
+	return err
+}
+
+// readOnlyError returns the error for a server on which a variable forbids writes.
+func (s *Server) readOnlyError(ctx context.Context, variable string) error {
+	switch status, _ := s.replicaStatus(ctx); {
+	case status["Master_User"] != replicaUser:
+		return fault.Hint(fault.New(fault.Failed, "%s is read-only", s), "unless that is intended, turn off %s: %s", variable, s.ByHand(shell))
+	case status["Slave_SQL_Running"] == "Yes":
+		return fault.Hint(fault.New(fault.Busy, "%s is read-only until it has applied the old manager's last changes", s),
+			"iwx-queued then makes it writable; to watch the progress: %s", s.ByHand(shell, "-e", "SHOW PROCESSLIST"))
+	}
+	return fault.Hint(fault.New(fault.Failed, "%s is read-only, and has stopped applying the old manager's last changes", s),
+		"to retry, and see the cause: iwx-cluster-setup promote")
+}
