@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"strings"
 
@@ -61,6 +62,12 @@ func (r *Replica) Intact(ctx context.Context, connected bool) error {
 func OnManager(ctx context.Context, here *local.Server) (bool, error) {
 	where, _, err := locate(ctx, here)
 	return where == atQuorum, err
+}
+
+// IsDown reports whether no MariaDB runs on this server. One that is slow or refuses root is not down.
+func IsDown(ctx context.Context, here *local.Server) bool {
+	_, err := atSocket(here).query(ctx, "DO 1")
+	return errors.Is(err, errAbsent)
 }
 
 // Retire prepares the MariaDB of a replaced manager for a first copy. It dumps each database into dir, and marks it

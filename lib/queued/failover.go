@@ -10,6 +10,7 @@ import (
 
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/database"
 	"iwx/lib/local/teardown"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/site/job"
@@ -166,8 +167,9 @@ func (s *sentry) testFence(ctx context.Context) error {
 // decider collects the standby's facts, and acts on failover.Decide.
 type decider struct {
 	*sentry
-	saved failover.Saved
-	facts failover.Facts // of the last decision
+	saved  failover.Saved
+	facts  failover.Facts  // of the last decision
+	outage failover.Outage // likewise
 }
 
 // decide makes one decision, unless the last one is recent enough.
@@ -179,7 +181,8 @@ func (d *decider) decide(ctx context.Context) error {
 	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away}
 	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Run), failover.MaxPause, now) > 0
 	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
-	if f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
+	outage := d.observer.Load().Observed().Outage
+	if outage.First == d.outage.First && f.Answers == d.facts.Answers && f.Paused == d.facts.Paused && job.Clock()-d.facts.Now < pause {
 		if f.Answers {
 			d.saved.Memory.Heard = job.Clock() - view.Silence
 		}
@@ -187,10 +190,10 @@ func (d *decider) decide(ctx context.Context) error {
 	}
 	f.Members = failover.AskCorosync(ctx)
 	f.Witness, _ = spec.Call(ctx, failover.Witness, failover.Ask)
-	f.Now = job.Clock()
+	f.Now, d.outage = job.Clock(), outage
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
-		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, now.Add(memory.Heard-f.Now)))
+		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, memory.Heard))
 		if f.Answers {
 			d.saved.Unfit = f.Unfit
 		}
@@ -199,6 +202,9 @@ func (d *decider) decide(ctx context.Context) error {
 	}
 	if ctx.Err() != nil {
 		return nil
+	}
+	if decision.State == failover.Ready && outage.Covers(d.saved.Connected, memory.Heard) {
+		decision.Reason += "; the replica was connected until the manager's MariaDB stopped"
 	}
 	decision = d.act(ctx, &spec, decision, f.Answers)
 	if decision != d.saved.Decision {
@@ -211,8 +217,8 @@ func (d *decider) decide(ctx context.Context) error {
 	return d.saved.Write(d.Run)
 }
 
-// checkFit fails unless this server could replace the manager, which last answered at seen.
-func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers bool, seen time.Time) error {
+// checkFit fails unless this server could replace the manager, which last answered at heard, by job.Clock.
+func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers bool, heard time.Duration) error {
 	if err := spec.Fence.Check(); err != nil {
 		return err
 	}
@@ -225,7 +231,16 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers boo
 	if mirror == nil {
 		return fault.New(fault.Failed, "this server is no longer the standby")
 	}
-	return takeover.CheckFit(ctx, d.Server, *mirror, answers, seen, d.ctx.Now())
+	now, clock := d.ctx.Now(), job.Clock()
+	running, ran := answers, heard
+	if d.outage.Covers(d.saved.Connected, heard) {
+		running, ran = false, d.saved.Connected
+	}
+	err := takeover.CheckReplicaFit(ctx, d.Server, *mirror, running, now.Add(ran-clock), now)
+	if err == nil && running {
+		d.saved.Connected = clock
+	}
+	return cmp.Or(takeover.CheckFit(d.Server, *mirror, now.Add(heard-clock), now), err)
 }
 
 // act starts a failover, or follows one that was started. It returns the decision to report.
@@ -280,6 +295,28 @@ func (m *managerDaemon) announce(ctx context.Context, request failover.Request) 
 		}
 	}
 	return all
+}
+
+// announceDatabase tells the standby whether this manager's MariaDB runs; see failover.Outage.
+func (m *managerDaemon) announceDatabase(ctx context.Context) error {
+	return m.repeat(ctx, "cannot check whether MariaDB runs", func(error) time.Duration { return databaseCheck }, func(ctx context.Context) error {
+		spec, request := failover.Of(m.keeper.Desired()), failover.DatabaseUp
+		if !spec.Armed() {
+			return nil
+		}
+		here, err := m.currentServer(ctx)
+		if err != nil {
+			return err
+		}
+		if used, err := database.OnManager(ctx, here); !used {
+			return err
+		}
+		if database.IsDown(ctx, here) {
+			request = failover.DatabaseDown
+		}
+		_, _ = spec.Call(ctx, failover.Standby, request) // the status reports an unreachable standby
+		return nil
+	})
 }
 
 // announceShutdown tells the standby and the witness that this manager is back. When ctx ends because the server is

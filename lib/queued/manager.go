@@ -225,6 +225,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
 		daemon.Member{Name: "promotion", Run: m.finishPromotion},
+		daemon.Member{Name: "database", Run: m.announceDatabase},
 		daemon.Member{Name: "shutdown", Run: m.announceShutdown},
 		daemon.Member{Name: "alerts", Run: m.alerts().run},
 		daemon.Member{Name: "readiness", Run: func(ctx context.Context) error { return m.reportReadiness(ctx, mounts.Health, nil) }},

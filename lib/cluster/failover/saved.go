@@ -15,6 +15,8 @@ type Saved struct {
 	Memory   Memory   `json:"memory"`
 	Decision Decision `json:"decision"`
 	Unfit    Problem  `json:"unfit,omitzero"` // at the last check while the manager answered
+
+	Connected time.Duration `json:"connected,omitempty"` // when the replica was last found fit and connected, as Facts.Now
 }
 
 func savedFile(run string) string { return filepath.Join(run, "failover.json") }
@@ -41,6 +43,7 @@ type Observed struct {
 	Probed time.Duration `json:"probed"`
 	Heard  time.Duration `json:"heard"`
 	Away   time.Duration `json:"away"`
+	Outage Outage        `json:"outage"`
 }
 
 func observedFile(run string) string { return filepath.Join(run, "failover.observed") }

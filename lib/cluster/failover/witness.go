@@ -30,9 +30,11 @@ type Request byte
 
 // The requests.
 const (
-	Ask   Request = iota
-	Leave         // the manager shuts down
-	Back          // it has started
+	Ask          Request = iota
+	Leave                // the manager shuts down
+	Back                 // it has started
+	DatabaseDown         // its MariaDB is not running; earlier versions ignore this and the next
+	DatabaseUp
 )
 
 // answerLimit limits a probe of the manager, and an exchange of messages.
@@ -56,11 +58,12 @@ type Observer struct {
 	before              Observed // by the previous daemon
 	answers             bool
 	probed, heard, away time.Duration // by Clock
+	outage              Outage
 }
 
 // NewObserver returns an observer that continues where the previous daemon has stopped.
 func NewObserver(clock func() time.Duration, before Observed) *Observer {
-	return &Observer{Clock: clock, before: before, away: before.Away}
+	return &Observer{Clock: clock, before: before, away: before.Away, outage: before.Outage}
 }
 
 // Note records the result of a probe.
@@ -85,7 +88,7 @@ func (o *Observer) Note(answers bool) {
 func (o *Observer) Observed() Observed {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away}
+	return Observed{Probed: o.probed, Heard: o.heard, Away: o.away, Outage: o.outage}
 }
 
 // Probed reports whether there has been a probe.
@@ -105,6 +108,8 @@ func (o *Observer) Testify(r Request) Testimony {
 		o.away = now + Shutdown
 	case Back:
 		o.away = 0
+	case DatabaseDown, DatabaseUp:
+		o.outage.note(r == DatabaseDown, now)
 	}
 	if o.heard == 0 {
 		return Testimony{Answers: true}

@@ -58,9 +58,22 @@ func (a *Attempt) Write(s *local.Server) error {
 	return atomicfile.Write(s.Paths.Failover, text, 0o600)
 }
 
-// CheckFit fails unless the standby s could replace the manager without --force and without losing confirmed database
-// writes. seen is the manager's last answer, and answers says that it still does.
-func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, answers bool, seen, now time.Time) (err error) {
+// CheckReplicaFit fails if a failover to the standby s could lose confirmed database writes. seen is when the manager's
+// MariaDB was last known to run, and running says that it still does.
+func CheckReplicaFit(ctx context.Context, s *local.Server, spec standby.Spec, running bool, seen, now time.Time) error {
+	mirror, err := standby.ReadState(filepath.Join("/", s.Root, spec.Directory))
+	if err != nil || !mirror.Databases {
+		return err
+	}
+	if mirror.Replica.IsZero() || standby.IsOld(wait.Between(mirror.Replica, seen, now), mirror.Interval(spec.Interval)) {
+		return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "on the manager: iwx-node show %s", s.Identity.Name)
+	}
+	return database.ReplicaOf(s).Intact(ctx, running)
+}
+
+// CheckFit fails unless the standby s has the mirror and backup to replace the manager without --force. seen is the
+// manager's last answer.
+func CheckFit(s *local.Server, spec standby.Spec, seen, now time.Time) (err error) {
 	spec.Directory = filepath.Join("/", s.Root, spec.Directory)
 	f := Facts{Spec: spec, Seen: seen, Now: now}
 	if f.Mirror, err = standby.ReadState(spec.Directory); err != nil {
@@ -69,14 +82,6 @@ func CheckFit(ctx context.Context, s *local.Server, spec standby.Spec, answers b
 	show := "on the manager: iwx-node show " + s.Identity.Name
 	if step := judgeMirror(f); step.Action == Refuse {
 		return fault.Hint(fault.New(fault.Failed, "the mirror is incomplete or too old: %s", step.Reason), "%s", show)
-	}
-	if f.Mirror.Databases {
-		if f.Mirror.Replica.IsZero() || standby.IsOld(wait.Between(f.Mirror.Replica, seen, now), f.Mirror.Interval(spec.Interval)) {
-			return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "%s", show)
-		}
-		if err := database.ReplicaOf(s).Intact(ctx, answers); err != nil {
-			return err
-		}
 	}
 	key, _ := standby.Key(s.StandbyKey).Read()
 	shelf := desired.Shelf(s)
