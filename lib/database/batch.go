@@ -57,6 +57,9 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 		case err != nil:
 			outcomes = append(outcomes, Outcome{Site: of, Err: err})
 		}
+		if err := s.dumpIfEmpty(ctx, of, c); err != nil {
+			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+		}
 		if !c.Has(of.Database) {
 			continue
 		}

@@ -20,6 +20,15 @@ const (
 // LoginFile returns the path of the PHP file with the login to a site's database.
 func LoginFile(of *site.Site) string { return path.Join(of.Home, fileName(of, loginPHP)) }
 
+// LoginFiles returns LoginFile and the other files with that login, relative to the site's directory.
+func LoginFiles(of *site.Site) []string {
+	php := strings.TrimPrefix(LoginFile(of), of.Dir+"/")
+	if of.Additional {
+		return []string{php}
+	}
+	return []string{php, path.Join(path.Dir(php), loginCnf)}
+}
+
 // PutLogin writes database.php and .my.cnf, with the login to the site's database, into the home of its user.
 // It does not replace files that the user has made, and returns their paths in stay.
 func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {

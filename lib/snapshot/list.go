@@ -90,6 +90,23 @@ type Copy struct {
 	Path  string
 	Files int   // at or below Path, without directories
 	Size  int64 // of these, in bytes
+
+	Except []string // paths below Path that do not count; not nil for a result of CopyExcept
+}
+
+// CopyExcept returns the copy of a directory in a snapshot without some paths, which are relative to it.
+func (r *Repository) CopyExcept(ctx context.Context, s Snapshot, dir string, except []string) (Copy, error) {
+	paths := []string{dir}
+	for _, name := range except {
+		paths = append(paths, path.Join(dir, name))
+	}
+	t := newTally(paths) // each file counts for the closest of them
+	t[printed(dir)] = &Copy{Snapshot: s, Path: dir, Except: paths[1:]}
+	err := r.Walk(ctx, s, paths[:1], t.add)
+	if IsDamage(err) { // the restore reports it, unless it is in one of the exceptions
+		err = nil
+	}
+	return *t[printed(dir)], err
 }
 
 // tally adds up the files of one snapshot for each of some paths, none of which is below another.

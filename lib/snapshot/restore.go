@@ -18,9 +18,9 @@ type Skipped struct {
 }
 
 // Restore writes paths of a snapshot, with their owners, modes and links, below the directory to, which only root
-// may be able to enter. It leaves damaged files out, so that no file comes back with holes.
-func (r *Repository) Restore(ctx context.Context, s Snapshot, paths []string, to string) (Skipped, error) {
-	skipped, err := r.restore(ctx, s, paths, nil, to)
+// may be able to enter. It leaves out the paths in except, and damaged files, so that no file comes back with holes.
+func (r *Repository) Restore(ctx context.Context, s Snapshot, paths []string, to string, except ...string) (Skipped, error) {
+	skipped, err := r.restore(ctx, s, paths, except, to)
 	if !failedWith(err, "Unknown blob") {
 		return skipped, err
 	}
@@ -31,12 +31,13 @@ func (r *Repository) Restore(ctx context.Context, s Snapshot, paths []string, to
 		return skipped, err
 	}
 	lost = slices.DeleteFunc(lost, func(file string) bool {
-		return !slices.ContainsFunc(paths, func(path string) bool { return strings.HasPrefix(file+"/", path+"/") })
+		above := func(path string) bool { return strings.HasPrefix(file+"/", path+"/") }
+		return !slices.ContainsFunc(paths, above) || slices.ContainsFunc(except, above)
 	})
 	if err := os.RemoveAll(to); err != nil {
 		return skipped, err
 	}
-	skipped, err = r.restore(ctx, s, paths, lost, to)
+	skipped, err = r.restore(ctx, s, paths, slices.Concat(except, lost), to)
 	skipped.Damaged = append(skipped.Damaged, lost...)
 	return skipped, err
 }

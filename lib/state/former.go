@@ -16,6 +16,7 @@ type FormerSite struct {
 	site.Site
 	Pair   []byte    // its certificate and key, as PEM; empty for none
 	Purged bool      // its files were deleted, but its user had other sites
+	Seq    uint64    // the entry that deleted it
 	Since  time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
 }
 
@@ -32,9 +33,9 @@ func (s *Store) FormerSiteOfUser(ctx context.Context, user string) (*FormerSite,
 
 func (s *Store) formerSite(ctx context.Context, where string, arg string) (*FormerSite, error) {
 	columns := func(f *FormerSite) []any {
-		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged}
+		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged, &f.Seq}
 	}
-	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate, coalesce(json_extract(site, '$.purged'), 0) FROM former_site WHERE `+where, arg))
+	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate, coalesce(json_extract(site, '$.purged'), 0), seq FROM former_site WHERE `+where, arg))
 }
 
 // endSite removes a site that no server has any more, and records it as a former site.

@@ -247,6 +247,7 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 
 // dropDatabase drops a database and removes its login. It leaves a last dump, or with purge none.
 func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, content *database.Content, s *site.Site, purge bool) error {
+	_ = os.Remove(filepath.Join("/", e.Root, database.EmptyDumpOf(s))) // there may be none
 	if purge {
 		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(s))) // there may be none
 	} else {
