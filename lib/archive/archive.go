@@ -71,6 +71,9 @@ type Site struct {
 	Certificate string   `json:"certificate,omitempty"` // key, certificate and chain, in PEM
 	AutoTLS     bool     `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
 	Suspended   bool     `json:"suspended,omitempty"`
+
+	AppDirs      []string `json:"app_dirs,omitempty"`
+	AppDatabases []string `json:"app_databases,omitempty"`
 }
 
 // Root returns the document root, relative to FilesDir.

@@ -190,6 +190,7 @@ func (s *Site) check() (err error) {
 	// Package site has the rules. It needs a whole site, so the values that the cluster chooses are made up.
 	whole := site.Site{Domain: s.Domain, User: "user", UID: host.FirstUID, Shell: "/bin/sh", Template: cmp.Or(s.Template, "default"), Htaccess: s.Htaccess, PHPSettings: s.PHPSettings}
 	whole.SetDir("/nonexistent/user")
+	whole.AppDirs, whole.AppDatabases = s.AppDirs, s.AppDatabases
 	if s.PHP != "yes" {
 		whole.PHP = s.PHP
 	}

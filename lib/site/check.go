@@ -55,7 +55,7 @@ func (s *Site) Check() error {
 			return fault.Hint(fault.New(fault.Usage, "site %s: %s requires %s, which is not one of the site's names", s.Domain, name, domain), "add it too: --alias %s", domain)
 		}
 	}
-	if err := cmp.Or(CheckUser(s.User), CheckTemplate(s.Template), CheckShell(s.Shell)); err != nil {
+	if err := cmp.Or(CheckUser(s.User), CheckTemplate(s.Template), CheckShell(s.Shell), s.checkApplication()); err != nil {
 		return fault.Errorf("site %s: %w", s.Domain, err)
 	}
 	switch {

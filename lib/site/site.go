@@ -65,6 +65,10 @@ type Site struct {
 	Origin        string         `json:"origin,omitempty"`   // identifies the account that the user was imported from
 	userActive    bool           // see MarkActive
 
+	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.
+	AppDirs      []string `json:"app_dirs,omitempty"`      // relative to Dir
+	AppDatabases []string `json:"app_databases,omitempty"` // or "none"
+
 	Localhost bool   `json:"localhost,omitempty"`     // its programs reach the cluster's database server as localhost
 	Password  string `json:"sftp_password,omitempty"` // with which its user logs in by SFTP, as in shadow(5); "" for none
 }

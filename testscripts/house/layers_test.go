@@ -58,7 +58,7 @@ func layers() [][]string {
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/disk", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
+		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/disk", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail

@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/database"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
@@ -101,6 +102,15 @@ func OfUser(ctx context.Context, server *local.Server, s *site.Site) ([]*site.Si
 		}
 	}
 	return list, err
+}
+
+// Owners returns which of the live files and databases of the user of s belong to which site.
+func Owners(ctx context.Context, server *local.Server, s *site.Site) (*ownership.Map, error) {
+	list, err := OfUser(ctx, server, s)
+	if err != nil {
+		return nil, err
+	}
+	return ownership.Find(ctx, server.Root, list, "")
 }
 
 // FindDatabase returns the named database of a site's user, as site.Site.EachDatabase does.

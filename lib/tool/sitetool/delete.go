@@ -2,6 +2,7 @@ package sitetool
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -9,6 +10,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/ops/sites/transfer"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -45,6 +48,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if len(rows) == 1 {
 		what, homes = "site "+rows[0].Domain, "the home"
 	}
+	purged := map[*site.Site]*ownership.Map{} // the sites whose user stays
 	for i := range rows {
 		list, err := sites.OfUser(c, server, &rows[i].Site)
 		if err != nil {
@@ -52,7 +56,19 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
 			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
+			s := &rows[i].Site
+			owners := ownersOrNone(c, server, s)
+			if slices.Contains(owners.Databases(s, ownership.Shared), s) {
+				c.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
+			}
+			if v.Purge {
+				purged[s] = owners
+			}
 		}
+	}
+	mailDomains, err := transfer.MailDomains(c, server, slices.Collect(maps.Keys(chosen)))
+	if err != nil {
+		return err
 	}
 	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
 	if v.Purge {
@@ -82,5 +98,23 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	c.Notef("deleted %s%s", what, inResult)
+	for s, owners := range purged {
+		noteKept(c, server, s, owners)
+	}
+	for _, name := range mailDomains {
+		c.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
+		c.Hint("to delete it: iwx-mail domain delete " + name)
+	}
 	return nil
+}
+
+// noteKept lists what a purge has left of a site whose user has other sites.
+func noteKept(c *cli.Context, server *local.Server, s *site.Site, owners *ownership.Map) {
+	root, links := ownership.Live(server.Root, s).Resolve(s.RelativeRoot())
+	kept := slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
+		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own
+	})
+	if len(kept) > 0 {
+		c.Warnf("%s also used these, which user %s keeps: %s", s.Domain, s.User, cli.JoinAtMost(kept, 10))
+	}
 }

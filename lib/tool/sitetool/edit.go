@@ -31,6 +31,8 @@ type editFlags struct {
 	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G, or \"none\" to remove it."`
 	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour, \"none\" for no limit, or \"default\" for mail.site_hourly in iwx.toml(5)."`
 	Docroot             string   `placeholder:"DIR" help:"Directory to serve, relative to the site's directory, such as public_html/public."`
+	AppDir              []string `placeholder:"DIR,..." help:"Directories that belong to the site in an export, clone or rollback, or \"auto\" to detect them."`
+	AppDatabase         []string `placeholder:"NAME,..." help:"Databases of its user that belong to the site, \"none\", or \"auto\" to detect them."`
 	Redirect            string   `placeholder:"URL" help:"Redirect all requests to this URL. If it ends in /, the requested path is appended. Use \"none\" to stop redirecting."`
 	Proxy               string   `placeholder:"TARGET" help:"Forward all requests to an application at http://HOST:PORT or unix:PATH. Use \"none\" to stop forwarding."`
 	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`

@@ -2,6 +2,7 @@ package sitetool
 
 import (
 	"cmp"
+	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
@@ -9,6 +10,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/recovery"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -25,6 +27,7 @@ type recoverVerb struct {
 	Table        []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
 	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
+	Account      bool     `help:"With --replace, roll back all sites, files and databases of the site's user."`
 	At           string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
 	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
 	To           string   `placeholder:"DIR" help:"Restore the files under this new name."`
@@ -38,13 +41,40 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	if err := v.check(); err != nil {
 		return err
 	}
-	options := recovery.Options{User: v.User, DryRun: v.DryRun}
+	options := recovery.Options{User: v.User, Account: v.Account, DryRun: v.DryRun}
 	if v.At != "" {
 		if options.At, err = input.Time(v.At, c.Now().Local()); err != nil {
 			return fault.New(fault.Usage, "--at: %w", err)
 		}
 	}
-	r := recovery.New(c, server, options)
+	err = v.restore(c, server, recovery.New(c, server, options))
+
+	// A suggested command has to read the same snapshots as this one, and must not turn a dry run into a real one.
+	const command = "iwx-site recover"
+	same := flagText("at", v.At) + flagText("user", v.User) + switchText("dry-run", v.DryRun)
+	if hint := fault.HintOf(err); v.Domain != "" && same != "" && strings.Contains(hint, command) {
+		return fault.Hint(err, "%s", strings.ReplaceAll(hint, command, command+same))
+	}
+	return err
+}
+
+// flagText returns a flag with each of its values, for a command in a hint.
+func flagText(name string, values ...string) (text string) {
+	for _, value := range values {
+		text += switchText(name+" "+queue.Quote(value), value != "")
+	}
+	return text
+}
+
+// switchText is flagText for a flag without a value.
+func switchText(name string, set bool) string {
+	if set {
+		return " --" + name
+	}
+	return ""
+}
+
+func (v *recoverVerb) restore(c *cli.Context, server *local.Server, r *recovery.Recovery) error {
 	switch {
 	case v.All:
 		return r.All(v.Mail)
@@ -59,10 +89,18 @@ func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
 	}
 
 	s, former, err := findSite(c, server, v.Domain)
+	renamed := ""
+	if former != nil {
+		renamed, err = r.Successor(former)
+	}
 	switch {
 	case err != nil:
 		return err
 	case former == nil, v.To != "":
+	case renamed != "":
+		flags := flagText("path", v.Path) + switchText("database", v.Database) + flagText("database-name", v.DatabaseName) +
+			flagText("table", v.Table...) + flagText("dump", v.Dump) + switchText("account", v.Account) + switchText("replace", v.Replace)
+		return fault.Hint(fault.New(fault.Failed, "site %s was renamed to %s, which has its snapshots", s.Domain, renamed), "iwx-site recover %s%s", renamed, flags)
 	case v.Path != "" || v.isDatabase():
 		return fault.Hint(fault.New(fault.Failed, "site %s was deleted", s.Domain),
 			"restore the whole site: iwx-site recover %[1]s\nor copy files elsewhere: iwx-site recover %[1]s --path PATH --to /root/%[1]s", s.Domain)
@@ -97,6 +135,8 @@ func (v *recoverVerb) check() error {
 	switch {
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
 		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-site recover DOMAIN --database\niwx-site recover --all")
+	case v.Account && (!v.Replace || isDatabase || v.Path != ""):
+		return usage("--account requires --replace and cannot be limited to a path or a database", "iwx-site recover DOMAIN --account --replace")
 	case v.Dump != "" && v.At+v.User != "":
 		return usage("--dump does not use a snapshot and cannot be combined with --at or --user", "omit one of them")
 	case v.Folder != "" && v.Mailbox == "":

@@ -3,17 +3,22 @@ package sitetool
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"iwx/lib/cli"
+	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 type listVerb struct {
@@ -143,6 +148,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	// For people, the nodes are a table of their own.
 	table := siteTable(server)
 	table.Columns = append(table.Columns, diskColumns(server, v.Output)...)
+	table.Columns = append(table.Columns, ownershipColumns(c, server, &row.Site)...)
 	if !v.Human() || v.Columns != nil {
 		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
 		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
@@ -156,6 +162,29 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "state", Value: func(progress nodeState) any { return cli.Mark{Text: progress.State, Level: progress.level} }},
 		{Name: "error", Value: func(progress nodeState) any { return progress.Error }, OmitIfEmpty: true, Wrap: true},
 	}}.Write(c, cli.Output{}, list)
+}
+
+// ownershipColumns returns the columns that say what belongs to a site. They read its files only if they are printed.
+func ownershipColumns(c *cli.Context, server *local.Server, s *site.Site) []cli.Column[state.SiteRow] {
+	owners := sync.OnceValue(func() *ownership.Map { return ownersOrNone(c, server, s) })
+	return []cli.Column[state.SiteRow]{
+		{Name: "app_dirs", Value: func(state.SiteRow) any {
+			return lists.Map(owners().Paths(s, ownership.Own), func(dir string) string { return path.Join(s.Dir, dir) })
+		}},
+		{Name: "app_databases", Value: func(state.SiteRow) any { return database.Names(owners().Databases(s, ownership.Own)) }},
+		{Name: "shared", Value: func(state.SiteRow) any { return owners().List(s, ownership.Shared) }},
+		{Name: "unassigned", Value: func(state.SiteRow) any { return owners().List(s, ownership.Unassigned) }},
+	}
+}
+
+// ownersOrNone is sites.Owners for verbs that only report the result. It warns of an error, and returns an empty map.
+func ownersOrNone(c *cli.Context, server *local.Server, s *site.Site) *ownership.Map {
+	owners, err := sites.Owners(c, server, s)
+	if err != nil {
+		c.Warnf("cannot tell which files and databases belong to %s: %s", s.Domain, err)
+		return &ownership.Map{}
+	}
+	return owners
 }
 
 // nodeState is the state of an entry of the queue on a node.

@@ -3,7 +3,6 @@ package sitetool
 import (
 	"cmp"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -46,7 +45,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	var to io.Writer = c.Stdout
+	_, to, _ := c.Streams() // c.Stdout would escape the bytes that are not text
 	commit := func() error { return nil }
 	if name != "-" {
 		file, err := atomicfile.Create(name, 0o600)
@@ -66,6 +65,9 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	for _, text := range skipped {
 		c.Warnf("not exported: %s", text)
+	}
+	for _, text := range e.Notes {
+		c.Notef("%s", text)
 	}
 	c.Notef("exported %s of user %s to %s; it contains passwords and private keys", cli.Count(len(e.Sites), "site", "sites"), s.User, map[bool]string{true: "standard output", false: name}[name == "-"])
 	return nil
@@ -256,6 +258,15 @@ func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
 	seq, err := commit(c, editor, p.Change, "renamed site "+old.Domain+" to "+renamed.Domain, w)
 	if err != nil {
 		return err
+	}
+	changed, left, err := transfer.Readdress(c, server, &old.Site, &renamed.Site)
+	if err != nil {
+		c.Warnf("the site's files may still contain the old address: %s", err)
+	} else if changed != nil {
+		c.Notef("changed the address in %s", cli.JoinAtMost(changed, 10))
+	}
+	if left != nil {
+		c.Warnf("the old address is still in %s", cli.JoinAtMost(left, 10))
 	}
 	if err := w.Wait(c, server, seq, sites.Baseline()); err != nil {
 		return fault.Hint(err, "the name %s is freed once all nodes have caught up", old.Domain)

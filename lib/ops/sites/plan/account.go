@@ -168,6 +168,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 		Domain: from.Domain, Aliases: from.Aliases, Template: cmp.Or(from.Template, "default"), Htaccess: from.Htaccess,
 		Index: from.Index, NotFound: from.NotFound, Closed: slices.Concat(from.Closed, i.Private[from.Domain]), PHPSettings: from.PHPSettings,
 		Redirect: from.Redirect, Proxy: from.Proxy, Suspended: from.Suspended, Localhost: true,
+		AppDirs: from.AppDirs, AppDatabases: from.AppDatabases,
 		Shell: noShell, CreatedAt: p.ctx.Now().UTC(), CreatedBy: local.Operator(p.ctx),
 	}
 	s := &r.Site

@@ -29,6 +29,8 @@ type Edit struct {
 	Quota               string
 	MailHourly          string
 	Docroot             string
+	AppDir              []string
+	AppDatabase         []string
 	Redirect            string
 	Proxy               string
 	Memory              string
@@ -92,6 +94,9 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		return err
 	}
 	if err := cmp.Or(s.SetDocroot(v.Docroot), s.SetTarget(v.Redirect, v.Proxy), s.Limits.Set(v.Memory, v.CPU, v.Tasks, v.DatabaseConnections)); err != nil {
+		return err
+	}
+	if err := p.setApplication(s, v.AppDir, v.AppDatabase); err != nil {
 		return err
 	}
 	p.warnOfDocroot(s, v.Docroot)

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"path"
 	"slices"
+	"strings"
 
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // sitesOfUser returns the sites of a user: first those of this change, then the stored ones. It leaves out those
@@ -79,4 +82,31 @@ func (p *Plan) rejoinUser(s *site.Site) (rejoined bool, err error) {
 	}
 	s.CopyUser(other)
 	return true, nil
+}
+
+// setApplication applies --app-dir and --app-database. Empty values change nothing.
+func (p *Plan) setApplication(s *site.Site, dirs, databases []string) error {
+	if err := s.SetAppDirs(dirs); err != nil {
+		return err
+	}
+	for _, dir := range s.AppDirs {
+		if dirs != nil && !ownership.Live(p.editor.Root, s).Has(dir) {
+			p.Change.Warnings = append(p.Change.Warnings, path.Join(s.Dir, dir)+" does not exist")
+		}
+	}
+	switch strings.Join(databases, ",") {
+	case "":
+	case "auto":
+		s.AppDatabases = nil
+	case "none":
+		s.AppDatabases = databases
+	default:
+		s.AppDatabases = lists.Map(databases, strings.TrimSpace)
+		for _, name := range s.AppDatabases {
+			if _, err := sites.FindDatabase(p.ctx, p.editor.Server, s, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

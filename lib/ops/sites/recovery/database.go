@@ -1,7 +1,10 @@
 package recovery
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
+	"slices"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
@@ -61,7 +64,12 @@ func (r *Recovery) Database(s *site.Site, request database.Request) error {
 		request.Dump = r.onDisk(database.DumpOf(s))
 		return r.loadDatabase(s, request)
 	}
-	found, _, err := r.newest(s, dumpName(s))
+	found, _, err := r.newest(s, dumpNames(s)[0])
+	if errors.Is(err, errNotFound) && !r.At.IsZero() {
+		if empty, _, missing := r.newest(s, dumpNames(s)[1]); missing == nil {
+			found, err = empty, nil
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -73,6 +81,21 @@ func (r *Recovery) Database(s *site.Site, request database.Request) error {
 		request.Dump = stage.path(found.Path)
 		return r.loadDatabase(s, request)
 	}, found)
+}
+
+// dumpNames returns the names that a database's dump can have in the directory of its site: with tables, and without.
+func dumpNames(of *site.Site) []string {
+	return []string{filepath.Base(database.DumpOf(of)), filepath.Base(database.EmptyDumpOf(of))}
+}
+
+// dumpIn returns the path of a database's dump in a directory, or "" if there is none.
+func dumpIn(dir string, of *site.Site) string {
+	for _, name := range dumpNames(of) {
+		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, os.ErrNotExist) {
+			return filepath.Join(dir, name)
+		}
+	}
+	return ""
 }
 
 // loadDatabase restores a site's database as request says, and reports the result; a dry run only describes it.
@@ -149,8 +172,24 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	}
 	var failed fault.List
 	lost := database.Lost(r.Root, list, content)
+	for _, s := range list {
+		if !content.Exists(s.Database) && !slices.Contains(lost, s) && r.exists(s.Dir) { // a missing home may have its dump
+			lost = append(lost, s)
+		}
+		if !r.DryRun {
+			failed.Add(server.RecreateIdleUsers(r.ctx, s, content))
+		}
+	}
 	for _, s := range lost {
-		if err := r.loadDatabase(s, database.Request{Dump: filepath.Join("/", r.Root, database.DumpOf(s))}); err != nil {
+		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" {
+			err = r.loadDatabase(s, database.Request{Dump: dump})
+		} else if r.DryRun {
+			err = r.ctx.Printf("would re-create database %s without tables: it has no dump\n", s.Database)
+		} else if err = server.Recreate(r.ctx, s, content); err == nil {
+			r.ctx.Notef("re-created database %s without tables: it has no dump", s.Database)
+			err = r.refreshLogin(s)
+		}
+		if err != nil {
 			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
 		}
 		if r.ctx.Err() != nil {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/local"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -24,7 +24,7 @@ import (
 // Files restores the path given, in the directory of a site, without overwriting anything. to is the destination.
 // With "", the files return to their place if that is free, and otherwise go to a new directory recovered-TIME.
 func (r *Recovery) Files(s *site.Site, given, to string) error {
-	what, err := pathIn(r.Server, s, given)
+	what, err := r.pathIn(s, given)
 	if err != nil {
 		return err
 	}
@@ -146,19 +146,34 @@ func onlyRoot(dir string) error {
 
 // pathIn converts a path from the command line, absolute or relative, to one relative to the directory of the
 // site. It fails if the path is outside that directory, and suggests one in the document root.
-func pathIn(server *local.Server, s *site.Site, given string) (string, error) {
+func (r *Recovery) pathIn(s *site.Site, given string) (string, error) {
 	name := given
-	for _, dir := range []string{path.Join("/", server.Root, s.Dir), s.Dir} {
+	for _, dir := range []string{path.Join("/", r.Root, s.Dir), s.Dir} {
 		if path.IsAbs(name) && host.Within(path.Clean(name), dir) {
 			name = strings.TrimPrefix(strings.TrimPrefix(path.Clean(name), dir), "/")
 		}
 	}
 	if name = path.Clean(name); path.IsAbs(name) || name == ".." || strings.HasPrefix(name, "../") {
 		likely := strings.TrimPrefix(path.Clean("/"+given), "/") // the path of a URL, say
-		if !host.Within(likely, site.RootName) {
-			likely = path.Join(site.RootName, likely)
+		if !host.Within(likely, site.RootName) && !host.Within(likely, s.RelativeRoot()) {
+			likely = path.Join(s.RelativeRoot(), likely)
 		}
 		return "", fault.Hint(fault.New(fault.Usage, "%s is not in the directory of site %s, %s", given, s.Domain, s.Dir), "--path %s", queue.Quote(likely))
+	}
+
+	// An imported account is served from its home, and the public_html beside that is empty.
+	if !path.IsAbs(given) && host.Within(name, site.RootName) && host.Within(s.Docroot, site.HomeName) {
+		if entries, err := site.FileNames(r.onDisk(s.Root)); err == nil && len(entries) == 0 && s.Origin != "" {
+			served := path.Join(site.HomeName, site.RootName)
+			if !host.Within(s.Docroot, served) {
+				served = s.Docroot
+			}
+			name = served + strings.TrimPrefix(name, site.RootName)
+		}
+	}
+	// Snapshots have the files of a linked document root under their real paths.
+	if dir, links := ownership.Live(r.Root, s).Resolve(path.Dir(name)); dir != "" && links != nil && host.Within(s.RelativeRoot(), links[0]) {
+		name = path.Join(dir, path.Base(name))
 	}
 	return name, nil
 }

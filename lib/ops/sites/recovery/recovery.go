@@ -25,9 +25,10 @@ import (
 
 // Options apply to all restores of a Recovery.
 type Options struct {
-	At     time.Time // use no later snapshot; zero for any
-	User   string    // read a site's files from the home of this user, whichever site had it then
-	DryRun bool      // only print what would be restored
+	At      time.Time // use no later snapshot; zero for any
+	User    string    // read a site's files from the home of this user, whichever site had it then
+	Account bool      // roll back all sites of the user
+	DryRun  bool      // only print what would be restored
 }
 
 // Recovery restores from the snapshots.
@@ -38,6 +39,7 @@ type Recovery struct {
 	homes      account.Homes
 	repository *snapshot.Repository // nil before open
 	snapshots  []snapshot.Snapshot  // up to At, the newest first
+	purged     time.Time            // when the site that is being revived lost its files; may be zero
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
@@ -80,12 +82,15 @@ func (r *Recovery) open() (err error) {
 // timeText returns a time as tables show it, and as --at takes it.
 func timeText(t time.Time) string { return t.Local().Format(time.DateTime) }
 
+// errNotFound is wrapped by the errors of notFound.
+var errNotFound = errors.New("no snapshot")
+
 // notFound returns the error that no snapshot has something.
 func (r *Recovery) notFound(what string) error {
 	if r.At.IsZero() {
-		return fault.New(fault.Failed, "no snapshot contains %s", what)
+		return fault.New(fault.Failed, "%w contains %s", errNotFound, what)
 	}
-	return fault.New(fault.Failed, "no snapshot before %s contains %s", timeText(r.At), what)
+	return fault.New(fault.Failed, "%w before %s contains %s", errNotFound, timeText(r.At), what)
 }
 
 // origin says where and when the snapshots have the files of a site.
@@ -109,7 +114,7 @@ func (r *Recovery) originOf(s *site.Site) (origin, error) {
 	if r.User != "" {
 		return origin{dir: path.Join(path.Dir(s.Dir), r.User)}, nil
 	}
-	o := origin{dir: s.Dir, since: s.CreatedAt}
+	o := origin{dir: s.Dir, since: s.CreatedAt, until: r.purged}
 	former, err := r.Store.FormerSite(r.ctx, s.Domain)
 	if former == nil || former.User != s.User {
 		return o, err
@@ -141,7 +146,7 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 	}
 	hint := "list the site's snapshots: iwx-site backups " + s.Domain
 	if what != "." {
-		hint = "paths are relative to " + s.Dir + ", as in public_html/index.html; " + hint
+		hint = "paths are relative to " + s.Dir + ", as in " + s.RelativeRoot() + "/index.html; " + hint
 	}
 	if len(own) < len(r.snapshots) {
 		hint += "\nto search snapshots that predate the site, specify their user: --user " + s.User
@@ -152,7 +157,7 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 // Backups returns the copies of a path in the directory of a site, the newest first, with the path in the snapshots and
 // the repository's location.
 func (r *Recovery) Backups(s *site.Site, given string) (copies []snapshot.Copy, from, location string, err error) {
-	what, err := pathIn(r.Server, s, given)
+	what, err := r.pathIn(s, given)
 	if err != nil {
 		return nil, "", "", err
 	}
@@ -181,6 +186,9 @@ func (r *Recovery) exists(name ...string) bool {
 
 // describe returns the size and the time of a copy.
 func describe(c snapshot.Copy) string {
+	if c.Except != nil { // only some of its files are used
+		return "snapshot from " + timeText(c.Time)
+	}
 	return cli.Count(c.Files, "file", "files") + ", " + cli.Size(c.Size) + ", from " + timeText(c.Time)
 }
 
@@ -225,7 +233,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 	}
 	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target
 	done := r.ctx.AnnounceIfSlow("restore " + what)
-	skipped, err := r.repository.Restore(r.ctx, copies[0].Snapshot, paths, result.root)
+	skipped, err := r.repository.Restore(r.ctx, copies[0].Snapshot, paths, result.root, copies[0].Except...)
 	done()
 	if err != nil {
 		return err

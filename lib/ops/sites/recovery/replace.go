@@ -6,55 +6,184 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
-// Replace rolls back the path given, in the directory of a site; for the whole site, also its database. What it
-// replaces goes to a new directory replaced-TIME. It changes nothing unless all files are intact and the dump loads.
-// After an interruption, running it again completes the rollback.
+// Replace rolls back the path given, in the directory of a site. With "", it rolls back the files and databases that
+// belong to the site alone, or with r.Account all of its user's. What it replaces goes to a new directory replaced-TIME.
+// It changes no file unless all are intact and the dumps load. After an interruption, running it again completes the
+// rollback.
 func (r *Recovery) Replace(s *site.Site, given string) error {
-	what, err := pathIn(r.Server, s, given)
+	what, err := r.pathIn(s, given)
 	if err != nil {
 		return err
-	}
-	sc, err := r.scopeOf(s, what)
-	if err != nil {
-		return err
-	}
-	if what == "." && sc.shared {
-		return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, sc.what),
-			"to roll back the files of both: iwx-site recover %s --path %s --replace", s.Domain, sc.what)
 	}
 	if what != "." && !r.exists(s.Dir, what) {
-		return r.Files(s, what, "")
+		return r.Files(s, r.onDisk(s.Dir, what), "")
 	}
-	if !r.exists(s.Dir) {
-		sc = scope{what: ".", databases: s.EachDatabase()}
-	}
-	found, dir, err := r.newest(s, sc.what)
+	list, err := sites.OfUser(r.ctx, r.Server, s)
 	if err != nil {
 		return err
 	}
-	if r.DryRun {
-		err := r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, sc.what), found.Path, describe(found))
-		for _, of := range sc.databases {
-			err = cmp.Or(err, r.planDatabase(of, found, dir))
-		}
+	owners, err := ownership.Find(r.ctx, r.Root, list, "")
+	switch {
+	case err != nil:
+		return err
+	case what != ".":
+		return r.replacePath(s, owners, what)
+	case r.Account:
+		return r.replaceAccount(list, owners, site.AllDatabases(list))
+	case len(list) == 1 && s.AppDirs == nil && s.AppDatabases == nil, !r.exists(s.Dir):
+		return r.replaceAccount(list[:1], owners, owners.Databases(s, ownership.Own))
+	}
+	return r.replaceSite(list, owners, ".")
+}
+
+// replacePath rolls back a path, except for what other sites have below it.
+func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string) error {
+	top, domains := owners.Owners(what)
+	if owners.Of(s, what) == ownership.Foreign {
+		return fault.Hint(fault.New(fault.Failed, "%s belongs to site %s; %s is served from %s", what, domains[0], s.Domain, s.RelativeRoot()),
+			"to roll it back anyway: iwx-site recover %s --path %s --replace", domains[0], queue.Quote(what))
+	}
+	found, dir, err := r.newest(s, what)
+	if err != nil {
 		return err
 	}
-	copies := []snapshot.Copy{found}
-	if sc.what != "." && len(sc.databases) > 0 {
-		dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, dumpName(s))}, found.Snapshot)
-		if copies = append(copies, dumps...); err != nil {
+	sc := scope{paths: []string{what}, borders: owners.Below(what), covers: func(name string) bool {
+		at, _ := owners.Owners(name)
+		return ownership.Within(name, what) && (at == top || owners.Of(s, name) == ownership.Own)
+	}}
+	if err := r.rollBack(s, found, dir, sc); err != nil {
+		return err
+	}
+	if spared := slices.DeleteFunc(sc.borders, sc.covers); len(spared) > 0 {
+		r.ctx.Notef("other sites use these files, so they are unchanged: %s", cli.JoinAtMost(spared, 10))
+	}
+	switch target, links := ownership.Live(r.Root, s).Resolve(what); {
+	case links == nil:
+	case target != "" && target != "." && ownership.Within(s.RelativeRoot(), what):
+		return r.Replace(s, r.onDisk(s.Dir, target))
+	default:
+		r.ctx.Warnf("%s is a symbolic link; the files that it leads to are unchanged", what)
+	}
+	return nil
+}
+
+// replaceAccount rolls back the whole directory of a user, except for sites that are newer than the snapshot.
+func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, databases []*site.Site) error {
+	oldest := slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	found, dir, err := r.newest(oldest, ".")
+	if err != nil {
+		return err
+	}
+	newer := slices.DeleteFunc(slices.Clone(list), func(s *site.Site) bool { return s == oldest || r.User != "" || s.CreatedAt.Before(found.Time) })
+	for _, s := range newer {
+		r.ctx.Warnf("site %s is newer than the snapshot, so it is unchanged", s.Domain)
+		own := database.Names(owners.Databases(s, ownership.Own))
+		databases = slices.DeleteFunc(databases, func(of *site.Site) bool { return slices.Contains(own, of.Database) })
+	}
+	lost := !r.exists(oldest.Dir)
+	err = r.rollBack(oldest, found, dir, scope{paths: []string{"."}, borders: owners.Below("."), databases: databases, covers: func(name string) bool {
+		return !slices.ContainsFunc(newer, func(s *site.Site) bool { return owners.Of(s, name) == ownership.Own })
+	}})
+	if err == nil && lost && !r.Account {
+		r.noteLeft(oldest, owners, found)
+	}
+	return err
+}
+
+// replaceSite rolls back what belongs to the first of a user's sites, to the newest snapshot that has the path wanted.
+// Only the files in the snapshot can be trusted to tell what that is, so even a dry run extracts them.
+func (r *Recovery) replaceSite(list []*site.Site, live *ownership.Map, wanted string) error {
+	s := list[0]
+	found, dir, err := r.newest(s, wanted)
+	if err != nil {
+		return err
+	}
+	omitted := r.unrelated(s, live)
+	if found, err = r.repository.CopyExcept(r.ctx, found.Snapshot, dir, omitted); err != nil {
+		return err
+	}
+	missing := ""
+	err = r.extract(s, found, func(stage staged) error {
+		then := ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}
+		root, _ := then.Resolve(s.RelativeRoot())
+		owners, err := ownership.Find(r.ctx, r.Root, list, then.Dir)
+		if err != nil {
 			return err
 		}
+		sc := scope{borders: append(owners.Below("."), omitted...), databases: owners.Databases(s, ownership.Own), covers: func(name string) bool {
+			return owners.Of(s, name) == ownership.Own && !slices.ContainsFunc(omitted, func(dir string) bool { return ownership.Within(name, dir) })
+		}}
+		sc.paths = slices.DeleteFunc(owners.Paths(s, ownership.Own), func(name string) bool { return !sc.covers(name) })
+		switch {
+		case len(sc.paths) == 0 || root != "" && !sc.covers(root):
+			return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, cmp.Or(root, s.RelativeRoot())),
+				"to roll back the files of both: iwx-site recover %s --path %s --replace\nor all sites and databases of the user: iwx-site recover %[1]s --account --replace", s.Domain, s.RelativeRoot())
+		case !then.Has(root):
+			missing = root
+			return nil
+		case r.DryRun:
+			err = r.printRollback(s, found, dir, sc)
+		default:
+			err = r.swapIn(then, found, sc)
+		}
+		if err == nil {
+			r.noteLeft(s, owners, found)
+		}
+		return err
+	})
+	switch {
+	case missing == "":
+		return err
+	case wanted == ".":
+		return r.replaceSite(list, live, missing)
 	}
+	return r.notFound(path.Join(dir, missing))
+}
+
+// unrelated returns the paths that the rollback of a site need not extract: those of other sites and earlier restores.
+func (r *Recovery) unrelated(s *site.Site, owners *ownership.Map) []string {
+	list := slices.DeleteFunc(owners.Paths(s, ownership.Foreign), func(dir string) bool {
+		return slices.ContainsFunc(owners.Below(dir), func(name string) bool { return owners.Of(s, name) != ownership.Foreign })
+	})
+	var dumps []string
+	for _, of := range owners.Databases(s, ownership.Own, ownership.Shared, ownership.Unassigned) {
+		dumps = append(dumps, dumpNames(of)...)
+	}
+	names, _ := site.FileNames(r.onDisk(s.Dir)) // after an error, more is extracted
+	return append(list, slices.DeleteFunc(names, func(name string) bool { return !isKept(name) || slices.Contains(dumps, name) })...)
+}
+
+// rollBack replaces what a scope covers with a copy. dir is the user's directory in the snapshot.
+func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc scope) error {
+	if r.DryRun {
+		return r.printRollback(s, found, dir, sc)
+	}
+	return r.extract(s, found, func(stage staged) error {
+		if r.exists(s.Dir) {
+			return r.swapIn(ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}, found, sc)
+		}
+		if err := r.putBack(stage.path(dir), s, "."); err != nil {
+			return err
+		}
+		r.ctx.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
+		return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
+	})
+}
+
+// extract is restore for a rollback, which needs every file intact.
+func (r *Recovery) extract(s *site.Site, found snapshot.Copy, place func(staged) error) error {
 	parent, err := r.homes.MakeParent(s)
 	if err != nil {
 		return err
@@ -63,49 +192,32 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 		if stage.damaged != nil {
 			return fault.Hint(fault.Errorf("nothing was replaced: %w", stage.damaged), "%s\nor omit --replace to restore the intact files", fault.HintOf(stage.damaged))
 		}
-		if !r.exists(s.Dir) {
-			if err := r.putBack(stage.path(dir), s, "."); err != nil {
-				return err
-			}
-			r.ctx.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
-			return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
-		}
-		if err := r.replaceDatabases(sc.databases, stage.path(dir)); err != nil {
-			return err
-		}
-		aside, err := r.swapIn(s, stage.path(dir), sc)
-		if err != nil {
-			return fault.Hint(err, "no files were lost; run the command again to complete the rollback")
-		}
-		r.ctx.Notef("replaced %s: %s; the previous files are in %s", r.onDisk(s.Dir, sc.what), describe(found), r.onDisk(s.Dir, aside))
-		r.noteLeft(s, sc)
-		if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
-			r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", cli.Size(s.Quota))
-		}
-		for _, of := range s.EachDatabase() {
-			err = errors.Join(err, r.refreshLogin(of))
-		}
-		return err
-	}, copies...)
+		return place(stage)
+	}, found)
 }
 
-// planDatabase prints what a rollback to a copy of the site's directory dir would do to the database.
-func (r *Recovery) planDatabase(s *site.Site, found snapshot.Copy, dir string) error {
-	dumps, err := r.repository.Copies(r.ctx, []string{path.Join(dir, dumpName(s))}, found.Snapshot)
-	switch {
-	case err != nil:
-		return err
-	case len(dumps) == 0:
-		return r.ctx.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", s.Database)
+// printRollback prints what a rollback would do.
+func (r *Recovery) printRollback(s *site.Site, found snapshot.Copy, dir string, sc scope) error {
+	for _, name := range sc.paths {
+		r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, name), path.Join(dir, name), describe(found))
 	}
-	return r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", s.Database, cli.Size(dumps[0].Size))
+	for _, of := range sc.databases {
+		switch dumps, err := r.repository.Copies(r.ctx, lists.Map(dumpNames(of), func(name string) string { return path.Join(dir, name) }), found.Snapshot); {
+		case err != nil:
+			return err
+		case len(dumps) == 0:
+			r.ctx.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", of.Database)
+		default:
+			r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Database, cli.Size(dumps[0].Size))
+		}
+	}
+	return nil
 }
 
 // replaceDatabases replaces databases with their dumps in the directory dir.
 func (r *Recovery) replaceDatabases(list []*site.Site, dir string) error {
 	for _, of := range list {
-		dump := path.Join(dir, dumpName(of))
-		if _, err := os.Lstat(dump); errors.Is(err, os.ErrNotExist) {
+		if dump := dumpIn(dir, of); dump == "" {
 			r.ctx.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Database)
 		} else if err := r.loadDatabase(of, database.Request{Dump: dump, Replace: true}); err != nil {
 			return err
@@ -114,51 +226,45 @@ func (r *Recovery) replaceDatabases(list []*site.Site, dir string) error {
 	return nil
 }
 
-// swapIn replaces sc.what, a path in the directory of a site, with its counterpart in the staged directory from. It
-// moves from into the site's directory first, and returns its name there: after the swap it has the previous files.
-func (r *Recovery) swapIn(s *site.Site, from string, sc scope) (aside string, err error) {
-	names := []string{sc.what}
-	switch {
-	case sc.what == ".":
-		names, err = rollbackNames(from, r.onDisk(s.Dir))
-	case sc.spared != nil:
-		names, err = namesBesideSpared(from, r.onDisk(s.Dir), sc)
-	}
-	if err != nil {
-		return "", err
-	}
-	if sc.what != dumpName(s) {
-		_ = os.Remove(path.Join(from, dumpName(s))) // it is not one of the previous files
-	}
-	aside = r.freeName(s, replacedPrefix, r.ctx.Now())
-	if err := r.putBack(from, s, aside); err != nil {
-		return "", err
-	}
-	return aside, r.homes.Exchange(s, aside, names)
-}
-
-// rollbackNames returns the entries that a rollback swaps between the staged and the live directory of a site. Dumps and
-// the results of earlier restores stay, and their staged copies are deleted. So do the directories that the site needs,
-// if the snapshot is too old to have them.
-func rollbackNames(staged, live string) (names []string, err error) {
-	for _, dir := range []string{staged, live} {
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return nil, err
-		}
-		for _, e := range entries {
-			name := e.Name()
-			isDump, _ := path.Match(strings.TrimSuffix(database.DumpName, ".sql")+"*.sql", name)
-			switch {
-			case isDump || strings.HasPrefix(name, recoveredPrefix) || strings.HasPrefix(name, replacedPrefix):
-				if err := os.RemoveAll(path.Join(staged, name)); err != nil {
-					return nil, err
-				}
-			case dir == staged || name != site.HomeName && name != site.PHPName && name != site.SitesName:
-				names = append(names, name)
+// swapIn replaces the databases and files in a scope with the staged ones. The stage moves into the user's directory
+// first, and has the previous files after the exchange.
+func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) error {
+	s, dumps := from.Site, path.Dir(from.Dir)
+	for _, of := range sc.databases { // they are not among the previous files
+		if dump := dumpIn(from.Dir, of); dump != "" {
+			if err := os.Rename(dump, path.Join(dumps, path.Base(dump))); err != nil {
+				return err
 			}
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names), nil
+	w := swap{sc, from, ownership.Live(r.Root, s), map[string]os.FileMode{}}
+	names, err := w.prepare(".", true)
+	if err == nil {
+		err = r.replaceDatabases(sc.databases, dumps)
+	}
+	if err != nil {
+		return err
+	}
+	aside := r.freeName(s, replacedPrefix, r.ctx.Now())
+	if err = r.putBack(from.Dir, s, aside); err == nil {
+		err = cmp.Or(r.homes.Exchange(s, aside, names), w.restoreModes())
+	}
+	if err != nil {
+		return fault.Hint(err, "no files were lost; run the command again to complete the rollback")
+	}
+	replaced := lists.Map(sc.paths, func(name string) string { return r.onDisk(s.Dir, name) })
+	r.ctx.Notef("replaced %s: %s; the previous files are in %s", cli.JoinAtMost(replaced, 10), describe(found), r.onDisk(s.Dir, aside))
+	if root, _ := w.live.Resolve(s.RelativeRoot()); root == "" {
+		r.ctx.Warnf("the document root leads outside %s; the files there are unchanged", s.Dir)
+	}
+	if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
+		r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", cli.Size(s.Quota))
+	}
+	list, err := sites.OfUser(r.ctx, r.Server, s)
+	for _, of := range site.AllDatabases(list) {
+		if slices.ContainsFunc(database.LoginFiles(of), sc.covers) {
+			err = errors.Join(err, r.refreshLogin(of))
+		}
+	}
+	return err
 }

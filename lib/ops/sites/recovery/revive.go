@@ -5,7 +5,9 @@ import (
 
 	"iwx/lib/database"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -29,13 +31,8 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		}
 	}
 	if hadHome && former.Purged {
-		bare := *s
-		bare.Database, bare.Databases = "", nil // they do not exist yet
-		sc, err := r.scopeOf(&bare, s.RelativeRoot())
-		if err == nil && !sc.shared { // otherwise the purge has left the files
-			err = r.Replace(&bare, sc.what)
-		}
-		damaged = errors.Join(err, r.restoreDump(s))
+		r.stopAt(former.Seq) // later snapshots have what the purge has left
+		damaged = errors.Join(r.restoreRoot(*s), r.restoreDump(s))
 	}
 	if r.DryRun {
 		what := "its settings"
@@ -67,12 +64,58 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	return s, hadHome, errors.Join(err, damaged)
 }
 
+// stopAt excludes the snapshots that were taken after an entry was queued, if the log still has that entry.
+func (r *Recovery) stopAt(seq uint64) {
+	if record, err := r.Store.Record(r.ctx, seq); err == nil {
+		if command, err := queue.DecodeCommand(record.Body); err == nil {
+			r.purged = command.QueuedAt
+		}
+	}
+}
+
+// restoreRoot restores the document root of a site that was purged while its user had other sites.
+func (r *Recovery) restoreRoot(s site.Site) error {
+	s.Database, s.Databases = "", nil // they do not exist yet
+	list, err := sites.OfUser(r.ctx, r.Server, &s)
+	_, shared := site.Spared(s.RelativeRoot(), r.homes.Roots(list[1:]))
+	if _, links := ownership.Live(r.Root, &s).Resolve(s.RelativeRoot()); err != nil || shared || links != nil { // the purge has left the files
+		return err
+	}
+	return r.Replace(&s, s.DocumentRoot())
+}
+
+// Successor returns the name that a former site was renamed to, or "" if it was deleted. A renamed site keeps its
+// user and its creation time.
+func (r *Recovery) Successor(former *state.FormerSite) (string, error) {
+	var list []*site.Site
+	s, err := sites.FindUser(r.ctx, r.Server, former.User)
+	if s != nil {
+		list, err = sites.OfUser(r.ctx, r.Server, s)
+	}
+	last, lastErr := r.Store.FormerSiteOfUser(r.ctx, former.User)
+	if last != nil {
+		list = append(list, &last.Site)
+	}
+	for _, s := range list {
+		if s.Domain != former.Domain && s.CreatedAt.Equal(former.CreatedAt) {
+			return s.Domain, nil
+		}
+	}
+	return "", errors.Join(err, lastErr)
+}
+
 // restoreDump restores the last dump of a site that was purged while its user had other sites.
 func (r *Recovery) restoreDump(s *site.Site) error {
 	if s.Database == "" || r.exists(database.DumpOf(s)) {
 		return nil
 	}
-	return r.Files(s, dumpName(s), "")
+	err := r.Files(s, dumpNames(s)[0], "")
+	if errors.Is(err, errNotFound) {
+		if _, _, missing := r.newest(s, dumpNames(s)[1]); missing == nil { // it never had tables
+			return nil
+		}
+	}
+	return err
 }
 
 // reserve plans the return of a site, and reserves its UID. Restoring the files may take hours, and other sites can be

@@ -1,21 +1,17 @@
 package transfer
 
 import (
-	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
@@ -52,7 +48,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 		})
 	})
 	r := &run{Importer: m, Import: &plan.Import{As: user, Trusted: true}, dumps: map[string]string{}}
-	r.prepare = func(r *run) error { return r.makeCopy(original, domain) }
+	r.prepare = func(r *run) error { return r.makeCopy(e, domain) }
 	result, err := m.importFrom(fmt.Sprintf("/proc/self/fd/%d", from.Fd()), r)
 	from.Close()
 	if exporting.Wait(); exportErr != nil && !errors.Is(exportErr, syscall.EPIPE) {
@@ -60,17 +56,19 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	}
 	if err == nil {
 		result.Skipped = append(result.Skipped, skipped...)
+		result.Notes = slices.Concat(e.Notes, result.Notes)
 	}
 	return result, err
 }
 
 // makeCopy turns the staged account of the original site into that of its copy.
-func (r *run) makeCopy(original *site.Site, domain string) error {
-	s := &r.Sites[0]
+func (r *run) makeCopy(e *Export, domain string) error {
+	s, original := &r.Sites[0], e.sites[0]
 	if r.Crontab != "" {
-		r.Skip("the crontab is not copied, so that no job runs twice; to copy it: iwx-site cron show %s | iwx-site cron set %s -", s.Domain, domain)
+		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", s.Domain)
 	}
 	s.Domain, s.Aliases, s.Certificate, s.AutoTLS, s.Suspended = domain, nil, "", false, false
+	s.AppDirs, s.AppDatabases = nil, nil
 	r.ID, r.OldHome, r.Crontab, r.DatabaseUsers = rand.Text(), "", "", nil
 
 	files, err := os.OpenRoot(r.staged(archive.FilesDir))
@@ -78,8 +76,13 @@ func (r *run) makeCopy(original *site.Site, domain string) error {
 		return err
 	}
 	defer files.Close()
-	renamed := map[string]site.Database{}
-	for i, of := range original.EachDatabase() { // in the order of r.Databases
+	l, err := e.logins()
+	if err != nil {
+		return err
+	}
+	// If the site shares the database of its user's first site, database.php has to keep leading to that one.
+	borrows := slices.ContainsFunc(e.dumped, func(of *site.Site) bool { return of != original && !of.Additional })
+	for i, of := range e.dumped { // in the order of r.Databases
 		name := r.As
 		if of != original {
 			name = r.As + "_" + strings.TrimPrefix(of.Database, original.User+"_")
@@ -88,12 +91,12 @@ func (r *run) makeCopy(original *site.Site, domain string) error {
 			}
 		}
 		r.Databases[i] = site.NewDatabase(name)
-		renamed[of.Database], r.dumps[name] = r.Databases[i], of.Database
+		l.copies[of.Database], r.dumps[name] = r.Databases[i], of.Database
 
 		// Programs that read the original's login file get the copy's.
-		copied := site.Site{Database: name, Additional: of != original}
+		copied := site.Site{Database: name, Additional: of != original || borrows}
 		old, now := path.Base(database.LoginFile(of)), path.Base(database.LoginFile(&copied))
-		if link := path.Join(site.HomeName, old); old != now && files.Remove(link) == nil {
+		if link := path.Join(site.HomeName, old); old != now && files.Rename(link, path.Join(site.HomeName, now)) == nil {
 			if err := files.Symlink(now, link); err != nil {
 				return err
 			}
@@ -102,74 +105,25 @@ func (r *run) makeCopy(original *site.Site, domain string) error {
 	if s.Database != "" {
 		s.Database = r.As
 	}
-	return r.adaptSettings(original, renamed, domain)
+	return r.adaptFiles(original, l)
 }
 
-// Limits of the search for an application's settings.
-const (
-	settingsDepth = 5
-	settingsSize  = 256 << 10
-)
-
-// adaptSettings makes the copy's WordPress use the copy's database and address. It warns of other files that name
-// one of the original's databases: with those, the copy would change the original's data.
-func (r *run) adaptSettings(original *site.Site, renamed map[string]site.Database, domain string) error {
-	var quoted []string
-	for name := range renamed {
-		quoted = append(quoted, regexp.QuoteMeta(name))
+// logins returns all database logins of the exported site's user.
+func (e *Export) logins() (logins, error) {
+	l := logins{passwords: map[string]string{}, hashes: map[string]string{}, copies: map[string]site.Database{}}
+	for _, u := range slices.Concat(e.sites[0].DatabaseUsers, e.DatabaseUsers) { // the latter have the present hashes
+		l.hashes[u.Name] = u.Hash
 	}
-	namesOriginal := regexp.MustCompile(`(?im)(db|database|dsn).*["'=:/ ](` + strings.Join(quoted, "|") + `)(["';? ]|\r?$)`)
-	var suspects []string
-	err := walk(r.stage, archive.FilesDir, func(in *os.Root, dir string, e fs.DirEntry) error {
-		name := e.Name()
-		if e.IsDir() && (strings.Count(dir, "/") >= settingsDepth || name == "vendor" || name == "node_modules") {
-			return fs.SkipDir
-		}
-		isSettings := slices.ContainsFunc([]string{"conf", "setting", "database", "env", "param", "db"}, func(part string) bool { return strings.Contains(strings.ToLower(name), part) })
-		if info, err := in.Lstat(name); !isSettings || err != nil || !info.Mode().IsRegular() || info.Size() > settingsSize {
-			return err
-		}
-		text, err := in.ReadFile(name)
-		if err != nil || bytes.Contains(text, []byte(database.LoginMark)) {
-			return err
-		}
-		if name == "wp-config.php" {
-			inRoot := strings.TrimPrefix(dir, path.Join(archive.FilesDir, original.RelativeRoot()))
-			text = adaptWordPress(text, renamed, domain, map[bool]string{true: inRoot}[inRoot != dir])
-			err = in.WriteFile(name, text, 0o600)
-		}
-		if quoted != nil && namesOriginal.Match(text) {
-			suspects = append(suspects, strings.TrimPrefix(path.Join(dir, name), archive.FilesDir+"/"))
-		}
-		return err
-	})
-	if slices.Sort(suspects); suspects != nil {
-		r.Sites[0].Suspended = true
-		r.Skip("the copy is suspended, because the settings in %s still name the original's database; edit them and run: iwx-site resume %s",
-			cli.JoinAtMost(suspects, 10), domain)
+	all := slices.Concat(e.dumped, e.omitted)
+	if len(all) == 0 {
+		return l, nil
 	}
-	return err
-}
-
-// adaptWordPress returns a wp-config.php for the copy. dir is the path of WordPress in the URL.
-func adaptWordPress(text []byte, renamed map[string]site.Database, domain, dir string) []byte {
-	define := func(name string) *regexp.Regexp {
-		return regexp.MustCompile(`define\(\s*['"]` + name + `['"]\s*,\s*('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")\s*\)\s*;`)
+	server, err := database.Open(e.ctx, e.server)
+	if err != nil {
+		return l, err
 	}
-	if m := define("DB_NAME").FindSubmatch(text); m != nil {
-		if d, found := renamed[string(m[1][1:len(m[1])-1])]; found {
-			for name, value := range map[string]string{"DB_NAME": d.Name, "DB_USER": d.Name, "DB_PASSWORD": d.Password} {
-				text = define(name).ReplaceAllLiteral(text, fmt.Appendf(nil, "define('%s', '%s');", name, value))
-			}
-		}
+	for _, of := range all {
+		l.passwords[of.Database] = server.Password(of)
 	}
-	// Otherwise WordPress redirects to the address in its database, which is the original's.
-	const comment = "// The address of this copy, set by iwx-site clone.\n"
-	text = regexp.MustCompile(regexp.QuoteMeta(comment)+`.*\n.*\n`).ReplaceAll(define("WP_(?:HOME|SITEURL)").ReplaceAll(text, nil), nil)
-	dir = strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(dir)
-	address := fmt.Sprintf("%sdefine('WP_HOME', (empty($_SERVER['HTTPS']) ? 'http' : 'https') . '://%s%s');\ndefine('WP_SITEURL', WP_HOME);\n", comment, domain, dir)
-	if at := regexp.MustCompile(`(?m)^[ \t]*\$table_prefix\b`).FindIndex(text); at != nil {
-		text = slices.Concat(text[:at[0]], []byte(address), text[at[0]:])
-	}
-	return text
+	return l, nil
 }

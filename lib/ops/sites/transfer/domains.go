@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"context"
 	"errors"
 	"os"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
+	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/ops/maildns"
 	"iwx/lib/ops/sites/zones"
@@ -31,6 +33,18 @@ func ownerOf(sites map[string]string, name string) string {
 	for ; name != "" && sites[name] == ""; _, name, _ = strings.Cut(name, ".") {
 	}
 	return sites[name]
+}
+
+// MailDomains returns the mail domains that belong to the sites with these domains.
+func MailDomains(ctx context.Context, server *local.Server, domains []string) ([]string, error) {
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return nil, err
+	}
+	names, err := server.Store.SiteDomains(ctx)
+	return slices.DeleteFunc(slices.Concat(directory.Domains, directory.SendOnly), func(name string) bool {
+		return !slices.Contains(domains, ownerOf(names, name))
+	}), err
 }
 
 // describeDomains adds the zones, mail domains and addresses that belong to the exported sites. It leaves out the
@@ -166,7 +180,11 @@ nextSite:
 					share = site.Wildcard + other
 				}
 				if (below(name, other) || below(other, name)) && !slices.Contains(r.Share, share) && !slices.Contains(r.Share, other) {
-					wrong = append(wrong, fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which belongs to someone else", name, what), "if that is intended: --share '%s'", share))
+					whose, hint := "belongs to someone else", "if that is intended"
+					if slices.Contains(slices.Concat(directory.Domains, directory.SendOnly), other) && ownerOf(sites, other) == "" {
+						whose, hint = "has no site; it may be left from a deleted one", "to give it to this account, with any mailboxes"
+					}
+					wrong = append(wrong, fault.Hint(fault.New(fault.Failed, "the domain %s overlaps with %s, which %s", name, what, whose), "%s: --share '%s'", hint, share))
 					continue nextSite
 				}
 			}

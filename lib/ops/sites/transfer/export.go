@@ -20,21 +20,24 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
-	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
 
 // Export is some sites of one user, with everything that belongs to them and to that user.
 type Export struct {
 	*archive.Account
+	Notes []string // how the user's files and databases were divided, a sentence each
+
 	server    *local.Server
 	ctx       *cli.Context
 	sites     []*site.Site
-	others    []*site.Site // the user's sites that are left out
+	dumped    []*site.Site   // the databases
+	omitted   []*site.Site   // the databases of the user's other sites
+	owners    *ownership.Map // nil if no site is left out
 	databases *database.Server
 }
 
@@ -43,6 +46,9 @@ func NewExport(c *cli.Context, server *local.Server, s *site.Site, wholeUser boo
 	e, err := describeSites(c, server, s, wholeUser)
 	if err != nil {
 		return nil, err
+	}
+	if e.owners != nil && e.Crontab != "" {
+		e.Notes = append(e.Notes, "included, but shared with other sites: the crontab")
 	}
 	return e, e.describeDomains()
 }
@@ -53,10 +59,14 @@ func describeSites(c *cli.Context, server *local.Server, s *site.Site, wholeUser
 	if err != nil {
 		return nil, err
 	}
-	e := &Export{server: server, ctx: c, sites: list[:1], others: list[1:]}
+	e := &Export{server: server, ctx: c, sites: list}
 	if wholeUser {
-		e.sites, e.others = list, nil
 		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	}
+	if e.dumped = site.AllDatabases(list); !wholeUser && len(list) > 1 {
+		if err := e.keepOnly(s); err != nil {
+			return nil, err
+		}
 	}
 	key, err := os.ReadFile(pki.Store{Dir: server.PKI}.CAKeyFile())
 	if err != nil {
@@ -80,16 +90,35 @@ func describeSites(c *cli.Context, server *local.Server, s *site.Site, wholeUser
 			Domain: s.Domain, Aliases: s.Aliases, Docroot: s.Docroot, Htaccess: s.Htaccess, Template: s.Template,
 			Index: s.Index, NotFound: s.NotFound, Closed: s.Closed, PHP: s.PHP, PHPSettings: s.PHPSettings, Redirect: s.Redirect, Proxy: s.Proxy,
 			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "", Suspended: s.Suspended,
+			AppDirs: s.AppDirs, AppDatabases: s.AppDatabases,
 		})
 	}
 	return e, e.describeDatabases()
 }
 
+// keepOnly leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.
+func (e *Export) keepOnly(s *site.Site) (err error) {
+	if e.owners, err = sites.Owners(e.ctx, e.server, s); err != nil {
+		return err
+	}
+	e.sites = []*site.Site{s}
+	e.dumped, e.omitted = e.owners.Databases(s, ownership.Own, ownership.Shared, ownership.Unassigned), e.owners.Databases(s, ownership.Foreign)
+	note := func(text string, r ownership.Relation) {
+		if list := e.owners.List(s, r); len(list) > 0 {
+			e.Notes = append(e.Notes, text+": "+cli.JoinAtMost(list, 20))
+		}
+	}
+	note("included, but shared with other sites", ownership.Shared)
+	note("included, but not known to belong to "+s.Domain, ownership.Unassigned)
+	note("left out, because only other sites use it", ownership.Foreign)
+	return nil
+}
+
 // describeDatabases adds the databases and their users, with the passwords that these have now: a customer can
 // change them by SQL.
 func (e *Export) describeDatabases() (err error) {
-	list := site.AllDatabases(e.sites)
-	if list == nil {
+	list := e.dumped
+	if len(list) == 0 {
 		return nil
 	}
 	if e.databases, err = database.Open(e.ctx, e.server); err != nil {
@@ -102,7 +131,11 @@ func (e *Export) describeDatabases() (err error) {
 		names = append(names, u.Name)
 	}
 	hashes, err := e.databases.Hashes(e.ctx, names)
-	for _, u := range user.DatabaseUsers {
+	for i, u := range user.DatabaseUsers {
+		ofOthers := slices.Contains(database.Names(e.omitted), u.Name) || len(e.sites[0].DatabaseUsers[i].Grants) > 0
+		if ofOthers && len(u.Grants) == 0 && !slices.Contains(database.Names(list), u.Name) {
+			continue
+		}
 		u.Hash = cmp.Or(hashes[u.Name], u.Hash)
 		e.DatabaseUsers = append(e.DatabaseUsers, u)
 	}
@@ -133,7 +166,7 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 		return nil, err
 	}
 	wait.Report(e.ctx, "files")
-	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir), e.skipper()); err != nil {
+	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir), e.skips); err != nil {
 		return nil, err
 	}
 	if err := e.writeMail(w, filepath.Join(stage.Dir, "note")); err != nil {
@@ -144,8 +177,8 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 
 // writeDatabases adds a new dump of each database. They pass through a file, since a tar header needs their size.
 func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []string, err error) {
-	list := site.AllDatabases(e.sites)
-	if list == nil {
+	list := e.dumped
+	if len(list) == 0 {
 		return nil, nil
 	}
 	content, err := e.databases.Read(e.ctx, database.Names(list)...)
@@ -171,30 +204,15 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 	return skipped, nil
 }
 
-// skipper returns what to leave out of the user's directory: dumps, sessions and the results of restores, and the files
-// of the sites that are not exported.
-func (e *Export) skipper() func(relative string) bool {
-	homes := account.Homes{Root: e.server.Root}
-	own, foreign := homes.Roots(e.sites), homes.Roots(e.others)
-	var logins []string
-	for _, s := range e.others {
-		if s.Database != "" {
-			logins = append(logins, strings.TrimPrefix(database.LoginFile(s), s.Dir+"/"))
-		}
-	}
-	innermost := func(roots []string, name string) (length int) {
-		for _, root := range roots {
-			if host.Within("/"+name, "/"+root) {
-				length = max(length, len(root))
-			}
-		}
-		return length
-	}
-	return func(name string) bool {
-		if top, _, _ := strings.Cut(name, "/"); !slices.Contains([]string{site.HomeName, site.RootName, site.SitesName}, top) || slices.Contains(logins, name) {
-			return true
-		}
-		leadsToOwn, _ := site.Spared(name, own)
-		return leadsToOwn == nil && innermost(foreign, name) > innermost(own, name)
-	}
+// isContent reports whether a path in the user's directory is the customer's, unlike dumps, sessions and the results of
+// restores.
+func isContent(name string) bool {
+	top, _, _ := strings.Cut(name, "/")
+	return top == site.HomeName || top == site.RootName || top == site.SitesName
+}
+
+// skips reports whether a path in the user's directory is left out.
+func (e *Export) skips(name string) bool {
+	wanted := func(name string) bool { return e.owners == nil || e.owners.Of(e.sites[0], name) != ownership.Foreign }
+	return !isContent(name) || !wanted(name) && !slices.ContainsFunc(e.owners.Below(name), wanted)
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"iwx/lib/archive"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
@@ -60,6 +61,10 @@ func (c *content) Place(ctx context.Context) error {
 		return atomicfile.RenameNew(files, dir)
 	}
 
+	owners, err := ownership.Find(ctx, c.server.Root, c.ofUser(), "")
+	if err != nil {
+		return err
+	}
 	homes := account.Homes{Root: c.server.Root}
 	aside := account.ReplacedPrefix + c.ctx.Now().Local().Format("20060102-150405.000")
 	if err := os.MkdirAll(filepath.Join(dir, site.SitesName), 0o711); err != nil {
@@ -75,7 +80,7 @@ func (c *content) Place(ctx context.Context) error {
 		}
 		return os.RemoveAll(filepath.Join(dir, aside))
 	})
-	for _, name := range c.swaps(dir, aside, tops) {
+	for _, name := range c.swaps(dir, aside, tops, owners) {
 		if err := homes.Exchange(s, aside, []string{name}); err != nil {
 			return err
 		}
@@ -87,24 +92,22 @@ func (c *content) Place(ctx context.Context) error {
 }
 
 // swaps returns the paths to exchange between the live files in dir and those of the archive in its subdirectory
-// aside, outermost first. Exchanging the document root of a site that the archive lacks brings that root back.
-func (r *run) swaps(dir, aside string, tops []string) (list []string) {
+// aside, outermost first. Exchanging a path of a site that the archive lacks brings that path back.
+func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (list []string) {
 	fromArchive := map[string]bool{}
 	for _, top := range tops {
 		fromArchive[top] = true
 	}
-	described := map[string]bool{}
-	for _, s := range r.ofUser() {
-		root := s.RelativeRoot()
-		if slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) }) {
-			if _, err := os.Lstat(filepath.Join(dir, aside, root)); err == nil {
-				described[root] = true
-			}
-		} else if _, err := os.Lstat(filepath.Join(dir, root)); err == nil {
-			fromArchive[root] = false
+	described := slices.DeleteFunc(r.ofUser(), func(s *site.Site) bool {
+		return !slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) })
+	})
+	live, staged := ownership.Tree{Dir: dir}, ownership.Tree{Dir: filepath.Join(dir, aside)}
+	for _, name := range owners.Below(".") {
+		wanted := slices.ContainsFunc(described, func(s *site.Site) bool { return owners.Of(s, name) != ownership.Foreign })
+		if wanted && staged.Has(name) || !wanted && live.Has(name) {
+			fromArchive[name] = wanted
 		}
 	}
-	maps.Copy(fromArchive, described)
 	for _, name := range slices.Sorted(maps.Keys(fromArchive)) {
 		outer, inherited := name, false
 		for found := false; !found && outer != "."; {

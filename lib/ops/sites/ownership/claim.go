@@ -1,0 +1,188 @@
+package ownership
+
+import (
+	"bytes"
+	"context"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"iwx/lib/archive"
+	"iwx/lib/database"
+	"iwx/lib/site"
+	"iwx/lib/sys/input"
+)
+
+// A view makes the claims of one site, judging by one tree.
+type view struct {
+	*Map
+	Tree
+	pending []string // the paths to search
+}
+
+// claimConfigured claims what the site's settings name. By default, a user's only site has everything.
+func (v *view) claimConfigured(alone bool) {
+	s := v.Site
+	dirs, databases := s.AppDirs, s.AppDatabases
+	if alone && dirs == nil {
+		dirs = []string{"."}
+	}
+	if alone && databases == nil {
+		databases = s.DatabaseNames()
+	}
+	for _, name := range databases {
+		v.databases.add(name, s.Domain, configured)
+	}
+	strength := configured
+	if s.Redirect != "" && dirs == nil { // it yields its document root to a site that serves the files
+		strength = used
+	}
+	for _, dir := range append([]string{s.RelativeRoot()}, dirs...) {
+		resolved, links := v.Resolve(dir)
+		for _, name := range append(links, resolved) {
+			if name != "" {
+				v.paths.add(name, s.Domain, strength)
+			}
+		}
+	}
+}
+
+// innerDir matches the directories that are part of a larger application by convention.
+var innerDir = input.Pattern(`/(public|public_html|pub|web|webroot|www|html|htdocs|httpdocs|docroot|dist|current|releases(/[^/]+)?)$`)
+
+// claimApplication claims the directories around the document root that hold the rest of the application.
+func (v *view) claimApplication() {
+	s := v.Site
+	if root, _ := v.Resolve(s.RelativeRoot()); s.AppDirs != nil || root != "" && v.Of(s, root) == Foreign {
+		return
+	}
+	if own := s.OwnRoot(); path.Base(own) == s.Domain {
+		v.paths.add(own, s.Domain, conventional)
+	}
+	resolved, links := v.Resolve(s.RelativeRoot())
+	for _, dir := range append(links, resolved) {
+		for strength := conventional; ; dir = path.Dir(dir) {
+			parent := path.Dir(dir)
+			if parent == "." || parent == site.HomeName || parent == site.SitesName || v.paths[parent].strength == configured {
+				break
+			}
+			if !innerDir().MatchString(dir) {
+				if !v.isApplication(parent) {
+					break
+				}
+				strength = used
+			}
+			v.paths.add(parent, s.Domain, strength)
+		}
+	}
+}
+
+// Limits of the search.
+const (
+	searchDepth      = 12
+	searchSize       = 256 << 10
+	searchReferences = 1000
+)
+
+var (
+	// notSettings matches the names of libraries, caches and content, which are not worth reading.
+	notSettings = input.Pattern(`(?i)^(vendor|node_modules|\.git|wp-admin|wp-includes)$|\.(jpe?g|png|gif|webp|avif|svg|pdf|mp[34]|woff2?|css|html?|md|[mp]o|zip|gz|bak|old|orig)$`)
+
+	// included matches a PHP statement or setting that loads a file: what precedes its path, and the path.
+	included = input.Pattern(`(?:require|include|auto_prepend_file)([^;'"/\n]{0,80}?)['" =]((?:\.\.)?/[^'"\s;]+)`)
+	levels   = input.Pattern(`, *(\d)`)
+)
+
+// search reads the site's files, and claims the databases that they name and the files that they load or link to.
+// settled has the claims that did not come from a search.
+func (v *view) search(ctx context.Context, settled *Map) error {
+	root, err := os.OpenRoot(v.Dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	v.pending = slices.Concat(settled.Paths(v.Site, Own), settled.Paths(v.Site, Shared))
+	for i := 0; i < len(v.pending) && err == nil; i++ {
+		v.read(settled, v.pending[i], ReadText(root, v.pending[i], searchSize))
+		err = archive.Walk(root, v.pending[i], func(in *os.Root, dir string, e fs.DirEntry) error {
+			switch name := path.Join(dir, e.Name()); {
+			case settled.Of(v.Site, name) == Foreign, slices.Contains(v.pending, name), strings.Count(name, "/") > searchDepth,
+				notSettings().MatchString(e.Name()) && e.Type() != fs.ModeSymlink:
+				return fs.SkipDir
+			case e.Type() == fs.ModeSymlink:
+				v.follow(settled, name)
+			case e.Type().IsRegular() && !IsRecord(name):
+				v.read(settled, name, ReadText(in, e.Name(), searchSize))
+			}
+			return ctx.Err()
+		})
+	}
+	return err
+}
+
+// read makes the claims that follow from the text of one file.
+func (v *view) read(settled *Map, name string, text []byte) {
+	for _, of := range v.all {
+		if v.Site.AppDatabases == nil && (NamesDatabase(text, of.Database) || bytes.Contains(text, []byte(database.LoginFiles(of)[0]))) {
+			v.databases.add(of.Database, v.Site.Domain, used)
+		}
+	}
+	for line := range bytes.Lines(text) {
+		if !bytes.Contains(line, []byte("require")) && !bytes.Contains(line, []byte("include")) && !bytes.Contains(line, []byte("auto_prepend")) {
+			continue // the regular expression is much slower
+		}
+		for _, m := range included().FindAllStringSubmatch(string(line), -1) {
+			up := strings.Count(m[1], "dirname") - strings.Count(m[1], "__FILE__")
+			if n := levels().FindStringSubmatch(m[1]); n != nil {
+				more, _ := strconv.Atoi(n[1]) // it is a digit
+				up += more - 1
+			}
+			if strings.Contains(m[1], ".") || !path.IsAbs(m[2]) {
+				m[2] = path.Dir(name) + strings.Repeat("/..", max(up, 0)) + "/" + m[2]
+			}
+			if !comment().Match(line) {
+				v.follow(settled, m[2])
+			}
+		}
+	}
+}
+
+// follow claims a path that the site refers to. For a file in an application of its own, such as
+// home/laravel/vendor/autoload.php, it claims that application.
+func (v *view) follow(settled *Map, name string) {
+	target, _ := v.Resolve(name)
+	top, _, nested := strings.Cut(target, "/")
+	if !nested || !slices.Contains([]string{site.HomeName, site.RootName, site.SitesName}, top) || !v.Has(target) ||
+		settled.Below(target) != nil || len(v.pending) > searchReferences {
+		return
+	}
+	switch settled.Of(v.Site, target) {
+	case Own, Shared:
+		return
+	case Foreign: // the file stays the other site's, but a database that it names is used by both
+		if v.IsDir(target) {
+			return
+		}
+	case Unassigned:
+		for dir := path.Dir(target); dir != top && settled.Below(dir) == nil; dir = path.Dir(dir) {
+			if v.isApplication(dir) {
+				target = dir
+			}
+		}
+		if v.Site.AppDirs == nil {
+			v.paths.add(target, v.Site.Domain, used)
+		}
+	}
+	if !slices.Contains(v.pending, target) {
+		v.pending = append(v.pending, target)
+	}
+}
+
+// isApplication reports whether a directory looks like the top of an application.
+func (v *view) isApplication(dir string) bool {
+	markers := []string{"composer.json", "package.json", "artisan", "vendor", ".env", "wp-config.php"}
+	return slices.ContainsFunc(markers, func(name string) bool { return v.Has(path.Join(dir, name)) })
+}
