@@ -46,6 +46,7 @@
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
 //	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
+//	exec roundtrip SEED...  export, import and roll back generated accounts
 //	fill NODES           fill the state of a cluster of web1 and web2, see released.go
 //	rows ROOT FILE       write the rows of a state to a file, and print the empty tables
 //	kept ROOT FILE [EXCEPTIONS]  fail unless a state still has these rows

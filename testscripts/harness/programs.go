@@ -25,6 +25,7 @@ import (
 	"iwx/lib/tool/setuptool"
 	"iwx/lib/tool/sitetool"
 	"iwx/testscripts/cpmove"
+	"iwx/testscripts/roundtrip"
 )
 
 // Tools are the programs under test, which the test binary turns into when it
@@ -55,6 +56,7 @@ func Main(m *testing.M) {
 		runtime.LockOSThread()
 		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}
+	commands["roundtrip"] = func() { roundtrip.Main(os.Args[1:]) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
 	commands["visit"] = visit
 	commands["ask"] = ask

@@ -128,6 +128,7 @@ func setup(env *testscript.Env) error {
 	env.Setenv("CERTIFICATES", cmp.Or(os.Getenv("IWX_TEST_CERTIFICATES"), "12"))
 	env.Setenv("LATE", cmp.Or(os.Getenv("IWX_TEST_LATE"), "6s"))
 	env.Setenv("IWX_TEST_SCALE", os.Getenv("IWX_TEST_SCALE"))
+	env.Setenv("IWX_ACCOUNT_SEEDS", os.Getenv("IWX_ACCOUNT_SEEDS"))
 	env.Setenv("GOGC", os.Getenv("GOGC"))
 	env.Setenv("TZ", "UTC")
 	env.Setenv("NO_COLOR", "1")
