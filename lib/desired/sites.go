@@ -166,11 +166,6 @@ func (i *Inspector) inspectSite(r *site.Report, users *account.Database, spec *s
 			r.Add(site.Drift{Domain: spec.Domain, Description: what})
 		}
 	}
-	if i.Server.IsManager() && len(r.Ignored) < site.MaxDrifts {
-		if what := phpfpm.Ignored(i.Server.Root, &spec.Site); what != "" {
-			r.Ignored = append(r.Ignored, site.Drift{Domain: spec.Domain, Description: what})
-		}
-	}
 	if home.Description != "" {
 		// Only the manager makes homes.
 		node := !i.Server.IsManager()

@@ -368,10 +368,9 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 			list = append(list, cli.Condition{Kind: KindSites, Item: f.Domain, State: state, Severity: cli.Warning, Detail: f.Description, Hint: hint})
 		}
 	}
-	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests, raise php.max_children in iwx.toml(5)", r.Busy)
+	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests: iwx-site edit DOMAIN --php-set pm.max_children=N", r.Busy)
 	warn("limited", "iwx-site top shows what sites use; to raise a limit: iwx-site edit DOMAIN --memory SIZE, --cpu N% or --tasks N", r.Limited)
 	warn("failing", "iwx-site log DOMAIN has the messages", r.Failing)
-	warn("ignored", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE", r.Ignored)
 	switch {
 	case r.Error != "":
 		list = append(list, cli.Condition{Kind: KindSites, State: "unknown", Severity: cli.Unknown, Detail: r.Error, Hint: "iwx-site check --node {node}"})

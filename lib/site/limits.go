@@ -67,7 +67,7 @@ func (l Limits) OfProcesses() Limits {
 	return l
 }
 
-// ApacheThreads is the number of requests that a site's own Apache serves at a time.
+// ApacheThreads is the number of requests that a site's own Apache works on at a time, not counting downloads.
 const ApacheThreads = 40
 
 // CheckLimits fails if the limits in force cannot even start the site's programs.

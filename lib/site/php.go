@@ -44,12 +44,23 @@ func (s *Site) MaxBody() string {
 	return cmp.Or(post, "64M")
 }
 
+// MaxBodyBytes is MaxBody in bytes.
+func (s *Site) MaxBodyBytes() int64 { return phpSize(s.MaxBody()) }
+
+// SizesPHP reports whether the site sets its number of workers or the size of its opcache, see FormatSizes.
+func (s *Site) SizesPHP() bool {
+	return slices.ContainsFunc(s.PHPSettings, func(v string) bool { return strings.HasPrefix(v, "pm.") || strings.HasPrefix(v, "opcache.") })
+}
+
 // MaxWait returns how many seconds the web server waits for an answer of the site's PHP: max_execution_time,
 // but 300 to 3600. PHP does not count the time in which it waits for I/O, hence the minimum. A hanging
 // program holds a connection, hence the maximum.
 func (s *Site) MaxWait() int {
 	const least, most = 300, 3600
-	seconds, _ := strconv.Atoi(s.phpSetting("max_execution_time"))
+	seconds, err := strconv.Atoi(s.phpSetting("max_execution_time"))
+	if err == nil && seconds == 0 { // no limit
+		return most
+	}
 	return min(max(seconds, least), most)
 }
 
@@ -101,6 +112,7 @@ func phpSettings() map[string]string {
 		"memory_limit": size, "post_max_size": size, "upload_max_filesize": size,
 		"max_execution_time": number, "max_input_time": number, "max_input_vars": number, "max_file_uploads": number, "output_buffering": number,
 		"session.gc_maxlifetime": number, "session.cookie_lifetime": number,
+		"pm.max_children": number, "opcache.memory_consumption": number, "opcache.interned_strings_buffer": number, "opcache.max_accelerated_files": number,
 		"display_errors": truth, "short_open_tag": truth, "allow_url_fopen": truth,
 		"date.timezone": `[A-Za-z0-9_+-]+(/[A-Za-z0-9_+-]+)*`, "default_charset": `[A-Za-z0-9-]+`, "disable_functions": `[a-z0-9_]+(,[a-z0-9_]+)*`,
 	}
@@ -117,6 +129,13 @@ func checkPHPSetting(setting string) error {
 		examples := []string{"Europe/Berlin", "UTF-8", "exec,system", "512M", "300", "on"} // the message shows the first that fits
 		fitting := slices.IndexFunc(examples, regexp.MustCompile(`^(?:`+form+`)$`).MatchString)
 		return fault.New(fault.Usage, "PHP setting %s cannot be %.100q: expected a value such as %s=%s", name, value, name, examples[fitting])
+	}
+	bounds, bounded := map[string][2]int{
+		"pm.max_children": {1, 1000}, "opcache.max_accelerated_files": {200, 1000000},
+		"opcache.memory_consumption": {128, 4096}, "opcache.interned_strings_buffer": {1, 64}, // the first includes the second
+	}[name]
+	if n, _ := strconv.Atoi(value); bounded && (n < bounds[0] || n > bounds[1] || value[0] == '0') {
+		return fault.New(fault.Usage, "PHP setting %s is out of range %d..%d", setting, bounds[0], bounds[1])
 	}
 	return nil
 }

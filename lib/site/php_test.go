@@ -67,7 +67,7 @@ func TestMaxBody(t *testing.T) {
 
 // TestMaxWait: web servers wait longer only for sites that need it.
 func TestMaxWait(t *testing.T) {
-	for setting, want := range map[string]int{"": 300, "60": 300, "0": 300, "900": 900, "999999999": 3600} {
+	for setting, want := range map[string]int{"": 300, "60": 300, "0": 3600, "900": 900, "999999999": 3600} {
 		s := site.Site{PHPSettings: []string{"max_execution_time=" + setting}}
 		if got := s.MaxWait(); got != want {
 			t.Errorf("max_execution_time=%s: %d, not %d", setting, got, want)

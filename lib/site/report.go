@@ -37,9 +37,6 @@ type Report struct {
 	// NoLimits is true if the server cannot enforce the limits of sites, because it lacks systemd.
 	NoLimits bool `json:"no_limits,omitempty"`
 
-	// Ignored lists settings that customers have made, and that have no effect; up to MaxDrifts.
-	Ignored []Drift `json:"ignored,omitempty"`
-
 	// Modules lists the modules of each installed web server, by the names of package
 	// webmodule. It is empty for a web server whose configuration is broken.
 	Modules map[string][]string `json:"modules,omitempty"`
@@ -56,7 +53,8 @@ type Report struct {
 // and nodes report the extensions of PHP. Since FormatNewerPHP, they run a site with a newer version of PHP
 // if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
 // Since FormatNames, they accept long database names and an OldHome in /chroot.
-const Format = FormatNames
+// Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
+const Format = FormatSizes
 
 // The first Format with each of these abilities.
 const (
@@ -64,6 +62,7 @@ const (
 	FormatUnits    = 3
 	FormatShared   = 4
 	FormatNames    = 5
+	FormatSizes    = 6
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

@@ -48,6 +48,8 @@ type Site struct {
 	Redirect string `json:"redirect,omitempty"` // URL to which all requests are redirected; their paths are appended if it ends in /
 	Proxy    string `json:"proxy,omitempty"`    // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests
 
+	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
+
 	Limits  Limits `json:"limits,omitzero"`          // as the administrator has set them
 	InForce Limits `json:"limits_in_force,omitzero"` // with the defaults when the site was last changed
 

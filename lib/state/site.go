@@ -54,6 +54,14 @@ func (s *Store) CountSites(ctx context.Context) (all, secure, databases int, err
 	return all, secure, databases, err
 }
 
+// CountPoolsWithout returns the number of sites whose PHP pool lacks a text.
+func (s *Store) CountPoolsWithout(ctx context.Context, text string) (n int, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		return t.row(`SELECT count(*) FROM site WHERE instr(json_extract(spec, '$.pool'), ?) = 0 AND domain NOT IN (`+deletedSites+`)`, []any{text}, []any{&n})
+	})
+	return n, err
+}
+
 // HasSites reports whether there are sites, also if they are being deleted, and whether one
 // has a certificate.
 func (s *Store) HasSites(ctx context.Context) (has, certificate bool, err error) {

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/wait"
@@ -62,7 +63,8 @@ type source struct {
 	until       time.Time
 	complete    bool // all lines until the start have come
 	unreachable bool
-	failed      bool // it cannot read its log
+	php         *site.Site // it is the PHP log of this site, not a server
+	failed      bool       // it cannot read its log
 }
 
 // isLocal reports whether the source is this server, whose logs are read without a request.
@@ -83,6 +85,9 @@ func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader
 	r.public, r.private, err = box.GenerateKey(rand.Reader)
 	return r, err
 }
+
+// AddPHP adds the PHP log of a site, to which all servers write, under the name "php".
+func (r *Reader) AddPHP(s *site.Site) { r.sources = append(r.sources, &source{name: "php", php: s}) }
 
 // Close takes back the requests.
 func (r *Reader) Close() {
@@ -152,6 +157,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 			continue
 		}
 		request := r.first
+		request.PHP = s.php
 		if s.after != "" {
 			request.Lines, request.After = 0, s.after
 		}

@@ -108,7 +108,7 @@ func TestInstallOnDebian(t *testing.T) {
 	if err != nil || len(plan) != 6 || plan[0] != "install 2 packages: apache2 mariadb-server" || s.read("calls") != "" {
 		t.Errorf("%q, %v, after %q", plan, err, s.read("calls"))
 	}
-	s.install("install apache2 mariadb-server\na2enmod headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl\nrestart apache2\nrestart mariadb\n", "mariadb", "apache")
+	s.install("install apache2 mariadb-server\na2enmod expires headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl\nrestart apache2\nrestart mariadb\n", "mariadb", "apache")
 	if text := s.read("etc/mysql/mariadb.conf.d/60-iwx.cnf"); !strings.Contains(text, "[mysqld]\nbind_address = *\n") || !strings.Contains(text, "\nserver_id = ") {
 		t.Errorf("the settings are\n%s", text)
 	}
@@ -153,7 +153,7 @@ func TestRestartIsNotForgotten(t *testing.T) {
 
 func TestInstallOnEnterpriseLinux(t *testing.T) {
 	files := map[string]string{"fails": "dnf.*rspamd\ndnf.*restic\n"}
-	for _, module := range strings.Fields("headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl") {
+	for _, module := range strings.Fields("expires headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl") {
 		files["modules/"+module] = ""
 	}
 	s := newServer(t, "rhel", files)

@@ -36,7 +36,7 @@ func (i *Installer) modulesStep(web host.WebServer) step {
 			if err != nil && i.family.ManualStart { // it has never started, or startStep reports why it cannot
 				return "", nil
 			}
-			missing = slices.DeleteFunc([]string{"headers", "http2", "proxy", "proxy_fcgi", "proxy_http", "remoteip", "rewrite", "ssl"},
+			missing = slices.DeleteFunc([]string{"expires", "headers", "http2", "proxy", "proxy_fcgi", "proxy_http", "remoteip", "rewrite", "ssl"},
 				func(module string) bool { return webmodule.Has(web.Syntax, listing, module) })
 			if len(missing) == 0 || listing == "" && i.family.ManualStart { // its packages load all of them
 				return "", err

@@ -13,12 +13,15 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/feature"
+	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
 )
 
 // Overview has a line for each part of the cluster: what it has, coloured by its worst condition, or how to set it up.
 type Overview struct {
 	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts cli.Mark
+
+	Note string // a step that remains after an upgrade; "" for none
 }
 
 // Failing returns the parts that have failed but have no condition in a Status.
@@ -52,6 +55,9 @@ func OverviewOf(c *cli.Context, server *local.Server, status *Status) *Overview 
 		return mark
 	}
 	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
+	if n, _ := server.Store.CountPoolsWithout(c, phpfpm.CurrentMark); n > 0 { // the line of the sites shows an error
+		result.Note = "an older version of iwx configured " + cli.Count(n, "PHP site", "PHP sites") + "; once all servers are upgraded, run: iwx-site template apply default"
+	}
 	result.Balancing = line(o.balancing())
 	all, secure, databases, err := server.Store.CountSites(c)
 	result.Sites, result.Certificates, result.Databases = line(o.sites(all), err), line(o.certificates(secure), err), line(o.databases(databases), err)

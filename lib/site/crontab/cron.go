@@ -41,10 +41,14 @@ func (c Cron) Runs() bool {
 // Put writes a file to /etc/cron.d for each site that has a crontab, and removes the other files of iwx
 // there. Sites that are suspended or Deleted get none. Repeating it is safe.
 func (c Cron) Put(specs []site.Spec) error {
-	texts := map[string]string{}
+	texts, hasPHP := map[string]string{}, map[string]bool{}
 	var errs []error
 	for i := range specs {
 		if s := &specs[i]; s.Crontab != "" && !s.Suspended && !s.Deleted {
+			if texts[prefix+s.User] != "" && (s.PHP == "" || s.Additional && hasPHP[s.User]) {
+				continue // the sites of a user share a crontab, which gets the PHP of the first
+			}
+			hasPHP[s.User] = s.PHP != ""
 			text, err := c.render(s)
 			texts[prefix+s.User] = text
 			errs = append(errs, err)
@@ -104,8 +108,8 @@ func (c Cron) render(s *site.Spec) (string, error) {
 	}
 	set("SHELL", c.Shell)
 	set(job.LeaseVar, c.Paths.JobLease)
-	if s.Localhost {
-		set(localhost.Variable, localhost.Setting(c.Paths))
+	for _, v := range localhost.CommandEnv(c.Paths, &s.Site, "/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/bin") {
+		set(v[0], v[1])
 	}
 	variables, commands := map[string]string{}, map[string]bool{}
 	for _, line := range t.lines {

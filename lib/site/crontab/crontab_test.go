@@ -197,3 +197,15 @@ func TestLocalhost(t *testing.T) {
 		}
 	}
 }
+
+// TestPHP: jobs find the site's PHP first, and add its settings to those for localhost.
+func TestPHP(t *testing.T) {
+	s := site.Site{User: "u", Crontab: "@daily php job.php", PHP: "8.1", Localhost: true}
+	text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: s})
+	dir := host.At("").SiteCLI(s.PHPService())
+	for _, want := range []string{"\nPATH=\"" + dir + ":/usr/bin:", "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost:" + dir + "\"\n"} {
+		if err != nil || !strings.Contains(text, want) {
+			t.Errorf("%q is missing: %v\n%s", want, err, text)
+		}
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"iwx/lib/converge"
+	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
@@ -31,6 +32,23 @@ const Variable = "PHP_INI_SCAN_DIR"
 
 // Setting returns the value of Variable for a site's PHP. The empty first entry stands for PHP's own directory.
 func Setting(p host.Paths) string { return ":" + p.Localhost }
+
+// CommandEnv returns the variables, each a name and a value, with which a site's commands find its version of php(1),
+// its PHP settings and its database server. path is the search path for all other programs.
+func CommandEnv(p host.Paths, s *site.Site, path string) (env [][2]string) {
+	settings := ""
+	if s.Localhost {
+		settings = Setting(p)
+	}
+	if s.PHP != "" {
+		dir := p.SiteCLI(s.PHPService())
+		env, settings = append(env, [2]string{"PATH", dir + ":" + path}), settings+":"+dir
+	}
+	if settings != "" {
+		env = append(env, [2]string{Variable, settings})
+	}
+	return env
+}
 
 // PHPFile returns the file with the PHP settings. It changes with the database server.
 func PHPFile(p host.Paths) string { return filepath.Join(p.Localhost, "database.ini") }

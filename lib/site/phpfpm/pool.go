@@ -2,6 +2,7 @@ package phpfpm
 
 import (
 	_ "embed"
+	"strconv"
 	"strings"
 	"text/template"
 
@@ -44,5 +45,18 @@ func (p Pool) Render(root string) (string, error) {
 	}
 	var b strings.Builder
 	err = parsed.Execute(&b, &p)
-	return b.String(), err
+	return WithRestarts(b.String(), p.Site.Restarts), err
+}
+
+// CurrentMark is in every pool that was rendered along with the current template.
+const CurrentMark = "; Format 2"
+
+// WithRestarts returns a pool with the given site.Site.Restarts. Like any change to a pool, a new number makes each
+// server replace the site's master and discard its compiled scripts.
+func WithRestarts(pool string, restarts int) string {
+	const setting = "env[IWX_RESTARTS] = "
+	if pool, _, _ = strings.Cut(pool, setting); restarts == 0 {
+		return pool
+	}
+	return pool + setting + strconv.Itoa(restarts) + "\n"
 }

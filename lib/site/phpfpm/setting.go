@@ -2,17 +2,11 @@ package phpfpm
 
 import (
 	"context"
-	"fmt"
-	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
-	"iwx/lib/site"
-	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -45,39 +39,4 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 		zone = filepath.Base(filepath.Dir(zones[0])) + "/" + value
 	}
 	return fault.Hint(err, "expected a value such as %s=%s", name, zone)
-}
-
-// Ignored returns a sentence if .htaccess in the document root has a directive of mod_php, such as
-// php_value, which has no effect with PHP-FPM. Otherwise it returns "". Directives within <IfModule> do not
-// count.
-func Ignored(root string, s *site.Site) string {
-	const maxBytes = 1 << 16
-	name := filepath.Join(strings.TrimPrefix(s.DocumentRoot(), s.Dir+"/"), ".htaccess")
-	if s.PHP == "" || !s.ServesFiles() {
-		return ""
-	}
-	dir, err := os.OpenRoot(filepath.Join("/", root, s.Dir)) // the user may have links there
-	if err != nil {
-		return ""
-	}
-	defer dir.Close()
-	if info, err := dir.Lstat(name); err != nil || !info.Mode().IsRegular() {
-		return ""
-	}
-	file, err := dir.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return ""
-	}
-	defer file.Close()
-	text, _ := io.ReadAll(io.LimitReader(file, maxBytes))
-	for _, need := range webmodule.Needs("apache", string(text)) {
-		if need.Module == "php" {
-			effect := "has no effect"
-			if s.HasOwnApache() {
-				effect = "causes status 500"
-			}
-			return fmt.Sprintf("%s in %s %s: such settings belong in .user.ini there", need.Directive, filepath.Join(s.Dir, name), effect)
-		}
-	}
-	return ""
 }

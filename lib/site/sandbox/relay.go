@@ -1,6 +1,8 @@
 package sandbox
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,7 +29,7 @@ type Relay struct {
 	Listener net.Listener
 	Argv     []string
 	Output   *os.File
-	Most     int // connections at a time; the others stay in the socket's backlog
+	Most     int // requests at a time whose response has not begun; the others stay in the socket's backlog
 
 	// TLS encrypts the connections to the server, because mod_rewrite sets %{HTTPS} from nothing else. Without
 	// it, the usual rule that redirects to HTTPS would loop.
@@ -89,7 +91,8 @@ func (r *Relay) serve(ctx context.Context) error {
 		}
 		open.Go(func() {
 			_ = panics.Catch(func() error {
-				defer func() { <-places }()
+				release := sync.OnceFunc(func() { <-places })
+				defer release()
 				defer client.Close()
 				server, err := net.Dial("tcp", RelayAddress)
 				if err != nil {
@@ -98,22 +101,67 @@ func (r *Relay) serve(ctx context.Context) error {
 				if r.TLS {
 					server = tls.Client(server, config)
 				}
-				return join(client, server)
+				return r.join(client, server, release)
 			})
 		})
 	}
 }
 
-// join copies between two connections until the server is done, and closes that one.
-func join(client, server net.Conn) error {
+// SourceHeader marks a response that contains the source of a PHP script.
+const SourceHeader = "X-Iwx-Source"
+
+// join copies between two connections until the server is done, and closes that one. It calls responding when the
+// response begins: from then on, the visitor sets the pace.
+func (r *Relay) join(client, server net.Conn, responding func()) error {
 	defer server.Close()
+	received := make(chan struct{})
 	go panics.Catch(func() error {
-		_, err := io.Copy(server, client)
-		if half, is := server.(interface{ CloseWrite() error }); is {
-			err = errors.Join(err, half.CloseWrite())
-		}
+		defer close(received)
+		_, _ = io.Copy(server, client) // the server may respond without reading the body
+		_ = closeWrite(server)
+		_, err := io.Copy(io.Discard, client)
 		return err
 	})
-	_, err := io.Copy(client, server)
+	response := bufio.NewReader(server)
+	head, err := finalHead(client, response)
+	if err != nil {
+		return err
+	}
+	responding()
+	if bytes.Contains(head, []byte("\n"+SourceHeader+":")) {
+		fmt.Fprintln(r.Output, "refused to send a PHP script as text: remove the SetHandler line for it from .htaccess")
+		_, err = io.WriteString(client, "HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+	} else {
+		start, _ := response.Peek(response.Buffered())
+		if _, err = client.Write(append(head, start...)); err == nil {
+			_, err = io.Copy(client, server)
+		}
+	}
+	// Apache only reads an early response, such as 413, after it has sent the whole request.
+	const linger = 10 * time.Second
+	err = errors.Join(err, closeWrite(client), server.Close())
+	select {
+	case <-received:
+	case <-time.After(linger):
+	}
 	return err
 }
+
+// finalHead returns the status line and the headers of a response. It passes "100 Continue" on to the client.
+func finalHead(client io.Writer, response *bufio.Reader) (head []byte, err error) {
+	for err == nil {
+		var line []byte
+		line, err = response.ReadBytes('\n')
+		if head = append(head, line...); len(bytes.TrimSpace(line)) > 0 {
+			continue
+		}
+		if !bytes.HasPrefix(head, []byte("HTTP/1.1 100 ")) {
+			break
+		}
+		_, err = client.Write(head)
+		head = nil
+	}
+	return head, err
+}
+
+func closeWrite(conn net.Conn) error { return conn.(interface{ CloseWrite() error }).CloseWrite() }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -25,6 +26,9 @@ type Command struct {
 	Socket *os.File
 	Output *os.File
 
+	streams  []*os.File // standard input, output and error, instead of Output; see Run
+	terminal *os.File   // the controlling terminal, if any
+
 	Dir     string   // of the site; stays visible
 	Hidden  []string // directories that appear empty, apart from Dir; missing ones are skipped
 	Private []string // directories that are replaced by empty ones in memory, which the user can write
@@ -33,8 +37,8 @@ type Command struct {
 	Offline bool     // it gets a network of its own, with only loopback
 }
 
-// gate waits for a line on its standard input, and then becomes the program.
-const gate = `read -r line || exit 0; umask 022; ulimit -c 0; exec "$@" </dev/null`
+// gate waits for a line on file descriptor 4, and then becomes the program.
+const gate = `read -r line <&4 || exit 0; umask 022; ulimit -c 0; exec "$@" 4<&-`
 
 // Start creates the process, and calls prepare with its PID before the program runs, so that a control group
 // can account for all of it. If prepare returns false, the process exits instead. The process leads a session.
@@ -46,13 +50,19 @@ func (c *Command) Start(prepare func(pid int) bool) (*exec.Cmd, error) {
 		return nil, err
 	}
 	cmd := exec.Command("/bin/sh", append([]string{"-c", gate, "sh"}, c.Argv...)...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = "/", c.Env, c.Output, c.Output, []*os.File{c.Socket}
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", c.Env, c.Output, c.Output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: &syscall.Credential{Uid: c.UID, Gid: c.UID, Groups: c.Groups}}
-	release, err := cmd.StdinPipe()
+	if c.streams != nil {
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = c.streams[0], c.streams[1], c.streams[2]
+		cmd.SysProcAttr.Setctty, cmd.SysProcAttr.Ctty = c.terminal != nil, slices.Index(c.streams, c.terminal)
+	}
+	held, release, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
+	defer held.Close()
 	defer release.Close()
+	cmd.ExtraFiles = []*os.File{c.Socket, held}
 	err = OnOwnThread(func() error {
 		if err := c.enter(); err != nil {
 			return err
@@ -60,9 +70,6 @@ func (c *Command) Start(prepare func(pid int) bool) (*exec.Cmd, error) {
 		return cmd.Start()
 	})
 	if err != nil {
-		if stdin, is := cmd.Stdin.(*os.File); is {
-			stdin.Close()
-		}
 		return nil, err
 	}
 	if prepare(cmd.Process.Pid) {

@@ -102,13 +102,18 @@ func (s *Supervisor) relieve(svc *service, q *backlog, share int) {
 	if q.stalled >= maxStalled {
 		s.refuser.refuse(svc, maxRefused)
 	} else if n := s.refuser.refuse(svc, min(q.surplus(before, share), maxRefused)); n > 0 {
-		r := s.refusals[svc.site.Domain]
-		if r == nil {
-			r = &refusals{}
-			s.refusals[svc.site.Domain] = r
-		}
-		r.count, r.last = r.count+n, s.Now()
+		s.countRefusals(svc.site.Domain, n)
 	}
+}
+
+// countRefusals records that n requests of a site got status 503. The caller holds the lock.
+func (s *Supervisor) countRefusals(domain string, n int) {
+	r := s.refusals[domain]
+	if r == nil {
+		r = &refusals{}
+		s.refusals[domain] = r
+	}
+	r.count, r.last = r.count+n, s.Now()
 }
 
 // nudge connects to a socket and hangs up.

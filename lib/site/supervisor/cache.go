@@ -41,7 +41,7 @@ func (s *Supervisor) cacheOf(site *unit.Site, svc *unit.Service) (phpfpm.Cache, 
 	if err != nil {
 		return phpfpm.Cache{}, err
 	}
-	dir, err := s.caches.make(site, stamps(php.Files())+svc.Config)
+	dir, err := s.caches.make(site, stamps(php.Files())+svc.Config+svc.Flags)
 	if err != nil {
 		return phpfpm.Cache{}, err
 	}

@@ -17,6 +17,7 @@ import (
 
 	"iwx/lib/site/localhost"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/process"
@@ -162,14 +163,36 @@ func isReplaced(path string, dir fs.FileInfo) bool {
 	return err != nil || !os.SameFile(dir, now)
 }
 
-// stopWhen stops a run once it is outdated. It only asks while the run is in use, and without the lock, since the
+// releaseOf returns the real path of a PHP site's document root, or "" if that is missing or cannot be a symlink. A
+// deployment changes it, and the opcache would keep resolving the old path for ever.
+func releaseOf(of *unit.Site, svc *unit.Service) (path string) {
+	if svc.PHP == "" || !strings.Contains(of.Docroot, "/") {
+		return ""
+	}
+	_ = sandbox.OnOwnThread(func() error {
+		_ = unix.Setfsuid(int(of.UID)) // root cannot enter the site on an NFS share
+		dir := of.Dir
+		for name := range strings.SplitSeq(of.Docroot, "/") {
+			// Opening a directory makes NFS check its cached entries, see nfs(5).
+			if fd, err := unix.Open(dir, unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err == nil {
+				unix.Close(fd)
+			}
+			dir = filepath.Join(dir, name)
+		}
+		path, _ = filepath.EvalSymlinks(dir)
+		return nil
+	})
+	return path
+}
+
+// stopWhen stops a run once it is outdated. It asks less often while the run is idle, and without the lock, since the
 // storage may hang.
 func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, outdated func() bool) {
 	const every = 2 * time.Second
-	for wait.Sleep(ctx, every) == nil {
+	for round := 1; wait.Sleep(ctx, every) == nil; round++ {
 		var inUse bool
 		s.locked("check a service", func() { inUse = s.Now().Sub(r.used) < 2*every })
-		if !inUse {
+		if !inUse && round%15 != 0 {
 			continue
 		}
 		if outdated() {
@@ -214,6 +237,7 @@ func (b *bases) of(site *unit.Site, svc *unit.Service) string {
 	} else if php, err := phpfpm.Running(b.root, svc.PHP); err == nil {
 		files = append(php.Files(), localhost.PHPFile(host.At(b.root)))
 	}
+	files = append(files, filepath.Join("/", b.root, "etc/ld.so.cache")) // rewritten when a library is upgraded
 	b.known[key] = strings.Join(append(parts, stamps(files)), " ")
 	return b.known[key]
 }

@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"runtime"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -22,18 +21,14 @@ const maxRefused = 500
 // refuser answers requests with the status 503. It never parses them: the client may be the site's own process.
 type refuser struct{ open atomic.Int32 }
 
-// refusal returns the answer in HTTP, or in FastCGI, where Apache and nginx both use the request ID 1.
+// refusal returns the answer in HTTP, or in FastCGI.
 func refusal(fastCGI bool) []byte {
 	const rest = "503 Service Unavailable\r\nRetry-After: 10\r\nContent-Type: text/plain\r\nContent-Length: 43\r\n"
 	const body = "\r\nThis site is busy. Please try again later.\n"
 	if !fastCGI {
 		return []byte("HTTP/1.1 " + rest + "Connection: close\r\n" + body)
 	}
-	const stdout, endRequest = 6, 3
-	record := func(kind byte, content string) []byte {
-		return append([]byte{1, kind, 0, 1, 0, byte(len(content)), 0, 0}, content...)
-	}
-	return slices.Concat(record(stdout, "Status: "+rest+body), record(stdout, ""), record(endRequest, string(make([]byte, 8))))
+	return fastCGIResponse("Status: " + rest + body)
 }
 
 // refuse answers up to most waiting requests of a service, the oldest first, and returns their number.

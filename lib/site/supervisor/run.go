@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -40,6 +41,10 @@ type run struct {
 	memory   int64     // bytes, as last measured
 	measured time.Time
 	basis    string // see basis
+
+	// Only WatchRequests uses these.
+	busy   bool      // a worker had a request at the last check
+	hungAt time.Time // when it was last reported as hung
 }
 
 const (
@@ -141,16 +146,17 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	if err != nil {
 		return err
 	}
-	c, err := s.command(site, svc, cache)
+	c, err := s.command(site, svc, cache, hidden)
 	if err != nil {
 		return err
 	}
-	c.Socket, c.Output, c.Hidden = socket, output, append(hidden, vhost.MountRoot)
+	_ = s.writeCLI(site, svc) // PHP may have been upgraded; load reports errors
+	c.Socket, c.Output = socket, output
 	dir, err := os.Stat(site.Dir) // first, because it may mount the share
 	if err != nil {
 		return err
 	}
-	basis := readBases(s.Root).of(site, svc)
+	basis, release := readBases(s.Root).of(site, svc), releaseOf(site, svc)
 	cmd, err := c.Start(func(pid int) (proceed bool) {
 		if err := s.slices.place(context.Background(), site, svc.Program(), pid); err != nil {
 			s.Log.Warn("cannot put a service into its slice", "site", site.Domain, "error", err)
@@ -169,7 +175,9 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	output.Close()
 	running, done := context.WithCancel(context.Background())
 	go panics.Catch(func() error {
-		s.stopWhen(running, of, r, func() bool { return isReplaced(site.Dir, dir) || cache.Overflowed() })
+		s.stopWhen(running, of, r, func() bool {
+			return isReplaced(site.Dir, dir) || cache.Overflowed() || releaseOf(site, svc) != release
+		})
 		return nil
 	})
 	err = cmd.Wait()
@@ -199,17 +207,16 @@ func killSession(leader int) {
 }
 
 // command writes the configuration of a service, and returns how to start it.
-func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Cache) (*sandbox.Command, error) {
+func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Cache, parents []string) (*sandbox.Command, error) {
 	config, want := s.configFile(svc.Name), svc.Config+cache.PoolSettings()
 	if text, _ := atomicfile.ReadText(config); text != want {
 		if err := atomicfile.WriteAs(config, []byte(want), 0o640, 0, int(site.UID)); err != nil { // it can contain a password
 			return nil, err
 		}
 	}
-	c := &sandbox.Command{UID: site.UID, Dir: site.Dir, Env: []string{"PATH=/usr/local/bin:/usr/bin:/bin"}}
+	c := s.sandboxOf(site, parents)
 	var domain []string
 	if !s.Sandboxed() {
-		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
 		if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && hasPolicy() && !s.trial {
 			domain, c.Label = []string{"runcon", "-t", "httpd_t", "--"}, "system_u:object_r:httpd_tmp_t:s0"
 		}
@@ -228,12 +235,25 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Ca
 	if err != nil {
 		return nil, err
 	}
-	c.Argv = slices.Concat(domain, php.Command(config, cache))
+	c.Argv = slices.Concat(domain, php.Command(config, cache), strings.Fields(svc.Flags))
 	c.Env = append(c.Env, "FPM_SOCKETS="+s.SiteSocket(svc.Name)+"=3")
 	if svc.Localhost {
 		c.Env = append(c.Env, localhost.Variable+"="+localhost.Setting(s.Paths))
 	}
 	return c, nil
+}
+
+// sandboxOf returns the sandbox for a program of a site. parents are the directories that contain the sites.
+func (s *Supervisor) sandboxOf(site *unit.Site, parents []string) *sandbox.Command {
+	c := &sandbox.Command{UID: site.UID, Dir: site.Dir, Env: []string{"PATH=" + unit.SearchPath}, Hidden: append(parents, vhost.MountRoot)}
+	// Through these, systemd tells anybody about the processes of other sites, or starts programs outside the sandbox.
+	for _, dir := range []string{"run/dbus", "run/systemd/transient", "run/systemd/units", "run/user"} {
+		c.Hidden = append(c.Hidden, filepath.Join("/", s.Root, dir))
+	}
+	if !s.Sandboxed() {
+		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
+	}
+	return c
 }
 
 func hasPolicy() bool {
@@ -294,11 +314,11 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 	}
 	s := &Supervisor{Units: unit.On(root, nil), Relay: filepath.Join(libexec, unit.Daemon), trial: true}
 	s.SiteRun, s.SiteScratch = dir, filepath.Join(dir, "scratch")
-	config, err := unit.ApacheConfig(s.Paths, f, "")
+	config, err := unit.ApacheConfig(s.Paths, f, "", 0)
 	if err = errors.Join(err, os.Mkdir(s.SiteScratch, 0o711)); err != nil {
 		return nil, err
 	}
-	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, phpfpm.Cache{})
+	c, err := s.command(&unit.Site{UID: uid, Dir: f.Dir}, &unit.Service{Name: "apache", Config: config}, phpfpm.Cache{}, []string{f.Parent})
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +326,7 @@ func TryApache(root, dir string, f vhost.Fields, uid uint32, listener *os.File) 
 		return nil, err
 	}
 	defer c.Output.Close()
-	c.Socket, c.Hidden = listener, []string{f.Parent}
+	c.Socket = listener
 	var cmd *exec.Cmd
 	if err = c.Output.Chown(int(uid), -1); err == nil {
 		cmd, err = c.Start(func(int) bool { return true })

@@ -48,6 +48,16 @@ func bind(path string, uid uint32, mode fs.FileMode) (*os.File, error) {
 	return socket, nil
 }
 
+// newListener is bind for a socket that this process serves itself.
+func newListener(path string, uid uint32, mode fs.FileMode) (net.Listener, error) {
+	socket, err := bind(path, uid, mode)
+	if err != nil {
+		return nil, err
+	}
+	defer socket.Close()
+	return net.FileListener(socket)
+}
+
 func ownedBy(info fs.FileInfo, uid uint32) bool { return info.Sys().(*syscall.Stat_t).Uid == uid }
 
 // listen gives a service its socket, an inherited one if possible, and waits for a request there.
@@ -61,6 +71,9 @@ func (s *Supervisor) listen(svc *service, inherited map[string]*os.File) (err er
 	}
 	s.closeSocket(svc)
 	svc.socket, s.sockets[int32(socket.Fd())] = socket, svc
+	if err := s.listenChunked(svc); err != nil {
+		s.Log.Warn("cannot listen for chunked uploads", "site", svc.site.Domain, "error", err)
+	}
 	return s.arm(svc, unix.EPOLL_CTL_ADD)
 }
 
@@ -79,6 +92,9 @@ func (s *Supervisor) closeSocket(svc *service) {
 	delete(s.sockets, int32(fd))
 	svc.socket.Close()
 	svc.socket = nil
+	if svc.chunked != nil {
+		svc.chunked.Close()
+	}
 }
 
 // Restart replaces this process with the installed version of the daemon. The sockets stay open, so that no
@@ -158,12 +174,7 @@ func (s *Supervisor) awaitExits(ctx context.Context, runs []*run) {
 
 // accept listens at path, and handles each connection in a goroutine until ctx ends.
 func (s *Supervisor) accept(ctx context.Context, path string, mode fs.FileMode, ready func(), handle func(*net.UnixConn) error) error {
-	socket, err := bind(path, uint32(os.Getuid()), mode)
-	if err != nil {
-		return err
-	}
-	listener, err := net.FileListener(socket)
-	socket.Close()
+	listener, err := newListener(path, uint32(os.Getuid()), mode)
 	if err != nil {
 		return err
 	}

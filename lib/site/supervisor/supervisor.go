@@ -1,6 +1,6 @@
 // Package supervisor is the daemon iwx-sited(8). It listens on a socket for each service of a site (package unit),
 // starts the service at its first request, and stops idle ones to stay within a memory budget. Requests do not
-// pass through it: the service inherits the socket.
+// pass through it: the service inherits the socket. Chunked uploads to PHP are the exception.
 //
 // systemd's socket units could do the starting, but thousands of them make every daemon-reload take many seconds,
 // and the budget and the cap on waiting requests need a daemon that has the sockets anyway. systemd provides the
@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -54,9 +55,10 @@ type service struct {
 	unit.Service
 	site    *unit.Site
 	socket  *os.File
-	run     *run      // nil while it is stopped
-	retryAt time.Time // until then its requests are refused, because it has failed; zero otherwise
-	queue   *backlog  // nil unless requests wait
+	chunked net.Listener // see listenChunked; nil for Apache
+	run     *run         // nil while it is stopped
+	retryAt time.Time    // until then its requests are refused, because it has failed; zero otherwise
+	queue   *backlog     // nil unless requests wait
 }
 
 // Open loads all units and listens on their sockets. It takes over those that this process has inherited from
@@ -110,6 +112,9 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 		}
 	}
 	for _, want := range wanted {
+		if err := s.writeCLI(site, &want); err != nil {
+			s.Log.Warn("cannot set up PHP for the commands of a site", "site", domain, "error", err)
+		}
 		svc := s.services[want.Name]
 		if svc == nil {
 			svc = &service{Service: want, site: site}
@@ -119,7 +124,7 @@ func (s *Supervisor) load(domain string, inherited map[string]*os.File) error {
 			s.services[want.Name] = svc
 			continue
 		}
-		changed := svc.Service != want || svc.site.Dir != site.Dir
+		changed := svc.Service != want || svc.site.Dir != site.Dir || svc.site.Docroot != site.Docroot
 		svc.Service, svc.site = want, site
 		if info, err := os.Lstat(s.SiteSocket(want.Name)); err != nil || !ownedBy(info, want.Client) {
 			changed = true
@@ -140,7 +145,9 @@ func (s *Supervisor) remove(svc *service) {
 	s.closeSocket(svc)
 	delete(s.services, svc.Name)
 	_ = os.Remove(s.SiteSocket(svc.Name)) // /run is cleared at boot anyway
+	_ = os.Remove(s.SiteSocket(svc.Name) + unit.ChunkedSuffix)
 	_ = os.Remove(s.configFile(svc.Name))
+	_ = os.RemoveAll(s.SiteCLI(svc.Name))
 }
 
 func (s *Supervisor) configFile(name string) string { return filepath.Join(s.SiteRun, name+".conf") }

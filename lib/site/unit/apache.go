@@ -26,8 +26,9 @@ var apacheTemplate = sync.OnceValues(func() (*template.Template, error) {
 // ApacheCertificate is the name of the throwaway certificate of a site's Apache in host.Paths.SiteScratch.
 const ApacheCertificate = "certificate.pem"
 
-// ApacheConfig returns the whole configuration of a site's own Apache. php is the socket of its PHP-FPM.
-func ApacheConfig(paths host.Paths, f vhost.Fields, php string) (string, error) {
+// ApacheConfig returns the whole configuration of a site's own Apache. php is the socket of its PHP-FPM, and
+// tasks is the site's limit of tasks, or 0.
+func ApacheConfig(paths host.Paths, f vhost.Fields, php string, tasks int64) (string, error) {
 	t, err := apacheTemplate()
 	if err != nil {
 		return "", err
@@ -35,12 +36,19 @@ func ApacheConfig(paths host.Paths, f vhost.Fields, php string) (string, error) 
 	if f.PHP != "" {
 		f.PHP = php
 	}
+	processes := 3
+	if tasks > 0 { // further processes leave half of the tasks to PHP and jobs
+		processes = min(processes, max(1, int(tasks)/2/site.ApacheThreads))
+	}
 	var b strings.Builder
 	err = t.Execute(&b, struct {
 		vhost.Fields
-		Modules, Scratch, Listen, PEM string
-		Threads                       int
-	}{f, apacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, site.ApacheThreads})
+		Modules, Scratch, Listen, PEM, Chunked, SourceHeader string
+		Threads, Processes, AllThreads                       int
+	}{
+		f, apacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, ChunkedSuffix, sandbox.SourceHeader,
+		site.ApacheThreads, processes, processes * site.ApacheThreads,
+	})
 	return vhost.WithRoot(paths.Root, b.String()), err
 }
 

@@ -22,6 +22,7 @@ type Notice struct {
 const (
 	Overloaded = "overloaded" // visitors were refused
 	Failing    = "failing"    // a service has exited or does not start
+	Hung       = "hung"       // PHP's workers are stuck
 	AtMemory   = "memory"     // the limits
 	AtCPU      = "cpu"
 	AtTasks    = "tasks"
@@ -42,7 +43,7 @@ func (u Units) Note(n Notice) error {
 
 // ClearNotices removes the notices of a site.
 func (u Units) ClearNotices(domain string) {
-	for _, kind := range []string{Overloaded, Failing, AtMemory, AtCPU, AtTasks} {
+	for _, kind := range []string{Overloaded, Failing, Hung, AtMemory, AtCPU, AtTasks} {
 		_ = os.Remove(filepath.Join(u.notices(), kind+"_"+domain)) // otherwise it expires
 	}
 }
@@ -70,7 +71,7 @@ func (u Units) Report(r *site.Report) {
 		switch n.Kind {
 		case Overloaded:
 			list = &r.Busy
-		case Failing:
+		case Failing, Hung:
 			list = &r.Failing
 		}
 		if len(*list) < site.MaxDrifts {

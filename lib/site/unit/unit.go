@@ -34,6 +34,11 @@ type Site struct {
 	Dir      string      `json:"dir"` // including the server's root directory
 	Limits   site.Limits `json:"limits,omitzero"`
 	Services []Service   `json:"services,omitempty"`
+
+	// Units of older versions lack these.
+	Docroot string `json:"docroot,omitempty"`  // relative to Dir
+	MaxBody int64  `json:"max_body,omitempty"` // bytes of a chunked request body
+	MaxWait int    `json:"max_wait,omitempty"` // seconds after which the web server gives up on PHP
 }
 
 // Service is a program that answers on a socket.
@@ -45,8 +50,15 @@ type Service struct {
 	Workers int    `json:"workers"`       // requests that it serves at a time
 	Config  string `json:"config"`        // text of its configuration file
 
-	Localhost bool `json:"localhost,omitempty"` // its PHP gets the settings of package localhost
+	Localhost bool   `json:"localhost,omitempty"` // its PHP gets the settings of package localhost
+	Flags     string `json:"flags,omitempty"`     // further arguments of PHP-FPM, separated by spaces
 }
+
+// ChunkedSuffix turns the path of a PHP socket into that of the socket for requests without a Content-Length.
+const ChunkedSuffix = "+"
+
+// SearchPath is the PATH of a site's programs.
+const SearchPath = "/usr/local/bin:/usr/bin:/bin"
 
 // Program returns the service's program for messages.
 func (s *Service) Program() string {
@@ -83,11 +95,12 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 		return nil, nil
 	}
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
+	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
 	if spec.Pool != "" {
-		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser}
+		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser, Localhost: spec.Localhost, Flags: phpfpm.MasterFlags(spec.Pool)}
 		php.Config, php.Workers = phpfpm.OwnMaster(vhost.WithRoot(u.Root, spec.Pool), u.SiteSocket(php.Name))
-		if php.Localhost = spec.Localhost; php.Localhost { // for a php(1) that a page runs
-			php.Config += "env[" + localhost.Variable + `] = "` + localhost.Setting(u.Paths) + "\"\n"
+		for _, v := range localhost.CommandEnv(u.Paths, &spec.Site, SearchPath) {
+			php.Config += "env[" + v[0] + `] = "` + v[1] + "\"\n"
 		}
 		if spec.HasOwnApache() {
 			php.Client = spec.UID
@@ -95,7 +108,7 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 		s.Services = append(s.Services, php)
 	}
 	if spec.HasOwnApache() {
-		config, err := ApacheConfig(u.Paths, vhost.FieldsOf(u.Root, &spec.Site), u.SiteSocket(spec.PHPService()))
+		config, err := ApacheConfig(u.Paths, vhost.FieldsOf(u.Root, &spec.Site), u.SiteSocket(spec.PHPService()), s.Limits.Tasks)
 		if err != nil {
 			return nil, err
 		}
@@ -241,6 +254,10 @@ func (u Units) Difference(spec *site.Spec) string {
 		return ""
 	case stored == "":
 		return "its unit is missing: " + u.file(spec.Domain)
+	case json.Valid([]byte(stored)) && !strings.Contains(stored, `"max_wait"`):
+		if strings.Contains(spec.Pool, phpfpm.CurrentMark) { // otherwise it is replaced when the template is applied
+			return "its unit is from an older version of iwx: " + u.file(spec.Domain)
+		}
 	case stored != want.encode():
 		return "its unit was changed: " + u.file(spec.Domain)
 	}
@@ -253,7 +270,9 @@ func (u Units) Difference(spec *site.Spec) string {
 func (u Units) VHost(web *vhost.Server, s *site.Site, text string) string {
 	if s.PHP != "" {
 		text = strings.ReplaceAll(vhost.WithRoot(u.Root, text), u.Root+s.PHPSocket(), u.SiteSocket(s.PHPService()))
+		text = strings.ReplaceAll(text, "|fcgi://iwx-chunked", ChunkedSuffix+"|fcgi://iwx-site") // older versions lack that socket
 	}
+	text = vhost.WithoutOlderRules(text)
 	if web == nil {
 		return text
 	}

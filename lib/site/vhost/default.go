@@ -143,11 +143,26 @@ func (s *Server) Log(hasSites bool) (Change, error) {
 // otherNamesFile is the name of the file of OtherNames. It is no domain: it has no dot.
 const otherNamesFile = "names"
 
+// closeStatus keeps local clients from Apache's status page, which lists the requests of all sites. Debian opens it to
+// them, and every site's PHP is one.
+const closeStatus = `<IfDefine !IWX_LOCAL_STATUS>
+	<IfModule authz_host_module>
+		<LocationMatch "^/+server-(status|info)(/|$)">
+			AuthMerging And
+			<RequireAll>
+				Require all granted
+				Require not local
+			</RequireAll>
+		</LocationMatch>
+	</IfModule>
+</IfDefine>
+`
+
 // OtherNames returns the change with which the server redirects www.DOMAIN to DOMAIN for each site, since
 // the zones of iwx have both names. It leaves out a name that a site or another virtual host serves. The
 // change removes the file if all sites are Deleted, or if the server's configuration cannot be read.
 //
-// For nginx, the file also has the settings that can be made only once for all virtual hosts. With
+// The file also has the settings that are made once for all virtual hosts. With nginx's
 // reuseport, HAProxy can listen at a virtual IP while nginx listens at all addresses. Only IPv4 gets it:
 // certbot writes ipv6only=on, and nginx refuses options of the same address in two places.
 func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
@@ -174,7 +189,7 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	case !slices.ContainsFunc(sites, func(s site.Spec) bool { return !s.Deleted }):
 		return Change{Domain: otherNamesFile}, nil
 	case s.Syntax == "apache":
-		return Change{Domain: otherNamesFile, Text: clientsNotice + `<IfModule rewrite_module>
+		return Change{Domain: otherNamesFile, Text: clientsNotice + closeStatus + `<IfModule rewrite_module>
 	<VirtualHost *:80>
 		ServerName ` + strings.Join(names, "\n\t\tServerAlias ") + `
 		RewriteEngine on

@@ -147,7 +147,7 @@ func (s *Server) runTrial(ctx context.Context, template *Template, mounted bool,
 			}
 			text = throughMount(text, t.parent)
 		}
-		open, err = t.run(ctx, text+extraConfig, attacks)
+		open, err = t.run(ctx, WithoutOlderRules(text)+extraConfig, attacks)
 		return err
 	})
 	return open, err

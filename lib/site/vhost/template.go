@@ -206,6 +206,12 @@ func Mark(root string) string {
 // WithRoot returns rendered text for the server whose files are below root.
 func WithRoot(root, text string) string { return strings.ReplaceAll(text, rootMark, root) }
 
+var olderRules = input.Pattern(`(?s)\t# Begin of rules for older versions of iwx\n.*?# End of rules for older versions of iwx\n`)
+
+// WithoutOlderRules removes the rules that only servers with an older version of iwx need from a virtual host. On those,
+// a site's own Apache does not protect hidden files, so the shared web server has to refuse every such URL.
+func WithoutOlderRules(text string) string { return olderRules().ReplaceAllString(text, "") }
+
 // Render returns the virtual host of a site.
 func (t *Template) Render(f Fields) (string, error) {
 	parsed, err := template.New(filepath.Base(t.String())).Option("missingkey=error").Funcs(template.FuncMap{"replace": strings.ReplaceAll}).Parse(t.Text)

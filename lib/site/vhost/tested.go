@@ -81,7 +81,7 @@ func (s *Server) describe(names []string, before tested) tested {
 	for _, name := range names {
 		path := dir + "/" + name
 		if domainOf(name) == "" {
-			if path != s.File(otherNamesFile) { // each new site changes it, and it has only a virtual host
+			if path != s.File(otherNamesFile) { // each new site changes it, but only its virtual host
 				rest = append(rest, path)
 			}
 			continue
@@ -147,7 +147,7 @@ func (s *Server) readTested() (t tested) {
 // Apache's test needs no file. A missing DocumentRoot is only a warning.
 const containedDirectives = `<virtualhost <directory <directorymatch <location <locationmatch <files <filesmatch <if <else> <ifmodule
 	servername serveralias serveradmin documentroot directoryindex alias options allowoverride require errordocument
-	sethandler proxypass proxytimeout limitrequestbody redirect redirectmatch rewriteengine rewritecond rewriterule header requestheader setenv`
+	sethandler proxypass proxypassmatch proxytimeout limitrequestbody redirect redirectmatch rewriteengine rewritecond rewriterule header requestheader setenv`
 
 // containedLines returns the sets of containedDirectives and of the lines of the built-in template.
 var containedLines = sync.OnceValues(func() (directives, lines map[string]bool) {

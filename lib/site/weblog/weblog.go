@@ -23,6 +23,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -50,6 +51,9 @@ type Request struct {
 
 	// Usage asks for one line with the unit.Usage of the busiest sites instead, in JSON.
 	Usage bool `json:"usage,omitempty"`
+
+	// PHP asks for the PHP log of this site instead. It is on the share, so nodes are never asked for it.
+	PHP *site.Site `json:"-"`
 }
 
 // Line is a line of a log, with its time in unix milliseconds.
@@ -69,6 +73,7 @@ type Page struct {
 type log struct {
 	path  string
 	parse func(line, domain string) (Line, bool) // false for a line of another site
+	owner uint32                                 // of a log that a site writes itself; 0 for a web server's
 }
 
 // former returns the path of the file that the log was before the last rotation, "" if there is none.
@@ -138,10 +143,13 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 		}
 	}
 
-	logs := []log{{host.At(root).SiteLog, parseError}}
+	logs := []log{{path: host.At(root).SiteLog, parse: parseError}}
 	for _, web := range host.FamilyOf(root).Web {
 		errorLog := filepath.Join("/", root, web.ErrorLog)
-		logs = append(logs, log{filepath.Join(filepath.Dir(errorLog), Name), parseRequest}, log{errorLog, parseError})
+		logs = append(logs, log{path: filepath.Join(filepath.Dir(errorLog), Name), parse: parseRequest}, log{path: errorLog, parse: parseError})
+	}
+	if r.PHP != nil {
+		logs, r.Domain = []log{phpLog(root, r.PHP)}, ""
 	}
 	page, size := &Page{}, 0
 	for _, l := range logs {
@@ -202,7 +210,7 @@ func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
 // incomplete line at the end.
 func (l log) each(ctx context.Context, from cursor, domain string, use func(Line, cursor) bool) (cursor, error) {
 	for _, path := range []string{l.former(), l.path} {
-		f, err := os.Open(path)
+		f, err := l.open(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

@@ -97,7 +97,7 @@ func Needs(syntax, text string) (list []Need) {
 		}
 		return list
 	}
-	for words := range apacheDirectives(text) {
+	for words := range ApacheDirectives(text) {
 		add(moduleOf(syntax, words[0]), words[0])
 
 		// URLs need modules by their schemes, as in SetHandler "proxy:unix:/run/php.sock|fcgi://localhost".
@@ -121,8 +121,8 @@ func Needs(syntax, text string) (list []Need) {
 	return list
 }
 
-// apacheDirectives yields the words of each directive that is outside of <IfModule>.
-func apacheDirectives(text string) iter.Seq[[]string] {
+// ApacheDirectives yields the words of each directive that is outside of <IfModule>.
+func ApacheDirectives(text string) iter.Seq[[]string] {
 	return func(yield func(words []string) bool) {
 		conditional := 0 // number of open <IfModule>
 		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
@@ -161,7 +161,7 @@ func nginxDirectives(text string) iter.Seq[[]string] {
 // packages of the distributions create it. Other sockets may belong to other programs.
 func RunsFPM(syntax, text string) bool {
 	socket := regexp.MustCompile(`unix:\S*/run/php(-fpm)?/`)
-	directives := apacheDirectives
+	directives := ApacheDirectives
 	if syntax == "nginx" {
 		directives = nginxDirectives
 	}

@@ -56,11 +56,11 @@ func enterpriseLinux() *Family {
 		},
 		PHP: []PHP{
 			{ // of AppStream, in one version
-				Service: "php-fpm", Program: "/usr/sbin/php-fpm", Config: "/etc/php-fpm.conf", Pools: "/etc/php-fpm.d",
+				Service: "php-fpm", Program: "/usr/sbin/php-fpm", CLI: "/usr/bin/php", Config: "/etc/php-fpm.conf", Pools: "/etc/php-fpm.d",
 				PID: "/run/php-fpm/php-fpm.pid", Extensions: "/etc/php.d", Package: "php-fpm", Extension: "php-pecl-",
 			},
 			{ // of Remi's repository
-				Service: "phpXY-php-fpm", Program: "/opt/remi/phpXY/root/usr/sbin/php-fpm", Config: "/etc/opt/remi/phpXY/php-fpm.conf", Pools: "/etc/opt/remi/phpXY/php-fpm.d",
+				Service: "phpXY-php-fpm", Program: "/opt/remi/phpXY/root/usr/sbin/php-fpm", CLI: "/opt/remi/phpXY/root/usr/bin/php", Config: "/etc/opt/remi/phpXY/php-fpm.conf", Pools: "/etc/opt/remi/phpXY/php-fpm.d",
 				PID: "/var/opt/remi/phpXY/run/php-fpm/php-fpm.pid", Extensions: "/etc/opt/remi/phpXY/php.d", Package: "phpXY-php-fpm", Extension: "phpXY-php-pecl-",
 				From: "Remi's repository",
 			},

@@ -96,6 +96,7 @@ type WebServer struct {
 type PHP struct {
 	Service    string
 	Program    string
+	CLI        string // php(1)
 	Config     string
 	Pools      string // directory
 	PID        string // pid file
@@ -236,7 +237,7 @@ func (p PHP) Versioned() bool { return p.Of("0.0") != p }
 // Of returns the paths of a version. It may be "*", for patterns as in filepath.Match.
 func (p PHP) Of(version string) PHP {
 	names := strings.NewReplacer("X.Y", version, "XY", strings.ReplaceAll(version, ".", ""))
-	for _, text := range []*string{&p.Service, &p.Program, &p.Config, &p.Pools, &p.PID, &p.Extensions, &p.Package, &p.Extension} {
+	for _, text := range []*string{&p.Service, &p.Program, &p.CLI, &p.Config, &p.Pools, &p.PID, &p.Extensions, &p.Package, &p.Extension} {
 		*text = names.Replace(*text)
 	}
 	return p

@@ -120,6 +120,9 @@ func At(root string) Paths {
 	}
 }
 
+// SiteCLI returns the directory with the php(1) and the PHP settings of a site's service.
+func (p Paths) SiteCLI(service string) string { return filepath.Join(p.SiteRun, service+".cli") }
+
 // SiteSocket returns the socket of a site's service.
 func (p Paths) SiteSocket(service string) string { return filepath.Join(p.SiteRun, service+".sock") }
 

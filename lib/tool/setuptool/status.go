@@ -88,6 +88,9 @@ func (r *statusPage) summary(now time.Time) []cli.Mark {
 			lines = append(lines, cli.Mark{Text: "  note: " + c.Describe(now)})
 		}
 	}
+	if r.overview != nil && r.overview().Note != "" {
+		lines = append(lines, cli.Mark{Text: "  note: " + r.overview().Note})
+	}
 	return append([]cli.Mark{{Text: verdict}}, lines...)
 }
 

@@ -90,6 +90,7 @@ func (g *grammar) Run(c *cli.Context) error {
 		daemon.Member{Name: "serve", Run: func(ctx context.Context) error { return s.Serve(ctx, serving.Alive) }},
 		daemon.Member{Name: "control", Run: func(ctx context.Context) error { return s.Control(ctx, daemon.Ready) }},
 		daemon.Member{Name: "reclaim", Run: s.Reclaim},
+		daemon.Member{Name: "requests", Run: s.WatchRequests},
 		daemon.Member{Name: "caches", Run: s.PruneCaches},
 		daemon.Member{Name: "slices", Run: s.WatchSlices},
 		daemon.Member{Name: "jobs", Run: s.AdoptJobs})

@@ -35,6 +35,9 @@ func (v *logVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	defer r.Close()
+	if row.PHP != "" {
+		r.AddPHP(&row.Site)
+	}
 	width := 0
 	for _, name := range r.Servers() {
 		width = max(width, len(name))

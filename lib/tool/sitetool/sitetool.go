@@ -35,6 +35,9 @@ func Tool() cli.Tool {
 				iwx-site edit example.org --template wordpress`,
 			"delete": `iwx-site delete example.org
 				iwx-site delete old.example --purge --yes`,
+			"restart": `iwx-site restart example.org`,
+			"run": `iwx-site run example.org -- wp plugin update --all
+				iwx-site run example.org -- bash`,
 			"check": `iwx-site check
 				iwx-site check example.org
 				iwx-site check --node web2`,
@@ -95,6 +98,8 @@ type grammar struct {
 	Edit     editVerb       `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb    `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb     `cmd:"" help:"Resume a suspended site."`
+	Restart  restartVerb    `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
+	Run      runVerb        `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
 	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
 	Check    checkVerb      `cmd:"" help:"Check the sites on every server for differences."`
 	Sync     syncVerb       `cmd:"" help:"Repair sites that differ from the manager's records."`

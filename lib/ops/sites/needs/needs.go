@@ -36,6 +36,7 @@ type needs struct {
 	isolated bool                 // one of those runs its Apache
 	limited  string               // a site with limits, "" for none
 	shared   string               // a site that shares its user, "" for none
+	sized    string               // a site that sizes its PHP, "" for none
 	wild     string               // a site with a wildcard as alias, "" for none
 
 	localhost string // a site that reaches database.server as localhost, "" for none
@@ -76,6 +77,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
 		}
+		if spec.SizesPHP() {
+			need.sized = spec.Domain
+		}
 		if spec.UsesLocalhost() && server.Config.Database.Server != "" {
 			need.localhost = spec.Domain
 		}
@@ -112,13 +116,15 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 	return need, nil
 }
 
-// checkOwn fails if a node cannot run a site's own Apache or have sites that share a user, by its last report.
+// checkOwn fails if a node cannot run a site's own Apache, size its PHP or have sites that share a user, by its last report.
 func (need *needs) checkOwn(n *cluster.Node) error {
 	switch {
 	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support several sites per user", need.shared, n.Name), "install this version on %s", n.Name)
 	case need.names != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatNames:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
+	case need.sized != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatSizes:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
 	case need.own == "":
 	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)

@@ -3,7 +3,6 @@ package survey
 import (
 	"fmt"
 	"path"
-	"path/filepath"
 
 	"iwx/lib/cli"
 	"iwx/lib/converge/nfs"
@@ -15,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
 
@@ -78,7 +78,8 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 }
 
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves
-// nevertheless, and advice if other rewrite rules are ignored. With a domain, it checks only that site.
+// nevertheless, and advice if other rewrite rules are ignored. It also reports broken document roots and PHP
+// directives. With a domain, it checks only that site.
 func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
 	rows, err := server.Store.Sites(c)
 	if err != nil || len(rows) == 0 || render.WebServer(server) == nil {
@@ -96,13 +97,18 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 	var rewriting []string
 	for i := range rows {
 		row := &rows[i]
-		if row.Deleted || !sharesServer(&row.Spec) || domain != "" && row.Domain != domain || c.Err() != nil {
+		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || c.Err() != nil {
 			continue
 		}
-		settings, err := account.FindSettings(filepath.Join("/", server.Root, row.DocumentRoot()))
+		docroot, err := realDocroot(server.Root, &row.Site)
+		if err != nil && row.Docroot != "" {
+			list = append(list, siteWarning(&row.Site, "failing", fault.Message(err), "repair the directory or symlink, or choose another: iwx-site edit "+row.Domain+" --docroot DIR"))
+		}
+		settings, err := account.FindSettings(docroot)
 		if err != nil {
 			continue // a fault of the home, which is reported itself
 		}
+		list = append(list, foreignPHP(&row.Site, settings)...)
 		if rules := Ignored(&row.Spec, settings); rules != nil {
 			one := cli.Condition{Kind: nodestatus.KindSites, Item: row.Domain, State: "open", Severity: cli.Warning}
 			one.Detail, one.Hint = NotClosed(row.Domain, rules)

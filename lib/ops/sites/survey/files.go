@@ -1,0 +1,61 @@
+package survey
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/nodestatus"
+	"iwx/lib/site"
+	"iwx/lib/site/webmodule"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+)
+
+func siteWarning(s *site.Site, state, detail, hint string) cli.Condition {
+	return cli.Condition{Kind: nodestatus.KindSites, Item: s.Domain, State: state, Severity: cli.Warning, Detail: detail, Hint: hint}
+}
+
+// realDocroot returns a site's document root with its symlinks resolved. It fails if they dangle or leave the site.
+func realDocroot(root string, s *site.Site) (string, error) {
+	dir, _ := filepath.EvalSymlinks(filepath.Join("/", root, s.Dir)) // if this fails, so does the next
+	docroot, err := filepath.EvalSymlinks(filepath.Join("/", root, s.DocumentRoot()))
+	switch {
+	case err != nil:
+		return "", fault.New(fault.Failed, "the document root %s leads nowhere, so visitors get status 503", s.DocumentRoot())
+	case !host.Within(docroot, dir):
+		return "", fault.New(fault.Failed, "the document root %s leads out of the site, to %.200q", s.DocumentRoot(), docroot)
+	}
+	return docroot, nil
+}
+
+// foreignHandler matches a directive that passes scripts to the PHP of another host.
+var foreignHandler = input.Pattern(`(?i)^SetHandler \S*php`)
+
+// foreignPHP returns a warning for the first directive in a site's .htaccess files that is meant for another kind of
+// PHP. Directives within <IfModule> do not count. settings has the texts of the files, by name.
+func foreignPHP(s *site.Site, settings map[string]string) []cli.Condition {
+	effect := "has no effect"
+	if s.HasOwnApache() {
+		effect = "causes status 500"
+	}
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if s.PHP == "" || filepath.Base(name) != ".htaccess" {
+			continue
+		}
+		for words := range webmodule.ApacheDirectives(settings[name]) {
+			detail := fmt.Sprintf("%.30s in %s %s", words[0], filepath.Join(s.DocumentRoot(), name), effect)
+			switch {
+			case strings.HasPrefix(strings.ToLower(words[0]), "php_"):
+				return []cli.Condition{siteWarning(s, "ignored", detail+": such settings belong in .user.ini there", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE")}
+			case s.HasOwnApache() && foreignHandler().MatchString(strings.Join(words, " ")):
+				return []cli.Condition{siteWarning(s, "ignored", detail+": it names the PHP of another host", "remove that line; to choose a version: iwx-site edit DOMAIN --php VERSION")}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"iwx/lib/site"
+	"iwx/lib/site/localhost"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+)
+
+// writeCLI fills the directory in which the commands of a site find the php(1) and the settings of a PHP service.
+func (s *Supervisor) writeCLI(site *unit.Site, svc *unit.Service) error {
+	if svc.PHP == "" {
+		return nil
+	}
+	dir := s.SiteCLI(svc.Name)
+	php, err := phpfpm.Running(s.Root, svc.PHP)
+	if err = errors.Join(err, os.MkdirAll(dir, 0o755)); err != nil {
+		return err
+	}
+	link, ini, want := filepath.Join(dir, "php"), filepath.Join(dir, "site.ini"), phpfpm.CLISettings(svc.Config)
+	if target, _ := os.Readlink(link); target != php.CLI() {
+		err = errors.Join(atomicfile.Remove(link), os.Symlink(php.CLI(), link))
+	}
+	if text, _ := atomicfile.ReadText(ini); err == nil && text != want {
+		err = atomicfile.WriteAs(ini, []byte(want), 0o640, 0, int(site.UID)) // it can contain a password
+	}
+	return err
+}
+
+// RunCommand runs a command in the foreground as a site's PHP would: as its user, in its namespaces and within its
+// limits. env has further variables. It returns the exit code; see sandbox.Command.Run.
+func RunCommand(ctx context.Context, root string, of *site.Site, argv, env []string, streams []*os.File) (code int, err error) {
+	s := &Supervisor{Units: unit.On(root, nil)}
+	s.slices.init(s.Units)
+	at := func(path string) string { return filepath.Join("/", root, path) }
+	u := &unit.Site{Domain: of.Domain, User: of.User, UID: of.UID, Dir: at(of.Dir), Limits: of.InForce.OfProcesses()}
+	c := s.sandboxOf(u, []string{filepath.Dir(u.Dir)})
+	c.Argv = append([]string{"/bin/sh", "-c", `cd "$1" 2>/dev/null || cd || exit; shift; exec "$@"`, "iwx-site", at(of.DocumentRoot())}, argv...)
+	c.Env = slices.Concat(c.Env, env, []string{"HOME=" + at(of.Home), "USER=" + of.User, "LOGNAME=" + of.User, "SHELL=/bin/sh"})
+	for _, v := range localhost.CommandEnv(s.Paths, of, unit.SearchPath) {
+		c.Env = append(c.Env, v[0]+"="+v[1])
+	}
+	if _, err := os.Stat(localhost.PHPFile(s.Paths)); err == nil && of.Localhost {
+		c.Env = append(c.Env, "MYSQL_UNIX_PORT="+s.SiteDatabase)
+	}
+	var unlimited error
+	code, err = c.Run(streams, func(pid int) bool {
+		unlimited = s.slices.place(ctx, u, "Command", pid)
+		return unlimited == nil
+	})
+	return code, errors.Join(err, fault.Wrap(unlimited, "applying the limits of %s", of.Domain))
+}

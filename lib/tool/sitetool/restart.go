@@ -1,0 +1,56 @@
+package sitetool
+
+import (
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
+	"iwx/lib/sys/fault"
+)
+
+type restartVerb struct {
+	await.Flags
+	Domain string `arg:"" complete:"site" help:"The site's domain name."`
+}
+
+// Run replaces the site's PHP on every server. It always waits for the nodes that can be reached, since a deployment
+// script may delete the old release next.
+func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
+	editor, row, err := lockSite(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	spec := row.Spec
+	if err := checkActive(&spec); err != nil {
+		return err
+	}
+	if spec.Pool == "" {
+		return fault.Hint(fault.New(fault.Failed, "site %s does not use PHP, so there is nothing to restart", spec.Domain), "iwx-site show %s", spec.Domain)
+	}
+	spec.Restarts++
+	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
+	ch := &sites.Change{}
+	ch.Specs = []site.Spec{spec}
+	seq, err := commit(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
+	if err != nil {
+		return err
+	}
+	if v.Wanted() {
+		return awaitServers(c, editor, seq, v.Flags)
+	}
+	editor.Unlock()
+	return await.Reachable(c, server, seq, sites.Baseline())
+}
+
+// checkActive fails if a site may not run programs.
+func checkActive(s *site.Spec) error {
+	switch {
+	case s.Deleted:
+		return fault.Hint(fault.New(fault.Failed, "site %s is being deleted", s.Domain), "iwx-site show %s", s.Domain)
+	case s.Suspended:
+		return fault.Hint(fault.New(fault.Failed, "site %s is suspended", s.Domain), "iwx-site resume %s", s.Domain)
+	}
+	return nil
+}

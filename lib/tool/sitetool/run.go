@@ -1,0 +1,44 @@
+package sitetool
+
+import (
+	"os"
+	"path/filepath"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites"
+	"iwx/lib/site/supervisor"
+	"iwx/lib/sys/fault"
+)
+
+type runVerb struct {
+	Domain  string   `arg:"" complete:"site" help:"The site's domain name."`
+	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments."`
+}
+
+// Run runs the command on this server, and exits with its exit code.
+func (v *runVerb) Run(c *cli.Context, server *local.Server) error {
+	row, err := sites.Find(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	if err := checkActive(&row.Spec); err != nil {
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(server.SiteCLI(row.PHPService()), "php")); err != nil && row.Pool != "" {
+		c.Warnf("the php command for PHP %s is missing; install that version's command-line package, or run iwx-site check", row.PHP)
+	}
+	var env []string
+	for _, name := range []string{"TERM", "LANG", "LC_ALL", "TZ"} {
+		if value := c.Getenv(name); value != "" {
+			env = append(env, name+"="+value)
+		}
+	}
+	c.Clean() // a shell that stays open must not keep the state open
+	stdin, stdout, stderr := c.Streams()
+	code, err := supervisor.RunCommand(c, server.Root, &row.Site, v.Command, env, []*os.File{stdin.(*os.File), stdout.(*os.File), stderr.(*os.File)})
+	if err != nil {
+		return err
+	}
+	return cli.Exit(fault.Code(code))
+}
