@@ -45,6 +45,7 @@
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
+//	exec webcompare VERB ADDR HOST FILE  compare a site with a stock Apache; see its package
 //	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
 //	exec roundtrip SEED...  export, import and roll back generated accounts
 //	fill NODES           fill the state of a cluster of web1 and web2, see released.go

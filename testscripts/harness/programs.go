@@ -26,6 +26,7 @@ import (
 	"iwx/lib/tool/sitetool"
 	"iwx/testscripts/cpmove"
 	"iwx/testscripts/roundtrip"
+	"iwx/testscripts/webcompare"
 )
 
 // Tools are the programs under test, which the test binary turns into when it
@@ -57,6 +58,7 @@ func Main(m *testing.M) {
 		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}
 	commands["roundtrip"] = func() { roundtrip.Main(os.Args[1:]) }
+	commands["webcompare"] = func() { os.Exit(webcompare.Main(os.Args[1:], os.Stderr)) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }
 	commands["visit"] = visit
 	commands["ask"] = ask
