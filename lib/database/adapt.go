@@ -3,6 +3,7 @@ package database
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 type foreignFilter struct {
 	*script
 	name    string // of the dumped database; "" until the dump names it
+	target  string // the database that it is loaded into
 	version string // of the server
 	replace bool   // the dump defines the whole database
 }
@@ -41,6 +43,7 @@ var (
 	emptyStandIn  = input.Pattern(`^CREATE TABLE (IF NOT EXISTS )?` + backquoted + `\s*\(\s*\)\s*$`) // for a broken view
 	createTable   = input.Pattern(`(?i)^CREATE\s+TABLE\b`)
 	createsObject = input.Pattern(statementStart + `CREATE(?:\s|\*/|/\*!\d+|OR REPLACE|ALGORITHM *= *\w+|SQL SECURITY \w+)+(VIEW|TRIGGER)\s+(` + identifier + `)`)
+	storesProgram = input.Pattern(statementStart + `CREATE(?:\s|\*/|/\*!\d+|OR REPLACE)+(TRIGGER|PROCEDURE|FUNCTION|EVENT)\s+(` + identifier + `)`)
 
 	anyDefiner    = input.Pattern(`(?i)(\bDEFINER *= *(?:CURRENT_USER\(\)|` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?)` + orText)
 	triggerHeader = input.Pattern(`(?i)\b((?:TRIGGER(?: IF EXISTS)?|(?:BEFORE|AFTER)\s+(?:INSERT|UPDATE|DELETE)\s+ON)\s+)(` + identifier + `)\.` + orText)
@@ -86,6 +89,7 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 			}
 			return m[0]
 		})
+		text = f.relocate(text)
 	}
 	return replaceCode(text, newCollation(), func(m []string) string { return m[1] + closestCollation(m[2], f.version) + m[3] }), nil
 }
@@ -103,6 +107,33 @@ func (f *foreignFilter) unqualify(text []byte) []byte {
 	q = regexp.QuoteMeta(q)
 	table := regexp.MustCompile(`((\b(?i:from|join|view)\s+\(*)` + q + `|` + q + `(` + backquoted + `\.))` + orText)
 	return replaceCode(ownQualifier(name).ReplaceAll(text, []byte("$1$2$3")), table, func(m []string) string { return m[2] + m[3] })
+}
+
+// relocate adapts a stored program to a database with another name. The server keeps its body as it was typed, and
+// does not check it until it runs. Where the old name could also be that of a table, it stays, and is noted.
+func (f *foreignFilter) relocate(text []byte) []byte {
+	name, program := cmp.Or(f.name, f.titled), storesProgram().FindSubmatch(head(text))
+	if program == nil || name == "" || name == f.target || !bytes.Contains(text, []byte(name)) {
+		return text
+	}
+	const (
+		beforeColumn = `KEY\s+UPDATE|(?:EXTRACT|TRIM|SUBSTR|SUBSTRING)\s*\([^()]*\sFROM`
+		beforeObject = `FROM|JOIN|INTO|UPDATE|TABLE|TRUNCATE|EXISTS|CALL`
+	)
+	old := `(?:` + regexp.QuoteMeta(quoteName(name)) + `|\b` + regexp.QuoteMeta(name) + `)\.`
+	pattern := regexp.MustCompile(`((?i:\b(?:` + beforeColumn + `)\s+|(\b(?:` + beforeObject + `)\s+))?` + old + `(` + identifier + `[.(])?)` + orText)
+	uncertain := false
+	text = replaceCode(text, pattern, func(m []string) string {
+		if m[2] == "" && (m[3] == "" || !strings.HasPrefix(strings.TrimPrefix(m[0], "`"), name)) {
+			uncertain = true
+			return m[0]
+		}
+		return m[2] + quoteName(f.target) + "." + m[3]
+	})
+	if uncertain {
+		f.note(fmt.Sprintf("%s %s may still refer to database %s; if so, it fails when it runs", bytes.ToLower(program[1]), program[2], name))
+	}
+	return text
 }
 
 // languages has MariaDB's names for the languages in MySQL's collations. Some sort as the default does.

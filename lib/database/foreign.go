@@ -94,7 +94,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	}
 	defer restore()
 
-	filter := &foreignFilter{script: in, name: dump.Of, version: version, replace: dump.Replace}
+	filter := &foreignFilter{script: in, name: dump.Of, target: of.Database, version: version, replace: dump.Replace}
 	prepare, finish := []string{markBusy(of.Database)}, []string{dropDatabase(busyName(of.Database))}
 	if dump.Replace {
 		prepare = append(prepare, recreate(of.Database, closestCollation(dump.Collation, version))...)

@@ -89,6 +89,13 @@ func TestLoad(t *testing.T) {
 		"a function of MySQL": refuses("CREATE VIEW v AS SELECT json_storage_size('1');\n", "does not exist"),
 		"a qualified view":    loads("-- Database: ´t´\n"+table+"CREATE VIEW ´t´.´v´ AS SELECT COUNT(´t´.´t´.´x´) AS a, COUNT(´t´.´x´) AS b FROM ´t´.´t´;\n", "SELECT * FROM v", "0 0"),
 
+		"programs that name their old database": loads("USE live;\n"+table+"CREATE TABLE log (x text);\nCREATE FUNCTION f() RETURNS int RETURN 7;\n"+
+			"CREATE PROCEDURE p() UPDATE ´live´.´log´ SET live.log.x = CONCAT(x, live.f());\nDELIMITER ;;\n"+
+			"/*!50003 CREATE*/ /*!50017 DEFINER=´a´@´%´*/ /*!50003 TRIGGER g AFTER INSERT ON t FOR EACH ROW BEGIN\ninsert into live.log(x) VALUES ('from live.t'); CALL live.p; END */;;\n",
+			"INSERT INTO t VALUES (1); SELECT x FROM log", "from live.t7"),
+		"a table with the old database's name": loads("USE live;\nCREATE TABLE live SELECT DATE '2020-01-02' AS d;\n"+
+			"CREATE PROCEDURE p() SELECT live.d, EXTRACT(DAY FROM live.d) FROM live.live;\n", "CALL p()", "2020-01-02 2", "procedure p may still refer to database live"),
+
 		"real dumps": func(f fixture) {
 			of := f.site("real", everything+"; SET sql_mode = "+dumpMode+"; CREATE TABLE z (id int AUTO_INCREMENT KEY, d date); INSERT INTO z VALUES (0, '2020-02-31')")
 			dump := f.dump(of)
