@@ -73,7 +73,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 			if e.Name() == wordPressFile && multisite().Match(text) {
 				reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
 			}
-			if e.Name() == ".htaccess" && addressOf(original).Match(text) {
+			if e.Name() == ".htaccess" && addressOf(original).Match(text) || setsAddress(text, original) {
 				r.Skip("%s contains the original's address, and may redirect visitors there", name)
 			}
 			return r.ctx.Err()

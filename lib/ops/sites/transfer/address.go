@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	addressSetting = input.Pattern(`\b(WP_HOME|WP_SITEURL|WP_CONTENT_URL|APP_URL)\b.*`)
+	addressSetting = input.Pattern(`\b(WP_HOME|WP_SITEURL|WP_CONTENT_URL|APP_URL|live_site)\b.*`)
 	fixedAddress   = input.Pattern(`(define\(\s*['"]WP_(?:HOME|SITEURL)['"]\s*,\s*)(['"])https?://[\w.:-]+`)
 	endOfSettings  = input.Pattern(`(?m)^[ \t]*(\$table_prefix\b|require.*wp-settings\.php)`)
 )
@@ -42,6 +42,12 @@ func addressOf(s *site.Site) *regexp.Regexp {
 func moveAddress(text []byte, from *site.Site, domain string) []byte {
 	old := addressOf(from)
 	return addressSetting().ReplaceAllFunc(text, func(line []byte) []byte { return old.ReplaceAll(line, []byte("://"+domain+"${1}")) })
+}
+
+// setsAddress reports whether a text has a setting that gives an application the address of a site.
+func setsAddress(text []byte, s *site.Site) bool {
+	named := slices.ContainsFunc(s.Names(), func(name string) bool { return bytes.Contains(text, []byte(name)) })
+	return named && slices.ContainsFunc(addressSetting().FindAll(text, -1), addressOf(s).Match)
 }
 
 // setWordPressAddress sets the clone's address in the wp-config.php of a directory. Otherwise WordPress redirects to
@@ -59,7 +65,8 @@ func (a *adapter) setWordPressAddress(text []byte, dir string) []byte {
 	}
 	for _, name := range []string{"WP_HOME", "WP_SITEURL"} {
 		if !regexp.MustCompile(`(?m)^[^/#*\n]*(define\(\s*['"]|const )` + name).Match(text) {
-			added += "define('" + name + "', " + scheme + "'://" + address + "');\n"
+			// An included file may have defined it, as in Bedrock.
+			added += "defined('" + name + "') || define('" + name + "', " + scheme + "'://" + address + "');\n"
 		}
 	}
 	return slices.Concat(text[:at[0]], []byte(added), text[at[0]:])
