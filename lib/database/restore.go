@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -320,6 +321,9 @@ func (s *Server) keptPath(of *site.Site, now *time.Time, c *Content) string {
 // movable reports whether the staged tables can be renamed into the site's database. A foreign key follows a table
 // that is renamed, and a column's default keeps naming the sequence in the staging database.
 func (p *Restore) movable(ctx context.Context) (bool, error) {
+	if referenced, err := p.referencedFromOutside(ctx); referenced || err != nil {
+		return false, err
+	}
 	d := p.dump
 	if d.only == nil || d.sequences || d.foreignKeys {
 		return d.only == nil && !d.sequences, nil
@@ -329,6 +333,27 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 		f := columns(row)
 		return slices.Contains(d.only, f[0]) || slices.Contains(d.only, f[1])
 	}), err
+}
+
+// referencedFromOutside reports whether another database of the customer has a foreign key to this one. It asks about
+// each by name, or the server would open the tables of all customers.
+func (p *Restore) referencedFromOutside(ctx context.Context) (bool, error) {
+	names := p.site.DatabaseNames()
+	for _, u := range p.site.DatabaseUsers {
+		names = slices.AppendSeq(names, maps.Keys(u.Grants))
+	}
+	slices.Sort(names)
+	var queries []string
+	for _, name := range slices.Compact(names) {
+		if name != p.site.Database {
+			queries = append(queries, "SELECT unique_constraint_schema FROM information_schema.referential_constraints WHERE constraint_schema = "+quoteText(name))
+		}
+	}
+	if queries == nil {
+		return false, nil
+	}
+	rows, err := p.server.queryWithin(ctx, execLimit, queries...)
+	return slices.Contains(rows, p.site.Database), err
 }
 
 // swap moves the tables old out of the site's database, and the staged ones in. It is one statement, so the site

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"iwx/lib/site"
 )
 
 // everything creates one object of each kind, with names and texts that are hard to copy.
@@ -65,6 +67,15 @@ func TestRestore(t *testing.T) {
 				f.fails(f.sandbox.Load(f.Context(), "own", f.file(before(dump, sql))), "denied")
 			}
 			f.expect("SELECT * FROM other.t, own.t; SELECT * FROM own.t; SELECT * FROM other.t; SHOW DATABASES LIKE '%own%'", "own")
+		},
+
+		"a foreign key from another database keeps its target": func(f fixture) {
+			of := f.site("parent", "CREATE TABLE t (id INT KEY); INSERT INTO t VALUES (1)")
+			of.DatabaseUsers = []site.DatabaseUser{{Name: "both", Grants: map[string]string{"parent": "ALL", "child": "ALL"}}}
+			dump := f.dump(of)
+			f.admin("CREATE DATABASE child; CREATE TABLE child.t (id INT, FOREIGN KEY (id) REFERENCES parent.t (id)); DELETE FROM parent.t")
+			f.restore(of, dump, Request{Replace: true})
+			f.expect("INSERT INTO child.t VALUES (1); SELECT id FROM child.t; DROP DATABASE child", "1")
 		},
 
 		"replace makes the database exactly the dump": func(f fixture) {
