@@ -29,7 +29,8 @@ type exactLoad struct {
 
 	mu       sync.Mutex
 	optional map[int]*program  // by line
-	altered  map[string]string // the first warning about each column
+	table    string            // that the next warnings are about; "" if unknown
+	altered  map[string]string // the first warning about each "TABLE\tCOLUMN"
 	failure  error
 }
 
@@ -62,6 +63,7 @@ func (l *session) loadExactly(ctx context.Context, f *foreignFilter) error {
 func (x *exactLoad) feed(to io.Writer) error {
 	w := bufio.NewWriterSize(to, 1<<16) // It keeps its first error.
 	fmt.Fprint(w, "SET sql_notes = 0 /*M! , max_error_count = 65535 */", x.end)
+	table := ""
 	for line, previous := 1, 0; ; previous = x.start {
 		text, err := x.nextAdapted()
 		if errors.Is(err, io.EOF) {
@@ -82,12 +84,29 @@ func (x *exactLoad) feed(to io.Writer) error {
 		for ; line < x.start; line++ {
 			_ = w.WriteByte('\n')
 		}
+		if now := filledTable(text); now != table { // Warnings name only the column.
+			table = now
+			fmt.Fprintf(w, "SELECT '%s%s'%s", tableMark, table, x.end)
+		}
 		line += bytes.Count(text, []byte("\n"))
 		_, _ = w.Write(text)
 		if _, err := w.WriteString(x.end); err != nil {
 			return err
 		}
 	}
+}
+
+// tableMark begins the line of the client's output that says which table is being filled.
+const tableMark = "iwx table "
+
+var insertTarget = input.Pattern("(?i)^(?:INSERT|REPLACE)\\s+(?:IGNORE\\s+)?INTO\\s+[`\"]?([\\w-]+)[`\"]?[\\s(]")
+
+// filledTable returns the table that a statement adds rows to, or "" if there is none or its name is unusual.
+func filledTable(text []byte) string {
+	if m := insertTarget().FindSubmatch(head(text)); m != nil {
+		return string(m[1])
+	}
+	return ""
 }
 
 // nextAdapted returns the next statement to run, or io.EOF.
@@ -132,10 +151,12 @@ func (x *exactLoad) readError(line string) {
 }
 
 func (x *exactLoad) readWarning(line string) {
-	if m := alteredLine().FindStringSubmatch(line); m != nil && !x.own {
+	if table, found := strings.CutPrefix(line, tableMark); found {
+		x.table = table
+	} else if m := alteredLine().FindStringSubmatch(line); m != nil && !x.own {
 		column := ""
 		if named := columnNamed().FindStringSubmatch(line); named != nil && len(x.altered) < maxOptional {
-			column = named[1]
+			column = x.table + "\t" + named[1]
 		}
 		if x.altered[column] == "" || strings.HasPrefix(m[1], "Incorrect string") {
 			x.altered[column] = m[1]
@@ -164,17 +185,20 @@ func (x *exactLoad) checkAltered(ctx context.Context) error {
 	if len(x.altered) == 0 {
 		return nil
 	}
-	exempt, err := x.session.server.query(ctx, "SELECT column_name FROM information_schema.columns WHERE table_schema = "+
+	exempt, err := x.session.server.query(ctx, "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = "+
 		quoteText(x.session.database)+" AND (data_type = 'enum' OR generation_expression <> '')")
 	if err != nil {
 		return err
 	}
 	for _, column := range slices.Sorted(maps.Keys(x.altered)) {
 		warning := x.altered[column]
+		isColumn := func(row string) bool {
+			return strings.EqualFold(row, column) || strings.HasPrefix(column, "\t") && strings.HasSuffix(row, column)
+		}
 		switch err := fault.Errorf("the server cannot store a value as the dump has it: %s", warning); {
 		case strings.HasPrefix(warning, "Incorrect string"):
 			return fault.Hint(err, "the text is not valid in %s, or the column cannot hold it\n%s", x.names, encodingHint)
-		case !slices.Contains(exempt, column):
+		case !slices.ContainsFunc(exempt, isColumn):
 			return fault.Hint(err, "correct the value or the column's type in the dump")
 		}
 		x.note("an ENUM or generated column has invalid values: " + warning)

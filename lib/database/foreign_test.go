@@ -41,6 +41,7 @@ func TestLoad(t *testing.T) {
 		}
 	}
 	const lax = "SET sql_mode = '';\n"
+	const twoKinds = lax + "CREATE TABLE a (x enum('a'));\nCREATE TABLE b (x char(2));\nINSERT INTO ´a´ VALUES ('');\n"
 	columns := func(n int, kind string) (list string) {
 		for i := range n {
 			list += fmt.Sprintf(", c%d %s", i, kind)
@@ -95,6 +96,8 @@ func TestLoad(t *testing.T) {
 			"INSERT INTO t VALUES (1); SELECT x FROM log", "from live.t7"),
 		"a table with the old database's name": loads("USE live;\nCREATE TABLE live SELECT DATE '2020-01-02' AS d;\n"+
 			"CREATE PROCEDURE p() SELECT live.d, EXTRACT(DAY FROM live.d) FROM live.live;\n", "CALL p()", "2020-01-02 2", "procedure p may still refer to database live"),
+		"a long value beside an ENUM":  refuses(twoKinds+"INSERT INTO ´b´ VALUES ('long');\n", "cannot store a value"),
+		"a short value beside an ENUM": loads(twoKinds+"INSERT INTO ´b´ VALUES ('ok');\n", "SELECT x FROM b", "ok", "column 'x'"),
 
 		"real dumps": func(f fixture) {
 			of := f.site("real", everything+"; SET sql_mode = "+dumpMode+"; CREATE TABLE z (id int AUTO_INCREMENT KEY, d date); INSERT INTO z VALUES (0, '2020-02-31')")
