@@ -65,9 +65,7 @@ func version(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	tools := toolsDir()
 	if len(args) == 1 {
-		var err error
-		tools, err = testenv.Earlier(args[0])
-		ts.Check(err)
+		tools = release(ts, args[0])
 	}
 	// The helper programs of the scripts stay in PATH, behind the tools.
 	path := slices.DeleteFunc(filepath.SplitList(ts.Getenv("PATH")), func(dir string) bool {
@@ -75,6 +73,18 @@ func version(ts *testscript.TestScript, neg bool, args []string) {
 	})
 	ts.Setenv("TOOLS", tools)
 	ts.Setenv("PATH", tools+":"+strings.Join(path, ":"))
+}
+
+// release returns a directory of the script with the tools of an earlier commit. They cannot run from the cache, because
+// the users of sites may not enter it.
+func release(ts *testscript.TestScript, commit string) string {
+	dir := filepath.Join(ts.Getenv("WORK"), ".release-"+commit)
+	if _, err := os.Stat(dir); err != nil {
+		cached, err := testenv.Earlier(commit)
+		ts.Check(err)
+		ts.Check(ts.Exec("cp", "-a", cached, dir)) // Written by this process, they could be "busy" in a forked child.
+	}
+	return dir
 }
 
 // logsKey is the key under which a script keeps its logs.

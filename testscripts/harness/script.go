@@ -25,7 +25,11 @@ func Run(t *testing.T) {
 		Dir:                ".",
 		UpdateScripts:      *update,
 		RequireUniqueNames: true,
-		Setup:              setup,
+		Setup: func(env *testscript.Env) error {
+			// testscript leaves the scripts' parent directory behind if -run selects only some of them.
+			t.Cleanup(func() { os.Remove(filepath.Dir(env.WorkDir)) })
+			return setup(env)
+		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits":     exits,
 			"wait-for":  waitFor,

@@ -42,7 +42,7 @@ func settle(ts *testscript.TestScript, neg bool, args []string) {
 // of their profile columns. The profile of a node that is cut off from the manager does not count.
 func awaitNodes(ts *testscript.TestScript, root string, states map[string]string, accept func(profile string) bool) {
 	until(ts, "the cluster settles", func() bool {
-		ts.Check(ts.Exec("iwx-node", "--root", root, "list", "-H", "-o", "node,state,profile"))
+		ts.Check(ts.Exec("iwx-node", "--root", root, "list", "-H", "-o", "node,state,profile,conditions"))
 		found := 0
 		for line := range strings.Lines(ts.ReadFile("stdout")) {
 			fields := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
