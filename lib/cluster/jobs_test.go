@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
+	"iwx/lib/sys/testenv"
 )
 
 // TestJobsRunOnOneServer lets small clusters run for hours of virtual time. Links are cut, messages
@@ -20,6 +21,7 @@ import (
 // faults, the jobs move within two minutes from a server that is down or drained.
 // IWX_SIM_SEED=N repeats one.
 func TestJobsRunOnOneServer(t *testing.T) {
+	testenv.Long(t)
 	seeds := uint64(20)
 	if testing.Short() {
 		seeds = 4

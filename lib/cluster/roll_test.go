@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/queue"
+	"iwx/lib/sys/testenv"
 )
 
 // TestRollingInOrder: the entry runs on three connected nodes in the order of their names.
@@ -140,6 +141,7 @@ func TestRollingGetsSkip(t *testing.T) {
 // manager, there are never more turns at once than allowed. When the faults end, every node
 // completes the entry.
 func TestRollingSimulation(t *testing.T) {
+	testenv.Long(t)
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 4

@@ -130,6 +130,7 @@ func TestReplicaFollows(t *testing.T) {
 // TestKilledBetweenChanges: after a kill at any moment, the manager's log describes its whole
 // state.
 func TestKilledBetweenChanges(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	rounds := 10
 	if testing.Short() {

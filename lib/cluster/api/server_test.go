@@ -386,6 +386,7 @@ func TestManyAccounts(t *testing.T) {
 
 // TestLargeEntry transfers the largest possible body.
 func TestLargeEntry(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	l := serve(t)
 	m := l.join("web1")

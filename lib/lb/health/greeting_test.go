@@ -16,6 +16,7 @@ import (
 // TestBadGreetingIsSeen: a service that begins to send wrong greetings at any moment is removed
 // after Fall checks, before the next one would be due, whichever way to it is in use.
 func TestBadGreetingIsSeen(t *testing.T) {
+	testenv.Long(t)
 	for _, inUse := range []string{"proxy", "plain"} {
 		inWorld(t, func(t *testing.T, w *world) {
 			targets := alternatives(IMAP, "proxy", "plain")

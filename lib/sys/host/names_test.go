@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/testenv"
 )
 
 // directory puts a getent(1) before the system's that knows accounts in no
@@ -129,6 +130,7 @@ func TestGroupsOf(t *testing.T) {
 
 // TestNoAnswer: a missing answer is not the same as no user.
 func TestNoAnswer(t *testing.T) {
+	testenv.Long(t)
 	directory(t, "echo down >&2; exit 3")
 	if _, err := LookupUser(t.Context(), "ldap.user"); err == nil || errors.Is(err, ErrNoAccount) || fault.CodeOf(err) != fault.Busy || !strings.Contains(err.Error(), "down") {
 		t.Errorf("a directory that is down: %v", err)

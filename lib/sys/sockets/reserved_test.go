@@ -6,7 +6,8 @@ import (
 	"net/netip"
 	"os"
 	"testing"
-	"time"
+
+	"iwx/lib/sys/testenv"
 
 	"golang.org/x/sys/unix"
 )
@@ -48,6 +49,7 @@ func TestDialer(t *testing.T) {
 // TestDialerBehindFirewall: where what comes from reserved ports is dropped, the first attempt
 // already connects, from an ordinary port. A tool makes only one.
 func TestDialerBehindFirewall(t *testing.T) {
+	testenv.NeedRoot(t)
 	var config net.ListenConfig
 	config.SetMultipathTCP(false) // it takes no filter
 	l, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -70,7 +72,7 @@ func TestDialerBehindFirewall(t *testing.T) {
 	}); closed != nil || err != nil {
 		t.Fatal(closed, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Wait())
 	defer cancel()
 	conn, err := (&Dialer{}).DialContext(ctx, "tcp", l.Addr().String())
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/state"
+	"iwx/lib/sys/testenv"
 )
 
 // TestOtherNameServers: the authority may ask a name server outside the cluster, which has the record
@@ -54,8 +55,10 @@ func TestOtherNameServers(t *testing.T) {
 	}
 	defer store.Close()
 	r := &renewal{Server: &local.Server{Store: store, Identity: &cluster.Identity{Name: "mgr", Address: netip.MustParseAddr("127.255.255.253")}}}
-	r.Config.DNS.Nameservers = "localhost"
-	if err := r.awaitRecord(t.Context(), bind.Find(root, nil), "_acme-challenge.a.example", "text"); err != nil {
+	r.Config.DNS.Nameservers = "127.0.0.1" // A minimal system may not resolve localhost.
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Wait())
+	defer cancel()
+	if err := r.awaitRecord(ctx, bind.Find(root, nil), "_acme-challenge.a.example", "text"); err != nil {
 		t.Error(err)
 	}
 	if n := asked.Load(); n < late {
