@@ -38,6 +38,7 @@ func lateSystemd() {
 	patience, _ := strconv.Atoi(os.Getenv("SYSTEMD_BUS_TIMEOUT"))
 	conn, err := net.Dial("unix", initSocket)
 	if patience < 60 {
+		//lint:ignore ST1005 These are the words of systemctl.
 		err = errors.New("Connection timed out")
 	}
 	var answer initAnswer
