@@ -35,6 +35,9 @@ func replaceCode(text []byte, pattern *regexp.Regexp, with func(groups []string)
 
 const statementStart = `(?i)^(?:/\*!\d+ )?`
 
+// beforeDefiner matches what precedes a DEFINER clause. Anywhere else, the word is a column or a variable.
+const beforeDefiner = `\b(?:CREATE|ALTER)(?:\s|\*/|/\*M?!\d*|/\*[^!*][^*]*\*/|(?:-- |#).*\n|OR\s+REPLACE|ALGORITHM\s*=\s*\w+)+`
+
 var (
 	namesDatabase = input.Pattern(statementStart + `(?:USE\b|(?:CREATE|DROP)\s+(?:DATABASE|SCHEMA)(?: /\*!\d+)?(?:\s+IF (?:NOT )?EXISTS)?(?: ?\*/)?)\s*([\w-]+|` + identifier + `)`)
 	charsetClause = input.Pattern(`(?i) (CHARACTER SET|CHARSET|COLLATE)[ =]+\w+`)
@@ -45,10 +48,11 @@ var (
 	createsObject = input.Pattern(statementStart + `CREATE(?:\s|\*/|/\*!\d+|OR REPLACE|ALGORITHM *= *\w+|SQL SECURITY \w+)+(VIEW|TRIGGER)\s+(` + identifier + `)`)
 	storesProgram = input.Pattern(statementStart + `CREATE(?:\s|\*/|/\*!\d+|OR REPLACE)+(TRIGGER|PROCEDURE|FUNCTION|EVENT)\s+(` + identifier + `)`)
 
-	anyDefiner    = input.Pattern(`(?i)(\bDEFINER *= *(?:CURRENT_USER\(\)|` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?)` + orText)
+	anyDefiner    = input.Pattern(`(?i)(` + beforeDefiner + `)(?:DEFINER *= *(?:CURRENT_USER\(\)|` + identifier + `|'[^']*')(?:@(?:` + identifier + `|'[^']*'))?)` + orText)
 	triggerHeader = input.Pattern(`(?i)\b((?:TRIGGER(?: IF EXISTS)?|(?:BEFORE|AFTER)\s+(?:INSERT|UPDATE|DELETE)\s+ON)\s+)(` + identifier + `)\.` + orText)
 	newCollation  = input.Pattern("(?i)(\\b(?:COLLATE|collation_\\w+)[\\s=]+['\"`]?)(utf8\\w+_(?:0900|uca1400)_\\w+)(['\"`]?)" + orText)
 	oldRowFormat  = input.Pattern(`(?i)(\bENGINE *= *InnoDB\b[^']*\bROW_FORMAT *= *)(?:FIXED|COMPACT|REDUNDANT|PAGE)` + orText)
+	generatedNull = input.Pattern(`(?i)(\)\s*(?:VIRTUAL|STORED))\s+(NOT\s+)?NULL\b` + orText)
 	earlyMariaDB  = input.Pattern(`^10\.\d\.`) // 10.10 added uca1400
 )
 
@@ -77,11 +81,14 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		text = bytes.Replace(text, []byte("@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO'"), []byte("@@SQL_MODE, SQL_MODE="+dumpMode), 1)
 	case createTable().Match(text):
 		text = bytes.ReplaceAll(f.unqualify(text), []byte("/*!80023 INVISIBLE */"), []byte("INVISIBLE"))
+		if !isMySQL(f.version) {
+			text = f.allowGeneratedNull(text)
+		}
 		if !f.own { // DYNAMIC holds every row that the older formats do, and InnoDB has no FIXED.
 			text = replaceCode(text, oldRowFormat(), func(m []string) string { return m[1] + "DYNAMIC" })
 		}
 	default:
-		text = replaceCode(text, anyDefiner(), func([]string) string { return "" })
+		text = replaceCode(text, anyDefiner(), func(m []string) string { return m[1] })
 		text = f.unqualify(alterDatabase().ReplaceAll(text, []byte("ALTER DATABASE")))
 		text = replaceCode(text, triggerHeader(), func(m []string) string { // The server keeps a header as it was typed.
 			if f.name == "" || f.name == strings.Trim(m[2], "`\"") {
@@ -92,6 +99,19 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		text = f.relocate(text)
 	}
 	return replaceCode(text, newCollation(), func(m []string) string { return m[1] + closestCollation(m[2], f.version) + m[3] }), nil
+}
+
+// allowGeneratedNull removes NULL and NOT NULL from generated columns, where MariaDB accepts neither.
+func (f *foreignFilter) allowGeneratedNull(create []byte) []byte {
+	relaxed := false
+	create = replaceCode(create, generatedNull(), func(m []string) string {
+		relaxed = relaxed || m[2] != ""
+		return m[1]
+	})
+	if relaxed {
+		f.note(fmt.Sprintf("NOT NULL is left out of the generated columns of the table at line %d, because MariaDB does not support it", f.start))
+	}
+	return create
 }
 
 // dumpMode is the sql_mode in which the server accepts every value that a table can hold.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/fault"
 )
 
 // load replaces a site's database by a dump from elsewhere, with ` for ´.
@@ -99,6 +100,44 @@ func TestLoad(t *testing.T) {
 		"a long value beside an ENUM":  refuses(twoKinds+"INSERT INTO ´b´ VALUES ('long');\n", "cannot store a value"),
 		"a short value beside an ENUM": loads(twoKinds+"INSERT INTO ´b´ VALUES ('ok');\n", "SELECT x FROM b", "ok", "column 'x'"),
 
+		"a column named definer": loads("CREATE TABLE t (definer int);\nINSERT INTO t VALUES (1), (2);\nUPDATE t SET definer = 3 WHERE definer = 2;\n"+
+			"CREATE OR REPLACE /* old */ DEFINER=a@b PROCEDURE p(x int) SELECT * FROM t WHERE definer = x;\n"+
+			"/*!50001 CREATE ALGORITHM=UNDEFINED */\n/*!50013 DEFINER=´a´@´b´ SQL SECURITY DEFINER */\n/*!50001 VIEW v AS SELECT * FROM t WHERE definer = 1 */;\n",
+			"CALL p(3); SELECT * FROM v", "3|1"),
+		"generated and NOT NULL": loads("CREATE TABLE t (x varchar(30) NOT NULL DEFAULT ') STORED NOT NULL',\n"+
+			"a int GENERATED ALWAYS AS (length(´x´)) VIRTUAL NOT NULL,\nb int GENERATED ALWAYS AS ((1 + 1)) STORED NOT NULL COMMENT 'b');\nINSERT INTO t () VALUES ();\n",
+			"SELECT * FROM t", ") STORED NOT NULL 17 2", "table at line 1"),
+		"references to another database": func(f fixture) {
+			const key = ",\n  CONSTRAINT `k` FOREIGN KEY (`id`) REFERENCES `far`.`t` (`id`)"
+			explained := func(_ any, err error) {
+				f.Helper()
+				f.fails(err, "outside its own database")
+				if hint := fault.HintOf(err); hint != outsideHint {
+					f.Errorf("got hint %q", hint)
+				}
+			}
+			f.site("far", "CREATE TABLE t (id int KEY) SELECT 1 AS id")
+			of := f.site("near", "DO 1")
+			f.admin("CREATE TABLE near.t (id int KEY" + key + "); INSERT INTO near.t VALUES (1)")
+			dump := f.dump(of)
+			explained(f.tryRestore(of, dump, Request{}))
+			explained(f.tryRestore(of, dump, Request{Replace: true}))
+			f.same(of, dump)
+			explained(f.load(f.site("shop", "DO 1"), dump))
+			explained(f.load(f.site("shop", "DO 1"), "CREATE VIEW v AS SELECT * FROM far.t;\n"))
+
+			f.admin("DELETE FROM near.t")
+			_, err := f.load(of, strings.Replace(dump, key, "", 1))
+			f.check(err)
+			f.expect("SELECT * FROM near.t", "1")
+
+			f.admin("CREATE VIEW near.v AS SELECT * FROM far.t")
+			p, err := f.tryRestore(of, f.dump(of), Request{Replace: true})
+			f.check(err)
+			if len(p.Warnings) != 1 {
+				f.Errorf("got warnings %q, want one about the view", p.Warnings)
+			}
+		},
 		"real dumps": func(f fixture) {
 			of := f.site("real", everything+"; SET sql_mode = "+dumpMode+"; CREATE TABLE z (id int AUTO_INCREMENT KEY, d date); INSERT INTO z VALUES (0, '2020-02-31')")
 			dump := f.dump(of)

@@ -106,10 +106,14 @@ func (l *session) run(ctx context.Context, feed func(io.Writer) error) error {
 	return blameDump(l.server.runClient(ctx, l.command(ctx), feed))
 }
 
+// outsideHint says what to do about a dump that reaches beyond its database.
+const outsideHint = "the usual cause is a foreign key or view that refers to another database, even one of the same user\n" +
+	"remove it from a copy of the dump and use iwx-site database load; for an import or a clone, see iwx-accounts(7)"
+
 // blameDump corrects the explanation of a session's error.
 func blameDump(err error) error {
 	if e := (*sqlError)(nil); errors.As(err, &e) && e.denied() { // not the administrator's privileges, as explain assumes
-		return fault.Errorf("the dump requires privileges outside its own database: %w", e)
+		return fault.Hint(fault.Errorf("the dump requires privileges outside its own database: %w", e), outsideHint)
 	}
 	return err
 }
