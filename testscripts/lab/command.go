@@ -343,7 +343,7 @@ func (s *session) tests(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("%s: %v\n%s", args[1], err, out)
 	}
 	ts.Check(s.send(s.server(ts, args[0]), ts.MkAbs("lab.test"), program))
-	run := slices.Concat([]string{"env"}, args[2:], []string{program, "-test.v"})
+	run := slices.Concat([]string{"env", "IWX_SERVICES=1"}, args[2:], []string{program, "-test.v"})
 	out, err := s.server(ts, args[0]).Do(s.ctx, nil, run...)
 	ts.Logf("%s", out)
 	ts.Check(err)

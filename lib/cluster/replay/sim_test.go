@@ -33,7 +33,7 @@ import (
 // log.
 
 // TestSimulation: the seed fixes the faults, though not the order in which goroutines run. Repeat one
-// that failed some times: IWX_SIM_SEED=N go test -run Simulation.
+// that failed some times: IWX_SERVICES=1 IWX_SIM_SEED=N go test -run Simulation.
 func TestSimulation(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

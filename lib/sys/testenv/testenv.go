@@ -8,6 +8,7 @@ package testenv
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -61,8 +62,11 @@ func Until(t testing.TB, what string, done func() bool) {
 	}
 }
 
-// Services reports whether the tests of the services tier should run.
-func Services() bool { return os.Getenv("IWX_SERVICES") == "1" }
+// Services reports whether the tests of the services tier should run. Benchmarks may always use real programs.
+func Services() bool {
+	bench := flag.Lookup("test.bench")
+	return os.Getenv("IWX_SERVICES") == "1" || bench != nil && bench.Value.String() != ""
+}
 
 // NeedServices leaves a test to the services tier. Call it directly for a test that depends on the machine.
 func NeedServices(t testing.TB) {
