@@ -13,7 +13,7 @@ override VERSION := $(or $(VERSION),$(shell ./packaging/version))
 
 TOOLS   := iwx-cluster-setup iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site
 GO      ?= go
-LDFLAGS := -s -w $(VERSION:%=-X iwx/lib/cli.Version=%)
+LDFLAGS := -s -w $(VERSION:%=-X iwx/lib/sys/suite.Version=%)
 NFPM    := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.45.0
 export CGO_ENABLED ?= 0
 

@@ -14,9 +14,9 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/failover"
+	"iwx/lib/condition"
 	"iwx/lib/sys/wait"
 )
 
@@ -47,15 +47,15 @@ const rearming = 5 * time.Minute
 // Problems groups the conditions of a cluster by server and kind, the most severe first. It leaves out
 // warnings about sites, and all other conditions of an unreachable server. Conditions without the name of a
 // server are the manager's. drained reports whether a node is drained.
-func Problems(list []cli.Condition, manager string, drained func(node string) bool) (problems []Problem) {
+func Problems(list []condition.Condition, manager string, drained func(node string) bool) (problems []Problem) {
 	silent := func(node string) bool {
-		return slices.ContainsFunc(list, func(c cli.Condition) bool {
+		return slices.ContainsFunc(list, func(c condition.Condition) bool {
 			return c.Kind == queue && c.State == cluster.StateUnreachable && cmp.Or(c.Node, manager) == node
 		})
 	}
-	for _, c := range cli.NeedingAttention(list) {
+	for _, c := range condition.NeedingAttention(list) {
 		server := cmp.Or(c.Node, manager)
-		if c.Kind != queue && silent(server) || c.Kind == sites && c.Severity == cli.Warning {
+		if c.Kind != queue && silent(server) || c.Kind == sites && c.Severity == condition.Warning {
 			continue // advice for single sites is not urgent
 		}
 		at := slices.IndexFunc(problems, func(p Problem) bool { return p.Server == server && p.Kind == c.Kind })
@@ -79,7 +79,7 @@ func Problems(list []cli.Condition, manager string, drained func(node string) bo
 }
 
 // add adds the text and the hints of a condition, without duplicates, and keeps the earliest Since.
-func (p *Problem) add(c cli.Condition) {
+func (p *Problem) add(c condition.Condition) {
 	text := c.Detail
 	if c.Item != "" {
 		text = c.Item + ": " + cmp.Or(c.Detail, c.State)
@@ -121,10 +121,10 @@ type Memory struct {
 const KindAlert = "alert"
 
 // Conditions returns a condition for each way that cannot send.
-func Conditions(memories map[string]Memory) (list []cli.Condition) {
+func Conditions(memories map[string]Memory) (list []condition.Condition) {
 	for _, way := range slices.Sorted(maps.Keys(memories)) {
 		if m := memories[way]; m.Error != "" {
-			list = append(list, cli.Condition{Kind: KindAlert, Item: way, State: "not sent", Severity: cli.Failed, Since: m.FailedAt, Detail: m.Error, Hint: m.Hint})
+			list = append(list, condition.Condition{Kind: KindAlert, Item: way, State: "not sent", Severity: condition.Failed, Since: m.FailedAt, Detail: m.Error, Hint: m.Hint})
 		}
 	}
 	return list

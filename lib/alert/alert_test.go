@@ -7,34 +7,34 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 )
 
 var start = time.Date(2026, 12, 21, 14, 0, 0, 0, time.UTC)
 
 // down returns an unreachable node, with a service that fails because of it.
-func down(node string) []cli.Condition {
-	return []cli.Condition{
-		{Kind: "pool", Item: "http", Node: node, State: "down", Severity: cli.Failed, Hint: "iwx-lb probe {nodes}"},
-		{Kind: queue, Node: node, State: cluster.StateUnreachable, Severity: cli.Unknown, Hint: "no response from {nodes}: check power"},
+func down(node string) []condition.Condition {
+	return []condition.Condition{
+		{Kind: "pool", Item: "http", Node: node, State: "down", Severity: condition.Failed, Hint: "iwx-lb probe {nodes}"},
+		{Kind: queue, Node: node, State: cluster.StateUnreachable, Severity: condition.Unknown, Hint: "no response from {nodes}: check power"},
 	}
 }
 
-func one(node, kind, state string) []cli.Condition {
-	return []cli.Condition{{Kind: kind, Node: node, State: state, Severity: cli.Failed}}
+func one(node, kind, state string) []condition.Condition {
+	return []condition.Condition{{Kind: kind, Node: node, State: state, Severity: condition.Failed}}
 }
 
 // TestEach: short interruptions are not reported, and do not silence the one that lasts.
 func TestEach(t *testing.T) {
 	var told map[string]Told
 	var news []News
-	look := func(at time.Duration, is []cli.Condition) {
+	look := func(at time.Duration, is []condition.Condition) {
 		told, news = Next(told, Problems(is, "web1", func(string) bool { return false }), Rule{Delay: time.Minute, Each: true}, start.Add(at))
 	}
 	silent := one("mgr", "manager", "does not answer")
 	for i := range time.Duration(10) {
-		for j, is := range [][]cli.Condition{silent, nil} {
+		for j, is := range [][]condition.Condition{silent, nil} {
 			if look(i*time.Minute+time.Duration(j)*10*time.Second, is); news != nil {
 				t.Fatalf("after %d interruptions: %+v", i, news)
 			}
@@ -50,7 +50,7 @@ func TestEach(t *testing.T) {
 func TestNext(t *testing.T) {
 	type step struct {
 		at   time.Duration // since the start
-		is   []cli.Condition
+		is   []condition.Condition
 		want string // subject of the message that comes then
 	}
 	const day = 24 * time.Hour
@@ -154,8 +154,8 @@ func TestNotSent(t *testing.T) {
 
 // TestWrite compares a whole message, and has text in it that comes from commands.
 func TestWrite(t *testing.T) {
-	list := []cli.Condition{{
-		Kind: queue, Item: "entry 102", Node: "web1", State: cluster.StateHalted, Severity: cli.Failed, Since: start.Add(-3 * time.Minute),
+	list := []condition.Condition{{
+		Kind: queue, Item: "entry 102", Node: "web1", State: cluster.StateHalted, Severity: condition.Failed, Since: start.Add(-3 * time.Minute),
 		Detail: "kein Gerät\r\nBcc: all@example.org\x1b[2J\x00", Hint: "iwx-queue show 102; then fix the cause, or iwx-queue retry {nodes}",
 	}}
 	told, _ := Next(nil, Problems(list, "mgr", nil), Rule{}, start)

@@ -6,9 +6,9 @@ import (
 	"time"
 	"unicode"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -41,7 +41,7 @@ func Write(cluster, from string, news []News, now time.Time) Message {
 		servers[what] = append(servers[what], news[i].Server)
 	}
 	for i, what := range groups {
-		groups[i] = strings.Replace(what, "{}", cli.JoinAtMost(servers[what], 3), 1)
+		groups[i] = strings.Replace(what, "{}", human.JoinAtMost(servers[what], 3), 1)
 	}
 	m := Message{
 		Subject: fault.Shorten(oneLine("["+cluster+"] "+strings.Join(groups, "; ")), longSubject),
@@ -88,13 +88,13 @@ func (n *News) write(b *strings.Builder, now time.Time) {
 	since := n.Since.UTC().Format("2006-01-02 15:04 MST")
 	line := strings.Replace(n.what(), "{}", n.Server, 1)
 	if n.Say == "" {
-		line += fmt.Sprintf(", since %s, for %s", since, cli.Age(wait.Ago(n.Since, n.Changed)))
+		line += fmt.Sprintf(", since %s, for %s", since, human.Age(wait.Ago(n.Since, n.Changed)))
 	} else {
-		line += fmt.Sprintf(", since %s (%s)", since, cli.Age(wait.Ago(n.Since, now)))
+		line += fmt.Sprintf(", since %s (%s)", since, human.Age(wait.Ago(n.Since, now)))
 	}
 	fmt.Fprintln(b, oneLine(line))
 	if n.Say == flapping {
-		fmt.Fprintf(b, "It has changed %d times. The next alert is sent once it has been stable for %s.\n", n.Changes, cli.Age(steady))
+		fmt.Fprintf(b, "It has changed %d times. The next alert is sent once it has been stable for %s.\n", n.Changes, human.Age(steady))
 	}
 	if n.Problem == nil {
 		return

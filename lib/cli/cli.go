@@ -25,6 +25,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/suite"
 )
 
 // Tool is one program of the suite.
@@ -294,7 +295,7 @@ func (t Tool) parseFailed(c *Context, err error) error {
 		_, err := io.WriteString(c.Stdout, helpText(node, t))
 		return err
 	case errors.Is(err, errVersion):
-		return c.Printf("%s %s\n", t.Name, Version)
+		return c.Printf("%s %s\n", t.Name, suite.Version)
 	}
 	err = usageError(t, node, err)
 	// A flag copied from a web page may begin with a typographic dash.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"iwx/lib/sys/suite"
 )
 
 // TestMain lets the tests run the sample tool as a process of its own.
@@ -39,8 +41,8 @@ func TestExitCodesAndMessages(t *testing.T) {
 		stdout string
 		stderr string
 	}{
-		{"--version", 0, "sample " + Version + "\n", ""},
-		{"add --version", 0, "sample " + Version + "\n", ""},
+		{"--version", 0, "sample " + suite.Version + "\n", ""},
+		{"add --version", 0, "sample " + suite.Version + "\n", ""},
 		{"token revoke t1", 0, "revoked t1\n", ""},
 		{"token list", 0, "tokens: open\n", "closed the idle store\n"},
 		{"token list --root /none", 4, "", "sample: there is no store\n"},

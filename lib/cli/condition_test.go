@@ -5,31 +5,34 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"iwx/lib/condition"
+	"iwx/lib/sys/human"
 )
 
 // conditions returns those of a manager with three nodes.
-func conditions() []Condition {
+func conditions() []condition.Condition {
 	at := time.Unix(940, 0)
-	return []Condition{
+	return []condition.Condition{
 		{Kind: "daemon", State: "running"},
 		{Kind: "queue", Node: "web1", State: "paused", Temporary: true},
-		{Kind: "backup", State: "overdue", Severity: Warning, Hint: "make one\nor see why"},
-		{Kind: "queue", Item: "entry 7", Node: "web2", State: "halted", Severity: Failed, Since: at, Detail: "exit 1", Hint: "retry {nodes}, or skip {node}"},
-		{Kind: "queue", Item: "entry 7", Node: "web3", State: "halted", Severity: Failed, Since: at, Detail: "exit 1", Hint: "retry {nodes}, or skip {node}"},
-		{Kind: "storage", Item: "/srv", State: "hung", Severity: Failed, Since: at, Hint: "look at {node}"},
+		{Kind: "backup", State: "overdue", Severity: condition.Warning, Hint: "make one\nor see why"},
+		{Kind: "queue", Item: "entry 7", Node: "web2", State: "halted", Severity: condition.Failed, Since: at, Detail: "exit 1", Hint: "retry {nodes}, or skip {node}"},
+		{Kind: "queue", Item: "entry 7", Node: "web3", State: "halted", Severity: condition.Failed, Since: at, Detail: "exit 1", Hint: "retry {nodes}, or skip {node}"},
+		{Kind: "storage", Item: "/srv", State: "hung", Severity: condition.Failed, Since: at, Hint: "look at {node}"},
 	}
 }
 
 // TestConditions: pages show all conditions that need attention, the most severe first.
 func TestConditions(t *testing.T) {
 	now := time.Unix(1000, 0)
-	problems := []Mark{{"  queue entry 7: halted on web2, web3", Bad}, {"  storage /srv: hung for 1m", Bad}, {"  backup: overdue", Warn}}
-	if got := Problems(conditions(), now); !slices.Equal(got, problems) {
+	problems := []human.Mark{{"  queue entry 7: halted on web2, web3", human.Bad}, {"  storage /srv: hung for 1m", human.Bad}, {"  backup: overdue", human.Warn}}
+	if got := condition.Problems(conditions(), now); !slices.Equal(got, problems) {
 		t.Errorf("problems: %v", got)
 	}
-	check(t, "tally", Tally("3 nodes", append(conditions()[1:2], conditions()[3:5]...)), "3 nodes: 2 halted (web2, web3), 1 paused (web1)")
-	check(t, "tally of one", Tally("1 policy", []Condition{{Item: "http", State: "ok"}}), "1 policy: ok")
-	if mark := StateOf(conditions(), "queue"); mark != (Mark{"halted", Bad}) || StateOf(conditions(), "sites") != nil {
+	check(t, "tally", condition.Tally("3 nodes", append(conditions()[1:2], conditions()[3:5]...)), "3 nodes: 2 halted (web2, web3), 1 paused (web1)")
+	check(t, "tally of one", condition.Tally("1 policy", []condition.Condition{{Item: "http", State: "ok"}}), "1 policy: ok")
+	if mark := condition.StateOf(conditions(), "queue"); mark != (human.Mark{"halted", human.Bad}) || condition.StateOf(conditions(), "sites") != nil {
 		t.Errorf("%v", mark)
 	}
 	text, err := encodeJSON(Conditions(conditions()[3:4], now))
@@ -58,9 +61,9 @@ func TestFinishStatus(t *testing.T) {
 // TestProblemsNamesNodesOnce: a node may report the same problem twice.
 func TestProblemsNamesNodesOnce(t *testing.T) {
 	halted := conditions()[3]
-	on := func(node string) Condition { c := halted; c.Node = node; return c }
-	lines := Problems([]Condition{on("web2"), on("web2"), on("web3")}, time.Time{})
-	if len(lines) != 1 || !strings.HasSuffix(lines[0].Text, " on "+JoinAtMost([]string{"web2", "web3"}, 5)) {
+	on := func(node string) condition.Condition { c := halted; c.Node = node; return c }
+	lines := condition.Problems([]condition.Condition{on("web2"), on("web2"), on("web3")}, time.Time{})
+	if len(lines) != 1 || !strings.HasSuffix(lines[0].Text, " on "+human.JoinAtMost([]string{"web2", "web3"}, 5)) {
 		t.Errorf("%+v", lines)
 	}
 }

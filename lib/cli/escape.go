@@ -12,6 +12,8 @@ import (
 	"sync"
 	"unicode"
 	"unicode/utf8"
+
+	"iwx/lib/sys/human"
 )
 
 // escaper is a stream for people. All output of a tool goes through it, except that of
@@ -95,9 +97,9 @@ func (c *Context) oneLineArgs(args []any) []any {
 	safe := make([]any, len(args))
 	for i, arg := range args {
 		switch a := arg.(type) {
-		case Text:
+		case human.Text:
 			safe[i] = string(a)
-		case Mark:
+		case human.Mark:
 			safe[i] = c.paint(a.Level, a.Text)
 		case error:
 			safe[i] = printable(joinLines(a.Error())) // joined errors are one to a line

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"iwx/lib/sys/human"
 )
 
 // hostile returns texts that would control a terminal, or fake lines.
@@ -25,7 +27,7 @@ func TestMessagesAreEscaped(t *testing.T) {
 		if err := c.Printf("node %s is %v\n", text, errors.New(text)); err != nil {
 			t.Fatal(err)
 		}
-		c.Notef("%s, %v, %s", text+"\nweb9 current", []string{text}, Mark{Text: text, Level: Bad})
+		c.Notef("%s, %v, %s", text+"\nweb9 current", []string{text}, human.Mark{Text: text, Level: human.Bad})
 		c.Warnf("%s", struct{ Word string }{text})
 		c.Hint(text)
 		if _, err := c.Stdout.Write([]byte(text + "\n")); err != nil {

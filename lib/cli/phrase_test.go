@@ -1,12 +1,16 @@
 package cli
 
-import "testing"
+import (
+	"testing"
+
+	"iwx/lib/sys/human"
+)
 
 func TestCount(t *testing.T) {
 	for n, want := range []string{"0 nodes", "1 node", "2 nodes"} {
-		check(t, "count", Count(n, "node", "nodes"), want)
+		check(t, "count", human.Count(n, "node", "nodes"), want)
 	}
-	check(t, "count", Count(uint64(1), "entry", "entries"), "1 entry")
+	check(t, "count", human.Count(uint64(1), "entry", "entries"), "1 entry")
 }
 
 func TestJoinAtMost(t *testing.T) {
@@ -21,6 +25,6 @@ func TestJoinAtMost(t *testing.T) {
 		{[]string{"a", "b", "c", "d", "e"}, "a, b and 3 more"},
 	}
 	for _, tt := range tests {
-		check(t, "list", JoinAtMost(tt.names, 3), tt.want)
+		check(t, "list", human.JoinAtMost(tt.names, 3), tt.want)
 	}
 }

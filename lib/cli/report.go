@@ -24,19 +24,14 @@ func Exit(code fault.Code) error {
 	if code == fault.OK {
 		return nil
 	}
-	return &fault.Error{Code: code, Err: errSilent}
+	return &fault.Error{Code: code, Err: fault.ErrReported}
 }
-
-// ErrUnfinished is returned by a verb that a signal has interrupted halfway, and that continues when it is run again.
-var ErrUnfinished = fmt.Errorf("unfinished: %w", context.Canceled)
-
-var errSilent = errors.New("already reported")
 
 // finish flushes standard output, prints the error of a verb with its hint, and returns the exit code. A
 // failed write to standard output is an error, even if the verb has succeeded.
 func (c *Context) finish(err error) int {
 	if out, is := c.Stdout.(*escaper); is {
-		if failed := out.flush(); failed != nil && (err == nil || errors.Is(err, errSilent)) {
+		if failed := out.flush(); failed != nil && (err == nil || errors.Is(err, fault.ErrReported)) {
 			err = fmt.Errorf("standard output: %w", failed)
 		}
 	}
@@ -47,11 +42,11 @@ func (c *Context) finish(err error) int {
 		// The reader has seen enough, as in `iwx-queue log | head`. This is the
 		// code a shell shows for a process that SIGPIPE ended.
 		return 128 + int(syscall.SIGPIPE)
-	case errors.Is(err, errSilent):
+	case errors.Is(err, fault.ErrReported):
 		return int(fault.CodeOf(err))
 	case errors.Is(err, context.Canceled) && errors.As(context.Cause(c), &stopped):
 		fmt.Fprintf(c.Stderr, "%s: %v\n", c.Tool, stopped)
-		if errors.Is(err, ErrUnfinished) {
+		if errors.Is(err, fault.ErrUnfinished) {
 			c.Hint("to finish, run this command again")
 		}
 		return 128 + int(stopped.signal)

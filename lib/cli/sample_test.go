@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/testenv"
 )
@@ -25,14 +26,14 @@ type sample struct {
 
 type node struct {
 	name  string
-	state Mark
+	state human.Mark
 	seq   ID
 	seen  time.Time
 	took  time.Duration
 	size  Bytes
 	tags  []string
 	last  string
-	out   Text
+	out   human.Text
 }
 
 func nodeTable() Table[node] {
@@ -53,8 +54,8 @@ var sampleNow = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 
 func sampleNodes() []node {
 	return []node{
-		{name: "web1", state: Mark{"current", Good}, seq: 12, seen: sampleNow.Add(-3 * time.Minute), took: 192 * time.Second, size: 1536},
-		{name: "web2", state: Mark{"halted", Bad}, seq: 9, seen: sampleNow.Add(time.Minute), took: 250 * time.Millisecond,
+		{name: "web1", state: human.Mark{"current", human.Good}, seq: 12, seen: sampleNow.Add(-3 * time.Minute), took: 192 * time.Second, size: 1536},
+		{name: "web2", state: human.Mark{"halted", human.Bad}, seq: 9, seen: sampleNow.Add(time.Minute), took: 250 * time.Millisecond,
 			tags: []string{"a", "b"}, last: "E: tab\there\nand\\more \x1b[31m \xff", out: "one\ntwo\x07\n"},
 	}
 }
@@ -110,7 +111,7 @@ func (v *failVerb) Run(c *Context) error {
 	case "unfinished":
 		c.Notef("waiting")
 		<-c.Done()
-		return ErrUnfinished
+		return fault.ErrUnfinished
 	case "read":
 		c.Notef("waiting")
 		_, err := io.ReadAll(c.Stdin)
@@ -132,7 +133,7 @@ func (v *failVerb) Run(c *Context) error {
 		n := 0
 		return c.Redraw(time.Millisecond, func() error {
 			n++
-			c.Notef("%s", Mark{fmt.Sprint("page ", min(n, 2)), Bad})
+			c.Notef("%s", human.Mark{fmt.Sprint("page ", min(n, 2)), human.Bad})
 			if err := c.Printf("2\n3\n4\n5\n"); err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/olekukonko/tablewriter/tw"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -134,11 +135,11 @@ func (t Table[T]) WriteEach(c *Context, o Output, each func(print func(T) error)
 				widths, err = writeTable(out, c, o, columns, lines, widths)
 				lines = nil
 			}
-			l := line{cells: make([]string, len(columns)), levels: make([]Level, len(columns))}
+			l := line{cells: make([]string, len(columns)), levels: make([]human.Level, len(columns))}
 			for i, col := range columns {
 				v := col.Value(row)
 				l.cells[i] = text(c, o, v)
-				if mark, ok := v.(Mark); ok {
+				if mark, ok := v.(human.Mark); ok {
 					l.levels[i] = mark.Level
 				}
 			}
@@ -165,7 +166,7 @@ func (t Table[T]) WriteEach(c *Context, o Output, each func(print func(T) error)
 // line is a row of a person's table.
 type line struct {
 	cells  []string
-	levels []Level
+	levels []human.Level
 }
 
 // selectColumns returns the columns that -o names, or else the default ones: all for JSON; otherwise all
@@ -346,7 +347,7 @@ func draw(b *bytes.Buffer, heads []string, cells [][]string, after map[int][]str
 // Show prints one item, for verbs such as show and status. People get the verdict lines, then "name value"
 // for each column that has a value. -H prints one tab-separated row, and --json an object under the key
 // Singular.
-func (t Table[T]) Show(c *Context, o Output, row T, verdict ...Mark) error {
+func (t Table[T]) Show(c *Context, o Output, row T, verdict ...human.Mark) error {
 	columns, err := t.selectColumns(o, true)
 	if err != nil {
 		return err
@@ -384,7 +385,7 @@ func (t Table[T]) Show(c *Context, o Output, row T, verdict ...Mark) error {
 			if shown == "-" && o.Columns == nil {
 				continue
 			}
-			if mark, ok := value.(Mark); ok {
+			if mark, ok := value.(human.Mark); ok {
 				shown = c.paint(mark.Level, shown)
 			}
 			fmt.Fprintf(&b, "%-*s  %s\n", width, col.label(), shown)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"unsafe"
 	"weak"
+
+	"iwx/lib/sys/human"
 )
 
 // large is a row with a long text, which tables for people do not print.
@@ -16,9 +18,9 @@ type large struct{ text string }
 
 func largeTable() Table[large] {
 	return Table[large]{Singular: "row", Plural: "rows", Columns: []Column[large]{
-		{Name: "word", Value: func(l large) any { return Mark{Text: l.text[:4], Level: Good} }},
-		{Name: "line", Value: func(l large) any { return Text(l.text) }},
-		{Name: "rest", Value: func(l large) any { return Text(l.text) }, Detail: true},
+		{Name: "word", Value: func(l large) any { return human.Mark{Text: l.text[:4], Level: human.Good} }},
+		{Name: "line", Value: func(l large) any { return human.Text(l.text) }},
+		{Name: "rest", Value: func(l large) any { return human.Text(l.text) }, Detail: true},
 	}}
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -81,8 +82,8 @@ func TestJSONOfNothing(t *testing.T) {
 		want  string
 	}{
 		{"", "null"},
-		{Text(""), "null"},
-		{Mark{}, "null"},
+		{human.Text(""), "null"},
+		{human.Mark{}, "null"},
 		{Block{Value: []part{{"", []string{"", "a"}}}}, `[{"name":null,"List":["","a"]}]`},
 		{`a":"",b`, `"a\":\"\",b"`},
 		{Fraction{3, 12}, `{"done":3,"total":12}`},
@@ -177,7 +178,7 @@ output
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var b bytes.Buffer
-			if err := nodeTable().Show(sampleContext(&b), tt.o, sampleNodes()[1], Mark{Text: "web2 is halted"}); err != nil {
+			if err := nodeTable().Show(sampleContext(&b), tt.o, sampleNodes()[1], human.Mark{Text: "web2 is halted"}); err != nil {
 				t.Fatal(err)
 			}
 			check(t, "record", b.String(), tt.want)
@@ -311,18 +312,18 @@ func TestSpans(t *testing.T) {
 		{53 * time.Hour, "2d", "2d5h"},
 	}
 	for _, tt := range tests {
-		if Age(tt.d) != tt.age || Duration(tt.d) != tt.duration {
-			t.Errorf("%v: age %s, duration %s", tt.d, Age(tt.d), Duration(tt.d))
+		if human.Age(tt.d) != tt.age || human.Duration(tt.d) != tt.duration {
+			t.Errorf("%v: age %s, duration %s", tt.d, human.Age(tt.d), human.Duration(tt.d))
 		}
 	}
-	if Duration(-90*time.Second) != "-1m30s" {
-		t.Error(Duration(-90 * time.Second))
+	if human.Duration(-90*time.Second) != "-1m30s" {
+		t.Error(human.Duration(-90 * time.Second))
 	}
 }
 
 func TestSize(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 1023: "1023", 1024: "1K", 1536: "1.5K", 64 << 20: "64M", 1<<63 - 1: "8E", -2048: "-2K"} {
-		if got := Size(n); got != want {
+		if got := human.Size(n); got != want {
 			t.Errorf("%d: %s, want %s", n, got, want)
 		}
 	}

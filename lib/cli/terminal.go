@@ -14,19 +14,9 @@ import (
 	"golang.org/x/term"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
-)
-
-// Level is the colour of a word on the terminal.
-type Level int
-
-// The levels, and their colours.
-const (
-	Plain Level = iota
-	Good        // green
-	Warn        // yellow
-	Bad         // red
 )
 
 // IsTerminal reports whether a stream of the tool is a terminal.
@@ -69,12 +59,12 @@ func (c *Context) Width() int {
 
 // paint escapes text and colours it for standard output, if that is a terminal and
 // NO_COLOR (no-color.org) is not set.
-func (c *Context) paint(level Level, text string) string {
+func (c *Context) paint(level human.Level, text string) string {
 	text = printable(text)
-	if level == Plain || !c.IsTerminal(c.Stdout) || c.Getenv("NO_COLOR") != "" || c.Getenv("TERM") == "dumb" {
+	if level == human.Plain || !c.IsTerminal(c.Stdout) || c.Getenv("NO_COLOR") != "" || c.Getenv("TERM") == "dumb" {
 		return text
 	}
-	colour := map[Level]string{Good: "32", Warn: "33", Bad: "31"}[level]
+	colour := map[human.Level]string{human.Good: "32", human.Warn: "33", human.Bad: "31"}[level]
 	return c.colourMark + colour + "m" + text + c.colourMark + "0m"
 }
 
@@ -238,7 +228,7 @@ func (c *Context) Redraw(every time.Duration, draw func() error) error {
 		if c.Err() != nil {
 			return shownErr
 		}
-		if drawErr != nil && !errors.Is(drawErr, errSilent) {
+		if drawErr != nil && !errors.Is(drawErr, fault.ErrReported) {
 			return drawErr
 		}
 		if _, err := io.WriteString(page.terminal, begin+page.drawn(fd)); err != nil {

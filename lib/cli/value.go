@@ -12,12 +12,12 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
-	"iwx/lib/sys/wait"
 )
 
 // The values of a column, besides strings, numbers, bools, lists of strings,
-// nil, and:
+// nil, human.Text, human.Mark, and:
 //
 //   - time.Time: its age ("3m", "in 3m" when it is to come); exact, RFC 3339
 //   - time.Duration: "3m12s"; exact, seconds
@@ -32,13 +32,10 @@ type (
 	// Date is a time that people see as a date on their own clock, not as an
 	// age; otherwise as time.Time.
 	Date time.Time
-	// Text is text of several lines. A record shows it whole, indented; a
-	// table its first line.
-	Text string
 	// Block is Text for people and with -H; in JSON it is Value, whatever that
 	// is.
 	Block struct {
-		Text  Text
+		Text  human.Text
 		Value any
 	}
 	// Fraction is a progress: "3/12"; in JSON an object with the numbers done
@@ -47,15 +44,7 @@ type (
 		Done  uint64 `json:"done"`
 		Total uint64 `json:"total"`
 	}
-	// Mark is a word that is coloured on a terminal.
-	Mark struct {
-		Text  string
-		Level Level
-	}
 )
-
-// rfc3339 has fixed milliseconds, so that times sort as text.
-const rfc3339 = "2006-01-02T15:04:05.000Z07:00"
 
 // humanText formats a column value for people and for -H: times as ages, durations and sizes rounded with
 // their units. It formats all other types as exactText does.
@@ -66,9 +55,9 @@ func humanText(v any, now time.Time) string {
 		case v.IsZero():
 			return ""
 		case d < 0:
-			return "in " + Age(-d)
+			return "in " + human.Age(-d)
 		default:
-			return Age(d)
+			return human.Age(d)
 		}
 	case Date:
 		if time.Time(v).IsZero() {
@@ -76,9 +65,9 @@ func humanText(v any, now time.Time) string {
 		}
 		return time.Time(v).Local().Format(time.DateTime)
 	case time.Duration:
-		return Duration(v)
+		return human.Duration(v)
 	case Bytes:
-		return Size(int64(v))
+		return human.Size(int64(v))
 	}
 	return exactText(v)
 }
@@ -90,10 +79,7 @@ func exactText(v any) string {
 	case nil:
 		return ""
 	case time.Time:
-		if v.IsZero() {
-			return ""
-		}
-		return v.UTC().Format(rfc3339)
+		return human.Timestamp(v)
 	case Date:
 		return exactText(time.Time(v))
 	case time.Duration:
@@ -105,7 +91,7 @@ func exactText(v any) string {
 		return "no"
 	case []string:
 		return strings.Join(v, ",")
-	case Mark:
+	case human.Mark:
 		return v.Text
 	case Fraction:
 		return fmt.Sprintf("%d/%d", v.Done, v.Total)
@@ -116,9 +102,9 @@ func exactText(v any) string {
 }
 
 // blockOf returns the text of a value that is text of several lines.
-func blockOf(v any) (text Text, isBlock bool) {
+func blockOf(v any) (text human.Text, isBlock bool) {
 	switch v := v.(type) {
-	case Text:
+	case human.Text:
 		return v, true
 	case Block:
 		return v.Text, true
@@ -145,7 +131,7 @@ func encodeJSON(v any) ([]byte, error) {
 		}
 	case time.Duration:
 		v = w.Seconds()
-	case ID, Mark:
+	case ID, human.Mark:
 		v = exactText(w)
 	case Block:
 		v = w.Value
@@ -181,65 +167,6 @@ func encodeJSON(v any) ([]byte, error) {
 	return safe.Bytes(), err
 }
 
-// Age returns a duration in its largest unit: "45s", "3m", "5h", "12d". For wait.Long it is "an unknown time".
-func Age(d time.Duration) string {
-	switch {
-	case d == wait.Long:
-		return "an unknown time"
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", d/time.Second)
-	case d < time.Hour:
-		return fmt.Sprintf("%dm", d/time.Minute)
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	}
-	return fmt.Sprintf("%dd", d/(24*time.Hour))
-}
-
-// Duration returns a duration in its two largest units: "3m12s", "2d5h"; below
-// ten seconds with a fraction: "2.3s", "350ms".
-func Duration(d time.Duration) string {
-	switch {
-	case d < 0:
-		return "-" + Duration(-d)
-	case d == 0:
-		return "0s"
-	case d < time.Second:
-		return fmt.Sprintf("%dms", d/time.Millisecond)
-	case d < 10*time.Second:
-		return fmt.Sprintf("%d.%ds", d/time.Second, d%time.Second/(100*time.Millisecond))
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", d/time.Second)
-	case d < time.Hour:
-		return pair(d, time.Minute, "m", time.Second, "s")
-	case d < 24*time.Hour:
-		return pair(d, time.Hour, "h", time.Minute, "m")
-	}
-	return pair(d, 24*time.Hour, "d", time.Hour, "h")
-}
-
-func pair(d, large time.Duration, largeName string, small time.Duration, smallName string) string {
-	text := fmt.Sprintf("%d%s", d/large, largeName)
-	if rest := d % large / small; rest > 0 {
-		text += fmt.Sprintf("%d%s", rest, smallName)
-	}
-	return text
-}
-
-// Size returns a number of bytes in units of 1024: "17", "1.5K", "64M".
-func Size(n int64) string {
-	if n > -1024 && n < 1024 {
-		return strconv.FormatInt(n, 10)
-	}
-	f := float64(n)
-	unit := 0
-	for ; (f >= 1024 || f <= -1024) && unit < 6; unit++ {
-		f /= 1024
-	}
-	text := fmt.Sprintf("%.1f", f)
-	return strings.TrimSuffix(text, ".0") + string("KMGTPE"[unit-1])
-}
-
 // ellipsize shortens text to width columns, the last being an ellipsis.
 func ellipsize(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
@@ -247,21 +174,4 @@ func ellipsize(text string, width int) string {
 	}
 	runes := []rune(text)
 	return string(runes[:max(width-1, 0)]) + "…"
-}
-
-// Count returns a number with its noun: "1 node", "3 nodes".
-func Count[N int | uint64](n N, singular, plural string) string {
-	if n == 1 {
-		return "1 " + singular
-	}
-	return fmt.Sprintf("%d %s", n, plural)
-}
-
-// JoinAtMost returns a list for a sentence: "web1, web2, web3". If there are more than most (2 or
-// more), it counts the last ones, at least two: "web1, web2 and 40 more".
-func JoinAtMost(names []string, most int) string {
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most-1], ", "), len(names)-most+1)
 }

@@ -13,7 +13,7 @@ import (
 
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -231,7 +231,7 @@ func (a *admission) decide(ctx context.Context, token *Token, nodes []Node, head
 
 // compare compares the server with the manager and the other members. It fails if a check does, unless the operator
 // ignores that check.
-func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, error) {
+func (a *admission) compare(token *Token, nodes []Node) ([]prereq.Check, error) {
 	var members []join.Member
 	for _, n := range nodes {
 		if n.Membership.InCluster() && n.ID != token.Rejoin {
@@ -242,12 +242,12 @@ func (a *admission) compare(token *Token, nodes []Node) ([]preflight.Check, erro
 	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew, Installs: a.req.Installs}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
-		if c := &checks[i]; c.Name == preflight.NameUIDs && c.Status == preflight.OK && a.unanswered != nil {
-			c.Status, c.Detail, c.Remedy = preflight.Warn, "not all accounts could be compared: "+a.unanswered.Error(), fault.HintOf(a.unanswered)
+		if c := &checks[i]; c.Name == prereq.NameUIDs && c.Status == prereq.OK && a.unanswered != nil {
+			c.Status, c.Detail, c.Remedy = prereq.Warn, "not all accounts could be compared: "+a.unanswered.Error(), fault.HintOf(a.unanswered)
 		}
 	}
-	checks = preflight.Ignore(checks, a.req.Ignore)
-	if preflight.Verdict(checks) == preflight.Fail {
+	checks = prereq.Ignore(checks, a.req.Ignore)
+	if prereq.Verdict(checks) == prereq.Fail {
 		refusal := Refuse(RefusedChecks, "", "the manager refused to admit this server as %s", token.Name)
 		refusal.Checks = checks
 		return nil, refusal

@@ -18,7 +18,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/queue"
 	"iwx/lib/sys/host"
 )
@@ -47,7 +47,7 @@ func TestJoin(t *testing.T) {
 					a.Manager != "127.0.0.1:2480" || !bytes.Equal(a.LogKey, l.Identity.LogKey) {
 					t.Errorf("answer: %+v", a)
 				}
-				if preflight.Verdict(a.Checks) != preflight.OK || len(a.Checks) != 8 {
+				if prereq.Verdict(a.Checks) != prereq.OK || len(a.Checks) != 8 {
 					t.Errorf("checks: %+v", a.Checks)
 				}
 				l.checkStored(s)
@@ -223,7 +223,7 @@ func TestJoinChecks(t *testing.T) {
 		l.mustJoin(s, token)
 		for _, c := range s.answer.Checks {
 			ignored := c.Name == "os-version" || c.Name == "uids"
-			if ignored != (c.Status == preflight.Warn) || ignored != strings.HasSuffix(c.Detail, " (ignored)") {
+			if ignored != (c.Status == prereq.Warn) || ignored != strings.HasSuffix(c.Detail, " (ignored)") {
 				t.Errorf("%+v", c)
 			}
 		}
@@ -250,7 +250,7 @@ func failures(err error) (names []string) {
 	var r *cluster.Refusal
 	if errors.As(err, &r) {
 		for _, c := range r.Checks {
-			if c.Status == preflight.Fail {
+			if c.Status == prereq.Fail {
 				names = append(names, c.Name)
 			}
 		}
@@ -263,7 +263,7 @@ func failures(err error) (names []string) {
 func TestJoinTaken(t *testing.T) {
 	onManager(t, func(t *testing.T, l *lab) {
 		first := l.joined("web1")
-		all := preflight.Names()
+		all := prereq.Names()
 
 		copied := l.server()
 		copied.req.Facts.MachineID, copied.req.Ignore = first.req.Facts.MachineID, all
@@ -500,11 +500,11 @@ func TestJoinAsksTheNameService(t *testing.T) {
 			}
 			return answer, down
 		}
-		uids := func(err error, checks []preflight.Check) preflight.Check {
+		uids := func(err error, checks []prereq.Check) prereq.Check {
 			if refusal := (*cluster.Refusal)(nil); errors.As(err, &refusal) {
 				checks = refusal.Checks
 			}
-			i := slices.IndexFunc(checks, func(c preflight.Check) bool { return c.Name == "uids" })
+			i := slices.IndexFunc(checks, func(c prereq.Check) bool { return c.Name == "uids" })
 			if i < 0 {
 				t.Fatalf("%v, %v", err, checks)
 			}
@@ -516,14 +516,14 @@ func TestJoinAsksTheNameService(t *testing.T) {
 		for _, known := range []host.User{{Name: "carl", UID: 70001}, {Name: "dora", UID: 2001}} {
 			answer = []host.User{known}
 			a, err := l.ask(s, token)
-			if a != nil || uids(err, nil).Status != preflight.Fail {
+			if a != nil || uids(err, nil).Status != prereq.Fail {
 				t.Errorf("%v: %v", known, err)
 			}
 		}
 		answer, down = nil, errors.New("the name service did not respond")
 		a, err := l.ask(s, token)
 		must(t, err)
-		if c := uids(nil, a.Checks); c.Status != preflight.Warn || !strings.Contains(c.Detail, "did not respond") {
+		if c := uids(nil, a.Checks); c.Status != prereq.Warn || !strings.Contains(c.Detail, "did not respond") {
 			t.Errorf("no answer: %+v", c)
 		}
 	})

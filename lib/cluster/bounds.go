@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
 )
@@ -197,7 +196,7 @@ func (b *bounds) status(s *Status) {
 	b.length("mounts", len(s.Mounts), converge.MaxItems)
 	for i := range s.Mounts {
 		m := &s.Mounts[i]
-		b.word("state of a mount", m.State, nfs.OK, nfs.Hung, nfs.Missing)
+		b.word("state of a mount", m.State, converge.MountOK, converge.MountHung, converge.MountMissing)
 		b.times("a mount", m.Since)
 		b.length("bytes in the path of a mount", len(m.Path), converge.MaxName)
 		b.texts(&m.Error)

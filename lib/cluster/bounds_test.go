@@ -11,7 +11,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/health"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
@@ -50,7 +49,7 @@ func fullest(s *server) *cluster.Report {
 		r.Status.Sites.Drifts = append(r.Status.Sites.Drifts, site.Drift{Domain: "example.org", Description: text[:300]})
 	}
 	for range 9 {
-		r.Status.Mounts = append(r.Status.Mounts, nfs.Health{Path: "/srv/iwx", State: nfs.Missing, Error: text, Since: now})
+		r.Status.Mounts = append(r.Status.Mounts, converge.MountHealth{Path: "/srv/iwx", State: converge.MountMissing, Error: text, Since: now})
 	}
 	return r
 }

@@ -7,10 +7,8 @@ import (
 
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/join"
-	"iwx/lib/cluster/preflight"
-	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/health"
 	"iwx/lib/mail"
 	"iwx/lib/queue"
@@ -62,13 +60,13 @@ type Status struct {
 	Version string `json:"version,omitempty"`
 	Mode    string `json:"mode,omitempty"` // how commands are contained, see package attempt
 
-	Profile  *converge.Status `json:"profile,omitempty"` // nil from a node that does not know profiles
-	Mounts   []nfs.Health     `json:"mounts,omitempty"`  // of the shared storage
-	Leaving  *LeaveProgress   `json:"leaving,omitempty"` // nil unless it is leaving
-	Sites    *site.Report     `json:"sites,omitempty"`   // nil from a node that cannot check them
-	PathTest *PathTestReport  `json:"trial,omitempty"`   // of the last one since its daemon began
-	Logs     []LogReport      `json:"logs,omitempty"`    // while they are asked for
-	Panics   *panics.Count    `json:"panics,omitempty"`  // caught by its daemon; nil for none
+	Profile  *converge.Status       `json:"profile,omitempty"` // nil from a node that does not know profiles
+	Mounts   []converge.MountHealth `json:"mounts,omitempty"`  // of the shared storage
+	Leaving  *LeaveProgress         `json:"leaving,omitempty"` // nil unless it is leaving
+	Sites    *site.Report           `json:"sites,omitempty"`   // nil from a node that cannot check them
+	PathTest *PathTestReport        `json:"trial,omitempty"`   // of the last one since its daemon began
+	Logs     []LogReport            `json:"logs,omitempty"`    // while they are asked for
+	Panics   *panics.Count          `json:"panics,omitempty"`  // caught by its daemon; nil for none
 
 	MountsEpoch uint64 `json:"mounts_epoch,omitempty"` // the manager's epoch when Mounts was checked; 0 from an earlier version
 
@@ -106,7 +104,7 @@ type MirrorStatus struct {
 
 	Replica *ReplicaStatus `json:"replica,omitempty"` // nil unless the databases of the sites are on the manager
 
-	Lacks []standby.Lack `json:"lacks,omitempty"`
+	Lacks []Lack `json:"lacks,omitempty"`
 }
 
 // ReplicaStatus describes the standby's replica of the manager's MariaDB. The zero value is one whose first copy goes on.
@@ -118,7 +116,7 @@ type ReplicaStatus struct {
 
 // IsOld reports whether the last complete run of the mirror, or its start if there was none, is too long ago.
 func (m *MirrorStatus) IsOld(now time.Time) bool {
-	return standby.IsOld(wait.Since(time.UnixMilli(max(m.LastFullCopy, m.Since)), now), time.Duration(m.Interval)*time.Millisecond)
+	return MirrorIsOld(wait.Since(time.UnixMilli(max(m.LastFullCopy, m.Since)), now), time.Duration(m.Interval)*time.Millisecond)
 }
 
 // LeaveProgress is the progress of a node that the manager has ordered to leave.
@@ -414,18 +412,18 @@ type JoinRequest struct {
 type JoinAnswer struct {
 	Signed // if the request was signed: the whole answer
 
-	NodeID      string            `json:"node_id"`
-	Name        string            `json:"name"`
-	ClusterID   string            `json:"cluster_id"`
-	ClusterName string            `json:"cluster_name"`
-	Certificate string            `json:"certificate"` // PEM
-	LogKey      []byte            `json:"log_key"`
-	Manager     string            `json:"manager"` // quorum IP and port
-	Start       uint64            `json:"start"`
-	Left        uint64            `json:"left"`             // entries of the log that it will not replay
-	Missed      []uint64          `json:"missed,omitempty"` // the first of those that the node had whose place it takes
-	Checks      []preflight.Check `json:"checks"`
-	Again       bool              `json:"again"` // this key had joined already
+	NodeID      string         `json:"node_id"`
+	Name        string         `json:"name"`
+	ClusterID   string         `json:"cluster_id"`
+	ClusterName string         `json:"cluster_name"`
+	Certificate string         `json:"certificate"` // PEM
+	LogKey      []byte         `json:"log_key"`
+	Manager     string         `json:"manager"` // quorum IP and port
+	Start       uint64         `json:"start"`
+	Left        uint64         `json:"left"`             // entries of the log that it will not replay
+	Missed      []uint64       `json:"missed,omitempty"` // the first of those that the node had whose place it takes
+	Checks      []prereq.Check `json:"checks"`
+	Again       bool           `json:"again"` // this key had joined already
 }
 
 // RenewRequest asks for a new certificate, for the key that signed the request.
@@ -485,10 +483,10 @@ type Hello struct {
 
 // Refusal is the body of every answer that is not 200. A client returns it as an error.
 type Refusal struct {
-	Reason  string            `json:"reason"` // one of the words below
-	Message string            `json:"error"`  // a sentence for people
-	Hint    string            `json:"hint,omitempty"`
-	Checks  []preflight.Check `json:"checks,omitempty"` // with RefusedChecks
+	Reason  string         `json:"reason"` // one of the words below
+	Message string         `json:"error"`  // a sentence for people
+	Hint    string         `json:"hint,omitempty"`
+	Checks  []prereq.Check `json:"checks,omitempty"` // with RefusedChecks
 }
 
 // Error returns the message.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 )
 
 // Sweep finds the nodes that are unreachable, saves how much each node has received, ends
@@ -133,7 +133,7 @@ func (n *Node) FormerAddress(to netip.Addr) netip.Addr {
 // connects from its own, its mounts work, and it does not have the former one
 // any more. The addresses of a node of an earlier version are unknown.
 func (n *Node) Moved() bool {
-	if n.QueueState() == StateUnreachable || n.SourceAddr != n.Address || nfs.Worst(n.Status.Mounts) != nil {
+	if n.QueueState() == StateUnreachable || n.SourceAddr != n.Address || converge.WorstMount(n.Status.Mounts) != nil {
 		return false
 	}
 	_, has := n.Facts.Find(n.FormerAddr)

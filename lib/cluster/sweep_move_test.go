@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 	"iwx/lib/sys/host"
 )
 
@@ -89,13 +89,13 @@ func TestFormerAddress(t *testing.T) {
 // TestAddressMoved: the former address is removed once the node connects from the new
 // one, no longer has the former one, and its mounts work; not before.
 func TestAddressMoved(t *testing.T) {
-	hung := []nfs.Health{{Path: "/srv/iwx", State: nfs.Hung}}
-	healthy := []nfs.Health{{Path: "/srv/iwx", State: nfs.OK}}
+	hung := []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountHung}}
+	healthy := []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountOK}}
 	to := addr(77)
 	for name, tt := range map[string]struct {
 		from   func(s *server) netip.Addr
 		facts  func(s *server) *host.Facts
-		mounts []nfs.Health
+		mounts []converge.MountHealth
 		silent bool
 		moved  bool
 	}{

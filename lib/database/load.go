@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // source is a dump file that was read once and found complete, or some tables of it.
@@ -75,7 +75,7 @@ func openSource(path, name string, only []string) (_ *source, err error) {
 	for _, table := range only {
 		if !slices.Contains(tables, table) {
 			return nil, fault.Hint(fault.New(fault.Failed, "the dump of database %s from %s has no table %.100q", name, d.time.Local().Format(time.DateTime), table),
-				"its tables are: %s", cmp.Or(cli.JoinAtMost(tables, 30), "none"))
+				"its tables are: %s", cmp.Or(human.JoinAtMost(tables, 30), "none"))
 		}
 	}
 	return d, nil

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -124,7 +124,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 				"check whether a firewall blocks port %s of %s; if its login is refused, %s", p.Port, p.Address, resetHint)
 			return false, nil
 		}
-		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, cli.Duration(limit)),
+		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, human.Duration(limit)),
 			"to see what it is waiting for, run on the standby: mariadb -e 'SHOW PROCESSLIST'; df -h /var/lib/mysql")
 		return r.hasApplied(ctx, p.Settings["gtid_binlog_pos"])
 	}))

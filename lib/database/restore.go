@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/human"
 )
 
 // Request says how to restore a site's database.
@@ -96,9 +96,9 @@ func (p *Restore) String() string {
 	if only := p.dump.only; len(only) == 1 {
 		what = "table " + only[0] + " in " + what
 	} else if only != nil {
-		what = "tables " + cli.JoinAtMost(only, 5) + " in " + what
+		what = "tables " + human.JoinAtMost(only, 5) + " in " + what
 	}
-	return fmt.Sprintf("%s from the dump of %s (%s)", what, p.dump.time.Local().Format(time.DateTime), cli.Size(p.dump.size))
+	return fmt.Sprintf("%s from the dump of %s (%s)", what, p.dump.time.Local().Format(time.DateTime), human.Size(p.dump.size))
 }
 
 // Run restores the dump. If the dump is bad, the site's database stays as it is. If Run is killed, the database is
@@ -301,7 +301,7 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 	p.KeptDump = s.keptPath(p.site, &p.now, p.content)
 	left, err := s.dumpTo(ctx, p.KeptDump, live, p.content.collations[live])
 	if left.tables != nil {
-		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+cli.JoinAtMost(left.tables, 10))
+		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+human.JoinAtMost(left.tables, 10))
 	}
 	return left.tables, err
 }

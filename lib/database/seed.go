@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // This file is the standby's side of the first copy; see firstcopy.go.
@@ -53,7 +53,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string
 		return err
 	}
 	if foreign != nil {
-		return fault.Hint(fault.New(fault.Failed, "%s has databases of its own, which iwx will not overwrite: %s", s, cli.JoinAtMost(foreign, 5)),
+		return fault.Hint(fault.New(fault.Failed, "%s has databases of its own, which iwx will not overwrite: %s", s, human.JoinAtMost(foreign, 5)),
 			"if they are not needed, drop them on that server: %s", s.ByHand("mariadb-admin", "drop", foreign[0]))
 	}
 	copying()
@@ -114,7 +114,7 @@ func (r *Replica) load(ctx context.Context, p *Primary, drops []string) (finish 
 	defer stop(nil)
 	context.AfterFunc(ctx, func() { p.Close() })
 	in := &incoming{primary: p, stall: time.AfterFunc(copyPatience, func() {
-		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has stalled for %s", cli.Duration(copyPatience)),
+		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has stalled for %s", human.Duration(copyPatience)),
 			"look for a locked table or a full disk, on the manager and on %s: mariadb -e 'SHOW PROCESSLIST'", s.Name))
 	})}
 	defer in.stall.Stop()

@@ -3,10 +3,10 @@ package database
 import (
 	"context"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // minFree is the free space, in bytes, below which a server's disk counts as full.
@@ -30,7 +30,7 @@ func (s *Server) checkWritable(ctx context.Context) error {
 			return s.readOnlyError(ctx, f[0])
 		case f[0] == "datadir" && s.login == "": // it is on this machine
 			if disk, err := host.FilesystemOf(f[1]); err == nil && disk.Free < minFree {
-				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, cli.Size(int64(disk.Free))), "free up space: df -h %s", f[1])
+				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, human.Size(int64(disk.Free))), "free up space: df -h %s", f[1])
 			}
 		}
 	}

@@ -73,7 +73,9 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			Try: func(ctx context.Context, source string) error {
 				return nfs.Try(ctx, command.Run, s.Run, source, false)
 			},
-			Health:  func(ctx context.Context, m nfs.Mount) nfs.Health { return prober.Check(ctx, []nfs.Mount{m})[0] },
+			Health: func(ctx context.Context, m nfs.Mount) converge.MountHealth {
+				return prober.Check(ctx, []nfs.Mount{m})[0]
+			},
 			Mounted: vhost.DropLocalViews,
 		}
 		list[sftp.Kind] = sftp.Applier{Run: s.Run}

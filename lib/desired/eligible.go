@@ -30,10 +30,10 @@ type Eligibility struct {
 //
 // A server whose queue is halted stays eligible. lb.Server.Outdated says that it may not have the latest
 // sites, and lb.View.Desired then prefers other servers for new connections to them.
-func Eligible(items []converge.Item, status *converge.Status, mounts []nfs.Health, baseline *cluster.Progress) (e Eligibility) {
+func Eligible(items []converge.Item, status *converge.Status, mounts []converge.MountHealth, baseline *cluster.Progress) (e Eligibility) {
 	// Without its shared storage, a server has no sites.
 	for _, m := range mounts {
-		if m.State != nfs.OK && e.Unfit == "" {
+		if m.State != converge.MountOK && e.Unfit == "" {
 			e.Unfit = fmt.Sprintf("%s is %s", m.Path, m.State)
 			if m.Error != "" {
 				e.Unfit += ": " + m.Error

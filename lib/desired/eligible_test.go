@@ -67,14 +67,14 @@ func TestUnready(t *testing.T) {
 // TestUnfit checks the reasons why a server is removed.
 func TestUnfit(t *testing.T) {
 	for _, tt := range []struct {
-		mounts []nfs.Health
+		mounts []converge.MountHealth
 		want   string
 	}{
 		{nil, ""},
-		{[]nfs.Health{{Path: "/srv/iwx", State: nfs.OK}}, ""},
-		{[]nfs.Health{{Path: "/srv/iwx", State: nfs.OK}, {Path: "/srv/mail", State: nfs.Hung}}, "/srv/mail is hung"},
-		{[]nfs.Health{{Path: "/srv/iwx", State: nfs.Missing, Error: "it is not mounted"}, {Path: "/srv/mail", State: nfs.Hung}}, "/srv/iwx is missing: it is not mounted"},
-		{[]nfs.Health{{Path: "/srv/iwx", State: "what a newer iwx reports"}}, "/srv/iwx is what a newer iwx reports"},
+		{[]converge.MountHealth{{Path: "/srv/iwx", State: converge.MountOK}}, ""},
+		{[]converge.MountHealth{{Path: "/srv/iwx", State: converge.MountOK}, {Path: "/srv/mail", State: converge.MountHung}}, "/srv/mail is hung"},
+		{[]converge.MountHealth{{Path: "/srv/iwx", State: converge.MountMissing, Error: "it is not mounted"}, {Path: "/srv/mail", State: converge.MountHung}}, "/srv/iwx is missing: it is not mounted"},
+		{[]converge.MountHealth{{Path: "/srv/iwx", State: "what a newer iwx reports"}}, "/srv/iwx is what a newer iwx reports"},
 	} {
 		if got := desired.Eligible(nil, &converge.Status{}, tt.mounts, nil); got.Unfit != tt.want || got.Unready != "" {
 			t.Errorf("got %+v, want %q", got, tt.want)

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster/preflight"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -278,7 +278,7 @@ func (i *Inspector) homes(ctx context.Context, r *site.Report, specs []site.Spec
 	}
 	var sick []string
 	for _, health := range Health(ctx, desired.Document, i.Now) {
-		if health.State != nfs.OK {
+		if health.State != converge.MountOK {
 			sick = append(sick, health.Path)
 			r.Add(site.Drift{Description: fmt.Sprintf("the share with the homes, %s, is %s", health.Path, health.State), NotFixedBySync: true})
 		}

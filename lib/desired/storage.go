@@ -83,7 +83,7 @@ func NewWatcher(store *state.Store, now func() time.Time, log *slog.Logger) *nfs
 const healthLimit = time.Second
 
 // Health returns the present health of the mounts in a profile.
-func Health(ctx context.Context, doc converge.Document, now func() time.Time) []nfs.Health {
+func Health(ctx context.Context, doc converge.Document, now func() time.Time) []converge.MountHealth {
 	prober := NewProber(now)
 	prober.Limit = healthLimit
 	return prober.Check(ctx, nfs.MountsOf(doc))

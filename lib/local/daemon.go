@@ -3,7 +3,6 @@ package local
 import (
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
 )
@@ -63,14 +62,14 @@ func (d Daemon) HungHint() string {
 
 // WarnIfDown prints a warning and returns true if the daemon does not run, or hangs. so is the consequence,
 // which ends the warning.
-func (d Daemon) WarnIfDown(c *cli.Context, so string) bool {
+func (d Daemon) WarnIfDown(ui UI, so string) bool {
 	switch {
 	case !d.Runs():
-		c.Warnf("%s is not running here: %s", d.name, so)
-		c.Hint(d.Hint())
+		ui.Warnf("%s is not running here: %s", d.name, so)
+		ui.Hint(d.Hint())
 	case d.Hangs():
-		c.Warnf("%s is not responding here: %s", d.name, so)
-		c.Hint(d.HungHint())
+		ui.Warnf("%s is not responding here: %s", d.name, so)
+		ui.Hint(d.HungHint())
 	default:
 		return false
 	}

@@ -5,17 +5,12 @@ package local
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
-	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
@@ -28,47 +23,29 @@ import (
 // Server is this server, with its state open.
 type Server struct {
 	host.Paths
+	Caller
 	Config   conf.Config
 	Store    *state.Store
 	Identity *cluster.Identity
 }
 
 // Open opens the server below the context's root, and closes it when the verb has ended.
-func Open(c *cli.Context) (*Server, error) {
-	Attribute(c)
-	paths := host.At(c.Root)
-	config, err := conf.Load(c, paths.Config)
+func Open(c *cli.Context) (s *Server, err error) {
+	s = At(c)
+	if s.Config, err = conf.Load(c, s.Paths.Config); err != nil {
+		return nil, err
+	}
+	store, err := state.OpenAt(c, s.Paths)
 	if err != nil {
 		return nil, err
 	}
-	store, err := state.OpenAt(c, paths)
-	if err != nil {
-		return nil, err
-	}
-	id, err := store.Identity(c)
-	if err != nil {
+	if s.Identity, err = store.Identity(c); err != nil {
 		store.Close()
 		return nil, err
 	}
+	s.Store = store
 	c.Cleanup(func() { store.Close() })
-	return &Server{Paths: paths, Config: config, Store: store, Identity: id}, nil
-}
-
-// longestCommand limits the command that the log has with a change, in bytes.
-const longestCommand = 500
-
-// Attribute adds the operator and the command line to the context, so that the log records them with each
-// change of the state that this tool makes. The first call modifies c, so it must precede any query: SQLite's driver
-// reads the context from goroutines that can outlive the query.
-func Attribute(c *cli.Context) {
-	if state.AuthorOf(c) != nil {
-		return
-	}
-	c.Context = state.WithAuthor(c.Context, sync.OnceValues(func() (string, string) {
-		sensitive := slices.ContainsFunc(c.Args, func(arg string) bool { return strings.HasPrefix(arg, "--sensitive") }) // iwx-queue add
-		command := queue.Command{Argv: append([]string{c.Tool}, c.Args...), Sensitive: sensitive}
-		return Operator(c), fault.Shorten(command.String(), longestCommand)
-	}))
+	return s, nil
 }
 
 // OpenManager is Open for verbs that only the manager has. It fails on a node, and on a manager that was
@@ -214,7 +191,7 @@ func (s *Server) Wait(c context.Context, limit time.Duration, done func() (bool,
 }
 
 // WarnIfDown is Daemon.WarnIfDown of iwx-queued.
-func (s *Server) WarnIfDown(c *cli.Context, so string) bool { return s.QueueDaemon().WarnIfDown(c, so) }
+func (s *Server) WarnIfDown(so string) bool { return s.QueueDaemon().WarnIfDown(s, so) }
 
 // DaemonBegan returns the start time of iwx-queued on this server, zero if it does not run, or hangs.
 func (s *Server) DaemonBegan() time.Time {
@@ -235,13 +212,13 @@ func LastContact(began, seen, silent, now time.Time) time.Time {
 }
 
 // NodeNames returns the names of the nodes by id, also of former ones, as in "web1 (deleted)".
-func (s *Server) NodeNames(c *cli.Context) (map[string]string, error) {
+func (s *Server) NodeNames(ctx context.Context) (map[string]string, error) {
 	names := map[string]string{}
 	if !s.IsManager() {
 		names[s.Identity.NodeID] = s.Identity.Name
 		return names, nil
 	}
-	nodes, err := s.Store.Nodes(c)
+	nodes, err := s.Store.Nodes(ctx)
 	for _, n := range nodes {
 		names[n.ID] = n.Name
 		if !n.Membership.InCluster() {
@@ -259,21 +236,4 @@ func (s *Server) FullDisks() []string {
 	}
 	text, _ := os.ReadFile("/proc/self/mountinfo") // it is always there
 	return host.ParseMounts(string(text)).NearlyFull()
-}
-
-// Operator names the user who runs the tool: "alice", or with sudo(8) "alice as root".
-func Operator(c *cli.Context) string {
-	name := fmt.Sprint(os.Getuid())
-	if u, err := host.LookupUser(c, name); err == nil {
-		name = u.Name
-	}
-	if by := c.Getenv("SUDO_USER"); by != "" && by != name {
-		return by + " as " + name
-	}
-	return name
-}
-
-// Ago returns the time since t, for messages: "3m ago".
-func Ago(c *cli.Context, t time.Time) string {
-	return strings.TrimSuffix(cli.Age(wait.Since(t, c.Now())), " ") + " ago"
 }

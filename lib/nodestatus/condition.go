@@ -1,19 +1,20 @@
 package nodestatus
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -39,15 +40,15 @@ const (
 
 // Conditions returns the conditions of a node, that of its queue first. For an unreachable node
 // that is the only one. On the node itself, one is about the contact with the manager.
-func Conditions(c *cli.Context, server *local.Server, n *cluster.Node) ([]cli.Condition, error) {
-	list := []cli.Condition{Queue(n)}
+func Conditions(c context.Context, server *local.Server, n *cluster.Node) ([]condition.Condition, error) {
+	list := []condition.Condition{Queue(n)}
 	if !n.Membership.InCluster() || n.QueueState() == cluster.StateUnreachable {
 		return list, nil
 	}
-	list = append(list, otherConditions(n, c.Now())...)
+	list = append(list, otherConditions(n, server.Now())...)
 	if server.IsManager() {
 		if !n.Certificate.Expires.IsZero() {
-			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, c.Now()))
+			list = append(list, certificateCondition(n.Name, false, n.Certificate.Expires, server.Now()))
 		}
 		return list, nil
 	}
@@ -56,14 +57,14 @@ func Conditions(c *cli.Context, server *local.Server, n *cluster.Node) ([]cli.Co
 	if err != nil {
 		return nil, err
 	}
-	manager := cli.Condition{Kind: KindManager, Node: n.Name, State: "answers", Since: contact.SilentAt, Detail: contact.Error, Hint: contact.Hint}
+	manager := condition.Condition{Kind: KindManager, Node: n.Name, State: "answers", Since: contact.SilentAt, Detail: contact.Error, Hint: contact.Hint}
 	switch {
 	case contact.Reason == cluster.Distrusted:
-		manager.State, manager.Severity = "not trusted", cli.Failed
+		manager.State, manager.Severity = "not trusted", condition.Failed
 	case contact.Reason != "":
-		manager.State, manager.Severity = "refuses this node", cli.Failed
+		manager.State, manager.Severity = "refuses this node", condition.Failed
 	case !contact.SilentAt.IsZero():
-		manager.State, manager.Severity = "does not answer", cli.Failed
+		manager.State, manager.Severity = "does not answer", condition.Failed
 	case contact.AnsweredAt.IsZero():
 		manager.State, manager.Temporary = "has not answered yet", true
 	}
@@ -72,18 +73,18 @@ func Conditions(c *cli.Context, server *local.Server, n *cluster.Node) ([]cli.Co
 
 // otherConditions returns the conditions in the status of a node, except that of its queue: address,
 // journal, profile, storage, sites, panics, mirror, replica and disks.
-func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
+func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition) {
 	if n.AddressMismatch {
-		list = append(list, cli.Condition{
-			Kind: KindAddress, State: "changed", Severity: cli.Warning,
+		list = append(list, condition.Condition{
+			Kind: KindAddress, State: "changed", Severity: condition.Warning,
 			Detail: fmt.Sprintf("is connecting from %s instead of its address %s", n.SourceAddr, n.Address),
 			Hint:   fmt.Sprintf("if %[1]s has moved to that address: iwx-node edit %[1]s --address %[2]s; otherwise find out who is using its certificate: iwx-node show %[1]s", n.Name, n.SourceAddr),
 		})
 	}
 	if back := n.ReportBack(now); back != nil {
-		list = append(list, cli.Condition{
-			Kind: KindJournal, State: "went back", Severity: cli.Warning,
-			Detail: fmt.Sprintf("from entry %d to %d %s ago, and is repeating the later entries", back.From, back.To, cli.Age(wait.Since(cluster.TimeFromMillis(back.At), now))),
+		list = append(list, condition.Condition{
+			Kind: KindJournal, State: "went back", Severity: condition.Warning,
+			Detail: fmt.Sprintf("from entry %d to %d %s ago, and is repeating the later entries", back.From, back.To, human.Age(wait.Since(cluster.TimeFromMillis(back.At), now))),
 			Hint:   "list the entries that ran twice: iwx-queue history --node {node}; the usual causes are a restored server snapshot or a copied state",
 		})
 	}
@@ -99,12 +100,12 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 			list = append(list, replicaCondition(r))
 		}
 		for _, lack := range n.Status.Mirror.Lacks {
-			list = append(list, cli.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: cli.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
+			list = append(list, condition.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
 		}
 	}
 	list = append(list, mailLimits(n.Status.MailLimits)...)
 	for _, path := range n.Status.Full {
-		list = append(list, cli.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: cli.Warning, Hint: "free up space on {node}: df -h " + path})
+		list = append(list, condition.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: condition.Warning, Hint: "free up space on {node}: df -h " + path})
 	}
 	for i := range list {
 		list[i].Node = n.Name
@@ -114,21 +115,21 @@ func otherConditions(n *cluster.Node, now time.Time) (list []cli.Condition) {
 
 // mirrorCondition returns the condition of the standby's mirror of the shares. It is a warning if the
 // mirror is too old. m.LastFullCopy is the time of the last complete copy, 0 before the first.
-func mirrorCondition(m *cluster.MirrorStatus, now time.Time) cli.Condition {
-	c := cli.Condition{Kind: KindMirror, State: "ok", Since: cluster.TimeFromMillis(m.LastFullCopy)}
+func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition {
+	c := condition.Condition{Kind: KindMirror, State: "ok", Since: cluster.TimeFromMillis(m.LastFullCopy)}
 	if m.LastFullCopy == 0 {
 		c.State, c.Temporary, c.Since = "incomplete", true, cluster.TimeFromMillis(m.Since)
 		c.Detail = "the first copy of the site files has not finished"
 		if m.Received > 0 {
-			c.Detail += "; " + cli.Size(m.Received) + " so far"
+			c.Detail += "; " + human.Size(m.Received) + " so far"
 		}
 	}
 	if !m.IsOld(now) {
 		return c
 	}
-	c.Severity, c.Hint = cli.Warning, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
+	c.Severity, c.Hint = condition.Warning, "if this persists, check the journal on {node}: journalctl -u iwx-queued"
 	if m.LastFullCopy != 0 {
-		c.State, c.Detail = "old", "the standby's copy of the site files is from "+cli.Age(wait.Since(c.Since, now))+" ago"
+		c.State, c.Detail = "old", "the standby's copy of the site files is from "+human.Age(wait.Since(c.Since, now))+" ago"
 	}
 	if m.Error != "" {
 		c.Detail += ": " + m.Error
@@ -137,11 +138,11 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) cli.Condition {
 }
 
 // replicaCondition returns the condition of the standby's replica of the databases.
-func replicaCondition(r *cluster.ReplicaStatus) cli.Condition {
-	c := cli.Condition{Kind: KindReplica, State: "ok", Since: cluster.TimeFromMillis(r.Current)}
+func replicaCondition(r *cluster.ReplicaStatus) condition.Condition {
+	c := condition.Condition{Kind: KindReplica, State: "ok", Since: cluster.TimeFromMillis(r.Current)}
 	switch {
 	case r.Error != "":
-		c.State, c.Severity, c.Detail, c.Hint = "not ready", cli.Warning, r.Error, r.Hint
+		c.State, c.Severity, c.Detail, c.Hint = "not ready", condition.Warning, r.Error, r.Hint
 	case r.Current == 0:
 		c.State, c.Temporary, c.Detail = "incomplete", true, "the first copy of the databases has not finished"
 	}
@@ -153,9 +154,9 @@ const SilentHint = "no response from {nodes}: check power and network; if the se
 
 // Queue returns the condition of a node's queue, with the next command as its hint. Every state counts as
 // failed unless a case below says otherwise. States that an operator has ordered, such as paused, are OK.
-func Queue(n *cluster.Node) cli.Condition {
+func Queue(n *cluster.Node) condition.Condition {
 	queueState, blocked := n.QueueState(), n.Status.Blocked
-	c := cli.Condition{Kind: KindQueue, Node: n.Name, State: queueState, Severity: cli.Failed, Hint: "on {node}: iwx-cluster-setup status"}
+	c := condition.Condition{Kind: KindQueue, Node: n.Name, State: queueState, Severity: condition.Failed, Hint: "on {node}: iwx-cluster-setup status"}
 	if blocked != nil {
 		c.Item, c.Detail, c.Since = fmt.Sprintf("entry %d", blocked.Seq), blocked.Error, time.UnixMilli(blocked.FirstFailure)
 		if blocked.WillNotHeal {
@@ -164,29 +165,29 @@ func Queue(n *cluster.Node) cli.Condition {
 	}
 	switch queueState {
 	case cluster.StateCurrent, cluster.StateReplaying:
-		c.Severity = cli.OK
+		c.Severity = condition.OK
 	case cluster.StatePaused:
-		c.Severity, c.Temporary = cli.OK, true
+		c.Severity, c.Temporary = condition.OK, true
 	case cluster.StateWaiting:
-		c.Severity, c.Temporary = cli.OK, true
+		c.Severity, c.Temporary = condition.OK, true
 		c.Detail = fmt.Sprintf("waiting for its turn at entry %d", n.Status.WaitsAt)
 	case cluster.StateFetching:
-		c.Severity, c.Temporary, c.Since = cli.OK, true, n.Fetch.Since
-		c.Detail = fmt.Sprintf("has not fetched entry %d for %s", n.Fetch.Seq, cli.Age(n.Fetch.For))
+		c.Severity, c.Temporary, c.Since = condition.OK, true, n.Fetch.Since
+		c.Detail = fmt.Sprintf("has not fetched entry %d for %s", n.Fetch.Seq, human.Age(n.Fetch.For))
 		if n.Fetch.Late() {
-			c.Severity = cli.Warning
+			c.Severity = condition.Warning
 		}
 	case cluster.StateLeaving:
-		c.Severity, c.Temporary, c.Since = cli.OK, true, n.EndedAt
+		c.Severity, c.Temporary, c.Since = condition.OK, true, n.EndedAt
 		if d := n.Status.Leaving; d != nil {
 			c.Item, c.Detail = "", d.Waits
 			if d.Failed {
-				c.Severity = cli.Failed
+				c.Severity = condition.Failed
 				c.Hint = "fix the cause on {node}; or remove it with iwx-node delete {node} --force, then run on the node: iwx-cluster-setup reset"
 			}
 		}
 	case cluster.StateUnreachable:
-		c.Severity, c.Item, c.Since = cli.Unknown, "", n.SilentSince
+		c.Severity, c.Item, c.Since = condition.Unknown, "", n.SilentSince
 		if c.Since.IsZero() {
 			c.Since = n.JoinedAt
 		}
@@ -219,44 +220,44 @@ func Queue(n *cluster.Node) cli.Condition {
 		c.Hint = "install this version of iwx on {nodes}"
 	}
 	if !n.Membership.InCluster() {
-		c.Severity, c.Temporary = cli.OK, true
+		c.Severity, c.Temporary = condition.OK, true
 	}
 	return c
 }
 
 // localConditions returns the conditions in this server's files: its certificate, the panics that its
 // daemons have caught, and pending reloads.
-func localConditions(c *cli.Context, server *local.Server) (list []cli.Condition) {
+func localConditions(c context.Context, server *local.Server) (list []condition.Condition) {
 	unknown := func(kind string, err error, hint string) {
 		detail := strings.ReplaceAll(fault.Message(err), "\n", "; ") // joined errors have a line each
-		list = append(list, cli.Condition{Kind: kind, State: "unknown", Severity: cli.Unknown, Detail: detail, Hint: hint})
+		list = append(list, condition.Condition{Kind: kind, State: "unknown", Severity: condition.Unknown, Detail: detail, Hint: hint})
 	}
 	if cert, err := (pki.Store{Dir: server.PKI}).Certificate(); err != nil {
 		unknown(KindCertificate, err, fault.HintOf(err))
 	} else {
-		condition := certificateCondition("", server.IsManager(), cert.Leaf.NotAfter, c.Now())
-		if server.IsManager() && c.Now().Before(cert.Leaf.NotBefore) {
-			condition.State, condition.Severity = "not valid yet", cli.Failed
-			condition.Detail = "it was issued while the clock was ahead; iwx-queued will renew it within a minute"
+		own := certificateCondition("", server.IsManager(), cert.Leaf.NotAfter, server.Now())
+		if server.IsManager() && server.Now().Before(cert.Leaf.NotBefore) {
+			own.State, own.Severity = "not valid yet", condition.Failed
+			own.Detail = "it was issued while the clock was ahead; iwx-queued will renew it within a minute"
 		}
-		list = append(list, condition)
+		list = append(list, own)
 	}
 	counts, err := panics.Read(server.Panics)
 	if err != nil {
 		unknown(KindPanics, err, "remove it: rm "+server.Panics+"/*.json")
 	}
 	for _, n := range counts {
-		list = append(list, panicCondition(n, c.Now()))
+		list = append(list, panicCondition(n, server.Now()))
 	}
 	reloads, err := server.Store.Reloads(c)
 	if err != nil {
 		unknown(KindReload, err, fault.HintOf(err))
 	}
 	for _, r := range reloads {
-		one := cli.Condition{Kind: KindReload, Item: r.Name, State: "ok", Detail: r.Error, Since: r.Last}
+		one := condition.Condition{Kind: KindReload, Item: r.Name, State: "ok", Detail: r.Error, Since: r.Last}
 		switch {
 		case r.Error != "":
-			one.State, one.Severity, one.Hint = "failed", cli.Failed, "fix the cause; iwx-queued retries automatically"
+			one.State, one.Severity, one.Hint = "failed", condition.Failed, "fix the cause; iwx-queued retries automatically"
 		case r.Pending():
 			one.State, one.Temporary = "pending", true
 		}
@@ -273,33 +274,33 @@ func localConditions(c *cli.Context, server *local.Server) (list []cli.Condition
 const RenewSoon = 14 * 24 * time.Hour
 
 // certificateCondition returns the condition of the certificate of a node, or of the manager.
-func certificateCondition(node string, manager bool, expires, now time.Time) cli.Condition {
-	c := cli.Condition{Kind: KindCertificate, Node: node, State: "ok", Hint: "on {node}: iwx-cluster-setup renew"}
+func certificateCondition(node string, manager bool, expires, now time.Time) condition.Condition {
+	c := condition.Condition{Kind: KindCertificate, Node: node, State: "ok", Hint: "on {node}: iwx-cluster-setup renew"}
 	switch left := expires.Sub(now); {
 	case left < 0:
-		c.State, c.Severity, c.Since = "expired", cli.Failed, expires
+		c.State, c.Severity, c.Since = "expired", condition.Failed, expires
 		if !manager {
 			c.Hint = "run on the manager: iwx-node add {node} --rejoin\nthen run on {node}: iwx-cluster-setup node"
 		}
 	case left < RenewSoon:
-		c.State, c.Severity, c.Detail = "not renewed", cli.Warning, "expires in "+cli.Age(left)
+		c.State, c.Severity, c.Detail = "not renewed", condition.Warning, "expires in "+human.Age(left)
 	}
 	return c
 }
 
 // profileConditions returns a condition for each item of a server's profile. Before them it adds one for
 // the whole profile, if that has an error or no item needs attention: the profile may still be pending.
-func profileConditions(s converge.Status) (list []cli.Condition) {
+func profileConditions(s converge.Status) (list []condition.Condition) {
 	condition := func(item, word, detail string, since int64) {
-		c := cli.Condition{
-			Kind: KindProfile, Item: item, State: word, Severity: cli.Failed, Detail: detail,
+		c := condition.Condition{
+			Kind: KindProfile, Item: item, State: word, Severity: condition.Failed, Detail: detail,
 			Since: cluster.TimeFromMillis(since), Hint: "fix the cause, then run on {node}: iwx-cluster-setup profile",
 		}
 		switch word {
 		case converge.StateOK:
-			c.State, c.Severity = "ok", cli.OK
+			c.State, c.Severity = "ok", condition.OK
 		case converge.StatePending:
-			c.Severity, c.Temporary = cli.OK, true
+			c.Severity, c.Temporary = condition.OK, true
 		case converge.StateNeedsUpgrade:
 			c.Hint = "install this version of iwx on {nodes}"
 		}
@@ -320,14 +321,14 @@ func profileConditions(s converge.Status) (list []cli.Condition) {
 }
 
 // Storage returns a condition for each mount of the shared storage.
-func Storage(mounts []nfs.Health) (list []cli.Condition) {
+func Storage(mounts []converge.MountHealth) (list []condition.Condition) {
 	for _, h := range mounts {
-		c := cli.Condition{
-			Kind: KindStorage, Item: h.Path, State: h.State, Severity: cli.Failed, Detail: h.Error, Since: cluster.TimeFromMillis(h.Since),
+		c := condition.Condition{
+			Kind: KindStorage, Item: h.Path, State: h.State, Severity: condition.Failed, Detail: h.Error, Since: cluster.TimeFromMillis(h.Since),
 			Hint: "check that the NFS server is running and port 2049 is open; the mount recovers automatically",
 		}
-		if h.State == nfs.OK {
-			c.State, c.Severity = "ok", cli.OK
+		if h.State == converge.MountOK {
+			c.State, c.Severity = "ok", condition.OK
 		}
 		list = append(list, c)
 	}
@@ -337,7 +338,7 @@ func Storage(mounts []nfs.Health) (list []cli.Condition) {
 // Sites returns a condition for each fault or warning in the report about a server's sites, or a single
 // "ok". It returns none if the server has no sites, or r is nil because it has not checked them. onManager
 // says that the reader is on the manager, where the command in the hints runs.
-func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
+func Sites(r *site.Report, onManager bool) (list []condition.Condition) {
 	if r == nil {
 		return nil
 	}
@@ -346,7 +347,7 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 		sync = "on the manager: " + sync
 	}
 	addDrift := func(f site.Drift) {
-		c := cli.Condition{Kind: KindSites, Item: f.Domain, State: "drifted", Severity: cli.Failed, Detail: f.Description, Hint: sync}
+		c := condition.Condition{Kind: KindSites, Item: f.Domain, State: "drifted", Severity: condition.Failed, Detail: f.Description, Hint: sync}
 		switch {
 		case f.Foreign:
 			c.Hint = "an account on {node} conflicts with the site's user: rename it or change its ID, then run on the manager: iwx-site sync {nodes}"
@@ -365,7 +366,7 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 	}
 	warn := func(state, hint string, about []site.Drift) {
 		for _, f := range about {
-			list = append(list, cli.Condition{Kind: KindSites, Item: f.Domain, State: state, Severity: cli.Warning, Detail: f.Description, Hint: hint})
+			list = append(list, condition.Condition{Kind: KindSites, Item: f.Domain, State: state, Severity: condition.Warning, Detail: f.Description, Hint: hint})
 		}
 	}
 	warn("overloaded", "check what the site is waiting for, such as its database; to allow more concurrent requests: iwx-site edit DOMAIN --php-set pm.max_children=N", r.Busy)
@@ -373,9 +374,9 @@ func Sites(r *site.Report, onManager bool) (list []cli.Condition) {
 	warn("failing", "iwx-site log DOMAIN has the messages", r.Failing)
 	switch {
 	case r.Error != "":
-		list = append(list, cli.Condition{Kind: KindSites, State: "unknown", Severity: cli.Unknown, Detail: r.Error, Hint: "iwx-site check --node {node}"})
+		list = append(list, condition.Condition{Kind: KindSites, State: "unknown", Severity: condition.Unknown, Detail: r.Error, Hint: "iwx-site check --node {node}"})
 	case list == nil && r.Sites > 0:
-		list = append(list, cli.Condition{Kind: KindSites, State: "ok"})
+		list = append(list, condition.Condition{Kind: KindSites, State: "ok"})
 	}
 	return list
 }
@@ -385,13 +386,13 @@ const panicNews = 24 * time.Hour
 
 // panicCondition returns the condition of a daemon that has caught panics. It is a warning until the last
 // panic is older than panicNews.
-func panicCondition(n panics.Count, now time.Time) cli.Condition {
-	c := cli.Condition{
-		Kind: KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, cli.Age(wait.Since(n.Last, now))),
+func panicCondition(n panics.Count, now time.Time) condition.Condition {
+	c := condition.Condition{
+		Kind: KindPanics, Item: n.Daemon, State: "caught", Detail: fmt.Sprintf("%s, %s ago", n, human.Age(wait.Since(n.Last, now))),
 		Hint: fmt.Sprintf("find the stack trace and report it as a bug: journalctl -u %s -g 'a panic was caught'", n.Daemon),
 	}
 	if n.Panics > 0 && wait.Since(n.Last, now) < panicNews {
-		c.Severity = cli.Warning
+		c.Severity = condition.Warning
 	}
 	return c
 }
@@ -401,7 +402,7 @@ const KindSiteCertificate = "site certificate"
 
 // SiteCertificates returns a condition for each site whose certificate is missing, expires soon, or fails
 // to renew. Call it on the manager. If domain is not "", it checks only that site.
-func SiteCertificates(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
+func SiteCertificates(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
 	rows, err := server.Store.SecureSites(c)
 	if err != nil {
 		return nil, err
@@ -425,7 +426,7 @@ func SiteCertificates(c *cli.Context, server *local.Server, domain string) (list
 				continue // the check of the server reports it
 			}
 		}
-		if one := siteCertificate(s, tries[s.Domain], expires, c.Now()); one != nil {
+		if one := siteCertificate(s, tries[s.Domain], expires, server.Now()); one != nil {
 			list = append(list, *one)
 		}
 	}
@@ -441,13 +442,13 @@ const (
 
 // siteCertificate returns the condition of a site's certificate, or nil if it needs no attention. try is
 // the state of its ACME renewal. expires is zero if the site has no certificate yet.
-func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.Time) *cli.Condition {
-	one := &cli.Condition{Kind: KindSiteCertificate, Item: s.Domain, State: "expiring", Severity: cli.Warning}
+func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.Time) *condition.Condition {
+	one := &condition.Condition{Kind: KindSiteCertificate, Item: s.Domain, State: "expiring", Severity: condition.Warning}
 	switch {
 	case s.Certificate == "":
 		one.State, one.Detail = "missing", "no certificate yet"
 	case now.After(expires):
-		one.State, one.Severity, one.Detail = "expired", cli.Failed, "the certificate expired on "+expires.UTC().Format(time.DateOnly)
+		one.State, one.Severity, one.Detail = "expired", condition.Failed, "the certificate expired on "+expires.UTC().Format(time.DateOnly)
 	case expires.Sub(now) < RenewSoon:
 		one.Detail = "the certificate expires on " + expires.UTC().Format(time.DateOnly)
 	case s.Challenges != "" && (try.Failures >= manyFailures || try.Failures > 0 && try.Next.Sub(now) > longPause):

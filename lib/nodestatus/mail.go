@@ -1,17 +1,19 @@
 package nodestatus
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // The kinds of the conditions of Mail.
@@ -26,12 +28,12 @@ const (
 const manyHeld = 1000
 
 // Mail returns the conditions of the cluster's mail. Only the manager can tell.
-func Mail(c *cli.Context, server *local.Server) []cli.Condition {
+func Mail(c context.Context, server *local.Server) []condition.Condition {
 	list := append(limitedSenders(c, server), mailLimits(mailserver.NearLimits(c, server.Root, true))...)
 	if count := mailserver.HeldCount(server.Root); count > 0 {
-		held := cli.Condition{Kind: KindHeldMail, State: "held", Detail: cli.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
+		held := condition.Condition{Kind: KindHeldMail, State: "held", Detail: human.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
 		if count >= manyHeld {
-			held.Severity, held.Advice, held.Hint = cli.Warning, false, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
+			held.Severity, held.Advice, held.Hint = condition.Warning, false, "deliver it with iwx-mail release, or delete it with iwx-mail discard"
 		}
 		list = append(list, held)
 	}
@@ -39,10 +41,10 @@ func Mail(c *cli.Context, server *local.Server) []cli.Condition {
 }
 
 // mailLimits returns a warning for each limit that a server has nearly reached.
-func mailLimits(loads []mail.Load) (list []cli.Condition) {
+func mailLimits(loads []mail.Load) (list []condition.Condition) {
 	for _, u := range loads {
-		list = append(list, cli.Condition{
-			Kind: KindMailLimit, Item: u.What, State: "nearly reached", Severity: cli.Warning,
+		list = append(list, condition.Condition{
+			Kind: KindMailLimit, Item: u.What, State: "nearly reached", Severity: condition.Warning,
 			Detail: fmt.Sprintf("%d of %d are in use", u.Used, u.Limit), Hint: u.Raise,
 		})
 	}
@@ -50,19 +52,19 @@ func mailLimits(loads []mail.Load) (list []cli.Condition) {
 }
 
 // limitedSenders returns a condition for each site and account that has reached its hourly limit.
-func limitedSenders(c *cli.Context, server *local.Server) (list []cli.Condition) {
-	limited, err := mailserver.Limited(server.Root, c.Now())
+func limitedSenders(c context.Context, server *local.Server) (list []condition.Condition) {
+	limited, err := mailserver.Limited(server.Root, server.Now())
 	var sites []state.SiteRow
 	if err == nil && len(limited) > 0 {
 		sites, err = server.Store.Sites(c)
 	}
 	if err != nil {
-		return []cli.Condition{{Kind: KindSiteMail, State: "unknown", Severity: cli.Unknown, Detail: fault.Message(err)}}
+		return []condition.Condition{{Kind: KindSiteMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}}
 	}
 	for i := range sites {
 		if since, found := limited[fmt.Sprint(sites[i].UID)]; found {
-			list = append(list, cli.Condition{
-				Kind: KindSiteMail, Item: sites[i].Domain, State: "limited", Severity: cli.Warning, Since: since,
+			list = append(list, condition.Condition{
+				Kind: KindSiteMail, Item: sites[i].Domain, State: "limited", Severity: condition.Warning, Since: since,
 				Detail: "it has reached its hourly limit, and further mail is deferred",
 				Hint:   "see what it has sent: iwx-mail queue\nif that is spam: iwx-site suspend DOMAIN, then iwx-mail discard DOMAIN\nif not: iwx-mail release DOMAIN, and raise its limit: iwx-site edit DOMAIN --mail-hourly N",
 			})
@@ -70,8 +72,8 @@ func limitedSenders(c *cli.Context, server *local.Server) (list []cli.Condition)
 	}
 	for _, account := range slices.Sorted(maps.Keys(limited)) {
 		if strings.Contains(account, "@") {
-			list = append(list, cli.Condition{
-				Kind: KindAccountMail, Item: account, State: "limited", Severity: cli.Warning, Since: limited[account],
+			list = append(list, condition.Condition{
+				Kind: KindAccountMail, Item: account, State: "limited", Severity: condition.Warning, Since: limited[account],
 				Detail: "it has exceeded its hourly limit, and its password may have been stolen",
 				Hint:   "see what it has sent: iwx-mail log ADDRESS\nif that is spam: iwx-mail suspend ADDRESS, then iwx-mail discard ADDRESS\nif not: iwx-mail release ADDRESS, and raise its limit: iwx-mail edit ADDRESS --hourly N",
 			})

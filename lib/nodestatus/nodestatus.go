@@ -5,18 +5,22 @@
 package nodestatus
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/queue/attempt"
-	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/suite"
 )
 
 // Row is one node on the page.
@@ -24,12 +28,12 @@ type Row struct {
 	cluster.Node
 	Last       uint64 // the number of the log's last record
 	Lag        uint64 // how many records the node still has to replay
-	Conditions []cli.Condition
+	Conditions []condition.Condition
 }
 
 // Collect returns a row of the status page for each member of the cluster, sorted by name. On a node, the
 // only row is that node.
-func Collect(c *cli.Context, server *local.Server) ([]Row, error) {
+func Collect(c context.Context, server *local.Server) ([]Row, error) {
 	nodes, last, err := Load(c, server, server.Store.StatusesWithLeaving)
 	rows := make([]Row, len(nodes))
 	for i := range nodes {
@@ -53,35 +57,35 @@ func Collect(c *cli.Context, server *local.Server) ([]Row, error) {
 }
 
 // OfManager returns the conditions of this manager, which has no queue to replay.
-func OfManager(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
+func OfManager(c context.Context, server *local.Server) ([]condition.Condition, error) {
 	n := &cluster.Node{Name: server.Identity.Name, Membership: cluster.Member}
 	if err := ownStatus(c, server, n); err != nil {
 		return nil, err
 	}
 	certificates, err := SiteCertificates(c, server, "")
-	return slices.Concat(otherConditions(n, c.Now()), localConditions(c, server), certificates, Mail(c, server)), err
+	return slices.Concat(otherConditions(n, server.Now()), localConditions(c, server), certificates, Mail(c, server)), err
 }
 
 // ownStatus sets the status of this server's profile and mounts.
-func ownStatus(c *cli.Context, server *local.Server, n *cluster.Node) error {
+func ownStatus(c context.Context, server *local.Server, n *cluster.Node) error {
 	kept, err := server.Store.Profile().Load(c)
 	if err != nil {
 		return err
 	}
 	status := kept.Latest()
-	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(c, kept.Desired.Document, c.Now), server.FullDisks()
+	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(c, kept.Desired.Document, server.Now), server.FullDisks()
 	return nil
 }
 
 // Nodes returns the members with their status, without facts and addresses, and the number of the
 // log's last record. On a node, that is only this node. It leaves out nodes that are leaving.
-func Nodes(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, error) {
+func Nodes(c context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
 	return Load(c, server, server.Store.Statuses)
 }
 
 // Load returns nodes with their status completed for display, and the number of the last entry in the log.
 // On the manager, read selects the nodes. On a node, the result is that node alone.
-func Load(c *cli.Context, server *local.Server, read func(context.Context) ([]cluster.Node, error)) ([]cluster.Node, uint64, error) {
+func Load(c context.Context, server *local.Server, read func(context.Context) ([]cluster.Node, error)) ([]cluster.Node, uint64, error) {
 	if !server.IsManager() {
 		return thisNode(c, server)
 	}
@@ -96,7 +100,7 @@ func Load(c *cli.Context, server *local.Server, read func(context.Context) ([]cl
 	if err == nil {
 		err = SetBaselines(c, server, nodes)
 	}
-	addReasons(c, nodes)
+	addReasons(nodes, server.Now())
 	if err == nil {
 		err = SetContacts(c, server, nodes, last)
 	}
@@ -105,10 +109,10 @@ func Load(c *cli.Context, server *local.Server, read func(context.Context) ([]cl
 
 // addReasons sets the errors of halted nodes. If a command cannot be killed, the error says for how
 // long.
-func addReasons(c *cli.Context, nodes []cluster.Node) {
+func addReasons(nodes []cluster.Node, now time.Time) {
 	for i := range nodes {
 		if b := nodes[i].Status.Blocked; b != nil {
-			b.Error = b.Reason(c.Now())
+			b.Error = b.Reason(now)
 		}
 	}
 }
@@ -116,7 +120,7 @@ func addReasons(c *cli.Context, nodes []cluster.Node) {
 // SetDesired updates the profile status of each node to the version that the present settings demand,
 // since the node's report may be older. It adds a "needs upgrade" result for each item that the node's
 // version of iwx does not know. Call it on the manager.
-func SetDesired(c *cli.Context, server *local.Server, nodes []cluster.Node) error {
+func SetDesired(c context.Context, server *local.Server, nodes []cluster.Node) error {
 	known, err := desired.Load(c, server)
 	if err != nil {
 		return err
@@ -160,7 +164,7 @@ func SetBaselines(ctx context.Context, server *local.Server, nodes []cluster.Nod
 
 // thisNode builds the status of this node from its own journal, in the form that the manager has from its
 // reports. It returns a list of that one node, and the number of the last entry that it knows of.
-func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, error) {
+func thisNode(c context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
 	id := server.Identity
 	journal := server.Store.Journal(id)
 	saved, err := journal.Load(c)
@@ -182,11 +186,11 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 		Paused: contact.Orders.Paused,
 		Status: cluster.Status{
 			State: saved.State.QueueState(), Epoch: saved.Position.Epoch, Done: saved.State.Done, Head: saved.State.Head,
-			Paused: contact.Orders.Paused, Blocked: saved.Blocked, Version: cli.Version, RetrySeen: saved.State.RetrySeen,
+			Paused: contact.Orders.Paused, Blocked: saved.Blocked, Version: suite.Version, RetrySeen: saved.State.RetrySeen,
 			WaitsAt: saved.State.WaitsAt(),
 		},
 	}
-	if n.LastSeen = local.LastContact(server.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, c.Now()); n.LastSeen.IsZero() {
+	if n.LastSeen = local.LastContact(server.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, server.Now()); n.LastSeen.IsZero() {
 		n.LastSeen = id.SetupAt // this node is reachable from here
 	}
 	if open := saved.Open; open != nil {
@@ -202,7 +206,7 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 		return nil, 0, err
 	}
 	self := []cluster.Node{n}
-	addReasons(c, self)
+	addReasons(self, server.Now())
 	last := contact.Head
 	if !saved.State.More {
 		if last, err = server.Store.LastEntry(c); err != nil {
@@ -212,32 +216,8 @@ func thisNode(c *cli.Context, server *local.Server) ([]cluster.Node, uint64, err
 	return self, last, SetBaselines(c, server, self)
 }
 
-// Show prints the page, for people with a summary first and the next steps last. If a node or this
-// server's daemon needs attention, it returns a silent error with exit code 3.
-func Show(c *cli.Context, server *local.Server, o cli.Output, rows []Row) error {
-	daemonOff := server.WarnIfDown(c, "the states below may be out of date")
-	if o.Human() {
-		text := Verdict(rows)
-		if daemonOff {
-			text = "last known: " + text
-		}
-		if err := c.Printf("%s\n", text); err != nil {
-			return err
-		}
-	}
-	if len(rows) > 0 || !o.Human() {
-		if err := Table(c.Now()).Write(c, o, rows); err != nil {
-			return err
-		}
-	}
-	if err := c.FinishStatus(o, All(rows)); err != nil || !daemonOff {
-		return err
-	}
-	return cli.Exit(fault.Unhealthy)
-}
-
 // All returns the conditions of all nodes.
-func All(rows []Row) (list []cli.Condition) {
+func All(rows []Row) (list []condition.Condition) {
 	for _, r := range rows {
 		list = append(list, r.Conditions...)
 	}
@@ -250,11 +230,11 @@ func Verdict(rows []Row) string {
 	if len(rows) == 0 {
 		return "no nodes yet: iwx-node add NAME"
 	}
-	queues := lists.Map(rows, func(r Row) cli.Condition { return r.Conditions[0] })
-	text := cli.Tally(cli.Count(len(rows), "node", "nodes"), queues)
+	queues := lists.Map(rows, func(r Row) condition.Condition { return r.Conditions[0] })
+	text := condition.Tally(human.Count(len(rows), "node", "nodes"), queues)
 	var others []string
 	names := map[string][]string{}
-	for _, one := range cli.NeedingAttention(All(rows)) {
+	for _, one := range condition.NeedingAttention(All(rows)) {
 		what := one.Kind + " " + one.State
 		switch {
 		case one.Kind == KindQueue || slices.Contains(names[what], one.Node):
@@ -265,7 +245,27 @@ func Verdict(rows []Row) string {
 		names[what] = append(names[what], one.Node)
 	}
 	for _, what := range others {
-		text += "; " + what + " on " + cli.JoinAtMost(names[what], 5)
+		text += "; " + what + " on " + human.JoinAtMost(names[what], 5)
+	}
+	return text
+}
+
+// Trouble returns the text of the error column: the worst condition of the node, and how many more need
+// attention. Without one, it returns the detail of the queue's state, or else the note that another server
+// was refused in the node's place.
+func (r Row) Trouble(now time.Time) string {
+	queue := r.Conditions[0]
+	worst := slices.DeleteFunc(condition.NeedingAttention(r.Conditions), func(c condition.Condition) bool { return c.Kind == KindQueue && c.Detail == "" })
+	if len(worst) == 0 {
+		return cmp.Or(queue.Detail, r.Refused)
+	}
+	worst[0].Node = ""
+	text := worst[0].Describe(now)
+	if worst[0].Kind == KindQueue {
+		text = queue.Detail // other columns have its state
+	}
+	if more := len(worst) - 1; more > 0 {
+		text += fmt.Sprintf(" (and %d more)", more)
 	}
 	return text
 }

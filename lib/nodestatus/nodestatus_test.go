@@ -9,7 +9,8 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/condition"
+	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/site"
 )
@@ -25,10 +26,10 @@ func row(name, word string) Row {
 func seen(t *testing.T, rows ...Row) []Row {
 	t.Helper()
 	server := &local.Server{Identity: &cluster.Identity{Role: cluster.RoleManager}}
-	c := &cli.Context{Now: func() time.Time { return now }}
+	server.Now = func() time.Time { return now }
 	for i := range rows {
 		var err error
-		if rows[i].Conditions, err = Conditions(c, server, &rows[i].Node); err != nil {
+		if rows[i].Conditions, err = Conditions(t.Context(), server, &rows[i].Node); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -47,7 +48,7 @@ func shown(t *testing.T, rows ...Row) (trouble string, hints []string) {
 	for line := range strings.Lines(stderr.String()) {
 		hints = append(hints, strings.TrimPrefix(strings.TrimSpace(line), "hint: "))
 	}
-	return rows[0].trouble(now), hints
+	return rows[0].Trouble(now), hints
 }
 
 func TestVerdict(t *testing.T) {
@@ -76,10 +77,10 @@ func TestVerdict(t *testing.T) {
 
 // TestSeverity: an unknown state counts as a failure.
 func TestSeverity(t *testing.T) {
-	for word, want := range map[string]cli.Severity{
-		"current": cli.OK, "replaying": cli.OK, "paused": cli.OK,
-		"halted": cli.Failed, "unknown outcome": cli.Failed, "diverged": cli.Failed, "rewound": cli.Failed,
-		"needs resync": cli.Failed, "needs upgrade": cli.Failed, "new word": cli.Failed, "unreachable": cli.Unknown, "": cli.Unknown,
+	for word, want := range map[string]condition.Severity{
+		"current": condition.OK, "replaying": condition.OK, "paused": condition.OK,
+		"halted": condition.Failed, "unknown outcome": condition.Failed, "diverged": condition.Failed, "rewound": condition.Failed,
+		"needs resync": condition.Failed, "needs upgrade": condition.Failed, "new word": condition.Failed, "unreachable": condition.Unknown, "": condition.Unknown,
 	} {
 		r := row("web1", word)
 		if got := Queue(&r.Node); got.Severity != want {
@@ -92,9 +93,9 @@ func TestSeverity(t *testing.T) {
 // hints. For a silent node, other conditions are not shown, since they are unknown.
 func TestOthers(t *testing.T) {
 	hung, drifted, fine, unknown := row("web1", "current"), row("web2", "current"), row("web3", "current"), row("web4", "current")
-	hung.Status.Mounts = []nfs.Health{{Path: "/srv/a", State: nfs.Missing, Error: "it is not mounted"}, {Path: "/srv/b", State: nfs.Hung, Since: now.Add(-time.Minute).UnixMilli()}}
+	hung.Status.Mounts = []converge.MountHealth{{Path: "/srv/a", State: converge.MountMissing, Error: "it is not mounted"}, {Path: "/srv/b", State: converge.MountHung, Since: now.Add(-time.Minute).UnixMilli()}}
 	drifted.Status.Sites = &site.Report{Drifts: []site.Drift{{Domain: "a.example", Description: "user a is missing"}}, More: 2}
-	fine.Status.Mounts, fine.Status.Sites = []nfs.Health{{Path: "/srv/b", State: nfs.OK}}, &site.Report{Sites: 1}
+	fine.Status.Mounts, fine.Status.Sites = []converge.MountHealth{{Path: "/srv/b", State: converge.MountOK}}, &site.Report{Sites: 1}
 	unknown.Status.Sites = &site.Report{Error: "it took too long"}
 	silent := hung
 	silent.Name, silent.SilentSince = "web9", now
@@ -106,7 +107,7 @@ func TestOthers(t *testing.T) {
 	for i, want := range []string{
 		"storage /srv/a: missing: it is not mounted (and 1 more)", "sites a.example: drifted: user a is missing (and 1 more)", "", "sites: unknown: it took too long", "",
 	} {
-		if got := rows[i].trouble(now); got != want {
+		if got := rows[i].Trouble(now); got != want {
 			t.Errorf("%s: %q, want %q", rows[i].Name, got, want)
 		}
 	}

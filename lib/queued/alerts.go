@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"iwx/lib/alert"
-	"iwx/lib/cli"
 	"iwx/lib/cluster/failover"
+	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/setup"
@@ -26,7 +26,7 @@ type alerts struct {
 	spec  func() alert.Spec
 	every time.Duration // instead of alertEvery
 	each  bool          // see alert.Rule
-	find  func(context.Context) (conditions []cli.Condition, drained func(node string) bool, err error)
+	find  func(context.Context) (conditions []condition.Condition, drained func(node string) bool, err error)
 
 	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
 	saved  bool
@@ -72,7 +72,7 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		a.saved = true
 	}
 	ways := spec.Channels()
-	var conditions []cli.Condition
+	var conditions []condition.Condition
 	var drained func(string) bool
 	if len(ways) > 0 {
 		if conditions, drained, err = a.find(ctx); err != nil {
@@ -82,7 +82,7 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 	present := map[string]alert.Memory{}
 	for _, way := range ways {
 		// Do not report the failure of a way through that way: if the message arrives, it works.
-		others := slices.DeleteFunc(slices.Clone(conditions), func(c cli.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
+		others := slices.DeleteFunc(slices.Clone(conditions), func(c condition.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
 		memory := a.memory[way.Name]
 		var news []alert.News
 		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat, Each: a.each}, a.ctx.Now())
@@ -134,10 +134,8 @@ func (m *managerDaemon) alerts() *alerts {
 
 // conditions returns the conditions that the status pages of iwx-cluster-setup and iwx-lb show. drained
 // reports whether the node of a name is drained for all services.
-func (m *managerDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
-	c := *m.ctx
-	c.Context = ctx
-	if _, list, err = setup.Conditions(&c, m.current()); err != nil {
+func (m *managerDaemon) conditions(ctx context.Context) (list []condition.Condition, drained func(string) bool, err error) {
+	if _, list, err = setup.Conditions(ctx, m.current()); err != nil {
 		return nil, nil, err
 	}
 	list = append(list, m.databaseConditions(ctx)...)
@@ -165,10 +163,10 @@ func (n *nodeDaemon) alerts() *alerts {
 }
 
 // conditions returns the problems that a node reports itself.
-func (n *nodeDaemon) conditions(ctx context.Context) (list []cli.Condition, drained func(string) bool, err error) {
+func (n *nodeDaemon) conditions(ctx context.Context) (list []condition.Condition, drained func(string) bool, err error) {
 	decision := n.sentry.current().Decision
 	if decision.State == failover.Refused {
-		list = append(list, cli.Condition{Kind: nodestatus.KindFailover, State: string(decision.State), Severity: cli.Failed, Detail: decision.Reason, Hint: decision.Hint})
+		list = append(list, condition.Condition{Kind: nodestatus.KindFailover, State: string(decision.State), Severity: condition.Failed, Detail: decision.Reason, Hint: decision.Hint})
 	}
 	contact, err := n.Store.Contact(ctx)
 	if err != nil || contact.SilentAt.IsZero() || n.sentry.view().Away > 0 {
@@ -178,8 +176,8 @@ func (n *nodeDaemon) conditions(ctx context.Context) (list []cli.Condition, drai
 	if err != nil {
 		return nil, nil, err
 	}
-	silent := cli.Condition{
-		Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: cli.Failed, Since: contact.SilentAt, Detail: contact.Error,
+	silent := condition.Condition{
+		Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: condition.Failed, Since: contact.SilentAt, Detail: contact.Error,
 		Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-cluster-setup promote",
 	}
 	if decision.State == failover.Waiting || decision.State == failover.Paused {

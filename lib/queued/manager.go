@@ -35,6 +35,8 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/suite"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -113,7 +115,7 @@ func (d *daemonBase) asManager(c *cli.Context) (*managerDaemon, error) {
 	m.rules = &cluster.Manager{
 		Store: d.Store, Signer: &cluster.Keys{CA: ca, Log: logKey, Cluster: d.Identity.ClusterID, Now: c.Now},
 		Identity: d.Identity, Facts: facts,
-		Version: cli.Version, Now: c.Now, Log: d.log,
+		Version: suite.Version, Now: c.Now, Log: d.log,
 		Profiles: m.profiles, OpenBackup: desired.Shelf(d.Server).Open,
 		SiteCertificate: d.Store.SiteCertificate, MailDirectory: d.Store.Mail, Mirror: m.mirror,
 	}
@@ -195,7 +197,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	}
 	defer m.served.Close()
 	m.worker = m.watchdog.Worker("watch", stuckAfter)
-	m.log.Info("serving the cluster", "version", cli.Version, "cluster", m.Identity.ClusterName, "address", m.Identity.Manager)
+	m.log.Info("serving the cluster", "version", suite.Version, "cluster", m.Identity.ClusterName, "address", m.Identity.Manager)
 	m.showStatus(ctx)
 	if err := m.served.Write(m.rules.Head()); err != nil {
 		return err
@@ -387,7 +389,7 @@ func (m *managerDaemon) firstBackup(ctx context.Context) error {
 // showStatus sets the line that systemctl status shows.
 func (m *managerDaemon) showStatus(ctx context.Context) {
 	text := fmt.Sprintf("manager of %s: %s, %s", m.Identity.ClusterName,
-		cli.Count(len(m.rules.Members()), "node", "nodes"), cli.Count(m.rules.Head().Seq, "record", "records"))
+		human.Count(len(m.rules.Members()), "node", "nodes"), human.Count(m.rules.Head().Seq, "record", "records"))
 	if text != m.status {
 		daemon.Status(text)
 		m.status = text

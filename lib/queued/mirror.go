@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
@@ -23,6 +22,7 @@ import (
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -83,7 +83,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	}
 	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
 		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
-			"the manager is missing the files of %s, which the mirror may still have: %s", cli.Count(len(lost), "site", "sites"), lost[0].Domain)
+			"the manager is missing the files of %s, which the mirror may still have: %s", human.Count(len(lost), "site", "sites"), lost[0].Domain)
 	}
 	priority := standby.Background
 	if m.switching.Load() {

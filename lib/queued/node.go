@@ -18,6 +18,7 @@ import (
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb/pulse"
@@ -30,6 +31,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/suite"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -86,7 +88,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	resolver := &resolver{root: d.Root, node: id.Name, program: program}
 	n.replayer = (&replay.Replayer{
 		Journal: d.Store.Journal(id), Runner: n.runner, Spec: resolver.spec,
-		Node: id.NodeID, Start: id.Start, Boot: facts.BootID, Version: cli.Version,
+		Node: id.NodeID, Start: id.Start, Boot: facts.BootID, Version: suite.Version,
 		Interval: func() time.Duration {
 			return wait.Jitter(d.config.Load().Queue.RetryInterval)
 		},
@@ -124,7 +126,7 @@ func (d *daemonBase) asNode(c *cli.Context) (*nodeDaemon, error) {
 	}}
 	n.sentry = n.newSentry()
 	n.reporter.Extend = n.extend
-	if n.jobs, err = d.newJobs(func() bool { return n.hasBaseline() && nfs.Worst(n.mounts.Health()) == nil }); err != nil {
+	if n.jobs, err = d.newJobs(func() bool { return n.hasBaseline() && converge.WorstMount(n.mounts.Health()) == nil }); err != nil {
 		return nil, err
 	}
 
@@ -188,7 +190,7 @@ func (d *daemonBase) newRunner() (closingRunner, error) {
 func (n *nodeDaemon) serve() error {
 	// The steps of a command follow each other. With more threads, waking them takes a fifth of the processor time.
 	runtime.GOMAXPROCS(1)
-	n.log.Info("replaying the queue", "version", cli.Version, "cluster", n.Identity.ClusterName, "node", n.Identity.Name,
+	n.log.Info("replaying the queue", "version", suite.Version, "cluster", n.Identity.ClusterName, "node", n.Identity.Name,
 		"manager", n.Identity.Manager, "mode", n.runner.Mode())
 	daemon.Ready()
 	n.fetcher.Jobs = n.jobs // not with --once: a lease has to be renewed

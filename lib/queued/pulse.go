@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/health"
@@ -54,7 +54,7 @@ const readinessEvery = time.Second
 
 // reportReadiness calls saveReadiness every second until ctx ends, and logs when the result changes.
 // hasBaseline reports whether the node has replayed the baseline; it is nil on the manager.
-func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []nfs.Health, hasBaseline func() bool) error {
+func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []converge.MountHealth, hasBaseline func() bool) error {
 	lastLogged := ""
 	for {
 		began := d.ctx.Now()
@@ -77,7 +77,7 @@ func (d *daemonBase) reportReadiness(ctx context.Context, mounts func() []nfs.He
 
 // saveReadiness decides whether this server may take traffic, by its profile, its mounts and the baseline,
 // and writes that to the file of the health endpoint. Without an endpoint it does nothing.
-func (d *daemonBase) saveReadiness(mounts func() []nfs.Health, hasBaseline func() bool) (readiness endpoint.Readiness, err error) {
+func (d *daemonBase) saveReadiness(mounts func() []converge.MountHealth, hasBaseline func() bool) (readiness endpoint.Readiness, err error) {
 	files := endpoint.Files(d.Health)
 	if !files.Wanted() {
 		return readiness, nil

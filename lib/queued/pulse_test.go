@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/local"
 	"iwx/lib/state"
@@ -53,7 +52,7 @@ func TestEndpointUsesDesiredProfile(t *testing.T) {
 	settled := true
 	is := func(want string) {
 		t.Helper()
-		got, err := d.saveReadiness(func() []nfs.Health { return nil }, func() bool { return settled })
+		got, err := d.saveReadiness(func() []converge.MountHealth { return nil }, func() bool { return settled })
 		if err != nil || got.Reason != want {
 			t.Errorf("got %+v, %v, want %q", got, err, want)
 		}

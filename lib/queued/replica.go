@@ -6,9 +6,9 @@ import (
 	"os"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/condition"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/takeover"
@@ -88,7 +88,7 @@ func (m *managerDaemon) finishPromotion(ctx context.Context) error {
 }
 
 // databaseConditions reports a database server that does not accept writes.
-func (m *managerDaemon) databaseConditions(ctx context.Context) []cli.Condition {
+func (m *managerDaemon) databaseConditions(ctx context.Context) []condition.Condition {
 	here := m.current()
 	if here.Config.Database.Server == "" {
 		return nil
@@ -96,7 +96,7 @@ func (m *managerDaemon) databaseConditions(ctx context.Context) []cli.Condition 
 	ctx, cancel := fault.WithTimeout(ctx, databaseLimit, "the database server")
 	defer cancel()
 	if err := database.CheckWritable(ctx, here); err != nil {
-		return []cli.Condition{{Kind: "databases", State: "not writable", Severity: cli.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
+		return []condition.Condition{{Kind: "databases", State: "not writable", Severity: condition.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
 	}
 	return nil
 }

@@ -136,7 +136,7 @@ const surveyEvery = 10 * time.Minute
 type lastSurvey struct {
 	uses  string
 	at    time.Time
-	lacks []standby.Lack
+	lacks []cluster.Lack
 }
 
 // surveyStandby finds what this standby lacks, and stores that in status and in the mirror's state. It also drops the
@@ -172,7 +172,7 @@ func (n *nodeDaemon) surveyStandby(ctx context.Context, spec *standby.Spec, reci
 	}
 	status.Lacks = slices.Clone(n.survey.lacks)
 	if text := n.feedError.Load(); text != nil && wait.FileAge(spool.Complete()) > time.Minute {
-		status.Lacks = append(status.Lacks, standby.Lack{Name: "new mail", Detail: "new mail has no second copy until the next run of the mirror: " + *text, Hint: "df " + spec.Directory})
+		status.Lacks = append(status.Lacks, cluster.Lack{Name: "new mail", Detail: "new mail has no second copy until the next run of the mirror: " + *text, Hint: "df " + spec.Directory})
 	}
 	state.Lacks, state.Units, state.Settings = status.Lacks, uses.Units, uses.Settings
 	return state.Write(spec.Directory)

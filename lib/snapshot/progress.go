@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
@@ -40,7 +40,7 @@ func (p *progress) read(out io.Reader) error {
 func (p *progress) follow(pid int) {
 	for wait.Sleep(p.ctx, time.Second) == nil && !p.counted.Load() {
 		if read, err := bytesRead(pid); err == nil {
-			wait.Report(p.ctx, "%s read", cli.Size(read))
+			wait.Report(p.ctx, "%s read", human.Size(read))
 		}
 	}
 }

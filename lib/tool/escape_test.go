@@ -14,7 +14,6 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/queue"
 	sitepkg "iwx/lib/site"
 	"iwx/lib/state"
@@ -123,7 +122,7 @@ func populate(t *testing.T, path string) {
 		State: "halted", Epoch: 1, Head: 1, Version: "0.1.0", Mode: "units",
 		Blocked: &cluster.Blocked{Epoch: 1, Seq: 1, Attempts: 2, Code: 3, Error: "no such package", FirstFailure: now.UnixMilli(), RetryAt: now.UnixMilli()},
 		Profile: &converge.Status{Desired: "a", LastApplied: "b", Error: "cannot look"},
-		Mounts:  []nfs.Health{{Path: "/srv/iwx", State: nfs.Missing, Error: "stale", Since: now.UnixMilli()}},
+		Mounts:  []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountMissing, Error: "stale", Since: now.UnixMilli()}},
 		Sites:   &sitepkg.Report{Sites: 1, Digest: "d", Drifts: []sitepkg.Drift{{Domain: "example.org", Description: "its home is missing"}}, Error: "cannot look"},
 	}, []cluster.Attempt{{Epoch: 1, Seq: 1, Attempt: 1, Started: now.UnixMilli(), Ended: now.UnixMilli(), Outcome: cluster.OutcomeFailed, Signal: "KILL", Error: "killed", Note: "left running", Stdout: output, Stderr: output}}))
 	must(store.SaveRefused(t.Context(), "id-web1", "a clone at 127.0.0.9"))

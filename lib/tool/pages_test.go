@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -170,7 +170,7 @@ func TestOverviewPage(t *testing.T) {
 
 // TestChecksOnPage compares the list of checks in iwx-cluster-setup(8) with the code.
 func TestChecksOnPage(t *testing.T) {
-	sameWords(t, "iwx-cluster-setup.8: check", items(page(t, "iwx-cluster-setup.8"), "CHECKS"), preflight.Names())
+	sameWords(t, "iwx-cluster-setup.8: check", items(page(t, "iwx-cluster-setup.8"), "CHECKS"), prereq.Names())
 }
 
 // TestFieldsOnPage compares the list of template fields in iwx-vhosts(7) with the code.

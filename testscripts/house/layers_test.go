@@ -22,9 +22,9 @@ func layers() [][]string {
 		// the guide for readers, which has no code
 		{"lib"},
 		// this machine
-		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages"},
+		{"lib/sys/testenv", "lib/sys/lists", "lib/sys/fault", "lib/sys/wait", "lib/sys/human", "lib/sys/suite", "lib/sys/atomicfile", "lib/sys/command", "lib/sys/input", "lib/sys/panics", "lib/sys/host", "lib/sys/conf", "lib/sys/sockets", "lib/sys/flock", "lib/sys/systemd", "lib/sys/daemon", "lib/sys/process", "lib/sys/packages"},
 		// the face of the tools
-		{"lib/cli"},
+		{"lib/condition", "lib/cli"},
 		// the log, and running its commands
 		{"lib/queue/attempt/record", "lib/queue/attempt/shim", "lib/queue/attempt", "lib/queue", "lib/queue/lint", "lib/queue/install"},
 		// converging servers to their desired state
@@ -38,7 +38,9 @@ func layers() [][]string {
 		// mailboxes
 		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
-		{"lib/cluster/preflight", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster/standby/mailcopy", "lib/cluster/standby/stranded", "lib/cluster/failover", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
+		{"lib/cluster/prereq", "lib/cluster/pki", "lib/cluster/join", "lib/cluster/failover", "lib/cluster", "lib/cluster/replay", "lib/cluster/api"},
+		// checking a server, and copying the manager's data
+		{"lib/cluster/preflight", "lib/cluster/backup", "lib/cluster/standby", "lib/cluster/standby/mailcopy", "lib/cluster/standby/stranded"},
 		// messages to the administrators
 		{"lib/alert"},
 		// the only SQL
@@ -66,7 +68,7 @@ func layers() [][]string {
 		// Prometheus
 		{"lib/ops/metrics"},
 		// the tools
-		{"lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/view", "lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
 		{"cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-cluster-setup", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site", "cmd/iwx-sited"},
 	}

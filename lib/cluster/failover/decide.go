@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/sys/human"
 )
 
 // Facts is what the standby sees at one moment.
@@ -130,7 +130,7 @@ func readiness(f Facts) Decision {
 	case f.Unfit.Reason != "":
 		return Decision{NotReady, f.Unfit}
 	}
-	return decision(Ready, "", "the standby would take over %s after the manager is lost", cli.Duration(f.Delay))
+	return decision(Ready, "", "the standby would take over %s after the manager is lost", human.Duration(f.Delay))
 }
 
 // whileSilent decides while the manager does not answer the standby.
@@ -151,11 +151,11 @@ func whileSilent(m Memory, f Facts) Decision {
 	case f.Witness == nil:
 		return decision(Waiting, "", "the witness does not answer")
 	case f.Now-m.Gone < f.Delay || f.Witness.Silence < f.Delay:
-		return decision(Waiting, "", "the manager is gone; the standby takes over if it stays away for %s", cli.Duration(f.Delay))
+		return decision(Waiting, "", "the manager is gone; the standby takes over if it stays away for %s", human.Duration(f.Delay))
 	case m.Heard == 0 || f.Now-m.Heard > f.Witness.Silence+outOfTouch:
 		return decision(Refused, ByHand, "the standby was out of touch before the manager was lost, so it may lack confirmed writes")
 	case f.Unfit.Reason != "":
 		return decision(Refused, ByHand+"\nif that refuses, and you accept the loss, add --force", "%s", f.Unfit.Reason)
 	}
-	return decision(Promote, "", "for %s, corosync has had a quorum without the manager, which has answered neither the standby nor the witness", cli.Duration(f.Delay))
+	return decision(Promote, "", "for %s, corosync has had a quorum without the manager, which has answered neither the standby nor the witness", human.Duration(f.Delay))
 }

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/converge"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Kind is the kind of the item that gives a server its part in automatic failover. The daemon reads it.
@@ -210,7 +210,7 @@ func Shell(ctx context.Context, what, command string, limit time.Duration, varia
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case limited.Err() != nil:
-		return fault.New(fault.Failed, "%s did not finish within %s", what, cli.Duration(limit))
+		return fault.New(fault.Failed, "%s did not finish within %s", what, human.Duration(limit))
 	}
 	text := strings.Join(strings.Fields(string(output)), " ")
 	return fault.New(fault.Failed, "%s", strings.TrimSuffix(what+" failed: "+err.Error()+": "+fault.Shorten(text, 300), ": "))

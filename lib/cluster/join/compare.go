@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
@@ -42,10 +42,10 @@ type Member struct {
 }
 
 // Compare checks whether a candidate can join its manager and the members. It makes all checks;
-// apply preflight.Ignore to the result. A candidate that is already a member with the same name
+// apply prereq.Ignore to the result. A candidate that is already a member with the same name
 // joins again, and passes.
-func Compare(m ManagerInfo, c Candidate, members []Member) []preflight.Check {
-	return []preflight.Check{
+func Compare(m ManagerInfo, c Candidate, members []Member) []prereq.Check {
+	return []prereq.Check{
 		compareOS(m.Facts.OS, c.Facts.OS),
 		compareArch(m.Facts.Arch, c.Facts.Arch),
 		compareSegment(m, c.Facts),
@@ -57,25 +57,25 @@ func Compare(m ManagerInfo, c Candidate, members []Member) []preflight.Check {
 	}
 }
 
-func ok(name, format string, args ...any) preflight.Check {
-	return preflight.Check{Name: name, Status: preflight.OK, Detail: fmt.Sprintf(format, args...)}
+func ok(name, format string, args ...any) prereq.Check {
+	return prereq.Check{Name: name, Status: prereq.OK, Detail: fmt.Sprintf(format, args...)}
 }
 
-func fail(name, remedy, format string, args ...any) preflight.Check {
-	return preflight.Check{Name: name, Status: preflight.Fail, Detail: fmt.Sprintf(format, args...), Remedy: remedy}
+func fail(name, remedy, format string, args ...any) prereq.Check {
+	return prereq.Check{Name: name, Status: prereq.Fail, Detail: fmt.Sprintf(format, args...), Remedy: remedy}
 }
 
 // compareOS requires the same release on manager and node, since the same commands run on both, such as the
 // installation of a package. Minor releases of the RHEL family get the same packages over time, so they are
 // only a warning.
-func compareOS(manager, node host.OS) preflight.Check {
-	const name = preflight.NameOSVersion
+func compareOS(manager, node host.OS) prereq.Check {
+	const name = prereq.NameOSVersion
 	if manager.ID == node.ID && manager.Version == node.Version {
 		return ok(name, "%s on both", manager)
 	}
 	c := fail(name, "install "+manager.String()+" on the node", "the manager runs %s, the node %s", manager, node)
 	if manager.ID == node.ID && manager.IsLike("rhel") && majorOf(manager.Version) == majorOf(node.Version) {
-		c.Status, c.Remedy = preflight.Warn, "upgrade both to the same minor release: dnf -y upgrade"
+		c.Status, c.Remedy = prereq.Warn, "upgrade both to the same minor release: dnf -y upgrade"
 	}
 	return c
 }
@@ -85,17 +85,17 @@ func majorOf(version string) string {
 	return major
 }
 
-func compareArch(m, n string) preflight.Check {
+func compareArch(m, n string) prereq.Check {
 	if m == n {
-		return ok(preflight.NameArch, "%s on both", m)
+		return ok(prereq.NameArch, "%s on both", m)
 	}
-	return fail(preflight.NameArch, "use a server with the same architecture as the manager", "the manager is %s, the node %s", m, n)
+	return fail(prereq.NameArch, "use a server with the same architecture as the manager", "the manager is %s, the node %s", m, n)
 }
 
 // compareSegment looks for an address of the node in the quorum IP's network:
 // direct routing works within one segment only.
-func compareSegment(manager ManagerInfo, node host.Facts) preflight.Check {
-	const name = preflight.NameSegment
+func compareSegment(manager ManagerInfo, node host.Facts) prereq.Check {
+	const name = prereq.NameSegment
 	quorum, found := manager.Facts.Find(manager.QuorumIP)
 	if !found {
 		return fail(name, "list the manager's addresses by running there: ip -brief address", "the quorum IP %s is not on any of the manager's interfaces", manager.QuorumIP)
@@ -118,8 +118,8 @@ func compareSegment(manager ManagerInfo, node host.Facts) preflight.Check {
 }
 
 // compareClock fails if the clock of the node differs by more than MaxSkew. skew is positive if it is ahead.
-func compareClock(skew time.Duration) preflight.Check {
-	const name = preflight.NameClock
+func compareClock(skew time.Duration) prereq.Check {
+	const name = prereq.NameClock
 	seconds := skew.Abs().Seconds()
 	if skew.Abs() <= MaxSkew {
 		return ok(name, "the clocks are less than %.0f s apart", MaxSkew.Seconds())
@@ -128,13 +128,13 @@ func compareClock(skew time.Duration) preflight.Check {
 	if skew < 0 {
 		direction = "behind"
 	}
-	return fail(name, preflight.SyncClocks, "the node's clock is %.0f s %s the manager's", seconds, direction)
+	return fail(name, prereq.SyncClocks, "the node's clock is %.0f s %s the manager's", seconds, direction)
 }
 
 // compareMachineID refuses a candidate with the machine-id of the manager, or of a member with another name.
 // It is probably a copy of that server.
-func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Check {
-	const name = preflight.NameMachineID
+func compareMachineID(m ManagerInfo, c Candidate, members []Member) prereq.Check {
+	const name = prereq.NameMachineID
 	const remedy = "if this server is a clone, give it a new machine ID: rm /etc/machine-id && systemd-machine-id-setup && reboot"
 	id := c.Facts.MachineID
 	if id == "" {
@@ -154,20 +154,20 @@ func compareMachineID(m ManagerInfo, c Candidate, members []Member) preflight.Ch
 
 // compareName refuses a second server with the name of a member. Names are compared without
 // regard to case, as in DNS.
-func compareName(c Candidate, members []Member) preflight.Check {
+func compareName(c Candidate, members []Member) prereq.Check {
 	for _, other := range members {
 		if strings.EqualFold(other.Name, c.Name) && other.MachineID != c.Facts.MachineID {
-			return fail(preflight.NameName,
+			return fail(prereq.NameName,
 				fmt.Sprintf("choose another name; or, if it replaces that server, delete the old one first: iwx-node delete %s", other.Name),
 				"another server has already joined as %s", other.Name)
 		}
 	}
-	return ok(preflight.NameName, "%s is free", c.Name)
+	return ok(prereq.NameName, "%s is free", c.Name)
 }
 
 // compareUsers finds accounts with the same id and different names, or the reverse: files on the
 // shared storage would belong to different users on the two servers.
-func compareUsers(manager, node host.Facts) preflight.Check {
+func compareUsers(manager, node host.Facts) prereq.Check {
 	var conflicts []string
 	uids := map[uint32][]host.User{} // there can be tens of thousands
 	for _, ours := range manager.Users {
@@ -186,10 +186,10 @@ func compareUsers(manager, node host.Facts) preflight.Check {
 	conflicts = append(conflicts, sameNames(manager.Services, node.Services, "uid", uid)...)
 	conflicts = append(conflicts, sameNames(manager.Services, node.Services, "gid", gid)...)
 	if conflicts == nil {
-		return ok(preflight.NameUIDs, "no conflicting accounts")
+		return ok(prereq.NameUIDs, "no conflicting accounts")
 	}
 	slices.Sort(conflicts)
-	return fail(preflight.NameUIDs, "change the IDs on the node with usermod -u UID NAME and groupmod -g GID NAME, then chown the affected files", "%s", strings.Join(conflicts, "; "))
+	return fail(prereq.NameUIDs, "change the IDs on the node with usermod -u UID NAME and groupmod -g GID NAME, then chown the affected files", "%s", strings.Join(conflicts, "; "))
 }
 
 // sameNames returns a sentence for each account that has the same name and another id on manager and node. id
@@ -214,8 +214,8 @@ var release = input.Pattern(`^v?([0-9]{1,6})\.([0-9]{1,6})(\.[0-9]+)?([-+].*)?$`
 
 // compareVersion accepts the same minor version and its neighbours, so that servers can be upgraded one by
 // one. Versions that are not numbers have to be equal.
-func compareVersion(m ManagerInfo, c Candidate) preflight.Check {
-	const name = preflight.NameVersion
+func compareVersion(m ManagerInfo, c Candidate) prereq.Check {
+	const name = prereq.NameVersion
 	manager, node := m.Version, c.Version
 	if len(m.Features) > 0 && !c.Installs { // it would halt at the first entry, before any upgrade through the queue
 		return fail(name, "install iwx "+manager+" on the node, or have the manager do it: iwx-node add "+c.Name+" --ssh root@HOST",

@@ -10,11 +10,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cli"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/lb"
 	"iwx/lib/lb/haproxy"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/sockets"
 )
 
@@ -43,7 +44,7 @@ type Balance struct {
 func (b Balance) Probes() []Probe {
 	probes := []Probe{
 		{NameEngine, b.engine}, {NameSchedulers, b.schedulers}, {NameVIPs, b.vips}, {NameListeners, b.listeners},
-		{NameForwarding, b.forwarding}, {NameContainer, b.balancingContainer}, {NameFirewall, b.balancedFirewall}, {NameSELinux, b.proxySELinux},
+		{NameForwarding, b.forwarding}, {prereq.NameContainer, b.balancingContainer}, {prereq.NameFirewall, b.balancedFirewall}, {prereq.NameSELinux, b.proxySELinux},
 	}
 	var why string
 	switch {
@@ -86,8 +87,8 @@ func (b Balance) engine(ctx context.Context) Result {
 		s := b.Host
 		s.Paths.Root = "" // the program is the machine's
 		r := s.checkInstalled(host.HAProxy, "usr/sbin/haproxy", "usr/bin/haproxy", "usr/local/sbin/haproxy")
-		if r.Status == Warn {
-			r.Status = Fail
+		if r.Status == prereq.Warn {
+			r.Status = prereq.Fail
 			return r
 		}
 		out, _ := s.Command(ctx, "haproxy", "-v") // the engine reports that it does not start
@@ -142,7 +143,7 @@ func (b Balance) vips(context.Context) Result {
 	if missing != nil {
 		return fail("to see why: iwx-cluster-setup status", "the manager does not hold %s", strings.Join(missing, " "))
 	}
-	return ok("the manager holds %s", cli.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
+	return ok("the manager holds %s", human.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }
 
 // listeners finds programs that use a port where HAProxy has to listen, and the line of

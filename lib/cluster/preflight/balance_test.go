@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/lb"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -57,30 +58,30 @@ func TestBalance(t *testing.T) {
 		check        string
 		want         Result
 	}{
-		{"in the kernel", "ipvs", nil, nil, NameEngine, Result{OK, "the kernel supports ipvs", ""}},
-		{"not in the kernel", "ipvs", nil, absent, NameEngine, Result{Fail, "this kernel does not support ipvs", "modprobe ip_vs"}},
-		{"none", "", nil, nil, NameEngine, Result{Fail, "no engine selected", "iwx-lb engine NAME"}},
-		{"external", "ipvs", nil, func(b *Balance) { absent(b); b.Setup.External = true }, NameEngine, Result{OK, "external", ""}},
-		{"haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, absent, NameEngine, Result{OK, "haproxy is installed", ""}},
+		{"in the kernel", "ipvs", nil, nil, NameEngine, Result{prereq.OK, "the kernel supports ipvs", ""}},
+		{"not in the kernel", "ipvs", nil, absent, NameEngine, Result{prereq.Fail, "this kernel does not support ipvs", "modprobe ip_vs"}},
+		{"none", "", nil, nil, NameEngine, Result{prereq.Fail, "no engine selected", "iwx-lb engine NAME"}},
+		{"external", "ipvs", nil, func(b *Balance) { absent(b); b.Setup.External = true }, NameEngine, Result{prereq.OK, "external", ""}},
+		{"haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, absent, NameEngine, Result{prereq.OK, "haproxy is installed", ""}},
 		{"an old haproxy", "haproxy", map[string]string{"usr/sbin/haproxy": ""}, func(b *Balance) {
 			b.Command = answers(map[string]string{"haproxy -v": "HA-Proxy version 1.8.27-493ce0b 2020/11/06\nCopyright\n"})
-		}, NameEngine, Result{Fail, "HA-Proxy version 1.8.27-493ce0b 2020/11/06 is installed, but 2.4 or newer is required", "iwx-lb engine ipvs"}},
-		{"no haproxy", "haproxy", nil, nil, NameEngine, Result{Fail, "haproxy is not installed", "apt-get -y install haproxy"}},
-		{"schedulers", "ipvs", map[string]string{modules + "ip_vs_wlc.ko": ""}, nil, NameSchedulers, Result{OK, "all schedulers", ""}},
-		{"no scheduler", "ipvs", map[string]string{modules + "ip_vs_rr.ko": ""}, nil, NameSchedulers, Result{Fail, "no module ip_vs_wlc", "--scheduler"}},
-		{"held", "ipvs", nil, nil, NameVIPs, Result{OK, "1 virtual IP", ""}},
-		{"not held", "ipvs", nil, func(b *Balance) { b.Facts.Addresses = nil }, NameVIPs, Result{Fail, "does not hold 192.0.2.80", "iwx-cluster-setup status"}},
-		{"no VIP", "ipvs", nil, func(b *Balance) { b.Setup.VIPs = nil }, NameVIPs, Result{Warn, "no virtual IP", "iwx-lb vip add"}},
-		{"nat", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nat, NameForwarding, Result{Fail, "is disabled", "sets net.ipv4.ip_forward=1"}},
-		{"nat passed on", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "1\n"}, nat, NameForwarding, Result{OK, "", ""}},
-		{"dr", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nil, NameForwarding, Result{OK, "", ""}},
-		{"in a container", "ipvs", nil, func(b *Balance) { b.Facts.Container = "lxc" }, NameContainer, Result{Warn, "lxc", "physical or virtual machine"}},
-		{"a proxy in a container", "haproxy", nil, func(b *Balance) { b.Facts.Container = "lxc" }, NameContainer, Result{OK, "", ""}},
-		{"selinux", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, NameSELinux, Result{Fail, "cannot reach any server", "semodule"}},
-		{"selinux with the module", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1", "var/lib/selinux/targeted/active/modules/200/iwx/cil": ""}, nil, NameSELinux, Result{OK, "", ""}},
-		{"selinux and the kernel", "ipvs", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, NameSELinux, Result{Skip, "", ""}},
-		{"firewall", "ipvs", nil, func(b *Balance) { b.Command = drops }, NameFirewall, Result{Warn, "iptables is active and must accept 80/tcp", "iptables -S INPUT"}},
-		{"listeners of the kernel", "ipvs", nil, nil, NameListeners, Result{Skip, "", ""}},
+		}, NameEngine, Result{prereq.Fail, "HA-Proxy version 1.8.27-493ce0b 2020/11/06 is installed, but 2.4 or newer is required", "iwx-lb engine ipvs"}},
+		{"no haproxy", "haproxy", nil, nil, NameEngine, Result{prereq.Fail, "haproxy is not installed", "apt-get -y install haproxy"}},
+		{"schedulers", "ipvs", map[string]string{modules + "ip_vs_wlc.ko": ""}, nil, NameSchedulers, Result{prereq.OK, "all schedulers", ""}},
+		{"no scheduler", "ipvs", map[string]string{modules + "ip_vs_rr.ko": ""}, nil, NameSchedulers, Result{prereq.Fail, "no module ip_vs_wlc", "--scheduler"}},
+		{"held", "ipvs", nil, nil, NameVIPs, Result{prereq.OK, "1 virtual IP", ""}},
+		{"not held", "ipvs", nil, func(b *Balance) { b.Facts.Addresses = nil }, NameVIPs, Result{prereq.Fail, "does not hold 192.0.2.80", "iwx-cluster-setup status"}},
+		{"no VIP", "ipvs", nil, func(b *Balance) { b.Setup.VIPs = nil }, NameVIPs, Result{prereq.Warn, "no virtual IP", "iwx-lb vip add"}},
+		{"nat", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nat, NameForwarding, Result{prereq.Fail, "is disabled", "sets net.ipv4.ip_forward=1"}},
+		{"nat passed on", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "1\n"}, nat, NameForwarding, Result{prereq.OK, "", ""}},
+		{"dr", "ipvs", map[string]string{"proc/sys/net/ipv4/ip_forward": "0\n"}, nil, NameForwarding, Result{prereq.OK, "", ""}},
+		{"in a container", "ipvs", nil, func(b *Balance) { b.Facts.Container = "lxc" }, prereq.NameContainer, Result{prereq.Warn, "lxc", "physical or virtual machine"}},
+		{"a proxy in a container", "haproxy", nil, func(b *Balance) { b.Facts.Container = "lxc" }, prereq.NameContainer, Result{prereq.OK, "", ""}},
+		{"selinux", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, prereq.NameSELinux, Result{prereq.Fail, "cannot reach any server", "semodule"}},
+		{"selinux with the module", "haproxy", map[string]string{"sys/fs/selinux/enforce": "1", "var/lib/selinux/targeted/active/modules/200/iwx/cil": ""}, nil, prereq.NameSELinux, Result{prereq.OK, "", ""}},
+		{"selinux and the kernel", "ipvs", map[string]string{"sys/fs/selinux/enforce": "1"}, nil, prereq.NameSELinux, Result{prereq.Skip, "", ""}},
+		{"firewall", "ipvs", nil, func(b *Balance) { b.Command = drops }, prereq.NameFirewall, Result{prereq.Warn, "iptables is active and must accept 80/tcp", "iptables -S INPUT"}},
+		{"listeners of the kernel", "ipvs", nil, nil, NameListeners, Result{prereq.Skip, "", ""}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -92,7 +93,7 @@ func TestBalance(t *testing.T) {
 				tt.change(&b)
 			}
 			got := b.find(t, tt.check)
-			if got.Status != tt.want.Status || !strings.Contains(got.Detail, tt.want.Detail) || !strings.Contains(got.Remedy, tt.want.Remedy) || got.Status == OK && got.Remedy != "" {
+			if got.Status != tt.want.Status || !strings.Contains(got.Detail, tt.want.Detail) || !strings.Contains(got.Remedy, tt.want.Remedy) || got.Status == prereq.OK && got.Remedy != "" {
 				t.Errorf("%+v, want %+v", got, tt.want)
 			}
 		})
@@ -119,11 +120,11 @@ func TestListeners(t *testing.T) {
 	b.Sys = "/"
 	b.Setup.Policies[0].Port = uint16(l.Addr().(*net.TCPAddr).Port)
 	want := fmt.Sprintf("(pid %d) uses port %d of a virtual IP", os.Getpid(), b.Setup.Policies[0].Port)
-	if got := b.find(t, NameListeners); got.Status != Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "listen only on 192.0.2.2") {
+	if got := b.find(t, NameListeners); got.Status != prereq.Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "listen only on 192.0.2.2") {
 		t.Errorf("%+v", got)
 	}
 	l.Close()
-	if got := b.find(t, NameListeners); got.Status != OK {
+	if got := b.find(t, NameListeners); got.Status != prereq.OK {
 		t.Errorf("%+v", got)
 	}
 	sharing := net.ListenConfig{Control: sockets.FreeBind(unix.SO_REUSEPORT)}
@@ -131,7 +132,7 @@ func TestListeners(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if got := b.find(t, NameListeners); got.Status != OK {
+	if got := b.find(t, NameListeners); got.Status != prereq.OK {
 		t.Errorf("beside a program that shares the port: %+v", got)
 	}
 	for program, line := range map[string]string{

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -22,7 +23,7 @@ func (h Host) bans(ctx context.Context) Result {
 		return skip("no services are checked here yet")
 	}
 	found := h.fail2ban(ctx)
-	if crowdsec := h.crowdsec(); found.Status == Skip || crowdsec.Status == Warn && found.Status != Warn {
+	if crowdsec := h.crowdsec(); found.Status == prereq.Skip || crowdsec.Status == prereq.Warn && found.Status != prereq.Warn {
 		found = crowdsec
 	}
 	return found

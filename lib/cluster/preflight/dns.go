@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/sockets"
 )
@@ -27,9 +28,9 @@ func (h Host) dns(context.Context) Result {
 	}
 	r := h.checkInstalled(host.BIND, h.Facts.OS.Family().DNS.Config)
 	leave := fmt.Sprintf("; or disable DNS management: [dns] provider = \"none\" in %s", h.Paths.Config)
-	if r.Status == Skip {
+	if r.Status == prereq.Skip {
 		return r
-	} else if r.Status != OK {
+	} else if r.Status != prereq.OK {
 		r.Detail += ": this server cannot serve zones"
 		r.Remedy += leave
 		return r

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/sockets"
 )
@@ -58,20 +59,20 @@ func TestDNS(t *testing.T) {
 		{"left alone", func(t *testing.T, s *Host) {
 			on("udp", "00000000:0035", "07", dnsmasq, unit)(t, s)
 			s.DNS.Provider = "none"
-		}, Result{Skip, "[dns] provider is none", ""}},
-		{"below a root", func(_ *testing.T, s *Host) { s.Paths = host.At("/tmp/r") }, Result{Skip, "root directory", ""}},
-		{"no BIND, none asked for", asked(""), Result{Warn, "BIND is not installed: this server cannot serve zones", "apt-get -y install bind9; or disable DNS management"}},
-		{"no BIND", asked("bind"), Result{Warn, "BIND is not installed", "apt-get -y install bind9; or disable DNS management: [dns] provider = \"none\" in /etc/iwx/iwx.toml"}},
-		{"BIND", installed, Result{OK, "no other program uses port 53", ""}},
-		{"BIND that runs", on("udp", "010200C0:0035", "07", "/usr/sbin/named", "/system.slice/named.service"), Result{OK, "no other program", ""}},
-		{"the stub of systemd-resolved", on("udp", "3500007F:0035", "07", "/usr/lib/systemd/systemd-resolved", "/system.slice/systemd-resolved.service"), Result{OK, "no other program", ""}},
-		{"another port", on("udp", "00000000:0036", "07", dnsmasq, unit), Result{OK, "no other program", ""}},
-		{"a question of a client", on("udp", "010200C0:0035", "01", dnsmasq, unit), Result{OK, "no other program", ""}},
+		}, Result{prereq.Skip, "[dns] provider is none", ""}},
+		{"below a root", func(_ *testing.T, s *Host) { s.Paths = host.At("/tmp/r") }, Result{prereq.Skip, "root directory", ""}},
+		{"no BIND, none asked for", asked(""), Result{prereq.Warn, "BIND is not installed: this server cannot serve zones", "apt-get -y install bind9; or disable DNS management"}},
+		{"no BIND", asked("bind"), Result{prereq.Warn, "BIND is not installed", "apt-get -y install bind9; or disable DNS management: [dns] provider = \"none\" in /etc/iwx/iwx.toml"}},
+		{"BIND", installed, Result{prereq.OK, "no other program uses port 53", ""}},
+		{"BIND that runs", on("udp", "010200C0:0035", "07", "/usr/sbin/named", "/system.slice/named.service"), Result{prereq.OK, "no other program", ""}},
+		{"the stub of systemd-resolved", on("udp", "3500007F:0035", "07", "/usr/lib/systemd/systemd-resolved", "/system.slice/systemd-resolved.service"), Result{prereq.OK, "no other program", ""}},
+		{"another port", on("udp", "00000000:0036", "07", dnsmasq, unit), Result{prereq.OK, "no other program", ""}},
+		{"a question of a client", on("udp", "010200C0:0035", "01", dnsmasq, unit), Result{prereq.OK, "no other program", ""}},
 		{"dnsmasq on all", on("udp", "00000000:0035", "07", dnsmasq, unit),
-			Result{Warn, "port 53/udp on 127.0.0.1 is in use by dnsmasq (pid 117)", "systemctl disable --now dnsmasq.service; or disable DNS management"}},
-		{"dnsmasq on one, over TCP", on("tcp", "020200C0:0035", "0A", dnsmasq, unit), Result{Warn, "port 53/tcp on 192.0.2.2 is in use by dnsmasq", "dnsmasq.service"}},
-		{"of IPv6, on all", on("udp6", "00000000000000000000000000000000:0035", "07", dnsmasq, unit), Result{Warn, "in use by dnsmasq", "dnsmasq.service"}},
-		{"started by hand", on("tcp", "00000000:0035", "0A", "/opt/coredns", "/user.slice/user-0.slice/session-1.scope"), Result{Warn, "in use by coredns", "stop it; or disable"}},
+			Result{prereq.Warn, "port 53/udp on 127.0.0.1 is in use by dnsmasq (pid 117)", "systemctl disable --now dnsmasq.service; or disable DNS management"}},
+		{"dnsmasq on one, over TCP", on("tcp", "020200C0:0035", "0A", dnsmasq, unit), Result{prereq.Warn, "port 53/tcp on 192.0.2.2 is in use by dnsmasq", "dnsmasq.service"}},
+		{"of IPv6, on all", on("udp6", "00000000000000000000000000000000:0035", "07", dnsmasq, unit), Result{prereq.Warn, "in use by dnsmasq", "dnsmasq.service"}},
+		{"started by hand", on("tcp", "00000000:0035", "0A", "/opt/coredns", "/user.slice/user-0.slice/session-1.scope"), Result{prereq.Warn, "in use by coredns", "stop it; or disable"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -79,7 +80,7 @@ func TestDNS(t *testing.T) {
 			tt.change(t, &s)
 			for _, role := range []Role{Manager, Node} {
 				s.Role = role
-				checkOne(t, s, NameDNS, tt.want)
+				checkOne(t, s, prereq.NameDNS, tt.want)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/testenv"
 )
@@ -26,29 +27,29 @@ func TestFirewall(t *testing.T) {
 	tests := []struct {
 		name           string
 		commands       map[string]string
-		want           Status
+		want           prereq.Status
 		detail, remedy string
 	}{
-		{"none", nil, OK, "no local firewall", ""},
-		{"ufw inactive", map[string]string{"ufw status": "Status: inactive\n"}, OK, "no local firewall", ""},
-		{"ufw", map[string]string{"ufw status": "Status: active\n\nTo  Action  From\n"}, Warn, "ufw" + ports, "ufw allow 53/tcp && ufw allow 53/udp && "},
-		{"firewalld stopped", map[string]string{"firewall-cmd --state": "not running\n"}, OK, "no local firewall", ""},
+		{"none", nil, prereq.OK, "no local firewall", ""},
+		{"ufw inactive", map[string]string{"ufw status": "Status: inactive\n"}, prereq.OK, "no local firewall", ""},
+		{"ufw", map[string]string{"ufw status": "Status: active\n\nTo  Action  From\n"}, prereq.Warn, "ufw" + ports, "ufw allow 53/tcp && ufw allow 53/udp && "},
+		{"firewalld stopped", map[string]string{"firewall-cmd --state": "not running\n"}, prereq.OK, "no local firewall", ""},
 		{"firewalld, and what it wrote", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "\n", "iptables -S INPUT": "-P INPUT DROP\n"},
-			Warn, "firewalld" + ports, "firewall-cmd --permanent --add-port=53/tcp --add-port=53/udp "},
+			prereq.Warn, "firewalld" + ports, "firewall-cmd --permanent --add-port=53/tcp --add-port=53/udp "},
 		{"firewalld with most", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 4190/tcp\n"},
-			Warn, "must accept 2480/tcp", "firewall-cmd --permanent --add-port=2480/tcp && firewall-cmd --reload"},
+			prereq.Warn, "must accept 2480/tcp", "firewall-cmd --permanent --add-port=2480/tcp && firewall-cmd --reload"},
 		{"firewalld with all", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp\n"},
-			OK, "firewalld accepts 53/tcp", ""},
-		{"iptables accepts", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -s 192.0.2.9/32 -j DROP\n"}, OK, "no local firewall", ""},
-		{"iptables drops", map[string]string{"iptables -S INPUT": "-P INPUT DROP\n-A INPUT -p tcp --dport 22 -j ACCEPT\n"}, Warn, "iptables" + ports, "iptables -S INPUT"},
+			prereq.OK, "firewalld accepts 53/tcp", ""},
+		{"iptables accepts", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -s 192.0.2.9/32 -j DROP\n"}, prereq.OK, "no local firewall", ""},
+		{"iptables drops", map[string]string{"iptables -S INPUT": "-P INPUT DROP\n-A INPUT -p tcp --dport 22 -j ACCEPT\n"}, prereq.Warn, "iptables" + ports, "iptables -S INPUT"},
 		{"iptables rejects last", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -i lo -j ACCEPT\n" +
-			"-A INPUT -j REJECT --reject-with icmp-host-prohibited\n"}, Warn, "iptables" + ports, "iptables -S INPUT"},
+			"-A INPUT -j REJECT --reject-with icmp-host-prohibited\n"}, prereq.Warn, "iptables" + ports, "iptables -S INPUT"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			s := fake(t)
 			s.Command = answers(tt.commands)
-			checkOne(t, s, NameFirewall, Result{tt.want, tt.detail, tt.remedy})
+			checkOne(t, s, prereq.NameFirewall, Result{tt.want, tt.detail, tt.remedy})
 		})
 	}
 }
@@ -81,13 +82,13 @@ func TestOpenPorts(t *testing.T) {
 func TestNftables(t *testing.T) {
 	testenv.Need(t, "nft", "unshare")
 	const input = "type filter hook input priority 0; "
-	for rules, want := range map[string]Status{
-		"": OK,
-		input + "policy accept; tcp dport 1 drop": OK,
-		input + "tcp dport 1 drop; tcp dport { 80, 443 } accept; }; chain other { type filter hook forward priority 0; drop": OK,
-		input + "policy drop; tcp dport { 80, 443 } accept":                                                                  Warn,
-		input + "tcp dport { 80, 443 } accept; drop":                                                                         Warn,
-		input + "ct state established accept; counter reject with icmpx type admin-prohibited":                               Warn,
+	for rules, want := range map[string]prereq.Status{
+		"": prereq.OK,
+		input + "policy accept; tcp dport 1 drop": prereq.OK,
+		input + "tcp dport 1 drop; tcp dport { 80, 443 } accept; }; chain other { type filter hook forward priority 0; drop": prereq.OK,
+		input + "policy drop; tcp dport { 80, 443 } accept":                                                                  prereq.Warn,
+		input + "tcp dport { 80, 443 } accept; drop":                                                                         prereq.Warn,
+		input + "ct state established accept; counter reject with icmpx type admin-prohibited":                               prereq.Warn,
 	} {
 		cmd := exec.CommandContext(t.Context(), "unshare", "-rn", "sh", "-c", "nft -f - && nft list ruleset")
 		cmd.Stdin = strings.NewReader("table inet f { chain in { " + rules + "; }; }")

@@ -13,10 +13,6 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// SyncClocks is the hint for two servers whose clocks differ. The commands
-// depend on what each server has installed.
-const SyncClocks = "synchronise both clocks: run iwx-cluster-setup preflight on each and see the clock-sync check"
-
 // clockSync asks the kernel whether the clock is synchronised: every time daemon
 // reports that to it, adjtimex(2).
 func (h Host) clockSync(context.Context) Result {

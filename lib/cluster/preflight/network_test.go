@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/lb"
 )
 
@@ -24,19 +25,19 @@ func TestNetwork(t *testing.T) {
 		change func(*Balance)
 		want   Result
 	}{
-		{"all comes", all, nil, Result{OK, "packets with 192.0.2.80, 2001:db8::80 pass to and from web1", ""}},
+		{"all comes", all, nil, Result{prereq.OK, "packets with 192.0.2.80, 2001:db8::80 pass to and from web1", ""}},
 		{"foreign sources are dropped", with(func(c *PathResult) { c.Out = vip[1:] }), nil,
-			Result{Fail, "packets from web1 with source 192.0.2.80 do not arrive: the network filters foreign source addresses", "--forwarding nat"}},
-		{"before there is a policy", with(func(c *PathResult) { c.Out = nil }), none, Result{Fail, "192.0.2.80, 2001:db8::80 do not arrive", "iwx-lb engine haproxy"}},
-		{"and no policy minds", with(func(c *PathResult) { c.Out = nil }), nat, Result{Warn, "; no policy needs it", ""}},
+			Result{prereq.Fail, "packets from web1 with source 192.0.2.80 do not arrive: the network filters foreign source addresses", "--forwarding nat"}},
+		{"before there is a policy", with(func(c *PathResult) { c.Out = nil }), none, Result{prereq.Fail, "192.0.2.80, 2001:db8::80 do not arrive", "iwx-lb engine haproxy"}},
+		{"and no policy minds", with(func(c *PathResult) { c.Out = nil }), nat, Result{prereq.Warn, "; no policy needs it", ""}},
 		{"what is passed on is dropped", with(func(c *PathResult) { c.In = nil }), nil,
-			Result{Fail, "packets that the manager forwards to web1 for 192.0.2.80, 2001:db8::80 do not arrive", "--forwarding tun"}},
-		{"both ways: what no tunnel helps against", with(func(c *PathResult) { c.Out, c.In = nil, nil }), nil, Result{Fail, "foreign source addresses", "--forwarding nat"}},
-		{"nothing of the node's comes", with(func(c *PathResult) { c.Out, c.OwnOut = nil, false }), nil, Result{Warn, "no packets from web1 arrive", "UDP port 9"}},
-		{"nothing comes to the node", with(func(c *PathResult) { c.In, c.OwnIn = nil, false }), nil, Result{Warn, "no packets reach web1", "UDP port 9"}},
+			Result{prereq.Fail, "packets that the manager forwards to web1 for 192.0.2.80, 2001:db8::80 do not arrive", "--forwarding tun"}},
+		{"both ways: what no tunnel helps against", with(func(c *PathResult) { c.Out, c.In = nil, nil }), nil, Result{prereq.Fail, "foreign source addresses", "--forwarding nat"}},
+		{"nothing of the node's comes", with(func(c *PathResult) { c.Out, c.OwnOut = nil, false }), nil, Result{prereq.Warn, "no packets from web1 arrive", "UDP port 9"}},
+		{"nothing comes to the node", with(func(c *PathResult) { c.In, c.OwnIn = nil, false }), nil, Result{prereq.Warn, "no packets reach web1", "UDP port 9"}},
 		{"the node took no part", PathResult{Node: "web1", Unknown: "it is unreachable", Remedy: "iwx-node show web1"}, nil,
-			Result{Warn, "cannot test it: it is unreachable", "iwx-node show web1"}},
-		{"the node is gone", PathResult{Node: "web2"}, nil, Result{Skip, "web1 is no longer a member", ""}},
+			Result{prereq.Warn, "cannot test it: it is unreachable", "iwx-node show web1"}},
+		{"the node is gone", PathResult{Node: "web2"}, nil, Result{prereq.Skip, "web1 is no longer a member", ""}},
 	} {
 		b := balanced(t, "ipvs")
 		b.Nodes = []string{"web1"}
@@ -60,7 +61,7 @@ func TestNetworkIsTriedOnce(t *testing.T) {
 	b.TestPaths = func(context.Context) ([]PathResult, error) { tried++; return nil, errors.New("no such interface") }
 	probes := slices.DeleteFunc(b.Probes(), func(p Probe) bool { return !strings.HasPrefix(p.Name, NameNetwork) })
 	for _, p := range probes {
-		if got := p.Run(t.Context()); got.Status != Warn || got.Detail != "cannot test it: no such interface" {
+		if got := p.Run(t.Context()); got.Status != prereq.Warn || got.Detail != "cannot test it: no such interface" {
 			t.Errorf("%s: %+v", p.Name, got)
 		}
 	}
@@ -75,7 +76,7 @@ func TestNetworkIsTriedOnce(t *testing.T) {
 	} {
 		other := b
 		change(&other)
-		if got := other.find(t, NameNetwork); got.Status != Skip {
+		if got := other.find(t, NameNetwork); got.Status != prereq.Skip {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/fault"
 )
 
@@ -19,8 +20,8 @@ func TestRunKeepsOrderAndGoesOnAfterFailure(t *testing.T) {
 		{"c", func(context.Context) Result { return warn("look at c", "c is odd") }},
 	}
 	got := Run(t.Context(), probes, time.Minute)
-	want := []Check{
-		{"a", Fail, "a is broken", "fix a"}, {"b", OK, "b is fine", ""}, {"c", Warn, "c is odd", "look at c"},
+	want := []prereq.Check{
+		{"a", prereq.Fail, "a is broken", "fix a"}, {"b", prereq.OK, "b is fine", ""}, {"c", prereq.Warn, "c is odd", "look at c"},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("checks %v, want %v", got, want)
@@ -40,7 +41,7 @@ func TestHungProbe(t *testing.T) {
 		if waited := time.Since(began); waited != 3*time.Second {
 			t.Errorf("waited %s, want the limit of 3s", waited)
 		}
-		if got[0].Status != Warn || got[0].Detail != "timed out waiting for a response" || got[1].Status != OK {
+		if got[0].Status != prereq.Warn || got[0].Detail != "timed out waiting for a response" || got[1].Status != prereq.OK {
 			t.Errorf("checks %v", got)
 		}
 		close(release)
@@ -49,65 +50,65 @@ func TestHungProbe(t *testing.T) {
 
 func TestVerdict(t *testing.T) {
 	tests := []struct {
-		statuses []Status
-		want     Status
+		statuses []prereq.Status
+		want     prereq.Status
 	}{
-		{nil, Skip},
-		{[]Status{Skip, OK}, OK},
-		{[]Status{Warn, OK, Skip}, Warn},
-		{[]Status{OK, Fail, Warn}, Fail},
+		{nil, prereq.Skip},
+		{[]prereq.Status{prereq.Skip, prereq.OK}, prereq.OK},
+		{[]prereq.Status{prereq.Warn, prereq.OK, prereq.Skip}, prereq.Warn},
+		{[]prereq.Status{prereq.OK, prereq.Fail, prereq.Warn}, prereq.Fail},
 	}
 	for _, tt := range tests {
-		var checks []Check
+		var checks []prereq.Check
 		for _, s := range tt.statuses {
-			checks = append(checks, Check{Status: s})
+			checks = append(checks, prereq.Check{Status: s})
 		}
-		if got := Verdict(checks); got != tt.want {
+		if got := prereq.Verdict(checks); got != tt.want {
 			t.Errorf("%v: verdict %s, want %s", tt.statuses, got, tt.want)
 		}
 	}
 }
 
 func TestIgnore(t *testing.T) {
-	checks := []Check{{"disk", Fail, "full", "df"}, {"os", OK, "debian", ""}, {"clock", Fail, "off", "set it"}}
-	got := Ignore(checks, []string{"disk", "os"})
-	if got[0].Status != Warn || got[0].Detail != "full (ignored)" || got[1] != checks[1] || got[2] != checks[2] {
+	checks := []prereq.Check{{"disk", prereq.Fail, "full", "df"}, {"os", prereq.OK, "debian", ""}, {"clock", prereq.Fail, "off", "set it"}}
+	got := prereq.Ignore(checks, []string{"disk", "os"})
+	if got[0].Status != prereq.Warn || got[0].Detail != "full (ignored)" || got[1] != checks[1] || got[2] != checks[2] {
 		t.Errorf("ignored: %v", got)
 	}
-	if checks[0].Status != Fail {
+	if checks[0].Status != prereq.Fail {
 		t.Error("the checks given were changed")
 	}
-	err := Err(got)
+	err := prereq.Err(got)
 	if err == nil || err.Error() != "clock: off; set it" || fault.CodeOf(err) != fault.Failed {
 		t.Errorf("Err = %v", err)
 	}
 	if hint := fault.HintOf(err); !strings.Contains(hint, "--ignore clock") || strings.Contains(hint, "disk") {
 		t.Errorf("hint %q", hint)
 	}
-	if err := Err(Ignore(checks, []string{"disk", "clock"})); err != nil {
+	if err := prereq.Err(prereq.Ignore(checks, []string{"disk", "clock"})); err != nil {
 		t.Errorf("with all failures ignored: %v", err)
 	}
 }
 
 func TestCheckNames(t *testing.T) {
-	if err := CheckNames(Names()); err != nil {
+	if err := prereq.CheckNames(prereq.Names()); err != nil {
 		t.Error(err)
 	}
-	err := CheckNames([]string{"disk", "dsik"})
+	err := prereq.CheckNames([]string{"disk", "dsik"})
 	if fault.CodeOf(err) != fault.Usage || !strings.Contains(err.Error(), `"dsik"`) {
 		t.Errorf("%v", err)
 	}
 	if hint := fault.HintOf(err); !strings.Contains(hint, "disk, ") || !strings.Contains(hint, "uids") {
 		t.Errorf("hint %q", hint)
 	}
-	sorted := slices.Sorted(slices.Values(Names()))
-	if len(slices.Compact(sorted)) != len(Names()) {
+	sorted := slices.Sorted(slices.Values(prereq.Names()))
+	if len(slices.Compact(sorted)) != len(prereq.Names()) {
 		t.Error("a name is there twice")
 	}
 }
 
 func TestCheckJSON(t *testing.T) {
-	data, err := json.Marshal([]Check{{"disk", Fail, "full", "df"}, {"os", OK, "debian", ""}})
+	data, err := json.Marshal([]prereq.Check{{"disk", prereq.Fail, "full", "df"}, {"os", prereq.OK, "debian", ""}})
 	if err != nil {
 		t.Fatal(err)
 	}

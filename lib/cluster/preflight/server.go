@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/lb/vip"
 	"iwx/lib/sys/conf"
@@ -73,32 +74,32 @@ type Existing struct {
 // Probes returns all probes for the role, in the order in which to show them.
 func (h Host) Probes() []Probe {
 	probes := []Probe{
-		{NameRoot, h.root}, {NameSystemd, h.systemd}, {NameOS, h.os}, {NameState, h.state},
+		{prereq.NameRoot, h.root}, {prereq.NameSystemd, h.systemd}, {prereq.NameOS, h.os}, {prereq.NameState, h.state},
 	}
 	if h.Role == Manager {
-		probes = append(probes, Probe{NameAddresses, h.addresses}, Probe{NameQuorumIP, h.quorumIP}, Probe{NamePorts, h.ports})
+		probes = append(probes, Probe{prereq.NameAddresses, h.addresses}, Probe{prereq.NameQuorumIP, h.quorumIP}, Probe{prereq.NamePorts, h.ports})
 	}
-	probes = append(probes, Probe{NameDisk, h.disk}, Probe{NameClockSync, h.clockSync}, Probe{NameSourcePorts, h.sourcePorts},
-		Probe{NameContainer, h.container}, Probe{NameFirewall, h.firewall}, Probe{NameSELinux, h.selinux}, Probe{NameBans, h.bans})
+	probes = append(probes, Probe{prereq.NameDisk, h.disk}, Probe{prereq.NameClockSync, h.clockSync}, Probe{prereq.NameSourcePorts, h.sourcePorts},
+		Probe{prereq.NameContainer, h.container}, Probe{prereq.NameFirewall, h.firewall}, Probe{prereq.NameSELinux, h.selinux}, Probe{prereq.NameBans, h.bans})
 	// A manager exports the shared storage. If an external server does, it mounts that like the
 	// nodes.
 	if h.Role == Manager && h.Storage.Server == "" {
-		probes = append(probes, Probe{NameNFSServer, h.nfsServer}, Probe{NameStorage, h.shares})
+		probes = append(probes, Probe{prereq.NameNFSServer, h.nfsServer}, Probe{prereq.NameStorage, h.shares})
 	} else {
-		probes = append(probes, Probe{NameNFSClient, h.nfsClient}, Probe{NameStorage, h.mounts})
+		probes = append(probes, Probe{prereq.NameNFSClient, h.nfsClient}, Probe{prereq.NameStorage, h.mounts})
 	}
-	probes = append(probes, Probe{NameWebServer, h.webServer}, Probe{NamePHP, h.php}, Probe{NameSFTP, h.sftp}, Probe{NameDNS, h.dns})
+	probes = append(probes, Probe{prereq.NameWebServer, h.webServer}, Probe{prereq.NamePHP, h.php}, Probe{prereq.NameSFTP, h.sftp}, Probe{prereq.NameDNS, h.dns})
 	if h.Role == Manager {
-		probes = append(probes, Probe{NameIPVS, h.ipvs})
+		probes = append(probes, Probe{prereq.NameIPVS, h.ipvs})
 	}
 	return probes
 }
 
 // PrerequisiteWarnings returns warnings if PHP-FPM is missing, sshd(8) does not serve users of sites, or BIND cannot
 // serve zones on port 53.
-func (h Host) PrerequisiteWarnings(ctx context.Context, limit time.Duration) []Check {
-	checks := Run(ctx, []Probe{{NamePHP, h.php}, {NameSFTP, h.sftp}, {NameDNS, h.dns}}, limit)
-	return slices.DeleteFunc(checks, func(c Check) bool { return c.Status != Warn || c.Remedy == "" }) // no remedy: the check did not end in time
+func (h Host) PrerequisiteWarnings(ctx context.Context, limit time.Duration) []prereq.Check {
+	checks := Run(ctx, []Probe{{prereq.NamePHP, h.php}, {prereq.NameSFTP, h.sftp}, {prereq.NameDNS, h.dns}}, limit)
+	return slices.DeleteFunc(checks, func(c prereq.Check) bool { return c.Status != prereq.Warn || c.Remedy == "" }) // no remedy: the check did not end in time
 }
 
 // ownRoot is the result of probes that do not apply with a root directory of its own.

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
@@ -62,7 +63,7 @@ func (h Host) php(context.Context) Result {
 	// The socket finds a PHP-FPM that was built by hand or runs in a container.
 	places := append(h.Facts.OS.Family().PHPFiles(), "usr/local/sbin/php-fpm*", "run/php/*.sock", "run/php-fpm/*.sock")
 	r := h.checkInstalled(host.PHPFPM, places...)
-	if r.Status == Warn {
+	if r.Status == prereq.Warn {
 		r.Detail += ": sites cannot run PHP"
 	}
 	return r

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -26,7 +27,7 @@ func (h Host) nfsClient(context.Context) Result {
 		return r
 	}
 	r := h.required(host.NFSClient, "sbin/mount.nfs", "usr/sbin/mount.nfs")
-	if r.Status == OK && !h.kernelHas("nfs4", "fs/nfs/nfsv4") {
+	if r.Status == prereq.OK && !h.kernelHas("nfs4", "fs/nfs/nfsv4") {
 		return fail("use a kernel with CONFIG_NFS_V4_2", "the kernel has no NFS 4 client")
 	}
 	return r
@@ -40,7 +41,7 @@ func (h Host) nfsServer(context.Context) Result {
 	}
 	r := h.required(host.NFSServer, "sbin/rpc.nfsd", "usr/sbin/rpc.nfsd")
 	switch versions := h.readFile("proc/fs/nfsd/versions"); {
-	case r.Status != OK:
+	case r.Status != prereq.OK:
 		return r
 	case !h.kernelHas("nfsd", "fs/nfsd/nfsd"):
 		return fail("use a kernel with CONFIG_NFSD_V4", "the kernel has no NFS server")
@@ -54,8 +55,8 @@ func (h Host) nfsServer(context.Context) Result {
 // required is like checkInstalled, but fails if the program is missing.
 func (h Host) required(p host.Program, files ...string) Result {
 	r := h.checkInstalled(p, files...)
-	if r.Status == Warn {
-		r.Status = Fail
+	if r.Status == prereq.Warn {
+		r.Status = prereq.Fail
 		r.Remedy += "; or disable shared storage: [storage] enabled = false in " + h.Paths.Config
 	}
 	return r

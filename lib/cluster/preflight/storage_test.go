@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/testenv"
@@ -28,10 +29,10 @@ func TestSquashedShare(t *testing.T) {
 		squashed    bool
 		want        Result
 	}{
-		{"squashed", "/srv/iwx/home", Manager, true, Result{Fail, "127.49.0.1:/volume holds the site homes, but root cannot", "no_root_squash"}},
-		{"root is root", "/srv/iwx/home", Manager, false, Result{OK, "can be mounted", ""}},
-		{"no homes there", "/home", Manager, true, Result{OK, "can be mounted", ""}},
-		{"node", "/srv/iwx/home", Node, true, Result{OK, "can be mounted", ""}},
+		{"squashed", "/srv/iwx/home", Manager, true, Result{prereq.Fail, "127.49.0.1:/volume holds the site homes, but root cannot", "no_root_squash"}},
+		{"root is root", "/srv/iwx/home", Manager, false, Result{prereq.OK, "can be mounted", ""}},
+		{"no homes there", "/home", Manager, true, Result{prereq.OK, "can be mounted", ""}},
+		{"node", "/srv/iwx/home", Node, true, Result{prereq.OK, "can be mounted", ""}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := fake(t)
@@ -48,7 +49,7 @@ func TestSquashedShare(t *testing.T) {
 				}
 				return command.Run(ctx, name, args...)
 			}
-			checkOne(t, s, NameStorage, tt.want)
+			checkOne(t, s, prereq.NameStorage, tt.want)
 			if left, err := os.ReadDir(filepath.Join(s.Sys, "run")); len(left) != 1 || err != nil {
 				t.Errorf("left behind: %v, %v", left, err)
 			}

@@ -5,11 +5,17 @@ import (
 	"log/slog"
 
 	"iwx/lib/cluster"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
+
+// MountWatcher provides the health of the node's mounts. nfs.Watcher implements it.
+type MountWatcher interface {
+	Changed() <-chan struct{}
+	Checked() (health []converge.MountHealth, epoch uint64)
+}
 
 // Reporter sends the results of attempts to the manager as soon as they are in the journal. What
 // fails is sent again, in order.
@@ -17,7 +23,7 @@ type Reporter struct {
 	Manager  ManagerClient
 	Replayer *Replayer
 	Profile  Profile      // nil: the node has none
-	Mounts   *nfs.Watcher // of the shared storage; nil: not reported
+	Mounts   MountWatcher // of the shared storage; nil: not reported
 	Facts    Facts        // nil: not reported
 	Instance string
 	Log      *slog.Logger

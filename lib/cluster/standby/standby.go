@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
@@ -34,12 +35,6 @@ type Spec struct {
 	Interval  time.Duration `json:"interval"`  // between the end of a run and the next
 	Shares    []string      `json:"shares"`    // to copy, and the mailboxes; none if an external server has all files
 }
-
-// leastLate is the least age at which a mirror is old, if the interval is short.
-const leastLate = time.Minute
-
-// IsOld reports whether a mirror of that age lacks the last three runs, which begin at this interval.
-func IsOld(age, interval time.Duration) bool { return age > max(3*interval, leastLate) }
 
 // Item returns the item for a standby's profile.
 func (s Spec) Item() (converge.Item, error) { return converge.Make(Kind, "mirror", s) }
@@ -112,17 +107,10 @@ type State struct {
 
 	Replica time.Time `json:"replica,omitzero"` // when this server's MariaDB last had all that the manager's had; zero: never
 
-	Databases bool     `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
-	Lacks     []Lack   `json:"lacks,omitempty"`
-	Units     []string `json:"units,omitempty"`    // optional ones that are enabled on the manager
-	Settings  string   `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's
-}
-
-// Lack is something that the manager uses and the standby does not have.
-type Lack struct {
-	Name   string `json:"name"`
-	Detail string `json:"detail"` // what would not work
-	Hint   string `json:"hint"`
+	Databases bool           `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
+	Lacks     []cluster.Lack `json:"lacks,omitempty"`
+	Units     []string       `json:"units,omitempty"`    // optional ones that are enabled on the manager
+	Settings  string         `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's
 }
 
 // RejoinFile returns the file that exists while a replaced manager's own files are in the mirror's directory, and have

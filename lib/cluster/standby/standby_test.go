@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/sys/fault"
@@ -170,7 +171,7 @@ func TestSlow(t *testing.T) {
 	}
 	state, err := s.Run(t.Context(), s.spec)
 	must(t, err)
-	if standby.IsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)) {
+	if cluster.MirrorIsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)) {
 		t.Errorf("old at %v: %+v", s.now, state)
 	}
 }
@@ -191,7 +192,7 @@ func TestSlowFirst(t *testing.T) {
 	}
 	state, err := standby.ReadState(s.spec.Directory)
 	must(t, err)
-	if !standby.IsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)) {
+	if !cluster.MirrorIsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)) {
 		t.Errorf("not old at %v: %+v", s.now, state)
 	}
 }
@@ -233,7 +234,7 @@ func TestAlwaysSlow(t *testing.T) {
 		}
 		state, err := standby.ReadState(s.spec.Directory)
 		must(t, err)
-		if old := standby.IsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)); old != (failed == 3) {
+		if old := cluster.MirrorIsOld(s.now.Sub(state.LastFullCopy), state.Interval(5*time.Minute)); old != (failed == 3) {
 			t.Errorf("after %d failed runs, old: %v, %+v", failed, old, state)
 		}
 	}

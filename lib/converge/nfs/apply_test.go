@@ -91,14 +91,14 @@ func (p *pid1) stop(unit string) error {
 	return os.WriteFile(p.info, nil, 0o600)
 }
 
-func (p *pid1) health() Health {
+func (p *pid1) health() converge.MountHealth {
 	switch {
 	case p.dead:
-		return Health{State: Hung}
+		return converge.MountHealth{State: converge.MountHung}
 	case p.forgot:
-		return Health{State: Missing, Error: "stat: cannot read file system information for '/srv/iwx': Stale file handle"}
+		return converge.MountHealth{State: converge.MountMissing, Error: "stat: cannot read file system information for '/srv/iwx': Stale file handle"}
 	}
-	return Health{State: OK}
+	return converge.MountHealth{State: converge.MountOK}
 }
 
 // mounter returns an applier below a directory, and its systemd.
@@ -113,7 +113,7 @@ func mounter(t *testing.T) (*Mounter, *pid1) {
 			}
 			return nil
 		},
-		Health: func(context.Context, Mount) Health { return p.health() },
+		Health: func(context.Context, Mount) converge.MountHealth { return p.health() },
 	}, p
 }
 

@@ -10,21 +10,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
+	"iwx/lib/converge"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
-)
-
-// The states of a mount.
-const (
-	OK      = "healthy" // in messages, as earlier versions have it; pages show "ok"
-	Hung    = "hung"    // it is mounted, and the server does not answer
-	Missing = "missing" // it is not mounted, or the mount cannot be used
 )
 
 // ProbeLimit is the time in which the server of a healthy mount answers.
@@ -32,20 +25,6 @@ const ProbeLimit = 4 * time.Second
 
 // probeGrace is the time in which a killed probe ends, unless it hangs in the kernel.
 const probeGrace = 500 * time.Millisecond
-
-// Health is the state of a mount. Nodes send its JSON form to the manager.
-type Health struct {
-	Path  string `json:"path"`
-	State string `json:"word"`
-	Error string `json:"error,omitempty"` // one line, with Missing
-	Since int64  `json:"since"`           // since when it is in this state, unix milliseconds
-}
-
-// stale reports whether the server no longer knows the mount's file handle: ESTALE, with the
-// text of strerror(3).
-func (h Health) stale() bool {
-	return h.State == Missing && strings.HasSuffix(h.Error, "Stale file handle")
-}
 
 // Mount is a desired mount.
 type Mount struct {
@@ -65,17 +44,17 @@ type Prober struct {
 
 	calls wait.Calls // of Probe, by path
 	mu    sync.Mutex
-	last  map[string]Health // the last results, by path
+	last  map[string]converge.MountHealth // the last results, by path
 }
 
 // Check returns the health of the mounts, in their order, within little more than the limit.
 // If a probe of a mount cannot be killed, the mount is not probed again until it ends.
-func (p *Prober) Check(ctx context.Context, mounts []Mount) []Health {
+func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHealth {
 	info, err := os.ReadFile(p.Mountinfo)
-	found := make([]Health, len(mounts))
+	found := make([]converge.MountHealth, len(mounts))
 	var probes sync.WaitGroup
 	for i, m := range mounts {
-		found[i] = Health{Path: m.Path, State: Missing, Error: "it is not mounted"}
+		found[i] = converge.MountHealth{Path: m.Path, State: converge.MountMissing, Error: "it is not mounted"}
 		if err != nil {
 			found[i].Error = err.Error()
 			continue
@@ -104,9 +83,9 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []Health {
 			})
 			switch {
 			case err == nil:
-				found[i].State, found[i].Error = OK, ""
+				found[i].State, found[i].Error = converge.MountOK, ""
 			case errors.Is(err, wait.ErrHangs), errors.Is(ctx.Err(), context.DeadlineExceeded):
-				found[i].State, found[i].Error = Hung, ""
+				found[i].State, found[i].Error = converge.MountHung, ""
 			default:
 				found[i].Error = err.Error()
 			}
@@ -117,7 +96,7 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []Health {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := p.last
-	p.last = map[string]Health{}
+	p.last = map[string]converge.MountHealth{}
 	for i, h := range found {
 		found[i].Since = p.Now().UnixMilli()
 		if before, known := last[h.Path]; known && before.State == h.State {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"iwx/lib/converge"
 	"iwx/lib/sys/testenv"
 )
 
@@ -30,25 +31,25 @@ func TestHealth(t *testing.T) {
 		probe      func(context.Context, string) error
 		word, text string
 	}{
-		{"answers", oneMount, func(context.Context, string) error { return nil }, OK, ""},
-		{"does not answer", oneMount, func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }, Hung, ""},
-		{"stale", oneMount, func(context.Context, string) error { return errors.New("Stale file handle") }, Missing, "Stale file handle"},
+		{"answers", oneMount, func(context.Context, string) error { return nil }, converge.MountOK, ""},
+		{"does not answer", oneMount, func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }, converge.MountHung, ""},
+		{"stale", oneMount, func(context.Context, string) error { return errors.New("Stale file handle") }, converge.MountMissing, "Stale file handle"},
 		{"a stale view", oneMount + "92 1 0:42 / /run/view rw - autofs systemd-1 rw\n93 92 0:41 /home /run/view rw - nfs4 192.0.2.10:/srv/iwx/home rw\n",
 			func(_ context.Context, path string) error {
 				return map[string]error{"/run/view": errors.New("Stale file handle")}[path]
-			}, Missing, "Stale file handle"},
-		{"not mounted", "", nil, Missing, "it is not mounted"},
-		{"automount alone", "90 1 0:40 / /srv/iwx rw - autofs systemd-1 rw\n", nil, Missing, "it is not mounted"},
-		{"another", "91 1 0:41 / /srv/iwx rw - nfs4 other:/a rw\n", nil, Missing, "other:/a is mounted instead"},
+			}, converge.MountMissing, "Stale file handle"},
+		{"not mounted", "", nil, converge.MountMissing, "it is not mounted"},
+		{"automount alone", "90 1 0:40 / /srv/iwx rw - autofs systemd-1 rw\n", nil, converge.MountMissing, "it is not mounted"},
+		{"another", "91 1 0:41 / /srv/iwx rw - nfs4 other:/a rw\n", nil, converge.MountMissing, "other:/a is mounted instead"},
 	}
 	for _, tt := range tests {
 		limit := testenv.Wait()
-		if tt.word == Hung {
+		if tt.word == converge.MountHung {
 			limit = 20 * time.Millisecond
 		}
 		p := &Prober{Mountinfo: write(t, "mountinfo", tt.info), Probe: tt.probe, Limit: limit, Now: func() time.Time { return time.UnixMilli(7) }}
 		got := p.Check(t.Context(), []Mount{mount})
-		if len(got) != 1 || got[0] != (Health{Path: "/srv/iwx", State: tt.word, Error: tt.text, Since: 7}) {
+		if len(got) != 1 || got[0] != (converge.MountHealth{Path: "/srv/iwx", State: tt.word, Error: tt.text, Since: 7}) {
 			t.Errorf("%s: %+v", tt.name, got)
 		}
 	}
@@ -67,7 +68,7 @@ func TestUnkillable(t *testing.T) {
 	mounts := []Mount{{Path: "/srv/iwx", Source: "192.0.2.10:/srv/iwx"}}
 	for i := range 3 {
 		now = time.UnixMilli(int64(10 + i))
-		if got := p.Check(t.Context(), mounts); got[0].State != Hung || got[0].Since != 10 {
+		if got := p.Check(t.Context(), mounts); got[0].State != converge.MountHung || got[0].Since != 10 {
 			t.Errorf("got %+v", got)
 		}
 	}
@@ -75,7 +76,7 @@ func TestUnkillable(t *testing.T) {
 		t.Errorf("%d probes", started.Load())
 	}
 	close(release)
-	testenv.Until(t, "healthy again", func() bool { return p.Check(t.Context(), mounts)[0].State == OK })
+	testenv.Until(t, "healthy again", func() bool { return p.Check(t.Context(), mounts)[0].State == converge.MountOK })
 }
 
 func TestStatfs(t *testing.T) {

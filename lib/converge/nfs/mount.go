@@ -40,7 +40,7 @@ type Mounter struct {
 	// could not mount it.
 	Try func(ctx context.Context, source string) error
 	// Health returns the health of a mount, see Prober.
-	Health func(ctx context.Context, m Mount) Health
+	Health func(ctx context.Context, m Mount) converge.MountHealth
 	// Mounted, unless nil, is called after Apply has mounted a share.
 	Mounted func(path string)
 	// NoReload leaves the daemon-reload at the end of Remove to the caller.
@@ -112,7 +112,7 @@ func (g *mounting) mounted() bool {
 // handle, because it was restored on another disk, and a new mount works. If the server only
 // does not export the directory at present, a new mount fails, and the handle stays valid.
 func (g *mounting) needsRemount(ctx context.Context) bool {
-	return g.Health(ctx, g.Mount).stale() && g.Try(ctx, g.Source) == nil
+	return g.Health(ctx, g.Mount).Stale() && g.Try(ctx, g.Source) == nil
 }
 
 func (g *mounting) file(suffix string) string {
@@ -281,7 +281,7 @@ func (g *mounting) apply(ctx context.Context) error {
 // unmount removes the mount. It fails if the mount is in use. If the server is dead or no
 // longer knows the mount, it detaches the mount by force.
 func (g *mounting) unmount(ctx context.Context, source string) error {
-	if h := g.Health(ctx, Mount{Path: g.Path, Source: source}); h.State == Hung || h.stale() {
+	if h := g.Health(ctx, Mount{Path: g.Path, Source: source}); h.State == converge.MountHung || h.Stale() {
 		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path, forcedUnmount)+g.made()), 0o644); err != nil {
 			return err
 		}

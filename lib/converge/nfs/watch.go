@@ -28,17 +28,6 @@ func MountsOf(doc converge.Document) []Mount {
 	return list
 }
 
-// Worst returns the first mount that is hung, else the first that is missing;
-// nil if all are healthy.
-func Worst(list []Health) *Health {
-	for _, word := range []string{Hung, Missing} {
-		if i := slices.IndexFunc(list, func(h Health) bool { return h.State == word }); i >= 0 {
-			return &list[i]
-		}
-	}
-	return nil
-}
-
 // Watcher checks the mounts of a server while its daemon runs.
 type Watcher struct {
 	prober  *Prober
@@ -53,7 +42,7 @@ type Watcher struct {
 	tries wait.Backoff // checks that found an unhealthy mount
 
 	mu      sync.Mutex
-	health  []Health
+	health  []converge.MountHealth
 	epoch   uint64 // the manager's
 	checked uint64 // the epoch in which the check for health began
 }
@@ -64,7 +53,7 @@ func NewWatcher(prober *Prober, mounts func(ctx context.Context) ([]Mount, error
 }
 
 // Health returns the health of the mounts, in the order of the profile.
-func (w *Watcher) Health() []Health {
+func (w *Watcher) Health() []converge.MountHealth {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.health)
@@ -84,7 +73,7 @@ func (w *Watcher) SetEpoch(epoch uint64) {
 }
 
 // Checked returns Health, and the epoch in which it was found.
-func (w *Watcher) Checked() (health []Health, epoch uint64) {
+func (w *Watcher) Checked() (health []converge.MountHealth, epoch uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.health), w.checked
@@ -113,7 +102,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 	w.mu.Lock()
 	began, epoch := w.prober.Now(), w.epoch
 	w.mu.Unlock()
-	var found []Health
+	var found []converge.MountHealth
 	if panics.Try(w.log, "mount check", func() error { found = w.prober.Check(ctx, mounts); return nil }) != nil {
 		return checkEvery
 	}
@@ -122,12 +111,12 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 	}
 	if w.set(found, epoch) {
 		w.tries.Reset() // it may soon change again
-		if slices.ContainsFunc(found, Health.stale) {
+		if slices.ContainsFunc(found, converge.MountHealth.Stale) {
 			w.OnStale()
 		}
 	}
 	took := w.prober.Now().Sub(began)
-	if Worst(found) != nil {
+	if converge.WorstMount(found) != nil {
 		return w.tries.Failed(took)
 	}
 	w.tries.Reset()
@@ -135,7 +124,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 }
 
 // set stores the results, logs what has changed, and reports whether anything has.
-func (w *Watcher) set(found []Health, epoch uint64) bool {
+func (w *Watcher) set(found []converge.MountHealth, epoch uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if slices.Equal(found, w.health) && (epoch == w.checked || len(found) == 0) {
@@ -145,7 +134,7 @@ func (w *Watcher) set(found []Health, epoch uint64) bool {
 		if slices.Contains(w.health, h) {
 			continue
 		}
-		if h.State == OK {
+		if h.State == converge.MountOK {
 			w.log.Info("a mount is healthy", "path", h.Path)
 		} else {
 			w.log.Warn("a mount is not healthy", "path", h.Path, "word", h.State, "error", h.Error)

@@ -28,7 +28,7 @@ func TestWatcher(t *testing.T) {
 	w.OnStale = func() { stale++ }
 	look := func(every time.Duration, word string, changed bool) {
 		t.Helper()
-		if got := w.Once(t.Context()); got < every*4/5 || got > every*6/5 || every == checkEvery && word == OK && got != every {
+		if got := w.Once(t.Context()); got < every*4/5 || got > every*6/5 || every == checkEvery && word == converge.MountOK && got != every {
 			t.Errorf("again after %s", got)
 		}
 		if got := w.Health(); len(got) != 1 || got[0].State != word {
@@ -40,18 +40,18 @@ func TestWatcher(t *testing.T) {
 			<-w.Changed()
 		}
 	}
-	look(checkEvery, OK, true)
-	look(checkEvery, OK, false)
+	look(checkEvery, converge.MountOK, true)
+	look(checkEvery, converge.MountOK, false)
 	mounted = false
-	look(2*time.Second, Missing, true)
-	look(4*time.Second, Missing, false)
-	look(8*time.Second, Missing, false)
-	look(checkEvery, Missing, false)
-	look(checkEvery, Missing, false)
+	look(2*time.Second, converge.MountMissing, true)
+	look(4*time.Second, converge.MountMissing, false)
+	look(8*time.Second, converge.MountMissing, false)
+	look(checkEvery, converge.MountMissing, false)
+	look(checkEvery, converge.MountMissing, false)
 	mounted = true
-	look(checkEvery, OK, true)
+	look(checkEvery, converge.MountOK, true)
 	mounted = false
-	look(2*time.Second, Missing, true)
+	look(2*time.Second, converge.MountMissing, true)
 	if stale != 2 {
 		t.Errorf("%d times stale, want 2", stale)
 	}
@@ -75,7 +75,7 @@ func TestEpoch(t *testing.T) {
 		for _, want := range []uint64{0, 2} {
 			answer <- nil
 			synctest.Wait()
-			if health, epoch := w.Checked(); Worst(health) != nil || epoch != want || time.Since(began) > 0 {
+			if health, epoch := w.Checked(); converge.WorstMount(health) != nil || epoch != want || time.Since(began) > 0 {
 				t.Errorf("after %s: %v in epoch %d, want %d", time.Since(began), health, epoch, want)
 			}
 		}
@@ -83,19 +83,19 @@ func TestEpoch(t *testing.T) {
 }
 
 func TestWorst(t *testing.T) {
-	h := func(words ...string) (list []Health) {
+	h := func(words ...string) (list []converge.MountHealth) {
 		for _, word := range words {
-			list = append(list, Health{State: word})
+			list = append(list, converge.MountHealth{State: word})
 		}
 		return list
 	}
 	tests := []struct {
-		list []Health
+		list []converge.MountHealth
 		want string
-	}{{nil, ""}, {h(OK), ""}, {h(OK, Missing, Hung), Hung}, {h(Missing, OK), Missing}}
+	}{{nil, ""}, {h(converge.MountOK), ""}, {h(converge.MountOK, converge.MountMissing, converge.MountHung), converge.MountHung}, {h(converge.MountMissing, converge.MountOK), converge.MountMissing}}
 	for _, tt := range tests {
 		got := ""
-		if worst := Worst(tt.list); worst != nil {
+		if worst := converge.WorstMount(tt.list); worst != nil {
 			got = worst.State
 		}
 		if got != tt.want {

@@ -13,11 +13,13 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -33,7 +35,7 @@ func (f Flags) Wanted() bool { return f.Asked || f.Timeout > 0 }
 // Wait blocks until the targets are done with entry seq, if a flag was given. It fails at once if a
 // node halts at the entry or before it (code Unhealthy), and when the time is over (TimedOut). The
 // nodes go on.
-func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+func (f Flags) Wait(c context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
 	if !f.Wanted() {
 		return nil
 	}
@@ -41,13 +43,13 @@ func (f Flags) Wait(c *cli.Context, server *local.Server, seq uint64, targets qu
 }
 
 // Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
-func Reachable(c *cli.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+func Reachable(c context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
 	return Flags{}.wait(&waiter{c: c, server: server, seq: seq, targets: targets, onlyReachable: true})
 }
 
 func (f Flags) wait(p *waiter) error {
 	c, server, seq := p.c, p.server, p.seq
-	p.progress = c.Progress()
+	p.progress = p.server.Progress()
 	p.name = sync.OnceValue(func() string { return nameOf(c, server.Store, seq) })
 	defer p.progress.Clear()
 	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
@@ -56,7 +58,7 @@ func (f Flags) wait(p *waiter) error {
 	}
 	if errors.Is(err, context.Canceled) && c.Err() != nil {
 		p.progress.Clear()
-		c.Notef("the nodes continue in the background; to keep waiting: iwx-queue wait %d", seq)
+		p.server.Notef("the nodes continue in the background; to keep waiting: iwx-queue wait %d", seq)
 	}
 	return err
 }
@@ -83,7 +85,7 @@ func nameOf(ctx context.Context, store *state.Store, seq uint64) string {
 
 // waiter waits until nodes are done with an entry.
 type waiter struct {
-	c        *cli.Context
+	c        context.Context
 	server   *local.Server
 	seq      uint64
 	name     func() string // of seq, for messages: "entry 11"
@@ -130,7 +132,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
 		return false, err
 	}
-	lines := []string{fmt.Sprintf("%s: waiting for %s", p.name(), cli.Count(len(p.left), "node", "nodes"))}
+	lines := []string{fmt.Sprintf("%s: waiting for %s", p.name(), human.Count(len(p.left), "node", "nodes"))}
 	width := 0
 	for i := range p.left {
 		width = max(width, len(p.left[i].Name))
@@ -161,7 +163,7 @@ func (p *waiter) failed(ctx context.Context, n *cluster.Node) (bool, error) {
 	}
 	blocked := n.Status.Blocked
 	if blocked == nil {
-		return nodestatus.Queue(n).Severity == cli.Failed, nil
+		return nodestatus.Queue(n).Severity == condition.Failed, nil
 	}
 	retryOrdered := n.Retry > n.Status.RetrySeen && n.RetrySeq == blocked.Seq && !n.Paused
 	if blocked.Seq > p.seq || n.Status.Running == blocked.Seq && blocked.Hung == nil || retryOrdered {
@@ -221,7 +223,7 @@ func (p *waiter) failure(n *cluster.Node) error {
 	}
 	err := fault.New(fault.Unhealthy, "entry %d failed on %s: %s", blocked.Seq, n.Name, blocked.Error)
 	if blocked.Hung != nil {
-		err = fault.New(fault.Unhealthy, "entry %d is stuck on %s: %s", blocked.Seq, n.Name, blocked.Reason(p.c.Now()))
+		err = fault.New(fault.Unhealthy, "entry %d is stuck on %s: %s", blocked.Seq, n.Name, blocked.Reason(p.server.Now()))
 	}
 	if n.Status.State == cluster.StateUnknown {
 		err = fault.New(fault.Unhealthy, "entry %d was interrupted on %s, and its outcome is unknown", blocked.Seq, n.Name)
@@ -244,14 +246,14 @@ func (p *waiter) late(after time.Duration) error {
 		return err
 	}
 	return fault.Hint(
-		fault.New(fault.TimedOut, "timed out after %s: %s has not finished on %s; it continues in the background", cli.Duration(after), p.name(), p.describeLeft()),
+		fault.New(fault.TimedOut, "timed out after %s: %s has not finished on %s; it continues in the background", human.Duration(after), p.name(), p.describeLeft()),
 		"iwx-queue wait %d", p.seq)
 }
 
 // describeLeft names the nodes that are not done, each with its stage.
 func (p *waiter) describeLeft() string {
 	who := lists.Map(p.left, func(n cluster.Node) string { return fmt.Sprintf("%s (%s)", n.Name, stage(&n)) })
-	return cli.JoinAtMost(who, 5)
+	return human.JoinAtMost(who, 5)
 }
 
 // stage returns the state of a node's queue, or what it has not fetched.

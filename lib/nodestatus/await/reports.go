@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 )
@@ -13,8 +12,8 @@ import (
 // Reports asks the nodes with these ids to check their sites, and waits for their reports. It returns the
 // nodes and the number of the request; a timeout is no error, and Reporting tells which nodes have not
 // answered. It calls meanwhile once, while the nodes work.
-func Reports(c *cli.Context, server *local.Server, ids []string, timeout time.Duration, meanwhile func()) (nodes []cluster.Node, number uint64, err error) {
-	if number, err = server.Store.AskSiteCheck(c, ids, c.Now()); err != nil {
+func Reports(c context.Context, server *local.Server, ids []string, timeout time.Duration, meanwhile func()) (nodes []cluster.Node, number uint64, err error) {
+	if number, err = server.Store.AskSiteCheck(c, ids, server.Now()); err != nil {
 		return nil, 0, err
 	}
 	server.Poke()
@@ -26,7 +25,7 @@ func Reports(c *cli.Context, server *local.Server, ids []string, timeout time.Du
 		nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(ids, n.ID) })
 		return err
 	}
-	daemonOff := len(ids) > 0 && server.WarnIfDown(c, "the nodes cannot be queried")
+	daemonOff := len(ids) > 0 && server.WarnIfDown("the nodes cannot be queried")
 	err = server.Store.Follow(ctx, func() (bool, error) {
 		err := read()
 		return daemonOff || !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return Reporting(&n, number) }), err

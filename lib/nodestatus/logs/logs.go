@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/crypto/nacl/box"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
@@ -46,7 +45,7 @@ type Reader struct {
 	Failed func(error) error // gets the error of nodes whose logs cannot be read, and returns nil if the others suffice
 
 	*local.Server
-	ctx             *cli.Context
+	ctx             context.Context
 	run             string // begins the ids of its requests
 	first           weblog.Request
 	public, private *[32]byte // with which the nodes encrypt lines
@@ -72,7 +71,7 @@ func (s *source) isLocal() bool { return s.id == "" }
 
 // Open returns a reader for the logs of the manager and of all nodes. Call it on the manager. Close the
 // reader, or the nodes go on sending lines for a minute.
-func Open(c *cli.Context, server *local.Server, request weblog.Request) (*Reader, error) {
+func Open(c context.Context, server *local.Server, request weblog.Request) (*Reader, error) {
 	nodes, err := server.Store.Statuses(c)
 	if err != nil {
 		return nil, err
@@ -91,7 +90,7 @@ func (r *Reader) AddPHP(s *site.Site) { r.sources = append(r.sources, &source{na
 
 // Close takes back the requests.
 func (r *Reader) Close() {
-	_ = r.Store.AskLogs(context.WithoutCancel(r.ctx), r.run, nil, r.ctx.Now()) // they end by themselves too
+	_ = r.Store.AskLogs(context.WithoutCancel(r.ctx), r.run, nil, r.Now()) // they end by themselves too
 }
 
 // Servers returns the names of all servers.
@@ -164,7 +163,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		var page *weblog.Page
 		if s.isLocal() {
 			request.Whole = true
-			if page, err = Read(r.ctx, r.Server, request, r.ctx.Now()); err != nil {
+			if page, err = Read(r.ctx, r.Server, request, r.Now()); err != nil {
 				return nil, err
 			}
 		} else if page, err = r.answer(s, nodes); err != nil {
@@ -180,7 +179,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 
 		// Ask the node for its next page. Repeat an open request at half of its life, before the manager
 		// withdraws it.
-		now := r.ctx.Now()
+		now := r.Now()
 		if s.isLocal() || s.failed || s.complete && !r.follow || s.asked != "" && s.until.Sub(now) > cluster.OrderLasts/2 {
 			continue
 		}
@@ -192,7 +191,7 @@ func (r *Reader) exchange() (lines []Line, err error) {
 		return lines, nil
 	}
 	defer r.Poke()
-	err = r.Store.AskLogs(r.ctx, r.run, requests, r.ctx.Now())
+	err = r.Store.AskLogs(r.ctx, r.run, requests, r.Now())
 	if fault.CodeOf(err) == fault.Busy {
 		var names []string
 		for _, s := range r.sources {

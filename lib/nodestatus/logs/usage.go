@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/weblog"
@@ -49,7 +48,7 @@ type SiteUsage struct {
 
 // Usage measures for a second what the sites take, and returns those with processes, the busiest first. missing
 // names the servers that have not answered within limit, or whose version cannot measure.
-func Usage(c *cli.Context, server *local.Server, limit time.Duration) (list []SiteUsage, missing []string, err error) {
+func Usage(c context.Context, server *local.Server, limit time.Duration) (list []SiteUsage, missing []string, err error) {
 	rows, err := server.Store.Sites(c)
 	if err != nil {
 		return nil, nil, err

@@ -17,7 +17,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
@@ -30,6 +29,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -48,7 +48,7 @@ func retryWaits() wait.Backoff { return wait.Backoff{First: pollEvery, Max: 20 *
 // balancer is the daemon.
 type balancer struct {
 	*local.Server
-	ctx        *cli.Context
+	ctx        context.Context
 	log        *slog.Logger
 	level      *slog.LevelVar
 	lock       io.Closer
@@ -74,9 +74,10 @@ type wanted struct {
 }
 
 // Run runs iwx-lb daemon until c ends: it loads the saved verdicts and the setup, and then runs the checker,
-// the reconciler, the control socket and their helpers side by side. The server must be the manager.
-func Run(c *cli.Context, s *local.Server) error {
-	b, err := begin(c, s)
+// the reconciler, the control socket and their helpers side by side. The server must be the manager. Run sets
+// level, the level of log, from the settings.
+func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) error {
+	b, err := begin(c, s, log, level)
 	if err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func Run(c *cli.Context, s *local.Server) error {
 		}
 		err = daemon.Run(c, b.log,
 			b.watchdog.Member(),
-			daemon.Member{Name: "state", Run: func(ctx context.Context) error { return s.KeepState(ctx, b.log, c.Now, local.NoRescue) }},
+			daemon.Member{Name: "state", Run: func(ctx context.Context) error { return s.KeepState(ctx, b.log, s.Now, local.NoRescue) }},
 			daemon.Reloader(b.log, func(ctx context.Context) error {
 				config, err := conf.Load(ctx, s.Paths.Config)
 				if err == nil {
@@ -159,11 +160,11 @@ func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error 
 
 // begin creates the daemon with its logger, checker and reconciler, and takes the lock that keeps a second
 // daemon from starting. The caller has to call end.
-func begin(c *cli.Context, s *local.Server) (*balancer, error) {
-	b := &balancer{Server: s, ctx: c, level: &slog.LevelVar{}, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
-	b.panics = panics.NewCounter(s.Panics, "iwx-lb", c.Now) // the name of the unit
-	b.log = b.panics.Logger(daemon.NewLogger(c.Tool, c.LogStream(), b.level, c.Getenv))
-	b.watchdog = daemon.NewWatchdog(b.log, c.Now)
+func begin(c context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
+	b := &balancer{Server: s, ctx: c, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
+	b.panics = panics.NewCounter(s.Panics, "iwx-lb", s.Now) // the name of the unit
+	b.log = b.panics.Logger(log)
+	b.watchdog = daemon.NewWatchdog(b.log, s.Now)
 	if err := b.level.UnmarshalText([]byte(s.Config.Log.Level)); err != nil {
 		return nil, err
 	}
@@ -178,13 +179,13 @@ func begin(c *cli.Context, s *local.Server) (*balancer, error) {
 		b.lock.Close()
 		return nil, err
 	}
-	prober := &health.Prober{Now: c.Now}
-	b.checker = &health.Checker{Probe: prober.Probe, Now: c.Now, Log: b.log, Changed: func(string, health.Verdict, health.Verdict) {
+	prober := &health.Prober{Now: s.Now}
+	b.checker = &health.Checker{Probe: prober.Probe, Now: s.Now, Log: b.log, Changed: func(string, health.Verdict, health.Verdict) {
 		b.reconciler.Wake()
 		b.dirty.Set()
 	}}
-	b.mounts = desired.NewWatcher(s.Store, c.Now, b.log)
-	b.reconciler = lb.NewReconciler(Engines(s), b.view, c.Now, b.log)
+	b.mounts = desired.NewWatcher(s.Store, s.Now, b.log)
+	b.reconciler = lb.NewReconciler(Engines(s), b.view, s.Now, b.log)
 	return b, nil
 }
 
@@ -238,8 +239,8 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 	}
 
 	// Set the line that systemctl status shows.
-	text := fmt.Sprintf("%s across %s, engine %s", cli.Count(len(setup.Policies), "service", "services"),
-		cli.Count(len(servers), "server", "servers"), setup.Engine)
+	text := fmt.Sprintf("%s across %s, engine %s", human.Count(len(setup.Policies), "service", "services"),
+		human.Count(len(servers), "server", "servers"), setup.Engine)
 	switch {
 	case setup.External:
 		text = "an external balancer is in use; only running health checks"
@@ -280,12 +281,12 @@ func (b *balancer) watch(ctx context.Context) error {
 		case <-poll.C:
 			woken = false
 		}
-		began := b.ctx.Now()
+		began := b.Now()
 		current, err := version.Read(ctx)
 		if err == nil && (woken || current != lastRead) {
 			err = panics.Try(b.log, "state refresh", func() error { return b.refresh(ctx, nil) })
 		}
-		took := b.ctx.Now().Sub(began)
+		took := b.Now().Sub(began)
 		worker.Alive()
 		switch {
 		case ctx.Err() != nil:
@@ -319,9 +320,9 @@ func (b *balancer) save(ctx context.Context) error {
 		default:
 			continue
 		}
-		began := b.ctx.Now()
+		began := b.Now()
 		err := panics.Try(b.log, "health state update", func() error { return b.write(ctx) })
-		took := b.ctx.Now().Sub(began)
+		took := b.Now().Sub(began)
 		worker.Alive()
 		pause = wait.PollInterval(saveAfter, took)
 		if err == nil {

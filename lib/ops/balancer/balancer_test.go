@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
@@ -50,7 +51,7 @@ func server(t *testing.T, log *bytes.Buffer) (*cli.Context, *local.Server, conte
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &cli.Context{Context: ctx, Tool: "iwx-lb", Root: root, Stderr: log, Now: time.Now, Getenv: func(string) string { return "" }}
-	return c, &local.Server{Paths: paths, Config: conf.Default(), Store: store, Identity: id}, cancel
+	return c, &local.Server{Caller: local.CallerOf(c), Paths: paths, Config: conf.Default(), Store: store, Identity: id}, cancel
 }
 
 // TestSilentEngineIsNotStopped: a switchover must not take an HAProxy that hangs for one that has stopped.
@@ -82,7 +83,7 @@ func TestDaemonOutlivesPanics(t *testing.T) {
 	var log bytes.Buffer
 	c, s, cancel := server(t, &log)
 	defer cancel()
-	b, err := begin(c, s)
+	b, err := begin(c, s, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv), &slog.LevelVar{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +142,7 @@ func TestFencedDaemon(t *testing.T) {
 	if err := s.Store.SaveSuccessor(c, cluster.Successor{OwnEpoch: 1, Epoch: 2, Node: "web1", At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(c, s); fault.CodeOf(err) != fault.Unhealthy {
+	if err := Run(c, s, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv), &slog.LevelVar{}); fault.CodeOf(err) != fault.Unhealthy {
 		t.Errorf("%v, code %d", err, fault.CodeOf(err))
 	}
 }
@@ -154,7 +155,7 @@ func TestStartThatPanics(t *testing.T) {
 	defer cancel()
 	s.Store.Close()
 	s.Store = nil // the daemon needs it first
-	err := Run(c, s)
+	err := Run(c, s, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv), &slog.LevelVar{})
 	if caught := (*panics.Panic)(nil); !errors.As(err, &caught) || fault.CodeOf(err) != fault.Failed {
 		t.Errorf("%v, code %d", err, fault.CodeOf(err))
 	}

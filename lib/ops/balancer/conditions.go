@@ -1,10 +1,11 @@
 package balancer
 
 import (
+	"context"
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
@@ -15,7 +16,7 @@ import (
 
 // Conditions returns the conditions of load balancing on this manager, for alerts and metrics: those of the
 // engine and of each server. A policy has one of its own only if no server is left for it.
-func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
+func Conditions(c context.Context, server *local.Server) ([]condition.Condition, error) {
 	b := &client.Balancing{Server: server}
 	if err := b.Refresh(c); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
 		return nil, err
@@ -25,9 +26,9 @@ func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 		return nil, err
 	}
 	if daemonOff {
-		return []cli.Condition{{Kind: "engine", State: "not controlled", Severity: cli.Failed, Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint()}}, nil
+		return []condition.Condition{{Kind: "engine", State: "not controlled", Severity: condition.Failed, Detail: "iwx-lb daemon is not running", Hint: b.Balancer().Hint()}}, nil
 	}
-	empty := slices.DeleteFunc(Pools(&report), func(p cli.Condition) bool { return p.Severity != cli.Failed })
+	empty := slices.DeleteFunc(Pools(&report), func(p condition.Condition) bool { return p.Severity != condition.Failed })
 	for i := range empty {
 		empty[i].Detail, empty[i].Hint = "no healthy server is left", "iwx-lb status"
 	}
@@ -36,9 +37,9 @@ func Conditions(c *cli.Context, server *local.Server) ([]cli.Condition, error) {
 
 // Summary lists the condition of the engine if that differs from the configuration, then pools, then the
 // conditions of members.
-func Summary(report *lb.Report, pools []cli.Condition, members []Member) (list []cli.Condition) {
+func Summary(report *lb.Report, pools []condition.Condition, members []Member) (list []condition.Condition) {
 	if report.Error != "" {
-		list = append(list, cli.Condition{Kind: "engine", Item: report.Engine, State: "differs", Severity: cli.Failed, Detail: report.Error})
+		list = append(list, condition.Condition{Kind: "engine", Item: report.Engine, State: "differs", Severity: condition.Failed, Detail: report.Error})
 	}
 	list = append(list, pools...)
 	for _, m := range members {
@@ -49,24 +50,24 @@ func Summary(report *lb.Report, pools []cli.Condition, members []Member) (list [
 
 // Report returns the daemon's report. If the daemon does not run, the report is made
 // from its last verdicts.
-func Report(c *cli.Context, b *client.Balancing) (report lb.Report, daemonOff bool, err error) {
+func Report(c context.Context, b *client.Balancing) (report lb.Report, daemonOff bool, err error) {
 	report, err = b.Ask(c)
 	if fault.CodeOf(err) != fault.Busy { // the daemon runs
 		return report, false, err
 	}
 	view, err := savedView(c, b)
-	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: c.Now(), EngineUnreadable: true}
+	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: b.Now(), EngineUnreadable: true}
 	_, report.Services = view.Desired()
 	return report, true, err
 }
 
 // Pools returns the condition of each policy: unknown before any check, failed if no server gets new
 // connections or the fallback is in force, a warning if one of its servers is not ok.
-func Pools(report *lb.Report) []cli.Condition {
-	list := make([]cli.Condition, len(report.Services))
+func Pools(report *lb.Report) []condition.Condition {
+	list := make([]condition.Condition, len(report.Services))
 	for i := range report.Services {
 		s := &report.Services[i]
-		c := cli.Condition{Kind: KindPool, Item: s.Policy.Name()}
+		c := condition.Condition{Kind: KindPool, Item: s.Policy.Name()}
 		if slices.ContainsFunc(report.Services, func(t lb.ServiceReport) bool {
 			return t.Policy.Port == s.Policy.Port && t.Policy.VIP != s.Policy.VIP
 		}) {
@@ -74,16 +75,16 @@ func Pools(report *lb.Report) []cli.Condition {
 		}
 		isChecked := func(m lb.MemberReport) bool { return m.Verdict.State != health.Unknown }
 		notOK := func(m lb.MemberReport) bool {
-			return Member{MemberReport: m, Service: s}.Condition().Severity != cli.OK
+			return Member{MemberReport: m, Service: s}.Condition().Severity != condition.OK
 		}
 		serves := slices.ContainsFunc(s.Members, func(m lb.MemberReport) bool { return m.Weight > 0 })
 		switch {
 		case !slices.ContainsFunc(s.Members, isChecked):
-			c.Severity = cli.Unknown
+			c.Severity = condition.Unknown
 		case s.InForce != "" && !report.Stopped, !serves && !report.EngineUnreadable && !report.External && !report.Stopped:
-			c.Severity = cli.Failed
+			c.Severity = condition.Failed
 		case slices.ContainsFunc(s.Members, notOK):
-			c.Severity = cli.Warning
+			c.Severity = condition.Warning
 		}
 		c.State = c.Severity.String()
 		list[i] = c
@@ -164,9 +165,9 @@ const KindPool = "pool"
 
 // Condition returns the condition of one server in one policy. A server that an operator has drained is ok. If the
 // server is not ready, its checks do not matter, and the hint is not about them.
-func (l Member) Condition() cli.Condition {
-	c := cli.Condition{
-		Kind: KindPool, Item: l.Service.Policy.Name(), Node: l.Name, State: l.state(), Severity: cli.Failed,
+func (l Member) Condition() condition.Condition {
+	c := condition.Condition{
+		Kind: KindPool, Item: l.Service.Policy.Name(), Node: l.Name, State: l.state(), Severity: condition.Failed,
 		Since: l.Since(), Detail: l.Trouble(), Hint: "iwx-node show {node}",
 	}
 	switch {
@@ -179,13 +180,13 @@ func (l Member) Condition() cli.Condition {
 	}
 	switch c.State {
 	case stateUp, stateSpare:
-		c.Severity, c.Hint = cli.OK, ""
+		c.Severity, c.Hint = condition.OK, ""
 	case stateStarting, stateDraining, stateDrained:
-		c.Severity, c.Temporary, c.Hint = cli.OK, true, ""
+		c.Severity, c.Temporary, c.Hint = condition.OK, true, ""
 	case statePending:
-		c.Severity, c.Hint = cli.Warning, ""
+		c.Severity, c.Hint = condition.Warning, ""
 	case stateUnknown:
-		c.Severity, c.Hint = cli.Unknown, ""
+		c.Severity, c.Hint = condition.Unknown, ""
 	}
 	return c
 }

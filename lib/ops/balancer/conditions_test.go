@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/nodestatus"
@@ -58,7 +58,7 @@ func TestMemberCondition(t *testing.T) {
 		if word := l.state(); word == stateUp && l.Trouble() != "" {
 			t.Errorf("%s, and %s", word, l.Trouble())
 		}
-		if c := l.Condition(); c.State != tt.word || !c.Since.Equal(tt.since) || (c.Severity != cli.OK) != tt.bad || c.Hint != tt.hint {
+		if c := l.Condition(); c.State != tt.word || !c.Since.Equal(tt.since) || (c.Severity != condition.OK) != tt.bad || c.Hint != tt.hint {
 			t.Errorf("%+v: %+v; want %s %v %v %q", tt.member, c, tt.word, tt.since, tt.bad, tt.hint)
 		}
 	}

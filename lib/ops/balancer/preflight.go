@@ -6,16 +6,17 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/lb"
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -23,7 +24,7 @@ import (
 const checkLimit = 10 * time.Second
 
 // Preflight checks whether the engine that was chosen can balance here, and changes nothing.
-func Preflight(c *cli.Context, b *client.Balancing) ([]preflight.Check, error) {
+func Preflight(c context.Context, b *client.Balancing) ([]prereq.Check, error) {
 	facts, err := host.Read(b.Root)
 	if err != nil {
 		return nil, err
@@ -35,7 +36,7 @@ func Preflight(c *cli.Context, b *client.Balancing) ([]preflight.Check, error) {
 			Sys: "/", Command: command.Run, ProbeAddress: host.ProbeAddress,
 		},
 		Setup: b.Setup, IPVS: ipvs.Available, Nodes: nodes,
-		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return testPaths(ctx, b, facts, c.Now) },
+		TestPaths: func(ctx context.Context) ([]preflight.PathResult, error) { return testPaths(ctx, b, facts, b.Now) },
 	}.Probes(), checkLimit), nil
 }
 
@@ -126,7 +127,7 @@ func whyNoResult(n *cluster.Node, order *cluster.PathTest, sendErrs map[string]e
 	case report != nil && report.Nonce == order.Nonce:
 		return "", ""
 	}
-	return "it did not respond within " + cli.Duration(pathTestLimit), show
+	return "it did not respond within " + human.Duration(pathTestLimit), show
 }
 
 // splitReceived returns the virtual IPs among the addresses of received packets. own reports whether there

@@ -31,7 +31,7 @@ func (b *balancer) ReceivePulse(server string, p health.Pulse) {
 	if i < 0 {
 		return
 	}
-	now := b.ctx.Now()
+	now := b.Now()
 	b.mu.Lock()
 	last, known := b.pulses[server]
 	b.pulses[server] = timedPulse{pulse: p, at: now}
@@ -63,7 +63,7 @@ func (b *balancer) view() lb.View {
 	for i := range servers {
 		s := &servers[i]
 		last, known := b.pulses[s.ID]
-		if known && b.ctx.Now().Sub(last.at) < staleAfter {
+		if known && b.Now().Sub(last.at) < staleAfter {
 			s.Unfit = cmp.Or(s.Unfit, w.setup.MissingVIP(s, &last.pulse))
 			s.Broken = last.pulse.Broken
 		}
@@ -83,7 +83,7 @@ func (b *balancer) ownPulse(ctx context.Context) error {
 			b.ReceivePulse(lb.ManagerID, p)
 			return nil
 		},
-		Alive: b.watchdog.Worker("pulse", stuckAfter).Alive, Now: b.ctx.Now, Log: b.log,
+		Alive: b.watchdog.Worker("pulse", stuckAfter).Alive, Now: b.Now, Log: b.log,
 	}
 	return w.Run(ctx)
 }

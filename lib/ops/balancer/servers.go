@@ -8,10 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
-	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/local"
@@ -24,7 +22,7 @@ import (
 // Servers returns the servers that can be members of policies, and whether each may take traffic: the
 // manager first, then its nodes by name. mounts has the health of the manager's mounts; nodes report
 // theirs. The daemon calls it at every commit, so it reads no more than it needs.
-func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []lb.Server, err error) {
+func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth) (list []lb.Server, err error) {
 	nodes, err := s.Store.StatusesWithLeaving(ctx)
 	if err == nil {
 		err = nodestatus.SetBaselines(ctx, s, nodes)
@@ -57,7 +55,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []nfs.Health) (list []
 	}
 	// add appends a server with its readiness, which follows from its profile (doc), its report on that profile
 	// (status), its mounts, and its progress through the baseline.
-	add := func(server lb.Server, doc converge.Document, status *converge.Status, mounts []nfs.Health, baseline *cluster.Progress) {
+	add := func(server lb.Server, doc converge.Document, status *converge.Status, mounts []converge.MountHealth, baseline *cluster.Progress) {
 		items, applied := doc.Items, status
 		if recovering && !server.Manager {
 			items, applied = profileFromStatus(status) // the nodes have a later profile, which this manager lost
@@ -130,9 +128,9 @@ func ReadServers(ctx context.Context, s *local.Server, now func() time.Time) ([]
 }
 
 // savedView returns the view of a tool: the servers as they are now, with the verdicts that the daemon has saved.
-func savedView(c *cli.Context, b *client.Balancing) (view lb.View, err error) {
-	view = lb.View{Setup: b.Setup, Now: c.Now()}
-	if view.Servers, err = ReadServers(c, b.Server, c.Now); err == nil {
+func savedView(c context.Context, b *client.Balancing) (view lb.View, err error) {
+	view = lb.View{Setup: b.Setup, Now: b.Now()}
+	if view.Servers, err = ReadServers(c, b.Server, b.Now); err == nil {
 		view.Verdicts, err = b.Store.Verdicts(c)
 	}
 	return view, err
@@ -140,7 +138,7 @@ func savedView(c *cli.Context, b *client.Balancing) (view lb.View, err error) {
 
 // Converge returns the operations that the engine needs to match the setup, by the
 // verdicts that the daemon has saved. If apply is set, it also applies them.
-func Converge(c *cli.Context, b *client.Balancing, apply bool) ([]lb.Operation, error) {
+func Converge(c context.Context, b *client.Balancing, apply bool) ([]lb.Operation, error) {
 	engine := Engines(b.Server)[b.Setup.Engine]
 	if engine == nil {
 		_, err := lb.AbilityOf(b.Setup.Engine)

@@ -36,7 +36,7 @@ func must(t testing.TB, err error) {
 func TestManagerIsAMember(t *testing.T) {
 	export := converge.Result{Kind: nfs.KindExport, Name: "/srv/iwx", State: converge.StateFailed, Error: "nfs-server is not installed"}
 	mount := converge.Result{Kind: nfs.KindMount, Name: "/srv/iwx", State: converge.StateFailed, Error: "no such host"}
-	mounted, hung := mount, []nfs.Health{{Path: "/srv/iwx", State: nfs.Hung}}
+	mounted, hung := mount, []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountHung}}
 	mounted.State, mounted.Error = converge.StateOK, ""
 	elsewhere := mounted
 	elsewhere.Digest = "000000000000"
@@ -46,7 +46,7 @@ func TestManagerIsAMember(t *testing.T) {
 		name           string
 		config         conf.Config
 		reported       []converge.Result
-		mounts         []nfs.Health
+		mounts         []converge.MountHealth
 		unready, unfit string
 	}{
 		{name: "it exports", config: conf.Default()},
@@ -341,7 +341,7 @@ func TestAfterTakeover(t *testing.T) {
 	applies(t, s, 0)
 	nodes, err := s.Store.Statuses(ctx)
 	must(t, err)
-	nodes[0].Status.Mounts = []nfs.Health{{Path: "/srv/iwx", State: nfs.OK}}
+	nodes[0].Status.Mounts = []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountOK}}
 	must(t, s.Store.SaveReport(ctx, nodes[0].ID, time.Now(), nodes[0].Status, nil))
 	if got, err := Servers(ctx, s, nil); err != nil || got[1].Unready != "" {
 		t.Errorf("before: %+v, %v", got, err)

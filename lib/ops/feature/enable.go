@@ -1,13 +1,13 @@
 package feature
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -16,6 +16,8 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/suite"
 )
 
 // Enabling is the work of enabling features in a cluster.
@@ -24,7 +26,7 @@ type Enabling struct {
 	Enabled []string // these and the features that were enabled before
 	isNew   bool     // the baseline lacks a feature or a program
 
-	c         *cli.Context
+	c         context.Context
 	server    *local.Server
 	installer *Installer
 	settings  [][2]string // keys and values to add to iwx.toml
@@ -32,7 +34,7 @@ type Enabling struct {
 }
 
 // Prepare checks that the named features can be enabled on this manager. It changes nothing.
-func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error) {
+func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, error) {
 	requested, err := choose("feature", Names(), names)
 	if err != nil {
 		return nil, err
@@ -45,7 +47,7 @@ func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error)
 		return nil, err
 	}
 	all := slices.DeleteFunc(Names(), func(name string) bool { return !slices.Contains(requested, name) && !slices.Contains(before, name) })
-	e := &Enabling{Enabled: all, c: c, server: s, installer: NewInstaller(c, s.Paths)}
+	e := &Enabling{Enabled: all, c: c, server: s, installer: NewInstaller(c, s, s.Paths)}
 	if e.Needs, err = NeedsOf(c, s, requested); err != nil {
 		return nil, err
 	}
@@ -63,8 +65,8 @@ func Prepare(c *cli.Context, s *local.Server, names []string) (*Enabling, error)
 	}
 	for i := range e.nodes {
 		// An older node may not know a program, or the verb, and would halt at the entry.
-		if n := &e.nodes[i]; n.Status.Version != "" && n.Status.Version != cli.Version {
-			return nil, fault.Hint(fault.New(fault.Failed, "node %s has iwx %s, but the manager has %s", n.Name, n.Status.Version, cli.Version),
+		if n := &e.nodes[i]; n.Status.Version != "" && n.Status.Version != suite.Version {
+			return nil, fault.Hint(fault.New(fault.Failed, "node %s has iwx %s, but the manager has %s", n.Name, n.Status.Version, suite.Version),
 				"finish the upgrade first; see UPGRADING IWX in iwx-install(7)")
 		}
 	}
@@ -97,7 +99,7 @@ func (e *Enabling) Plan() ([]string, error) {
 	}
 	who := "nodes that join later"
 	if len(e.nodes) > 0 {
-		who = cli.JoinAtMost(nodeNames(e.nodes), 5) + " and " + who
+		who = human.JoinAtMost(nodeNames(e.nodes), 5) + " and " + who
 	}
 	return append(lines,
 		fmt.Sprintf("set up what is missing on %s: %s", who, strings.Join(e.All, " ")),
@@ -168,7 +170,7 @@ func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 }
 
 // Retry has the nodes that failed to install something try again now.
-func Retry(c *cli.Context, s *local.Server) error {
+func Retry(c context.Context, s *local.Server) error {
 	nodes, err := s.Store.Statuses(c)
 	if err != nil {
 		return err
@@ -191,12 +193,12 @@ func Retry(c *cli.Context, s *local.Server) error {
 		return nil
 	}
 	defer s.Poke()
-	return s.Store.Retry(c, orders, c.Now())
+	return s.Store.Retry(c, orders, s.Now())
 }
 
 // QueueForStandby queues what the enabled features need on a node that becomes the standby. It returns the entry's
 // number, or 0 if no feature is enabled.
-func QueueForStandby(c *cli.Context, s *local.Server, node string) (seq uint64, err error) {
+func QueueForStandby(c context.Context, s *local.Server, node string) (seq uint64, err error) {
 	needs, err := EnabledNeeds(c, s)
 	if err != nil || needs.Features == nil {
 		return 0, err
@@ -204,14 +206,14 @@ func QueueForStandby(c *cli.Context, s *local.Server, node string) (seq uint64, 
 	return appendEntry(c, s, installCommand(c, s, needs.For(true)), queue.Nodes(node))
 }
 
-func installCommand(c *cli.Context, s *local.Server, args []string) *queue.Command {
+func installCommand(c context.Context, s *local.Server, args []string) *queue.Command {
 	return &queue.Command{
 		Argv: append([]string{"iwx-cluster-setup", "install"}, args...), Dir: "/", Umask: 0o022, Rerun: true,
-		Timeout: s.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+		Timeout: s.Config.Queue.Timeout, QueuedAt: s.Now(), QueuedBy: s.Operator(),
 	}
 }
 
-func appendEntry(c *cli.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
+func appendEntry(c context.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
 	body, err := command.Encode()
 	if err != nil {
 		return 0, err

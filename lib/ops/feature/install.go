@@ -12,12 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/packages"
 	"iwx/lib/sys/systemd"
 )
@@ -68,25 +69,18 @@ func Programs() (names []string) {
 	return names
 }
 
-// UI is how Installer reports its work; see cli.Context.
-type UI interface {
-	context.Context
-	Notef(format string, args ...any)
-	Warnf(format string, args ...any)
-	AnnounceIfSlow(step string) (done func())
-}
-
 // Installer installs programs on this server, and sets them up.
 type Installer struct {
-	c      UI
+	c      context.Context
+	ui     local.UI
 	paths  host.Paths
 	family *host.Family
 	idle   bool // with --root: the packages and services would be those of the machine
 }
 
 // NewInstaller returns the installer of a server.
-func NewInstaller(c UI, paths host.Paths) *Installer {
-	return &Installer{c: c, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
+func NewInstaller(c context.Context, ui local.UI, paths host.Paths) *Installer {
+	return &Installer{c: c, ui: ui, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
 }
 
 // step is one change to the server.
@@ -152,7 +146,7 @@ func (i *Installer) Run(names []string) error {
 	if err != nil {
 		return err
 	}
-	done := i.c.AnnounceIfSlow("wait for another iwx-cluster-setup to finish")
+	done := i.ui.AnnounceIfSlow("wait for another iwx-cluster-setup to finish")
 	lock, err := daemon.WaitLock(i.c, filepath.Join(i.paths.Run, "install.lock"), installWait, "installing programs")
 	if done(); err != nil {
 		return err
@@ -161,14 +155,14 @@ func (i *Installer) Run(names []string) error {
 	for _, s := range steps {
 		what, err := s.needed()
 		if err == nil && what != "" {
-			done := i.c.AnnounceIfSlow(brief(what))
+			done := i.ui.AnnounceIfSlow(brief(what))
 			err = s.do()
 			if done(); err == nil {
-				i.c.Notef("done: %s", brief(what))
+				i.ui.Notef("done: %s", brief(what))
 			}
 		}
 		if i.c.Err() != nil {
-			return cli.ErrUnfinished
+			return fault.ErrUnfinished
 		} else if err != nil && !errors.Is(err, errSkipped) {
 			return err
 		}
@@ -206,7 +200,7 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 			case len(missing) == 1:
 				what = "install " + missing[0]
 			default:
-				what = "install " + cli.Count(len(missing), "package", "packages") + ": " + strings.Join(missing, " ")
+				what = "install " + human.Count(len(missing), "package", "packages") + ": " + strings.Join(missing, " ")
 			}
 			return what, err
 		},
@@ -219,7 +213,7 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 			case err == nil || from == "" || i.c.Err() != nil:
 				return err
 			case optional:
-				i.c.Warnf("continuing without %s, which is in %s: %v", missing[0], from, err)
+				i.ui.Warnf("continuing without %s, which is in %s: %v", missing[0], from, err)
 				return errSkipped
 			}
 			return fault.Hint(err, "%s is in %s; enable that repository on this server", missing[0], from)

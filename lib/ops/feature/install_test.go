@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -37,6 +38,7 @@ esac
 // server is an imagined server, and the UI of its installer.
 type server struct {
 	context.Context
+	local.UI
 	t        *testing.T
 	root     string
 	warnings string
@@ -81,7 +83,7 @@ func (s *server) read(name string) string {
 }
 
 func (s *server) installer() *Installer {
-	i := NewInstaller(s, host.At(s.root))
+	i := NewInstaller(s, s, host.At(s.root))
 	i.idle = false
 	return i
 }

@@ -3,11 +3,11 @@ package maildns
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/mail"
@@ -71,12 +71,12 @@ func records(domain, key string, inbound, outgoing []netip.Addr, backups []dns.H
 }
 
 // BackupServers returns the nodes in mail.backup_mx.
-func BackupServers(c *cli.Context, server *local.Server, servers []dns.Host) (list []dns.Host) {
+func BackupServers(c context.Context, server *local.Server, servers []dns.Host) (list []dns.Host) {
 	for _, name := range server.Config.Mail.BackupMX {
 		if i := slices.IndexFunc(servers, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
 			list = append(list, servers[i])
 		} else {
-			c.Warnf("mail.backup_mx in iwx.toml lists %q, which is not a server in this cluster", name)
+			server.Warnf("mail.backup_mx in iwx.toml lists %q, which is not a server in this cluster", name)
 		}
 	}
 	return list
@@ -90,7 +90,7 @@ type Cluster struct {
 }
 
 // Read finds out where the cluster's mail arrives and leaves.
-func Read(c *cli.Context, server *local.Server, defaults *dns.Defaults) (*Cluster, error) {
+func Read(c context.Context, server *local.Server, defaults *dns.Defaults) (*Cluster, error) {
 	outgoing, err := mailserver.FindOutgoing(c, server.Root)
 	if err != nil {
 		return nil, err

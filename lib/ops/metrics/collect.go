@@ -2,17 +2,18 @@ package metrics
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/suite"
 )
 
 // metric describes a metric. Names and units follow prometheus.io/docs/practices/naming.
@@ -71,7 +72,7 @@ func newMetrics() metrics {
 // iwx-lb daemon if there is a virtual service.
 type collector struct {
 	metrics
-	ctx    *cli.Context
+	ctx    context.Context
 	server *local.Server
 }
 
@@ -104,7 +105,7 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	if err := checkNotReplaced(c.ctx, c.server); err != nil {
 		return err
 	}
-	send(c.info, 1, identity.ClusterName, cli.Version)
+	send(c.info, 1, identity.ClusterName, suite.Version)
 	last, err := c.server.Store.LastEntry(c.ctx)
 	if err != nil {
 		return err

@@ -19,7 +19,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/sys/conf"
@@ -52,14 +51,14 @@ type endpoint struct {
 
 // newEndpoint returns the HTTPS endpoint for the metrics, with the token and the client CA that the settings
 // name. It fails if they name neither.
-func newEndpoint(c *cli.Context, server *local.Server, registry *prometheus.Registry, log *slog.Logger) (*endpoint, error) {
+func newEndpoint(c context.Context, server *local.Server, registry *prometheus.Registry, log *slog.Logger) (*endpoint, error) {
 	settings, keys := server.Config.Metrics, pki.Store{Dir: server.PKI}
 	if settings.Token == "" && settings.ClientCA == "" {
 		return nil, fault.Hint(fault.New(fault.Config, "metrics.listen is set in %s without metrics.token or metrics.client_ca: anyone could read the metrics", server.Paths.Config), "man iwx-metrics")
 	}
 	e := &endpoint{at: settings.Listen, log: log, metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError)})}
 	e.tls = &tls.Config{
-		MinVersion: tls.VersionTLS12, Time: c.Now,
+		MinVersion: tls.VersionTLS12, Time: server.Now,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return keys.Certificate() }, // iwx-queued renews it
 	}
 	if settings.Token != "" {

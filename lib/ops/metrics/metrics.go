@@ -15,51 +15,35 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
 
-// Run prints the metrics or the scrape configuration, with once or config. Otherwise it runs as a daemon,
-// which serves the metrics over HTTPS, writes them to a file, or both, until a signal ends it or the manager
-// is replaced.
-func Run(c *cli.Context, once, config bool) error {
-	if err := local.MakeRun(host.At(c.Root)); err != nil {
-		return err
-	}
-	server, err := local.Open(c)
-	if err != nil {
-		return daemon.StartError(err)
-	}
-	if err := server.CheckManager("only the manager exports metrics"); err != nil {
-		return fault.WithCode(err, fault.Config) // a restart does not help
-	}
+func newRegistry(ctx context.Context, server *local.Server) *prometheus.Registry {
 	registry := prometheus.NewRegistry()
-	if err := registry.Register(&collector{metrics: newMetrics(), ctx: c, server: server}); err != nil {
-		return err
-	}
-	switch {
-	case once:
-		if err := checkNotReplaced(c, server); err != nil {
-			return err
-		}
-		text, err := text(registry)
-		if err == nil {
-			err = c.PrintFile(string(text))
-		}
-		return err
-	case config:
-		return scrapeConfig(c, server)
-	}
+	registry.MustRegister(&collector{metrics: newMetrics(), ctx: ctx, server: server})
+	return registry
+}
 
+// Once returns the current metrics in Prometheus's text format.
+func Once(ctx context.Context, server *local.Server) (string, error) {
+	if err := checkNotReplaced(ctx, server); err != nil {
+		return "", err
+	}
+	text, err := text(newRegistry(ctx, server))
+	return string(text), err
+}
+
+// Serve serves the metrics over HTTPS, writes them to a file, or both, until the context ends or the manager is
+// replaced.
+func Serve(c context.Context, server *local.Server, log *slog.Logger) error {
+	registry := newRegistry(c, server)
 	settings := server.Config.Metrics
-	log := daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv)
-	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, c.Now, local.NoRescue) }}}
+	members := []daemon.Member{{Name: "state", Run: func(ctx context.Context) error { return server.KeepState(ctx, log, server.Now, local.NoRescue) }}}
 	if settings.Textfile != "" {
 		path := filepath.Join("/", server.Root, settings.Textfile)
 		if _, err := readerGroup(path); fault.CodeOf(err) == fault.Config {
@@ -168,11 +152,11 @@ func readerGroup(path string) (group int, err error) {
 	return group, nil
 }
 
-// scrapeConfig prints a part of prometheus.yml.
-func scrapeConfig(c *cli.Context, server *local.Server) error {
+// ScrapeConfig returns a part of prometheus.yml.
+func ScrapeConfig(server *local.Server) (string, error) {
 	settings := server.Config.Metrics
 	if settings.Listen == "" {
-		return fault.Hint(fault.New(fault.Failed, "metrics.listen is not set in %s", server.Paths.Config), "man iwx-metrics")
+		return "", fault.Hint(fault.New(fault.Failed, "metrics.listen is not set in %s", server.Paths.Config), "man iwx-metrics")
 	}
-	return c.PrintFile(scrapeText(pki.Store{Dir: server.PKI}.RootFile(), server.Identity.ClusterID, settings))
+	return scrapeText(pki.Store{Dir: server.PKI}.RootFile(), server.Identity.ClusterID, settings), nil
 }

@@ -12,11 +12,12 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
+	"iwx/lib/sys/suite"
 	"iwx/lib/sys/wait"
 )
 
@@ -39,7 +40,7 @@ apt-get -q -y --fix-broken --no-remove --no-install-recommends -o DPkg::Lock::Ti
 // package to send. Without one, a Debian package is rebuilt from this server's installed files, and an RPM package is
 // taken from the other server's repositories, since rpm(8) cannot rebuild one.
 func (s *Server) InstallIWX(file string) error {
-	if s.version == cli.Version && host.At(s.root).Sandboxed() { // the packages would be those of the machine
+	if s.version == suite.Version && host.At(s.root).Sandboxed() { // the packages would be those of the machine
 		return nil
 	}
 	family := host.FamilyOf(s.root)
@@ -50,7 +51,7 @@ func (s *Server) InstallIWX(file string) error {
 	var stdin io.Reader
 	hint := "fix the cause, then run this command again"
 	switch {
-	case s.version == cli.Version: // an earlier run may have ended before all was configured
+	case s.version == suite.Version: // an earlier run may have ended before all was configured
 		script, name = `if command -v mount.nfs && [ -z "$(dpkg --audit 2>/dev/null)" ]; then exit; fi`+"\n"+script, ""
 	case file != "":
 		f, err := os.Open(file)
@@ -60,7 +61,7 @@ func (s *Server) InstallIWX(file string) error {
 		defer f.Close()
 		script, stdin = "cat >"+name+"\n"+script, f
 	case family.RPM:
-		name, hint = "iwx-"+cli.Version, "if the server has no repository with iwx, send the package: --package FILE"
+		name, hint = "iwx-"+suite.Version, "if the server has no repository with iwx, send the package: --package FILE"
 	default:
 		installed, err := readInstalled(s.c)
 		if err != nil {
@@ -72,7 +73,7 @@ func (s *Server) InstallIWX(file string) error {
 		script, stdin = rebuildDeb+script, r
 	}
 
-	done := s.c.AnnounceIfSlow("install iwx on " + s.destination)
+	done := s.ui.AnnounceIfSlow("install iwx on " + s.destination)
 	if stdin != nil {
 		stdin = &counter{Reader: stdin, ctx: s.c}
 	}
@@ -84,12 +85,12 @@ func (s *Server) InstallIWX(file string) error {
 		return err
 	}
 	out, err := s.output("iwx-cluster-setup --version", nil)
-	if err == nil && !strings.HasSuffix(out, " "+cli.Version+"\n") {
-		return fault.Hint(fault.New(fault.Failed, "%s now has %s, but the manager has version %s", s.destination, strings.TrimSpace(out), cli.Version),
+	if err == nil && !strings.HasSuffix(out, " "+suite.Version+"\n") {
+		return fault.Hint(fault.New(fault.Failed, "%s now has %s, but the manager has version %s", s.destination, strings.TrimSpace(out), suite.Version),
 			"send the package that the manager was installed from: --package FILE")
 	}
-	if err == nil && s.version != cli.Version {
-		s.c.Notef("%s: installed iwx %s", s.destination, cli.Version)
+	if err == nil && s.version != suite.Version {
+		s.ui.Notef("%s: installed iwx %s", s.destination, suite.Version)
 	}
 	return err
 }
@@ -104,7 +105,7 @@ type counter struct {
 func (c *counter) Read(p []byte) (int, error) {
 	n, err := c.Reader.Read(p)
 	c.read += int64(n)
-	wait.Report(c.ctx, "%s sent", cli.Size(c.read))
+	wait.Report(c.ctx, "%s sent", human.Size(c.read))
 	return n, err
 }
 
@@ -118,8 +119,8 @@ type installed struct {
 
 func readInstalled(ctx context.Context) (*installed, error) {
 	status, err := command.Output(ctx, "dpkg-query", "--status", "iwx")
-	if err != nil || !strings.Contains(status, "\nVersion: "+cli.Version+"\n") {
-		return nil, fmt.Errorf("iwx %s was not installed from a package on this server", cli.Version)
+	if err != nil || !strings.Contains(status, "\nVersion: "+suite.Version+"\n") {
+		return nil, fmt.Errorf("iwx %s was not installed from a package on this server", suite.Version)
 	}
 	p := &installed{}
 	if info, err := os.Stat("/proc/self/exe"); err == nil {

@@ -5,6 +5,7 @@ package remote
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -24,7 +25,8 @@ import (
 
 // Server is a connection to another server. All commands share it, so ssh asks for a password only once.
 type Server struct {
-	c           *cli.Context
+	c           context.Context
+	ui          local.UI
 	destination string
 	root        string // of this server
 	dir         string // has ssh's control socket
@@ -37,7 +39,7 @@ const sshFailed = 255
 
 // Connect logs in to a destination as ssh(1) takes it, and checks that the server has this one's system and grants
 // root's rights. root is this server's root directory.
-func Connect(c *cli.Context, destination, root string) (*Server, error) {
+func Connect(c context.Context, ui local.UI, destination, root string) (*Server, error) {
 	if strings.HasPrefix(destination, "-") || strings.ContainsAny(destination, " \t\r\n") {
 		return nil, fault.Hint(fault.New(fault.Usage, "%q is not an SSH destination", destination), "use USER@HOST or ssh://USER@HOST:PORT; put other options in ~/.ssh/config")
 	}
@@ -45,7 +47,7 @@ func Connect(c *cli.Context, destination, root string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{c: c, destination: destination, root: root, dir: dir}
+	s := &Server{c: c, ui: ui, destination: destination, root: root, dir: dir}
 	if err := s.inspect(); err != nil {
 		s.Close()
 		return nil, err
@@ -117,7 +119,7 @@ func (s *Server) run(script string, stdin io.Reader, stdout io.Writer, each func
 	err := cmd.Run()
 	switch {
 	case s.c.Err() != nil:
-		s.c.Notef("hint: to finish, run this command again")
+		s.ui.Notef("hint: to finish, run this command again")
 		return s.c.Err()
 	case err == nil || errors.Is(err, exec.ErrWaitDelay):
 		return nil
@@ -152,14 +154,14 @@ func (s *Server) Membership() (clusterID, name string, err error) {
 
 // Setup runs iwx-cluster-setup there, and shows its messages.
 func (s *Server) Setup(stdin string, args ...string) error {
-	defer s.c.AnnounceIfSlow("set up " + s.destination)()
+	defer s.ui.AnnounceIfSlow("set up " + s.destination)()
 	failed := false
 	err := s.run("exec "+queue.Join(append([]string{"iwx-cluster-setup"}, args...)), strings.NewReader(stdin), io.Discard, func(line string) {
 		if step, is := strings.CutPrefix(line, "in progress: "); is {
 			wait.Report(s.c, "%s", step)
 		} else if !strings.HasPrefix(line, "next: ") {
 			failed = failed || strings.HasPrefix(line, "iwx-cluster-setup: ") && !strings.Contains(line, ": warning: ")
-			s.c.Notef("%s: %s", s.destination, line)
+			s.ui.Notef("%s: %s", s.destination, line)
 		}
 	})
 	if failed && fault.CodeOf(err) == fault.Failed && s.c.Err() == nil { // its message has been shown

@@ -11,7 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/queue"
 	"iwx/lib/site/sftp"
@@ -19,6 +18,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/suite"
 	"iwx/lib/sys/wait"
 )
 
@@ -303,6 +303,6 @@ func (here *Host) manifest(path string, served queue.Position) (m backup.Manifes
 	return backup.Manifest{
 		ClusterID: id.ClusterID, ClusterName: id.ClusterName, QuorumIP: id.Manager.Addr().String(),
 		Epoch: epoch, HeadSeq: head.Seq, HeadHash: hex.EncodeToString(head.Hash[:]),
-		Created: here.Now(), Version: cli.Version, Host: id.Name,
+		Created: here.Now(), Version: suite.Version, Host: id.Name,
 	}, at == served, err
 }

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
 	"iwx/lib/site/realip"
@@ -43,7 +44,7 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 
 // Preflight runs all checks for a role. Both addresses may be invalid: quorum defaults to the current one, and
 // without a manager the connection to it is not tested.
-func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager netip.AddrPort) ([]preflight.Check, error) {
+func (here *Host) Preflight(role preflight.Role, quorum netip.Addr, manager netip.AddrPort) ([]prereq.Check, error) {
 	s := here.PreflightHost(role)
 	s.QuorumIP = quorum
 	if here.Identity != nil && !s.QuorumIP.IsValid() {
@@ -97,27 +98,27 @@ func (here *Host) managerProbes(at netip.AddrPort) []preflight.Probe {
 		return ahead, err
 	})
 	return []preflight.Probe{
-		{Name: preflight.NamePorts, Run: func(context.Context) preflight.Result {
+		{Name: prereq.NamePorts, Run: func(context.Context) preflight.Result {
 			if _, err := ask(); err != nil {
-				return preflight.Result{Status: preflight.Fail, Detail: fault.Message(err), Remedy: fault.HintOf(err)}
+				return preflight.Result{Status: prereq.Fail, Detail: fault.Message(err), Remedy: fault.HintOf(err)}
 			}
-			return preflight.Result{Status: preflight.OK, Detail: "the manager is responding at " + at.String()}
+			return preflight.Result{Status: prereq.OK, Detail: "the manager is responding at " + at.String()}
 		}},
-		{Name: preflight.NameClock, Run: func(context.Context) preflight.Result {
+		{Name: prereq.NameClock, Run: func(context.Context) preflight.Result {
 			ahead, err := ask()
 			if err != nil {
-				return preflight.Result{Status: preflight.Skip, Detail: "the manager is not responding"}
+				return preflight.Result{Status: prereq.Skip, Detail: "the manager is not responding"}
 			}
 			return ClockResult(ahead)
 		}},
-		{Name: preflight.NameSegment, Run: func(context.Context) preflight.Result {
+		{Name: prereq.NameSegment, Run: func(context.Context) preflight.Result {
 			for _, a := range here.Facts.Addresses {
 				if a.Prefix.Masked().Contains(at.Addr()) {
-					return preflight.Result{Status: preflight.OK, Detail: fmt.Sprintf("%s is in %s", at.Addr(), a.Prefix.Masked())}
+					return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("%s is in %s", at.Addr(), a.Prefix.Masked())}
 				}
 			}
 			return preflight.Result{
-				Status: preflight.Fail, Remedy: "assign this server an address in the manager's network",
+				Status: prereq.Fail, Remedy: "assign this server an address in the manager's network",
 				Detail: fmt.Sprintf("%s is not in any of this server's networks", at.Addr()),
 			}
 		}},
@@ -126,14 +127,14 @@ func (here *Host) managerProbes(at netip.AddrPort) []preflight.Probe {
 
 // RequireChecks makes the checks and prints the warnings. It fails if a check fails that is not ignored.
 func (here *Host) RequireChecks(s preflight.Host, ignore []string) error {
-	if err := preflight.CheckNames(ignore); err != nil {
+	if err := prereq.CheckNames(ignore); err != nil {
 		return err
 	}
 	ended := here.AnnounceIfSlow("run the preflight checks")
-	checks := preflight.Ignore(preflight.Run(here.Ctx, s.Probes(), CheckLimit), ignore)
+	checks := prereq.Ignore(preflight.Run(here.Ctx, s.Probes(), CheckLimit), ignore)
 	ended()
 	here.PrintWarnings(checks)
-	return preflight.Err(checks)
+	return prereq.Err(checks)
 }
 
 // WarnIfBlocked warns if this manager's firewall or SELinux would get in the way of its services. Changing either is
@@ -143,7 +144,7 @@ func (here *Host) WarnIfBlocked() error {
 		return err
 	}
 	probes := slices.DeleteFunc(here.PreflightHost(preflight.Manager).Probes(), func(p preflight.Probe) bool {
-		return p.Name != preflight.NameFirewall && p.Name != preflight.NameSELinux
+		return p.Name != prereq.NameFirewall && p.Name != prereq.NameSELinux
 	})
 	here.PrintWarnings(preflight.Run(here.Ctx, probes, CheckLimit))
 	return nil
@@ -169,9 +170,9 @@ func (here *Host) IsStandby() (is bool, err error) {
 }
 
 // PrintWarnings prints the checks that are warnings.
-func (here *Host) PrintWarnings(checks []preflight.Check) {
+func (here *Host) PrintWarnings(checks []prereq.Check) {
 	for _, c := range checks {
-		if c.Status != preflight.Warn {
+		if c.Status != prereq.Warn {
 			continue
 		}
 		text := c.Name + ": " + c.Detail
@@ -185,14 +186,14 @@ func (here *Host) PrintWarnings(checks []preflight.Check) {
 // ClockResult returns the result for the difference between the manager's clock and this one.
 func ClockResult(ahead time.Duration) preflight.Result {
 	if ahead.Abs() <= join.MaxSkew {
-		return preflight.Result{Status: preflight.OK, Detail: "the clocks differ by less than " + strconv.Itoa(int(join.MaxSkew.Seconds())) + " s"}
+		return preflight.Result{Status: prereq.OK, Detail: "the clocks differ by less than " + strconv.Itoa(int(join.MaxSkew.Seconds())) + " s"}
 	}
 	direction := "behind"
 	if ahead < 0 {
 		direction = "ahead of"
 	}
 	return preflight.Result{
-		Status: preflight.Fail, Remedy: preflight.SyncClocks,
+		Status: prereq.Fail, Remedy: prereq.SyncClocks,
 		Detail: fmt.Sprintf("this server's clock is %.0f s %s the manager's", ahead.Abs().Seconds(), direction),
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/failover"
+	"iwx/lib/condition"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/wait"
 )
@@ -19,12 +19,12 @@ func (here *Host) Forget() {
 
 // addFailover adds the condition of automatic failover, which is shown even if all is well.
 func (r *inspection) addFailover(d failover.Decision) {
-	c := cli.Condition{Kind: nodestatus.KindFailover, State: string(d.State), Detail: d.Reason, Hint: d.Hint, Severity: cli.Warning}
+	c := condition.Condition{Kind: nodestatus.KindFailover, State: string(d.State), Detail: d.Reason, Hint: d.Hint, Severity: condition.Warning}
 	switch d.State {
 	case failover.Ready, failover.Paused:
-		c.Severity, c.Advice = cli.OK, true
+		c.Severity, c.Advice = condition.OK, true
 	case failover.Refused:
-		c.Severity = cli.Failed
+		c.Severity = condition.Failed
 	}
 	r.Own = append(r.Own, c)
 }
@@ -51,7 +51,7 @@ func (r *inspection) reportFailover(rows []nodestatus.Row) error {
 		d.Reason, d.Hint = "the cluster has no standby", "on the replaced manager: iwx-cluster-setup rejoin\nor choose a node: iwx-node edit NAME --standby"
 	case find(f.Witness) < 0 || f.Witness == saved.Node:
 		d.Reason, d.Hint = "the witness has left, or is the standby now", "choose another: iwx-cluster-setup failover arm"
-	case wait.Left(f.PausedUntil, failover.MaxPause, r.ctx.Now()) > 0:
+	case wait.Left(f.PausedUntil, failover.MaxPause, r.Now()) > 0:
 		d.State, d.Reason = failover.Paused, "until "+f.PausedUntil.UTC().Format(time.RFC3339)
 	case rows[i].QueueState() == cluster.StateUnreachable:
 		d.Reason, d.Hint = "the standby is unreachable", "on "+rows[i].Name+": iwx-cluster-setup status"

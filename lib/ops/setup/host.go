@@ -15,9 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/converge"
@@ -36,24 +34,11 @@ import (
 // BackupTimer is the unit of the manager's daily backup.
 const BackupTimer = "iwx-backup.timer"
 
-// UI is how an operation reports progress and asks questions. A tool passes its *cli.Context, which documents the
-// methods. A daemon would log the messages and refuse the questions.
-type UI interface {
-	Printf(format string, args ...any) error
-	Notef(format string, args ...any)
-	Warnf(format string, args ...any)
-	Hint(text string)
-	Ask(format string, args ...any) error
-	AnnounceIfSlow(step string) (done func())
-}
-
 // Host is the server that the tool runs on. It may not be set up yet. Store is nil until there is a state, and
 // Identity is nil until the setup has finished.
 type Host struct {
 	*local.Server
-	UI
 	Ctx context.Context
-	Now func() time.Time
 
 	Facts   host.Facts
 	Begun   bool // there is a state file
@@ -66,8 +51,8 @@ type Host struct {
 // OpenWithFacts opens this server, and reads its settings and facts. address and quorum are for a
 // server below --root, which cannot have addresses of its own: they stand in for those of its
 // interfaces. quorum may be invalid.
-func OpenWithFacts(c *cli.Context, address, quorum netip.Addr) (*Host, error) {
-	here, err := Open(c)
+func OpenWithFacts(c context.Context, server *local.Server, address, quorum netip.Addr) (*Host, error) {
+	here, err := Open(c, server)
 	if err != nil {
 		return nil, err
 	}
@@ -77,14 +62,14 @@ func OpenWithFacts(c *cli.Context, address, quorum netip.Addr) (*Host, error) {
 	return here, here.ReadFacts(address, quorum)
 }
 
-// Wrap returns a server that is already open, for an operation that talks through c.
-func Wrap(c *cli.Context, server *local.Server) *Host {
-	return &Host{Server: server, UI: c, Ctx: c, Now: c.Now, Keys: pki.Store{Dir: server.PKI}}
+// Wrap returns a server that is already open.
+func Wrap(c context.Context, server *local.Server) *Host {
+	return &Host{Server: server, Ctx: c, Keys: pki.Store{Dir: server.PKI}}
 }
 
 // OpenSetUp opens this server, and fails if its setup is missing or unfinished.
-func OpenSetUp(c *cli.Context) (*Host, error) {
-	here, err := Open(c)
+func OpenSetUp(c context.Context, server *local.Server) (*Host, error) {
+	here, err := Open(c, server)
 	if err != nil {
 		return nil, err
 	}
@@ -151,14 +136,13 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 
 // Open opens this server's state and identity, if it has them, but not its settings and facts. The
 // state is closed when the verb has ended.
-func Open(c *cli.Context) (*Host, error) {
-	here := Wrap(c, &local.Server{Paths: host.At(c.Root)})
-	c.Cleanup(func() { here.Close(); here.lockFile.Close() })
+func Open(c context.Context, server *local.Server) (*Host, error) {
+	here := Wrap(c, server)
+	server.Cleanup(func() { here.Close(); here.lockFile.Close() })
 	if _, err := os.Lstat(here.State); errors.Is(err, fs.ErrNotExist) {
 		return here, nil
 	}
 	here.Begun = true
-	local.Attribute(c)
 	var err error
 	if here.Store, err = state.OpenAt(c, here.Paths); err != nil {
 		return nil, err

@@ -8,15 +8,15 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/local"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/suite"
 )
 
 // Join makes this server a node of the cluster that issued the token. ignore names checks that may fail.
@@ -103,7 +103,7 @@ func (j *joining) join() error {
 	request := &cluster.JoinRequest{
 		TokenID: j.token.ID.String(), Secret: j.token.Secret[:],
 		CSR:   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
-		Facts: j.Facts, Version: cli.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
+		Facts: j.Facts, Version: suite.Version, Time: j.Now().UnixMilli(), Ignore: j.ignore, Installs: true,
 	}
 	if j.Identity != nil {
 		request.NodeID = j.Identity.NodeID
@@ -122,7 +122,7 @@ func (j *joining) join() error {
 			return err
 		}
 		j.PrintWarnings(refusal.Checks)
-		failed := preflight.Err(refusal.Checks)
+		failed := prereq.Err(refusal.Checks)
 		if failed == nil {
 			return err
 		}

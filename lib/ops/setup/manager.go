@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/backup"
@@ -17,6 +16,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/packages"
 	"iwx/lib/sys/wait"
 )
@@ -81,7 +81,7 @@ func (here *Host) managerStep(id *cluster.Identity) Step {
 # server, in a password manager or on paper, along with a copy of iwx-takeover(7),
 # which explains what to do if this server is lost.
 %s%s
-`, id.ClusterName, cli.Text(again), secret); err != nil {
+`, id.ClusterName, human.Text(again), secret); err != nil {
 				return err
 			}
 			if _, configured := here.Facts.Find(id.Manager.Addr()); !configured {

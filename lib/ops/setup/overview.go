@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"iwx/lib/alert"
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -15,21 +15,22 @@ import (
 	"iwx/lib/ops/feature"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Overview has a line for each part of the cluster: what it has, coloured by its worst condition, or how to set it up.
 type Overview struct {
-	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts cli.Mark
+	Balancing, Sites, Certificates, Databases, Mail, Backups, Standby, Alerts human.Mark
 
 	Note string // a step that remains after an upgrade; "" for none
 }
 
 // Failing returns the parts that have failed but have no condition in a Status.
 func (o *Overview) Failing() (parts []string) {
-	if o.Balancing.Level == cli.Bad {
+	if o.Balancing.Level == human.Bad {
 		parts = append(parts, "balancing")
 	}
-	if o.Databases.Level == cli.Bad {
+	if o.Databases.Level == human.Bad {
 		parts = append(parts, "databases")
 	}
 	return parts
@@ -37,26 +38,26 @@ func (o *Overview) Failing() (parts []string) {
 
 // overview collects an Overview.
 type overview struct {
-	c *cli.Context
+	c context.Context
 	*local.Server
 	*Status
-	conditions []cli.Condition
+	conditions []condition.Condition
 	features   []string
 }
 
 // OverviewOf returns the overview of a manager's cluster, given its status. A part that cannot be read says so.
-func OverviewOf(c *cli.Context, server *local.Server, status *Status) *Overview {
+func OverviewOf(c context.Context, server *local.Server, status *Status) *Overview {
 	o := &overview{c: c, Server: server, Status: status, conditions: slices.Concat(status.Own, nodestatus.All(status.Nodes))}
 	o.features, _ = feature.Enabled(c, server.Store) // they only choose the hints
-	line := func(mark cli.Mark, err error) cli.Mark {
+	line := func(mark human.Mark, err error) human.Mark {
 		if err != nil {
-			return cli.Mark{Text: "unknown: " + fault.Message(err), Level: cli.Warn}
+			return human.Mark{Text: "unknown: " + fault.Message(err), Level: human.Warn}
 		}
 		return mark
 	}
 	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
 	if n, _ := server.Store.CountPoolsWithout(c, phpfpm.CurrentMark); n > 0 { // the line of the sites shows an error
-		result.Note = "an older version of iwx configured " + cli.Count(n, "PHP site", "PHP sites") + "; once all servers are upgraded, run: iwx-site template apply default"
+		result.Note = "an older version of iwx configured " + human.Count(n, "PHP site", "PHP sites") + "; once all servers are upgraded, run: iwx-site template apply default"
 	}
 	result.Balancing = line(o.balancing())
 	all, secure, databases, err := server.Store.CountSites(c)
@@ -66,26 +67,26 @@ func OverviewOf(c *cli.Context, server *local.Server, status *Status) *Overview 
 
 // notSetUp returns the line of a part that is not in use. next is the command that starts it, unless a feature has yet
 // to be enabled.
-func (o *overview) notSetUp(needs, next string) cli.Mark {
+func (o *overview) notSetUp(needs, next string) human.Mark {
 	if needs != "" && !slices.Contains(o.features, needs) {
 		next = "iwx-cluster-setup enable " + needs
 	}
-	return cli.Mark{Text: "not set up: " + next}
+	return human.Mark{Text: "not set up: " + next}
 }
 
 // judge returns text, followed by the worst condition of some kinds, or by "ok".
-func (o *overview) judge(text string, kinds ...string) cli.Mark {
-	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c cli.Condition) bool { return !slices.Contains(kinds, c.Kind) })
+func (o *overview) judge(text string, kinds ...string) human.Mark {
+	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c condition.Condition) bool { return !slices.Contains(kinds, c.Kind) })
 	return withWorst(text, list)
 }
 
-func withWorst(text string, list []cli.Condition) cli.Mark {
-	problems := cli.NeedingAttention(list)
-	if i := slices.IndexFunc(list, func(c cli.Condition) bool { return c.Temporary }); len(problems) == 0 && i >= 0 {
+func withWorst(text string, list []condition.Condition) human.Mark {
+	problems := condition.NeedingAttention(list)
+	if i := slices.IndexFunc(list, func(c condition.Condition) bool { return c.Temporary }); len(problems) == 0 && i >= 0 {
 		problems = list[i : i+1]
 	}
 	if len(problems) == 0 {
-		return cli.Mark{Text: text + ": ok", Level: cli.Good}
+		return human.Mark{Text: text + ": ok", Level: human.Good}
 	}
 	worst := problems[0]
 	text += ": " + strings.TrimSpace(strings.TrimPrefix(worst.Kind+" "+worst.Item, nodestatus.KindSiteCertificate)) + " " + worst.State
@@ -95,106 +96,104 @@ func withWorst(text string, list []cli.Condition) cli.Mark {
 	if len(problems) > 1 {
 		text += fmt.Sprintf(", and %d more", len(problems)-1)
 	}
-	return cli.Mark{Text: text, Level: worst.Mark().Level}
+	return human.Mark{Text: text, Level: worst.Mark().Level}
 }
 
-func (o *overview) balancing() (cli.Mark, error) {
+func (o *overview) balancing() (human.Mark, error) {
 	setup, err := o.Store.Balancing(o.c)
 	switch {
 	case err != nil:
-		return cli.Mark{}, err
+		return human.Mark{}, err
 	case len(setup.VIPs) == 0:
 		return o.notSetUp("", "iwx-lb vip add IP"), nil
 	case len(setup.Policies) == 0:
 		return o.notSetUp("", "iwx-lb add web"), nil
 	case setup.Stopped:
-		return cli.Mark{Text: "stopped: iwx-lb start", Level: cli.Warn}, nil
+		return human.Mark{Text: "stopped: iwx-lb start", Level: human.Warn}, nil
 	}
-	limited := *o.c
-	var cancel context.CancelFunc
-	limited.Context, cancel = fault.WithTimeout(o.c, askLimit, "asking the load balancer")
+	limited, cancel := fault.WithTimeout(o.c, askLimit, "asking the load balancer")
 	defer cancel()
-	list, err := balancer.Conditions(&limited, o.Server)
+	list, err := balancer.Conditions(limited, o.Server)
 	var vips []string
 	for _, v := range setup.VIPs {
 		vips = append(vips, v.Addr.String())
 	}
-	return withWorst(cli.Count(len(setup.Policies), "service", "services")+" at "+cli.JoinAtMost(vips, 2), list), fault.ExplainTimeout(&limited, err)
+	return withWorst(human.Count(len(setup.Policies), "service", "services")+" at "+human.JoinAtMost(vips, 2), list), fault.ExplainTimeout(limited, err)
 }
 
-func (o *overview) sites(n int) cli.Mark {
+func (o *overview) sites(n int) human.Mark {
 	if n == 0 {
 		return o.notSetUp("web", "iwx-site add DOMAIN")
 	}
-	return o.judge(cli.Count(n, "site", "sites"), nodestatus.KindSites, "files", nodestatus.KindReload)
+	return o.judge(human.Count(n, "site", "sites"), nodestatus.KindSites, "files", nodestatus.KindReload)
 }
 
-func (o *overview) certificates(n int) cli.Mark {
+func (o *overview) certificates(n int) human.Mark {
 	switch {
 	case n > 0:
-		return o.judge(cli.Count(n, "site", "sites"), nodestatus.KindSiteCertificate)
+		return o.judge(human.Count(n, "site", "sites"), nodestatus.KindSiteCertificate)
 	case !o.Config.ACME.Terms:
 		return o.notSetUp("", "iwx-cluster-setup config set acme.terms=true")
 	}
 	return o.notSetUp("", "iwx-site edit DOMAIN --tls auto")
 }
 
-func (o *overview) databases(n int) cli.Mark {
+func (o *overview) databases(n int) human.Mark {
 	if o.Config.Database.Server == "" {
 		return o.notSetUp("", "iwx-cluster-setup enable database")
 	}
 	ctx, cancel := context.WithTimeout(o.c, askLimit)
 	defer cancel()
-	text := cli.Count(n, "database", "databases") + " on " + o.Config.Database.Server
+	text := human.Count(n, "database", "databases") + " on " + o.Config.Database.Server
 	switch err := database.CheckWritable(ctx, o.Server); {
 	case err == nil:
-		return cli.Mark{Text: text + ": ok", Level: cli.Good}
+		return human.Mark{Text: text + ": ok", Level: human.Good}
 	case ctx.Err() != nil:
-		return cli.Mark{Text: text + ": slow to respond", Level: cli.Warn}
+		return human.Mark{Text: text + ": slow to respond", Level: human.Warn}
 	default:
-		return cli.Mark{Text: text + ": " + fault.Message(err), Level: cli.Bad}
+		return human.Mark{Text: text + ": " + fault.Message(err), Level: human.Bad}
 	}
 }
 
-func (o *overview) mail() (cli.Mark, error) {
+func (o *overview) mail() (human.Mark, error) {
 	domains, accounts, err := o.Store.CountMail(o.c)
 	if domains == 0 {
 		return o.notSetUp("mail", "iwx-mail domain add DOMAIN"), err
 	}
-	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c cli.Condition) bool {
+	list := slices.DeleteFunc(slices.Clone(o.conditions), func(c condition.Condition) bool {
 		return !strings.Contains(c.Kind, "mail") && !(c.Kind == nodestatus.KindProfile && strings.HasPrefix(c.Item, "mail "))
 	})
-	return withWorst(cli.Count(accounts, "mailbox", "mailboxes")+" in "+cli.Count(domains, "domain", "domains"), list), err
+	return withWorst(human.Count(accounts, "mailbox", "mailboxes")+" in "+human.Count(domains, "domain", "domains"), list), err
 }
 
-func (o *overview) backups() cli.Mark {
+func (o *overview) backups() human.Mark {
 	if o.Config.Backup.Repository == "" {
 		return o.notSetUp("backups", "iwx-cluster-setup config set backup.repository=LOCATION")
 	}
 	if !o.Snapshot.IsZero() {
-		return o.judge("last snapshot "+local.Ago(o.c, o.Snapshot), "snapshot", "verify", "backup")
+		return o.judge("last snapshot "+human.Ago(o.Snapshot, o.Now()), "snapshot", "verify", "backup")
 	}
 	mark := o.judge("no snapshot yet", "snapshot", "verify", "backup")
-	if mark.Level == cli.Good {
-		mark = cli.Mark{Text: "no snapshot yet: iwx-site snapshot", Level: cli.Warn}
+	if mark.Level == human.Good {
+		mark = human.Mark{Text: "no snapshot yet: iwx-site snapshot", Level: human.Warn}
 	}
 	return mark
 }
 
-func (o *overview) standby() (cli.Mark, error) {
+func (o *overview) standby() (human.Mark, error) {
 	standby, err := o.Store.Standby(o.c)
 	i := slices.IndexFunc(o.Nodes, func(r nodestatus.Row) bool { return r.ID == standby.Node })
 	if i < 0 {
 		return o.notSetUp("", "iwx-node edit NAME --standby"), err
 	}
 	row := &o.Nodes[i]
-	if row.Status.Mirror == nil && len(cli.NeedingAttention(row.Conditions)) == 0 {
-		return cli.Mark{Text: row.Name + ": starting", Level: cli.Warn}, nil
+	if row.Status.Mirror == nil && len(condition.NeedingAttention(row.Conditions)) == 0 {
+		return human.Mark{Text: row.Name + ": starting", Level: human.Warn}, nil
 	}
 	return withWorst(row.Name, row.Conditions), nil
 }
 
-func (o *overview) alerts() cli.Mark {
+func (o *overview) alerts() human.Mark {
 	to := slices.Clone(o.Config.Alert.Mail)
 	if o.Config.Alert.Command != "" {
 		to = append(to, "a command")
@@ -202,5 +201,5 @@ func (o *overview) alerts() cli.Mark {
 	if len(to) == 0 {
 		return o.notSetUp("", "iwx-cluster-setup config set alert.mail=ADDRESS")
 	}
-	return o.judge("to "+cli.JoinAtMost(to, 2), alert.KindAlert)
+	return o.judge("to "+human.JoinAtMost(to, 2), alert.KindAlert)
 }

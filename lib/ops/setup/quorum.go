@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
@@ -19,6 +18,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -123,7 +123,7 @@ func (here *Host) move(to netip.AddrPort, timeout time.Duration) error {
 		return err
 	}
 	return fault.Hint(fault.New(fault.TimedOut, "after %s the new quorum IP has not reached %s; the move continues, and the manager still answers at %s",
-		cli.Duration(timeout), missing, addressNames(id.Others)),
+		human.Duration(timeout), missing, addressNames(id.Others)),
 		"wait again: iwx-cluster-setup quorum-ip %[1]s\nor finish without those nodes: iwx-cluster-setup quorum-ip %[1]s --drop-old", to.Addr())
 }
 

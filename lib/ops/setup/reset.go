@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
@@ -14,6 +13,7 @@ import (
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 )
@@ -45,7 +45,7 @@ func (here *Host) Reset(o ResetOptions) error {
 				return err // the nodes are its successor's, and must not be reset
 			}
 			names := lists.Map(members, func(n cluster.Node) string { return n.Name })
-			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", cli.JoinAtMost(names, 12)),
+			return fault.Hint(fault.New(fault.Failed, "this manager still has nodes, which would be left without a manager: %s", human.JoinAtMost(names, 12)),
 				"remove them first by running on each: iwx-cluster-setup reset\nor abandon them: iwx-cluster-setup reset --force")
 		}
 	}
@@ -161,7 +161,7 @@ func (here *Host) reset(notify bool) error {
 		here.Notef("left: %s", what)
 	}
 	if held > 0 {
-		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", cli.Count(held, "message", "messages"))
+		here.Notef("left: %s in the Postfix queue, on hold until this server joins a cluster with mail; to deliver them with its own settings: postsuper -r ALL hold", human.Count(held, "message", "messages"))
 	}
 	if running != 0 {
 		here.Notef("left: the command for entry %d, which may still be running", running)
@@ -184,7 +184,7 @@ func (here *Host) PrintChanges(changes []converge.Change) error {
 		}
 	}
 	if failed {
-		return cli.Exit(fault.Unhealthy)
+		return fault.WithCode(fault.ErrReported, fault.Unhealthy)
 	}
 	return nil
 }

@@ -5,12 +5,12 @@ import (
 	"os"
 	"time"
 
-	"iwx/lib/cli"
-	"iwx/lib/local"
+	"iwx/lib/condition"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -26,9 +26,9 @@ func (r *inspection) reportFiles() error {
 	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
 	defer cancel()
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {
-		r.add("files", "unknown", cli.Unknown, fault.Message(err), "")
+		r.add("files", "unknown", condition.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
-		r.add("files", "missing", cli.Failed, LostFiles(lost), "restore them: iwx-site recover --all")
+		r.add("files", "missing", condition.Failed, LostFiles(lost), "restore them: iwx-site recover --all")
 	}
 	last, err := r.Store.LastSnapshot(r.ctx, r.Config.Backup.Repository)
 	if err != nil {
@@ -36,15 +36,15 @@ func (r *inspection) reportFiles() error {
 	}
 	if last.Repository == "" {
 		if !last.FailedAt.IsZero() {
-			r.add("snapshot", "failed", cli.Failed, "not all databases were dumped: "+last.Error, "iwx-site snapshot")
+			r.add("snapshot", "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-site snapshot")
 		}
-		r.Own = append(r.Own, cli.Condition{Kind: "repository", State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
+		r.Own = append(r.Own, condition.Condition{Kind: "repository", State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
 		return nil
 	}
 	if since, err := r.Store.MailLost(r.ctx); err != nil {
 		return err
 	} else if !since.IsZero() {
-		r.add("files", "missing", cli.Failed, LostMail, LostMailHint)
+		r.add("files", "missing", condition.Failed, LostMail, LostMailHint)
 	}
 	r.reportSnapshot(last)
 	return r.reportVerification(last)
@@ -63,15 +63,15 @@ func (r *inspection) reportSnapshot(last state.Snapshot) {
 	r.Snapshot = last.At
 	hint, since := r.withTimer("take one: iwx-site snapshot", "iwx-snapshot"), "there is none yet"
 	if !last.At.IsZero() {
-		since = "the last one was taken " + local.Ago(r.ctx, last.At)
+		since = "the last one was taken " + human.Ago(last.At, r.Now())
 	}
 	switch {
 	case !last.FailedAt.IsZero() && !last.FailedAt.Equal(last.At):
-		r.add("snapshot", "failed", cli.Failed, since+": "+last.Error, hint)
+		r.add("snapshot", "failed", condition.Failed, since+": "+last.Error, hint)
 	case r.isSnapshotLate(last):
-		r.add("snapshot", "overdue", cli.Warning, since, hint)
+		r.add("snapshot", "overdue", condition.Warning, since, hint)
 	case !last.FailedAt.IsZero():
-		r.add("snapshot", "in part", cli.Warning, last.Error, "iwx-site snapshot")
+		r.add("snapshot", "in part", condition.Warning, last.Error, "iwx-site snapshot")
 	}
 }
 
@@ -87,22 +87,22 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 		if v.Result == state.VerifiedDamaged && v.Detail != "" {
 			damage = append(damage, v.Detail)
 		}
-		if v.Part > 0 && (r.Verified.IsZero() || wait.NewestFirst(v.At, r.Verified, r.ctx.Now()) < 0) {
+		if v.Part > 0 && (r.Verified.IsZero() || wait.NewestFirst(v.At, r.Verified, r.Now()) < 0) {
 			r.Verified = v.At
 		}
 	}
 	const hint = "iwx-site verify"
 	switch {
 	case len(damage) > 0:
-		r.add("verify", "damaged", cli.Failed, cli.JoinAtMost(damage, 3), hint)
+		r.add("verify", "damaged", condition.Failed, human.JoinAtMost(damage, 3), hint)
 	case whole.Result == state.VerifiedFailed:
-		r.add("verify", "failed", cli.Failed, whole.Detail, hint)
-	case wait.Since(whole.At, r.ctx.Now()) > verifyLate:
-		r.add("verify", "overdue", cli.Warning, "the snapshots have not been verified for "+cli.Age(wait.Since(whole.At, r.ctx.Now())), r.withTimer(hint+" --daily", "iwx-verify"))
+		r.add("verify", "failed", condition.Failed, whole.Detail, hint)
+	case wait.Since(whole.At, r.Now()) > verifyLate:
+		r.add("verify", "overdue", condition.Warning, "the snapshots have not been verified for "+human.Age(wait.Since(whole.At, r.Now())), r.withTimer(hint+" --daily", "iwx-verify"))
 	case whole.Result == state.VerifiedRepaired:
-		r.add("verify", "repaired", cli.Warning, whole.Detail, "check the repository's disk; the next verification will clear this warning: "+hint+" --daily")
+		r.add("verify", "repaired", condition.Warning, whole.Detail, "check the repository's disk; the next verification will clear this warning: "+hint+" --daily")
 	case whole.Detail != "":
-		r.Own = append(r.Own, cli.Condition{Kind: "verify", State: "in part", Advice: true, Detail: whole.Detail})
+		r.Own = append(r.Own, condition.Condition{Kind: "verify", State: "in part", Advice: true, Detail: whole.Detail})
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 // isSnapshotLate reports whether the next snapshot of files is overdue. It counts from the last snapshot,
 // else from the start of the first one, else from the setup or the last change of the settings.
 func (r *inspection) isSnapshotLate(last state.Snapshot) bool {
-	now := r.ctx.Now()
+	now := r.Now()
 	if began, err := r.Store.EpochBegan(r.ctx); err == nil && wait.SurelyLater(began, last.At, now) && !last.At.IsZero() {
 		last.At = began // after a takeover, last is as old as the backup
 	}
@@ -134,7 +134,7 @@ func LostFiles(lost []*site.Site) string {
 	for i, s := range lost {
 		names[i] = s.Domain
 	}
-	return "the files of " + cli.Count(len(lost), "site", "sites") + " are missing: " + cli.JoinAtMost(names, 10)
+	return "the files of " + human.Count(len(lost), "site", "sites") + " are missing: " + human.JoinAtMost(names, 10)
 }
 
 // The message about missing mailboxes, and the next steps.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"iwx/lib/alert"
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
@@ -25,6 +25,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -37,10 +38,10 @@ const (
 
 // Status is the result of inspecting a server.
 type Status struct {
-	Own      []cli.Condition  // of this server, without its name
-	Nodes    []nodestatus.Row // on the manager
-	Heard    time.Time        // on a node: the manager's last answer
-	Expires  time.Time        // this server's certificate
+	Own      []condition.Condition // of this server, without its name
+	Nodes    []nodestatus.Row      // on the manager
+	Heard    time.Time             // on a node: the manager's last answer
+	Expires  time.Time             // this server's certificate
 	Position uint64
 	Head     uint64
 	Backup   time.Time // the newest one on this server
@@ -54,18 +55,18 @@ type Status struct {
 type inspection struct {
 	*Host
 	Status
-	ctx *cli.Context
+	ctx context.Context
 }
 
 // Inspect checks a server that is set up. It reloads server.Config.
-func Inspect(c *cli.Context, server *local.Server) (*Status, error) {
+func Inspect(c context.Context, server *local.Server) (*Status, error) {
 	r := &inspection{Host: Wrap(c, server), ctx: c}
 	return &r.Status, r.collect()
 }
 
 // Conditions returns all conditions of the cluster that its manager knows, for alerts and metrics: those that
 // iwx-cluster-setup status and iwx-lb status show. The manager's own have no node. It reloads server.Config.
-func Conditions(c *cli.Context, server *local.Server) (*Status, []cli.Condition, error) {
+func Conditions(c context.Context, server *local.Server) (*Status, []condition.Condition, error) {
 	status, err := Inspect(c, server)
 	if err != nil {
 		return nil, nil, err
@@ -75,12 +76,12 @@ func Conditions(c *cli.Context, server *local.Server) (*Status, []cli.Condition,
 }
 
 // add adds a condition of this server.
-func (r *inspection) add(kind, state string, severity cli.Severity, detail, hint string) {
-	r.Own = append(r.Own, cli.Condition{Kind: kind, State: state, Severity: severity, Detail: detail, Hint: hint})
+func (r *inspection) add(kind, state string, severity condition.Severity, detail, hint string) {
+	r.Own = append(r.Own, condition.Condition{Kind: kind, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
 // addHere adds conditions that have the name of this server, without it.
-func (r *inspection) addHere(list []cli.Condition) {
+func (r *inspection) addHere(list []condition.Condition) {
 	for _, c := range list {
 		r.Own = append(r.Own, c.Here())
 	}
@@ -92,18 +93,18 @@ func (r *inspection) collect() error {
 	queued := local.QueueDaemon(r.Paths)
 	switch {
 	case !queued.Runs():
-		r.add("daemon", "not running", cli.Failed, "", queued.Hint())
+		r.add("daemon", "not running", condition.Failed, "", queued.Hint())
 	case queued.Hangs():
-		r.add("daemon", "hangs", cli.Failed, "", queued.HungHint())
+		r.add("daemon", "hangs", condition.Failed, "", queued.HungHint())
 	default:
-		r.add("daemon", "running", cli.OK, "", "")
+		r.add("daemon", "running", condition.OK, "", "")
 	}
 	config, err := conf.Load(r.ctx, r.Paths.Config)
 	if err == nil {
 		r.Config = config
 	} else {
 		for line := range strings.Lines(fault.Message(err)) {
-			r.add("settings", "invalid", cli.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
+			r.add("settings", "invalid", condition.Failed, strings.TrimRight(line, "\n"), fault.HintOf(err))
 		}
 	}
 
@@ -111,29 +112,29 @@ func (r *inspection) collect() error {
 	f, err := host.FilesystemOf(r.Lib)
 	switch {
 	case err != nil:
-		r.add("disk", "unknown", cli.Unknown, fault.Message(err), "")
+		r.add("disk", "unknown", condition.Unknown, fault.Message(err), "")
 	case f.Free < minFree:
-		r.add("disk", "full", cli.Warning, fmt.Sprintf("the disk holding %s has only %s free", r.Lib, cli.Size(int64(f.Free))), "free up space: df "+r.Lib)
+		r.add("disk", "full", condition.Warning, fmt.Sprintf("the disk holding %s has only %s free", r.Lib, human.Size(int64(f.Free))), "free up space: df "+r.Lib)
 	}
 
 	// The newest backup, and on the manager whether the daily one is overdue.
-	list, err := r.Shelf().List(r.ctx.Now())
+	list, err := r.Shelf().List(r.Now())
 	if err != nil {
-		r.add("backup", "unknown", cli.Unknown, fault.Message(err), "")
+		r.add("backup", "unknown", condition.Unknown, fault.Message(err), "")
 	} else if len(list) > 0 {
 		r.Backup = list[0].At
 	}
 	if err == nil && r.IsManager() && r.Config.Backup.Keep != 0 {
-		since, what := wait.Since(r.Backup, r.ctx.Now()), "the last backup was made %s ago"
+		since, what := wait.Since(r.Backup, r.Now()), "the last backup was made %s ago"
 		if r.Backup.IsZero() {
-			since, what = wait.Since(r.Identity.SetupAt, r.ctx.Now()), "no backup has been made since setup, %s ago"
+			since, what = wait.Since(r.Identity.SetupAt, r.Now()), "no backup has been made since setup, %s ago"
 		}
 		hint := "back up now, and add this to a daily cron job: iwx-cluster-setup backup"
 		if r.EnablesUnits() {
 			hint = "back up now: iwx-cluster-setup backup\nfind out why it did not run: systemctl status " + BackupTimer + "; journalctl -u iwx-backup"
 		}
 		if since > backupLate {
-			r.add("backup", "overdue", cli.Warning, fmt.Sprintf(what, cli.Age(since)), hint)
+			r.add("backup", "overdue", condition.Warning, fmt.Sprintf(what, human.Age(since)), hint)
 		}
 	}
 
@@ -191,19 +192,19 @@ func (r *inspection) collect() error {
 func (r *inspection) reportManager() {
 	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
 	defer cancel()
-	if _, _, err := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now); err == nil {
-		r.add(nodestatus.KindManager, "answers", cli.OK, "", "")
+	if _, _, err := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.Now); err == nil {
+		r.add(nodestatus.KindManager, "answers", condition.OK, "", "")
 	} else {
-		r.add(nodestatus.KindManager, "does not answer", cli.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")
+		r.add(nodestatus.KindManager, "does not answer", condition.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")
 	}
 	if size, err := r.Store.KeptByNodes(r.ctx); err == nil && size > state.MaxKept {
-		r.add("changes", "large", cli.Warning, fmt.Sprintf("the manager's state is so large that each node stores up to %s of changes, which exceeds %s", cli.Size(size), cli.Size(state.MaxKept)),
+		r.add("changes", "large", condition.Warning, fmt.Sprintf("the manager's state is so large that each node stores up to %s of changes, which exceeds %s", human.Size(size), human.Size(state.MaxKept)),
 			"make sure /var/lib/iwx has enough space on all nodes; move some sites or zones to another cluster")
 	}
 	if successor, err := r.Store.Successor(r.ctx); err == nil && successor != nil {
-		state, severity := "replaced", cli.Failed
+		state, severity := "replaced", condition.Failed
 		if successor.Switching() {
-			state, severity = "handing over", cli.Warning
+			state, severity = "handing over", condition.Warning
 		}
 		r.add(nodestatus.KindManager, state, severity, successor.String(), fault.HintOf(successor.Err(fault.Failed)))
 	}
@@ -212,7 +213,7 @@ func (r *inspection) reportManager() {
 		if err != nil {
 			missing = fault.Message(err)
 		}
-		r.add("quorum ip", "moving", cli.Warning, fmt.Sprintf("from %s; waiting for: %s", addressNames(r.Identity.Others), missing),
+		r.add("quorum ip", "moving", condition.Warning, fmt.Sprintf("from %s; waiting for: %s", addressNames(r.Identity.Others), missing),
 			"wait for it to finish: iwx-cluster-setup quorum-ip "+r.Identity.Manager.Addr().String())
 	}
 }
@@ -220,21 +221,21 @@ func (r *inspection) reportManager() {
 // askManager asks the manager whether it accepts this node, and adds the result and the node's conditions own
 // to r. The result replaces the condition of the manager that the daemon has saved. But a saved refusal stays
 // if the manager accepts this request: it accepts a copied server until the original connects.
-func (r *inspection) askManager(own []cli.Condition) {
+func (r *inspection) askManager(own []condition.Condition) {
 	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
 	defer cancel()
 	contact, err := r.Store.Contact(r.ctx)
 	if err != nil {
 		contact = &state.Contact{}
 	}
-	r.Heard = local.LastContact(r.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, r.ctx.Now())
+	r.Heard = local.LastContact(r.DaemonBegan(), contact.AnsweredAt, contact.SilentAt, r.Now())
 	// replace sets the condition of the manager, in place of what the daemon has saved.
-	replace := func(state string, severity cli.Severity, detail, hint string) {
-		own = slices.DeleteFunc(own, func(c cli.Condition) bool { return c.Kind == nodestatus.KindManager })
+	replace := func(state string, severity condition.Severity, detail, hint string) {
+		own = slices.DeleteFunc(own, func(c condition.Condition) bool { return c.Kind == nodestatus.KindManager })
 		r.add(nodestatus.KindManager, state, severity, detail, hint)
 	}
 	defer func() { r.addHere(own) }()
-	client, err := r.ManagerClient(ctx, nil, r.ctx.Now)
+	client, err := r.ManagerClient(ctx, nil, r.Now)
 	if err != nil {
 		return // the condition of the certificate has the reason
 	}
@@ -243,21 +244,21 @@ func (r *inspection) askManager(own []cli.Condition) {
 	switch {
 	case err == nil:
 		if contact.Reason == "" {
-			replace("answers", cli.OK, "", "")
+			replace("answers", condition.OK, "", "")
 		}
 		r.reportClock(cluster.TimeFromMillis(hello.Time))
 	case cluster.ReasonOf(err) != "":
-		replace("refuses this node", cli.Failed, fault.Message(err), fault.HintOf(err))
+		replace("refuses this node", condition.Failed, fault.Message(err), fault.HintOf(err))
 	default:
 		// A wrong clock can be the reason: then anybody can still fetch the CA certificate.
 		hint := fault.HintOf(err)
-		_, ahead, fetchErr := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.ctx.Now)
+		_, ahead, fetchErr := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.Now)
 		if fetchErr != nil {
 			hint += "\nif the quorum IP has changed, run on this server: iwx-cluster-setup quorum-ip NEW"
 		}
-		replace("does not answer", cli.Failed, fault.Message(err), hint)
+		replace("does not answer", condition.Failed, fault.Message(err), hint)
 		if fetchErr == nil {
-			r.reportClock(r.ctx.Now().Add(ahead))
+			r.reportClock(r.Now().Add(ahead))
 		}
 	}
 }
@@ -265,8 +266,8 @@ func (r *inspection) askManager(own []cli.Condition) {
 // reportClock adds a condition if this node's clock differs from the manager's time by more than a join
 // allows.
 func (r *inspection) reportClock(manager time.Time) {
-	if off := ClockResult(manager.Sub(r.ctx.Now())); off.Status == preflight.Fail {
-		r.add("clock", "failed", cli.Failed, off.Detail, off.Remedy)
+	if off := ClockResult(manager.Sub(r.Now())); off.Status == prereq.Fail {
+		r.add("clock", "failed", condition.Failed, off.Detail, off.Remedy)
 	}
 }
 
@@ -281,25 +282,25 @@ func (r *inspection) reportExports(doc converge.Document) {
 	for i, e := range exports {
 		paths[i] = e.Path
 	}
-	r.Exports = cli.Mark{Text: strings.Join(paths, " ") + " to " + cli.Count(exports[0].Clients, "node", "nodes"), Level: cli.Good}
+	r.Exports = human.Mark{Text: strings.Join(paths, " ") + " to " + human.Count(exports[0].Clients, "node", "nodes"), Level: human.Good}
 	if exports[0].Clients == 0 {
 		return
 	}
 	// The kernel's NFS server works if it has threads, nfsd(7).
 	threads, err := os.ReadFile("/proc/fs/nfsd/threads")
 	if n, parseErr := strconv.Atoi(strings.TrimSpace(string(threads))); err != nil || parseErr != nil || n == 0 {
-		r.add(nodestatus.KindStorage, "not served", cli.Failed, "the NFS server is not running", "systemctl start nfs-server")
+		r.add(nodestatus.KindStorage, "not served", condition.Failed, "the NFS server is not running", "systemctl start nfs-server")
 		return
 	}
 	text, err := os.ReadFile(nfs.TableFile)
 	if err != nil {
-		r.add(nodestatus.KindStorage, "unknown", cli.Unknown, fault.Message(err), "exportfs -ra")
+		r.add(nodestatus.KindStorage, "unknown", condition.Unknown, fault.Message(err), "exportfs -ra")
 		return
 	}
 	table := nfs.ParseTable(string(text))
 	for _, e := range exports {
 		if len(table[e.Path]) != e.Clients {
-			r.add(nodestatus.KindStorage, "not exported", cli.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), cli.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")
+			r.add(nodestatus.KindStorage, "not exported", condition.Failed, fmt.Sprintf("%s is exported to %d of %s", e.Path, len(table[e.Path]), human.Count(e.Clients, "node", "nodes")), "iwx-cluster-setup profile")
 		}
 	}
 }

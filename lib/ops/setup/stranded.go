@@ -7,10 +7,10 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/conf"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -59,7 +59,7 @@ func (here *Host) listStrandedFiles() error {
 		}
 	}
 	if count > 0 {
-		here.Warnf("%s changed here after %s, when %s made its last full copy; they remain on this server", cli.Count(count, "file", "files"), copied.UTC().Format(time.RFC3339), nodes[i].Name)
+		here.Warnf("%s changed here after %s, when %s made its last full copy; they remain on this server", human.Count(count, "file", "files"), copied.UTC().Format(time.RFC3339), nodes[i].Name)
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -47,12 +46,12 @@ type applier struct {
 // newApplier returns the applier of this server. web names its web server, "" where
 // nothing serves sites. If this process is killed, the programs that it runs hold the lock
 // until they have ended, so that no other process undoes what they still do.
-func newApplier(c *cli.Context, server *local.Server, web string, lock *os.File) (a *applier, err error) {
+func newApplier(c context.Context, server *local.Server, web string, lock *os.File) (a *applier, err error) {
 	first, last := server.Config.Site.UIDs()
 	a = &applier{
 		accounts:     account.Accounts{Root: server.Root, Lock: lock, UIDs: site.UIDs{First: first, Last: last}},
-		certificates: server.Certificates, store: server.Store, warnf: c.Warnf,
-		reloads: desired.ReloadLimiter{Server: server, Now: c.Now},
+		certificates: server.Certificates, store: server.Store, warnf: server.Warnf,
+		reloads: desired.ReloadLimiter{Server: server, Now: server.Now},
 	}
 	if web == "" {
 		return a, nil

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
-	"iwx/lib/local"
 	"iwx/lib/ops/sites/needs"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/queue"
@@ -49,7 +47,7 @@ type Takeover struct {
 // transaction. It returns the id of the last queue entry. On an error it undoes everything; the next Lock
 // undoes what is left. awaited says that the caller waits for the nodes, so that they reload their web
 // servers at once.
-func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
+func (e *Editor) Commit(c context.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
 	defer func(asked int) { ch.Specs = ch.Specs[:asked] }(len(ch.Specs))
 	before, warnings, err := e.prepare(c, ch)
 	if err != nil {
@@ -75,20 +73,20 @@ func (e *Editor) Commit(c *cli.Context, ch *Change, awaited bool) (op queue.OpID
 	}
 	e.Poke()
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
-		c.Warnf("%s", warning)
+		e.Warnf("%s", warning)
 	}
 	return op, errors.Join(e.dropRemoved(c, &ch.databases), e.applier.pruneCertificates(c))
 }
 
 // Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
-func (e *Editor) Check(c *cli.Context, ch *Change) (warnings []string, err error) {
+func (e *Editor) Check(c context.Context, ch *Change) (warnings []string, err error) {
 	_, warnings, err = e.prepare(c, ch)
 	return append(ch.Warnings, warnings...), err
 }
 
 // prepare adds the other sites of the same users to a change, and checks it. It returns the sites before the
 // change, by domain.
-func (e *Editor) prepare(c *cli.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
+func (e *Editor) prepare(c context.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
 	users, err := e.shareSettings(c, ch)
 	if err == nil {
 		before, err = e.storedSites(c, ch.Specs)
@@ -105,7 +103,7 @@ func (e *Editor) prepare(c *cli.Context, ch *Change) (before map[string]*state.S
 // check fails if a DNS zone of the changed sites cannot be served, or a server lacks software that they need.
 // It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
-func (e *Editor) check(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+func (e *Editor) check(c context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	newZones, err := e.checkZones(c, ch.Specs, before)
 	if err != nil {
 		return nil, err
@@ -152,7 +150,7 @@ func (e *Editor) storedSites(ctx context.Context, specs []site.Spec) (map[string
 // openSessions creates the Redis users for the sites whose PHP pool is new or changed. If each server keeps
 // its own sessions instead, it returns a warning for each web policy without persistence, which would log
 // visitors out. before has the sites before the change, by domain.
-func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+func (e *Editor) openSessions(c context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	var pools []site.Spec // other changes do not need Redis
 	for _, spec := range ch.Specs {
 		if row := before[spec.Domain]; !spec.Suspended && !spec.Deleted && (row == nil || row.Suspended || row.Pool != spec.Pool) {
@@ -180,8 +178,8 @@ func (e *Editor) openSessions(c *cli.Context, ch *Change, before map[string]*sta
 
 // saveIntent saves the intent of a change in the state, so that settleLeftovers can undo the change after a
 // crash.
-func (e *Editor) saveIntent(c *cli.Context, ch *Change) (*site.Intent, error) {
-	intent := &site.Intent{At: c.Now(), By: local.Operator(c), Loads: ch.Content != nil}
+func (e *Editor) saveIntent(c context.Context, ch *Change) (*site.Intent, error) {
+	intent := &site.Intent{At: e.Now(), By: e.Operator(), Loads: ch.Content != nil}
 	for _, spec := range ch.Specs {
 		taken := ch.Taken[spec.Domain]
 		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})
@@ -192,7 +190,7 @@ func (e *Editor) saveIntent(c *cli.Context, ch *Change) (*site.Intent, error) {
 
 // undo undoes a change that has failed with the error cause, even after an interrupt. It returns cause,
 // together with its own error if it cannot undo everything.
-func (e *Editor) undo(c *cli.Context, cause error) error {
+func (e *Editor) undo(c context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c), undoLimit)
 	defer cancel()
 	if undoErr := e.settleLeftovers(ctx); undoErr != nil {

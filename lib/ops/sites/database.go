@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // databaseChange is what a change does on the database server, besides creating Change.NewDatabases.
@@ -35,7 +35,7 @@ func lacking(databases, others []*site.Site) []*site.Site {
 
 // checkDatabases finds out what a change of these users does on the database server, and fails if a name is taken
 // there. It creates nothing.
-func (e *Editor) checkDatabases(c *cli.Context, ch *Change, users []user) (err error) {
+func (e *Editor) checkDatabases(c context.Context, ch *Change, users []user) (err error) {
 	d := &ch.databases
 	for _, u := range users {
 		before, after := site.AllDatabases(u.before), site.AllDatabases(u.after)
@@ -281,7 +281,7 @@ func (e *Editor) dropRemoved(ctx context.Context, d *databaseChange) error {
 // WarnBroken names the views that the dump of a database lacks.
 func WarnBroken(warnf func(format string, args ...any), name string, views []string) {
 	if len(views) > 0 {
-		warnf("the dump of database %s omits broken views: %s", name, cli.JoinAtMost(views, 10))
+		warnf("the dump of database %s omits broken views: %s", name, human.JoinAtMost(views, 10))
 	}
 }
 

@@ -19,8 +19,7 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
@@ -33,6 +32,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // LockWait is how long a process waits for another that changes sites: to add hundreds of them takes a
@@ -56,7 +56,7 @@ type Editor struct {
 // Lock takes the lock for changing sites, and finishes or undoes what a killed process has left half done. It
 // first checks that the named sites exist, so that a wrong name is reported before any fault of the server.
 // Unlock or the end of the tool releases the lock.
-func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error) {
+func Lock(c context.Context, server *local.Server, names ...string) (*Editor, error) {
 	for _, name := range names {
 		if _, err := Find(c, server, name); err != nil {
 			return nil, err
@@ -66,7 +66,7 @@ func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error
 	if err != nil {
 		return nil, err
 	}
-	c.Cleanup(func() { lock.Close() })
+	server.Cleanup(func() { lock.Close() })
 	editor, err := open(c, server, lock)
 	if err == nil {
 		editor.warnOfKilledRefresh(c)
@@ -83,16 +83,16 @@ func Lock(c *cli.Context, server *local.Server, names ...string) (*Editor, error
 func (e *Editor) Unlock() { e.lock.Close() }
 
 // Look returns an Editor without the lock, for plans that are not carried out.
-func Look(c *cli.Context, server *local.Server) (*Editor, error) { return open(c, server, nil) }
+func Look(c context.Context, server *local.Server) (*Editor, error) { return open(c, server, nil) }
 
 // open returns an Editor for the manager, with its web server and its applier. lock is nil if the Editor only
 // reads.
-func open(c *cli.Context, server *local.Server, lock *os.File) (*Editor, error) {
+func open(c context.Context, server *local.Server, lock *os.File) (*Editor, error) {
 	name, err := render.WebServerName(server)
 	if err != nil {
 		return nil, err
 	}
-	editor := &Editor{Server: server, webName: name, lock: lock, slow: c.AnnounceIfSlow}
+	editor := &Editor{Server: server, webName: name, lock: lock, slow: server.AnnounceIfSlow}
 	if editor.applier, err = newApplier(c, server, name, lock); err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline}
 
 // Queue appends an order for the nodes to the command queue. A large order becomes several entries; it returns
 // the id of the last.
-func (e *Editor) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
+func (e *Editor) Queue(c context.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
 	drafts, err := e.drafts(c, *order, nodes)
 	if err != nil {
 		return op, err
@@ -148,7 +148,7 @@ func (e *Editor) Queue(c *cli.Context, order *site.Order, nodes queue.Targets) (
 
 // drafts encodes an order as queue entries that run iwx-site apply on the targets. An entry holds about 1,500
 // virtual hosts, so a larger order is split in halves, recursively. Nodes may repeat an entry after a crash.
-func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
+func (e *Editor) drafts(c context.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
 	order.WebServer, order.UIDs = e.webName, e.applier.accounts.UIDs
 	text, err := json.Marshal(order)
 	if err != nil {
@@ -170,7 +170,7 @@ func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets)
 	}
 	command := &queue.Command{
 		Argv: []string{"iwx-site", "apply"}, Dir: "/", Umask: 0o022, Stdin: text, Rerun: true,
-		Timeout: e.Config.Queue.Timeout, QueuedAt: c.Now(), QueuedBy: local.Operator(c),
+		Timeout: e.Config.Queue.Timeout, QueuedAt: e.Now(), QueuedBy: e.Operator(),
 	}
 	body, err := command.Encode()
 	return []state.Draft{{Kind: queue.KindCommand, Targets: targets, Body: body}}, err
@@ -178,11 +178,11 @@ func (e *Editor) drafts(c *cli.Context, order site.Order, targets queue.Targets)
 
 // warnOfKilledRefresh says if an import was killed while it replaced the content of an existing account. Undoing the
 // change does not bring the former content back.
-func (e *Editor) warnOfKilledRefresh(c *cli.Context) {
+func (e *Editor) warnOfKilledRefresh(c context.Context) {
 	if intent, _ := e.Store.SiteIntent(c); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
 		s := &intent.Begun[0].Spec
-		c.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", s.User)
-		c.Hint("what it has replaced is in " + s.Dir + ", as replaced-* and *_before_*.sql")
+		e.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", s.User)
+		e.Hint("what it has replaced is in " + s.Dir + ", as replaced-* and *_before_*.sql")
 	}
 }
 
@@ -267,7 +267,7 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 // Delete marks sites as deleted and queues their removal for the nodes, unless that is queued already. With
 // purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
 // the nodes have run that, Remove finishes the deletion on the manager.
-func (e *Editor) Delete(c *cli.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
+func (e *Editor) Delete(c context.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
 	ch := state.SiteChange{Purge: purge}
 	for i := range rows {
 		row := &rows[i]
@@ -364,7 +364,7 @@ func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps fun
 
 // CheckShare fails unless the share with the homes is configured, mounted and healthy. Files written below a
 // share that is not mounted would be on this server only, and hidden once it is mounted.
-func CheckShare(c *cli.Context, server *local.Server) error {
+func CheckShare(c context.Context, server *local.Server) error {
 	homes, share := server.Config.Homes(), Share(server)
 	if homes == "" {
 		return fault.Hint(fault.New(fault.Failed, "there is no shared storage for the site homes"), "set site.home or storage.enabled in iwx.toml(5)")
@@ -377,8 +377,8 @@ func CheckShare(c *cli.Context, server *local.Server) error {
 		if err != nil {
 			return err
 		}
-		for _, health := range desired.Health(c, wanted.Document, c.Now) {
-			if health.Path == share && health.State != nfs.OK {
+		for _, health := range desired.Health(c, wanted.Document, server.Now) {
+			if health.Path == share && health.State != converge.MountOK {
 				return fault.Hint(fault.New(fault.Failed, "share %s is %s: %s", share, health.State, health.Error), "iwx-cluster-setup status")
 			}
 		}
@@ -490,7 +490,7 @@ func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spe
 	}
 	if len(lost) > 0 {
 		e.applier.warnf("the files of %s are missing; restore them: iwx-site recover --all; or start with an empty directory: mkdir %s",
-			cli.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
+			human.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {
 		return slices.ContainsFunc(lost, func(l *site.Site) bool { return l.Domain == s.Domain })

@@ -10,7 +10,6 @@ import (
 	"os"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/queue"
@@ -22,7 +21,7 @@ import (
 
 // Apply carries out an order on this node: text is the encoded site.Order from the queue entry op. It skips an
 // entry that is done already. It records that only at the end, so repeating it after a crash is safe.
-func Apply(c *cli.Context, server *local.Server, op queue.OpID, text []byte) error {
+func Apply(c context.Context, server *local.Server, op queue.OpID, text []byte) error {
 	order, err := site.DecodeOrder(text)
 	if err != nil {
 		return err
@@ -61,13 +60,13 @@ type laterOrders struct {
 // run applies the order on this node, reloads the web server if needed, and records the order as done. It
 // skips sites that a queued order will change again. If the web server would refuse the certificate of a
 // site, it applies the other sites and then fails.
-func (a *orderRun) run(c *cli.Context, order *site.Order, lock *os.File) (err error) {
+func (a *orderRun) run(c context.Context, order *site.Order, lock *os.File) (err error) {
 	if a.applier, err = newApplier(c, a.Server, order.WebServer, lock); err != nil {
 		return err
 	}
 	a.applier.accounts.UIDs = cmp.Or(order.UIDs, a.applier.accounts.UIDs) // the manager's settings count
 	a.applier.fetch = func(ctx context.Context, digest string) ([]byte, error) {
-		return desired.FetchCertificate(ctx, a.Server, c.Now, digest)
+		return desired.FetchCertificate(ctx, a.Server, a.Now, digest)
 	}
 	if a.later, err = a.lookAhead(c, order); err != nil {
 		return err
@@ -93,7 +92,7 @@ func (a *orderRun) run(c *cli.Context, order *site.Order, lock *os.File) (err er
 	if refused != nil {
 		return refused
 	}
-	done := &state.SiteOp{Op: a.op, Digest: a.digest, WebServer: order.WebServer, Specs: specs, At: c.Now()}
+	done := &state.SiteOp{Op: a.op, Digest: a.digest, WebServer: order.WebServer, Specs: specs, At: a.Now()}
 	if err := a.Store.SitesApplied(c, done); err != nil {
 		return err
 	}

@@ -1,10 +1,10 @@
 package sites
 
 import (
+	"context"
 	"errors"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -12,7 +12,7 @@ import (
 
 // OrderAll returns the order that gives a node exactly the present sites. It fails if a site was made for
 // another web server than the manager has now.
-func (e *Editor) OrderAll(c *cli.Context) (*site.Order, error) {
+func (e *Editor) OrderAll(c context.Context) (*site.Order, error) {
 	here, err := e.Store.SitesHere(c)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ const (
 // Repair applies all stored sites to this server again, and removes the virtual hosts and pools that belong
 // to no site. With homes, it also makes missing homes. It skips sites whose certificate the web server would
 // refuse, and reports them at the end. Deleted sites count until the nodes have removed them.
-func (e *Editor) Repair(c *cli.Context, homes bool) error {
+func (e *Editor) Repair(c context.Context, homes bool) error {
 	here, err := e.Store.SitesHere(c)
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
@@ -21,6 +20,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // control changes the settings of automatic failover on the manager.
@@ -167,12 +167,12 @@ func Arm(here *setup.Host, witness string, limit time.Duration) error {
 	}
 	report, late, err := c.await("wait for corosync", limit, func(r *failover.Report) bool { return r.Decision.State == failover.Ready && r.Witness == node.Name })
 	if late {
-		err = fault.Hint(fault.New(fault.Failed, "nothing was changed, because failover was not ready within %s: %s", cli.Duration(limit), cmp.Or(report.Decision.Reason, "the standby has not reported")), "%s", report.Decision.Hint)
+		err = fault.Hint(fault.New(fault.Failed, "nothing was changed, because failover was not ready within %s: %s", human.Duration(limit), cmp.Or(report.Decision.Reason, "the standby has not reported")), "%s", report.Decision.Hint)
 	}
 	if err != nil {
 		return errors.Join(err, c.save(before))
 	}
-	here.Notef("automatic failover is armed: %s takes over %s after this manager is lost, with %s as the witness", c.standby.Name, cli.Duration(c.Config.Standby.FailoverDelay), node.Name)
+	here.Notef("automatic failover is armed: %s takes over %s after this manager is lost, with %s as the witness", c.standby.Name, human.Duration(c.Config.Standby.FailoverDelay), node.Name)
 	if spec := c.Config.Alert; len(spec.Mail) == 0 && spec.Command == "" {
 		here.Warnf("nobody would be notified of a failover: neither alert.mail nor alert.command is set in %s", c.Paths.Config)
 	}

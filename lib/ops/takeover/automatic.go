@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/alert"
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
@@ -65,7 +66,7 @@ func CheckReplicaFit(ctx context.Context, s *local.Server, spec standby.Spec, ru
 	if err != nil || !mirror.Databases {
 		return err
 	}
-	if mirror.Replica.IsZero() || standby.IsOld(wait.Between(mirror.Replica, seen, now), mirror.Interval(spec.Interval)) {
+	if mirror.Replica.IsZero() || cluster.MirrorIsOld(wait.Between(mirror.Replica, seen, now), mirror.Interval(spec.Interval)) {
 		return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "on the manager: iwx-node show %s", s.Identity.Name)
 	}
 	return database.ReplicaOf(s).Intact(ctx, running)
@@ -94,7 +95,7 @@ func CheckFit(s *local.Server, spec standby.Spec, seen, now time.Time) (err erro
 
 // transcript also keeps what a promotion says, for the alert.
 type transcript struct {
-	setup.UI
+	local.UI
 	lines []string
 }
 

@@ -6,7 +6,7 @@
 //
 // Next and nextRestore, in next.go, make all decisions. They are pure: they take the known facts, and return one
 // action and its reason. Promote and Restore perform that action and ask again. They print and ask only through
-// setup.UI, so a daemon can run them too.
+// local.UI, so a daemon can run them too.
 //
 // # Phases
 //

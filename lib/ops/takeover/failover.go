@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/desired"
@@ -14,6 +13,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // openNewestBackup unpacks the newest backup that the standby's key opens. It skips damaged backups with a warning.
@@ -31,7 +31,7 @@ func (p *promotion) openNewestBackup() error {
 			p.Warnf("%s: %v", kept.Name, err)
 		}
 	}
-	return fault.Hint(fault.New(fault.Failed, "none of the %s in %s can be opened: all predate this standby or are damaged", cli.Count(len(list), "backup", "backups"), p.Backups),
+	return fault.Hint(fault.New(fault.Failed, "none of the %s in %s can be opened: all predate this standby or are damaged", human.Count(len(list), "backup", "backups"), p.Backups),
 		"if the manager is still up, create a new backup on it: iwx-cluster-setup backup\notherwise use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 }
 

@@ -223,7 +223,7 @@ func (u *unpacked) putInPlace(here *setup.Host) error {
 
 	// Nodes refuse the certificate of an old backup once it has expired.
 	if cert, err := here.Keys.Certificate(); err != nil || cert.Leaf.NotAfter.Sub(here.Now()) <= nodestatus.RenewSoon {
-		restored := local.Server{Paths: here.Paths, Identity: u.identity}
+		restored := local.Server{Paths: here.Paths, Caller: here.Caller, Identity: u.identity}
 		if _, err := restored.Renew(here.Ctx, here.Now, ""); err != nil {
 			return err
 		}

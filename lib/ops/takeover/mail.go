@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
@@ -21,6 +20,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // updateMail prepares the mirror's mailboxes for a failover. It adds the mail that has arrived since the last copy,
@@ -81,7 +81,7 @@ func (p *promotion) reportLosses() {
 	switch until := spool.Complete(); {
 	case !slices.Contains(p.known.Spec.Shares, mailserver.Mailboxes):
 	case until.After(p.known.Mirror.LastFullCopy):
-		p.Notef("mail as of %s, with %s from after the last copy; later flags, moves and deletions are lost", stamp(until), cli.Count(p.lateMail, "message", "messages"))
+		p.Notef("mail as of %s, with %s from after the last copy; later flags, moves and deletions are lost", stamp(until), human.Count(p.lateMail, "message", "messages"))
 	default:
 		p.Notef("mail that arrived after the last copy is missing")
 	}

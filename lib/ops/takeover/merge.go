@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"iwx/lib/alert"
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/failover"
@@ -24,6 +23,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // ownLog has the records of this node beyond a backup, and its attempts at them.
@@ -154,7 +154,7 @@ func (p *promotion) awaitNodes() error {
 		return len(waiting) == 0, err
 	})
 	if late {
-		p.Warnf("no connection within %s from: %s; entries that only these nodes have may be lost", cli.Duration(p.known.Timeout), strings.Join(waiting, ", "))
+		p.Warnf("no connection within %s from: %s; entries that only these nodes have may be lost", human.Duration(p.known.Timeout), strings.Join(waiting, ", "))
 		p.Notef("hint: when they are back: iwx-node status; if they are gone: iwx-queue accept %s", strings.Join(waiting, " "))
 	}
 	return err
@@ -193,9 +193,9 @@ func (p *promotion) merge() error {
 	case p.recovered == 0:
 		p.Notef("no configuration changes were lost")
 	case recovery != nil && (recovery.FirstLostChange > 0 || len(recovery.Lost) > 0):
-		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", cli.JoinAtMost(lostRecords(recovery), 10))
+		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", human.JoinAtMost(lostRecords(recovery), 10))
 	default:
-		p.Notef("no configuration changes were lost: %s came after the backup", cli.Count(p.recovered, "record", "records"))
+		p.Notef("no configuration changes were lost: %s came after the backup", human.Count(p.recovered, "record", "records"))
 	}
 	return p.enter(Merged)
 }

@@ -14,7 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
@@ -78,7 +80,7 @@ func (s *survey) needs() (list []need) {
 		list = append(list, need{name: name, without: without, check: func(ctx context.Context) (bool, string) { return passes(ctx, s.asManager(ctx).Probes(), name) }})
 	}
 	if ownShares(config) != nil {
-		fromPreflight(preflight.NameNFSServer, "the nodes would have no site files")
+		fromPreflight(prereq.NameNFSServer, "the nodes would have no site files")
 	}
 	if uses(func(c *desired.Cluster) bool { return len(c.Balancing.VIPs) > 0 && !c.Balancing.External }) {
 		program("nft", "nftables", "SFTP customers would get a host key warning")
@@ -279,10 +281,10 @@ func proxied(c *desired.Cluster) (list []netip.AddrPort) {
 const checkLimit = 20 * time.Second
 
 // FindLacks returns what the standby s lacks of u.
-func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []standby.Lack, err error) {
+func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []cluster.Lack, err error) {
 	server := *s
 	if server.Config, err = conf.Parse("the manager's iwx.toml", []byte(u.Settings)); err != nil {
-		return []standby.Lack{{Name: "settings", Detail: "it cannot read " + strings.Join(strings.Fields(fault.Message(err)), " "), Hint: "install the manager's version of iwx"}}, nil
+		return []cluster.Lack{{Name: "settings", Detail: "it cannot read " + strings.Join(strings.Fields(fault.Message(err)), " "), Hint: "install the manager's version of iwx"}}, nil
 	}
 	for _, n := range (&survey{Server: &server, redis: u.Redis, proxied: u.Proxied}).needs() {
 		if !slices.Contains(u.Needs, n.name) {
@@ -290,7 +292,7 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []standby.La
 		}
 		limited, cancel := context.WithTimeout(ctx, checkLimit)
 		if ok, fix := n.check(limited); !ok {
-			list = append(list, standby.Lack{Name: n.name, Detail: "after a takeover, " + n.without, Hint: fix})
+			list = append(list, cluster.Lack{Name: n.name, Detail: "after a takeover, " + n.without, Hint: fix})
 		}
 		cancel()
 	}

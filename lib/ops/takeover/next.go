@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -193,11 +193,11 @@ func nextInFailover(f Facts) Step {
 func judgeMirror(f Facts) Step {
 	const force = "\nto continue with the data on this server: iwx-cluster-setup promote --force"
 	silent := wait.Since(f.Seen, f.Now)
-	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || standby.IsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
+	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || cluster.MirrorIsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
 	switch {
 	case silent > longSilent && !f.Force:
 		return refuse("to see when it last responded to the other nodes, run on them: iwx-cluster-setup status"+force,
-			"the manager last responded to this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(cli.Age(silent)))
+			"the manager last responded to this server %s ago; if it kept running, later files and changes are missing here", strings.TrimSpace(human.Age(silent)))
 	case lacks && !f.Force:
 		return refuse("check that the mirror's file system is mounted: df "+f.Spec.Directory+force, "%s", f.describeFiles())
 	case lacks:
@@ -229,7 +229,7 @@ func (f Facts) describeFiles() string {
 	case before > wait.Long/2:
 		text += ", by a clock that was ahead"
 	case before > 0:
-		text += ", " + strings.TrimSpace(cli.Age(before)) + " before the manager last answered"
+		text += ", " + strings.TrimSpace(human.Age(before)) + " before the manager last answered"
 	}
 	return text
 }

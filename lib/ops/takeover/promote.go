@@ -12,10 +12,10 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/mailcopy"
 	"iwx/lib/cluster/standby/stranded"
@@ -29,6 +29,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -248,7 +249,7 @@ func (p *promotion) tryManager(request func() error) (answers bool, err error) {
 		return reason == cluster.RefusedFailed || reason != "" && !p.known.Mirror.Ended.IsZero()
 	}
 	if err = request(); mayPass(err) {
-		p.Notef("waiting up to %s: %v", cli.Duration(settleLimit), err)
+		p.Notef("waiting up to %s: %v", human.Duration(settleLimit), err)
 		ctx, cancel := context.WithTimeout(p.Ctx, settleLimit)
 		defer cancel()
 		_ = wait.Until(ctx, wait.Every(250*time.Millisecond), func() (bool, error) {
@@ -294,15 +295,15 @@ func (p *promotion) checkHost() (err error) {
 	}
 	facts := p.PreflightHost(preflight.Manager)
 	facts.Port, facts.Replica = p.known.Manager.Port(), !p.known.Mirror.Replica.IsZero() // the settings may be the node's
-	check := func(names ...string) []preflight.Check {
+	check := func(names ...string) []prereq.Check {
 		probes := slices.DeleteFunc(facts.Probes(), func(p preflight.Probe) bool { return !slices.Contains(names, p.Name) })
 		return preflight.Run(p.Ctx, probes, setup.CheckLimit)
 	}
-	p.PrintWarnings(check(preflight.NameFirewall))
+	p.PrintWarnings(check(prereq.NameFirewall))
 	for _, lack := range p.known.Mirror.Lacks {
 		p.Warnf("%s: %s; %s", lack.Name, lack.Detail, lack.Hint)
 	}
-	if err := preflight.Err(check(preflight.NameDisk, preflight.NameRoot)); err != nil || !p.known.Answers || p.Sandboxed() {
+	if err := prereq.Err(check(prereq.NameDisk, prereq.NameRoot)); err != nil || !p.known.Answers || p.Sandboxed() {
 		return err
 	}
 	addresses, err := host.Addresses()
@@ -323,7 +324,7 @@ func (p *promotion) describe() error {
 		return p.Printf("would complete the promotion of this server\n")
 	case p.known.Answers:
 		if took := p.known.Mirror.Took; took > longCopy && !p.known.Force {
-			p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy))
+			p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s", human.Duration(took.Round(time.Second)), human.Duration(longCopy))
 		}
 		return p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", p.known.Manager, data)
 	}

@@ -29,8 +29,9 @@ func TestPromoteWarnsOfFirewall(t *testing.T) {
 	paths := host.At(dir)
 	paths.Root = "" // else the check is skipped
 	var stderr strings.Builder
-	p := &promotion{Host: setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr},
-		&local.Server{Paths: paths, Store: oldState(t, "SELECT 1"), Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}}), backup: &unpacked{}}
+	p := &promotion{Host: setup.Wrap(t.Context(),
+		&local.Server{Caller: local.Caller{UI: &cli.Context{Context: t.Context(), Stderr: &stderr}},
+			Paths: paths, Store: oldState(t, "SELECT 1"), Identity: &cluster.Identity{Role: cluster.RoleNode, Manager: netip.MustParseAddrPort("127.0.0.1:2481")}}), backup: &unpacked{}}
 	p.known.Manager, p.known.Mirror.Replica = p.Identity.Manager, time.Now()
 	if err := p.checkHost(); err != nil {
 		t.Error(err)
@@ -64,7 +65,8 @@ func TestReadPhase(t *testing.T) {
 			}
 		}
 		id := &cluster.Identity{MachineID: map[bool]string{true: "m1", false: "m2"}[tt.member]}
-		p := &promotion{Host: setup.Wrap(&cli.Context{Context: t.Context()}, &local.Server{Store: store, Identity: id})}
+		p := &promotion{Host: setup.Wrap(t.Context(), &local.Server{Caller: local.Caller{UI: &cli.Context{Context: t.Context()}},
+			Store: store, Identity: id})}
 		if err := p.readPhase(); err != nil || Phase(p.stored.Phase) != tt.want || tt.want != Done && p.stored.Node != "n1" {
 			t.Errorf("%s: %+v, %v", what, p.stored, err)
 		}

@@ -14,19 +14,21 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/database"
+	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
@@ -60,7 +62,7 @@ type rejoining struct {
 // Rejoin makes a replaced manager the standby of its successor, and merges the mail and files that only it has. It
 // deletes no customer data. After an error or a kill, calling it again continues.
 func Rejoin(here *setup.Host, o RejoinOptions) error {
-	if err := preflight.CheckNames(o.Ignore); err != nil {
+	if err := prereq.CheckNames(o.Ignore); err != nil {
 		return err
 	}
 	r := &rejoining{Host: here, RejoinOptions: o}
@@ -197,7 +199,7 @@ func (r *rejoining) reachSuccessor(token *join.Token, patience time.Duration) er
 }
 
 // quiet drops the messages of reset, which describe files as left behind.
-type quiet struct{ setup.UI }
+type quiet struct{ local.UI }
 
 func (quiet) Printf(string, ...any) error { return nil }
 func (quiet) Notef(string, ...any)        {}
@@ -371,12 +373,12 @@ func (r *rejoining) merge() error {
 	for _, line := range result.Conflicts {
 		r.Printf("%s\n", line)
 	}
-	r.Notef("merged %s and %s", cli.Count(result.Messages, "message", "messages"), cli.Count(result.Files, "file", "files"))
+	r.Notef("merged %s and %s", human.Count(result.Messages, "message", "messages"), human.Count(result.Files, "file", "files"))
 	if result.Replaced > 0 {
-		r.Notef("the manager keeps the previous version of %s in %s", cli.Count(result.Replaced, "file", "files"), result.Kept)
+		r.Notef("the manager keeps the previous version of %s in %s", human.Count(result.Replaced, "file", "files"), result.Kept)
 	}
 	if count := len(result.Conflicts) + result.More; count > 0 {
-		r.Warnf("%s; the manager lists them in %s", cli.Count(count, "conflict", "conflicts"), result.Log)
+		r.Warnf("%s; the manager lists them in %s", human.Count(count, "conflict", "conflicts"), result.Log)
 	}
 	return err
 }

@@ -35,7 +35,7 @@ func TestShareOnOwnDisk(t *testing.T) {
 	sh(`mount --make-rprivate /; mkdir -p etc $1 $2; touch $1/hidden $2/stale
 		truncate -s 16M disk; mkfs.ext4 -q disk; mount -o loop disk $1; touch $1/page`)
 	defer sh(`umount -l $1 $2 || true`)
-	r := &rejoining{Host: &setup.Host{Ctx: t.Context(), UI: silent{}, Server: &local.Server{Paths: host.At(root)}}}
+	r := &rejoining{Host: &setup.Host{Ctx: t.Context(), Server: &local.Server{Caller: local.Caller{UI: silent{}}, Paths: host.At(root)}}}
 	r.Config.Standby.Directory, r.plan = "/mirror", rejoinPlan{Disks: []string{"/srv/iwx"}, Aside: root + "/aside"}
 	for fstab, want := range map[string]string{
 		`#$0/disk $1 ext4 loop`:                           "it is not in ",

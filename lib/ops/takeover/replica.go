@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -188,7 +188,7 @@ func (d *databases) report() {
 		if !d.current.IsZero() {
 			why = "the replica was last up to date at " + stamp(d.current)
 		}
-		d.Warnf("%s; the last dump may be newer than the database for: %s", why, cli.JoinAtMost(later, 10))
+		d.Warnf("%s; the last dump may be newer than the database for: %s", why, human.JoinAtMost(later, 10))
 		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
 	}
 	if d.failed != nil {
@@ -225,7 +225,7 @@ func (d *databases) reportDatabases(sites []*site.Site) {
 	for i, s := range lost {
 		names[i] = s.Domain
 	}
-	d.Warnf("these sites are missing their database: %s", cli.JoinAtMost(names, 10))
+	d.Warnf("these sites are missing their database: %s", human.JoinAtMost(names, 10))
 	if err != nil {
 		d.Notef("%s", fault.Message(err))
 		d.Hint(fault.HintOf(err))

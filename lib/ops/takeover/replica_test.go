@@ -20,7 +20,8 @@ func TestReportUnreadSites(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stderr strings.Builder
-	here := setup.Wrap(&cli.Context{Context: t.Context(), Stderr: &stderr}, &local.Server{Paths: host.At(t.TempDir()), Store: store})
+	here := setup.Wrap(t.Context(), &local.Server{Caller: local.Caller{UI: &cli.Context{Context: t.Context(), Stderr: &stderr}},
+		Paths: host.At(t.TempDir()), Store: store})
 	here.Store.Close()
 	(&databases{Host: here}).report()
 	if strings.Count(stderr.String(), "cannot determine which sites have a database") != 1 {

@@ -9,7 +9,6 @@ import (
 
 	"net/netip"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // RestoreOptions are the choices for Restore.
@@ -168,7 +168,7 @@ func (r *restore) finish() error {
 		return err
 	}
 	r.Notef("this server is now %s, as of %s: %s in the queue, continuing in epoch %d",
-		r.Description(), stamp(r.backup.Manifest.Created), cli.Count(r.known.End, "record", "records"), epoch)
+		r.Description(), stamp(r.backup.Manifest.Created), human.Count(r.known.End, "record", "records"), epoch)
 	if r.ShortName() != r.Identity.Name {
 		r.Notef("this server keeps the lost manager's name, %s, because the DNS zones refer to it", r.Identity.Name)
 	}

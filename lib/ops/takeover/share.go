@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"iwx/lib/cluster/standby"
+	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
@@ -114,7 +115,9 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 	}
 	mounter.NoReload = true // systemd reloads when the path gets its next unit
 	if p.IsManager() {      // their server is gone, which would take seconds to find out
-		mounter.Health = func(_ context.Context, m nfs.Mount) nfs.Health { return nfs.Health{Path: m.Path, State: nfs.Hung} }
+		mounter.Health = func(_ context.Context, m nfs.Mount) converge.MountHealth {
+			return converge.MountHealth{Path: m.Path, State: converge.MountHung}
+		}
 	}
 	for _, item := range saved.Begun {
 		if item.Kind != nfs.KindMount {

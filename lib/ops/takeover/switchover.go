@@ -10,13 +10,13 @@ import (
 	"os"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -93,10 +93,10 @@ func (p *promotion) copyMost() error {
 		}
 	}
 	if p.known.Force {
-		p.Warnf("visitors will wait for about %s while the last files are copied", cli.Duration(took.Round(time.Second)))
+		p.Warnf("visitors will wait for about %s while the last files are copied", human.Duration(took.Round(time.Second)))
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", cli.Duration(took.Round(time.Second)), cli.Duration(longCopy)),
+	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", human.Duration(took.Round(time.Second)), human.Duration(longCopy)),
 		"try again at a quieter time: iwx-cluster-setup promote\nor accept that downtime: iwx-cluster-setup promote --force")
 }
 

@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cli"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 )
 
@@ -102,7 +102,7 @@ func (s *Supervisor) forwardChunked(client net.Conn, site *unit.Site, php string
 	if err != nil {
 		status, text := "507 Insufficient Storage", "The server cannot store this upload."
 		if errors.Is(err, errTooLarge) {
-			status, text = "413 Content Too Large", "This site accepts uploads of up to "+cli.Size(site.MaxBody)+"."
+			status, text = "413 Content Too Large", "This site accepts uploads of up to "+human.Size(site.MaxBody)+"."
 		} else {
 			s.note(unit.Failing, site.Domain, "an upload could not be stored: "+err.Error())
 		}

@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cli"
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/weblog"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/wait"
@@ -82,10 +82,10 @@ func (s *Supervisor) checkWorkers(before map[uint64]time.Time) map[uint64]time.T
 		}
 		switch {
 		case killed > 0:
-			s.note(unit.Hung, svc.site.Domain, fmt.Sprintf("its PHP hung: killed %s after %s", cli.Count(killed, "worker", "workers"), cli.Duration(limit)))
+			s.note(unit.Hung, svc.site.Domain, fmt.Sprintf("its PHP hung: killed %s after %s", human.Count(killed, "worker", "workers"), human.Duration(limit)))
 		case stuck >= svc.Workers && s.Now().Sub(svc.run.hungAt) > time.Minute:
 			svc.run.hungAt = s.Now()
-			s.note(unit.Hung, svc.site.Domain, "its PHP is hung: no worker has finished a request in "+cli.Duration(min(hungAfter, limit)))
+			s.note(unit.Hung, svc.site.Domain, "its PHP is hung: no worker has finished a request in "+human.Duration(min(hungAfter, limit)))
 		}
 	}
 	return began

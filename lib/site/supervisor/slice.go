@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/cli"
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
@@ -208,7 +208,7 @@ func reached(limits site.Limits, before, now counters) map[string]string {
 	const leastPeriods = 15 // of 100 ms
 	texts := map[string]string{}
 	if limits.Memory > 0 && now.kills > before.kills {
-		texts[unit.AtMemory] = fmt.Sprintf("it reached its memory limit of %s, and a process was killed", cli.Size(limits.Memory))
+		texts[unit.AtMemory] = fmt.Sprintf("it reached its memory limit of %s, and a process was killed", human.Size(limits.Memory))
 	}
 	if limits.Tasks > 0 && now.forks > before.forks {
 		texts[unit.AtTasks] = fmt.Sprintf("it reached its limit of %d tasks, and could not start a process", limits.Tasks)

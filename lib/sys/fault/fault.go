@@ -203,3 +203,9 @@ func ExplainTimeout(ctx context.Context, err error) error {
 	}
 	return err
 }
+
+// ErrUnfinished is returned by a verb that a signal has interrupted halfway, and that continues when it is run again.
+var ErrUnfinished = fmt.Errorf("unfinished: %w", context.Canceled)
+
+// ErrReported stands for a failure that the user has already been told about. A tool exits without printing it.
+var ErrReported = errors.New("already reported")

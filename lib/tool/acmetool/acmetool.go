@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/site/acme"
 	"iwx/lib/site/authority"
+	"iwx/lib/sys/suite"
 )
 
 // Tool returns iwx-acme.
@@ -33,6 +34,6 @@ func (*grammar) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	agent := &authority.Agent{UserAgent: "iwx/" + cli.Version, Now: c.Now}
+	agent := &authority.Agent{UserAgent: "iwx/" + suite.Version, Now: c.Now}
 	return talk.End(agent.Serve(c, talk, order))
 }

@@ -9,6 +9,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // recordFlags name records of a zone.
@@ -211,7 +212,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := zones.Save(c, z, zone, former); err != nil {
 		return err
 	}
-	c.Notef("deleted %s of %s", cli.Count(n, "record", "records"), phrase(r, zone.Name))
+	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone.Name))
 	return warnOfMistakes(c, z, zone, before)
 }
 

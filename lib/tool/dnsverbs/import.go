@@ -12,6 +12,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 )
 
@@ -103,7 +104,7 @@ func noteImported(c *cli.Context, file *dns.File) {
 	for i := range file.Sets {
 		records += len(file.Sets[i].Data)
 	}
-	c.Notef("imported zone %s, %s", file.Zone, cli.Count(records, "record", "records"))
+	c.Notef("imported zone %s, %s", file.Zone, human.Count(records, "record", "records"))
 	for _, note := range file.Notes {
 		c.Notef("%s", note)
 	}

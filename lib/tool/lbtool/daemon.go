@@ -33,7 +33,8 @@ func (*daemonVerb) Run(c *cli.Context) error {
 	if err := s.CheckManager("load balancing is managed on the manager"); err != nil {
 		return err
 	}
-	return balancer.Run(c, s)
+	level := &slog.LevelVar{}
+	return balancer.Run(c, s, daemon.NewLogger(c.Tool, c.LogStream(), level, c.Getenv), level)
 }
 
 // endpointStuck is the longest time between two reads of the endpoint's files,

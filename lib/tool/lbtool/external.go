@@ -5,6 +5,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/lb"
+	"iwx/lib/sys/human"
 )
 
 type externalVerb struct {
@@ -28,14 +29,14 @@ func (v *externalVerb) Run(c *cli.Context, b *balancing) error {
 	if on {
 		port := b.Config.LB.EndpointPort
 		c.Notef("external balancing is on: iwx no longer configures an engine or holds virtual IPs; the manager and %s report service health on port %d",
-			cli.Count(len(b.Servers)-1, "node", "nodes"), port)
+			human.Count(len(b.Servers)-1, "node", "nodes"), port)
 		if len(b.Config.LB.Allowed()) == 0 {
 			c.Notef("hint: only the manager can connect to that port; set [lb] endpoint_allow in %s, then run systemctl reload iwx-queued", b.Paths.Config)
 		}
 		c.Notef("hint: to configure the balancer: iwx-lb export --endpoint --format haproxy")
 	} else {
 		c.Notef("external balancing is off: iwx is balancing %s again, and the health endpoints are closed",
-			cli.Count(len(b.Setup.Policies), "service", "services"))
+			human.Count(len(b.Setup.Policies), "service", "services"))
 	}
 	if b.Balancer().WarnIfDown(c, "the change will take effect once it is running") {
 		return b.AwaitVIPs(c)

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // policyFlags are the flags for the settings of a policy. Settings without a flag do not change.
@@ -247,7 +248,7 @@ func policyNames(policies []lb.Policy) string {
 	}
 	for i := range policies {
 		if names := byVIP[policies[i].VIP]; names != nil {
-			parts = append(parts, cli.JoinAtMost(names, 10)+" on "+policies[i].VIP.String())
+			parts = append(parts, human.JoinAtMost(names, 10)+" on "+policies[i].VIP.String())
 			delete(byVIP, policies[i].VIP)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/lists"
 )
@@ -85,7 +86,11 @@ type balancing struct{ *client.Balancing }
 
 // open opens this server, which has to be the manager.
 func open(c *cli.Context) (*balancing, error) {
-	b, err := client.Open(c)
+	server, err := local.Open(c)
+	if err != nil {
+		return nil, err
+	}
+	b, err := client.Open(c, server)
 	return &balancing{b}, err
 }
 

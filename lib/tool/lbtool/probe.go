@@ -5,13 +5,15 @@ import (
 	"sync"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
+	"iwx/lib/tool/view"
 )
 
 type probeVerb struct {
@@ -82,12 +84,12 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 	if err := probeTable().Write(c, v.Output, list); err != nil {
 		return err
 	}
-	var failed []cli.Condition
+	var failed []condition.Condition
 	for _, p := range list {
 		if p.Outcome.Up() {
 			continue
 		}
-		one := cli.Condition{Kind: balancer.KindPool, Item: p.policy.Name(), Node: p.server, Severity: cli.Failed}
+		one := condition.Condition{Kind: balancer.KindPool, Item: p.policy.Name(), Node: p.server, Severity: condition.Failed}
 		if p.Silent() {
 			one.Hint = nodestatus.SilentHint
 		}
@@ -104,13 +106,13 @@ func probeTable() cli.Table[probed] {
 		{Name: "server", Value: func(p probed) any { return p.server }},
 		{Name: "address", Value: func(p probed) any { return p.Addr.String() }},
 		{Name: "result", Value: func(p probed) any {
-			level := cli.Bad
+			level := human.Bad
 			if p.Outcome == health.OK {
-				level = cli.Good
+				level = human.Good
 			} else if p.Outcome.Up() {
-				level = cli.Warn
+				level = human.Warn
 			}
-			return cli.Mark{Text: string(p.Outcome), Level: level}
+			return human.Mark{Text: string(p.Outcome), Level: level}
 		}},
 		{Name: "took", Value: func(p probed) any { return p.Took }, OmitIfNarrow: true},
 		{Name: "error", Value: func(p probed) any { return p.Reason }, Wrap: true, OmitIfEmpty: true},
@@ -127,5 +129,5 @@ func (v *preflightVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
-	return preflight.Show(c, v.Output, checks, "services can be balanced here", "services cannot be balanced here")
+	return view.Checks(c, v.Output, checks, "services can be balanced here", "services cannot be balanced here")
 }

@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type statusVerb struct {
@@ -62,13 +64,13 @@ func (v *statusVerb) page(c *cli.Context, b *balancing) error {
 	pools := balancer.Pools(&report)
 	if v.Human() {
 		if text := notInForce(&report); text != "" {
-			c.Printf("%s\n", cli.Mark{Level: cli.Warn, Text: text})
+			c.Printf("%s\n", human.Mark{Level: human.Warn, Text: text})
 		}
-		level := cli.Plain
-		if worst := cli.NeedingAttention(pools); len(worst) > 0 {
+		level := human.Plain
+		if worst := condition.NeedingAttention(pools); len(worst) > 0 {
 			level = worst[0].Mark().Level
 		}
-		c.Printf("%s\n", cli.Mark{Text: verdict(&report), Level: level})
+		c.Printf("%s\n", human.Mark{Text: verdict(&report), Level: level})
 	}
 	if len(list) > 0 || !v.Human() {
 		if err := memberTable(c.Now()).Write(c, v.Output, list); err != nil {
@@ -100,7 +102,7 @@ func memberTable(now time.Time) cli.Table[balancer.Member] {
 		{Name: "address", Value: func(l balancer.Member) any { return l.Addr.String() }, Detail: true},
 		{Name: "manager", Value: func(l balancer.Member) any { return l.Manager }, Detail: true},
 		{Name: "standby", Value: func(l balancer.Member) any { return l.Service.InForce }, Detail: true},
-		{Name: "conditions", Value: func(l balancer.Member) any { return cli.Conditions([]cli.Condition{l.Condition()}, now) }, Detail: true},
+		{Name: "conditions", Value: func(l balancer.Member) any { return cli.Conditions([]condition.Condition{l.Condition()}, now) }, Detail: true},
 	}}
 }
 
@@ -110,7 +112,7 @@ func verdict(report *lb.Report) string {
 	if len(report.Services) == 0 {
 		return "no policies yet: iwx-lb add web"
 	}
-	text := cli.Tally(cli.Count(len(report.Services), "policy", "policies"), balancer.Pools(report))
+	text := condition.Tally(human.Count(len(report.Services), "policy", "policies"), balancer.Pools(report))
 	var drained []string
 	for _, s := range report.Services {
 		for _, m := range s.Members {
@@ -123,7 +125,7 @@ func verdict(report *lb.Report) string {
 		return text
 	}
 	slices.Sort(drained)
-	return text + "; drained: " + cli.JoinAtMost(drained, 5)
+	return text + "; drained: " + human.JoinAtMost(drained, 5)
 }
 
 // notInForce returns why the policies are not in force, or "" if they are.

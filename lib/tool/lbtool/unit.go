@@ -7,6 +7,7 @@ import (
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/systemd"
 )
 
@@ -47,7 +48,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if err := b.AwaitEngine(c); err != nil {
 		return err
 	}
-	c.Notef("started: %s across %s, using %s", cli.Count(len(b.Setup.Policies), "policy", "policies"), cli.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
+	c.Notef("started: %s across %s, using %s", human.Count(len(b.Setup.Policies), "policy", "policies"), human.Count(len(b.Servers), "server", "servers"), b.Setup.Engine)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 type vipVerbs struct {
@@ -85,7 +86,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	c.Notef("added virtual IP %s", addr)
-	if !b.WarnIfDown(c, "the address will be added once it is running") && len(b.Setup.Policies) == 0 {
+	if !b.WarnIfDown("the address will be added once it is running") && len(b.Setup.Policies) == 0 {
 		c.Notef("hint: iwx-lb add web")
 	}
 	return b.AwaitVIPs(c)
@@ -140,7 +141,7 @@ func inUse(setup *lb.Setup, addr netip.Addr) error {
 	if names == nil {
 		return nil
 	}
-	return fault.Hint(fault.New(fault.Failed, "virtual IP %s still has policies: %s", addr, cli.JoinAtMost(names, 5)),
+	return fault.Hint(fault.New(fault.Failed, "virtual IP %s still has policies: %s", addr, human.JoinAtMost(names, 5)),
 		"iwx-lb delete %s --vip %s", strings.Join(names, " "), addr)
 }
 

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type addVerb struct {
@@ -134,9 +135,9 @@ func (v *addVerb) addList(c *cli.Context, m *mailboxes, defaults mail.Address) (
 		return err
 	}
 	if ignored != nil {
-		c.Warnf("ignored in %s: %s", source, cli.JoinAtMost(ignored, 10))
+		c.Warnf("ignored in %s: %s", source, human.JoinAtMost(ignored, 10))
 	}
-	c.Notef("created %s; %d already existed", cli.Count(len(list), "account", "accounts"), len(seen)-len(list))
+	c.Notef("created %s; %d already existed", human.Count(len(list), "account", "accounts"), len(seen)-len(list))
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
@@ -19,6 +20,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 type checkVerb struct {
@@ -57,27 +59,27 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 		d.checkOutside(c, other, c.Now)
 	}
 	if !mailserver.SignerInstalled() {
-		d.add("filter", "missing", cli.Warning, noFilter, mailserver.InstallHint)
+		d.add("filter", "missing", condition.Warning, noFilter, mailserver.InstallHint)
 	}
 	if !mailserver.HasSRS(m.Root) && d.forwardsOutside() {
-		d.add("SRS", "missing", cli.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(m.Root).InstallPackages("postsrsd"))
+		d.add("SRS", "missing", condition.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(m.Root).InstallPackages("postsrsd"))
 	}
 	if !d.sendOnly() {
 		if err := d.checkServers(c, v.Within); err != nil {
 			return err
 		}
 	}
-	worst := cli.NeedingAttention(d.list)
+	worst := condition.NeedingAttention(d.list)
 	if v.Human() {
-		c.Printf("%s\n", cli.Tally(cli.Count(len(d.list), "check", "checks")+" of "+domain, d.list))
+		c.Printf("%s\n", condition.Tally(human.Count(len(d.list), "check", "checks")+" of "+domain, d.list))
 	}
 	if len(worst) > 0 || !v.Human() {
 		now := c.Now()
-		table := cli.Table[cli.Condition]{Singular: "fault", Plural: "faults", Columns: []cli.Column[cli.Condition]{
-			{Name: "check", Value: func(c cli.Condition) any { return c.Item }},
-			{Name: "state", Value: func(c cli.Condition) any { return c.Mark() }},
-			{Name: "fault", Value: func(c cli.Condition) any { return c.Detail }, Wrap: true},
-			{Name: "conditions", Value: func(c cli.Condition) any { return cli.Conditions([]cli.Condition{c}, now) }, Detail: true},
+		table := cli.Table[condition.Condition]{Singular: "fault", Plural: "faults", Columns: []cli.Column[condition.Condition]{
+			{Name: "check", Value: func(c condition.Condition) any { return c.Item }},
+			{Name: "state", Value: func(c condition.Condition) any { return c.Mark() }},
+			{Name: "fault", Value: func(c condition.Condition) any { return c.Detail }, Wrap: true},
+			{Name: "conditions", Value: func(c condition.Condition) any { return cli.Conditions([]condition.Condition{c}, now) }, Detail: true},
 		}}
 		if err := table.Write(c, v.Output, worst); err != nil {
 			return err
@@ -94,7 +96,7 @@ type domainChecker struct {
 	defaults  *dns.Defaults
 	outgoing  *mailserver.Outgoing
 	backups   []dns.Host
-	list      []cli.Condition
+	list      []condition.Condition
 }
 
 func (d *domainChecker) sendOnly() bool {
@@ -109,18 +111,18 @@ func (d *domainChecker) forwardsOutside() bool {
 	})
 }
 
-func (d *domainChecker) add(item, state string, severity cli.Severity, detail, hint string) {
-	d.list = append(d.list, cli.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
+func (d *domainChecker) add(item, state string, severity condition.Severity, detail, hint string) {
+	d.list = append(d.list, condition.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
 }
 
 // addDNSResult adds the result of a DNS check. It is unknown if the lookup has failed with err, ok if detail
 // is empty, and otherwise has the given severity.
-func (d *domainChecker) addDNSResult(item string, err error, severity cli.Severity, detail, hint string) {
+func (d *domainChecker) addDNSResult(item string, err error, severity condition.Severity, detail, hint string) {
 	if err != nil {
-		severity, detail, hint = cli.Unknown, fault.Message(err), ""
+		severity, detail, hint = condition.Unknown, fault.Message(err), ""
 	}
 	if detail == "" {
-		severity = cli.OK
+		severity = condition.OK
 	}
 	d.add(item, severity.String(), severity, detail, hint)
 }
@@ -138,7 +140,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 	case foreign >= 0 && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) && (addrs[foreign].Is4() || !slices.Contains(d.outgoing.Sources, addrs[foreign])):
 		detail = fmt.Sprintf("%s resolves to %s, where this cluster does not accept mail", host, addrs[foreign])
 	}
-	d.addDNSResult("address", nil, cli.Failed, detail, hint)
+	d.addDNSResult("address", nil, condition.Failed, detail, hint)
 
 	servers, err := d.resolver.mx(ctx, d.domain)
 	detail = ""
@@ -147,7 +149,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 	} else if !slices.Contains(servers, host) && !d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) {
 		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
 	}
-	d.addDNSResult("MX", err, cli.Failed, detail, hint)
+	d.addDNSResult("MX", err, condition.Failed, detail, hint)
 	for _, node := range d.backups {
 		detail = ""
 		if !slices.ContainsFunc(servers, func(name string) bool {
@@ -156,7 +158,7 @@ func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hi
 		}) {
 			detail = "no MX record of " + d.domain + " leads to " + node.Name
 		}
-		d.addDNSResult("backup MX "+node.Name, err, cli.Warning, detail, hint)
+		d.addDNSResult("backup MX "+node.Name, err, condition.Warning, detail, hint)
 	}
 }
 
@@ -172,7 +174,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 		if failed := (*net.DNSError)(nil); errors.As(err, &failed) {
 			err = errors.New(failed.Err)
 		}
-		d.add("DNS", "unknown", cli.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
+		d.add("DNS", "unknown", condition.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
 		return
 	}
 	if !d.sendOnly() {
@@ -183,7 +185,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 		if d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) {
 			detail = "the MX record of " + d.domain + " points to this cluster, which does not accept its mail"
 		}
-		d.addDNSResult("MX", err, cli.Failed, detail, "iwx-mail domain add "+d.domain)
+		d.addDNSResult("MX", err, condition.Failed, detail, "iwx-mail domain add "+d.domain)
 		addrs, _ = d.resolver.addresses(ctx, d.outgoing.HELO) // the mail host is another provider's
 	}
 
@@ -196,7 +198,7 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 			detail, err = d.resolver.spfObjection(ctx, d.domain, d.outgoing.HELO, addr)
 		}
 	}
-	d.addDNSResult("SPF", err, cli.Failed, detail, hint)
+	d.addDNSResult("SPF", err, condition.Failed, detail, hint)
 
 	name := mail.Selector + "._domainkey." + d.domain
 	keys, err := d.resolver.txt(ctx, name, "")
@@ -210,14 +212,14 @@ func (d *domainChecker) checkNames(ctx context.Context) {
 	case len(keys) > 1 || !sameKey(keys[0], want):
 		detail = "signatures fail verification: the record " + name + " has a different key"
 	}
-	d.addDNSResult("DKIM", err, cli.Failed, detail, hint)
+	d.addDNSResult("DKIM", err, condition.Failed, detail, hint)
 
 	policy, err := d.resolver.txt(ctx, "_dmarc."+d.domain, "v=DMARC1")
 	detail = ""
 	if len(policy) != 1 {
 		detail = fmt.Sprintf("Google and Yahoo require exactly one DMARC record, and _dmarc.%s has %d", d.domain, len(policy))
 	}
-	d.addDNSResult("DMARC", err, cli.Warning, detail, hint)
+	d.addDNSResult("DMARC", err, condition.Warning, detail, hint)
 	for _, addr := range sources {
 		d.checkReverse(ctx, addr)
 	}

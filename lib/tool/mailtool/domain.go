@@ -13,6 +13,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type domainVerbs struct {
@@ -80,7 +81,7 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Warnf("%s", noFilter)
 		c.Hint(mailserver.InstallHint)
 	}
-	m.WarnIfDown(c, "the nodes get the change when it runs")
+	m.WarnIfDown("the nodes get the change when it runs")
 	return m.addRecords(c, domain, v.SendOnly)
 }
 
@@ -141,7 +142,7 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 			return fault.Hint(fault.New(fault.Failed, "%s receives mail for %s", a.To[at], a.Name), "first: iwx-mail alias delete %s %s", a.Name, a.To[at])
 		}
 	}
-	if err := c.Confirm(v.Yes.Yes, "delete %s with %s, and keep the mail?", domain, cli.Count(addresses, "address", "addresses")); err != nil {
+	if err := c.Confirm(v.Yes.Yes, "delete %s with %s, and keep the mail?", domain, human.Count(addresses, "address", "addresses")); err != nil {
 		return err
 	}
 	if err := m.Store.DeleteMailDomain(c, domain); err != nil {

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/mail/guard"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // askGuard puts a question to the manager's daemon.
@@ -34,9 +35,9 @@ func (v *failuresVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	state := func(f guard.Failure) any {
 		if f.Blocked {
-			return cli.Mark{Text: "blocked", Level: cli.Bad}
+			return human.Mark{Text: "blocked", Level: human.Bad}
 		}
-		return cli.Mark{Text: "failing", Level: cli.Warn}
+		return human.Mark{Text: "failing", Level: human.Warn}
 	}
 	return cli.Table[guard.Failure]{Singular: "client", Plural: "clients", Empty: "no failed logins in the last 15 minutes", Columns: []cli.Column[guard.Failure]{
 		{Name: "last", Head: "AGE", Value: func(f guard.Failure) any { return f.Last }},

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail/mailimport"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type importVerb struct {
@@ -37,13 +38,13 @@ func (v *importVerb) Run(c *cli.Context, m *mailboxes) error {
 	progress.Clear()
 	done()
 	if err == nil || result.Copied > 0 {
-		c.Notef("copied %s to %s; %d already there", cli.Count(result.Copied, "message", "messages"), a.Name, result.Present)
+		c.Notef("copied %s to %s; %d already there", human.Count(result.Copied, "message", "messages"), a.Name, result.Present)
 	}
 	if result.Deleted > 0 {
-		c.Notef("skipped %s deleted here after an earlier import; to copy those too, remove %s", cli.Count(result.Deleted, "message", "messages"), result.Ledger)
+		c.Notef("skipped %s deleted here after an earlier import; to copy those too, remove %s", human.Count(result.Deleted, "message", "messages"), result.Ledger)
 	}
 	if result.Shared != nil {
-		c.Warnf("skipped shared folders: %s", cli.JoinAtMost(result.Shared, 5))
+		c.Warnf("skipped shared folders: %s", human.JoinAtMost(result.Shared, 5))
 	}
 	return cmp.Or(err, result.Problems.Join())
 }

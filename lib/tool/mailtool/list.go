@@ -9,6 +9,7 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type listVerb struct {
@@ -77,11 +78,11 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 	state := func(a mail.Address) any {
 		switch {
 		case a.IsAlias():
-			return cli.Mark{Text: "alias"}
+			return human.Mark{Text: "alias"}
 		case a.Suspended:
-			return cli.Mark{Text: "suspended", Level: cli.Warn}
+			return human.Mark{Text: "suspended", Level: human.Warn}
 		}
-		return cli.Mark{Text: "active", Level: cli.Good}
+		return human.Mark{Text: "active", Level: human.Good}
 	}
 	quota := func(a mail.Address) any {
 		if a.Quota == 0 {

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/nodestatus/logs"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // askFlags are embedded by the verbs that ask all servers.
@@ -47,11 +48,11 @@ func (v *logVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	type row = messageTrace[mailserver.Delivery]
 	state := func(r row) any {
-		level, known := map[string]cli.Level{"sent": cli.Good, "deferred": cli.Warn, "held": cli.Warn}[r.is.State]
+		level, known := map[string]human.Level{"sent": human.Good, "deferred": human.Warn, "held": human.Warn}[r.is.State]
 		if !known {
-			level = cli.Bad
+			level = human.Bad
 		}
-		return cli.Mark{Text: r.is.State, Level: level}
+		return human.Mark{Text: r.is.State, Level: level}
 	}
 	return cmp.Or(cli.Table[row]{Singular: "message", Plural: "messages", Empty: "no messages in the log", Columns: []cli.Column[row]{
 		{Name: "at", Head: "AGE", Value: func(r row) any { return r.is.At }},

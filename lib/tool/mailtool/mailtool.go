@@ -135,7 +135,7 @@ func (m *mailboxes) serve(c *cli.Context) error {
 	if err := desired.ServeMail(c, m.Server, c.Now); err != nil {
 		return fault.Errorf("the change was saved, but has not been applied to the manager's mail server yet: %w", err)
 	}
-	m.WarnIfDown(c, "the nodes get the change when it runs")
+	m.WarnIfDown("the nodes get the change when it runs")
 	return nil
 }
 

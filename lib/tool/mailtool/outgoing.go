@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
 )
@@ -44,7 +44,7 @@ func (d *domainChecker) checkReverse(ctx context.Context, addr netip.Addr) {
 	if addr.Is6() {
 		hint += "\nor send over IPv4 only: postconf inet_protocols=ipv4 && systemctl restart postfix"
 	}
-	d.addDNSResult("reverse name", err, cli.Failed, detail, hint)
+	d.addDNSResult("reverse name", err, condition.Failed, detail, hint)
 }
 
 // checkHELO checks that the name with which the manager greets other servers resolves to each outgoing address.
@@ -57,7 +57,7 @@ func (d *domainChecker) checkHELO(ctx context.Context, sources []netip.Addr) {
 	} else if i >= 0 {
 		detail = fmt.Sprintf("the HELO name %s does not resolve to %s, which spam filters penalize", name, sources[i])
 	}
-	d.addDNSResult("HELO", err, cli.Warning, detail, "postconf smtp_helo_name=NAME && postfix reload, with a name such as "+mail.Host(d.domain)+" that resolves to the outgoing addresses")
+	d.addDNSResult("HELO", err, condition.Warning, detail, "postconf smtp_helo_name=NAME && postfix reload, with a name such as "+mail.Host(d.domain)+" that resolves to the outgoing addresses")
 }
 
 // checkOutside tests what needs servers elsewhere: that each outgoing address reaches another domain's MX at port 25,
@@ -72,7 +72,7 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 		err = fault.Errorf("%s has no mail server", other)
 	}
 	if err != nil {
-		d.addDNSResult("port 25", err, cli.Unknown, "", "")
+		d.addDNSResult("port 25", err, condition.Unknown, "", "")
 	}
 	for _, source := range d.outgoing.Sources {
 		i := slices.IndexFunc(addrs, func(a netip.Addr) bool { return a.Is4() == source.Is4() })
@@ -83,7 +83,7 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 		if err := greet(ctx, source, addrs[i], now); err != nil {
 			detail = fmt.Sprintf("mail from %s cannot reach %s: %s", source, other, fault.Message(err))
 		}
-		d.addDNSResult("port 25", nil, cli.Failed, detail, "ask the hosting provider to open outgoing port 25, or set relayhost in Postfix")
+		d.addDNSResult("port 25", nil, condition.Failed, detail, "ask the hosting provider to open outgoing port 25, or set relayhost in Postfix")
 	}
 
 	// Every blocklist has this test entry (RFC 5782 §5). Spamhaus gives other answers to public resolvers.
@@ -92,7 +92,7 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 	if !slices.Contains(listed, netip.AddrFrom4([4]byte{127, 0, 0, 2})) {
 		detail = "Spamhaus blocks queries from this server's resolver, so rspamd misses a lot of spam"
 	}
-	d.addDNSResult("blocklists", err, cli.Warning, detail, "run a recursive resolver such as unbound, and list it in /etc/resolv.conf")
+	d.addDNSResult("blocklists", err, condition.Warning, detail, "run a recursive resolver such as unbound, and list it in /etc/resolv.conf")
 }
 
 // greet connects to an SMTP server and waits for its greeting. It sends no mail.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 )
 
@@ -134,7 +135,7 @@ func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	c.Notef("released %s", cli.Count(count.Messages, "message", "messages"))
+	c.Notef("released %s", human.Count(count.Messages, "message", "messages"))
 	return missing
 }
 
@@ -154,13 +155,13 @@ func (v *discardVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	if count.Messages > 0 {
-		if err := c.Confirm(v.Yes.Yes, "delete %s from the queue without notifying anyone?", cli.Count(count.Messages, "message", "messages")); err != nil {
+		if err := c.Confirm(v.Yes.Yes, "delete %s from the queue without notifying anyone?", human.Count(count.Messages, "message", "messages")); err != nil {
 			return err
 		}
 		if count, missing, err = m.act(c, mailserver.DiscardQueued, selector, v.Within); err != nil {
 			return err
 		}
 	}
-	c.Notef("discarded %s", cli.Count(count.Messages, "message", "messages"))
+	c.Notef("discarded %s", human.Count(count.Messages, "message", "messages"))
 	return missing
 }

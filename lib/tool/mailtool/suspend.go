@@ -6,6 +6,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/human"
 )
 
 type suspendVerb struct {
@@ -29,7 +30,7 @@ func (v *suspendVerb) Run(c *cli.Context, m *mailboxes) error {
 
 func noteHeld(c *cli.Context, account string, held mailserver.Count) {
 	if held.Messages > 0 {
-		c.Notef("%s has %s in the queue", account, cli.Count(held.Messages, "message", "messages"))
+		c.Notef("%s has %s in the queue", account, human.Count(held.Messages, "message", "messages"))
 		c.Hint("iwx-mail queue, then iwx-mail discard " + account + " or iwx-mail release " + account)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/mail"
@@ -80,7 +81,7 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 			}
 		}
 		if t.untrusted != nil {
-			found.add("TLS "+server.Name, "warning", cli.Warning, fmt.Sprintf("mail clients will not trust the certificate at %s: %v", server.Name, t.untrusted),
+			found.add("TLS "+server.Name, "warning", condition.Warning, fmt.Sprintf("mail clients will not trust the certificate at %s: %v", server.Name, t.untrusted),
 				fmt.Sprintf("iwx-site edit %s --alias %s --tls auto, if that is a site", d.domain, t.host))
 		}
 	})
@@ -139,10 +140,10 @@ func (d *domainChecker) serverCheck(item, server, what string, err error) {
 		if _, notAddress := netip.ParseAddr(server); notAddress == nil {
 			hint = "iwx-lb status mail; to balance the mail ports: iwx-lb add mail"
 		}
-		d.add(item+" "+server, "failed", cli.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Message(err)), hint)
+		d.add(item+" "+server, "failed", condition.Failed, fmt.Sprintf("%s %s: %s", server, what, fault.Message(err)), hint)
 		return
 	}
-	d.add(item+" "+server, "ok", cli.OK, "", "")
+	d.add(item+" "+server, "ok", condition.OK, "", "")
 }
 
 // trip sends messages to an account, and finds them there.

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/dns"
 )
 
@@ -27,7 +27,7 @@ func TestEachServer(t *testing.T) {
 		for _, c := range k.list {
 			states = append(states, c.Item+" "+c.State)
 		}
-		if want := []string{"IMAP down failed", "IMAP up ok"}; err != nil || !slices.Equal(states, want) || len(cli.NeedingAttention(k.list)) != 1 {
+		if want := []string{"IMAP down failed", "IMAP up ok"}; err != nil || !slices.Equal(states, want) || len(condition.NeedingAttention(k.list)) != 1 {
 			t.Errorf("%v, %q", err, states)
 		}
 	})

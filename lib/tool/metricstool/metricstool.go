@@ -2,8 +2,14 @@
 package metricstool
 
 import (
+	"log/slog"
+
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/metrics"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // Tool returns iwx-metrics.
@@ -24,4 +30,28 @@ type grammar struct {
 // Daemon implements cli.Daemon.
 func (*grammar) Daemon() {}
 
-func (g *grammar) Run(c *cli.Context) error { return metrics.Run(c, g.Once, g.ScrapeConfig) }
+func (g *grammar) Run(c *cli.Context) error {
+	if err := local.MakeRun(host.At(c.Root)); err != nil {
+		return err
+	}
+	server, err := local.Open(c)
+	if err != nil {
+		return daemon.StartError(err)
+	}
+	if err := server.CheckManager("only the manager exports metrics"); err != nil {
+		return fault.WithCode(err, fault.Config) // a restart does not help
+	}
+	var text string
+	switch {
+	case g.Once:
+		text, err = metrics.Once(c, server)
+	case g.ScrapeConfig:
+		text, err = metrics.ScrapeConfig(server)
+	default:
+		return metrics.Serve(c, server, daemon.NewLogger(c.Tool, c.LogStream(), slog.LevelInfo, c.Getenv))
+	}
+	if err != nil {
+		return err
+	}
+	return c.PrintFile(text)
+}

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Limits of a token's life. Until it is used, it is a secret in the scrollback of a terminal.
@@ -66,9 +67,9 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if invitation.Address.IsValid() {
 		where += " at " + invitation.Address.String()
 	}
-	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), cli.Duration(v.TTL))
+	c.Notef("single-use token for %s, valid until %s (in %s)", where, invitation.ExpiresAt.Local().Format(time.DateTime), human.Duration(v.TTL))
 	c.Notef("hint: run this on %s: iwx-cluster-setup node", v.Name)
-	server.WarnIfDown(c, "no server can join until it is running")
+	server.WarnIfDown("no server can join until it is running")
 	return c.Printf("%s\n", token)
 }
 
@@ -82,7 +83,7 @@ func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.T
 		return nil, fault.Hint(err, "for example: iwx-node add %s", similar)
 	}
 	if v.TTL < shortestTTL || v.TTL > longestTTL {
-		return nil, fault.New(fault.Usage, "ttl %s is out of range %s..%s", cli.Duration(v.TTL), cli.Duration(shortestTTL), cli.Duration(longestTTL))
+		return nil, fault.New(fault.Usage, "ttl %s is out of range %s..%s", human.Duration(v.TTL), human.Duration(shortestTTL), human.Duration(longestTTL))
 	}
 	var address netip.Addr // only this server may use the token, if valid
 	if v.Address != "" {
@@ -154,7 +155,7 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 		return "", fault.Hint(fault.New(fault.Failed, "%q is still a member: %s", v.Name, describeLeaving(c, &members[i])),
 			"wait until it has left: iwx-node delete %s", v.Name)
 	case !v.Rejoin:
-		return "", fault.Hint(fault.New(fault.Failed, "%q is already a member: it joined %s", v.Name, local.Ago(c, members[i].JoinedAt)),
+		return "", fault.Hint(fault.New(fault.Failed, "%q is already a member: it joined %s", v.Name, human.Ago(members[i].JoinedAt, server.Now())),
 			"to let that server join again: iwx-node add %s --rejoin\nif it is gone: iwx-node delete %s --force", v.Name, v.Name)
 	}
 	n := &members[i]
@@ -179,9 +180,9 @@ func (v *addVerb) checkName(c *cli.Context, server *local.Server) (id string, er
 	case err != nil:
 		return "", err
 	case v.Replay && len(lost) > 0:
-		c.Warnf("%s cannot be replayed because the commands have been erased: %s", cli.Count(len(lost), "entry", "entries"), cli.JoinAtMost(lost, 10))
+		c.Warnf("%s cannot be replayed because the commands have been erased: %s", human.Count(len(lost), "entry", "entries"), human.JoinAtMost(lost, 10))
 	case !v.Replay && len(entries) > 0:
-		c.Warnf("if the server has lost the state of %s, it will not replay %s queued for %[1]s:", n.Name, cli.Count(len(entries), "entry", "entries"))
+		c.Warnf("if the server has lost the state of %s, it will not replay %s queued for %[1]s:", n.Name, human.Count(len(entries), "entry", "entries"))
 		for _, line := range entries[:min(len(entries), listed)] {
 			c.Notef("  %s", line)
 		}

@@ -19,7 +19,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 type alertVerbs struct {
@@ -63,9 +63,9 @@ func (v *alertListVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "server", Value: func(r row) any { return r.Server }},
 		{Name: "problem", Value: func(r row) any {
 			if r.Lasts {
-				return cli.Mark{Text: r.Verdict, Level: cli.Bad}
+				return human.Mark{Text: r.Verdict, Level: human.Bad}
 			}
-			return cli.Mark{Text: r.Verdict + " (over)", Level: cli.Good}
+			return human.Mark{Text: r.Verdict + " (over)", Level: human.Good}
 		}},
 		{Name: "since", Value: func(r row) any { return r.Since }},
 		{Name: "reported", Value: func(r row) any {
@@ -145,7 +145,7 @@ const journalLimit = 10 * time.Second
 // may be the cause, so it falls back to the last valid ones in the state. If a standby has replaced this
 // manager, it reports that instead.
 func (v *alertFailedVerb) Run(c *cli.Context) error {
-	server := &local.Server{Paths: host.At(c.Root)}
+	server := local.At(c)
 	var err error
 	if server.Store, err = state.OpenAt(c, server.Paths); err != nil {
 		return err

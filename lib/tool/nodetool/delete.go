@@ -9,6 +9,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -81,7 +82,7 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 	if !v.Force {
 		return v.removeAndWait(c, server, node, progress)
 	}
-	if err := server.Store.EndMembership(c, node.ID, cluster.Deleted, local.Operator(c), c.Now()); err != nil {
+	if err := server.Store.EndMembership(c, node.ID, cluster.Deleted, server.Operator(), c.Now()); err != nil {
 		return err
 	}
 	server.Poke()
@@ -94,16 +95,16 @@ func (v *deleteVerb) Run(c *cli.Context) error {
 func describeSilence(c *cli.Context, node *cluster.Node) string {
 	switch {
 	case node.LastSeen.IsZero():
-		return fmt.Sprintf("it joined %s and has not connected since", local.Ago(c, node.JoinedAt))
+		return fmt.Sprintf("it joined %s and has not connected since", human.Ago(node.JoinedAt, c.Now()))
 	case node.SilentSince.IsZero():
-		return fmt.Sprintf("it last connected %s and has not reported its state", local.Ago(c, node.LastSeen))
+		return fmt.Sprintf("it last connected %s and has not reported its state", human.Ago(node.LastSeen, c.Now()))
 	}
-	return fmt.Sprintf("it has not responded for %s", cli.Duration(wait.Since(node.SilentSince, c.Now())))
+	return fmt.Sprintf("it has not responded for %s", human.Duration(wait.Since(node.SilentSince, c.Now())))
 }
 
 // removeAndWait orders the node to leave the cluster, and waits until it has left.
 func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *cluster.Node, progress string) error {
-	if err := server.Store.StartLeaving(c, node.ID, local.Operator(c), c.Now()); err != nil {
+	if err := server.Store.StartLeaving(c, node.ID, server.Operator(), c.Now()); err != nil {
 		return err
 	}
 	server.Poke()
@@ -134,7 +135,7 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 	})
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not left yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not left yet: %s; it continues in the background", human.Duration(v.Timeout), node.Name, leavingWaitsFor(c, node)),
 			"to keep waiting: iwx-node delete %[1]s\nto delete it immediately: iwx-node delete %[1]s --force", node.Name)
 	case err != nil:
 		if c.Err() != nil {
@@ -149,9 +150,9 @@ func (v *deleteVerb) removeAndWait(c *cli.Context, server *local.Server, node *c
 // describeFormer returns how and when a former node left, in a sentence.
 func describeFormer(c *cli.Context, node *cluster.Node) string {
 	if node.Membership == cluster.Left {
-		return fmt.Sprintf("node %s left %s, deleted by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
+		return fmt.Sprintf("node %s left %s, deleted by %s", node.Name, human.Ago(node.EndedAt, c.Now()), node.EndedBy)
 	}
-	return fmt.Sprintf("node %s was deleted %s by %s", node.Name, local.Ago(c, node.EndedAt), node.EndedBy)
+	return fmt.Sprintf("node %s was deleted %s by %s", node.Name, human.Ago(node.EndedAt, c.Now()), node.EndedBy)
 }
 
 // findNode returns the node with that name or id: a member, else the former node that left last.
@@ -181,5 +182,5 @@ func leavingWaitsFor(c *cli.Context, n *cluster.Node) string {
 
 // describeLeaving describes a leaving node in a sentence.
 func describeLeaving(c *cli.Context, n *cluster.Node) string {
-	return fmt.Sprintf("node %s is leaving, as requested by %s %s: %s", n.Name, n.EndedBy, local.Ago(c, n.EndedAt), leavingWaitsFor(c, n))
+	return fmt.Sprintf("node %s is leaving, as requested by %s %s: %s", n.Name, n.EndedBy, human.Ago(n.EndedAt, c.Now()), leavingWaitsFor(c, n))
 }

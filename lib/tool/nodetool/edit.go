@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type editVerb struct {
@@ -90,7 +92,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 			c.Notef("hint: node %s is connecting from %s; the move completes when it connects from %s: iwx-node edit %s --address %s --wait",
 				node.Name, node.SourceAddr, to, node.Name, to)
 		}
-		server.WarnIfDown(c, "the change will take effect once it is running")
+		server.WarnIfDown("the change will take effect once it is running")
 	}
 	if v.DryRun || !v.Wait && v.Timeout == 0 {
 		return nil
@@ -112,7 +114,7 @@ func (v *editVerb) Run(c *cli.Context) error {
 	again := fmt.Sprintf("iwx-node edit %s --address %s --wait", node.Name, to)
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not moved yet: %s; it continues in the background", cli.Duration(v.Timeout), node.Name, waits),
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s has not moved yet: %s; it continues in the background", human.Duration(v.Timeout), node.Name, waits),
 			"to keep waiting: %s", again)
 	case err == nil:
 		c.Notef("node %s has moved to %s", node.Name, to)
@@ -262,7 +264,7 @@ func moveWaitsFor(c *cli.Context, server *local.Server, id string, to netip.Addr
 	n = &list[0]
 	_, hasNew := n.Facts.Find(to) // otherwise its facts are older than the move
 	_, hasFormer := n.Facts.Find(n.FormerAddr)
-	badMounts := cli.NeedingAttention(nodestatus.Storage(n.Status.Mounts))
+	badMounts := condition.NeedingAttention(nodestatus.Storage(n.Status.Mounts))
 	switch status := saved.Latest(); {
 	case saved.Desired.Version != profile.Version || !status.Current():
 		word := status.State()

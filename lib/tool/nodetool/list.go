@@ -8,10 +8,13 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 type listVerb struct {
@@ -72,7 +75,7 @@ type nodeRow struct {
 	cluster.Node
 	last       uint64 // the number of the manager's last record
 	now        time.Time
-	conditions []cli.Condition
+	conditions []condition.Condition
 }
 
 func newRecord(c *cli.Context, server *local.Server, last uint64, n *cluster.Node) (*nodeRow, error) {
@@ -87,7 +90,7 @@ func newRecord(c *cli.Context, server *local.Server, last uint64, n *cluster.Nod
 // default columns, for output that may include former nodes.
 func recordTable(withFormer bool) cli.Table[nodeRow] {
 	stateOf := func(kind string) func(nodeRow) any {
-		return func(r nodeRow) any { return cli.StateOf(r.conditions, kind) }
+		return func(r nodeRow) any { return condition.StateOf(r.conditions, kind) }
 	}
 	blocked := func(get func(*cluster.Blocked) any) func(nodeRow) any {
 		return func(r nodeRow) any {
@@ -101,30 +104,30 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 		{Name: "node", Value: func(r nodeRow) any { return r.Name }},
 		{Name: "membership", Value: func(r nodeRow) any { return string(r.Membership) }, Detail: !withFormer},
 		{Name: "state", Value: func(r nodeRow) any { return nodestatus.Queue(&r.Node).Mark() }},
-		{Name: "address", Value: func(r nodeRow) any { return nodestatus.Address(r.Address) }},
+		{Name: "address", Value: func(r nodeRow) any { return view.Address(r.Address) }},
 		{Name: "os", Value: func(r nodeRow) any { return r.Facts.OS.String() }, OmitIfNarrow: true},
 		{Name: "version", Value: func(r nodeRow) any { return r.Status.Version }, OmitIfNarrow: true},
 		{Name: "joined", Value: func(r nodeRow) any { return r.JoinedAt }, OmitIfNarrow: true},
 		{Name: "last_seen", Value: func(r nodeRow) any { return r.LastSeen }},
 
 		// Its queue.
-		{Name: "connects_from", Value: func(r nodeRow) any { return nodestatus.Address(r.SourceAddr) }, Detail: true},
-		{Name: "former_address", Value: func(r nodeRow) any { return nodestatus.Address(r.FormerAddr) }, Detail: true},
-		{Name: "not_fetched", Value: func(r nodeRow) any { return nodestatus.NotFetched(&r.Node) }, Detail: true},
+		{Name: "connects_from", Value: func(r nodeRow) any { return view.Address(r.SourceAddr) }, Detail: true},
+		{Name: "former_address", Value: func(r nodeRow) any { return view.Address(r.FormerAddr) }, Detail: true},
+		{Name: "not_fetched", Value: func(r nodeRow) any { return view.NotFetched(&r.Node) }, Detail: true},
 		{Name: "silent_since", Value: func(r nodeRow) any { return r.SilentSince }, Detail: true},
 		{Name: "done", Value: func(r nodeRow) any { return cli.ID(min(r.Status.Done, r.last)) }, Detail: true},
 		{Name: "head", Value: func(r nodeRow) any { return cli.ID(r.last) }, Detail: true},
-		{Name: "baseline", Value: func(r nodeRow) any { return nodestatus.Baseline(&r.Node) }, Detail: true},
+		{Name: "baseline", Value: func(r nodeRow) any { return view.Baseline(&r.Node) }, Detail: true},
 		{Name: "caught_up", Value: func(r nodeRow) any {
 			u := r.Status.CaughtUp
 			if u == nil {
 				return nil
 			}
-			return fmt.Sprintf("%s after %s offline, at %s", cli.Count(u.Entries, "record", "records"),
-				cli.Duration(time.Duration(u.Silence)*time.Millisecond), cluster.TimeFromMillis(u.At).Local().Format(time.DateTime))
+			return fmt.Sprintf("%s after %s offline, at %s", human.Count(u.Entries, "record", "records"),
+				human.Duration(time.Duration(u.Silence)*time.Millisecond), cluster.TimeFromMillis(u.At).Local().Format(time.DateTime))
 		}, Detail: true},
 		{Name: "paused", Value: func(r nodeRow) any { return r.Paused }, Detail: true},
-		{Name: "running", Value: func(r nodeRow) any { return nodestatus.Entry(r.Status.Running) }, Detail: true},
+		{Name: "running", Value: func(r nodeRow) any { return view.Entry(r.Status.Running) }, Detail: true},
 		{Name: "running_since", Value: func(r nodeRow) any { return cluster.TimeFromMillis(r.Status.RunningSince) }, Detail: true},
 		{Name: "blocked_at", Value: blocked(func(b *cluster.Blocked) any { return cli.ID(b.Seq) }), Detail: true},
 		{Name: "error", Value: blocked(func(b *cluster.Blocked) any { return b.Error }), Detail: true},
@@ -163,8 +166,8 @@ func recordTable(withFormer bool) cli.Table[nodeRow] {
 		{Name: "ended_by", Value: func(r nodeRow) any { return r.EndedBy }, Detail: true},
 
 		// What conditions has replaced.
-		{Name: "profile_items", Value: func(r nodeRow) any { return nodestatus.ProfileItems(r.conditions, r.Profile(), r.now) }, Legacy: true},
-		{Name: "mounts", Value: func(r nodeRow) any { return nodestatus.Mounts(r.conditions, r.Status.Mounts, r.now) }, Legacy: true},
-		{Name: "site_faults", Value: func(r nodeRow) any { return nodestatus.SiteFaults(r.conditions, r.Status.Sites, r.now) }, Legacy: true},
+		{Name: "profile_items", Value: func(r nodeRow) any { return view.ProfileItems(r.conditions, r.Profile(), r.now) }, Legacy: true},
+		{Name: "mounts", Value: func(r nodeRow) any { return view.Mounts(r.conditions, r.Status.Mounts, r.now) }, Legacy: true},
+		{Name: "site_faults", Value: func(r nodeRow) any { return view.SiteFaults(r.conditions, r.Status.Sites, r.now) }, Legacy: true},
 	}}
 }

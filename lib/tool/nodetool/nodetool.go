@@ -54,7 +54,13 @@ type grammar struct {
 func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) { return local.Open(c) }
 
 // ProvideBalancing does so for verbs that change load balancing.
-func (*grammar) ProvideBalancing(c *cli.Context) (*client.Balancing, error) { return client.Open(c) }
+func (*grammar) ProvideBalancing(c *cli.Context) (*client.Balancing, error) {
+	server, err := local.Open(c)
+	if err != nil {
+		return nil, err
+	}
+	return client.Open(c, server)
+}
 
 // onlyItself returns the error for a question about another node on a node.
 func onlyItself(server *local.Server, name string) error {

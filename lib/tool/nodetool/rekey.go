@@ -6,6 +6,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type rekeyVerb struct {
@@ -40,13 +41,13 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 	}
 
 	// Wait until the node uses its new key.
-	server.WarnIfDown(c, "no node can connect until it is running")
+	server.WarnIfDown("no node can connect until it is running")
 	late, err := server.Wait(c, v.Timeout, func() (done bool, err error) {
 		now, err := findNode(c, server, node.ID)
 		return err == nil && now.Rekey == "", err
 	})
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s is not using a new key yet; the request stays in effect", cli.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: node %s is not using a new key yet; the request stays in effect", human.Duration(v.Timeout), v.Name), "iwx-node show %s", v.Name)
 	}
 	if err == nil {
 		c.Notef("node %s is using a new key, and the old one is revoked", v.Name)

@@ -6,9 +6,12 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/tool/view"
 )
 
 type showVerb struct {
@@ -43,7 +46,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 		text += ": " + describeSilence(c, n)
 	case n.Membership == cluster.Leaving:
 		text = describeLeaving(c, n)
-	case n.Baseline != nil && queue.Severity == cli.OK:
+	case n.Baseline != nil && queue.Severity == condition.OK:
 		text += fmt.Sprintf(": baseline %d of %d", n.Baseline.Done, n.Baseline.Total)
 	default:
 		if queue.Item != "" {
@@ -56,13 +59,13 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	if !server.IsManager() {
 		text += fmt.Sprintf("; its manager is at %s", server.Identity.Manager.Addr())
 	}
-	level := cli.Plain
-	if queue.Severity != cli.OK {
+	level := human.Plain
+	if queue.Severity != condition.OK {
 		level = queue.Mark().Level
 	}
-	summary := append([]cli.Mark{{Text: text, Level: level}}, cli.Problems(r.conditions[1:], c.Now())...)
+	summary := append([]human.Mark{{Text: text, Level: level}}, condition.Problems(r.conditions[1:], c.Now())...)
 	if !n.Membership.InCluster() {
-		summary = []cli.Mark{{Text: describeFormer(c, n)}}
+		summary = []human.Mark{{Text: describeFormer(c, n)}}
 	}
 	if err := recordTable(true).Show(c, v.Output, *r, summary...); err != nil {
 		return err
@@ -96,10 +99,10 @@ func (v *statusVerb) Run(c *cli.Context, server *local.Server) error {
 		rows = slices.DeleteFunc(rows, func(r nodestatus.Row) bool { return !slices.Contains(v.Names, r.Name) })
 	}
 	if v.Human() && server.IsManager() && len(v.Names) == 0 {
-		for _, condition := range cli.NeedingAttention(nodestatus.Mail(c, server)) {
+		for _, condition := range condition.NeedingAttention(nodestatus.Mail(c, server)) {
 			c.Warnf("%s", condition.Describe(c.Now()))
 			c.Hint(condition.Hint)
 		}
 	}
-	return nodestatus.Show(c, server, v.Output, rows)
+	return view.Nodes(c, server, v.Output, rows)
 }

@@ -30,7 +30,7 @@ func (v *addVerb) addOverSSH(c *cli.Context, server *local.Server) error {
 			return err
 		}
 	}
-	other, err := remote.Connect(c, v.SSH, server.Root)
+	other, err := remote.Connect(c, c, v.SSH, server.Root)
 	if err != nil {
 		return err
 	}

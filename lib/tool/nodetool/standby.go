@@ -18,6 +18,7 @@ import (
 	"iwx/lib/ops/feature"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -65,7 +66,7 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 	server.Poke()
 	c.Notef("node %s is becoming the standby: it copies the shares to %s and can decrypt all future backups", node.Name, server.Config.Standby.Directory)
 	c.Notef("hint: to follow the first copy: iwx-node edit %s --standby --wait; if the manager is ever lost, run on %[1]s: iwx-cluster-setup promote", node.Name)
-	server.WarnIfDown(c, "the change will take effect once it is running")
+	server.WarnIfDown("the change will take effect once it is running")
 	return nil
 }
 
@@ -88,14 +89,14 @@ func (v *editVerb) awaitMirror(c *cli.Context, server *local.Server, name string
 		case m != nil && m.Error != "":
 			wait.Report(c, "retrying: %s", m.Error)
 		case m != nil:
-			wait.Report(c, "%s so far", cli.Size(m.Received))
+			wait.Report(c, "%s so far", human.Size(m.Received))
 		}
 		return false, nil
 	})
 	done()
 	switch {
 	case late:
-		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: the first copy on %s has not finished; it continues in the background", cli.Duration(v.Timeout), name), "iwx-node show %s", name)
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: the first copy on %s has not finished; it continues in the background", human.Duration(v.Timeout), name), "iwx-node show %s", name)
 	case err == nil:
 		c.Notef("the standby %s has a complete copy of the files", name)
 	}

@@ -7,8 +7,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/tool/view"
 )
 
 type tokenVerbs struct {
@@ -41,12 +42,12 @@ func (v *tokenListVerb) Run(c *cli.Context) error {
 		{Name: "node", Value: func(t k) any { return t.Name }},
 		{Name: "state", Value: func(t k) any {
 			if t.State(now) == cluster.TokenOpen {
-				return cli.Mark{Text: t.State(now), Level: cli.Good}
+				return human.Mark{Text: t.State(now), Level: human.Good}
 			}
-			return cli.Mark{Text: t.State(now), Level: cli.Plain}
+			return human.Mark{Text: t.State(now), Level: human.Plain}
 		}},
 		{Name: "expires", Value: func(t k) any { return t.ExpiresAt }},
-		{Name: "address", Value: func(t k) any { return nodestatus.Address(t.Address) }},
+		{Name: "address", Value: func(t k) any { return view.Address(t.Address) }},
 		{Name: "used_by", Value: func(t k) any { return t.UsedBy }},
 		{Name: "from", Value: func(t k) any { return string(t.From) }, Detail: true},
 		{Name: "rejoin", Value: func(t k) any { return t.Rejoin != "" }, Detail: true},
@@ -89,10 +90,10 @@ func (v *tokenRevokeVerb) Run(c *cli.Context) error {
 	switch word := found.State(c.Now()); word {
 	case cluster.TokenOpen, cluster.TokenUsed: // for a used one, RevokeToken returns the error
 	case cluster.TokenExpired:
-		c.Notef("token %s, for %s, expired %s; nothing changed", found.ID, found.Name, local.Ago(c, found.ExpiresAt))
+		c.Notef("token %s, for %s, expired %s; nothing changed", found.ID, found.Name, human.Ago(found.ExpiresAt, server.Now()))
 		return nil
 	default:
-		c.Notef("token %s, for %s, was %s %s; nothing changed", found.ID, found.Name, word, local.Ago(c, found.RevokedAt))
+		c.Notef("token %s, for %s, was %s %s; nothing changed", found.ID, found.Name, word, human.Ago(found.RevokedAt, server.Now()))
 		return nil
 	}
 	if err := server.Store.RevokeToken(c, found.ID, c.Now()); err != nil {

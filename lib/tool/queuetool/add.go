@@ -309,6 +309,6 @@ func (b *batch) announce(what string) {
 		b.ctx.Notef("hint: to include future nodes, queue it again with --baseline")
 	}
 	if len(b.nodes) > 0 {
-		b.server.WarnIfDown(b.ctx, idle)
+		b.server.WarnIfDown(idle)
 	}
 }

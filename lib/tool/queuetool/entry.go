@@ -13,6 +13,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // entryName is an entry as given on the command line: its number in the log, EPOCH:SEQ, or h and a
@@ -143,11 +144,11 @@ func idleHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, erro
 }
 
 // heldState returns the state of a held command.
-func heldState(h *state.Held) cli.Mark {
+func heldState(h *state.Held) human.Mark {
 	if held.IsRunning(h) {
-		return cli.Mark{Text: "running here"}
+		return human.Mark{Text: "running here"}
 	}
-	return cli.Mark{Text: "held", Level: cli.Warn}
+	return human.Mark{Text: "held", Level: human.Warn}
 }
 
 // heldHint returns the commands for a held command whose run was cut short.

@@ -77,7 +77,7 @@ func keepOrForget(r *targetFlags, t *commandFlags) error {
 // --stdin, or nil.
 func (t *commandFlags) command(c *cli.Context, server *local.Server, argv []string, stdin []byte) (*queue.Command, error) {
 	if t.by == "" {
-		t.by = local.Operator(c)
+		t.by = server.Operator()
 	}
 	command := &queue.Command{
 		Argv: argv, Env: t.Env, Dir: cmp.Or(t.Cwd, "/"), Umask: 0o022, Stdin: stdin,

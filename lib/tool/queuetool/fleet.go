@@ -15,6 +15,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -119,32 +120,32 @@ func hasReplayed(n *cluster.Node, void *state.Void, last *state.Attempt) bool {
 
 // mark returns the overall state of the entry as a coloured word. withNames adds the affected nodes, for
 // people: "halted on web2".
-func (p *nodeCounts) mark(withNames bool) cli.Mark {
-	on := func(word string, names []string) cli.Mark {
+func (p *nodeCounts) mark(withNames bool) human.Mark {
+	on := func(word string, names []string) human.Mark {
 		if withNames {
-			word += " on " + cli.JoinAtMost(names, 4)
+			word += " on " + human.JoinAtMost(names, 4)
 		}
-		return cli.Mark{Text: word, Level: cli.Bad}
+		return human.Mark{Text: word, Level: human.Bad}
 	}
 	switch {
 	case p.cancelled:
-		return cli.Mark{Text: "cancelled"}
+		return human.Mark{Text: "cancelled"}
 	case len(p.halted) > 0:
 		return on(cluster.StateHalted, p.halted)
 	case len(p.unknown) > 0:
 		return on(cluster.StateUnknown, p.unknown)
 	case p.total == 0:
-		return cli.Mark{Text: "no nodes"}
+		return human.Mark{Text: "no nodes"}
 	case p.done == p.total:
-		return cli.Mark{Text: "done", Level: cli.Good}
+		return human.Mark{Text: "done", Level: human.Good}
 	case p.done+len(p.skipped) == p.total:
 		skipped := on(string(queue.Skipped), p.skipped)
-		skipped.Level = cli.Warn
+		skipped.Level = human.Warn
 		return skipped
 	case p.running > 0 || p.done > 0:
-		return cli.Mark{Text: cluster.StateReplaying}
+		return human.Mark{Text: cluster.StateReplaying}
 	}
-	return cli.Mark{Text: waits}
+	return human.Mark{Text: waits}
 }
 
 // membersNamed returns the members with those names, each once, in the same order. The error lists all
@@ -171,12 +172,12 @@ func membersNamed(nodes []cluster.Node, names []string) ([]cluster.Node, error) 
 }
 
 // nameList returns "web1, web2", and leaves out names if there are many.
-func nameList(nodes []cluster.Node) string { return cli.JoinAtMost(lists.Map(nodes, nameOf), 12) }
+func nameList(nodes []cluster.Node) string { return human.JoinAtMost(lists.Map(nodes, nameOf), 12) }
 
 func nameOf(n cluster.Node) string { return n.Name }
 func idOf(n cluster.Node) string   { return n.ID }
 
-func countNodes(n int) string { return cli.Count(n, "node", "nodes") }
+func countNodes(n int) string { return human.Count(n, "node", "nodes") }
 
 // targetNames returns the targets of an entry in words. names has the names of the nodes, by id.
 func targetNames(t queue.Targets, names map[string]string) string {

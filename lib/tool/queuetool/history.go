@@ -10,6 +10,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type historyVerb struct {
@@ -31,16 +32,16 @@ type tried struct {
 
 // outcome returns the outcome of the attempt as a coloured word. A negative attempt number marks an entry
 // that was given up.
-func (t *tried) outcome() cli.Mark {
+func (t *tried) outcome() human.Mark {
 	switch {
 	case t.Attempt.Attempt.Attempt < 0:
-		return cli.Mark{Text: t.Outcome + ", given up"}
+		return human.Mark{Text: t.Outcome + ", given up"}
 	case t.Outcome == "":
-		return cli.Mark{Text: "running"}
+		return human.Mark{Text: "running"}
 	case t.Outcome == cluster.OutcomeDone:
-		return cli.Mark{Text: t.Outcome, Level: cli.Good}
+		return human.Mark{Text: t.Outcome, Level: human.Good}
 	}
-	return cli.Mark{Text: t.Outcome, Level: cli.Bad}
+	return human.Mark{Text: t.Outcome, Level: human.Bad}
 }
 
 // failure returns why the attempt failed, in one line.
@@ -81,8 +82,8 @@ func historyTable() cli.Table[tried] {
 		{Name: "signal", Value: func(t tried) any { return t.Signal }, Detail: true},
 		{Name: "stdout_bytes", Value: func(t tried) any { return cli.Bytes(t.Stdout.Size) }, Detail: true},
 		{Name: "stderr_bytes", Value: func(t tried) any { return cli.Bytes(t.Stderr.Size) }, Detail: true},
-		{Name: "stdout", Value: func(t tried) any { return cli.Text(t.Stdout.String()) }, Detail: true},
-		{Name: "stderr", Value: func(t tried) any { return cli.Text(t.Stderr.String()) }, Detail: true},
+		{Name: "stdout", Value: func(t tried) any { return human.Text(t.Stdout.String()) }, Detail: true},
+		{Name: "stderr", Value: func(t tried) any { return human.Text(t.Stderr.String()) }, Detail: true},
 	}}
 }
 
@@ -107,7 +108,7 @@ func (v *historyVerb) Run(c *cli.Context, server anyServer) error {
 	if v.Text && v.Output.Human() {
 		separator := ""
 		err = each(func(row tried) error {
-			c.Printf("%s", cli.Text(separator))
+			c.Printf("%s", human.Text(separator))
 			separator = "\n"
 			return historyTable().Show(c, v.Output, row)
 		})

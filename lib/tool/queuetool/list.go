@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local/held"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/human"
 )
 
 type listVerb struct {
@@ -26,7 +27,7 @@ type listVerb struct {
 type listed struct {
 	name    string
 	epoch   uint64
-	state   cli.Mark
+	state   human.Mark
 	halted  []string
 	total   int
 	done    int

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local/held"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 func TestParseEntry(t *testing.T) {
@@ -191,7 +191,7 @@ func TestHeldBeforeReboot(t *testing.T) {
 // TestOutputThatWasNotKept: if a full disk loses the output of a command, the command is not shown
 // as sensitive.
 func TestOutputThatWasNotKept(t *testing.T) {
-	for want, o := range map[cli.Text]cluster.Output{
+	for want, o := range map[human.Text]cluster.Output{
 		"":                               {},
 		"  stderr: 11 bytes, not kept\n": {Size: 11},
 		"  stderr\n    E: x\n":           {Size: 4, Head: []byte("E: x")},

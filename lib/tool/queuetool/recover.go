@@ -43,7 +43,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	server.WarnIfDown(c, idle)
+	server.WarnIfDown(idle)
 	names := map[string]string{}
 	for i := range nodes {
 		n := &nodes[i]
@@ -57,7 +57,7 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	}
 
 	// Do a dry run. Ask for the recovery key only if it is needed, and outside the transaction.
-	at, who := c.Now().UnixMilli(), local.Operator(c)
+	at, who := c.Now().UnixMilli(), server.Operator()
 	var key string
 	unseal := func(sealed []byte) ([]byte, error) {
 		if key == "" {
@@ -190,7 +190,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 		c.Notef("nothing to discard: no node has entries that the manager is missing")
 		return nil
 	}
-	server.WarnIfDown(c, idle)
+	server.WarnIfDown(idle)
 
 	// Print what each node would give up.
 	for i := range nodes {
@@ -217,7 +217,7 @@ func (v *acceptVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "discard the entries on %s that this manager is missing? Their effects will not be undone", nameList(nodes)); err != nil {
 		return err
 	}
-	if err := server.Store.Accept(c, lists.Map(nodes, idOf), c.Now().UnixMilli(), local.Operator(c)); err != nil {
+	if err := server.Store.Accept(c, lists.Map(nodes, idOf), c.Now().UnixMilli(), server.Operator()); err != nil {
 		return err
 	}
 	server.Poke()

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -31,7 +32,7 @@ type shown struct {
 	stub    *queue.Command // who queued an erased entry, and when; nil if unknown
 	name    string
 	line    string // the command on one line
-	state   cli.Mark
+	state   human.Mark
 	targets string
 	done    int
 	total   int
@@ -230,7 +231,7 @@ type replayed struct {
 	Said     string          `json:"said"` // who skipped it, or what its turn waits for
 	Stdout   *string         `json:"stdout,omitempty"`
 	Stderr   *string         `json:"stderr,omitempty"`
-	mark     cli.Mark        // State, coloured
+	mark     human.Mark      // State, coloured
 	last     *tried          // the last attempt, nil: none is known
 	blocked  cluster.Blocked // zero: it is not halted here
 }
@@ -296,23 +297,23 @@ func newReplayed(n *cluster.Node, seq uint64, void *state.Void, last *tried) rep
 	}
 	switch {
 	case n.Settled(seq) && hasReplayed(n, void, attempt):
-		p.mark = cli.Mark{Text: "done", Level: cli.Good}
+		p.mark = human.Mark{Text: "done", Level: human.Good}
 	case void != nil && n.Status.Running == seq:
-		p.mark = cli.Mark{Text: "running, then " + string(void.Disposition), Level: cli.Warn}
+		p.mark = human.Mark{Text: "running, then " + string(void.Disposition), Level: human.Warn}
 	case void != nil:
-		p.mark = cli.Mark{Text: string(void.Disposition), Level: cli.Warn}
+		p.mark = human.Mark{Text: string(void.Disposition), Level: human.Warn}
 	case n.Status.Running == seq && (blocked == nil || blocked.Hung == nil):
-		p.mark = cli.Mark{Text: "running"}
+		p.mark = human.Mark{Text: "running"}
 		if n.StopSeq == seq {
 			p.Said = "being stopped by " + n.StopBy
 		}
 	case blocked != nil && blocked.Seq == seq && blocked.Attempts > 0:
-		p.mark, p.blocked = cli.Mark{Text: cluster.StateHalted, Level: cli.Bad}, *blocked
+		p.mark, p.blocked = human.Mark{Text: cluster.StateHalted, Level: human.Bad}, *blocked
 		if n.Status.State == cluster.StateUnknown {
 			p.mark.Text = cluster.StateUnknown
 		}
 	default:
-		p.mark = cli.Mark{Text: waits}
+		p.mark = human.Mark{Text: waits}
 	}
 	if void != nil {
 		p.Said = saidBy(void)
@@ -385,17 +386,17 @@ func (p *replayed) print(c *cli.Context, all bool) error {
 
 // indented returns an output below its name, "" if there is none. The output of a sensitive command
 // is not kept, nor one for which the disk had no room.
-func indented(name string, o cluster.Output) cli.Text {
+func indented(name string, o cluster.Output) human.Text {
 	if o.Size == 0 {
 		return ""
 	}
 	if len(o.Head)+len(o.Tail) == 0 {
-		return cli.Text(fmt.Sprintf("  %s: %s bytes, not kept\n", name, cli.Size(o.Size)))
+		return human.Text(fmt.Sprintf("  %s: %s bytes, not kept\n", name, human.Size(o.Size)))
 	}
 	var b strings.Builder
 	b.WriteString("  " + name + "\n")
 	for line := range strings.Lines(o.String()) {
 		b.WriteString("    " + strings.TrimRight(line, "\n") + "\n")
 	}
-	return cli.Text(b.String())
+	return human.Text(b.String())
 }

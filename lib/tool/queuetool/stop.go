@@ -10,6 +10,7 @@ import (
 	"iwx/lib/local/held"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/process"
 )
 
@@ -53,12 +54,12 @@ func (v *stopVerb) Run(c *cli.Context, server *local.Server) error {
 	if len(nodes) == 0 {
 		where := "any node"
 		if len(v.Node) > 0 {
-			where = cli.JoinAtMost(v.Node, 12)
+			where = human.JoinAtMost(v.Node, 12)
 		}
 		return fault.Hint(fault.New(fault.Failed, "entry %d is not running on %s", r.Seq, where), "iwx-queue show %d", r.Seq)
 	}
 	if len(ids) > 0 {
-		if err := server.Store.Stop(c, ids, r.Seq, local.Operator(c)); err != nil {
+		if err := server.Store.Stop(c, ids, r.Seq, server.Operator()); err != nil {
 			return err
 		}
 		server.Poke()
@@ -81,7 +82,7 @@ func isAt(n *cluster.Node, seq uint64) bool {
 // waitStopped waits until the nodes, by id, no longer run the entry, and prints what has become of it. It
 // does not wait for unreachable nodes.
 func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64) error {
-	server.WarnIfDown(c, "the command will be stopped once it is running")
+	server.WarnIfDown("the command will be stopped once it is running")
 	var left []cluster.Node
 	late, err := server.Wait(c, stopLimit, func() (bool, error) {
 		nodes, err := server.Store.Statuses(c)
@@ -111,7 +112,7 @@ func waitStopped(c *cli.Context, server *local.Server, ids []string, seq uint64)
 	if !late {
 		return err
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: entry %d is still running on %s; the stop request stays in effect", cli.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
+	return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: entry %d is still running on %s; the stop request stays in effect", human.Duration(stopLimit), seq, nameList(left)), "iwx-queue status")
 }
 
 // stopHeld ends a command that iwx-queue run runs on this server. It is not queued then, whatever its exit

@@ -120,7 +120,7 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *queue.Record, verb st
 
 // appendVoid writes a void record and wakes the daemon.
 func appendVoid(c *cli.Context, server *local.Server, r *queue.Record, targets queue.Targets, how queue.Disposition, reason string) error {
-	void := queue.Void{Seq: r.Seq, Disposition: how, Who: local.Operator(c), Reason: reason, At: c.Now().UnixMilli()}
+	void := queue.Void{Seq: r.Seq, Disposition: how, Who: server.Operator(), Reason: reason, At: c.Now().UnixMilli()}
 	_, err := server.Store.Append(c, state.Draft{Kind: queue.KindVoid, Targets: targets, Body: void.Encode()})
 	if err == nil {
 		server.Poke()

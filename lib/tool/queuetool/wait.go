@@ -9,6 +9,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
+	"iwx/lib/tool/view"
 )
 
 type waitVerb struct {
@@ -23,7 +24,7 @@ func (v *waitVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	server.WarnIfDown(c, idle)
+	server.WarnIfDown(idle)
 	w := await.Flags{Asked: true, Timeout: v.Timeout}
 	if v.Entry == "" {
 		last, err := server.Store.LastEntry(c)
@@ -55,5 +56,5 @@ func (v *statusVerb) Run(c *cli.Context, server anyServer) error {
 	if err != nil {
 		return err
 	}
-	return nodestatus.Show(c, server.Server, v.Output, rows)
+	return view.Nodes(c, server.Server, v.Output, rows)
 }

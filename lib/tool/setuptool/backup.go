@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -24,7 +25,7 @@ func (v *backupVerb) Run(c *cli.Context) error {
 	if err := checkArgument(v.File); err != nil {
 		return err
 	}
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -48,7 +50,7 @@ func words(value any) []string {
 	case []string:
 		return v
 	case time.Duration:
-		return []string{cli.Duration(v)}
+		return []string{human.Duration(v)}
 	}
 	return []string{fmt.Sprint(value)}
 }
@@ -97,7 +99,7 @@ func (v *configUnsetVerb) Run(c *cli.Context) error {
 }
 
 func configure(c *cli.Context, changes []setup.Change) error {
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ type installVerb struct {
 
 // Run sets up programs on this server, which need not be in a cluster.
 func (v *installVerb) Run(c *cli.Context) error {
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (v *installVerb) Run(c *cli.Context) error {
 			programs = append(programs, v.StandbyToo...)
 		}
 	}
-	installer := feature.NewInstaller(c, here.Paths)
+	installer := feature.NewInstaller(c, here, here.Paths)
 	if v.DryRun {
 		plan, err := installer.Plan(programs)
 		if err != nil {

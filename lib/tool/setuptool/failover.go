@@ -5,9 +5,11 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/failover"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type failoverVerbs struct {
@@ -21,7 +23,7 @@ type failoverVerbs struct {
 
 // onServer opens this server, which must be set up, and calls do.
 func onServer(c *cli.Context, do func(*setup.Host) error) error {
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}
@@ -50,7 +52,7 @@ type pauseVerb struct {
 // Run suspends automatic failover.
 func (v *pauseVerb) Run(c *cli.Context) error {
 	if v.For < time.Minute || v.For > failover.MaxPause {
-		return fault.New(fault.Usage, "--for %s is out of range 1m..%s", cli.Duration(v.For), cli.Duration(failover.MaxPause))
+		return fault.New(fault.Usage, "--for %s is out of range 1m..%s", human.Duration(v.For), human.Duration(failover.MaxPause))
 	}
 	return onServer(c, func(here *setup.Host) error { return takeover.Pause(here, v.For) })
 }

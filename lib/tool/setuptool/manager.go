@@ -7,6 +7,8 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 )
@@ -22,7 +24,7 @@ type managerVerb struct {
 // Run makes this server the manager of a new cluster. Only the recovery key goes to standard
 // output.
 func (v *managerVerb) Run(c *cli.Context) error {
-	here, err := setup.OpenWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
+	here, err := setup.OpenWithFacts(c, local.At(c), v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
 	}
@@ -44,7 +46,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 			"the nodes connect to the original port; set [cluster] port back to %d", existing.Manager.Port())
 	}
 	steps := here.ManagerSteps(id)
-	if !slices.Contains(v.Ignore, preflight.NameNFSServer) {
+	if !slices.Contains(v.Ignore, prereq.NameNFSServer) {
 		steps = slices.Insert(steps, 0, here.NFSServerStep())
 	}
 	if v.DryRun {

@@ -13,8 +13,10 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -31,7 +33,7 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 	if err := checkArgument(v.File); err != nil {
 		return err
 	}
-	here, err := setup.OpenWithFacts(c, v.Address.Addr, netip.Addr{})
+	here, err := setup.OpenWithFacts(c, local.At(c), v.Address.Addr, netip.Addr{})
 	if err != nil {
 		return err
 	}
@@ -127,11 +129,11 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 	here.PrintWarnings(answer.Checks)
 	here.Notef("this server is now %s", here.Description())
 	if answer.Left > 0 {
-		here.Notef("apart from the baseline, it skips what was queued before it joined: %s, up to number %d", cli.Count(answer.Left, "record", "records"), answer.Start-1)
+		here.Notef("apart from the baseline, it skips what was queued before it joined: %s, up to number %d", human.Count(answer.Left, "record", "records"), answer.Start-1)
 	}
 	if missed := answer.Missed; len(missed) > 0 {
 		list := lists.Map(missed, func(seq uint64) string { return fmt.Sprint(seq) })
-		here.Warnf("the node it replaces had %s that will not be replayed: %s", cli.Count(len(missed), "entry", "entries"), cli.JoinAtMost(list, 10))
+		here.Warnf("the node it replaces had %s that will not be replayed: %s", human.Count(len(missed), "entry", "entries"), human.JoinAtMost(list, 10))
 		here.Notef("hint: on the manager, look them up and requeue the ones it needs: iwx-queue show %d", missed[0])
 	}
 	here.PrintStart()

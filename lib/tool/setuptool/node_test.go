@@ -8,7 +8,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -32,7 +32,7 @@ func TestClockSkewIsReportedInSeconds(t *testing.T) {
 	r := newRig(t)
 	r.nodes.move(-48 * time.Hour)
 	_, err := r.join(r.token(nil))
-	wantError(t, err, "clock: the node's clock is 172800 s behind the manager's", preflight.SyncClocks, "--ignore clock")
+	wantError(t, err, "clock: the node's clock is 172800 s behind the manager's", prereq.SyncClocks, "--ignore clock")
 }
 
 // TestDriftingClock: if the clock of a member is wrong, the error has the difference, even if the
@@ -49,7 +49,7 @@ func TestDriftingClock(t *testing.T) {
 		}
 		r.nodes.move(off)
 		out, hints, err := r.run(r.node, r.nodes, &statusVerb{})
-		if fault.CodeOf(err) != fault.Unhealthy || !strings.Contains(out, want) || !strings.Contains(hints, preflight.SyncClocks) {
+		if fault.CodeOf(err) != fault.Unhealthy || !strings.Contains(out, want) || !strings.Contains(hints, prereq.SyncClocks) {
 			t.Errorf("%s off: %v\n%s%s", off, err, out, hints)
 		}
 	}

@@ -5,8 +5,10 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/preflight"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
+	"iwx/lib/tool/view"
 )
 
 type preflightVerb struct {
@@ -22,7 +24,7 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	if v.Role != "" && v.Role != string(preflight.Manager) && v.Role != string(preflight.Node) {
 		return fault.New(fault.Usage, "--role %q: expected manager or node", v.Role)
 	}
-	here, err := setup.OpenWithFacts(c, v.Address.Addr, v.QuorumIP.Addr)
+	here, err := setup.OpenWithFacts(c, local.At(c), v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
 	}
@@ -47,6 +49,6 @@ func (v *preflightVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return preflight.Show(c, v.Output, checks,
+	return view.Checks(c, v.Output, checks,
 		"this server meets the requirements of a "+string(role), "this server does not meet the requirements of a "+string(role))
 }

@@ -6,9 +6,11 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type profileVerb struct {
@@ -17,7 +19,7 @@ type profileVerb struct {
 
 // Run converges this server to its profile, as its daemon does all the time.
 func (v *profileVerb) Run(c *cli.Context) error {
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}
@@ -30,7 +32,7 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	}
 	if wanted.Version == "" {
 		c.Notef("this node has not received a profile from its manager yet")
-		here.WarnIfDown(c, "it cannot receive one")
+		here.WarnIfDown("it cannot receive one")
 		return nil
 	}
 
@@ -59,6 +61,6 @@ func (v *profileVerb) Run(c *cli.Context) error {
 	if err := desired.Faults(status); err != nil {
 		return fault.Hint(err, "fix the cause, then run this command again or wait for the daemon to retry")
 	}
-	c.Notef("profile %s is applied: %s", status.Desired, cli.Count(len(status.Items), "item", "items"))
+	c.Notef("profile %s is applied: %s", status.Desired, human.Count(len(status.Items), "item", "items"))
 	return nil
 }

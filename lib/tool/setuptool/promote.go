@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 )
@@ -18,7 +19,7 @@ type promoteVerb struct {
 
 // Run makes the standby the manager.
 func (v *promoteVerb) Run(c *cli.Context) error {
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 )
 
@@ -16,7 +17,7 @@ type quorumVerb struct {
 
 // Run moves the cluster to another address of its manager.
 func (v *quorumVerb) Run(c *cli.Context) error {
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}

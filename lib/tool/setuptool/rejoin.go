@@ -5,6 +5,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster/join"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/conf"
@@ -34,7 +35,7 @@ func (v *rejoinVerb) Run(c *cli.Context) error {
 		}
 		options.Token = &token
 	}
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}

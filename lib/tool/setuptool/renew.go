@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 )
 
@@ -11,7 +12,7 @@ type renewVerb struct{}
 
 // Run renews this server's certificate: the manager signs its own, a node asks the manager.
 func (*renewVerb) Run(c *cli.Context) error {
-	here, err := setup.OpenSetUp(c)
+	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package setuptool
 
 import (
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 )
 
@@ -14,7 +15,7 @@ type resetVerb struct {
 
 // Run undoes the setup of this server.
 func (v *resetVerb) Run(c *cli.Context) error {
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 	case v.Repository == "" && v.Environment+v.At != "":
 		return fault.Hint(fault.New(fault.Usage, "--environment and --at require --repository"), hint)
 	}
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/suite"
 )
 
 // clock is a time that a test sets.
@@ -158,7 +159,7 @@ func (r *rig) serve() {
 	}
 	log := slog.New(slog.DiscardHandler)
 	rules := &cluster.Manager{
-		Store: store, Identity: id, Facts: func() (host.Facts, error) { return facts, nil }, Version: cli.Version, Now: r.clock.read, Log: log,
+		Store: store, Identity: id, Facts: func() (host.Facts, error) { return facts, nil }, Version: suite.Version, Now: r.clock.read, Log: log,
 		Signer: &cluster.Keys{CA: ca, Log: logKey, Cluster: id.ClusterID, Now: r.clock.read},
 	}
 	if err := rules.Refresh(r.t.Context()); err != nil {

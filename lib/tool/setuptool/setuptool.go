@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/ops/feature"
 	"iwx/lib/sys/host"
 )
@@ -91,7 +91,7 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 			list = append(list, cli.Candidate{Value: name})
 		}
 	case "check":
-		for _, name := range preflight.Names() {
+		for _, name := range prereq.Names() {
 			list = append(list, cli.Candidate{Value: name})
 		}
 	case "address":

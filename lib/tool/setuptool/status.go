@@ -8,10 +8,14 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
+	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 type statusVerb struct {
@@ -21,9 +25,9 @@ type statusVerb struct {
 // statusPage is the content of the page.
 type statusPage struct {
 	*setup.Status
-	id   cluster.Identity // empty if this server is not set up
-	role string           // "manager", "node", "none" or "unfinished"
-	all  []cli.Condition  // of this server, and those of its nodes that need attention
+	id   cluster.Identity      // empty if this server is not set up
+	role string                // "manager", "node", "none" or "unfinished"
+	all  []condition.Condition // of this server, and those of its nodes that need attention
 
 	overview func() *setup.Overview // nil unless this is the manager
 }
@@ -31,7 +35,7 @@ type statusPage struct {
 // Run prints the status of this server, with a summary first. The exit code is 3 if something needs
 // attention, or if this server is not set up.
 func (v *statusVerb) Run(c *cli.Context) error {
-	here, err := setup.Open(c)
+	here, err := setup.Open(c, local.At(c))
 	if err != nil {
 		return err
 	}
@@ -40,19 +44,19 @@ func (v *statusVerb) Run(c *cli.Context) error {
 		if here.Begun {
 			r.role = "unfinished"
 		}
-		r.Own = []cli.Condition{{Kind: "setup", State: r.role, Severity: cli.Failed, Detail: fault.Message(missing), Hint: fault.HintOf(missing)}}
+		r.Own = []condition.Condition{{Kind: "setup", State: r.role, Severity: condition.Failed, Detail: fault.Message(missing), Hint: fault.HintOf(missing)}}
 	} else {
 		r.id, r.role = *here.Identity, string(here.Identity.Role)
 		if r.Status, err = setup.Inspect(c, here.Server); err != nil {
 			return err
 		}
 	}
-	r.all = slices.Concat(r.Own, cli.NeedingAttention(nodestatus.All(r.Nodes)))
+	r.all = slices.Concat(r.Own, condition.NeedingAttention(nodestatus.All(r.Nodes)))
 	if r.id.Role == cluster.RoleManager {
 		r.overview = sync.OnceValue(func() *setup.Overview { return setup.OverviewOf(c, here.Server, r.Status) })
 	}
 	table := reportTable(v.Output, c.Now())
-	var summary []cli.Mark
+	var summary []human.Mark
 	if v.Human() {
 		summary = r.summary(c.Now())
 	}
@@ -67,12 +71,12 @@ func (v *statusVerb) Run(c *cli.Context) error {
 }
 
 // summary returns the lines above the table: a verdict, then each problem, then advice.
-func (r *statusPage) summary(now time.Time) []cli.Mark {
+func (r *statusPage) summary(now time.Time) []human.Mark {
 	verdict := "node " + r.id.Name + " of cluster " + r.id.ClusterName
 	if r.id.Role == cluster.RoleManager {
 		verdict = "manager of cluster " + r.id.ClusterName
 	}
-	lines := cli.Problems(r.all, now)
+	lines := condition.Problems(r.all, now)
 	switch {
 	case r.id.ClusterName == "":
 		verdict, lines = r.Own[0].Detail, nil
@@ -85,13 +89,13 @@ func (r *statusPage) summary(now time.Time) []cli.Mark {
 	}
 	for _, c := range r.Own {
 		if c.Advice {
-			lines = append(lines, cli.Mark{Text: "  note: " + c.Describe(now)})
+			lines = append(lines, human.Mark{Text: "  note: " + c.Describe(now)})
 		}
 	}
 	if r.overview != nil && r.overview().Note != "" {
-		lines = append(lines, cli.Mark{Text: "  note: " + r.overview().Note})
+		lines = append(lines, human.Mark{Text: "  note: " + r.overview().Note})
 	}
-	return append([]cli.Mark{{Text: verdict}}, lines...)
+	return append([]human.Mark{{Text: verdict}}, lines...)
 }
 
 // reportTable returns the columns of the status page. Output for people leaves out the column conditions,
@@ -104,9 +108,9 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		return cli.ID(n)
 	}
 	of := func(kind string) func(r *statusPage) any {
-		return func(r *statusPage) any { return cli.StateOf(r.Own, kind) }
+		return func(r *statusPage) any { return condition.StateOf(r.Own, kind) }
 	}
-	part := func(name string, line func(*setup.Overview) cli.Mark) cli.Column[*statusPage] {
+	part := func(name string, line func(*setup.Overview) human.Mark) cli.Column[*statusPage] {
 		return cli.Column[*statusPage]{Name: name, Value: func(r *statusPage) any {
 			if r.overview == nil {
 				return nil
@@ -119,14 +123,14 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "name", Value: func(r *statusPage) any { return r.id.Name }},
 		{Name: "cluster", Value: func(r *statusPage) any { return r.id.ClusterName }},
 		{Name: "cluster_id", Value: func(r *statusPage) any { return r.id.ClusterID }},
-		{Name: "quorum_ip", Head: "quorum ip", Value: func(r *statusPage) any { return nodestatus.Address(r.id.Manager.Addr()) }},
+		{Name: "quorum_ip", Head: "quorum ip", Value: func(r *statusPage) any { return view.Address(r.id.Manager.Addr()) }},
 		{Name: "port", Value: func(r *statusPage) any {
 			if r.id.Manager.Port() == 0 {
 				return nil
 			}
 			return int(r.id.Manager.Port())
 		}},
-		{Name: "address", Value: func(r *statusPage) any { return nodestatus.Address(r.id.Address) }},
+		{Name: "address", Value: func(r *statusPage) any { return view.Address(r.id.Address) }},
 		{Name: "daemon", Value: of("daemon")},
 		{Name: "manager", Value: of(nodestatus.KindManager)},
 		{Name: "last_heard", Value: func(r *statusPage) any { return r.Heard }},
@@ -142,8 +146,8 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "last_backup", Head: "last backup", Value: func(r *statusPage) any { return r.Backup }},
 		{Name: "storage", Value: func(r *statusPage) any {
 			// The exports of a manager if they work, else the state of the storage.
-			state := cli.StateOf(r.Own, nodestatus.KindStorage)
-			if mark, is := state.(cli.Mark); r.Exports != nil && (!is || mark.Level == cli.Good) {
+			state := condition.StateOf(r.Own, nodestatus.KindStorage)
+			if mark, is := state.(human.Mark); r.Exports != nil && (!is || mark.Level == human.Good) {
 				return r.Exports
 			}
 			return state
@@ -154,18 +158,18 @@ func reportTable(o cli.Output, now time.Time) cli.Table[*statusPage] {
 		{Name: "certificate_expires", Value: func(r *statusPage) any { return cli.Date(r.Expires) }},
 		{Name: "set_up", Value: func(r *statusPage) any { return cli.Date(r.id.SetupAt) }},
 		{Name: "problems", Legacy: true, Value: func(r *statusPage) any {
-			return lists.Map(cli.Problems(r.all, now), func(line cli.Mark) string { return strings.TrimSpace(line.Text) })
+			return lists.Map(condition.Problems(r.all, now), func(line human.Mark) string { return strings.TrimSpace(line.Text) })
 		}},
 		{Name: "conditions", Value: func(r *statusPage) any { return cli.Conditions(r.all, now) }},
 		{Name: "last_snapshot", Head: "last snapshot", Value: func(r *statusPage) any { return r.Snapshot }},
-		part("balancing", func(o *setup.Overview) cli.Mark { return o.Balancing }),
-		part("sites", func(o *setup.Overview) cli.Mark { return o.Sites }),
-		part("certificates", func(o *setup.Overview) cli.Mark { return o.Certificates }),
-		part("databases", func(o *setup.Overview) cli.Mark { return o.Databases }),
-		part("mail", func(o *setup.Overview) cli.Mark { return o.Mail }),
-		part("backups", func(o *setup.Overview) cli.Mark { return o.Backups }),
-		part("standby", func(o *setup.Overview) cli.Mark { return o.Standby }),
-		part("alerts", func(o *setup.Overview) cli.Mark { return o.Alerts }),
+		part("balancing", func(o *setup.Overview) human.Mark { return o.Balancing }),
+		part("sites", func(o *setup.Overview) human.Mark { return o.Sites }),
+		part("certificates", func(o *setup.Overview) human.Mark { return o.Certificates }),
+		part("databases", func(o *setup.Overview) human.Mark { return o.Databases }),
+		part("mail", func(o *setup.Overview) human.Mark { return o.Mail }),
+		part("backups", func(o *setup.Overview) human.Mark { return o.Backups }),
+		part("standby", func(o *setup.Overview) human.Mark { return o.Standby }),
+		part("alerts", func(o *setup.Overview) human.Mark { return o.Alerts }),
 	}}
 	if o.Human() && o.Columns == nil {
 		table.Columns = slices.DeleteFunc(table.Columns, func(c cli.Column[*statusPage]) bool { return c.Name == "conditions" })

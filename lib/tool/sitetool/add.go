@@ -63,7 +63,7 @@ func (v *addVerb) Run(c *cli.Context) error {
 	}
 	var wrong fault.List
 	for i := range requests {
-		requests[i].Parse(c)
+		requests[i].Parse(c, local.CallerOf(c))
 		wrong = append(wrong, requests[i].Errors...)
 	}
 	server, err := open(c)

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // carryOut makes a change of sites here, queues it for the nodes, and reports both. It waits for
@@ -39,8 +40,8 @@ func commit(c *cli.Context, editor *sites.Editor, ch *sites.Change, done string,
 	if len(nodes) == 0 {
 		c.Notef("%s", done)
 	} else {
-		c.Notef("%s; queued as %d for %s", done, op.Seq, cli.Count(len(nodes), "node", "nodes"))
-		editor.WarnIfDown(c, "nodes will apply the change once it is running")
+		c.Notef("%s; queued as %d for %s", done, op.Seq, human.Count(len(nodes), "node", "nodes"))
+		editor.WarnIfDown("nodes will apply the change once it is running")
 	}
 	if len(ch.NewDatabases) == 1 && ch.Content == nil {
 		noteLogin(c, editor.Server, ch.NewDatabases[0])
@@ -63,7 +64,7 @@ func awaitServers(c *cli.Context, editor *sites.Editor, seq uint64, w await.Flag
 	defer cancel()
 	err := editor.AwaitReload(ctx)
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", cli.Duration(w.Timeout), editor.Web.Name)
+		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", human.Duration(w.Timeout), editor.Web.Name)
 	}
 	return err
 }

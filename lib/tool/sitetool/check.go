@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
@@ -45,15 +46,15 @@ func (v *checkVerb) Run(c *cli.Context) error {
 	if v.Human() {
 		c.Printf("%s\n", verdict)
 	}
-	worst := cli.NeedingAttention(conditions)
+	worst := condition.NeedingAttention(conditions)
 	if len(worst) > 0 || !v.Human() {
 		now := c.Now()
-		table := cli.Table[cli.Condition]{Singular: "fault", Plural: "faults", Columns: []cli.Column[cli.Condition]{
-			{Name: "node", Value: func(c cli.Condition) any { return c.Node }},
-			{Name: "state", Value: func(c cli.Condition) any { return c.Mark() }},
-			{Name: "domain", Value: func(c cli.Condition) any { return c.Item }, OmitIfEmpty: true},
-			{Name: "fault", Value: func(c cli.Condition) any { return c.Detail }, Wrap: true},
-			{Name: "conditions", Value: func(c cli.Condition) any { return cli.Conditions([]cli.Condition{c}, now) }, Detail: true},
+		table := cli.Table[condition.Condition]{Singular: "fault", Plural: "faults", Columns: []cli.Column[condition.Condition]{
+			{Name: "node", Value: func(c condition.Condition) any { return c.Node }},
+			{Name: "state", Value: func(c condition.Condition) any { return c.Mark() }},
+			{Name: "domain", Value: func(c condition.Condition) any { return c.Item }, OmitIfEmpty: true},
+			{Name: "fault", Value: func(c condition.Condition) any { return c.Detail }, Wrap: true},
+			{Name: "conditions", Value: func(c condition.Condition) any { return cli.Conditions([]condition.Condition{c}, now) }, Detail: true},
 		}}
 		if err := table.Write(c, v.Output, worst); err != nil {
 			return err

@@ -82,7 +82,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 			jobs = append(jobs, one)
 		}
 	}
-	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown(c, "no cron jobs will run") {
+	if len(jobs) > 0 && jobServer == "" && !server.WarnIfDown("no cron jobs will run") {
 		c.Warnf("no server is currently running the cron jobs")
 		c.Hint("wait two minutes; if cron(8) is not installed on the servers, install it: iwx-queue run --baseline -- " + host.FamilyOf("").Install(host.Cron))
 	}

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type deleteVerb struct {
@@ -44,7 +45,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		chosen[row.Domain] = true
 	}
-	what, homes := cli.Count(len(rows), "site", "sites"), "the homes"
+	what, homes := human.Count(len(rows), "site", "sites"), "the homes"
 	if len(rows) == 1 {
 		what, homes = "site "+rows[0].Domain, "the home"
 	}
@@ -88,7 +89,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if len(nodes) > 0 {
-		editor.WarnIfDown(c, "nodes will not delete anything until it is running")
+		editor.WarnIfDown("nodes will not delete anything until it is running")
 		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, lastSeq, sites.Baseline()); err != nil {
 			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
 		}
@@ -115,6 +116,6 @@ func noteKept(c *cli.Context, server *local.Server, s *site.Site, owners *owners
 		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own
 	})
 	if len(kept) > 0 {
-		c.Warnf("%s also used these, which user %s keeps: %s", s.Domain, s.User, cli.JoinAtMost(kept, 10))
+		c.Warnf("%s also used these, which user %s keeps: %s", s.Domain, s.User, human.JoinAtMost(kept, 10))
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/ops/sites/survey"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type importVerb struct {
@@ -90,7 +91,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err := wrong.Join(); err != nil || ch == nil {
 		return err
 	}
-	what := cli.Count(len(ch.Specs), "virtual host", "virtual hosts")
+	what := human.Count(len(ch.Specs), "virtual host", "virtual hosts")
 	if slices.ContainsFunc(importer.Chosen, func(cand *imports.Candidate) bool { return !cand.Skipped() && len(cand.Differences) > 0 }) {
 		what += " with these changes"
 	}
@@ -118,7 +119,7 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 				stay++
 			}
 		}
-		c.Printf("%s: %d to import, %d to skip\n", cli.Count(len(importer.Chosen), "virtual host", "virtual hosts"), len(importer.Chosen)-stay, stay)
+		c.Printf("%s: %d to import, %d to skip\n", human.Count(len(importer.Chosen), "virtual host", "virtual hosts"), len(importer.Chosen)-stay, stay)
 	}
 	if err := importTable(editor.Root).Write(c, out, importer.Chosen); err != nil || !forPeople {
 		return err
@@ -146,10 +147,10 @@ func (v *importVerb) show(c *cli.Context, editor *sites.Editor, importer *import
 				note("the home of user %s moves to %s; other files in %s stay where they are", s.User, s.Home, cand.FormerUser.Home)
 			}
 			if list := cand.Content.LeftOut; len(list) > 0 {
-				note("sockets and devices are skipped: %s", cli.JoinAtMost(list, most))
+				note("sockets and devices are skipped: %s", human.JoinAtMost(list, most))
 			}
 			if list := cand.Content.Outside; len(list) > 0 {
-				note("symlinks that point outside the document root are copied unchanged: %s", cli.JoinAtMost(list, most))
+				note("symlinks that point outside the document root are copied unchanged: %s", human.JoinAtMost(list, most))
 			}
 			if rules := survey.Ignored(specOf(ch, cand.Site.Domain), cand.Content.Settings); rules != nil {
 				what, _ := survey.NotClosed(cand.Name(), rules)
@@ -229,11 +230,11 @@ func specOf(ch *sites.Change, domain string) *site.Spec {
 func importTable(root string) cli.Table[*imports.Candidate] {
 	type row = *imports.Candidate
 	withoutRoot := func(path string) string { return strings.TrimPrefix(path, root) } // as on the server itself
-	mark := func(cand row) cli.Mark {
+	mark := func(cand row) human.Mark {
 		if cand.Skipped() {
-			return cli.Mark{Text: "stays", Level: cli.Warn}
+			return human.Mark{Text: "stays", Level: human.Warn}
 		}
-		return cli.Mark{Text: "take over", Level: cli.Good}
+		return human.Mark{Text: "take over", Level: human.Good}
 	}
 	newSite := func(cand row) site.Site { // empty if it stays
 		if cand.Skipped() || cand.Site == nil {
@@ -274,7 +275,7 @@ func importTable(root string) cli.Table[*imports.Candidate] {
 		{Name: "home", Value: func(cand row) any { return newSite(cand).Home }, Detail: true},
 		{Name: "changes", Value: func(cand row) any { return append(imports.Differences{}, cand.Differences...) }, Detail: true},
 		{Name: "why", Value: func(cand row) any {
-			return cli.Block{Text: cli.Text(strings.Join(cand.Why(), "; ")), Value: cand.Why()}
+			return cli.Block{Text: human.Text(strings.Join(cand.Why(), "; ")), Value: cand.Why()}
 		}, Detail: true},
 	}}
 }

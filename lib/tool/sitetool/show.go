@@ -18,6 +18,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/state"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -42,14 +43,14 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 
 // siteTable returns the table of iwx-site list and show, with a row for each site.
 func siteTable(server *local.Server) cli.Table[state.SiteRow] {
-	mark := func(s state.SiteRow) cli.Mark {
+	mark := func(s state.SiteRow) human.Mark {
 		switch {
 		case s.Deleted:
-			return cli.Mark{Text: "deleting", Level: cli.Warn}
+			return human.Mark{Text: "deleting", Level: human.Warn}
 		case s.Suspended:
-			return cli.Mark{Text: "suspended", Level: cli.Warn}
+			return human.Mark{Text: "suspended", Level: human.Warn}
 		}
-		return cli.Mark{Text: "active", Level: cli.Good}
+		return human.Mark{Text: "active", Level: human.Good}
 	}
 	used := func(s state.SiteRow) any {
 		if server.Config.Storage.Server != "" { // asking an external storage could block
@@ -135,9 +136,9 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 		progress := nodeState{Node: n.Name, State: "waiting"}
 		switch blocked := n.Status.Blocked; {
 		case n.Settled(row.Seq):
-			progress.State, progress.level = "done", cli.Good
+			progress.State, progress.level = "done", human.Good
 		case blocked != nil && blocked.Seq <= row.Seq && blocked.Attempts > 0:
-			progress.State, progress.level = "halted", cli.Bad
+			progress.State, progress.level = "halted", human.Bad
 			progress.Error = fmt.Sprintf("entry %d: %s", blocked.Seq, blocked.Error)
 		case n.Status.Running == row.Seq:
 			progress.State = "running"
@@ -159,7 +160,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 	c.Printf("\n")
 	return cli.Table[nodeState]{Singular: "node", Plural: "nodes", Columns: []cli.Column[nodeState]{
 		{Name: "node", Value: func(progress nodeState) any { return progress.Node }},
-		{Name: "state", Value: func(progress nodeState) any { return cli.Mark{Text: progress.State, Level: progress.level} }},
+		{Name: "state", Value: func(progress nodeState) any { return human.Mark{Text: progress.State, Level: progress.level} }},
 		{Name: "error", Value: func(progress nodeState) any { return progress.Error }, OmitIfEmpty: true, Wrap: true},
 	}}.Write(c, cli.Output{}, list)
 }
@@ -192,7 +193,7 @@ type nodeState struct {
 	Node  string `json:"node"`
 	State string `json:"state"`
 	Error string `json:"error"`
-	level cli.Level
+	level human.Level
 }
 
 // nodeStates lists the nodes, in one column.

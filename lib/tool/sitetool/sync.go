@@ -6,12 +6,14 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/survey"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type syncVerb struct {
@@ -128,7 +130,7 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 			names = append(names, answers[i].Server)
 		}
 	}
-	c.Notef("queued as %d for %s", op.Seq, cli.JoinAtMost(names, 5))
+	c.Notef("queued as %d for %s", op.Seq, human.JoinAtMost(names, 5))
 	for i := range answers {
 		switch n := answers[i].Node; {
 		case n == nil:
@@ -142,7 +144,7 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 			c.Notef("%s is %s and will be repaired once that is resolved: iwx-node status", n.Name, n.QueueState())
 		}
 	}
-	editor.WarnIfDown(c, "nodes will apply the change once it is running")
+	editor.WarnIfDown("nodes will apply the change once it is running")
 	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
 		return err
 	}
@@ -152,7 +154,7 @@ func (v *syncVerb) queue(c *cli.Context, editor *sites.Editor, order *site.Order
 	}
 	const allSites, onManager = "", true
 	verdict, conditions := survey.Summarize(answers, allSites, onManager)
-	if len(cli.NeedingAttention(conditions)) > 0 {
+	if len(condition.NeedingAttention(conditions)) > 0 {
 		return fault.Hint(fault.New(fault.Unhealthy, "finished, but problems remain: %s", verdict), "iwx-site check")
 	}
 	return nil
@@ -185,7 +187,7 @@ func printPlan(c *cli.Context, answers []survey.Answer, all bool) {
 				lines = append(lines, line+f.Description)
 			}
 			if a.Report.More > 0 {
-				lines = append(lines, fmt.Sprintf("would repair %s more", cli.Count(a.Report.More, "fault", "faults")))
+				lines = append(lines, fmt.Sprintf("would repair %s more", human.Count(a.Report.More, "fault", "faults")))
 			}
 		}
 		if lines == nil {

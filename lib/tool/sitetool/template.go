@@ -2,6 +2,7 @@ package sitetool
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/site/vhost"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type templateVerbs struct {
@@ -113,7 +115,7 @@ type templateApplyVerb struct {
 // Run renders the virtual hosts of all sites that use the template again, here and on the nodes.
 // If the web server refuses one of them, none changes.
 func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
-	open := func(c *cli.Context, server *local.Server) (*sites.Editor, error) { return sites.Lock(c, server) }
+	open := func(c context.Context, server *local.Server) (*sites.Editor, error) { return sites.Lock(c, server) }
 	if v.DryRun {
 		open = sites.Look
 	}
@@ -155,13 +157,13 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	var errUndecided error
 	if undecided > 0 {
-		errUndecided = fault.New(fault.Failed, "%s with template %s left unchanged until you choose an .htaccess mode", cli.Count(undecided, "site", "sites"), v.Name)
+		errUndecided = fault.New(fault.Failed, "%s with template %s left unchanged until you choose an .htaccess mode", human.Count(undecided, "site", "sites"), v.Name)
 	}
 	switch {
 	case len(ch.Specs) == 0 && errUndecided != nil:
 		return errUndecided
 	case len(ch.Specs) == 0:
-		c.Notef("%s with template %s: already up to date", cli.Count(len(rows), "site", "sites"), v.Name)
+		c.Notef("%s with template %s: already up to date", human.Count(len(rows), "site", "sites"), v.Name)
 		return nil
 	case v.DryRun:
 		for i := range ch.Specs {
@@ -169,5 +171,5 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return errUndecided
 	}
-	return cmp.Or(carryOut(c, editor, ch, "applied template "+v.Name+" to "+cli.Count(len(ch.Specs), "site", "sites"), v.Flags), errUndecided)
+	return cmp.Or(carryOut(c, editor, ch, "applied template "+v.Name+" to "+human.Count(len(ch.Specs), "site", "sites"), v.Flags), errUndecided)
 }

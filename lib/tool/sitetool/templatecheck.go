@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
@@ -18,6 +19,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type templateCheckVerb struct {
@@ -86,10 +88,10 @@ func (v *templateCheckVerb) Run(c *cli.Context, server *local.Server) error {
 // templateTest is a test of a template with one kind of site.
 type templateTest struct {
 	template *vhost.Template
-	of       string       // what it was rendered for
-	state    cli.Severity // Warning: it does not protect the site or its neighbours; Unknown: there is no web server to test it
-	message  string       // of the web server, or of the template
-	hint     string       // of the error
+	of       string             // what it was rendered for
+	state    condition.Severity // Warning: it does not protect the site or its neighbours; Unknown: there is no web server to test it
+	message  string             // of the web server, or of the template
+	hint     string             // of the error
 }
 
 // ended returns the test with its result: failed if there is an error, ok if a web server has tested the
@@ -97,11 +99,11 @@ type templateTest struct {
 func (t templateTest) ended(err error, tested bool) templateTest {
 	switch {
 	case err != nil:
-		t.state, t.message, t.hint = cli.Failed, oneLine(err), fault.HintOf(err)
+		t.state, t.message, t.hint = condition.Failed, oneLine(err), fault.HintOf(err)
 	case tested:
-		t.state = cli.OK
+		t.state = condition.OK
 	default:
-		t.state = cli.Unknown
+		t.state = condition.Unknown
 	}
 	return t
 }
@@ -157,19 +159,19 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	}
 	// If all samples fail with the same message, report that once.
 	first := results[0]
-	if first.state == cli.Failed && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state != first.state || t.message != first.message }) {
+	if first.state == condition.Failed && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state != first.state || t.message != first.message }) {
 		first.of = "any site"
 		return []templateTest{first}, k.ctx.Err()
 	}
 
 	// Attack a sample site, to find out what the template leaves open.
-	if web != nil && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state == cli.Failed }) {
+	if web != nil && !slices.ContainsFunc(results, func(t templateTest) bool { return t.state == condition.Failed }) {
 		attacked := func(of string, open []string, err error) {
-			one := templateTest{template: t, of: of, state: cli.OK}
+			one := templateTest{template: t, of: of, state: condition.OK}
 			if err != nil {
-				one.state, one.message, one.hint = cli.Unknown, oneLine(err), fault.HintOf(err)
+				one.state, one.message, one.hint = condition.Unknown, oneLine(err), fault.HintOf(err)
 			} else if len(open) > 0 {
-				one.state, one.message = cli.Warning, "it exposes "+strings.Join(open, "; ")
+				one.state, one.message = condition.Warning, "it exposes "+strings.Join(open, "; ")
 			}
 			results = append(results, one)
 		}
@@ -198,7 +200,7 @@ func (k *templateChecker) check(t *vhost.Template) ([]templateTest, error) {
 	if err == nil {
 		err = try("sites", changes)
 	}
-	sites := templateTest{template: t, of: cli.Count(len(rows), "site", "sites")}
+	sites := templateTest{template: t, of: human.Count(len(rows), "site", "sites")}
 	return append(results, sites.ended(err, true)), k.ctx.Err()
 }
 
@@ -220,7 +222,7 @@ type trial struct {
 // trials converts the results for the JSON key "trials", which an earlier version printed and scripts may
 // read. That version had other words for the states, and no warnings.
 func trials(results []templateTest) []trial {
-	words := map[cli.Severity]string{cli.OK: "fine", cli.Failed: "fails", cli.Unknown: "untested"}
+	words := map[condition.Severity]string{condition.OK: "fine", condition.Failed: "fails", condition.Unknown: "untested"}
 	var list []trial
 	for _, t := range results {
 		if word := words[t.state]; word != "" {
@@ -233,7 +235,7 @@ func trials(results []templateTest) []trial {
 // showResults prints the results of template check as a table, for people below a line that sums them up.
 // Their hints follow on standard error, each once. The exit code is 3 if a test has failed.
 func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
-	templatesIn := func(state cli.Severity) (names []string) {
+	templatesIn := func(state condition.Severity) (names []string) {
 		for _, t := range results {
 			if name := t.template.String(); t.state == state && !slices.Contains(names, name) {
 				names = append(names, name)
@@ -241,25 +243,25 @@ func showResults(c *cli.Context, o cli.Output, results []templateTest) error {
 		}
 		return names
 	}
-	failing, unprotected, untested := templatesIn(cli.Failed), templatesIn(cli.Warning), templatesIn(cli.Unknown)
+	failing, unprotected, untested := templatesIn(condition.Failed), templatesIn(condition.Warning), templatesIn(condition.Unknown)
 	if o.Human() {
 		verdict := "all templates passed"
 		switch {
 		case len(failing) > 0:
-			verdict = fmt.Sprintf("the web server rejects the virtual hosts of %s", cli.JoinAtMost(failing, 5))
+			verdict = fmt.Sprintf("the web server rejects the virtual hosts of %s", human.JoinAtMost(failing, 5))
 		case len(unprotected) > 0:
-			verdict = fmt.Sprintf("sites are not protected by %s", cli.JoinAtMost(unprotected, 5))
+			verdict = fmt.Sprintf("sites are not protected by %s", human.JoinAtMost(unprotected, 5))
 		case len(untested) > 0:
-			verdict = fmt.Sprintf("the templates passed, but these could not be tested here: %s", cli.JoinAtMost(untested, 5))
+			verdict = fmt.Sprintf("the templates passed, but these could not be tested here: %s", human.JoinAtMost(untested, 5))
 		}
 		c.Printf("%s\n", verdict)
 	}
-	levels := map[cli.Severity]cli.Level{cli.OK: cli.Good, cli.Failed: cli.Bad, cli.Unknown: cli.Warn, cli.Warning: cli.Warn}
+	levels := map[condition.Severity]human.Level{condition.OK: human.Good, condition.Failed: human.Bad, condition.Unknown: human.Warn, condition.Warning: human.Warn}
 	table := cli.Table[templateTest]{Singular: "result", Plural: "results", LegacyFields: map[string]any{"trials": trials(results)}, Columns: []cli.Column[templateTest]{
 		{Name: "template", Value: func(t templateTest) any { return t.template.Name }},
 		{Name: "syntax", Value: func(t templateTest) any { return t.template.Syntax }},
 		{Name: "with", Value: func(t templateTest) any { return t.of }},
-		{Name: "state", Value: func(t templateTest) any { return cli.Mark{Text: t.state.String(), Level: levels[t.state]} }},
+		{Name: "state", Value: func(t templateTest) any { return human.Mark{Text: t.state.String(), Level: levels[t.state]} }},
 		{Name: "error", Value: func(t templateTest) any { return t.message }, OmitIfEmpty: true, Wrap: true},
 	}}
 	if err := table.Write(c, o, results); err != nil {

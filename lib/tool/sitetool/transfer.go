@@ -20,6 +20,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 type exportVerb struct {
@@ -69,7 +70,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	for _, text := range e.Notes {
 		c.Notef("%s", text)
 	}
-	c.Notef("exported %s of user %s to %s; it contains passwords and private keys", cli.Count(len(e.Sites), "site", "sites"), s.User, map[bool]string{true: "standard output", false: name}[name == "-"])
+	c.Notef("exported %s of user %s to %s; it contains passwords and private keys", human.Count(len(e.Sites), "site", "sites"), s.User, map[bool]string{true: "standard output", false: name}[name == "-"])
 	return nil
 }
 
@@ -189,7 +190,7 @@ func summary(result *transfer.Result) string {
 	for _, item := range result.Items {
 		counts[item.Kind]++
 	}
-	return strings.Join([]string{cli.Count(counts["site"], "site", "sites"), cli.Count(counts["database"], "database", "databases"), cli.Count(counts["mailbox"], "mailbox", "mailboxes")}, ", ")
+	return strings.Join([]string{human.Count(counts["site"], "site", "sites"), human.Count(counts["database"], "database", "databases"), human.Count(counts["mailbox"], "mailbox", "mailboxes")}, ", ")
 }
 
 // report prints what was left out or changed, and then done.
@@ -208,7 +209,7 @@ func finish(c *cli.Context, importer *transfer.Importer, w await.Flags) error {
 	if err := importer.Finish(); err != nil || importer.Editor == nil {
 		return err
 	}
-	importer.Editor.WarnIfDown(c, "nodes will apply the change once it is running")
+	importer.Editor.WarnIfDown("nodes will apply the change once it is running")
 	return awaitServers(c, importer.Editor, importer.Seq, w)
 }
 
@@ -263,10 +264,10 @@ func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		c.Warnf("the site's files may still contain the old address: %s", err)
 	} else if changed != nil {
-		c.Notef("changed the address in %s", cli.JoinAtMost(changed, 10))
+		c.Notef("changed the address in %s", human.JoinAtMost(changed, 10))
 	}
 	if left != nil {
-		c.Warnf("the old address is still in %s", cli.JoinAtMost(left, 10))
+		c.Warnf("the old address is still in %s", human.JoinAtMost(left, 10))
 	}
 	if err := w.Wait(c, server, seq, sites.Baseline()); err != nil {
 		return fault.Hint(err, "the name %s is freed once all nodes have caught up", old.Domain)

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -25,10 +25,12 @@ type Balancing struct {
 	Servers []lb.Server // the manager, then the nodes; only with ID, Name and Manager
 }
 
-// Open opens this server, which has to be the manager, and closes it when the verb has ended.
-func Open(c *cli.Context) (*Balancing, error) {
-	s, err := local.OpenManager(c, "load balancing is managed on the manager")
-	if err != nil {
+// Open reads the setup of load balancing. It fails unless s is the acting manager.
+func Open(c context.Context, s *local.Server) (*Balancing, error) {
+	if err := s.CheckManager("load balancing is managed on the manager"); err != nil {
+		return nil, err
+	}
+	if err := s.CheckFence(c, fault.Failed); err != nil {
 		return nil, err
 	}
 	b := &Balancing{Server: s}
@@ -36,7 +38,7 @@ func Open(c *cli.Context) (*Balancing, error) {
 }
 
 // Refresh reads the setup and the list of servers from the state again.
-func (b *Balancing) Refresh(c *cli.Context) (err error) {
+func (b *Balancing) Refresh(c context.Context) (err error) {
 	if b.Setup, err = b.Store.Balancing(c); err != nil {
 		return err
 	}
@@ -52,7 +54,7 @@ func (b *Balancing) Refresh(c *cli.Context) (err error) {
 
 // Change lets fn edit the present setup in one transaction, and then wakes the daemons. If fn fails, nothing
 // changes.
-func (b *Balancing) Change(c *cli.Context, fn func(*lb.Setup) error) error {
+func (b *Balancing) Change(c context.Context, fn func(*lb.Setup) error) error {
 	err := b.Store.ChangeBalancing(c, func(setup lb.Setup) (lb.Setup, error) {
 		err := fn(&setup)
 		if err == nil {
@@ -94,7 +96,7 @@ func (b *Balancing) Name(id string) string {
 }
 
 // Ask returns the daemon's report. If the daemon does not run, the error has exit code 4.
-func (b *Balancing) Ask(c *cli.Context) (lb.Report, error) {
+func (b *Balancing) Ask(c context.Context) (lb.Report, error) {
 	report, err := control.Status(c, b.Balance)
 	if fault.CodeOf(err) == fault.Busy {
 		err = fault.Hint(fault.New(fault.Busy, "iwx-lb daemon is not running here"), "%s", b.Balancer().Hint())
@@ -107,10 +109,10 @@ const askEvery = 50 * time.Millisecond
 
 // Await asks the daemon again and again until done returns true. After limit, it returns
 // context.DeadlineExceeded; with 0 there is no limit.
-func (b *Balancing) Await(c *cli.Context, limit time.Duration, done func(*lb.Report) bool) error {
-	ctx, cancel := context.WithCancel(c.Context)
+func (b *Balancing) Await(c context.Context, limit time.Duration, done func(*lb.Report) bool) error {
+	ctx, cancel := context.WithCancel(c)
 	if limit > 0 {
-		ctx, cancel = context.WithTimeout(c.Context, limit)
+		ctx, cancel = context.WithTimeout(c, limit)
 	}
 	defer cancel()
 	return wait.Until(ctx, wait.Every(askEvery), func() (bool, error) {
@@ -127,14 +129,14 @@ const settleLimit = time.Minute
 
 // AwaitEngine waits until the engine has the setup in the state. Without iwx-lb daemon it returns
 // at once. The error names what the engine lacks.
-func (b *Balancing) AwaitEngine(c *cli.Context) error {
+func (b *Balancing) AwaitEngine(c context.Context) error {
 	if !b.Balancer().Runs() {
 		return nil
 	}
 	var last lb.Report
 	settled := func(r *lb.Report) bool {
 		if r.Waits && !last.Waits {
-			c.Notef("%s", r.Error)
+			b.Notef("%s", r.Error)
 		}
 		last = *r
 		if !b.hasReadSetup(r) { // another tool may have changed the setup since, and the daemon may have read that
@@ -155,14 +157,14 @@ func (b *Balancing) AwaitEngine(c *cli.Context) error {
 	case !errors.Is(err, context.DeadlineExceeded):
 		return fault.Errorf("the change was saved, but may not have taken effect: %w", err)
 	case last.At.IsZero():
-		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not respond within %s; the change was saved and the daemon is still working on it", cli.Duration(settleLimit)),
+		return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not respond within %s; the change was saved and the daemon is still working on it", human.Duration(settleLimit)),
 			"iwx-lb status\njournalctl -u iwx-lb")
 	case last.Error != "":
 		return fault.Hint(fault.New(fault.Failed, "%s does not match the configuration: %s", last.Engine, last.Error), "iwx-lb preflight\njournalctl -u iwx-lb")
 	case len(last.Pending) > 0:
-		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", cli.Duration(settleLimit), cli.JoinAtMost(last.Pending, 3)), "iwx-lb status")
+		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", human.Duration(settleLimit), human.JoinAtMost(last.Pending, 3)), "iwx-lb status")
 	}
-	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not apply the change within %s; it is still working on it", cli.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
+	return fault.Hint(fault.New(fault.TimedOut, "iwx-lb daemon did not apply the change within %s; it is still working on it", human.Duration(settleLimit)), "iwx-lb status\njournalctl -u iwx-lb")
 }
 
 // hasReadSetup reports whether the daemon has read b.Setup: its report has the same settings and policies.

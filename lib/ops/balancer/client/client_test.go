@@ -17,6 +17,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/lb"
 	"iwx/lib/lb/health"
+	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/queue"
 	"iwx/lib/state"
@@ -58,7 +59,11 @@ func newRig(t *testing.T) *rig {
 	store.Close()
 	r := &rig{T: t}
 	r.c = &cli.Context{Context: t.Context(), Tool: "iwx-lb", Root: paths.Root, Stderr: &r.stderr, Stdout: &r.stderr, Now: time.Now, Getenv: os.Getenv}
-	if r.Balancing, err = Open(r.c); err != nil {
+	server, err := local.Open(r.c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.Balancing, err = Open(r.c, server); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { r.Close() })

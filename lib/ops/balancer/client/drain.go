@@ -8,15 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/lb/endpoint"
 	"iwx/lib/lb/vip"
-	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Drain keeps new connections from a server, for some services or for all.
@@ -30,11 +29,11 @@ func (d Drain) String() string {
 	if len(d.Services) == 0 {
 		return d.Node
 	}
-	return cli.JoinAtMost(d.Services, 5) + " on " + d.Node
+	return human.JoinAtMost(d.Services, 5) + " on " + d.Node
 }
 
 // Begin drains the server. Repeating it changes nothing.
-func (d Drain) Begin(c *cli.Context, b *Balancing) error {
+func (d Drain) Begin(c context.Context, b *Balancing) error {
 	return d.change(c, b, "gets no new connections", "already drained", func(setup *lb.Setup, id string) error {
 		services := d.Services
 		if len(services) == 0 {
@@ -45,7 +44,7 @@ func (d Drain) Begin(c *cli.Context, b *Balancing) error {
 			if !slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool {
 				return e.Server == id && (e.Service == service || e.Service == "") && e.Entry == 0
 			}) {
-				setup.Drains = append(setup.Drains, lb.Drain{Server: id, Service: service, Since: c.Now(), Who: local.Operator(c)})
+				setup.Drains = append(setup.Drains, lb.Drain{Server: id, Service: service, Since: b.Now(), Who: b.Operator()})
 			}
 		}
 		return nil
@@ -53,7 +52,7 @@ func (d Drain) Begin(c *cli.Context, b *Balancing) error {
 }
 
 // End ends the drain. For all services, it also ends the drains of single services.
-func (d Drain) End(c *cli.Context, b *Balancing) error {
+func (d Drain) End(c context.Context, b *Balancing) error {
 	return d.change(c, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
 		if len(d.Services) > 0 && slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool { return e.Server == id && e.Service == "" }) {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained for all services", d.Node), "iwx-lb undrain %s", d.Node)
@@ -67,7 +66,7 @@ func (d Drain) End(c *cli.Context, b *Balancing) error {
 
 // change lets edit add or delete drains in the setup; edit gets the server's id. It prints the message done, or
 // the message already if the drains are unchanged.
-func (d Drain) change(c *cli.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
+func (d Drain) change(c context.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
 	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
@@ -85,18 +84,18 @@ func (d Drain) change(c *cli.Context, b *Balancing, done, already string, edit f
 	case !changed:
 		done = already + "; nothing changed"
 	}
-	c.Notef("%s: %s", d, done)
+	b.Notef("%s: %s", d, done)
 	return nil
 }
 
 // Wait waits until no connection is left. After limit, it fails with exit code 124, and names the
 // services that still have connections; with 0 there is no limit.
-func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
+func (d Drain) Wait(c context.Context, b *Balancing, limit time.Duration) error {
 	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
 	}
-	progress := c.Progress()
+	progress := b.Progress()
 	defer progress.Clear()
 	var left []string
 	err = b.Await(c, limit, func(r *lb.Report) bool {
@@ -109,12 +108,12 @@ func (d Drain) Wait(c *cli.Context, b *Balancing, limit time.Duration) error {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && c.Err() == nil:
 		return fault.Hint(
-			fault.New(fault.TimedOut, "timed out after %s: %s still has connections: %s; it stays drained", cli.Duration(limit), d, strings.Join(left, ", ")),
+			fault.New(fault.TimedOut, "timed out after %s: %s still has connections: %s; it stays drained", human.Duration(limit), d, strings.Join(left, ", ")),
 			"to keep waiting: iwx-lb drain %[1]s --wait\nto put it back in service: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
 	case err != nil:
 		return fault.Errorf("wait until %s is drained: %w; it stays drained", d, err)
 	}
-	c.Notef("%s: all connections have closed", d)
+	b.Notef("%s: all connections have closed", d)
 	return nil
 }
 
@@ -148,7 +147,7 @@ const holdLimit = 20 * time.Second
 // AwaitVIPs waits until the manager, and every node that can be reached, has its virtual IPs and
 // its health endpoint. Without iwx-queued on the manager it returns at once. After holdLimit it
 // fails with exit code 124, and names what is missing; the daemons go on.
-func (b *Balancing) AwaitVIPs(c *cli.Context) error {
+func (b *Balancing) AwaitVIPs(c context.Context) error {
 	if !b.QueueDaemon().Runs() {
 		return nil
 	}
@@ -177,7 +176,7 @@ func (b *Balancing) AwaitVIPs(c *cli.Context) error {
 		return len(left) == 0, nil
 	})
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", cli.Duration(holdLimit), cli.JoinAtMost(left, 3)),
+		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", human.Duration(holdLimit), human.JoinAtMost(left, 3)),
 			"iwx-cluster-setup status\niwx-node status")
 	}
 	return err

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 
-	"iwx/lib/cli"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/queue"
@@ -18,6 +17,7 @@ import (
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // Candidate is a virtual host that could become a site.
@@ -204,7 +204,7 @@ func (i *Importer) checkRoom(need int64) error {
 	homes := i.editor.Config.Homes()
 	disk, err := host.FilesystemOf(filepath.Join(i.editor.Root, homes))
 	if err == nil && need > 0 && uint64(need) > disk.Free {
-		err = fault.Hint(fault.New(fault.Failed, "%s has %s free, but the files need %s", homes, cli.Size(int64(disk.Free)), cli.Size(need)),
+		err = fault.Hint(fault.New(fault.Failed, "%s has %s free, but the files need %s", homes, human.Size(int64(disk.Free)), human.Size(need)),
 			"import only some of them: iwx-site import DOMAIN...")
 	}
 	return err
@@ -233,9 +233,9 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 		}
 	}
 	if len(same) > 0 {
-		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", cli.JoinAtMost(same, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "shares its document root with %s", human.JoinAtMost(same, 5)))
 	} else if len(inside) > 0 {
-		cand.addObstacle(fault.New(fault.Failed, "has a document root that contains the one for %s", cli.JoinAtMost(inside, 5)))
+		cand.addObstacle(fault.New(fault.Failed, "has a document root that contains the one for %s", human.JoinAtMost(inside, 5)))
 	}
 	if err := i.readContent(cand); err != nil {
 		return err
@@ -248,7 +248,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 		return nil
 	}
 	if by := i.Existing.Hides(&cand.Website); by != nil {
-		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would be loaded after %s, which also matches %s", by.Files[0], cli.JoinAtMost(by.Names, 5)), "rename that file so that it sorts after iwx-"))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would be loaded after %s, which also matches %s", by.Files[0], human.JoinAtMost(by.Names, 5)), "rename that file so that it sorts after iwx-"))
 	}
 
 	// Plan the site despite any obstacles so far, so that all of them are reported at once.
@@ -262,7 +262,7 @@ func (i *Importer) examine(p *plan.Plan, cand *Candidate) error {
 	if r.Htaccess = site.LimitedHtaccess; i.options.Own && i.editor.Web.Syntax == "apache" {
 		r.Htaccess = site.FullHtaccess
 	}
-	r.Parse(i.ctx)
+	r.Parse(i.ctx, i.editor.Caller)
 	for _, err := range r.Errors {
 		cand.addObstacle(err)
 	}
@@ -409,7 +409,7 @@ func (i *Importer) checkDirectives(cand *Candidate) {
 		}
 	}
 	const most = 8
-	cand.addObstacle(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, cli.JoinAtMost(lost, most)), flags...)
+	cand.addObstacle(fault.New(fault.Failed, "template %s does not support: %s", i.options.Template, human.JoinAtMost(lost, most)), flags...)
 }
 
 // checkDifferences adds an obstacle if the site would serve a closed path that --open does not name. It adds
@@ -426,10 +426,10 @@ func (i *Importer) checkDifferences(cand *Candidate) {
 	}
 	const most = 5
 	if opens != nil {
-		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would expose denied paths: %s", cli.JoinAtMost(opens, most)), "%s", keepClosed))
+		cand.addObstacle(fault.Hint(fault.New(fault.Failed, "would expose denied paths: %s", human.JoinAtMost(opens, most)), "%s", keepClosed))
 	}
 	if changes != nil && i.options.Unasked && !i.options.Changed {
-		cand.addObstacle(fault.New(fault.Failed, "would respond differently: %s", cli.JoinAtMost(changes, most)), "--changed")
+		cand.addObstacle(fault.New(fault.Failed, "would respond differently: %s", human.JoinAtMost(changes, most)), "--changed")
 	}
 }
 

@@ -94,7 +94,7 @@ func (i *Importer) compare(p *plan.Plan, list []*Candidate) error {
 		cand.addObstacle(fmt.Errorf("cannot test what would be exposed without these directives: %s", oneLine(err)))
 		return nil
 	}
-	i.ctx.Warnf("%s: cannot compare its responses before and after: %s", cand.Subject(), oneLine(err))
+	i.editor.Warnf("%s: cannot compare its responses before and after: %s", cand.Subject(), oneLine(err))
 	i.findLost(cand, specOf(p, cand.Site.Domain), cand.Content.Access)
 	return nil
 }
@@ -114,7 +114,7 @@ func fileWithBOM(access map[string]string) string {
 // compareOldAndNew serves models of the candidates from a temporary directory, first with the old virtual hosts and
 // then with the new ones, and records the differences of the answers.
 func (i *Importer) compareOldAndNew(p *plan.Plan, list []*Candidate) error {
-	defer i.ctx.AnnounceIfSlow("compare the responses before and after")()
+	defer i.editor.AnnounceIfSlow("compare the responses before and after")()
 	scratch, err := os.MkdirTemp("", "iwx-import-*")
 	if err != nil {
 		return err

@@ -4,9 +4,9 @@
 package imports
 
 import (
+	"context"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -31,7 +31,7 @@ type Importer struct {
 	Chosen   []*Candidate // those that were named, or all
 
 	editor  *sites.Editor
-	ctx     *cli.Context
+	ctx     context.Context
 	options Options
 	all     []*Candidate
 	users   *account.Database
@@ -40,7 +40,7 @@ type Importer struct {
 // New reads the existing virtual hosts of the manager's web server, which must not be nil. It chooses those
 // that serve the domains, or all if there are no domains. It fails if no virtual host serves one of the
 // domains.
-func New(c *cli.Context, editor *sites.Editor, domains []string, o Options) (*Importer, error) {
+func New(c context.Context, editor *sites.Editor, domains []string, o Options) (*Importer, error) {
 	existing, err := editor.Web.Existing()
 	if err != nil {
 		return nil, err

@@ -3,9 +3,9 @@ package needs
 import (
 	"fmt"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/site"
+	"iwx/lib/sys/human"
 )
 
 // withoutAccess returns a warning if some nodes are too old to forward localhost.
@@ -17,7 +17,7 @@ func (need *needs) withoutAccess(nodes []cluster.Node) (warnings []string) {
 		}
 	}
 	if need.localhost != "" && old != nil {
-		warnings = append(warnings, fmt.Sprintf("%s cannot use localhost as its database host on %s: upgrade iwx there, then run iwx-site sync NODE", need.localhost, cli.JoinAtMost(old, 5)))
+		warnings = append(warnings, fmt.Sprintf("%s cannot use localhost as its database host on %s: upgrade iwx there, then run iwx-site sync NODE", need.localhost, human.JoinAtMost(old, 5)))
 	}
 	return warnings
 }

@@ -3,15 +3,15 @@
 package needs
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/survey"
@@ -21,6 +21,7 @@ import (
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // needs lists what a change needs on every server.
@@ -49,7 +50,7 @@ const askLimit = 30 * time.Second
 // Check fails if a server lacks a module of the web server or a part of PHP that the sites need. web is the
 // manager's web server, nil for none, and zones says that the sites get new DNS zones. A server without BIND
 // or SFTP only causes a warning, since the other servers provide them.
-func Check(c *cli.Context, server *local.Server, web *vhost.Server, specs []site.Spec, zones bool) (warnings []string, err error) {
+func Check(c context.Context, server *local.Server, web *vhost.Server, specs []site.Spec, zones bool) (warnings []string, err error) {
 	need, err := needsOf(server, web, specs)
 	if err != nil {
 		return nil, err
@@ -149,18 +150,18 @@ func (need *needs) unenforced(s *local.Server, nodes []cluster.Node) []string {
 	if need.limited == "" || names == nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("the limits of %s have no effect on %s: they need systemd and this version of iwx", need.limited, cli.JoinAtMost(names, 5))}
+	return []string{fmt.Sprintf("the limits of %s have no effect on %s: they need systemd and this version of iwx", need.limited, human.JoinAtMost(names, 5))}
 }
 
 // check compares the needs with the manager and with the reports of the nodes. It fails if a server lacks PHP
 // or a module of the web server, or its iwx is too old for wildcards. It returns warnings for missing BIND or
 // SFTP.
-func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, err error) {
+func (need *needs) check(c context.Context, s *local.Server) (warnings []string, err error) {
 	var wrong fault.List
 	// add records what a server lacks: PHP as an error, the rest as warnings.
 	add := func(server string, lacking []site.MissingPrerequisite) {
 		for _, l := range need.relevant(lacking) {
-			if l.Name == preflight.NamePHP {
+			if l.Name == prereq.NamePHP {
 				wrong.Add(fault.Hint(fault.New(fault.Failed, "site %s on %s: %s", need.php, server, l.Detail), "on %s: %s", server, l.Remedy))
 			} else {
 				warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", server, l.Detail, l.Remedy))
@@ -172,7 +173,7 @@ func (need *needs) check(c *cli.Context, s *local.Server) (warnings []string, er
 		if err != nil {
 			return nil, err
 		}
-		isSFTP := func(l site.MissingPrerequisite) bool { return l.Name == preflight.NameSFTP } // sftp.Put warns of that here
+		isSFTP := func(l site.MissingPrerequisite) bool { return l.Name == prereq.NameSFTP } // sftp.Put warns of that here
 		add(s.Identity.Name, slices.DeleteFunc(lacking, isSFTP))
 	}
 
@@ -267,7 +268,7 @@ func (need *needs) knowsNoWildcards(server string) error {
 // relevant returns the part of lacking that this change needs.
 func (need *needs) relevant(lacking []site.MissingPrerequisite) (list []site.MissingPrerequisite) {
 	for _, l := range lacking {
-		if l.Name == preflight.NamePHP && need.php != "" || l.Name == preflight.NameDNS && need.zones || l.Name == preflight.NameSFTP && need.sftp {
+		if l.Name == prereq.NamePHP && need.php != "" || l.Name == prereq.NameDNS && need.zones || l.Name == prereq.NameSFTP && need.sftp {
 			list = append(list, l)
 		}
 	}
@@ -275,7 +276,7 @@ func (need *needs) relevant(lacking []site.MissingPrerequisite) (list []site.Mis
 }
 
 // NewestPHP returns the newest version of PHP whose sites all servers can run, "" if there is none.
-func NewestPHP(c *cli.Context, server *local.Server) (string, error) {
+func NewestPHP(c context.Context, server *local.Server) (string, error) {
 	onManager := phpfpm.Installed(server.Root)
 	nodes, err := server.Store.Statuses(c)
 	if err != nil || len(onManager) == 0 {

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"slices"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
@@ -20,6 +20,7 @@ import (
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Import is an account from an archive.
@@ -113,7 +114,7 @@ func (p *Plan) renewCertificate(i *Import, s *site.Site) error {
 		return nil
 	}
 	pem := []byte(i.Sites[at].Certificate)
-	pair, err := site.ParsePair(pem, pem, s.Names(), p.ctx.Now())
+	pair, err := site.ParsePair(pem, pem, s.Names(), p.editor.Now())
 	if err != nil {
 		i.Skip("the certificate of %s is left out: %s", s.Domain, fault.Message(err))
 		return nil
@@ -169,7 +170,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 		Index: from.Index, NotFound: from.NotFound, Closed: slices.Concat(from.Closed, i.Private[from.Domain]), PHPSettings: from.PHPSettings,
 		Redirect: from.Redirect, Proxy: from.Proxy, Suspended: from.Suspended, Localhost: true,
 		AppDirs: from.AppDirs, AppDatabases: from.AppDatabases,
-		Shell: noShell, CreatedAt: p.ctx.Now().UTC(), CreatedBy: local.Operator(p.ctx),
+		Shell: noShell, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator(),
 	}
 	s := &r.Site
 	if len(p.Change.Specs) > 0 {
@@ -211,7 +212,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	}
 
 	if from.Certificate != "" {
-		if pair, err := site.ParsePair([]byte(from.Certificate), []byte(from.Certificate), s.Names(), p.ctx.Now()); err != nil {
+		if pair, err := site.ParsePair([]byte(from.Certificate), []byte(from.Certificate), s.Names(), p.editor.Now()); err != nil {
 			i.Skip("the certificate of %s is left out: %s; to get a new one: iwx-site edit %[1]s --tls auto", s.Domain, fault.Message(err))
 		} else {
 			p.setCertificate(s, pair)
@@ -253,9 +254,9 @@ func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
 	switch {
 	case i.Quota == 0:
 	case p.editor.Config.Storage.Server != "" || account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))) != nil:
-		i.Skip("the quota of %s is not set, because the storage here does not enforce quotas; see iwx-site-files(7)", cli.Size(i.Quota))
+		i.Skip("the quota of %s is not set, because the storage here does not enforce quotas; see iwx-site-files(7)", human.Size(i.Quota))
 	case i.Bytes > i.Quota:
-		i.Skip("the quota of %s is not set, because the files already take %s; set another: iwx-site edit %s --quota SIZE", cli.Size(i.Quota), cli.Size(i.Bytes), s.Domain)
+		i.Skip("the quota of %s is not set, because the files already take %s; set another: iwx-site edit %s --quota SIZE", human.Size(i.Quota), human.Size(i.Bytes), s.Domain)
 	default:
 		s.Quota = i.Quota
 	}
@@ -282,13 +283,13 @@ func (p *Plan) capLimits(i *Import, s *site.Site) {
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from
 // the domain. It fails if the domain or the name is taken, so that nothing is copied in vain.
-func UserForCopy(c *cli.Context, server *local.Server, domain, name string) (string, error) {
+func UserForCopy(c context.Context, server *local.Server, domain, name string) (string, error) {
 	editor, err := sites.Look(c, server)
 	if err != nil {
 		return "", err
 	}
 	r := Request{Domain: domain, Settings: Settings{User: name, Template: "default"}}
-	r.Parse(c)
+	r.Parse(c, server.Caller)
 	ch, err := NewSites(c, editor, []Request{r})
 	if err != nil {
 		return "", err

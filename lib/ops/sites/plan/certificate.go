@@ -2,12 +2,13 @@ package plan
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/dns/bind"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/zones"
@@ -34,7 +35,7 @@ func checkTLS(tls, cert, key string, none bool) error {
 
 // readCertificate reads a certificate and its key from the files cert and key, and checks that it covers the
 // names. chain is the file with the intermediate certificates; "" for none.
-func readCertificate(c *cli.Context, names []string, cert, chain, key string) (*site.Pair, error) {
+func readCertificate(c context.Context, names []string, cert, chain, key string, now time.Time) (*site.Pair, error) {
 	var texts [3][]byte
 	for i, name := range []string{cert, chain, key} {
 		if name == "" {
@@ -49,7 +50,7 @@ func readCertificate(c *cli.Context, names []string, cert, chain, key string) (*
 		}
 		texts[i] = input.Text(text)
 	}
-	pair, err := site.ParsePair(slices.Concat(texts[0], []byte("\n"), texts[1]), texts[2], names, c.Now())
+	pair, err := site.ParsePair(slices.Concat(texts[0], []byte("\n"), texts[1]), texts[2], names, now)
 	if err != nil {
 		is := func(text []byte, kind string) bool { return bytes.Contains(text, []byte(kind+"-----")) }
 		if is(texts[0], "PRIVATE KEY") && !is(texts[0], "CERTIFICATE") && is(texts[2], "CERTIFICATE") {

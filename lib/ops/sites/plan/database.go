@@ -95,7 +95,7 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	}
 	usersOwnFiles, err := server.PutLogin(s) // these are not replaced
 	for _, warning := range sites.LoginWarnings(usersOwnFiles) {
-		p.ctx.Warnf("%s", warning)
+		p.editor.Warnf("%s", warning)
 	}
 	return err
 }

@@ -131,7 +131,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	case v.TLS != "":
 		return p.setAuthority(s)
 	case v.TLSCert != "":
-		pair, err := readCertificate(p.ctx, s.Names(), v.TLSCert, "", v.TLSKey)
+		pair, err := readCertificate(p.ctx, s.Names(), v.TLSCert, "", v.TLSKey, p.editor.Now())
 		if err != nil {
 			return err
 		}

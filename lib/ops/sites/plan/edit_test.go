@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
@@ -33,7 +32,7 @@ func TestEditReadsNoUsers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	p := New(&cli.Context{Context: t.Context()}, &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
+	p := New(t.Context(), &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
 	for _, database := range []bool{false, true} {
 		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{"b.example"}, Database: database})
 		if err != nil || (p.users != nil) != database {
@@ -66,7 +65,7 @@ func TestEditReadsFewNames(t *testing.T) {
 		{"x.y.b.example", "*.b.example covers x.y.b.example and belongs to site b.example", 1},
 		{"*.c.example", "*.c.example covers shop.c.example, which belongs to site shop.c.example", 3},
 	} {
-		p := New(&cli.Context{Context: t.Context()}, &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
+		p := New(t.Context(), &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
 		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{tt.alias}})
 		if fmt.Sprint(err) != tt.clash || len(p.names) != tt.read {
 			t.Errorf("%s: %v, with %d names", tt.alias, err, len(p.names))

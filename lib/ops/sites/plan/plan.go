@@ -4,13 +4,13 @@ package plan
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/render"
@@ -21,13 +21,14 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // Plan plans a change of sites. It knows the names, users and ids that a new site cannot have.
 type Plan struct {
 	editor     *sites.Editor
 	uids       site.UIDs // those of sites
-	ctx        *cli.Context
+	ctx        context.Context
 	names      map[string]string // names of sites, and the domain of each; see readNames
 	allNames   bool              // names has those of all sites
 	users      map[string]bool   // of sites, of this server and of the nodes
@@ -48,7 +49,7 @@ type Plan struct {
 }
 
 // NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
-func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
+func NewSites(c context.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
 	p := New(c, editor)
 	var wrong fault.List
 	for i := range requests {
@@ -70,7 +71,7 @@ func NewSites(c *cli.Context, editor *sites.Editor, requests []Request) (*sites.
 }
 
 // New returns a plan without sites.
-func New(c *cli.Context, editor *sites.Editor) *Plan {
+func New(c context.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
 	p := &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
@@ -273,7 +274,7 @@ func (p *Plan) checkUnserved(names []string) error {
 	if p.existing == nil {
 		var err error
 		if p.existing, err = p.editor.Web.Existing(); err != nil {
-			p.ctx.Warnf("cannot check whether %s already serves these names: %v", p.editor.Web.Name, err)
+			p.editor.Warnf("cannot check whether %s already serves these names: %v", p.editor.Web.Name, err)
 			p.existing = &webconf.Served{}
 		}
 	}
@@ -305,7 +306,7 @@ func (p *Plan) setQuota(s *site.Site, size string) error {
 		return err
 	}
 	if space, err := (account.Homes{Root: p.editor.Root}).Space(s); err == nil && space.Used > s.Quota {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s already uses %s, which exceeds the quota, and can no longer write files", s.User, cli.Size(space.Used)))
+		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("user %s already uses %s, which exceeds the quota, and can no longer write files", s.User, human.Size(space.Used)))
 	}
 	return nil
 }

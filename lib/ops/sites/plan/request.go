@@ -2,9 +2,9 @@ package plan
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -54,9 +54,9 @@ type Request struct {
 
 // Parse converts the settings to r.Site, and collects all their errors in r.Errors. It does not check the
 // server, so that wrong settings are reported even where sites cannot be made yet.
-func (r *Request) Parse(c *cli.Context) {
+func (r *Request) Parse(c context.Context, by local.Caller) {
 	s := &r.Site
-	*s = site.Site{Template: r.Template, Shell: noShell, CreatedAt: c.Now().UTC(), CreatedBy: local.Operator(c)}
+	*s = site.Site{Template: r.Template, Shell: noShell, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
 	if r.Shell {
 		s.Shell = loginShell
 	}
@@ -91,7 +91,7 @@ func (r *Request) Parse(c *cli.Context) {
 	check(s.SetMailHourly(r.MailHourly))
 	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
 	if err == nil && namesValid && r.TLSCert != "" {
-		r.pair, err = readCertificate(c, s.Names(), r.TLSCert, r.Chain, r.TLSKey)
+		r.pair, err = readCertificate(c, s.Names(), r.TLSCert, r.Chain, r.TLSKey, by.Now())
 	}
 	check(err)
 }

@@ -1,7 +1,8 @@
 package plan
 
 import (
-	"iwx/lib/cli"
+	"context"
+
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -10,7 +11,7 @@ import (
 
 // Revive plans the return of a deleted site with all the settings that it had. It fails if one of its names,
 // or its user, is taken by now. It changes nothing.
-func Revive(c *cli.Context, editor *sites.Editor, former *state.FormerSite) (*sites.Change, error) {
+func Revive(c context.Context, editor *sites.Editor, former *state.FormerSite) (*sites.Change, error) {
 	p := New(c, editor)
 	if err := p.revive(former); err != nil {
 		return nil, fault.Errorf("cannot restore site %s: %w", former.Domain, err)
@@ -50,7 +51,7 @@ func (p *Plan) revive(former *state.FormerSite) error {
 	// An expired certificate is left behind. An automatic one is issued again.
 	if s.Certificate != "" {
 		s.Certificate = ""
-		pair, err := site.ParsePair(former.Pair, former.Pair, s.Names(), p.ctx.Now())
+		pair, err := site.ParsePair(former.Pair, former.Pair, s.Names(), p.editor.Now())
 		switch {
 		case s.Challenges != "":
 		case err == nil:

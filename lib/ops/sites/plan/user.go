@@ -148,7 +148,7 @@ func (p *Plan) readHomeOwners() error {
 
 // freeIDs frees the ids of deleted sites that no file on the shares has any more.
 func (p *Plan) freeIDs() error {
-	defer p.ctx.AnnounceIfSlow("search the shares for files of deleted sites")()
+	defer p.editor.AnnounceIfSlow("search the shares for files of deleted sites")()
 	shares := p.editor.Config.Storage.Paths()
 	for i := range shares {
 		shares[i] = filepath.Join(p.editor.Root, shares[i])

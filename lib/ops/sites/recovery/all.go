@@ -41,7 +41,7 @@ func (r *Recovery) All(mail bool) error {
 		failed.Add(r.Mail("", ""))
 	}
 	if len(lost) == 0 && databases == 0 && !mail && err == nil {
-		r.ctx.Notef("nothing to restore: no site, database or mailbox is missing")
+		r.Notef("nothing to restore: no site, database or mailbox is missing")
 	}
 	return failed.Join()
 }
@@ -60,7 +60,7 @@ func (r *Recovery) restoreSites(lost []*site.Site) (failed fault.List) {
 	restored := 0
 	for some := range slices.Chunk(lost, sitesAtOnce) {
 		if restored > 0 {
-			r.ctx.Notef("%d of %d sites done", restored, len(lost))
+			r.Notef("%d of %d sites done", restored, len(lost))
 		}
 		restored += len(some)
 		if failed = append(failed, r.restoreBatch(some)...); r.ctx.Err() != nil {
@@ -117,7 +117,7 @@ func (r *Recovery) restoreBatch(batch []*site.Site) (failed fault.List) {
 					failed.Add(fault.Errorf("site %s: %w", siteAt[c.Path].Domain, err))
 					continue
 				}
-				r.ctx.Notef("restored %s: %s", r.onDisk(c.Path), describe(c))
+				r.Notef("restored %s: %s", r.onDisk(c.Path), describe(c))
 			}
 			return nil
 		}, copies...)
@@ -131,7 +131,7 @@ func (r *Recovery) repair(homes bool) error {
 	if r.DryRun {
 		return nil
 	}
-	defer r.ctx.AnnounceIfSlow("create the users and virtual hosts of the sites")()
+	defer r.AnnounceIfSlow("create the users and virtual hosts of the sites")()
 	editor, err := sites.Lock(r.ctx, r.Server)
 	if err != nil {
 		return err

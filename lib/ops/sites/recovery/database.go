@@ -1,22 +1,23 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // dumpDatabases dumps the databases of all sites. It continues after the error of one site, and returns the
 // errors joined, each with the name of its site.
-func dumpDatabases(c *cli.Context, here *local.Server) error {
+func dumpDatabases(c context.Context, here *local.Server) error {
 	list, err := database.Sites(c, here.Store)
 	if err != nil || len(list) == 0 {
 		return err
@@ -25,7 +26,7 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 	if err != nil {
 		return err
 	}
-	defer c.AnnounceIfSlow("dump " + cli.Count(len(list), "database", "databases"))()
+	defer here.AnnounceIfSlow("dump " + human.Count(len(list), "database", "databases"))()
 	outcomes, err := server.DumpAll(c, list)
 	if c.Err() != nil {
 		return c.Err()
@@ -35,7 +36,7 @@ func dumpDatabases(c *cli.Context, here *local.Server) error {
 		failed.Add(err)
 	}
 	for _, o := range outcomes {
-		sites.WarnBroken(c.Warnf, o.Site.Database, o.BrokenViews)
+		sites.WarnBroken(here.Warnf, o.Site.Database, o.BrokenViews)
 		if o.Err != nil {
 			failed.Add(fault.Errorf("site %s: %w", o.Site.Domain, o.Err))
 		}
@@ -104,7 +105,7 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	if err != nil {
 		return err
 	}
-	request.Now = r.ctx.Now()
+	request.Now = r.Now()
 	restore, err := server.Plan(r.ctx, s, request)
 	if err != nil {
 		return err
@@ -112,28 +113,28 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	defer restore.Close()
 	switch {
 	case r.DryRun && restore.Replaces:
-		return r.ctx.Printf("would replace %s, and keep a copy of the current data\n", restore)
+		return r.Printf("would replace %s, and keep a copy of the current data\n", restore)
 	case r.DryRun:
-		return r.ctx.Printf("would restore %s\n", restore)
+		return r.Printf("would restore %s\n", restore)
 	}
-	ended := r.ctx.AnnounceIfSlow("restore " + restore.String())
+	ended := r.AnnounceIfSlow("restore " + restore.String())
 	err = restore.Run(r.ctx)
 	ended()
 	if err != nil {
 		return err
 	}
-	r.ctx.Notef("restored %s", restore)
+	r.Notef("restored %s", restore)
 	for _, warning := range restore.Warnings {
-		r.ctx.Warnf("%s", warning)
+		r.Warnf("%s", warning)
 	}
 	switch {
 	case restore.Target != s.Database:
-		r.ctx.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
+		r.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
 		return nil
 	case restore.KeptIn != "":
-		r.ctx.Notef("the previous state is in %s, and the replaced tables are in database %s", restore.KeptDump, restore.KeptIn)
+		r.Notef("the previous state is in %s, and the replaced tables are in database %s", restore.KeptDump, restore.KeptIn)
 	case restore.KeptDump != "":
-		r.ctx.Notef("the previous state is in %s", restore.KeptDump)
+		r.Notef("the previous state is in %s", restore.KeptDump)
 	}
 	return r.refreshLogin(s)
 }
@@ -150,7 +151,7 @@ func (r *Recovery) refreshLogin(s *site.Site) error {
 	}
 	userFiles, err := server.RefreshLogin(r.ctx, s)
 	for _, warning := range sites.LoginWarnings(userFiles) {
-		r.ctx.Warnf("%s", warning)
+		r.Warnf("%s", warning)
 	}
 	return err
 }
@@ -184,9 +185,9 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" {
 			err = r.loadDatabase(s, database.Request{Dump: dump})
 		} else if r.DryRun {
-			err = r.ctx.Printf("would re-create database %s without tables: it has no dump\n", s.Database)
+			err = r.Printf("would re-create database %s without tables: it has no dump\n", s.Database)
 		} else if err = server.Recreate(r.ctx, s, content); err == nil {
-			r.ctx.Notef("re-created database %s without tables: it has no dump", s.Database)
+			r.Notef("re-created database %s without tables: it has no dump", s.Database)
 			err = r.refreshLogin(s)
 		}
 		if err != nil {

@@ -68,9 +68,9 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 		case err != nil:
 			return err
 		}
-		r.ctx.Notef("restored %s: %s", at, describe(found))
+		r.Notef("restored %s: %s", at, describe(found))
 		if place != what && to == "" {
-			r.ctx.Hint("the live files are unchanged; to replace them instead, add --replace")
+			r.Hint("the live files are unchanged; to replace them instead, add --replace")
 		}
 		return nil
 	}, found)
@@ -121,7 +121,7 @@ func (r *Recovery) restoreOutside(s *site.Site, found snapshot.Copy, to string) 
 	return r.restore(path.Dir(to), func(stage staged) error {
 		err := atomicfile.RenameNew(stage.path(found.Path), to)
 		if err == nil {
-			r.ctx.Notef("restored %s: %s; the site's UID is %d", to, describe(found), s.UID)
+			r.Notef("restored %s: %s; the site's UID is %d", to, describe(found), s.UID)
 		}
 		return err
 	}, found)

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
@@ -19,6 +19,7 @@ import (
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 const mailboxes = mailserver.Mailboxes
@@ -40,14 +41,14 @@ func (r *Recovery) Mail(address, folder string) error {
 		isNewer[mailserver.Mailbox(a.Name)] = a.Created.After(found.Time)
 	}
 	if address != "" && isNewer[found.Path] {
-		r.ctx.Warnf("account %s is newer than the snapshot: the mail in it belongs to an earlier account with the same name", address)
+		r.Warnf("account %s is newer than the snapshot: the mail in it belongs to an earlier account with the same name", address)
 	}
 	if r.DryRun {
 		what := "the missing messages"
 		if folder != "" {
 			what += " in folder " + folder
 		}
-		return r.ctx.Printf("would restore %s from %s (%s)\n", what, found.Path, describe(found))
+		return r.Printf("would restore %s from %s (%s)\n", what, found.Path, describe(found))
 	}
 	if err := atomicfile.MkdirAll(r.onDisk(mailboxes), 0o700); err != nil {
 		return err
@@ -57,7 +58,7 @@ func (r *Recovery) Mail(address, folder string) error {
 		err := eachMailbox(stage.path(mailboxes), func(name string) error {
 			home := path.Join(mailboxes, name)
 			if address == "" && isNewer[home] {
-				r.ctx.Warnf("skipped %s: the account is newer than the snapshot; to restore it anyway, specify it with --mailbox", home)
+				r.Warnf("skipped %s: the account is newer than the snapshot; to restore it anyway, specify it with --mailbox", home)
 				return nil
 			}
 			if err := copyDir(stage.path(path.Dir(home)), r.onDisk(path.Dir(home))); err != nil {
@@ -75,19 +76,19 @@ func (r *Recovery) Mail(address, folder string) error {
 		}
 		r.reportMail(found, total)
 		if address != "" && !slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool { return a.Name == address && !a.IsAlias() }) {
-			r.ctx.Hint("there is no account " + address + "; create it with this mail: iwx-mail add --keep-mail " + address)
+			r.Hint("there is no account " + address + "; create it with this mail: iwx-mail add --keep-mail " + address)
 		}
 		return nil
 	}, found)
 }
 
 func (r *Recovery) reportMail(found snapshot.Copy, total maildir.Merged) {
-	r.ctx.Notef("restored %s to %s, from %s", cli.Count(total.Restored, "message", "messages"), r.onDisk(found.Path), timeText(found.Time))
+	r.Notef("restored %s to %s, from %s", human.Count(total.Restored, "message", "messages"), r.onDisk(found.Path), timeText(found.Time))
 	if total.Elsewhere > 0 {
-		r.ctx.Notef("skipped %s that the owner has moved to another folder, such as Trash", cli.Count(total.Elsewhere, "message", "messages"))
+		r.Notef("skipped %s that the owner has moved to another folder, such as Trash", human.Count(total.Elsewhere, "message", "messages"))
 	}
 	if total.Restored == 0 && r.At.IsZero() {
-		r.ctx.Hint("to restore mail that was deleted earlier, choose an older snapshot: --at TIME")
+		r.Hint("to restore mail that was deleted earlier, choose an older snapshot: --at TIME")
 	}
 }
 
@@ -171,7 +172,7 @@ func markMailboxes(server *local.Server) error {
 
 // checkMailboxes reports whether the mailboxes are missing, and records that in the state. marked says whether their
 // directory has had its marker; checkMailboxes creates that with the first mailbox.
-func checkMailboxes(c *cli.Context, server *local.Server, marked *bool, now time.Time) (lost bool, err error) {
+func checkMailboxes(c context.Context, server *local.Server, marked *bool, now time.Time) (lost bool, err error) {
 	hasMail, err := snapshot.HasMail(filepath.Join("/", server.Root, mailboxes))
 	if err != nil {
 		return false, err

@@ -6,6 +6,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,13 +15,13 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 )
 
 // Options apply to all restores of a Recovery.
@@ -35,7 +36,7 @@ type Options struct {
 type Recovery struct {
 	*local.Server
 	Options
-	ctx        *cli.Context
+	ctx        context.Context
 	homes      account.Homes
 	repository *snapshot.Repository // nil before open
 	snapshots  []snapshot.Snapshot  // up to At, the newest first
@@ -43,7 +44,7 @@ type Recovery struct {
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
-func New(c *cli.Context, server *local.Server, options Options) *Recovery {
+func New(c context.Context, server *local.Server, options Options) *Recovery {
 	return &Recovery{Server: server, Options: options, ctx: c, homes: account.Homes{Root: server.Root}}
 }
 
@@ -56,9 +57,9 @@ func (r *Recovery) connect() (err error) {
 	if err != nil {
 		return err
 	}
-	r.ctx.Cleanup(repository.Close)
-	defer r.ctx.AnnounceIfSlow("read " + repository.Location)()
-	if r.snapshots, err = repository.Snapshots(r.ctx, r.ctx.Now()); err == nil {
+	r.Cleanup(repository.Close)
+	defer r.AnnounceIfSlow("read " + repository.Location)()
+	if r.snapshots, err = repository.Snapshots(r.ctx, r.Now()); err == nil {
 		r.repository = repository
 	}
 	return err
@@ -139,7 +140,7 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 	}
 	from := path.Join(o.dir, what)
 	own := o.own(r.snapshots)
-	defer r.ctx.AnnounceIfSlow("search the snapshots for " + from)()
+	defer r.AnnounceIfSlow("search the snapshots for " + from)()
 	copies, err := r.repository.Newest(r.ctx, []string{from}, own, o.has)
 	if err != nil || len(copies) > 0 {
 		return copies[from], o.dir, err
@@ -169,7 +170,7 @@ func (r *Recovery) Backups(s *site.Site, given string) (copies []snapshot.Copy, 
 		return nil, "", "", err
 	}
 	from = path.Join(o.dir, what)
-	defer r.ctx.AnnounceIfSlow("search the snapshots for " + from)()
+	defer r.AnnounceIfSlow("search the snapshots for " + from)()
 	copies, err = r.repository.Copies(r.ctx, []string{from}, o.own(r.snapshots)...)
 	return copies, from, r.repository.Location, err
 }
@@ -189,11 +190,11 @@ func describe(c snapshot.Copy) string {
 	if c.Except != nil { // only some of its files are used
 		return "snapshot from " + timeText(c.Time)
 	}
-	return cli.Count(c.Files, "file", "files") + ", " + cli.Size(c.Size) + ", from " + timeText(c.Time)
+	return human.Count(c.Files, "file", "files") + ", " + human.Size(c.Size) + ", from " + timeText(c.Time)
 }
 
 func (r *Recovery) printPlan(c snapshot.Copy, to string) error {
-	return r.ctx.Printf("would restore %s (%s) to %s\n", c.Path, describe(c), to)
+	return r.Printf("would restore %s (%s) to %s\n", c.Path, describe(c), to)
 }
 
 // errDamaged is wrapped by the error about files that a restore had to leave out.
@@ -217,7 +218,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 	for _, c := range copies {
 		paths, size = append(paths, c.Path), size+c.Size
 	}
-	what := cli.JoinAtMost(paths, 2)
+	what := human.JoinAtMost(paths, 2)
 	stage, err := snapshot.NewStage(near) // first, since it frees the space of interrupted restores
 	if err != nil {
 		return err
@@ -228,22 +229,22 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 		return err
 	}
 	if disk.Free < uint64(size) {
-		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, but the disk that holds %s has %s free", what, cli.Size(size), near, cli.Size(int64(disk.Free))),
+		return fault.Hint(fault.New(fault.Failed, "not enough space to restore %s: it needs %s, but the disk that holds %s has %s free", what, human.Size(size), near, human.Size(int64(disk.Free))),
 			"free up some space: df %s", near)
 	}
 	result := staged{root: filepath.Join(stage.Dir, "files")} // restic may change the mode of its target
-	done := r.ctx.AnnounceIfSlow("restore " + what)
+	done := r.AnnounceIfSlow("restore " + what)
 	skipped, err := r.repository.Restore(r.ctx, copies[0].Snapshot, paths, result.root, copies[0].Except...)
 	done()
 	if err != nil {
 		return err
 	}
 	if len(skipped.TooDeep) > 0 {
-		r.ctx.Warnf("cannot restore %s: the path is too long", fault.Shorten(skipped.TooDeep[0], 120))
+		r.Warnf("cannot restore %s: the path is too long", fault.Shorten(skipped.TooDeep[0], 120))
 	}
 	if len(skipped.Damaged) > 0 {
 		result.damaged = fault.Hint(fault.New(fault.Failed, "%w, so the snapshot from %s is missing %s: %s",
-			errDamaged, timeText(copies[0].Time), cli.Count(len(skipped.Damaged), "file", "files"), cli.JoinAtMost(skipped.Damaged, 20)),
+			errDamaged, timeText(copies[0].Time), human.Count(len(skipped.Damaged), "file", "files"), human.JoinAtMost(skipped.Damaged, 20)),
 			"repair the repository: iwx-site verify\nor try an older snapshot: --at TIME")
 		if len(paths) == 1 && slices.Contains(skipped.Damaged, paths[0]) {
 			return result.damaged

@@ -7,7 +7,6 @@ import (
 	"path"
 	"slices"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
@@ -15,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -67,14 +67,14 @@ func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string)
 		return err
 	}
 	if spared := slices.DeleteFunc(sc.borders, sc.covers); len(spared) > 0 {
-		r.ctx.Notef("other sites use these files, so they are unchanged: %s", cli.JoinAtMost(spared, 10))
+		r.Notef("other sites use these files, so they are unchanged: %s", human.JoinAtMost(spared, 10))
 	}
 	switch target, links := ownership.Live(r.Root, s).Resolve(what); {
 	case links == nil:
 	case target != "" && target != "." && ownership.Within(s.RelativeRoot(), what):
 		return r.Replace(s, r.onDisk(s.Dir, target))
 	default:
-		r.ctx.Warnf("%s is a symbolic link; the files that it leads to are unchanged", what)
+		r.Warnf("%s is a symbolic link; the files that it leads to are unchanged", what)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, data
 	}
 	newer := slices.DeleteFunc(slices.Clone(list), func(s *site.Site) bool { return s == oldest || r.User != "" || s.CreatedAt.Before(found.Time) })
 	for _, s := range newer {
-		r.ctx.Warnf("site %s is newer than the snapshot, so it is unchanged", s.Domain)
+		r.Warnf("site %s is newer than the snapshot, so it is unchanged", s.Domain)
 		own := database.Names(owners.Databases(s, ownership.Own))
 		databases = slices.DeleteFunc(databases, func(of *site.Site) bool { return slices.Contains(own, of.Database) })
 	}
@@ -177,7 +177,7 @@ func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc sc
 		if err := r.putBack(stage.path(dir), s, "."); err != nil {
 			return err
 		}
-		r.ctx.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
+		r.Notef("restored %s: %s", r.onDisk(s.Dir), describe(found))
 		return r.replaceDatabases(sc.databases, r.onDisk(s.Dir))
 	})
 }
@@ -199,16 +199,16 @@ func (r *Recovery) extract(s *site.Site, found snapshot.Copy, place func(staged)
 // printRollback prints what a rollback would do.
 func (r *Recovery) printRollback(s *site.Site, found snapshot.Copy, dir string, sc scope) error {
 	for _, name := range sc.paths {
-		r.ctx.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, name), path.Join(dir, name), describe(found))
+		r.Printf("would replace %s with %s (%s), and keep the current files\n", r.onDisk(s.Dir, name), path.Join(dir, name), describe(found))
 	}
 	for _, of := range sc.databases {
 		switch dumps, err := r.repository.Copies(r.ctx, lists.Map(dumpNames(of), func(name string) string { return path.Join(dir, name) }), found.Snapshot); {
 		case err != nil:
 			return err
 		case len(dumps) == 0:
-			r.ctx.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", of.Database)
+			r.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", of.Database)
 		default:
-			r.ctx.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Database, cli.Size(dumps[0].Size))
+			r.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Database, human.Size(dumps[0].Size))
 		}
 	}
 	return nil
@@ -218,7 +218,7 @@ func (r *Recovery) printRollback(s *site.Site, found snapshot.Copy, dir string, 
 func (r *Recovery) replaceDatabases(list []*site.Site, dir string) error {
 	for _, of := range list {
 		if dump := dumpIn(dir, of); dump == "" {
-			r.ctx.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Database)
+			r.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Database)
 		} else if err := r.loadDatabase(of, database.Request{Dump: dump, Replace: true}); err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	if err != nil {
 		return err
 	}
-	aside := r.freeName(s, replacedPrefix, r.ctx.Now())
+	aside := r.freeName(s, replacedPrefix, r.Now())
 	if err = r.putBack(from.Dir, s, aside); err == nil {
 		err = cmp.Or(r.homes.Exchange(s, aside, names), w.restoreModes())
 	}
@@ -253,12 +253,12 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 		return fault.Hint(err, "no files were lost; run the command again to complete the rollback")
 	}
 	replaced := lists.Map(sc.paths, func(name string) string { return r.onDisk(s.Dir, name) })
-	r.ctx.Notef("replaced %s: %s; the previous files are in %s", cli.JoinAtMost(replaced, 10), describe(found), r.onDisk(s.Dir, aside))
+	r.Notef("replaced %s: %s; the previous files are in %s", human.JoinAtMost(replaced, 10), describe(found), r.onDisk(s.Dir, aside))
 	if root, _ := w.live.Resolve(s.RelativeRoot()); root == "" {
-		r.ctx.Warnf("the document root leads outside %s; the files there are unchanged", s.Dir)
+		r.Warnf("the document root leads outside %s; the files there are unchanged", s.Dir)
 	}
 	if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
-		r.ctx.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", cli.Size(s.Quota))
+		r.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", human.Size(s.Quota))
 	}
 	list, err := sites.OfUser(r.ctx, r.Server, s)
 	for _, of := range site.AllDatabases(list) {

@@ -39,7 +39,7 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		if s.Database != "" {
 			what += " and database " + s.Database
 		}
-		return s, hadHome, r.ctx.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
+		return s, hadHome, r.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
 	}
 
 	editor, err := sites.Lock(r.ctx, r.Server)
@@ -55,7 +55,7 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	}
 	editor.Unlock()
 	s = &change.Specs[0].Site
-	r.ctx.Notef("re-created site %s with its previous settings", s.Domain)
+	r.Notef("re-created site %s with its previous settings", s.Domain)
 	for _, of := range change.NewDatabases {
 		if r.exists(database.DumpOf(of)) {
 			err = errors.Join(err, r.loadDatabase(of, database.Request{Dump: r.onDisk(database.DumpOf(of))}))

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // scope is what a rollback covers. Its paths are relative to the user's directory.
@@ -109,14 +109,14 @@ func (r *Recovery) noteLeft(s *site.Site, owners *ownership.Map, found snapshot.
 	}
 	databases := database.Names(owners.Databases(s, ownership.Shared, ownership.Unassigned))
 	if databases != nil {
-		r.ctx.Warnf("the other sites of user %s may use these databases, so they are unchanged: %s", s.User, cli.JoinAtMost(databases, most))
-		r.ctx.Hint("to roll one back: " + command + " --database-name " + databases[0] + " --replace")
+		r.Warnf("the other sites of user %s may use these databases, so they are unchanged: %s", s.User, human.JoinAtMost(databases, most))
+		r.Hint("to roll one back: " + command + " --database-name " + databases[0] + " --replace")
 	}
 	paths := slices.Concat(owners.Paths(s, ownership.Shared), owners.Paths(s, ownership.Unassigned))
 	if len(paths) > 0 {
-		r.ctx.Warnf("the other sites of user %s may use these files, so they are unchanged: %s", s.User, cli.JoinAtMost(paths, most))
+		r.Warnf("the other sites of user %s may use these files, so they are unchanged: %s", s.User, human.JoinAtMost(paths, most))
 	}
 	if len(databases)+len(paths) > 0 {
-		r.ctx.Hint("to roll back everything, including the other sites: " + command + " --account --replace")
+		r.Hint("to roll back everything, including the other sites: " + command + " --account --replace")
 	}
 }

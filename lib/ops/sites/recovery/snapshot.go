@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -8,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster/backup"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
@@ -17,23 +17,24 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
 )
 
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
 // manager's state. Once a day it also removes expired snapshots. It records the result for the status. systemd runs it
 // every hour.
-func Snapshot(c *cli.Context, server *local.Server) error {
+func Snapshot(c context.Context, server *local.Server) error {
 	dumpErr := dumpDatabases(c, server)
 	if server.Config.Backup.Repository == "" {
-		c.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
+		server.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
 		return errors.Join(dumpErr, noteDumps(c, server, dumpErr))
 	}
 	last, err := server.Store.LastSnapshot(c, server.Config.Backup.Repository)
 	if err != nil {
 		return err
 	}
-	run := &snapshotRun{Server: server, ctx: c, record: last, began: c.Now()}
+	run := &snapshotRun{Server: server, ctx: c, record: last, began: server.Now()}
 	if !last.At.IsZero() || last.Began.IsZero() { // a first snapshot that is killed again and again must become overdue
 		run.record.Began = run.began
 	}
@@ -67,14 +68,14 @@ func Snapshot(c *cli.Context, server *local.Server) error {
 
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
 // nil. It is for a manager without a repository.
-func noteDumps(c *cli.Context, server *local.Server, dumpErr error) error {
+func noteDumps(c context.Context, server *local.Server, dumpErr error) error {
 	last, err := server.Store.LastSnapshot(c, "")
 	if err != nil || dumpErr == nil && last.FailedAt.IsZero() {
 		return err
 	}
 	result := state.Snapshot{MailMarked: last.MailMarked}
 	if dumpErr != nil {
-		result.FailedAt, result.Error = c.Now(), fault.Message(dumpErr)
+		result.FailedAt, result.Error = server.Now(), fault.Message(dumpErr)
 	}
 	return server.Store.SetSnapshot(c, result)
 }
@@ -82,7 +83,7 @@ func noteDumps(c *cli.Context, server *local.Server, dumpErr error) error {
 // snapshotRun is one run of Snapshot with a repository.
 type snapshotRun struct {
 	*local.Server
-	ctx        *cli.Context
+	ctx        context.Context
 	repository *snapshot.Repository
 	record     state.Snapshot // of the previous run, apart from Began
 	began      time.Time
@@ -91,7 +92,7 @@ type snapshotRun struct {
 
 func (r *snapshotRun) warn(text string) {
 	r.warnings = append(r.warnings, text)
-	r.ctx.Warnf("%s", errors.New(text)) // as an error, its lines are joined by semicolons
+	r.Warnf("%s", errors.New(text)) // as an error, its lines are joined by semicolons
 }
 
 func (r *snapshotRun) take() (err error) {
@@ -118,8 +119,8 @@ func (r *snapshotRun) take() (err error) {
 	if err != nil {
 		return err
 	}
-	r.ctx.Notef("stored %s (%s) in %s: %s of new data, took %s", cli.Count(saved.Files, "file", "files"), cli.Size(saved.Size), r.repository.Location,
-		cli.Size(saved.Stored), cli.Duration(time.Duration(saved.Duration*float64(time.Second))))
+	r.Notef("stored %s (%s) in %s: %s of new data, took %s", human.Count(saved.Files, "file", "files"), human.Size(saved.Size), r.repository.Location,
+		human.Size(saved.Stored), human.Duration(time.Duration(saved.Duration*float64(time.Second))))
 	if len(saved.TooDeep) > 0 {
 		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
 	}
@@ -131,7 +132,7 @@ func (r *snapshotRun) take() (err error) {
 	if mayPrune && day(r.record.Pruned) != day(r.began) {
 		if err := r.prune(); err != nil && !errors.Is(err, snapshot.ErrInUse) { // the next run tries again
 			r.warn("old snapshots were not removed: " + fault.Message(err))
-			r.ctx.Hint(fault.HintOf(err))
+			r.Hint(fault.HintOf(err))
 		}
 	}
 	return nil
@@ -144,12 +145,12 @@ func (r *snapshotRun) isPartial() (bool, error) {
 		return false, err
 	}
 	if len(lost) > 0 {
-		r.ctx.Warnf("the files of %s are missing, so old snapshots are kept", cli.JoinAtMost(site.Domains(lost), 3))
+		r.Warnf("the files of %s are missing, so old snapshots are kept", human.JoinAtMost(site.Domains(lost), 3))
 	}
 	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.began)
 	if mailLost {
-		r.ctx.Warnf("%s, so old snapshots are kept", setup.LostMail)
-		r.ctx.Hint(setup.LostMailHint)
+		r.Warnf("%s, so old snapshots are kept", setup.LostMail)
+		r.Hint(setup.LostMailHint)
 	}
 	return len(lost) > 0 || mailLost, err
 }
@@ -184,7 +185,7 @@ func (r *snapshotRun) backUpState() error {
 // save runs restic. A first snapshot can take days, and systemd starts no other run until it ends, so save keeps dumping
 // the databases every hour.
 func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
-	defer r.ctx.AnnounceIfSlow("store a snapshot in " + r.repository.Location)()
+	defer r.AnnounceIfSlow("store a snapshot in " + r.repository.Location)()
 	var dumps sync.WaitGroup
 	defer dumps.Wait()
 	done := make(chan struct{})
@@ -196,7 +197,7 @@ func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
 				return
 			case <-hourly:
 				if err := panics.Catch(func() error { return dumpDatabases(r.ctx, r.Server) }); err != nil {
-					r.ctx.Warnf("not all databases were dumped: %s", err)
+					r.Warnf("not all databases were dumped: %s", err)
 				}
 			}
 		}
@@ -208,8 +209,8 @@ func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
 }
 
 func (r *snapshotRun) prune() error {
-	defer r.ctx.AnnounceIfSlow("remove old snapshots from " + r.repository.Location)()
-	err := r.repository.Prune(r.ctx, r.ctx.Now())
+	defer r.AnnounceIfSlow("remove old snapshots from " + r.repository.Location)()
+	err := r.repository.Prune(r.ctx, r.Now())
 	if err == nil {
 		r.record.Pruned = r.began
 	}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"hash/crc32"
 	"math/rand/v2"
@@ -8,7 +9,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -16,6 +16,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -24,14 +25,14 @@ import (
 //
 // The data and the databases are divided into snapshot.Parts parts. With daily, it takes only the part that has waited
 // longest, and those that had a problem. The error has the code Unhealthy if something cannot be restored.
-func Verify(c *cli.Context, server *local.Server, daily bool) error {
+func Verify(c context.Context, server *local.Server, daily bool) error {
 	location := server.Config.Backup.Repository
 	last, err := server.Store.LastSnapshot(c, location)
 	if err != nil {
 		return err
 	}
 	if daily && (location == "" || last.At.IsZero()) {
-		c.Notef("nothing to verify: there are no snapshots")
+		server.Notef("nothing to verify: there are no snapshots")
 		return nil
 	}
 	earlier, err := server.Store.Verifications(c, location)
@@ -45,7 +46,7 @@ func Verify(c *cli.Context, server *local.Server, daily bool) error {
 		return err
 	}
 	if err != nil { // the parts stay due
-		v.results = map[int]*state.Verification{whole: {At: c.Now(), Result: state.VerifiedFailed, Detail: fault.Message(err)}}
+		v.results = map[int]*state.Verification{whole: {At: server.Now(), Result: state.VerifiedFailed, Detail: fault.Message(err)}}
 	}
 	var list []state.Verification
 	for _, result := range v.results {
@@ -57,8 +58,8 @@ func Verify(c *cli.Context, server *local.Server, daily bool) error {
 	if len(v.problems) > 0 {
 		return fault.WithCode(v.problems.Join(), fault.Unhealthy)
 	}
-	c.Notef("verified %s: read %d%% of the data, restored %s and loaded %s", v.repository.Location, 100*len(v.parts)/snapshot.Parts,
-		cli.Count(v.files, "sample file", "sample files"), cli.Count(v.dumps, "database dump", "database dumps"))
+	server.Notef("verified %s: read %d%% of the data, restored %s and loaded %s", v.repository.Location, 100*len(v.parts)/snapshot.Parts,
+		human.Count(v.files, "sample file", "sample files"), human.Count(v.dumps, "database dump", "database dumps"))
 	return nil
 }
 
@@ -75,7 +76,7 @@ type verifier struct {
 
 // choose chooses the parts to verify.
 func (v *verifier) choose(earlier []state.Verification, daily bool) {
-	known, now := map[int]state.Verification{}, v.ctx.Now()
+	known, now := map[int]state.Verification{}, v.Now()
 	for _, e := range earlier {
 		known[e.Part] = e
 	}
@@ -148,7 +149,7 @@ func partOf(s *site.Site) int { return int(crc32.ChecksumIEEE([]byte(s.Database)
 // readData checks the repository, and repairs it if it is damaged.
 func (v *verifier) readData() (err error) {
 	check := func() (*snapshot.Damage, error) {
-		defer v.ctx.AnnounceIfSlow("read the data in " + v.repository.Location)()
+		defer v.AnnounceIfSlow("read the data in " + v.repository.Location)()
 		return v.repository.Check(v.ctx, v.parts)
 	}
 	damage, err := check()
@@ -156,15 +157,15 @@ func (v *verifier) readData() (err error) {
 		return err
 	}
 	first := damage.First
-	v.ctx.Warnf("the repository is damaged: %s", first)
-	done := v.ctx.AnnounceIfSlow("repair " + v.repository.Location)
-	lost, failure := v.repository.Repair(v.ctx, damage, snapshot.Source(v.Server), v.ctx.Now())
+	v.Warnf("the repository is damaged: %s", first)
+	done := v.AnnounceIfSlow("repair " + v.repository.Location)
+	lost, failure := v.repository.Repair(v.ctx, damage, snapshot.Source(v.Server), v.Now())
 	done()
 	if failure == nil {
 		if damage, err = check(); err != nil {
 			return err
 		}
-		if v.snapshots, err = v.repository.Snapshots(v.ctx, v.ctx.Now()); err != nil { // a repair replaces snapshots
+		if v.snapshots, err = v.repository.Snapshots(v.ctx, v.Now()); err != nil { // a repair replaces snapshots
 			return err
 		}
 		failure = fault.Hint(errors.New("the lost data cannot be recovered from the live files"),
@@ -181,9 +182,9 @@ func (v *verifier) readData() (err error) {
 	}
 	text := "the repository was damaged and has been repaired"
 	if len(lost) > 0 {
-		text += "; older snapshots have lost " + cli.JoinAtMost(lost, 10)
+		text += "; older snapshots have lost " + human.JoinAtMost(lost, 10)
 	}
-	v.ctx.Warnf("%s", text)
+	v.Warnf("%s", text)
 	v.note(whole, state.VerifiedRepaired, text)
 	return nil
 }
@@ -200,7 +201,7 @@ func (v *verifier) pick(due map[string]*site.Site) (sample, dumps []snapshot.Cop
 	if len(v.snapshots) == 0 {
 		return nil, nil, v.notFound("any files")
 	}
-	defer v.ctx.AnnounceIfSlow("list the files in the newest snapshot")()
+	defer v.AnnounceIfSlow("list the files in the newest snapshot")()
 	newest, seen := v.snapshots[0], 0
 	var always []snapshot.Copy
 	err = v.repository.Walk(v.ctx, newest, nil, func(f snapshot.File) {
@@ -263,11 +264,11 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 	if len(dumps) == 0 {
 		return nil
 	}
-	defer v.ctx.AnnounceIfSlow("load " + cli.Count(len(dumps), "database dump", "database dumps"))()
+	defer v.AnnounceIfSlow("load " + human.Count(len(dumps), "database dump", "database dumps"))()
 	sandbox, err := database.StartSandbox(v.ctx, "/var/tmp")
 	if errors.Is(err, database.ErrNoSandbox) { // the databases are on another server
 		text := "database dumps were not verified: " + fault.Message(err) + ": " + fault.HintOf(err)
-		v.ctx.Warnf("%s", text)
+		v.Warnf("%s", text)
 		v.note(whole, state.VerifiedOK, text)
 		return nil
 	}

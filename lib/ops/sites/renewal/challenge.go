@@ -202,10 +202,10 @@ func (r *renewal) answerByDNS(ctx context.Context, s *site.Site, ch *acme.Challe
 	if err := r.Store.AddACMERecord(ctx, s.Domain, name, text); err != nil {
 		return err
 	}
-	if err := r.serveZones(ctx, r.ctx.Now); err != nil {
+	if err := r.serveZones(ctx, r.Now); err != nil {
 		return err
 	}
-	names, err := desired.NameServer(r.Server, r.ctx.Now)
+	names, err := desired.NameServer(r.Server, r.Now)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
@@ -30,6 +29,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
 )
@@ -45,8 +45,8 @@ const (
 
 // Due does the periodic work for sites. It finishes deletions that had to wait, as for Redis or a node that was
 // down, and renews the certificates that are due. Repeating it is safe.
-func Due(c *cli.Context, server *local.Server) error {
-	due, err := server.Store.ACMEDue(c, c.Now())
+func Due(c context.Context, server *local.Server) error {
+	due, err := server.Store.ACMEDue(c, server.Now())
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func Due(c *cli.Context, server *local.Server) error {
 // renewal renews certificates.
 type renewal struct {
 	*local.Server
-	ctx     *cli.Context
+	ctx     context.Context
 	urgency Urgency
 	refused atomic.Int32                // how many certificates in a row have got a general error
 	refusal atomic.Pointer[acme.Result] // the last one
@@ -85,7 +85,7 @@ type certificate struct {
 
 // Renew has the authority issue the certificates of sites, and gives them to all servers. A failure of
 // one site does not stop the others. Repeating it is safe.
-func Renew(c *cli.Context, server *local.Server, domains []string, urgency Urgency) error {
+func Renew(c context.Context, server *local.Server, domains []string, urgency Urgency) error {
 	if len(domains) == 0 {
 		return nil
 	}
@@ -105,7 +105,7 @@ func Renew(c *cli.Context, server *local.Server, domains []string, urgency Urgen
 		files, err := os.ReadDir(dir)
 		for _, file := range files {
 			const old = time.Hour // longer than an order takes
-			if info, err := file.Info(); err == nil && wait.Since(info.ModTime(), c.Now()) > old {
+			if info, err := file.Info(); err == nil && wait.Since(info.ModTime(), server.Now()) > old {
 				_ = os.Remove(filepath.Join(dir, file.Name()))
 			}
 		}
@@ -167,7 +167,7 @@ func (r *renewal) renewOne(domain string) *certificate {
 	if cert.lock, cert.err = daemon.WaitLock(r.ctx, filepath.Join(r.Run, "acme", domain), sites.LockWait, "renewing the certificate"); cert.err != nil {
 		return cert
 	}
-	if cert.err = r.removeChallengeRecords(r.ctx, domain, r.ctx.Now); cert.err != nil { // DNS records of a killed run
+	if cert.err = r.removeChallengeRecords(r.ctx, domain, r.Now); cert.err != nil { // DNS records of a killed run
 		return cert
 	}
 	row, err := r.Store.SiteNamed(r.ctx, domain)
@@ -178,7 +178,7 @@ func (r *renewal) renewOne(domain string) *certificate {
 	if cert.ACMECertificate, cert.err = r.Store.ACMECertificate(r.ctx, domain); cert.err != nil {
 		return cert
 	}
-	now := r.ctx.Now()
+	now := r.Now()
 	tooEarly := cert.Waits(row.Aliases, now)
 	cert.Aliases = row.Aliases
 	if cert.PEM != nil {
@@ -202,7 +202,7 @@ func (r *renewal) renewOne(domain string) *certificate {
 	defer cancel()
 	defer context.AfterFunc(r.ctx, func() { time.AfterFunc(grace, cancel) })()
 	result, err := r.ask(ctx, row, cert.pair)
-	now = r.ctx.Now()
+	now = r.Now()
 	if err == nil {
 		err = cert.recordAnswer(result, row.Names(), now)
 	}
@@ -327,11 +327,17 @@ func (r *renewal) placeOrder(ctx context.Context, row *state.SiteRow, order *acm
 	if order.Current == nil {
 		// The authority looks up the names of a new site, whose zone iwx-queued may not have served yet.
 		// If BIND fails here, the names can still be in DNS elsewhere.
-		if err := r.serveZones(ctx, r.ctx.Now); err != nil {
-			r.ctx.Warnf("the zone of %s may not be served yet: %v", row.Domain, err)
+		if err := r.serveZones(ctx, r.Now); err != nil {
+			r.Warnf("the zone of %s may not be served yet: %v", row.Domain, err)
 		}
 	}
-	agent, err := startAgent(ctx, r.Server, r.ctx.Stderr)
+	var stderr strings.Builder
+	defer func() {
+		for line := range strings.Lines(stderr.String()) {
+			r.Notef("%s", line)
+		}
+	}()
+	agent, err := startAgent(ctx, r.Server, &stderr)
 	if err != nil {
 		return nil, err
 	}
@@ -347,8 +353,8 @@ func (r *renewal) placeOrder(ctx context.Context, row *state.SiteRow, order *acm
 			}
 			return nil
 		})
-		if err := r.removeChallengeRecords(ctx, row.Domain, r.ctx.Now); err != nil {
-			r.ctx.Warnf("the ACME challenge records for %s will remain in DNS for a while: %v", row.Domain, err)
+		if err := r.removeChallengeRecords(ctx, row.Domain, r.Now); err != nil {
+			r.Warnf("the ACME challenge records for %s will remain in DNS for a while: %v", row.Domain, err)
 		}
 	}()
 	result, err := order.Place(ctx, agent, func(ctx context.Context, ch *acme.Challenge) error {
@@ -393,7 +399,7 @@ func (r *renewal) install(batch []*certificate) {
 		}
 		return
 	}
-	batch[0].fail(err, r.ctx.Now())
+	batch[0].fail(err, r.Now())
 	batch[0].err = errors.Join(err, r.Store.SaveACMECertificate(r.ctx, &batch[0].ACMECertificate))
 }
 
@@ -442,7 +448,7 @@ func (r *renewal) change(list []*certificate) error {
 	const awaited = false // the nodes reload in their interval
 	op, err := editor.Commit(r.ctx, ch, awaited)
 	if err == nil {
-		r.ctx.Notef("new certificate for %s; queued as %d", cli.JoinAtMost(domains, 5), op.Seq)
+		r.Notef("new certificate for %s; queued as %d", human.JoinAtMost(domains, 5), op.Seq)
 	}
 	return err
 }
@@ -461,7 +467,7 @@ func renewed(spec site.Spec, digest string) (site.Spec, bool) {
 
 // Await implements --wait for sites with --tls auto: it obtains their certificates, and blocks until every
 // web server presents them. It returns at once unless the flags w ask to wait.
-func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flags) error {
+func Await(c context.Context, server *local.Server, specs []site.Spec, w await.Flags) error {
 	var domains []string
 	for i := range specs {
 		if specs[i].Challenges != "" && !specs[i].Deleted {
@@ -471,16 +477,14 @@ func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flag
 	if !w.Wanted() || len(domains) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, cmp.Or(w.Timeout, local.Forever))
+	ctx, cancel := context.WithTimeout(c, cmp.Or(w.Timeout, local.Forever))
 	defer cancel()
-	limited := *c
-	limited.Context = ctx
-	err := Renew(&limited, server, domains, WhenDue)
+	err := Renew(ctx, server, domains, WhenDue)
 	for _, domain := range domains {
 		if err != nil {
 			break
 		}
-		err = (&renewal{Server: server}).awaitServers(&limited, "web server", nil, func(ctx context.Context, addr netip.Addr) (string, error) {
+		err = (&renewal{Server: server}).awaitServers(ctx, "web server", nil, func(ctx context.Context, addr netip.Addr) (string, error) {
 			row, err := server.Store.SiteNamed(ctx, domain) // the certificate may be renewed meanwhile
 			if err != nil || row == nil || row.Deleted || row.Challenges == "" {
 				return "", err // there is nothing to wait for any more
@@ -497,7 +501,7 @@ func Await(c *cli.Context, server *local.Server, specs []site.Spec, w await.Flag
 		})
 	}
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
-		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: some servers still do not have the certificate", cli.Duration(w.Timeout)), "iwx-site check")
+		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: some servers still do not have the certificate", human.Duration(w.Timeout)), "iwx-site check")
 	}
 	return fault.Hint(err, "iwx-queued will retry; to retry now: iwx-site renew %s", domains[0])
 }

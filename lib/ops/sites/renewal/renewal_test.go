@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/site"
@@ -50,7 +49,7 @@ func TestNothingIsIssuedAfterARestore(t *testing.T) {
 	if _, err := store.RaiseEpoch(ctx, 0, "restored", 15); err != nil {
 		t.Fatal(err)
 	}
-	if err := Renew(&cli.Context{Context: ctx, Now: time.Now}, &local.Server{Store: store}, []string{"a.example"}, Now); fault.CodeOf(err) != fault.Busy {
+	if err := Renew(ctx, &local.Server{Caller: local.Caller{Now: time.Now}, Store: store}, []string{"a.example"}, Now); fault.CodeOf(err) != fault.Busy {
 		t.Errorf("got %v", err)
 	}
 }
@@ -69,8 +68,8 @@ func TestMissingShareIsReportedOnce(t *testing.T) {
 	if err := errors.Join(err, store.SetIdentity(ctx, &cluster.Identity{Role: cluster.RoleManager})); err != nil {
 		t.Fatal(err)
 	}
-	server := &local.Server{Paths: host.Paths{Root: t.TempDir()}, Config: conf.Default(), Store: store}
-	err = Due(&cli.Context{Context: ctx, Now: time.Now}, server)
+	server := &local.Server{Caller: local.Caller{Now: time.Now}, Paths: host.Paths{Root: t.TempDir()}, Config: conf.Default(), Store: store}
+	err = Due(ctx, server)
 	if err == nil || err.Error() != "share /srv/iwx does not exist" {
 		t.Errorf("got %v", err)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/nodestatus"
 	"iwx/lib/site"
 	"iwx/lib/site/webmodule"
@@ -16,8 +16,8 @@ import (
 	"iwx/lib/sys/input"
 )
 
-func siteWarning(s *site.Site, state, detail, hint string) cli.Condition {
-	return cli.Condition{Kind: nodestatus.KindSites, Item: s.Domain, State: state, Severity: cli.Warning, Detail: detail, Hint: hint}
+func siteWarning(s *site.Site, state, detail, hint string) condition.Condition {
+	return condition.Condition{Kind: nodestatus.KindSites, Item: s.Domain, State: state, Severity: condition.Warning, Detail: detail, Hint: hint}
 }
 
 // realDocroot returns a site's document root with its symlinks resolved. It fails if they dangle or leave the site.
@@ -38,7 +38,7 @@ var foreignHandler = input.Pattern(`(?i)^SetHandler \S*php`)
 
 // foreignPHP returns a warning for the first directive in a site's .htaccess files that is meant for another kind of
 // PHP. Directives within <IfModule> do not count. settings has the texts of the files, by name.
-func foreignPHP(s *site.Site, settings map[string]string) []cli.Condition {
+func foreignPHP(s *site.Site, settings map[string]string) []condition.Condition {
 	effect := "has no effect"
 	if s.HasOwnApache() {
 		effect = "causes status 500"
@@ -51,9 +51,9 @@ func foreignPHP(s *site.Site, settings map[string]string) []cli.Condition {
 			detail := fmt.Sprintf("%.30s in %s %s", words[0], filepath.Join(s.DocumentRoot(), name), effect)
 			switch {
 			case strings.HasPrefix(strings.ToLower(words[0]), "php_"):
-				return []cli.Condition{siteWarning(s, "ignored", detail+": such settings belong in .user.ini there", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE")}
+				return []condition.Condition{siteWarning(s, "ignored", detail+": such settings belong in .user.ini there", "to set it for the site instead: iwx-site edit DOMAIN --php-set NAME=VALUE")}
 			case s.HasOwnApache() && foreignHandler().MatchString(strings.Join(words, " ")):
-				return []cli.Condition{siteWarning(s, "ignored", detail+": it names the PHP of another host", "remove that line; to choose a version: iwx-site edit DOMAIN --php VERSION")}
+				return []condition.Condition{siteWarning(s, "ignored", detail+": it names the PHP of another host", "remove that line; to choose a version: iwx-site edit DOMAIN --php VERSION")}
 			}
 		}
 	}

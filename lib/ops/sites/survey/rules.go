@@ -1,11 +1,12 @@
 package survey
 
 import (
+	"context"
 	"fmt"
 	"path"
 
-	"iwx/lib/cli"
-	"iwx/lib/converge/nfs"
+	"iwx/lib/condition"
+	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -15,6 +16,7 @@ import (
 	"iwx/lib/site/account"
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 )
 
@@ -74,13 +76,13 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 			break
 		}
 	}
-	return "the web server ignores rules that protect the site's files: " + cli.JoinAtMost(names, most), hint + "; or, for all rules: " + OfferOwn(domain)
+	return "the web server ignores rules that protect the site's files: " + human.JoinAtMost(names, most), hint + "; or, for all rules: " + OfferOwn(domain)
 }
 
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves
 // nevertheless, and advice if other rewrite rules are ignored. It also reports broken document roots and PHP
 // directives. With a domain, it checks only that site.
-func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
+func checkRules(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
 	rows, err := server.Store.Sites(c)
 	if err != nil || len(rows) == 0 || render.WebServer(server) == nil {
 		return nil, err
@@ -89,8 +91,8 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 	if err != nil {
 		return nil, err
 	}
-	for _, share := range desired.Health(c, wanted.Document, c.Now) {
-		if share.State != nfs.OK {
+	for _, share := range desired.Health(c, wanted.Document, server.Now) {
+		if share.State != converge.MountOK {
 			return nil, nil // it may not answer, and is reported itself
 		}
 	}
@@ -110,7 +112,7 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 		}
 		list = append(list, foreignPHP(&row.Site, settings)...)
 		if rules := Ignored(&row.Spec, settings); rules != nil {
-			one := cli.Condition{Kind: nodestatus.KindSites, Item: row.Domain, State: "open", Severity: cli.Warning}
+			one := condition.Condition{Kind: nodestatus.KindSites, Item: row.Domain, State: "open", Severity: condition.Warning}
 			one.Detail, one.Hint = NotClosed(row.Domain, rules)
 			list = append(list, one)
 		} else if IgnoresRewrites(&row.Spec, settings) {
@@ -118,9 +120,9 @@ func checkRules(c *cli.Context, server *local.Server, domain string) (list []cli
 		}
 	}
 	if rewriting != nil {
-		list = append(list, cli.Condition{
+		list = append(list, condition.Condition{
 			Kind: nodestatus.KindSites, State: "ok", Advice: true, Hint: OfferOwn(rewriting[0]),
-			Detail: "the web server ignores the rewrite rules in .htaccess of " + cli.JoinAtMost(rewriting, 5),
+			Detail: "the web server ignores the rewrite rules in .htaccess of " + human.JoinAtMost(rewriting, 5),
 		})
 	}
 	return list, c.Err()

@@ -2,22 +2,24 @@ package survey
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
+	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // AddSettings adds what only the manager knows of its sites: templates that have changed since, certificates, and rules
 // that its web server ignores. With a domain, it looks only at that site.
-func (a *Answer) AddSettings(c *cli.Context, server *local.Server, domain string) error {
+func (a *Answer) AddSettings(c context.Context, server *local.Server, domain string) error {
 	templates, err := outdatedTemplates(c, server, domain)
 	if err != nil {
 		return err
@@ -33,7 +35,7 @@ func (a *Answer) AddSettings(c *cli.Context, server *local.Server, domain string
 
 // outdatedTemplates returns a condition for each template that has changed since it was applied to sites,
 // by hand or with a new version of iwx. With a domain, it checks only that site.
-func outdatedTemplates(c *cli.Context, server *local.Server, domain string) (list []cli.Condition, err error) {
+func outdatedTemplates(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
 	web := render.WebServer(server)
 	if web == nil {
 		return nil, nil
@@ -60,9 +62,9 @@ func outdatedTemplates(c *cli.Context, server *local.Server, domain string) (lis
 	}
 	for _, name := range slices.Sorted(maps.Keys(sites)) {
 		const most = 5
-		one := cli.Condition{
-			Kind: nodestatus.KindSites, State: "outdated", Severity: cli.Warning, Hint: "iwx-site template apply " + name,
-			Detail: fmt.Sprintf("template %s has changed since it was applied to %s", name, cli.JoinAtMost(sites[name], most)),
+		one := condition.Condition{
+			Kind: nodestatus.KindSites, State: "outdated", Severity: condition.Warning, Hint: "iwx-site template apply " + name,
+			Detail: fmt.Sprintf("template %s has changed since it was applied to %s", name, human.JoinAtMost(sites[name], most)),
 		}
 		if broken[name] != nil {
 			one.Detail, one.Hint = fault.Message(broken[name]), "iwx-site template check "+name

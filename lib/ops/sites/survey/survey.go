@@ -3,12 +3,13 @@
 package survey
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
@@ -23,11 +25,11 @@ import (
 // Answer is a server's report about its sites.
 type Answer struct {
 	Server          string
-	Node            *cluster.Node  // nil for this server
-	Report          *site.Report   // nil if there is no present one
-	ServerCondition *cli.Condition // of the whole server; nil if that is ok
+	Node            *cluster.Node        // nil for this server
+	Report          *site.Report         // nil if there is no present one
+	ServerCondition *condition.Condition // of the whole server; nil if that is ok
 
-	settings []cli.Condition // of what only the manager knows, see AddSettings
+	settings []condition.Condition // of what only the manager knows, see AddSettings
 }
 
 // stateBehind is the state of a node that has not yet run the last entry about sites.
@@ -36,10 +38,10 @@ const stateBehind = "behind"
 // Conditions returns the conditions of the server's sites, and first that of the whole server if it is not
 // ok. If the node is behind in the queue, its faults get the state "behind" too: they may go away by
 // themselves.
-func (a *Answer) Conditions(onManager bool) []cli.Condition {
+func (a *Answer) Conditions(onManager bool) []condition.Condition {
 	list := nodestatus.Sites(a.Report, onManager)
 	if a.ServerCondition != nil {
-		list = slices.DeleteFunc(list, func(c cli.Condition) bool { return c.Severity == cli.OK })
+		list = slices.DeleteFunc(list, func(c condition.Condition) bool { return c.Severity == condition.OK })
 		for i := range list {
 			if a.ServerCondition.State == stateBehind {
 				list[i].State, list[i].Severity, list[i].Hint = stateBehind, a.ServerCondition.Severity, a.ServerCondition.Hint
@@ -49,7 +51,7 @@ func (a *Answer) Conditions(onManager bool) []cli.Condition {
 	}
 	list = append(list, a.settings...)
 	if list == nil {
-		list = []cli.Condition{{Kind: nodestatus.KindSites, State: "ok"}}
+		list = []condition.Condition{{Kind: nodestatus.KindSites, State: "ok"}}
 	}
 	for i := range list {
 		list[i].Node = a.Server
@@ -70,7 +72,7 @@ func (s *Servers) IDs() []string {
 
 // Named returns the manager and the nodes that have these names; without names, all. It fails for an unknown
 // name.
-func Named(c *cli.Context, m *local.Server, names []string) (*Servers, error) {
+func Named(c context.Context, m *local.Server, names []string) (*Servers, error) {
 	nodes, err := m.Store.Statuses(c)
 	if err != nil || len(names) == 0 {
 		return &Servers{Manager: true, Nodes: nodes}, err
@@ -82,7 +84,7 @@ func Named(c *cli.Context, m *local.Server, names []string) (*Servers, error) {
 	for _, name := range names {
 		if !slices.Contains(known, name) {
 			const most = 12
-			return nil, fault.Hint(fault.New(fault.Usage, "no such server %q", name), "servers: %s", cli.JoinAtMost(known, most))
+			return nil, fault.Hint(fault.New(fault.Usage, "no such server %q", name), "servers: %s", human.JoinAtMost(known, most))
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n cluster.Node) bool { return !slices.Contains(names, n.Name) })
@@ -115,7 +117,7 @@ func accessDigest(rows []state.SiteRow) string {
 
 // Ask has servers check their sites, all at once, and returns their answers, the manager's first.
 // It waits no longer than the timeout for nodes that do not answer.
-func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Duration) (list []Answer, err error) {
+func Ask(c context.Context, server *local.Server, targets *Servers, timeout time.Duration) (list []Answer, err error) {
 	s := survey{timeout: timeout}
 	before, err := server.Store.Sites(c)
 	if err != nil {
@@ -124,7 +126,7 @@ func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Du
 	var nodes []cluster.Node
 	nodes, s.number, err = await.Reports(c, server, targets.IDs(), timeout, func() {
 		if targets.Manager {
-			inspector := &desired.Inspector{Server: server, Now: c.Now, Wait: timeout}
+			inspector := &desired.Inspector{Server: server, Now: server.Now, Wait: timeout}
 			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(c)})
 		}
 	})
@@ -145,7 +147,7 @@ func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Du
 	if server.Config.Database.Server == "" && !slices.ContainsFunc(after, func(row state.SiteRow) bool { return row.Password != "" }) {
 		s.access = ""
 	}
-	s.now = c.Now()
+	s.now = server.Now()
 	for i := range nodes {
 		list = append(list, s.judge(&nodes[i]))
 	}
@@ -156,29 +158,29 @@ func Ask(c *cli.Context, server *local.Server, targets *Servers, timeout time.Du
 // old, has not answered, is behind in the queue, or has other sites than the manager.
 func (s *survey) judge(n *cluster.Node) Answer {
 	a := Answer{Server: n.Name, Node: n}
-	setWhole := func(state string, severity cli.Severity, hint, detail string, args ...any) {
-		a.ServerCondition = &cli.Condition{Kind: nodestatus.KindSites, State: state, Severity: severity, Detail: fmt.Sprintf(detail, args...), Hint: hint}
+	setWhole := func(state string, severity condition.Severity, hint, detail string, args ...any) {
+		a.ServerCondition = &condition.Condition{Kind: nodestatus.KindSites, State: state, Severity: severity, Detail: fmt.Sprintf(detail, args...), Hint: hint}
 	}
 	switch r := n.Status.Sites; {
 	case n.QueueState() == cluster.StateUnreachable:
-		setWhole(cluster.StateUnreachable, cli.Unknown, "iwx-node status", "")
+		setWhole(cluster.StateUnreachable, condition.Unknown, "iwx-node status", "")
 		if silent := wait.Since(n.SilentSince, s.now); silent != wait.Long {
-			a.ServerCondition.Detail = "it has not responded for " + cli.Duration(silent)
+			a.ServerCondition.Detail = "it has not responded for " + human.Duration(silent)
 		}
 	case r == nil:
-		setWhole("needs upgrade", cli.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot check sites", n.Status.Version)
+		setWhole("needs upgrade", condition.Unknown, "install this version of iwx on {nodes}", "its version of iwx, %s, cannot check sites", n.Status.Version)
 	case r.Seen < s.number:
-		setWhole("unknown", cli.Unknown, "iwx-site check --timeout 1m", "it did not respond within %s", cli.Duration(s.timeout))
+		setWhole("unknown", condition.Unknown, "iwx-site check --timeout 1m", "it did not respond within %s", human.Duration(s.timeout))
 	default:
 		a.Report = r
 		switch {
 		case r.Error != "":
 		case r.Done < s.last:
-			setWhole(stateBehind, cli.Warning, "iwx-node status", "it is %s and has only finished entry %d of %d", n.QueueState(), r.Done, s.last)
+			setWhole(stateBehind, condition.Warning, "iwx-node status", "it is %s and has only finished entry %d of %d", n.QueueState(), r.Done, s.last)
 		case s.digest != "" && r.Digest != s.digest:
-			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
+			setWhole("drifted", condition.Failed, "iwx-site sync {nodes}", "its sites differ from the manager's: an entry was skipped or marked as done")
 		case s.digest != "" && s.access != "" && r.Access != "" && r.Access != s.access:
-			setWhole("drifted", cli.Failed, "iwx-site sync {nodes}", "its sites lack settings for localhost or passwords, as after an upgrade")
+			setWhole("drifted", condition.Failed, "iwx-site sync {nodes}", "its sites lack settings for localhost or passwords, as after an upgrade")
 		}
 	}
 	return a
@@ -186,17 +188,17 @@ func (s *survey) judge(n *cluster.Node) Answer {
 
 // Summarize returns the state of all servers in a line, "3 servers: 1 drifted (web2), 2 ok", and
 // the conditions of the site of that domain, or of all sites for "".
-func Summarize(answers []Answer, domain string, onManager bool) (verdict string, conditions []cli.Condition) {
-	servers := make([]cli.Condition, len(answers))
+func Summarize(answers []Answer, domain string, onManager bool) (verdict string, conditions []condition.Condition) {
+	servers := make([]condition.Condition, len(answers))
 	for i := range answers {
-		list := slices.DeleteFunc(answers[i].Conditions(onManager), func(c cli.Condition) bool {
+		list := slices.DeleteFunc(answers[i].Conditions(onManager), func(c condition.Condition) bool {
 			return domain != "" && c.Item != "" && c.Item != domain
 		})
-		servers[i] = cli.Condition{Node: answers[i].Server, State: "ok"}
-		if worst := cli.NeedingAttention(list); len(worst) > 0 {
+		servers[i] = condition.Condition{Node: answers[i].Server, State: "ok"}
+		if worst := condition.NeedingAttention(list); len(worst) > 0 {
 			servers[i] = worst[0]
 		}
 		conditions = append(conditions, list...)
 	}
-	return cli.Tally(cli.Count(len(answers), "server", "servers"), servers), conditions
+	return condition.Tally(human.Count(len(answers), "server", "servers"), servers), conditions
 }

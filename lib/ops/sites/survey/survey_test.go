@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
+	"iwx/lib/condition"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/site"
 	"iwx/lib/state"
@@ -92,8 +92,8 @@ func TestReportOfNeighbouringVersion(t *testing.T) {
 func TestSummarize(t *testing.T) {
 	report := func(drifts ...site.Drift) *site.Report { return &site.Report{Sites: 3, Drifts: drifts} }
 	drift := site.Drift{Domain: "a.example", Description: "x"}
-	skipped := &cli.Condition{State: "drifted", Severity: cli.Failed, Detail: "skipped"}
-	late := &cli.Condition{State: stateBehind, Severity: cli.Warning, Detail: "it is halted", Hint: "iwx-node status"}
+	skipped := &condition.Condition{State: "drifted", Severity: condition.Failed, Detail: "skipped"}
+	late := &condition.Condition{State: stateBehind, Severity: condition.Warning, Detail: "it is halted", Hint: "iwx-node status"}
 	for _, tt := range []struct {
 		what, domain, verdict string
 		list                  []Answer
@@ -112,7 +112,7 @@ func TestSummarize(t *testing.T) {
 	} {
 		verdict, conditions := Summarize(tt.list, tt.domain, true)
 		var hints []string
-		for _, c := range cli.NeedingAttention(conditions) {
+		for _, c := range condition.NeedingAttention(conditions) {
 			hints = append(hints, c.Hint)
 		}
 		if verdict != tt.verdict || !slices.Equal(hints, tt.hints) {

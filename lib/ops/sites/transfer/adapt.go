@@ -13,10 +13,10 @@ import (
 	"strings"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 )
 
@@ -40,7 +40,7 @@ var (
 
 // adaptFiles adapts all text files of a clone. If one still leads to the original, the clone starts suspended.
 func (r *run) adaptFiles(original *site.Site, l logins) error {
-	defer r.ctx.AnnounceIfSlow("adapt the files of the copy")()
+	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
 	a := &adapter{logins: l, original: original, domain: s.Domain, paths: map[string]string{}, buffer: bufio.NewReaderSize(nil, adaptSize)}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
@@ -83,7 +83,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}
 	if slices.Sort(changed); changed != nil {
-		r.result.Notes = append(r.result.Notes, "adapted to the copy: "+cli.JoinAtMost(changed, 20))
+		r.result.Notes = append(r.result.Notes, "adapted to the copy: "+human.JoinAtMost(changed, 20))
 	}
 	slices.Sort(reasons)
 	for _, reason := range slices.Compact(reasons) {

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/local"
@@ -19,6 +18,7 @@ import (
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
 
@@ -249,7 +249,7 @@ func (r *run) planZones() error {
 	for _, zone := range r.Zones {
 		if i := slices.IndexFunc(stored, func(old dns.Zone) bool { return old.Name == zone.Name }); i >= 0 {
 			if lacks := missingRecords(&stored[i], &zone); lacks != nil {
-				r.Skip("zone %s already exists here, so these records are left out: %s", zone.Name, cli.JoinAtMost(lacks, 20))
+				r.Skip("zone %s already exists here, so these records are left out: %s", zone.Name, human.JoinAtMost(lacks, 20))
 			}
 			continue
 		}

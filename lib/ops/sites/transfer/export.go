@@ -4,6 +4,7 @@ package transfer
 
 import (
 	"cmp"
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
@@ -15,7 +16,6 @@ import (
 	"strings"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -24,6 +24,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -33,7 +34,7 @@ type Export struct {
 	Notes []string // how the user's files and databases were divided, a sentence each
 
 	server    *local.Server
-	ctx       *cli.Context
+	ctx       context.Context
 	sites     []*site.Site
 	dumped    []*site.Site   // the databases
 	omitted   []*site.Site   // the databases of the user's other sites
@@ -42,7 +43,7 @@ type Export struct {
 }
 
 // NewExport describes a site, or with wholeUser all the sites of its user.
-func NewExport(c *cli.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+func NewExport(c context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
 	e, err := describeSites(c, server, s, wholeUser)
 	if err != nil {
 		return nil, err
@@ -54,7 +55,7 @@ func NewExport(c *cli.Context, server *local.Server, s *site.Site, wholeUser boo
 }
 
 // describeSites is NewExport without zones and mail.
-func describeSites(c *cli.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+func describeSites(c context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
 	list, err := sites.OfUser(c, server, s)
 	if err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func (e *Export) keepOnly(s *site.Site) (err error) {
 	e.dumped, e.omitted = e.owners.Databases(s, ownership.Own, ownership.Shared, ownership.Unassigned), e.owners.Databases(s, ownership.Foreign)
 	note := func(text string, r ownership.Relation) {
 		if list := e.owners.List(s, r); len(list) > 0 {
-			e.Notes = append(e.Notes, text+": "+cli.JoinAtMost(list, 20))
+			e.Notes = append(e.Notes, text+": "+human.JoinAtMost(list, 20))
 		}
 	}
 	note("included, but shared with other sites", ownership.Shared)
@@ -198,7 +199,7 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 			return nil, err
 		}
 		if broken != nil {
-			skipped = append(skipped, fmt.Sprintf("broken tables or views of database %s: %s", of.Database, cli.JoinAtMost(broken, 10)))
+			skipped = append(skipped, fmt.Sprintf("broken tables or views of database %s: %s", of.Database, human.JoinAtMost(broken, 10)))
 		}
 	}
 	return skipped, nil

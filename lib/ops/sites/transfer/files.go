@@ -45,7 +45,7 @@ func (r *run) sizeOfFiles() (size int64, err error) {
 // which are kept beside them.
 func (c *content) Place(ctx context.Context) error {
 	s, files := &c.change.Specs[0].Site, c.staged(archive.FilesDir)
-	defer c.ctx.AnnounceIfSlow("give the files to user " + s.User)()
+	defer c.server.AnnounceIfSlow("give the files to user " + s.User)()
 	if err := os.MkdirAll(files, 0o700); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (c *content) Place(ctx context.Context) error {
 		return err
 	}
 	homes := account.Homes{Root: c.server.Root}
-	aside := account.ReplacedPrefix + c.ctx.Now().Local().Format("20060102-150405.000")
+	aside := account.ReplacedPrefix + c.server.Now().Local().Format("20060102-150405.000")
 	if err := os.MkdirAll(filepath.Join(dir, site.SitesName), 0o711); err != nil {
 		return err
 	}

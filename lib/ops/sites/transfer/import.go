@@ -12,7 +12,6 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/cpanel"
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/ops/maildns"
@@ -21,6 +20,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -44,14 +44,14 @@ type Importer struct {
 	Seq    uint64        // the last entry that it has queued
 
 	server   *local.Server
-	ctx      *cli.Context
+	ctx      context.Context
 	mailDNS  *maildns.Cluster
 	ahead    *ahead
 	unserved bool // the mail servers do not know the latest addresses yet
 }
 
 // New returns an Importer. It fails if the storage is not ready.
-func New(c *cli.Context, server *local.Server, o Options) (*Importer, error) {
+func New(c context.Context, server *local.Server, o Options) (*Importer, error) {
 	return &Importer{Options: o, server: server, ctx: c}, sites.CheckShare(c, server)
 }
 
@@ -100,10 +100,12 @@ func (m *Importer) Import(file, next string) (*Result, error) {
 }
 
 func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
-	done := m.ctx.AnnounceIfSlow("unpack " + file)
+	done := m.server.AnnounceIfSlow("unpack " + file)
 	stage := m.takeAhead(file)
 	if stage == nil {
-		progress := func(done, total int64) { wait.Report(m.ctx, "%s of %s", cli.Size(done), cli.Size(max(done, total))) }
+		progress := func(done, total int64) {
+			wait.Report(m.ctx, "%s of %s", human.Size(done), human.Size(max(done, total)))
+		}
 		stage, err = m.unpack(m.ctx, file, archive.Options{Skim: m.DryRun, Progress: progress})
 	}
 	if err == nil {
@@ -142,7 +144,7 @@ func (r *run) read(stats archive.Stats) (err error) {
 		return err
 	}
 	if stats.SetID > 0 {
-		r.Skip("the setuid and setgid bits are cleared on %s, starting with %.300q", cli.Count(stats.SetID, "file", "files"), stats.FirstSetID)
+		r.Skip("the setuid and setgid bits are cleared on %s, starting with %.300q", human.Count(stats.SetID, "file", "files"), stats.FirstSetID)
 	}
 	for _, text := range stats.Skipped {
 		r.Skip("left out: %s", text)
@@ -226,7 +228,7 @@ func (r *run) rehearse() error {
 	}
 	warnings, failed := editor.Check(r.ctx, r.change)
 	for _, warning := range warnings {
-		r.ctx.Warnf("%s", warning)
+		r.server.Warnf("%s", warning)
 	}
 	return errors.Join(err, failed)
 }
@@ -308,8 +310,8 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 		return err
 	}
 	defer file.Close()
-	defer r.ctx.AnnounceIfSlow("load database " + of.Database)()
-	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.ctx.Now())
+	defer r.server.AnnounceIfSlow("load database " + of.Database)()
+	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
 	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Database) {
 		return err
 	}

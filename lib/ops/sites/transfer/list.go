@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/mail"
 	"iwx/lib/site"
+	"iwx/lib/sys/human"
 )
 
 // list fills in the result from the planned change. directory has the cluster's mail before it.
@@ -21,10 +21,10 @@ func (r *run) list(directory *mail.Directory) {
 		r.result.Items = append(r.result.Items, Item{map[bool]string{false: "create", true: otherwise}[exists], kind, name, strings.Join(details, ", ")})
 	}
 	when := func(is bool, text string) string { return map[bool]string{true: text}[is] }
-	count := func(n int, one, many string) string { return when(n > 0, cli.Count(n, one, many)) }
+	count := func(n int, one, many string) string { return when(n > 0, human.Count(n, one, many)) }
 
 	add(r.result.Refreshed, "refresh", "user", user.User, "files in "+user.Dir, when(user.HasShell(), "shell access"), count(len(user.Keys), "SSH key", "SSH keys"),
-		when(user.Password != "", "SFTP password"), when(user.Crontab != "", "crontab"), when(user.Quota > 0, "quota "+cli.Size(user.Quota)),
+		when(user.Password != "", "SFTP password"), when(user.Crontab != "", "crontab"), when(user.Quota > 0, "quota "+human.Size(user.Quota)),
 		when(user.Limits != site.Limits{}, "its own limits"), when(user.MailHourly != 0, "its own hourly mail limit"))
 	for _, from := range r.Sites {
 		s := all[slices.IndexFunc(all, func(s *site.Site) bool { return slices.Contains(s.Names(), from.Domain) })]
@@ -64,7 +64,7 @@ func (r *run) list(directory *mail.Directory) {
 		if a.IsAlias() {
 			add(exists, "keep", "mail alias", a.Name, targets)
 		} else {
-			add(exists, "refresh", "mailbox", a.Name, when(a.Quota > 0, "quota "+cli.Size(a.Quota)), when(a.Suspended, "suspended"), targets)
+			add(exists, "refresh", "mailbox", a.Name, when(a.Quota > 0, "quota "+human.Size(a.Quota)), when(a.Suspended, "suspended"), targets)
 		}
 	}
 }

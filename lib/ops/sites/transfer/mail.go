@@ -15,7 +15,6 @@ import (
 	"syscall"
 
 	"iwx/lib/archive"
-	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
@@ -25,6 +24,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -80,7 +80,7 @@ func (e *Export) writeMail(w *archive.Writer, scratch string) error {
 // planMail adds the mail domains and addresses that the cluster lacks to the change.
 func (r *run) planMail(directory *mail.Directory) error {
 	if r.NoMail && len(r.MailDomains) > 0 {
-		r.Skip("%s and %s are left out because of --no-mail", cli.Count(len(r.MailDomains), "mail domain", "mail domains"), cli.Count(len(r.Addresses), "address", "addresses"))
+		r.Skip("%s and %s are left out because of --no-mail", human.Count(len(r.MailDomains), "mail domain", "mail domains"), human.Count(len(r.Addresses), "address", "addresses"))
 		r.MailDomains, r.Addresses = nil, nil
 	}
 	present := slices.Concat(directory.Domains, directory.SendOnly)
@@ -113,7 +113,7 @@ func (r *run) planMail(directory *mail.Directory) error {
 		case old == nil && a.IsAlias():
 			r.change.Addresses = append(r.change.Addresses, a)
 		case old == nil:
-			a.Created = r.ctx.Now().UTC()
+			a.Created = r.server.Now().UTC()
 			if most := cmp.Or(max(r.server.Config.Mail.AccountHourly, 0), mailserver.DefaultHourly); a.Hourly < 0 || a.Hourly > most {
 				r.Skip("%s gets the cluster's hourly limit instead of a higher one; to change it: iwx-mail edit %[1]s --hourly", a.Name)
 				a.Hourly = 0
@@ -146,7 +146,7 @@ func (r *run) stageMail() (err error) {
 	if r.NoMail || len(entries) == 0 {
 		return nil
 	}
-	defer r.ctx.AnnounceIfSlow("move the mail to the mailbox disk")()
+	defer r.server.AnnounceIfSlow("move the mail to the mailbox disk")()
 	owner, err := host.LookupUser(r.ctx, "mail")
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func (r *run) placeMail(ctx context.Context) error {
 		if a.IsAlias() {
 			continue
 		}
-		former, err := mailserver.SetAside(r.server.Root, a.Name, r.ctx.Now())
+		former, err := mailserver.SetAside(r.server.Root, a.Name, r.server.Now())
 		if err != nil {
 			return err
 		}
@@ -274,7 +274,7 @@ func (r *run) mergeMail() error {
 }
 
 func (r *run) mergeMailbox(address string) error {
-	defer r.ctx.AnnounceIfSlow("add the mail of " + address)()
+	defer r.server.AnnounceIfSlow("add the mail of " + address)()
 	if _, err := os.Lstat(r.stagedHome(address)); err == nil {
 		home, err := mailserver.MakeHome(r.ctx, r.server.Root, address)
 		if err == nil {
@@ -308,5 +308,5 @@ func (m *Importer) Finish() error {
 		return nil
 	}
 	m.unserved = false
-	return desired.ServeMail(m.ctx, m.server, m.ctx.Now)
+	return desired.ServeMail(m.ctx, m.server, m.server.Now)
 }

@@ -7,9 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
 	"iwx/lib/dns/bind"
@@ -26,16 +25,16 @@ const (
 )
 
 // lock keeps other processes from changing or serving zones until the verb has ended.
-func lock(c *cli.Context, server *local.Server) error {
+func lock(c context.Context, server *local.Server) error {
 	file, err := daemon.WaitLock(c, server.ProfileLock, lockWait, "applying this server's profile")
 	if err == nil {
-		c.Cleanup(func() { file.Close() })
+		server.Cleanup(func() { file.Close() })
 	}
 	return err
 }
 
 // LockAll locks the zones, and reads all of them.
-func LockAll(c *cli.Context, server *local.Server) (*Zones, error) {
+func LockAll(c context.Context, server *local.Server) (*Zones, error) {
 	if err := lock(c, server); err != nil {
 		return nil, err
 	}
@@ -43,7 +42,7 @@ func LockAll(c *cli.Context, server *local.Server) (*Zones, error) {
 }
 
 // Lock locks the zones, and reads the one that an argument names, with those around it.
-func Lock(c *cli.Context, server *local.Server, name string) (*Zones, *dns.Zone, error) {
+func Lock(c context.Context, server *local.Server, name string) (*Zones, *dns.Zone, error) {
 	domain, err := dns.ParseZone(name)
 	if err == nil {
 		err = lock(c, server)
@@ -62,7 +61,7 @@ func Lock(c *cli.Context, server *local.Server, name string) (*Zones, *dns.Zone,
 // Save has BIND check a changed zone, stores it, and has it served. On an error, nothing changes. former
 // renders the zone as it was before records were deleted, and is nil for other changes. If BIND refuses that
 // too, the zone is stored with a warning, and not served.
-func Save(c *cli.Context, z *Zones, zone *dns.Zone, former func(serial uint32) string) error {
+func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32) string) error {
 	if err := z.CheckOurs(c, zone.Name); err != nil {
 		return err
 	}
@@ -77,7 +76,7 @@ func Save(c *cli.Context, z *Zones, zone *dns.Zone, former func(serial uint32) s
 				return err
 			}
 			// BIND refuses the former zone too, perhaps since an upgrade: let the administrator fix it step by step.
-			c.Warnf("%v", err)
+			z.Warnf("%v", err)
 			return z.Store.PutZone(c, zone)
 		}
 		// For a new zone, warn of servers that cannot serve it.
@@ -93,16 +92,16 @@ func Save(c *cli.Context, z *Zones, zone *dns.Zone, former func(serial uint32) s
 	}
 	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {
-		c.Warnf("%s", warning)
+		z.Warnf("%s", warning)
 	}
 	return err
 }
 
 // serversWithoutDNS returns a warning for each server that cannot serve zones.
-func serversWithoutDNS(c *cli.Context, server *local.Server) (warnings []string, err error) {
+func serversWithoutDNS(c context.Context, server *local.Server) (warnings []string, err error) {
 	add := func(name string, list []site.MissingPrerequisite) {
 		for _, l := range list {
-			if l.Name == preflight.NameDNS {
+			if l.Name == prereq.NameDNS {
 				warnings = append(warnings, fmt.Sprintf("%s: %s; on that server: %s", name, l.Detail, l.Remedy))
 			}
 		}
@@ -120,7 +119,7 @@ func serversWithoutDNS(c *cli.Context, server *local.Server) (warnings []string,
 	}
 	var ids []string
 	for i := range nodes {
-		lacks := func(l site.MissingPrerequisite) bool { return l.Name == preflight.NameDNS }
+		lacks := func(l site.MissingPrerequisite) bool { return l.Name == prereq.NameDNS }
 		if n := &nodes[i]; n.QueueState() != cluster.StateUnreachable && n.Status.Sites != nil && slices.ContainsFunc(n.Status.Sites.MissingPrerequisites, lacks) {
 			ids = append(ids, n.ID)
 		}
@@ -138,7 +137,7 @@ func serversWithoutDNS(c *cli.Context, server *local.Server) (warnings []string,
 // Commit calls write to change the zone called name in the state, and has BIND serve the result. If that
 // fails, it restores the zone in the state. onlyZone is the changed zone if no other is affected, which
 // allows a quicker reload; else it is nil.
-func Commit(c *cli.Context, z *Zones, name string, onlyZone *bind.Zone, write func(context.Context) error) error {
+func Commit(c context.Context, z *Zones, name string, onlyZone *bind.Zone, write func(context.Context) error) error {
 	before, err := z.Store.Zone(c, name)
 	if err != nil {
 		return err
@@ -147,7 +146,7 @@ func Commit(c *cli.Context, z *Zones, name string, onlyZone *bind.Zone, write fu
 		return err
 	}
 	unchanged := z.List
-	if named, err := desired.NameServer(z.Server, c.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil {
+	if named, err := desired.NameServer(z.Server, z.Now); err == nil && onlyZone != nil && z.Cluster.DNS != nil {
 		if named.ServeZone(c, *onlyZone) {
 			z.Poke()
 			return nil
@@ -156,7 +155,7 @@ func Commit(c *cli.Context, z *Zones, name string, onlyZone *bind.Zone, write fu
 		unchanged, _ = z.Cluster.Zones(c, z.Server) // ServeZones fails likewise
 	}
 	others := slices.DeleteFunc(slices.Clone(unchanged), func(o dns.Zone) bool { return o.Name == name })
-	refused, err := desired.ServeZones(c, z.Server, c.Now, others...)
+	refused, err := desired.ServeZones(c, z.Server, z.Now, others...)
 	if why := refused[name]; err == nil && why != "" {
 		err = bind.Refused{name: why}.Err()
 	}
@@ -170,7 +169,7 @@ func Commit(c *cli.Context, z *Zones, name string, onlyZone *bind.Zone, write fu
 	}
 	z.Poke()
 	if z.BIND() == nil {
-		c.Notef("hint: no name server is set up here; iwx-dns export %s prints the zone", name)
+		z.Notef("hint: no name server is set up here; iwx-dns export %s prints the zone", name)
 	}
 	return nil
 }

@@ -1,4 +1,5 @@
-package cli
+// Package condition describes what is well or unwell on a server. Status pages, alerts and metrics all use it.
+package condition
 
 import (
 	"cmp"
@@ -9,8 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/lists"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -52,26 +52,26 @@ func (c Condition) MarshalJSON() ([]byte, error) {
 	f := struct {
 		fields
 		Since string `json:"since"`
-	}{fields(c), exactText(c.Since)}
+	}{fields(c), human.Timestamp(c.Since)}
 	if f.Hint = ""; c.Severity != OK {
-		f.Hint = c.hint([]string{c.Node})
+		f.Hint = c.HintFor([]string{c.Node})
 	}
 	return json.Marshal(f)
 }
 
 // Mark returns the state, coloured by severity.
-func (c Condition) Mark() Mark {
+func (c Condition) Mark() human.Mark {
 	switch {
 	case c.Severity > Warning:
-		return Mark{Text: c.State, Level: Bad}
+		return human.Mark{Text: c.State, Level: human.Bad}
 	case c.Severity == Warning, c.Temporary:
-		return Mark{Text: c.State, Level: Warn}
+		return human.Mark{Text: c.State, Level: human.Warn}
 	}
-	return Mark{Text: c.State, Level: Good}
+	return human.Mark{Text: c.State, Level: human.Good}
 }
 
-// hint replaces the placeholders: {nodes} by all names, {node} by the only one, or NAME.
-func (c Condition) hint(nodes []string) string {
+// HintFor returns the hint with its placeholders replaced: {nodes} by all names, {node} by the only one, or NAME.
+func (c Condition) HintFor(nodes []string) string {
 	one := nodes[0]
 	if len(nodes) > 1 {
 		one = "NAME"
@@ -81,7 +81,7 @@ func (c Condition) hint(nodes []string) string {
 
 // Here returns the condition as the server itself shows it, without its name.
 func (c Condition) Here() Condition {
-	c.Hint, c.Node = c.hint([]string{c.Node}), ""
+	c.Hint, c.Node = c.HintFor([]string{c.Node}), ""
 	return c
 }
 
@@ -89,7 +89,7 @@ func (c Condition) Here() Condition {
 func (c Condition) Describe(now time.Time) string {
 	line := strings.TrimSpace(c.Kind+" "+c.Item) + ": " + c.State
 	if c.Severity != OK && !c.Since.IsZero() {
-		line += " for " + Age(wait.Since(c.Since, now))
+		line += " for " + human.Age(wait.Since(c.Since, now))
 	}
 	if c.Node != "" {
 		line += " on " + c.Node
@@ -123,16 +123,10 @@ func StateOf(list []Condition, kind string) any {
 	return worst.Mark()
 }
 
-// Conditions is the value of a column: a line for each condition, an object in JSON.
-func Conditions(list []Condition, now time.Time) Block {
-	text := lists.Join(list, "\n", func(c Condition) string { return c.Describe(now) })
-	return Block{Text: Text(text), Value: append([]Condition{}, list...)}
-}
-
 // Problems returns one coloured, indented line for each condition that needs attention, the most severe
 // first. Nodes with the same kind, item and state share a line. Status pages print the lines below their
 // summary.
-func Problems(list []Condition, now time.Time) (lines []Mark) {
+func Problems(list []Condition, now time.Time) (lines []human.Mark) {
 	problemOf := func(c Condition) Condition { return Condition{Kind: c.Kind, Item: c.Item, State: c.State} }
 	worst := NeedingAttention(list)
 	nodes, shown := map[Condition][]string{}, map[Condition]bool{}
@@ -148,9 +142,9 @@ func Problems(list []Condition, now time.Time) (lines []Mark) {
 				continue
 			}
 			shown[problemOf(c)] = true
-			text = problemOf(c).Describe(now) + " on " + JoinAtMost(names, 5)
+			text = problemOf(c).Describe(now) + " on " + human.JoinAtMost(names, 5)
 		}
-		lines = append(lines, Mark{Text: "  " + text, Level: c.Mark().Level})
+		lines = append(lines, human.Mark{Text: "  " + text, Level: c.Mark().Level})
 	}
 	return lines
 }
@@ -170,45 +164,11 @@ func Tally(things string, list []Condition) string {
 	parts := make([]string, len(states))
 	for i, state := range states {
 		parts[i] = fmt.Sprintf("%d %s", len(names[state]), state)
-		if byState[state].Mark().Level != Good {
-			parts[i] += " (" + JoinAtMost(names[state], 5) + ")"
+		if byState[state].Mark().Level != human.Good {
+			parts[i] += " (" + human.JoinAtMost(names[state], 5) + ")"
 		} else if len(states) == 1 {
 			parts[i] = state
 		}
 	}
 	return things + ": " + strings.Join(parts, ", ")
-}
-
-// maxHints is the limit for hints; there are more only if everything is broken.
-const maxHints = 6
-
-// FinishStatus ends a status page. If the output is for people, it prints the hint of each condition that
-// needs attention; nodes with the same hint share it. It returns an error with exit code 3 and no message,
-// or nil if no condition needs attention.
-func (c *Context) FinishStatus(o Output, list []Condition) error {
-	list = NeedingAttention(list)
-	if len(list) == 0 {
-		return nil
-	}
-	var hints []string
-	nodes := map[string][]string{}
-	for _, one := range list {
-		if nodes[one.Hint] == nil && one.Hint != "" {
-			hints = append(hints, one.Hint)
-		}
-		if !slices.Contains(nodes[one.Hint], one.Node) {
-			nodes[one.Hint] = append(nodes[one.Hint], one.Node)
-		}
-	}
-	if !o.Human() {
-		hints = nil
-	}
-	for i, hint := range hints {
-		if i == maxHints {
-			c.Hint(fmt.Sprintf("%d more hints are not shown; check each server separately to see them", len(hints)-i))
-			break
-		}
-		c.Hint(Condition{Hint: hint}.hint(nodes[hint]))
-	}
-	return Exit(fault.Unhealthy)
 }

@@ -1,0 +1,77 @@
+package local
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/queue"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+)
+
+// UI is how an operation reports progress and asks questions. In a tool it is the *cli.Context, which documents the
+// methods.
+type UI interface {
+	Printf(format string, args ...any) error
+	Notef(format string, args ...any)
+	Warnf(format string, args ...any)
+	Hint(text string)
+	Ask(format string, args ...any) error
+	AnnounceIfSlow(step string) (done func())
+	Progress() *cli.Progress
+}
+
+// Caller is all that an operation knows about the program that runs it. It is part of Server, so an operation needs
+// only a context, the server and its options, and a test can run it without a command line.
+type Caller struct {
+	UI
+	Now      func() time.Time
+	Operator func() string // names the person at work, for the log
+	Cleanup  func(func())  // defers a function until the caller has finished with the server
+}
+
+// CallerOf returns the Caller for a tool.
+func CallerOf(c *cli.Context) Caller {
+	return Caller{UI: c, Now: c.Now, Operator: sync.OnceValue(func() string { return operator(c) }), Cleanup: c.Cleanup}
+}
+
+// At returns the server that a tool runs on, without reading its settings or opening its state.
+func At(c *cli.Context) *Server {
+	attribute(c)
+	return &Server{Paths: host.At(c.Root), Caller: CallerOf(c)}
+}
+
+// longestCommand limits the command that the log has with a change, in bytes.
+const longestCommand = 500
+
+// attribute adds the operator and the command line to the context, so that the log records them with each
+// change of the state that this tool makes. The first call modifies c, so it must precede any query: SQLite's driver
+// reads the context from goroutines that can outlive the query.
+func attribute(c *cli.Context) {
+	if state.AuthorOf(c) != nil {
+		return
+	}
+	c.Context = state.WithAuthor(c.Context, sync.OnceValues(func() (string, string) {
+		sensitive := slices.ContainsFunc(c.Args, func(arg string) bool { return strings.HasPrefix(arg, "--sensitive") }) // iwx-queue add
+		command := queue.Command{Argv: append([]string{c.Tool}, c.Args...), Sensitive: sensitive}
+		return operator(c), fault.Shorten(command.String(), longestCommand)
+	}))
+}
+
+// operator names the user who runs the tool: "alice", or with sudo(8) "alice as root".
+func operator(c *cli.Context) string {
+	name := fmt.Sprint(os.Getuid())
+	if u, err := host.LookupUser(c, name); err == nil {
+		name = u.Name
+	}
+	if by := c.Getenv("SUDO_USER"); by != "" && by != name {
+		return by + " as " + name
+	}
+	return name
+}
