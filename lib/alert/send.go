@@ -2,16 +2,15 @@ package alert
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"mime"
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -82,15 +81,13 @@ const sendLimit = time.Minute
 func run(ctx context.Context, what, text string, env []string, name string, args ...string) error {
 	ctx, cancel := fault.WithTimeout(ctx, sendLimit, what)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stdin, cmd.Env = strings.NewReader(text), append(os.Environ(), env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a shell has children
-	cmd.Cancel, cmd.WaitDelay = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }, time.Second
-	output, err := cmd.CombinedOutput()
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it may leave a child behind
+	cmd := command.Hook(ctx, env, name, args...)
+	cmd.Stdin = strings.NewReader(text)
+	output, err := command.Messages(cmd)
+	if err == nil {
 		return nil
 	}
-	text = oneLine(string(output))
+	text = oneLine(output)
 	if text != "" {
 		text = ": " + text
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -75,9 +75,9 @@ const noHome = "HOME=/nonexistent"
 
 // asAdmin returns a program of the client that connects as the administrator.
 func (s *Server) asAdmin(ctx context.Context, program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, program, append(s.options(), args...)...)
+	cmd := command.New(ctx, program, append(s.options(), args...)...)
 	if s.login != "" {
-		cmd.Env = append(os.Environ(), noHome)
+		cmd.Env = append(cmd.Env, noHome)
 	}
 	return cmd
 }

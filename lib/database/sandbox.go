@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -66,7 +67,7 @@ func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
 		return fault.Errorf("start a test server in %s: %w: %s", parent, fault.ExplainTimeout(ctx, err), fault.Shorten(strings.Join(lines, "; "), 400))
 	}
 
-	install := exec.CommandContext(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket")...)
+	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket")...)
 	if output, err := b.confine(install).CombinedOutput(); err != nil {
 		return nil, failed(err, output)
 	}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -85,7 +86,7 @@ func (l *session) command(ctx context.Context, args ...string) *exec.Cmd {
 		// In strict mode, InnoDB refuses tables that older servers have accepted, because a row might not fit.
 		args = append(args, "--database="+l.database, "--init-command=SET @iwx = 1 /*M! , innodb_strict_mode = 0 */")
 	}
-	cmd := exec.CommandContext(ctx, shell, args...)
+	cmd := command.New(ctx, shell, args...)
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), noHome, "MYSQL_PWD=" + l.password}
 	cmd.SysProcAttr = unprivileged(l.uid)

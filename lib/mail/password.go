@@ -2,12 +2,11 @@ package mail
 
 import (
 	"context"
-	"fmt"
-	"os/exec"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -40,11 +39,9 @@ func Rehash(ctx context.Context, password, former string) (string, error) {
 	if parts := strings.Split(former, "$"); len(parts) == 4 && parts[1] == "6" && parts[2] != "" {
 		args = append(args, "-salt", parts[2])
 	}
-	cmd := exec.CommandContext(ctx, "openssl", args...) // Dovecot needs OpenSSL too
-	cmd.Stdin = strings.NewReader(password + "\n")
-	out, err := cmd.Output()
+	out, err := command.Filter(ctx, password+"\n", "openssl", args...) // Dovecot needs OpenSSL too
 	if err != nil {
-		return "", fmt.Errorf("openssl passwd: %w", err)
+		return "", err
 	}
-	return ParseHash(string(out))
+	return ParseHash(out)
 }

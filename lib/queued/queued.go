@@ -12,10 +12,8 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime/debug"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"iwx/lib/cli"
@@ -24,6 +22,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -267,15 +266,12 @@ func (d *daemonBase) tryLogged(ctx context.Context, what string, do func(context
 // toolCommand returns the command to run another program of iwx, by its path or the name of a tool, which logs to this daemon's log. When
 // ctx ends, it gets SIGTERM, and SIGKILL ten seconds later.
 func (d *daemonBase) toolCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
-	if self, err := os.Executable(); err == nil && !filepath.IsAbs(path) {
-		path = filepath.Join(filepath.Dir(self), path)
-	}
 	if d.Sandboxed() {
 		args = append(args, "--root", d.Root)
 	}
-	cmd := exec.CommandContext(ctx, path, args...)
+	cmd := command.Tool(ctx, d.Root, path, args...)
 	cmd.Stdout, cmd.Stderr = d.ctx.LogStream(), d.ctx.LogStream()
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second
+	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }
 

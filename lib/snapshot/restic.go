@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
@@ -55,12 +56,11 @@ func (r *Repository) decode(ctx context.Context, v any, args ...string) error {
 func (r *Repository) run(parent context.Context, c call) error {
 	ctx, stop := context.WithCancelCause(parent)
 	defer stop(nil)
-	cmd := exec.CommandContext(ctx, "restic", c.args...)
+	cmd := command.New(ctx, "restic", c.args...)
 	cmd.Dir, cmd.Env, cmd.Stdin = c.dir, r.environ(c.recoveryKey), strings.NewReader(c.stdin)
 	// Before 0.17, restic removes its lock only on SIGINT.
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	command.StopWith(cmd, os.Interrupt, min(endLimit, r.settings.Timeout))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGINT}
-	cmd.WaitDelay = min(endLimit, r.settings.Timeout)
 	m := &messages{take: c.stderr, giveUp: func() { stop(errHopeless) }}
 	out, pipe := io.Pipe()
 	cmd.Stdout, cmd.Stderr = pipe, m
@@ -130,7 +130,7 @@ func (r *Repository) watch(ctx context.Context, pid int) error {
 func (r *Repository) isModern(ctx context.Context) bool {
 	if r.version == nil {
 		r.version = make([]int, 2)
-		out, _ := exec.CommandContext(ctx, "restic", "version").Output() // the next run reports a failure
+		out, _ := command.New(ctx, "restic", "version").Output() // the next run reports a failure
 		_, _ = fmt.Sscanf(string(out), "restic %d.%d", &r.version[0], &r.version[1])
 	}
 	return slices.Compare(r.version, []int{0, 17}) >= 0

@@ -3,7 +3,6 @@ package house_test
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -27,26 +26,13 @@ func linkedBy() map[string]string {
 
 // One import in a shared package adds a library to every tool, at up to several megabytes each.
 func TestProgramsLinkOnlyTheirLibraries(t *testing.T) {
-	imports := map[string][]string{}
-	for _, s := range tree(t) {
-		for _, spec := range s.file.Imports {
-			name, _ := strconv.Unquote(spec.Path.Value)
-			imports[s.pkg()] = append(imports[s.pkg()], strings.TrimPrefix(name, "iwx/"))
-		}
-	}
+	imports := importsOf(tree(t))
 	for _, pkg := range slices.Sorted(maps.Keys(imports)) {
 		program, isProgram := strings.CutPrefix(pkg, "cmd/")
 		if !isProgram {
 			continue
 		}
-		chains := map[string]string{pkg: pkg} // the shortest chain of imports to each package
-		for queue := []string{pkg}; len(queue) > 0; queue = queue[1:] {
-			for _, name := range imports[queue[0]] {
-				if chains[name] == "" {
-					chains[name], queue = chains[queue[0]]+" > "+name, append(queue, name)
-				}
-			}
-		}
+		chains := imports.chains(pkg)
 		for library, programs := range linkedBy() {
 			for name, chain := range chains {
 				if strings.HasPrefix(name, library) && !slices.Contains(strings.Fields(programs), program) {

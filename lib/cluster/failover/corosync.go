@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
@@ -159,7 +160,7 @@ func (c Corosync) control(ctx context.Context, verb string) error {
 func AskCorosync(ctx context.Context) Members {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "corosync-quorumtool", "-s", "-i")
+	cmd := command.New(ctx, "corosync-quorumtool", "-s", "-i")
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput() // its exit codes differ between versions
 	m, valid := parseMembers(string(out))

@@ -3,17 +3,14 @@ package failover
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"os/exec"
 	"regexp"
 	"strings"
-	"syscall"
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -197,21 +194,18 @@ func (f *Fence) run(ctx context.Context, what, command string) error {
 
 // Shell runs an administrator's command with more variables, and kills all its processes after limit. The error has
 // what and the output, but not the command, which may contain a password.
-func Shell(ctx context.Context, what, command string, limit time.Duration, variables ...string) error {
+func Shell(ctx context.Context, what, line string, limit time.Duration, variables ...string) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	cmd := exec.CommandContext(limited, "sh", "-c", command)
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), variables...), &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel, cmd.WaitDelay = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }, time.Second
-	output, err := cmd.CombinedOutput()
+	output, err := command.Messages(command.Hook(limited, variables, "sh", "-c", line))
 	switch {
-	case err == nil, errors.Is(err, exec.ErrWaitDelay): // it may leave a child behind
+	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case limited.Err() != nil:
 		return fault.New(fault.Failed, "%s did not finish within %s", what, human.Duration(limit))
 	}
-	text := strings.Join(strings.Fields(string(output)), " ")
+	text := strings.Join(strings.Fields(output), " ")
 	return fault.New(fault.Failed, "%s", strings.TrimSuffix(what+" failed: "+err.Error()+": "+fault.Shorten(text, 300), ": "))
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
@@ -159,7 +160,7 @@ func (m *Mirror) rsync(ctx context.Context, share, to string, options []string) 
 	defer own.Close()
 	defer other.Close()
 	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
-	cmd := exec.CommandContext(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
+	cmd := command.New(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
 	output := &lastOutput{}
 	verdict := &complaints{}
 	both := io.MultiWriter(output, verdict)
@@ -278,7 +279,7 @@ func Serve(ctx context.Context, dir, share string, full bool, priority Priority,
 		return nil, err
 	}
 	defer other.Close()
-	cmd := exec.CommandContext(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
+	cmd := command.New(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
 	output := &lastOutput{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = other, other, output
 	if err := start(cmd, priority); err != nil {

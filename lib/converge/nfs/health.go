@@ -8,12 +8,12 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
@@ -110,9 +110,7 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHeal
 // Statfs checks whether the file system at path answers, with statfs(2) in a process of its
 // own, stat(1). It is for Prober.Probe.
 func Statfs(ctx context.Context, path string) error {
-	cmd := exec.CommandContext(ctx, "stat", "--file-system", "--format=%T", "--", path)
-	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "LC_ALL=C"}
-	_, err := cmd.Output()
+	_, err := command.Run(ctx, "stat", "--file-system", "--format=%T", "--", path)
 	return fault.WithStderr(err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -45,9 +46,7 @@ func (e *programError) killed() bool {
 // Command runs a program for Server.Command, with an empty standard input and in the C locale. It
 // kills the program when ctx ends. Its error has the output of the program.
 func Command(ctx context.Context, name string, args ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
-	cmd.WaitDelay = time.Second // a grandchild may hold the pipe
+	cmd := command.Clean(ctx, name, args...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()

@@ -18,6 +18,7 @@ import (
 
 	"iwx/lib/lb"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
@@ -224,11 +225,11 @@ func Available(paths host.Paths) error {
 	}
 	ctx, cancel := fault.WithTimeout(context.Background(), answerLimit, program+" -v")
 	defer cancel()
-	out, err := exec.CommandContext(ctx, program, "-v").Output()
+	out, err := command.Output(ctx, program, "-v")
 	if err != nil {
-		return fault.ExplainTimeout(ctx, err)
+		return err
 	}
-	return CheckVersion(string(out))
+	return CheckVersion(out)
 }
 
 // versionPattern matches the version in the output of haproxy -v, and in the answer to "show info".
@@ -288,7 +289,7 @@ func (e *Engine) checkDraft(ctx context.Context, program, text string) error {
 // whole output.
 func runProgram(ctx context.Context, program string, args ...string) error {
 	var printed bytes.Buffer
-	cmd := exec.CommandContext(ctx, program, args...)
+	cmd := command.New(ctx, program, args...)
 	cmd.Dir = "/"
 	cmd.Stderr = &printed
 	err := cmd.Run()

@@ -188,10 +188,6 @@ func (p Places) resume(ctx context.Context) error {
 
 // postsuper runs postsuper(1) for a list of messages. It skips those that are gone.
 func (p Places) postsuper(ctx context.Context, list string, args ...string) error {
-	cmd := exec.CommandContext(ctx, "postsuper", append([]string{"-c", p.Postfix}, args...)...)
-	cmd.Stdin = strings.NewReader(list)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("postsuper %s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
-	}
-	return nil
+	_, err := command.Filter(ctx, list, "postsuper", append([]string{"-c", p.Postfix}, args...)...)
+	return err
 }

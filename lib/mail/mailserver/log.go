@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/site/weblog"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/input"
 )
 
@@ -144,8 +144,7 @@ func Log(ctx context.Context, root string, since, now time.Time, wanted func(*De
 		defer f.Close()
 		return parseLog(f, now, wanted)
 	}
-	cmd := exec.CommandContext(ctx, "journalctl", "--facility=mail", "--output=short", fmt.Sprint("--since=@", since.Unix()), "--quiet", "--no-pager")
-	cmd.Env = append(os.Environ(), "LC_ALL=C") // for the names of the months
+	cmd := command.New(ctx, "journalctl", "--facility=mail", "--output=short", fmt.Sprint("--since=@", since.Unix()), "--quiet", "--no-pager")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -112,7 +111,7 @@ func Usage(ctx context.Context, root string, accounts []string) (map[string]int6
 	if len(accounts) == 0 {
 		return used, nil
 	}
-	cmd := exec.CommandContext(ctx, "doveadm", "-c", Config(root), "-f", "tab", "quota", "get", "-F", "-")
+	cmd := command.New(ctx, "doveadm", "-c", Config(root), "-f", "tab", "quota", "get", "-F", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(accounts, "\n") + "\n")
 	out, err := cmd.Output()
 	for line := range strings.Lines(string(out)) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"os/user"
 	"path/filepath"
 	"slices"
@@ -120,7 +119,7 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 	heads := map[string]queuedHead{}
 	for len(ids) > 0 && ctx.Err() == nil {
 		batch := ids[:min(len(ids), 500)]
-		out, failed := exec.CommandContext(ctx, "postcat", append([]string{"-c", p.Postfix, "-qeh"}, batch...)...).Output()
+		out, failed := command.New(ctx, "postcat", append([]string{"-c", p.Postfix, "-qeh"}, batch...)...).Output()
 		text := string(out)
 		starts := postcatStart().FindAllStringSubmatchIndex(text, -1)
 		for i, at := range starts {

@@ -18,6 +18,7 @@ import (
 
 	"iwx/lib/local"
 	"iwx/lib/queue"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -73,7 +74,7 @@ func (s *Server) inspect() error {
 	if len(there) != 3 {
 		return fault.New(fault.Failed, "%s did not run a shell command: it printed %q", s.destination, fault.Shorten(out, 100))
 	}
-	text, err := exec.CommandContext(s.c, "sh", "-c", probe).Output()
+	text, err := command.New(s.c, "sh", "-c", probe).Output()
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func withoutMinor(system string) string {
 
 // Close ends the connection.
 func (s *Server) Close() {
-	_ = exec.Command("ssh", "-o", "ControlPath="+filepath.Join(s.dir, "control"), "-O", "exit", "--", s.destination).Run() // there may be none
+	_ = command.New(context.WithoutCancel(s.c), "ssh", "-o", "ControlPath="+filepath.Join(s.dir, "control"), "-O", "exit", "--", s.destination).Run() // there may be none
 	os.RemoveAll(s.dir)
 }
 
@@ -112,7 +113,7 @@ func (s *Server) run(script string, stdin io.Reader, stdout io.Writer, each func
 	for i, word := range argv { // not queue.Quote, whose $'...' the login shell may not know
 		argv[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
-	cmd := exec.CommandContext(s.c, "ssh", "-T", "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+filepath.Join(s.dir, "control"),
+	cmd := command.New(s.c, "ssh", "-T", "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+filepath.Join(s.dir, "control"),
 		"-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=8", "--", s.destination, strings.Join(argv, " "))
 	stderr := &lines{each: each}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, stdout, stderr, time.Second // the shared connection may keep the pipes open

@@ -3,13 +3,11 @@ package setup
 import (
 	"errors"
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"iwx/lib/local"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
@@ -126,18 +124,11 @@ func (here *Host) applyTemplates() error {
 			templates[s.Template] = true
 		}
 	}
-	program := "iwx-site"
-	if self, err := os.Executable(); err == nil && !IsMissing(filepath.Join(filepath.Dir(self), program)) {
-		program = filepath.Join(filepath.Dir(self), program)
-	}
 	for _, name := range slices.Sorted(maps.Keys(templates)) {
-		cmd := exec.CommandContext(here.Ctx, program, "template", "apply", name)
-		cmd.Env = append(os.Environ(), "IWX_ROOT="+here.Root)
-		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		done := here.AnnounceIfSlow("apply template " + name + " to its sites")
-		out, err := cmd.CombinedOutput()
+		out, err := command.Messages(command.Tool(here.Ctx, here.Root, "iwx-site", "template", "apply", name))
 		done()
-		for line := range strings.Lines(string(out)) {
+		for line := range strings.Lines(out) {
 			here.Notef("%s", strings.TrimSuffix(line, "\n"))
 		}
 		if err != nil {

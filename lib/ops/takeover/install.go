@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"iwx/lib/snapshot"
 	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -310,12 +310,8 @@ func serveSites(here *setup.Host) {
 		return
 	}
 	defer here.AnnounceIfSlow("create the sites' virtual hosts")()
-	tool := "iwx-site"
-	if self, err := os.Executable(); err == nil {
-		tool = filepath.Join(filepath.Dir(self), tool)
-	}
-	if out, err := exec.CommandContext(here.Ctx, tool, "sync", "--root", filepath.Join("/", here.Root), here.Identity.Name).CombinedOutput(); err != nil {
-		here.Warnf("this server is not serving the sites yet: iwx-site sync %s: %s", here.Identity.Name, strings.TrimSpace(string(out)))
+	if out, err := command.Messages(command.Tool(here.Ctx, here.Root, "iwx-site", "sync", here.Identity.Name)); err != nil {
+		here.Warnf("this server is not serving the sites yet: iwx-site sync %s: %s", here.Identity.Name, strings.TrimSpace(out))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -139,7 +140,7 @@ func (a Accounts) createMany(ctx context.Context, specs []site.Spec) {
 	} else {
 		// It would choose other ids if a directory such as LDAP has one of the names or ids.
 		for _, database := range []string{"passwd", "group"} {
-			if found, _ := exec.CommandContext(ctx, "getent", append([]string{database}, names...)...).Output(); len(found) > 0 {
+			if found, _ := command.New(ctx, "getent", append([]string{database}, names...)...).Output(); len(found) > 0 {
 				return
 			}
 		}
@@ -147,7 +148,7 @@ func (a Accounts) createMany(ctx context.Context, specs []site.Spec) {
 	// It can wait for a lock. A signal to iwx does not end it while it replaces the files.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "systemd-sysusers", args...)
+	cmd := command.New(ctx, "systemd-sysusers", args...)
 	cmd.Stdin = strings.NewReader(list.String())
 	if a.Lock != nil {
 		cmd.ExtraFiles = []*os.File{a.Lock}
@@ -187,7 +188,7 @@ func (a Accounts) run(ctx context.Context, tool string, args ...string) error {
 		// Without a prefix, usermod refuses to change the home of a user who has processes.
 		args = append([]string{"--prefix", "/."}, args...)
 	}
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), tool, args...)
+	cmd := command.New(context.WithoutCancel(ctx), tool, args...)
 	if a.Lock != nil {
 		cmd.ExtraFiles = []*os.File{a.Lock}
 	}

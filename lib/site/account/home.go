@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -368,7 +369,7 @@ const maxStat = 200
 // statExisting returns the mode and owner of those files that exist, by path. It follows no links. It runs
 // stat(1), since a process can be killed when the storage does not answer.
 func statExisting(ctx context.Context, paths []string) (map[string]modeAndOwner, error) {
-	out, err := exec.CommandContext(ctx, "stat", append([]string{"--format=%f %u %n", "--"}, paths...)...).Output()
+	out, err := command.New(ctx, "stat", append([]string{"--format=%f %u %n", "--"}, paths...)...).Output()
 	const missing = 1 // exit code
 	if exit := (*exec.ExitError)(nil); ctx.Err() != nil || err != nil && (!errors.As(err, &exit) || exit.ExitCode() != missing) {
 		return nil, fault.New(fault.Failed, "cannot check the home directories: %w", errors.Join(ctx.Err(), err))
@@ -399,7 +400,7 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 		case present.owner != fmt.Sprint(want.owner):
 			stays := present.owner != "0"
 			if !stays { // Make gives a directory of root's to the user only if it is empty
-				out, err := exec.CommandContext(ctx, "find", filepath.Join(h.Root, want.path), "-mindepth", "1", "-not", "-name", site.RootName, "-print", "-quit").Output()
+				out, err := command.New(ctx, "find", filepath.Join(h.Root, want.path), "-mindepth", "1", "-not", "-name", site.RootName, "-print", "-quit").Output()
 				if err != nil && ctx.Err() != nil {
 					return d, fault.New(fault.Failed, "cannot check the home directories: %w", ctx.Err())
 				}

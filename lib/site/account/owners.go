@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"strconv"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -19,7 +19,7 @@ func Owners(ctx context.Context, dirs []string, uids site.UIDs) (owners map[uint
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	above, below := fmt.Sprintf("+%d", uids.First-1), fmt.Sprintf("-%d", uids.Last+1)
-	cmd := exec.CommandContext(ctx, "find", append(append([]string{"-P"}, dirs...),
+	cmd := command.New(ctx, "find", append(append([]string{"-P"}, dirs...),
 		"-ignore_readdir_race", "-uid", above, "-uid", below, "-printf", `%U\n`, ",", "-gid", above, "-gid", below, "-printf", `%G\n`)...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/wait"
 )
@@ -35,7 +35,7 @@ func (a Accounts) End(ctx context.Context, spec *site.Spec) (spared string) {
 		// can kill no others.
 		ctx, cancel := context.WithTimeout(ctx, time.Second) // the user can stop the shell
 		defer cancel()
-		cmd := exec.CommandContext(ctx, "/bin/sh", "-c", "kill -KILL -1")
+		cmd := command.New(ctx, "/bin/sh", "-c", "kill -KILL -1")
 		cmd.Dir, cmd.Env = "/", []string{}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: spec.UID, Gid: spec.UID}}
 		_ = cmd.Run() // it fails where nothing is left

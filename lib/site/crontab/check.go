@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
@@ -114,7 +115,7 @@ func (c *cronEnv) has(name string) bool {
 	if c.found[key] {
 		return true
 	}
-	cmd := exec.CommandContext(c.ctx, "/bin/sh", "-c", `command -v -- "$1"`, "sh", name)
+	cmd := command.New(c.ctx, "/bin/sh", "-c", `command -v -- "$1"`, "sh", name)
 	cmd.Env = []string{"PATH=" + c.path}
 	c.found[key] = cmd.Run() == nil
 	return c.found[key]
@@ -123,12 +124,12 @@ func (c *cronEnv) has(name string) bool {
 // syntax has the shell check a command without running it, and returns the first line of its error, or "".
 // It checks only for sh, dash and bash, and always runs the one in /bin: a shell elsewhere may belong to the
 // user of the site.
-func (c *cronEnv) syntax(command string) string {
+func (c *cronEnv) syntax(line string) string {
 	shells := []string{"sh", "dash", "bash"}
-	if !strings.ContainsAny(command, "'\"`()&|;<>{}\\") || !slices.Contains(shells, filepath.Base(c.shell)) {
+	if !strings.ContainsAny(line, "'\"`()&|;<>{}\\") || !slices.Contains(shells, filepath.Base(c.shell)) {
 		return ""
 	}
-	out, err := exec.CommandContext(c.ctx, filepath.Join("/bin", filepath.Base(c.shell)), "-n", "-c", command).CombinedOutput()
+	out, err := command.New(c.ctx, filepath.Join("/bin", filepath.Base(c.shell)), "-n", "-c", line).CombinedOutput()
 	if err == nil {
 		return ""
 	}

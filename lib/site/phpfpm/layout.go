@@ -3,11 +3,11 @@ package phpfpm
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 )
@@ -81,7 +81,7 @@ func programVersion(path string) string {
 	const limit = 10 * time.Second
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, path, "-n", "-v").Output()
+	out, err := command.New(ctx, path, "-n", "-v").Output()
 	found := banner().FindSubmatch(out)
 	if err != nil || found == nil {
 		return ""

@@ -2,11 +2,11 @@ package phpfpm
 
 import (
 	"context"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -20,7 +20,7 @@ func (s *Server) CheckSetting(ctx context.Context, setting string) error {
 	const limit = 20 * time.Second
 	ctx, cancel := fault.WithTimeout(ctx, limit, filepath.Base(s.program()))
 	defer cancel()
-	out, err := exec.CommandContext(ctx, s.program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", setting, "-i").CombinedOutput()
+	out, err := command.New(ctx, s.program(), "-n", "-d", "display_errors=1", "-d", "html_errors=0", "-d", setting, "-i").CombinedOutput()
 	if err != nil {
 		return fault.ExplainTimeout(ctx, err)
 	}

@@ -9,11 +9,11 @@ import (
 	"io"
 	"net/netip"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/sockets"
@@ -179,11 +179,6 @@ func matches(ctx context.Context, password, hash string) (bool, error) {
 	if password == "" || len(password) > longest || strings.Contains(password, "\n") || end < len("$6$") {
 		return false, nil
 	}
-	cmd := exec.CommandContext(ctx, "openssl", "passwd", "-"+hash[1:2], "-salt", hash[3:end], "-stdin")
-	cmd.Stdin = strings.NewReader(password + "\n")
-	out, err := cmd.Output()
-	if err != nil {
-		return false, fmt.Errorf("openssl passwd: %w", err)
-	}
-	return subtle.ConstantTimeCompare(out, []byte(hash+"\n")) == 1, nil
+	out, err := command.Filter(ctx, password+"\n", "openssl", "passwd", "-"+hash[1:2], "-salt", hash[3:end], "-stdin")
+	return err == nil && subtle.ConstantTimeCompare([]byte(out), []byte(hash)) == 1, err
 }

@@ -24,6 +24,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/sandbox"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/panics"
@@ -363,11 +364,11 @@ func (s *Server) serve(ctx context.Context, dir, config string) (listening netip
 		if err := os.WriteFile(config, append([]byte(settings), text...), 0o644); err != nil {
 			return listening, nil, err
 		}
-		cmd = exec.CommandContext(ctx, "nginx", "-c", config)
+		cmd = command.New(ctx, "nginx", "-c", config)
 	} else {
-		cmd = exec.CommandContext(ctx, s.Name, "-f", config, "-DFOREGROUND",
+		cmd = command.New(ctx, s.Name, "-f", config, "-DFOREGROUND",
 			"-c", "PidFile "+filepath.Join(dir, "pid"), "-c", "DefaultRuntimeDir "+dir, "-c", "ErrorLog "+filepath.Join(dir, "error.log"))
-		cmd.Env = append(os.Environ(), // the variables of envvars on Debian
+		cmd.Env = append(cmd.Env, // the variables of envvars on Debian
 			"APACHE_RUN_USER="+s.group, "APACHE_RUN_GROUP="+s.group, "APACHE_PID_FILE="+filepath.Join(dir, "pid"),
 			"APACHE_RUN_DIR="+dir, "APACHE_LOCK_DIR="+dir, "APACHE_LOG_DIR="+dir)
 	}

@@ -21,6 +21,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/webconf"
 	"iwx/lib/site/webmodule"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -289,15 +290,15 @@ func (s *Server) queryWithin(ctx context.Context, limit time.Duration, config st
 // Run runs a program, and returns its standard output and standard error together. If the program fails, the
 // error contains that output.
 func Run(ctx context.Context, program string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, program, args...)
+	cmd := command.New(ctx, program, args...)
 	cmd.WaitDelay = 10 * time.Second // a program that it has started, such as Apache by apachectl, may hold the output
-	out, err := cmd.CombinedOutput()
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
-		return string(out), nil
+	out, err := command.Messages(cmd)
+	if err == nil {
+		return out, nil
 	}
 	if late := fault.ExplainTimeout(ctx, err); late != err {
 		return "", late
 	}
-	text := strings.TrimSpace(string(out))
+	text := strings.TrimSpace(out)
 	return "", fault.New(fault.Failed, "%s %s: %w\n%s", program, strings.Join(args, " "), err, text)
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -205,7 +206,7 @@ func getent(ctx context.Context, database, key string) (string, error) {
 func getents(ctx context.Context, limit time.Duration, database string, keys []string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "getent", append([]string{database}, keys...)...)
+	cmd := command.New(ctx, "getent", append([]string{database}, keys...)...)
 	cmd.WaitDelay = time.Second // a child that it leaves may hold its output open
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

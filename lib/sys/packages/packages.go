@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
@@ -37,7 +38,7 @@ func (m Manager) Missing(ctx context.Context, names []string) ([]string, error) 
 	if m.Family.RPM {
 		query = []string{"rpm", "-q", "--qf", "%{NAME} installed\n"}
 	}
-	out, err := exec.CommandContext(ctx, query[0], append(query[1:], names...)...).Output()
+	out, err := command.New(ctx, query[0], append(query[1:], names...)...).Output()
 	if exit := (*exec.ExitError)(nil); ctx.Err() != nil {
 		return nil, ctx.Err()
 	} else if err != nil && !errors.As(err, &exit) { // both fail if they do not know a package
@@ -122,8 +123,8 @@ func lockHolder(path string) string {
 // run runs a package manager in a session of its own, so that Ctrl-C does not kill dpkg or a package's script
 // halfway. Only the program itself gets the signal.
 func run(ctx context.Context, program string, args ...string) error {
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C", "DEBIAN_FRONTEND=noninteractive", "APT_LISTCHANGES_FRONTEND=none", "NEEDRESTART_SUSPEND=1")
+	cmd := command.New(ctx, program, args...)
+	cmd.Env = append(cmd.Env, "DEBIAN_FRONTEND=noninteractive", "APT_LISTCHANGES_FRONTEND=none", "NEEDRESTART_SUSPEND=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	out := &output{line: func(line string) {
 		if ctx.Err() != nil {

@@ -11,12 +11,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/wait"
@@ -125,11 +124,10 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 	waitErr := wait.Until(limited, tries.Failed, func() (bool, error) {
 		stdout.Reset()
 		stderr.Reset()
-		cmd := exec.CommandContext(limited, "systemctl", args...)
-		// Have systemctl wait for systemd until our deadline, not the default of 25 s. LC_ALL=C keeps its
-		// messages in English, since they are matched here.
+		cmd := command.New(limited, "systemctl", args...)
+		// Have systemctl wait for systemd until our deadline, not the default of 25 s.
 		end, _ := limited.Deadline()
-		cmd.Env = append(os.Environ(), "LC_ALL=C", fmt.Sprintf("SYSTEMD_BUS_TIMEOUT=%.0f", max(1, time.Until(end).Seconds())))
+		cmd.Env = append(cmd.Env, fmt.Sprintf("SYSTEMD_BUS_TIMEOUT=%.0f", max(1, time.Until(end).Seconds())))
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
 		runErr = cmd.Run()
 		code = cmd.ProcessState.ExitCode()

@@ -3,9 +3,6 @@ package mailtool
 import (
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +12,7 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/mail"
 	"iwx/lib/ops/maildns"
+	"iwx/lib/sys/command"
 )
 
 // noticeForeignMX warns if the public DNS sends a domain's mail elsewhere. A name server that does not answer at once
@@ -93,15 +91,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 // changeRecord runs iwx-dns with the verb "add" or "edit" for one record; edit replaces the records of that
 // name and type. iwx-dns checks and serves the zone, and prints what it has done.
 func (m *mailboxes) changeRecord(c *cli.Context, verb, zone string, r maildns.Record) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	args := append([]string{verb, zone, r.Name, r.Kind}, r.Words()...)
-	if m.Sandboxed() {
-		args = append([]string{"--root", m.Root}, args...)
-	}
-	cmd := exec.CommandContext(c, filepath.Join(filepath.Dir(self), "iwx-dns"), args...)
+	cmd := command.Tool(c, m.Root, "iwx-dns", append([]string{verb, zone, r.Name, r.Kind}, r.Words()...)...)
 	_, cmd.Stdout, cmd.Stderr = c.Streams()
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("iwx-dns %s %s %s %s: %w", verb, zone, r.Name, r.Kind, err)

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/state"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -175,7 +175,7 @@ func (v *alertFailedVerb) Run(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c, journalLimit)
 	defer cancel()
-	output, _ := exec.CommandContext(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
+	output, _ := command.New(ctx, "journalctl", "--identifier="+v.Unit, "--lines=4", "--output=cat", "--no-pager").Output() // the message comes without it too
 	return send(c, ways, alert.Failed(server.Identity, v.Unit, string(output), c.Now()))
 }
 

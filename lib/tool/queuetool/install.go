@@ -18,6 +18,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/queue/install"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -138,7 +139,7 @@ func shell(c *cli.Context, line string) error {
 	if line == "" {
 		return nil
 	}
-	cmd := exec.CommandContext(context.WithoutCancel(c), "/bin/sh", "-c", line)
+	cmd := command.Verbatim(context.WithoutCancel(c), "/bin/sh", "-c", line)
 	_, cmd.Stdout, cmd.Stderr = c.Streams()
 	return runShell(cmd, line)
 }

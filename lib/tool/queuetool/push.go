@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -63,7 +63,7 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 			if step.line == "" {
 				continue
 			}
-			cmd := exec.CommandContext(c, "/bin/sh", "-c", step.line)
+			cmd := command.Verbatim(c, "/bin/sh", "-c", step.line)
 			_, _, messages := c.Streams()
 			cmd.Stdout, cmd.Stderr = messages, messages // standard output is for the number
 			if server.Sandboxed() {

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -24,6 +23,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/wait"
 )
@@ -201,7 +201,7 @@ func du(ctx context.Context, dirs []string) (map[string]int64, error) {
 	if dirs == nil {
 		return nil, nil
 	}
-	cmd := exec.CommandContext(ctx, "nice", "du", "--summarize", "--one-file-system", "--block-size=1", "--null", "--files0-from=-")
+	cmd := command.New(ctx, "nice", "du", "--summarize", "--one-file-system", "--block-size=1", "--null", "--files0-from=-")
 	cmd.Stdin = strings.NewReader(strings.Join(dirs, "\x00") + "\x00")
 	out, err := cmd.Output()
 	if err != nil && (len(out) == 0 || cmd.ProcessState.ExitCode() != 1) { // it also fails when a file vanishes meanwhile

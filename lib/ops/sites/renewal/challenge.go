@@ -25,6 +25,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
 	"iwx/lib/site/acme"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -48,7 +49,7 @@ func startAgent(ctx context.Context, server *local.Server, stderr io.Writer) (*a
 	if err != nil {
 		return nil, err
 	}
-	a := &agent{cmd: exec.CommandContext(ctx, filepath.Join(dir, "iwx-acme"))}
+	a := &agent{cmd: command.New(ctx, filepath.Join(dir, "iwx-acme"))}
 	a.cmd.Dir, a.cmd.Env, a.cmd.Stderr = "/", []string{"LEGO_DISABLE_CNAME_SUPPORT=true"}, stderr // the record is in our zone
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"} {
 		if value, set := os.LookupEnv(name); set {

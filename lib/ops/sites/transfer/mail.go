@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -285,19 +284,12 @@ func (r *run) mergeMailbox(address string) error {
 	if _, err := os.Lstat(r.staged(archive.MailDir, address)); err != nil {
 		return nil
 	}
-	self, err := os.Executable()
-	if err = cmp.Or(err, r.Finish()); err != nil {
+	if err := r.Finish(); err != nil {
 		return err
 	}
-	args := []string{"import", address, r.staged(archive.MailDir, address)}
-	if r.server.Sandboxed() {
-		args = append(args, "--root", r.server.Root)
-	}
-	var output strings.Builder
-	cmd := exec.CommandContext(r.ctx, filepath.Join(filepath.Dir(self), "iwx-mail"), args...)
-	cmd.Stderr = &output
-	if err := cmd.Run(); err != nil {
-		return fault.Errorf("iwx-mail import: %w\n%s", err, &output)
+	cmd := command.Tool(r.ctx, r.server.Root, "iwx-mail", "import", address, r.staged(archive.MailDir, address))
+	if output, err := command.Messages(cmd); err != nil {
+		return fault.Errorf("iwx-mail import: %w\n%s", err, output)
 	}
 	return nil
 }
