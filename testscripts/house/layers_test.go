@@ -60,7 +60,7 @@ func layers() [][]string {
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel"},
 		// changing the sites of a cluster
-		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/disk", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
+		{"lib/ops/sites/render", "lib/ops/sites/zones", "lib/ops/sites/disk", "lib/ops/sites/survey", "lib/ops/sites/needs", "lib/ops/sites/ownership", "lib/ops/sites", "lib/ops/sites/plan", "lib/ops/sites/renewal", "lib/ops/sites/cascade", "lib/ops/sites/templatecheck", "lib/ops/sites/imports", "lib/ops/sites/recovery", "lib/ops/sites/transfer"},
 		// the daemon
 		{"lib/queued"},
 		// password changes for webmail
@@ -68,7 +68,7 @@ func layers() [][]string {
 		// Prometheus
 		{"lib/ops/metrics"},
 		// the tools
-		{"lib/tool/view", "lib/tool/dnsverbs", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
+		{"lib/tool/view", "lib/tool/dnsverbs", "lib/tool/backuptool", "lib/tool/databasetool", "lib/tool/standbytool", "lib/tool/lbtool", "lib/tool/setuptool", "lib/tool/nodetool", "lib/tool/queuetool", "lib/tool/acmetool", "lib/tool/apitool", "lib/tool/queuedtool", "lib/tool/dnstool", "lib/tool/sitetool", "lib/tool/sitedtool", "lib/tool/mailtool", "lib/tool/metricstool"},
 		// the programs
 		{"cmd/iwx-acme", "cmd/iwx-api", "cmd/iwx-attempt", "cmd/iwx-cluster-setup", "cmd/iwx-dns", "cmd/iwx-job", "cmd/iwx-lb", "cmd/iwx-mail", "cmd/iwx-metrics", "cmd/iwx-node", "cmd/iwx-queue", "cmd/iwx-queued", "cmd/iwx-site", "cmd/iwx-sited"},
 	}
@@ -162,6 +162,15 @@ func isTool(pkg string) bool {
 	return strings.HasPrefix(pkg, "lib/tool/") && strings.HasSuffix(pkg, "tool")
 }
 
+// formerHome maps a tool to the one in which its verbs were released. That one imports it, to keep the old spellings.
+func formerHome() map[string]string {
+	return map[string]string{
+		"lib/tool/backuptool":   "lib/tool/sitetool",
+		"lib/tool/databasetool": "lib/tool/sitetool",
+		"lib/tool/standbytool":  "lib/tool/setuptool",
+	}
+}
+
 func badImports(s source, place map[string]int) (list []string) {
 	for _, spec := range s.file.Imports {
 		name, _ := strconv.Unquote(spec.Path.Value)
@@ -169,7 +178,7 @@ func badImports(s source, place map[string]int) (list []string) {
 			at, known := place[own]
 			if !known || at >= place[s.pkg()] {
 				list = append(list, fmt.Sprintf("%s imports %s, which is not below it", s.name, own))
-			} else if isTool(own) && !strings.HasPrefix(s.name, "cmd/") {
+			} else if isTool(own) && !strings.HasPrefix(s.name, "cmd/") && formerHome()[own] != s.pkg() {
 				list = append(list, fmt.Sprintf("%s imports the tool %s", s.name, own))
 			}
 		}

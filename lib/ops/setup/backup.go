@@ -306,3 +306,37 @@ func (here *Host) manifest(path string, served queue.Position) (m backup.Manifes
 		Created: here.Now(), Version: suite.Version, Host: id.Name,
 	}, at == served, err
 }
+
+// BackUpTo writes a backup to a file.
+func (here *Host) BackUpTo(file string, overwrite bool) error {
+	// Check the file before the work: it takes a while.
+	path, err := atomicfile.Follow(file)
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(path)
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return fault.Hint(err, "mkdir -p %s", dir)
+	case err != nil:
+		return err
+	case !info.IsDir():
+		return fault.Hint(fault.New(fault.Usage, "%s is not a directory", dir), "choose another name")
+	}
+	info, err = os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return err
+	case info.IsDir():
+		return fault.Hint(fault.New(fault.Usage, "%s is a directory", file), "specify a file in it: iwx-cluster-setup backup %s", filepath.Join(file, "cluster.backup"))
+	case !info.Mode().IsRegular():
+		return fault.Hint(fault.New(fault.Usage, "%s is not a regular file", file), "iwx-cluster-setup backup - >%s", file)
+	case !overwrite:
+		return fault.Hint(fault.New(fault.Failed, "%s already exists", file), "choose another name, or overwrite it with --force")
+	}
+	return here.BackUp(func(b Backup) (string, error) {
+		return file, backup.WriteFile(path, b.Recipients, b.Manifest, b.Files)
+	})
+}

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/queue"
+	"iwx/lib/queue/install"
 	"iwx/lib/queue/lint"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -95,7 +95,7 @@ func (v *pushVerb) command(c *cli.Context, server *local.Server, name string) (*
 	}
 	mode := info.Sys().(*syscall.Stat_t).Mode & 0o7777
 	if v.Mode != "" {
-		if mode, err = parseMode(v.Mode); err != nil {
+		if mode, err = install.ParseMode(v.Mode); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -150,15 +150,6 @@ func readFile(path string) ([]byte, fs.FileInfo, error) {
 		info, err = f.Stat() // the file that was read may have been replaced
 	}
 	return content, info, err
-}
-
-// parseMode reads an octal mode, "0644".
-func parseMode(s string) (uint32, error) {
-	mode, err := strconv.ParseUint(s, 8, 32)
-	if err != nil || mode > 0o7777 {
-		return 0, fault.New(fault.Usage, "mode %q is not an octal number from 0 to 7777", s)
-	}
-	return uint32(mode), nil
 }
 
 // owner returns the flags of install for the owner and the group of the file. It looks --owner up on

@@ -17,7 +17,6 @@ import (
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
@@ -30,7 +29,7 @@ type nodeVerb struct {
 
 // Run joins the cluster of the token.
 func (v *nodeVerb) Run(c *cli.Context) error {
-	if err := checkArgument(v.File); err != nil {
+	if err := local.CheckTokenFile(v.File); err != nil {
 		return err
 	}
 	here, err := setup.OpenWithFacts(c, local.At(c), v.Address.Addr, netip.Addr{})
@@ -41,17 +40,9 @@ func (v *nodeVerb) Run(c *cli.Context) error {
 		return fault.Hint(fault.New(fault.Failed, "this server is %s; it cannot become a node", here.Description()),
 			"show its setup: iwx-cluster-setup status\nundo its setup: iwx-cluster-setup reset")
 	}
-	var token *join.Token // nil: ask for it later
-	if v.File != "" {
-		text, source, err := c.ReadInput(v.File, maxToken)
-		if err != nil {
-			return fault.WithCode(err, fault.Failed)
-		}
-		parsed, err := join.ParseToken(string(text))
-		if err != nil {
-			return fault.Errorf("%s: %w", source, err)
-		}
-		token = &parsed
+	token, err := local.ReadToken(c, v.File)
+	if err != nil {
+		return err
 	}
 
 	// A member joins again only if its certificate has expired, is gone or was replaced.
@@ -162,24 +153,4 @@ func (v *nodeVerb) join(here *setup.Host, token *join.Token) error {
 	}
 	here.Notef("next: iwx-cluster-setup status")
 	return nil
-}
-
-// maxToken limits how much of a file is read: a longer one is not a token.
-const maxToken = 65 << 10
-
-// tokenShape matches the beginning of a token.
-var tokenShape = input.Pattern(`(?i)^\s*iwx[0-9]+-`)
-
-// checkArgument fails if arg, which should name a file, is a token: ps(1) and the shell's history show
-// arguments.
-func checkArgument(arg string) error {
-	if !tokenShape().MatchString(arg) {
-		return nil
-	}
-	id := "ID"
-	if token, err := join.ParseToken(arg); err == nil {
-		id = token.ID.String()
-	}
-	return fault.Hint(fault.New(fault.Usage, "a token was given as an argument, so it is now in your shell history and was visible to other users"),
-		"revoke it on the manager and create a new one: iwx-node token revoke %s; iwx-node add NAME\nthen run iwx-cluster-setup node here and enter it at the prompt, or pass a FILE or -", id)
 }

@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/ops/feature"
 	"iwx/lib/sys/host"
+	"iwx/lib/tool/standbytool"
 )
 
 // Tool returns iwx-cluster-setup.
@@ -56,22 +57,22 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Manager   managerVerb   `cmd:"" help:"Create a new cluster with this server as its manager."`
-	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
-	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
-	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
-	Enable    enableVerb    `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
-	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
-	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
-	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
-	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
-	Renew     renewVerb     `cmd:"" help:"Renew this server's certificate now."`
-	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
-	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
-	Promote   promoteVerb   `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
-	Rejoin    rejoinVerb    `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
-	Failover  failoverVerbs `cmd:"" help:"Arm, pause or test automatic failover."`
-	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
+	Manager   managerVerb          `cmd:"" help:"Create a new cluster with this server as its manager."`
+	Node      nodeVerb             `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
+	Preflight preflightVerb        `cmd:"" help:"Check whether this server meets the requirements."`
+	Status    statusVerb           `cmd:"" help:"Show this server's role and any problems."`
+	Enable    enableVerb           `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
+	Install   installVerb          `cmd:"" help:"Install and set up programs on this server only."`
+	Config    configVerbs          `cmd:"" help:"Show and change the settings in iwx.toml."`
+	Profile   profileVerb          `cmd:"" help:"Apply this server's profile now."`
+	QuorumIP  quorumVerb           `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
+	Renew     renewVerb            `cmd:"" help:"Renew this server's certificate now."`
+	Backup    backupVerb           `cmd:"" help:"Write an encrypted backup of the manager's state."`
+	Restore   restoreVerb          `cmd:"" help:"Restore the manager from a backup onto this server."`
+	Promote   standbytool.Promote  `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
+	Rejoin    standbytool.Rejoin   `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
+	Failover  standbytool.Failover `cmd:"" help:"Arm, pause or test automatic failover."`
+	Reset     resetVerb            `cmd:"" help:"Undo this server's setup."`
 }
 
 // complete returns the candidates for an argument of a kind.

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/host"
+	"iwx/lib/tool/standbytool"
 )
 
 // standby joins the node as a standby whose mirror is in that state, and returns the mirror's directory.
@@ -55,7 +56,7 @@ func TestPromoteAwaitsEndOfManager(t *testing.T) {
 		return nil, cluster.Refuse(cluster.RefusedFailed, "", "busy")
 	}
 	directory := r.standby(standby.State{Ended: r.nodes.read()})
-	_, _, err := r.run(r.node, r.nodes, &promoteVerb{})
+	_, _, err := r.run(r.node, r.nodes, &standbytool.Promote{})
 	wantError(t, err, lostPath)
 	if mirror, err := standby.ReadState(directory); err != nil || mirror.Ended.IsZero() {
 		t.Errorf("mirror %+v, %v", mirror, err)
@@ -78,7 +79,7 @@ func TestPromoteAwaitsUndo(t *testing.T) {
 			return nil, nil
 		}
 		r.standby(standby.State{Ended: ended})
-		_, _, err := r.run(r.node, r.nodes, &promoteVerb{})
+		_, _, err := r.run(r.node, r.nodes, &standbytool.Promote{})
 		wantError(t, err, "the switch begins")
 	}
 }
@@ -106,7 +107,7 @@ func TestPromoteWithManagersKeys(t *testing.T) {
 	c := r.context(r.node, r.nodes)
 	defer c.Clean()
 	c.Stderr = onWrite(r.stop) // promote says that it waits
-	wantError(t, (&promoteVerb{}).Run(c), lostPath)
+	wantError(t, (&standbytool.Promote{}).Run(c), lostPath)
 }
 
 // TestPromoteBringsTheDefaults: a manager without iwx.toml has the defaults, and so has the standby that replaces it.
@@ -127,7 +128,7 @@ func TestPromoteBringsTheDefaults(t *testing.T) {
 	if err := os.Rename(file, shelf.Path(shelf.Name(r.clock.read()))); err != nil {
 		t.Fatal(err)
 	}
-	_, stderr, err := r.run(r.node, r.nodes, &promoteVerb{Force: true})
+	_, stderr, err := r.run(r.node, r.nodes, &standbytool.Promote{Force: true})
 	wantError(t, err, "iwx-queued is not running")
 	if kept, _ := os.ReadFile(node.Config + ".old"); !setup.IsMissing(node.Config) || string(kept) != own || !strings.Contains(stderr, node.Config+".old") {
 		t.Errorf("iwx.toml is missing: %t; iwx.toml.old has %q; standard error:\n%s", setup.IsMissing(node.Config), kept, stderr)

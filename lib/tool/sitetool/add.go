@@ -13,6 +13,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/ops/sites/survey"
@@ -88,22 +89,12 @@ func (v *addVerb) Run(c *cli.Context) error {
 		}
 		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server will answer DNS queries for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
 	}
-	ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
+	ch.Warnings = append(ch.Warnings, cascade.ExposureWarnings(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
-	if err := carryOut(c, editor, ch, "added "+describeSites(ch.Specs), v.Flags); err != nil {
+	if err := cascade.Apply(c, editor, ch, "added "+describeSites(ch.Specs), v.Flags); err != nil {
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)
-}
-
-// exposureWarnings returns a warning for each site that can reach all others.
-func exposureWarnings(specs []site.Spec) (warnings []string) {
-	for i := range specs {
-		if specs[i].Htaccess == site.FullHtaccess {
-			warnings = append(warnings, fmt.Sprintf(".htaccess is unrestricted for %s: its customer can read the files of all sites and run programs as the web server's user", specs[i].Domain))
-		}
-	}
-	return warnings
 }
 
 // existingRules returns a warning for each new site whose files existed before, if their .htaccess denies

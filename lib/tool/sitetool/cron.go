@@ -8,6 +8,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/job"
@@ -149,7 +150,7 @@ func (v *cronDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 // setCrontab replaces the crontab of the site called name with text; "" deletes it. done begins the message.
 // It does not render the virtual host again, so a changed template is not applied.
 func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w await.Flags) error {
-	editor, row, err := lockSite(c, server, name)
+	editor, row, err := cascade.LockSite(c, server, name)
 	if err != nil {
 		return err
 	}
@@ -161,5 +162,5 @@ func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w
 	spec.Crontab = text
 	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	return carryOut(c, editor, ch, done+" "+row.Domain, w)
+	return cascade.Apply(c, editor, ch, done+" "+row.Domain, w)
 }

@@ -4,12 +4,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
-	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/site"
-	"iwx/lib/state"
-	"iwx/lib/sys/fault"
 )
 
 // editFlags are the settings of a site that can be changed. An empty flag changes nothing.
@@ -55,7 +52,7 @@ type editVerb struct {
 
 // Run changes the settings that the flags name, and renders the site's virtual host again.
 func (v *editVerb) Run(c *cli.Context, server *local.Server) error {
-	return changeOne(c, server, v.Domain, "changed site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "changed site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		return p.Edit(s, (*plan.Edit)(&v.editFlags))
 	})
 }
@@ -68,7 +65,7 @@ type suspendVerb struct {
 // Run suspends the site: it shows a page that says so, and its user is locked out. Nothing is
 // deleted. Repeating it is no error.
 func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
-	return changeOne(c, server, v.Domain, "suspended site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "suspended site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		s.Suspended = true
 		if err := p.CheckStored(s); err != nil {
 			c.Warnf("%v; the site has been suspended without it", err)
@@ -85,72 +82,8 @@ type resumeVerb struct {
 
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
-	return changeOne(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		s.Suspended = false
 		return nil
 	})
-}
-
-// lockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.
-func lockSite(c *cli.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
-	editor, err := sites.Lock(c, server, name)
-	if err != nil {
-		return nil, nil, err
-	}
-	row, err := sites.Find(c, server, name)
-	if err != nil {
-		return nil, nil, err
-	}
-	if row.Deleted {
-		return nil, nil, fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
-	}
-	return editor, row, nil
-}
-
-// changeOne changes the site called name by calling edit, on the manager and on the nodes. done begins the
-// message, such as "changed site". If the site stays the same, nothing is queued; the login of its database
-// is still repaired if the plan asks for that.
-func changeOne(c *cli.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
-	editor, row, err := lockSite(c, server, name)
-	if err != nil {
-		return err
-	}
-	p := plan.New(c, editor)
-	s := row.Site
-	if err := edit(p, &s); err != nil {
-		return err
-	}
-	if err := p.Put(s); err != nil {
-		return err
-	}
-	ch := p.Change
-	spec := &ch.Specs[0]
-	if err := p.CheckHtaccess(row, spec); err != nil {
-		return err
-	}
-	changes := !row.Equal(spec)
-	if !changes && !p.RepairsLogin() {
-		c.Notef("site %s already has these settings; nothing changed", row.Domain)
-		return nil
-	}
-	seq := uint64(0)
-	if changes {
-		ch.Warnings = append(ch.Warnings, exposureWarnings(ch.Specs)...)
-		if seq, err = commit(c, editor, ch, done+" "+row.Domain, w); err != nil {
-			return err
-		}
-	}
-	if p.RepairsLogin() {
-		if err := p.RepairLogin(&spec.Site); err != nil {
-			return err
-		}
-		noteLogin(c, server, p.Repaired(&spec.Site))
-	}
-	if !changes {
-		return nil
-	}
-	if err := awaitServers(c, editor, seq, w); err != nil {
-		return err
-	}
-	return renewal.Await(c, server, ch.Specs, w)
 }

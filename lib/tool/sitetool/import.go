@@ -12,6 +12,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/imports"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/ops/sites/survey"
@@ -99,7 +100,7 @@ func (v *importVerb) Run(c *cli.Context) error {
 		return err
 	}
 	defer c.AnnounceIfSlow("import " + describeSites(ch.Specs))()
-	return carryOut(c, editor, ch, "imported "+describeSites(ch.Specs), v.Flags)
+	return cascade.Apply(c, editor, ch, "imported "+describeSites(ch.Specs), v.Flags)
 }
 
 // show prints the plan of an import as a table. For people, it adds a summary, the answers that would

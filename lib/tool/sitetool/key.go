@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -54,7 +55,7 @@ func (v *keyAddVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		list := keysOf(s)
 		s.Keys = slices.Clone(s.Keys)
 		for _, key := range keys {
@@ -180,7 +181,7 @@ type keyDeleteVerb struct {
 
 // Run deletes keys of the site.
 func (v *keyDeleteVerb) Run(c *cli.Context, server *local.Server) error {
-	return changeOne(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	return cascade.Edit(c, server, v.Domain, "changed the keys of site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		list := keysOf(s)
 		for _, name := range v.Key {
 			is := func(k site.Key) bool { return k.Fingerprint == name || k.Comment == name }

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 )
@@ -32,7 +33,7 @@ func (v *passwordVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		done = "set the SFTP password of site"
 	}
-	err = changeOne(c, server, v.Domain, done, v.Flags, func(_ *plan.Plan, s *site.Site) error {
+	err = cascade.Edit(c, server, v.Domain, done, v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		s.Password = hash
 		return nil
 	})

@@ -5,6 +5,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
@@ -18,7 +19,7 @@ type restartVerb struct {
 // Run replaces the site's PHP on every server. It always waits for the nodes that can be reached, since a deployment
 // script may delete the old release next.
 func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
-	editor, row, err := lockSite(c, server, v.Domain)
+	editor, row, err := cascade.LockSite(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
@@ -33,12 +34,12 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
 	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	seq, err := commit(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
+	seq, err := cascade.Commit(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
 	if err != nil {
 		return err
 	}
 	if v.Wanted() {
-		return awaitServers(c, editor, seq, v.Flags)
+		return cascade.Await(c, editor, seq, v.Flags)
 	}
 	editor.Unlock()
 	return await.Reachable(c, server, seq, sites.Baseline())

@@ -9,6 +9,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site/vhost"
+	"iwx/lib/tool/backuptool"
+	"iwx/lib/tool/databasetool"
 	"iwx/lib/tool/dnsverbs"
 )
 
@@ -92,36 +94,36 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add      addVerb        `cmd:"" help:"Create one or more sites."`
-	List     listVerb       `cmd:"" help:"List the sites."`
-	Show     showVerb       `cmd:"" help:"Show a site and its state on each node."`
-	Edit     editVerb       `cmd:"" help:"Change a site's settings."`
-	Suspend  suspendVerb    `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
-	Resume   resumeVerb     `cmd:"" help:"Resume a suspended site."`
-	Restart  restartVerb    `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
-	Run      runVerb        `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
-	Delete   deleteVerb     `cmd:"" help:"Delete sites."`
-	Check    checkVerb      `cmd:"" help:"Check the sites on every server for differences."`
-	Sync     syncVerb       `cmd:"" help:"Repair sites that differ from the manager's records."`
-	Renew    renewVerb      `cmd:"" help:"Renew certificates that are due."`
-	Import   importVerb     `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
-	Export   exportVerb     `cmd:"" help:"Write everything about a site or a user to an archive."`
-	Clone    cloneVerb      `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
-	Rename   renameVerb     `cmd:"" help:"Change a site's domain name."`
-	Database databaseVerbs  `cmd:"" help:"Manage the databases and database users of a site's user."`
-	Key      keyVerbs       `cmd:"" help:"Manage a site's SSH keys for SFTP."`
-	Password passwordVerb   `cmd:"" help:"Set or delete a site's SFTP password."`
-	Log      logVerb        `cmd:"" help:"Print a site's requests and errors from all servers."`
-	Top      topVerb        `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
-	Traffic  trafficVerb    `cmd:"" help:"List requests and bytes sent per site, across all servers."`
-	Backups  backupsVerb    `cmd:"" help:"List the snapshots that contain a site."`
-	Recover  recoverVerb    `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
-	Snapshot snapshotVerb   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	Verify   verifyVerb     `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
-	Template templateVerbs  `cmd:"" help:"Manage virtual host templates."`
-	Cron     cronVerbs      `cmd:"" help:"Manage sites' cron jobs."`
-	DNS      dnsverbs.Verbs `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`
-	Apply    applyVerb      `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
+	Add      addVerb            `cmd:"" help:"Create one or more sites."`
+	List     listVerb           `cmd:"" help:"List the sites."`
+	Show     showVerb           `cmd:"" help:"Show a site and its state on each node."`
+	Edit     editVerb           `cmd:"" help:"Change a site's settings."`
+	Suspend  suspendVerb        `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
+	Resume   resumeVerb         `cmd:"" help:"Resume a suspended site."`
+	Restart  restartVerb        `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
+	Run      runVerb            `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
+	Delete   deleteVerb         `cmd:"" help:"Delete sites."`
+	Check    checkVerb          `cmd:"" help:"Check the sites on every server for differences."`
+	Sync     syncVerb           `cmd:"" help:"Repair sites that differ from the manager's records."`
+	Renew    renewVerb          `cmd:"" help:"Renew certificates that are due."`
+	Import   importVerb         `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
+	Export   exportVerb         `cmd:"" help:"Write everything about a site or a user to an archive."`
+	Clone    cloneVerb          `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
+	Rename   renameVerb         `cmd:"" help:"Change a site's domain name."`
+	Database databasetool.Verbs `cmd:"" help:"Manage the databases and database users of a site's user."`
+	Key      keyVerbs           `cmd:"" help:"Manage a site's SSH keys for SFTP."`
+	Password passwordVerb       `cmd:"" help:"Set or delete a site's SFTP password."`
+	Log      logVerb            `cmd:"" help:"Print a site's requests and errors from all servers."`
+	Top      topVerb            `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
+	Traffic  trafficVerb        `cmd:"" help:"List requests and bytes sent per site, across all servers."`
+	Backups  backuptool.List    `cmd:"" help:"List the snapshots that contain a site."`
+	Recover  backuptool.Restore `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Snapshot backuptool.Create  `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	Verify   backuptool.Verify  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+	Template templateVerbs      `cmd:"" help:"Manage virtual host templates."`
+	Cron     cronVerbs          `cmd:"" help:"Manage sites' cron jobs."`
+	DNS      dnsverbs.Verbs     `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`
+	Apply    applyVerb          `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

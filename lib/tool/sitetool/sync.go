@@ -9,6 +9,7 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/survey"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -110,7 +111,7 @@ func convertHomes(c *cli.Context, editor *sites.Editor) error {
 	if ch.Specs == nil {
 		return nil
 	}
-	return carryOut(c, editor, ch, "converted the homes of "+describeSites(ch.Specs), await.Flags{})
+	return cascade.Apply(c, editor, ch, "converted the homes of "+describeSites(ch.Specs), await.Flags{})
 }
 
 // queue queues the order of sync for the nodes in targets. It names those that will run it only later, as

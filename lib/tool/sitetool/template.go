@@ -3,18 +3,18 @@ package sitetool
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/ops/sites/templatecheck"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -45,7 +45,7 @@ func (v *templateListVerb) Run(c *cli.Context, server *local.Server) error {
 		if t.Syntax != syntax {
 			return 0
 		}
-		return len(sitesUsing(rows, t.Name))
+		return len(templatecheck.SitesUsing(rows, t.Name))
 	}
 	return cli.Table[vhost.Template]{Singular: "template", Plural: "templates", Columns: []cli.Column[vhost.Template]{
 		{Name: "name", Value: func(t vhost.Template) any { return t.Name }},
@@ -62,11 +62,6 @@ func templateOrigin(t *vhost.Template) string {
 		return "built in"
 	}
 	return t.File
-}
-
-// sitesUsing returns the sites that use a template, without those that are being deleted.
-func sitesUsing(rows []state.SiteRow, template string) []state.SiteRow {
-	return slices.DeleteFunc(slices.Clone(rows), func(s state.SiteRow) bool { return s.Deleted || s.Template != template })
 }
 
 type templateShowVerb struct {
@@ -135,7 +130,7 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	p := plan.New(c, editor)
 	ch := p.Change
-	rows = sitesUsing(rows, v.Name)
+	rows = templatecheck.SitesUsing(rows, v.Name)
 	undecided := 0
 	for i := range rows {
 		// Put appends the site with its new virtual host. Drop it again if it is unchanged, or if the
@@ -171,5 +166,5 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return errUndecided
 	}
-	return cmp.Or(carryOut(c, editor, ch, "applied template "+v.Name+" to "+human.Count(len(ch.Specs), "site", "sites"), v.Flags), errUndecided)
+	return cmp.Or(cascade.Apply(c, editor, ch, "applied template "+v.Name+" to "+human.Count(len(ch.Specs), "site", "sites"), v.Flags), errUndecided)
 }

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/transfer"
 	"iwx/lib/site"
@@ -210,7 +211,7 @@ func finish(c *cli.Context, importer *transfer.Importer, w await.Flags) error {
 		return err
 	}
 	importer.Editor.WarnIfDown("nodes will apply the change once it is running")
-	return awaitServers(c, importer.Editor, importer.Seq, w)
+	return cascade.Await(c, importer.Editor, importer.Seq, w)
 }
 
 type cloneVerb struct {
@@ -246,7 +247,7 @@ type renameVerb struct {
 
 // Run gives a site another domain, and waits until no node serves the old one.
 func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
-	editor, row, err := lockSite(c, server, v.Domain)
+	editor, row, err := cascade.LockSite(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
@@ -256,7 +257,7 @@ func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	old, renamed := p.Change.Specs[0], p.Change.Specs[1]
 	w := await.Flags{Asked: true, Timeout: v.Timeout}
-	seq, err := commit(c, editor, p.Change, "renamed site "+old.Domain+" to "+renamed.Domain, w)
+	seq, err := cascade.Commit(c, editor, p.Change, "renamed site "+old.Domain+" to "+renamed.Domain, w)
 	if err != nil {
 		return err
 	}

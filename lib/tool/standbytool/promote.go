@@ -1,4 +1,4 @@
-package setuptool
+package standbytool
 
 import (
 	"time"
@@ -9,7 +9,8 @@ import (
 	"iwx/lib/ops/takeover"
 )
 
-type promoteVerb struct {
+// Promote is iwx-standby promote.
+type Promote struct {
 	Fenced  bool          `help:"Skip fencing: the manager is known to be powered off."`
 	Force   bool          `help:"Continue even if the file mirror or the database replica is incomplete or outdated, or the last copy would take long."`
 	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
@@ -18,7 +19,7 @@ type promoteVerb struct {
 }
 
 // Run makes the standby the manager.
-func (v *promoteVerb) Run(c *cli.Context) error {
+func (v *Promote) Run(c *cli.Context) error {
 	here, err := setup.OpenSetUp(c, local.At(c))
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package sitetool
+package backuptool
 
 import (
 	"iwx/lib/cli"
@@ -6,18 +6,20 @@ import (
 	"iwx/lib/ops/sites/recovery"
 )
 
-type snapshotVerb struct{}
+// Create is iwx-backup create.
+type Create struct{}
 
 // Run stores a snapshot. Where there is nothing to do, it is no error: systemd runs it every hour.
-func (*snapshotVerb) Run(c *cli.Context, server *local.Server) error {
+func (*Create) Run(c *cli.Context, server *local.Server) error {
 	return recovery.Snapshot(c, server)
 }
 
-type verifyVerb struct {
+// Verify is iwx-backup verify.
+type Verify struct {
 	Daily bool `help:"Verify only today's portion of the data, as the nightly timer does; 28 runs cover everything."`
 }
 
 // Run verifies the snapshots.
-func (v *verifyVerb) Run(c *cli.Context, server *local.Server) error {
+func (v *Verify) Run(c *cli.Context, server *local.Server) error {
 	return recovery.Verify(c, server, v.Daily)
 }

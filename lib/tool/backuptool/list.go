@@ -1,4 +1,4 @@
-package sitetool
+package backuptool
 
 import (
 	"iwx/lib/cli"
@@ -8,7 +8,8 @@ import (
 	"iwx/lib/snapshot"
 )
 
-type backupsVerb struct {
+// List is iwx-backup list.
+type List struct {
 	cli.Output
 	Path   string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
 	User   string `placeholder:"NAME" help:"Look in this user's home directory, even if it belonged to another site."`
@@ -16,7 +17,7 @@ type backupsVerb struct {
 }
 
 // Run lists the snapshots that have files of the site.
-func (v *backupsVerb) Run(c *cli.Context, server *local.Server) error {
+func (v *List) Run(c *cli.Context, server *local.Server) error {
 	if v.User != "" {
 		if err := site.CheckUser(v.User); err != nil {
 			return err

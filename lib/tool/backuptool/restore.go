@@ -1,4 +1,4 @@
-package sitetool
+package backuptool
 
 import (
 	"cmp"
@@ -17,7 +17,8 @@ import (
 	"iwx/lib/sys/input"
 )
 
-type recoverVerb struct {
+// Restore is iwx-backup restore.
+type Restore struct {
 	All          bool     `help:"Restore all sites, databases and mailboxes that are missing."`
 	Mail         bool     `help:"Restore missing and deleted messages in all mailboxes."`
 	Mailbox      string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
@@ -37,7 +38,7 @@ type recoverVerb struct {
 }
 
 // Run restores one site or a part of it, everything that is missing, or mail.
-func (v *recoverVerb) Run(c *cli.Context, server *local.Server) (err error) {
+func (v *Restore) Run(c *cli.Context, server *local.Server) (err error) {
 	if err := v.check(); err != nil {
 		return err
 	}
@@ -74,7 +75,7 @@ func switchText(name string, set bool) string {
 	return ""
 }
 
-func (v *recoverVerb) restore(c *cli.Context, server *local.Server, r *recovery.Recovery) error {
+func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Recovery) error {
 	switch {
 	case v.All:
 		return r.All(v.Mail)
@@ -124,12 +125,12 @@ func (v *recoverVerb) restore(c *cli.Context, server *local.Server, r *recovery.
 	return r.Files(s, v.Path, v.To)
 }
 
-func (v *recoverVerb) isDatabase() bool {
+func (v *Restore) isDatabase() bool {
 	return v.Database || v.Table != nil || v.Dump+v.DatabaseName != ""
 }
 
 // check fails if the flags do not go together.
-func (v *recoverVerb) check() error {
+func (v *Restore) check() error {
 	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {

@@ -1,4 +1,4 @@
-package setuptool
+package standbytool
 
 import (
 	"time"
@@ -12,7 +12,8 @@ import (
 	"iwx/lib/sys/human"
 )
 
-type failoverVerbs struct {
+// Failover is iwx-standby failover.
+type Failover struct {
 	Arm    armVerb         `cmd:"" help:"Check the prerequisites and turn on automatic failover."`
 	Disarm disarmVerb      `cmd:"" help:"Turn automatic failover off."`
 	Pause  pauseVerb       `cmd:"" help:"Suspend automatic failover for maintenance."`

@@ -1,0 +1,154 @@
+// Package cascade carries out a planned change of sites: it commits the change on the manager, queues it for the nodes,
+// and waits for them if asked to.
+package cascade
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/renewal"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+)
+
+// Apply makes a change of sites here, queues it for the nodes, and reports both. It waits for
+// the servers if the flags say so.
+func Apply(c context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) error {
+	seq, err := Commit(c, editor, ch, done, w)
+	if err != nil {
+		return err
+	}
+	return Await(c, editor, seq, w)
+}
+
+// Commit makes a change of sites on the manager and queues it for the nodes. It prints done, such as "added
+// site a.example", and for how many nodes the change is queued. It returns the number of the last entry.
+func Commit(c context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) (seq uint64, err error) {
+	op, err := editor.Commit(c, ch, w.Wanted())
+	if err != nil {
+		return 0, err
+	}
+	nodes, err := editor.Store.Unsettled(c, op.Seq)
+	if err != nil {
+		return 0, err
+	}
+	if len(nodes) == 0 {
+		editor.Notef("%s", done)
+	} else {
+		editor.Notef("%s; queued as %d for %s", done, op.Seq, human.Count(len(nodes), "node", "nodes"))
+		editor.WarnIfDown("nodes will apply the change once it is running")
+	}
+	if len(ch.NewDatabases) == 1 && ch.Content == nil {
+		NoteLogin(c, editor.Server, ch.NewDatabases[0])
+	}
+	return op.Seq, nil
+}
+
+// Await waits until all nodes have run the entry seq and the manager's web server has been reloaded.
+// It does nothing unless the flags ask to wait. It releases the editor's lock first, so other processes may
+// change sites meanwhile.
+func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) error {
+	if !w.Wanted() {
+		return nil
+	}
+	editor.Unlock()
+	if err := w.Wait(c, editor.Server, seq, sites.Baseline()); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c, cmp.Or(w.Timeout, local.Forever))
+	defer cancel()
+	err := editor.AwaitReload(ctx)
+	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
+		return fault.New(fault.TimedOut, "timed out after %s: %s has not been reloaded on this server yet; it will be reloaded once site.reload_interval has passed", human.Duration(w.Timeout), editor.Web.Name)
+	}
+	return err
+}
+
+// NoteLogin says where the login for the database of a site is, and what to do with it.
+func NoteLogin(c context.Context, server *local.Server, s *site.Site) {
+	server.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, database.LoginFile(s)) + "; for WordPress, see iwx-wordpress(7)")
+}
+
+// LockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.
+func LockSite(c context.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
+	editor, err := sites.Lock(c, server, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	row, err := sites.Find(c, server, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if row.Deleted {
+		return nil, nil, fault.Hint(fault.New(fault.Failed, "site %s is being deleted", row.Domain), "iwx-site show %s", row.Domain)
+	}
+	return editor, row, nil
+}
+
+// Edit changes the site called name by calling edit, on the manager and on the nodes. done begins the
+// message, such as "changed site". If the site stays the same, nothing is queued; the login of its database
+// is still repaired if the plan asks for that.
+func Edit(c context.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
+	editor, row, err := LockSite(c, server, name)
+	if err != nil {
+		return err
+	}
+	p := plan.New(c, editor)
+	s := row.Site
+	if err := edit(p, &s); err != nil {
+		return err
+	}
+	if err := p.Put(s); err != nil {
+		return err
+	}
+	ch := p.Change
+	spec := &ch.Specs[0]
+	if err := p.CheckHtaccess(row, spec); err != nil {
+		return err
+	}
+	changes := !row.Equal(spec)
+	if !changes && !p.RepairsLogin() {
+		server.Notef("site %s already has these settings; nothing changed", row.Domain)
+		return nil
+	}
+	seq := uint64(0)
+	if changes {
+		ch.Warnings = append(ch.Warnings, ExposureWarnings(ch.Specs)...)
+		if seq, err = Commit(c, editor, ch, done+" "+row.Domain, w); err != nil {
+			return err
+		}
+	}
+	if p.RepairsLogin() {
+		if err := p.RepairLogin(&spec.Site); err != nil {
+			return err
+		}
+		NoteLogin(c, server, p.Repaired(&spec.Site))
+	}
+	if !changes {
+		return nil
+	}
+	if err := Await(c, editor, seq, w); err != nil {
+		return err
+	}
+	return renewal.Await(c, server, ch.Specs, w)
+}
+
+// ExposureWarnings returns a warning for each site that can reach all others.
+func ExposureWarnings(specs []site.Spec) (warnings []string) {
+	for i := range specs {
+		if specs[i].Htaccess == site.FullHtaccess {
+			warnings = append(warnings, fmt.Sprintf(".htaccess is unrestricted for %s: its customer can read the files of all sites and run programs as the web server's user", specs[i].Domain))
+		}
+	}
+	return warnings
+}

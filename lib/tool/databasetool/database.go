@@ -1,0 +1,144 @@
+package databasetool
+
+import (
+	"os"
+	"slices"
+	"strings"
+
+	"iwx/lib/cli"
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+)
+
+// Verbs are the verbs for databases.
+type Verbs struct {
+	List   listVerb   `cmd:"" help:"List databases and their users."`
+	Add    addVerb    `cmd:"" help:"Create another database for a site's user."`
+	Delete deleteVerb `cmd:"" help:"Dump a database one last time, and drop it."`
+	Load   loadVerb   `cmd:"" help:"Load a customer's SQL dump, with that customer's privileges."`
+	User   struct {
+		Add    userAddVerb    `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
+		Edit   userEditVerb   `cmd:"" help:"Change a database user's privileges or password."`
+		Delete userDeleteVerb `cmd:"" help:"Delete a database user."`
+	} `cmd:"" help:"Manage database users whose names and passwords the customer chooses."`
+}
+
+type listVerb struct {
+	cli.Output
+	Domain string `arg:"" optional:"" complete:"site" help:"List only the databases of this site's user."`
+}
+
+// Run lists the databases of all sites, or of one user.
+func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
+	list, err := database.Sites(c, server.Store)
+	if err != nil {
+		return err
+	}
+	if v.Domain != "" {
+		row, err := sites.Find(c, server, v.Domain)
+		if err != nil {
+			return err
+		}
+		list = slices.DeleteFunc(list, func(of *site.Site) bool { return of.UID != row.UID })
+	}
+	slices.SortFunc(list, func(a, b *site.Site) int { return strings.Compare(a.Database, b.Database) })
+	siteOf := func(of *site.Site) any {
+		if slices.ContainsFunc(of.Databases, func(d site.Database) bool { return d.Name == of.Database }) {
+			return nil
+		}
+		return of.Domain
+	}
+	users := func(of *site.Site) any {
+		names := []string{of.Database}
+		for _, u := range of.DatabaseUsers {
+			if u.Name != of.Database && u.Grants[of.Database] != "" {
+				names = append(names, u.Name)
+			}
+		}
+		return names
+	}
+	return cli.Table[*site.Site]{Singular: "database", Plural: "databases", Empty: "no databases yet: iwx-site database add DOMAIN NAME", Columns: []cli.Column[*site.Site]{
+		{Name: "name", Value: func(of *site.Site) any { return of.Database }},
+		{Name: "owner", Value: func(of *site.Site) any { return of.User }},
+		{Name: "site", Value: siteOf},
+		{Name: "users", Value: users, Truncate: true},
+	}}.Write(c, v.Output, list)
+}
+
+// databaseArgs name a database or a database user.
+type databaseArgs struct {
+	Domain string `arg:"" complete:"site" help:"Any site of the user."`
+	Name   string `arg:"" help:"Name on the database server."`
+}
+
+type addVerb struct {
+	await.Flags
+	databaseArgs
+}
+
+// Run creates a database with an account of the same name, or repairs the login of an existing one.
+func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
+	return cascade.Edit(c, server, v.Domain, "added database "+v.Name+" for site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+		return p.AddDatabase(s, v.Name)
+	})
+}
+
+type deleteVerb struct {
+	cli.Yes
+	await.Flags
+	databaseArgs
+}
+
+// Run asks, and then drops a database. Its last dump stays in the user's directory.
+func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
+	return cascade.Edit(c, server, v.Domain, "deleted database "+v.Name+" of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
+		if err := p.DeleteDatabase(s, v.Name); err != nil {
+			return err
+		}
+		return c.Confirm(v.Yes.Yes, "drop database %s, and keep a last dump of it in %s?", v.Name, s.Dir)
+	})
+}
+
+type loadVerb struct {
+	Replace bool `help:"Drop everything in the database first."`
+	databaseArgs
+	File string `arg:"" complete:"file" help:"SQL dump, plain or compressed with gzip, or - for standard input."`
+}
+
+// Run loads a dump. If that fails, the database is as it was.
+func (v *loadVerb) Run(c *cli.Context, server *local.Server) error {
+	row, err := sites.Find(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	of, err := sites.FindDatabase(c, server, &row.Site, v.Name)
+	if err != nil {
+		return err
+	}
+	file, isFile := c.Stdin.(*os.File)
+	if v.File != "-" || !isFile {
+		if file, err = sites.OpenDump(server, of, v.File); err != nil {
+			return err
+		}
+		defer file.Close()
+	}
+	databases, err := database.Open(c, server)
+	if err != nil {
+		return err
+	}
+	done := c.AnnounceIfSlow("load " + v.File)
+	kept, err := databases.Load(c, of, database.Foreign{File: file, Replace: v.Replace, Warnf: c.Warnf}, c.Now())
+	if done(); err != nil {
+		return fault.Errorf("%s: %w", v.File, err)
+	}
+	if c.Notef("loaded %s into database %s", v.File, of.Database); kept != "" {
+		c.Notef("the previous state is in %s", kept)
+	}
+	return nil
+}
