@@ -229,6 +229,9 @@ func (t Tool) ignoreOtherVerbs(args []string) []kong.Option {
 	return []kong.Option{kong.IgnoreFields("^" + grammar.Name() + `\.(` + strings.Join(others, "|") + ")$")}
 }
 
+// Parser returns the parser of the whole tool, against which tests check the manual.
+func (t Tool) Parser() (*kong.Kong, error) { return t.parser(&globals{}) }
+
 // parser builds the kong parser of the tool.
 func (t Tool) parser(g *globals, more ...kong.Option) (*kong.Kong, error) {
 	options := []kong.Option{

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"iwx/lib/sys/suite"
+	"iwx/testscripts/manual"
 )
 
 // TestMain lets the tests run the sample tool as a process of its own.
@@ -307,7 +308,11 @@ func TestToolWithoutVerbs(t *testing.T) {
 	Main(tool, []string{"__complete", "--once", "--how", ""}, nil, &offered, io.Discard)
 	check(t, "completion", offered.String(), "values 0 HOW\nfast\nslow\n")
 	page := ".Sh FLAGS\n.It Fl -once\n.It Fl -how Ar HOW\nfast or not\n.It Fl -root Ar DIR\n.It Fl -version\n.It Fl h , Fl -help\n"
-	if got := CheckPage(tool, []byte(page)); got != nil {
+	parser, err := tool.Parser()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := manual.CheckPage(parser, []byte(page)); got != nil {
 		t.Errorf("page: %q", got)
 	}
 }

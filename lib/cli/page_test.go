@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"iwx/testscripts/manual"
 )
 
 const samplePage = `.\" a comment with .It Fl -never
@@ -76,7 +78,11 @@ func TestCheckPage(t *testing.T) {
 			if tt.old != "" && page == samplePage {
 				t.Fatal("the page did not change")
 			}
-			got := CheckPage(sampleTool(), []byte(page), "EXIT STATUS")
+			parser, err := sampleTool().Parser()
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := manual.CheckPage(parser, []byte(page), "EXIT STATUS")
 			if tt.name == "common flag missing" { // once for each verb
 				got = got[:1]
 			}

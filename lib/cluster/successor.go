@@ -44,7 +44,7 @@ func (s *Successor) String() string {
 }
 
 // ReplacedHint has the commands for a manager that was replaced.
-const ReplacedHint = "make it the standby, and merge its mail and files: iwx-cluster-setup rejoin\nor undo its setup, after which they cannot be merged: iwx-cluster-setup reset --force\nor, if this server was rolled back and there is no other manager: iwx-cluster-setup restore BACKUP --force"
+const ReplacedHint = "make it the standby, and merge its mail and files: iwx-standby rejoin\nor undo its setup, after which they cannot be merged: iwx-cluster-setup reset --force\nor, if this server was rolled back and there is no other manager: iwx-cluster-setup restore BACKUP --force"
 
 // Err returns that as an error with the exit code and ReplacedHint, nil if there is none.
 func (s *Successor) Err(code fault.Code) error {

@@ -37,7 +37,7 @@ func TestFence(t *testing.T) {
 			t.Errorf("fence: %v", f)
 		}
 		_, err := l.Hello(t.Context(), s.id)
-		refused(t, err, cluster.RefusedFenced, want, "run this on the old manager: iwx-cluster-setup rejoin")
+		refused(t, err, cluster.RefusedFenced, want, "run this on the old manager: iwx-standby rejoin")
 
 		// A restore on this server ends that, with an epoch above both.
 		epoch, err := l.store.RaiseEpoch(t.Context(), 1, "restored", 0)

@@ -195,7 +195,7 @@ func (v *view) member(id string) (Registration, error) {
 		return n, Refuse(RefusedFailed, "", "%s", v.successor) // it tries again, and reports to the next manager
 	}
 	if v.successor != nil && !v.successor.Switching() {
-		return n, Refuse(RefusedFenced, "run this on the old manager: iwx-cluster-setup rejoin", "%s", v.successor)
+		return n, Refuse(RefusedFenced, "run this on the old manager: iwx-standby rejoin", "%s", v.successor)
 	}
 	if !found {
 		hint := "leave this cluster: iwx-cluster-setup reset"

@@ -45,13 +45,13 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 	for _, of := range sites {
 		switch err := s.letInIfMissing(ctx, of, c); {
 		case c.Incomplete(of.Database):
-			err = fault.Errorf("database %s is only partially restored: repeat the restore, or load the last dump: iwx-site recover %s", of.Database, Selector(of))
+			err = fault.Errorf("database %s is only partially restored: repeat the restore, or load the last dump: iwx-backup restore %s", of.Database, Selector(of))
 			outcomes = append(outcomes, Outcome{Site: of, Err: err})
 			continue
 		case !c.Exists(of.Database):
 			err = fault.Errorf("database %s is missing: iwx-site edit %s --database", of.Database, of.Domain)
 			if of.Additional {
-				err = fault.Errorf("database %s is missing: iwx-site database add %s %[1]s", of.Database, of.Domain)
+				err = fault.Errorf("database %s is missing: iwx-database add %s %[1]s", of.Database, of.Domain)
 			}
 			fallthrough
 		case err != nil:

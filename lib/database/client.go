@@ -222,7 +222,7 @@ func (s *Server) explain(err error, messages string) error {
 	case s.own && is("1045", "1698"):
 		return fault.Hint(fault.New(fault.Failed, "%s denied root access through its socket: %w", s, e), "run this on the database server: GRANT ALL ON *.* TO root@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION")
 	case is("1290") && strings.Contains(e.text, "read-only"):
-		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica, promote it: iwx-cluster-setup promote; otherwise run this on it: SET GLOBAL read_only = 0")
+		return fault.Hint(fault.New(fault.Failed, "%s is read-only: %w", s, e), "if it is a replica, promote it: iwx-standby promote; otherwise run this on it: SET GLOBAL read_only = 0")
 	case is("1045", "1130", "1698"):
 		return fault.Hint(fault.New(fault.Failed, "%s rejected the login: %w", s, e), "check the file that database.login in iwx.toml(5) points to; to test it: %s", try)
 	case e.denied():

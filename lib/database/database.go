@@ -154,7 +154,7 @@ func Sites(ctx context.Context, store *state.Store) (sites []*site.Site, err err
 	return site.AllDatabases(sites), err
 }
 
-// Selector returns the arguments of iwx-site recover that choose the database of a site.
+// Selector returns the arguments of iwx-backup restore that choose the database of a site.
 func Selector(of *site.Site) string {
 	if of.Additional {
 		return of.Domain + " --database-name " + of.Database

@@ -83,7 +83,7 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenVie
 	left, err := s.dumpTo(ctx, s.dumpPath(of), of.Database, c.collations[of.Database])
 	if err == nil && left.tables != nil {
 		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Database, human.JoinAtMost(left.tables, 5), left.cause),
-			"repair them: %s; or restore them: iwx-site recover %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), strings.TrimSuffix(Selector(of), " --database"))
+			"repair them: %s; or restore them: iwx-backup restore %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), strings.TrimSuffix(Selector(of), " --database"))
 	}
 	return left.views, err
 }

@@ -70,7 +70,7 @@ func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	switch {
 	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
 		return fault.Hint(fault.New(fault.Failed, "cannot replace individual tables: database %s is missing or only partially restored", live),
-			"restore the whole database: iwx-site recover %s", Selector(p.site))
+			"restore the whole database: iwx-backup restore %s", Selector(p.site))
 	case replace || whole && !c.Has(live):
 		p.Replaces = c.hasTables[live]
 		return nil

@@ -109,7 +109,7 @@ func (l *session) run(ctx context.Context, feed func(io.Writer) error) error {
 
 // outsideHint says what to do about a dump that reaches beyond its database.
 const outsideHint = "the usual cause is a foreign key or view that refers to another database, even one of the same user\n" +
-	"remove it from a copy of the dump and use iwx-site database load; for an import or a clone, see iwx-accounts(7)"
+	"remove it from a copy of the dump and use iwx-database load; for an import or a clone, see iwx-accounts(7)"
 
 // blameDump corrects the explanation of a session's error.
 func blameDump(err error) error {

@@ -47,5 +47,5 @@ func (s *Server) readOnlyError(ctx context.Context, variable string) error {
 			"iwx-queued then makes it writable; to watch the progress: %s", s.ByHand(shell, "-e", "SHOW PROCESSLIST"))
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s is read-only, and has stopped applying the old manager's last changes", s),
-		"to retry, and see the cause: iwx-cluster-setup promote")
+		"to retry, and see the cause: iwx-standby promote")
 }

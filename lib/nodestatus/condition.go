@@ -95,13 +95,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 		list = append(list, panicCondition(*n.Status.Panics, now))
 	}
 	if n.Status.Mirror != nil {
-		list = append(list, mirrorCondition(n.Status.Mirror, now))
-		if r := n.Status.Mirror.Replica; r != nil {
-			list = append(list, replicaCondition(r))
-		}
-		for _, lack := range n.Status.Mirror.Lacks {
-			list = append(list, condition.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
-		}
+		list = append(list, Standby(n.Status.Mirror, now)...)
 	}
 	list = append(list, mailLimits(n.Status.MailLimits)...)
 	for _, path := range n.Status.Full {
@@ -109,6 +103,18 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	}
 	for i := range list {
 		list[i].Node = n.Name
+	}
+	return list
+}
+
+// Standby returns the conditions of the standby's copies, and of what it lacks for a takeover.
+func Standby(m *cluster.MirrorStatus, now time.Time) (list []condition.Condition) {
+	list = append(list, mirrorCondition(m, now))
+	if r := m.Replica; r != nil {
+		list = append(list, replicaCondition(r))
+	}
+	for _, lack := range m.Lacks {
+		list = append(list, condition.Condition{Kind: KindStandby, Item: lack.Name, State: "incomplete", Severity: condition.Warning, Detail: lack.Detail, Hint: "on {node}: " + lack.Hint})
 	}
 	return list
 }

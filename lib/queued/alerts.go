@@ -178,7 +178,7 @@ func (n *nodeDaemon) conditions(ctx context.Context) (list []condition.Condition
 	}
 	silent := condition.Condition{
 		Kind: nodestatus.KindManager, Node: id.Manager.Addr().String(), State: "does not answer", Severity: condition.Failed, Since: contact.SilentAt, Detail: contact.Error,
-		Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-cluster-setup promote",
+		Hint: "check the manager's power and network; if it is lost, run on the standby: iwx-standby promote",
 	}
 	if decision.State == failover.Waiting || decision.State == failover.Paused {
 		silent.Detail += "; automatic failover is " + string(decision.State) + ": " + decision.Reason

@@ -82,7 +82,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 		return nil, err
 	}
 	if len(lost) > 0 && req.Share != mailserver.Mailboxes {
-		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-site recover --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
+		return nil, cluster.Refuse(cluster.RefusedFailed, "restore them on the manager: iwx-backup restore --all; or copy them back from "+standby.Files(m.config.Load().Standby.Directory, req.Share)+" on the standby",
 			"the manager is missing the files of %s, which the mirror may still have: %s", human.Count(len(lost), "site", "sites"), lost[0].Domain)
 	}
 	priority := standby.Background
@@ -163,7 +163,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 		}
 		defer lock.Close()
 		if !setup.IsMissing(standby.RejoinFile(spec.Directory)) {
-			return errors.New("this server's own files have not been merged yet; run there: iwx-cluster-setup rejoin")
+			return errors.New("this server's own files have not been merged yet; run there: iwx-standby rejoin")
 		}
 		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
 			return err

@@ -340,7 +340,7 @@ func (m *managerDaemon) endRole(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-cluster-setup promote", HandedOver: true, At: m.ctx.Now()}
+	successor := cluster.Successor{OwnEpoch: epoch, Epoch: epoch + 1, Reason: "node " + name + " has taken over, by iwx-standby promote", HandedOver: true, At: m.ctx.Now()}
 	if err := m.Store.SaveSuccessor(ctx, successor); err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func (r *Repository) explain(cause error, text string) error {
 		f.error = fault.Hint(fault.New(fault.Failed, "there is no repository at %s", r.Location), "check the location, and that its disk is mounted")
 	case saysFull(text):
 		f.error = fault.Hint(fault.New(fault.Failed, "repository %s %w", r.Location, ErrFull),
-			"free up or add space, or lower backup.keep_daily and backup.keep_weekly in iwx.toml(5); then run: iwx-site snapshot")
+			"free up or add space, or lower backup.keep_daily and backup.keep_weekly in iwx.toml(5); then run: iwx-backup create")
 	case saysDenied(text):
 		f.error = fault.Hint(fault.New(fault.Failed, "repository %s %w: %s", r.Location, errDenied, text[strings.LastIndex(text, "\n")+1:]),
 			"check that it is writable; if it is append-only, set backup.append_only = true in iwx.toml(5)")

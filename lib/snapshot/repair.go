@@ -28,10 +28,10 @@ func (r *Repository) Repair(ctx context.Context, d *Damage, live []string, now t
 	switch {
 	case r.settings.AppendOnly:
 		return nil, fault.Hint(fault.New(fault.Failed, "an append-only repository cannot be repaired from here"),
-			"temporarily allow deletions, set backup.append_only = false, and run: iwx-site verify")
+			"temporarily allow deletions, set backup.append_only = false, and run: iwx-backup verify")
 	case !modern && r.directory() == "" && len(d.packs) > 0:
 		return nil, fault.Hint(fault.New(fault.Failed, "restic versions before 0.17 cannot repair a remote repository"),
-			"install a newer restic, or move data/%s/%s out of the repository; then run: iwx-site verify", d.packs[0][:2], d.packs[0])
+			"install a newer restic, or move data/%s/%s out of the repository; then run: iwx-backup verify", d.packs[0][:2], d.packs[0])
 	}
 	defer func() { err = errors.Join(err, r.await(ctx, flock.TryShare, "wait until old snapshots are removed")) }()
 	if err := r.await(ctx, flock.TryLock, "wait until the repository is no longer in use"); err != nil {

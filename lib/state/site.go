@@ -161,7 +161,7 @@ func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) 
 	})
 	for i := range rows {
 		if slices.Contains(rows[i].DatabaseNames(), name) || rows[i].DatabaseUser(name) != nil {
-			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s", name, rows[i].Domain), "iwx-site database list %s", rows[i].Domain)
+			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s", name, rows[i].Domain), "iwx-database list %s", rows[i].Domain)
 		}
 	}
 	return err

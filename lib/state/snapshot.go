@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Snapshot describes this server's last runs of iwx-site snapshot.
+// Snapshot describes this server's last runs of iwx-backup create.
 type Snapshot struct {
 	Repository string
 	At         time.Time // of the last one that succeeded; zero if none has

@@ -18,7 +18,7 @@ func (s *Store) Successor(ctx context.Context) (*cluster.Successor, error) {
 func (t *tx) successor() (*cluster.Successor, error) {
 	f := &cluster.Successor{}
 	// Programs of schema 24, which may still run after an upgrade, record a handover only in the reason.
-	err := t.row(`SELECT own, epoch, node, at, reason, handed_over OR reason LIKE '% has taken over, by iwx-cluster-setup promote' FROM fence`,
+	err := t.row(`SELECT own, epoch, node, at, reason, handed_over OR reason LIKE '% has taken over, by iwx-standby promote' FROM fence`,
 		nil, []any{&f.OwnEpoch, &f.Epoch, &f.Node, asTime(&f.At), &f.Reason, &f.HandedOver})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, nil

@@ -49,16 +49,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No snapshot has succeeded yet
-          next: "on the manager: iwx-site snapshot"
+          next: "on the manager: iwx-backup create"
       - alert: IwxVerifyOld
         expr: time() - iwx_verify_timestamp_seconds > 3 * 86400
         labels: {severity: warning}
         annotations:
           summary: The snapshots were last verified {{ $value | humanizeDuration }} ago
-          next: "on the manager: iwx-site verify --daily"
+          next: "on the manager: iwx-backup verify --daily"
       - alert: IwxSnapshotOld
         expr: time() - iwx_snapshot_timestamp_seconds > 4 * 3600
         labels: {severity: warning}
         annotations:
           summary: The last snapshot is {{ $value | humanizeDuration }} old
-          next: "on the manager: iwx-site snapshot"
+          next: "on the manager: iwx-backup create"

@@ -15,6 +15,8 @@ import (
 	"iwx/lib/sys/testenv"
 	"iwx/lib/tool/acmetool"
 	"iwx/lib/tool/apitool"
+	"iwx/lib/tool/backuptool"
+	"iwx/lib/tool/databasetool"
 	"iwx/lib/tool/dnstool"
 	"iwx/lib/tool/lbtool"
 	"iwx/lib/tool/mailtool"
@@ -24,6 +26,7 @@ import (
 	"iwx/lib/tool/queuetool"
 	"iwx/lib/tool/setuptool"
 	"iwx/lib/tool/sitetool"
+	"iwx/lib/tool/standbytool"
 	"iwx/testscripts/cpmove"
 	"iwx/testscripts/roundtrip"
 	"iwx/testscripts/webcompare"
@@ -34,6 +37,9 @@ import (
 func Tools() map[string]cli.Tool {
 	return map[string]cli.Tool{
 		"iwx-cluster-setup": setuptool.Tool(),
+		"iwx-backup":        backuptool.Tool(),
+		"iwx-database":      databasetool.Tool(),
+		"iwx-standby":       standbytool.Tool(),
 		"iwx-dns":           dnstool.Tool(),
 		"iwx-lb":            lbtool.Tool(),
 		"iwx-mail":          mailtool.Tool(),

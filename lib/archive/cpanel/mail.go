@@ -146,7 +146,7 @@ func (p *postOffice) addMailbox(name, shadow string) *mail.Address {
 	hash, err := mail.ParseHash(plain)
 	if err != nil {
 		hash = noPassword
-		p.skip("%s has no usable password; set one with: iwx-mail passwd %[1]s", name)
+		p.skip("%s has no usable password; set one with: iwx-mail password %[1]s", name)
 	}
 	p.addresses[name] = &mail.Address{Name: name, Hash: hash, Suspended: locked || p.isSuspended()}
 	return p.addresses[name]

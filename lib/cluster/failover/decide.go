@@ -86,7 +86,7 @@ const (
 )
 
 // ByHand is the hint for a manager that has to be replaced by an administrator.
-const ByHand = "power the manager off, then on the standby: iwx-cluster-setup promote --fenced"
+const ByHand = "power the manager off, then on the standby: iwx-standby promote --fenced"
 
 // Decide returns the next memory, and what to do. It returns Promote at most once between two answers of the manager.
 func Decide(m Memory, f Facts) (Memory, Decision) {

@@ -183,7 +183,7 @@ func (f *Fence) Try(ctx context.Context) error {
 		return err
 	}
 	if err := f.run(ctx, "the fence test", f.Test); err != nil {
-		return fault.Hint(err, "fix the cause on the standby, then on the manager: iwx-cluster-setup failover test")
+		return fault.Hint(err, "fix the cause on the standby, then on the manager: iwx-standby failover test")
 	}
 	return nil
 }

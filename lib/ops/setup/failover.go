@@ -48,9 +48,9 @@ func (r *inspection) reportFailover(rows []nodestatus.Row) error {
 	d := failover.Decision{State: failover.NotReady}
 	switch i := find(saved.Node); {
 	case i < 0:
-		d.Reason, d.Hint = "the cluster has no standby", "on the replaced manager: iwx-cluster-setup rejoin\nor choose a node: iwx-node edit NAME --standby"
+		d.Reason, d.Hint = "the cluster has no standby", "on the replaced manager: iwx-standby rejoin\nor choose a node: iwx-node edit NAME --standby"
 	case find(f.Witness) < 0 || f.Witness == saved.Node:
-		d.Reason, d.Hint = "the witness has left, or is the standby now", "choose another: iwx-cluster-setup failover arm"
+		d.Reason, d.Hint = "the witness has left, or is the standby now", "choose another: iwx-standby failover arm"
 	case wait.Left(f.PausedUntil, failover.MaxPause, r.Now()) > 0:
 		d.State, d.Reason = failover.Paused, "until "+f.PausedUntil.UTC().Format(time.RFC3339)
 	case rows[i].QueueState() == cluster.StateUnreachable:
@@ -71,7 +71,7 @@ func (r *inspection) reportStandby() {
 	}
 	for i := range r.Own {
 		if c := &r.Own[i]; c.Kind == nodestatus.KindManager && c.State == "does not answer" {
-			c.Hint += "\nif the manager is lost, take over here: iwx-cluster-setup promote"
+			c.Hint += "\nif the manager is lost, take over here: iwx-standby promote"
 		}
 	}
 	if d := failover.ReadSaved(r.Run).Decision; d.State != "" && r.QueueDaemon().Runs() {

@@ -175,7 +175,7 @@ func (o *overview) backups() human.Mark {
 	}
 	mark := o.judge("no snapshot yet", "snapshot", "verify", "backup")
 	if mark.Level == human.Good {
-		mark = human.Mark{Text: "no snapshot yet: iwx-site snapshot", Level: human.Warn}
+		mark = human.Mark{Text: "no snapshot yet: iwx-backup create", Level: human.Warn}
 	}
 	return mark
 }

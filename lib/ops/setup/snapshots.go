@@ -28,7 +28,7 @@ func (r *inspection) reportFiles() error {
 	if lost, err := snapshot.LostSites(ctx, r.Server); err != nil {
 		r.add("files", "unknown", condition.Unknown, fault.Message(err), "")
 	} else if len(lost) > 0 {
-		r.add("files", "missing", condition.Failed, LostFiles(lost), "restore them: iwx-site recover --all")
+		r.add("files", "missing", condition.Failed, LostFiles(lost), "restore them: iwx-backup restore --all")
 	}
 	last, err := r.Store.LastSnapshot(r.ctx, r.Config.Backup.Repository)
 	if err != nil {
@@ -36,7 +36,7 @@ func (r *inspection) reportFiles() error {
 	}
 	if last.Repository == "" {
 		if !last.FailedAt.IsZero() {
-			r.add("snapshot", "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-site snapshot")
+			r.add("snapshot", "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-backup create")
 		}
 		r.Own = append(r.Own, condition.Condition{Kind: "repository", State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
 		return nil
@@ -61,7 +61,7 @@ func (r *inspection) withTimer(hint, unit string) string {
 // reportSnapshot reports the worst that is wrong with the last snapshot.
 func (r *inspection) reportSnapshot(last state.Snapshot) {
 	r.Snapshot = last.At
-	hint, since := r.withTimer("take one: iwx-site snapshot", "iwx-snapshot"), "there is none yet"
+	hint, since := r.withTimer("take one: iwx-backup create", "iwx-snapshot"), "there is none yet"
 	if !last.At.IsZero() {
 		since = "the last one was taken " + human.Ago(last.At, r.Now())
 	}
@@ -71,11 +71,11 @@ func (r *inspection) reportSnapshot(last state.Snapshot) {
 	case r.isSnapshotLate(last):
 		r.add("snapshot", "overdue", condition.Warning, since, hint)
 	case !last.FailedAt.IsZero():
-		r.add("snapshot", "in part", condition.Warning, last.Error, "iwx-site snapshot")
+		r.add("snapshot", "in part", condition.Warning, last.Error, "iwx-backup create")
 	}
 }
 
-// reportVerification reports what iwx-site verify has found, or that it no longer runs.
+// reportVerification reports what iwx-backup verify has found, or that it no longer runs.
 func (r *inspection) reportVerification(last state.Snapshot) error {
 	list, err := r.Store.Verifications(r.ctx, last.Repository)
 	if err != nil || len(list) == 0 {
@@ -91,7 +91,7 @@ func (r *inspection) reportVerification(last state.Snapshot) error {
 			r.Verified = v.At
 		}
 	}
-	const hint = "iwx-site verify"
+	const hint = "iwx-backup verify"
 	switch {
 	case len(damage) > 0:
 		r.add("verify", "damaged", condition.Failed, human.JoinAtMost(damage, 3), hint)
@@ -140,6 +140,6 @@ func LostFiles(lost []*site.Site) string {
 // The message about missing mailboxes, and the next steps.
 const (
 	LostMail     = "the mailboxes are missing"
-	LostMailHint = "if their disk is not mounted, mount it and run: iwx-site snapshot\nif they are lost, restore them: iwx-site recover --mail\n" +
-		"to accept them as they are: touch " + snapshot.MailMarker + "; iwx-site snapshot"
+	LostMailHint = "if their disk is not mounted, mount it and run: iwx-backup create\nif they are lost, restore them: iwx-backup restore --mail\n" +
+		"to accept them as they are: touch " + snapshot.MailMarker + "; iwx-backup create"
 )

@@ -335,7 +335,7 @@ func (a *applier) checkCertificate(spec *site.Spec) error {
 	}
 	if why := desired.CertificateRefused(desired.CertificatePath(a.certificates, spec.Certificate)); why != "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s: %s", spec.Domain, why),
-			"on the manager, run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --no-tls", spec.Domain)
+			"on the manager, run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --tls none", spec.Domain)
 	}
 	return nil
 }

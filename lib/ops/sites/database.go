@@ -124,7 +124,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 			return fault.Errorf("site %s: %w", s.Domain, err)
 		}
 		if formerDump != "" && !ch.Revived[s.Domain] {
-			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-site recover "+database.Selector(s))
+			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-backup restore "+database.Selector(s))
 		}
 		if ch.Content == nil {
 			ch.Warnings = append(ch.Warnings, LoginWarnings(userFiles)...)

@@ -489,7 +489,7 @@ func (e *Editor) withoutLost(ctx context.Context, specs []site.Spec) ([]site.Spe
 		}
 	}
 	if len(lost) > 0 {
-		e.applier.warnf("the files of %s are missing; restore them: iwx-site recover --all; or start with an empty directory: mkdir %s",
+		e.applier.warnf("the files of %s are missing; restore them: iwx-backup restore --all; or start with an empty directory: mkdir %s",
 			human.JoinAtMost(site.Domains(lost), 3), filepath.Join("/", e.Root, lost[0].Dir))
 	}
 	return slices.DeleteFunc(specs, func(s site.Spec) bool {

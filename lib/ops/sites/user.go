@@ -121,7 +121,7 @@ func FindDatabase(ctx context.Context, server *local.Server, s *site.Site, name 
 			return of, err
 		}
 	}
-	return nil, cmp.Or(err, fault.Hint(fault.New(fault.Failed, "user %s has no database named %.100q", s.User, name), "iwx-site database list %s", s.Domain))
+	return nil, cmp.Or(err, fault.Hint(fault.New(fault.Failed, "user %s has no database named %.100q", s.User, name), "iwx-database list %s", s.Domain))
 }
 
 // FindUser returns a site of the named user that is not being deleted, or nil.

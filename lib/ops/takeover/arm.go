@@ -298,13 +298,13 @@ func Pause(here *setup.Host, length time.Duration) error {
 	if until.IsZero() {
 		here.Notef("the pause that was set on this server has been lifted")
 	} else {
-		here.Notef("automatic failover is paused until %s; to resume earlier, on this server: iwx-cluster-setup failover resume", stamp(until))
+		here.Notef("automatic failover is paused until %s; to resume earlier, on this server: iwx-standby failover resume", stamp(until))
 	}
 	return nil
 }
 
 func errNotArmed() error {
-	return fault.Hint(fault.New(fault.Failed, "automatic failover is not armed"), "on the manager: iwx-cluster-setup failover arm")
+	return fault.Hint(fault.New(fault.Failed, "automatic failover is not armed"), "on the manager: iwx-standby failover arm")
 }
 
 func pauseOnManager(here *setup.Host, until time.Time) error {

@@ -120,7 +120,7 @@ func RunFailover(here *setup.Host) error {
 		return err
 	}
 	if attempt == nil || attempt.Failed.Reason != "" {
-		return fault.Hint(fault.New(fault.Failed, "iwx-queued has not requested a failover"), "to take over by hand: iwx-cluster-setup promote")
+		return fault.Hint(fault.New(fault.Failed, "iwx-queued has not requested a failover"), "to take over by hand: iwx-standby promote")
 	}
 	said := &transcript{UI: here.UI}
 	here.UI = said
@@ -135,7 +135,7 @@ func RunFailover(here *setup.Host) error {
 	}
 	verdict, lines := "failover done", slices.DeleteFunc(said.lines, func(line string) bool { return strings.HasPrefix(line, "phase ") })
 	if err != nil {
-		verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: fix the cause, then on "+here.Identity.Name+": iwx-cluster-setup promote")
+		verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: fix the cause, then on "+here.Identity.Name+": iwx-standby promote")
 	} else if used, _ := database.OnManager(here.Ctx, here.Server); used {
 		if err := database.CheckWritable(here.Ctx, here.Server); err != nil {
 			verdict, lines = "failover incomplete", append(lines, "error: "+fault.Message(err), "next: "+fault.HintOf(err))

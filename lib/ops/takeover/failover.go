@@ -76,13 +76,13 @@ func (p *promotion) fence() error {
 		err := p.Ask("the manager at %s is not responding. If it is still running, any further changes to its files and databases will be lost. Is it powered off or disconnected from the network?", p.Identity.Manager)
 		if fault.CodeOf(err) == fault.Usage {
 			err = fault.Hint(fault.New(fault.Usage, "the manager at %s is not responding but may still be running, and there is no terminal to ask for confirmation", p.Identity.Manager),
-				"if you are sure it is off: iwx-cluster-setup promote --fenced")
+				"if you are sure it is off: iwx-standby promote --fenced")
 		}
 		return err
 	}
 	defer p.AnnounceIfSlow("fence the manager")()
 	if err := fence.PowerOff(p.Ctx); err != nil {
-		return fault.Hint(fmt.Errorf("the manager may still be running: %w", err), "power it off manually, then: iwx-cluster-setup promote --fenced")
+		return fault.Hint(fmt.Errorf("the manager may still be running: %w", err), "power it off manually, then: iwx-standby promote --fenced")
 	}
 	return nil
 }

@@ -322,7 +322,7 @@ func warnOfLostSites(here *setup.Host) error {
 	lost, err := snapshot.LostSites(here.Ctx, here.Server)
 	if len(lost) > 0 {
 		here.Warnf("%s", setup.LostFiles(lost))
-		here.Hint("restore them: iwx-site recover --all; or copy them from your own backup, then: iwx-site sync --all")
+		here.Hint("restore them: iwx-backup restore --all; or copy them from your own backup, then: iwx-site sync --all")
 	}
 	return err
 }

@@ -56,7 +56,7 @@ func (p *promotion) updateMail() error {
 		err = atomicfile.SyncFileSystem(root)
 	}
 	if err != nil {
-		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-cluster-setup promote", root)
+		return fault.Hint(fmt.Errorf("mailboxes: %w", err), "check the free space: df %s\nthen: iwx-standby promote", root)
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (p *promotion) startMail() error {
 		return err
 	}
 	if err := mailserver.StopRelay(p.Ctx); err != nil {
-		return fault.Hint(err, "systemctl stop postfix dovecot; then: iwx-cluster-setup promote")
+		return fault.Hint(err, "systemctl stop postfix dovecot; then: iwx-standby promote")
 	}
 	addresses, begin := context.WithCancel(p.Ctx)
 	if !slices.ContainsFunc(profile.Items, func(item converge.Item) bool {

@@ -214,7 +214,7 @@ func (p *promotion) finish() error {
 	p.Poke()
 	serveSites(p.Host)          // this node may not have replayed the last changes
 	_ = warnOfLostSites(p.Host) // created after the last run of the mirror
-	p.Notef("next, on the old manager, to make it the standby and recover its stranded mail and files: iwx-cluster-setup rejoin")
+	p.Notef("next, on the old manager, to make it the standby and recover its stranded mail and files: iwx-standby rejoin")
 	p.Notef("if it is gone for good, choose another standby: iwx-node edit NAME --standby")
 	if err := p.enter(Done); err != nil {
 		return err

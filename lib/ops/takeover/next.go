@@ -131,12 +131,12 @@ func nextInSwitchover(f Facts) Step {
 	case f.Automatic:
 		return refuse("", "the manager is responding again")
 	case f.Missed:
-		return refuse("run it again: iwx-cluster-setup promote", "the manager has stopped responding")
+		return refuse("run it again: iwx-standby promote", "the manager has stopped responding")
 	case f.Fenced:
-		return refuse("for a switchover: iwx-cluster-setup promote\nif the manager is broken, power it off first",
+		return refuse("for a switchover: iwx-standby promote\nif the manager is broken, power it off first",
 			"the manager at %s is responding, so it is not off; a cluster must never have two managers", f.Manager)
 	case f.Last == Probe && len(f.Spec.Shares) > 0 && f.Mirror.LastFullCopy.IsZero() && !f.Force:
-		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-cluster-setup promote --force",
+		return refuse("check the progress on the manager: iwx-node show "+f.Name+"\nto copy them now and then continue: iwx-standby promote --force",
 			"this server has not finished its first copy of the site files, which can take hours")
 	}
 	steps := []Step{
@@ -191,7 +191,7 @@ func nextInFailover(f Facts) Step {
 // judgeMirror refuses a failover without Force if the mirror may lack files: it is incomplete or old, or the
 // manager last answered more than longSilent ago.
 func judgeMirror(f Facts) Step {
-	const force = "\nto continue with the data on this server: iwx-cluster-setup promote --force"
+	const force = "\nto continue with the data on this server: iwx-standby promote --force"
 	silent := wait.Since(f.Seen, f.Now)
 	lacks := len(f.Spec.Shares) > 0 && (f.Mirror.LastFullCopy.IsZero() || cluster.MirrorIsOld(f.behind(), f.Mirror.Interval(f.Spec.Interval)))
 	switch {

@@ -146,7 +146,7 @@ func (p *promotion) readStandby() (err error) {
 	p.key, err = standby.Key(p.StandbyKey).Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return fault.Hint(fault.New(fault.Failed, "node %s is not the standby: it has neither the backup key nor the site files", p.Identity.Name),
-			"run this on the standby: iwx-cluster-setup promote\nif there is none, use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
+			"run this on the standby: iwx-standby promote\nif there is none, use the recovery key on a server outside the cluster: iwx-cluster-setup restore FILE")
 	}
 	if err != nil {
 		return err
@@ -352,7 +352,7 @@ func (p *promotion) stopDaemon() error {
 	defer p.AnnounceIfSlow(step)()
 	ctx, cancel := fault.WithTimeout(p.Ctx, attempt.KillAfter+time.Minute, step)
 	defer cancel()
-	return attempt.StopProgram(ctx, p.Attempts, "iwx-site", "stopped by iwx-cluster-setup promote")
+	return attempt.StopProgram(ctx, p.Attempts, "iwx-site", "stopped by iwx-standby promote")
 }
 
 // prepare keeps a copy of this node's state, and turns the unpacked backup into this server's future state, with

@@ -75,7 +75,7 @@ func TestReadPhase(t *testing.T) {
 
 // TestFormerHandover: schema 24 recorded a handover only as a sentence.
 func TestFormerHandover(t *testing.T) {
-	for reason, want := range map[string]bool{"node web1 has taken over, by iwx-cluster-setup promote": true, "node web1 was promoted": false} {
+	for reason, want := range map[string]bool{"node web1 has taken over, by iwx-standby promote": true, "node web1 was promoted": false} {
 		store := oldState(t, `INSERT INTO fence (id, own, epoch, node, at, reason) VALUES (1, 1, 2, '', 1, '`+reason+`')`)
 		if successor, err := store.Successor(t.Context()); err != nil || successor.HandedOver != want {
 			t.Errorf("%+v, %v", successor, err)

@@ -100,7 +100,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	}
 	for _, step := range []func() error{r.resign, r.join, r.merge} {
 		if err := step(); err != nil {
-			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-cluster-setup rejoin", fault.HintOf(err))
+			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-standby rejoin", fault.HintOf(err))
 		}
 	}
 	if err := atomicfile.Remove(file); err != nil {
@@ -123,7 +123,7 @@ func (r *rejoining) successor(patience time.Duration) (successor *cluster.Succes
 	})
 	if err == nil && (successor == nil || successor.Switching()) {
 		err = fault.Hint(fault.New(fault.Failed, "this server is %s, and has not been replaced", r.Description()),
-			"to hand over, on the standby: iwx-cluster-setup promote\nif that has been done, this server's iwx-queued finds out within seconds: iwx-cluster-setup status")
+			"to hand over, on the standby: iwx-standby promote\nif that has been done, this server's iwx-queued finds out within seconds: iwx-cluster-setup status")
 	}
 	return successor, err
 }
@@ -265,7 +265,7 @@ func (r *rejoining) join() error {
 	}
 	answer, err := r.Join(&token, r.Ignore)
 	if cluster.ReasonOf(err) == cluster.RefusedToken {
-		return fault.Hint(fault.New(fault.Failed, "%s", fault.Message(err)), "on the manager: iwx-node add %s --standby | ssh root@%[1]s iwx-cluster-setup rejoin -", r.plan.Name)
+		return fault.Hint(fault.New(fault.Failed, "%s", fault.Message(err)), "on the manager: iwx-node add %s --standby | ssh root@%[1]s iwx-standby rejoin -", r.plan.Name)
 	}
 	if err != nil {
 		return err

@@ -31,7 +31,7 @@ func sameFile(a, b string) bool {
 // byHand returns the error for a file system that the administrator has to move.
 func (m remount) byHand(why string) error {
 	return fault.Hint(fault.New(fault.Failed, "%s is a separate file system, which a standby must mount at %s, but %s", m.from, m.to, why),
-		"change its mount point, then: umount --lazy %s && mkdir -p %s && mount %[2]s && iwx-cluster-setup rejoin", m.from, m.to)
+		"change its mount point, then: umount --lazy %s && mkdir -p %s && mount %[2]s && iwx-standby rejoin", m.from, m.to)
 }
 
 // edited returns fstab(5) with the new mount point. It fails unless exactly one entry is concerned.

@@ -61,7 +61,7 @@ func (p *promotion) checkReplica() (err error) {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
-		"%s\nor use dumps instead: run iwx-site snapshot on the manager, then run here: iwx-cluster-setup promote --force", fault.HintOf(err))
+		"%s\nor use dumps instead: run iwx-backup create on the manager, then run here: iwx-standby promote --force", fault.HintOf(err))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the
@@ -94,11 +94,11 @@ func (p *promotion) promoteReplica() *databases {
 	case wasReplica && err == nil:
 		p.Notef("the database replica is now the primary")
 	case wasReplica && fault.CodeOf(err) == fault.Busy:
-		d.failed = fault.Hint(err, "iwx-queued makes it the primary once it has caught up\nto continue without the unapplied changes: iwx-cluster-setup promote --force")
+		d.failed = fault.Hint(err, "iwx-queued makes it the primary once it has caught up\nto continue without the unapplied changes: iwx-standby promote --force")
 	case wasReplica:
-		d.failed = fault.Hint(err, "fix the cause, then: iwx-cluster-setup promote\nto continue without the unapplied changes: iwx-cluster-setup promote --force")
+		d.failed = fault.Hint(err, "fix the cause, then: iwx-standby promote\nto continue without the unapplied changes: iwx-standby promote --force")
 	case err != nil && !d.current.IsZero():
-		d.failed = fault.Hint(err, "%s\nthen: iwx-cluster-setup promote", fault.HintOf(err))
+		d.failed = fault.Hint(err, "%s\nthen: iwx-standby promote", fault.HintOf(err))
 	}
 	return d
 }
@@ -189,7 +189,7 @@ func (d *databases) report() {
 			why = "the replica was last up to date at " + stamp(d.current)
 		}
 		d.Warnf("%s; the last dump may be newer than the database for: %s", why, human.JoinAtMost(later, 10))
-		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-site recover " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
+		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-backup restore " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
 	}
 	if d.failed != nil {
 		if exists, err := database.ReplicaOf(d.Server).Exists(d.Ctx); !exists && err == nil {
@@ -203,7 +203,7 @@ func (d *databases) report() {
 	d.reportDatabases(d.sites())
 	if d.listErr != nil {
 		d.Warnf("cannot determine which sites have a database, so some databases may be missing or older than their dumps: %s", fault.Message(d.listErr))
-		d.Hint("list the missing ones: iwx-site recover --all --dry-run")
+		d.Hint("list the missing ones: iwx-backup restore --all --dry-run")
 	}
 }
 
@@ -230,5 +230,5 @@ func (d *databases) reportDatabases(sites []*site.Site) {
 		d.Notef("%s", fault.Message(err))
 		d.Hint(fault.HintOf(err))
 	}
-	d.Notef("hint: to restore the last dumps: iwx-site recover --all")
+	d.Notef("hint: to restore the last dumps: iwx-backup restore --all")
 }

@@ -186,7 +186,7 @@ func (r *restore) finish() error {
 	err = warnOfLostSites(r.Host)
 	if r.backup.mailLost {
 		r.Warnf("%s", setup.LostMail)
-		r.Hint("restore them: iwx-site recover --mail; or copy them from your own backup")
+		r.Hint("restore them: iwx-backup restore --mail; or copy them from your own backup")
 	}
 	return cmp.Or(err, r.Store.SetTakeover(r.Ctx, state.Takeover{Phase: string(Done), Backup: r.backup.Manifest.Created}))
 }

@@ -50,7 +50,7 @@ func (p *promotion) serve() error {
 	_, err = p.TakeSteps([]setup.Step{p.UnitStep(managerUnits(&balancing)...)})
 	if err == nil && !p.QueueDaemon().Runs() {
 		err = fault.Hint(fault.New(fault.Busy, "the promotion is not complete: iwx-queued is not running, so the other nodes cannot connect"),
-			"%s\nthen: iwx-cluster-setup promote", p.QueueDaemon().Hint())
+			"%s\nthen: iwx-standby promote", p.QueueDaemon().Hint())
 	}
 	return err
 }
@@ -219,7 +219,7 @@ func (p *promotion) routeAddresses() error {
 			return true, err
 		})
 		if err != nil {
-			return fault.Hint(fmt.Errorf("cannot move %s to this server: %w", addr, err), "fix the cause, or the command in %s; then: iwx-cluster-setup promote", p.Paths.Config)
+			return fault.Hint(fmt.Errorf("cannot move %s to this server: %w", addr, err), "fix the cause, or the command in %s; then: iwx-standby promote", p.Paths.Config)
 		}
 	}
 	return nil

@@ -60,7 +60,7 @@ func (p *promotion) takeShares() error {
 			take = p.moveMirror
 		}
 		if err := take(files, share); err != nil {
-			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-cluster-setup promote")
+			return fault.Hint(fmt.Errorf("the files of %s: %w", share, err), "fix the cause, then: iwx-standby promote")
 		}
 		mounts = append(mounts, nfs.UnitName(share, "mount"))
 	}
@@ -75,7 +75,7 @@ func (p *promotion) takeShares() error {
 		err = systemd.Do(p.Ctx, "restart", mounts...)
 	}
 	if err != nil {
-		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-cluster-setup promote")
+		return fault.Hint(fmt.Errorf("site files: %w", err), "fix the cause, then: iwx-standby promote")
 	}
 	for _, share := range shares {
 		vhost.DropLocalViews(share)
@@ -128,7 +128,7 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 			err = journal.End(ctx, item)
 		}
 		if err != nil {
-			return fault.Hint(err, "stop whatever is using it, then: iwx-cluster-setup promote")
+			return fault.Hint(err, "stop whatever is using it, then: iwx-standby promote")
 		}
 	}
 	return nil
@@ -136,7 +136,7 @@ func (p *promotion) unmountShares(ctx context.Context) error {
 
 // mirrorUnit returns the unit that mounts the mirror of a share in its place, now and at boot.
 func mirrorUnit(files, share string) string {
-	return `# Written by iwx-cluster-setup promote: this server has the share since it replaced the manager.
+	return `# Written by iwx-standby promote: this server has the share since it replaced the manager.
 [Unit]
 Description=Files of the cluster at ` + share + `
 Documentation=man:iwx-cluster-setup(8)
@@ -198,7 +198,7 @@ func CheckMounted(ctx context.Context, s *local.Server) error {
 	}
 	for _, share := range shares {
 		if text, _ := atomicfile.ReadText(filepath.Join(nfs.UnitDir, nfs.UnitName(share, "mount"))); !strings.Contains(text, "\nOptions=bind\n") {
-			return fault.Hint(fault.New(fault.Busy, "the promotion of this server has not mounted %s yet", share), "iwx-cluster-setup promote")
+			return fault.Hint(fault.New(fault.Busy, "the promotion of this server has not mounted %s yet", share), "iwx-standby promote")
 		}
 	}
 	return nil

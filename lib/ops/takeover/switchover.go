@@ -74,7 +74,7 @@ func (p *promotion) copy(what string) (err error) {
 		return p.client.Mirror(ctx, p.recipient, share, full)
 	}}
 	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {
-		err = fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory))
+		err = fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory))
 	}
 	return err
 }
@@ -97,7 +97,7 @@ func (p *promotion) copyMost() error {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "the downtime would be too long: copying only the changes took %s, more than %s; the manager keeps serving", human.Duration(took.Round(time.Second)), human.Duration(longCopy)),
-		"try again at a quieter time: iwx-cluster-setup promote\nor accept that downtime: iwx-cluster-setup promote --force")
+		"try again at a quieter time: iwx-standby promote\nor accept that downtime: iwx-standby promote --force")
 }
 
 // stopManager asks the manager to stop serving, and unpacks its last backup.
@@ -114,7 +114,7 @@ func (p *promotion) stopManager() error {
 	}
 	if p.handover, err = p.receiveLastBackup(conn, name); err != nil {
 		conn.Close()
-		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "check the free space: df "+p.Backups+"\nthen: iwx-cluster-setup promote"))
+		return fault.Hint(err, "%s", cmp.Or(fault.HintOf(err), "check the free space: df "+p.Backups+"\nthen: iwx-standby promote"))
 	}
 	return p.openBackup(name)
 }
@@ -149,7 +149,7 @@ func (p *promotion) copyRest() (err error) {
 	}
 	if p.replica {
 		if _, err := p.awaitReplica(true); err != nil {
-			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-cluster-setup promote", fault.HintOf(err))
+			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", fault.HintOf(err))
 		}
 	}
 	return p.copy("copy the last files") // last, since it makes the manager stop mail
@@ -160,7 +160,7 @@ func (p *promotion) copyRest() (err error) {
 func (p *promotion) release() error {
 	if err := p.handover.Take(); err != nil {
 		return fault.Hint(fmt.Errorf("the manager at %s did not confirm the handover: %w", p.Identity.Manager, err),
-			"iwx-cluster-setup promote\nif that asks whether the manager is off, check on the manager: iwx-cluster-setup status")
+			"iwx-standby promote\nif that asks whether the manager is off, check on the manager: iwx-cluster-setup status")
 	}
 	p.known.Mirror.Ended = p.Now()
 	_ = p.known.Mirror.Write(p.known.Spec.Directory) // without it, the next run asks whether the manager is off

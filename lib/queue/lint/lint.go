@@ -286,7 +286,9 @@ func isOwnPath(name string, recursive bool) bool {
 		return false
 	}
 	name = path.Clean(strings.TrimRight(name, "*"))
-	if strings.HasSuffix(path.Dir(name), "/sbin") && slices.Contains([]string{"iwx-cluster-setup", "iwx-dns", "iwx-lb", "iwx-node", "iwx-queue", ownDaemon, "iwx-site"}, path.Base(name)) {
+	if strings.HasSuffix(path.Dir(name), "/sbin") && slices.Contains([]string{
+		"iwx-backup", "iwx-cluster-setup", "iwx-database", "iwx-dns", "iwx-lb", "iwx-mail", "iwx-node", "iwx-queue", ownDaemon, "iwx-site", "iwx-standby",
+	}, path.Base(name)) {
 		return true
 	}
 	return slices.ContainsFunc(ownDirs(), func(dir string) bool { return host.Within(name, dir) || recursive && host.Within(dir, name) })

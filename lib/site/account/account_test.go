@@ -255,7 +255,7 @@ func TestHomesDiffer(t *testing.T) {
 	}
 	what, err := h.Differ(t.Context(), sites)
 	want := map[string]site.Drift{
-		"bob.example": {Description: "its files are missing: /srv/iwx/home/bob; iwx-site recover bob.example", NotFixedBySync: true},
+		"bob.example": {Description: "its files are missing: /srv/iwx/home/bob; iwx-backup restore bob.example", NotFixedBySync: true},
 		"cat.example": {Description: "its directory is not a directory: /srv/iwx/home/cat", NotFixedBySync: true},
 		"dan.example": {Description: "its home is owned by id 7 instead of 20003: /srv/iwx/home/dan/home", NotFixedBySync: true},
 	}

@@ -390,7 +390,7 @@ func (h Homes) differs(ctx context.Context, found map[string]modeAndOwner, s *si
 	for _, want := range directories(s) {
 		switch present, exists := found[filepath.Join(h.Root, want.path)]; {
 		case !exists && want.path == s.Dir:
-			return site.Drift{Description: fmt.Sprintf("its files are missing: %s; iwx-site recover %s", s.Dir, s.Domain), NotFixedBySync: true}, nil
+			return site.Drift{Description: fmt.Sprintf("its files are missing: %s; iwx-backup restore %s", s.Dir, s.Domain), NotFixedBySync: true}, nil
 		case !exists:
 			return site.Drift{Description: fmt.Sprintf("its %s is missing: %s", want.what, want.path)}, nil
 		case present.mode&unix.S_IFMT != unix.S_IFDIR:

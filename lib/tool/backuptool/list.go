@@ -6,6 +6,7 @@ import (
 	"iwx/lib/ops/sites/recovery"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
 )
 
 // List is iwx-backup list.
@@ -13,11 +14,14 @@ type List struct {
 	cli.Output
 	Path   string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
 	User   string `placeholder:"NAME" help:"Look in this user's home directory, even if it belonged to another site."`
-	Domain string `arg:"" complete:"site" help:"Site name; deleted sites are accepted too."`
+	Domain string `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 
-// Run lists the snapshots that have files of the site.
+// Run lists all snapshots, or those that have files of the site.
 func (v *List) Run(c *cli.Context, server *local.Server) error {
+	if v.Domain == "" {
+		return v.listAll(c, server)
+	}
 	if v.User != "" {
 		if err := site.CheckUser(v.User); err != nil {
 			return err
@@ -38,4 +42,21 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 		{Name: "snapshot", Value: func(b snapshot.Copy) any { return b.ID[:min(len(b.ID), 8)] }, OmitIfNarrow: true}, // as restic(1) shows it
 		{Name: "repository", Value: func(snapshot.Copy) any { return location }, Truncate: true},
 	}}.Write(c, v.Output, copies)
+}
+
+func (v *List) listAll(c *cli.Context, server *local.Server) error {
+	if v.Path+v.User != "" {
+		return fault.Hint(fault.New(fault.Usage, "--path and --user require a site"), "iwx-backup list DOMAIN --path PATH")
+	}
+	list, err := recovery.New(c, server, recovery.Options{}).Snapshots()
+	if err != nil {
+		return err
+	}
+	columns := []cli.Column[snapshot.Snapshot]{
+		{Name: "time", Value: func(s snapshot.Snapshot) any { return cli.Date(s.Time) }},
+		{Name: "snapshot", Value: func(s snapshot.Snapshot) any { return s.ID[:min(len(s.ID), 8)] }},
+		{Name: "partial", Value: func(s snapshot.Snapshot) any { return s.Partial() }},
+	}
+	table := cli.Table[snapshot.Snapshot]{Singular: "backup", Plural: "backups", Empty: "no snapshots yet: iwx-backup create", Columns: columns}
+	return table.Write(c, v.Output, list)
 }

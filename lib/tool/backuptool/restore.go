@@ -51,7 +51,7 @@ func (v *Restore) Run(c *cli.Context, server *local.Server) (err error) {
 	err = v.restore(c, server, recovery.New(c, server, options))
 
 	// A suggested command has to read the same snapshots as this one, and must not turn a dry run into a real one.
-	const command = "iwx-site recover"
+	const command = "iwx-backup restore"
 	same := flagText("at", v.At) + flagText("user", v.User) + switchText("dry-run", v.DryRun)
 	if hint := fault.HintOf(err); v.Domain != "" && same != "" && strings.Contains(hint, command) {
 		return fault.Hint(err, "%s", strings.ReplaceAll(hint, command, command+same))
@@ -101,10 +101,10 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 	case renamed != "":
 		flags := flagText("path", v.Path) + switchText("database", v.Database) + flagText("database-name", v.DatabaseName) +
 			flagText("table", v.Table...) + flagText("dump", v.Dump) + switchText("account", v.Account) + switchText("replace", v.Replace)
-		return fault.Hint(fault.New(fault.Failed, "site %s was renamed to %s, which has its snapshots", s.Domain, renamed), "iwx-site recover %s%s", renamed, flags)
+		return fault.Hint(fault.New(fault.Failed, "site %s was renamed to %s, which has its snapshots", s.Domain, renamed), "iwx-backup restore %s%s", renamed, flags)
 	case v.Path != "" || v.isDatabase():
 		return fault.Hint(fault.New(fault.Failed, "site %s was deleted", s.Domain),
-			"restore the whole site: iwx-site recover %[1]s\nor copy files elsewhere: iwx-site recover %[1]s --path PATH --to /root/%[1]s", s.Domain)
+			"restore the whole site: iwx-backup restore %[1]s\nor copy files elsewhere: iwx-backup restore %[1]s --path PATH --to /root/%[1]s", s.Domain)
 	default:
 		var hadHome bool
 		if s, hadHome, err = r.Revive(former); err != nil || !hadHome || v.At == "" && !v.Replace {
@@ -135,17 +135,17 @@ func (v *Restore) check() error {
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
-		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-site recover DOMAIN --database\niwx-site recover --all")
+		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-backup restore DOMAIN --database\niwx-backup restore --all")
 	case v.Account && (!v.Replace || isDatabase || v.Path != ""):
-		return usage("--account requires --replace and cannot be limited to a path or a database", "iwx-site recover DOMAIN --account --replace")
+		return usage("--account requires --replace and cannot be limited to a path or a database", "iwx-backup restore DOMAIN --account --replace")
 	case v.Dump != "" && v.At+v.User != "":
 		return usage("--dump does not use a snapshot and cannot be combined with --at or --user", "omit one of them")
 	case v.Folder != "" && v.Mailbox == "":
-		return usage("--folder requires --mailbox", "iwx-site recover --mailbox ADDRESS --folder NAME")
+		return usage("--folder requires --mailbox", "iwx-backup restore --mailbox ADDRESS --folder NAME")
 	case (v.Domain != "") == (v.All || isMail), v.All && v.Mailbox != "":
-		return usage("specify either a site, --all, --mail or --mailbox", "iwx-site recover DOMAIN\niwx-site recover --all")
+		return usage("specify either a site, --all, --mail or --mailbox", "iwx-backup restore DOMAIN\niwx-backup restore --all")
 	case v.Domain == "" && (v.Replace || cmp.Or(v.Path, v.To, v.User) != ""):
-		return usage("--replace, --path, --to and --user require a site", "iwx-site recover DOMAIN --replace")
+		return usage("--replace, --path, --to and --user require a site", "iwx-backup restore DOMAIN --replace")
 	case v.Replace && v.To != "":
 		return usage("--replace restores in place and cannot be combined with --to", "omit one of them")
 	case v.User != "":

@@ -16,19 +16,6 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// Verbs are the verbs for databases.
-type Verbs struct {
-	List   listVerb   `cmd:"" help:"List databases and their users."`
-	Add    addVerb    `cmd:"" help:"Create another database for a site's user."`
-	Delete deleteVerb `cmd:"" help:"Dump a database one last time, and drop it."`
-	Load   loadVerb   `cmd:"" help:"Load a customer's SQL dump, with that customer's privileges."`
-	User   struct {
-		Add    userAddVerb    `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
-		Edit   userEditVerb   `cmd:"" help:"Change a database user's privileges or password."`
-		Delete userDeleteVerb `cmd:"" help:"Delete a database user."`
-	} `cmd:"" help:"Manage database users whose names and passwords the customer chooses."`
-}
-
 type listVerb struct {
 	cli.Output
 	Domain string `arg:"" optional:"" complete:"site" help:"List only the databases of this site's user."`
@@ -63,7 +50,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		return names
 	}
-	return cli.Table[*site.Site]{Singular: "database", Plural: "databases", Empty: "no databases yet: iwx-site database add DOMAIN NAME", Columns: []cli.Column[*site.Site]{
+	return cli.Table[*site.Site]{Singular: "database", Plural: "databases", Empty: "no databases yet: iwx-database add DOMAIN NAME", Columns: []cli.Column[*site.Site]{
 		{Name: "name", Value: func(of *site.Site) any { return of.Database }},
 		{Name: "owner", Value: func(of *site.Site) any { return of.User }},
 		{Name: "site", Value: siteOf},

@@ -13,50 +13,64 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// grantFlags are the settings of a database user.
-type grantFlags struct {
-	Grant []string `sep:"none" placeholder:"DATABASE[=PRIVILEGES]" help:"Grant all privileges on a database, or only some, as in shop=SELECT,INSERT. May be repeated."`
-	Hash  string   `placeholder:"HASH" help:"Password hash from another server: * and 40 hex digits."`
+// hashSource provides the hash of a database user's new password.
+type hashSource func(c *cli.Context, user string) (string, error)
+
+type passwordFlags struct {
+	Hash bool `help:"Read a hash from another server (* and 40 hex digits) instead of a password."`
 }
 
-// hash returns --hash, or else that of a password which it reads.
-func (f *grantFlags) hash(c *cli.Context, user string) (string, error) {
-	if f.Hash != "" {
-		return strings.ToUpper(f.Hash), nil
+// read is a hashSource that prompts, or reads standard input.
+func (f passwordFlags) read(c *cli.Context, user string) (string, error) {
+	text, err := c.ReadNewSecret("password for database user " + user)
+	if f.Hash {
+		text = strings.ToUpper(strings.TrimSpace(text))
 	}
-	password, err := c.ReadNewSecret("password for database user " + user)
-	if err == nil && password == "" {
+	if err == nil && text == "" {
 		err = fault.New(fault.Usage, "the password is empty")
 	}
-	return site.HashDatabasePassword(password), err
+	if f.Hash {
+		return text, err
+	}
+	return site.HashDatabasePassword(text), err
+}
+
+// userArgs name a database user and its new privileges.
+type userArgs struct {
+	Grant []string `sep:"none" placeholder:"DATABASE[=PRIVILEGES]" help:"Grant all privileges on a database, or only some, as in shop=SELECT,INSERT. May be repeated."`
+	await.Flags
+	databaseArgs
 }
 
 // checkDatabaseUser fails unless the user of a site has the database user.
 func checkDatabaseUser(s *site.Site, name string) error {
 	if s.DatabaseUser(name) == nil {
-		return fault.Hint(fault.New(fault.Failed, "user %s has not added a database user named %.100q", s.User, name), "iwx-site database list %s", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "user %s has not added a database user named %.100q", s.User, name), "iwx-database list %s", s.Domain)
 	}
 	return nil
 }
 
 type userAddVerb struct {
-	grantFlags
-	await.Flags
-	databaseArgs
+	passwordFlags
+	userArgs
 }
 
 // Run creates a database user.
 func (v *userAddVerb) Run(c *cli.Context, server *local.Server) error {
+	return v.add(c, server, v.read)
+}
+
+func (v *userArgs) add(c *cli.Context, server *local.Server, password hashSource) error {
 	row, err := sites.Find(c, server, v.Domain)
 	switch {
 	case err != nil:
 		return err
 	case row.DatabaseUser(v.Name) != nil:
-		return fault.Hint(fault.New(fault.Failed, "database user %s already exists", v.Name), "iwx-site database user edit %s %s", row.Domain, v.Name)
+		return fault.Hint(fault.New(fault.Failed, "database user %s already exists", v.Name), "iwx-database user edit %s %s", row.Domain, v.Name)
 	case v.Grant == nil:
 		return fault.Hint(fault.New(fault.Usage, "a database user needs privileges on a database"), "add --grant DATABASE")
 	}
-	hash, err := v.hash(c, v.Name)
+	hash, err := password(c, v.Name)
 	if err != nil {
 		return err
 	}
@@ -65,19 +79,33 @@ func (v *userAddVerb) Run(c *cli.Context, server *local.Server) error {
 	})
 }
 
-type userEditVerb struct {
-	grantFlags
-	Revoke   []string `sep:"none" placeholder:"DATABASE" help:"Revoke all privileges on a database. May be repeated."`
-	Password bool     `help:"Change the password, which is prompted for or read from standard input."`
+type userPasswordVerb struct {
+	passwordFlags
 	await.Flags
 	databaseArgs
 }
 
-// Run changes what the flags name.
-func (v *userEditVerb) Run(c *cli.Context, server *local.Server) (err error) {
+// Run changes a database user's password.
+func (v *userPasswordVerb) Run(c *cli.Context, server *local.Server) error {
+	edit := userEditVerb{userArgs: userArgs{Flags: v.Flags, databaseArgs: v.databaseArgs}}
+	return edit.change(c, server, v.read)
+}
+
+type userEditVerb struct {
+	Revoke []string `sep:"none" placeholder:"DATABASE" help:"Revoke all privileges on a database. May be repeated."`
+	userArgs
+}
+
+// Run changes a database user's privileges.
+func (v *userEditVerb) Run(c *cli.Context, server *local.Server) error {
+	return v.change(c, server, nil)
+}
+
+// change applies the flags. It keeps the user's password if password is nil.
+func (v *userEditVerb) change(c *cli.Context, server *local.Server, password hashSource) (err error) {
 	hash := ""
-	if v.Password || v.Hash != "" {
-		if hash, err = v.hash(c, v.Name); err != nil {
+	if password != nil {
+		if hash, err = password(c, v.Name); err != nil {
 			return err
 		}
 	}

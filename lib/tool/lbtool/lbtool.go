@@ -37,7 +37,7 @@ func Tool() cli.Tool {
 			"status": `iwx-lb status
 				iwx-lb status mail --watch
 				iwx-lb status -H -o service,server,state`,
-			"drain": `iwx-lb drain web2 --wait --timeout 10m
+			"drain": `iwx-lb drain web2 --wait --wait-timeout 10m
 				iwx-lb drain web2 imap imaps`,
 			"probe": `iwx-lb probe
 				iwx-lb probe web2

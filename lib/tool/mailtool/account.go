@@ -88,7 +88,7 @@ func (m *mailboxes) checkFree(name string) error {
 	case a.IsAlias():
 		return fault.Hint(fault.New(fault.Failed, "%s is already an alias for %s", name, strings.Join(a.To, " and ")), "to create an account instead, first run: iwx-mail alias delete %s", name)
 	default:
-		return fault.Hint(fault.New(fault.Failed, "account %s already exists", name), "to change its password: iwx-mail passwd %s", name)
+		return fault.Hint(fault.New(fault.Failed, "account %s already exists", name), "to change its password: iwx-mail password %s", name)
 	}
 }
 

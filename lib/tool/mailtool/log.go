@@ -23,7 +23,7 @@ type askFlags struct {
 type logVerb struct {
 	cli.Output
 	askFlags
-	Lines   int    `short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
+	Lines   int    `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of messages to show (0 shows all)."`
 	Address string `arg:"" optional:"" complete:"address" help:"Show only messages from or to this address."`
 }
 

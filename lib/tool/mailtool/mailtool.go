@@ -38,7 +38,7 @@ func Tool() cli.Tool {
 				iwx-mail import ann@example.org imap.former.example --user ann1 --starttls
 				iwx-mail import ann@example.org /var/vmail/example.org/ann`,
 			"vacation": `echo 'I am back on Monday.' | iwx-mail vacation ann@example.org
-				iwx-mail vacation ann@example.org --end`,
+				iwx-mail vacation ann@example.org --delete`,
 			"edit": `iwx-mail edit ann@example.org --quota 10G
 				iwx-mail edit ann@example.org --forward ann@elsewhere.example`,
 			"delete": `iwx-mail delete ann@example.org --purge`,
@@ -57,7 +57,7 @@ type grammar struct {
 	Show            showVerb            `cmd:"" help:"Show an address and its mail client settings."`
 	Edit            editVerb            `cmd:"" help:"Change an account's limits and forwarding."`
 	Rename          renameVerb          `cmd:"" help:"Rename an account; the old address becomes an alias."`
-	Passwd          passwdVerb          `cmd:"" help:"Change an account's password."`
+	Password        passwdVerb          `cmd:"" help:"Change an account's password."`
 	Suspend         suspendVerb         `cmd:"" help:"Block an account from logging in, sending and redirecting. Mail is still delivered to it."`
 	Resume          resumeVerb          `cmd:"" help:"Resume a suspended account."`
 	Vacation        vacationVerb        `cmd:"" help:"Set or turn off an automatic vacation reply."`
@@ -72,6 +72,9 @@ type grammar struct {
 	Discard         discardVerb         `cmd:"" help:"Delete an account's or a site's queued mail."`
 	Failures        failuresVerb        `cmd:"" help:"List recent failed logins and blocked clients."`
 	Unblock         unblockVerb         `cmd:"" help:"Clear the failed logins for an account or a client."`
+
+	// This is the former name of password.
+	Passwd passwdVerb `cmd:"" hidden:"" help:"Change an account's password."`
 }
 
 // ProvideMailboxes opens the manager for verbs that take it, see cli.Tool.

@@ -10,7 +10,7 @@ import (
 )
 
 type vacationVerb struct {
-	End     bool   `help:"Turn off the vacation reply."`
+	End     bool   `name:"delete" aliases:"end" help:"Turn off the vacation reply."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }
 
@@ -34,7 +34,7 @@ func (v *vacationVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 		if text = string(read); strings.TrimSpace(text) == "" || !utf8.ValidString(text) {
-			return fault.Hint(fault.New(fault.Usage, "the reply is empty or not UTF-8"), "to stop replying: iwx-mail vacation %s --end", a.Name)
+			return fault.Hint(fault.New(fault.Usage, "the reply is empty or not UTF-8"), "to stop replying: iwx-mail vacation %s --delete", a.Name)
 		}
 	}
 	return mailserver.SetVacation(c, m.Root, a.Name, text)

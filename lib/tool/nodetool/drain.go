@@ -10,7 +10,7 @@ import (
 type drainVerb struct {
 	Name    string        `arg:"" complete:"node" help:"Node name."`
 	Wait    bool          `help:"Wait until all connections have closed."`
-	Timeout time.Duration `placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
+	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
 }
 
 // Run drains the whole node; iwx-lb can drain a single service.

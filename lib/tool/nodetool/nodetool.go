@@ -25,7 +25,7 @@ func Tool() cli.Tool {
 				iwx-node add web2
 				iwx-node add web2 --address 192.0.2.12 --ttl 1d
 				iwx-node add web2 | ssh root@web2 iwx-cluster-setup node -`,
-			"drain": `iwx-node drain web2 --wait --timeout 10m`,
+			"drain": `iwx-node drain web2 --wait --wait-timeout 10m`,
 			"edit": `iwx-node edit web2 --address 192.0.2.22 --dry-run
 				iwx-node edit web2 --address 192.0.2.22 --wait
 				iwx-node edit web1 --standby`,

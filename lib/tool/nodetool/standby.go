@@ -65,7 +65,7 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 	}
 	server.Poke()
 	c.Notef("node %s is becoming the standby: it copies the shares to %s and can decrypt all future backups", node.Name, server.Config.Standby.Directory)
-	c.Notef("hint: to follow the first copy: iwx-node edit %s --standby --wait; if the manager is ever lost, run on %[1]s: iwx-cluster-setup promote", node.Name)
+	c.Notef("hint: to follow the first copy: iwx-node edit %s --standby --wait; if the manager is ever lost, run on %[1]s: iwx-standby promote", node.Name)
 	server.WarnIfDown("the change will take effect once it is running")
 	return nil
 }

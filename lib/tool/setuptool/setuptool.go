@@ -42,14 +42,6 @@ func Tool() cli.Tool {
 				iwx-cluster-setup backup - | ssh backup@store.example 'cat > cluster.backup'`,
 			"restore": `iwx-cluster-setup restore /root/cluster.backup --key recovery.key
 				iwx-cluster-setup restore --repository sftp:backup@store.example:/srv/iwx --key recovery.key`,
-			"promote": `iwx-cluster-setup promote --dry-run
-				iwx-cluster-setup promote
-				iwx-cluster-setup promote --fenced`,
-			"rejoin": `iwx-cluster-setup rejoin
-				ssh root@manager iwx-node add old --standby | iwx-cluster-setup rejoin -`,
-			"failover arm": `iwx-cluster-setup failover arm
-				iwx-cluster-setup failover arm --witness web2`,
-			"failover pause": `iwx-cluster-setup failover pause --for 4h`,
 			"reset": `iwx-cluster-setup reset
 				iwx-cluster-setup reset --dry-run`,
 		},
@@ -57,22 +49,24 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Manager   managerVerb          `cmd:"" help:"Create a new cluster with this server as its manager."`
-	Node      nodeVerb             `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
-	Preflight preflightVerb        `cmd:"" help:"Check whether this server meets the requirements."`
-	Status    statusVerb           `cmd:"" help:"Show this server's role and any problems."`
-	Enable    enableVerb           `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
-	Install   installVerb          `cmd:"" help:"Install and set up programs on this server only."`
-	Config    configVerbs          `cmd:"" help:"Show and change the settings in iwx.toml."`
-	Profile   profileVerb          `cmd:"" help:"Apply this server's profile now."`
-	QuorumIP  quorumVerb           `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
-	Renew     renewVerb            `cmd:"" help:"Renew this server's certificate now."`
-	Backup    backupVerb           `cmd:"" help:"Write an encrypted backup of the manager's state."`
-	Restore   restoreVerb          `cmd:"" help:"Restore the manager from a backup onto this server."`
-	Promote   standbytool.Promote  `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
-	Rejoin    standbytool.Rejoin   `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
-	Failover  standbytool.Failover `cmd:"" help:"Arm, pause or test automatic failover."`
-	Reset     resetVerb            `cmd:"" help:"Undo this server's setup."`
+	Manager   managerVerb   `cmd:"" help:"Create a new cluster with this server as its manager."`
+	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
+	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
+	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
+	Enable    enableVerb    `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
+	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
+	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
+	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
+	QuorumIP  quorumVerb    `cmd:"" name:"quorum-ip" help:"Change the address at which nodes reach the manager."`
+	Renew     renewVerb     `cmd:"" help:"Renew this server's certificate now."`
+	Backup    backupVerb    `cmd:"" help:"Write an encrypted backup of the manager's state."`
+	Restore   restoreVerb   `cmd:"" help:"Restore the manager from a backup onto this server."`
+	Reset     resetVerb     `cmd:"" help:"Undo this server's setup."`
+
+	// These are former names of the verbs of iwx-standby.
+	Promote  standbytool.Promote  `cmd:"" hidden:"" help:"Promote the standby to manager, by switchover or failover."`
+	Rejoin   standbytool.Rejoin   `cmd:"" hidden:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
+	Failover standbytool.Failover `cmd:"" hidden:"" help:"Arm, pause or test automatic failover."`
 }
 
 // complete returns the candidates for an argument of a kind.

@@ -14,10 +14,10 @@ type editFlags struct {
 	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Add an alias. May be repeated."`
 	NoAlias             []string `sep:"none" placeholder:"DOMAIN" help:"Remove an alias. May be repeated."`
 	Template            string   `placeholder:"NAME" complete:"template" help:"Virtual host template."`
-	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
+	TLS                 string   `name:"tls" enum:"auto,none," default:"" placeholder:"auto|none" help:"Obtain and renew a certificate automatically, or have none; see iwx-certificates(7)."`
 	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
 	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key for the certificate, in PEM format."`
-	NoTLS               bool     `name:"no-tls" help:"Remove the certificate."`
+	NoTLS               bool     `name:"no-tls" hidden:"" help:"Remove the certificate."`
 	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites)."`
 	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have. Use none to disable PHP."`
 	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override; an empty value restores the default. May be repeated."`

@@ -14,7 +14,7 @@ import (
 
 type logVerb struct {
 	Follow bool `short:"f" help:"Keep printing new lines as they arrive."`
-	Lines  int  `short:"n" default:"20" placeholder:"N" help:"Number of recent lines to show."`
+	Lines  int  `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of recent lines to show."`
 	Plain  bool `help:"Omit the server names, for log analyzers."`
 	waitFlags
 	Domain string `arg:"" complete:"site" help:"The site's domain name."`

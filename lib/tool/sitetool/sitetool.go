@@ -12,6 +12,7 @@ import (
 	"iwx/lib/tool/backuptool"
 	"iwx/lib/tool/databasetool"
 	"iwx/lib/tool/dnsverbs"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-site.
@@ -51,11 +52,8 @@ func Tool() cli.Tool {
 				iwx-site import --dry-run --archive cpmove-*.tar.gz`,
 			"export": `iwx-site export example.org
 				iwx-site export --user ann --to /root/ann.tar.gz`,
-			"clone":             `iwx-site clone example.org staging.example.org`,
-			"rename":            `iwx-site rename example.org example.net`,
-			"database add":      `iwx-site database add example.org ann_wiki`,
-			"database load":     `iwx-site database load example.org ann_wiki wiki.sql.gz`,
-			"database user add": `iwx-site database user add example.org ann_report --grant ann_wiki=SELECT`,
+			"clone":  `iwx-site clone example.org staging.example.org`,
+			"rename": `iwx-site rename example.org example.net`,
 			"key add": `iwx-site key add example.org ann.pub
 				ssh-add -L | iwx-site key add example.org -`,
 			"key delete": `iwx-site key delete example.org ann@laptop`,
@@ -67,13 +65,6 @@ func Tool() cli.Tool {
 			"traffic": `iwx-site traffic
 				iwx-site traffic --month 2026-11 --json
 				iwx-site traffic --day example.org`,
-			"backups": `iwx-site backups example.org
-				iwx-site backups example.org --path public_html/index.html`,
-			"recover": `iwx-site recover example.org --at 'yesterday 14:30' --replace
-				iwx-site recover example.org --path public_html/images
-				iwx-site recover example.org --table wp_posts --at '2 days ago'
-				iwx-site recover --mailbox ann@example.org --folder Sent
-				iwx-site recover --all`,
 			"template list": `iwx-site template list
 				iwx-site template list -H -o name,sites`,
 			"template show": `iwx-site template show default > /etc/iwx/templates/shop.apache
@@ -94,36 +85,38 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Add      addVerb            `cmd:"" help:"Create one or more sites."`
-	List     listVerb           `cmd:"" help:"List the sites."`
-	Show     showVerb           `cmd:"" help:"Show a site and its state on each node."`
-	Edit     editVerb           `cmd:"" help:"Change a site's settings."`
-	Suspend  suspendVerb        `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
-	Resume   resumeVerb         `cmd:"" help:"Resume a suspended site."`
-	Restart  restartVerb        `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
-	Run      runVerb            `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
-	Delete   deleteVerb         `cmd:"" help:"Delete sites."`
-	Check    checkVerb          `cmd:"" help:"Check the sites on every server for differences."`
-	Sync     syncVerb           `cmd:"" help:"Repair sites that differ from the manager's records."`
-	Renew    renewVerb          `cmd:"" help:"Renew certificates that are due."`
-	Import   importVerb         `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
-	Export   exportVerb         `cmd:"" help:"Write everything about a site or a user to an archive."`
-	Clone    cloneVerb          `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
-	Rename   renameVerb         `cmd:"" help:"Change a site's domain name."`
-	Database databasetool.Verbs `cmd:"" help:"Manage the databases and database users of a site's user."`
-	Key      keyVerbs           `cmd:"" help:"Manage a site's SSH keys for SFTP."`
-	Password passwordVerb       `cmd:"" help:"Set or delete a site's SFTP password."`
-	Log      logVerb            `cmd:"" help:"Print a site's requests and errors from all servers."`
-	Top      topVerb            `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
-	Traffic  trafficVerb        `cmd:"" help:"List requests and bytes sent per site, across all servers."`
-	Backups  backuptool.List    `cmd:"" help:"List the snapshots that contain a site."`
-	Recover  backuptool.Restore `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
-	Snapshot backuptool.Create  `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	Verify   backuptool.Verify  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
-	Template templateVerbs      `cmd:"" help:"Manage virtual host templates."`
-	Cron     cronVerbs          `cmd:"" help:"Manage sites' cron jobs."`
-	DNS      dnsverbs.Verbs     `cmd:"" name:"dns" page:"iwx-dns" help:"Manage DNS zones and records."`
-	Apply    applyVerb          `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
+	Add      addVerb       `cmd:"" help:"Create one or more sites."`
+	List     listVerb      `cmd:"" help:"List the sites."`
+	Show     showVerb      `cmd:"" help:"Show a site and its state on each node."`
+	Edit     editVerb      `cmd:"" help:"Change a site's settings."`
+	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
+	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
+	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
+	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
+	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
+	Check    checkVerb     `cmd:"" help:"Check the sites on every server for differences."`
+	Sync     syncVerb      `cmd:"" help:"Repair sites that differ from the manager's records."`
+	Renew    renewVerb     `cmd:"" help:"Renew certificates that are due."`
+	Import   importVerb    `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
+	Export   exportVerb    `cmd:"" help:"Write everything about a site or a user to an archive."`
+	Clone    cloneVerb     `cmd:"" help:"Copy a site with its files and databases, such as for staging."`
+	Rename   renameVerb    `cmd:"" help:"Change a site's domain name."`
+	Key      keyVerbs      `cmd:"" help:"Manage a site's SSH keys for SFTP."`
+	Password passwordVerb  `cmd:"" help:"Set or delete a site's SFTP password."`
+	Log      logVerb       `cmd:"" help:"Print a site's requests and errors from all servers."`
+	Top      topVerb       `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
+	Traffic  trafficVerb   `cmd:"" help:"List requests and bytes sent per site, across all servers."`
+	Template templateVerbs `cmd:"" help:"Manage virtual host templates."`
+	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`
+	Apply    applyVerb     `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
+
+	// These are former names of the verbs of iwx-database, iwx-backup and iwx-dns.
+	Database databasetool.FormerVerbs `cmd:"" hidden:"" help:"Manage the databases and database users of a site's user."`
+	Backups  backuptool.List          `cmd:"" hidden:"" help:"List the snapshots that contain a site."`
+	Recover  backuptool.Restore       `cmd:"" hidden:"" help:"Restore sites, databases or mail from a snapshot."`
+	Snapshot backuptool.Create        `cmd:"" hidden:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	Verify   backuptool.Verify        `cmd:"" hidden:"" help:"Check that the snapshots can be restored, and repair damage."`
+	DNS      dnsverbs.Verbs           `cmd:"" hidden:"" name:"dns" help:"Manage DNS zones and records."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.
@@ -144,10 +137,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	add := func(value, help string) { list = append(list, cli.Candidate{Value: value, Help: help}) }
 	switch kind {
 	case "site":
-		sites, _ := server.Store.Sites(c)
-		for i := range sites {
-			add(sites[i].Domain, sites[i].User)
-		}
+		return view.CompleteSites(c, kind)
 	case "user":
 		sites, _ := server.Store.Sites(c)
 		for i := range sites {

@@ -12,7 +12,7 @@ import (
 type topVerb struct {
 	cli.Output
 	waitFlags
-	Lines int `short:"n" default:"20" placeholder:"N" help:"Number of sites to show; 0 shows all that have processes."`
+	Lines int `name:"limit" aliases:"lines" short:"n" default:"20" placeholder:"N" help:"Number of sites to show; 0 shows all that have processes."`
 }
 
 // Run lists the sites that take the most. If a server does not answer, it is named, and the exit code is 3.

@@ -96,7 +96,7 @@ func readText(path string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// promote runs iwx-cluster-setup promote on the standby, under strace(1) with these options if there are any. It
+// promote runs iwx-standby promote on the standby, under strace(1) with these options if there are any. It
 // returns the exit code, -1 after a kill.
 func (p *pair) promote(options []string, args ...string) (code int, stderr string) {
 	p.standby.T.Helper()

@@ -18,15 +18,15 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// checkTLS fails if the flags --tls, --tls-cert, --tls-key and --no-tls (none) have a wrong value or
+// checkTLS fails if the flags --tls, --tls-cert, --tls-key and --tls none (none) have a wrong value or
 // combination.
-func checkTLS(tls, cert, key string, none bool) error {
+func checkTLS(tls, cert, key string, remove bool) error {
 	file := cert != "" || key != ""
 	switch {
-	case tls != "" && tls != "auto":
-		return fault.New(fault.Usage, "invalid tls=%s: only auto is supported", tls)
-	case tls != "" && (file || none), file && none:
-		return fault.New(fault.Usage, "use only one of --tls auto, --tls-cert and --no-tls")
+	case tls != "" && tls != "auto" && tls != none:
+		return fault.New(fault.Usage, "invalid tls=%s: expected auto or none", tls)
+	case tls != "" && (file || remove), file && remove:
+		return fault.New(fault.Usage, "use only one of --tls auto, --tls-cert and --tls none")
 	case file && (cert == "" || key == ""):
 		return fault.New(fault.Usage, "--tls-cert and --tls-key must be used together")
 	}
@@ -113,7 +113,7 @@ func (p *Plan) CheckStored(s *site.Site) error {
 		return err
 	}
 	if err := site.CheckPair(pem); err != nil {
-		return fault.Hint(fault.New(fault.Failed, "site %s: %w", s.Domain, err), "run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --no-tls", s.Domain)
+		return fault.Hint(fault.New(fault.Failed, "site %s: %w", s.Domain, err), "run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --tls none", s.Domain)
 	}
 	return nil
 }

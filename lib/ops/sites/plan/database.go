@@ -50,7 +50,7 @@ func (p *Plan) checkLogin(s *site.Site) error {
 		return err
 	}
 	if !content.Exists(s.Database) && len(database.Lost(p.editor.Root, []*site.Site{s}, content)) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-site recover %s", database.Selector(s))
+		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-backup restore %s", database.Selector(s))
 	}
 	p.login = &login{server: server, content: content}
 	return nil
@@ -124,7 +124,7 @@ func (p *Plan) DeleteDatabase(s *site.Site, name string) error {
 	case err != nil:
 		return err
 	case of.Domain != s.Domain:
-		return fault.Hint(fault.New(fault.Failed, "database %s belongs to site %s", name, of.Domain), "iwx-site database delete %s %s", of.Domain, name)
+		return fault.Hint(fault.New(fault.Failed, "database %s belongs to site %s", name, of.Domain), "iwx-database delete %s %s", of.Domain, name)
 	case s.Database == name:
 		s.Database, s.DatabasePassword, s.DatabaseSalt = "", "", rand.Text() // a later one gets another password
 	}
@@ -143,7 +143,7 @@ func (p *Plan) PutDatabaseUser(s *site.Site, name, hash string, grants, revoke [
 	u.Hash = cmp.Or(hash, u.Hash)
 	for _, name := range revoke {
 		if u.Grants[name] == "" {
-			return fault.Hint(fault.New(fault.Failed, "%s has no privileges on database %.100q", u.Name, name), "iwx-site database list %s", s.Domain)
+			return fault.Hint(fault.New(fault.Failed, "%s has no privileges on database %.100q", u.Name, name), "iwx-database list %s", s.Domain)
 		}
 		delete(u.Grants, name)
 	}

@@ -126,7 +126,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 		return err
 	}
 	switch {
-	case v.NoTLS:
+	case v.NoTLS, v.TLS == none:
 		s.Certificate, s.Challenges = "", ""
 	case v.TLS != "":
 		return p.setAuthority(s)

@@ -90,6 +90,9 @@ func (r *Request) Parse(c context.Context, by local.Caller) {
 	check(s.Limits.Set(r.Memory, r.CPU, r.Tasks, r.DatabaseConnections))
 	check(s.SetMailHourly(r.MailHourly))
 	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
+	if r.TLS == none {
+		r.TLS = ""
+	}
 	if err == nil && namesValid && r.TLSCert != "" {
 		r.pair, err = readCertificate(c, s.Names(), r.TLSCert, r.Chain, r.TLSKey, by.Now())
 	}

@@ -27,7 +27,7 @@ func (p *Plan) revive(former *state.FormerSite) error {
 		return err
 	}
 	if err := p.checkFree(&s); err != nil {
-		return fault.Hint(err, "free the name first; or restore only the files: iwx-site recover %s --to /root/%[1]s", s.Domain)
+		return fault.Hint(err, "free the name first; or restore only the files: iwx-backup restore %s --to /root/%[1]s", s.Domain)
 	}
 	if err := p.checkUnserved(s.Names()); err != nil {
 		return err
@@ -40,7 +40,7 @@ func (p *Plan) revive(former *state.FormerSite) error {
 		err = p.newUser(&s, s.User)
 	}
 	if err != nil {
-		return fault.Hint(err, "restore only its files and its dump: iwx-site recover %[1]s --to /root/%[1]s", s.Domain)
+		return fault.Hint(err, "restore only its files and its dump: iwx-backup restore %[1]s --to /root/%[1]s", s.Domain)
 	}
 	if s.PHP != "" {
 		if err := p.setPHP(&s, s.PHP); err != nil {

@@ -64,7 +64,7 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 		case errors.Is(err, fs.ErrExist):
 			return taken
 		case errors.Is(err, fs.ErrNotExist) && what != ".":
-			return fault.Hint(fault.New(fault.Failed, "%s is missing too", path.Dir(at)), "restore that directory instead: iwx-site recover %s --path %s", s.Domain, queue.Quote(path.Dir(place)))
+			return fault.Hint(fault.New(fault.Failed, "%s is missing too", path.Dir(at)), "restore that directory instead: iwx-backup restore %s --path %s", s.Domain, queue.Quote(path.Dir(place)))
 		case err != nil:
 			return err
 		}

@@ -71,7 +71,7 @@ func (r *Recovery) open() (err error) {
 		return err
 	}
 	if len(r.snapshots) == 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has no snapshots yet", r.repository.Location), "take one: iwx-site snapshot")
+		return fault.Hint(fault.New(fault.Failed, "%s has no snapshots yet", r.repository.Location), "take one: iwx-backup create")
 	}
 	list, err := snapshot.Until(r.snapshots, r.At)
 	if err == nil {
@@ -145,7 +145,7 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 	if err != nil || len(copies) > 0 {
 		return copies[from], o.dir, err
 	}
-	hint := "list the site's snapshots: iwx-site backups " + s.Domain
+	hint := "list the site's snapshots: iwx-backup list " + s.Domain
 	if what != "." {
 		hint = "paths are relative to " + s.Dir + ", as in " + s.RelativeRoot() + "/index.html; " + hint
 	}
@@ -173,6 +173,12 @@ func (r *Recovery) Backups(s *site.Site, given string) (copies []snapshot.Copy, 
 	defer r.AnnounceIfSlow("search the snapshots for " + from)()
 	copies, err = r.repository.Copies(r.ctx, []string{from}, o.own(r.snapshots)...)
 	return copies, from, r.repository.Location, err
+}
+
+// Snapshots returns all snapshots, the newest first.
+func (r *Recovery) Snapshots() ([]snapshot.Snapshot, error) {
+	err := r.connect()
+	return r.snapshots, err
 }
 
 // onDisk returns the path of a file of this server, with --root.
@@ -245,7 +251,7 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 	if len(skipped.Damaged) > 0 {
 		result.damaged = fault.Hint(fault.New(fault.Failed, "%w, so the snapshot from %s is missing %s: %s",
 			errDamaged, timeText(copies[0].Time), human.Count(len(skipped.Damaged), "file", "files"), human.JoinAtMost(skipped.Damaged, 20)),
-			"repair the repository: iwx-site verify\nor try an older snapshot: --at TIME")
+			"repair the repository: iwx-backup verify\nor try an older snapshot: --at TIME")
 		if len(paths) == 1 && slices.Contains(skipped.Damaged, paths[0]) {
 			return result.damaged
 		}

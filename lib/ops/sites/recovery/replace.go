@@ -53,7 +53,7 @@ func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string)
 	top, domains := owners.Owners(what)
 	if owners.Of(s, what) == ownership.Foreign {
 		return fault.Hint(fault.New(fault.Failed, "%s belongs to site %s; %s is served from %s", what, domains[0], s.Domain, s.RelativeRoot()),
-			"to roll it back anyway: iwx-site recover %s --path %s --replace", domains[0], queue.Quote(what))
+			"to roll it back anyway: iwx-backup restore %s --path %s --replace", domains[0], queue.Quote(what))
 	}
 	found, dir, err := r.newest(s, what)
 	if err != nil {
@@ -129,7 +129,7 @@ func (r *Recovery) replaceSite(list []*site.Site, live *ownership.Map, wanted st
 		switch {
 		case len(sc.paths) == 0 || root != "" && !sc.covers(root):
 			return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, cmp.Or(root, s.RelativeRoot())),
-				"to roll back the files of both: iwx-site recover %s --path %s --replace\nor all sites and databases of the user: iwx-site recover %[1]s --account --replace", s.Domain, s.RelativeRoot())
+				"to roll back the files of both: iwx-backup restore %s --path %s --replace\nor all sites and databases of the user: iwx-backup restore %[1]s --account --replace", s.Domain, s.RelativeRoot())
 		case !then.Has(root):
 			missing = root
 			return nil

@@ -50,7 +50,7 @@ func (w *swap) prepare(name string, inLive bool) (names []string, err error) {
 		err = os.Mkdir(staged, 0o700)
 	case !w.staged.IsDir(name), !covered && inLive && w.live.Has(name) && !w.live.IsDir(name):
 		return nil, fault.Hint(fault.New(fault.Failed, "nothing was replaced: %s has changed between a directory and a link or file, and this rollback covers only part of it", path.Join(w.live.Dir, name)),
-			"to roll back all sites of user %s: iwx-site recover %s --account --replace", w.live.Site.User, w.live.Site.Domain)
+			"to roll back all sites of user %s: iwx-backup restore %s --account --replace", w.live.Site.User, w.live.Site.Domain)
 	case covered:
 		if info, err := os.Lstat(staged); err == nil {
 			w.modes[name] = info.Mode()
@@ -100,7 +100,7 @@ func isKept(name string) bool {
 // noteLeft says what the rollback of a site leaves alone, and how to roll that back to the same snapshot.
 func (r *Recovery) noteLeft(s *site.Site, owners *ownership.Map, found snapshot.Copy) {
 	const most = 10
-	command := "iwx-site recover " + s.Domain + " --at " + queue.Quote(timeText(found.Time))
+	command := "iwx-backup restore " + s.Domain + " --at " + queue.Quote(timeText(found.Time))
 	if r.User != "" {
 		command += " --user " + r.User
 	}

@@ -169,7 +169,7 @@ func (v *verifier) readData() (err error) {
 			return err
 		}
 		failure = fault.Hint(errors.New("the lost data cannot be recovered from the live files"),
-			"restic 0.17 or later can remove those files from the old snapshots: install it, then run iwx-site verify; until then, restores skip them")
+			"restic 0.17 or later can remove those files from the old snapshots: install it, then run iwx-backup verify; until then, restores skip them")
 	}
 	if damage != nil {
 		v.problem(whole, fault.Hint(fault.Errorf("the repository is damaged (%s) and could not be repaired: %w", damage.First, failure), "%s", fault.HintOf(failure)))
@@ -250,7 +250,7 @@ func (v *verifier) try(copies []snapshot.Copy, use func(c snapshot.Copy, file st
 		return nil
 	}, copies...)
 	if errors.Is(err, errDamaged) {
-		v.problem(whole, fault.Hint(err, "take a new snapshot after the repair: iwx-site snapshot"))
+		v.problem(whole, fault.Hint(err, "take a new snapshot after the repair: iwx-backup create"))
 		return nil
 	}
 	return err
@@ -286,7 +286,7 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, s.Domain)
 			if err := sandbox.Load(v.ctx, s.Database, file); err != nil && v.ctx.Err() == nil {
 				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", s.Domain, s.Database, err),
-					"fix the database, then run: iwx-site snapshot; iwx-site verify"))
+					"fix the database, then run: iwx-backup create; iwx-backup verify"))
 			}
 			v.dumps++
 			return v.ctx.Err()

@@ -188,7 +188,7 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 	}
 	for _, of := range list {
 		if !content.Exists(of.Database) || content.Incomplete(of.Database) {
-			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Database), "iwx-site recover %s", database.Selector(of))
+			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Database), "iwx-backup restore %s", database.Selector(of))
 		}
 		wait.Report(e.ctx, "database %s", of.Database)
 		broken, err := e.databases.DumpTo(e.ctx, of, scratch, content)

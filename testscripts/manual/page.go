@@ -1,4 +1,5 @@
-package cli
+// Package manual checks manual pages, and the commands in any text, against the tools' grammars.
+package manual
 
 import (
 	"fmt"
@@ -22,12 +23,7 @@ import (
 //   - Fl is used for flags of this tool only; those of other programs are Ql.
 //
 // The page must also have each of the sections ("EXIT STATUS").
-func CheckPage(t Tool, page []byte, sections ...string) []string {
-	var g globals
-	parser, err := t.parser(&g)
-	if err != nil {
-		return []string{err.Error()}
-	}
+func CheckPage(parser *kong.Kong, page []byte, sections ...string) []string {
 	c := &pageCheck{page: parsePage(string(page))}
 	c.walk(parser.Model.Node)
 	c.unknownFlags(parser.Model.Node)
@@ -157,9 +153,6 @@ func (c *pageCheck) problem(format string, args ...any) {
 
 // walk checks the page for the node and all nodes below it.
 func (c *pageCheck) walk(n *kong.Node) {
-	if n.Tag != nil && n.Tag.Has("page") { // it has a page of its own
-		return
-	}
 	for _, verb := range visibleVerbs(n) {
 		c.walk(verb)
 	}
@@ -191,7 +184,7 @@ func (c *pageCheck) flag(path string, f *kong.Flag) {
 			c.problem("%s: flag %s does not name %s", path, names[0], name)
 		}
 	}
-	if defaultNote(f.Value) != "" && !strings.Contains(item.text, f.Default) {
+	if !slices.Contains([]string{"", "false", "0", "0s"}, f.Default) && !strings.Contains(item.text, f.Default) {
 		c.problem("%s: flag %s does not state its default, %s", path, names[0], f.Default)
 	}
 }
@@ -239,4 +232,22 @@ func (c *pageCheck) unknownVerbs(root *kong.Node) {
 
 func hasVerb(root *kong.Node, path string) bool {
 	return root.Path() == path || slices.ContainsFunc(visibleVerbs(root), func(v *kong.Node) bool { return hasVerb(v, path) })
+}
+
+func visibleVerbs(n *kong.Node) []*kong.Node {
+	return slices.DeleteFunc(slices.Clone(n.Children), func(verb *kong.Node) bool { return verb.Hidden })
+}
+
+func visibleFlags(n *kong.Node) []*kong.Flag { return slices.Concat(n.AllFlags(true)...) }
+
+// flagNames returns the current names of a flag, the long one first.
+func flagNames(f *kong.Flag) []string {
+	names := []string{"--" + f.Name}
+	if f.Short != 0 {
+		names = append(names, "-"+string(f.Short))
+	}
+	if f.Tag.Negatable != "" {
+		names = append(names, "--no-"+f.Name)
+	}
+	return names
 }

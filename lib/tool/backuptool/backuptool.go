@@ -1,0 +1,39 @@
+// Package backuptool is iwx-backup(8). Package recovery does the work.
+package backuptool
+
+import (
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/tool/view"
+)
+
+// Tool returns iwx-backup.
+func Tool() cli.Tool {
+	return cli.Tool{
+		Name:     "iwx-backup",
+		Summary:  "back up and restore sites, databases and mail",
+		Grammar:  func() any { return &grammar{} },
+		Complete: view.CompleteSites,
+		Examples: map[string]string{
+			"list": `iwx-backup list example.org
+				iwx-backup list example.org --path public_html/index.html`,
+			"restore": `iwx-backup restore example.org --at 'yesterday 14:30' --replace
+				iwx-backup restore example.org --path public_html/images
+				iwx-backup restore example.org --table wp_posts --at '2 days ago'
+				iwx-backup restore --mailbox ann@example.org --folder Sent
+				iwx-backup restore --all`,
+		},
+	}
+}
+
+type grammar struct {
+	Create  Create  `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	List    List    `cmd:"" help:"List all snapshots, or those that contain a site."`
+	Restore Restore `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Verify  Verify  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+}
+
+// ProvideServer opens this server for verbs that take it, see cli.Tool.
+func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) {
+	return local.OpenManager(c, "snapshots can only be managed on the manager")
+}

@@ -1,0 +1,40 @@
+// Package standbytool is iwx-standby(8). Package takeover does the work.
+package standbytool
+
+import (
+	"iwx/lib/cli"
+	"iwx/lib/cluster/prereq"
+	"iwx/lib/sys/lists"
+)
+
+// Tool returns iwx-standby.
+func Tool() cli.Tool {
+	return cli.Tool{
+		Name:     "iwx-standby",
+		Summary:  "replace the manager with its standby, by hand or automatically",
+		Grammar:  func() any { return &grammar{} },
+		Complete: complete,
+		Examples: map[string]string{
+			"promote": `iwx-standby promote --dry-run
+				iwx-standby promote
+				iwx-standby promote --fenced`,
+			"rejoin": `iwx-standby rejoin
+				ssh root@manager iwx-node add old --standby | iwx-standby rejoin -`,
+			"failover arm": `iwx-standby failover arm
+				iwx-standby failover arm --witness web2`,
+			"failover pause": `iwx-standby failover pause --for 4h`,
+		},
+	}
+}
+
+type grammar struct {
+	Status   statusVerb `cmd:"" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
+	Promote  Promote    `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
+	Rejoin   Rejoin     `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
+	Failover Failover   `cmd:"" help:"Arm, pause or test automatic failover."`
+}
+
+// complete offers the checks that rejoin can ignore.
+func complete(*cli.Context, string) []cli.Candidate {
+	return lists.Map(prereq.Names(), func(name string) cli.Candidate { return cli.Candidate{Value: name} })
+}
