@@ -33,14 +33,11 @@ type Account struct {
 	// the same ID can refresh an imported account.
 	ID string `json:"id,omitempty"`
 
-	OldHome    string      `json:"old_home,omitempty"` // the path of the home on the old server, such as /home/ann
-	Shell      bool        `json:"shell,omitempty"`
-	Password   string      `json:"password,omitempty"` // for SFTP, as in shadow(5)
-	Keys       []string    `json:"keys,omitempty"`     // SSH public keys
-	Crontab    string      `json:"crontab,omitempty"`
-	Quota      int64       `json:"quota,omitempty"` // bytes
-	Limits     site.Limits `json:"limits,omitzero"`
-	MailHourly int         `json:"mail_hourly,omitempty"`
+	OldHome  string   `json:"old_home,omitempty"` // the path of the home on the old server, such as /home/ann
+	Shell    bool     `json:"shell,omitempty"`
+	Password string   `json:"password,omitempty"` // for SFTP, as in shadow(5)
+	Keys     []string `json:"keys,omitempty"`     // SSH public keys
+	site.UserSettings
 
 	Sites         []Site              `json:"sites"` // the main one first
 	Databases     []site.Database     `json:"databases,omitempty"`
@@ -57,23 +54,12 @@ type Account struct {
 type Site struct {
 	Domain      string   `json:"domain"`
 	Aliases     []string `json:"aliases,omitempty"`
-	Docroot     string   `json:"docroot,omitempty"` // relative to FilesDir; "" for public_html
-	Htaccess    string   `json:"htaccess,omitempty"`
-	Template    string   `json:"template,omitempty"`
-	Index       []string `json:"index,omitempty"`
-	NotFound    bool     `json:"not_found,omitempty"`
-	Closed      []string `json:"closed,omitempty"`
-	PHP         string   `json:"php,omitempty"` // a version such as "8.1", "yes" for the default one, or "" for none
-	PHPSettings []string `json:"php_settings,omitempty"`
-	Redirect    string   `json:"redirect,omitempty"`
-	Proxy       string   `json:"proxy,omitempty"`
 	Database    string   `json:"database,omitempty"`    // the one of Account.Databases that belongs to this site alone
 	Certificate string   `json:"certificate,omitempty"` // key, certificate and chain, in PEM
 	AutoTLS     bool     `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
-	Suspended   bool     `json:"suspended,omitempty"`
 
-	AppDirs      []string `json:"app_dirs,omitempty"`
-	AppDatabases []string `json:"app_databases,omitempty"`
+	// Docroot is relative to FilesDir, and PHP can be "yes" for the default version.
+	site.Settings
 }
 
 // Root returns the document root, relative to FilesDir.

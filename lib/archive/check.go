@@ -188,11 +188,11 @@ func (s *Site) check() (err error) {
 	}
 
 	// Package site has the rules. It needs a whole site, so the values that the cluster chooses are made up.
-	whole := site.Site{Domain: s.Domain, User: "user", UID: host.FirstUID, Shell: "/bin/sh", Template: cmp.Or(s.Template, "default"), Htaccess: s.Htaccess, PHPSettings: s.PHPSettings}
+	whole := site.Site{Domain: s.Domain, User: "user", UID: host.FirstUID, Shell: "/bin/sh", Settings: s.Settings}
 	whole.SetDir("/nonexistent/user")
-	whole.AppDirs, whole.AppDatabases = s.AppDirs, s.AppDatabases
-	if s.PHP != "yes" {
-		whole.PHP = s.PHP
+	whole.Template, whole.Docroot, whole.Redirect, whole.Proxy = cmp.Or(s.Template, "default"), "", "", "" // They are checked below.
+	if s.PHP == "yes" {
+		whole.PHP = ""
 	}
 	whole.Aliases, err = site.ParseAliases(s.Domain, s.Aliases)
 	err = cmp.Or(err, whole.SetTarget(s.Redirect, s.Proxy), atMost("index pages, closed paths and PHP settings", len(s.Index)+len(s.Closed)+len(s.PHPSettings), maxList))

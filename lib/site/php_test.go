@@ -58,7 +58,7 @@ func TestMaxBody(t *testing.T) {
 		{[]string{"post_max_size=100M", "upload_max_filesize=200M"}, "100M", true},
 		{[]string{"post_max_size=300M", "upload_max_filesize=200M"}, "300M", false},
 	} {
-		s := &site.Site{PHPSettings: test.settings}
+		s := &site.Site{Settings: site.Settings{PHPSettings: test.settings}}
 		if size, why := s.MaxBody(), s.Uploads(); size != test.want || (why != "") != test.limited {
 			t.Errorf("%q: %s, %q", test.settings, size, why)
 		}
@@ -68,7 +68,7 @@ func TestMaxBody(t *testing.T) {
 // TestMaxWait: web servers wait longer only for sites that need it.
 func TestMaxWait(t *testing.T) {
 	for setting, want := range map[string]int{"": 300, "60": 300, "0": 3600, "900": 900, "999999999": 3600} {
-		s := site.Site{PHPSettings: []string{"max_execution_time=" + setting}}
+		s := site.Site{Settings: site.Settings{PHPSettings: []string{"max_execution_time=" + setting}}}
 		if got := s.MaxWait(); got != want {
 			t.Errorf("max_execution_time=%s: %d, not %d", setting, got, want)
 		}

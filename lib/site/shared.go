@@ -18,8 +18,8 @@ const SitesName = "sites"
 // CopyUser gives the site the user of another one, with everything that belongs to that user.
 func (s *Site) CopyUser(from *Site) {
 	s.User, s.UID, s.Dir, s.Home, s.Root = from.User, from.UID, from.Dir, from.Home, from.Root
-	s.Shell, s.Keys, s.Password, s.Crontab = from.Shell, from.Keys, from.Password, from.Crontab
-	s.Quota, s.MailHourly, s.Limits, s.InForce = from.Quota, from.MailHourly, from.Limits, from.InForce
+	s.Shell, s.Keys, s.Password = from.Shell, from.Keys, from.Password
+	s.UserSettings, s.InForce = from.UserSettings, from.InForce
 	s.Databases, s.DatabaseUsers = from.Databases, from.DatabaseUsers
 	s.OldHome, s.Origin, s.Localhost = from.OldHome, from.Origin, from.Localhost
 }

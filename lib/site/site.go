@@ -9,49 +9,29 @@ import (
 	"encoding/json"
 	"path"
 	"slices"
-	"strconv"
 	"time"
-
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
 )
 
 // Site is a hosting account, with every value resolved.
 type Site struct {
-	Domain      string    `json:"domain"`                 // A-labels, lower case, no final dot: RFC 5890 §2.3.2.1
-	Aliases     []string  `json:"aliases,omitempty"`      // as Domain, sorted
-	User        string    `json:"user"`                   // system user, and its group
-	UID         uint32    `json:"uid"`                    // and gid, on every server
-	Dir         string    `json:"home"`                   // directory of the site on the shared storage, absolute; root's, so that the user cannot replace Home and Root
-	Home        string    `json:"user_home"`              // of the user, in Dir; Dir itself until the site is converted, see SetDir
-	Root        string    `json:"root"`                   // document root, in Dir
-	Shell       string    `json:"shell"`                  // of the user, "/usr/sbin/nologin"
-	Template    string    `json:"template"`               // of the virtual host, by name
-	Certificate string    `json:"certificate,omitempty"`  // PairDigest, "" for none
-	Challenges  string    `json:"challenges,omitempty"`   // directory on the storage for the challenges of a certificate authority, "" without one
-	Htaccess    string    `json:"htaccess,omitempty"`     // FullHtaccess or OwnHtaccess; "" for LimitedHtaccess
-	Index       []string  `json:"index,omitempty"`        // names of the pages that stand for a directory, the first that exists counts; nil for those of the template
-	NotFound    bool      `json:"not_found,omitempty"`    // paths that do not exist are not found, instead of passed to index.php
-	Closed      []string  `json:"closed,omitempty"`       // regular expressions of paths that nobody can request
-	PHP         string    `json:"php,omitempty"`          // version of PHP-FPM that runs its programs: "8.2"; "" for none
-	PHPSettings []string  `json:"php_settings,omitempty"` // of PHP, "name=value", sorted
-	Keys        []string  `json:"keys,omitzero"`          // with which its user logs in by SSH, each a Key.Line; nil if it never had one
-	Crontab     string    `json:"crontab,omitempty"`      // crontab(5) of its jobs, which run on one server at a time; "" for none
-	Quota       int64     `json:"quota,omitempty"`        // bytes that its user can have on the shared storage, 0 for no limit
-	MailHourly  int       `json:"mail_hourly,omitempty"`  // to how many recipients its programs can send mail in an hour; 0: mail.site_hourly, -1: any number
-	Database    string    `json:"database,omitempty"`     // name of its database and of the user there, "" for none
-	Suspended   bool      `json:"suspended,omitempty"`
+	Domain      string    `json:"domain"`                // A-labels, lower case, no final dot: RFC 5890 §2.3.2.1
+	Aliases     []string  `json:"aliases,omitempty"`     // as Domain, sorted
+	User        string    `json:"user"`                  // system user, and its group
+	UID         uint32    `json:"uid"`                   // and gid, on every server
+	Dir         string    `json:"home"`                  // directory of the site on the shared storage, absolute; root's, so that the user cannot replace Home and Root
+	Home        string    `json:"user_home"`             // of the user, in Dir; Dir itself until the site is converted, see SetDir
+	Root        string    `json:"root"`                  // document root, in Dir
+	Shell       string    `json:"shell"`                 // of the user, "/usr/sbin/nologin"
+	Certificate string    `json:"certificate,omitempty"` // PairDigest, "" for none
+	Challenges  string    `json:"challenges,omitempty"`  // directory on the storage for the challenges of a certificate authority, "" without one
+	Keys        []string  `json:"keys,omitzero"`         // with which its user logs in by SSH, each a Key.Line; nil if it never had one
+	Database    string    `json:"database,omitempty"`    // name of its database and of the user there, "" for none
 	CreatedAt   time.Time `json:"created_at"`
 	CreatedBy   string    `json:"created_by"`
 
-	Docroot  string `json:"docroot,omitempty"`  // directory to serve instead of Root, relative to Dir
-	Redirect string `json:"redirect,omitempty"` // URL to which all requests are redirected; their paths are appended if it ends in /
-	Proxy    string `json:"proxy,omitempty"`    // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests
-
 	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
 
-	Limits  Limits `json:"limits,omitzero"`          // as the administrator has set them
-	InForce Limits `json:"limits_in_force,omitzero"` // with the defaults when the site was last changed
+	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults when the site was last changed
 
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
@@ -67,9 +47,8 @@ type Site struct {
 	Origin        string         `json:"origin,omitempty"`   // identifies the account that the user was imported from
 	userActive    bool           // see MarkActive
 
-	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.
-	AppDirs      []string `json:"app_dirs,omitempty"`      // relative to Dir
-	AppDatabases []string `json:"app_databases,omitempty"` // or "none"
+	Settings
+	UserSettings
 
 	Localhost bool   `json:"localhost,omitempty"`     // its programs reach the cluster's database server as localhost
 	Password  string `json:"sftp_password,omitempty"` // with which its user logs in by SFTP, as in shadow(5); "" for none
@@ -177,23 +156,6 @@ type HiddenFile struct {
 	Link string `json:"link,omitempty"` // the target of the link
 }
 
-// SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.
-func (s *Site) SetQuota(text string) error {
-	switch text {
-	case "":
-		return nil
-	case "none":
-		s.Quota = 0
-		return nil
-	}
-	size, err := input.Size(text)
-	if err != nil {
-		return fault.New(fault.Usage, `quota %.30q is not "none" or a size such as 500M, 5G or 1T`, text)
-	}
-	s.Quota = size
-	return nil
-}
-
 // Domains returns the domains of sites.
 func Domains(sites []*Site) []string {
 	names := make([]string, len(sites))
@@ -201,22 +163,4 @@ func Domains(sites []*Site) []string {
 		names[i] = s.Domain
 	}
 	return names
-}
-
-// SetMailHourly sets to how many recipients the site can send mail in an hour. text is a number, "none" for
-// no limit, "default" for mail.site_hourly of iwx.toml, or "" to change nothing.
-func (s *Site) SetMailHourly(text string) error {
-	n, err := strconv.Atoi(text)
-	switch {
-	case text == "":
-	case text == "none":
-		s.MailHourly = -1
-	case text == "default":
-		s.MailHourly = 0
-	case err == nil && n >= 1 && n <= 1e6:
-		s.MailHourly = n
-	default:
-		return fault.New(fault.Usage, `mail-hourly %.30q is not "none", "default" or a number from 1 to 1000000`, text)
-	}
-	return nil
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"iwx/lib/archive"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/testscripts/cpmove"
 )
@@ -209,7 +210,7 @@ func TestNamesWithoutCertificateBecomeASite(t *testing.T) {
 	must(t, os.WriteFile(dir+"/userdata/main", []byte(strings.Replace(string(index), "also-", "other-", 1)), 0o600))
 	a, err := Translate(t.Context(), dir)
 	must(t, err)
-	want := archive.Site{Domain: "other-ann.example", Aliases: []string{"www.other-ann.example"}, Docroot: "home/public_html/shop", Htaccess: "own", NotFound: true, PHP: "7.4", PHPSettings: []string{"short_open_tag=on"}}
+	want := archive.Site{Domain: "other-ann.example", Aliases: []string{"www.other-ann.example"}, Settings: site.Settings{Docroot: "home/public_html/shop", Htaccess: "own", NotFound: true, PHP: "7.4", PHPSettings: []string{"short_open_tag=on"}}}
 	if got := a.Sites[len(a.Sites)-1]; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}

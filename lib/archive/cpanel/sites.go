@@ -139,8 +139,7 @@ func (t *translator) addSite(v vhost) {
 	data := t.document("userdata/" + v.name)
 	names := append(slices.Clone(v.domains), v.name)
 	s := archive.Site{
-		Domain: names[0], Aliases: slices.Clone(names), Htaccess: site.OwnHtaccess, NotFound: true, Suspended: t.isSuspended(),
-		PHP: cmp.Or(versionIn(scalar(data["phpversion"])), "yes"),
+		Domain: names[0], Aliases: slices.Clone(names), Settings: site.Settings{Htaccess: site.OwnHtaccess, NotFound: true, Suspended: t.isSuspended(), PHP: cmp.Or(versionIn(scalar(data["phpversion"])), "yes")},
 	}
 	for _, name := range names {
 		if !t.names["www."+name] {

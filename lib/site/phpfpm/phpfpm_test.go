@@ -26,7 +26,7 @@ func TestHas(t *testing.T) {
 
 // TestCheck: a missing extension is reported with the command that installs it.
 func TestCheck(t *testing.T) {
-	spec := site.Spec{Site: site.Site{PHP: "8.2"}, Pool: "php_value[session.save_handler] = redis\n"}
+	spec := site.Spec{Site: site.Site{Settings: site.Settings{PHP: "8.2"}}, Pool: "php_value[session.save_handler] = redis\n"}
 	err := CheckInstalled([]string{"8.4"}, &spec)
 	if err == nil || fault.Message(err) != "PHP-FPM 8.4 is missing the redis extension, which stores the sessions" || !strings.HasSuffix(fault.HintOf(err), "-redis") {
 		t.Errorf("%v, hint %q", err, fault.HintOf(err))
@@ -35,7 +35,7 @@ func TestCheck(t *testing.T) {
 
 // TestOwnMaster: a rendered pool protects a shared master, and an own master does without that.
 func TestOwnMaster(t *testing.T) {
-	s := site.Site{Domain: "a.example", User: "a", UID: 20000, PHP: "8.2", PHPSettings: []string{"memory_limit=99M"}}
+	s := site.Site{Domain: "a.example", User: "a", UID: 20000, Settings: site.Settings{PHP: "8.2", PHPSettings: []string{"memory_limit=99M"}}}
 	s.SetDir("/srv/iwx/home/a")
 	pool, err := Pool{Site: &s, WebServer: "www-data", PHP: conf.PHP{MaxChildren: 7}}.Render("")
 	if err != nil || !WantsOwnMaster(pool) {

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"reflect"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"iwx/lib/cli"
 	"iwx/lib/dns/bind"
@@ -23,33 +26,8 @@ import (
 	"iwx/lib/sys/host"
 )
 
-// siteFlags are the settings of a new site.
-type siteFlags struct {
-	User                string   `placeholder:"NAME" empty:"" help:"Name of the site's user and group (default: derived from the domain)."`
-	Owner               string   `placeholder:"USER" complete:"user" help:"Add the site to this existing user, with whose other sites it shares the home, quota and limits."`
-	Alias               []string `sep:"none" placeholder:"DOMAIN" help:"Additional domain name for the site. May be repeated."`
-	Template            string   `default:"default" placeholder:"NAME" complete:"template" help:"Virtual host template."`
-	TLS                 string   `name:"tls" enum:"auto," default:"" placeholder:"auto" help:"Obtain and renew a certificate automatically; see iwx-certificates(7)."`
-	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
-	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key for the certificate, in PEM format."`
-	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites). Defaults to site.htaccess in iwx.toml(5)."`
-	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have."`
-	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override. May be repeated."`
-	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G."`
-	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour, or none (default: mail.site_hourly in iwx.toml(5))."`
-	Docroot             string   `placeholder:"DIR" help:"Directory to serve, relative to the site's directory, such as public_html/public."`
-	Redirect            string   `placeholder:"URL" help:"Redirect all requests to this URL. If it ends in /, the requested path is appended."`
-	Proxy               string   `placeholder:"TARGET" help:"Forward all requests to an application at http://HOST:PORT or unix:PATH."`
-	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`
-	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
-	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
-	DatabaseConnections string   `placeholder:"N" help:"Maximum database connections: a number, \"none\" or \"default\"."`
-	Database            bool     `help:"Create a database and write its credentials to the site's home."`
-	Shell               bool     `help:"Allow shell logins."`
-}
-
 type addVerb struct {
-	siteFlags
+	plan.Settings
 	From string `placeholder:"FILE" complete:"file" help:"Create a site for each line of a file, or - for standard input: a domain, followed by flags as NAME=VALUE, such as alias=www.example.org php=8.4 database."`
 	await.Flags
 	Domain string `arg:"" optional:"" help:"Domain name, which may be internationalized."`
@@ -129,7 +107,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 	case v.From != "" && v.Domain != "":
 		return nil, fault.New(fault.Usage, "specify either a domain (%q) or --from %s, not both", v.Domain, v.From)
 	case v.Domain != "":
-		return []plan.Request{{Settings: plan.Settings(v.siteFlags), Domain: v.Domain}}, nil
+		return []plan.Request{{Settings: v.Settings, Domain: v.Domain}}, nil
 	case v.From == "":
 		return nil, fault.Hint(fault.New(fault.Usage, "missing domain"), "iwx-site add example.org; or for many sites: iwx-site add --from FILE")
 	case v.User != "" || v.Alias != nil || v.TLSCert != "" || v.TLSKey != "":
@@ -141,6 +119,8 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		return nil, fault.Hint(err, "list one site per line, as described in iwx-site-create(7); use - for standard input")
 	}
 
+	v.PHPSet = slices.Clip(v.PHPSet) // Each line appends to a copy.
+
 	// Each line is a site. Empty lines and comments have no words.
 	var list []plan.Request
 	var wrong fault.List
@@ -151,7 +131,7 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 		if err == nil && len(words) == 0 {
 			continue
 		}
-		request := plan.Request{Settings: plan.Settings(v.siteFlags), Where: fmt.Sprintf("%s:%d: ", name, number)}
+		request := plan.Request{Settings: v.Settings, Where: fmt.Sprintf("%s:%d: ", name, number)}
 		if err == nil {
 			request.Domain = words[0]
 			err = readWords(&request.Settings, words[1:])
@@ -171,31 +151,40 @@ func (v *addVerb) requests(c *cli.Context) ([]plan.Request, error) {
 	return list, wrong.Join()
 }
 
-// readWords sets the settings of a site from the words that follow the domain in a line of --from:
-// NAME=VALUE, shell, or database.
+// readWords sets the settings of a site from the words that follow the domain in a line of --from. Each is a flag
+// without its dashes: NAME=VALUE, or only NAME for a switch.
 func readWords(settings *plan.Settings, words []string) error {
+	names, fields := settingWords()
 	for _, word := range words {
-		key, value, found := strings.Cut(word, "=")
-		field := map[string]*string{
-			"user": &settings.User, "owner": &settings.Owner, "template": &settings.Template, "tls": &settings.TLS, "tls-cert": &settings.TLSCert, "tls-key": &settings.TLSKey,
-			"htaccess": &settings.Htaccess, "php": &settings.PHP, "quota": &settings.Quota, "mail-hourly": &settings.MailHourly,
-			"docroot": &settings.Docroot, "redirect": &settings.Redirect, "proxy": &settings.Proxy,
-			"memory": &settings.Memory, "cpu": &settings.CPU, "tasks": &settings.Tasks, "database-connections": &settings.DatabaseConnections,
-		}[key]
-		switch {
-		case word == "shell":
-			settings.Shell = true
-		case word == "database":
-			settings.Database = true
-		case key == "alias" && found:
-			settings.Alias = append(settings.Alias, value)
-		case key == "php-set" && found:
-			settings.PHPSet = append(slices.Clip(settings.PHPSet), value)
-		case field != nil && found:
+		_, value, _ := strings.Cut(word, "=")
+		i := slices.Index(names, strings.TrimSuffix(word, value))
+		if last := len(names) - 1; i < 0 {
+			err := fault.New(fault.Usage, "%q is not one of %s or %s", word, strings.Join(names[:last], ", "), names[last])
+			return fault.Hint(err, "iwx-site add --help")
+		}
+		switch field := reflect.ValueOf(settings).Elem().FieldByIndex(fields[i]).Addr().Interface().(type) {
+		case *bool:
+			*field = true
+		case *string:
 			*field = value
-		default:
-			return fault.Hint(fault.New(fault.Usage, "%q is not one of user=, owner=, alias=, template=, tls=, tls-cert=, tls-key=, htaccess=, php=, php-set=, quota=, mail-hourly=, docroot=, redirect=, proxy=, memory=, cpu=, tasks=, database-connections=, database or shell", word), "iwx-site add --help")
+		case *[]string:
+			*field = append(*field, value)
 		}
 	}
 	return nil
 }
+
+// settingWords returns the word for each field of plan.Settings, such as "quota=" or "shell", and the field's index.
+var settingWords = sync.OnceValues(func() (names []string, fields [][]int) {
+	hump := regexp.MustCompile(`\B[A-Z]`)
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[plan.Settings]()) {
+		name := cmp.Or(f.Tag.Get("name"), strings.ToLower(hump.ReplaceAllString(f.Name, "-$0")))
+		if f.Type.Kind() != reflect.Bool {
+			name += "="
+		}
+		if !f.Anonymous {
+			names, fields = append(names, name), append(fields, f.Index)
+		}
+	}
+	return names, fields
+})

@@ -166,13 +166,12 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	r.Docroot = cmp.Or(from.Docroot, site.RootName)
 	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
 	r.Site = site.Site{
-		Domain: from.Domain, Aliases: from.Aliases, Template: cmp.Or(from.Template, "default"), Htaccess: from.Htaccess,
-		Index: from.Index, NotFound: from.NotFound, Closed: slices.Concat(from.Closed, i.Private[from.Domain]), PHPSettings: from.PHPSettings,
-		Redirect: from.Redirect, Proxy: from.Proxy, Suspended: from.Suspended, Localhost: true,
-		AppDirs: from.AppDirs, AppDatabases: from.AppDatabases,
+		Domain: from.Domain, Aliases: from.Aliases, Settings: from.Settings, Localhost: true,
 		Shell: noShell, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator(),
 	}
 	s := &r.Site
+	s.Docroot, s.PHP = "", "" // The request sets these, once it has checked them against this cluster.
+	s.Template, s.Closed = cmp.Or(s.Template, "default"), slices.Concat(s.Closed, i.Private[s.Domain])
 	if len(p.Change.Specs) > 0 {
 		r.Owner = p.Change.Specs[0].User
 	} else if err := p.setImportedUser(i, r); err != nil {
@@ -239,7 +238,8 @@ func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
 			i.Skip("the user is named %s: %s", r.User, fault.Message(wrong))
 		}
 	}
-	s.Keys, s.Password, s.Crontab, s.Limits, s.MailHourly, s.Origin = i.Keys, i.Password, i.Crontab, i.Limits, i.MailHourly, i.origin()
+	s.Keys, s.Password, s.UserSettings, s.Origin = i.Keys, i.Password, i.UserSettings, i.origin()
+	s.Quota = 0 // It is set below, if this storage can enforce it.
 	if !i.Trusted {
 		p.capLimits(i, s)
 	}

@@ -10,41 +10,6 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// Edit is a change of a site, as the flags of iwx-site edit have it. What is empty stays.
-type Edit struct {
-	Alias               []string
-	NoAlias             []string
-	Template            string
-	TLS                 string
-	TLSCert             string
-	TLSKey              string
-	NoTLS               bool
-	Htaccess            string
-	PHP                 string
-	PHPSet              []string
-	Index               []string
-	Missing             string
-	Close               []string
-	NoClose             []string
-	Quota               string
-	MailHourly          string
-	Docroot             string
-	AppDir              []string
-	AppDatabase         []string
-	Redirect            string
-	Proxy               string
-	Memory              string
-	CPU                 string
-	Tasks               string
-	DatabaseConnections string
-	Database            bool
-	NewDatabasePassword bool
-	Localhost           bool
-	NoLocalhost         bool
-	Shell               bool
-	NoShell             bool
-}
-
 // Edit validates the flags of iwx-site edit in v, and applies them to s. The caller then adds s to the change
 // with Put.
 func (p *Plan) Edit(s *site.Site, v *Edit) error {
@@ -90,10 +55,10 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := cmp.Or(setPages(s, v.Index, v.Missing), setClosed(s, v.Close, v.NoClose)); err != nil {
 		return err
 	}
-	if err := cmp.Or(setHtaccess(s, v.Htaccess), p.setPHP(s, v.PHP), s.SetPHP(v.PHPSet), p.setQuota(s, v.Quota), s.SetMailHourly(v.MailHourly)); err != nil {
+	if err := cmp.Or(v.apply(s)...); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.SetDocroot(v.Docroot), s.SetTarget(v.Redirect, v.Proxy), s.Limits.Set(v.Memory, v.CPU, v.Tasks, v.DatabaseConnections)); err != nil {
+	if err := cmp.Or(p.setPHP(s, v.PHP), p.setQuota(s, v.Quota), s.SetDocroot(v.Docroot)); err != nil {
 		return err
 	}
 	if err := p.setApplication(s, v.AppDir, v.AppDatabase); err != nil {

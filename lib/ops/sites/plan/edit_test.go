@@ -34,7 +34,7 @@ func TestEditReadsNoUsers(t *testing.T) {
 	defer store.Close()
 	p := New(t.Context(), &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
 	for _, database := range []bool{false, true} {
-		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{"b.example"}, Database: database})
+		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{"b.example"}, Options: Options{Database: database}})
 		if err != nil || (p.users != nil) != database {
 			t.Errorf("with a database: %t; users are read: %t, %v", database, p.users != nil, err)
 		}

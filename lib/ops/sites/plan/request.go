@@ -11,31 +11,6 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// Settings are what can be set of a new site, as the flags of iwx-site add have it.
-type Settings struct {
-	User                string
-	Owner               string
-	Alias               []string
-	Template            string
-	TLS                 string
-	TLSCert             string
-	TLSKey              string
-	Htaccess            string
-	PHP                 string
-	PHPSet              []string
-	Quota               string
-	MailHourly          string
-	Docroot             string
-	Redirect            string
-	Proxy               string
-	Memory              string
-	CPU                 string
-	Tasks               string
-	DatabaseConnections string
-	Database            bool
-	Shell               bool
-}
-
 // Request asks for a new site.
 type Request struct {
 	Settings
@@ -56,7 +31,7 @@ type Request struct {
 // server, so that wrong settings are reported even where sites cannot be made yet.
 func (r *Request) Parse(c context.Context, by local.Caller) {
 	s := &r.Site
-	*s = site.Site{Template: r.Template, Shell: noShell, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
+	*s = site.Site{Settings: site.Settings{Template: r.Template}, Shell: noShell, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
 	if r.Shell {
 		s.Shell = loginShell
 	}
@@ -82,13 +57,9 @@ func (r *Request) Parse(c context.Context, by local.Caller) {
 		check(fault.New(fault.Usage, "--user creates a user and --owner names an existing one; use only one of them"))
 	}
 	check(site.CheckTemplate(r.Template))
-	check(setHtaccess(s, r.Htaccess))
-	check(checkPHP(r.PHP))
-	check(s.SetPHP(r.PHPSet))
-	check(s.SetQuota(r.Quota))
-	check(s.SetTarget(r.Redirect, r.Proxy))
-	check(s.Limits.Set(r.Memory, r.CPU, r.Tasks, r.DatabaseConnections))
-	check(s.SetMailHourly(r.MailHourly))
+	for _, err := range r.apply(s) {
+		check(err)
+	}
 	err = checkTLS(r.TLS, r.TLSCert, r.TLSKey, false)
 	if r.TLS == none {
 		r.TLS = ""

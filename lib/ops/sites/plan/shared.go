@@ -50,7 +50,7 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 	if r.Shell {
 		s.Shell = loginShell
 	}
-	if err := cmp.Or(s.Limits.Set(r.Memory, r.CPU, r.Tasks, r.DatabaseConnections), s.SetMailHourly(r.MailHourly), s.SetQuota(r.Quota)); err != nil {
+	if err := cmp.Or(r.applyToUser(s)...); err != nil {
 		return err
 	}
 	if p.added[other.Domain] { // Commit takes the user's settings from the first of its sites

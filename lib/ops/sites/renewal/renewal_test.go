@@ -77,7 +77,7 @@ func TestMissingShareIsReportedOnce(t *testing.T) {
 
 // TestRenewed: a renewal changes only the certificate, and a site that runs PHP keeps its pool.
 func TestRenewed(t *testing.T) {
-	spec := site.Spec{Site: site.Site{Domain: "a.example", PHP: "8.2", Certificate: "old"}, VHost: "SSLCertificateFile old.pem", Pool: "[a.example]"}
+	spec := site.Spec{Site: site.Site{Domain: "a.example", Settings: site.Settings{PHP: "8.2"}, Certificate: "old"}, VHost: "SSLCertificateFile old.pem", Pool: "[a.example]"}
 	got, replaced := renewed(spec, "new")
 	spec.Certificate, spec.VHost = "new", "SSLCertificateFile new.pem"
 	if !replaced || !reflect.DeepEqual(got, spec) {

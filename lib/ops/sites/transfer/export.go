@@ -77,8 +77,7 @@ func describeSites(c context.Context, server *local.Server, s *site.Site, wholeU
 	fmt.Fprintf(id, "archive of %s %d", s.User, s.UID)
 	e.Account = &archive.Account{
 		Version: archive.Version, User: s.User, ID: fmt.Sprintf("iwx-%.16x", id.Sum(nil)), OldHome: s.OldHome,
-		Shell: s.HasShell(), Password: s.Password, Keys: s.Keys,
-		Crontab: s.Crontab, Quota: s.Quota, Limits: s.Limits, MailHourly: s.MailHourly,
+		Shell: s.HasShell(), Password: s.Password, Keys: s.Keys, UserSettings: s.UserSettings,
 	}
 	for _, s := range e.sites {
 		var pem []byte
@@ -88,10 +87,8 @@ func describeSites(c context.Context, server *local.Server, s *site.Site, wholeU
 			}
 		}
 		e.Sites = append(e.Sites, archive.Site{
-			Domain: s.Domain, Aliases: s.Aliases, Docroot: s.Docroot, Htaccess: s.Htaccess, Template: s.Template,
-			Index: s.Index, NotFound: s.NotFound, Closed: s.Closed, PHP: s.PHP, PHPSettings: s.PHPSettings, Redirect: s.Redirect, Proxy: s.Proxy,
-			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "", Suspended: s.Suspended,
-			AppDirs: s.AppDirs, AppDatabases: s.AppDatabases,
+			Domain: s.Domain, Aliases: s.Aliases, Settings: s.Settings,
+			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "",
 		})
 	}
 	return e, e.describeDatabases()

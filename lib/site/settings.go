@@ -1,0 +1,72 @@
+package site
+
+import (
+	"strconv"
+
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
+// Settings are the settings of a site that mean the same on any cluster. Export, import and clone carry all of them.
+// The zero value of a new field must mean the previous behaviour, and Site.Check must validate it, since it can come
+// from a customer's archive.
+type Settings struct {
+	Docroot     string   `json:"docroot,omitempty"`      // directory to serve instead of Root, relative to Dir
+	Htaccess    string   `json:"htaccess,omitempty"`     // FullHtaccess or OwnHtaccess; "" for LimitedHtaccess
+	Template    string   `json:"template,omitempty"`     // name of the virtual host template
+	Index       []string `json:"index,omitempty"`        // index files, in order of preference; nil for the template's
+	NotFound    bool     `json:"not_found,omitempty"`    // a missing path gets 404 instead of going to index.php
+	Closed      []string `json:"closed,omitempty"`       // regular expressions for denied paths
+	PHP         string   `json:"php,omitempty"`          // PHP version, such as "8.2"; "" for none
+	PHPSettings []string `json:"php_settings,omitempty"` // "name=value", sorted
+	Redirect    string   `json:"redirect,omitempty"`     // URL for all requests; the path is appended if it ends in /
+	Proxy       string   `json:"proxy,omitempty"`        // http://HOST:PORT, https://HOST:PORT or unix:PATH
+	Suspended   bool     `json:"suspended,omitempty"`
+
+	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.
+	AppDirs      []string `json:"app_dirs,omitempty"`      // relative to Dir
+	AppDatabases []string `json:"app_databases,omitempty"` // or "none"
+}
+
+// UserSettings are like Settings, but all sites of a user share them.
+type UserSettings struct {
+	Crontab    string `json:"crontab,omitempty"`     // jobs in crontab(5) format, each run on one server at a time
+	Quota      int64  `json:"quota,omitempty"`       // bytes on the shared storage; 0 for no limit
+	Limits     Limits `json:"limits,omitzero"`       // as the administrator has set them
+	MailHourly int    `json:"mail_hourly,omitempty"` // recipients per hour; 0 for mail.site_hourly, -1 for no limit
+}
+
+// SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.
+func (s *Site) SetQuota(text string) error {
+	switch text {
+	case "":
+		return nil
+	case "none":
+		s.Quota = 0
+		return nil
+	}
+	size, err := input.Size(text)
+	if err != nil {
+		return fault.New(fault.Usage, `quota %.30q is not "none" or a size such as 500M, 5G or 1T`, text)
+	}
+	s.Quota = size
+	return nil
+}
+
+// SetMailHourly sets the maximum number of mail recipients per hour. text is a number, "none" for
+// no limit, "default" for mail.site_hourly of iwx.toml, or "" to change nothing.
+func (s *Site) SetMailHourly(text string) error {
+	n, err := strconv.Atoi(text)
+	switch {
+	case text == "":
+	case text == "none":
+		s.MailHourly = -1
+	case text == "default":
+		s.MailHourly = 0
+	case err == nil && n >= 1 && n <= 1e6:
+		s.MailHourly = n
+	default:
+		return fault.New(fault.Usage, `mail-hourly %.30q is not "none", "default" or a number from 1 to 1000000`, text)
+	}
+	return nil
+}
