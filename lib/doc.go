@@ -32,6 +32,11 @@
 // cluster and alert what servers say to each other; state the only SQL. ops has the operations on a whole cluster, queued
 // the daemon, and tool only flags and printing. Each imports only what comes before it; CONTRIBUTING.md has the full map.
 //
+// # The queue
+//
+// To follow a command from iwx-queue add to a node's report, read tool/queuetool/add.go, state/log.go, cluster/poll.go,
+// the package cluster/replay, and queue/attempt. None of them contains web, mail or DNS code.
+//
 // # The decisions
 //
 // Whether a halted queue tries again is decided by replay.State.due, in lib/cluster/replay/step.go. State.Step calls

@@ -55,7 +55,7 @@ func reporter(t *testing.T, least int, check func(string) (int, []string)) func(
 func TestCommandsInTheManual(t *testing.T) {
 	tools := parsers(t)
 	mentions, example := reporter(t, 400, tools.CheckMentions), reporter(t, 200, tools.CheckExample)
-	exempt := regexp.MustCompile(`(?s)\.Sh FORMER NAMES.*?\n\.Sh |(?m:^\|[^\n]*  \|$|^\.(It )?(Xr|Nm) [^\n]*)`) // also the diagrams
+	exempt := regexp.MustCompile(`(?s)\.Sh FORMER NAMES.*?\n\.Sh |(?m:^ *\|[^\n]*  \|$|^\.(It )?(Xr|Nm) [^\n]*)`) // also the diagrams
 	prompt := regexp.MustCompile(`(?m)^(?:\.Dl (?:\w*[#$] )?| *\w*[#$] )(.*)`)
 	names, _ := filepath.Glob(pagesDir + "/*")
 	for _, name := range append(names, "../../README.md", "../../CONTRIBUTING.md", "../../packaging/prometheus/iwx-rules.yml") {

@@ -102,7 +102,7 @@ func Merger(ctx context.Context, s *local.Server, node string) (func(io.ReadWrit
 	case former == nil || former.Name != node:
 		return nil, cluster.Refuse(cluster.RefusedMalformed, "", "the manager has no record of replacing %s", node)
 	case !former.Listed:
-		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-cluster-setup promote", "the manager's promotion has not finished")
+		return nil, cluster.Refuse(cluster.RefusedFailed, "on the manager: iwx-standby promote", "the manager's promotion has not finished")
 	}
 	m.Kept = filepath.Join(mirrorDir(s), "replaced", former.Replaced.UTC().Format("20060102T150405Z")+"-merge")
 	sites, err := s.Store.Sites(ctx)
