@@ -161,13 +161,6 @@ func (t Tool) run(c *Context, args []string) error {
 		args = append(slices.Clone(args[1:]), "--help")
 	}
 	parsed, err := parser.Parse(args)
-	if err != nil && onlyVerb != nil && !errors.Is(err, errVersion) { // parse again with all verbs, since the help or error may list them
-		g = globals{}
-		if parser, err = t.parser(&g); err != nil {
-			return err
-		}
-		parsed, err = parser.Parse(args)
-	}
 	if err != nil {
 		return t.parseFailed(c, err)
 	}
