@@ -28,7 +28,7 @@ const Kind = "sftp"
 
 const (
 	socketUnit = "iwx-sftp.socket"
-	socketPort = 2483 // as in that unit
+	socketPort = 2486 // as in that unit
 	table      = "inet iwx-sftp"
 )
 
@@ -113,7 +113,7 @@ func (a Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err := atomicfile.Write(a.environment(), []byte(environment), 0o600); err != nil {
 		return err
 	}
-	if err := systemd.Do(ctx, "start", socketUnit); err != nil {
+	if err := systemd.Do(ctx, "restart", socketUnit); err != nil { // An upgrade may have changed its port.
 		return err
 	}
 	if _, err := command.Run(ctx, "nft", rules); err != nil {
