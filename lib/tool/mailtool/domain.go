@@ -140,6 +140,8 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 			addresses++
 		} else if at := slices.IndexFunc(a.To, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {
 			return fault.Hint(fault.New(fault.Failed, "%s receives mail for %s", a.To[at], a.Name), "first: iwx-mail alias delete %s %s", a.Name, a.To[at])
+		} else if at := slices.IndexFunc(a.Forward, func(to string) bool { return mail.Domain(to) == domain }); at >= 0 {
+			c.Warnf("%s forwards to %s; to stop that: iwx-mail edit %[1]s --no-forward %[2]s", a.Name, a.Forward[at])
 		}
 	}
 	if err := c.Confirm(v.Yes.Yes, "delete %s with %s, and keep the mail?", domain, human.Count(addresses, "address", "addresses")); err != nil {
@@ -149,6 +151,9 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	if err := m.serve(c); err != nil {
+		return err
+	}
+	if err := mailserver.Kick(c, m.Root, "*@"+domain); err != nil {
 		return err
 	}
 	mailboxes := filepath.Join(m.Root, mailserver.Mailboxes, domain)
