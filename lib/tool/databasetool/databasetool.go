@@ -34,7 +34,7 @@ type grammar struct {
 	User struct {
 		Add      userAddVerb      `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
 		Edit     userEditVerb     `cmd:"" help:"Change a database user's privileges."`
-		Password userPasswordVerb `cmd:"" help:"Change a database user's password."`
+		Password userPasswordVerb `cmd:"" help:"Change a database user's password, which is prompted for or read from standard input."`
 		Delete   userDeleteVerb   `cmd:"" help:"Delete a database user."`
 	} `cmd:"" help:"Manage database users whose names and passwords the customer chooses."`
 }

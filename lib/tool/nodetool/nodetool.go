@@ -47,7 +47,7 @@ type grammar struct {
 	Edit    editVerb    `cmd:"" help:"Change a node's address, or make it the standby."`
 	Rekey   rekeyVerb   `cmd:"" help:"Replace a node's key and revoke the old one."`
 	Delete  deleteVerb  `cmd:"" help:"Remove a node from the cluster."`
-	Alert   alertVerbs  `cmd:"" help:"List and test alerts."`
+	Alert   alertVerbs  `cmd:"" help:"List and test alerts; the setting alert.mail names the recipients."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

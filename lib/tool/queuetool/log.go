@@ -11,7 +11,7 @@ import (
 )
 
 type logVerb struct {
-	Number *int `short:"n" name:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
+	Number *int `short:"n" name:"limit" aliases:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
 	Follow bool `short:"f" help:"Keep printing new records as they arrive."`
 	cli.Output
 }

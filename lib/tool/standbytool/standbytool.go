@@ -29,8 +29,8 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	Status   statusVerb `cmd:"" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
-	Promote  Promote    `cmd:"" help:"Promote the standby to manager, by switchover or failover."`
-	Rejoin   Rejoin     `cmd:"" help:"Bring the old manager back as the standby, and merge its mail and files."`
+	Promote  Promote    `cmd:"" help:"On the standby: become the manager. A working manager hands over; a lost one is fenced."`
+	Rejoin   Rejoin     `cmd:"" help:"On the old manager: become the standby, and merge the mail and files that only it has."`
 	Failover Failover   `cmd:"" help:"Arm, pause or test automatic failover."`
 }
 
