@@ -20,7 +20,6 @@ import (
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/ops/sites/survey"
-	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -63,13 +62,13 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if editor.Config.DNS.Provider == "" && bind.Find(editor.Root, nil) == nil {
 		what := ch.Specs[0].Domain
 		if len(ch.Specs) > 1 {
-			what = describeSites(ch.Specs)
+			what = cascade.Describe(ch.Specs)
 		}
 		ch.Warnings = append(ch.Warnings, fmt.Sprintf(`no server will answer DNS queries for %s: BIND is not installed here; install it (%s), or set dns.provider = "none" in %s`, what, host.FamilyOf("").Install(host.BIND), editor.Paths.Config))
 	}
 	ch.Warnings = append(ch.Warnings, cascade.ExposureWarnings(ch.Specs)...)
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
-	if err := cascade.Apply(c, editor, ch, "added "+describeSites(ch.Specs), v.Flags); err != nil {
+	if err := cascade.Apply(c, editor, ch, "added "+cascade.Describe(ch.Specs), v.Flags); err != nil {
 		return err
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)
@@ -90,14 +89,6 @@ func existingRules(server *local.Server, ch *sites.Change) (warnings []string) {
 		}
 	}
 	return warnings
-}
-
-// describeSites returns "site example.org, user example (20000)", or "3 sites".
-func describeSites(specs []site.Spec) string {
-	if len(specs) > 1 {
-		return fmt.Sprintf("%d sites", len(specs))
-	}
-	return fmt.Sprintf("site %s, user %s (%d)", specs[0].Domain, specs[0].User, specs[0].UID)
 }
 
 // requests returns the sites to add: the one of the arguments, or one for each line of the file of --from.

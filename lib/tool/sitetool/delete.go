@@ -1,21 +1,11 @@
 package sitetool
 
 import (
-	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus/await"
-	"iwx/lib/ops/sites"
-	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/transfer"
-	"iwx/lib/site"
-	"iwx/lib/state"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/human"
 )
 
 type deleteVerb struct {
@@ -29,93 +19,5 @@ type deleteVerb struct {
 // Run deletes the sites: first on the nodes, then here. If the run is cut short, the next one
 // finishes it.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
-	editor, err := sites.Lock(c, server, v.Domains...)
-	if err != nil {
-		return err
-	}
-	var rows []state.SiteRow
-	chosen := map[string]bool{}
-	for _, name := range v.Domains {
-		row, err := sites.Find(c, server, name)
-		if err != nil {
-			return err
-		}
-		if !chosen[row.Domain] {
-			rows = append(rows, *row)
-		}
-		chosen[row.Domain] = true
-	}
-	what, homes := human.Count(len(rows), "site", "sites"), "the homes"
-	if len(rows) == 1 {
-		what, homes = "site "+rows[0].Domain, "the home"
-	}
-	purged := map[*site.Site]*ownership.Map{} // the sites whose user stays
-	for i := range rows {
-		list, err := sites.OfUser(c, server, &rows[i].Site)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
-			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
-			s := &rows[i].Site
-			owners := ownersOrNone(c, server, s)
-			if slices.Contains(owners.Databases(s, ownership.Shared), s) {
-				c.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
-			}
-			if v.Purge {
-				purged[s] = owners
-			}
-		}
-	}
-	mailDomains, err := transfer.MailDomains(c, server, slices.Collect(maps.Keys(chosen)))
-	if err != nil {
-		return err
-	}
-	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
-	if v.Purge {
-		inQuestion, inResult = " and "+homes, " and "+homes
-	}
-	if err := c.Confirm(v.Yes.Yes, "delete %s%s?", what, inQuestion); err != nil {
-		return err
-	}
-
-	// Queue the deletion, and wait for the nodes before the manager removes the sites.
-	lastSeq, err := editor.Delete(c, rows, v.Purge)
-	if err != nil {
-		return err
-	}
-	nodes, err := editor.Store.Unsettled(c, lastSeq)
-	if err != nil {
-		return err
-	}
-	if len(nodes) > 0 {
-		editor.WarnIfDown("nodes will not delete anything until it is running")
-		if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Wait(c, server, lastSeq, sites.Baseline()); err != nil {
-			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
-		}
-	}
-
-	if err := editor.Remove(c, rows); err != nil {
-		return err
-	}
-	c.Notef("deleted %s%s", what, inResult)
-	for s, owners := range purged {
-		noteKept(c, server, s, owners)
-	}
-	for _, name := range mailDomains {
-		c.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
-		c.Hint("to delete it: iwx-mail domain delete " + name)
-	}
-	return nil
-}
-
-// noteKept lists what a purge has left of a site whose user has other sites.
-func noteKept(c *cli.Context, server *local.Server, s *site.Site, owners *ownership.Map) {
-	root, links := ownership.Live(server.Root, s).Resolve(s.RelativeRoot())
-	kept := slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
-		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own
-	})
-	if len(kept) > 0 {
-		c.Warnf("%s also used these, which user %s keeps: %s", s.Domain, s.User, human.JoinAtMost(kept, 10))
-	}
+	return transfer.Delete(c, server, v.Domains, transfer.DeleteOptions{Purge: v.Purge, Yes: v.Yes.Yes, Timeout: v.Timeout})
 }

@@ -99,8 +99,8 @@ func (v *importVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes, "import %s?", what); err != nil {
 		return err
 	}
-	defer c.AnnounceIfSlow("import " + describeSites(ch.Specs))()
-	return cascade.Apply(c, editor, ch, "imported "+describeSites(ch.Specs), v.Flags)
+	defer c.AnnounceIfSlow("import " + cascade.Describe(ch.Specs))()
+	return cascade.Apply(c, editor, ch, "imported "+cascade.Describe(ch.Specs), v.Flags)
 }
 
 // show prints the plan of an import as a table. For people, it adds a summary, the answers that would

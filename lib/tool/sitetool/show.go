@@ -15,6 +15,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/ops/sites/transfer"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/state"
@@ -167,7 +168,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 
 // ownershipColumns returns the columns that say what belongs to a site. They read its files only if they are printed.
 func ownershipColumns(c *cli.Context, server *local.Server, s *site.Site) []cli.Column[state.SiteRow] {
-	owners := sync.OnceValue(func() *ownership.Map { return ownersOrNone(c, server, s) })
+	owners := sync.OnceValue(func() *ownership.Map { return transfer.OwnersOrNone(c, server, s) })
 	return []cli.Column[state.SiteRow]{
 		{Name: "app_dirs", Value: func(state.SiteRow) any {
 			return lists.Map(owners().Paths(s, ownership.Own), func(dir string) string { return path.Join(s.Dir, dir) })
@@ -176,16 +177,6 @@ func ownershipColumns(c *cli.Context, server *local.Server, s *site.Site) []cli.
 		{Name: "shared", Value: func(state.SiteRow) any { return owners().List(s, ownership.Shared) }},
 		{Name: "unassigned", Value: func(state.SiteRow) any { return owners().List(s, ownership.Unassigned) }},
 	}
-}
-
-// ownersOrNone is sites.Owners for verbs that only report the result. It warns of an error, and returns an empty map.
-func ownersOrNone(c *cli.Context, server *local.Server, s *site.Site) *ownership.Map {
-	owners, err := sites.Owners(c, server, s)
-	if err != nil {
-		c.Warnf("cannot tell which files and databases belong to %s: %s", s.Domain, err)
-		return &ownership.Map{}
-	}
-	return owners
 }
 
 // nodeState is the state of an entry of the queue on a node.

@@ -15,10 +15,8 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
-	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/transfer"
 	"iwx/lib/site"
-	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -247,32 +245,5 @@ type renameVerb struct {
 
 // Run gives a site another domain, and waits until no node serves the old one.
 func (v *renameVerb) Run(c *cli.Context, server *local.Server) error {
-	editor, row, err := cascade.LockSite(c, server, v.Domain)
-	if err != nil {
-		return err
-	}
-	p := plan.New(c, editor)
-	if err := p.Rename(row, v.New); err != nil {
-		return err
-	}
-	old, renamed := p.Change.Specs[0], p.Change.Specs[1]
-	w := await.Flags{Asked: true, Timeout: v.Timeout}
-	seq, err := cascade.Commit(c, editor, p.Change, "renamed site "+old.Domain+" to "+renamed.Domain, w)
-	if err != nil {
-		return err
-	}
-	changed, left, err := transfer.Readdress(c, server, &old.Site, &renamed.Site)
-	if err != nil {
-		c.Warnf("the site's files may still contain the old address: %s", err)
-	} else if changed != nil {
-		c.Notef("changed the address in %s", human.JoinAtMost(changed, 10))
-	}
-	if left != nil {
-		c.Warnf("the old address is still in %s", human.JoinAtMost(left, 10))
-	}
-	if err := w.Wait(c, server, seq, sites.Baseline()); err != nil {
-		return fault.Hint(err, "the name %s is freed once all nodes have caught up", old.Domain)
-	}
-	c.Hint("to redirect the old name: iwx-site add " + old.Domain + " --owner " + old.User + " --redirect https://" + renamed.Domain + "/")
-	return editor.Remove(c, []state.SiteRow{{Spec: old}})
+	return transfer.Rename(c, server, v.Domain, v.New, v.Timeout)
 }

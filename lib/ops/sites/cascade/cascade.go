@@ -152,3 +152,11 @@ func ExposureWarnings(specs []site.Spec) (warnings []string) {
 	}
 	return warnings
 }
+
+// Describe returns "site example.org, user example (20000)", or "3 sites".
+func Describe(specs []site.Spec) string {
+	if len(specs) > 1 {
+		return fmt.Sprintf("%d sites", len(specs))
+	}
+	return fmt.Sprintf("site %s, user %s (%d)", specs[0].Domain, specs[0].User, specs[0].UID)
+}

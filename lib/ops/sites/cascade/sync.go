@@ -1,0 +1,138 @@
+package cascade
+
+import (
+	"context"
+	"time"
+
+	"iwx/lib/cluster"
+	"iwx/lib/condition"
+	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/survey"
+	"iwx/lib/queue"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+)
+
+// Sync repairs the sites on servers, whatever was changed there by hand.
+type Sync struct {
+	await.Flags
+	Within time.Duration // how long to wait for the servers' reports
+}
+
+// Run repairs the manager at once, and the nodes through the queue. answers are the targets' current reports.
+func (v Sync) Run(c context.Context, server *local.Server, targets *survey.Servers, answers []survey.Answer) error {
+	// Change nothing if a server has an unrelated account with the name or id of a site's user. iwx must not
+	// change that account, and the entry would halt the node.
+	var wrong fault.List
+	for i := range answers {
+		if answers[i].Report == nil {
+			continue
+		}
+		for _, f := range answers[i].Report.Drifts {
+			if f.Foreign {
+				wrong.Add(fault.New(fault.Failed, "%s: site %s: %s", answers[i].Server, f.Domain, f.Description))
+			}
+		}
+	}
+	if err := wrong.Join(); err != nil {
+		return fault.Hint(err, "nothing was changed; if possible, rename the conflicting account or change its ID")
+	}
+
+	editor, err := sites.Lock(c, server)
+	if err != nil {
+		return err
+	}
+	if targets.Manager {
+		if err := convertHomes(c, editor); err != nil {
+			return err
+		}
+	}
+	order, err := editor.OrderAll(c)
+	if err != nil {
+		return err
+	}
+	if targets.Manager {
+		if err := editor.Repair(c, sites.WithHomes); err != nil {
+			return err
+		}
+		server.Notef("repaired %s", editor.Identity.Name)
+	}
+	if len(targets.Nodes) == 0 {
+		return nil
+	}
+	return v.queue(c, editor, order, targets, answers)
+}
+
+// convertHomes converts the sites of earlier versions, whose user has the site's directory as home. They get
+// a home within that directory, like new sites, on the manager and on the nodes. Virtual hosts stay as they
+// are.
+func convertHomes(c context.Context, editor *sites.Editor) error {
+	if err := sites.CheckShare(c, editor.Server); err != nil {
+		return err
+	}
+	rows, err := editor.Store.Sites(c)
+	if err != nil {
+		return err
+	}
+	ch := &sites.Change{}
+	for i := range rows {
+		if spec := rows[i].Spec; !spec.Deleted && spec.Home == spec.Dir {
+			spec.SetDir(spec.Dir)
+			ch.Specs = append(ch.Specs, spec)
+		}
+	}
+	if ch.Specs == nil {
+		return nil
+	}
+	return Apply(c, editor, ch, "converted the homes of "+Describe(ch.Specs), await.Flags{})
+}
+
+// queue queues the order of sync for the nodes in targets. It names those that will run it only later, as
+// answers has their state. With --wait, it checks the servers again afterwards, since sync does not repair
+// all faults.
+func (v Sync) queue(c context.Context, editor *sites.Editor, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
+	order.WaitForReload = v.Wanted()
+	nodes := queue.Nodes(targets.IDs()...)
+	op, err := editor.Queue(c, order, nodes)
+	if err != nil {
+		return err
+	}
+	editor.Unlock() // others may change sites meanwhile, and survey.Ask below checks those of this server
+	var names []string
+	for i := range answers {
+		if answers[i].Node != nil {
+			names = append(names, answers[i].Server)
+		}
+	}
+	editor.Notef("queued as %d for %s", op.Seq, human.JoinAtMost(names, 5))
+	for i := range answers {
+		switch n := answers[i].Node; {
+		case n == nil:
+		case n.QueueState() == cluster.StateUnreachable:
+			editor.Notef("%s is unreachable and will be repaired when it is back", n.Name)
+		case n.Paused:
+			editor.Notef("%s is paused and will be repaired when it is resumed: iwx-queue resume %[1]s", n.Name)
+		case n.Status.Blocked != nil:
+			editor.Notef("%s is halted at entry %d and will be repaired once that is fixed: iwx-queue show %[2]d", n.Name, n.Status.Blocked.Seq)
+		case n.QueueState() != cluster.StateCurrent && n.QueueState() != cluster.StateReplaying:
+			editor.Notef("%s is %s and will be repaired once that is resolved: iwx-node status", n.Name, n.QueueState())
+		}
+	}
+	editor.WarnIfDown("nodes will apply the change once it is running")
+	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
+		return err
+	}
+	answers, err = survey.Ask(c, editor.Server, targets, v.Within)
+	if err != nil {
+		return err
+	}
+	const allSites, onManager = "", true
+	verdict, conditions := survey.Summarize(answers, allSites, onManager)
+	if len(condition.NeedingAttention(conditions)) > 0 {
+		return fault.Hint(fault.New(fault.Unhealthy, "finished, but problems remain: %s", verdict), "iwx-site check")
+	}
+	return nil
+}
