@@ -60,10 +60,24 @@ func (v Sync) Run(c context.Context, server *local.Server, targets *survey.Serve
 		}
 		server.Notef("repaired %s", editor.Identity.Name)
 	}
-	if len(targets.Nodes) == 0 {
-		return nil
+	if len(targets.Nodes) > 0 {
+		err = v.queue(c, editor, order, targets, answers)
 	}
-	return v.queue(c, editor, order, targets, answers)
+	if editor.Unlock(); err != nil || !v.Wanted() {
+		return err
+	}
+
+	// Sync cannot repair every fault, so ask the servers again.
+	answers, err = survey.Ask(c, editor.Server, targets, v.Within)
+	if err != nil {
+		return err
+	}
+	const allSites, onManager = "", true
+	verdict, conditions := survey.Summarize(answers, allSites, onManager)
+	if len(condition.NeedingAttention(conditions)) > 0 {
+		return fault.Hint(fault.New(fault.Unhealthy, "finished, but problems remain: %s", verdict), "iwx-site check")
+	}
+	return nil
 }
 
 // convertHomes converts the sites of earlier versions, whose user has the site's directory as home. They get
@@ -91,8 +105,7 @@ func convertHomes(c context.Context, editor *sites.Editor) error {
 }
 
 // queue queues the order of sync for the nodes in targets. It names those that will run it only later, as
-// answers has their state. With --wait, it checks the servers again afterwards, since sync does not repair
-// all faults.
+// answers has their state.
 func (v Sync) queue(c context.Context, editor *sites.Editor, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
 	order.WaitForReload = v.Wanted()
 	nodes := queue.Nodes(targets.IDs()...)
@@ -122,17 +135,5 @@ func (v Sync) queue(c context.Context, editor *sites.Editor, order *site.Order, 
 		}
 	}
 	editor.WarnIfDown("nodes will apply the change once it is running")
-	if err := v.Wait(c, editor.Server, op.Seq, nodes); err != nil || !v.Wanted() {
-		return err
-	}
-	answers, err = survey.Ask(c, editor.Server, targets, v.Within)
-	if err != nil {
-		return err
-	}
-	const allSites, onManager = "", true
-	verdict, conditions := survey.Summarize(answers, allSites, onManager)
-	if len(condition.NeedingAttention(conditions)) > 0 {
-		return fault.Hint(fault.New(fault.Unhealthy, "finished, but problems remain: %s", verdict), "iwx-site check")
-	}
-	return nil
+	return v.Wait(c, editor.Server, op.Seq, nodes)
 }
