@@ -25,6 +25,7 @@ type session struct {
 	ctx  context.Context // ends with the script's time
 
 	asking  *asking         // the client, between load and load-ends
+	rented  bool            // the lab simulates a provider
 	figures strings.Builder // printed below the script's line
 }
 
@@ -60,6 +61,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	report FILE             print figures below the script's line, even if it passes
 //	measure BALANCER EVENT SERVER...  measure the effects of failures; the lab prints them at the end
 //	internet DIR [ADDRESS]  simulate hosts of the internet, see internet.go
+//	provider KIND SERVER... move servers into the network of a hosting provider, see provider.go
 //	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki or mediawiki to a file;
 //	                        "client NAME" uses the application, see testscripts/browser
 //	cpmove [OPTION...] PATH write a cPanel archive, see testscripts/cpmove
@@ -93,6 +95,7 @@ func (s *session) Commands() map[string]scriptCommand {
 		"report":      s.report,
 		"measure":     s.measure,
 		"internet":    s.internet,
+		"provider":    s.provider,
 		"application": s.application,
 		"cpmove":      generateAccount,
 		"follow":      s.follow,

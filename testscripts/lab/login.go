@@ -103,7 +103,14 @@ func (s *Server) dial(ctx context.Context) (*ssh.Client, error) {
 func init() { runtime.LockOSThread() }
 
 // dial connects from the client's seat.
-func (n *Network) dial(ctx context.Context, address string) (conn net.Conn, err error) {
+func (n *Network) dial(ctx context.Context, address string) (net.Conn, error) {
+	return inside(n, func() (net.Conn, error) {
+		return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "tcp4", address)
+	})
+}
+
+// inside opens a socket in the network's namespace.
+func inside[T any](n *Network, open func() (T, error)) (socket T, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -116,8 +123,8 @@ func (n *Network) dial(ctx context.Context, address string) (conn net.Conn, err 
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return
 		}
-		conn, err = (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "tcp4", address)
+		socket, err = open()
 	}()
 	<-done
-	return conn, err
+	return socket, err
 }

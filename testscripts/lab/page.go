@@ -33,6 +33,7 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 		list, err := commands(string(page), section)
 		ts.Check(err)
 		for _, c := range list {
+			c.text = strings.ReplaceAll(c.text, "192.0.2."+virtual, ts.Getenv("VIP"))
 			servers := []string{c.server}
 			if c.server == "all" {
 				servers = []string{"manager", "web1", "web2"}
