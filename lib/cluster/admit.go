@@ -239,7 +239,7 @@ func (a *admission) compare(token *Token, nodes []Node) ([]prereq.Check, error) 
 		}
 	}
 	manager := join.ManagerInfo{Facts: a.facts, QuorumIP: a.manager.CurrentIdentity().Manager.Addr(), Version: a.manager.Version, Features: a.features}
-	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Skew: a.skew, Installs: a.req.Installs}
+	candidate := join.Candidate{Name: token.Name, Facts: a.req.Facts, Version: a.req.Version, Source: a.remote, Skew: a.skew, Installs: a.req.Installs}
 	checks := join.Compare(manager, candidate, members)
 	for i := range checks {
 		if c := &checks[i]; c.Name == prereq.NameUIDs && c.Status == prereq.OK && a.unanswered != nil {

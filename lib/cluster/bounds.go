@@ -225,7 +225,10 @@ func (b *bounds) status(s *Status) {
 	}
 	if t := s.PathTest; t != nil {
 		b.names("nonce", t.Nonce)
-		b.length("addresses in a path test", len(t.Came), maxItems)
+		b.length("addresses in a path test", max(len(t.Came), len(t.Ports), len(t.Gateways), len(t.Filtered)), maxItems)
+		for _, outcome := range t.Ports {
+			b.names("outcome of a path test", string(outcome))
+		}
 		b.texts(&t.Error)
 	}
 	b.length("reports of logs", len(s.Logs), MaxLogs)

@@ -345,4 +345,6 @@ type Registration struct {
 	Proves       bool        // SyncState.Proves, at one time
 	Mail         bool        // SyncState.Mail
 	MailRelay    bool        // SyncState.MailRelay
+
+	Network *host.Network // from its facts; nil if it has an earlier version
 }

@@ -6,6 +6,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 )
 
 // PathTest orders a node to test the network between it and its manager. The node sends packets
@@ -16,6 +19,7 @@ type PathTest struct {
 	Until time.Time // when it ends, to the millisecond
 	Nonce string    // in every packet of this path test with this node
 	Paths []TestedPath
+	Ports []netip.AddrPort // to connect to, as a visitor would; only for nodes with host.Facts.Network
 }
 
 // TestedPath is a virtual IP, and the manager's own address in the same network.
@@ -26,6 +30,10 @@ type PathTestReport struct {
 	Nonce string       `json:"nonce"`
 	Came  []netip.Addr `json:"came,omitempty"`  // the addresses at which packets arrived, also its own
 	Error string       `json:"error,omitempty"` // why it could not take part
+
+	Ports    map[netip.AddrPort]health.Outcome `json:"ports,omitempty"`    // without those that it has no route to
+	Gateways []netip.Addr                      `json:"gateways,omitempty"` // of its default routes
+	Filtered []uint16                          `json:"filtered,omitempty"` // ports that its ufw closes to visitors
 }
 
 // String returns the path test as an order.
@@ -34,10 +42,10 @@ func (t *PathTest) String() string {
 	for _, p := range t.Paths {
 		words = append(words, p.VIP.String()+"="+p.Manager.String())
 	}
-	return strings.Join(words, " ")
+	return strings.Join(append(words, lists.Map(t.Ports, netip.AddrPort.String)...), " ")
 }
 
-// ParsePathTest parses the result of PathTest.String: "UNTIL NONCE VIP=MANAGER...", with UNTIL in unix
+// ParsePathTest parses the result of PathTest.String: "UNTIL NONCE VIP=MANAGER... ADDRESS:PORT...", with UNTIL in unix
 // milliseconds.
 func ParsePathTest(text string) (*PathTest, error) {
 	words := strings.Fields(text)
@@ -50,6 +58,10 @@ func ParsePathTest(text string) (*PathTest, error) {
 	}
 	t := &PathTest{Until: TimeFromMillis(until), Nonce: words[1]}
 	for _, word := range words[2:] {
+		if at, err := netip.ParseAddrPort(word); err == nil {
+			t.Ports = append(t.Ports, at)
+			continue
+		}
 		vip, manager, _ := strings.Cut(word, "=")
 		var p TestedPath
 		if p.VIP, err = netip.ParseAddr(vip); err == nil {

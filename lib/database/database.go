@@ -35,6 +35,7 @@ type Server struct {
 	login  string   // option file of the administrator, "" for root at the socket
 	socket string   // "" for the client's default
 	own    bool     // see atSocket; Name is that of this server
+	alone  bool     // Name is the only address of a single server, and changes when the cluster grows
 	from   []string // hosts from which the sites connect, as accounts have them
 	key    []byte   // makes the passwords
 	homes  account.Homes
@@ -62,6 +63,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	}
 	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit}
 	s.Name, s.Port = settings.Endpoint()
+	s.alone = here.Identity.Address == here.Identity.Manager.Addr() && s.Name == here.Identity.Address.String()
 	var err error
 	if s.key, err = os.ReadFile(pki.Store{Dir: here.PKI}.CAKeyFile()); err != nil {
 		return nil, err

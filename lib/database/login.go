@@ -36,7 +36,9 @@ func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
 		return nil, nil
 	}
 	address := s.Name
-	if s.Port != "3306" {
+	if s.alone && of.Localhost { // customers copy this into their applications
+		address = "localhost"
+	} else if s.Port != "3306" {
 		address = net.JoinHostPort(s.Name, s.Port)
 	}
 	password, tls := s.password(of), ""

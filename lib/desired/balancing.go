@@ -13,6 +13,9 @@ import (
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/realip"
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // hasPolicy reports whether there is such a policy.
@@ -77,6 +80,7 @@ func (c *Cluster) addEndpoint(profile *items, id string, addr netip.Addr) {
 // name of a site: those of the settings, and the manager.
 func (c *Cluster) endpointClients() []netip.Prefix {
 	list := append(c.ownAddresses(), c.Config.LB.Allowed()...)
+	list = append(list, lists.Map(c.BalancedAt(c.ownAddress())[1:], host.Single)...)
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)
 }
@@ -91,10 +95,18 @@ func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 	case c.Config.LB.ClientAddress:
 		spec.Balancers = c.ownAddresses()
 	}
+	services := c.Balancing.ProxiedServices(id)
+	if n := c.member(id); c.Config.LB.CDN != "" && (n == nil || n.Network != nil) {
+		web := realip.Spec{CDN: conf.Prefixes(c.Config.LB.CDN)}
+		if len(services) > 0 && services[0].Name == "http" {
+			web.Balancers, services = spec.Balancers, services[1:]
+		}
+		profile.add(realip.Item("http", web))
+	}
 	if len(spec.Balancers) == 0 {
 		return
 	}
-	for _, service := range c.Balancing.ProxiedServices(id) {
+	for _, service := range services {
 		spec.Listen = netip.AddrPort{}
 		if port := service.ProxyPort(); port != 0 {
 			if !addr.IsValid() {

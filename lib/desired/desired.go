@@ -32,6 +32,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/dns/bind"
 	"iwx/lib/lb"
@@ -78,6 +79,7 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 			},
 			Mounted: vhost.DropLocalViews,
 		}
+		list[firewall.Kind] = firewallApplier{server: s}
 		list[sftp.Kind] = sftp.Applier{Run: s.Run}
 		list[vip.Kind] = &vip.Applier{ChangesFile: s.Addresses, Sys: "/proc/sys", ProbeAddress: host.ProbeAddress, Announce: host.Announce, Command: command.Run}
 	}
@@ -152,13 +154,18 @@ const lockWait = unitsLimit
 
 // Load reads the cluster from the manager's state and the settings in s.
 func Load(ctx context.Context, s *local.Server) (*Cluster, error) {
-	registrations, err := s.Store.Registrations(ctx)
+	members, err := loadMembers(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+	return LoadFor(ctx, s, members)
+}
+
+func loadMembers(ctx context.Context, s *local.Server) ([]cluster.Registration, error) {
+	registrations, err := s.Store.Registrations(ctx)
 	registrations = slices.DeleteFunc(registrations, func(n cluster.Registration) bool { return !n.Membership.InCluster() })
 	slices.SortFunc(registrations, func(a, b cluster.Registration) int { return cmp.Compare(a.Name, b.Name) })
-	return LoadFor(ctx, s, registrations)
+	return registrations, err
 }
 
 // LoadFor reads everything that the profiles are made from, like Load, but takes the members from the caller,
@@ -197,10 +204,18 @@ func LoadFor(ctx context.Context, s *local.Server, members []cluster.Registratio
 // LoadTraffic is Load for load balancing. It reads neither backups nor zones, which do not matter
 // there, so the documents lack their items. nodes has the members, sorted by name.
 func LoadTraffic(ctx context.Context, s *local.Server, nodes []cluster.Node) (*Cluster, error) {
+	registrations, err := s.Store.Registrations(ctx)
+	if err != nil {
+		return nil, err
+	}
+	networks := map[string]*host.Network{}
+	for i := range registrations {
+		networks[registrations[i].ID] = registrations[i].Network
+	}
 	var members []cluster.Registration
 	for i := range nodes {
 		n := &nodes[i]
-		members = append(members, cluster.Registration{ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr})
+		members = append(members, cluster.Registration{ID: n.ID, Name: n.Name, Membership: n.Membership, Address: n.Address, FormerAddr: n.FormerAddr, Network: networks[n.ID]})
 	}
 	return load(ctx, s, members)
 }
@@ -224,6 +239,13 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 	}
 	if c.FormerManagers, err = s.Store.FormerManagers(ctx); err != nil {
 		return nil, err
+	}
+	if !c.Sandboxed {
+		here, err := host.Addresses()
+		if err != nil {
+			return nil, err
+		}
+		c.Outward = host.Outward(here)
 	}
 	c.InheritsKeys = sftp.Inherited(s.Root)
 	c.Standby, err = s.Store.Standby(ctx)
@@ -298,6 +320,7 @@ type Cluster struct {
 	Standby   state.Standby
 	Sandboxed bool // with a root directory of its own, the server itself is not changed
 
+	Outward        []netip.Addr // the manager's, see host.Outward
 	Failover       state.Failover
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see sftp.Inherited
@@ -323,6 +346,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		}
 		var profile items
 		profile.add(converge.Make(KindManager, "address", managerSpec{Addresses: c.Identity.ManagerAddresses()}))
+		c.addFirewall(&profile, n.ID)
 		c.addMounts(&profile)
 
 		// The node holds the virtual IPs that reach it by direct routing or through a tunnel, also from an
@@ -426,6 +450,9 @@ func (c *Cluster) Mirrored() (paths []string) {
 // version lacks, so decide here, for each new field, which nodes get the item. SharesKey identifies the
 // first release, which has no default host.
 func knows(n *cluster.Registration, item converge.Item) bool {
+	if item.Kind == firewall.Kind {
+		return n.Network != nil
+	}
 	if item.Kind == mailserver.Kind {
 		return n.Mail
 	}
@@ -438,12 +465,15 @@ func knows(n *cluster.Registration, item converge.Item) bool {
 // Manager returns the manager's own profile.
 func (c *Cluster) Manager() (converge.Document, error) {
 	var profile items
+	c.addFirewall(&profile, lb.ManagerID)
 	c.addManagerStorage(&profile)
 	if c.Standby.Quorum && !c.Sandboxed {
 		// The quorum IP moves to the standby with the manager's role, so it is not in the system's own
 		// configuration: a manager that was replaced would get it back at every boot.
 		for _, at := range c.Identity.ManagerAddresses() {
-			profile.add(vip.Item(at.Addr(), vip.Spec{Role: vip.Announced, Quorum: true}))
+			if at.Addr() != c.Identity.Address { // iwx must never remove the server's own address
+				profile.add(vip.Item(at.Addr(), vip.Spec{Role: vip.Announced, Quorum: true}))
+			}
 		}
 	}
 	for _, v := range c.Balancing.VIPs {

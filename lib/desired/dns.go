@@ -147,16 +147,24 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 	in := &dns.Defaults{
 		Template:    template,
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
-		Servers: []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.ownAddress()}}},
-		Web:     c.reachedAt("http", "https"), Mail: c.mailAddresses(),
+		Servers: c.Servers(), Web: c.Public(c.reachedAt("http", "https")...), Mail: c.Public(c.MailAddresses()...),
 	}
-	for i := range c.Members {
-		if n := &c.Members[i]; n.Membership == cluster.Member && n.Address.IsValid() {
-			in.Servers = append(in.Servers, dns.Host{Name: n.Name, Addrs: []netip.Addr{n.Address}})
-		}
+	for i := range in.Servers {
+		in.Servers[i].Addrs = c.Public(in.Servers[i].Addrs...)
 	}
 	c.addFormerManagers(in)
 	return in
+}
+
+// Servers returns the manager and then the nodes, each with its cluster address.
+func (c *Cluster) Servers() []dns.Host {
+	list := []dns.Host{{Name: c.Identity.Name, Addrs: []netip.Addr{c.ownAddress()}}}
+	for i := range c.Members {
+		if n := &c.Members[i]; n.Membership == cluster.Member && n.Address.IsValid() {
+			list = append(list, dns.Host{Name: n.Name, Addrs: []netip.Addr{n.Address}})
+		}
+	}
+	return list
 }
 
 // ownAddress returns the manager's own address, or the quorum IP in a cluster that an earlier version set
@@ -188,10 +196,10 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 	return slices.Compact(list)
 }
 
-// mailAddresses returns where mail arrives. The mail servers of iwx-mail leave the virtual IPs to HAProxy, so
-// nothing listens there unless it balances SMTP.
-func (c *Cluster) mailAddresses() []netip.Addr {
-	if c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
+// MailAddresses returns where mail arrives, after any NAT. Without lb.share_ports, the mail servers leave the virtual
+// IPs to HAProxy, so nothing listens there unless it balances SMTP.
+func (c *Cluster) MailAddresses() []netip.Addr {
+	if c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
 		return []netip.Addr{c.ownAddress()}
 	}
 	return c.reachedAt("smtp")

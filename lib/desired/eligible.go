@@ -10,6 +10,7 @@ import (
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site/realip"
@@ -78,7 +79,7 @@ func Eligible(items []converge.Item, status *converge.Status, mounts []converge.
 func matters(kind string) bool {
 	switch kind {
 	case backup.CopyKind, KindDNS, nfs.KindExport, realip.Kind, mailserver.Kind, sftp.Kind, sftp.PasswordKind,
-		alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
+		firewall.Kind, alert.Kind, standby.Kind, failover.Kind, failover.KindCorosync:
 		return false
 	}
 	return true

@@ -92,20 +92,21 @@ func (c *Cluster) addHostKeys(profile *items) {
 
 // addFormerManagers keeps the names of replaced managers in the zones, since registrars and caches know them.
 func (c *Cluster) addFormerManagers(in *dns.Defaults) {
-	in.Managers.Present = []netip.Addr{c.ownAddress()}
+	in.Managers.Present = c.Public(c.ownAddress())
 	if n := c.member(c.Standby.Node); n != nil && n.Address.IsValid() {
-		in.Managers.Present = append(in.Managers.Present, n.Address)
+		in.Managers.Present = c.Public(c.ownAddress(), n.Address)
 	}
 	for _, f := range c.FormerManagers {
 		if !f.Address.IsValid() {
 			continue
 		}
+		f.Address = c.Public(f.Address)[0]
 		in.Managers.Former = append(in.Managers.Former, f.Address)
 		if !slices.ContainsFunc(in.Servers, func(s dns.Host) bool { return s.Addrs[0] == f.Address }) {
 			in.Managers.Absent = append(in.Managers.Absent, f.Address)
 		}
 		if f.Listed && !slices.ContainsFunc(in.Servers, func(s dns.Host) bool { return s.Name == f.Name }) {
-			in.Servers = append(in.Servers, dns.Host{Name: f.Name, Addrs: []netip.Addr{c.ownAddress()}})
+			in.Servers = append(in.Servers, dns.Host{Name: f.Name, Addrs: c.Public(c.ownAddress())})
 		}
 	}
 }

@@ -67,8 +67,8 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	switch {
 	case c.Sandboxed:
 		spec.Listen = addresses
-	case n == nil && c.Balancing.Engine == "haproxy" && len(c.Balancing.VIPs) > 0: // HAProxy listens on the virtual IPs
-		spec.Listen = append(addresses, netip.AddrFrom4([4]byte{127, 0, 0, 1}))
+	case n == nil && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0: // HAProxy listens on the virtual IPs
+		spec.Listen = append(slices.Compact(addresses), netip.AddrFrom4([4]byte{127, 0, 0, 1}))
 	}
 	profile.add(converge.Make(mailserver.Kind, "mailboxes", spec))
 }

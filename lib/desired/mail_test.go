@@ -53,7 +53,7 @@ func TestMailAddresses(t *testing.T) {
 	for service, want := range map[string]netip.Addr{"http": own, "smtp": vip} {
 		c := &Cluster{Identity: &cluster.Identity{Address: own}, Mail: Mail{Revision: "r1"}}
 		c.Balancing.Engine, c.Balancing.Policies = "haproxy", []lb.Policy{{Service: service, VIP: vip}}
-		if got := c.mailAddresses(); len(got) != 1 || got[0] != want {
+		if got := c.MailAddresses(); len(got) != 1 || got[0] != want {
 			t.Errorf("%s is balanced: %v", service, got)
 		}
 	}

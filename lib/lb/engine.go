@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -119,10 +120,25 @@ type Virtual struct {
 	Scheduler   string                  `json:"scheduler"`
 	Persistence time.Duration           `json:"persistence"`
 	Forwarding  Forwarding              `json:"forwarding"`
-	Proxy       bool                    `json:"proxy,omitempty"` // the real servers expect the PROXY protocol, v2
-	HTTP        bool                    `json:"http,omitempty"`  // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
+	Proxy       bool                    `json:"proxy,omitempty"`     // the real servers expect the PROXY protocol, v2
+	HTTP        bool                    `json:"http,omitempty"`      // clients speak HTTP without TLS: an engine that is a proxy adds X-Forwarded-For
+	SidePort    uint16                  `json:"side_port,omitempty"` // not 0: a proxy listens there, and the kernel diverts the clients to it
 	Servers     map[netip.AddrPort]Real `json:"-"`
 	Unknown     bool                    `json:"-"` // the engine balances it, but cannot tell how; Diff replaces or deletes it
+}
+
+// SidePort returns the port at which HAProxy listens for a service with lb.share_ports, or 0 if it needs the service's
+// own. Side ports lie between those of the PROXY protocol and the kernel's ephemeral ports.
+func SidePort(port uint16) uint16 {
+	if port >= proxyPorts {
+		return 0
+	}
+	return 2*proxyPorts + port
+}
+
+// Listener returns where a proxy listens for the virtual service with this key.
+func (v Virtual) Listener(key netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(key.Addr(), cmp.Or(v.SidePort, key.Port()))
 }
 
 // Real is a real server of a virtual service in an engine.

@@ -137,6 +137,21 @@ type Server struct {
 	// service: for "http", PHP does not run. Such a service gets no new connections while another server can
 	// take them.
 	Broken map[string]string
+
+	// Blocked has the paths by which the server must get no clients, whatever its checks say.
+	Blocked map[Path]Block
+}
+
+// Path is a way for clients to reach a server.
+type Path struct {
+	VIP        netip.Addr
+	Forwarding Forwarding
+}
+
+// Block keeps a server from being added to the pools of a path.
+type Block struct {
+	Reason string
+	Evict  bool // it is also removed from them
 }
 
 // Policy returns the policy of a virtual service, nil if there is none.

@@ -16,6 +16,8 @@ type View struct {
 	Verdicts map[string]health.Verdict // by TargetID; a missing one is unknown
 	Actual   Table                     // what the engine has: servers with an unknown verdict stay as they are
 	Now      time.Time
+
+	SharePorts bool // the setting lb.share_ports
 }
 
 // Desired returns the table that the engine should have, and a report for every policy. It is a pure function.
@@ -39,9 +41,13 @@ func (v *View) Desired() (Table, []ServiceReport) {
 	for i, pool := range pools {
 		p := pool.policy
 		servers, fallback := pool.servers()
+		var side uint16
+		if v.SharePorts && pool.forwarding == Proxy {
+			side = SidePort(p.Port)
+		}
 		if !v.Setup.External {
 			table[p.Key()] = Virtual{
-				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence,
+				Name: p.String(), Scheduler: p.Scheduler, Persistence: p.Persistence, SidePort: side,
 				Forwarding: pool.forwarding, Proxy: p.Check.Proxy, HTTP: p.Check.Kind == health.HTTP, Servers: servers,
 			}
 		}
@@ -165,8 +171,10 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	m.used, m.others = destinations[chosen], slices.Delete(slices.Clone(destinations), chosen, chosen+1)
 	m.verdict = v.verdict(p, s, m.used)
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
+	block, blocked := s.Blocked[Path{p.VIP, f}]
+	m.reason = cmp.Or(m.reason, block.Reason)
 	switch {
-	case !m.in && (s.Unready != "" || m.verdict.State == health.Unknown):
+	case blocked && (!m.in || block.Evict), !m.in && (s.Unready != "" || m.verdict.State == health.Unknown):
 		m.condition = excluded
 	case m.verdict.State == health.Down && m.verdict.Hard:
 		m.condition = failedHard

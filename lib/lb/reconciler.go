@@ -130,6 +130,7 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 	view.Now = r.now()
 	if view.Setup.Engine != r.engine {
 		r.engine, r.actual = view.Setup.Engine, nil
+		delete(r.emptied, r.engine)
 	}
 	if r.engine == "" {
 		return nil
@@ -171,7 +172,6 @@ func (r *Reconciler) converge(ctx context.Context, woken bool) error {
 	}
 
 	// Delete what iwx has set up in the engines that are not in use.
-	delete(r.emptied, r.engine)
 	for _, name := range slices.Sorted(maps.Keys(r.engines)) {
 		if name == r.engine || r.emptied[name] {
 			continue

@@ -9,7 +9,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/ops/balancer/pathtest"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -59,14 +58,9 @@ func (t *pathTests) run(ctx context.Context) error {
 			if t.node.Sandboxed() {
 				return fmt.Errorf("the network is not tested with --root")
 			}
-			facts, err := host.Read(t.node.Root)
-			if err != nil {
-				return err
-			}
 			limited, cancel := context.WithTimeout(ctx, pathTestWait)
 			defer cancel()
-			report.Came, err = pathtest.Answer(limited, facts.Addresses, pathTest)
-			return err
+			return pathtest.Answer(limited, pathTest, report)
 		})
 		if err != nil {
 			report.Error = fault.Message(err)

@@ -20,7 +20,6 @@ func bare() map[string]string {
 		"lib/sys/wait/wait.go: Calls.Do":                  "its callers catch",
 		"lib/cluster/preflight/preflight.go: Run":         tool,
 		"lib/cluster/preflight/preflight.go: Probe.check": tool,
-		"lib/ops/balancer/preflight.go: testPaths":        tool,
 		"lib/local/held/held.go: Run":                     tool,
 		"lib/ops/sites/renewal/renewal.go: Renew":         tool,
 

@@ -33,6 +33,9 @@ func (s *session) follow(ts *testscript.TestScript, neg bool, args []string) {
 		list, err := commands(string(page), section)
 		ts.Check(err)
 		for _, c := range list {
+			if c.server == "" { // a diagram
+				continue
+			}
 			c.text = strings.ReplaceAll(c.text, "192.0.2."+virtual, ts.Getenv("VIP"))
 			servers := []string{c.server}
 			if c.server == "all" {
@@ -67,10 +70,10 @@ func (s *session) enter(v *Server, text string) ([]byte, error) {
 	return out, v.Reboot(s.ctx)
 }
 
-// adapt replaces the network for documentation, 192.0.2.0/24, by the lab's, and the word PASSWORD by a
+// adapt replaces the example networks 192.0.2.0/24 and 10.0.0.0/24 by the lab's, and the word PASSWORD by a
 // password.
 func adapt(text string) string {
-	text = strings.ReplaceAll(text, "192.0.2.", clusterNet)
+	text = strings.NewReplacer("192.0.2.", clusterNet, "10.0.0.", clusterNet).Replace(text)
 	return regexp.MustCompile(`\bPASSWORD\b`).ReplaceAllString(text, examplePassword)
 }
 

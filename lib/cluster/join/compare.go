@@ -30,6 +30,7 @@ type Candidate struct {
 	Name    string // as in iwx-node add NAME
 	Facts   host.Facts
 	Version string
+	Source  netip.Addr    // where its request came from
 	Skew    time.Duration // node's clock minus the manager's
 
 	Installs bool // its version can replay the baseline entries of ManagerInfo.Features
@@ -48,7 +49,7 @@ func Compare(m ManagerInfo, c Candidate, members []Member) []prereq.Check {
 	return []prereq.Check{
 		compareOS(m.Facts.OS, c.Facts.OS),
 		compareArch(m.Facts.Arch, c.Facts.Arch),
-		compareSegment(m, c.Facts),
+		compareSegment(m, c.Facts, c.Source),
 		compareClock(c.Skew),
 		compareVersion(m, c),
 		compareMachineID(m, c, members),
@@ -92,9 +93,9 @@ func compareArch(m, n string) prereq.Check {
 	return fail(prereq.NameArch, "use a server with the same architecture as the manager", "the manager is %s, the node %s", m, n)
 }
 
-// compareSegment looks for an address of the node in the quorum IP's network:
-// direct routing works within one segment only.
-func compareSegment(manager ManagerInfo, node host.Facts) prereq.Check {
+// compareSegment requires a common segment or a private network, because NFS and MariaDB are not encrypted. The
+// request to join has shown that the node can reach the manager from the address source.
+func compareSegment(manager ManagerInfo, node host.Facts, source netip.Addr) prereq.Check {
 	const name = prereq.NameSegment
 	quorum, found := manager.Facts.Find(manager.QuorumIP)
 	if !found {
@@ -112,6 +113,13 @@ func compareSegment(manager ManagerInfo, node host.Facts) prereq.Check {
 			return ok(name, "%s is in %s", a.Addr(), network)
 		}
 		prefixes = append(prefixes, a.Prefix.String())
+	}
+	switch {
+	case source.IsGlobalUnicast() && !host.IsPublic(source) && !host.IsPublic(manager.QuorumIP):
+		return ok(name, "%s reaches %s through a private network", source, manager.QuorumIP)
+	case source.IsValid() && host.IsPublic(manager.QuorumIP):
+		return fail(name, "attach both servers to a private network, and run on the manager: iwx-cluster-setup quorum-ip PRIVATE-IP",
+			"the quorum IP %s is a public address, so files and databases would cross the internet to %s", manager.QuorumIP, source)
 	}
 	return fail(name, fmt.Sprintf("give the node an address in %s: ip address add ADDRESS/%d dev DEVICE", network, network.Bits()),
 		"the quorum IP is in %s, but the node has %s", network, strings.Join(prefixes, " "))

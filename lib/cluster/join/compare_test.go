@@ -82,6 +82,13 @@ func TestCompare(t *testing.T) {
 		{"quorum IP without a network", func(m *ManagerInfo, _ *Candidate) {
 			m.Facts.Addresses = []host.Address{address("192.0.2.1/24"), address(m.QuorumIP.String() + "/32")}
 		}, "segment", prereq.OK, "is in 192.0.2.0/24", ""},
+		{"routed private network", func(m *ManagerInfo, c *Candidate) {
+			m.Facts.Addresses, m.QuorumIP = []host.Address{address("10.0.0.10/32")}, netip.MustParseAddr("10.0.0.10")
+			c.Facts.Addresses[1], c.Source = address("10.0.0.11/32"), netip.MustParseAddr("10.0.0.11")
+		}, "segment", prereq.OK, "through a private network", ""},
+		{"across the internet", func(_ *ManagerInfo, c *Candidate) {
+			c.Facts.Addresses[1], c.Source = address("203.0.113.7/32"), netip.MustParseAddr("203.0.113.7")
+		}, "segment", prereq.Fail, "is a public address", "quorum-ip PRIVATE-IP"},
 		{"quorum IP gone", func(m *ManagerInfo, _ *Candidate) { m.QuorumIP = netip.MustParseAddr("192.0.2.99") }, "segment", prereq.Fail, "192.0.2.99", "ip -brief"},
 		{"all on loopback", func(m *ManagerInfo, c *Candidate) {
 			m.QuorumIP = netip.MustParseAddr("127.0.0.1")

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -33,44 +32,18 @@ const (
 // balancing that it has to do.
 type Balance struct {
 	Host
-	Setup     lb.Setup
-	IPVS      func(ctx context.Context) error                 // whether the kernel can balance, ipvs.Available
-	Nodes     []string                                        // by name
-	TestPaths func(ctx context.Context) ([]PathResult, error) // tries what the network between them lets through, once
+	Setup      lb.Setup
+	IPVS       func(ctx context.Context) error // whether the kernel can balance, ipvs.Available
+	SharePorts bool                            // lb.share_ports
 }
 
 // Probes returns the probes of the engine that was chosen, in the order in which
 // to show them.
 func (b Balance) Probes() []Probe {
-	probes := []Probe{
-		{NameEngine, b.engine}, {NameSchedulers, b.schedulers}, {NameVIPs, b.vips}, {NameListeners, b.listeners},
+	return []Probe{
+		{NameEngine, b.engine}, {NameSchedulers, b.schedulers}, {NameVIPs, b.vips}, {NameListeners, b.Listeners},
 		{NameForwarding, b.forwarding}, {prereq.NameContainer, b.balancingContainer}, {prereq.NameFirewall, b.balancedFirewall}, {prereq.NameSELinux, b.proxySELinux},
 	}
-	var why string
-	switch {
-	case b.Paths.Sandboxed():
-		why = "the network is not tested under an alternate root directory"
-	case !b.is("ipvs"):
-		why = "packets with foreign source addresses are not needed with " + balancer(b.Setup)
-	case len(b.Nodes) == 0:
-		why = "there are no nodes to test"
-	case len(b.Setup.VIPs) == 0:
-		why = "there is no virtual IP yet"
-	}
-	if why != "" {
-		return append(probes, Probe{NameNetwork, func(context.Context) Result { return skip("%s", why) }})
-	}
-	// The probes of the nodes share one test of the network.
-	var once sync.Once
-	var found []PathResult
-	var failed error
-	for _, node := range b.Nodes {
-		probes = append(probes, Probe{NameNetwork + " " + node, func(ctx context.Context) Result {
-			once.Do(func() { found, failed = b.TestPaths(ctx) })
-			return b.pathResult(node, found, failed)
-		}})
-	}
-	return probes
 }
 
 // is reports whether an engine of this name is to balance.
@@ -146,15 +119,17 @@ func (b Balance) vips(context.Context) Result {
 	return ok("the manager holds %s", human.Count(len(b.Setup.VIPs), "virtual IP", "virtual IPs"))
 }
 
-// listeners finds programs that use a port where HAProxy has to listen, and the line of
-// their configuration to change. The kernel's load balancer needs no port of its own.
-func (b Balance) listeners(ctx context.Context) Result {
+// Listeners finds programs that use a port where HAProxy has to listen. The kernel's load balancer needs no port of its own.
+func (b Balance) Listeners(ctx context.Context) Result {
 	if !b.is("haproxy") {
 		return skip("no local service conflicts with %s", balancer(b.Setup))
 	}
-	var found, remedies []string
+	var found []string
 	for i := range b.Setup.Policies {
 		service := b.Setup.Policies[i].Key()
+		if side := lb.SidePort(service.Port()); b.SharePorts && side != 0 {
+			service = netip.AddrPortFrom(service.Addr(), side)
+		}
 		owners := sockets.Owners(b.Sys, "tcp", service)
 		if len(owners) == 0 || slices.ContainsFunc(owners, func(p sockets.Program) bool { return p.Name == "haproxy" }) {
 			continue
@@ -164,12 +139,13 @@ func (b Balance) listeners(ctx context.Context) Result {
 		}
 		p := owners[0]
 		found = append(found, fmt.Sprintf("%s (pid %d) uses port %d", p.Name, p.PID, service.Port()))
-		if line := b.moveAway(p.Name, service); !slices.Contains(remedies, line) {
-			remedies = append(remedies, line)
-		}
 	}
 	if found != nil {
-		return fail(strings.Join(remedies, "; "), "%s of a virtual IP, so HAProxy cannot listen there", strings.Join(found, ", "))
+		remedy := "make that program listen only on the server's own addresses"
+		if !b.SharePorts {
+			remedy += "; or, for ports below 10000: iwx-lb engine haproxy"
+		}
+		return fail(remedy, "%s of a virtual IP, so HAProxy cannot listen there", strings.Join(found, ", "))
 	}
 	return ok("all ports that HAProxy needs are free")
 }
@@ -180,36 +156,6 @@ func balancer(s lb.Setup) string {
 		return "an external balancer"
 	}
 	return s.Engine
-}
-
-// moveAway returns the setting that has a program listen at this server's own address
-// alone, which leaves the virtual IP to HAProxy.
-func (b Balance) moveAway(program string, service netip.AddrPort) string {
-	ownAddress := "the server's own address"
-	for _, a := range b.Facts.Addresses {
-		if a.Prefix.Contains(service.Addr()) && !b.Setup.HasVIP(a.Addr()) && a.Addr() != b.QuorumIP {
-			ownAddress = a.Addr().String()
-			break
-		}
-	}
-	switch program {
-	case "apache2", "httpd":
-		return fmt.Sprintf("set this in %s: Listen %s", host.ListenFile(program, service.Port()), hostPort(ownAddress, service.Port()))
-	case "nginx":
-		return fmt.Sprintf("add a site with iwx-site, which makes nginx share the port; or set this in the nginx configuration: listen %s;", hostPort(ownAddress, service.Port()))
-	case "master":
-		return fmt.Sprintf("set this in /etc/postfix/main.cf: inet_interfaces = %s, localhost", ownAddress)
-	case "dovecot":
-		return fmt.Sprintf("set this in /etc/dovecot/dovecot.conf: listen = %s, 127.0.0.1", ownAddress)
-	}
-	return fmt.Sprintf("make %s listen only on %s", program, ownAddress)
-}
-
-func hostPort(name string, port uint16) string {
-	if strings.Contains(name, ":") {
-		name = "[" + name + "]"
-	}
-	return fmt.Sprintf("%s:%d", name, port)
 }
 
 // forwarding checks that the kernel forwards packets. With NAT, the nodes' answers come back
@@ -253,7 +199,7 @@ func (b Balance) balancedFirewall(ctx context.Context) Result {
 	if len(s.Services) == 0 {
 		return skip("no services are being balanced yet")
 	}
-	return s.firewall(ctx)
+	return s.Firewall(ctx)
 }
 
 // proxySELinux checks that SELinux lets HAProxy connect to any port.

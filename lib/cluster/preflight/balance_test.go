@@ -120,7 +120,7 @@ func TestListeners(t *testing.T) {
 	b.Sys = "/"
 	b.Setup.Policies[0].Port = uint16(l.Addr().(*net.TCPAddr).Port)
 	want := fmt.Sprintf("(pid %d) uses port %d of a virtual IP", os.Getpid(), b.Setup.Policies[0].Port)
-	if got := b.find(t, NameListeners); got.Status != prereq.Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "listen only on 192.0.2.2") {
+	if got := b.find(t, NameListeners); got.Status != prereq.Fail || !strings.Contains(got.Detail, want) || !strings.Contains(got.Remedy, "iwx-lb engine haproxy") {
 		t.Errorf("%+v", got)
 	}
 	l.Close()
@@ -134,13 +134,5 @@ func TestListeners(t *testing.T) {
 	defer l.Close()
 	if got := b.find(t, NameListeners); got.Status != prereq.OK {
 		t.Errorf("beside a program that shares the port: %+v", got)
-	}
-	for program, line := range map[string]string{
-		"apache2": "Listen 192.0.2.2:80", "nginx": "listen 192.0.2.2:80;",
-		"master": "inet_interfaces = 192.0.2.2, localhost", "dovecot": "listen = 192.0.2.2, 127.0.0.1",
-	} {
-		if got := b.moveAway(program, netip.MustParseAddrPort("192.0.2.80:80")); !strings.HasSuffix(got, line) {
-			t.Errorf("%s: %s", program, got)
-		}
 	}
 }

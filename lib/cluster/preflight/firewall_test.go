@@ -2,9 +2,12 @@ package preflight
 
 import (
 	"context"
+	"net/netip"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/conf"
@@ -31,14 +34,12 @@ func TestFirewall(t *testing.T) {
 		detail, remedy string
 	}{
 		{"none", nil, prereq.OK, "no local firewall", ""},
-		{"ufw inactive", map[string]string{"ufw status": "Status: inactive\n"}, prereq.OK, "no local firewall", ""},
-		{"ufw", map[string]string{"ufw status": "Status: active\n\nTo  Action  From\n"}, prereq.Warn, "ufw" + ports, "ufw allow 53/tcp && ufw allow 53/udp && "},
 		{"firewalld stopped", map[string]string{"firewall-cmd --state": "not running\n"}, prereq.OK, "no local firewall", ""},
-		{"firewalld, and what it wrote", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "\n", "iptables -S INPUT": "-P INPUT DROP\n"},
+		{"firewalld, and what it wrote", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-all": "\n", "iptables -S INPUT": "-P INPUT DROP\n"},
 			prereq.Warn, "firewalld" + ports, "firewall-cmd --permanent --add-port=53/tcp --add-port=53/udp "},
-		{"firewalld with most", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 4190/tcp\n"},
+		{"firewalld with most", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-all": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 4190/tcp\n"},
 			prereq.Warn, "must accept 2480/tcp", "firewall-cmd --permanent --add-port=2480/tcp && firewall-cmd --reload"},
-		{"firewalld with all", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-ports": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp\n"},
+		{"firewalld with all", map[string]string{"firewall-cmd --state": "running\n", "firewall-cmd --list-all": "25/tcp 53/tcp 53/udp 80/tcp 110/tcp 143/tcp 443/tcp 465/tcp 587/tcp 993/tcp 995/tcp 2049/tcp 2480/tcp 4190/tcp\n"},
 			prereq.OK, "firewalld accepts 53/tcp", ""},
 		{"iptables accepts", map[string]string{"iptables -S INPUT": "-P INPUT ACCEPT\n-A INPUT -s 192.0.2.9/32 -j DROP\n"}, prereq.OK, "no local firewall", ""},
 		{"iptables drops", map[string]string{"iptables -S INPUT": "-P INPUT DROP\n-A INPUT -p tcp --dport 22 -j ACCEPT\n"}, prereq.Warn, "iptables" + ports, "iptables -S INPUT"},
@@ -48,7 +49,7 @@ func TestFirewall(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			s := fake(t)
-			s.Command = answers(tt.commands)
+			s.Command, s.Peers = answers(tt.commands), []netip.Addr{netip.MustParseAddr("192.0.2.11")}
 			checkOne(t, s, prereq.NameFirewall, Result{tt.want, tt.detail, tt.remedy})
 		})
 	}
@@ -98,8 +99,34 @@ func TestNftables(t *testing.T) {
 		}
 		s := fake(t)
 		s.Command = answers(map[string]string{"nft list ruleset": string(out)})
-		if got := s.firewall(t.Context()); got.Status != want {
+		if got := s.Firewall(t.Context()); got.Status != want {
 			t.Errorf("%s: %+v, want %s\n%s", rules, got, want, out)
 		}
+	}
+}
+
+// TestMissingRules: only missing rules are printed, and NFS is opened only to the cluster.
+func TestMissingRules(t *testing.T) {
+	s := fake(t)
+	s.Services, s.Peers = []uint16{25, 80, 443, 2049}, []netip.Addr{netip.MustParseAddr("10.0.0.11"), netip.MustParseAddr("10.0.0.12")}
+	s.Command = answers(map[string]string{"firewall-cmd --state": "running", "firewall-cmd --list-all": `services: http ssh
+		ports: 443/tcp
+		rule family="ipv4" source address="10.0.0.11/32" port port="2049" protocol="tcp" accept`})
+	want := "firewall-cmd --permanent --add-port=25/tcp --add-rich-rule='rule family=ipv4 source address=10.0.0.12/32 port port=2049 protocol=tcp accept' && firewall-cmd --reload"
+	if got := s.Firewall(t.Context()); got.Remedy != want {
+		t.Errorf("firewalld: %+v", got)
+	}
+	if err := os.CopyFS(s.Sys, fstest.MapFS{
+		"etc/ufw/ufw.conf": {Data: []byte("ENABLED=yes\n")},
+		"etc/ufw/user.rules": {Data: []byte(`### tuple ### deny tcp 20:30 0.0.0.0/0 any 0.0.0.0/0 in
+### tuple ### allow any 25 0.0.0.0/0 any 0.0.0.0/0 in
+### tuple ### allow tcp 80,443 0.0.0.0/0 any 0.0.0.0/0 WWW%20Full - in comment=78
+### tuple ### allow any any 0.0.0.0/0 any 10.0.0.11 in
+### tuple ### allow tcp 2049 0.0.0.0/0 any 0.0.0.0/0 out
+`)}}); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.Firewall(t.Context()); got.Remedy != "ufw allow 25/tcp && ufw allow from 10.0.0.12/32 to any port 2049 proto tcp" {
+		t.Errorf("ufw: %+v", got)
 	}
 }

@@ -13,7 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 )
@@ -22,114 +25,113 @@ import (
 // follows.
 const NameNetwork = "network"
 
-// PathResult lists the packets that passed between the manager and one node in a test
-// of the network (cluster.PathTest).
-type PathResult struct {
-	Node string // its name
-
-	// Unknown reports why nothing is known of the node, and Remedy what to do about
-	// it; both are "" if it took part.
-	Unknown, Remedy string
-
-	Sent   []netip.Addr // the virtual addresses of the path test
-	Out    []netip.Addr // those of them with which, as their source, the node's packets came
-	In     []netip.Addr // those of them to which the manager's packets came
-	OwnOut bool         // the node's packets came that had its own address as their source
-	OwnIn  bool         // the manager's came that were for the node's own address
-}
-
-// pathResult returns the result for one node.
-func (b Balance) pathResult(node string, found []PathResult, failed error) Result {
-	i := slices.IndexFunc(found, func(c PathResult) bool { return c.Node == node })
-	switch {
-	case failed != nil:
-		return warn("", "cannot test it: %v", failed)
-	case i < 0:
-		return skip("%s is no longer a member", node)
-	case found[i].Unknown != "":
-		return warn(found[i].Remedy, "cannot test it: %s", found[i].Unknown)
-	}
-	c := &found[i]
-	out, in := missing(c.Sent, c.Out), missing(c.Sent, c.In)
-	const open = "allow UDP port 9 through any firewalls between the servers while the test runs"
-	switch {
-	case len(out) > 0 && !c.OwnOut:
-		return warn(open, "no packets from %s arrive, even with its own source address, so foreign addresses could not be tested", node)
-	case len(out) > 0:
-		return b.filtered(out, "use NAT: iwx-lb edit SERVICE --forwarding nat; or switch the engine: iwx-lb engine haproxy",
-			fmt.Sprintf("packets from %s with source %s do not arrive: the network filters foreign source addresses, so clients would get no response", node, join(out, ", ")))
-	case len(in) > 0 && !c.OwnIn:
-		return warn(open, "no packets reach %s, even at its own address, so virtual IPs could not be tested", node)
-	case len(in) > 0:
-		return b.filtered(in, "use a tunnel: iwx-lb edit SERVICE --forwarding tun; or switch the engine: iwx-lb engine haproxy",
-			fmt.Sprintf("packets that the manager forwards to %s for %s do not arrive: the network filters foreign addresses", node, join(in, ", ")))
-	}
-	return ok("packets with %s pass to and from %s", join(c.Sent, ", "), node)
-}
-
-// filtered is a failure where direct routing is in use, or about to be, and a
-// warning where it is not.
-func (b Balance) filtered(vips []netip.Addr, remedy, detail string) Result {
-	used := func(p lb.Policy) bool { return b.Setup.KeepsVIP(&p) && slices.Contains(vips, p.VIP) }
-	if len(b.Setup.Policies) > 0 && !slices.ContainsFunc(b.Setup.Policies, used) {
-		return warn("", "%s; no policy needs it", detail)
-	}
-	return fail(remedy, "%s", detail)
-}
-
-// missing returns the addresses that were sent and did not arrive.
-func missing(sent, arrived []netip.Addr) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(sent), func(a netip.Addr) bool { return slices.Contains(arrived, a) })
-}
-
 func join(addrs []netip.Addr, separator string) string {
 	return lists.Join(addrs, separator, netip.Addr.String)
 }
 
-// firewall names the firewall that drops packets here, and the ports that it must
-// accept. Whether it does, only a connection from another server shows: a node's
-// --manager tries the API, and load balancing checks the services.
-func (h Host) firewall(ctx context.Context) Result {
+// Firewall names the firewall that drops packets here, and the ports that it must accept. For ufw and firewalld, the
+// remedy has the missing rules.
+func (h Host) Firewall(ctx context.Context) Result {
 	if h.Paths.Sandboxed() {
 		return ownRoot()
 	}
 	ports := h.openPorts(ctx)
-	if state, err := h.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
-		return h.firewalld(ctx, ports)
+	if admits := firewall.UFW(h.Sys); admits != nil {
+		return h.missingRules(ctx, "ufw", admits, " && ", "%s", "ufw allow %s", "ufw allow from %[2]s to any port %s proto tcp")
 	}
-	// ufw writes rules of iptables, and iptables those of nftables, so each comes before what it is built on.
-	for _, f := range []struct{ name, status, active, open string }{
-		{"ufw", "ufw status", `(?m)^Status: active`, "ufw allow " + strings.Join(ports, " && ufw allow ")},
-		{"iptables", "iptables -S INPUT", `(?m)^-P INPUT DROP|^-A INPUT -j (DROP|REJECT)`, ""},
+	if state, err := h.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
+		return h.firewalld(ctx)
+	}
+	// iptables writes rules of nftables, so it comes first.
+	for _, f := range []struct{ name, status, active string }{
+		{"iptables", "iptables -S INPUT", `(?m)^-P INPUT DROP|^-A INPUT -j (DROP|REJECT)`},
 		// A chain of incoming packets that drops by its policy, or by its last rule.
-		{"nftables", "nft list ruleset", `hook input.*policy drop|hook input.*(\n\t\t.*)*\n\t\t(counter packets \d+ bytes \d+ )?(drop|reject.*)\n\t}`, ""},
+		{"nftables", "nft list ruleset", `hook input.*policy drop|hook input.*(\n\t\t.*)*\n\t\t(counter packets \d+ bytes \d+ )?(drop|reject.*)\n\t}`},
 	} {
 		command := strings.Fields(f.status)
 		out, err := h.Command(ctx, command[0], command[1:]...)
 		if err == nil && regexp.MustCompile(f.active).Match(out) {
-			return warn("make sure that it does: "+cmp.Or(f.open, f.status), "%s is active and must accept %s", f.name, strings.Join(ports, " "))
+			return warn("make sure that it does: "+f.status, "%s is active and must accept %s", f.name, strings.Join(ports, " "))
 		}
 	}
 	return ok("no local firewall drops incoming packets")
 }
 
-// firewalld returns the result of the firewall that Enterprise Linux has on from the start. Its service http opens a
-// port too, but does not list it; to open that twice does no harm.
-func (h Host) firewalld(ctx context.Context, ports []string) Result {
-	list, err := h.Command(ctx, "firewall-cmd", "--list-ports")
+// firewalld reads the ports, services and rich rules of the default zone, and the sources of the trusted one.
+func (h Host) firewalld(ctx context.Context) Result {
+	zone, err := h.Command(ctx, "firewall-cmd", "--list-all")
 	if err != nil {
-		return warn("firewall-cmd --list-ports", "cannot list the ports that firewalld opens: %v", err)
+		return warn("firewall-cmd --list-all", "cannot list the ports that firewalld opens: %v", err)
 	}
-	opened := strings.Fields(string(list))
-	closed := slices.DeleteFunc(slices.Clone(ports), func(port string) bool { return slices.Contains(opened, port) })
-	if len(closed) == 0 {
-		return ok("firewalld accepts %s", strings.Join(ports, " "))
+	trusted, _ := h.Command(ctx, "firewall-cmd", "--zone=trusted", "--list-sources")
+	services := map[string]string{
+		"25": "smtp", "53": "dns", "80": "http", "110": "pop3", "143": "imap", "443": "https", "465": "smtps", "587": "smtp-submission",
+		"993": "imaps", "995": "pop3s", "2049": "nfs", "3306": "mysql", "4190": "managesieve",
 	}
-	return warn("firewall-cmd --permanent --add-port="+strings.Join(closed, " --add-port=")+" && firewall-cmd --reload",
-		"firewalld is active and must accept %s", strings.Join(closed, " "))
+	admits := func(port string, from netip.Addr) bool {
+		number, _, _ := strings.Cut(port, "/")
+		words, sources := strings.Fields(string(zone)), strings.Fields(string(trusted))
+		for _, rule := range regexp.MustCompile(`source address="(\S+)" (port port="`+number+`" protocol="tcp" )?accept`).FindAllStringSubmatch(string(zone), -1) {
+			sources = append(sources, rule[1])
+		}
+		return slices.Contains(words, port) || slices.Contains(words, services[number]) || slices.ContainsFunc(sources, func(source string) bool {
+			return slices.ContainsFunc(conf.Prefixes(source), func(p netip.Prefix) bool { return p.Contains(from) })
+		})
+	}
+	return h.missingRules(ctx, "firewalld", admits, " ", "firewall-cmd --permanent %s && firewall-cmd --reload",
+		"--add-port=%s", "--add-rich-rule='rule family=%s source address=%s port port=%s protocol=tcp accept'")
 }
 
-const nfsPort = 2049
+// missingRules returns the rules that a firewall lacks. It opens internal ports only to the cluster. The format public
+// takes a port, internal takes an IP version, a source and a port number, and whole takes all rules, joined by separator.
+func (h Host) missingRules(ctx context.Context, name string, admits firewall.Admits, separator, whole, public, internal string) Result {
+	private := []uint16{firewall.NFS, h.databasePort(ctx)}
+	private = append(private, lists.Map(lb.Proxiable(), lb.Service.ProxyPort)...)
+	ports := h.openPorts(ctx)
+	var closed, rules []string
+	for _, port := range ports {
+		number, _, _ := strings.Cut(port, "/")
+		isInternal, isAPI := slices.ContainsFunc(private, func(p uint16) bool { return fmt.Sprint(p) == number }), number == fmt.Sprint(h.Port)
+		peers := h.peers()
+		if !isInternal && (!isAPI || len(peers) == 0) {
+			peers = []netip.Addr{{}}
+		}
+		for _, peer := range peers {
+			rule := fmt.Sprintf(public, port)
+			if isInternal {
+				rule = fmt.Sprintf(internal, map[bool]string{true: "ipv4", false: "ipv6"}[peer.Is4()], h.networkOf(peer), number)
+			}
+			if !admits(port, peer) && !slices.Contains(rules, rule) {
+				closed, rules = append(closed, port), append(rules, rule)
+			}
+		}
+	}
+	if rules == nil {
+		return ok("%s accepts %s", name, strings.Join(ports, " "))
+	}
+	return warn(fmt.Sprintf(whole, strings.Join(rules, separator)), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
+}
+
+// peers returns the addresses of the other servers. Before there are any, an address in the private network stands in.
+func (h Host) peers() []netip.Addr {
+	list := slices.Concat(h.Peers, h.Checkers)
+	for _, a := range h.Facts.Addresses {
+		if list == nil && h.Services == nil && !h.networkOf(a.Addr()).IsSingleIP() && (!h.QuorumIP.IsValid() || a.Prefix.Contains(h.QuorumIP)) {
+			list = append(list, a.Addr())
+		}
+	}
+	return list
+}
+
+// networkOf returns the private segment that this server shares with a peer, or else the peer alone.
+func (h Host) networkOf(peer netip.Addr) netip.Prefix {
+	for _, a := range h.Facts.Addresses {
+		if peer.IsPrivate() && a.Prefix.Contains(peer) && !a.Prefix.IsSingleIP() {
+			return a.Prefix.Masked()
+		}
+	}
+	return host.Single(peer)
+}
 
 // openPorts returns the ports that others connect to, such as 53/udp: on every server those of the services and DNS,
 // on the manager and its standby also those of the API, NFS and the database.
@@ -146,7 +148,7 @@ func (h Host) openPorts(ctx context.Context) (ports []string) {
 			ports = []string{"53/tcp", "53/udp"}
 		}
 		if h.Role == Manager || h.Standby {
-			services = append(services, nfsPort, cmp.Or(h.Port, 2480))
+			services = append(services, firewall.NFS, cmp.Or(h.Port, 2480))
 		}
 		if port := h.databasePort(ctx); port != 0 {
 			services = append(services, port)

@@ -53,6 +53,8 @@ type Host struct {
 	WebServer    string       // [site] web_server of iwx.toml, "" for the installed one
 	New          bool         // the server is being set up, and gets its programs from iwx-cluster-setup later
 	Checkers     []netip.Addr // from which the manager checks the services of this node
+	Alone        bool         // the administrator has named no quorum IP, so it is the server's own address
+	Peers        []netip.Addr // the other servers, as far as they are known
 	Services     []uint16     // the only ports that the firewall must allow; nil: all that iwx may need
 
 	// Sys holds proc, sys and sbin; "/" but in tests.
@@ -80,7 +82,7 @@ func (h Host) Probes() []Probe {
 		probes = append(probes, Probe{prereq.NameAddresses, h.addresses}, Probe{prereq.NameQuorumIP, h.quorumIP}, Probe{prereq.NamePorts, h.ports})
 	}
 	probes = append(probes, Probe{prereq.NameDisk, h.disk}, Probe{prereq.NameClockSync, h.clockSync}, Probe{prereq.NameSourcePorts, h.sourcePorts},
-		Probe{prereq.NameContainer, h.container}, Probe{prereq.NameFirewall, h.firewall}, Probe{prereq.NameSELinux, h.selinux}, Probe{prereq.NameBans, h.bans})
+		Probe{prereq.NameContainer, h.container}, Probe{prereq.NameFirewall, h.Firewall}, Probe{prereq.NameSELinux, h.selinux}, Probe{prereq.NameBans, h.bans})
 	// A manager exports the shared storage. If an external server does, it mounts that like the
 	// nodes.
 	if h.Role == Manager && h.Storage.Server == "" {
@@ -151,24 +153,29 @@ func (h Host) state(context.Context) Result {
 	return fail("iwx-cluster-setup reset", "already the %s of cluster %s", e.Role, e.Cluster)
 }
 
-// addresses requires two, since the quorum IP cannot also be a virtual IP. Services cannot
+// addresses checks that the server has an address, and that the cluster uses its private network. Services cannot
 // use link-local addresses, and loopback ones only with a root directory of its own.
 func (h Host) addresses(context.Context) Result {
 	var usable []string
-	here := false
+	var private netip.Addr
+	here, inSegment := false, false
 	for _, a := range h.Facts.Addresses {
 		if a.Addr().IsLinkLocalUnicast() || a.Loopback && !h.Paths.Sandboxed() {
 			continue
 		}
 		usable = append(usable, a.Prefix.String())
 		here = here || a.Addr() == h.QuorumIP
+		inSegment = inSegment || a.Addr() != h.QuorumIP && a.Prefix.Contains(h.QuorumIP)
+		if a.Addr().Is4() && a.Addr().IsPrivate() {
+			private = a.Addr()
+		}
 	}
 	list := strings.Join(usable, " ")
 	switch {
-	case !here && h.AddsIP && len(usable) > 0:
-	case len(usable) < 2 && h.AddsIP && !h.Paths.Sandboxed():
-		return fail("choose an unused address in this server's network for --quorum-ip; iwx adds it",
-			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))
+	case h.New && !h.Alone && host.IsPublic(h.QuorumIP) && private.IsValid() && !inSegment:
+		return fail("choose an unused address in the private network; for a single server, omit --quorum-ip",
+			"the quorum IP %s is a public address, but the nodes should use the private network of %s", h.QuorumIP, private)
+	case !here && h.AddsIP && len(usable) > 0, here && !h.Paths.Sandboxed():
 	case len(usable) < 2:
 		return fail("ip address add ADDRESS/BITS dev DEVICE",
 			"a manager needs two addresses, the quorum IP and its own; found: %s", cmp.Or(list, "none"))

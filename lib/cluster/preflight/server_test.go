@@ -88,7 +88,10 @@ func TestProbes(t *testing.T) {
 		{"same state", func(s *Host) { s.Existing = Existing{Manager, "c1", true} }, prereq.NameState, prereq.OK, "already set up as the manager of c1", ""},
 		{"other state", func(s *Host) { s.Existing = Existing{Node, "c2", false} }, prereq.NameState, prereq.Fail, "already the node of cluster c2", "reset"},
 		{"addresses", nil, prereq.NameAddresses, prereq.OK, "192.0.2.1/24 192.0.2.2/24", ""},
-		{"one address", func(s *Host) { s.Facts.Addresses = s.Facts.Addresses[:2] }, prereq.NameAddresses, prereq.Fail, "192.0.2.1/24", "ip address add"},
+		{"public quorum IP despite a private network", func(s *Host) {
+			s.New, s.Facts.Addresses = true, append(s.Facts.Addresses[:2], host.Address{Prefix: netip.MustParsePrefix("10.0.0.1/32")})
+		}, prereq.NameAddresses, prereq.Fail, "is a public address", "private network"},
+		{"one address", func(s *Host) { s.Facts.Addresses = s.Facts.Addresses[:2] }, prereq.NameAddresses, prereq.OK, "192.0.2.1/24", ""},
 		{"no address", func(s *Host) { s.Facts.Addresses = nil }, prereq.NameAddresses, prereq.Fail, "none", "ip address add"},
 		{"quorum IP elsewhere", func(s *Host) { s.QuorumIP = netip.MustParseAddr("192.0.2.9") }, prereq.NameAddresses, prereq.Fail, "192.0.2.9 is not one of", "--quorum-ip"},
 		{"loopback below a root", func(s *Host) {
@@ -101,7 +104,7 @@ func TestProbes(t *testing.T) {
 		{"quorum IP absent", func(s *Host) { s.QuorumIP = netip.MustParseAddr("192.0.2.9") }, prereq.NameQuorumIP, prereq.Fail, "192.0.2.9", "ip -brief"},
 		{"quorum IP to add", toAdd("192.0.2.9"), prereq.NameQuorumIP, prereq.OK, "192.0.2.9 is unused; iwx will add it", ""},
 		{"quorum IP to add is the second address", toAdd("192.0.2.9"), prereq.NameAddresses, prereq.OK, "192.0.2.1/24", ""},
-		{"quorum IP to add is the only address", toAdd("192.0.2.1"), prereq.NameAddresses, prereq.Fail, "needs two addresses", "choose an unused address"},
+		{"quorum IP to add is the only address", toAdd("192.0.2.1"), prereq.NameAddresses, prereq.OK, "192.0.2.1", ""},
 		{"quorum IP to add in another network", toAdd("198.51.100.9"), prereq.NameQuorumIP, prereq.Fail, "not in any of this server's networks", "192.0.2.0/24"},
 		{"quorum IP to add is in use", func(s *Host) {
 			toAdd("192.0.2.9")(s)

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -109,6 +110,7 @@ type State struct {
 
 	Databases bool           `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
 	Lacks     []cluster.Lack `json:"lacks,omitempty"`
+	Public    netip.Addr     `json:"public,omitzero"`    // the manager's address in DNS records
 	Units     []string       `json:"units,omitempty"`    // optional ones that are enabled on the manager
 	Settings  string         `json:"settings,omitempty"` // the manager's iwx.toml, which may be later than the backup's
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/lb"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
@@ -87,17 +88,22 @@ func (e *Engine) Apply(ctx context.Context, ops []lb.Operation) error {
 	// Leave out new services whose port another program uses: HAProxy would not start at all.
 	var failed []error
 	for _, key := range slices.SortedFunc(maps.Keys(want), netip.AddrPort.Compare) {
-		if _, ours := current.services[key]; ours {
+		at := want[key].Listener(key)
+		if v, ours := current.services[key]; ours && v.Listener(key) == at {
 			continue
 		}
 		// As HAProxy does: with SO_REUSEPORT a worker listens beside the one before it.
-		if err := sockets.TryBind(ctx, key, unix.SO_REUSEPORT); errors.Is(err, unix.EADDRINUSE) {
-			err := fault.New(fault.Failed, "%s: another program on this server uses port %d", want[key].Name, key.Port())
-			failed = append(failed, fault.Hint(err, "ss -ltnp 'sport = :%d'", key.Port()))
+		if err := sockets.TryBind(ctx, at, unix.SO_REUSEPORT); errors.Is(err, unix.EADDRINUSE) {
+			err := fault.New(fault.Failed, "%s: another program on this server uses port %d", want[key].Name, at.Port())
+			failed = append(failed, fault.Hint(err, "ss -ltnp 'sport = :%d'", at.Port()))
 			delete(want, key)
 		}
 	}
-	return errors.Join(append(failed, e.settle(ctx, current, want, mustReload))...)
+	err = e.settle(ctx, current, want, mustReload)
+	if chains := diversion(want); err == nil && chains != diversion(current.services) {
+		err = firewall.Diverted.Put(ctx, chains)
+	}
+	return errors.Join(append(failed, err)...)
 }
 
 // changeServer adds, edits or deletes a server of the service v in the running worker, through its socket. It

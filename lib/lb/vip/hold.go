@@ -1,15 +1,14 @@
 package vip
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
-	"os/exec"
 	"time"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // Clients wait while another server takes over their addresses: this one drops packets, and TCP repeats them. The kernel
@@ -21,9 +20,6 @@ const (
 	fileTable = "inet iwx-files"
 )
 
-// firstPacket matches the packet that opens a TCP connection.
-const firstPacket = "tcp flags & (syn | ack) == syn"
-
 // Command runs a program, and returns its output.
 type Command = func(ctx context.Context, name string, args ...string) ([]byte, error)
 
@@ -33,7 +29,7 @@ type Delay func(ctx context.Context, command Command, addresses []netip.Addr, li
 // Hold drops the first packet of every new TCP connection to the addresses, except at some ports. Clients repeat it
 // after 1, 3 and 7 seconds. Connections that are open go on.
 func Hold(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
-	return drop(ctx, command, firstPacket, addresses, limit, except)
+	return drop(ctx, command, firewall.Opening, addresses, limit, except)
 }
 
 // HoldAllBut returns a Hold that still accepts new connections from this server and from the given ones. A request in
@@ -41,19 +37,11 @@ func Hold(ctx context.Context, command Command, addresses []netip.Addr, limit ti
 func HoldAllBut(servers []netip.Addr) Delay {
 	accept := []string{"iif lo"}
 	for _, addr := range servers {
-		accept = append(accept, from(addr))
+		accept = append(accept, firewall.From(host.Single(addr)))
 	}
 	return func(ctx context.Context, command Command, addresses []netip.Addr, limit time.Duration, except ...uint16) error {
-		return drop(ctx, command, firstPacket, addresses, limit, except, accept...)
+		return drop(ctx, command, firewall.Opening, addresses, limit, except, accept...)
 	}
-}
-
-// from returns the nft expression that matches packets from addr.
-func from(addr netip.Addr) string {
-	if addr.Is6() {
-		return "ip6 saddr " + addr.String()
-	}
-	return "ip saddr " + addr.String()
 }
 
 // DelayClients drops all TCP packets to the addresses, except at some ports. It replaces Hold. Nothing that clients send
@@ -68,7 +56,7 @@ func HoldPorts(ctx context.Context, command Command, ports []uint16) error {
 	text := ""
 	for _, port := range ports {
 		for _, to := range []string{"ip daddr @ipv4", "ip6 daddr @ipv6"} {
-			text += fmt.Sprintf("insert rule %s in %s tcp dport %d %s drop; ", holdTable, to, port, firstPacket)
+			text += fmt.Sprintf("insert rule %s in %s tcp dport %d %s drop; ", holdTable, to, port, firewall.Opening)
 		}
 	}
 	return nft(ctx, command, text)
@@ -105,7 +93,7 @@ func DelayFiles(ctx context.Context, command Command, limit time.Duration, excep
 	const nfsd = 2049
 	text := newTable(fileTable) +
 		fmt.Sprintf("add set %s ports { type inet_service; flags timeout; }; ", fileTable) +
-		fmt.Sprintf("add rule %s in %s accept; ", fileTable, from(except)) +
+		fmt.Sprintf("add rule %s in %s accept; ", fileTable, firewall.From(host.Single(except))) +
 		fmt.Sprintf("add rule %s in tcp dport @ports drop; ", fileTable) +
 		fmt.Sprintf("add element %s ports { %d timeout %ds }; ", fileTable, nfsd, int(limit.Seconds()))
 	return nft(ctx, command, text)
@@ -118,10 +106,7 @@ func newTable(name string) string {
 
 func nft(ctx context.Context, command Command, text string) error {
 	_, err := command(ctx, "nft", text)
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-		exit.Stderr, _, _ = bytes.Cut(exit.Stderr, []byte("\n")) // the other lines repeat the command
-	}
-	return fault.Wrap(fault.WithStderr(err), "hold client connections: nft")
+	return fault.Wrap(firewall.Explain(err), "hold client connections: nft")
 }
 
 // Release removes the rules of Hold, DelayClients and DelayFiles. Repeating it is safe.

@@ -253,7 +253,18 @@ func untilOwnRoute(ctx context.Context, try func() (done bool, err error)) error
 }
 
 // sourceTo returns the source address of this server's own connections to addr.
-func (k *kernel) sourceTo(addr netip.Addr) (source netip.Addr, err error) {
+func (k *kernel) sourceTo(addr netip.Addr) (netip.Addr, error) {
+	return k.route(addr, unix.RTA_PREFSRC)
+}
+
+// Gateway returns the router through which this server reaches addr, or the zero address if there is none.
+func Gateway(ctx context.Context, addr netip.Addr) (router netip.Addr) {
+	_ = withKernel(ctx, func(k *kernel) (err error) { router, err = k.route(addr, unix.RTA_GATEWAY); return err })
+	return router
+}
+
+// route returns the address in one attribute of the route to addr.
+func (k *kernel) route(addr netip.Addr, attribute uint16) (source netip.Addr, err error) {
 	head := append([]byte{family(addr), byte(addr.BitLen())}, make([]byte, 10)...) // struct rtmsg
 	answers, err := k.ask(unix.RTM_GETROUTE, 0, head, func(e *netlink.AttributeEncoder) {
 		e.Bytes(unix.RTA_DST, addr.AsSlice())
@@ -264,7 +275,7 @@ func (k *kernel) sourceTo(addr netip.Addr) (source netip.Addr, err error) {
 	for _, m := range answers {
 		attrs, err := netlink.NewAttributeDecoder(m.Data[min(unix.SizeofRtMsg, len(m.Data)):])
 		for err == nil && attrs.Next() {
-			if attrs.Type() == unix.RTA_PREFSRC {
+			if attrs.Type() == attribute {
 				source, _ = netip.AddrFromSlice(attrs.Bytes())
 			}
 		}

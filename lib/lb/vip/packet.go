@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-
-	"golang.org/x/sys/unix"
 )
 
 // TestPort is the UDP port of test packets: that of the service discard (RFC 863), where
@@ -61,6 +62,22 @@ func Send(link string, to net.HardwareAddr, p Packet) error {
 	dest := &unix.SockaddrLinklayer{Protocol: networkOrder(protocol), Ifindex: i.Index, Halen: 6}
 	copy(dest.Addr[:], to)
 	return fault.Wrap(unix.Sendto(fd, p.encode(), 0, dest), "send from %s to %s on %s", p.From, p.To, link)
+}
+
+// SendRouted sends a packet along the kernel's route, as a reply to a client would go. This server need not have its
+// source address.
+func SendRouted(ctx context.Context, p Packet) error {
+	dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: p.From.AsSlice()}, Control: func(_, _ string, c syscall.RawConn) (err error) {
+		_ = c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_TRANSPARENT, 1) }) // also for IPv6
+		return err
+	}}
+	conn, err := dialer.DialContext(ctx, "udp", netip.AddrPortFrom(p.To, TestPort).String())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_, err = conn.Write([]byte(p.Text))
+	return err
 }
 
 // networkOrder returns a number as packet(7) expects it.

@@ -58,7 +58,7 @@ func (a *Applier) awaitFree(ctx context.Context, here []host.Address, item conve
 		return nil
 	}
 	link, err := Network(here, addr)
-	if err != nil {
+	if err != nil || !link.Prefix.Contains(addr) { // the provider decides who has a routed address
 		return err
 	}
 	var lastHolder net.HardwareAddr

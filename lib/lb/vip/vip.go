@@ -287,7 +287,7 @@ func (h *heldAddress) loadTunnel(ctx context.Context) error {
 func (h *heldAddress) add(ctx context.Context, k *kernel) error {
 	// Fail if another host has the address. Do not ask if this server had it a moment ago, and
 	// something here deleted it: asking takes a second, in which nobody would answer.
-	if h.Role == Announced && !h.addedByUs() {
+	if h.Role == Announced && !h.addedByUs() && h.link.Prefix.Contains(h.addr) {
 		other, err := h.applier.ProbeAddress(ctx, h.link.Interface, h.addr)
 		if err != nil {
 			return err
@@ -350,9 +350,8 @@ func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
 
 const loopback = "lo"
 
-// Network returns the address of this server in the network of a virtual one, in the smallest
-// such network. The virtual address belongs on the same interface. If there is none, the
-// error lists the server's networks.
+// Network returns this server's own address on the interface where a virtual one belongs: in the smallest network
+// that contains it, or else on the route to it, as for a floating IP. The error lists the server's networks.
 func Network(here []host.Address, addr netip.Addr) (host.Address, error) {
 	var best host.Address
 	var networks []string
@@ -368,8 +367,19 @@ func Network(here []host.Address, addr netip.Addr) (host.Address, error) {
 	if best.Prefix.IsValid() {
 		return best, nil
 	}
+	// The route to an address that this server holds ends here, so the next address stands in for it.
+	facts, near := host.Facts{Addresses: here}, addr
+	for _, held := facts.Find(near); held; _, held = facts.Find(near) {
+		near = near.Next()
+	}
+	own, routed := facts.Find(host.SourceTo(near))
+	if routed && own.Interface != loopback && own.Addr().IsGlobalUnicast() && (host.IsPublic(addr) || !host.IsPublic(own.Addr())) {
+		return own, nil
+	}
 	err := fault.New(fault.Failed, "virtual IP %s is not in any of this server's networks", addr)
-	slices.Sort(networks)
+	if slices.Sort(networks); networks == nil {
+		return best, fault.Hint(err, "attach this server to that network first; see iwx-network(7)")
+	}
 	return best, fault.Hint(err, "choose a free address in %s", strings.Join(slices.Compact(networks), " or "))
 }
 
@@ -384,15 +394,18 @@ func Usable(ctx context.Context, here []host.Address, addr netip.Addr, holder fu
 	}
 	if link.Addr() == addr {
 		err := fault.New(fault.Failed, "%s is this server's own address on %s", addr, link.Interface)
+		if link.Prefix.IsSingleIP() {
+			return fault.Hint(err, "order an additional address from your provider; a single server needs none, see iwx-network(7)")
+		}
 		return fault.Hint(err, "choose a free address in %s", link.Prefix.Masked())
 	}
 	network := link.Prefix.Masked()
-	isBroadcast := addr.Is4() && network.Bits() <= 30 && !network.Contains(addr.Next()) // smaller ones have none, RFC 3021
+	isBroadcast := addr.Is4() && network.Bits() <= 30 && network.Contains(addr) && !network.Contains(addr.Next()) // smaller ones have none, RFC 3021
 	if network.Addr() == addr || isBroadcast {
 		err := fault.New(fault.Failed, "%s is the network or broadcast address of %s", addr, network)
 		return fault.Hint(err, "choose a free host address in that network")
 	}
-	if _, held := (host.Facts{Addresses: here}).Find(addr); held {
+	if _, held := (host.Facts{Addresses: here}).Find(addr); held || !network.Contains(addr) { // a router may answer for a routed one
 		return nil
 	}
 	other, err := holder(ctx, link.Interface, addr)

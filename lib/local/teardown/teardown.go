@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/converge/firewall"
 	"iwx/lib/site/crontab"
 	"iwx/lib/site/sftp"
 	"iwx/lib/site/vhost"
@@ -145,7 +146,10 @@ func Sweep(paths host.Paths) (kept string, err error) {
 	if err := vhost.Forget(paths.Root); err != nil {
 		return "", err
 	}
-	for _, path := range []string{paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease)} {
+	if !paths.Sandboxed() {
+		firewall.DeleteTables(context.Background())
+	}
+	for _, path := range []string{paths.PathTests, paths.EngineOpen, paths.Work, paths.Panics, paths.Traffic, paths.DiskUsage, filepath.Dir(paths.JobLease)} {
 		if err := os.RemoveAll(path); err != nil {
 			return "", err
 		}

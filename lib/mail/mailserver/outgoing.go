@@ -1,11 +1,15 @@
 package mailserver
 
 import (
+	"cmp"
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
+
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // Outgoing describes how mail leaves the manager.
@@ -22,9 +26,7 @@ func FindOutgoing(ctx context.Context, root string) (*Outgoing, error) {
 		return nil, err
 	}
 	o := &Outgoing{HELO: values["smtp_helo_name"], SmartHost: values["relayhost"] != ""}
-	for _, family := range []struct{ name, bind, anywhere string }{
-		{"ipv4", "smtp_bind_address", "203.0.113.1:25"}, {"ipv6", "smtp_bind_address6", "[2001:db8:ffff::1]:25"},
-	} {
+	for i, family := range []struct{ name, bind string }{{"ipv4", "smtp_bind_address"}, {"ipv6", "smtp_bind_address6"}} {
 		if protocols := values["inet_protocols"]; protocols != "all" && !strings.Contains(protocols, family.name) {
 			continue
 		}
@@ -40,25 +42,27 @@ func FindOutgoing(ctx context.Context, root string) (*Outgoing, error) {
 			source = own[0]
 		}
 		if !source.IsValid() || source.IsUnspecified() {
-			source = routeSource(ctx, family.anywhere)
+			if source = host.SourceTo(host.Internet()[i]); !source.IsGlobalUnicast() {
+				continue
+			}
 		}
-		if source.IsValid() {
-			o.Sources = append(o.Sources, source)
-		}
+		o.Sources = append(o.Sources, source)
 	}
 	return o, nil
 }
 
-// routeSource returns the source address that the kernel chooses for a destination, or the zero address if it has no
-// route there. Connecting a UDP socket sends nothing.
-func routeSource(ctx context.Context, destination string) netip.Addr {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "udp", destination)
-	if err != nil {
-		return netip.Addr{}
-	}
-	defer conn.Close()
-	if source := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(); source.IsGlobalUnicast() {
-		return source
-	}
-	return netip.Addr{}
+// Public returns the addresses that other servers see mail come from. Those behind NAT stay private unless the settings
+// translate them.
+func (o *Outgoing) Public(settings conf.Cluster) []netip.Addr {
+	return lists.Map(o.Sources, func(source netip.Addr) netip.Addr {
+		if host.IsPublic(source) {
+			return source
+		}
+		return cmp.Or(host.OfFamily(settings.Public(source), source), source)
+	})
+}
+
+// isQualified reports whether other servers accept a HELO name. Postfix completes a short host name with "localdomain".
+func isQualified(name string) bool {
+	return strings.Contains(strings.TrimSuffix(name, ".localdomain"), ".")
 }

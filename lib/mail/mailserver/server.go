@@ -137,7 +137,7 @@ func (p Places) config() string { return filepath.Join(p.Dovecot, "dovecot.conf"
 // changes returns the arguments of postconf that change main.cf and master.cf to what they should be.
 func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 	want := MainCF(s.Places, s.spec, s.tables, s.srs)
-	var replaceable []string
+	replaceable := []string{"smtp_helo_name"}
 	for _, setting := range s.replacements() {
 		replaceable = append(replaceable, setting.name)
 	}
@@ -150,6 +150,9 @@ func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 		if kind, _, _ := strings.Cut(value, ":"); known && kind == setting.is {
 			want = append(want, setting.name+" = "+setting.by)
 		}
+	}
+	if s.spec.HasMailboxes && len(s.spec.Hosts) > 0 && !s.spec.alike() && !isQualified(values["smtp_helo_name"]) {
+		want = append(want, "smtp_helo_name = "+s.spec.Hosts[0])
 	}
 	shared, err := s.shared(ctx)
 	if err != nil {

@@ -57,6 +57,7 @@ type balancer struct {
 	panics     *panics.Counter
 	checker    *health.Checker
 	reconciler *lb.Reconciler
+	proxy      *haproxy.Engine
 	mounts     *nfs.Watcher // this server's own
 	wanted     atomic.Pointer[wanted]
 	dirty      wait.Signal // verdicts have changed
@@ -71,6 +72,9 @@ type wanted struct {
 	setup   lb.Setup
 	servers []lb.Server
 	targets []health.Target
+	config  conf.Config
+
+	switching bool // the standby is taking over
 }
 
 // Run runs iwx-lb daemon until c ends: it loads the saved verdicts and the setup, and then runs the checker,
@@ -110,6 +114,8 @@ func Run(c context.Context, s *local.Server, log *slog.Logger, level *slog.Level
 			}},
 			daemon.Member{Name: "mounts", Run: b.mounts.Run},
 			daemon.Member{Name: "watch", Run: b.watch},
+			b.repeat("path test", b.testPaths),
+			b.repeat("nftables rules", b.putRules),
 			daemon.Member{Name: "save", Run: b.save},
 			daemon.Member{Name: "pulse", Run: b.ownPulse},
 			daemon.Member{Name: "control", Run: func(ctx context.Context) error {
@@ -185,7 +191,9 @@ func begin(c context.Context, s *local.Server, log *slog.Logger, level *slog.Lev
 		b.dirty.Set()
 	}}
 	b.mounts = desired.NewWatcher(s.Store, s.Now, b.log)
-	b.reconciler = lb.NewReconciler(Engines(s), b.view, s.Now, b.log)
+	engines := Engines(s)
+	b.proxy = engines["haproxy"].(*haproxy.Engine)
+	b.reconciler = lb.NewReconciler(engines, b.view, s.Now, b.log)
 	return b, nil
 }
 
@@ -232,7 +240,7 @@ func (b *balancer) refresh(ctx context.Context, known map[string]health.Verdict)
 			servers = former.servers
 		}
 	}
-	next := &wanted{setup: setup, servers: servers, targets: lb.Targets(setup, servers)}
+	next := &wanted{setup: setup, servers: servers, targets: lb.Targets(setup, servers), config: current.Config, switching: successor.Switching()}
 	if former := b.wanted.Swap(next); former == nil || !reflect.DeepEqual(former, next) {
 		b.checker.Set(next.targets, known)
 		b.reconciler.Wake()

@@ -68,7 +68,7 @@ func (b *balancer) view() lb.View {
 			s.Broken = last.pulse.Broken
 		}
 	}
-	return lb.View{Setup: w.setup, Servers: servers, Verdicts: b.checker.Verdicts()}
+	return lb.View{Setup: w.setup, Servers: servers, Verdicts: b.checker.Verdicts(), SharePorts: w.config.LB.SharePorts && !b.Sandboxed()}
 }
 
 // ownPulse watches the manager's own services, as nodes watch theirs.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/cluster"
@@ -16,6 +16,7 @@ import (
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/site/realip"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 )
 
@@ -76,15 +77,23 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 		}
 		list = append(list, server)
 	}
-	id := s.Identity
-	add(lb.Server{ID: lb.ManagerID, Name: id.Name, Addrs: []netip.Addr{id.Address}, Manager: true}, managerDoc, &saved.Status, mounts, nil)
+	id, paths := s.Identity, savedPaths(s)
+	noDatabase, _ := atomicfile.ReadText(s.NoDatabase)
+	add(lb.Server{ID: lb.ManagerID, Name: id.Name, Addrs: known.BalancedAt(id.Address), Manager: true}, managerDoc, &saved.Status, mounts, nil)
 	for i := range nodes {
 		// Until its promotion ends, the manager is also listed as a node, whose stale status must not decide its weight.
 		if n := &nodes[i]; n.Membership == cluster.Member && (n.Name != id.Name || n.Address != id.Address) {
-			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: []netip.Addr{n.Address}, Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
+			add(lb.Server{ID: n.ID, Name: n.Name, Addrs: known.BalancedAt(n.Address), Outdated: outdated(n, lastSite)}, documents[n.ID], n.Status.Profile, n.Status.Mounts, n.Baseline)
+			added := &list[len(list)-1]
+			if testsPaths(s, &known.Balancing) {
+				added.Blocked = blocked(paths, &known.Balancing, added, n.SilentSince.IsZero())
+			}
+			if slices.Contains(strings.Fields(noDatabase), n.Address.String()) {
+				added.Unready = "the sites have no database accounts for it yet"
+			}
 			unchecked := n.NotConnected() || n.Status.MountsEpoch != 0 && n.Status.MountsEpoch < epoch
 			if unchecked && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {
-				list[len(list)-1].Unready = "it has not reported its mounts since the takeover, and may still have the old manager's shares"
+				added.Unready = "it has not reported its mounts since the takeover, and may still have the old manager's shares"
 			}
 		}
 	}
@@ -129,7 +138,7 @@ func ReadServers(ctx context.Context, s *local.Server, now func() time.Time) ([]
 
 // savedView returns the view of a tool: the servers as they are now, with the verdicts that the daemon has saved.
 func savedView(c context.Context, b *client.Balancing) (view lb.View, err error) {
-	view = lb.View{Setup: b.Setup, Now: b.Now()}
+	view = lb.View{Setup: b.Setup, SharePorts: b.Config.LB.SharePorts && !b.Sandboxed(), Now: b.Now()}
 	if view.Servers, err = ReadServers(c, b.Server, b.Now); err == nil {
 		view.Verdicts, err = b.Store.Verdicts(c)
 	}

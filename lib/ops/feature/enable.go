@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/balancer/client"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/conf"
@@ -85,6 +87,9 @@ func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, err
 	if slices.Contains(requested, "database") && s.Config.Database.Server == "" {
 		e.settings = append(e.settings, [2]string{"database.server", s.Identity.Manager.Addr().String()})
 	}
+	if slices.Contains(requested, "firewall") && !s.Config.Cluster.Firewall {
+		e.settings = append(e.settings, [2]string{"cluster.firewall", "true"})
+	}
 	return e, nil
 }
 
@@ -147,6 +152,9 @@ func (e *Enabling) Run() (err error) {
 	}
 	if err := await.Reachable(c, s, seq, targets); err != nil {
 		return fault.Hint(err, "to finish, run this command again")
+	}
+	if slices.Contains(e.Features, "firewall") && !s.Sandboxed() {
+		return (&client.Balancing{Server: s}).AwaitItems(c, 2*time.Minute, firewall.Kind)
 	}
 	return nil
 }

@@ -31,6 +31,7 @@ func All() []Feature {
 		{"database", "MariaDB, with a replica on the standby"},
 		{"mail", "Postfix, Dovecot and rspamd"},
 		{"backups", "restic, for snapshots"},
+		{"firewall", "nftables rules that close the internal ports"},
 	}
 }
 

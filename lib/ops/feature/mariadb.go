@@ -108,7 +108,7 @@ func (i *Installer) mariaDBSteps() []step {
 				text = append(text, "\n[mysqld]\n"...) // the file may end in another group
 			}
 			if slices.Contains(lines, "bind_address = *") {
-				i.ui.Notef("MariaDB will listen on all addresses: keep port 3306 closed to the internet")
+				i.ui.Notef("MariaDB will listen on all addresses: the feature firewall closes port 3306 to the internet")
 			}
 			if err := i.needsRestart(unit); err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/sys/host"
 )
 
 // Record is a DNS record that a domain needs for mail.
@@ -28,8 +29,8 @@ func addressType(addr netip.Addr) string {
 
 // spfTerms returns the SPF mechanisms for the outgoing addresses. Behind NAT, others see the router's instead.
 func spfTerms(outgoing []netip.Addr) (terms string) {
-	for _, addr := range outgoing {
-		if addr.IsGlobalUnicast() && !addr.IsPrivate() {
+	for i, addr := range outgoing {
+		if host.IsPublic(addr) && !slices.Contains(outgoing[:i], addr) {
 			terms += map[bool]string{true: " ip4:", false: " ip6:"}[addr.Is4()] + addr.String()
 		}
 	}
@@ -95,7 +96,7 @@ func Read(c context.Context, server *local.Server, defaults *dns.Defaults) (*Clu
 	if err != nil {
 		return nil, err
 	}
-	sources := append(outgoing.Sources, defaults.Managers.Present[1:]...) // the standby sends after a takeover
+	sources := append(outgoing.Public(server.Config.Cluster), defaults.Managers.Present[1:]...) // the standby sends after a takeover
 	return &Cluster{defaults, sources, BackupServers(c, server, defaults.Servers)}, nil
 }
 
@@ -173,7 +174,7 @@ func (c *Cluster) Compare(zone *dns.Zone, d mail.HostedDomain) (l Lacks, err err
 			i := slices.IndexFunc(existing, func(is string) bool { return sameKind(unquote(is), r.Data) })
 			if i < 0 {
 				l.Add = append(l.Add, r)
-			} else if IsSPF(r.Data) && !strings.Contains(unquote(existing[i]), c.SPFTerms()) {
+			} else if IsSPF(r.Data) && slices.ContainsFunc(strings.Fields(c.SPFTerms()), func(term string) bool { return !strings.Contains(unquote(existing[i]), " "+term) }) {
 				l.SPF = &Record{r.Name, r.Kind, unquote(existing[i])}
 			}
 		case r.Kind == "MX" && !slices.Contains(existing, own):

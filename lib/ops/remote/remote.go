@@ -41,7 +41,7 @@ const sshFailed = 255
 // Connect logs in to a destination as ssh(1) takes it, and checks that the server has this one's system and grants
 // root's rights. root is this server's root directory.
 func Connect(c context.Context, ui local.UI, destination, root string) (*Server, error) {
-	if strings.HasPrefix(destination, "-") || strings.ContainsAny(destination, " \t\r\n") {
+	if strings.HasPrefix(destination, "-") || strings.ContainsAny(destination, " \t\r\n") || strings.Count(destination, ":") == 1 && !strings.HasPrefix(destination, "ssh://") {
 		return nil, fault.Hint(fault.New(fault.Usage, "%q is not an SSH destination", destination), "use USER@HOST or ssh://USER@HOST:PORT; put other options in ~/.ssh/config")
 	}
 	dir, err := os.MkdirTemp("", "iwx-ssh")

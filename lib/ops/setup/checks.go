@@ -22,6 +22,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // CheckLimit limits the time of all checks. Only a hung mount takes so long.
@@ -37,6 +38,10 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 	if id := here.Identity; id != nil {
 		held, _ := here.Store.Standby(here.Ctx) // if the state is unreadable, the address has to be there
 		s.AddsIP = held.Quorum
+		members, _ := here.Store.Members(here.Ctx)
+		if s.Peers = lists.Map(members, func(n cluster.Node) netip.Addr { return n.Address }); !here.IsManager() {
+			s.Peers = []netip.Addr{id.Manager.Addr()}
+		}
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
 	}
 	return s
@@ -116,6 +121,9 @@ func (here *Host) managerProbes(at netip.AddrPort) []preflight.Probe {
 				if a.Prefix.Masked().Contains(at.Addr()) {
 					return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("%s is in %s", at.Addr(), a.Prefix.Masked())}
 				}
+			}
+			if _, err := ask(); err == nil && !host.IsPublic(at.Addr()) {
+				return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("%s is reachable through a private network", at.Addr())}
 			}
 			return preflight.Result{
 				Status: prereq.Fail, Remedy: "assign this server an address in the manager's network",

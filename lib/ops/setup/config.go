@@ -30,7 +30,7 @@ func ofSited(key string) bool { return key == "site.memory_percent" || key == "s
 
 // inTemplates reports whether a key is rendered into the configuration of sites.
 func inTemplates(key string) bool {
-	return strings.HasPrefix(key, "php.") || slices.Contains([]string{"site.memory", "site.cpu_percent", "site.tasks", "site.database_connections"}, key)
+	return strings.HasPrefix(key, "php.") || slices.Contains([]string{"lb.cdn", "site.memory", "site.cpu_percent", "site.tasks", "site.database_connections"}, key)
 }
 
 // Configure makes all of the changes in iwx.toml or none, and applies them. It applies them even if the file already

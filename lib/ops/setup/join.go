@@ -26,7 +26,10 @@ func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer,
 	connected := here.AnnounceIfSlow("contact the manager at " + token.Manager.String())
 	ca, ahead, err := api.FetchCA(here.Ctx, token.Manager, here.Address, here.Now)
 	connected()
-	if err != nil {
+	if err != nil && !here.Sandboxed() && here.Ctx.Err() == nil {
+		return nil, fault.Hint(err, "%s\non rented servers, the provider must assign %s to the manager, and firewalls must admit port %d; see iwx-network(7)",
+			fault.HintOf(err), token.Manager.Addr(), token.Manager.Port())
+	} else if err != nil {
 		return nil, err
 	}
 	if err := pki.CheckPin(ca, token.Pin); err != nil {

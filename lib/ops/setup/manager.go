@@ -13,7 +13,9 @@ import (
 	"iwx/lib/cluster/backup"
 	"iwx/lib/lb"
 	"iwx/lib/lb/ipvs"
+	"iwx/lib/lb/vip"
 	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -119,6 +121,11 @@ func (here *Host) engineStep() Step {
 			return setup.Engine != "", err
 		},
 		do: func() error {
+			if !here.Sandboxed() {
+				if err := atomicfile.Write(here.EngineOpen, nil, 0o600); err != nil {
+					return err
+				}
+			}
 			return here.Store.ChangeBalancing(here.Ctx, func(setup lb.Setup) (lb.Setup, error) {
 				changed, _, err := setup.UseEngine(name)
 				return changed, err
@@ -139,25 +146,19 @@ func (here *Host) Engine(ctx context.Context) (name string, why error) {
 	return inKernel, nil
 }
 
-// OwnAddress returns the manager's own address, which is not the quorum IP: the one from --address, else one
-// in the quorum IP's network, else the first other one. It is invalid if there is none.
+// OwnAddress returns the manager's cluster address: the one from --address, else another one in the quorum IP's network,
+// else the one on the route there. On a server that has no other, it is the quorum IP itself.
 func (here *Host) OwnAddress(quorum netip.Addr) netip.Addr {
 	if here.Address.IsValid() {
 		return here.Address
 	}
-	var found netip.Addr
 	for _, a := range here.Facts.Addresses {
-		if a.Loopback || a.Addr() == quorum || a.Addr().IsLinkLocalUnicast() {
-			continue
-		}
-		if a.Prefix.Contains(quorum) {
+		if !a.Loopback && a.Addr() != quorum && a.Prefix.Contains(quorum) {
 			return a.Addr()
 		}
-		if !found.IsValid() {
-			found = a.Addr()
-		}
 	}
-	return found
+	link, _ := vip.Network(here.Facts.Addresses, quorum)
+	return cmp.Or(link.Addr(), quorum)
 }
 
 // apiLimit is how long AwaitAPI waits.

@@ -77,6 +77,10 @@ func (here *Host) move(to netip.AddrPort, timeout time.Duration) error {
 			return err
 		}
 
+		if done, err := here.changeNetwork(to); done || err != nil {
+			return err
+		}
+
 		// Answer at both addresses. The daemon then sends the new one to the nodes.
 		others := slices.DeleteFunc(id.ManagerAddresses(), func(at netip.AddrPort) bool { return at == to })
 		if err := here.Store.SetManager(here.Ctx, to, others...); err != nil {
@@ -187,7 +191,7 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 		return err
 	}
 	a, found := facts.Find(to.Addr())
-	if !found && held.Quorum { // the profile will add it
+	if !found && (held.Quorum || id.Address == id.Manager.Addr()) { // the profile will add it
 		return vip.Usable(here.Ctx, facts.Addresses, addr, host.ProbeAddress)
 	}
 	if !found {

@@ -172,6 +172,9 @@ func (r *inspection) collect() error {
 		return nil
 	}
 	r.reportManager()
+	if err := r.reportNetwork(); err != nil {
+		return err
+	}
 	if err := r.reportFailover(rows); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -43,7 +44,7 @@ func (p *promotion) noteFormer(former *stranded.Former) error {
 }
 
 func (p *promotion) recordFormer(f *stranded.Former) error {
-	return p.Store.SetFormerManager(p.Ctx, state.FormerManager{Name: f.Name, Address: f.Address, Fence: f.Fence, Listed: true})
+	return p.Store.SetFormerManager(p.Ctx, state.FormerManager{Name: f.Name, Address: cmp.Or(p.known.Mirror.Public, f.Address), Fence: f.Fence, Listed: true})
 }
 
 // takeInventory lists the site files. It comes after they are served, because it takes as long as a run of the mirror.

@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -46,7 +47,8 @@ type Uses struct {
 	Units    []string `json:"units"`    // optional ones that are enabled
 	Redis    string   `json:"redis"`    // the login in php.redis_login
 
-	Proxied []netip.AddrPort `json:"proxied"` // where HAProxy listens, without the mail ports that a takeover frees
+	Public  netip.Addr       `json:"public,omitzero"` // its address in DNS records
+	Proxied []netip.AddrPort `json:"proxied"`         // where HAProxy listens, without the mail ports that a takeover frees
 }
 
 // need is something that the manager's work may depend on.
@@ -204,13 +206,7 @@ func (s *survey) repository(ctx context.Context) (ok bool, fix string) {
 func (s *survey) sessions(ctx context.Context) (ok bool, fix string) {
 	name := s.Config.PHP.Sessions
 	fix = "install " + name + " with the manager's configuration, listening on all addresses; see SESSIONS in iwx-php(7)"
-	own := s.Identity.Address
-	if !own.IsValid() { // the source of its connections to the manager
-		if conn, err := net.Dial("udp", s.Identity.Manager.String()); err == nil {
-			own = conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-			conn.Close()
-		}
-	}
+	own := cmp.Or(s.Identity.Address, host.SourceTo(s.Identity.Manager.Addr()))
 	at := netip.AddrPortFrom(own, netip.MustParseAddrPort(s.Config.PHP.SessionServer).Port())
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
 	if err != nil {
@@ -247,7 +243,8 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 	if file := s.Config.PHP.RedisLogin; file != "" {
 		u.Redis, _ = atomicfile.ReadText(filepath.Join("/", s.Root, file))
 	}
-	if b := &c.Balancing; b.Engine == "haproxy" && !b.External && !s.Sandboxed() { // under --root, both may share one network
+	u.Public = c.Public(s.Identity.Address)[0]
+	if b := &c.Balancing; b.Engine == "haproxy" && !s.Config.LB.SharePorts && !b.External && !s.Sandboxed() { // under --root, both may share one network
 		u.Proxied = proxied(c)
 	}
 	for _, n := range (&survey{Server: s, cluster: c, proxied: u.Proxied}).needs() {

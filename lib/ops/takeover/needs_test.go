@@ -95,7 +95,7 @@ address_command = "provider route $IWX_ADDRESS"
 		}
 	}
 	manager := bare(t, settings)
-	c := &desired.Cluster{Mail: desired.Mail{Revision: "1"}, Balancing: lb.Setup{Engine: "haproxy", VIPs: []lb.VIP{{}}}}
+	c := &desired.Cluster{Identity: manager.Identity, Mail: desired.Mail{Revision: "1"}, Balancing: lb.Setup{Engine: "haproxy", VIPs: []lb.VIP{{}}}}
 	few, err := FindUses(t.Context(), manager, c)
 	if err != nil {
 		t.Fatal(err)

@@ -37,6 +37,7 @@ const Kind = "client-address"
 type Spec struct {
 	Listen    netip.AddrPort `json:"listen,omitzero"`  // where the service expects the PROXY protocol; none for HTTP without TLS
 	Balancers []netip.Prefix `json:"balancers"`        // the proxies that the service trusts
+	CDN       []netip.Prefix `json:"cdn,omitempty"`    // of "http": the networks whose headers name the visitor and the scheme
 	Secure    bool           `json:"secure,omitempty"` // of DefaultHost: also at port 443
 }
 
@@ -93,7 +94,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	if item.Name == DefaultHost {
 		return "have " + strings.Join(names, " and ") + " refuse requests for unknown host names", nil
 	}
-	return fmt.Sprintf("configure %s to trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(spec.Balancers), ", "), item.Name), nil
+	return fmt.Sprintf("configure %s to trust %s for client addresses of %s", strings.Join(names, " and "), strings.Join(vhost.Addresses(slices.Concat(spec.Balancers, spec.CDN)), ", "), item.Name), nil
 }
 
 // Apply implements converge.Applier.

@@ -24,6 +24,9 @@ func (w web) change(spec Spec) vhost.Change {
 	if w.service == DefaultHost {
 		return w.DefaultHost(spec.Balancers, spec.Secure)
 	}
+	if spec.CDN != nil {
+		return w.BehindCDN(spec.Balancers, spec.CDN)
+	}
 	return w.Forwarded(spec.Balancers)
 }
 

@@ -29,6 +29,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/process"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -347,6 +348,12 @@ func (s sshd) load(ctx context.Context, settings string) error {
 	changed, err := os.Stat(filepath.Dir(s.included())) // the file may be gone
 	if err != nil || wait.FileOlder(changed.ModTime(), started.ModTime()) {
 		return err
+	}
+	// At SIGHUP, an sshd that got its port from ssh.socket tries to bind it, and exits. A restart keeps the sessions.
+	if s == "" && host.SystemdRunning() {
+		if activated, _ := systemd.IsActive(ctx, "ssh.socket"); activated {
+			return cmp.Or(systemd.Do(ctx, "reset-failed", "ssh.service"), systemd.Do(ctx, "try-restart", "ssh.service")) // the first resets the start limit
+		}
 	}
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
 		return err

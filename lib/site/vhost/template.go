@@ -148,6 +148,7 @@ type Fields struct {
 	Root         string   // document root, which the user owns and cannot replace
 	FullHtaccess bool     // .htaccess may set everything, also what gives access to other sites
 	Certificate  string   // file with the certificate and its key, "" for none
+	CDN          bool     // lb.cdn is set; see Server.BehindCDN
 	Challenges   string   // directory for /.well-known/acme-challenge/ at port 80, "" for none
 	Index        []string // names of the pages that stand for a directory, nil for the usual ones
 	NotFound     bool     // paths that do not exist are not passed to index.php

@@ -40,6 +40,22 @@ type Config struct {
 // Cluster is the [cluster] table.
 type Cluster struct {
 	Port int `toml:"port" default:"2480" min:"1" max:"65535" doc:"TCP port of the manager's API on the quorum IP. It must be the same on every server."`
+
+	PublicAddresses string `toml:"public_addresses" default:"" rule:"mappings" doc:"Space-separated pairs such as 10.0.0.1=203.0.113.1: a server's cluster address or a virtual IP, and an address to publish for it. Set this behind NAT. Without a pair, a server's public addresses are those of its default routes. See iwx-network(7)."`
+	Firewall        bool   `toml:"firewall" default:"false" doc:"Close the ports of rpcbind, NFS, MariaDB and the PROXY protocol to hosts outside the cluster. iwx-cluster-setup enable firewall sets this."`
+	FirewallAllow   string `toml:"firewall_allow" default:"" rule:"prefixes" doc:"Space-separated addresses and networks that may also connect to those ports."`
+}
+
+// Public returns the addresses that cluster.public_addresses lists for addr.
+func (c Cluster) Public(addr netip.Addr) []netip.Addr {
+	pairs, _ := parseMappings(c.PublicAddresses)
+	return pairs[addr]
+}
+
+// Prefixes returns the networks in a valid setting, such as lb.cdn.
+func Prefixes(setting string) []netip.Prefix {
+	list, _ := parsePrefixes(setting)
+	return list
 }
 
 // Queue is the [queue] table.
@@ -87,6 +103,9 @@ type LB struct {
 	EndpointAllow string `toml:"endpoint_allow" default:"" rule:"prefixes" doc:"Space-separated addresses and networks of the external balancer. Only they and the manager may connect to endpoint_port."`
 	ClientAddress bool   `toml:"client_address" default:"true" doc:"With HAProxy, make the servers log client addresses instead of the manager's address."`
 	Proxies       string `toml:"proxies" default:"" rule:"prefixes" doc:"Space-separated addresses from which an external balancer connects. The servers trust and log the client addresses that it reports."`
+	CDN           string `toml:"cdn" default:"" rule:"cdn" doc:"Space-separated networks of a CDN in front of the cluster. Sites take the visitor's address and scheme from its X-Forwarded-For and X-Forwarded-Proto headers. See iwx-network(7)."`
+	SharePorts    bool   `toml:"share_ports" default:"false" doc:"Have nftables divert visitors to HAProxy, so that the web and mail servers can keep their ports. iwx-lb engine haproxy sets this."`
+	PathTest      bool   `toml:"path_test" default:"true" doc:"Test the paths that visitors take, and keep a node out of the pool if its path fails. Turn this off only if the test is wrong about your network."`
 }
 
 // Storage is the [storage] table.
@@ -202,16 +221,10 @@ type Log struct {
 
 // TrustedProxies returns the networks whose reports about the addresses of clients are
 // trusted, beside the cluster's own balancer.
-func (l LB) TrustedProxies() []netip.Prefix {
-	list, _ := parsePrefixes(l.Proxies)
-	return list
-}
+func (l LB) TrustedProxies() []netip.Prefix { return Prefixes(l.Proxies) }
 
 // Allowed returns the networks that may send requests to the health endpoint.
-func (l LB) Allowed() []netip.Prefix {
-	list, _ := parsePrefixes(l.EndpointAllow)
-	return list
-}
+func (l LB) Allowed() []netip.Prefix { return Prefixes(l.EndpointAllow) }
 
 // Source returns the path of the share on the server that exports it.
 func (s Share) Source() string {

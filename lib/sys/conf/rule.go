@@ -57,6 +57,13 @@ func (k Key) check(text string) (wrong string) {
 		}
 	case "prefixes":
 		_, err = parsePrefixes(text)
+	case "mappings":
+		_, err = parseMappings(text)
+	case "cdn":
+		var list []netip.Prefix
+		if list, err = parsePrefixes(text); len(list) > maxCDN || slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Bits() < 8 }) {
+			return fmt.Sprintf("expected at most %d networks, none larger than /8: anyone in them can claim any address", maxCDN)
+		}
 	case "uids":
 		_, _, err = parseUIDs(text)
 	case "web_server":
@@ -209,6 +216,24 @@ func parsePrefixes(text string) (list []netip.Prefix, err error) {
 		list = append(list, prefix)
 	}
 	return list, nil
+}
+
+// maxCDN limits the networks of a CDN, which every request is compared with.
+const maxCDN = 500
+
+// parseMappings reads space-separated pairs of addresses, INSIDE=PUBLIC.
+func parseMappings(text string) (map[netip.Addr][]netip.Addr, error) {
+	pairs := map[netip.Addr][]netip.Addr{}
+	for word := range strings.FieldsSeq(text) {
+		left, right, _ := strings.Cut(word, "=")
+		inside, err := netip.ParseAddr(left)
+		public, _ := netip.ParseAddr(right)
+		if err != nil || !public.IsGlobalUnicast() || strings.Contains(word, "%") || host.IsPublic(inside) && !host.IsPublic(public) {
+			return nil, fmt.Errorf("%q is not a cluster address and a public address, such as 10.0.0.1=203.0.113.1", word)
+		}
+		pairs[inside] = append(pairs[inside], public.Unmap())
+	}
+	return pairs, nil
 }
 
 // parseUIDs reads FIRST-LAST.

@@ -44,7 +44,6 @@ func debian() *Family {
 				Base: "/etc/apache2", Modules: "/usr/lib/apache2/modules", ErrorLog: "/var/log/apache2/error.log",
 				Tuning:  "/etc/apache2/conf-enabled/iwx-workers.conf",
 				Control: "apache2ctl", // sets the variables of envvars
-				Listen:  map[uint16]string{80: "/etc/apache2/ports.conf", 443: "/etc/apache2/ports.conf"},
 				Packages: map[string]string{
 					"php": "libapache2-mod-php", "mpm_itk": "libapache2-mpm-itk", "wsgi": "libapache2-mod-wsgi-py3", "security2": "libapache2-mod-security2",
 				},

@@ -49,7 +49,6 @@ func enterpriseLinux() *Family {
 				Base: "/etc/httpd", Modules: "modules", ErrorLog: "/var/log/httpd/error_log",
 				Packages: map[string]string{"ssl": "mod_ssl", "php": "php", "wsgi": "python3-mod_wsgi", "security2": "mod_security", "http2": "mod_http2"},
 				Stock:    "/etc/httpd/conf.d/ssl.conf",
-				Listen:   map[uint16]string{80: "/etc/httpd/conf/httpd.conf", 443: "/etc/httpd/conf.d/ssl.conf"},
 				Welcome:  "403",
 			},
 			nginx("nginx"),

@@ -87,7 +87,6 @@ type WebServer struct {
 	Control  string            // program that reads the configuration as the unit does, "" for the server itself
 	Packages map[string]string // of modules that do not come with the server, by module
 	Stock    string            // file with a virtual host of the package at port 443, which serves no site, "" for none
-	Listen   map[uint16]string // files that have it listen at a port, by port
 	Tuning   string            // file in which iwx raises the limit of requests, "" if that is high enough
 	Welcome  string            // the status with which it answers for / while there is no page, "" for 200
 }
@@ -195,19 +194,6 @@ func ModulePackage(server, module string) string {
 		}
 	}
 	return ""
-}
-
-// ListenFile returns the configuration file in which the web server listens at a port, for a message. If
-// none is known, it returns a general phrase.
-func ListenFile(server string, port uint16) string {
-	for _, f := range Families() {
-		for _, w := range f.Web {
-			if w.Name == server && w.Listen[port] != "" {
-				return w.Listen[port]
-			}
-		}
-	}
-	return server + "'s configuration"
 }
 
 // WebServers returns the names of the web servers of all families.

@@ -42,6 +42,7 @@ type Facts struct {
 	Addresses []Address `json:"addresses"`           // in the order of the interfaces
 	Users     []User    `json:"users"`               // ordinary ones, see FirstUID
 	Services  []User    `json:"services,omitempty"`  // of the services that a cluster carries
+	Network   *Network  `json:"network,omitempty"`   // nil from an earlier version
 }
 
 // Read collects the facts of the server below root. Given addresses replace
@@ -74,6 +75,9 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 	}
 	if f.Addresses, err = addresses(given); err != nil {
 		return Facts{}, err
+	}
+	if f.Network = new(Network); !p.Sandboxed() {
+		f.Network.Outward = Outward(f.Addresses)
 	}
 	if f.Users, f.Services, err = readUsers(p.Passwd); err != nil {
 		return Facts{}, err

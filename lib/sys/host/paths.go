@@ -41,6 +41,9 @@ type Paths struct {
 	JobLease     string // readable by all: until when this server may start jobs of sites
 	JobServer    string // on the manager: the server that runs them
 	Balance      string // 0700, sockets of iwx-lb daemon
+	PathTests    string // the results of the last test of the visitors' paths
+	EngineOpen   string // exists until an administrator chooses an engine or starts balancing
+	NoDatabase   string // lists the new nodes for which the sites have no database accounts yet
 	BalanceLock  string // held by the iwx-lb daemon of this server
 
 	// iwx-sited keeps serving the sites of a server that has left its cluster, so its files are apart from the others.
@@ -103,6 +106,9 @@ func At(root string) Paths {
 		JobServer:    at("run/iwx-jobs/server"),
 		Balance:      at("run/iwx/lb"),
 		Addresses:    at("run/iwx/addresses.json"),
+		PathTests:    at("var/lib/iwx/paths.json"),
+		EngineOpen:   at("var/lib/iwx/engine-open"),
+		NoDatabase:   at("run/iwx/no-database"),
 		BalanceLock:  at("run/iwx/lb/lock"),
 		SiteUnits:    at("var/lib/iwx-sited"),
 		SiteRun:      at("run/iwx-web"),

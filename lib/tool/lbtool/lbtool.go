@@ -7,6 +7,7 @@ package lbtool
 
 import (
 	"fmt"
+	"os"
 	"strings"
 
 	"iwx/lib/cli"
@@ -96,6 +97,10 @@ func open(c *cli.Context) (*balancing, error) {
 
 // warnIdle warns if a change has no effect yet.
 func (b *balancing) warnIdle(c *cli.Context) {
+	if _, err := os.Stat(b.EngineOpen); err == nil && !b.Balancer().Runs() {
+		c.Notef("next: iwx-lb start")
+		return
+	}
 	b.Balancer().WarnIfDown(c, "changes will take effect once it is running")
 }
 

@@ -77,6 +77,11 @@ func (v *statusVerb) page(c *cli.Context, b *balancing) error {
 			return err
 		}
 	}
+	paths := balancer.PathConditions(b.Server, &b.Setup)
+	for _, problem := range condition.NeedingAttention(paths) {
+		c.Warnf("%s", problem.Describe(c.Now()))
+	}
+	pools = append(paths, pools...)
 	if daemonOff && len(b.Setup.Policies) > 0 { // without policies there is nothing to run for
 		b.Balancer().WarnIfDown(c, "the states above may be out of date; the engine keeps its current configuration")
 		return cli.Exit(fault.Unhealthy)

@@ -36,6 +36,9 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if _, err := lb.AbilityOf(b.Setup.Engine); err != nil {
 		return err
 	}
+	if err := b.chooseEngine(c); err != nil {
+		return err
+	}
 	if err := b.saveStopped(c, false); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/lb"
 	"iwx/lib/lb/vip"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -20,7 +21,7 @@ type vipVerbs struct {
 }
 
 type vipAddVerb struct {
-	IP string `arg:"" name:"ip" help:"An unused address in one of this server's networks."`
+	IP string `arg:"" name:"ip" help:"An unused address in one of this server's networks, or a floating IP."`
 }
 
 // Run adds the address, and waits until the manager holds it. Repeating it is no error.
@@ -60,6 +61,9 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return err
 	}
+	if link, err := vip.Network(facts.Addresses, addr); err == nil && !b.Sandboxed() && host.IsPublic(addr) && !host.IsPublic(link.Addr()) {
+		c.Warnf("this server seems to be behind NAT; there, add a private address instead, and map it to %s in cluster.public_addresses", addr)
+	}
 	// With --root, the real network is not probed: only check that the address is in one of the server's
 	// networks.
 	if !b.Sandboxed() {
@@ -89,7 +93,12 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 	if !b.WarnIfDown("the address will be added once it is running") && len(b.Setup.Policies) == 0 {
 		c.Notef("hint: iwx-lb add web")
 	}
-	return b.AwaitVIPs(c)
+	if err := b.AwaitVIPs(c); err != nil || len(members) == 0 || !b.QueueDaemon().Runs() {
+		return err
+	}
+	results, err := balancer.TestPaths(c, b.Server)
+	warnOfPaths(c, slices.DeleteFunc(results, func(r balancer.PathResult) bool { return r.Node != "" || r.VIP != addr }))
+	return err
 }
 
 // parseVIP reads an address that can be a virtual IP.

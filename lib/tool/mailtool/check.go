@@ -49,7 +49,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	d := &domainChecker{mailboxes: m, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: maildns.BackupServers(c, m.Server, defaults.Servers)}
+	d := &domainChecker{mailboxes: m, inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()}, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: maildns.BackupServers(c, m.Server, defaults.Servers)}
 	d.checkNames(c)
 	if v.Outside != "" {
 		other, err := site.ParseDomain(v.Outside)
@@ -91,6 +91,7 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 // domainChecker collects what it finds about a domain.
 type domainChecker struct {
 	mailboxes *mailboxes
+	inside    *dns.Defaults // like defaults, but with cluster addresses
 	domain    string
 	resolver  resolver
 	defaults  *dns.Defaults

@@ -17,10 +17,14 @@ import (
 
 // publicSources returns the addresses that others see mail come from. Behind NAT, those of the mail host are the best guess.
 func (d *domainChecker) publicSources(host []netip.Addr) (list []netip.Addr) {
-	for _, source := range d.outgoing.Sources {
+	for _, source := range d.outgoing.Public(d.mailboxes.Config.Cluster) {
 		if !source.IsPrivate() {
 			list = append(list, source)
 			continue
+		}
+		if !d.mailboxes.Sandboxed() && !d.outgoing.SmartHost {
+			d.add("NAT", "unknown", condition.Warning, fmt.Sprintf("mail leaves from the private address %s, so the SPF record may omit the address that others see", source),
+				fmt.Sprintf("iwx-cluster-setup config set cluster.public_addresses='%s=PUBLIC-IP ...'; see iwx-network(7)", source))
 		}
 		list = append(list, slices.DeleteFunc(slices.Clone(host), func(a netip.Addr) bool { return a.Is4() != source.Is4() })...)
 	}

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/ops/maildns"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/human"
 )
 
 // noticeForeignMX warns if the public DNS sends a domain's mail elsewhere. A name server that does not answer at once
@@ -48,6 +49,9 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 	own, err := maildns.Read(c, m.Server, defaults)
 	if err != nil {
 		return err
+	}
+	if private, _ := cluster.Unpublished(); private != nil && !m.Sandboxed() {
+		c.Notef("note: the internet cannot reach %s; behind NAT, set cluster.public_addresses and run this again, see iwx-network(7)", human.JoinAtMost(private, 4))
 	}
 	hosted, terms := mail.HostedDomain{Name: domain, SendOnly: sendOnly, Key: m.directory.Keys[domain]}, own.SPFTerms()
 	zone := maildns.ZoneOf(zones, domain)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"iwx/lib/dns"
+	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
 )
@@ -41,7 +42,7 @@ func failure(name string) error {
 // given addresses.
 func checked(t *testing.T, item, records string, sources ...string) string {
 	d := &domainChecker{
-		mailboxes: &mailboxes{directory: &mail.Directory{}}, domain: "example.org",
+		mailboxes: &mailboxes{Server: &local.Server{}, directory: &mail.Directory{}}, domain: "example.org",
 		defaults: &dns.Defaults{}, outgoing: &mailserver.Outgoing{HELO: "mail.example.org"},
 		resolver: resolver{fakeDNS{txt: map[string]string{"example.org": records}}},
 	}

@@ -98,8 +98,8 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 
 // entrances returns the servers, and the virtual IPs at which the world is told to connect.
 func (d *domainChecker) entrances() []dns.Host {
-	list := slices.Clone(d.defaults.Servers)
-	for _, addr := range d.defaults.Mail {
+	list := slices.Clone(d.inside.Servers)
+	for _, addr := range d.inside.Mail {
 		if !slices.ContainsFunc(list, func(server dns.Host) bool { return slices.Contains(server.Addrs, addr) }) {
 			list = append(list, dns.Host{Name: addr.String(), Addrs: []netip.Addr{addr}})
 		}

@@ -16,7 +16,7 @@ import (
 func TestEachServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1")}
-		k := &domainChecker{defaults: &dns.Defaults{Servers: []dns.Host{{Name: "down", Addrs: addrs}, {Name: "elsewhere"}, {Name: "up", Addrs: addrs}}}}
+		k := &domainChecker{inside: &dns.Defaults{Servers: []dns.Host{{Name: "down", Addrs: addrs}, {Name: "elsewhere"}, {Name: "up", Addrs: addrs}}}}
 		err := k.eachServer(t.Context(), time.Minute, func(ctx context.Context, found *domainChecker, server dns.Host) {
 			if server.Name == "down" {
 				<-ctx.Done()

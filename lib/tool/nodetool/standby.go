@@ -12,7 +12,6 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
-	"iwx/lib/lb/vip"
 	"iwx/lib/local"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/ops/feature"
@@ -132,7 +131,7 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 		return err
 	}
 	for _, addr := range server.Identity.ManagerAddresses() {
-		if err := checkSecondAddress(here, addr.Addr()); err != nil {
+		if err := checkSecondAddress(here, server.Identity.Address, addr.Addr()); err != nil {
 			return err
 		}
 		if err := checkUnconfigured("/", addr.Addr()); err != nil {
@@ -142,19 +141,17 @@ func mayHaveStandby(c *cli.Context, server *local.Server, id string) error {
 	return nil
 }
 
-// checkSecondAddress fails if the manager has no other address in the network of the quorum IP. At the next boot it
-// would be in no network there, and iwx could not add the quorum IP.
-func checkSecondAddress(here []host.Address, quorum netip.Addr) error {
-	others := slices.DeleteFunc(slices.Clone(here), func(a host.Address) bool { return a.Addr() == quorum })
-	if _, err := vip.Network(others, quorum); err == nil {
+// checkSecondAddress fails unless the manager has a cluster address, own, that stays when the quorum IP moves.
+func checkSecondAddress(here []host.Address, own, quorum netip.Addr) error {
+	link, _ := host.Facts{Addresses: here}.Find(quorum)
+	stays := func(a host.Address) bool {
+		return a.Addr() != quorum && (a.Prefix.Contains(quorum) || a.Addr() == own && a.Interface == link.Interface && link.Prefix.IsSingleIP())
+	}
+	if own != quorum && slices.ContainsFunc(here, stays) {
 		return nil
 	}
-	network := "its network"
-	if link, err := vip.Network(here, quorum); err == nil {
-		network = fmt.Sprintf("%s on %s", link.Prefix.Masked(), link.Interface)
-	}
-	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s; because it can move to the standby, this server also needs a permanent address", quorum, network),
-		"add another address in that network, both now and in the system's network configuration, then run this again")
+	return fault.Hint(fault.New(fault.Failed, "the quorum IP %s is this server's only address in %s on %s, so it cannot move to a standby", quorum, link.Prefix.Masked(), link.Interface),
+		"choose an unused address in the private network: iwx-cluster-setup quorum-ip IP")
 }
 
 // networkFiles has the patterns of the files in which systems configure addresses.

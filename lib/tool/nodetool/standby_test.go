@@ -20,11 +20,11 @@ func TestOther(t *testing.T) {
 		}
 		return here
 	}
-	if err := checkSecondAddress(at("192.0.2.10/24", "192.0.2.1/24"), quorum); err != nil {
+	if err := checkSecondAddress(at("192.0.2.10/24", "192.0.2.1/24"), netip.MustParseAddr("192.0.2.1"), quorum); err != nil {
 		t.Error(err)
 	}
 	for _, here := range [][]host.Address{at("192.0.2.10/24"), at("192.0.2.10/24", "192.0.2.80/32", "198.51.100.1/24")} {
-		if err := checkSecondAddress(here, quorum); err == nil || !strings.Contains(err.Error(), "only address in 192.0.2.0/24 on eth0") {
+		if err := checkSecondAddress(here, netip.MustParseAddr("192.0.2.1"), quorum); err == nil || !strings.Contains(err.Error(), "only address in 192.0.2.0/24 on eth0") {
 			t.Errorf("%v: %v", here, err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 type enableVerb struct {
-	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail or backups."`
+	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail, backups or firewall."`
 	DryRun   bool     `help:"Show the plan without carrying it out."`
 	cli.Yes
 }

@@ -11,10 +11,11 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 type managerVerb struct {
-	QuorumIP ip       `name:"quorum-ip" required:"" placeholder:"IP" complete:"address" help:"Floating address at which nodes reach the manager; iwx adds it if no interface has it."`
+	QuorumIP ip       `name:"quorum-ip" placeholder:"IP" complete:"address" help:"Floating address at which nodes reach the manager; iwx adds it if no interface has it. Omit it for a single server."`
 	Name     string   `placeholder:"NAME" help:"Cluster name (default: the host name)."`
 	Address  ip       `placeholder:"IP" complete:"address" help:"With --root: the server's own address, as distinct from the quorum IP."`
 	Ignore   []string `placeholder:"CHECK" complete:"check" help:"Continue even if this check fails."`
@@ -24,6 +25,15 @@ type managerVerb struct {
 // Run makes this server the manager of a new cluster. Only the recovery key goes to standard
 // output.
 func (v *managerVerb) Run(c *cli.Context) error {
+	alone := !v.QuorumIP.IsValid()
+	if alone {
+		addresses, _ := host.Addresses()
+		own := host.Outward(addresses)
+		if own == nil || host.At(c.Root).Sandboxed() {
+			return fault.Hint(fault.New(fault.Usage, "missing required flag: --quorum-ip=IP"), "iwx-cluster-setup manager --help")
+		}
+		v.QuorumIP.Addr = own[0]
+	}
 	here, err := setup.OpenWithFacts(c, local.At(c), v.Address.Addr, v.QuorumIP.Addr)
 	if err != nil {
 		return err
@@ -34,7 +44,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 	}
 	if existing := here.Identity; existing == nil {
 		s := here.PreflightHost(preflight.Manager)
-		s.QuorumIP, s.New = v.QuorumIP.Addr, true
+		s.QuorumIP, s.New, s.Alone = v.QuorumIP.Addr, true, alone
 		if err := here.RequireChecks(s, v.Ignore); err != nil {
 			return err
 		}
@@ -79,7 +89,7 @@ func (v *managerVerb) Run(c *cli.Context) error {
 		here.Notef("the load balancing engine is %s", name)
 	}
 	here.PrintStart()
-	here.Notef("next: iwx-cluster-setup enable web php database mail backups")
+	here.Notef("next: iwx-cluster-setup enable web php database mail backups firewall")
 	here.Notef("then, for each node: iwx-node add NAME --ssh root@HOST")
 	return nil
 }

@@ -148,16 +148,21 @@ const holdLimit = 20 * time.Second
 // its health endpoint. Without iwx-queued on the manager it returns at once. After holdLimit it
 // fails with exit code 124, and names what is missing; the daemons go on.
 func (b *Balancing) AwaitVIPs(c context.Context) error {
+	return b.AwaitItems(c, holdLimit, vip.Kind, endpoint.Kind)
+}
+
+// AwaitItems is AwaitVIPs for any kinds of profile items.
+func (b *Balancing) AwaitItems(c context.Context, limit time.Duration, kinds ...string) error {
 	if !b.QueueDaemon().Runs() {
 		return nil
 	}
 	var left []string
-	late, err := b.Wait(c, holdLimit, func() (bool, error) {
+	late, err := b.Wait(c, limit, func() (bool, error) {
 		nodes, err := b.Store.StatusesWithLeaving(c)
 		if err != nil {
 			return false, err
 		}
-		known, err := desired.LoadTraffic(c, b.Server, nodes)
+		known, err := desired.LoadAddresses(c, b.Server)
 		if err != nil {
 			return false, err
 		}
@@ -167,25 +172,25 @@ func (b *Balancing) AwaitVIPs(c context.Context) error {
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return false, err
 		}
-		left = unappliedItems(b.Identity.Name, managerDoc.Items, saved.Status)
+		left = unappliedItems(b.Identity.Name, managerDoc.Items, saved.Status, kinds)
 		for i := range nodes {
 			if n := &nodes[i]; n.Membership == cluster.Member && n.QueueState() != cluster.StateUnreachable {
-				left = append(left, unappliedItems(n.Name, documents[n.ID].Items, n.Profile())...)
+				left = append(left, unappliedItems(n.Name, documents[n.ID].Items, n.Profile(), kinds)...)
 			}
 		}
 		return len(left) == 0, nil
 	})
 	if late {
-		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", human.Duration(holdLimit), human.JoinAtMost(left, 3)),
+		return fault.Hint(fault.New(fault.TimedOut, "not finished after %s: %s; the daemon is still working on it", human.Duration(limit), human.JoinAtMost(left, 3)),
 			"iwx-cluster-setup status\niwx-node status")
 	}
 	return err
 }
 
-// unappliedItems compares the items of a server's profile with its status. It returns the virtual IPs and the
-// health endpoint that the server has not applied or removed yet, as "web1: vip 192.0.2.80".
-func unappliedItems(server string, items []converge.Item, s converge.Status) (left []string) {
-	for _, r := range s.Unapplied(items, func(kind string) bool { return kind == vip.Kind || kind == endpoint.Kind }) {
+// unappliedItems compares the items of a server's profile with its status. It returns those of some kinds
+// that the server has not applied or removed yet, as "web1: vip 192.0.2.80".
+func unappliedItems(server string, items []converge.Item, s converge.Status, kinds []string) (left []string) {
+	for _, r := range s.Unapplied(items, func(kind string) bool { return slices.Contains(kinds, kind) }) {
 		text := fmt.Sprintf("%s: %s", server, &r)
 		if r.Removal {
 			text = fmt.Sprintf("%s: undo %s", server, &r)

@@ -4,7 +4,8 @@
 // node, which the manager forwards.
 //
 // It has both ends: Ask is the manager's, for all nodes at once, and Answer a node's. Package vip makes
-// the packets, and package preflight evaluates the result. The test changes no address, route or filter.
+// the packets, and Judge evaluates the result. The nodes also connect to the balanced ports, as visitors would.
+// The test changes no address, route or filter.
 package pathtest
 
 import (
@@ -14,12 +15,16 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
+	"syscall"
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/converge/firewall"
+	"iwx/lib/lb/health"
 	"iwx/lib/lb/vip"
-	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -30,31 +35,48 @@ const (
 	sendsEnough = 10
 )
 
-// route is the way to another server on a link of this one.
-type route struct {
-	link string
-	own  netip.Addr // this server's address there
-	to   net.HardwareAddr
+// Answer is a node's end of a path test. It fills in the report, at the latest when ctx ends.
+func Answer(ctx context.Context, pathTest *cluster.PathTest, report *cluster.PathTestReport) (err error) {
+	outcomes, admits := make([]health.Outcome, len(pathTest.Ports)), firewall.UFW("/")
+	var visits sync.WaitGroup
+	for i, at := range pathTest.Ports {
+		visits.Go(func() { _ = panics.Catch(func() error { outcomes[i] = visit(ctx, at); return nil }) })
+		if admits != nil && !admits(fmt.Sprint(at.Port(), "/tcp"), netip.Addr{}) {
+			report.Filtered = append(report.Filtered, at.Port())
+		}
+	}
+	if len(pathTest.Paths) > 0 {
+		report.Gateways = lists.Map(host.Internet(), func(far netip.Addr) netip.Addr { return vip.Gateway(ctx, far) })
+		report.Came, err = exchange(ctx, pathTest)
+	}
+	visits.Wait()
+	report.Ports = map[netip.AddrPort]health.Outcome{}
+	for i, outcome := range outcomes {
+		if outcome != "" {
+			report.Ports[pathTest.Ports[i]] = outcome
+		}
+	}
+	return err
 }
 
-// find returns the interface, this server's address on it, and the hardware address by which to reach the
-// address to. It fails if that address is on no link of this server, or does not answer there.
-func find(ctx context.Context, here []host.Address, to netip.Addr) (route, error) {
-	network, err := vip.Network(here, to)
-	if err != nil {
-		return route{}, fmt.Errorf("%s is not on any network that this server is attached to", to)
+// visit connects to a port of another server. It returns "" if no route leads there.
+func visit(ctx context.Context, at netip.AddrPort) health.Outcome {
+	if source := host.SourceTo(at.Addr()); !source.IsGlobalUnicast() || source == at.Addr() {
+		return ""
 	}
-	mac, err := host.ProbeAddress(ctx, network.Interface, to)
-	if err == nil && mac == nil {
-		err = fmt.Errorf("no server answers for %s on %s", to, network.Interface)
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String())
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return health.Refused
+	} else if err != nil {
+		return health.TimedOut
 	}
-	return route{network.Interface, network.Addr(), mac}, err
+	conn.Close()
+	return health.OK
 }
 
-// Answer is a node's end of a path test. It sends packets to the manager until ctx ends, or until it has
-// received all of the manager's and has sent enough. It returns the addresses to which it received
-// packets.
-func Answer(ctx context.Context, here []host.Address, pathTest *cluster.PathTest) ([]netip.Addr, error) {
+// exchange sends packets to the manager until ctx ends, or until it has received all of the manager's and has sent
+// enough. It returns the addresses to which it received packets.
+func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, error) {
 	receiver, err := vip.Listen()
 	if err != nil {
 		return nil, err
@@ -62,24 +84,15 @@ func Answer(ctx context.Context, here []host.Address, pathTest *cluster.PathTest
 	defer receiver.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	var routes []route
-	for _, p := range pathTest.Paths {
-		r, err := find(ctx, here, p.Manager)
-		if err != nil {
-			return nil, err
-		}
-		routes = append(routes, r)
-	}
 	sent := make(chan error, 1)
 	go func() {
-		// Send packets like answers to a client, and others from this server's own address.
+		// Send packets from this server's own address, and others like replies to a client. One that cannot be sent
+		// counts as lost.
 		sent <- panics.Catch(func() error {
 			return repeat(ctx, func() error {
-				for i, p := range pathTest.Paths {
-					for _, from := range []netip.Addr{p.VIP, routes[i].own} {
-						if err := vip.Send(routes[i].link, routes[i].to, vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce}); err != nil {
-							return err
-						}
+				for _, p := range pathTest.Paths {
+					for _, from := range []netip.Addr{host.SourceTo(p.Manager), p.VIP} {
+						_ = vip.SendRouted(ctx, vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce})
 					}
 				}
 				return nil
@@ -96,7 +109,7 @@ func Answer(ctx context.Context, here []host.Address, pathTest *cluster.PathTest
 		}
 		if p.Text == pathTest.Nonce && !slices.Contains(received, p.To) {
 			received = append(received, p.To)
-			if len(received) == len(pathTest.Paths)+1 { // the virtual addresses and its own
+			if !slices.ContainsFunc(pathTest.Paths, func(p cluster.TestedPath) bool { return !slices.Contains(received, p.VIP) }) {
 				time.AfterFunc(sendsEnough*sendEvery, stop)
 			}
 		}
@@ -137,67 +150,62 @@ func Paths(here []host.Address, vips []netip.Addr) ([]cluster.TestedPath, error)
 	return list, nil
 }
 
-// Peer is a node for Ask.
+// Peer is a node for Ask, with the paths of one IP version.
 type Peer struct {
 	Addr     netip.Addr // its own
 	PathTest *cluster.PathTest
 }
 
 // Ask is the manager's end of a path test. It sends packets to all nodes until ctx ends. By the nonce of each
-// node, it returns the source addresses of the packets that arrived, and the error if it could not send.
-func Ask(ctx context.Context, here []host.Address, peers []Peer) (received map[string][]netip.Addr, sendErrs map[string]error, err error) {
+// node, it returns the source addresses of the packets that arrived.
+func Ask(ctx context.Context, here []host.Address, peers []Peer) (received map[string][]netip.Addr, err error) {
 	receiver, err := vip.Listen()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer receiver.Close()
-	received, sendErrs = map[string][]netip.Addr{}, map[string]error{}
-	type end struct {
-		nonce string
-		err   error
-	}
-	ends := make(chan end, len(peers))
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	received = map[string][]netip.Addr{}
 	for _, p := range peers {
 		received[p.PathTest.Nonce] = nil
-		go func() { ends <- end{p.PathTest.Nonce, panics.Catch(func() error { return p.ask(ctx, here) })} }()
+		senders.Go(func() { _ = panics.Catch(func() error { return p.ask(ctx, here) }) }) // the node reports that nothing came
 	}
 	for {
-		p, receiveErr := receiver.Next(ctx)
-		if receiveErr != nil {
-			err = unlessOver(receiveErr)
-			break
+		p, err := receiver.Next(ctx)
+		if err != nil {
+			return received, unlessOver(err)
 		}
 		if list, ours := received[p.Text]; ours && !slices.Contains(list, p.From) {
 			received[p.Text] = append(list, p.From)
 		}
 	}
-	for range peers {
-		e := <-ends
-		sendErrs[e.nonce] = e.err
-	}
-	return received, sendErrs, err
 }
 
 // ask sends packets like those of a client to one node, and others to the node's own address.
 func (p *Peer) ask(ctx context.Context, here []host.Address) error {
-	r, err := find(ctx, here, p.Addr)
-	if ctx.Err() != nil {
-		return nil
+	link, err := vip.Network(here, p.Addr)
+	if err != nil || len(p.PathTest.Paths) == 0 {
+		return err
 	}
-	if err != nil {
-		return fault.Hint(err, "direct routing requires all servers to be on the same network segment; use a tunnel instead: iwx-lb edit SERVICE --forwarding tun")
+	mac, err := host.ProbeAddress(ctx, link.Interface, p.Addr)
+	if mac == nil {
+		return err
 	}
 	return repeat(ctx, func() error {
 		for _, path := range p.PathTest.Paths {
+			if path.VIP.Is4() != p.Addr.Is4() {
+				continue
+			}
 			// A client's address, which is nobody's (RFC 5737, RFC 3849).
 			client := netip.AddrFrom4([4]byte{198, 51, 100, 1})
 			if path.VIP.Is6() {
 				client = netip.MustParseAddr("2001:db8:ffff::1")
 			}
-			if err := vip.Send(r.link, r.to, vip.Packet{From: client, To: path.VIP, Text: p.PathTest.Nonce}); err != nil {
+			if err := vip.Send(link.Interface, mac, vip.Packet{From: client, To: path.VIP, Text: p.PathTest.Nonce}); err != nil {
 				return err
 			}
 		}
-		return vip.Send(r.link, r.to, vip.Packet{From: r.own, To: p.Addr, Text: p.PathTest.Nonce})
+		return vip.Send(link.Interface, mac, vip.Packet{From: link.Addr(), To: p.Addr, Text: p.PathTest.Nonce})
 	})
 }

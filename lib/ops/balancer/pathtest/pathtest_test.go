@@ -56,17 +56,16 @@ func (o *outcome) play(ctx context.Context, part string) error {
 		if pathTest.Paths, err = Paths(here, vips); err != nil {
 			return err
 		}
-		came, failed, err := Ask(ctx, here, []Peer{{Addr: netip.MustParseAddr("192.0.2.2"), PathTest: pathTest}})
+		came, err := Ask(ctx, here, []Peer{{Addr: netip.MustParseAddr("192.0.2.2"), PathTest: pathTest}, {Addr: netip.MustParseAddr("2001:db8::2"), PathTest: pathTest}})
 		o.Came = came[nonce]
-		if err == nil {
-			err = failed[nonce]
-		}
 		return err
 	}
 	for i, own := range addrs("192.0.2.1", "2001:db8::1") {
 		pathTest.Paths = append(pathTest.Paths, cluster.TestedPath{VIP: vips[i], Manager: own})
 	}
-	o.Came, err = Answer(ctx, here, pathTest)
+	var report cluster.PathTestReport
+	err = Answer(ctx, pathTest, &report)
+	o.Came = report.Came
 	return err
 }
 
@@ -172,24 +171,24 @@ func (n *namespace) play(part string) <-chan outcome {
 // server.
 func TestPathTest(t *testing.T) {
 	const (
-		vips  = "192.0.2.80 2001:db8::80"
+		own   = "192.0.2.2 2001:db8::2"
 		nodes = "192.0.2.2 192.0.2.80 2001:db8::2 2001:db8::80"
 	)
 	for _, tt := range []struct {
-		name          string
-		port, rules   string
-		held          bool   // the node has the virtual addresses too
-		out, in, fail string // reasons at the manager, and at the node
+		name        string
+		port, rules string
+		held        bool   // the node has the virtual addresses too
+		out, in     string // what arrives at the manager, and at the node
 	}{
-		{name: "an open network", out: nodes, in: "192.0.2.2 " + vips},
-		{name: "an open network, in use", held: true, out: nodes, in: "192.0.2.2 " + vips},
+		{name: "an open network", out: nodes, in: nodes},
+		{name: "an open network, in use", held: true, out: nodes, in: nodes},
 		{"foreign sources from the node", "node", "ip saddr != 192.0.2.2 drop; ip6 saddr 2001:db8::80 drop", true,
-			"192.0.2.2 2001:db8::2", "192.0.2.2 " + vips, ""},
-		{"foreign sources of IPv4 alone", "node", "ip saddr != 192.0.2.2 drop", false, "192.0.2.2 2001:db8::2 2001:db8::80", "192.0.2.2 " + vips, ""},
-		{"foreign sources from the manager", "manager", "ip saddr != 192.0.2.1 drop; ip6 saddr != 2001:db8::1 ip6 nexthdr udp drop", false, nodes, "192.0.2.2", ""},
-		{"foreign destinations from the manager", "manager", "ip daddr 192.0.2.80 drop; ip6 daddr 2001:db8::80 drop", false, nodes, "192.0.2.2", ""},
-		{"all of UDP", "node", "meta l4proto udp drop", false, "", "192.0.2.2 " + vips, ""},
-		{"everything", "node", "drop", false, "", "", "no server answers for 192.0.2.2 on eth0"},
+			"192.0.2.2 2001:db8::2", nodes},
+		{"foreign sources of IPv4 alone", "node", "ip saddr != 192.0.2.2 drop", false, "192.0.2.2 2001:db8::2 2001:db8::80", nodes},
+		{"foreign sources from the manager", "manager", "ip saddr != 192.0.2.1 drop; ip6 saddr != 2001:db8::1 ip6 nexthdr udp drop", false, nodes, own},
+		{"foreign destinations from the manager", "manager", "ip daddr 192.0.2.80 drop; ip6 daddr 2001:db8::80 drop", false, nodes, own},
+		{"all of UDP", "node", "meta l4proto udp drop", false, "", nodes},
+		{"everything", "node", "drop", false, "", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -205,7 +204,7 @@ func TestPathTest(t *testing.T) {
 			}
 			asked, answered := manager.play("manager"), node.play("node")
 			here, there := <-asked, <-answered
-			if got := words(here.Came); got != words(addrs(strings.Fields(tt.out)...)) || here.Error != tt.fail {
+			if got := words(here.Came); got != words(addrs(strings.Fields(tt.out)...)) || here.Error != "" {
 				t.Errorf("to the manager came %q, %s", got, here.Error)
 			}
 			if got := words(there.Came); got != words(addrs(strings.Fields(tt.in)...)) {

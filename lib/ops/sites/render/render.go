@@ -63,6 +63,7 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		return "", err
 	}
 	f := vhost.FieldsOf(server.Root, s)
+	f.CDN = server.Config.LB.CDN != ""
 	text, err := web.Render(s.Template, f)
 	if err != nil || s.Suspended {
 		return text, err

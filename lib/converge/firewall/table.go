@@ -1,0 +1,83 @@
+// Package firewall manages iwx's own tables in nftables, nft(8), and reads the rules of ufw. It never changes another
+// program's rules.
+package firewall
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"strings"
+
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+)
+
+// Table is the name of a table for both IP versions.
+type Table string
+
+// The tables.
+const (
+	Internal Table = "iwx-firewall" // closes the internal ports
+	Diverted Table = "iwx-haproxy"  // sends visitors to HAProxy
+	Direct   Table = "iwx-direct"   // gets direct routing through ufw and firewalld
+)
+
+// mark returns a comment by which a version of the rules can be recognized.
+func mark(chains string) string { return fmt.Sprintf(`comment "%.8x"`, sha256.Sum256([]byte(chains))) }
+
+// Has reports whether the table has what Put wrote for these chains.
+func (t Table) Has(ctx context.Context, chains string) bool {
+	out, err := command.Run(ctx, "nft", "list table inet "+string(t))
+	return chains == "" && err != nil && ctx.Err() == nil || strings.Contains(string(out), mark(chains))
+}
+
+// Put replaces the table's chains in one transaction, or deletes the table if there are none. Repeating it changes nothing.
+func (t Table) Put(ctx context.Context, chains string) error {
+	if t.Has(ctx, chains) {
+		return nil
+	}
+	text := fmt.Sprintf("add table inet %s; delete table inet %[1]s\n", t)
+	if chains != "" {
+		text += fmt.Sprintf("table inet %s {\n%schain revision { return %s; }\n}\n", t, chains, mark(chains))
+	}
+	_, err := command.Run(ctx, "nft", text)
+	return fault.Wrap(Explain(err), "nftables table %s", t)
+}
+
+// Explain adds the message of nft to its error.
+func Explain(err error) error {
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		exit.Stderr, _, _ = bytes.Cut(exit.Stderr, []byte("\n")) // the other lines repeat the command
+	}
+	return fault.WithStderr(err)
+}
+
+// DeleteTables deletes all tables of this package, as far as it can.
+func DeleteTables(ctx context.Context) {
+	for _, t := range []Table{Internal, Diverted, Direct} {
+		_ = t.Put(ctx, "")
+	}
+}
+
+// Chain returns a base chain that accepts what its rules, one per line, do not drop.
+func Chain(kind, hook string, priority int, rules string) string {
+	return fmt.Sprintf("chain %s_%s_%d {\ntype %[1]s hook %[2]s priority %[3]d\n%s}\n", kind, hook, priority, rules)
+}
+
+// Family returns nft's name for the IP version of an address.
+func Family(addr netip.Addr) string { return map[bool]string{true: "ip", false: "ip6"}[addr.Is4()] }
+
+// From returns the expression that matches packets from a network.
+func From(network netip.Prefix) string { return Family(network.Addr()) + " saddr " + network.String() }
+
+// To returns the expression that matches TCP packets to an address and port.
+func To(at netip.AddrPort) string {
+	return fmt.Sprintf("%s daddr %s tcp dport %d", Family(at.Addr()), at.Addr(), at.Port())
+}
+
+// Opening matches the first packet of a TCP connection.
+const Opening = "tcp flags & (syn | ack) == syn"

@@ -1,0 +1,140 @@
+package desired
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
+)
+
+// LoadAddresses is Load without backups and zones.
+func LoadAddresses(ctx context.Context, s *local.Server) (*Cluster, error) {
+	members, err := loadMembers(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return load(ctx, s, members)
+}
+
+// outward returns host.Outward for the server with a cluster address.
+func (c *Cluster) outward(addr netip.Addr) []netip.Addr {
+	if addr == c.ownAddress() {
+		return c.Outward
+	}
+	for i := range c.Members {
+		if n := &c.Members[i]; n.Address == addr && n.Network != nil {
+			return n.Network.Outward[:min(2, len(n.Network.Outward))]
+		}
+	}
+	return nil
+}
+
+// Public returns the addresses under which the world knows servers and virtual IPs: those in the settings, or else the
+// public ones of the default routes. An address stands for itself if it is public, or if nothing replaces it.
+func (c *Cluster) Public(addrs ...netip.Addr) (list []netip.Addr) {
+	for _, addr := range addrs {
+		found := c.Config.Cluster.Public(addr)
+		if found == nil {
+			found = []netip.Addr{addr}
+			for _, other := range c.outward(addr) {
+				switch other = append(c.Config.Cluster.Public(other), other)[0]; {
+				case !host.IsPublic(other) || other.Zone() != "":
+				case other.Is4() != addr.Is4():
+					found = append(found, other)
+				case !host.IsPublic(addr):
+					found[0] = other
+				}
+			}
+		}
+		for _, public := range found {
+			if !slices.Contains(list, public) {
+				list = append(list, public)
+			}
+		}
+	}
+	return list
+}
+
+// Unpublished returns the servers and virtual IPs that have only a private address, and whether any has a public one.
+func (c *Cluster) Unpublished() (private []string, anyPublic bool) {
+	for _, addr := range c.Public(slices.Concat(c.Balancing.Addrs(), []netip.Addr{c.ownAddress()}, c.memberAddresses())...) {
+		if anyPublic = anyPublic || host.IsPublic(addr); !host.IsPublic(addr) {
+			private = append(private, addr.String())
+		}
+	}
+	return private, anyPublic
+}
+
+// BalancedAt returns the addresses at which the engine reaches the server with a cluster address. IPVS cannot change
+// the IP version, so it needs a second one for virtual IPs of the other version.
+func (c *Cluster) BalancedAt(addr netip.Addr) []netip.Addr {
+	list := []netip.Addr{addr}
+	for _, other := range c.outward(addr) {
+		if b := &c.Balancing; other.Is4() != addr.Is4() && b.Engine == "ipvs" && !b.External && host.OfFamily(b.Addrs(), other).IsValid() {
+			list = append(list, other)
+		}
+	}
+	return list
+}
+
+// databasePort returns the port of the cluster's own MariaDB, or nothing.
+func (c *Cluster) databasePort() []uint16 {
+	_, text := c.Config.Database.Endpoint()
+	if port, _ := strconv.ParseUint(text, 10, 16); c.Config.Database.Server != "" && c.Config.Database.Login == "" {
+		return []uint16{uint16(port)}
+	}
+	return nil
+}
+
+// PortsInUse returns the TCP ports of the manager that visitors and nodes cannot do without.
+func (c *Cluster) PortsInUse() []uint16 {
+	ports, nodes := append([]uint16{}, c.databasePort()...), len(c.Members) > 0
+	for port, used := range map[uint16]bool{
+		80: c.Sites, 443: c.Secure, 25: c.Mail.Revision != "", c.Identity.Manager.Port(): nodes,
+		firewall.NFS: c.Config.Storage.Enabled && c.Config.Storage.Server == "",
+	} {
+		if used {
+			ports = append(ports, port)
+		}
+	}
+	return append(ports, lists.Map(c.Balancing.Policies, func(p lb.Policy) uint16 { return p.Port })...)
+}
+
+// addFirewall closes the internal ports of a server. It comes first, so that it admits a new node before the exports do.
+func (c *Cluster) addFirewall(profile *items, id string) {
+	if !c.Config.Cluster.Firewall || c.Sandboxed {
+		return
+	}
+	spec := firewall.Spec{Ports: c.databasePort(), Allow: slices.Concat(c.ownAddresses(), conf.Prefixes(c.Config.Cluster.FirewallAllow))}
+	spec.Allow = append(spec.Allow, lists.Map(c.memberAddresses(), host.Single)...)
+	if c.Balancing.External {
+		spec.Allow = slices.Concat(spec.Allow, c.Config.LB.TrustedProxies(), c.Config.LB.Allowed())
+	}
+	for _, service := range c.Balancing.ProxiedServices(id) {
+		if port := service.ProxyPort(); port != 0 {
+			spec.Ports = append(spec.Ports, port)
+		}
+	}
+	profile.add(converge.Make(firewall.Kind, "internal ports", spec))
+}
+
+// firewallApplier leaves the rules in place on a manager that was replaced, because its MariaDB keeps running.
+type firewallApplier struct {
+	firewall.Applier
+	server *local.Server
+}
+
+func (a firewallApplier) Remove(ctx context.Context, item converge.Item) error {
+	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil {
+		return err
+	}
+	return a.Applier.Remove(ctx, item)
+}

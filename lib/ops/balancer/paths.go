@@ -1,0 +1,169 @@
+package balancer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"reflect"
+	"slices"
+	"time"
+
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
+	"iwx/lib/condition"
+	"iwx/lib/converge/firewall"
+	"iwx/lib/lb"
+	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/lists"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/wait"
+)
+
+// PathResult says whether visitors get through to a node, or if Node is empty, to a virtual IP.
+type PathResult struct {
+	lb.Path
+	preflight.Result
+	Node, Name string
+
+	Absent   bool // nobody took part in the test, or nothing depends on it
+	Awaited  bool // the node can take part, but never has
+	Passed   bool // the path has worked at some time
+	Repeated bool // the previous test had the same result
+}
+
+// Check returns the result as iwx-lb preflight shows it.
+func (r PathResult) Check() prereq.Check {
+	name := preflight.NameNetwork + " " + r.Name
+	if r.Node == "" {
+		name = "visitors " + r.VIP.String()
+	}
+	return prereq.Check{Name: name, Status: r.Status, Detail: r.Detail, Remedy: r.Remedy}
+}
+
+// savedPaths returns the last results. The next test replaces a file that cannot be read.
+func savedPaths(s *local.Server) (list []PathResult) {
+	text, _ := os.ReadFile(s.PathTests)
+	_ = json.Unmarshal(text, &list)
+	return list
+}
+
+func findPath(list []PathResult, node string, path lb.Path) PathResult {
+	if i := slices.IndexFunc(list, func(r PathResult) bool { return r.Node == node && r.Path == path }); i >= 0 {
+		return list[i]
+	}
+	return PathResult{Awaited: true}
+}
+
+// savePaths combines new results with the previous ones. A node's path that has failed stays failed until it passes.
+func savePaths(s *local.Server, results []PathResult) error {
+	before := savedPaths(s)
+	after := lists.Map(results, func(r PathResult) PathResult {
+		old := findPath(before, r.Node, r.Path)
+		if old.Status == prereq.Fail && r.Status == prereq.Warn && r.Node != "" {
+			return old
+		}
+		r.Awaited, r.Passed, r.Repeated = r.Awaited && old.Awaited, old.Passed || r.Status == prereq.OK, r.Status == old.Status && r.Absent == old.Absent
+		return r
+	})
+	text, err := json.Marshal(after)
+	if err != nil || slices.Equal(before, after) {
+		return err
+	}
+	defer daemon.Poke(s.Balance)
+	return atomicfile.Write(s.PathTests, text, 0o600)
+}
+
+// blocked returns lb.Server.Blocked. A node leaves a pool only if its path has worked before, so that the first test
+// after an upgrade changes nothing.
+func blocked(results []PathResult, setup *lb.Setup, server *lb.Server, reachable bool) map[lb.Path]lb.Block {
+	blocks := map[lb.Path]lb.Block{}
+	for _, path := range pathsOf(setup, server) {
+		if r := findPath(results, server.ID, path); r.Status == prereq.Fail {
+			blocks[path] = lb.Block{Reason: r.Detail + "; fix: " + r.Remedy, Evict: r.Passed && r.Repeated}
+		} else if r.Awaited && reachable {
+			blocks[path] = lb.Block{Reason: "its network path has not been tested yet"}
+		}
+	}
+	return blocks
+}
+
+// PathConditions returns the paths that have failed or could not be tested. It waits for a second test to confirm a
+// result, unless that keeps a new node out of its pools.
+func PathConditions(s *local.Server, setup *lb.Setup) (list []condition.Condition) {
+	if !testsPaths(s, setup) || !s.Balancer().Runs() {
+		return nil
+	}
+	for _, r := range savedPaths(s) {
+		c := condition.Condition{Kind: "path", Item: r.VIP.String(), Node: r.Name, State: "unconfirmed", Severity: condition.Warning, Detail: r.Detail, Hint: r.Remedy}
+		switch {
+		case r.Status == prereq.Fail && (r.Repeated || r.Node != "" && !r.Passed):
+			c.State, c.Severity = "blocked", condition.Failed
+		case r.Status == prereq.OK || !r.Repeated:
+			continue
+		case r.Absent: // a silent node has a condition of its own
+			c.Severity, c.Advice = condition.OK, true
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// Intervals of the daemon's work on the network.
+const (
+	testEvery  = 30 * time.Second
+	testAgain  = 3 * time.Second // while a result is in doubt
+	rulesEvery = 10 * time.Second
+)
+
+// repeat calls do whenever the setup or the list of servers changes, and after the pause that do returns.
+func (b *balancer) repeat(name string, do func(context.Context, *wanted) (time.Duration, error)) daemon.Member {
+	return daemon.Member{Name: name, Run: func(ctx context.Context) error {
+		var last *wanted
+		var pause time.Duration
+		same := func(x, y lb.Server) bool { return x.ID == y.ID && slices.Equal(x.Addrs, y.Addrs) }
+		for waited := wait.Stopwatch(); !b.Sandboxed() && wait.Sleep(ctx, pollEvery/2) == nil; {
+			w := b.wanted.Load()
+			if w.switching || waited() < pause && reflect.DeepEqual(last.setup, w.setup) && slices.EqualFunc(last.servers, w.servers, same) {
+				continue
+			}
+			pause = testEvery
+			if err := panics.Try(b.log, name, func() (err error) { pause, err = do(ctx, w); return err }); err != nil && ctx.Err() == nil {
+				b.log.Error("cannot update the "+name, "error", err)
+			}
+			last, waited = w, wait.Stopwatch()
+		}
+		return nil
+	}}
+}
+
+func (b *balancer) testPaths(ctx context.Context, w *wanted) (time.Duration, error) {
+	s := *b.Server
+	s.Config = w.config
+	results, err := TestPaths(ctx, &s)
+	if results != nil && slices.ContainsFunc(savedPaths(&s), func(r PathResult) bool { return r.Awaited || !r.Repeated && r.Status != prereq.OK }) {
+		return testAgain, err
+	}
+	return testEvery, err
+}
+
+// putRules maintains the engine's rules in nftables. With direct routing, the manager sees only the client's half of a
+// connection, so ufw and firewalld would drop its closing packets as invalid unless they are untracked.
+func (b *balancer) putRules(ctx context.Context, w *wanted) (_ time.Duration, err error) {
+	if w.config.LB.SharePorts {
+		err = b.proxy.Divert(ctx)
+	}
+	_, noFirewalld := os.Stat("/run/firewalld")
+	if noFirewalld != nil && firewall.UFW("/") == nil {
+		return rulesEvery, err
+	}
+	rules := ""
+	for _, p := range w.setup.Policies {
+		if w.setup.KeepsVIP(&p) && !w.setup.External {
+			rules += firewall.To(p.Key()) + " tcp flags & (fin | rst) != 0 notrack\n"
+		}
+	}
+	return rulesEvery, errors.Join(err, firewall.Direct.Put(ctx, firewall.Chain("filter", "prerouting", -300, rules)))
+}

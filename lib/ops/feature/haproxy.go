@@ -1,0 +1,43 @@
+package feature
+
+import (
+	"context"
+	"os/exec"
+
+	"iwx/lib/cluster/preflight"
+	"iwx/lib/cluster/prereq"
+	"iwx/lib/lb"
+	"iwx/lib/lb/haproxy"
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/sys/conf"
+	"iwx/lib/sys/fault"
+)
+
+// PrepareHAProxy installs HAProxy on the manager and the standby, and makes sure that it can get the balanced ports. It
+// does not disturb the engine in use. Repeating it is safe.
+func PrepareHAProxy(c context.Context, s *local.Server, setup *lb.Setup) error {
+	programs := []string{"nftables", "haproxy"}
+	if _, noNFT := exec.LookPath("nft"); noNFT != nil || haproxy.Available(s.Paths) != nil {
+		if err := NewInstaller(c, s, s.Paths).Run(programs); err != nil {
+			return err
+		}
+	}
+	undiverted := haproxy.New(s.Paths).Divert(c)
+	if undiverted != nil {
+		s.Warnf("haproxy cannot share its ports with other programs: %s", fault.Message(undiverted))
+	}
+	future := preflight.Balance{Host: preflight.Host{Paths: s.Paths, Sys: "/"}, Setup: *setup, SharePorts: undiverted == nil}
+	future.Setup.Engine = "haproxy"
+	if r := future.Listeners(c); r.Status == prereq.Fail {
+		return fault.Hint(fault.New(fault.Failed, "%s; nothing changed", r.Detail), "%s", r.Remedy)
+	}
+	standby, err := s.Store.Standby(c)
+	if err == nil && standby.Node != "" && setup.Engine != "haproxy" {
+		_, err = appendEntry(c, s, installCommand(c, s, programs), queue.Nodes(standby.Node))
+	}
+	if err == nil && undiverted == nil {
+		s.Config, _, err = local.ChangeSettings(c, s.Paths, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })
+	}
+	return err
+}

@@ -1,0 +1,41 @@
+package vhost
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"iwx/lib/sys/lists"
+)
+
+// lastAddress matches the entry of X-Forwarded-For that the nearest proxy has added. A visitor can write the others.
+const lastAddress = `(?:^|[ ,])([0-9a-fA-F:.]+)$`
+
+// BehindCDN is like Forwarded, but also takes the visitor's address and scheme from the headers of a CDN.
+//
+// Both web servers ignore X-Forwarded-For where they expect the PROXY protocol, and neither can change the scheme of a
+// request. The file therefore sets variables, which the sites' virtual hosts pass on to their applications.
+func (s *Server) BehindCDN(balancers, cdn []netip.Prefix) Change {
+	each := func(format string, list []netip.Prefix) string {
+		return lists.Join(Addresses(list), "", func(network string) string { return fmt.Sprintf(format, network) })
+	}
+	if s.Syntax == "nginx" {
+		c := s.Forwarded(slices.Concat(balancers, cdn))
+		c.Text += fmt.Sprintf(`real_ip_recursive on;
+map $http_x_forwarded_for $iwx_last { "~%s" $1; }
+geo $iwx_remote { %s}
+geo $iwx_last $iwx_hop { %[2]s}
+geo $realip_remote_addr $iwx_peer { %[2]s%s}
+map $iwx_remote:$iwx_last $iwx_visitor { "~^cdn:." $iwx_last; }
+map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb:cdn):https$" on; }
+`, lastAddress, each("%s cdn;\n", cdn), each("%s lb;\n", balancers))
+		return c
+	}
+	// mod_remoteip notes the trusted proxies that a request has passed, but not the internal ones.
+	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() + "RemoteIPHeader X-Forwarded-For\n" +
+		each("RemoteIPInternalProxy %s\n", balancers) + each("RemoteIPTrustedProxy %s\nSetEnvIfExpr \"-R '%[1]s'\" IWX_CDN\n", cdn) +
+		`SetEnvIfExpr "-n reqenv('IWX_CDN') && req_novary('X-Forwarded-For') =~ /` + lastAddress + `/" IWX_VISITOR=$1
+SetEnvIfExpr "(-n reqenv('IWX_CDN') || -n note('remoteip-proxy-ip-list')) && req_novary('X-Forwarded-Proto') == 'https'" IWX_SECURE
+SetEnvIfExpr "-n reqenv('REDIRECT_IWX_SECURE')" IWX_SECURE
+`}
+}

@@ -1,0 +1,62 @@
+package host
+
+import (
+	"net"
+	"net/netip"
+)
+
+// Network describes how a server is connected to the world. Versions that send it also support the firewall, a CDN
+// and the test of the visitors' ports.
+type Network struct {
+	Outward []netip.Addr `json:"outward,omitempty"` // see Outward
+}
+
+// Internet returns an IPv4 and an IPv6 address that only a default route leads to. They are for route lookups.
+func Internet() []netip.Addr {
+	return []netip.Addr{netip.MustParseAddr("192.88.99.254"), netip.MustParseAddr("2001:db8:ffff::1")} // RFC 7526, RFC 3849
+}
+
+// SourceTo returns the address from which this server would connect to another, or the zero address if it has no
+// route there. Connecting a UDP socket sends nothing.
+func SourceTo(addr netip.Addr) netip.Addr {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 9)))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}
+
+// Outward returns this server's main IPv4 and IPv6 addresses, as far as it has them: the source of the default route,
+// or without one, its first address in a network. here has all of its addresses.
+func Outward(here []Address) (list []netip.Addr) {
+	for _, far := range Internet() {
+		source := SourceTo(far)
+		for _, a := range here {
+			first := !source.IsValid() && a.Addr().Is4() == far.Is4() && !a.Prefix.IsSingleIP()
+			if (first || a.Addr() == source) && a.Addr().IsGlobalUnicast() && a.Interface != "lo" {
+				list = append(list, a.Addr())
+				break
+			}
+		}
+	}
+	return list
+}
+
+// IsPublic reports whether the internet can route to an address.
+func IsPublic(addr netip.Addr) bool {
+	return addr.IsGlobalUnicast() && !addr.IsPrivate() && !netip.MustParsePrefix("100.64.0.0/10").Contains(addr) // RFC 6598
+}
+
+// OfFamily returns the first address in list that has the IP version of like, or the zero address.
+func OfFamily(list []netip.Addr, like netip.Addr) netip.Addr {
+	for _, addr := range list {
+		if addr.BitLen() == like.BitLen() {
+			return addr
+		}
+	}
+	return netip.Addr{}
+}
+
+// Single returns the network that consists of one address.
+func Single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
