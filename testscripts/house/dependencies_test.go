@@ -106,3 +106,14 @@ func TestProgramsRunThroughPackageCommand(t *testing.T) {
 		})
 	}
 }
+
+// Work that needs one of these packages belongs in ops. iwx-sited only passes an inherited socket on.
+func TestToolsSpeakNoProtocol(t *testing.T) {
+	protocol := regexp.MustCompile(`^(net(/(http|smtp|textproto))?|crypto/tls)$`)
+	for pkg, names := range importsOf(tree(t)) {
+		exempt := !strings.HasPrefix(pkg, "lib/tool/") || pkg == "lib/tool/sitedtool"
+		if i := slices.IndexFunc(names, protocol.MatchString); i >= 0 && !exempt {
+			t.Errorf("%s imports %s", pkg, names[i])
+		}
+	}
+}

@@ -56,7 +56,7 @@ func layers() [][]string {
 		// setting up and inspecting a server, and making it the manager
 		{"lib/ops/feature", "lib/ops/remote", "lib/ops/setup", "lib/ops/takeover"},
 		// the DNS records for mail
-		{"lib/ops/maildns"},
+		{"lib/ops/maildns", "lib/ops/mailcheck"},
 		// the archive of an account
 		{"lib/archive", "lib/archive/cpanel"},
 		// changing the sites of a cluster
@@ -93,7 +93,7 @@ func drivers() map[string]string {
 		"github.com/go-acme/lego":                  "lib/site/authority",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",
-		"blitiri.com.ar/go/spf":                    "lib/tool/mailtool",
+		"blitiri.com.ar/go/spf":                    "lib/ops/mailcheck",
 		"go.yaml.in/yaml":                          "lib/archive/cpanel",
 		"github.com/gomodule/redigo":               "lib/site/phpfpm/sessions",
 		"github.com/klauspost/compress":            "lib/archive",

@@ -1,25 +1,11 @@
 package mailtool
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"net"
-	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/condition"
-	"iwx/lib/desired"
-	"iwx/lib/dns"
-	"iwx/lib/mail"
-	"iwx/lib/mail/mailserver"
-	"iwx/lib/ops/maildns"
-	"iwx/lib/site"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
+	"iwx/lib/ops/mailcheck"
 	"iwx/lib/sys/human"
 )
 
@@ -37,41 +23,13 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	cluster, err := desired.Load(c, m.Server)
+	list, err := mailcheck.Run(c, m.Server, m.directory, mailcheck.Options{Domain: domain, Outside: v.Outside, Limit: v.Within})
 	if err != nil {
 		return err
 	}
-	defaults, err := cluster.ZoneDefaults(m.Server)
-	if err != nil {
-		return err
-	}
-	outgoing, err := mailserver.FindOutgoing(c, m.Root)
-	if err != nil {
-		return err
-	}
-	d := &domainChecker{mailboxes: m, inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()}, domain: domain, resolver: m.resolver(), defaults: defaults, outgoing: outgoing, backups: maildns.BackupServers(c, m.Server, defaults.Servers)}
-	d.checkNames(c)
-	if v.Outside != "" {
-		other, err := site.ParseDomain(v.Outside)
-		if err != nil {
-			return err
-		}
-		d.checkOutside(c, other, c.Now)
-	}
-	if !mailserver.SignerInstalled() {
-		d.add("filter", "missing", condition.Warning, noFilter, mailserver.InstallHint)
-	}
-	if !mailserver.HasSRS(m.Root) && d.forwardsOutside() {
-		d.add("SRS", "missing", condition.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(m.Root).InstallPackages("postsrsd"))
-	}
-	if !d.sendOnly() {
-		if err := d.checkServers(c, v.Within); err != nil {
-			return err
-		}
-	}
-	worst := condition.NeedingAttention(d.list)
+	worst := condition.NeedingAttention(list)
 	if v.Human() {
-		c.Printf("%s\n", condition.Tally(human.Count(len(d.list), "check", "checks")+" of "+domain, d.list))
+		c.Printf("%s\n", condition.Tally(human.Count(len(list), "check", "checks")+" of "+domain, list))
 	}
 	if len(worst) > 0 || !v.Human() {
 		now := c.Now()
@@ -86,156 +44,4 @@ func (v *checkVerb) Run(c *cli.Context, m *mailboxes) error {
 		}
 	}
 	return c.FinishStatus(v.Output, worst)
-}
-
-// domainChecker collects what it finds about a domain.
-type domainChecker struct {
-	mailboxes *mailboxes
-	inside    *dns.Defaults // like defaults, but with cluster addresses
-	domain    string
-	resolver  resolver
-	defaults  *dns.Defaults
-	outgoing  *mailserver.Outgoing
-	backups   []dns.Host
-	list      []condition.Condition
-}
-
-func (d *domainChecker) sendOnly() bool {
-	return slices.Contains(d.mailboxes.directory.SendOnly, d.domain)
-}
-
-// forwardsOutside reports whether an address of the domain forwards mail to another server.
-func (d *domainChecker) forwardsOutside() bool {
-	directory := d.mailboxes.directory
-	return slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool {
-		return mail.Domain(a.Name) == d.domain && slices.ContainsFunc(a.Targets(), func(to string) bool { return !slices.Contains(directory.Domains, mail.Domain(to)) })
-	})
-}
-
-func (d *domainChecker) add(item, state string, severity condition.Severity, detail, hint string) {
-	d.list = append(d.list, condition.Condition{Kind: "mail", Item: item, State: state, Severity: severity, Detail: detail, Hint: hint})
-}
-
-// addDNSResult adds the result of a DNS check. It is unknown if the lookup has failed with err, ok if detail
-// is empty, and otherwise has the given severity.
-func (d *domainChecker) addDNSResult(item string, err error, severity condition.Severity, detail, hint string) {
-	if err != nil {
-		severity, detail, hint = condition.Unknown, fault.Message(err), ""
-	}
-	if detail == "" {
-		severity = condition.OK
-	}
-	d.add(item, severity.String(), severity, detail, hint)
-}
-
-// checkInbound checks the records by which others find the domain's mail servers. addrs are those of its mail host.
-func (d *domainChecker) checkInbound(ctx context.Context, addrs []netip.Addr, hint string) {
-	host := mail.Host(d.domain)
-	foreign := slices.IndexFunc(addrs, func(a netip.Addr) bool {
-		return !slices.Contains(d.defaults.Mail, a) && !slices.ContainsFunc(d.defaults.Servers, func(s dns.Host) bool { return slices.Contains(s.Addrs, a) })
-	})
-	detail := ""
-	switch {
-	case len(addrs) == 0:
-		detail = host + " has no address, so mail clients and other servers cannot find it"
-	case foreign >= 0 && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) && (addrs[foreign].Is4() || !slices.Contains(d.outgoing.Sources, addrs[foreign])):
-		detail = fmt.Sprintf("%s resolves to %s, where this cluster does not accept mail", host, addrs[foreign])
-	}
-	d.addDNSResult("address", nil, condition.Failed, detail, hint)
-
-	servers, err := d.resolver.mx(ctx, d.domain)
-	detail = ""
-	if len(servers) == 0 {
-		detail = d.domain + " has no MX record"
-	} else if !slices.Contains(servers, host) && !d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) {
-		detail = "mail for " + d.domain + " goes elsewhere, to " + strings.Join(servers, ", ")
-	}
-	d.addDNSResult("MX", err, condition.Failed, detail, hint)
-	for _, node := range d.backups {
-		detail = ""
-		if !slices.ContainsFunc(servers, func(name string) bool {
-			addrs, _ := d.resolver.addresses(ctx, name)
-			return slices.Contains(addrs, node.Addrs[0]) || len(addrs) > 0 && node.Addrs[0].IsPrivate() && name == maildns.BackupHost(node.Name)+"."+d.domain
-		}) {
-			detail = "no MX record of " + d.domain + " leads to " + node.Name
-		}
-		d.addDNSResult("backup MX "+node.Name, err, condition.Warning, detail, hint)
-	}
-}
-
-// checkNames checks the domain's DNS records for mail, and those of the addresses from which mail leaves.
-func (d *domainChecker) checkNames(ctx context.Context) {
-	host, flag := mail.Host(d.domain), ""
-	if d.sendOnly() {
-		flag = "--send-only "
-	}
-	hint := fmt.Sprintf("iwx-mail domain add %s%s adds the missing records, or prints them", flag, d.domain)
-	addrs, err := d.resolver.addresses(ctx, host)
-	if err != nil {
-		if failed := (*net.DNSError)(nil); errors.As(err, &failed) {
-			err = errors.New(failed.Err)
-		}
-		d.add("DNS", "unknown", condition.Unknown, fmt.Sprintf("cannot look up the records of %s: %v", d.domain, err), "check the name server in /etc/resolv.conf: getent hosts "+host)
-		return
-	}
-	if !d.sendOnly() {
-		d.checkInbound(ctx, addrs, hint)
-	} else {
-		servers, err := d.resolver.mx(ctx, d.domain)
-		detail := ""
-		if d.resolver.leadsHere(ctx, d.domain, servers, d.defaults) && !slices.ContainsFunc(d.defaults.Mail, netip.Addr.IsPrivate) {
-			detail = "the MX record of " + d.domain + " points to this cluster, which does not accept its mail"
-		}
-		d.addDNSResult("MX", err, condition.Failed, detail, "iwx-mail domain add "+d.domain)
-		addrs, _ = d.resolver.addresses(ctx, d.outgoing.HELO) // the mail host is another provider's
-	}
-
-	sources, detail := d.publicSources(addrs), ""
-	if len(sources) == 0 {
-		err = errors.New("cannot determine the public address that mail is sent from")
-	}
-	for _, addr := range sources {
-		if err == nil && detail == "" {
-			detail, err = d.resolver.spfObjection(ctx, d.domain, d.outgoing.HELO, addr)
-		}
-	}
-	d.addDNSResult("SPF", err, condition.Failed, detail, hint)
-
-	name := mail.Selector + "._domainkey." + d.domain
-	keys, err := d.resolver.txt(ctx, name, "")
-	want, keyErr := mail.KeyRecord(d.mailboxes.directory.Keys[d.domain])
-	detail = ""
-	switch {
-	case keyErr != nil:
-		detail = "the domain has no key yet, so its mail is sent unsigned"
-	case len(keys) == 0:
-		detail = "signatures cannot be verified: " + name + " has no TXT record"
-	case len(keys) > 1 || !sameKey(keys[0], want):
-		detail = "signatures fail verification: the record " + name + " has a different key"
-	}
-	d.addDNSResult("DKIM", err, condition.Failed, detail, hint)
-
-	policy, err := d.resolver.txt(ctx, "_dmarc."+d.domain, "v=DMARC1")
-	detail = ""
-	if len(policy) != 1 {
-		detail = fmt.Sprintf("Google and Yahoo require exactly one DMARC record, and _dmarc.%s has %d", d.domain, len(policy))
-	}
-	d.addDNSResult("DMARC", err, condition.Warning, detail, hint)
-	for _, addr := range sources {
-		d.checkReverse(ctx, addr)
-	}
-	d.checkHELO(ctx, sources)
-}
-
-// sameKey compares the public keys in two DKIM records, which may have other tags and spaces: RFC 6376 §3.2.
-func sameKey(published, want string) bool {
-	key := func(text string) string {
-		for tag := range strings.SplitSeq(text, ";") {
-			if name, value, _ := strings.Cut(tag, "="); strings.TrimSpace(name) == "p" {
-				return strings.Join(strings.Fields(value), "")
-			}
-		}
-		return ""
-	}
-	return key(published) == key(want)
 }

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/mailcheck"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -78,14 +79,12 @@ func (v *domainAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	}
 	m.directory.Keys[domain] = cmp.Or(m.directory.Keys[domain], key)
 	if !mailserver.SignerInstalled() {
-		c.Warnf("%s", noFilter)
+		c.Warnf("%s", mailcheck.NoFilter)
 		c.Hint(mailserver.InstallHint)
 	}
 	m.WarnIfDown("the nodes get the change when it runs")
 	return m.addRecords(c, domain, v.SendOnly)
 }
-
-const noFilter = "rspamd is not installed: mail is sent unsigned, senders have no hourly limit, and spam is not filtered"
 
 type domainListVerb struct {
 	cli.Output

@@ -1,31 +1,18 @@
 package mailtool
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/desired"
-	"iwx/lib/dns"
 	"iwx/lib/mail"
+	"iwx/lib/ops/mailcheck"
 	"iwx/lib/ops/maildns"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/human"
 )
-
-// noticeForeignMX warns if the public DNS sends a domain's mail elsewhere. A name server that does not answer at once
-// is not waited for.
-func (m *mailboxes) noticeForeignMX(c *cli.Context, domain string, defaults *dns.Defaults) {
-	limited, cancel := context.WithTimeout(c, 3*time.Second)
-	defer cancel()
-	r := m.resolver()
-	if hosts, err := r.mx(limited, domain); err == nil && len(hosts) > 0 && !r.leadsHere(limited, domain, hosts, defaults) {
-		warnForeignMX(c, domain, hosts, "change its MX record as shown")
-	}
-}
 
 func warnForeignMX(c *cli.Context, domain string, hosts []string, change string) {
 	c.Warnf("the MX record of %s points elsewhere, to %s, but this cluster now delivers its own mail for that domain here", domain, strings.Join(hosts, ", "))
@@ -68,7 +55,9 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 			}
 		}
 		if !sendOnly {
-			m.noticeForeignMX(c, domain, defaults)
+			if hosts := mailcheck.ForeignMX(c, m.Server, domain, defaults); len(hosts) > 0 {
+				warnForeignMX(c, domain, hosts, "change its MX record as shown")
+			}
 		} else if terms != "" {
 			c.Notef("if it already has an SPF record, only add%s to that", terms)
 		}

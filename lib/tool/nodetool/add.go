@@ -12,6 +12,7 @@ import (
 	"iwx/lib/cluster/join"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/local"
+	"iwx/lib/ops/feature"
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -103,7 +104,7 @@ func (v *addVerb) invitation(c *cli.Context, server *local.Server) (_ *cluster.T
 	}
 
 	if v.Standby {
-		if err := mayHaveStandby(c, server, rejoin); err != nil {
+		if err := feature.CheckStandby(c, server, rejoin); err != nil {
 			return nil, err
 		}
 	}

@@ -1,4 +1,4 @@
-package mailtool
+package mailcheck
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"blitiri.com.ar/go/spf"
 
 	"iwx/lib/dns"
+	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -22,13 +23,13 @@ import (
 // resolver looks up DNS records as other mail servers do. A name without records is no error.
 type resolver struct{ spf.DNSResolver }
 
-// resolver returns the server's DNS resolver. With --root, it uses the first name server in etc/resolv.conf
+// newResolver returns the server's DNS resolver. With --root, it uses the first name server in etc/resolv.conf
 // below that directory.
-func (m *mailboxes) resolver() resolver {
-	if !m.Sandboxed() {
+func newResolver(server *local.Server) resolver {
+	if !server.Sandboxed() {
 		return resolver{net.DefaultResolver}
 	}
-	file := filepath.Join(m.Root, "etc/resolv.conf")
+	file := filepath.Join(server.Root, "etc/resolv.conf")
 	return resolver{&net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		text, err := atomicfile.ReadText(file)
 		if err != nil {
@@ -122,4 +123,17 @@ func (r resolver) spfObjection(ctx context.Context, domain, helo string, addr ne
 	default:
 		return fmt.Sprintf("the SPF record does not allow mail from %s (%s)", addr, result), nil
 	}
+}
+
+// ForeignMX returns a domain's mail servers if the public DNS sends its mail elsewhere. It does not wait for a slow
+// name server.
+func ForeignMX(ctx context.Context, server *local.Server, domain string, cluster *dns.Defaults) []string {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	r := newResolver(server)
+	hosts, err := r.mx(ctx, domain)
+	if err != nil || r.leadsHere(ctx, domain, hosts, cluster) {
+		return nil
+	}
+	return hosts
 }

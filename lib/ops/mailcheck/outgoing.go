@@ -1,4 +1,4 @@
-package mailtool
+package mailcheck
 
 import (
 	"context"
@@ -17,12 +17,12 @@ import (
 
 // publicSources returns the addresses that others see mail come from. Behind NAT, those of the mail host are the best guess.
 func (d *domainChecker) publicSources(host []netip.Addr) (list []netip.Addr) {
-	for _, source := range d.outgoing.Public(d.mailboxes.Config.Cluster) {
+	for _, source := range d.outgoing.Public(d.server.Config.Cluster) {
 		if !source.IsPrivate() {
 			list = append(list, source)
 			continue
 		}
-		if !d.mailboxes.Sandboxed() && !d.outgoing.SmartHost {
+		if !d.server.Sandboxed() && !d.outgoing.SmartHost {
 			d.add("NAT", "unknown", condition.Warning, fmt.Sprintf("mail leaves from the private address %s, so the SPF record may omit the address that others see", source),
 				fmt.Sprintf("iwx-cluster-setup config set cluster.public_addresses='%s=PUBLIC-IP ...'; see iwx-network(7)", source))
 		}

@@ -1,4 +1,4 @@
-package mailtool
+package mailcheck
 
 import (
 	"cmp"
@@ -19,7 +19,6 @@ import (
 	"sync"
 	"time"
 
-	"iwx/lib/cli"
 	"iwx/lib/condition"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
@@ -33,16 +32,16 @@ import (
 // checkServers tests delivery with a temporary account. It sends two messages through each server, by SMTP
 // and by submission, and then looks for all of them by IMAP on each server. Each of the two steps may take
 // limit.
-func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err error) {
-	defer c.AnnounceIfSlow("sending messages through all servers")()
+func (d *domainChecker) checkServers(c context.Context, limit time.Duration) (err error) {
+	defer d.server.AnnounceIfSlow("sending messages through all servers")()
 	// The account is deleted with its mailbox. With a random name, it is nobody else's, nor that of another check.
 	name := "iwx-check-" + strings.ToLower(rand.Text()) + "@" + d.domain
-	t := &trip{now: c.Now, name: name, host: mail.Host(d.domain), password: rand.Text()}
+	t := &trip{now: d.server.Now, name: name, host: mail.Host(d.domain), password: rand.Text()}
 	hash, err := mail.Hash(c, t.password)
 	if err != nil {
 		return err
 	}
-	err = d.mailboxes.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
+	err = d.server.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
 		return &mail.Address{Name: t.name, Hash: hash}, nil
 	})
 	if err != nil {
@@ -51,12 +50,13 @@ func (d *domainChecker) checkServers(c *cli.Context, limit time.Duration) (err e
 	defer func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(c), 30*time.Second)
 		defer cancel()
-		err = errors.Join(err, d.mailboxes.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
-			desired.ServeMail(end, d.mailboxes.Server, c.Now), os.RemoveAll(filepath.Join(d.mailboxes.Root, mailserver.Mailbox(t.name))))
+		err = errors.Join(err, d.server.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
+			desired.ServeMail(end, d.server, d.server.Now), os.RemoveAll(filepath.Join(d.server.Root, mailserver.Mailbox(t.name))))
 	}()
-	if err := d.mailboxes.serve(c); err != nil {
+	if err := desired.ServeMail(c, d.server, d.server.Now); err != nil {
 		return err
 	}
+	d.server.WarnIfDown("the nodes do not get the test account")
 	// Dovecot looks at the file of accounts once a second. Until then, Postfix would accept a message and bounce it.
 	if err := wait.Sleep(c, time.Second); err != nil {
 		return err

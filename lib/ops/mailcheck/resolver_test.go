@@ -1,4 +1,4 @@
-package mailtool
+package mailcheck
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func failure(name string) error {
 // given addresses.
 func checked(t *testing.T, item, records string, sources ...string) string {
 	d := &domainChecker{
-		mailboxes: &mailboxes{Server: &local.Server{}, directory: &mail.Directory{}}, domain: "example.org",
+		server: &local.Server{}, directory: &mail.Directory{}, domain: "example.org",
 		defaults: &dns.Defaults{}, outgoing: &mailserver.Outgoing{HELO: "mail.example.org"},
 		resolver: resolver{fakeDNS{txt: map[string]string{"example.org": records}}},
 	}

@@ -1,4 +1,4 @@
-package mailtool
+package mailcheck
 
 import (
 	"context"

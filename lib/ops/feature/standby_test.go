@@ -1,4 +1,4 @@
-package nodetool
+package feature
 
 import (
 	"net/netip"
