@@ -18,6 +18,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // Files of the NFS server.
@@ -151,7 +152,10 @@ func (e *Exporter) Remove(ctx context.Context, item converge.Item) error {
 			return nil
 		}
 		x.made = slices.Delete(x.made, i, i+1)
-		return removeEmpty(item.Name)
+		if err := unix.Rmdir(item.Name); err != unix.ENOENT && err != unix.ENOTEMPTY && err != unix.EBUSY {
+			return os.NewSyscallError("rmdir "+item.Name, err)
+		}
+		return nil // It is gone, or something is in it or on it.
 	})
 }
 
@@ -188,17 +192,6 @@ func (e *Exporter) write(x exports) error {
 		return err
 	}
 	return atomicfile.Write(e.File, []byte(x.text()), 0o644)
-}
-
-// removeEmpty removes a directory unless something is in it or on it.
-func removeEmpty(dir string) error {
-	err := os.Remove(dir)
-	for _, harmless := range []error{fs.ErrNotExist, unix.ENOTEMPTY, unix.EBUSY} {
-		if errors.Is(err, harmless) {
-			return nil
-		}
-	}
-	return err
 }
 
 // exportsHead marks the file as ours.
@@ -256,6 +249,13 @@ func (e exports) set(path string, spec exportSpec) {
 	if len(spec.Clients) > 0 {
 		e.lines[path] = path + " -" + exportOptions + spec.FSID + " " + joined(spec.Clients)
 	}
+}
+
+// Exported reports whether this server exports a directory to any node.
+func Exported(dir string) bool {
+	text, _ := atomicfile.ReadText(ExportsFile)
+	shares := slices.Collect(maps.Keys(parseExports(text).lines))
+	return slices.ContainsFunc(shares, func(share string) bool { return host.Within(dir, share) })
 }
 
 // ExportTable holds the clients of each exported path.

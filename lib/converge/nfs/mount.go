@@ -131,7 +131,7 @@ func (g *mounting) hasUnits() bool {
 	automount, err2 := atomicfile.ReadText(g.file("automount"))
 	_, err3 := os.Lstat(filepath.Join(g.UnitDir, "remote-fs.target.wants", UnitName(g.Path, "automount")))
 	return errors.Join(err, err2, err3) == nil && automount == automountUnit(g.Path) &&
-		strings.TrimSuffix(mount, madeNote) == mountUnit(g.Source, g.Path, plainUnmount)
+		strings.TrimSuffix(mount, madeNote) == mountUnit(g.Source, g.Path)
 }
 
 // obstacle fails if the mount point cannot be used: it has a unit or a mount that iwx did not make, or files
@@ -210,10 +210,11 @@ func (m *Mounter) setSourcePorts() error {
 	if err != nil || change == "" {
 		return err
 	}
-	for _, port := range sourcePorts() {
-		if err := os.WriteFile(filepath.Join(m.SourcePorts, port.name), fmt.Appendln(nil, port.value), 0o644); err != nil {
-			return fault.Hint(err, "set them manually (for a container, on its host): sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
-		}
+	set := func(name string, port int) error {
+		return os.WriteFile(filepath.Join(m.SourcePorts, name), fmt.Appendln(nil, port), 0o644)
+	}
+	if err := cmp.Or(set("min_resvport", minSourcePort), set("max_resvport", maxSourcePort)); err != nil {
+		return fault.Hint(err, "set them manually (for a container, on its host): sysctl sunrpc.min_resvport=%d sunrpc.max_resvport=%d", minSourcePort, maxSourcePort)
 	}
 	return nil
 }
@@ -234,17 +235,9 @@ func (g *mounting) apply(ctx context.Context) error {
 	}
 	// Write the units. If the mount point is missing, note that in the unit before creating it, so that
 	// Remove deletes it even after a crash.
-	text := mountUnit(g.Source, g.Path, plainUnmount)
-	old, err := atomicfile.ReadText(g.file("mount"))
-	if err != nil {
-		return err
-	}
-	missing := false
-	if len(g.here) == 0 { // looking at a mount would wait for its server
-		_, err := os.Lstat(g.Path)
-		missing = errors.Is(err, fs.ErrNotExist)
-	}
-	if strings.HasSuffix(old, madeNote) || missing {
+	text := mountUnit(g.Source, g.Path)
+	missing := len(g.here) == 0 && !exists(g.Path) // looking at a mount would wait for its server
+	if g.made() != "" || missing {
 		text += madeNote
 	}
 	if err := atomicfile.Write(g.file("mount"), []byte(text), 0o644); err != nil {
@@ -282,7 +275,7 @@ func (g *mounting) apply(ctx context.Context) error {
 // longer knows the mount, it detaches the mount by force.
 func (g *mounting) unmount(ctx context.Context, source string) error {
 	if h := g.Health(ctx, Mount{Path: g.Path, Source: source}); h.State == converge.MountHung || h.Stale() {
-		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path, forcedUnmount)+g.made()), 0o644); err != nil {
+		if err := atomicfile.Write(g.file("mount"), []byte(mountUnit(source, g.Path)+forcedUnmount+g.made()), 0o644); err != nil {
 			return err
 		}
 		if err := g.Systemctl(ctx, "daemon-reload"); err != nil {
@@ -418,24 +411,12 @@ const (
 	maxSourcePort = 952
 )
 
-// sourcePort is one end of the range.
-type sourcePort struct {
-	name  string // of its file in SourcePortsDir
-	value int
-}
-
-// sourcePorts returns the desired range, in the order in which to write it: the kernel
-// finds no port while the lower end is above the upper one.
-func sourcePorts() []sourcePort {
-	return []sourcePort{{"min_resvport", minSourcePort}, {"max_resvport", maxSourcePort}}
-}
-
 // sourcePortsChange returns what Apply would change of the source ports, or "" for nothing. A range that
 // the administrator set stays if it contains no port of a service.
 func (m *Mounter) sourcePortsChange() (change string, err error) {
 	var ends [2]int
-	for i, port := range sourcePorts() {
-		text, err := os.ReadFile(filepath.Join(m.SourcePorts, port.name))
+	for i, name := range []string{"min_resvport", "max_resvport"} {
+		text, err := os.ReadFile(filepath.Join(m.SourcePorts, name))
 		if errors.Is(err, fs.ErrNotExist) {
 			return "", nil // the first mount loads sunrpc, with the range from modprobe.d
 		}
@@ -444,7 +425,7 @@ func (m *Mounter) sourcePortsChange() (change string, err error) {
 		}
 		value := strings.TrimSpace(string(text))
 		if ends[i], err = strconv.Atoi(value); err != nil {
-			return "", fmt.Errorf("%s: %.20q is not a port", filepath.Join(m.SourcePorts, port.name), value)
+			return "", fmt.Errorf("%s: %.20q is not a port", filepath.Join(m.SourcePorts, name), value)
 		}
 	}
 	taken := func(port uint16) bool { return int(port) >= ends[0] && int(port) <= ends[1] }

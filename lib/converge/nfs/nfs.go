@@ -124,19 +124,15 @@ const madeNote = "\n[X-Iwx]\nMountPoint=made\n"
 // UnitName returns the name of the unit for a path. suffix is "mount" or "automount".
 func UnitName(path, suffix string) string { return unit.UnitNamePathEscape(path) + "." + suffix }
 
-// Whether the unit of mountUnit is forced.
-const (
-	plainUnmount  = false
-	forcedUnmount = true
-)
+// forcedUnmount follows mountUnit to remove a mount whose server no longer answers.
+const forcedUnmount = "LazyUnmount=yes\nForceUnmount=yes\n"
 
-// mountUnit returns the unit that mounts source at path. forced is for removing a mount whose
-// server no longer answers.
+// mountUnit returns the unit that mounts source at path.
 //
 // There is no start limit: while the server is down for long, it would end the automount too,
 // and processes would write to this server's own disk.
-func mountUnit(source, path string, forced bool) string {
-	text := unitHead + `
+func mountUnit(source, path string) string {
+	return unitHead + `
 [Unit]
 Description=Shared storage of the cluster at ` + path + `
 Documentation=man:iwx(7)
@@ -151,10 +147,6 @@ Type=nfs
 Options=` + Options + `
 TimeoutSec=` + mountTimeout + `
 `
-	if forced {
-		text += "LazyUnmount=yes\nForceUnmount=yes\n"
-	}
-	return text
 }
 
 // automountUnit returns the unit that mounts path at the first access, so that the boot does

@@ -2,9 +2,6 @@ package nfs
 
 import (
 	"context"
-	"errors"
-	"io/fs"
-	"os"
 	"os/exec"
 	"time"
 
@@ -33,8 +30,5 @@ func release(ctx context.Context, done func() bool, name string, args ...string)
 // removeMountPoint removes a directory from which a share has been unmounted, if it is empty. That also detaches the
 // copies of the mount in other mount namespaces, such as those of the sites' PHP.
 func removeMountPoint(ctx context.Context, path string) {
-	release(ctx, func() bool {
-		_, err := os.Lstat(path)
-		return errors.Is(err, fs.ErrNotExist)
-	}, "rmdir", "--", path)
+	release(ctx, func() bool { return !exists(path) }, "rmdir", "--", path)
 }

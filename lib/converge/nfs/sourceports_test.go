@@ -142,10 +142,10 @@ func TestSourcePortsAtBoot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, port := range sourcePorts() {
-			found := regexp.MustCompile(`(?m)^[^#]*\b` + port.name + ` ?= ?(\d+)`).FindSubmatch(text)
-			if found == nil || string(found[1]) != strconv.Itoa(port.value) {
-				t.Errorf("%s: %s is %q, want %d", file, port.name, found, port.value)
+		for name, port := range map[string]int{"min_resvport": minSourcePort, "max_resvport": maxSourcePort} {
+			found := regexp.MustCompile(`(?m)^[^#]*\b` + name + ` ?= ?(\d+)`).FindSubmatch(text)
+			if found == nil || string(found[1]) != strconv.Itoa(port) {
+				t.Errorf("%s: %s is %q, want %d", file, name, found, port)
 			}
 		}
 	}
