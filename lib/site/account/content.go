@@ -156,15 +156,42 @@ func (c *Content) add(ctx context.Context, dir *os.File, relDir string, access [
 	})
 }
 
-// FindSettings returns the texts of .htaccess and .user.ini in a document root, by relative path. It
-// searches breadth first, in at most 200 directories and the first 1,000 names of each, so that it takes
-// milliseconds for any site.
+// FindSettings returns the texts of .htaccess and .user.ini in a document root, by relative path; see skim.
 func FindSettings(root string) (map[string]string, error) {
-	const mostDirs, mostNames = 200, 1000
 	texts := map[string]string{}
+	return texts, skim(root, func(dir *os.File, relDir string, _ []fs.DirEntry) {
+		for _, name := range SettingsFiles() {
+			if text := readSettings(dir, name); text != "" {
+				texts[path.Join(relDir, name)] = text
+			}
+		}
+	})
+}
+
+// FindWAL returns the path of an SQLite database in WAL mode below root, or ""; see skim.
+func FindWAL(root string) (found string) {
+	_ = skim(root, func(dir *os.File, relDir string, entries []fs.DirEntry) {
+		for _, e := range entries {
+			if ext := path.Ext(e.Name()); e.Type().IsRegular() && (ext == ".db" || strings.HasPrefix(ext, ".sqlite")) {
+				f, _ := openIn(dir, e.Name(), unix.O_RDONLY) // On an error, the header stays empty.
+				var header [19]byte                          // The last byte is the write version, which is 2 for WAL.
+				_, _ = f.Read(header[:])
+				if f.Close(); string(header[:15]) == "SQLite format 3" && header[18] == 2 {
+					found = path.Join(root, relDir, e.Name())
+				}
+			}
+		}
+	})
+	return found
+}
+
+// skim visits at most 200 directories breadth first, with the first 1,000 names of each, so that it takes
+// milliseconds for any site.
+func skim(root string, visit func(dir *os.File, relDir string, entries []fs.DirEntry)) error {
+	const mostDirs, mostNames = 200, 1000
 	top, err := OpenContent(root)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer top.Close()
 	for dirs, n := []string{"."}, 0; n < len(dirs); n++ {
@@ -172,12 +199,8 @@ func FindSettings(root string) (map[string]string, error) {
 		if err != nil {
 			continue // it was replaced
 		}
-		for _, name := range SettingsFiles() {
-			if text := readSettings(dir, name); text != "" {
-				texts[path.Join(dirs[n], name)] = text
-			}
-		}
 		entries, _ := dir.ReadDir(mostNames)
+		visit(dir, dirs[n], entries)
 		dir.Close()
 		slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 		for _, e := range entries {
@@ -186,7 +209,7 @@ func FindSettings(root string) (map[string]string, error) {
 			}
 		}
 	}
-	return texts, nil
+	return nil
 }
 
 // readSettings returns the text of a file in dir. It returns "" if the file cannot be read, is no regular

@@ -35,6 +35,8 @@ type Command struct {
 	Label   string   // SELinux context of those empty directories; "" without SELinux
 	Proc    bool     // /proc shows only the user's processes
 	Offline bool     // it gets a network of its own, with only loopback
+
+	Filter func() error // if set, installs a seccomp filter on the thread that starts the program
 }
 
 // gate waits for a line on file descriptor 4, and then becomes the program.
@@ -102,6 +104,11 @@ func Check() error { return OnOwnThread((&Command{Offline: true}).enter) }
 func (c *Command) enter() error {
 	if c.Offline {
 		if err := UnshareNetwork(); err != nil {
+			return err
+		}
+	}
+	if c.Filter != nil {
+		if err := c.Filter(); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/site/localhost"
+	"iwx/lib/site/locks"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
@@ -163,13 +165,14 @@ func isReplaced(path string, dir fs.FileInfo) bool {
 	return err != nil || !os.SameFile(dir, now)
 }
 
-// releaseOf returns the real path of a PHP site's document root, or "" if that is missing or cannot be a symlink. A
-// deployment changes it, and the opcache would keep resolving the old path for ever.
-func releaseOf(of *unit.Site, svc *unit.Service) (path string) {
-	if svc.PHP == "" || !strings.Contains(of.Docroot, "/") {
-		return ""
+// releaseOf returns the real path of a site's document root, or "" if that is missing or cannot be a symlink. A
+// deployment changes it, and the opcache would keep resolving the old path for ever. It fails if the path is
+// outside the site.
+func releaseOf(of *unit.Site) (path string, err error) {
+	if !strings.Contains(of.Docroot, "/") {
+		return "", nil
 	}
-	_ = sandbox.OnOwnThread(func() error {
+	err = sandbox.OnOwnThread(func() error {
 		_ = unix.Setfsuid(int(of.UID)) // root cannot enter the site on an NFS share
 		dir := of.Dir
 		for name := range strings.SplitSeq(of.Docroot, "/") {
@@ -180,9 +183,12 @@ func releaseOf(of *unit.Site, svc *unit.Service) (path string) {
 			dir = filepath.Join(dir, name)
 		}
 		path, _ = filepath.EvalSymlinks(dir)
+		if top, err := filepath.EvalSymlinks(of.Dir); err == nil && path != "" && !host.Within(path, top) {
+			return fmt.Errorf("the document root leads out of the site, to %.100q", path)
+		}
 		return nil
 	})
-	return path
+	return path, err
 }
 
 // stopWhen stops a run once it is outdated. It asks less often while the run is idle, and without the lock, since the
@@ -206,8 +212,8 @@ func (s *Supervisor) stopWhen(ctx context.Context, svc *service, r *run, outdate
 	}
 }
 
-// bases describes what running services cannot follow: an upgrade of their program, a change of php.ini, and a
-// different file system at the site's directory, as after a takeover.
+// bases describes what running services cannot follow: an upgrade of their program, a change of php.ini, a new
+// lock service, and a different file system at the site's directory, as after a takeover.
 type bases struct {
 	root   string
 	mounts []string // lines of mountinfo
@@ -238,6 +244,9 @@ func (b *bases) of(site *unit.Site, svc *unit.Service) string {
 		files = append(php.Files(), localhost.PHPFile(host.At(b.root)))
 	}
 	files = append(files, filepath.Join("/", b.root, "etc/ld.so.cache")) // rewritten when a library is upgraded
+	if nfs.Exported(site.Dir) {
+		files = append(files, locks.Socket)
+	}
 	b.known[key] = strings.Join(append(parts, stamps(files)), " ")
 	return b.known[key]
 }

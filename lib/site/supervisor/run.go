@@ -17,8 +17,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/site"
 	"iwx/lib/site/localhost"
+	"iwx/lib/site/locks"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/unit"
@@ -156,7 +158,11 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	if err != nil {
 		return err
 	}
-	basis, release := readBases(s.Root).of(site, svc), releaseOf(site, svc)
+	release, err := releaseOf(site)
+	if err != nil {
+		return err
+	}
+	basis := readBases(s.Root).of(site, svc)
 	cmd, err := c.Start(func(pid int) (proceed bool) {
 		if err := s.slices.place(context.Background(), site, svc.Program(), pid); err != nil {
 			s.Log.Warn("cannot put a service into its slice", "site", site.Domain, "error", err)
@@ -176,7 +182,8 @@ func (s *Supervisor) execute(of *service, r *run, site *unit.Site, svc *unit.Ser
 	running, done := context.WithCancel(context.Background())
 	go panics.Catch(func() error {
 		s.stopWhen(running, of, r, func() bool {
-			return isReplaced(site.Dir, dir) || cache.Overflowed() || releaseOf(site, svc) != release
+			current, err := releaseOf(site)
+			return err != nil || svc.PHP != "" && current != release || isReplaced(site.Dir, dir) || cache.Overflowed()
 		})
 		return nil
 	})
@@ -216,8 +223,8 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Ca
 	}
 	c := s.sandboxOf(site, parents)
 	var domain []string
-	if !s.Sandboxed() {
-		if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && hasPolicy() && !s.trial {
+	if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil && !s.Sandboxed() && !s.trial {
+		if _, hasPolicy := host.SELinux("/"); hasPolicy {
 			domain, c.Label = []string{"runcon", "-t", "httpd_t", "--"}, "system_u:object_r:httpd_tmp_t:s0"
 		}
 	}
@@ -226,6 +233,9 @@ func (s *Supervisor) command(site *unit.Site, svc *unit.Service, cache phpfpm.Ca
 		c.Argv = []string{s.Relay, "--root", filepath.Join("/", s.Root), "--tls=" + strconv.FormatBool(svc.TLS)}
 		for _, word := range append(domain, apache, "-T", "-DFOREGROUND", "-f", config) {
 			c.Argv = append(c.Argv, "--relay="+word)
+		}
+		if disk := new(unix.Statfs_t); unix.Statfs(site.Dir, disk) == nil && disk.Type == unix.NFS_SUPER_MAGIC {
+			err = errors.Join(err, vhost.WriteRefresh(s.SiteRun, "/"))
 		}
 		c.Env = append(c.Env, "GOMAXPROCS=1", "GOGC=50")
 		c.Offline, c.Private = true, append(c.Private, s.SiteScratch)
@@ -253,12 +263,14 @@ func (s *Supervisor) sandboxOf(site *unit.Site, parents []string) *sandbox.Comma
 	if !s.Sandboxed() {
 		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
 	}
+	if !s.Sandboxed() && !s.trial && nfs.Exported(site.Dir) {
+		if err := locks.Start(context.Background()); err != nil { // An outage would be worse.
+			_ = s.Note(unit.Notice{Kind: unit.Failing, Domain: site.Domain, Text: "its locks do not hold between servers: iwx-locks.service failed to start"})
+		} else {
+			c.Filter = func() error { return locks.Intercept(locks.Socket) }
+		}
+	}
 	return c
-}
-
-func hasPolicy() bool {
-	_, installed := host.SELinux("/")
-	return installed
 }
 
 // groupsOf returns the groups that the administrator has added a site's user to.

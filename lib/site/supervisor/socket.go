@@ -150,6 +150,10 @@ func (s *Supervisor) Control(ctx context.Context, ready func()) error {
 			for _, domain := range domains {
 				err = errors.Join(err, s.load(domain, nil))
 			}
+			if len(domains) == 1 && s.sites[domains[0]] != nil { // After a restart, NFS must show the new static files too.
+				site := s.sites[domains[0]]
+				go panics.Catch(func() error { _, err := releaseOf(site); return err })
+			}
 			replaced = slices.DeleteFunc(replaced, func(r *run) bool { return r == nil || !r.stopped })
 		})
 		s.awaitExits(ctx, replaced)

@@ -46,19 +46,11 @@ func ApacheConfig(paths host.Paths, f vhost.Fields, php string, tasks int64) (st
 		Modules, Scratch, Listen, PEM, Chunked, SourceHeader string
 		Threads, Processes, AllThreads                       int
 	}{
-		f, apacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, ChunkedSuffix, sandbox.SourceHeader,
+		f, vhost.ApacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, ChunkedSuffix, sandbox.SourceHeader,
 		site.ApacheThreads, processes, processes * site.ApacheThreads,
 	})
+	b.WriteString(vhost.UseRefresh(paths.Root, paths.SiteRun))
 	return vhost.WithRoot(paths.Root, b.String()), err
-}
-
-// apacheModules returns the directory of Apache's modules.
-func apacheModules(root string) string {
-	web := host.FamilyOf(root).Web[0]
-	if filepath.IsAbs(web.Modules) {
-		return web.Modules
-	}
-	return filepath.Join("/", root, web.Base, web.Modules)
 }
 
 // ApacheProgram returns the path of the distribution's Apache.
@@ -66,7 +58,7 @@ func ApacheProgram(root string) (string, error) {
 	family := host.FamilyOf(root)
 	path, err := exec.LookPath(family.Web[0].Name)
 	if err == nil {
-		_, err = os.Stat(filepath.Join(apacheModules(root), "mod_ssl.so"))
+		_, err = os.Stat(filepath.Join(vhost.ApacheModules(root), "mod_ssl.so"))
 	}
 	if err != nil {
 		return "", fault.Hint(fault.New(fault.Failed, "--htaccess own needs Apache with mod_ssl, which is not installed"), "%s", family.Install(host.ApacheProgram))

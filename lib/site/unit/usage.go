@@ -27,7 +27,7 @@ func Field(path, key string) (n int64, ok bool) {
 	text, err := os.ReadFile(path)
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); key == "" || len(words) > 1 && words[0] == key {
-			n, _ = strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(strings.TrimPrefix(line, key)), "kB")), 10, 64)
+			_, _ = fmt.Sscan(strings.TrimPrefix(line, key), &n)
 			break
 		}
 	}

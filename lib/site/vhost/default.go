@@ -189,7 +189,11 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	case !slices.ContainsFunc(sites, func(s site.Spec) bool { return !s.Deleted }):
 		return Change{Domain: otherNamesFile}, nil
 	case s.Syntax == "apache":
-		return Change{Domain: otherNamesFile, Text: clientsNotice + closeStatus + `<IfModule rewrite_module>
+		base := s.belowRoot(host.FamilyOf(s.Root).Web[0].Base)
+		if s.wantsMounts() {
+			err = WriteRefresh(base, MountRoot)
+		}
+		return Change{Domain: otherNamesFile, Text: clientsNotice + closeStatus + UseRefresh(s.Root, base) + `<IfModule rewrite_module>
 	<VirtualHost *:80>
 		ServerName ` + strings.Join(names, "\n\t\tServerAlias ") + `
 		RewriteEngine on
@@ -197,7 +201,7 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 		RewriteRule ^ "http://%1%{REQUEST_URI}" [R=301,L]
 	</VirtualHost>
 </IfModule>
-`}, nil
+`}, err
 	}
 	text, reuseport := clientsNotice, " reuseport"
 	if !existing.Sets("^server_names_hash_bucket_size ") {

@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/site"
+	"iwx/lib/site/locks"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/supervisor"
 	"iwx/lib/site/unit"
@@ -37,6 +38,7 @@ type grammar struct {
 	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
 
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
+	Locks     bool `hidden:"" help:"Take the sites' file locks on the manager (internal)."`
 	Login     bool `hidden:"" help:"Check an SFTP password for PAM (internal)."`
 }
 
@@ -48,6 +50,9 @@ func (*grammar) Daemon() {}
 func (g *grammar) Run(c *cli.Context) error {
 	if g.Server != nil {
 		return g.relay(c)
+	}
+	if g.Locks {
+		return locks.Serve(c, locks.Socket, c.Getenv, daemon.Ready)
 	}
 	if g.Login {
 		return login(c)

@@ -3,6 +3,7 @@ package survey
 import (
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/nodestatus"
 	"iwx/lib/site"
+	"iwx/lib/site/account"
+	"iwx/lib/site/locks"
 	"iwx/lib/site/webmodule"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -31,6 +34,19 @@ func realDocroot(root string, s *site.Site) (string, error) {
 		return "", fault.New(fault.Failed, "the document root %s leads out of the site, to %.200q", s.DocumentRoot(), docroot)
 	}
 	return docroot, nil
+}
+
+// unsafeOnNFS returns warnings for what a site does that only works on a single server.
+func unsafeOnNFS(root string, s *site.Site) (list []condition.Condition) {
+	if file := account.FindWAL(filepath.Join("/", root, s.Dir)); file != "" {
+		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("%.200q uses SQLite's WAL mode, which loses writes between servers", file),
+			"set the application's journal mode to DELETE, or use MariaDB; see iwx-site-files(7)"))
+	}
+	if file, err := os.Readlink(root + locks.ReadOnlyRecord(int64(s.UID))); err == nil && host.Within(file, s.Dir) {
+		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("PHP took LOCK_EX on %.200q without write access, which fails on nodes", file),
+			"have the application open it with mode c or r+, then: rm "+locks.ReadOnlyRecord(int64(s.UID))))
+	}
+	return list
 }
 
 // foreignHandler matches a directive that passes scripts to the PHP of another host.

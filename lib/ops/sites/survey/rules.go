@@ -7,6 +7,7 @@ import (
 
 	"iwx/lib/condition"
 	"iwx/lib/converge"
+	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
@@ -101,6 +102,9 @@ func checkRules(c context.Context, server *local.Server, domain string) (list []
 		row := &rows[i]
 		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || c.Err() != nil {
 			continue
+		}
+		if nfs.Exported(row.Dir) || server.Config.Storage.Server != "" {
+			list = append(list, unsafeOnNFS(server.Root, &row.Site)...)
 		}
 		docroot, err := realDocroot(server.Root, &row.Site)
 		if err != nil && row.Docroot != "" {
