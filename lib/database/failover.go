@@ -1,14 +1,17 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
 )
 
 // With semi-synchronous replication, the primary confirms a commit once the replica has received it. If the replica
@@ -23,24 +26,66 @@ func (s *Server) awaitReplicas(ctx context.Context, vars variables) error {
 	return s.execLocally(ctx, "SET GLOBAL rpl_semi_sync_master_timeout = 1000, rpl_semi_sync_master_wait_no_slave = OFF", "SET GLOBAL rpl_semi_sync_master_enabled = ON")
 }
 
-// acknowledge turns it on at the replica, whose replicaStatus is status. Stopping the replica then tries to reach
-// the primary, so that gets the shortest time limit.
-func (r *Replica) acknowledge(ctx context.Context, status map[string]string) error {
-	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
-	if err != nil || len(rows) == 1 && rows[0] == "1" {
-		return err
+// acknowledging turns it on at the replica. Stopping the replica then tries to reach the primary, so that gets the
+// shortest time limit.
+const acknowledging = "SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_sync_slave_kill_conn_timeout = 1"
+
+// Resume restarts replication after a restart of MariaDB or a failure to receive, unless the replica is ahead of the
+// primary, which it asks only then. It leaves a replica alone that an administrator has stopped, and returns the status.
+func (r *Replica) Resume(ctx context.Context, ask func() (*Primary, error)) (map[string]string, error) {
+	status, err := r.status(ctx, false)
+	if status["Master_User"] != replicaUser {
+		return status, err
 	}
-	statements := []string{"SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_sync_slave_kill_conn_timeout = 1"}
-	if status["Master_User"] == replicaUser && status["Slave_IO_Running"] != "No" {
-		statements = append(statements, "STOP SLAVE IO_THREAD", "START SLAVE IO_THREAD")
+	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled", "SELECT @@gtid_slave_pos")
+	failed := status["Slave_IO_Running"] == "No" && status["Last_IO_Errno"] != lostLog && (status["Last_IO_Errno"] != "0" || status["Master_Server_Id"] == "0")
+	if err != nil || rows[0] == "1" && !failed || status["Last_SQL_Errno"] != "0" {
+		return status, err
 	}
-	return r.server.execLocally(ctx, statements...)
+	status["Gtid_IO_Pos"] = cmp.Or(status["Gtid_IO_Pos"], rows[1])
+	if p, err := ask(); p == nil || p.Error != "" || isAhead(p, status) {
+		return status, err
+	}
+	return status, r.server.execLocally(ctx, acknowledging, "STOP SLAVE IO_THREAD", "START SLAVE")
+}
+
+// lostLog is the error number for a primary that cannot send what the replica needs next.
+const lostLog = "1236"
+
+var failedTable = input.Pattern(`^Could not execute \w+ event on table ([^.]+)\.(.+?); `)
+
+// status is replicaStatus, but first gets the replica past an error in a MEMORY table. Such a table is empty after a
+// restart, so missing rows are ignored until Keep finds that the replica has caught up.
+func (r *Replica) status(ctx context.Context, promoting bool) (map[string]string, error) {
+	const tolerate = "SET GLOBAL slave_exec_mode = IDEMPOTENT"
+	remedies := map[string]string{"1032": tolerate, "1062": tolerate, "1114": "SET GLOBAL sql_slave_skip_counter = 1"} // missing, duplicate, full
+	for {
+		status, err := r.server.replicaStatus(ctx)
+		remedy := remedies[status["Last_SQL_Errno"]]
+		m := failedTable().FindStringSubmatch(columns(status["Last_SQL_Error"])[0])
+		if m == nil || remedy == "" || status["Master_User"] != replicaUser || status["Slave_SQL_Running"] == "Yes" || status["Slave_IO_Running"] == "No" && !promoting {
+			return status, err
+		}
+		rows, err := r.server.query(ctx, fmt.Sprintf("SELECT 1 FROM information_schema.tables WHERE table_schema = _utf8 X'%x' AND table_name = _utf8 X'%x' AND engine = 'MEMORY'", m[1], m[2]))
+		if rows == nil {
+			return status, err
+		}
+		if err := r.startApplying(ctx, status, remedy); err != nil {
+			return status, err
+		}
+	}
+}
+
+// HasReceived reports whether the replica has received everything that p had, even if it has not applied it yet.
+func (r *Replica) HasReceived(ctx context.Context, p *Primary) bool {
+	status, _ := r.server.replicaStatus(ctx)
+	return p.Error == "" && status["Slave_IO_Running"] == "Yes" && covers(status["Gtid_IO_Pos"], p.Settings["gtid_binlog_pos"])
 }
 
 // Intact fails unless this server is a replica that acknowledges commits, and, with connected, is
 // connected to the primary.
 func (r *Replica) Intact(ctx context.Context, connected bool) error {
-	status, err := r.server.replicaStatus(ctx)
+	status, err := r.status(ctx, false)
 	switch {
 	case err != nil:
 		return err
@@ -53,7 +98,7 @@ func (r *Replica) Intact(ctx context.Context, connected bool) error {
 	}
 	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled")
 	if err == nil && (len(rows) != 1 || rows[0] != "1") {
-		err = fault.New(fault.Failed, "the replica on %s has been restarted, and will not be semi-synchronous until the next mirror run", r.server.Name)
+		err = fault.New(fault.Failed, "the replica on %s has been restarted, and is not semi-synchronous yet", r.server.Name)
 	}
 	return err
 }

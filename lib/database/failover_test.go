@@ -13,6 +13,8 @@ func TestFailover(t *testing.T) {
 
 func testWritable(f fixture) {
 	f.check(f.checkWritable(f.Context()))
+	f.admin("TRUNCATE mysql.iwx_probe; ALTER TABLE mysql.iwx_probe ADD CHECK (id = 0)")
+	f.fails(f.checkWritable(f.Context()), "CONSTRAINT")
 	f.admin("SET GLOBAL read_only = 1")
 	defer f.admin("SET GLOBAL read_only = 0")
 	_, err := (&Replica{server: f.Server}).FinishPromotion(f.Context()) // it must not overrule an administrator

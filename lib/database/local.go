@@ -48,7 +48,7 @@ type variables map[string]string
 func (s *Server) settings(ctx context.Context) (variables, error) {
 	rows, err := s.query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
-		'rpl_semi_sync_master_enabled')`)
+		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'event_scheduler', 'relay_log_basename')`)
 	vars := variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")
@@ -98,7 +98,7 @@ func (s *Server) optionsError(lines []string) error {
 func (s *Server) replicaStatus(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
 	defer cancel()
-	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--column-names", "--execute=SHOW SLAVE STATUS")
+	cmd := s.asAdmin(ctx, shell, "--connect-timeout=10", "--batch", "--default-character-set=binary", "--column-names", "--execute=SHOW SLAVE STATUS")
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if err := s.runClient(ctx, cmd, nil); err != nil {

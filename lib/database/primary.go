@@ -145,6 +145,7 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 	info.Address = at.String()
 	_, info.Port = here.Config.Database.Endpoint()
 	s := atSocket(here)
+	_ = s.markEvents(ctx) // this comes before the position, for a switchover; Lead reports errors
 	if info.Settings, err = s.settings(ctx); err != nil {
 		return info, err
 	}

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
@@ -23,12 +24,15 @@ import (
 // MariaDB itself has all that iwx knows of it. A replica is iwx's if it connects as replicaUser. A database is part of an
 // unfinished first copy if it is marked as half restored. All other databases are somebody else's, and stay as they are.
 type Replica struct {
-	server *Server
-	rooted bool // with a root directory of its own, no address moves to this server
+	server        *Server
+	rooted        bool   // with a root directory of its own, no address moves to this server
+	unit, options string // MariaDB's unit, and the path of the option file
 }
 
 // ReplicaOf returns the MariaDB of this server. It does not connect to it.
-func ReplicaOf(here *local.Server) *Replica { return &Replica{atSocket(here), here.Sandboxed()} }
+func ReplicaOf(here *local.Server) *Replica {
+	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root)}
+}
 
 // Times of a replica.
 const (
@@ -78,30 +82,32 @@ func (p *Primary) ReadOnly() bool { return p.Settings["read_only"] == "ON" }
 // copying before a first copy, which can take hours. Repeating it is safe.
 func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, copying func()) (current bool, err error) {
 	status, optionsErr, err := r.inspect(ctx, p)
-	if err == nil {
-		err = r.acknowledge(ctx, status)
-	}
 	switch {
 	case err != nil:
 	case status["Master_User"] == replicaUser:
-		err = r.server.execLocally(ctx, "SET GLOBAL read_only = 1") // a restart ends it
+		_, err = r.Resume(ctx, func() (*Primary, error) { return p, nil })
 	case optionsErr != nil:
 		err = optionsErr
 	default:
 		err = r.seed(ctx, p, status, copying)
+	}
+	if err == nil {
+		err = r.follow(ctx, p)
 	}
 	if err != nil {
 		return false, err
 	}
 	if current, err = r.Check(ctx, p, limit); err == nil && p.ReadOnly() {
 		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "make it writable on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
+	} else if err == nil {
+		err = r.server.execLocally(ctx, "SET GLOBAL slave_exec_mode = STRICT")
 	}
 	return current, err
 }
 
 // Check waits up to limit until the replica has applied everything that p had when it was asked; current
 // reports that it has. The error says why the replica cannot take the primary's place. It can come with
-// current, if only settings are missing. Check changes nothing.
+// current, if only settings are missing.
 func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (current bool, err error) {
 	status, optionsErr, err := r.inspect(ctx, p)
 	if err != nil {
@@ -113,7 +119,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	}
 	var whyLate error
 	err = wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (done bool, err error) {
-		if status, err = s.replicaStatus(ctx); err != nil {
+		if status, err = r.status(ctx, false); err != nil {
 			return false, err
 		}
 		if status["Slave_IO_Running"] == "No" || status["Slave_SQL_Running"] != "Yes" {
@@ -203,7 +209,7 @@ func (r *Replica) missingOptions(own variables, primary *primaryInfo) []string {
 // only clears read_only. Repeating it is safe.
 func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err error) {
 	s := r.server
-	status, err := s.replicaStatus(ctx)
+	status, err := r.status(ctx, true)
 	if err != nil {
 		return false, err
 	}
@@ -223,9 +229,9 @@ func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err
 // FinishPromotion is Promote for a daemon: it does not wait, and leaves a server that is not a replica alone. It does
 // not retry a change that has failed, since part of that may have been applied to a table without transactions.
 func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err error) {
-	status, err := r.server.replicaStatus(ctx)
+	status, err := r.status(ctx, true)
 	switch {
-	case status["Master_User"] != replicaUser:
+	case err != nil, status["Master_User"] != replicaUser:
 		return false, err
 	case status["Slave_SQL_Running"] != "Yes" && status["Last_SQL_Error"] != "":
 		return true, r.stoppedError(status)
@@ -240,19 +246,16 @@ func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err err
 // log. status is from replicaStatus.
 func (r *Replica) drain(ctx context.Context, status map[string]string, limit time.Duration) error {
 	s := r.server
-	var statements []string
 	if status["Slave_SQL_Running"] != "Yes" {
-		// With global transaction IDs, starting the first thread deletes the relay log. Turn them off.
-		if status["Slave_IO_Running"] == "No" {
-			statements = []string{fmt.Sprintf("CHANGE MASTER TO MASTER_USE_GTID = no, RELAY_LOG_FILE = %q, RELAY_LOG_POS = %s", status["Relay_Log_File"], status["Relay_Log_Pos"])}
+		if err := r.startApplying(ctx, status, "DO 0"); err != nil {
+			return err
 		}
-		statements = append(statements, "START SLAVE SQL_THREAD")
 	}
-	if err := s.execLocally(ctx, append(statements, "STOP SLAVE IO_THREAD")...); err != nil {
+	if err := s.execLocally(ctx, "STOP SLAVE IO_THREAD"); err != nil {
 		return err
 	}
 	err := wait.Until(ctx, wait.Every(replicaCheck), within(limit, func() (bool, error) {
-		status, err := s.replicaStatus(ctx)
+		status, err := r.status(ctx, true)
 		switch {
 		case err != nil:
 			return false, err
@@ -267,6 +270,19 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 		return fault.New(fault.Busy, "the replica on %s is still applying the changes it has received", s.Name)
 	}
 	return err
+}
+
+// startApplying runs a statement, and starts the SQL thread without losing the relay log. With global transaction IDs,
+// starting the first thread would delete that, so they are turned off.
+func (r *Replica) startApplying(ctx context.Context, status map[string]string, statement string) error {
+	if status["Slave_IO_Running"] == "No" {
+		file, offset, err := r.server.firstUnapplied(ctx, status)
+		if err != nil {
+			return err
+		}
+		statement = fmt.Sprintf("CHANGE MASTER TO MASTER_USE_GTID = no, RELAY_LOG_FILE = %q, RELAY_LOG_POS = %s; %s", file, offset, statement)
+	}
+	return r.server.execLocally(ctx, statement, "START SLAVE SQL_THREAD")
 }
 
 // detach ends replication, and lets the server take writes. It removes the replication settings last, since a
@@ -286,8 +302,9 @@ func (r *Replica) Content(ctx context.Context) (*Content, error) { return r.serv
 
 // End ends the replication that iwx has set up, and keeps the databases. Repeating it is safe.
 func (r *Replica) End(ctx context.Context) error {
-	if exists, err := r.Exists(ctx); !exists {
-		return err
+	exists, err := r.Exists(ctx)
+	if exists {
+		err = r.detach(ctx)
 	}
-	return r.detach(ctx)
+	return errors.Join(err, r.setOptions(""))
 }

@@ -70,7 +70,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string
 	if p.Settings["have_ssl"] == "YES" {
 		tls = 1
 	}
-	return s.exec(context.WithoutCancel(ctx), append(finish, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
+	return s.exec(context.WithoutCancel(ctx), append(finish, acknowledging, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
 		MASTER_SSL = %d, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 10`, p.Address, p.Port, replicaUser, password, tls), "START SLAVE")...)
 }
 

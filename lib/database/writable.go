@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"errors"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
@@ -12,8 +13,9 @@ import (
 // minFree is the free space, in bytes, below which a server's disk counts as full.
 const minFree = 1 << 20
 
-// CheckWritable fails unless the server that the settings name accepts the sites' writes. A trial write would not tell,
-// because the administrator may write to a read-only server, and a write to a full disk hangs.
+// CheckWritable fails unless the server that the settings name accepts the sites' writes. A trial write is not enough,
+// because the administrator may write to a read-only server, and a write to a full disk hangs. On a remote server, the
+// trial changes no row.
 func CheckWritable(ctx context.Context, here *local.Server) error {
 	s, err := Open(ctx, here)
 	if err != nil {
@@ -33,6 +35,18 @@ func (s *Server) checkWritable(ctx context.Context) error {
 				return fault.Hint(fault.New(fault.Failed, "the disk of %s has only %s free", s, human.Size(int64(disk.Free))), "free up space: df -h %s", f[1])
 			}
 		}
+	}
+	if err != nil {
+		return err
+	}
+	const hurry, write = "SET lock_wait_timeout = 3, innodb_lock_wait_timeout = 3", "REPLACE INTO mysql.iwx_probe VALUES (1, RAND())"
+	var e *sqlError
+	if s.login != "" {
+		if _, err = s.query(ctx, hurry, "DELETE FROM mysql.time_zone WHERE 0"); errors.As(err, &e) && e.denied() {
+			return nil
+		}
+	} else if err = s.execLocally(ctx, hurry, write); errors.As(err, &e) && e.number == "1146" { // no such table
+		err = s.execLocally(ctx, hurry, "CREATE TABLE IF NOT EXISTS mysql.iwx_probe (id INT PRIMARY KEY, value DOUBLE) ENGINE = InnoDB", write)
 	}
 	return err
 }

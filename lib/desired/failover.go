@@ -70,6 +70,18 @@ func (c *Cluster) addFailover(profile *items, id string) {
 	}
 }
 
+// HasStandby reports whether another server could replace the manager. A promoted one lists itself for a while.
+func (c *Cluster) HasStandby() bool {
+	n := c.member(c.Standby.Node)
+	return n != nil && n.Address != c.Identity.Address
+}
+
+// ManagerFailover returns the manager's part in automatic failover.
+func (c *Cluster) ManagerFailover() failover.Spec {
+	ring, _ := c.ring() // the profile has the error
+	return failover.Spec{Ring: ring, Role: failover.Manager, Port: uint16(c.Config.Standby.FailoverPort)}
+}
+
 // Floating returns the addresses that move with the manager's role: the quorum IP and the virtual IPs.
 func (c *Cluster) Floating() (list []netip.Addr) {
 	for _, at := range c.Identity.ManagerAddresses() {

@@ -58,3 +58,14 @@ func (s *Server) ServedTo() (p queue.Position, err error) {
 	copy(p.Hash[:], hash)
 	return p, nil
 }
+
+// IsCleared reports whether this manager may serve without asking its peers, because it has served since its boot.
+func (s *Server) IsCleared() bool {
+	_, err := os.Stat(s.Served)
+	return err == nil
+}
+
+// Clear lets this manager serve without asking its peers, until its next boot.
+func (s *Server) Clear() error {
+	return errors.Join(MakeRun(s.Paths), os.WriteFile(s.Served, nil, 0o600))
+}

@@ -12,11 +12,13 @@ import (
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
 	"iwx/lib/local/teardown"
+	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/site/job"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -111,6 +113,7 @@ func (s *sentry) run(ctx context.Context) error {
 func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	observer := failover.NewObserver(job.Clock, failover.ReadObserved(s.Run, spec.RingID()))
+	observer.Begun, observer.Record = s.failoverBegun, s.recordFailover
 	s.observer.Store(observer)
 	var running sync.WaitGroup
 	repeat := func(what string, pause time.Duration, do func(context.Context) error) {
@@ -142,6 +145,24 @@ func (s *sentry) watch(ctx context.Context, spec failover.Spec) (stop func()) {
 		repeat("cannot decide on a failover", decideEvery, d.decide)
 	}
 	return func() { cancel(); running.Wait() }
+}
+
+// failoverBegun reports whether this standby is taking over, or this witness has recorded a failover.
+func (s *sentry) failoverBegun() bool {
+	if s.spec().Role == failover.Witness {
+		return !setup.IsMissing(s.Witnessed)
+	}
+	locked, err := flock.IsLocked(failover.LockFile(s.Run))
+	state := s.current().Decision.State
+	return locked || err != nil || state == failover.Promote || state == failover.Running
+}
+
+// recordFailover implements failover.Observer's Record. The file is empty, so that it fits on a full disk.
+func (s *sentry) recordFailover(begun bool) error {
+	if begun {
+		return atomicfile.Write(s.Witnessed, nil, 0o600)
+	}
+	return atomicfile.Remove(s.Witnessed)
 }
 
 // testFence tests the fence while this node is the standby: when it changes, on request, and at intervals.
@@ -189,7 +210,11 @@ func (d *decider) decide(ctx context.Context) error {
 		return nil
 	}
 	f.Members = failover.AskCorosync(ctx)
-	f.Witness, _ = spec.Call(ctx, failover.Witness, failover.Ask)
+	request := failover.Ask
+	if f.Answers && !d.failoverBegun() {
+		request = failover.Abandon
+	}
+	f.Witness, _ = spec.Call(ctx, failover.Witness, request)
 	f.Now, d.outage = job.Clock(), outage
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
@@ -198,7 +223,7 @@ func (d *decider) decide(ctx context.Context) error {
 			d.saved.Unfit = f.Unfit
 		}
 		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
-		memory, decision = failover.Decide(d.saved.Memory, f)
+		memory, decision = failover.Commit(d.saved.Memory, f, spec.Caller(ctx))
 	}
 	if ctx.Err() != nil {
 		return nil

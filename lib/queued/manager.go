@@ -163,14 +163,14 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 	if err := m.rules.Refresh(ctx); err != nil {
 		return err
 	}
-	if successor, err := m.Store.Successor(ctx); err == nil && successor.Switching() {
-		m.undoSwitch()
-	}
-	if err := m.checkReplaced(ctx); err != nil {
+	if err := m.awaitClearance(ctx); err != nil {
 		return err
 	}
 	if err := m.rules.Successor().Err(fault.Unhealthy); err != nil {
 		return err
+	}
+	if successor, err := m.Store.Successor(ctx); err == nil && successor.Switching() {
+		m.undoSwitch()
 	}
 
 	// Open the listening sockets for iwx-api, which runs as a user of its own.
@@ -227,7 +227,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "flush", Run: m.flushShares},
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},
-		daemon.Member{Name: "promotion", Run: m.finishPromotion},
+		daemon.Member{Name: "primary", Run: m.keepPrimary},
 		daemon.Member{Name: "database", Run: m.announceDatabase},
 		daemon.Member{Name: "shutdown", Run: m.announceShutdown},
 		daemon.Member{Name: "alerts", Run: m.alerts().run},

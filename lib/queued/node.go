@@ -217,6 +217,7 @@ func (n *nodeDaemon) serve() error {
 		}},
 		daemon.Member{Name: "facts", Run: n.facts.run},
 		daemon.Member{Name: "mirror", Run: n.mirror},
+		daemon.Member{Name: "replica", Run: n.resumeReplica},
 		daemon.Member{Name: "new mail", Run: n.copyNewMail},
 		daemon.Member{Name: "failover", Run: n.sentry.run},
 		daemon.Member{Name: "fence test", Run: n.sentry.testFence},

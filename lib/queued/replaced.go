@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/api"
+	"iwx/lib/database"
 	"iwx/lib/desired"
 	"iwx/lib/lb/vip"
 	"iwx/lib/mail/mailserver"
@@ -115,6 +116,9 @@ func (m *managerDaemon) noPredecessorLeft(ctx context.Context) (bool, error) {
 // MariaDB, everything in the profile (exports, virtual IPs, zones), and the backup timer. It returns the
 // error with which the daemon ends; systemd starts it again only if the profile is not taken back.
 func (m *managerDaemon) giveUp(ctx context.Context, successor *cluster.Successor) error {
+	if used, _ := database.OnManager(ctx, m.current()); used {
+		_ = m.tryLogged(ctx, "MariaDB would restart writable", func(context.Context) error { return database.ReplicaOf(m.Server).Hold() })
+	}
 	m.stopWrites(ctx)
 	m.holdMail(ctx)
 	if err := desired.TakeBack(ctx, m.Server, m.ctx.Now); err != nil {

@@ -2,6 +2,7 @@ package queued
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/wait"
 )
 
 // currentServer returns a copy of m.Server with the current settings and identity.
@@ -66,25 +66,41 @@ const (
 	databaseLimit = 15 * time.Second
 )
 
-// finishPromotion makes MariaDB the primary if it was still catching up, or not running, when this server took over.
-func (m *managerDaemon) finishPromotion(ctx context.Context) error {
-	last := ""
-	_ = wait.Until(ctx, wait.Every(databaseCheck), func() (bool, error) {
-		if m.switching.Load() {
-			return false, nil
+// keepPrimary keeps MariaDB running and writable, also if it was still catching up when this server took over.
+func (m *managerDaemon) keepPrimary(ctx context.Context) error {
+	db, promoted, last := database.ReplicaOf(m.Server), false, ""
+	pause := func(error) time.Duration {
+		return map[bool]time.Duration{false: databaseCheck, true: time.Second}[db.Held()]
+	}
+	return m.repeat(ctx, "cannot check MariaDB", pause, func(ctx context.Context) error {
+		c := m.read.Load()
+		if c == nil || m.switching.Load() || m.ended.Load() != nil {
+			return nil
 		}
-		wasReplica, err := takeover.FinishReplica(ctx, m.current())
-		switch {
-		case err == nil && wasReplica:
+		here, wasReplica := m.current(), false
+		here.Identity = m.rules.CurrentIdentity()
+		used, err := database.OnManager(ctx, here)
+		if used {
+			db.Revive(ctx)
+		}
+		if used && !promoted {
+			wasReplica, err = takeover.FinishReplica(ctx, here)
+		}
+		if err == nil {
+			err = db.Lead(ctx, used && c.HasStandby())
+		}
+		if err == nil && used && !promoted {
+			err = db.StartEvents(ctx)
+			promoted = err == nil
+		}
+		if err == nil && wasReplica {
 			m.log.Info("the database replica is now the primary")
-		case err != nil && err.Error() != last && ctx.Err() == nil:
+		} else if err != nil && err.Error() != last && ctx.Err() == nil {
 			m.log.Warn("waiting to make MariaDB the primary", "reason", err)
-			last = err.Error()
 		}
-		return err == nil, nil
+		last = fmt.Sprint(err)
+		return nil
 	})
-	<-ctx.Done()
-	return nil
 }
 
 // databaseConditions reports a database server that does not accept writes.
@@ -99,6 +115,32 @@ func (m *managerDaemon) databaseConditions(ctx context.Context) []condition.Cond
 		return []condition.Condition{{Kind: "databases", State: "not writable", Severity: condition.Failed, Detail: fault.Message(err), Hint: fault.HintOf(err)}}
 	}
 	return nil
+}
+
+// askPrimary asks the manager about its MariaDB; see database.AskPrimary.
+func (n *nodeDaemon) askPrimary(ctx context.Context) (*database.Primary, error) {
+	recipient, err := standby.Key(n.StandbyKey).Recipient()
+	if err != nil {
+		return nil, err
+	}
+	return database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return n.client.Mirror(ctx, recipient, share, false) })
+}
+
+// resumeReplica restarts replication between the runs of the mirror, which report any problem.
+func (n *nodeDaemon) resumeReplica(ctx context.Context) error {
+	return n.repeat(ctx, "cannot resume the replica", func(error) time.Duration { return databaseCheck }, func(ctx context.Context) error {
+		if db := database.ReplicaOf(n.Server); db.Held() {
+			db.Revive(ctx)
+			_, _ = db.Resume(ctx, func() (*database.Primary, error) {
+				p, err := n.askPrimary(ctx)
+				if p != nil {
+					p.Close()
+				}
+				return p, err
+			})
+		}
+		return nil
+	})
 }
 
 // keepReplica makes this node's MariaDB a replica of the manager's, or checks that it is current. It puts the
@@ -133,6 +175,8 @@ func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipi
 	})
 	if current {
 		state.Replica = asked
+	} else if database.ReplicaOf(n.Server).HasReceived(ctx, primary) {
+		state.Received = asked
 	}
 	replica := &cluster.ReplicaStatus{}
 	if !state.Replica.IsZero() {

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -35,7 +36,13 @@ const (
 	Back                 // it has started
 	DatabaseDown         // its MariaDB is not running; earlier versions ignore this and the next
 	DatabaseUp
+	Boot    // the manager has booted, and asks whether it may serve; earlier versions ignore this and the next two
+	Begin   // the standby is about to fence the manager
+	Abandon // the standby is not taking over
 )
+
+// denied is the Testimony.Away that stands for ErrDenied, since the size of the message is fixed.
+const denied = -1
 
 // answerLimit limits a probe of the manager, and an exchange of messages.
 const answerLimit = 2 * time.Second
@@ -52,7 +59,9 @@ func Answers(ctx context.Context, api netip.AddrPort) bool {
 
 // Observer has this server's view of the manager. It is safe for concurrent use.
 type Observer struct {
-	Clock func() time.Duration // since the boot
+	Clock  func() time.Duration   // since the boot
+	Begun  func() bool            // reports whether a failover has begun
+	Record func(begun bool) error // stores that on the witness's disk
 
 	mu                  sync.Mutex
 	before              Observed // by the previous daemon
@@ -106,6 +115,15 @@ func (o *Observer) Testify(r Request) Testimony {
 	switch r {
 	case Leave:
 		o.away = now + Shutdown
+	case Boot:
+		if o.Begun() {
+			return Testimony{Away: denied}
+		}
+		o.away = max(o.away, now+blind) // no failover may begin while it starts to serve
+	case Begin, Abandon:
+		if o.Record(r == Begin) != nil {
+			return Testimony{Away: denied}
+		}
 	case Back:
 		o.away = 0
 	case DatabaseDown, DatabaseUp:
@@ -215,8 +233,13 @@ func (s *Spec) Call(ctx context.Context, to Role, r Request) (*Testimony, error)
 	if err == nil {
 		_, err = binary.Decode(message, binary.BigEndian, t)
 	}
-	if err != nil {
-		return nil, err
+	if err != nil || t.Away == denied {
+		return nil, cmp.Or(err, ErrDenied)
 	}
 	return t, nil
+}
+
+// Caller returns Call with a context.
+func (s *Spec) Caller(ctx context.Context) Caller {
+	return func(to Role, r Request) (*Testimony, error) { return s.Call(ctx, to, r) }
 }

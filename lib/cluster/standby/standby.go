@@ -106,7 +106,8 @@ type State struct {
 
 	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not
 
-	Replica time.Time `json:"replica,omitzero"` // when this server's MariaDB last had all that the manager's had; zero: never
+	Replica  time.Time `json:"replica,omitzero"`  // when this server's MariaDB last had all that the manager's had; zero: never
+	Received time.Time `json:"received,omitzero"` // likewise, but it may not have applied all of it
 
 	Databases bool           `json:"databases,omitempty"` // the sites' databases are on the manager, or it has not been asked yet
 	Lacks     []cluster.Lack `json:"lacks,omitempty"`

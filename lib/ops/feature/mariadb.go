@@ -40,6 +40,7 @@ func mariaDBSettings(machineID []byte, memory uint64) []string {
 		"rpl_semi_sync_master_enabled = 1",
 		"rpl_semi_sync_master_timeout = 1000",
 		"rpl_semi_sync_master_wait_no_slave = 0",
+		"event_scheduler = ON",
 	}
 }
 

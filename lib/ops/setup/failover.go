@@ -31,6 +31,10 @@ func (r *inspection) addFailover(d failover.Decision) {
 
 // reportFailover says on the manager whether an armed failover would work now.
 func (r *inspection) reportFailover(rows []nodestatus.Row) error {
+	if d := failover.ReadSaved(r.Run).Decision; d.State != "" && !r.IsCleared() {
+		r.add(nodestatus.KindManager, string(d.State), condition.Failed, d.Reason, d.Hint)
+		return nil
+	}
 	f, err := r.Store.Failover(r.ctx)
 	if err != nil || f.Witness == "" {
 		return err

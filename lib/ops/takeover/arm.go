@@ -332,3 +332,16 @@ func pauseOnStandby(here *setup.Host, until time.Time) error {
 	}
 	return atomicfile.Write(failover.PauseFile(here.Run), []byte(stamp(until)), 0o600)
 }
+
+// Override lets a manager serve that is waiting for the standby or the witness after a boot.
+func Override(here *setup.Host) error {
+	if err := cmp.Or(here.CheckManager("only the manager waits at boot"), here.CheckFence(here.Ctx, fault.Failed)); err != nil {
+		return err
+	}
+	if here.IsCleared() {
+		here.Notef("this manager is not waiting; nothing changed")
+		return nil
+	}
+	here.Warnf("this manager now serves without asking its peers; if the standby has taken over, database writes made here will be lost")
+	return here.Clear()
+}

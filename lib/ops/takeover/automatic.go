@@ -66,7 +66,7 @@ func CheckReplicaFit(ctx context.Context, s *local.Server, spec standby.Spec, ru
 	if err != nil || !mirror.Databases {
 		return err
 	}
-	if mirror.Replica.IsZero() || cluster.MirrorIsOld(wait.Between(mirror.Replica, seen, now), mirror.Interval(spec.Interval)) {
+	if age := min(wait.Between(mirror.Replica, seen, now), wait.Between(mirror.Received, seen, now)); mirror.Replica.IsZero() || cluster.MirrorIsOld(age, mirror.Interval(spec.Interval)) {
 		return fault.Hint(fault.New(fault.Failed, "the database replica is not up to date"), "on the manager: iwx-node show %s", s.Identity.Name)
 	}
 	return database.ReplicaOf(s).Intact(ctx, running)

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/lb/vip"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 )
@@ -66,10 +67,26 @@ func (p *promotion) findFence() (failover.Fence, error) {
 	return fence, err
 }
 
+// announce keeps this server and the witness from clearing the old manager if that boots.
+func (p *promotion) announce() error {
+	saved, err := p.Store.Profile().Load(p.Ctx)
+	lock, lockErr := flock.Open(failover.LockFile(p.Run))
+	p.held = append(p.held, func() { lock.Close() })
+	if err = cmp.Or(err, lockErr, flock.Lock(lock)); err != nil {
+		return err
+	}
+	if spec := failover.Of(saved.Desired.Items); spec.Armed() && !p.known.Automatic { // otherwise the daemon has told it
+		if _, err := spec.Call(p.Ctx, failover.Witness, failover.Begin); err != nil {
+			p.Warnf("the witness has not recorded this failover, so start the old manager only while this server is running: %v", err)
+		}
+	}
+	return nil
+}
+
 // fence makes sure that the old manager is off. It runs standby.fence, or asks the administrator if there is none.
 func (p *promotion) fence() error {
 	fence, err := p.findFence()
-	if err != nil {
+	if err = cmp.Or(err, p.announce()); err != nil {
 		return err
 	}
 	if fence.Off == "" {
@@ -90,6 +107,11 @@ func (p *promotion) fence() error {
 // checkSilent fails if the manager answers although it should be off, or another host has the quorum IP. An address
 // that a provider routes has to be moved before that can be checked.
 func (p *promotion) checkSilent() error {
+	if p.known.Fenced && !p.known.DryRun {
+		if err := p.announce(); err != nil {
+			return err
+		}
+	}
 	held := p.inBackground(func(context.Context) error {
 		if p.managerSettings().Standby.AddressCommand != "" {
 			return nil

@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -238,7 +239,7 @@ func (u *unpacked) putInPlace(here *setup.Host) error {
 	}
 	here.Identity = u.identity
 	here.Store, err = state.OpenAt(here.Ctx, here.Paths)
-	return err
+	return cmp.Or(err, here.Clear())
 }
 
 // place installs one file of the backup, unless it is the state.

@@ -238,3 +238,8 @@ func (p PHP) Version(pools string) string {
 	}
 	return found[1] + "." + found[2]
 }
+
+// StandbyOptions returns the MariaDB option file of the standby and its manager, which packaging/tmpfiles.d names too.
+func StandbyOptions(root string) string {
+	return filepath.Join("/", root, filepath.Dir(FamilyOf(root).MariaDBFile), "61-iwx-standby.cnf")
+}

@@ -24,6 +24,7 @@ type Paths struct {
 	Traffic      string // 0600, the counted requests for sites, package weblog
 	DiskUsage    string // 0600, on the manager: the space that the users of sites take up, package disk
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
+	Witnessed    string // on the witness: exists once the standby has begun a failover
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
 	Served       string // position up to which a manager's daemon has served its log
@@ -88,6 +89,7 @@ func At(root string) Paths {
 		Panics:       at("var/lib/iwx/panics"),
 		Traffic:      at("var/lib/iwx/traffic.json"),
 		DiskUsage:    at("var/lib/iwx/disk.json"),
+		Witnessed:    at("var/lib/iwx/failover.begun"),
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
 		Run:          at("run/iwx"),

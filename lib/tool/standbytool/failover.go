@@ -14,12 +14,13 @@ import (
 
 // Failover is iwx-standby failover.
 type Failover struct {
-	Arm    armVerb         `cmd:"" help:"Check the prerequisites and turn on automatic failover."`
-	Disarm disarmVerb      `cmd:"" help:"Turn automatic failover off."`
-	Pause  pauseVerb       `cmd:"" help:"Suspend automatic failover for maintenance."`
-	Resume resumeVerb      `cmd:"" help:"Resume automatic failover after a pause."`
-	Test   fenceTestVerb   `cmd:"" help:"Test the fence device without using it."`
-	Run    failoverRunVerb `cmd:"" hidden:"" help:"Run a failover on behalf of iwx-queued (internal)."`
+	Arm      armVerb         `cmd:"" help:"Check the prerequisites and turn on automatic failover."`
+	Disarm   disarmVerb      `cmd:"" help:"Turn automatic failover off."`
+	Pause    pauseVerb       `cmd:"" help:"Suspend automatic failover for maintenance."`
+	Resume   resumeVerb      `cmd:"" help:"Resume automatic failover after a pause."`
+	Test     fenceTestVerb   `cmd:"" help:"Test the fence device without using it."`
+	Override overrideVerb    `cmd:"" help:"Let a manager that has booted serve without waiting for its peers."`
+	Run      failoverRunVerb `cmd:"" hidden:"" help:"Run a failover on behalf of iwx-queued (internal)."`
 }
 
 // onServer opens this server, which must be set up, and calls do.
@@ -69,6 +70,11 @@ type fenceTestVerb struct{}
 
 // Run tests the fence.
 func (*fenceTestVerb) Run(c *cli.Context) error { return onServer(c, takeover.TestFence) }
+
+type overrideVerb struct{}
+
+// Run ends the wait at boot.
+func (*overrideVerb) Run(c *cli.Context) error { return onServer(c, takeover.Override) }
 
 type failoverRunVerb struct{}
 

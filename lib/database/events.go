@@ -1,0 +1,42 @@
+package database
+
+import (
+	"context"
+	"fmt"
+)
+
+// A replica stores every event as SLAVESIDE_DISABLED, whether or not it is enabled on the primary. So the primary marks
+// the enabled ones with the originator 0, which no server has, and which ALTER EVENT resets.
+
+// markEvents updates the marks. They are logged as statements, since the table's columns differ between versions.
+func (s *Server) markEvents(ctx context.Context) error {
+	marks, err := s.query(ctx, `SELECT CONCAT('UPDATE mysql.event SET modified = modified, originator = ', status = 'DISABLED',
+		' WHERE db = _utf8 0x', HEX(db), ' AND name = _utf8 0x', HEX(name)) FROM mysql.event WHERE status = IF(originator = 0, 'DISABLED', 'ENABLED')`)
+	if marks == nil {
+		return err
+	}
+	return s.exec(ctx, append([]string{"SET binlog_format = STATEMENT"}, marks...)...)
+}
+
+// StartEvents enables the events on a promoted replica that were enabled on the old primary. Repeating it is safe.
+func (r *Replica) StartEvents(ctx context.Context) error {
+	return r.server.alterEvents(ctx, "status = 'SLAVESIDE_DISABLED' AND originator = 0", "ENABLE")
+}
+
+// alterEvents starts or stops some events on this server only, and marks them as enabled by their owners. The scheduler
+// notices only ALTER EVENT, which also overwrites the character sets, so those are restored.
+func (s *Server) alterEvents(ctx context.Context, which, action string) error {
+	rows, err := s.query(ctx, `SELECT db, name, LEFT(definer, CHAR_LENGTH(definer) - LOCATE('@', REVERSE(definer))), SUBSTRING_INDEX(definer, '@', -1),
+		definer, character_set_client, collation_connection, db_collation, modified FROM mysql.event WHERE `+which)
+	if rows == nil {
+		return err
+	}
+	statements := []string{unlogged + ", sql_mode = ''"}
+	for _, row := range rows {
+		f := columns(row)
+		statements = append(statements, fmt.Sprintf("ALTER DEFINER = %s@%s EVENT %s.%s %s", quoteText(f[2]), quoteText(f[3]), quoteName(f[0]), quoteName(f[1]), action),
+			fmt.Sprintf("UPDATE mysql.event SET originator = 0, definer = %s, character_set_client = %q, collation_connection = %q, db_collation = %q, modified = %q WHERE db = %s AND name = %s",
+				quoteText(f[4]), f[5], f[6], f[7], f[8], quoteText(f[0]), quoteText(f[1])))
+	}
+	return s.exec(ctx, statements...)
+}
