@@ -62,7 +62,7 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	measure BALANCER EVENT SERVER...  measure the effects of failures; the lab prints them at the end
 //	internet DIR [ADDRESS]  simulate hosts of the internet, see internet.go
 //	provider KIND SERVER... move servers into the network of a hosting provider, see provider.go
-//	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki or mediawiki to a file;
+//	application NAME FILE   write the archive of wordpress, roundcube, dokuwiki, mediawiki or sabredav to a file;
 //	                        "client NAME" uses the application, see testscripts/browser
 //	cpmove [OPTION...] PATH write a cPanel archive, see testscripts/cpmove
 //	follow PAGE SECTION...  run the commands of a manual page, see page.go
