@@ -25,7 +25,8 @@ import (
 
 const usage = `usage: webcompare record ADDR HOST FILE        save the responses of the stock server
        webcompare apache|nginx ADDR HOST FILE  compare those of own.example or limited.example with them
-       webcompare stall ADDR HOST PATH         start 60 downloads, read none, and request a page`
+       webcompare stall ADDR HOST PATH         start 60 downloads, read none, and request a page
+       webcompare endless ADDR HOST PATH       send an endless body over HTTP/2, and expect status 413`
 
 const uploadLimit = 2 << 20 // post_max_size of the sites
 
@@ -54,6 +55,8 @@ func run(args []string) error {
 	switch verb {
 	case "stall":
 		return s.stall(file)
+	case "endless":
+		return s.endless(file)
 	case "record":
 		seed, _ := strconv.ParseUint(os.Getenv("IWX_WEB_SEED"), 10, 64)
 		n, _ := strconv.Atoi(os.Getenv("IWX_WEB_REQUESTS"))
@@ -200,6 +203,20 @@ func (s *server) stall(path string) error {
 		if response.StatusCode != http.StatusOK {
 			return fmt.Errorf("%s during %d downloads: %s", path, i, response.Status)
 		}
+	}
+	return nil
+}
+
+// endless fails unless an endless body gets status 413. curl 7.88 misses an HTTP/2 response that ends its upload.
+func (s *server) endless(path string) error {
+	client := http.Client{Transport: s.transports[true], Timeout: 2 * time.Minute}
+	response, err := client.Post("https://"+s.host+path, "application/octet-stream", rand.NewChaCha8([32]byte{}))
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusRequestEntityTooLarge || response.ProtoMajor != 2 {
+		return fmt.Errorf("endless body: %s %s", response.Proto, response.Status)
 	}
 	return nil
 }
