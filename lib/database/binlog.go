@@ -36,24 +36,35 @@ func isAhead(p *Primary, status map[string]string) bool {
 	return !covers(cmp.Or(p.Settings["gtid_current_pos"], p.Settings["gtid_binlog_pos"]), status["Gtid_IO_Pos"]) || strings.Contains(status["Last_IO_Error"], "not in the master's binlog")
 }
 
-// firstUnapplied finds the first transaction in the relay logs that a stopped replica has not applied, or else their
-// end. The position in status is not reliable, because MariaDB does not save it with each transaction.
-func (s *Server) firstUnapplied(ctx context.Context, status map[string]string) (file, offset string, err error) {
+// unapplied returns the file and offset of each transaction in the relay logs that a stopped replica has not applied,
+// followed by their end.
+// The position in status is not reliable, because MariaDB does not save it with each transaction.
+func (s *Server) unapplied(ctx context.Context, status map[string]string) (places [][]string, err error) {
 	own, err := s.settings(ctx)
 	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(own["relay_log_basename"]), strings.TrimRight(status["Relay_Log_File"], "0123456789")+"[0-9]*"))
-	file, offset = status["Relay_Log_File"], status["Relay_Log_Pos"]
+	end := []string{status["Relay_Log_File"], status["Relay_Log_Pos"]}
 	for _, log := range logs {
 		rows, err := s.queryWithin(ctx, execLimit, "SHOW RELAYLOG EVENTS IN "+quoteText(filepath.Base(log)))
 		info, statErr := os.Stat(log)
 		if err = cmp.Or(err, statErr); err != nil {
-			return "", "", err
+			return nil, err
 		}
 		for _, row := range rows {
 			if f := columns(row); f[2] == "Gtid" && !covers(own["gtid_slave_pos"], f[5]) {
-				return f[0], f[1], nil
+				places = append(places, []string{filepath.Base(log), strings.Clone(f[1])})
 			}
 		}
-		file, offset = info.Name(), fmt.Sprint(info.Size())
+		end = []string{info.Name(), fmt.Sprint(info.Size())}
 	}
-	return file, offset, err
+	return append(places, end), err
+}
+
+// isTorn reports whether the replica has stopped only because a crash has cut its last transaction short. It never
+// acknowledged that one.
+func (s *Server) isTorn(ctx context.Context, status map[string]string) bool {
+	if status["Last_SQL_Errno"] != "1594" {
+		return false
+	}
+	places, err := s.unapplied(ctx, status)
+	return err == nil && len(places) <= 2
 }

@@ -54,7 +54,10 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 	if !hasStandby {
 		return r.setOptions("")
 	}
-	return errors.Join(r.setOptions(primaryOptions), r.server.markEvents(ctx))
+	if err := r.server.markEvents(ctx); err != nil {
+		return err // if root cannot log in, nothing could make the server writable after a boot
+	}
+	return r.setOptions(primaryOptions)
 }
 
 // follow gives a replica of p its settings, and keeps it from running events.

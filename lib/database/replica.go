@@ -233,7 +233,7 @@ func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err err
 	switch {
 	case err != nil, status["Master_User"] != replicaUser:
 		return false, err
-	case status["Slave_SQL_Running"] != "Yes" && status["Last_SQL_Error"] != "":
+	case status["Slave_SQL_Running"] != "Yes" && status["Last_SQL_Error"] != "" && !r.server.isTorn(ctx, status):
 		return true, r.stoppedError(status)
 	}
 	if err := r.drain(ctx, status, 0); err != nil {
@@ -246,7 +246,7 @@ func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err err
 // log. status is from replicaStatus.
 func (r *Replica) drain(ctx context.Context, status map[string]string, limit time.Duration) error {
 	s := r.server
-	if status["Slave_SQL_Running"] != "Yes" {
+	if status["Slave_SQL_Running"] != "Yes" && !s.isTorn(ctx, status) {
 		if err := r.startApplying(ctx, status, "DO 0"); err != nil {
 			return err
 		}
@@ -259,6 +259,8 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 		switch {
 		case err != nil:
 			return false, err
+		case s.isTorn(ctx, status):
+			return true, nil
 		case status["Slave_SQL_Running"] != "Yes":
 			return false, r.stoppedError(status)
 		case !strings.Contains(status["Slave_SQL_Running_State"], "has read all relay log"):
@@ -276,11 +278,11 @@ func (r *Replica) drain(ctx context.Context, status map[string]string, limit tim
 // starting the first thread would delete that, so they are turned off.
 func (r *Replica) startApplying(ctx context.Context, status map[string]string, statement string) error {
 	if status["Slave_IO_Running"] == "No" {
-		file, offset, err := r.server.firstUnapplied(ctx, status)
+		places, err := r.server.unapplied(ctx, status)
 		if err != nil {
 			return err
 		}
-		statement = fmt.Sprintf("CHANGE MASTER TO MASTER_USE_GTID = no, RELAY_LOG_FILE = %q, RELAY_LOG_POS = %s; %s", file, offset, statement)
+		statement = fmt.Sprintf("CHANGE MASTER TO MASTER_USE_GTID = no, RELAY_LOG_FILE = %q, RELAY_LOG_POS = %s; %s", places[0][0], places[0][1], statement)
 	}
 	return r.server.execLocally(ctx, statement, "START SLAVE SQL_THREAD")
 }

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/database"
 	"iwx/lib/local"
+	"iwx/lib/ops/setup"
 	"iwx/lib/ops/takeover"
 	"iwx/lib/sys/fault"
 )
@@ -129,7 +130,11 @@ func (n *nodeDaemon) askPrimary(ctx context.Context) (*database.Primary, error) 
 // resumeReplica restarts replication between the runs of the mirror, which report any problem.
 func (n *nodeDaemon) resumeReplica(ctx context.Context) error {
 	return n.repeat(ctx, "cannot resume the replica", func(error) time.Duration { return databaseCheck }, func(ctx context.Context) error {
-		if db := database.ReplicaOf(n.Server); db.Held() {
+		if db := database.ReplicaOf(n.Server); db.Held() && setup.IsMissing(n.StandbyKey) && n.mirrored.Load() == nil {
+			if exists, _ := db.Exists(ctx); exists { // the role was removed during a copy
+				return db.End(ctx)
+			}
+		} else if db.Held() {
 			db.Revive(ctx)
 			_, _ = db.Resume(ctx, func() (*database.Primary, error) {
 				p, err := n.askPrimary(ctx)

@@ -221,13 +221,16 @@ func (r *rejoining) resign() error {
 	for _, share := range r.plan.InPlace { // the NFS server keeps it busy, and the units of earlier versions give up then
 		_ = unix.Unmount(filepath.Join("/", r.Root, share), unix.MNT_DETACH)
 	}
-	ui := r.UI
+	ui, server := r.UI, *r.Server
 	r.UI = quiet{ui}
 	err := r.Reset(setup.ResetOptions{Yes: true, Force: true})
 	if r.UI = ui; err != nil {
 		return fault.Hint(err, "fix the cause")
 	}
 	r.Forget()
+	if r.plan.Databases { // the reset has removed the option file
+		return database.ReplicaOf(&server).Hold()
+	}
 	return nil
 }
 
