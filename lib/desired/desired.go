@@ -245,7 +245,7 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 		if err != nil {
 			return nil, err
 		}
-		c.Outward = host.Outward(here)
+		c.Outward, c.NoIPv6 = host.Outward(here), !host.SourceTo(host.Internet()[1]).IsValid()
 	}
 	c.InheritsKeys = sftp.Inherited(s.Root)
 	c.Standby, err = s.Store.Standby(ctx)
@@ -321,6 +321,7 @@ type Cluster struct {
 	Sandboxed bool // with a root directory of its own, the server itself is not changed
 
 	Outward        []netip.Addr // the manager's, see host.Outward
+	NoIPv6         bool         // it has no IPv6 route to the internet
 	Failover       state.Failover
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see sftp.Inherited

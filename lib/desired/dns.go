@@ -149,6 +149,9 @@ func (c *Cluster) zoneDefaults(template string) *dns.Defaults {
 		Nameservers: c.Config.DNS.Names(), Hostmaster: c.Config.DNS.Hostmaster,
 		Servers: c.Servers(), Web: c.Public(c.reachedAt("http", "https")...), Mail: c.Public(c.MailAddresses()...),
 	}
+	if own := c.ownAddress(); c.restrictsMail() && c.MailAddresses()[0] == own && c.Config.Cluster.Public(own) == nil {
+		in.Mail = []netip.Addr{own}
+	}
 	for i := range in.Servers {
 		in.Servers[i].Addrs = c.Public(in.Servers[i].Addrs...)
 	}
@@ -199,7 +202,7 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 // MailAddresses returns where mail arrives, after any NAT. Without lb.share_ports, the mail servers leave the virtual
 // IPs to HAProxy, so nothing listens there unless it balances SMTP.
 func (c *Cluster) MailAddresses() []netip.Addr {
-	if c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
+	if c.restrictsMail() && !c.hasPolicy(func(p *lb.Policy) bool { return p.Service == "smtp" }) {
 		return []netip.Addr{c.ownAddress()}
 	}
 	return c.reachedAt("smtp")

@@ -67,10 +67,15 @@ func (c *Cluster) addMail(profile *items, n *cluster.Registration, alerts []stri
 	switch {
 	case c.Sandboxed:
 		spec.Listen = addresses
-	case n == nil && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0: // HAProxy listens on the virtual IPs
+	case n == nil && c.restrictsMail():
 		spec.Listen = append(slices.Compact(addresses), netip.AddrFrom4([4]byte{127, 0, 0, 1}))
 	}
 	profile.add(converge.Make(mailserver.Kind, "mailboxes", spec))
+}
+
+// restrictsMail reports whether the manager's mail servers listen only on its cluster addresses, to make room for HAProxy.
+func (c *Cluster) restrictsMail() bool {
+	return c.Mail.Revision != "" && c.Balancing.Engine == "haproxy" && !c.Config.LB.SharePorts && len(c.Balancing.VIPs) > 0
 }
 
 // mailProxy returns who may use the PROXY protocol at a server's mail ports; nil if none expects it.

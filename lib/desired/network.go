@@ -46,7 +46,7 @@ func (c *Cluster) Public(addrs ...netip.Addr) (list []netip.Addr) {
 			found = []netip.Addr{addr}
 			for _, other := range c.outward(addr) {
 				switch other = append(c.Config.Cluster.Public(other), other)[0]; {
-				case !host.IsPublic(other) || other.Zone() != "":
+				case !host.IsPublic(other) || other.Zone() != "" || other.Is6() && c.NoIPv6:
 				case other.Is4() != addr.Is4():
 					found = append(found, other)
 				case !host.IsPublic(addr):
@@ -87,8 +87,9 @@ func (c *Cluster) BalancedAt(addr netip.Addr) []netip.Addr {
 
 // databasePort returns the port of the cluster's own MariaDB, or nothing.
 func (c *Cluster) databasePort() []uint16 {
-	_, text := c.Config.Database.Endpoint()
-	if port, _ := strconv.ParseUint(text, 10, 16); c.Config.Database.Server != "" && c.Config.Database.Login == "" {
+	name, text := c.Config.Database.Endpoint()
+	own := c.Config.Database.Login == "" || name == c.Identity.Manager.Addr().String() || name == c.ownAddress().String()
+	if port, _ := strconv.ParseUint(text, 10, 16); name != "" && own {
 		return []uint16{uint16(port)}
 	}
 	return nil

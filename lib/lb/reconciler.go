@@ -288,7 +288,10 @@ func (r *Reconciler) Report(ctx context.Context) Report {
 
 	// Read the engine.
 	sessions := map[[2]netip.AddrPort]Sessions{}
-	err := r.err
+	var err error
+	if r.engine == view.Setup.Engine { // otherwise the last pass was for another engine
+		err = r.err
+	}
 	if engine := r.engines[view.Setup.Engine]; engine != nil {
 		var list []Sessions
 		var failed error

@@ -87,9 +87,8 @@ func (h Host) firewalld(ctx context.Context) Result {
 func (h Host) missingRules(ctx context.Context, name string, admits firewall.Admits, separator, whole, public, internal string) Result {
 	private := []uint16{firewall.NFS, h.databasePort(ctx)}
 	private = append(private, lists.Map(lb.Proxiable(), lb.Service.ProxyPort)...)
-	ports := h.openPorts(ctx)
-	var closed, rules []string
-	for _, port := range ports {
+	var checked, closed, rules []string
+	for _, port := range h.openPorts(ctx) {
 		number, _, _ := strings.Cut(port, "/")
 		isInternal, isAPI := slices.ContainsFunc(private, func(p uint16) bool { return fmt.Sprint(p) == number }), number == fmt.Sprint(h.Port)
 		peers := h.peers()
@@ -101,13 +100,13 @@ func (h Host) missingRules(ctx context.Context, name string, admits firewall.Adm
 			if isInternal {
 				rule = fmt.Sprintf(internal, map[bool]string{true: "ipv4", false: "ipv6"}[peer.Is4()], h.networkOf(peer), number)
 			}
-			if !admits(port, peer) && !slices.Contains(rules, rule) {
+			if checked = append(checked, port); !admits(port, peer) && !slices.Contains(rules, rule) {
 				closed, rules = append(closed, port), append(rules, rule)
 			}
 		}
 	}
 	if rules == nil {
-		return ok("%s accepts %s", name, strings.Join(ports, " "))
+		return ok("%s accepts %s", name, strings.Join(slices.Compact(checked), " "))
 	}
 	return warn(fmt.Sprintf(whole, strings.Join(rules, separator)), "%s is active and must accept %s", name, strings.Join(slices.Compact(closed), " "))
 }

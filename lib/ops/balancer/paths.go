@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"reflect"
 	"slices"
@@ -63,9 +64,10 @@ func savePaths(s *local.Server, results []PathResult) error {
 	after := lists.Map(results, func(r PathResult) PathResult {
 		old := findPath(before, r.Node, r.Path)
 		if old.Status == prereq.Fail && r.Status == prereq.Warn && r.Node != "" {
+			old.Absent = true
 			return old
 		}
-		r.Awaited, r.Passed, r.Repeated = r.Awaited && old.Awaited, old.Passed || r.Status == prereq.OK, r.Status == old.Status && r.Absent == old.Absent
+		r.Awaited, r.Passed, r.Repeated = r.Awaited && old.Awaited, old.Passed || r.Passed || r.Node != "" && r.Status == prereq.OK, r.Status == old.Status && (r.Absent == old.Absent || r.Status == prereq.Fail)
 		return r
 	})
 	text, err := json.Marshal(after)
@@ -76,6 +78,8 @@ func savePaths(s *local.Server, results []PathResult) error {
 	return atomicfile.Write(s.PathTests, text, 0o600)
 }
 
+const notTested = "its network path has not been tested yet"
+
 // blocked returns lb.Server.Blocked. A node leaves a pool only if its path has worked before, so that the first test
 // after an upgrade changes nothing.
 func blocked(results []PathResult, setup *lb.Setup, server *lb.Server, reachable bool) map[lb.Path]lb.Block {
@@ -84,7 +88,7 @@ func blocked(results []PathResult, setup *lb.Setup, server *lb.Server, reachable
 		if r := findPath(results, server.ID, path); r.Status == prereq.Fail {
 			blocks[path] = lb.Block{Reason: r.Detail + "; fix: " + r.Remedy, Evict: r.Passed && r.Repeated}
 		} else if r.Awaited && reachable {
-			blocks[path] = lb.Block{Reason: "its network path has not been tested yet"}
+			blocks[path] = lb.Block{Reason: notTested}
 		}
 	}
 	return blocks
@@ -103,7 +107,7 @@ func PathConditions(s *local.Server, setup *lb.Setup) (list []condition.Conditio
 			c.State, c.Severity = "blocked", condition.Failed
 		case r.Status == prereq.OK || !r.Repeated:
 			continue
-		case r.Absent: // a silent node has a condition of its own
+		case r.Absent, r.Node == "" && !r.Passed: // a silent node has a condition of its own, and a port may be closed only to the nodes
 			c.Severity, c.Advice = condition.OK, true
 		}
 		list = append(list, c)
@@ -142,8 +146,11 @@ func (b *balancer) repeat(name string, do func(context.Context, *wanted) (time.D
 func (b *balancer) testPaths(ctx context.Context, w *wanted) (time.Duration, error) {
 	s := *b.Server
 	s.Config = w.config
+	awaited := func(s lb.Server) bool {
+		return slices.Contains(slices.Collect(maps.Values(s.Blocked)), lb.Block{Reason: notTested})
+	}
 	results, err := TestPaths(ctx, &s)
-	if results != nil && slices.ContainsFunc(savedPaths(&s), func(r PathResult) bool { return r.Awaited || !r.Repeated && r.Status != prereq.OK }) {
+	if results != nil && slices.ContainsFunc(savedPaths(&s), func(r PathResult) bool { return !r.Repeated && !r.Absent && r.Status != prereq.OK }) || slices.ContainsFunc(b.wanted.Load().servers, awaited) {
 		return testAgain, err
 	}
 	return testEvery, err

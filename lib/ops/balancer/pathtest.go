@@ -134,10 +134,13 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 		p := c.Balancing.Policy(netip.AddrPortFrom(path.VIP, ports[0].Port()))
 		standsIn := ports[0].Addr() == path.Manager
 		result, tested := pathtest.JudgePorts(ports, slices.Collect(maps.Values(reports)), p != nil && !standsIn && s.Balancer().Runs())
-		if result.Status == prereq.Fail && (standsIn || p == nil) { // the firewall may rightly close these
-			result.Status = prereq.Warn
+		r := PathResult{Path: lb.Path{VIP: path.VIP}, Result: result, Absent: !tested || p == nil, Passed: p != nil && result.Status == prereq.OK}
+		if standsIn && r.Passed {
+			r.Result, r.Absent = pathtest.Untested("try it from another network", "with ipvs, the nodes can only try the manager's own address, which works"), true
+		} else if r.Status == prereq.Fail && (standsIn || p == nil) { // the firewall may rightly close these
+			r.Status = prereq.Warn
 		}
-		results = append(results, PathResult{Path: lb.Path{VIP: path.VIP}, Result: result, Absent: !tested || p == nil})
+		results = append(results, r)
 	}
 	return results, savePaths(s, results)
 }

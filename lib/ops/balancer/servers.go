@@ -89,7 +89,7 @@ func Servers(ctx context.Context, s *local.Server, mounts []converge.MountHealth
 				added.Blocked = blocked(paths, &known.Balancing, added, n.SilentSince.IsZero())
 			}
 			if slices.Contains(strings.Fields(noDatabase), n.Address.String()) {
-				added.Unready = "the sites have no database accounts for it yet"
+				added.Unready = "the sites have no database accounts for it yet; see journalctl -u iwx-queued"
 			}
 			unchecked := n.NotConnected() || n.Status.MountsEpoch != 0 && n.Status.MountsEpoch < epoch
 			if unchecked && len(n.Status.Mounts) > 0 && s.Config.Storage.Server == "" {

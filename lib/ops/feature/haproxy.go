@@ -2,6 +2,7 @@ package feature
 
 import (
 	"context"
+	"errors"
 	"os/exec"
 
 	"iwx/lib/cluster/preflight"
@@ -23,7 +24,11 @@ func PrepareHAProxy(c context.Context, s *local.Server, setup *lb.Setup) error {
 			return err
 		}
 	}
-	undiverted := haproxy.New(s.Paths).Divert(c)
+	standby, err := s.Store.Standby(c)
+	undiverted := errors.New("the standby has an earlier version of iwx; upgrade it, and run this again") // it would reject the setting
+	if facts, _ := s.Store.Facts(c, standby.Node); standby.Node == "" || facts.Network != nil {
+		undiverted = haproxy.New(s.Paths).Divert(c)
+	}
 	if undiverted != nil {
 		s.Warnf("haproxy cannot share its ports with other programs: %s", fault.Message(undiverted))
 	}
@@ -32,7 +37,6 @@ func PrepareHAProxy(c context.Context, s *local.Server, setup *lb.Setup) error {
 	if r := future.Listeners(c); r.Status == prereq.Fail {
 		return fault.Hint(fault.New(fault.Failed, "%s; nothing changed", r.Detail), "%s", r.Remedy)
 	}
-	standby, err := s.Store.Standby(c)
 	if err == nil && standby.Node != "" && setup.Engine != "haproxy" {
 		_, err = appendEntry(c, s, installCommand(c, s, programs), queue.Nodes(standby.Node))
 	}

@@ -190,6 +190,10 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
+	if link, _ := vip.Network(facts.Addresses, addr); host.IsPublic(addr) && addr != id.Manager.Addr() && !link.Prefix.Contains(addr) {
+		return fault.Hint(fault.New(fault.Usage, "%s is a public address outside this server's segments, so files and databases would cross the internet", addr),
+			"choose an unused address in the private network; for a floating IP: iwx-lb vip add %s", addr)
+	}
 	a, found := facts.Find(to.Addr())
 	if !found && (held.Quorum || id.Address == id.Manager.Addr()) { // the profile will add it
 		return vip.Usable(here.Ctx, facts.Addresses, addr, host.ProbeAddress)

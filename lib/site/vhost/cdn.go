@@ -9,7 +9,8 @@ import (
 )
 
 // lastAddress matches the entry of X-Forwarded-For that the nearest proxy has added. A visitor can write the others.
-const lastAddress = `(?:^|[ ,])([0-9a-fA-F:.]+)$`
+// Some CDNs append a port.
+const lastAddress = `(?:^|[ ,])(?|((?:[0-9]+[.]){3}[0-9]+)(?::[0-9]+)?|[[]?((?:[0-9a-fA-F]*:){2,7}[0-9a-fA-F.]*)(?:](?::[0-9]+)?)?)$`
 
 // BehindCDN is like Forwarded, but also takes the visitor's address and scheme from the headers of a CDN.
 //
@@ -27,7 +28,7 @@ geo $iwx_remote { %s}
 geo $iwx_last $iwx_hop { %[2]s}
 geo $realip_remote_addr $iwx_peer { %[2]s%s}
 map $iwx_remote:$iwx_last $iwx_visitor { "~^cdn:." $iwx_last; }
-map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb:cdn):https$" on; }
+map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb:cdn):https(?:, *https)*$" on; }
 `, lastAddress, each("%s cdn;\n", cdn), each("%s lb;\n", balancers))
 		return c
 	}
@@ -35,7 +36,7 @@ map $iwx_peer:$iwx_hop:$http_x_forwarded_proto $iwx_secure { "~^(?:cdn:[a-z]*|lb
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() + "RemoteIPHeader X-Forwarded-For\n" +
 		each("RemoteIPInternalProxy %s\n", balancers) + each("RemoteIPTrustedProxy %s\nSetEnvIfExpr \"-R '%[1]s'\" IWX_CDN\n", cdn) +
 		`SetEnvIfExpr "-n reqenv('IWX_CDN') && req_novary('X-Forwarded-For') =~ /` + lastAddress + `/" IWX_VISITOR=$1
-SetEnvIfExpr "(-n reqenv('IWX_CDN') || -n note('remoteip-proxy-ip-list')) && req_novary('X-Forwarded-Proto') == 'https'" IWX_SECURE
+SetEnvIfExpr "(-n reqenv('IWX_CDN') || -n note('remoteip-proxy-ip-list')) && req_novary('X-Forwarded-Proto') =~ /^https(, *https)*$/" IWX_SECURE
 SetEnvIfExpr "-n reqenv('REDIRECT_IWX_SECURE')" IWX_SECURE
 `}
 }

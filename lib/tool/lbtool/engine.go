@@ -2,6 +2,7 @@ package lbtool
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"slices"
 	"time"
@@ -54,7 +55,7 @@ func (b *balancing) useEngine(c *cli.Context, name string) error {
 		return err
 	}
 	save := func(name string) error {
-		return b.Change(c, func(setup *lb.Setup) (err error) {
+		return b.Change(context.WithoutCancel(c), func(setup *lb.Setup) (err error) {
 			*setup, _, err = setup.UseEngine(name)
 			return err
 		})
@@ -66,8 +67,18 @@ func (b *balancing) useEngine(c *cli.Context, name string) error {
 	if err := save(name); err != nil {
 		return err
 	}
-	switch err := b.AwaitEngine(c); {
-	case err != nil && changed && former != "" && c.Err() == nil:
+	// The nodes stop accepting the former engine's packets at once, so do not wait for the daemon's retries.
+	_ = b.Await(c, time.Minute, func(r *lb.Report) bool {
+		if r.Engine == name && r.Error != "" && !r.Waits && !r.EngineUnreadable {
+			err = fault.Hint(fault.New(fault.Failed, "%s does not start: %s", name, r.Error), "journalctl -u iwx-lb -u iwx-haproxy")
+		}
+		return err != nil || r.Engine == name && len(r.Pending) == 0
+	})
+	if err == nil {
+		err = b.AwaitEngine(c)
+	}
+	switch {
+	case err != nil && changed && former != "":
 		return cmp.Or(save(former), b.AwaitEngine(c), fault.Errorf("%w; %s stays in use", err, former))
 	case err != nil:
 		return err
@@ -107,6 +118,9 @@ func (b *balancing) chooseEngine(c *cli.Context) error {
 		return err
 	}
 	warnOfPaths(c, results)
+	if slices.ContainsFunc(results, func(r balancer.PathResult) bool { return r.Node != "" && r.Status == prereq.Warn }) {
+		return nil // the next start decides
+	}
 	return atomicfile.Remove(b.EngineOpen)
 }
 

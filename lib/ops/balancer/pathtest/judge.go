@@ -59,10 +59,10 @@ func (e *Evidence) Judge(p lb.Path) preflight.Result {
 		return broken("packets from %s with source %s do not arrive: the network filters foreign source addresses, so clients would get no response", e.Name, p.VIP)
 	case !forwarded && slices.Contains(e.Report.Came, e.Addr):
 		return broken("packets that the manager forwards to %s for %s do not arrive: the network filters foreign addresses", e.Name, p.VIP)
-	case rules != nil:
-		return preflight.Result{Status: prereq.Fail, Detail: "ufw on " + e.Name + " drops the visitors' packets", Remedy: "on " + e.Name + ": " + strings.Join(rules, " && ")}
+	case rules != nil: // its rules were only read, so this is no proof
+		return preflight.Result{Status: prereq.Warn, Detail: "ufw on " + e.Name + " has no rule for the visitors' packets", Remedy: "on " + e.Name + ": " + strings.Join(rules, " && ")}
 	case !nat && !replied || !forwarded:
-		return Untested("allow UDP port 9 between the servers, also at their public addresses", "even ordinary test packets between the manager and %s are lost", e.Name)
+		return Untested("allow UDP port 9 between the servers, also at their public addresses; or: "+UseProxy, "even ordinary test packets between the manager and %s are lost", e.Name)
 	}
 	return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("packets with %s pass to and from %s", p.VIP, e.Name)}
 }
@@ -85,7 +85,10 @@ func JudgePorts(ports []netip.AddrPort, reports []*cluster.PathTestReport, liste
 			closed = append(closed, fmt.Sprint(at.Port()))
 		}
 	}
-	addr, cause := ports[0].Addr(), "a firewall blocks it"
+	addr, status, cause := ports[0].Addr(), prereq.Fail, "a firewall blocks it"
+	if !slices.ContainsFunc(closed, func(port string) bool { return port != "25" && port != "465" && port != "587" }) {
+		status, cause = prereq.Warn, cause+", or the provider blocks outgoing mail from the nodes"
+	}
 	switch len(closed) {
 	case 0:
 		return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("the nodes can connect to %s", addr)}, true
@@ -93,7 +96,7 @@ func JudgePorts(ports []netip.AddrPort, reports []*cluster.PathTestReport, liste
 		cause = "the provider has not assigned this address to the manager, or " + cause
 	}
 	return preflight.Result{
-		Status: prereq.Fail, Detail: fmt.Sprintf("no node can connect to %s on port %s: %s", addr, strings.Join(closed, ", "), cause),
-		Remedy: "check the address and the firewall at your provider; for the manager's own firewall: iwx-lb preflight",
+		Status: status, Detail: fmt.Sprintf("no node can connect to %s on port %s: %s", addr, strings.Join(closed, ", "), cause),
+		Remedy: "check the address and the firewall at your provider; for the manager's own firewall: iwx-lb preflight; if visitors do get through, see THE PATH TEST in iwx-network(7)",
 	}, true
 }

@@ -1,10 +1,13 @@
 package pathtest
 
 import (
+	"net/netip"
 	"testing"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/prereq"
 	"iwx/lib/lb"
+	"iwx/lib/lb/health"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/lists"
 )
@@ -25,7 +28,7 @@ func TestJudge(t *testing.T) {
 		"routed":             {func(e *Evidence) { e.Router, e.Report.Came = router, nil }, "fail ok ok"},
 		"another gateway":    {func(e *Evidence) { e.Report.Gateways = a[3:] }, "ok ok fail"},
 		"no gateway":         {func(e *Evidence) { e.Report.Gateways = nil }, "ok ok warn"},
-		"ufw":                {func(e *Evidence) { e.Report.Filtered = []uint16{80} }, "fail fail fail"},
+		"ufw":                {func(e *Evidence) { e.Report.Filtered = []uint16{80} }, "warn warn warn"},
 		"node's error":       {func(e *Evidence) { e.Report.Error = "no packet socket" }, "warn warn warn"},
 	} {
 		e := Evidence{
@@ -39,6 +42,18 @@ func TestJudge(t *testing.T) {
 		})
 		if got != tt.want {
 			t.Errorf("%s: %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestJudgePorts(t *testing.T) {
+	smtp, web := netip.MustParseAddrPort("192.0.2.80:25"), netip.MustParseAddrPort("192.0.2.80:80")
+	for outcomes, want := range map[[2]health.Outcome]prereq.Status{
+		{health.OK, health.OK}: prereq.OK, {health.TimedOut, health.OK}: prereq.Warn, {health.OK, health.Refused}: prereq.Fail, {}: prereq.Warn,
+	} {
+		report := &cluster.PathTestReport{Ports: map[netip.AddrPort]health.Outcome{smtp: outcomes[0], web: outcomes[1]}}
+		if got, _ := JudgePorts([]netip.AddrPort{smtp, web}, []*cluster.PathTestReport{{}, report}, true); got.Status != want {
+			t.Errorf("%q: %+v, want %s", outcomes, got, want)
 		}
 	}
 }
