@@ -197,7 +197,7 @@ install-el: install
 	install -D -m 644 packaging/el/iwx-php.conf $(DESTDIR)/usr/lib/tmpfiles.d/iwx-php.conf
 
 # $(DIST) gets the Debian and the RPM package for GOARCH, in place of those of earlier versions.
-# The best compression takes a minute, so the lab and the tests use COMPRESS=fast.
+# The best compression takes five minutes, so the lab and the tests use COMPRESS=fast.
 COMPRESS ?= best
 lab lab-upgrade lab-shell bench-lb later: COMPRESS = fast
 packages: build

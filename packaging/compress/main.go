@@ -24,7 +24,7 @@ import (
 type setting struct{ deb, suffix, rpm string }
 
 var settings = map[string]setting{
-	"best": {"xz -T1 --lzma2=preset=3,dict=64MiB", ".xz", "zstd -q --single-thread -15 --long=27"}, // lintian cannot read zstd
+	"best": {"xz -T1 --lzma2=preset=6,dict=64MiB,pb=0", ".xz", "zstd -q --single-thread -19 --long=27"}, // lintian cannot read zstd
 	"fast": {"zstd -q --single-thread -1 --long=27", ".zst", "zstd -q --single-thread -1 --long=27"},
 }
 
