@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/systemd"
@@ -28,8 +29,8 @@ import (
 // Socket is where the service receives new filters. It exists while the service runs.
 const Socket = "/run/iwx-locks/socket"
 
-// ReadOnlyRecord returns the path of a symlink to the first read-only file on which a user's PHP has taken LOCK_EX.
-func ReadOnlyRecord(uid int64) string { return fmt.Sprint("/run/iwx-locks/read-only-", uid) }
+// ReadOnlyRecord returns the path of a symlink to a user's first file on which PHP took LOCK_EX without write access.
+func ReadOnlyRecord(uid uint32) string { return fmt.Sprint("/run/iwx-locks/read-only-", uid) }
 
 // Start starts the service unless it is running.
 func Start(ctx context.Context) error {
@@ -80,10 +81,18 @@ func Serve(ctx context.Context, socket string, getenv func(string) string, ready
 	if err != nil {
 		return err
 	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	context.AfterFunc(ctx, func() { _, _ = unix.Unlink(socket), conn.Close() })
 	var filters sync.WaitGroup
 	defer filters.Wait()
-	serve := func(fd int) { filters.Go(func() { _ = panics.Catch(func() error { return answer(ctx, fd) }) }) }
+	serve := func(fd int) {
+		filters.Go(func() {
+			if panics.Catch(func() error { return answer(ctx, fd) }) != nil {
+				stop() // The next process takes the filter over.
+			}
+		})
+	}
 	inherited, _ := strconv.Atoi(getenv("LISTEN_FDS"))
 	for i := range inherited {
 		serve(3 + i)
@@ -112,8 +121,8 @@ type call struct {
 
 // reply is struct seccomp_notif_resp.
 type reply struct {
-	id, _    uint64
-	errno, _ int32
+	id, _        uint64
+	errno, flags int32
 }
 
 func ioctl[T any](fd int, request uintptr, arg *T) bool {
@@ -148,7 +157,11 @@ func answer(ctx context.Context, listener int) error {
 				}
 				errno = unix.EINTR // The next process cannot receive this call, but PHP's sessions repeat it.
 			}
-			ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, &reply{id: c.id, errno: -int32(errno)})
+			r := reply{id: c.id, errno: -int32(errno)}
+			if errno == unix.EPERM || errno == unix.EACCES { // A security module forbids pidfd_getfd, so the lock stays local.
+				r.errno, r.flags = 0, unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
+			}
+			ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, &r)
 			return true
 		})
 	}
@@ -199,9 +212,10 @@ func (c *call) try(listener int) error {
 
 // noteReadOnly records the file for iwx-site check. Only PHP counts: flock(1) reopens a file if NFS requires that.
 func (c *call) noteReadOnly(fd int) {
-	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", c.thread)); bytes.HasPrefix(name, []byte("php")) {
-		uid, _ := unit.Field(fmt.Sprintf("/proc/%d/status", c.thread), "Uid:")
-		file, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
-		_ = os.Symlink(file, ReadOnlyRecord(uid))
+	var stat unix.Stat_t
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", c.thread))
+	file, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
+	if bytes.HasPrefix(name, []byte("php")) && nfs.Exported(file) && unix.Fstat(fd, &stat) == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG {
+		_ = os.Symlink(file, ReadOnlyRecord(stat.Uid))
 	}
 }

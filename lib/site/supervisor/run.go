@@ -264,10 +264,15 @@ func (s *Supervisor) sandboxOf(site *unit.Site, parents []string) *sandbox.Comma
 		c.Groups, c.Proc, c.Private = groupsOf(site), true, []string{"/tmp", "/var/tmp", "/dev/shm"}
 	}
 	if !s.Sandboxed() && !s.trial && nfs.Exported(site.Dir) {
-		if err := locks.Start(context.Background()); err != nil { // An outage would be worse.
-			_ = s.Note(unit.Notice{Kind: unit.Failing, Domain: site.Domain, Text: "its locks do not hold between servers: iwx-locks.service failed to start"})
-		} else {
-			c.Filter = func() error { return locks.Intercept(locks.Socket) }
+		err := locks.Start(context.Background())
+		c.Filter = func() error {
+			if err == nil {
+				if err = locks.Intercept(locks.Socket); !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.EINVAL) {
+					return err
+				}
+			}
+			// No filter was installed. The site starts anyway, because an outage would be worse.
+			return s.Note(unit.Notice{Kind: unit.Failing, Domain: site.Domain, Text: "its locks do not hold between servers: " + fault.Shorten(printable(err.Error()), 200)})
 		}
 	}
 	return c

@@ -42,9 +42,9 @@ func unsafeOnNFS(root string, s *site.Site) (list []condition.Condition) {
 		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("%.200q uses SQLite's WAL mode, which loses writes between servers", file),
 			"set the application's journal mode to DELETE, or use MariaDB; see iwx-site-files(7)"))
 	}
-	if file, err := os.Readlink(root + locks.ReadOnlyRecord(int64(s.UID))); err == nil && host.Within(file, s.Dir) {
+	if file, err := os.Readlink(root + locks.ReadOnlyRecord(s.UID)); err == nil && host.Within(file, s.Dir) {
 		list = append(list, siteWarning(s, "unsafe", fmt.Sprintf("PHP took LOCK_EX on %.200q without write access, which fails on nodes", file),
-			"have the application open it with mode c or r+, then: rm "+locks.ReadOnlyRecord(int64(s.UID))))
+			"have the application open it with mode c or r+, then: rm "+locks.ReadOnlyRecord(s.UID)))
 	}
 	return list
 }
