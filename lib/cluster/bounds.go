@@ -244,7 +244,7 @@ func (b *bounds) status(s *Status) {
 		b.texts(&m.Error)
 		if r := m.Replica; r != nil {
 			b.times("the replica", r.Current)
-			b.texts(&r.Error, &r.Hint)
+			b.texts(&r.Error, &r.Hint, &r.Remark)
 		}
 		b.length("things that the standby lacks", len(m.Lacks), maxItems)
 		for i := range m.Lacks {

@@ -112,6 +112,8 @@ type ReplicaStatus struct {
 	Current int64  `json:"current"`         // when it last had everything; 0: never
 	Error   string `json:"error,omitempty"` // why it cannot take over, one line
 	Hint    string `json:"hint,omitempty"`
+	Remark  string `json:"remark,omitempty"` // about a replica that can take over
+	Urgent  bool   `json:"urgent,omitempty"` // the remark calls for an alert
 }
 
 // IsOld reports whether the last complete run of the mirror, or its start if there was none, is too long ago.

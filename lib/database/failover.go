@@ -34,17 +34,25 @@ const acknowledging = "SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_syn
 // primary, which it asks only then. It leaves a replica alone that an administrator has stopped, and returns the status.
 func (r *Replica) Resume(ctx context.Context, ask func() (*Primary, error)) (map[string]string, error) {
 	status, err := r.status(ctx, false)
-	if status["Master_User"] != replicaUser {
+	if rec := r.read(); status["Master_User"] != replicaUser || rec.Ahead || rec.Attach != nil {
 		return status, err
 	}
 	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled", "SELECT @@gtid_slave_pos")
 	failed := status["Slave_IO_Running"] == "No" && status["Last_IO_Errno"] != lostLog && (status["Last_IO_Errno"] != "0" || status["Master_Server_Id"] == "0")
-	if err != nil || rows[0] == "1" && !failed || status["Last_SQL_Errno"] != "0" {
+	due := err == nil && (rows[0] != "1" || failed) && status["Last_SQL_Errno"] == "0"
+	if err != nil || !due && status["Slave_IO_Running"] != "Connecting" {
 		return status, err
 	}
 	status["Gtid_IO_Pos"] = cmp.Or(status["Gtid_IO_Pos"], rows[1])
-	if p, err := ask(); p == nil || p.Error != "" || isAhead(p, status) {
+	switch p, err := ask(); {
+	case p == nil || p.Error != "":
 		return status, err
+	case isAhead(p, status): // it must not reconnect once the primary has reused the numbers
+		rec := r.read()
+		rec.Ahead = true
+		return status, errors.Join(r.save(rec), r.server.execLocally(ctx, "STOP SLAVE IO_THREAD"))
+	case !due:
+		return status, nil
 	}
 	return status, r.server.execLocally(ctx, acknowledging, "STOP SLAVE IO_THREAD", "START SLAVE")
 }
@@ -55,7 +63,7 @@ const lostLog = "1236"
 var failedTable = input.Pattern(`^Could not execute \w+ event on table ([^.]+)\.(.+?); `)
 
 // status is replicaStatus, but first gets the replica past an error in a MEMORY table. Such a table is empty after a
-// restart, so missing rows are ignored until Keep finds that the replica has caught up.
+// restart or a physical copy, so missing rows are ignored until Keep finds that the replica has caught up.
 func (r *Replica) status(ctx context.Context, promoting bool) (map[string]string, error) {
 	const tolerate = "SET GLOBAL slave_exec_mode = IDEMPOTENT"
 	remedies := map[string]string{"1032": tolerate, "1062": tolerate, "1114": "SET GLOBAL sql_slave_skip_counter = 1"} // missing, duplicate, full

@@ -41,6 +41,8 @@ type part struct {
 	Readable  []string `json:"readable,omitempty"`  // with Views: what the definer may read, as GRANT takes it
 	SQL       []byte   `json:"sql,omitempty"`
 	Password  string   `json:"password,omitempty"` // in the last part
+	Size      int64    `json:"size,omitempty"`     // likewise, in bytes
+	Done      bool     `json:"done,omitempty"`     // marks the last part; earlier versions only have Password
 }
 
 // sendCopy sends the standby all accounts and a consistent dump of all databases, with its position in the
@@ -48,10 +50,6 @@ type part struct {
 // dump or log, so a replica cannot follow a server that was set up again, whose log has other transactions
 // with the same numbers.
 func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (password string, err error) {
-	sites, err := Open(ctx, here)
-	if err != nil {
-		return "", err
-	}
 	s := atSocket(here)
 	list, system, err := s.schemas(ctx)
 	if err != nil {
@@ -94,8 +92,16 @@ func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (passw
 			return "", err
 		}
 	}
+	return createReplicaUser(ctx, here)
+}
 
-	// Let the replica connect from wherever sites do.
+// createReplicaUser replaces the replica's account with one that can connect from wherever the sites do.
+func createReplicaUser(ctx context.Context, here *local.Server) (password string, err error) {
+	s := atSocket(here)
+	sites, err := Open(ctx, here)
+	if err = cmp.Or(err, s.dropReplicaUser(ctx)); err != nil {
+		return "", err
+	}
 	password = "Iwx-" + rand.Text()
 	var statements []string
 	for _, from := range sites.from {

@@ -48,7 +48,9 @@ type variables map[string]string
 func (s *Server) settings(ctx context.Context) (variables, error) {
 	rows, err := s.query(ctx, `SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'port', 'bind_address', 'have_ssl',
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
-		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'event_scheduler', 'relay_log_basename')`)
+		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'log_slave_updates', 'event_scheduler', 'datadir', 'socket', 'pid_file',
+		'log_bin_basename', 'relay_log_basename', 'innodb_page_size', 'innodb_data_file_path', 'innodb_data_home_dir',
+		'innodb_log_group_home_dir', 'innodb_undo_directory', 'innodb_encrypt_tables')`)
 	vars := variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")

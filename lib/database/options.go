@@ -14,7 +14,7 @@ import (
 // The standby and its manager have an option file that only iwx-queued writes. At every boot, systemd-tmpfiles(8) adds
 // readOnly to it, so MariaDB accepts no writes until the daemon knows that this server is still the manager.
 const (
-	primaryOptions = "# iwx-queued rewrites this file; see iwx-database(7).\n[mariadbd]\n"
+	primaryOptions = "# iwx-queued rewrites this file; see iwx-database(7).\n[mariadbd]\nignore_db_dirs = .iwx\n"
 	readOnly       = "read_only = 1\n"
 
 	// A replica that starts by itself deletes its relay log, which may have the only copy of confirmed writes.
@@ -51,7 +51,7 @@ func (r *Replica) Lead(ctx context.Context, hasStandby bool) error {
 			return err
 		}
 	}
-	if !hasStandby {
+	if !hasStandby && !r.read().Exact { // a physical copy still needs ignore_db_dirs
 		return r.setOptions("")
 	}
 	if err := r.server.markEvents(ctx); err != nil {

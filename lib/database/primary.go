@@ -7,23 +7,34 @@ import (
 	"errors"
 	"io"
 	"net/netip"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // The standby asks for the manager's MariaDB on a connection of the mirror. Messages are lines of JSON:
 //
 //	manager  a primaryInfo
-//	standby  closes the connection; or a line, if it wants a first copy
-//	manager  parts, see firstcopy.go; the last has the password for replication, or an error
+//	standby  closes the connection; or sends a request as a line
+//	manager  parts, see firstcopy.go; the last has the result, or an error
 //
 // From then on, the standby's MariaDB connects to the manager's by itself.
 
 // Share is the name under which the standby asks for that. No share has it: their names are paths.
 const Share = "databases"
+
+// The standby's requests. A manager that does not list its databases takes each of them for wantDumps.
+const (
+	wantDumps   = "copy\n"
+	wantFiles   = "files\n"
+	wantSize    = "size\n"
+	wantAccount = "account\n"
+)
 
 // replicaUser is the account with which the replica connects. No site can have that name.
 const replicaUser = "iwx.replica"
@@ -64,6 +75,12 @@ type primaryInfo struct {
 	Address  string    `json:"address,omitempty"`
 	Port     string    `json:"port,omitempty"`
 	Settings variables `json:"settings,omitempty"`
+
+	Databases []string `json:"databases,omitempty"` // earlier versions lack this field and the rest
+	Format    string   `json:"format,omitempty"`    // see variables.format
+	Start     string   `json:"start,omitempty"`     // the position at which its binary logs begin
+	Crash     string   `json:"crash,omitempty"`     // see lastCrash
+	Exact     bool     `json:"exact,omitempty"`     // see record
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.
@@ -124,11 +141,33 @@ func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
 	if out.Encode(info) != nil || err != nil || info.Place != atQuorum {
 		return
 	}
-	if _, err := bufio.NewReader(conn).ReadString('\n'); err != nil {
+	last := part{Done: true}
+	switch request, _ := bufio.NewReader(conn).ReadString('\n'); request {
+	case wantSize:
+		last.Size = dataSize(info.Settings["datadir"])
+	case wantFiles:
+		err = atSocket(here).sendFiles(ctx, info.Settings, json.NewEncoder(impatient{conn, cancel}))
+	case wantAccount:
+		last.Password, err = createReplicaUser(ctx, here)
+	case wantDumps:
+		last.Password, err = sendCopy(ctx, here, out)
+	default:
 		return
 	}
-	password, err := sendCopy(ctx, here, out)
-	_ = out.Encode(part{wireError: wireErrorOf(err), Password: password})
+	last.wireError = wireErrorOf(err)
+	_ = out.Encode(last)
+}
+
+// impatient gives up if the standby stops reading, because mariadb-backup may be holding up the sites' writes.
+type impatient struct {
+	to     io.Writer
+	cancel func()
+}
+
+// Write implements io.Writer.
+func (w impatient) Write(data []byte) (int, error) {
+	defer time.AfterFunc(30*time.Second, w.cancel).Stop()
+	return w.to.Write(data)
 }
 
 // describe returns the place, address and settings of the manager's MariaDB. The error says why it cannot
@@ -152,5 +191,11 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 	if err := s.optionsError(info.Settings.missingOptions(info.Port)); err != nil {
 		return info, err
 	}
+	info.Format, info.Crash, info.Exact = info.Settings.format(), lastCrash(info.Settings), ReplicaOf(here).read().Exact
+	rows, err := s.query(ctx, "SELECT BINLOG_GTID_POS("+quoteText(filepath.Base(info.Settings["log_bin_basename"])+".000001")+", 4)", "SHOW DATABASES")
+	if err != nil {
+		return info, err
+	}
+	info.Start, info.Databases = rows[0], lists.Map(rows[1:], func(row string) string { return columns(row)[0] })
 	return info, s.awaitReplicas(ctx, info.Settings)
 }

@@ -7,11 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -21,17 +24,17 @@ import (
 // Replica is the MariaDB of the standby. It follows the manager's by MariaDB's own replication, with global transaction IDs
 // (mariadb.com/kb/en/gtid), and is read only.
 //
-// MariaDB itself has all that iwx knows of it. A replica is iwx's if it connects as replicaUser. A database is part of an
+// A replica is iwx's if it connects as replicaUser. A database is part of an
 // unfinished first copy if it is marked as half restored. All other databases are somebody else's, and stay as they are.
 type Replica struct {
-	server        *Server
-	rooted        bool   // with a root directory of its own, no address moves to this server
-	unit, options string // MariaDB's unit, and the path of the option file
+	server                *Server
+	rooted                bool   // with a root directory of its own, no address moves to this server
+	unit, options, record string // MariaDB's unit, and the paths of the option file and the record
 }
 
 // ReplicaOf returns the MariaDB of this server. It does not connect to it.
 func ReplicaOf(here *local.Server) *Replica {
-	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root)}
+	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root), here.Replica}
 }
 
 // Times of a replica.
@@ -43,13 +46,11 @@ const (
 // Primary is the manager's MariaDB, as it was when the standby asked.
 type Primary struct {
 	primaryInfo
-	conn io.ReadWriteCloser
-	in   *json.Decoder
+	open func(share string) (io.ReadWriteCloser, error)
 }
 
 // AskPrimary asks the manager to describe its MariaDB; open connects to Serve. It returns nil without an
-// error if the databases of the sites are not on the manager, or the manager's version has no replicas. The
-// caller closes the result.
+// error if the databases of the sites are not on the manager, or the manager's version has no replicas.
 func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, error) {
 	conn, err := open(Share)
 	if cluster.ReasonOf(err) == cluster.RefusedMalformed { // a manager of an earlier version
@@ -58,19 +59,16 @@ func AskPrimary(open func(share string) (io.ReadWriteCloser, error)) (*Primary, 
 	if err != nil {
 		return nil, err
 	}
-	p := &Primary{conn: conn, in: json.NewDecoder(conn)}
-	if err := p.in.Decode(&p.primaryInfo); err != nil {
-		conn.Close()
+	defer conn.Close()
+	p := &Primary{open: open}
+	if err := json.NewDecoder(conn).Decode(&p.primaryInfo); err != nil {
 		return nil, fmt.Errorf("query the manager's MariaDB status: %w", err)
 	}
 	if p.Place == elsewhere && p.Error == "" {
-		return nil, conn.Close()
+		return nil, nil
 	}
 	return p, nil
 }
-
-// Close ends the connection.
-func (p *Primary) Close() error { return p.conn.Close() }
 
 // SurvivesTakeover reports whether the sites go on using this server after the standby has taken over.
 func (p *Primary) SurvivesTakeover() bool { return p.Place == atOwnAddress }
@@ -78,42 +76,95 @@ func (p *Primary) SurvivesTakeover() bool { return p.Place == atOwnAddress }
 // ReadOnly reports whether it refuses the writes of sites.
 func (p *Primary) ReadOnly() bool { return p.Settings["read_only"] == "ON" }
 
-// Keep makes this server's MariaDB a read-only replica of p, unless it is one, and then calls Check. It calls
-// copying before a first copy, which can take hours. Repeating it is safe.
-func (r *Replica) Keep(ctx context.Context, p *Primary, limit time.Duration, copying func()) (current bool, err error) {
-	status, optionsErr, err := r.inspect(ctx, p)
-	switch {
-	case err != nil:
-	case status["Master_User"] == replicaUser:
-		_, err = r.Resume(ctx, func() (*Primary, error) { return p, nil })
-	case optionsErr != nil:
-		err = optionsErr
-	default:
-		err = r.seed(ctx, p, status, copying)
-	}
-	if err == nil {
-		err = r.follow(ctx, p)
-	}
-	if err != nil {
+// KeepOptions are the arguments of Keep.
+type KeepOptions struct {
+	Rebuild   bool          // replace the replica even if it works, or has transactions that the primary lacks
+	Limit     time.Duration // for Check
+	Now       time.Time
+	Dumps     string                           // the directory for the dumps of a replica that is replaced
+	Notef     func(format string, args ...any) // announces a copy, which can take hours
+	Replacing func() error                     // is called before this server's data changes
+}
+
+// Keep makes this server's MariaDB a working, read-only replica of p, and then calls Check. Repeating it is safe.
+func (r *Replica) Keep(ctx context.Context, p *Primary, o *KeepOptions) (current bool, err error) {
+	if err := r.repair(ctx, p, o); err != nil {
 		return false, err
 	}
-	if current, err = r.Check(ctx, p, limit); err == nil && p.ReadOnly() {
-		err = fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "make it writable on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
-	} else if err == nil {
-		err = r.server.execLocally(ctx, "SET GLOBAL slave_exec_mode = STRICT")
+	if rec := r.read(); rec.Attach != nil {
+		if err := r.attach(ctx, p, *rec.Attach); err != nil {
+			return false, err
+		}
+		rec.Attach = nil
+		err = r.save(rec)
 	}
-	return current, err
+	if err = cmp.Or(err, r.follow(ctx, p)); err != nil {
+		return false, err
+	}
+	if current, err = r.Check(ctx, p, o.Limit); err != nil {
+		return current, err
+	} else if p.ReadOnly() {
+		return true, fault.Hint(fault.New(fault.Failed, "the manager's MariaDB is read-only, so the sites cannot write"), "make it writable on the manager: mariadb -e 'SET GLOBAL read_only = 0'")
+	}
+	return true, r.server.execLocally(ctx, "SET GLOBAL slave_exec_mode = STRICT")
+}
+
+// repair copies the data of p if this server has no replica, or a broken one.
+func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error {
+	rec := r.read()
+	if err := cmp.Or(r.finishSwap(ctx, rec), p.err()); err != nil || rec.Attach != nil {
+		return err
+	}
+	askAgain := func() (*Primary, error) { return AskPrimary(p.open) }
+	own, err := r.server.settings(ctx)
+	status, resumeErr := r.Resume(ctx, askAgain)
+	if err = cmp.Or(err, resumeErr); err != nil {
+		return err
+	}
+	_ = os.RemoveAll(filepath.Join(own["datadir"], newCopy)) // a copy may have been killed
+	switch optionsErr := r.server.optionsError(r.missingOptions(own, &p.primaryInfo)); {
+	case status["Master_User"] == replicaUser:
+		err = r.server.execLocally(ctx, "SET GLOBAL read_only = 1")
+	case optionsErr != nil:
+		return optionsErr
+	case len(status) > 0:
+		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which was not set up by iwx", r.server, status["Master_Host"]),
+			"if that is not needed, run on the standby: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'")
+	default:
+		return r.seed(ctx, p, own, rec, o)
+	}
+	rec = r.read()
+	if status["Slave_IO_Running"] == "No" && !rec.Ahead && isAhead(p, status) { // but it may have received more since p was asked
+		if later, _ := askAgain(); later != nil && later.Error == "" && isAhead(later, status) {
+			rec.Ahead = true
+			err = r.save(rec)
+		}
+	}
+	switch {
+	case err != nil:
+	case o.Rebuild:
+		err = r.rebuild(ctx, p, own, rec, o)
+	case rec.Ahead:
+		err = r.aheadError()
+	case status["Last_IO_Errno"] == lostLog || status["Slave_SQL_Running"] == "No" && status["Last_SQL_Errno"] != "0":
+		if err = r.rebuild(ctx, p, own, rec, o); err != nil {
+			err = fault.Hint(fault.Errorf("%s; %s", fault.Message(r.stoppedError(status)), fault.Message(err)), "%s", cmp.Or(fault.HintOf(err), rebuildHint))
+		}
+	}
+	return err
 }
 
 // Check waits up to limit until the replica has applied everything that p had when it was asked; current
 // reports that it has. The error says why the replica cannot take the primary's place. It can come with
 // current, if only settings are missing.
 func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (current bool, err error) {
-	status, optionsErr, err := r.inspect(ctx, p)
-	if err != nil {
+	s := r.server
+	own, err := s.settings(ctx)
+	status, statusErr := s.replicaStatus(ctx)
+	if err = cmp.Or(p.err(), err, statusErr); err != nil {
 		return false, err
 	}
-	s := r.server
+	optionsErr := s.optionsError(r.missingOptions(own, &p.primaryInfo))
 	if status["Master_User"] != replicaUser {
 		return false, cmp.Or(optionsErr, fault.Hint(fault.New(fault.Failed, "%s is not replicating from the manager", s), "to see why, run on the manager: iwx-node show %s", s.Name))
 	}
@@ -127,7 +178,7 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 		}
 		if status["Slave_IO_Running"] != "Yes" {
 			whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s cannot connect to the manager's MariaDB: %s", s.Name, cmp.Or(status["Last_IO_Error"], "no answer")),
-				"check whether a firewall blocks port %s of %s; if its login is refused, %s", p.Port, p.Address, resetHint)
+				"check whether a firewall blocks port %s of %s; if its login is refused, %s", p.Port, p.Address, rebuildHint)
 			return false, nil
 		}
 		whyLate = fault.Hint(fault.New(fault.Failed, "the replica on %s is more than %s behind the manager's MariaDB", s.Name, human.Duration(limit)),
@@ -140,15 +191,12 @@ func (r *Replica) Check(ctx context.Context, p *Primary, limit time.Duration) (c
 	return err == nil, cmp.Or(err, optionsErr)
 }
 
-// resetHint is the hint for a replica that cannot go on.
-const resetHint = "to start over, run on the standby: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'"
-
 // stoppedError returns the error for a replica of which a thread does not run. status is from replicaStatus.
 func (r *Replica) stoppedError(status map[string]string) error {
 	const start = "run on the standby: mariadb -e 'START SLAVE'"
 	if cause := cmp.Or(status["Last_SQL_Error"], status["Last_IO_Error"]); cause != "" {
 		cause, _, _ = strings.Cut(cause, " Query: ") // it can have a password, or the data of a site
-		return fault.Hint(fault.New(fault.Failed, "the replica on %s has stopped: %.300s", r.server.Name, cause), "fix the cause, then %s; or, %s", start, resetHint)
+		return fault.Hint(fault.New(fault.Failed, "the replica on %s has stopped: %.300s", r.server.Name, cause), "fix the cause, then %s; or, %s", start, rebuildHint)
 	}
 	return fault.Hint(fault.New(fault.Failed, "the replica on %s was stopped", r.server.Name), start)
 }
@@ -174,20 +222,6 @@ func (r *Replica) hasApplied(ctx context.Context, position string) (bool, error)
 	return len(rows) == 1 && rows[0] == "0", err
 }
 
-// inspect returns this server's replicaStatus. optionsErr names the settings that it lacks to take the
-// primary's place, and is nil if it has all.
-func (r *Replica) inspect(ctx context.Context, p *Primary) (status map[string]string, optionsErr, err error) {
-	if err := p.err(); err != nil {
-		return nil, nil, err
-	}
-	own, err := r.server.settings(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	status, err = r.server.replicaStatus(ctx)
-	return status, r.server.optionsError(r.missingOptions(own, &p.primaryInfo)), err
-}
-
 // missingOptions returns the lines that this server, with the variables own, lacks in its option files to
 // replicate the primary and to take its place.
 func (r *Replica) missingOptions(own variables, primary *primaryInfo) []string {
@@ -209,6 +243,9 @@ func (r *Replica) missingOptions(own variables, primary *primaryInfo) []string {
 // only clears read_only. Repeating it is safe.
 func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err error) {
 	s := r.server
+	if err := r.settleSwap(ctx); err != nil {
+		return false, err
+	}
 	status, err := r.status(ctx, true)
 	if err != nil {
 		return false, err
@@ -217,7 +254,7 @@ func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err
 		if err := r.drain(ctx, status, CatchUp); err != nil && !force {
 			return true, err
 		}
-		return true, r.detach(ctx)
+		return true, r.takeOver(ctx)
 	}
 	foreign, _, err := r.classifyDatabases(ctx)
 	if err != nil || foreign != nil || len(status) > 0 {
@@ -229,6 +266,9 @@ func (r *Replica) Promote(ctx context.Context, force bool) (wasReplica bool, err
 // FinishPromotion is Promote for a daemon: it does not wait, and leaves a server that is not a replica alone. It does
 // not retry a change that has failed, since part of that may have been applied to a table without transactions.
 func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err error) {
+	if err := r.settleSwap(ctx); err != nil {
+		return false, err
+	}
 	status, err := r.status(ctx, true)
 	switch {
 	case err != nil, status["Master_User"] != replicaUser:
@@ -239,7 +279,7 @@ func (r *Replica) FinishPromotion(ctx context.Context) (wasReplica bool, err err
 	if err := r.drain(ctx, status, 0); err != nil {
 		return true, err
 	}
-	return true, r.detach(ctx)
+	return true, r.takeOver(ctx)
 }
 
 // drain stops the replica's IO thread, and waits up to limit until its SQL thread has applied the relay
@@ -287,6 +327,17 @@ func (r *Replica) startApplying(ctx context.Context, status map[string]string, s
 	return r.server.execLocally(ctx, statement, "START SLAVE SQL_THREAD")
 }
 
+// takeOver makes a drained replica the primary. If it has no writes of its own, its binary log starts over at the old
+// primary's position, so that server can follow it without a new copy.
+func (r *Replica) takeOver(ctx context.Context) error {
+	own, err := r.server.settings(ctx)
+	if _, written, logErr := r.server.lastWrite(ctx, own); err == nil && logErr == nil && !written && own["log_slave_updates"] == "OFF" {
+		// A failure only costs a copy. Assigning one global variable directly to the other deadlocks MariaDB.
+		_ = r.server.execLocally(ctx, "STOP SLAVE", "RESET MASTER", "SET @position = @@gtid_slave_pos", "SET GLOBAL gtid_binlog_state = @position")
+	}
+	return r.detach(ctx)
+}
+
 // detach ends replication, and lets the server take writes. It removes the replication settings last, since a
 // repeated Promote or End recognizes the replica by them.
 func (r *Replica) detach(ctx context.Context) error {
@@ -304,9 +355,12 @@ func (r *Replica) Content(ctx context.Context) (*Content, error) { return r.serv
 
 // End ends the replication that iwx has set up, and keeps the databases. Repeating it is safe.
 func (r *Replica) End(ctx context.Context) error {
+	if err := r.settleSwap(ctx); err != nil {
+		return err
+	}
 	exists, err := r.Exists(ctx)
 	if exists {
 		err = r.detach(ctx)
 	}
-	return errors.Join(err, r.setOptions(""))
+	return errors.Join(err, r.setOptions(""), atomicfile.Remove(r.record))
 }

@@ -3,6 +3,8 @@ package database
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +13,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // This file is the standby's side of the first copy; see firstcopy.go.
@@ -40,23 +43,42 @@ func (r *Replica) classifyDatabases(ctx context.Context) (foreign, drops []strin
 	return foreign, append(drops, markers...), err
 }
 
-// seed makes this server a replica: it loads a first copy from p, and starts replication. It refuses if
-// status shows other replication, or if the server has other data. If loading fails, it drops the copied
-// databases. It calls copying before it loads.
-func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string, copying func()) error {
+func (r *Replica) foreignError(names []string) error {
+	return fault.Hint(fault.New(fault.Failed, "%s has databases of its own, which iwx will not overwrite: %s", r.server, human.JoinAtMost(names, 5)),
+		"if they are not needed, drop them on that server: %s", r.server.ByHand("mariadb-admin", "drop", names[0]))
+}
+
+// seed gives a server that is not a replica the data of p, unless it has other data. A former primary keeps its own if
+// that ends where the logs of p begin. Otherwise it gets a physical copy, or else dumps, which are dropped on failure.
+func (r *Replica) seed(ctx context.Context, p *Primary, own variables, rec *record, o *KeepOptions) error {
 	s := r.server
-	if len(status) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s replicates from %s, which was not set up by iwx", s, status["Master_Host"]), "if that is not needed, %s", resetHint)
-	}
 	foreign, drops, err := r.classifyDatabases(ctx)
 	if err != nil {
 		return err
 	}
 	if foreign != nil {
-		return fault.Hint(fault.New(fault.Failed, "%s has databases of its own, which iwx will not overwrite: %s", s, human.JoinAtMost(foreign, 5)),
-			"if they are not needed, drop them on that server: %s", s.ByHand("mariadb-admin", "drop", foreign[0]))
+		return r.foreignError(foreign)
 	}
-	copying()
+	if rec.HandedOver && !o.Rebuild && p.Start != "" {
+		if end, _, err := s.lastWrite(ctx, own); err == nil && end == p.Start {
+			o.Notef("reversing the replication, since this server has the databases as they were at the switchover")
+			*rec = record{Exact: p.Exact, Attach: &end}
+			return r.save(rec)
+		}
+	}
+	if r.canSwap(ctx, p, own) {
+		// A replica from dumps is better than none, and takes the place of a former manager's databases.
+		err := r.replace(ctx, p, own, rec, o, previousCopy, false)
+		if err == nil || rec.Swap != nil || rec.Tries < 2 && !errors.Is(err, errNoRoom) {
+			return err
+		}
+		o.Notef("falling back to dumps: %s", fault.Message(err))
+	}
+	o.Notef("copying the manager's databases")
+	rec.Exact, rec.HandedOver, rec.Ahead, rec.Failed, rec.Crash = false, false, false, "", p.Crash
+	if err := cmp.Or(o.Replacing(), r.save(rec)); err != nil {
+		return err
+	}
 	finish, password, err := r.load(ctx, p, drops)
 	if err != nil {
 		if _, drops, _ = r.classifyDatabases(ctx); drops != nil {
@@ -64,40 +86,89 @@ func (r *Replica) seed(ctx context.Context, p *Primary, status map[string]string
 		}
 		return err
 	}
+	return r.connect(ctx, p, password, finish)
+}
 
-	// Mark the databases as complete, and start replication from the position that the dump has set.
+// attach starts replication on a server that has the data of p up to a position.
+func (r *Replica) attach(ctx context.Context, p *Primary, position string) error {
+	marks, err := r.server.query(ctx, "SHOW DATABASES LIKE '"+busyPrefix+"%'")
+	account, askErr := p.ask(ctx, wantAccount)
+	if err = cmp.Or(err, askErr); err != nil {
+		return err
+	}
+	marks = slices.DeleteFunc(marks, func(name string) bool { return slices.Contains(p.Databases, name) }) // the rest are Retire's
+	reset := []string{unlogged, "STOP SLAVE", "RESET SLAVE ALL", "RESET MASTER", "SET GLOBAL gtid_slave_pos = " + quoteText(position)}
+	return r.connect(ctx, p, account.Password, append(reset, lists.Map(marks, dropDatabase)...))
+}
+
+// connect runs the statements that finish a copy, and starts replication. It empties the binary log, so that anything
+// found there later was written on the replica.
+func (r *Replica) connect(ctx context.Context, p *Primary, password string, finish []string) error {
 	tls := 0
 	if p.Settings["have_ssl"] == "YES" {
 		tls = 1
 	}
-	return s.exec(context.WithoutCancel(ctx), append(finish, acknowledging, fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
+	return r.server.exec(context.WithoutCancel(ctx), append(finish, "RESET MASTER", acknowledging,
+		fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
 		MASTER_SSL = %d, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 10`, p.Address, p.Port, replicaUser, password, tls), "START SLAVE")...)
 }
 
 // incoming is a first copy that is being received.
 type incoming struct {
 	part    // the next one to load
-	primary *Primary
+	from    *json.Decoder
 	stall   *time.Timer
 	failure error // the manager's; it comes before the client's error, which may only be about half a statement
 }
 
+// request sends a request on a new connection, and reads the first part. The context that it returns ends if the
+// reply stalls. The caller calls done.
+func (p *Primary) request(ctx context.Context, line string) (in *incoming, _ context.Context, done func()) {
+	conn, err := p.open(Share)
+	if err != nil {
+		return &incoming{failure: err}, ctx, func() {}
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	context.AfterFunc(ctx, func() { conn.Close() })
+	in = &incoming{from: json.NewDecoder(conn), stall: time.AfterFunc(copyPatience, func() {
+		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has stalled for %s", human.Duration(copyPatience)),
+			"look for a locked table or a full disk, on the manager and on the standby: mariadb -e 'SHOW PROCESSLIST'"))
+	})}
+	var info primaryInfo
+	if in.failure = cmp.Or(in.from.Decode(&info), info.err()); in.failure == nil {
+		_, _ = io.WriteString(conn, line) // next notices a broken connection
+		in.next()
+	}
+	return in, ctx, func() { in.stall.Stop(); stop(nil) }
+}
+
+// ask sends a request whose reply is a single part.
+func (p *Primary) ask(ctx context.Context, line string) (part, error) {
+	in, _, done := p.request(ctx, line)
+	done()
+	return in.part, in.failure
+}
+
 func (in *incoming) next() {
 	in.part = part{}
-	if in.failure = in.primary.in.Decode(&in.part); in.failure != nil {
+	if in.failure = in.from.Decode(&in.part); in.failure != nil {
 		in.failure = fmt.Errorf("the manager aborted the first copy of the databases: %w", in.failure)
 	}
 	in.failure = cmp.Or(in.failure, in.err())
 	in.stall.Reset(copyPatience)
 }
 
-func (in *incoming) more() bool { return in.failure == nil && in.Password == "" }
+func (in *incoming) more() bool { return in.failure == nil && in.Password == "" && !in.Done }
 
 // feed writes the SQL of the next parts, as long as they have the same label.
 func (in *incoming) feed(to io.Writer) error {
 	if _, err := io.WriteString(to, unlogged+";\n"); err != nil {
 		return err
 	}
+	return in.copyTo(to)
+}
+
+func (in *incoming) copyTo(to io.Writer) error {
 	for first := in.label; in.more() && in.label == first; in.next() {
 		if _, err := to.Write(in.SQL); err != nil {
 			return err
@@ -110,18 +181,9 @@ func (in *incoming) feed(to io.Writer) error {
 // restored, and returns the statements that remove the marks, and the password for replication.
 func (r *Replica) load(ctx context.Context, p *Primary, drops []string) (finish []string, password string, err error) {
 	s := r.server
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	context.AfterFunc(ctx, func() { p.Close() })
-	in := &incoming{primary: p, stall: time.AfterFunc(copyPatience, func() {
-		stop(fault.Hint(fault.New(fault.Busy, "the first copy of the databases has stalled for %s", human.Duration(copyPatience)),
-			"look for a locked table or a full disk, on the manager and on %s: mariadb -e 'SHOW PROCESSLIST'", s.Name))
-	})}
-	defer in.stall.Stop()
-	if _, err := io.WriteString(p.conn, "copy\n"); err != nil {
-		return nil, "", err
-	}
-	if in.next(); in.failure != nil {
+	in, ctx, done := p.request(ctx, wantDumps)
+	defer done()
+	if in.failure != nil {
 		return nil, "", cmp.Or(context.Cause(ctx), in.failure)
 	}
 	if !in.Labelled {

@@ -151,6 +151,10 @@ func replicaCondition(r *cluster.ReplicaStatus) condition.Condition {
 		c.State, c.Severity, c.Detail, c.Hint = "not ready", condition.Warning, r.Error, r.Hint
 	case r.Current == 0:
 		c.State, c.Temporary, c.Detail = "incomplete", true, "the first copy of the databases has not finished"
+	case r.Urgent:
+		c.State, c.Severity, c.Detail, c.Hint = "needs attention", condition.Warning, r.Remark, r.Hint
+	case r.Remark != "":
+		c.Advice, c.Detail = true, r.Remark+"; "+r.Hint
 	}
 	return c
 }

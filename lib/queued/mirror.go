@@ -169,7 +169,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 			return err
 		}
 		_, err = copier.Run(ctx, spec)
-		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, recipient, &result) })
+		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, &result) })
 		_ = n.tryLogged(ctx, "cannot check what this standby lacks", func(ctx context.Context) error { return n.surveyStandby(ctx, spec, recipient, &result) })
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))

@@ -136,63 +136,30 @@ func (n *nodeDaemon) resumeReplica(ctx context.Context) error {
 			}
 		} else if db.Held() {
 			db.Revive(ctx)
-			_, _ = db.Resume(ctx, func() (*database.Primary, error) {
-				p, err := n.askPrimary(ctx)
-				if p != nil {
-					p.Close()
-				}
-				return p, err
-			})
+			_, _ = db.Resume(ctx, func() (*database.Primary, error) { return n.askPrimary(ctx) })
 		}
 		return nil
 	})
 }
 
-// keepReplica makes this node's MariaDB a replica of the manager's, or checks that it is current. It puts the
-// result, also the replica's errors, into status.Replica, and saves in the mirror's state when the replica
-// was last current. The caller holds the lock of the mirror.
-func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, recipient string, status *cluster.MirrorStatus) error {
-	asked := n.ctx.Now()
-	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) { return n.client.Mirror(ctx, recipient, share, false) })
-	if err != nil {
-		return err
-	}
-	if primary != nil {
-		defer primary.Close()
-	}
-	state, err := standby.ReadState(spec.Directory)
-	if err != nil {
-		return err
-	}
-	if state.Databases = primary != nil; primary == nil {
-		status.Replica = nil
-		return state.Write(spec.Directory)
-	}
-	current, replicaErr := database.ReplicaOf(n.Server).Keep(ctx, primary, min(spec.Interval, database.CatchUp), func() {
-		n.log.Info("copying the manager's databases")
-		state.Replica = time.Time{}
-		_ = n.tryLogged(ctx, "cannot note that the replica is incomplete", func(context.Context) error { return state.Write(spec.Directory) })
+// keepReplica calls takeover.KeepReplica, and puts the result into status. The caller holds the lock of the mirror.
+func (n *nodeDaemon) keepReplica(ctx context.Context, spec *standby.Spec, status *cluster.MirrorStatus) error {
+	o := database.KeepOptions{Now: n.ctx.Now(), Limit: min(spec.Interval, database.CatchUp), Notef: func(format string, args ...any) {
+		n.log.Info(fmt.Sprintf(format, args...))
 		copying := *status
 		copying.Replica = &cluster.ReplicaStatus{}
 		describeMirror(&copying, spec)
 		n.mirrored.Store(&copying)
 		n.replayer.WakeReporter()
-	})
-	if current {
-		state.Replica = asked
-	} else if database.ReplicaOf(n.Server).HasReceived(ctx, primary) {
-		state.Received = asked
+	}}
+	primary, err := n.askPrimary(ctx)
+	if err != nil {
+		return err
 	}
-	replica := &cluster.ReplicaStatus{}
-	if !state.Replica.IsZero() {
-		replica.Current = state.Replica.UnixMilli()
-	}
-	if replicaErr != nil {
-		replica.Error, replica.Hint = fault.Message(replicaErr), fault.HintOf(replicaErr)
-		if ctx.Err() == nil && (status.Replica == nil || status.Replica.Error != replica.Error) {
-			n.log.Warn("the database replica is not ready to take over", "error", replica.Error)
-		}
+	replica, err := takeover.KeepReplica(ctx, n.Server, spec.Directory, primary, o)
+	if replica != nil && replica.Error != "" && ctx.Err() == nil && (status.Replica == nil || status.Replica.Error != replica.Error) {
+		n.log.Warn("the database replica is not ready to take over", "error", replica.Error)
 	}
 	status.Replica = replica
-	return state.Write(spec.Directory)
+	return err
 }

@@ -48,6 +48,8 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 //	wait-for RE on|client …   … until its standard output matches, whatever its exit code
 //	copy FILE SERVER:PATH   copy a file there, with its mode
 //	install SERVER FILE.deb install a package, or upgrade to it
+//	apt SERVER PACKAGE...   install Debian packages that the image lacks
+//	power-socket FILE       let programs switch the power, see power.go
 //	cut SERVER, reconnect SERVER  disconnect it from the cluster's network, and connect it
 //	power-off SERVER        cut its power: data that is not synced is lost
 //	power-on SERVER         start it again
@@ -72,34 +74,36 @@ type scriptCommand = func(*testscript.TestScript, bool, []string)
 // "exec on SERVER CMD... &" runs in the background until "wait".
 func (s *session) Commands() map[string]scriptCommand {
 	return map[string]scriptCommand{
-		"cluster":     s.cluster,
-		"servers":     s.servers,
-		"alone":       s.alone,
-		"memory":      s.memory,
-		"on":          s.remote("on"),
-		"client":      s.remote("client"),
-		"given":       s.given,
-		"exits":       s.exits,
-		"wait-for":    s.waitFor,
-		"copy":        s.copy,
-		"install":     s.install,
-		"cut":         s.forServer(func(v *Server) error { return v.Link(s.ctx, false) }),
-		"reconnect":   s.forServer(func(v *Server) error { return v.Link(s.ctx, true) }),
-		"power-off":   s.forServer(func(v *Server) error { v.Cut(); return nil }),
-		"power-on":    s.forServer(func(v *Server) error { return v.On(s.ctx) }),
-		"shut-down":   s.forServer(func(v *Server) error { return v.ShutDown(s.ctx) }),
-		"reboot":      s.forServer(func(v *Server) error { return v.Reboot(s.ctx) }),
-		"takeovers":   s.takeovers,
-		"load":        s.load,
-		"load-ends":   s.loadEnds,
-		"report":      s.report,
-		"measure":     s.measure,
-		"internet":    s.internet,
-		"provider":    s.provider,
-		"application": s.application,
-		"cpmove":      generateAccount,
-		"follow":      s.follow,
-		"tests":       s.tests,
+		"cluster":      s.cluster,
+		"servers":      s.servers,
+		"alone":        s.alone,
+		"memory":       s.memory,
+		"on":           s.remote("on"),
+		"client":       s.remote("client"),
+		"given":        s.given,
+		"exits":        s.exits,
+		"wait-for":     s.waitFor,
+		"copy":         s.copy,
+		"install":      s.install,
+		"apt":          s.apt,
+		"power-socket": s.powerSocket,
+		"cut":          s.forServer(func(v *Server) error { return v.Link(s.ctx, false) }),
+		"reconnect":    s.forServer(func(v *Server) error { return v.Link(s.ctx, true) }),
+		"power-off":    s.forServer(func(v *Server) error { v.Cut(); return nil }),
+		"power-on":     s.forServer(func(v *Server) error { return v.On(s.ctx) }),
+		"shut-down":    s.forServer(func(v *Server) error { return v.ShutDown(s.ctx) }),
+		"reboot":       s.forServer(func(v *Server) error { return v.Reboot(s.ctx) }),
+		"takeovers":    s.takeovers,
+		"load":         s.load,
+		"load-ends":    s.loadEnds,
+		"report":       s.report,
+		"measure":      s.measure,
+		"internet":     s.internet,
+		"provider":     s.provider,
+		"application":  s.application,
+		"cpmove":       generateAccount,
+		"follow":       s.follow,
+		"tests":        s.tests,
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 )
 
 // installRPM installs iwx on a server of the release el. rpm does not know Debian's packages, so a script then answers
@@ -50,6 +51,11 @@ func (l *Lab) grow(ctx context.Context, line string) error {
 	}
 	if _, err := s.Do(ctx, nil, "sh", "-c", line); err != nil {
 		return fmt.Errorf("installing iwx: %w", err)
+	}
+	if l.system != el && !strings.Contains(l.run, "smoke") { // CI must not depend on a download
+		if err := s.addPackages(ctx, "mariadb-backup"); err != nil {
+			return err
+		}
 	}
 	if err := s.ShutDown(ctx); err != nil {
 		return err

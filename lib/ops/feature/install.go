@@ -50,7 +50,7 @@ func programs() []program {
 		{name: "apache", packages: has{host.Apache}, steps: (*Installer).apacheSteps, check: (*Installer).checkWeb},
 		{name: "nginx", packages: has{host.Nginx, host.ApacheProgram}, steps: service(func(f *host.Family) string { return f.Unit(host.Nginx) }), check: (*Installer).checkWeb},
 		{name: "php", packages: has{host.PHPFPM, host.PHPExtensions}, check: (*Installer).checkPHP},
-		{name: "mariadb", packages: has{host.MariaDBServer}, steps: (*Installer).mariaDBSteps, check: (*Installer).checkMariaDB},
+		{name: "mariadb", packages: has{host.MariaDBServer, host.MariaDBBackup}, steps: (*Installer).mariaDBSteps, check: (*Installer).checkMariaDB},
 		{name: "mariadb-client", packages: has{host.MariaDB}},
 		// Alerts need Postfix before there is a mail domain. The profile configures both, and starts Dovecot.
 		{name: "postfix", packages: has{host.Mail}, steps: service(func(*host.Family) string { return "postfix" }), check: runs("postconf", "-n")},

@@ -42,14 +42,15 @@ type RejoinOptions struct {
 
 // rejoinPlan is what Rejoin needs of the manager's state after it has removed that. It is stored in standby.RejoinFile.
 type rejoinPlan struct {
-	Name      string     `json:"name"`
-	Address   netip.Addr `json:"address,omitzero"` // with --root
-	Token     string     `json:"token"`
-	Shares    []string   `json:"shares"`          // and the mailboxes
-	InPlace   []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
-	Disks     []string   `json:"disks,omitempty"` // those that are file systems of their own
-	Databases bool       `json:"databases"`
-	Aside     string     `json:"aside"` // the directory for what is in the way
+	Name       string     `json:"name"`
+	Address    netip.Addr `json:"address,omitzero"` // with --root
+	Token      string     `json:"token"`
+	Shares     []string   `json:"shares"`          // and the mailboxes
+	InPlace    []string   `json:"in_place"`        // those that are mounted from the mirror, since this server was promoted
+	Disks      []string   `json:"disks,omitempty"` // those that are file systems of their own
+	Databases  bool       `json:"databases"`
+	HandedOver bool       `json:"handed_over,omitempty"` // in a switchover
+	Aside      string     `json:"aside"`                 // the directory for what is in the way
 }
 
 // rejoining is a run of Rejoin.
@@ -98,7 +99,7 @@ func Rejoin(here *setup.Host, o RejoinOptions) error {
 	if err := errors.Join(atomicfile.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, text, 0o600)); err != nil {
 		return err
 	}
-	for _, step := range []func() error{r.resign, r.join, r.merge} {
+	for _, step := range []func() error{r.resign, r.join, r.offerDatabases, r.merge} {
 		if err := step(); err != nil {
 			return fault.Hint(err, "%s\nnothing has been lost; to continue: iwx-standby rejoin", fault.HintOf(err))
 		}
@@ -153,7 +154,7 @@ func (r *rejoining) makePlan() error {
 	}
 	dir := mirrorDir(r.Server)
 	r.plan = rejoinPlan{Name: r.Identity.Name, Address: r.Address, Token: token.Text(), Shares: append(ownShares(&r.Config), mailserver.Mailboxes),
-		Aside: filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
+		HandedOver: successor.HandedOver, Aside: filepath.Join(dir, "replaced", r.Now().UTC().Format("20060102T150405Z")+"-rejoin")}
 	for _, share := range r.plan.Shares {
 		if m := r.remountOf(share); sameFile(m.from, m.to) {
 			r.plan.InPlace = append(r.plan.InPlace, share)
@@ -216,7 +217,7 @@ func (r *rejoining) resign() error {
 		if done(); err != nil {
 			return err
 		}
-		r.Notef("this server's databases are saved in %s, and will be replaced by a replica", dir)
+		r.Notef("this server's databases are saved in %s, and will become a replica", dir)
 	}
 	for _, share := range r.plan.InPlace { // the NFS server keeps it busy, and the units of earlier versions give up then
 		_ = unix.Unmount(filepath.Join("/", r.Root, share), unix.MNT_DETACH)
@@ -277,6 +278,11 @@ func (r *rejoining) join() error {
 	r.Notef("this server is now %s", r.Description())
 	r.PrintStart()
 	return nil
+}
+
+// offerDatabases saves the first copy of the databases after a switchover.
+func (r *rejoining) offerDatabases() error {
+	return database.ReplicaOf(r.Server).SetHandedOver(r.plan.HandedOver)
 }
 
 func (r *rejoining) remountOf(share string) remount {

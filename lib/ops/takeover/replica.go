@@ -1,14 +1,17 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"iwx/lib/cluster"
 	"iwx/lib/cluster/standby"
 	"iwx/lib/database"
 	"iwx/lib/local"
@@ -27,13 +30,10 @@ import (
 func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err error) {
 	defer p.AnnounceIfSlow("wait for the database replica to catch up")()
 	asked := p.Now()
-	primary, err := database.AskPrimary(func(share string) (io.ReadWriteCloser, error) {
-		return p.client.Mirror(p.Ctx, p.recipient, share, false)
-	})
+	primary, err := database.AskPrimary(p.open)
 	if primary == nil {
 		return false, err
 	}
-	defer primary.Close()
 	if primary.SurvivesTakeover() {
 		return false, nil
 	}
@@ -48,6 +48,72 @@ func (p *promotion) awaitReplica(managerStopped bool) (hasReplica bool, err erro
 		return true, nil
 	}
 	return true, p.known.Mirror.Write(p.known.Spec.Directory)
+}
+
+func (p *promotion) open(share string) (io.ReadWriteCloser, error) {
+	return p.client.Mirror(p.Ctx, p.recipient, share, false)
+}
+
+// RebuildReplica replaces the standby's replica with a new copy, and keeps the previous one.
+func RebuildReplica(here *setup.Host) error {
+	if here.IsManager() || setup.IsMissing(here.StandbyKey) {
+		return fault.Hint(fault.New(fault.Failed, "this server is not the standby"), "run the command on the standby; to find it: iwx-node list")
+	}
+	p := &promotion{Host: here}
+	if err := p.readStandby(); err != nil {
+		return err
+	}
+	defer func() { // it takes no other locks, so that a failover can begin meanwhile
+		for _, release := range p.held {
+			release()
+		}
+	}()
+	if err := p.lockMirror(); err != nil {
+		return err
+	}
+	primary, err := database.AskPrimary(p.open)
+	if primary == nil {
+		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "there is no replica, because the sites' databases are not on the manager"), "see iwx-database(7)"))
+	}
+	defer p.AnnounceIfSlow("copy the databases")()
+	status, err := KeepReplica(p.Ctx, p.Server, p.known.Spec.Directory, primary, database.KeepOptions{Rebuild: true, Limit: database.CatchUp, Now: p.Now(), Notef: p.Notef})
+	if err != nil || status.Error != "" {
+		return cmp.Or(err, fault.Hint(errors.New(status.Error), "%s", status.Hint))
+	}
+	p.Notef("%s", strings.TrimSuffix("the replica has been rebuilt; "+status.Remark, "; "))
+	return nil
+}
+
+// KeepReplica calls database.Replica.Keep, and saves in the state of the mirror in dir how current the replica is. The
+// replica's own errors are in the status, which is nil if primary is. The caller holds the lock of the mirror.
+func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *database.Primary, o database.KeepOptions) (*cluster.ReplicaStatus, error) {
+	state, err := standby.ReadState(dir)
+	if err != nil {
+		return nil, err
+	}
+	if state.Databases = primary != nil; primary == nil {
+		return nil, state.Write(dir)
+	}
+	o.Dumps, o.Replacing = filepath.Join(dir, "replaced"), func() error {
+		if setup.IsMissing(s.StandbyKey) {
+			return errors.New("this server is no longer the standby")
+		}
+		state.Replica = time.Time{}
+		return state.Write(dir)
+	}
+	replica, status := database.ReplicaOf(s), &cluster.ReplicaStatus{}
+	current, err := replica.Keep(ctx, primary, &o)
+	if current {
+		state.Replica = o.Now
+	} else if replica.HasReceived(ctx, primary) {
+		state.Received = o.Now
+	}
+	if status.Current = max(0, state.Replica.UnixMilli()); err != nil {
+		status.Error, status.Hint = fault.Message(err), fault.HintOf(err)
+	} else {
+		status.Remark, status.Hint, status.Urgent = replica.Remark(ctx, primary, o.Now)
+	}
+	return status, state.Write(dir)
 }
 
 // checkReplica fails if the switch would lose writes to the databases; with Force it only warns. It sets
@@ -97,7 +163,7 @@ func (p *promotion) promoteReplica() *databases {
 		d.failed = fault.Hint(err, "iwx-queued makes it the primary once it has caught up\nto continue without the unapplied changes: iwx-standby promote --force")
 	case wasReplica:
 		d.failed = fault.Hint(err, "fix the cause, then: iwx-standby promote\nto continue without the unapplied changes: iwx-standby promote --force")
-	case err != nil && !d.current.IsZero():
+	case err != nil && (!d.current.IsZero() || database.ReplicaOf(p.Server).Held()):
 		d.failed = fault.Hint(err, "%s\nthen: iwx-standby promote", fault.HintOf(err))
 	}
 	return d

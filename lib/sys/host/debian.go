@@ -34,6 +34,7 @@ func debian() *Family {
 			Restic:        {"restic", ""},
 
 			MariaDB:       {"mariadb-client", ""},
+			MariaDBBackup: {"mariadb-backup", ""},
 			MariaDBServer: {"mariadb-server", "mariadb"},
 		},
 		Clock:       Timesyncd,

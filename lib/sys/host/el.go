@@ -38,6 +38,7 @@ func enterpriseLinux() *Family {
 			Restic:        {"restic", ""},
 
 			MariaDB:       {"mariadb", ""},
+			MariaDBBackup: {"mariadb-backup", ""},
 			MariaDBServer: {"mariadb-server", "mariadb"},
 		},
 		Clock:       Chrony,

@@ -66,6 +66,7 @@ const (
 	Restic        Program = "restic"
 
 	MariaDB       Program = "the MariaDB client"
+	MariaDBBackup Program = "mariadb-backup"
 	MariaDBServer Program = "MariaDB"
 )
 

@@ -25,6 +25,7 @@ type Paths struct {
 	DiskUsage    string // 0600, on the manager: the space that the users of sites take up, package disk
 	Failover     string // 0600, on the standby: the decision for an automatic failover, until that has finished
 	Witnessed    string // on the witness: exists once the standby has begun a failover
+	Replica      string // how MariaDB got its data, if this server is or was the standby
 	StandbyKey   string // 0600, on the standby: opens backups, package standby
 	Run          string // 0700, gone after a boot
 	Served       string // position up to which a manager's daemon has served its log
@@ -90,6 +91,7 @@ func At(root string) Paths {
 		Traffic:      at("var/lib/iwx/traffic.json"),
 		DiskUsage:    at("var/lib/iwx/disk.json"),
 		Witnessed:    at("var/lib/iwx/failover.begun"),
+		Replica:      at("var/lib/iwx/replica.json"),
 		Failover:     at("var/lib/iwx/failover.json"),
 		StandbyKey:   at("var/lib/iwx/standby.key"),
 		Run:          at("run/iwx"),

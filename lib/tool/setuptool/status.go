@@ -87,7 +87,7 @@ func (r *statusPage) summary(now time.Time) []human.Mark {
 	default:
 		verdict += ": needs attention"
 	}
-	for _, c := range r.Own {
+	for _, c := range slices.Concat(r.Own, nodestatus.All(r.Nodes)) {
 		if c.Advice {
 			lines = append(lines, human.Mark{Text: "  note: " + c.Describe(now)})
 		}

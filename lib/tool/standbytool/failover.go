@@ -76,6 +76,11 @@ type overrideVerb struct{}
 // Run ends the wait at boot.
 func (*overrideVerb) Run(c *cli.Context) error { return onServer(c, takeover.Override) }
 
+type rebuildVerb struct{}
+
+// Run copies the databases again.
+func (*rebuildVerb) Run(c *cli.Context) error { return onServer(c, takeover.RebuildReplica) }
+
 type failoverRunVerb struct{}
 
 // Run is the command of iwx-failover.service.

@@ -28,10 +28,11 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Status   statusVerb `cmd:"" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
-	Promote  Promote    `cmd:"" help:"On the standby: become the manager. A working manager hands over; a lost one is fenced."`
-	Rejoin   Rejoin     `cmd:"" help:"On the old manager: become the standby, and merge the mail and files that only it has."`
-	Failover Failover   `cmd:"" help:"Arm, pause or test automatic failover."`
+	Status   statusVerb  `cmd:"" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
+	Promote  Promote     `cmd:"" help:"On the standby: become the manager. A working manager hands over; a lost one is fenced."`
+	Rejoin   Rejoin      `cmd:"" help:"On the old manager: become the standby, and merge the mail and files that only it has."`
+	Rebuild  rebuildVerb `cmd:"" help:"On the standby: replace the database replica with a new copy."`
+	Failover Failover    `cmd:"" help:"Arm, pause or test automatic failover."`
 }
 
 // complete offers the checks that rejoin can ignore.
