@@ -40,7 +40,7 @@ const (
 
 // Conditions returns the conditions of a node, that of its queue first. For an unreachable node
 // that is the only one. On the node itself, one is about the contact with the manager.
-func Conditions(c context.Context, server *local.Server, n *cluster.Node) ([]condition.Condition, error) {
+func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]condition.Condition, error) {
 	list := []condition.Condition{Queue(n)}
 	if !n.Membership.InCluster() || n.QueueState() == cluster.StateUnreachable {
 		return list, nil
@@ -52,8 +52,8 @@ func Conditions(c context.Context, server *local.Server, n *cluster.Node) ([]con
 		}
 		return list, nil
 	}
-	list = append(list, localConditions(c, server)...)
-	contact, err := server.Store.Contact(c)
+	list = append(list, localConditions(ctx, server)...)
+	contact, err := server.Store.Contact(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -237,7 +237,7 @@ func Queue(n *cluster.Node) condition.Condition {
 
 // localConditions returns the conditions in this server's files: its certificate, the panics that its
 // daemons have caught, and pending reloads.
-func localConditions(c context.Context, server *local.Server) (list []condition.Condition) {
+func localConditions(ctx context.Context, server *local.Server) (list []condition.Condition) {
 	unknown := func(kind string, err error, hint string) {
 		detail := strings.ReplaceAll(fault.Message(err), "\n", "; ") // joined errors have a line each
 		list = append(list, condition.Condition{Kind: kind, State: "unknown", Severity: condition.Unknown, Detail: detail, Hint: hint})
@@ -259,7 +259,7 @@ func localConditions(c context.Context, server *local.Server) (list []condition.
 	for _, n := range counts {
 		list = append(list, panicCondition(n, server.Now()))
 	}
-	reloads, err := server.Store.Reloads(c)
+	reloads, err := server.Store.Reloads(ctx)
 	if err != nil {
 		unknown(KindReload, err, fault.HintOf(err))
 	}
@@ -412,12 +412,12 @@ const KindSiteCertificate = "site certificate"
 
 // SiteCertificates returns a condition for each site whose certificate is missing, expires soon, or fails
 // to renew. Call it on the manager. If domain is not "", it checks only that site.
-func SiteCertificates(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
-	rows, err := server.Store.SecureSites(c)
+func SiteCertificates(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
+	rows, err := server.Store.SecureSites(ctx)
 	if err != nil {
 		return nil, err
 	}
-	tries, err := server.Store.ACMECertificates(c)
+	tries, err := server.Store.ACMECertificates(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -428,7 +428,7 @@ func SiteCertificates(c context.Context, server *local.Server, domain string) (l
 		}
 		var expires time.Time
 		if s.Certificate != "" {
-			pem, err := server.Store.SiteCertificate(c, s.Certificate)
+			pem, err := server.Store.SiteCertificate(ctx, s.Certificate)
 			if err == nil {
 				expires, err = site.Expires(pem)
 			}

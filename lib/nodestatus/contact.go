@@ -12,10 +12,10 @@ import (
 // SetContacts sets three fields of each member, on the manager: LastSeen; Fetch, the first entry that the
 // node has not fetched; and AddressMismatch, if it connects from another address than its own. last is the
 // number of the last record in the log.
-func SetContacts(c context.Context, server *local.Server, nodes []cluster.Node, last uint64) error {
+func SetContacts(ctx context.Context, server *local.Server, nodes []cluster.Node, last uint64) error {
 	daemonBegan := server.DaemonBegan()
 	servedSince := daemonBegan // since when this manager serves this log
-	epochBegan, err := server.Store.EpochBegan(c)
+	epochBegan, err := server.Store.EpochBegan(ctx)
 	if err != nil {
 		return err
 	}
@@ -36,10 +36,10 @@ func SetContacts(c context.Context, server *local.Server, nodes []cluster.Node, 
 		if has := max(n.Status.Head, n.Fetched); has < last {
 			next, known := after[has]
 			if !known {
-				if next.seq, err = server.Store.NextEntry(c, has); err != nil {
+				if next.seq, err = server.Store.NextEntry(ctx, has); err != nil {
 					return err
 				}
-				if next.queued, err = server.Store.QueuedAt(c, next.seq); err != nil {
+				if next.queued, err = server.Store.QueuedAt(ctx, next.seq); err != nil {
 					return err
 				}
 				after[has] = next
@@ -52,7 +52,7 @@ func SetContacts(c context.Context, server *local.Server, nodes []cluster.Node, 
 			storage := &server.Config.Storage
 			n.AddressMismatch = storage.Enabled && storage.Server == "" && !server.Sandboxed()
 			if !n.AddressMismatch {
-				facts, err := server.Store.Facts(c, n.ID)
+				facts, err := server.Store.Facts(ctx, n.ID)
 				if err != nil {
 					return err
 				}

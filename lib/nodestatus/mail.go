@@ -28,8 +28,8 @@ const (
 const manyHeld = 1000
 
 // Mail returns the conditions of the cluster's mail. Only the manager can tell.
-func Mail(c context.Context, server *local.Server) []condition.Condition {
-	list := append(limitedSenders(c, server), mailLimits(mailserver.NearLimits(c, server.Root, true))...)
+func Mail(ctx context.Context, server *local.Server) []condition.Condition {
+	list := append(limitedSenders(ctx, server), mailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
 	if count := mailserver.HeldCount(server.Root); count > 0 {
 		held := condition.Condition{Kind: KindHeldMail, State: "held", Detail: human.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
 		if count >= manyHeld {
@@ -52,11 +52,11 @@ func mailLimits(loads []mail.Load) (list []condition.Condition) {
 }
 
 // limitedSenders returns a condition for each site and account that has reached its hourly limit.
-func limitedSenders(c context.Context, server *local.Server) (list []condition.Condition) {
+func limitedSenders(ctx context.Context, server *local.Server) (list []condition.Condition) {
 	limited, err := mailserver.Limited(server.Root, server.Now())
 	var sites []state.SiteRow
 	if err == nil && len(limited) > 0 {
-		sites, err = server.Store.Sites(c)
+		sites, err = server.Store.Sites(ctx)
 	}
 	if err != nil {
 		return []condition.Condition{{Kind: KindSiteMail, State: "unknown", Severity: condition.Unknown, Detail: fault.Message(err)}}

@@ -33,8 +33,8 @@ type Row struct {
 
 // Collect returns a row of the status page for each member of the cluster, sorted by name. On a node, the
 // only row is that node.
-func Collect(c context.Context, server *local.Server) ([]Row, error) {
-	nodes, last, err := Load(c, server, server.Store.StatusesWithLeaving)
+func Collect(ctx context.Context, server *local.Server) ([]Row, error) {
+	nodes, last, err := Load(ctx, server, server.Store.StatusesWithLeaving)
 	rows := make([]Row, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
@@ -47,62 +47,62 @@ func Collect(c context.Context, server *local.Server) ([]Row, error) {
 		if other := slices.IndexFunc(rows[:i], same); other >= 0 {
 			rows[i].Lag = rows[other].Lag
 		} else if err == nil {
-			rows[i].Lag, err = server.Store.CountBetween(c, n.Status.Done, rows[i].Last)
+			rows[i].Lag, err = server.Store.CountBetween(ctx, n.Status.Done, rows[i].Last)
 		}
 		if err == nil {
-			rows[i].Conditions, err = Conditions(c, server, n)
+			rows[i].Conditions, err = Conditions(ctx, server, n)
 		}
 	}
 	return rows, err
 }
 
 // OfManager returns the conditions of this manager, which has no queue to replay.
-func OfManager(c context.Context, server *local.Server) ([]condition.Condition, error) {
+func OfManager(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	n := &cluster.Node{Name: server.Identity.Name, Membership: cluster.Member}
-	if err := ownStatus(c, server, n); err != nil {
+	if err := ownStatus(ctx, server, n); err != nil {
 		return nil, err
 	}
-	certificates, err := SiteCertificates(c, server, "")
-	return slices.Concat(otherConditions(n, server.Now()), localConditions(c, server), certificates, Mail(c, server)), err
+	certificates, err := SiteCertificates(ctx, server, "")
+	return slices.Concat(otherConditions(n, server.Now()), localConditions(ctx, server), certificates, Mail(ctx, server)), err
 }
 
 // ownStatus sets the status of this server's profile and mounts.
-func ownStatus(c context.Context, server *local.Server, n *cluster.Node) error {
-	kept, err := server.Store.Profile().Load(c)
+func ownStatus(ctx context.Context, server *local.Server, n *cluster.Node) error {
+	kept, err := server.Store.Profile().Load(ctx)
 	if err != nil {
 		return err
 	}
 	status := kept.Latest()
-	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(c, kept.Desired.Document, server.Now), server.FullDisks()
+	n.Status.Profile, n.Status.Mounts, n.Status.Full = &status, desired.Health(ctx, kept.Desired.Document, server.Now), server.FullDisks()
 	return nil
 }
 
 // Nodes returns the members with their status, without facts and addresses, and the number of the
 // log's last record. On a node, that is only this node. It leaves out nodes that are leaving.
-func Nodes(c context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
-	return Load(c, server, server.Store.Statuses)
+func Nodes(ctx context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
+	return Load(ctx, server, server.Store.Statuses)
 }
 
 // Load returns nodes with their status completed for display, and the number of the last entry in the log.
 // On the manager, read selects the nodes. On a node, the result is that node alone.
-func Load(c context.Context, server *local.Server, read func(context.Context) ([]cluster.Node, error)) ([]cluster.Node, uint64, error) {
+func Load(ctx context.Context, server *local.Server, read func(context.Context) ([]cluster.Node, error)) ([]cluster.Node, uint64, error) {
 	if !server.IsManager() {
-		return thisNode(c, server)
+		return thisNode(ctx, server)
 	}
-	last, err := server.Store.LastEntry(c)
+	last, err := server.Store.LastEntry(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	nodes, err := read(c)
+	nodes, err := read(ctx)
 	if err == nil {
-		err = SetDesired(c, server, nodes)
+		err = SetDesired(ctx, server, nodes)
 	}
 	if err == nil {
-		err = SetBaselines(c, server, nodes)
+		err = SetBaselines(ctx, server, nodes)
 	}
 	addReasons(nodes, server.Now())
 	if err == nil {
-		err = SetContacts(c, server, nodes, last)
+		err = SetContacts(ctx, server, nodes, last)
 	}
 	return nodes, last, err
 }
@@ -120,8 +120,8 @@ func addReasons(nodes []cluster.Node, now time.Time) {
 // SetDesired updates the profile status of each node to the version that the present settings demand,
 // since the node's report may be older. It adds a "needs upgrade" result for each item that the node's
 // version of iwx does not know. Call it on the manager.
-func SetDesired(c context.Context, server *local.Server, nodes []cluster.Node) error {
-	known, err := desired.Load(c, server)
+func SetDesired(ctx context.Context, server *local.Server, nodes []cluster.Node) error {
+	known, err := desired.Load(ctx, server)
 	if err != nil {
 		return err
 	}
@@ -164,19 +164,19 @@ func SetBaselines(ctx context.Context, server *local.Server, nodes []cluster.Nod
 
 // thisNode builds the status of this node from its own journal, in the form that the manager has from its
 // reports. It returns a list of that one node, and the number of the last entry that it knows of.
-func thisNode(c context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
+func thisNode(ctx context.Context, server *local.Server) ([]cluster.Node, uint64, error) {
 	id := server.Identity
 	journal := server.Store.Journal(id)
-	saved, err := journal.Load(c)
+	saved, err := journal.Load(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	contact, err := server.Store.Contact(c)
+	contact, err := server.Store.Contact(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	// The first pending record shows whether this version can read it.
-	if saved.State.Ahead, err = journal.Ahead(c, 1); err != nil {
+	if saved.State.Ahead, err = journal.Ahead(ctx, 1); err != nil {
 		return nil, 0, err
 	}
 	saved.State.More = contact.Head > saved.State.Head
@@ -202,18 +202,18 @@ func thisNode(c context.Context, server *local.Server) ([]cluster.Node, uint64, 
 			n.Status.State, n.Status.Blocked = cluster.StateHalted, replay.Hang(saved.Blocked, &open.Attempt, hung)
 		}
 	}
-	if err := ownStatus(c, server, &n); err != nil {
+	if err := ownStatus(ctx, server, &n); err != nil {
 		return nil, 0, err
 	}
 	self := []cluster.Node{n}
 	addReasons(self, server.Now())
 	last := contact.Head
 	if !saved.State.More {
-		if last, err = server.Store.LastEntry(c); err != nil {
+		if last, err = server.Store.LastEntry(ctx); err != nil {
 			return nil, 0, err
 		}
 	}
-	return self, last, SetBaselines(c, server, self)
+	return self, last, SetBaselines(ctx, server, self)
 }
 
 // All returns the conditions of all nodes.

@@ -35,28 +35,28 @@ func (f Flags) Wanted() bool { return f.Asked || f.Timeout > 0 }
 // Wait blocks until the targets are done with entry seq, if a flag was given. It fails at once if a
 // node halts at the entry or before it (code Unhealthy), and when the time is over (TimedOut). The
 // nodes go on.
-func (f Flags) Wait(c context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+func (f Flags) Wait(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
 	if !f.Wanted() {
 		return nil
 	}
-	return f.wait(&waiter{c: c, server: server, seq: seq, targets: targets})
+	return f.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets})
 }
 
 // Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
-func Reachable(c context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
-	return Flags{}.wait(&waiter{c: c, server: server, seq: seq, targets: targets, onlyReachable: true})
+func Reachable(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+	return Flags{}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true})
 }
 
 func (f Flags) wait(p *waiter) error {
-	c, server, seq := p.c, p.server, p.seq
+	ctx, server, seq := p.ctx, p.server, p.seq
 	p.progress = p.server.Progress()
-	p.name = sync.OnceValue(func() string { return nameOf(c, server.Store, seq) })
+	p.name = sync.OnceValue(func() string { return nameOf(ctx, server.Store, seq) })
 	defer p.progress.Clear()
-	late, err := server.Wait(c, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(c) })
+	late, err := server.Wait(ctx, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(ctx) })
 	if late {
 		return p.late(f.Timeout)
 	}
-	if errors.Is(err, context.Canceled) && c.Err() != nil {
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		p.progress.Clear()
 		p.server.Notef("the nodes continue in the background; to keep waiting: iwx-queue wait %d", seq)
 	}
@@ -85,7 +85,7 @@ func nameOf(ctx context.Context, store *state.Store, seq uint64) string {
 
 // waiter waits until nodes are done with an entry.
 type waiter struct {
-	c        context.Context
+	ctx      context.Context
 	server   *local.Server
 	seq      uint64
 	name     func() string // of seq, for messages: "entry 11"
@@ -129,7 +129,7 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 		return false, nil
 	}
 	// Show the nodes that are not done yet on the terminal.
-	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
+	if err := nodestatus.SetContacts(p.ctx, p.server, p.left, p.seq); err != nil {
 		return false, err
 	}
 	lines := []string{fmt.Sprintf("%s: waiting for %s", p.name(), human.Count(len(p.left), "node", "nodes"))}
@@ -203,7 +203,7 @@ func VoidOf(voids []state.Void, node string) *state.Void {
 
 // isRolling reports whether an entry runs on a few nodes at a time; false if it cannot be read.
 func (p *waiter) isRolling(seq uint64) bool {
-	r, err := p.server.Store.Record(p.c, seq)
+	r, err := p.server.Store.Record(p.ctx, seq)
 	if err != nil {
 		return false
 	}
@@ -239,10 +239,10 @@ func (p *waiter) failure(n *cluster.Node) error {
 
 // late returns the error with the nodes that were not done in time.
 func (p *waiter) late(after time.Duration) error {
-	if err := p.readLeft(p.server.Store.Statuses(p.c)); err != nil || len(p.left) == 0 {
+	if err := p.readLeft(p.server.Store.Statuses(p.ctx)); err != nil || len(p.left) == 0 {
 		return err
 	}
-	if err := nodestatus.SetContacts(p.c, p.server, p.left, p.seq); err != nil {
+	if err := nodestatus.SetContacts(p.ctx, p.server, p.left, p.seq); err != nil {
 		return err
 	}
 	return fault.Hint(

@@ -71,12 +71,12 @@ func (s *source) isLocal() bool { return s.id == "" }
 
 // Open returns a reader for the logs of the manager and of all nodes. Call it on the manager. Close the
 // reader, or the nodes go on sending lines for a minute.
-func Open(c context.Context, server *local.Server, request weblog.Request) (*Reader, error) {
-	nodes, err := server.Store.Statuses(c)
+func Open(ctx context.Context, server *local.Server, request weblog.Request) (*Reader, error) {
+	nodes, err := server.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{ctx: c, Server: server, run: pki.NewID(), first: request, Failed: func(err error) error { return err }}
+	r := &Reader{ctx: ctx, Server: server, run: pki.NewID(), first: request, Failed: func(err error) error { return err }}
 	r.sources = []*source{{name: server.Identity.Name}}
 	for i := range nodes {
 		r.sources = append(r.sources, &source{name: nodes[i].Name, id: nodes[i].ID})

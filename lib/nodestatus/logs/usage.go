@@ -48,12 +48,12 @@ type SiteUsage struct {
 
 // Usage measures for a second what the sites take, and returns those with processes, the busiest first. missing
 // names the servers that have not answered within limit, or whose version cannot measure.
-func Usage(c context.Context, server *local.Server, limit time.Duration) (list []SiteUsage, missing []string, err error) {
-	rows, err := server.Store.Sites(c)
+func Usage(ctx context.Context, server *local.Server, limit time.Duration) (list []SiteUsage, missing []string, err error) {
+	rows, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	r, err := Open(c, server, weblog.Request{Usage: true})
+	r, err := Open(ctx, server, weblog.Request{Usage: true})
 	if err != nil {
 		return nil, nil, err
 	}

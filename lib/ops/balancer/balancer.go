@@ -166,8 +166,8 @@ func CheckStopped(ctx context.Context, s *local.Server, except ...uint16) error 
 
 // begin creates the daemon with its logger, checker and reconciler, and takes the lock that keeps a second
 // daemon from starting. The caller has to call end.
-func begin(c context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
-	b := &balancer{Server: s, ctx: c, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
+func begin(ctx context.Context, s *local.Server, log *slog.Logger, level *slog.LevelVar) (*balancer, error) {
+	b := &balancer{Server: s, ctx: ctx, level: level, dirty: wait.NewSignal(), pulses: map[string]timedPulse{}}
 	b.panics = panics.NewCounter(s.Panics, "iwx-lb", s.Now) // the name of the unit
 	b.log = b.panics.Logger(log)
 	b.watchdog = daemon.NewWatchdog(b.log, s.Now)

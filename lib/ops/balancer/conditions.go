@@ -16,12 +16,12 @@ import (
 
 // Conditions returns the conditions of load balancing on this manager, for alerts and metrics: those of the
 // engine and of each server. A policy has one of its own only if no server is left for it.
-func Conditions(c context.Context, server *local.Server) ([]condition.Condition, error) {
+func Conditions(ctx context.Context, server *local.Server) ([]condition.Condition, error) {
 	b := &client.Balancing{Server: server}
-	if err := b.Refresh(c); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
+	if err := b.Refresh(ctx); err != nil || len(b.Setup.Policies) == 0 || b.Setup.Stopped {
 		return nil, err
 	}
-	report, daemonOff, err := Report(c, b)
+	report, daemonOff, err := Report(ctx, b)
 	if err != nil {
 		return nil, err
 	}
@@ -50,12 +50,12 @@ func Summary(report *lb.Report, pools []condition.Condition, members []Member) (
 
 // Report returns the daemon's report. If the daemon does not run, the report is made
 // from its last verdicts.
-func Report(c context.Context, b *client.Balancing) (report lb.Report, daemonOff bool, err error) {
-	report, err = b.Ask(c)
+func Report(ctx context.Context, b *client.Balancing) (report lb.Report, daemonOff bool, err error) {
+	report, err = b.Ask(ctx)
 	if fault.CodeOf(err) != fault.Busy { // the daemon runs
 		return report, false, err
 	}
-	view, err := savedView(c, b)
+	view, err := savedView(ctx, b)
 	report = lb.Report{Engine: b.Setup.Engine, External: b.Setup.External, Stopped: b.Setup.Stopped, At: b.Now(), EngineUnreadable: true}
 	_, report.Services = view.Desired()
 	return report, true, err

@@ -137,17 +137,17 @@ func ReadServers(ctx context.Context, s *local.Server, now func() time.Time) ([]
 }
 
 // savedView returns the view of a tool: the servers as they are now, with the verdicts that the daemon has saved.
-func savedView(c context.Context, b *client.Balancing) (view lb.View, err error) {
+func savedView(ctx context.Context, b *client.Balancing) (view lb.View, err error) {
 	view = lb.View{Setup: b.Setup, SharePorts: b.Config.LB.SharePorts && !b.Sandboxed(), Now: b.Now()}
-	if view.Servers, err = ReadServers(c, b.Server, b.Now); err == nil {
-		view.Verdicts, err = b.Store.Verdicts(c)
+	if view.Servers, err = ReadServers(ctx, b.Server, b.Now); err == nil {
+		view.Verdicts, err = b.Store.Verdicts(ctx)
 	}
 	return view, err
 }
 
 // Converge returns the operations that the engine needs to match the setup, by the
 // verdicts that the daemon has saved. If apply is set, it also applies them.
-func Converge(c context.Context, b *client.Balancing, apply bool) ([]lb.Operation, error) {
+func Converge(ctx context.Context, b *client.Balancing, apply bool) ([]lb.Operation, error) {
 	engine := Engines(b.Server)[b.Setup.Engine]
 	if engine == nil {
 		_, err := lb.AbilityOf(b.Setup.Engine)
@@ -156,18 +156,18 @@ func Converge(c context.Context, b *client.Balancing, apply bool) ([]lb.Operatio
 		}
 		return nil, err
 	}
-	view, err := savedView(c, b)
+	view, err := savedView(ctx, b)
 	if err != nil {
 		return nil, err
 	}
-	if view.Actual, err = engine.Observe(c); err != nil {
+	if view.Actual, err = engine.Observe(ctx); err != nil {
 		return nil, err
 	}
 	desired, reports := view.Desired()
 	ops := lb.Diff(desired, view.Actual)
 	lb.Explain(ops, reports)
 	if apply && len(ops) > 0 {
-		err = engine.Apply(c, ops)
+		err = engine.Apply(ctx, ops)
 	}
 	return ops, err
 }

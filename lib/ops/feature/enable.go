@@ -28,7 +28,7 @@ type Enabling struct {
 	Enabled []string // these and the features that were enabled before
 	isNew   bool     // the baseline lacks a feature or a program
 
-	c         context.Context
+	ctx       context.Context
 	server    *local.Server
 	installer *Installer
 	settings  [][2]string // keys and values to add to iwx.toml
@@ -36,7 +36,7 @@ type Enabling struct {
 }
 
 // Prepare checks that the named features can be enabled on this manager. It changes nothing.
-func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, error) {
+func Prepare(ctx context.Context, s *local.Server, names []string) (*Enabling, error) {
 	requested, err := choose("feature", Names(), names)
 	if err != nil {
 		return nil, err
@@ -44,16 +44,16 @@ func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, err
 	if slices.Contains(requested, "web") && webServer(s) == "none" {
 		return nil, fault.Hint(fault.New(fault.Failed, "cannot enable web: site.web_server is none"), "iwx-cluster-setup config unset site.web_server")
 	}
-	before, err := Enabled(c, s.Store)
+	before, err := Enabled(ctx, s.Store)
 	if err != nil {
 		return nil, err
 	}
 	all := slices.DeleteFunc(Names(), func(name string) bool { return !slices.Contains(requested, name) && !slices.Contains(before, name) })
-	e := &Enabling{Enabled: all, c: c, server: s, installer: NewInstaller(c, s, s.Paths)}
-	if e.Needs, err = NeedsOf(c, s, requested); err != nil {
+	e := &Enabling{Enabled: all, ctx: ctx, server: s, installer: NewInstaller(ctx, s, s.Paths)}
+	if e.Needs, err = NeedsOf(ctx, s, requested); err != nil {
 		return nil, err
 	}
-	queued, err := inBaseline(c, s.Store)
+	queued, err := inBaseline(ctx, s.Store)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, err
 		return nil, fault.Hint(fault.New(fault.Failed, "web is already enabled with another web server, and later nodes would install both"),
 			"cancel the entries that run iwx-cluster-setup install (iwx-queue list --all; iwx-queue cancel ENTRY), then enable all features again")
 	}
-	if e.nodes, err = s.Store.Statuses(c); err != nil {
+	if e.nodes, err = s.Store.Statuses(ctx); err != nil {
 		return nil, err
 	}
 	for i := range e.nodes {
@@ -73,7 +73,7 @@ func Prepare(c context.Context, s *local.Server, names []string) (*Enabling, err
 		}
 	}
 
-	file, err := local.ReadSettings(c, s.Paths)
+	file, err := local.ReadSettings(ctx, s.Paths)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (e *Enabling) Plan() ([]string, error) {
 // Run sets up the manager, then the nodes, and waits for those that can be reached. Nothing is queued unless it works
 // on the manager. Repeating it completes an interrupted or failed run.
 func (e *Enabling) Run() (err error) {
-	c, s := e.c, e.server
+	ctx, s := e.ctx, e.server
 	if err := e.installer.Run(e.For(true)); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (e *Enabling) Run() (err error) {
 		}
 		conn.Close()
 	}
-	s.Config, _, err = local.ChangeSettings(c, s.Paths, func(f *conf.File) error {
+	s.Config, _, err = local.ChangeSettings(ctx, s.Paths, func(f *conf.File) error {
 		for _, setting := range e.settings {
 			if err := f.Set(setting[0], setting[1]); err != nil {
 				return err
@@ -138,7 +138,7 @@ func (e *Enabling) Run() (err error) {
 		return err
 	}
 	if slices.Contains(e.Features, "database") && !s.Sandboxed() {
-		if err := database.Ping(c, s); err != nil {
+		if err := database.Ping(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -150,11 +150,11 @@ func (e *Enabling) Run() (err error) {
 	if len(e.nodes) > 0 && !s.QueueDaemon().Runs() {
 		return fault.Hint(fault.New(fault.Busy, "the nodes cannot receive entry %d: iwx-queued is not running here", seq), "%s", s.QueueDaemon().Hint())
 	}
-	if err := await.Reachable(c, s, seq, targets); err != nil {
+	if err := await.Reachable(ctx, s, seq, targets); err != nil {
 		return fault.Hint(err, "to finish, run this command again")
 	}
 	if slices.Contains(e.Features, "firewall") && !s.Sandboxed() {
-		return (&client.Balancing{Server: s}).AwaitItems(c, 2*time.Minute, firewall.Kind)
+		return (&client.Balancing{Server: s}).AwaitItems(ctx, 2*time.Minute, firewall.Kind)
 	}
 	return nil
 }
@@ -162,8 +162,8 @@ func (e *Enabling) Run() (err error) {
 // queue queues the entry for the nodes, and has those retry that are halted at an earlier one. The baseline only gets
 // an entry that adds something.
 func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
-	c, s := e.c, e.server
-	command := installCommand(c, s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
+	ctx, s := e.ctx, e.server
+	command := installCommand(ctx, s, append([]string{"--standby-too=" + strings.Join(e.Manager, ",")}, e.All...))
 	command.Env = []string{featuresVariable + strings.Join(e.Enabled, " ")}
 	targets = queue.Targets{Scope: queue.ScopeBaseline}
 	if !e.isNew {
@@ -171,15 +171,15 @@ func (e *Enabling) queue() (seq uint64, targets queue.Targets, err error) {
 			return 0, targets, nil
 		}
 	}
-	if seq, err = appendEntry(c, s, command, targets); err != nil {
+	if seq, err = appendEntry(ctx, s, command, targets); err != nil {
 		return 0, targets, err
 	}
-	return seq, targets, Retry(c, s)
+	return seq, targets, Retry(ctx, s)
 }
 
 // Retry has the nodes that failed to install something try again now.
-func Retry(c context.Context, s *local.Server) error {
-	nodes, err := s.Store.Statuses(c)
+func Retry(ctx context.Context, s *local.Server) error {
+	nodes, err := s.Store.Statuses(ctx)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func Retry(c context.Context, s *local.Server) error {
 		if blocked == nil || blocked.Attempts == 0 || blocked.Hung != nil {
 			continue
 		}
-		record, err := s.Store.Record(c, blocked.Seq)
+		record, err := s.Store.Record(ctx, blocked.Seq)
 		if err != nil {
 			return err
 		}
@@ -201,32 +201,32 @@ func Retry(c context.Context, s *local.Server) error {
 		return nil
 	}
 	defer s.Poke()
-	return s.Store.Retry(c, orders, s.Now())
+	return s.Store.Retry(ctx, orders, s.Now())
 }
 
 // QueueForStandby queues what the enabled features need on a node that becomes the standby. It returns the entry's
 // number, or 0 if no feature is enabled.
-func QueueForStandby(c context.Context, s *local.Server, node string) (seq uint64, err error) {
-	needs, err := EnabledNeeds(c, s)
+func QueueForStandby(ctx context.Context, s *local.Server, node string) (seq uint64, err error) {
+	needs, err := EnabledNeeds(ctx, s)
 	if err != nil || needs.Features == nil {
 		return 0, err
 	}
-	return appendEntry(c, s, installCommand(c, s, needs.For(true)), queue.Nodes(node))
+	return appendEntry(ctx, s, installCommand(ctx, s, needs.For(true)), queue.Nodes(node))
 }
 
-func installCommand(c context.Context, s *local.Server, args []string) *queue.Command {
+func installCommand(ctx context.Context, s *local.Server, args []string) *queue.Command {
 	return &queue.Command{
 		Argv: append([]string{"iwx-cluster-setup", "install"}, args...), Dir: "/", Umask: 0o022, Rerun: true,
 		Timeout: s.Config.Queue.Timeout, QueuedAt: s.Now(), QueuedBy: s.Operator(),
 	}
 }
 
-func appendEntry(c context.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
+func appendEntry(ctx context.Context, s *local.Server, command *queue.Command, targets queue.Targets) (seq uint64, err error) {
 	body, err := command.Encode()
 	if err != nil {
 		return 0, err
 	}
 	defer s.Poke()
-	entry, err := s.Store.Append(c, state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body})
+	entry, err := s.Store.Append(ctx, state.Draft{Kind: queue.KindCommand, Targets: targets, Body: body})
 	return entry.Seq, err
 }

@@ -71,7 +71,7 @@ func Programs() (names []string) {
 
 // Installer installs programs on this server, and sets them up.
 type Installer struct {
-	c      context.Context
+	ctx    context.Context
 	ui     local.UI
 	paths  host.Paths
 	family *host.Family
@@ -79,8 +79,8 @@ type Installer struct {
 }
 
 // NewInstaller returns the installer of a server.
-func NewInstaller(c context.Context, ui local.UI, paths host.Paths) *Installer {
-	return &Installer{c: c, ui: ui, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
+func NewInstaller(ctx context.Context, ui local.UI, paths host.Paths) *Installer {
+	return &Installer{ctx: ctx, ui: ui, paths: paths, family: host.FamilyOf(paths.Root), idle: paths.Sandboxed()}
 }
 
 // step is one change to the server.
@@ -147,7 +147,7 @@ func (i *Installer) Run(names []string) error {
 		return err
 	}
 	done := i.ui.AnnounceIfSlow("wait for another iwx-cluster-setup to finish")
-	lock, err := daemon.WaitLock(i.c, filepath.Join(i.paths.Run, "install.lock"), installWait, "installing programs")
+	lock, err := daemon.WaitLock(i.ctx, filepath.Join(i.paths.Run, "install.lock"), installWait, "installing programs")
 	if done(); err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (i *Installer) Run(names []string) error {
 				i.ui.Notef("done: %s", brief(what))
 			}
 		}
-		if i.c.Err() != nil {
+		if i.ctx.Err() != nil {
 			return fault.ErrUnfinished
 		} else if err != nil && !errors.Is(err, errSkipped) {
 			return err
@@ -193,7 +193,7 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 	var missing []string
 	return step{
 		needed: func() (what string, err error) {
-			switch missing, err = manager.Missing(i.c, names); {
+			switch missing, err = manager.Missing(i.ctx, names); {
 			case len(missing) == 0:
 			case from != "":
 				what = "install " + strings.Join(missing, " ") + " from " + from
@@ -208,9 +208,9 @@ func (i *Installer) packageStep(names []string, from string, optional bool) step
 			if slices.Contains(missing, "postfix") && !i.family.RPM && exists(i.path("usr/sbin/exim4")) {
 				return fault.Hint(errors.New("cannot install postfix: it would remove exim4"), "replace exim4 on this server, then run this again: %s", i.family.InstallPackages("postfix"))
 			}
-			err := manager.Install(i.c, missing...)
+			err := manager.Install(i.ctx, missing...)
 			switch {
-			case err == nil || from == "" || i.c.Err() != nil:
+			case err == nil || from == "" || i.ctx.Err() != nil:
 				return err
 			case optional:
 				i.ui.Warnf("continuing without %s, which is in %s: %v", missing[0], from, err)
@@ -226,11 +226,11 @@ func (i *Installer) startStep(unit string) step {
 	verb := ""
 	return step{
 		needed: func() (string, error) {
-			active, err := systemd.IsActive(i.c, unit)
+			active, err := systemd.IsActive(i.ctx, unit)
 			if err != nil {
 				return "", err
 			}
-			boot, err := systemd.Show(i.c, unit, "UnitFileState")
+			boot, err := systemd.Show(i.ctx, unit, "UnitFileState")
 			switch {
 			case !active:
 				verb = "restart" // it may be starting with earlier settings
@@ -245,10 +245,10 @@ func (i *Installer) startStep(unit string) step {
 			return "", err
 		},
 		do: func() error {
-			if err := systemd.Do(i.c, "enable", unit); err != nil {
+			if err := systemd.Do(i.ctx, "enable", unit); err != nil {
 				return err
 			}
-			if err := systemd.Do(i.c, verb, unit); err != nil {
+			if err := systemd.Do(i.ctx, verb, unit); err != nil {
 				return err
 			}
 			return atomicfile.Remove(i.restartMark(unit))
@@ -269,7 +269,7 @@ func (i *Installer) restartMark(unit string) string {
 func (i *Installer) path(name string) string { return filepath.Join("/", i.paths.Root, name) }
 
 func (i *Installer) output(argv ...string) (string, error) {
-	return command.Output(i.c, argv[0], argv[1:]...)
+	return command.Output(i.ctx, argv[0], argv[1:]...)
 }
 
 // listing returns the output of a program that reads a configuration, or "" if the program is not installed yet.

@@ -120,13 +120,13 @@ func (i *Installer) mariaDBSteps() []step {
 	// With socket activation, systemd opens the port, and ignores bind_address.
 	socket := step{
 		needed: func() (string, error) {
-			boot, err := systemd.Show(i.c, unit+".socket", "UnitFileState")
+			boot, err := systemd.Show(i.ctx, unit+".socket", "UnitFileState")
 			if boot != "enabled" {
 				return "", err
 			}
 			return "disable " + unit + ".socket", nil
 		},
-		do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.c, unit+".socket")) },
+		do: func() error { return errors.Join(i.needsRestart(unit), systemd.DisableNow(i.ctx, unit+".socket")) },
 	}
 	return []step{settings, socket, i.startStep(unit)}
 }

@@ -19,13 +19,13 @@ import (
 // CheckStandby returns an error if the node with that id cannot become the standby; id is "" for a new
 // node. It fails if another node is the standby, if the mirror would overlap a share, or if the quorum IP
 // could not move away from this server.
-func CheckStandby(c context.Context, server *local.Server, id string) error {
-	present, err := server.Store.Standby(c)
+func CheckStandby(ctx context.Context, server *local.Server, id string) error {
+	present, err := server.Store.Standby(ctx)
 	if err != nil {
 		return err
 	}
 	if present.Node != "" && present.Node != id {
-		names, err := server.NodeNames(c)
+		names, err := server.NodeNames(ctx)
 		if err != nil {
 			return err
 		}

@@ -104,7 +104,7 @@ const listenWait = 20 * time.Second
 // awaitListener reports whether a matching TCP socket is listening, or begins to soon.
 func (i *Installer) awaitListener(matches func(sockets.Listener) bool) bool {
 	for waited := wait.Stopwatch(); !slices.ContainsFunc(sockets.Listeners(i.path("proc/self/net"), "tcp"), matches); {
-		if waited() > listenWait || wait.Sleep(i.c, 200*time.Millisecond) != nil {
+		if waited() > listenWait || wait.Sleep(i.ctx, 200*time.Millisecond) != nil {
 			return false
 		}
 	}

@@ -35,9 +35,9 @@ type Options struct {
 }
 
 // Run returns a condition for each check.
-func Run(c context.Context, server *local.Server, directory *mail.Directory, o Options) ([]condition.Condition, error) {
+func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o Options) ([]condition.Condition, error) {
 	domain := o.Domain
-	cluster, err := desired.Load(c, server)
+	cluster, err := desired.Load(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func Run(c context.Context, server *local.Server, directory *mail.Directory, o O
 	if err != nil {
 		return nil, err
 	}
-	outgoing, err := mailserver.FindOutgoing(c, server.Root)
+	outgoing, err := mailserver.FindOutgoing(ctx, server.Root)
 	if err != nil {
 		return nil, err
 	}
@@ -53,15 +53,15 @@ func Run(c context.Context, server *local.Server, directory *mail.Directory, o O
 		server: server, directory: directory,
 		inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()},
 		domain: domain, resolver: newResolver(server), defaults: defaults, outgoing: outgoing,
-		backups: maildns.BackupServers(c, server, defaults.Servers),
+		backups: maildns.BackupServers(ctx, server, defaults.Servers),
 	}
-	d.checkNames(c)
+	d.checkNames(ctx)
 	if o.Outside != "" {
 		other, err := site.ParseDomain(o.Outside)
 		if err != nil {
 			return nil, err
 		}
-		d.checkOutside(c, other, server.Now)
+		d.checkOutside(ctx, other, server.Now)
 	}
 	if !mailserver.SignerInstalled() {
 		d.add("filter", "missing", condition.Warning, NoFilter, mailserver.InstallHint)
@@ -70,7 +70,7 @@ func Run(c context.Context, server *local.Server, directory *mail.Directory, o O
 		d.add("SRS", "missing", condition.Warning, "postsrsd 1 is not installed: when a forward fails, postmaster@"+domain+" is notified instead of the sender", host.FamilyOf(server.Root).InstallPackages("postsrsd"))
 	}
 	if !d.sendOnly() {
-		if err := d.checkServers(c, o.Limit); err != nil {
+		if err := d.checkServers(ctx, o.Limit); err != nil {
 			return nil, err
 		}
 	}

@@ -32,40 +32,40 @@ import (
 // checkServers tests delivery with a temporary account. It sends two messages through each server, by SMTP
 // and by submission, and then looks for all of them by IMAP on each server. Each of the two steps may take
 // limit.
-func (d *domainChecker) checkServers(c context.Context, limit time.Duration) (err error) {
+func (d *domainChecker) checkServers(ctx context.Context, limit time.Duration) (err error) {
 	defer d.server.AnnounceIfSlow("sending messages through all servers")()
 	// The account is deleted with its mailbox. With a random name, it is nobody else's, nor that of another check.
 	name := "iwx-check-" + strings.ToLower(rand.Text()) + "@" + d.domain
 	t := &trip{now: d.server.Now, name: name, host: mail.Host(d.domain), password: rand.Text()}
-	hash, err := mail.Hash(c, t.password)
+	hash, err := mail.Hash(ctx, t.password)
 	if err != nil {
 		return err
 	}
-	err = d.server.Store.ChangeMailAddress(c, t.name, func(*mail.Address) (*mail.Address, error) {
+	err = d.server.Store.ChangeMailAddress(ctx, t.name, func(*mail.Address) (*mail.Address, error) {
 		return &mail.Address{Name: t.name, Hash: hash}, nil
 	})
 	if err != nil {
 		return err
 	}
 	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(c), 30*time.Second)
+		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 		defer cancel()
 		err = errors.Join(err, d.server.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
 			desired.ServeMail(end, d.server, d.server.Now), os.RemoveAll(filepath.Join(d.server.Root, mailserver.Mailbox(t.name))))
 	}()
-	if err := desired.ServeMail(c, d.server, d.server.Now); err != nil {
+	if err := desired.ServeMail(ctx, d.server, d.server.Now); err != nil {
 		return err
 	}
 	d.server.WarnIfDown("the nodes do not get the test account")
 	// Dovecot looks at the file of accounts once a second. Until then, Postfix would accept a message and bounce it.
-	if err := wait.Sleep(c, time.Second); err != nil {
+	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
 
 	// Send, and retry until the limit: a node knows the account only once it has its next profile.
 	var lock sync.Mutex
 	sent := map[string]string{} // Message-ID of each message, and the server that has accepted it
-	err = d.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
+	err = d.eachServer(ctx, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		for _, way := range []struct {
 			item string
@@ -88,12 +88,12 @@ func (d *domainChecker) checkServers(c context.Context, limit time.Duration) (er
 	if err != nil {
 		return err
 	}
-	err = d.eachServer(c, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
+	err = d.eachServer(ctx, limit, func(limited context.Context, found *domainChecker, server dns.Host) {
 		t := *t
 		err := t.until(limited, func() error { return t.find(limited, server.Addrs[0], sent) })
 		found.serverCheck("IMAP", server.Name, "does not show a message", err)
 	})
-	return errors.Join(err, c.Err())
+	return errors.Join(err, ctx.Err())
 }
 
 // entrances returns the servers, and the virtual IPs at which the world is told to connect.

@@ -72,7 +72,7 @@ func records(domain, key string, inbound, outgoing []netip.Addr, backups []dns.H
 }
 
 // BackupServers returns the nodes in mail.backup_mx.
-func BackupServers(c context.Context, server *local.Server, servers []dns.Host) (list []dns.Host) {
+func BackupServers(ctx context.Context, server *local.Server, servers []dns.Host) (list []dns.Host) {
 	for _, name := range server.Config.Mail.BackupMX {
 		if i := slices.IndexFunc(servers, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
 			list = append(list, servers[i])
@@ -91,13 +91,13 @@ type Cluster struct {
 }
 
 // Read finds out where the cluster's mail arrives and leaves.
-func Read(c context.Context, server *local.Server, defaults *dns.Defaults) (*Cluster, error) {
-	outgoing, err := mailserver.FindOutgoing(c, server.Root)
+func Read(ctx context.Context, server *local.Server, defaults *dns.Defaults) (*Cluster, error) {
+	outgoing, err := mailserver.FindOutgoing(ctx, server.Root)
 	if err != nil {
 		return nil, err
 	}
 	sources := append(outgoing.Public(server.Config.Cluster), defaults.Managers.Present[1:]...) // the standby sends after a takeover
-	return &Cluster{defaults, sources, BackupServers(c, server, defaults.Servers)}, nil
+	return &Cluster{defaults, sources, BackupServers(ctx, server, defaults.Servers)}, nil
 }
 
 // SPFTerms returns what an SPF record needs to allow the cluster, each mechanism after a space.

@@ -63,7 +63,7 @@ func (s *Server) InstallIWX(file string) error {
 	case family.RPM:
 		name, hint = "iwx-"+suite.Version, "if the server has no repository with iwx, send the package: --package FILE"
 	default:
-		installed, err := readInstalled(s.c)
+		installed, err := readInstalled(s.ctx)
 		if err != nil {
 			return fault.Hint(err, "send a package instead: --package FILE")
 		}
@@ -75,11 +75,11 @@ func (s *Server) InstallIWX(file string) error {
 
 	done := s.ui.AnnounceIfSlow("install iwx on " + s.destination)
 	if stdin != nil {
-		stdin = &counter{Reader: stdin, ctx: s.c}
+		stdin = &counter{Reader: stdin, ctx: s.ctx}
 	}
 	_, err := s.output(begin+script+name+" "+strings.Join(family.Packages(host.NFSClient), " "), stdin)
 	if done(); err != nil {
-		if fault.CodeOf(err) == fault.Failed && s.c.Err() == nil {
+		if fault.CodeOf(err) == fault.Failed && s.ctx.Err() == nil {
 			err = fault.Hint(fault.Errorf("cannot install iwx %w", err), "%s", hint)
 		}
 		return err

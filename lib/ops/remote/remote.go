@@ -26,7 +26,7 @@ import (
 
 // Server is a connection to another server. All commands share it, so ssh asks for a password only once.
 type Server struct {
-	c           context.Context
+	ctx         context.Context
 	ui          local.UI
 	destination string
 	root        string // of this server
@@ -40,7 +40,7 @@ const sshFailed = 255
 
 // Connect logs in to a destination as ssh(1) takes it, and checks that the server has this one's system and grants
 // root's rights. root is this server's root directory.
-func Connect(c context.Context, ui local.UI, destination, root string) (*Server, error) {
+func Connect(ctx context.Context, ui local.UI, destination, root string) (*Server, error) {
 	if strings.HasPrefix(destination, "-") || strings.ContainsAny(destination, " \t\r\n") || strings.Count(destination, ":") == 1 && !strings.HasPrefix(destination, "ssh://") {
 		return nil, fault.Hint(fault.New(fault.Usage, "%q is not an SSH destination", destination), "use USER@HOST or ssh://USER@HOST:PORT; put other options in ~/.ssh/config")
 	}
@@ -48,7 +48,7 @@ func Connect(c context.Context, ui local.UI, destination, root string) (*Server,
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{c: c, ui: ui, destination: destination, root: root, dir: dir}
+	s := &Server{ctx: ctx, ui: ui, destination: destination, root: root, dir: dir}
 	if err := s.inspect(); err != nil {
 		s.Close()
 		return nil, err
@@ -74,7 +74,7 @@ func (s *Server) inspect() error {
 	if len(there) != 3 {
 		return fault.New(fault.Failed, "%s did not run a shell command: it printed %q", s.destination, fault.Shorten(out, 100))
 	}
-	text, err := command.New(s.c, "sh", "-c", probe).Output()
+	text, err := command.New(s.ctx, "sh", "-c", probe).Output()
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func withoutMinor(system string) string {
 
 // Close ends the connection.
 func (s *Server) Close() {
-	_ = command.New(context.WithoutCancel(s.c), "ssh", "-o", "ControlPath="+filepath.Join(s.dir, "control"), "-O", "exit", "--", s.destination).Run() // there may be none
+	_ = command.New(context.WithoutCancel(s.ctx), "ssh", "-o", "ControlPath="+filepath.Join(s.dir, "control"), "-O", "exit", "--", s.destination).Run() // there may be none
 	os.RemoveAll(s.dir)
 }
 
@@ -113,15 +113,15 @@ func (s *Server) run(script string, stdin io.Reader, stdout io.Writer, each func
 	for i, word := range argv { // not queue.Quote, whose $'...' the login shell may not know
 		argv[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
-	cmd := command.New(s.c, "ssh", "-T", "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+filepath.Join(s.dir, "control"),
+	cmd := command.New(s.ctx, "ssh", "-T", "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+filepath.Join(s.dir, "control"),
 		"-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=8", "--", s.destination, strings.Join(argv, " "))
 	stderr := &lines{each: each}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, stdout, stderr, time.Second // the shared connection may keep the pipes open
 	err := cmd.Run()
 	switch {
-	case s.c.Err() != nil:
+	case s.ctx.Err() != nil:
 		s.ui.Notef("hint: to finish, run this command again")
-		return s.c.Err()
+		return s.ctx.Err()
 	case err == nil || errors.Is(err, exec.ErrWaitDelay):
 		return nil
 	case errors.Is(err, exec.ErrNotFound):
@@ -136,7 +136,7 @@ func (s *Server) run(script string, stdin io.Reader, stdout io.Writer, each func
 // output runs a script, and returns its standard output.
 func (s *Server) output(script string, stdin io.Reader) (string, error) {
 	var out bytes.Buffer
-	err := s.run(script, stdin, &out, func(line string) { wait.Report(s.c, "%s", line) })
+	err := s.run(script, stdin, &out, func(line string) { wait.Report(s.ctx, "%s", line) })
 	return out.String(), err
 }
 
@@ -159,13 +159,13 @@ func (s *Server) Setup(stdin string, args ...string) error {
 	failed := false
 	err := s.run("exec "+queue.Join(append([]string{"iwx-cluster-setup"}, args...)), strings.NewReader(stdin), io.Discard, func(line string) {
 		if step, is := strings.CutPrefix(line, "in progress: "); is {
-			wait.Report(s.c, "%s", step)
+			wait.Report(s.ctx, "%s", step)
 		} else if !strings.HasPrefix(line, "next: ") {
 			failed = failed || strings.HasPrefix(line, "iwx-cluster-setup: ") && !strings.Contains(line, ": warning: ")
 			s.ui.Notef("%s: %s", s.destination, line)
 		}
 	})
-	if failed && fault.CodeOf(err) == fault.Failed && s.c.Err() == nil { // its message has been shown
+	if failed && fault.CodeOf(err) == fault.Failed && s.ctx.Err() == nil { // its message has been shown
 		return fault.Hint(fault.New(fault.Failed, "iwx-cluster-setup %s failed on %s", args[0], s.destination), "fix the cause, then run this command again")
 	}
 	return err

@@ -51,25 +51,25 @@ type Host struct {
 // OpenWithFacts opens this server, and reads its settings and facts. address and quorum are for a
 // server below --root, which cannot have addresses of its own: they stand in for those of its
 // interfaces. quorum may be invalid.
-func OpenWithFacts(c context.Context, server *local.Server, address, quorum netip.Addr) (*Host, error) {
-	here, err := Open(c, server)
+func OpenWithFacts(ctx context.Context, server *local.Server, address, quorum netip.Addr) (*Host, error) {
+	here, err := Open(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	if here.Config, err = conf.Load(c, here.Paths.Config); err != nil {
+	if here.Config, err = conf.Load(ctx, here.Paths.Config); err != nil {
 		return nil, err
 	}
 	return here, here.ReadFacts(address, quorum)
 }
 
 // Wrap returns a server that is already open.
-func Wrap(c context.Context, server *local.Server) *Host {
-	return &Host{Server: server, Ctx: c, Keys: pki.Store{Dir: server.PKI}}
+func Wrap(ctx context.Context, server *local.Server) *Host {
+	return &Host{Server: server, Ctx: ctx, Keys: pki.Store{Dir: server.PKI}}
 }
 
 // OpenSetUp opens this server, and fails if its setup is missing or unfinished.
-func OpenSetUp(c context.Context, server *local.Server) (*Host, error) {
-	here, err := Open(c, server)
+func OpenSetUp(ctx context.Context, server *local.Server) (*Host, error) {
+	here, err := Open(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -136,18 +136,18 @@ func (here *Host) ReadFacts(address, quorum netip.Addr) (err error) {
 
 // Open opens this server's state and identity, if it has them, but not its settings and facts. The
 // state is closed when the verb has ended.
-func Open(c context.Context, server *local.Server) (*Host, error) {
-	here := Wrap(c, server)
+func Open(ctx context.Context, server *local.Server) (*Host, error) {
+	here := Wrap(ctx, server)
 	server.Cleanup(func() { here.Close(); here.lockFile.Close() })
 	if _, err := os.Lstat(here.State); errors.Is(err, fs.ErrNotExist) {
 		return here, nil
 	}
 	here.Begun = true
 	var err error
-	if here.Store, err = state.OpenAt(c, here.Paths); err != nil {
+	if here.Store, err = state.OpenAt(ctx, here.Paths); err != nil {
 		return nil, err
 	}
-	here.Identity, err = here.Store.Identity(c)
+	here.Identity, err = here.Store.Identity(ctx)
 	if errors.Is(err, state.ErrNotSetUp) {
 		err = nil
 	}

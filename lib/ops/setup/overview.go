@@ -38,7 +38,7 @@ func (o *Overview) Failing() (parts []string) {
 
 // overview collects an Overview.
 type overview struct {
-	c context.Context
+	ctx context.Context
 	*local.Server
 	*Status
 	conditions []condition.Condition
@@ -46,9 +46,9 @@ type overview struct {
 }
 
 // OverviewOf returns the overview of a manager's cluster, given its status. A part that cannot be read says so.
-func OverviewOf(c context.Context, server *local.Server, status *Status) *Overview {
-	o := &overview{c: c, Server: server, Status: status, conditions: slices.Concat(status.Own, nodestatus.All(status.Nodes))}
-	o.features, _ = feature.Enabled(c, server.Store) // they only choose the hints
+func OverviewOf(ctx context.Context, server *local.Server, status *Status) *Overview {
+	o := &overview{ctx: ctx, Server: server, Status: status, conditions: slices.Concat(status.Own, nodestatus.All(status.Nodes))}
+	o.features, _ = feature.Enabled(ctx, server.Store) // they only choose the hints
 	line := func(mark human.Mark, err error) human.Mark {
 		if err != nil {
 			return human.Mark{Text: "unknown: " + fault.Message(err), Level: human.Warn}
@@ -56,11 +56,11 @@ func OverviewOf(c context.Context, server *local.Server, status *Status) *Overvi
 		return mark
 	}
 	result := &Overview{Mail: line(o.mail()), Backups: o.backups(), Standby: line(o.standby()), Alerts: o.alerts()}
-	if n, _ := server.Store.CountPoolsWithout(c, phpfpm.CurrentMark); n > 0 { // the line of the sites shows an error
+	if n, _ := server.Store.CountPoolsWithout(ctx, phpfpm.CurrentMark); n > 0 { // the line of the sites shows an error
 		result.Note = "an older version of iwx configured " + human.Count(n, "PHP site", "PHP sites") + "; once all servers are upgraded, run: iwx-site template apply default"
 	}
 	result.Balancing = line(o.balancing())
-	all, secure, databases, err := server.Store.CountSites(c)
+	all, secure, databases, err := server.Store.CountSites(ctx)
 	result.Sites, result.Certificates, result.Databases = line(o.sites(all), err), line(o.certificates(secure), err), line(o.databases(databases), err)
 	return result
 }
@@ -100,7 +100,7 @@ func withWorst(text string, list []condition.Condition) human.Mark {
 }
 
 func (o *overview) balancing() (human.Mark, error) {
-	setup, err := o.Store.Balancing(o.c)
+	setup, err := o.Store.Balancing(o.ctx)
 	switch {
 	case err != nil:
 		return human.Mark{}, err
@@ -111,7 +111,7 @@ func (o *overview) balancing() (human.Mark, error) {
 	case setup.Stopped:
 		return human.Mark{Text: "stopped: iwx-lb start", Level: human.Warn}, nil
 	}
-	limited, cancel := fault.WithTimeout(o.c, askLimit, "asking the load balancer")
+	limited, cancel := fault.WithTimeout(o.ctx, askLimit, "asking the load balancer")
 	defer cancel()
 	list, err := balancer.Conditions(limited, o.Server)
 	var vips []string
@@ -142,7 +142,7 @@ func (o *overview) databases(n int) human.Mark {
 	if o.Config.Database.Server == "" {
 		return o.notSetUp("", "iwx-cluster-setup enable database")
 	}
-	ctx, cancel := context.WithTimeout(o.c, askLimit)
+	ctx, cancel := context.WithTimeout(o.ctx, askLimit)
 	defer cancel()
 	text := human.Count(n, "database", "databases") + " on " + o.Config.Database.Server
 	switch err := database.CheckWritable(ctx, o.Server); {
@@ -156,7 +156,7 @@ func (o *overview) databases(n int) human.Mark {
 }
 
 func (o *overview) mail() (human.Mark, error) {
-	domains, accounts, err := o.Store.CountMail(o.c)
+	domains, accounts, err := o.Store.CountMail(o.ctx)
 	if domains == 0 {
 		return o.notSetUp("mail", "iwx-mail domain add DOMAIN"), err
 	}
@@ -181,7 +181,7 @@ func (o *overview) backups() human.Mark {
 }
 
 func (o *overview) standby() (human.Mark, error) {
-	standby, err := o.Store.Standby(o.c)
+	standby, err := o.Store.Standby(o.ctx)
 	i := slices.IndexFunc(o.Nodes, func(r nodestatus.Row) bool { return r.ID == standby.Node })
 	if i < 0 {
 		return o.notSetUp("", "iwx-node edit NAME --standby"), err

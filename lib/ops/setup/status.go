@@ -59,19 +59,19 @@ type inspection struct {
 }
 
 // Inspect checks a server that is set up. It reloads server.Config.
-func Inspect(c context.Context, server *local.Server) (*Status, error) {
-	r := &inspection{Host: Wrap(c, server), ctx: c}
+func Inspect(ctx context.Context, server *local.Server) (*Status, error) {
+	r := &inspection{Host: Wrap(ctx, server), ctx: ctx}
 	return &r.Status, r.collect()
 }
 
 // Conditions returns all conditions of the cluster that its manager knows, for alerts and metrics: those that
 // iwx-cluster-setup status and iwx-lb status show. The manager's own have no node. It reloads server.Config.
-func Conditions(c context.Context, server *local.Server) (*Status, []condition.Condition, error) {
-	status, err := Inspect(c, server)
+func Conditions(ctx context.Context, server *local.Server) (*Status, []condition.Condition, error) {
+	status, err := Inspect(ctx, server)
 	if err != nil {
 		return nil, nil, err
 	}
-	balancing, err := balancer.Conditions(c, server)
+	balancing, err := balancer.Conditions(ctx, server)
 	return status, slices.Concat(status.Own, nodestatus.All(status.Nodes), balancing), err
 }
 

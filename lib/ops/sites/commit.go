@@ -47,55 +47,55 @@ type Takeover struct {
 // transaction. It returns the id of the last queue entry. On an error it undoes everything; the next Lock
 // undoes what is left. awaited says that the caller waits for the nodes, so that they reload their web
 // servers at once.
-func (e *Editor) Commit(c context.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
+func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue.OpID, err error) {
 	defer func(asked int) { ch.Specs = ch.Specs[:asked] }(len(ch.Specs))
-	before, warnings, err := e.prepare(c, ch)
+	before, warnings, err := e.prepare(ctx, ch)
 	if err != nil {
 		return op, err
 	}
-	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
+	if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
 		return op, err
 	}
-	sessionWarnings, err := e.openSessions(c, ch, before)
+	sessionWarnings, err := e.openSessions(ctx, ch, before)
 	if err != nil {
 		return op, err
 	}
 	// Save the intent first, so that the change can be undone even after a crash.
-	intent, err := e.saveIntent(c, ch)
+	intent, err := e.saveIntent(ctx, ch)
 	if err != nil {
 		return op, err
 	}
-	if err = e.applyHere(c, ch, intent); err == nil {
-		op, err = e.Store.ChangeSites(c, &ch.SiteChange)
+	if err = e.applyHere(ctx, ch, intent); err == nil {
+		op, err = e.Store.ChangeSites(ctx, &ch.SiteChange)
 	}
 	if err != nil {
-		return op, e.undo(c, err)
+		return op, e.undo(ctx, err)
 	}
 	e.Poke()
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
 		e.Warnf("%s", warning)
 	}
-	return op, errors.Join(e.dropRemoved(c, &ch.databases), e.applier.pruneCertificates(c))
+	return op, errors.Join(e.dropRemoved(ctx, &ch.databases), e.applier.pruneCertificates(ctx))
 }
 
 // Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
-func (e *Editor) Check(c context.Context, ch *Change) (warnings []string, err error) {
-	_, warnings, err = e.prepare(c, ch)
+func (e *Editor) Check(ctx context.Context, ch *Change) (warnings []string, err error) {
+	_, warnings, err = e.prepare(ctx, ch)
 	return append(ch.Warnings, warnings...), err
 }
 
 // prepare adds the other sites of the same users to a change, and checks it. It returns the sites before the
 // change, by domain.
-func (e *Editor) prepare(c context.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
-	users, err := e.shareSettings(c, ch)
+func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*state.SiteRow, warnings []string, err error) {
+	users, err := e.shareSettings(ctx, ch)
 	if err == nil {
-		before, err = e.storedSites(c, ch.Specs)
+		before, err = e.storedSites(ctx, ch.Specs)
 	}
 	if err == nil {
-		warnings, err = e.check(c, ch, before)
+		warnings, err = e.check(ctx, ch, before)
 	}
 	if err == nil {
-		err = e.checkDatabases(c, ch, users)
+		err = e.checkDatabases(ctx, ch, users)
 	}
 	return before, warnings, err
 }
@@ -103,18 +103,18 @@ func (e *Editor) prepare(c context.Context, ch *Change) (before map[string]*stat
 // check fails if a DNS zone of the changed sites cannot be served, or a server lacks software that they need.
 // It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
-func (e *Editor) check(c context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
-	newZones, err := e.checkZones(c, ch.Specs, before)
+func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	newZones, err := e.checkZones(ctx, ch.Specs, before)
 	if err != nil {
 		return nil, err
 	}
-	if err := e.applier.checkModules(c, ch.Specs); err != nil {
+	if err := e.applier.checkModules(ctx, ch.Specs); err != nil {
 		if command := fault.HintOf(err); command != "" { // the nodes probably lack them too
 			err = fault.Hint(err, "install it on every server: iwx-queue run --baseline -- sh -c '%s'", command)
 		}
 		return nil, err
 	}
-	return needs.Check(c, e.Server, e.Web, ch.Specs, newZones)
+	return needs.Check(ctx, e.Server, e.Web, ch.Specs, newZones)
 }
 
 // checkZones fails if the names of the sites would give a DNS zone that cannot be served. It reports whether
@@ -150,7 +150,7 @@ func (e *Editor) storedSites(ctx context.Context, specs []site.Spec) (map[string
 // openSessions creates the Redis users for the sites whose PHP pool is new or changed. If each server keeps
 // its own sessions instead, it returns a warning for each web policy without persistence, which would log
 // visitors out. before has the sites before the change, by domain.
-func (e *Editor) openSessions(c context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+func (e *Editor) openSessions(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
 	var pools []site.Spec // other changes do not need Redis
 	for _, spec := range ch.Specs {
 		if row := before[spec.Domain]; !spec.Suspended && !spec.Deleted && (row == nil || row.Suspended || row.Pool != spec.Pool) {
@@ -158,13 +158,13 @@ func (e *Editor) openSessions(c context.Context, ch *Change, before map[string]*
 		}
 	}
 	hasFormer := func(domain string) bool { return before[domain] != nil } // nodes have the former pool until they run the entry
-	if err := e.setRedisUsers(c, pools, hasFormer); err != nil {
+	if err := e.setRedisUsers(ctx, pools, hasFormer); err != nil {
 		return nil, err
 	}
 	if e.Config.PHP.Sessions != "sticky" || !slices.ContainsFunc(pools, func(s site.Spec) bool { return s.PHP != "" }) {
 		return nil, nil
 	}
-	setup, err := e.Store.Balancing(c)
+	setup, err := e.Store.Balancing(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -178,14 +178,14 @@ func (e *Editor) openSessions(c context.Context, ch *Change, before map[string]*
 
 // saveIntent saves the intent of a change in the state, so that settleLeftovers can undo the change after a
 // crash.
-func (e *Editor) saveIntent(c context.Context, ch *Change) (*site.Intent, error) {
+func (e *Editor) saveIntent(ctx context.Context, ch *Change) (*site.Intent, error) {
 	intent := &site.Intent{At: e.Now(), By: e.Operator(), Loads: ch.Content != nil}
 	for _, spec := range ch.Specs {
 		taken := ch.Taken[spec.Domain]
 		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})
 	}
 	ch.WebServer = e.webName
-	return intent, e.Store.SaveSiteIntent(c, intent)
+	return intent, e.Store.SaveSiteIntent(ctx, intent)
 }
 
 // undo undoes a change that has failed with the error cause, even after an interrupt. It returns cause,

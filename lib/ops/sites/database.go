@@ -35,7 +35,7 @@ func lacking(databases, others []*site.Site) []*site.Site {
 
 // checkDatabases finds out what a change of these users does on the database server, and fails if a name is taken
 // there. It creates nothing.
-func (e *Editor) checkDatabases(c context.Context, ch *Change, users []user) (err error) {
+func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (err error) {
 	d := &ch.databases
 	for _, u := range users {
 		before, after := site.AllDatabases(u.before), site.AllDatabases(u.after)
@@ -57,13 +57,13 @@ func (e *Editor) checkDatabases(c context.Context, ch *Change, users []user) (er
 	if len(touched)+len(d.users) == 0 {
 		return nil
 	}
-	if d.server, err = database.Open(c, e.Server); err != nil {
+	if d.server, err = database.Open(ctx, e.Server); err != nil {
 		return err
 	}
-	if d.content, err = d.server.Read(c, append(database.Names(touched), "mysql")...); err != nil {
+	if d.content, err = d.server.Read(ctx, append(database.Names(touched), "mysql")...); err != nil {
 		return err
 	}
-	return e.checkNamesFree(c, d.content, users)
+	return e.checkNamesFree(ctx, d.content, users)
 }
 
 // checkNamesFree fails if a new database or database user has a name that is in use on the server. Names that

@@ -56,21 +56,21 @@ type Editor struct {
 // Lock takes the lock for changing sites, and finishes or undoes what a killed process has left half done. It
 // first checks that the named sites exist, so that a wrong name is reported before any fault of the server.
 // Unlock or the end of the tool releases the lock.
-func Lock(c context.Context, server *local.Server, names ...string) (*Editor, error) {
+func Lock(ctx context.Context, server *local.Server, names ...string) (*Editor, error) {
 	for _, name := range names {
-		if _, err := Find(c, server, name); err != nil {
+		if _, err := Find(ctx, server, name); err != nil {
 			return nil, err
 		}
 	}
-	lock, err := daemon.WaitLock(c, server.SiteLock, LockWait, "changing sites")
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, LockWait, "changing sites")
 	if err != nil {
 		return nil, err
 	}
 	server.Cleanup(func() { lock.Close() })
-	editor, err := open(c, server, lock)
+	editor, err := open(ctx, server, lock)
 	if err == nil {
-		editor.warnOfKilledRefresh(c)
-		err = editor.settleLeftovers(c)
+		editor.warnOfKilledRefresh(ctx)
+		err = editor.settleLeftovers(ctx)
 	}
 	if err != nil {
 		lock.Close()
@@ -83,17 +83,17 @@ func Lock(c context.Context, server *local.Server, names ...string) (*Editor, er
 func (e *Editor) Unlock() { e.lock.Close() }
 
 // Look returns an Editor without the lock, for plans that are not carried out.
-func Look(c context.Context, server *local.Server) (*Editor, error) { return open(c, server, nil) }
+func Look(ctx context.Context, server *local.Server) (*Editor, error) { return open(ctx, server, nil) }
 
 // open returns an Editor for the manager, with its web server and its applier. lock is nil if the Editor only
 // reads.
-func open(c context.Context, server *local.Server, lock *os.File) (*Editor, error) {
+func open(ctx context.Context, server *local.Server, lock *os.File) (*Editor, error) {
 	name, err := render.WebServerName(server)
 	if err != nil {
 		return nil, err
 	}
 	editor := &Editor{Server: server, webName: name, lock: lock, slow: server.AnnounceIfSlow}
-	if editor.applier, err = newApplier(c, server, name, lock); err != nil {
+	if editor.applier, err = newApplier(ctx, server, name, lock); err != nil {
 		return nil, err
 	}
 	editor.Web, editor.applier.fetch, editor.applier.homes = editor.applier.web, server.Store.SiteCertificate, editor.makeHomes
@@ -133,12 +133,12 @@ func Baseline() queue.Targets { return queue.Targets{Scope: queue.ScopeBaseline}
 
 // Queue appends an order for the nodes to the command queue. A large order becomes several entries; it returns
 // the id of the last.
-func (e *Editor) Queue(c context.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
-	drafts, err := e.drafts(c, *order, nodes)
+func (e *Editor) Queue(ctx context.Context, order *site.Order, nodes queue.Targets) (op queue.OpID, err error) {
+	drafts, err := e.drafts(ctx, *order, nodes)
 	if err != nil {
 		return op, err
 	}
-	if op, err = e.Store.Append(c, drafts...); err != nil {
+	if op, err = e.Store.Append(ctx, drafts...); err != nil {
 		return op, err
 	}
 	op.Seq += uint64(len(drafts)) - 1
@@ -148,7 +148,7 @@ func (e *Editor) Queue(c context.Context, order *site.Order, nodes queue.Targets
 
 // drafts encodes an order as queue entries that run iwx-site apply on the targets. An entry holds about 1,500
 // virtual hosts, so a larger order is split in halves, recursively. Nodes may repeat an entry after a crash.
-func (e *Editor) drafts(c context.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
+func (e *Editor) drafts(ctx context.Context, order site.Order, targets queue.Targets) ([]state.Draft, error) {
 	order.WebServer, order.UIDs = e.webName, e.applier.accounts.UIDs
 	text, err := json.Marshal(order)
 	if err != nil {
@@ -161,11 +161,11 @@ func (e *Editor) drafts(c context.Context, order site.Order, targets queue.Targe
 			order.All, order.Only = false, slices.Sorted(maps.Keys(domainsOf(order.Specs)))
 		}
 		order.Specs = order.Specs[half:]
-		drafts, err := e.drafts(c, first, targets)
+		drafts, err := e.drafts(ctx, first, targets)
 		if err != nil {
 			return nil, err
 		}
-		more, err := e.drafts(c, order, targets)
+		more, err := e.drafts(ctx, order, targets)
 		return append(drafts, more...), err
 	}
 	command := &queue.Command{
@@ -178,8 +178,8 @@ func (e *Editor) drafts(c context.Context, order site.Order, targets queue.Targe
 
 // warnOfKilledRefresh says if an import was killed while it replaced the content of an existing account. Undoing the
 // change does not bring the former content back.
-func (e *Editor) warnOfKilledRefresh(c context.Context) {
-	if intent, _ := e.Store.SiteIntent(c); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
+func (e *Editor) warnOfKilledRefresh(ctx context.Context) {
+	if intent, _ := e.Store.SiteIntent(ctx); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
 		s := &intent.Begun[0].Spec
 		e.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", s.User)
 		e.Hint("what it has replaced is in " + s.Dir + ", as replaced-* and *_before_*.sql")
@@ -267,7 +267,7 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 // Delete marks sites as deleted and queues their removal for the nodes, unless that is queued already. With
 // purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
 // the nodes have run that, Remove finishes the deletion on the manager.
-func (e *Editor) Delete(c context.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
+func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
 	ch := state.SiteChange{Purge: purge}
 	for i := range rows {
 		row := &rows[i]
@@ -280,10 +280,10 @@ func (e *Editor) Delete(c context.Context, rows []state.SiteRow, purge bool) (la
 	if len(ch.Specs) == 0 {
 		return last, nil
 	}
-	if ch.Drafts, err = e.drafts(c, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
+	if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
 		return last, err
 	}
-	op, err := e.Store.ChangeSites(c, &ch)
+	op, err := e.Store.ChangeSites(ctx, &ch)
 	if err != nil {
 		return last, err
 	}
@@ -364,7 +364,7 @@ func (e *Editor) setRedisUsers(ctx context.Context, specs []site.Spec, keeps fun
 
 // CheckShare fails unless the share with the homes is configured, mounted and healthy. Files written below a
 // share that is not mounted would be on this server only, and hidden once it is mounted.
-func CheckShare(c context.Context, server *local.Server) error {
+func CheckShare(ctx context.Context, server *local.Server) error {
 	homes, share := server.Config.Homes(), Share(server)
 	if homes == "" {
 		return fault.Hint(fault.New(fault.Failed, "there is no shared storage for the site homes"), "set site.home or storage.enabled in iwx.toml(5)")
@@ -373,11 +373,11 @@ func CheckShare(c context.Context, server *local.Server) error {
 		return fault.Hint(fault.New(fault.Usage, "site.home %s is not on a share", homes), "set it to a directory under a storage.share path in iwx.toml(5)")
 	}
 	if !server.Sandboxed() { // first, as everything else hangs while the NFS server is down
-		wanted, err := desired.Desired(c, server)
+		wanted, err := desired.Desired(ctx, server)
 		if err != nil {
 			return err
 		}
-		for _, health := range desired.Health(c, wanted.Document, server.Now) {
+		for _, health := range desired.Health(ctx, wanted.Document, server.Now) {
 			if health.Path == share && health.State != converge.MountOK {
 				return fault.Hint(fault.New(fault.Failed, "share %s is %s: %s", share, health.State, health.Error), "iwx-cluster-setup status")
 			}

@@ -21,22 +21,22 @@ import (
 
 // Apply carries out an order on this node: text is the encoded site.Order from the queue entry op. It skips an
 // entry that is done already. It records that only at the end, so repeating it after a crash is safe.
-func Apply(c context.Context, server *local.Server, op queue.OpID, text []byte) error {
+func Apply(ctx context.Context, server *local.Server, op queue.OpID, text []byte) error {
 	order, err := site.DecodeOrder(text)
 	if err != nil {
 		return err
 	}
-	lock, err := daemon.WaitLock(c, server.SiteLock, LockWait, "changing sites")
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, LockWait, "changing sites")
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
 	digest := queue.Hash(sha256.Sum256(text))
-	if done, err := server.Store.OpDone(c, op, digest); done || err != nil {
+	if done, err := server.Store.OpDone(ctx, op, digest); done || err != nil {
 		return err
 	}
 	a := &orderRun{Server: server, op: op, digest: digest}
-	return a.run(c, order, lock)
+	return a.run(ctx, order, lock)
 }
 
 // orderRun applies an order on this node.

@@ -12,8 +12,8 @@ import (
 
 // OrderAll returns the order that gives a node exactly the present sites. It fails if a site was made for
 // another web server than the manager has now.
-func (e *Editor) OrderAll(c context.Context) (*site.Order, error) {
-	here, err := e.Store.SitesHere(c)
+func (e *Editor) OrderAll(ctx context.Context) (*site.Order, error) {
+	here, err := e.Store.SitesHere(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -23,7 +23,7 @@ func (e *Editor) OrderAll(c context.Context) (*site.Order, error) {
 				"check site.web_server in iwx.toml(5)")
 		}
 	}
-	rows, err := e.Store.Sites(c)
+	rows, err := e.Store.Sites(ctx)
 	order := &site.Order{Specs: []site.Spec{}, All: true}
 	for i := range rows {
 		if !rows[i].Deleted {
@@ -42,8 +42,8 @@ const (
 // Repair applies all stored sites to this server again, and removes the virtual hosts and pools that belong
 // to no site. With homes, it also makes missing homes. It skips sites whose certificate the web server would
 // refuse, and reports them at the end. Deleted sites count until the nodes have removed them.
-func (e *Editor) Repair(c context.Context, homes bool) error {
-	here, err := e.Store.SitesHere(c)
+func (e *Editor) Repair(ctx context.Context, homes bool) error {
+	here, err := e.Store.SitesHere(ctx)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (e *Editor) Repair(c context.Context, homes bool) error {
 	if err != nil {
 		return err
 	}
-	if err := e.applier.writeCertificates(c, specs); err != nil {
+	if err := e.applier.writeCertificates(ctx, specs); err != nil {
 		return err
 	}
 	var refused error
@@ -66,16 +66,16 @@ func (e *Editor) Repair(c context.Context, homes bool) error {
 	if !homes {
 		e.applier.homes = nil
 	}
-	if err := e.applier.apply(c, specs, leftovers...); err != nil {
+	if err := e.applier.apply(ctx, specs, leftovers...); err != nil {
 		return err
 	}
-	if err := e.applier.reload(c, desired.UntilLoaded); err != nil {
+	if err := e.applier.reload(ctx, desired.UntilLoaded); err != nil {
 		return err
 	}
 
 	// Create the Redis users of all sites again. Revoke their former passwords, unless a node is behind and
 	// may still use them.
-	rows, err := e.Store.Sites(c)
+	rows, err := e.Store.Sites(ctx)
 	if err != nil {
 		return errors.Join(refused, err)
 	}
@@ -83,7 +83,7 @@ func (e *Editor) Repair(c context.Context, homes bool) error {
 	for i := range rows {
 		last = max(last, rows[i].Seq)
 	}
-	behind, err := e.Store.Unsettled(c, last)
+	behind, err := e.Store.Unsettled(ctx, last)
 	if err != nil {
 		return errors.Join(refused, err)
 	}
@@ -93,6 +93,6 @@ func (e *Editor) Repair(c context.Context, homes bool) error {
 			specs = append(specs, rows[i].Spec)
 		}
 	}
-	err = e.setRedisUsers(c, specs, func(string) bool { return len(behind) > 0 })
-	return errors.Join(refused, err, e.applier.pruneCertificates(c))
+	err = e.setRedisUsers(ctx, specs, func(string) bool { return len(behind) > 0 })
+	return errors.Join(refused, err, e.applier.pruneCertificates(ctx))
 }

@@ -26,23 +26,23 @@ type Balancing struct {
 }
 
 // Open reads the setup of load balancing. It fails unless s is the acting manager.
-func Open(c context.Context, s *local.Server) (*Balancing, error) {
+func Open(ctx context.Context, s *local.Server) (*Balancing, error) {
 	if err := s.CheckManager("load balancing is managed on the manager"); err != nil {
 		return nil, err
 	}
-	if err := s.CheckFence(c, fault.Failed); err != nil {
+	if err := s.CheckFence(ctx, fault.Failed); err != nil {
 		return nil, err
 	}
 	b := &Balancing{Server: s}
-	return b, b.Refresh(c)
+	return b, b.Refresh(ctx)
 }
 
 // Refresh reads the setup and the list of servers from the state again.
-func (b *Balancing) Refresh(c context.Context) (err error) {
-	if b.Setup, err = b.Store.Balancing(c); err != nil {
+func (b *Balancing) Refresh(ctx context.Context) (err error) {
+	if b.Setup, err = b.Store.Balancing(ctx); err != nil {
 		return err
 	}
-	members, err := b.Store.Members(c)
+	members, err := b.Store.Members(ctx)
 	b.Servers = []lb.Server{{ID: lb.ManagerID, Name: b.Identity.Name, Manager: true}}
 	for i := range members {
 		if members[i].Membership == cluster.Member {
@@ -54,8 +54,8 @@ func (b *Balancing) Refresh(c context.Context) (err error) {
 
 // Change lets fn edit the present setup in one transaction, and then wakes the daemons. If fn fails, nothing
 // changes.
-func (b *Balancing) Change(c context.Context, fn func(*lb.Setup) error) error {
-	err := b.Store.ChangeBalancing(c, func(setup lb.Setup) (lb.Setup, error) {
+func (b *Balancing) Change(ctx context.Context, fn func(*lb.Setup) error) error {
+	err := b.Store.ChangeBalancing(ctx, func(setup lb.Setup) (lb.Setup, error) {
 		err := fn(&setup)
 		if err == nil {
 			b.Setup = setup
@@ -96,8 +96,8 @@ func (b *Balancing) Name(id string) string {
 }
 
 // Ask returns the daemon's report. If the daemon does not run, the error has exit code 4.
-func (b *Balancing) Ask(c context.Context) (lb.Report, error) {
-	report, err := control.Status(c, b.Balance)
+func (b *Balancing) Ask(ctx context.Context) (lb.Report, error) {
+	report, err := control.Status(ctx, b.Balance)
 	if fault.CodeOf(err) == fault.Busy {
 		err = fault.Hint(fault.New(fault.Busy, "iwx-lb daemon is not running here"), "%s", b.Balancer().Hint())
 	}
@@ -129,7 +129,7 @@ const settleLimit = time.Minute
 
 // AwaitEngine waits until the engine has the setup in the state. Without iwx-lb daemon it returns
 // at once. The error names what the engine lacks.
-func (b *Balancing) AwaitEngine(c context.Context) error {
+func (b *Balancing) AwaitEngine(ctx context.Context) error {
 	if !b.Balancer().Runs() {
 		return nil
 	}
@@ -140,19 +140,19 @@ func (b *Balancing) AwaitEngine(c context.Context) error {
 		}
 		last = *r
 		if !b.hasReadSetup(r) { // another tool may have changed the setup since, and the daemon may have read that
-			if setup, err := b.Store.Balancing(c); err == nil {
+			if setup, err := b.Store.Balancing(ctx); err == nil {
 				b.Setup = setup
 			}
 		}
 		return b.hasReadSetup(r) && r.Error == "" && len(r.Pending) == 0
 	}
-	err := b.Await(c, settleLimit, settled)
+	err := b.Await(ctx, settleLimit, settled)
 	// Wait beyond the limit while the daemon waits for systemd, which takes minutes on an overloaded server.
 	for errors.Is(err, context.DeadlineExceeded) && last.Waits {
-		err = b.Await(c, settleLimit, settled)
+		err = b.Await(ctx, settleLimit, settled)
 	}
 	switch {
-	case err == nil || c.Err() != nil:
+	case err == nil || ctx.Err() != nil:
 		return err
 	case !errors.Is(err, context.DeadlineExceeded):
 		return fault.Errorf("the change was saved, but may not have taken effect: %w", err)

@@ -33,8 +33,8 @@ func (d Drain) String() string {
 }
 
 // Begin drains the server. Repeating it changes nothing.
-func (d Drain) Begin(c context.Context, b *Balancing) error {
-	return d.change(c, b, "gets no new connections", "already drained", func(setup *lb.Setup, id string) error {
+func (d Drain) Begin(ctx context.Context, b *Balancing) error {
+	return d.change(ctx, b, "gets no new connections", "already drained", func(setup *lb.Setup, id string) error {
 		services := d.Services
 		if len(services) == 0 {
 			services = []string{""} // all of them
@@ -52,8 +52,8 @@ func (d Drain) Begin(c context.Context, b *Balancing) error {
 }
 
 // End ends the drain. For all services, it also ends the drains of single services.
-func (d Drain) End(c context.Context, b *Balancing) error {
-	return d.change(c, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
+func (d Drain) End(ctx context.Context, b *Balancing) error {
+	return d.change(ctx, b, "gets new connections again", "not drained", func(setup *lb.Setup, id string) error {
 		if len(d.Services) > 0 && slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool { return e.Server == id && e.Service == "" }) {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained for all services", d.Node), "iwx-lb undrain %s", d.Node)
 		}
@@ -66,13 +66,13 @@ func (d Drain) End(c context.Context, b *Balancing) error {
 
 // change lets edit add or delete drains in the setup; edit gets the server's id. It prints the message done, or
 // the message already if the drains are unchanged.
-func (d Drain) change(c context.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
+func (d Drain) change(ctx context.Context, b *Balancing, done, already string, edit func(setup *lb.Setup, id string) error) error {
 	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
 	}
 	changed := false
-	err = b.Change(c, func(setup *lb.Setup) error {
+	err = b.Change(ctx, func(setup *lb.Setup) error {
 		before := len(setup.Drains)
 		err := edit(setup, id)
 		changed = len(setup.Drains) != before
@@ -90,7 +90,7 @@ func (d Drain) change(c context.Context, b *Balancing, done, already string, edi
 
 // Wait waits until no connection is left. After limit, it fails with exit code 124, and names the
 // services that still have connections; with 0 there is no limit.
-func (d Drain) Wait(c context.Context, b *Balancing, limit time.Duration) error {
+func (d Drain) Wait(ctx context.Context, b *Balancing, limit time.Duration) error {
 	id, err := b.Find(d.Node)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (d Drain) Wait(c context.Context, b *Balancing, limit time.Duration) error 
 	progress := b.Progress()
 	defer progress.Clear()
 	var left []string
-	err = b.Await(c, limit, func(r *lb.Report) bool {
+	err = b.Await(ctx, limit, func(r *lb.Report) bool {
 		var inEffect bool
 		left, inEffect = d.openConnections(r, id)
 		progress.Show(append([]string{d.String() + ": waiting for connections to close"}, left...)...)
@@ -106,7 +106,7 @@ func (d Drain) Wait(c context.Context, b *Balancing, limit time.Duration) error 
 	})
 	progress.Clear()
 	switch {
-	case errors.Is(err, context.DeadlineExceeded) && c.Err() == nil:
+	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
 		return fault.Hint(
 			fault.New(fault.TimedOut, "timed out after %s: %s still has connections: %s; it stays drained", human.Duration(limit), d, strings.Join(left, ", ")),
 			"to keep waiting: iwx-lb drain %[1]s --wait\nto put it back in service: iwx-lb undrain %[1]s", strings.Join(append([]string{d.Node}, d.Services...), " "))
@@ -147,28 +147,28 @@ const holdLimit = 20 * time.Second
 // AwaitVIPs waits until the manager, and every node that can be reached, has its virtual IPs and
 // its health endpoint. Without iwx-queued on the manager it returns at once. After holdLimit it
 // fails with exit code 124, and names what is missing; the daemons go on.
-func (b *Balancing) AwaitVIPs(c context.Context) error {
-	return b.AwaitItems(c, holdLimit, vip.Kind, endpoint.Kind)
+func (b *Balancing) AwaitVIPs(ctx context.Context) error {
+	return b.AwaitItems(ctx, holdLimit, vip.Kind, endpoint.Kind)
 }
 
 // AwaitItems is AwaitVIPs for any kinds of profile items.
-func (b *Balancing) AwaitItems(c context.Context, limit time.Duration, kinds ...string) error {
+func (b *Balancing) AwaitItems(ctx context.Context, limit time.Duration, kinds ...string) error {
 	if !b.QueueDaemon().Runs() {
 		return nil
 	}
 	var left []string
-	late, err := b.Wait(c, limit, func() (bool, error) {
-		nodes, err := b.Store.StatusesWithLeaving(c)
+	late, err := b.Wait(ctx, limit, func() (bool, error) {
+		nodes, err := b.Store.StatusesWithLeaving(ctx)
 		if err != nil {
 			return false, err
 		}
-		known, err := desired.LoadAddresses(c, b.Server)
+		known, err := desired.LoadAddresses(ctx, b.Server)
 		if err != nil {
 			return false, err
 		}
 		managerDoc, err1 := known.Manager()
 		documents, err2 := known.Documents()
-		saved, err3 := b.Store.Profile().Load(c)
+		saved, err3 := b.Store.Profile().Load(ctx)
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return false, err
 		}

@@ -23,22 +23,22 @@ import (
 
 // Apply makes a change of sites here, queues it for the nodes, and reports both. It waits for
 // the servers if the flags say so.
-func Apply(c context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) error {
-	seq, err := Commit(c, editor, ch, done, w)
+func Apply(ctx context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) error {
+	seq, err := Commit(ctx, editor, ch, done, w)
 	if err != nil {
 		return err
 	}
-	return Await(c, editor, seq, w)
+	return Await(ctx, editor, seq, w)
 }
 
 // Commit makes a change of sites on the manager and queues it for the nodes. It prints done, such as "added
 // site a.example", and for how many nodes the change is queued. It returns the number of the last entry.
-func Commit(c context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) (seq uint64, err error) {
-	op, err := editor.Commit(c, ch, w.Wanted())
+func Commit(ctx context.Context, editor *sites.Editor, ch *sites.Change, done string, w await.Flags) (seq uint64, err error) {
+	op, err := editor.Commit(ctx, ch, w.Wanted())
 	if err != nil {
 		return 0, err
 	}
-	nodes, err := editor.Store.Unsettled(c, op.Seq)
+	nodes, err := editor.Store.Unsettled(ctx, op.Seq)
 	if err != nil {
 		return 0, err
 	}
@@ -49,7 +49,7 @@ func Commit(c context.Context, editor *sites.Editor, ch *sites.Change, done stri
 		editor.WarnIfDown("nodes will apply the change once it is running")
 	}
 	if len(ch.NewDatabases) == 1 && ch.Content == nil {
-		NoteLogin(c, editor.Server, ch.NewDatabases[0])
+		NoteLogin(ctx, editor.Server, ch.NewDatabases[0])
 	}
 	return op.Seq, nil
 }
@@ -75,17 +75,17 @@ func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) e
 }
 
 // NoteLogin says where the login for the database of a site is, and what to do with it.
-func NoteLogin(c context.Context, server *local.Server, s *site.Site) {
+func NoteLogin(ctx context.Context, server *local.Server, s *site.Site) {
 	server.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, database.LoginFile(s)) + "; for WordPress, see iwx-wordpress(7)")
 }
 
 // LockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.
-func LockSite(c context.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
-	editor, err := sites.Lock(c, server, name)
+func LockSite(ctx context.Context, server *local.Server, name string) (*sites.Editor, *state.SiteRow, error) {
+	editor, err := sites.Lock(ctx, server, name)
 	if err != nil {
 		return nil, nil, err
 	}
-	row, err := sites.Find(c, server, name)
+	row, err := sites.Find(ctx, server, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -98,12 +98,12 @@ func LockSite(c context.Context, server *local.Server, name string) (*sites.Edit
 // Edit changes the site called name by calling edit, on the manager and on the nodes. done begins the
 // message, such as "changed site". If the site stays the same, nothing is queued; the login of its database
 // is still repaired if the plan asks for that.
-func Edit(c context.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
-	editor, row, err := LockSite(c, server, name)
+func Edit(ctx context.Context, server *local.Server, name, done string, w await.Flags, edit func(*plan.Plan, *site.Site) error) error {
+	editor, row, err := LockSite(ctx, server, name)
 	if err != nil {
 		return err
 	}
-	p := plan.New(c, editor)
+	p := plan.New(ctx, editor)
 	s := row.Site
 	if err := edit(p, &s); err != nil {
 		return err
@@ -124,7 +124,7 @@ func Edit(c context.Context, server *local.Server, name, done string, w await.Fl
 	seq := uint64(0)
 	if changes {
 		ch.Warnings = append(ch.Warnings, ExposureWarnings(ch.Specs)...)
-		if seq, err = Commit(c, editor, ch, done+" "+row.Domain, w); err != nil {
+		if seq, err = Commit(ctx, editor, ch, done+" "+row.Domain, w); err != nil {
 			return err
 		}
 	}
@@ -132,15 +132,15 @@ func Edit(c context.Context, server *local.Server, name, done string, w await.Fl
 		if err := p.RepairLogin(&spec.Site); err != nil {
 			return err
 		}
-		NoteLogin(c, server, p.Repaired(&spec.Site))
+		NoteLogin(ctx, server, p.Repaired(&spec.Site))
 	}
 	if !changes {
 		return nil
 	}
-	if err := Await(c, editor, seq, w); err != nil {
+	if err := Await(ctx, editor, seq, w); err != nil {
 		return err
 	}
-	return renewal.Await(c, server, ch.Specs, w)
+	return renewal.Await(ctx, server, ch.Specs, w)
 }
 
 // ExposureWarnings returns a warning for each site that can reach all others.

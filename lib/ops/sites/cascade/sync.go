@@ -23,7 +23,7 @@ type Sync struct {
 }
 
 // Run repairs the manager at once, and the nodes through the queue. answers are the targets' current reports.
-func (v Sync) Run(c context.Context, server *local.Server, targets *survey.Servers, answers []survey.Answer) error {
+func (v Sync) Run(ctx context.Context, server *local.Server, targets *survey.Servers, answers []survey.Answer) error {
 	// Change nothing if a server has an unrelated account with the name or id of a site's user. iwx must not
 	// change that account, and the entry would halt the node.
 	var wrong fault.List
@@ -41,34 +41,34 @@ func (v Sync) Run(c context.Context, server *local.Server, targets *survey.Serve
 		return fault.Hint(err, "nothing was changed; if possible, rename the conflicting account or change its ID")
 	}
 
-	editor, err := sites.Lock(c, server)
+	editor, err := sites.Lock(ctx, server)
 	if err != nil {
 		return err
 	}
 	if targets.Manager {
-		if err := convertHomes(c, editor); err != nil {
+		if err := convertHomes(ctx, editor); err != nil {
 			return err
 		}
 	}
-	order, err := editor.OrderAll(c)
+	order, err := editor.OrderAll(ctx)
 	if err != nil {
 		return err
 	}
 	if targets.Manager {
-		if err := editor.Repair(c, sites.WithHomes); err != nil {
+		if err := editor.Repair(ctx, sites.WithHomes); err != nil {
 			return err
 		}
 		server.Notef("repaired %s", editor.Identity.Name)
 	}
 	if len(targets.Nodes) > 0 {
-		err = v.queue(c, editor, order, targets, answers)
+		err = v.queue(ctx, editor, order, targets, answers)
 	}
 	if editor.Unlock(); err != nil || !v.Wanted() {
 		return err
 	}
 
 	// Sync cannot repair every fault, so ask the servers again.
-	answers, err = survey.Ask(c, editor.Server, targets, v.Within)
+	answers, err = survey.Ask(ctx, editor.Server, targets, v.Within)
 	if err != nil {
 		return err
 	}
@@ -83,11 +83,11 @@ func (v Sync) Run(c context.Context, server *local.Server, targets *survey.Serve
 // convertHomes converts the sites of earlier versions, whose user has the site's directory as home. They get
 // a home within that directory, like new sites, on the manager and on the nodes. Virtual hosts stay as they
 // are.
-func convertHomes(c context.Context, editor *sites.Editor) error {
-	if err := sites.CheckShare(c, editor.Server); err != nil {
+func convertHomes(ctx context.Context, editor *sites.Editor) error {
+	if err := sites.CheckShare(ctx, editor.Server); err != nil {
 		return err
 	}
-	rows, err := editor.Store.Sites(c)
+	rows, err := editor.Store.Sites(ctx)
 	if err != nil {
 		return err
 	}
@@ -101,15 +101,15 @@ func convertHomes(c context.Context, editor *sites.Editor) error {
 	if ch.Specs == nil {
 		return nil
 	}
-	return Apply(c, editor, ch, "converted the homes of "+Describe(ch.Specs), await.Flags{})
+	return Apply(ctx, editor, ch, "converted the homes of "+Describe(ch.Specs), await.Flags{})
 }
 
 // queue queues the order of sync for the nodes in targets. It names those that will run it only later, as
 // answers has their state.
-func (v Sync) queue(c context.Context, editor *sites.Editor, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
+func (v Sync) queue(ctx context.Context, editor *sites.Editor, order *site.Order, targets *survey.Servers, answers []survey.Answer) error {
 	order.WaitForReload = v.Wanted()
 	nodes := queue.Nodes(targets.IDs()...)
-	op, err := editor.Queue(c, order, nodes)
+	op, err := editor.Queue(ctx, order, nodes)
 	if err != nil {
 		return err
 	}
@@ -135,5 +135,5 @@ func (v Sync) queue(c context.Context, editor *sites.Editor, order *site.Order, 
 		}
 	}
 	editor.WarnIfDown("nodes will apply the change once it is running")
-	return v.Wait(c, editor.Server, op.Seq, nodes)
+	return v.Wait(ctx, editor.Server, op.Seq, nodes)
 }

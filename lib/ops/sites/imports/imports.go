@@ -40,12 +40,12 @@ type Importer struct {
 // New reads the existing virtual hosts of the manager's web server, which must not be nil. It chooses those
 // that serve the domains, or all if there are no domains. It fails if no virtual host serves one of the
 // domains.
-func New(c context.Context, editor *sites.Editor, domains []string, o Options) (*Importer, error) {
+func New(ctx context.Context, editor *sites.Editor, domains []string, o Options) (*Importer, error) {
 	existing, err := editor.Web.Existing()
 	if err != nil {
 		return nil, err
 	}
-	i := &Importer{Existing: existing, editor: editor, ctx: c, options: o, users: account.Accounts{Root: editor.Root}.Database()}
+	i := &Importer{Existing: existing, editor: editor, ctx: ctx, options: o, users: account.Accounts{Root: editor.Root}.Database()}
 	return i, i.choose(domains)
 }
 

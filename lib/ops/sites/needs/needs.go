@@ -50,13 +50,13 @@ const askLimit = 30 * time.Second
 // Check fails if a server lacks a module of the web server or a part of PHP that the sites need. web is the
 // manager's web server, nil for none, and zones says that the sites get new DNS zones. A server without BIND
 // or SFTP only causes a warning, since the other servers provide them.
-func Check(c context.Context, server *local.Server, web *vhost.Server, specs []site.Spec, zones bool) (warnings []string, err error) {
+func Check(ctx context.Context, server *local.Server, web *vhost.Server, specs []site.Spec, zones bool) (warnings []string, err error) {
 	need, err := needsOf(server, web, specs)
 	if err != nil {
 		return nil, err
 	}
 	need.zones = zones
-	return need.check(c, server)
+	return need.check(ctx, server)
 }
 
 // needsOf returns what the sites need. It fails if this server lacks a part of PHP-FPM for them.
@@ -156,7 +156,7 @@ func (need *needs) unenforced(s *local.Server, nodes []cluster.Node) []string {
 // check compares the needs with the manager and with the reports of the nodes. It fails if a server lacks PHP
 // or a module of the web server, or its iwx is too old for wildcards. It returns warnings for missing BIND or
 // SFTP.
-func (need *needs) check(c context.Context, s *local.Server) (warnings []string, err error) {
+func (need *needs) check(ctx context.Context, s *local.Server) (warnings []string, err error) {
 	var wrong fault.List
 	// add records what a server lacks: PHP as an error, the rest as warnings.
 	add := func(server string, lacking []site.MissingPrerequisite) {
@@ -169,7 +169,7 @@ func (need *needs) check(c context.Context, s *local.Server) (warnings []string,
 		}
 	}
 	if need.php != "" || need.zones {
-		lacking, err := desired.MissingPrerequisites(c, s)
+		lacking, err := desired.MissingPrerequisites(ctx, s)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +178,7 @@ func (need *needs) check(c context.Context, s *local.Server) (warnings []string,
 	}
 
 	// The last report of a node may be an hour old. Ask those again that lacked something.
-	nodes, err := s.Store.Statuses(c)
+	nodes, err := s.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (need *needs) check(c context.Context, s *local.Server) (warnings []string,
 	if len(nodes) == 0 {
 		return warnings, wrong.Join()
 	}
-	answers, err := survey.Ask(c, s, &survey.Servers{Nodes: nodes}, askLimit)
+	answers, err := survey.Ask(ctx, s, &survey.Servers{Nodes: nodes}, askLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -276,9 +276,9 @@ func (need *needs) relevant(lacking []site.MissingPrerequisite) (list []site.Mis
 }
 
 // NewestPHP returns the newest version of PHP whose sites all servers can run, "" if there is none.
-func NewestPHP(c context.Context, server *local.Server) (string, error) {
+func NewestPHP(ctx context.Context, server *local.Server) (string, error) {
 	onManager := phpfpm.Installed(server.Root)
-	nodes, err := server.Store.Statuses(c)
+	nodes, err := server.Store.Statuses(ctx)
 	if err != nil || len(onManager) == 0 {
 		return "", err
 	}
@@ -291,7 +291,7 @@ func NewestPHP(c context.Context, server *local.Server) (string, error) {
 	}
 
 	// The last reports may be an hour old. Ask the nodes again, and choose among the versions of all servers.
-	answers, err := survey.Ask(c, server, &survey.Servers{Nodes: nodes}, askLimit)
+	answers, err := survey.Ask(ctx, server, &survey.Servers{Nodes: nodes}, askLimit)
 	if err != nil {
 		return "", err
 	}

@@ -283,14 +283,14 @@ func (p *Plan) capLimits(i *Import, s *site.Site) {
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from
 // the domain. It fails if the domain or the name is taken, so that nothing is copied in vain.
-func UserForCopy(c context.Context, server *local.Server, domain, name string) (string, error) {
-	editor, err := sites.Look(c, server)
+func UserForCopy(ctx context.Context, server *local.Server, domain, name string) (string, error) {
+	editor, err := sites.Look(ctx, server)
 	if err != nil {
 		return "", err
 	}
 	r := Request{Domain: domain, Settings: Settings{User: name, Template: "default"}}
-	r.Parse(c, server.Caller)
-	ch, err := NewSites(c, editor, []Request{r})
+	r.Parse(ctx, server.Caller)
+	ch, err := NewSites(ctx, editor, []Request{r})
 	if err != nil {
 		return "", err
 	}

@@ -35,13 +35,13 @@ func checkTLS(tls, cert, key string, remove bool) error {
 
 // readCertificate reads a certificate and its key from the files cert and key, and checks that it covers the
 // names. chain is the file with the intermediate certificates; "" for none.
-func readCertificate(c context.Context, names []string, cert, chain, key string, now time.Time) (*site.Pair, error) {
+func readCertificate(ctx context.Context, names []string, cert, chain, key string, now time.Time) (*site.Pair, error) {
 	var texts [3][]byte
 	for i, name := range []string{cert, chain, key} {
 		if name == "" {
 			continue
 		}
-		text, err := input.ReadFile(c, name, 1<<20)
+		text, err := input.ReadFile(ctx, name, 1<<20)
 		switch {
 		case errors.Is(err, input.ErrTooLong):
 			return nil, fault.New(fault.Usage, "%s is too large for a certificate or key", name)

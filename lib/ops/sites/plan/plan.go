@@ -49,8 +49,8 @@ type Plan struct {
 }
 
 // NewSites plans the sites that were asked for, all or none. It reports everything that is wrong at once, and changes nothing.
-func NewSites(c context.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
-	p := New(c, editor)
+func NewSites(ctx context.Context, editor *sites.Editor, requests []Request) (*sites.Change, error) {
+	p := New(ctx, editor)
 	var wrong fault.List
 	for i := range requests {
 		r := &requests[i]
@@ -65,15 +65,15 @@ func NewSites(c context.Context, editor *sites.Editor, requests []Request) (*sit
 	}
 	p.Change.LastUID = p.last
 	if p.existing != nil {
-		p.Change.Warnings = append(p.Change.Warnings, desired.ShadowingHosts(c, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
+		p.Change.Warnings = append(p.Change.Warnings, desired.ShadowingHosts(ctx, editor.Root, editor.Web, p.existing, p.Change.Specs)...)
 	}
 	return p.Change, wrong.Join()
 }
 
 // New returns a plan without sites.
-func New(c context.Context, editor *sites.Editor) *Plan {
+func New(ctx context.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
-	p := &Plan{editor: editor, ctx: c, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
+	p := &Plan{editor: editor, ctx: ctx, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
 	p.Change.Certificates = map[string][]byte{}
 	return p
 }

@@ -29,7 +29,7 @@ type Request struct {
 
 // Parse converts the settings to r.Site, and collects all their errors in r.Errors. It does not check the
 // server, so that wrong settings are reported even where sites cannot be made yet.
-func (r *Request) Parse(c context.Context, by local.Caller) {
+func (r *Request) Parse(ctx context.Context, by local.Caller) {
 	s := &r.Site
 	*s = site.Site{Settings: site.Settings{Template: r.Template}, Shell: noShell, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
 	if r.Shell {
@@ -65,7 +65,7 @@ func (r *Request) Parse(c context.Context, by local.Caller) {
 		r.TLS = ""
 	}
 	if err == nil && namesValid && r.TLSCert != "" {
-		r.pair, err = readCertificate(c, s.Names(), r.TLSCert, r.Chain, r.TLSKey, by.Now())
+		r.pair, err = readCertificate(ctx, s.Names(), r.TLSCert, r.Chain, r.TLSKey, by.Now())
 	}
 	check(err)
 }

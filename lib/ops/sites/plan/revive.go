@@ -11,8 +11,8 @@ import (
 
 // Revive plans the return of a deleted site with all the settings that it had. It fails if one of its names,
 // or its user, is taken by now. It changes nothing.
-func Revive(c context.Context, editor *sites.Editor, former *state.FormerSite) (*sites.Change, error) {
-	p := New(c, editor)
+func Revive(ctx context.Context, editor *sites.Editor, former *state.FormerSite) (*sites.Change, error) {
+	p := New(ctx, editor)
 	if err := p.revive(former); err != nil {
 		return nil, fault.Errorf("cannot restore site %s: %w", former.Domain, err)
 	}

@@ -17,19 +17,19 @@ import (
 
 // dumpDatabases dumps the databases of all sites. It continues after the error of one site, and returns the
 // errors joined, each with the name of its site.
-func dumpDatabases(c context.Context, here *local.Server) error {
-	list, err := database.Sites(c, here.Store)
+func dumpDatabases(ctx context.Context, here *local.Server) error {
+	list, err := database.Sites(ctx, here.Store)
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	server, err := database.Open(c, here)
+	server, err := database.Open(ctx, here)
 	if err != nil {
 		return err
 	}
 	defer here.AnnounceIfSlow("dump " + human.Count(len(list), "database", "databases"))()
-	outcomes, err := server.DumpAll(c, list)
-	if c.Err() != nil {
-		return c.Err()
+	outcomes, err := server.DumpAll(ctx, list)
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	var failed fault.List
 	if err != nil {

@@ -172,31 +172,31 @@ func markMailboxes(server *local.Server) error {
 
 // checkMailboxes reports whether the mailboxes are missing, and records that in the state. marked says whether their
 // directory has had its marker; checkMailboxes creates that with the first mailbox.
-func checkMailboxes(c context.Context, server *local.Server, marked *bool, now time.Time) (lost bool, err error) {
+func checkMailboxes(ctx context.Context, server *local.Server, marked *bool, now time.Time) (lost bool, err error) {
 	hasMail, err := snapshot.HasMail(filepath.Join("/", server.Root, mailboxes))
 	if err != nil {
 		return false, err
 	}
 	hasMarker := !setup.IsMissing(filepath.Join("/", server.Root, snapshot.MailMarker))
-	since, err := server.Store.MailLost(c)
+	since, err := server.Store.MailLost(ctx)
 	switch {
 	case err != nil:
 		return false, err
 	case hasMarker && !since.IsZero(): // the disk is back, or the administrator accepts the loss
 		*marked = hasMail
-		return false, server.Store.MailRecovered(c)
+		return false, server.Store.MailRecovered(ctx)
 	case hasMarker && hasMail:
 		*marked = true
 		return false, nil
 	case !since.IsZero():
 		return true, nil
 	}
-	directory, err := server.Store.Mail(c)
+	directory, err := server.Store.Mail(ctx)
 	if err != nil {
 		return false, err
 	}
 	if *marked && hasAccounts(directory) {
-		return true, errors.Join(atomicfile.Remove(filepath.Join("/", server.Root, snapshot.MailMarker)), server.Store.SetMailLost(c, now))
+		return true, errors.Join(atomicfile.Remove(filepath.Join("/", server.Root, snapshot.MailMarker)), server.Store.SetMailLost(ctx, now))
 	}
 	if *marked = hasMail; hasMail {
 		err = markMailboxes(server)

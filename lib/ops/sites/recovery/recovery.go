@@ -44,8 +44,8 @@ type Recovery struct {
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
-func New(c context.Context, server *local.Server, options Options) *Recovery {
-	return &Recovery{Server: server, Options: options, ctx: c, homes: account.Homes{Root: server.Root}}
+func New(ctx context.Context, server *local.Server, options Options) *Recovery {
+	return &Recovery{Server: server, Options: options, ctx: ctx, homes: account.Homes{Root: server.Root}}
 }
 
 // connect opens the repository and lists its snapshots, once.

@@ -24,24 +24,24 @@ import (
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
 // manager's state. Once a day it also removes expired snapshots. It records the result for the status. systemd runs it
 // every hour.
-func Snapshot(c context.Context, server *local.Server) error {
-	dumpErr := dumpDatabases(c, server)
+func Snapshot(ctx context.Context, server *local.Server) error {
+	dumpErr := dumpDatabases(ctx, server)
 	if server.Config.Backup.Repository == "" {
 		server.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
-		return errors.Join(dumpErr, noteDumps(c, server, dumpErr))
+		return errors.Join(dumpErr, noteDumps(ctx, server, dumpErr))
 	}
-	last, err := server.Store.LastSnapshot(c, server.Config.Backup.Repository)
+	last, err := server.Store.LastSnapshot(ctx, server.Config.Backup.Repository)
 	if err != nil {
 		return err
 	}
-	run := &snapshotRun{Server: server, ctx: c, record: last, began: server.Now()}
+	run := &snapshotRun{Server: server, ctx: ctx, record: last, began: server.Now()}
 	if !last.At.IsZero() || last.Began.IsZero() { // a first snapshot that is killed again and again must become overdue
 		run.record.Began = run.began
 	}
 	if dumpErr != nil {
 		run.warn("not all databases were dumped: " + fault.Message(dumpErr))
 	}
-	if err = run.take(); c.Err() != nil {
+	if err = run.take(); ctx.Err() != nil {
 		return err
 	}
 
@@ -55,21 +55,21 @@ func Snapshot(c context.Context, server *local.Server) error {
 	if record.Error != "" {
 		record.FailedAt = run.began
 	}
-	if err = errors.Join(err, server.Store.SetSnapshot(c, record)); err != nil {
+	if err = errors.Join(err, server.Store.SetSnapshot(ctx, record)); err != nil {
 		return err
 	}
-	verified, err := server.Store.Verifications(c, record.Repository)
+	verified, err := server.Store.Verifications(ctx, record.Repository)
 	if err != nil || len(verified) > 0 {
 		return err
 	}
 	// Start the clock, so that the status notices if verification never runs.
-	return server.Store.SetVerifications(c, record.Repository, []state.Verification{{Part: whole, At: run.began, Result: state.VerifiedOK}})
+	return server.Store.SetVerifications(ctx, record.Repository, []state.Verification{{Part: whole, At: run.began, Result: state.VerifiedOK}})
 }
 
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
 // nil. It is for a manager without a repository.
-func noteDumps(c context.Context, server *local.Server, dumpErr error) error {
-	last, err := server.Store.LastSnapshot(c, "")
+func noteDumps(ctx context.Context, server *local.Server, dumpErr error) error {
+	last, err := server.Store.LastSnapshot(ctx, "")
 	if err != nil || dumpErr == nil && last.FailedAt.IsZero() {
 		return err
 	}
@@ -77,7 +77,7 @@ func noteDumps(c context.Context, server *local.Server, dumpErr error) error {
 	if dumpErr != nil {
 		result.FailedAt, result.Error = server.Now(), fault.Message(dumpErr)
 	}
-	return server.Store.SetSnapshot(c, result)
+	return server.Store.SetSnapshot(ctx, result)
 }
 
 // snapshotRun is one run of Snapshot with a repository.

@@ -25,9 +25,9 @@ import (
 //
 // The data and the databases are divided into snapshot.Parts parts. With daily, it takes only the part that has waited
 // longest, and those that had a problem. The error has the code Unhealthy if something cannot be restored.
-func Verify(c context.Context, server *local.Server, daily bool) error {
+func Verify(ctx context.Context, server *local.Server, daily bool) error {
 	location := server.Config.Backup.Repository
-	last, err := server.Store.LastSnapshot(c, location)
+	last, err := server.Store.LastSnapshot(ctx, location)
 	if err != nil {
 		return err
 	}
@@ -35,14 +35,14 @@ func Verify(c context.Context, server *local.Server, daily bool) error {
 		server.Notef("nothing to verify: there are no snapshots")
 		return nil
 	}
-	earlier, err := server.Store.Verifications(c, location)
+	earlier, err := server.Store.Verifications(ctx, location)
 	if err != nil {
 		return err
 	}
-	v := &verifier{Recovery: New(c, server, Options{}), results: map[int]*state.Verification{}}
+	v := &verifier{Recovery: New(ctx, server, Options{}), results: map[int]*state.Verification{}}
 	v.choose(earlier, daily)
 	err = v.run()
-	if c.Err() != nil || location == "" {
+	if ctx.Err() != nil || location == "" {
 		return err
 	}
 	if err != nil { // the parts stay due
@@ -52,7 +52,7 @@ func Verify(c context.Context, server *local.Server, daily bool) error {
 	for _, result := range v.results {
 		list = append(list, *result)
 	}
-	if err := errors.Join(err, server.Store.SetVerifications(c, location, list)); err != nil {
+	if err := errors.Join(err, server.Store.SetVerifications(ctx, location, list)); err != nil {
 		return err
 	}
 	if len(v.problems) > 0 {

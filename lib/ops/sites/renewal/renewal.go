@@ -45,25 +45,25 @@ const (
 
 // Due does the periodic work for sites. It finishes deletions that had to wait, as for Redis or a node that was
 // down, and renews the certificates that are due. Repeating it is safe.
-func Due(c context.Context, server *local.Server) error {
-	due, err := server.Store.ACMEDue(c, server.Now())
+func Due(ctx context.Context, server *local.Server) error {
+	due, err := server.Store.ACMEDue(ctx, server.Now())
 	if err != nil {
 		return err
 	}
-	rows, err := server.Store.Sites(c)
+	rows, err := server.Store.Sites(ctx)
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(rows, func(row state.SiteRow) bool { return row.Deleted }) {
-		if err := sites.CheckShare(c, server); err != nil { // a share that hangs would block the lock
+		if err := sites.CheckShare(ctx, server); err != nil { // a share that hangs would block the lock
 			return err
 		}
 		var editor *sites.Editor
-		if editor, err = sites.Lock(c, server); err == nil { // Lock finishes the deletions
+		if editor, err = sites.Lock(ctx, server); err == nil { // Lock finishes the deletions
 			editor.Unlock()
 		}
 	}
-	return errors.Join(err, Renew(c, server, due, WhenDue))
+	return errors.Join(err, Renew(ctx, server, due, WhenDue))
 }
 
 // renewal renews certificates.
@@ -85,20 +85,20 @@ type certificate struct {
 
 // Renew has the authority issue the certificates of sites, and gives them to all servers. A failure of
 // one site does not stop the others. Repeating it is safe.
-func Renew(c context.Context, server *local.Server, domains []string, urgency Urgency) error {
+func Renew(ctx context.Context, server *local.Server, domains []string, urgency Urgency) error {
 	if len(domains) == 0 {
 		return nil
 	}
 	// A certificate that cannot be stored would be asked for again, up to the authority's limits.
-	if err := server.Store.MayAppend(c); err != nil {
+	if err := server.Store.MayAppend(ctx); err != nil {
 		return err
 	}
-	if err := sites.CheckShare(c, server); err != nil {
+	if err := sites.CheckShare(ctx, server); err != nil {
 		return err
 	}
 
 	// Remove the challenge files that killed runs have left on the share.
-	cleaning, cancel := context.WithTimeout(c, 10*time.Second)
+	cleaning, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	_ = onShare(cleaning, func() error { // the next run tries again
 		dir := filepath.Join(server.Root, sites.Share(server), sites.ChallengesName)
@@ -113,7 +113,7 @@ func Renew(c context.Context, server *local.Server, domains []string, urgency Ur
 	})
 
 	// Ask for several at the same time.
-	r := &renewal{Server: server, ctx: c, urgency: urgency}
+	r := &renewal{Server: server, ctx: ctx, urgency: urgency}
 	todo, done := make(chan string, len(domains)), make(chan *certificate, len(domains))
 	for _, domain := range domains {
 		todo <- domain
@@ -133,7 +133,7 @@ func Renew(c context.Context, server *local.Server, domains []string, urgency Ur
 	for left := len(domains); left > 0; {
 		batch := []*certificate{<-done}
 		if left > 1 {
-			_ = wait.Sleep(c, server.Config.Site.ReloadInterval)
+			_ = wait.Sleep(ctx, server.Config.Site.ReloadInterval)
 		}
 		for len(done) > 0 {
 			batch = append(batch, <-done)

@@ -83,16 +83,16 @@ func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 // checkRules returns a warning for each site whose .htaccess closes paths that the web server serves
 // nevertheless, and advice if other rewrite rules are ignored. It also reports broken document roots and PHP
 // directives. With a domain, it checks only that site.
-func checkRules(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
-	rows, err := server.Store.Sites(c)
+func checkRules(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
+	rows, err := server.Store.Sites(ctx)
 	if err != nil || len(rows) == 0 || render.WebServer(server) == nil {
 		return nil, err
 	}
-	wanted, err := desired.Desired(c, server)
+	wanted, err := desired.Desired(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	for _, share := range desired.Health(c, wanted.Document, server.Now) {
+	for _, share := range desired.Health(ctx, wanted.Document, server.Now) {
 		if share.State != converge.MountOK {
 			return nil, nil // it may not answer, and is reported itself
 		}
@@ -100,7 +100,7 @@ func checkRules(c context.Context, server *local.Server, domain string) (list []
 	var rewriting []string
 	for i := range rows {
 		row := &rows[i]
-		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || c.Err() != nil {
+		if row.Deleted || row.Suspended || !row.ServesFiles() || domain != "" && row.Domain != domain || ctx.Err() != nil {
 			continue
 		}
 		if nfs.Exported(row.Dir) || server.Config.Storage.Server != "" {
@@ -129,5 +129,5 @@ func checkRules(c context.Context, server *local.Server, domain string) (list []
 			Detail: "the web server ignores the rewrite rules in .htaccess of " + human.JoinAtMost(rewriting, 5),
 		})
 	}
-	return list, c.Err()
+	return list, ctx.Err()
 }

@@ -19,28 +19,28 @@ import (
 
 // AddSettings adds what only the manager knows of its sites: templates that have changed since, certificates, and rules
 // that its web server ignores. With a domain, it looks only at that site.
-func (a *Answer) AddSettings(c context.Context, server *local.Server, domain string) error {
-	templates, err := outdatedTemplates(c, server, domain)
+func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain string) error {
+	templates, err := outdatedTemplates(ctx, server, domain)
 	if err != nil {
 		return err
 	}
-	certificates, err := nodestatus.SiteCertificates(c, server, domain)
+	certificates, err := nodestatus.SiteCertificates(ctx, server, domain)
 	if err != nil {
 		return err
 	}
-	rules, err := checkRules(c, server, domain)
+	rules, err := checkRules(ctx, server, domain)
 	a.settings = slices.Concat(templates, certificates, rules)
 	return err
 }
 
 // outdatedTemplates returns a condition for each template that has changed since it was applied to sites,
 // by hand or with a new version of iwx. With a domain, it checks only that site.
-func outdatedTemplates(c context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
+func outdatedTemplates(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
 	web := render.WebServer(server)
 	if web == nil {
 		return nil, nil
 	}
-	rows, err := server.Store.Sites(c)
+	rows, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func outdatedTemplates(c context.Context, server *local.Server, domain string) (
 		text, err := web.Render(row.Template, vhost.FieldsOf(server.Root, &row.Site))
 		pool := ""
 		if err == nil {
-			pool, err = render.Pool(c, server, web, &row.Site)
+			pool, err = render.Pool(ctx, server, web, &row.Site)
 		}
 		if err != nil || text != strings.TrimSuffix(row.VHost, render.WasOpen) || pool != row.Pool || render.Limits(server, &row.Site) != row.InForce {
 			sites[row.Template] = append(sites[row.Template], row.Domain)

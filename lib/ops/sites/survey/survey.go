@@ -72,8 +72,8 @@ func (s *Servers) IDs() []string {
 
 // Named returns the manager and the nodes that have these names; without names, all. It fails for an unknown
 // name.
-func Named(c context.Context, m *local.Server, names []string) (*Servers, error) {
-	nodes, err := m.Store.Statuses(c)
+func Named(ctx context.Context, m *local.Server, names []string) (*Servers, error) {
+	nodes, err := m.Store.Statuses(ctx)
 	if err != nil || len(names) == 0 {
 		return &Servers{Manager: true, Nodes: nodes}, err
 	}
@@ -117,17 +117,17 @@ func accessDigest(rows []state.SiteRow) string {
 
 // Ask has servers check their sites, all at once, and returns their answers, the manager's first.
 // It waits no longer than the timeout for nodes that do not answer.
-func Ask(c context.Context, server *local.Server, targets *Servers, timeout time.Duration) (list []Answer, err error) {
+func Ask(ctx context.Context, server *local.Server, targets *Servers, timeout time.Duration) (list []Answer, err error) {
 	s := survey{timeout: timeout}
-	before, err := server.Store.Sites(c)
+	before, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var nodes []cluster.Node
-	nodes, s.number, err = await.Reports(c, server, targets.IDs(), timeout, func() {
+	nodes, s.number, err = await.Reports(ctx, server, targets.IDs(), timeout, func() {
 		if targets.Manager {
 			inspector := &desired.Inspector{Server: server, Now: server.Now, Wait: timeout}
-			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(c)})
+			list = append(list, Answer{Server: server.Identity.Name, Report: inspector.Inspect(ctx)})
 		}
 	})
 	if err != nil {
@@ -135,7 +135,7 @@ func Ask(c context.Context, server *local.Server, targets *Servers, timeout time
 	}
 
 	// If the sites have changed meanwhile, the digests cannot be compared.
-	after, err := server.Store.Sites(c)
+	after, err := server.Store.Sites(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ import (
 )
 
 // Run tests the named templates, or all of them if there are no names.
-func Run(c context.Context, server *local.Server, names []string) ([]Result, error) {
+func Run(ctx context.Context, server *local.Server, names []string) ([]Result, error) {
 	list, err := vhost.Templates(server.Root)
 	if err != nil {
 		return nil, err
@@ -43,13 +43,13 @@ func Run(c context.Context, server *local.Server, names []string) ([]Result, err
 	if len(names) > 0 {
 		list = slices.DeleteFunc(list, func(t vhost.Template) bool { return !slices.Contains(names, t.Name) })
 	}
-	lock, err := daemon.WaitLock(c, server.SiteLock, sites.LockWait, "changing sites")
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, sites.LockWait, "changing sites")
 	if err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	k := &checker{Server: server, ctx: c, webs: map[string]*vhost.Server{}}
-	if k.rows, err = server.Store.Sites(c); err != nil {
+	k := &checker{Server: server, ctx: ctx, webs: map[string]*vhost.Server{}}
+	if k.rows, err = server.Store.Sites(ctx); err != nil {
 		return nil, err
 	}
 
@@ -64,7 +64,7 @@ func Run(c context.Context, server *local.Server, names []string) ([]Result, err
 			continue
 		}
 		k.webs[web.Syntax] = web
-		if err := web.TestConfig(c); err != nil {
+		if err := web.TestConfig(ctx); err != nil {
 			return nil, fault.Hint(fmt.Errorf("cannot test templates: %s fails its own configuration test: %w", web.Name, err), "fix its configuration first")
 		}
 	}

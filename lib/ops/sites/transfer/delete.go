@@ -26,15 +26,15 @@ type DeleteOptions struct {
 
 // Delete takes sites out of the cluster: first on the nodes, then on the manager. If it is cut short, the next call
 // finishes the work.
-func Delete(c context.Context, server *local.Server, domains []string, o DeleteOptions) error {
-	editor, err := sites.Lock(c, server, domains...)
+func Delete(ctx context.Context, server *local.Server, domains []string, o DeleteOptions) error {
+	editor, err := sites.Lock(ctx, server, domains...)
 	if err != nil {
 		return err
 	}
 	var rows []state.SiteRow
 	chosen := map[string]bool{}
 	for _, name := range domains {
-		row, err := sites.Find(c, server, name)
+		row, err := sites.Find(ctx, server, name)
 		if err != nil {
 			return err
 		}
@@ -49,14 +49,14 @@ func Delete(c context.Context, server *local.Server, domains []string, o DeleteO
 	}
 	purged := map[*site.Site]*ownership.Map{} // the sites whose user stays
 	for i := range rows {
-		list, err := sites.OfUser(c, server, &rows[i].Site)
+		list, err := sites.OfUser(ctx, server, &rows[i].Site)
 		if err != nil {
 			return err
 		}
 		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
 			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
 			s := &rows[i].Site
-			owners := OwnersOrNone(c, server, s)
+			owners := OwnersOrNone(ctx, server, s)
 			if slices.Contains(owners.Databases(s, ownership.Shared), s) {
 				server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
 			}
@@ -65,7 +65,7 @@ func Delete(c context.Context, server *local.Server, domains []string, o DeleteO
 			}
 		}
 	}
-	mailDomains, err := MailDomains(c, server, slices.Collect(maps.Keys(chosen)))
+	mailDomains, err := MailDomains(ctx, server, slices.Collect(maps.Keys(chosen)))
 	if err != nil {
 		return err
 	}
@@ -81,27 +81,27 @@ func Delete(c context.Context, server *local.Server, domains []string, o DeleteO
 	}
 
 	// Queue the deletion, and wait for the nodes before the manager removes the sites.
-	lastSeq, err := editor.Delete(c, rows, o.Purge)
+	lastSeq, err := editor.Delete(ctx, rows, o.Purge)
 	if err != nil {
 		return err
 	}
-	nodes, err := editor.Store.Unsettled(c, lastSeq)
+	nodes, err := editor.Store.Unsettled(ctx, lastSeq)
 	if err != nil {
 		return err
 	}
 	if len(nodes) > 0 {
 		editor.WarnIfDown("nodes will not delete anything until it is running")
-		if err := (await.Flags{Asked: true, Timeout: o.Timeout}).Wait(c, server, lastSeq, sites.Baseline()); err != nil {
+		if err := (await.Flags{Asked: true, Timeout: o.Timeout}).Wait(ctx, server, lastSeq, sites.Baseline()); err != nil {
 			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
 		}
 	}
 
-	if err := editor.Remove(c, rows); err != nil {
+	if err := editor.Remove(ctx, rows); err != nil {
 		return err
 	}
 	server.Notef("deleted %s%s", what, inResult)
 	for s, owners := range purged {
-		noteKept(c, server, s, owners)
+		noteKept(ctx, server, s, owners)
 	}
 	for _, name := range mailDomains {
 		server.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
@@ -111,7 +111,7 @@ func Delete(c context.Context, server *local.Server, domains []string, o DeleteO
 }
 
 // noteKept lists what a purge has left of a site whose user has other sites.
-func noteKept(c context.Context, server *local.Server, s *site.Site, owners *ownership.Map) {
+func noteKept(ctx context.Context, server *local.Server, s *site.Site, owners *ownership.Map) {
 	root, links := ownership.Live(server.Root, s).Resolve(s.RelativeRoot())
 	kept := slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
 		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own
@@ -122,8 +122,8 @@ func noteKept(c context.Context, server *local.Server, s *site.Site, owners *own
 }
 
 // OwnersOrNone is sites.Owners for verbs that only report the result. It warns of an error, and returns an empty map.
-func OwnersOrNone(c context.Context, server *local.Server, s *site.Site) *ownership.Map {
-	owners, err := sites.Owners(c, server, s)
+func OwnersOrNone(ctx context.Context, server *local.Server, s *site.Site) *ownership.Map {
+	owners, err := sites.Owners(ctx, server, s)
 	if err != nil {
 		server.Warnf("cannot tell which files and databases belong to %s: %s", s.Domain, err)
 		return &ownership.Map{}

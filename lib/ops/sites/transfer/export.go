@@ -43,8 +43,8 @@ type Export struct {
 }
 
 // NewExport describes a site, or with wholeUser all the sites of its user.
-func NewExport(c context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
-	e, err := describeSites(c, server, s, wholeUser)
+func NewExport(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+	e, err := describeSites(ctx, server, s, wholeUser)
 	if err != nil {
 		return nil, err
 	}
@@ -55,12 +55,12 @@ func NewExport(c context.Context, server *local.Server, s *site.Site, wholeUser 
 }
 
 // describeSites is NewExport without zones and mail.
-func describeSites(c context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
-	list, err := sites.OfUser(c, server, s)
+func describeSites(ctx context.Context, server *local.Server, s *site.Site, wholeUser bool) (*Export, error) {
+	list, err := sites.OfUser(ctx, server, s)
 	if err != nil {
 		return nil, err
 	}
-	e := &Export{server: server, ctx: c, sites: list}
+	e := &Export{server: server, ctx: ctx, sites: list}
 	if wholeUser {
 		slices.SortStableFunc(e.sites, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	}
@@ -82,7 +82,7 @@ func describeSites(c context.Context, server *local.Server, s *site.Site, wholeU
 	for _, s := range e.sites {
 		var pem []byte
 		if s.Certificate != "" {
-			if pem, err = server.Store.SiteCertificate(c, s.Certificate); err != nil {
+			if pem, err = server.Store.SiteCertificate(ctx, s.Certificate); err != nil {
 				return nil, err
 			}
 		}

@@ -51,8 +51,8 @@ type Importer struct {
 }
 
 // New returns an Importer. It fails if the storage is not ready.
-func New(c context.Context, server *local.Server, o Options) (*Importer, error) {
-	return &Importer{Options: o, server: server, ctx: c}, sites.CheckShare(c, server)
+func New(ctx context.Context, server *local.Server, o Options) (*Importer, error) {
+	return &Importer{Options: o, server: server, ctx: ctx}, sites.CheckShare(ctx, server)
 }
 
 // Result is what an import has done, or would do.

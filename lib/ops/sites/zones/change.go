@@ -25,8 +25,8 @@ const (
 )
 
 // lock keeps other processes from changing or serving zones until the verb has ended.
-func lock(c context.Context, server *local.Server) error {
-	file, err := daemon.WaitLock(c, server.ProfileLock, lockWait, "applying this server's profile")
+func lock(ctx context.Context, server *local.Server) error {
+	file, err := daemon.WaitLock(ctx, server.ProfileLock, lockWait, "applying this server's profile")
 	if err == nil {
 		server.Cleanup(func() { file.Close() })
 	}
@@ -34,27 +34,27 @@ func lock(c context.Context, server *local.Server) error {
 }
 
 // LockAll locks the zones, and reads all of them.
-func LockAll(c context.Context, server *local.Server) (*Zones, error) {
-	if err := lock(c, server); err != nil {
+func LockAll(ctx context.Context, server *local.Server) (*Zones, error) {
+	if err := lock(ctx, server); err != nil {
 		return nil, err
 	}
-	return Read(c, server)
+	return Read(ctx, server)
 }
 
 // Lock locks the zones, and reads the one that an argument names, with those around it.
-func Lock(c context.Context, server *local.Server, name string) (*Zones, *dns.Zone, error) {
+func Lock(ctx context.Context, server *local.Server, name string) (*Zones, *dns.Zone, error) {
 	domain, err := dns.ParseZone(name)
 	if err == nil {
-		err = lock(c, server)
+		err = lock(ctx, server)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	z, err := ReadAround(c, server, domain)
+	z, err := ReadAround(ctx, server, domain)
 	if err != nil {
 		return nil, nil, err
 	}
-	zone, err := z.Named(c, name)
+	zone, err := z.Named(ctx, name)
 	return z, zone, err
 }
 
@@ -98,7 +98,7 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 }
 
 // serversWithoutDNS returns a warning for each server that cannot serve zones.
-func serversWithoutDNS(c context.Context, server *local.Server) (warnings []string, err error) {
+func serversWithoutDNS(ctx context.Context, server *local.Server) (warnings []string, err error) {
 	add := func(name string, list []site.MissingPrerequisite) {
 		for _, l := range list {
 			if l.Name == prereq.NameDNS {
@@ -106,14 +106,14 @@ func serversWithoutDNS(c context.Context, server *local.Server) (warnings []stri
 			}
 		}
 	}
-	here, err := desired.MissingPrerequisites(c, server)
+	here, err := desired.MissingPrerequisites(ctx, server)
 	if err != nil {
 		return nil, err
 	}
 	add(server.Identity.Name, here)
 
 	// The last report of a node may be an hour old. Ask those again that lacked something.
-	nodes, err := server.Store.Statuses(c)
+	nodes, err := server.Store.Statuses(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func serversWithoutDNS(c context.Context, server *local.Server) (warnings []stri
 	if len(ids) == 0 {
 		return warnings, nil
 	}
-	nodes, _, err = await.Reports(c, server, ids, askLimit, func() {})
+	nodes, _, err = await.Reports(ctx, server, ids, askLimit, func() {})
 	for i := range nodes {
 		add(nodes[i].Name, nodes[i].Status.Sites.MissingPrerequisites)
 	}
