@@ -28,6 +28,9 @@ func (here *Host) changeNetwork(to netip.AddrPort) (done bool, err error) {
 	if here.Sandboxed() {
 		return false, nil
 	}
+	if here.Config, err = conf.Load(ctx, here.Paths.Config); err != nil {
+		return false, err
+	}
 	members, err := here.Store.Members(ctx)
 	if err = cmp.Or(err, here.ReadFacts(netip.Addr{}, netip.Addr{})); err != nil {
 		return false, err
