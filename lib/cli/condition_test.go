@@ -26,13 +26,13 @@ func conditions() []condition.Condition {
 // TestConditions: pages show all conditions that need attention, the most severe first.
 func TestConditions(t *testing.T) {
 	now := time.Unix(1000, 0)
-	problems := []human.Mark{{"  queue entry 7: halted on web2, web3", human.Bad}, {"  storage /srv: hung for 1m", human.Bad}, {"  backup: overdue", human.Warn}}
+	problems := []human.Mark{{Text: "  queue entry 7: halted on web2, web3", Level: human.Bad}, {Text: "  storage /srv: hung for 1m", Level: human.Bad}, {Text: "  backup: overdue", Level: human.Warn}}
 	if got := condition.Problems(conditions(), now); !slices.Equal(got, problems) {
 		t.Errorf("problems: %v", got)
 	}
 	check(t, "tally", condition.Tally("3 nodes", append(conditions()[1:2], conditions()[3:5]...)), "3 nodes: 2 halted (web2, web3), 1 paused (web1)")
 	check(t, "tally of one", condition.Tally("1 policy", []condition.Condition{{Item: "http", State: "ok"}}), "1 policy: ok")
-	if mark := condition.StateOf(conditions(), "queue"); mark != (human.Mark{"halted", human.Bad}) || condition.StateOf(conditions(), "sites") != nil {
+	if mark := condition.StateOf(conditions(), "queue"); mark != (human.Mark{Text: "halted", Level: human.Bad}) || condition.StateOf(conditions(), "sites") != nil {
 		t.Errorf("%v", mark)
 	}
 	text, err := encodeJSON(Conditions(conditions()[3:4], now))

@@ -54,8 +54,8 @@ var sampleNow = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 
 func sampleNodes() []node {
 	return []node{
-		{name: "web1", state: human.Mark{"current", human.Good}, seq: 12, seen: sampleNow.Add(-3 * time.Minute), took: 192 * time.Second, size: 1536},
-		{name: "web2", state: human.Mark{"halted", human.Bad}, seq: 9, seen: sampleNow.Add(time.Minute), took: 250 * time.Millisecond,
+		{name: "web1", state: human.Mark{Text: "current", Level: human.Good}, seq: 12, seen: sampleNow.Add(-3 * time.Minute), took: 192 * time.Second, size: 1536},
+		{name: "web2", state: human.Mark{Text: "halted", Level: human.Bad}, seq: 9, seen: sampleNow.Add(time.Minute), took: 250 * time.Millisecond,
 			tags: []string{"a", "b"}, last: "E: tab\there\nand\\more \x1b[31m \xff", out: "one\ntwo\x07\n"},
 	}
 }

@@ -21,7 +21,7 @@ func TestRunKeepsOrderAndGoesOnAfterFailure(t *testing.T) {
 	}
 	got := Run(t.Context(), probes, time.Minute)
 	want := []prereq.Check{
-		{"a", prereq.Fail, "a is broken", "fix a"}, {"b", prereq.OK, "b is fine", ""}, {"c", prereq.Warn, "c is odd", "look at c"},
+		{Name: "a", Status: prereq.Fail, Detail: "a is broken", Remedy: "fix a"}, {Name: "b", Status: prereq.OK, Detail: "b is fine"}, {Name: "c", Status: prereq.Warn, Detail: "c is odd", Remedy: "look at c"},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("checks %v, want %v", got, want)
@@ -70,7 +70,7 @@ func TestVerdict(t *testing.T) {
 }
 
 func TestIgnore(t *testing.T) {
-	checks := []prereq.Check{{"disk", prereq.Fail, "full", "df"}, {"os", prereq.OK, "debian", ""}, {"clock", prereq.Fail, "off", "set it"}}
+	checks := []prereq.Check{{Name: "disk", Status: prereq.Fail, Detail: "full", Remedy: "df"}, {Name: "os", Status: prereq.OK, Detail: "debian"}, {Name: "clock", Status: prereq.Fail, Detail: "off", Remedy: "set it"}}
 	got := prereq.Ignore(checks, []string{"disk", "os"})
 	if got[0].Status != prereq.Warn || got[0].Detail != "full (ignored)" || got[1] != checks[1] || got[2] != checks[2] {
 		t.Errorf("ignored: %v", got)
@@ -108,7 +108,7 @@ func TestCheckNames(t *testing.T) {
 }
 
 func TestCheckJSON(t *testing.T) {
-	data, err := json.Marshal([]prereq.Check{{"disk", prereq.Fail, "full", "df"}, {"os", prereq.OK, "debian", ""}})
+	data, err := json.Marshal([]prereq.Check{{Name: "disk", Status: prereq.Fail, Detail: "full", Remedy: "df"}, {Name: "os", Status: prereq.OK, Detail: "debian"}})
 	if err != nil {
 		t.Fatal(err)
 	}
