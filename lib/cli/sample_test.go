@@ -133,7 +133,7 @@ func (v *failVerb) Run(c *Context) error {
 		n := 0
 		return c.Redraw(time.Millisecond, func() error {
 			n++
-			c.Notef("%s", human.Mark{fmt.Sprint("page ", min(n, 2)), human.Bad})
+			c.Notef("%s", human.Mark{Text: fmt.Sprint("page ", min(n, 2)), Level: human.Bad})
 			if err := c.Printf("2\n3\n4\n5\n"); err != nil {
 				return err
 			}
