@@ -52,14 +52,15 @@ type Account struct {
 
 // Site is one site of an account. Its fields mean what those of site.Site do.
 type Site struct {
-	Domain      string   `json:"domain"`
-	Aliases     []string `json:"aliases,omitempty"`
-	Database    string   `json:"database,omitempty"`    // the one of Account.Databases that belongs to this site alone
-	Certificate string   `json:"certificate,omitempty"` // key, certificate and chain, in PEM
-	AutoTLS     bool     `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
+	Domain  string   `json:"domain"`
+	Aliases []string `json:"aliases,omitempty"`
 
 	// Docroot is relative to FilesDir, and PHP can be "yes" for the default version.
 	site.Settings
+
+	Database    string `json:"database,omitempty"`    // the one of Account.Databases that belongs to this site alone
+	Certificate string `json:"certificate,omitempty"` // key, certificate and chain, in PEM
+	AutoTLS     bool   `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
 }
 
 // Root returns the document root, relative to FilesDir.
