@@ -107,10 +107,10 @@ func TestInstallOnDebian(t *testing.T) {
 		"units/apache2.enabled":                   "", // by its package
 	})
 	plan, err := s.installer().Plan([]string{"mariadb", "apache"})
-	if err != nil || len(plan) != 6 || plan[0] != "install 2 packages: apache2 mariadb-server" || s.read("calls") != "" {
+	if err != nil || len(plan) != 6 || plan[0] != "install 3 packages: apache2 mariadb-server mariadb-backup" || s.read("calls") != "" {
 		t.Errorf("%q, %v, after %q", plan, err, s.read("calls"))
 	}
-	s.install("install apache2 mariadb-server\na2enmod expires headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl\nrestart apache2\nrestart mariadb\n", "mariadb", "apache")
+	s.install("install apache2 mariadb-server mariadb-backup\na2enmod expires headers http2 proxy proxy_fcgi proxy_http remoteip rewrite ssl\nrestart apache2\nrestart mariadb\n", "mariadb", "apache")
 	if text := s.read("etc/mysql/mariadb.conf.d/60-iwx.cnf"); !strings.Contains(text, "[mysqld]\nbind_address = *\n") || !strings.Contains(text, "\nserver_id = ") {
 		t.Errorf("the settings are\n%s", text)
 	}
@@ -159,7 +159,7 @@ func TestInstallOnEnterpriseLinux(t *testing.T) {
 		files["modules/"+module] = ""
 	}
 	s := newServer(t, "rhel", files)
-	s.install("install cronie httpd mod_ssl mariadb-server postfix dovecot dovecot-pigeonhole\ninstall postsrsd\nrestart crond\nrestart httpd\nrestart mariadb\nrestart postfix\n",
+	s.install("install cronie httpd mod_ssl mariadb-server mariadb-backup postfix dovecot dovecot-pigeonhole\ninstall postsrsd\nrestart crond\nrestart httpd\nrestart mariadb\nrestart postfix\n",
 		"apache", "cron", "mariadb", "postfix", "dovecot", "rspamd", "postsrsd")
 	if !strings.Contains(s.warnings, "continuing without rspamd") || !strings.Contains(s.read("etc/my.cnf.d/iwx.cnf"), "log_bin") {
 		t.Errorf("warnings %q, settings %q", s.warnings, s.read("etc/my.cnf.d/iwx.cnf"))
@@ -171,7 +171,7 @@ func TestInstallOnEnterpriseLinux(t *testing.T) {
 
 func TestOwnLoopbackAddressStays(t *testing.T) {
 	s := newServer(t, "rhel", map[string]string{"etc/my.cnf.d/bind.cnf": "bind-address = 127.0.0.1\n", "var/lib/mysql/mysql/user.frm": "", "fails": "mysql.user\n"})
-	s.install("install mariadb-server\nrestart mariadb\n", "mariadb")
+	s.install("install mariadb-server mariadb-backup\nrestart mariadb\n", "mariadb")
 	if text := s.read("etc/my.cnf.d/iwx.cnf"); strings.Contains(text, "bind_address") || strings.Contains(text, "skip_name_resolve") {
 		t.Errorf("the settings are\n%s", text)
 	}
