@@ -64,9 +64,19 @@ func TestUnit(t *testing.T) {
 		t.Errorf("systemctl reload: %s", out)
 	}
 
+	killed := 0
 	testenv.Until(t, "the master is there, to be killed", func() bool {
 		is, err := e.master.status(t.Context())
-		return err == nil && syscall.Kill(is.pid, syscall.SIGKILL) == nil
+		if err != nil {
+			return false
+		}
+		killed = is.pid
+		return syscall.Kill(killed, syscall.SIGKILL) == nil
+	})
+	// The old workers keep answering until systemd has killed them too.
+	testenv.Until(t, "there is a new master", func() bool {
+		is, err := e.master.status(t.Context())
+		return err == nil && is.pid != killed && systemctl(t, "is-active", unitName) == "active"
 	})
 	testenv.Until(t, "systemd starts it again, and it is the same", func() bool {
 		is, err := e.Observe(t.Context())
