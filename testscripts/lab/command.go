@@ -269,16 +269,16 @@ func (s *session) waitFor(ts *testscript.TestScript, neg bool, args []string) {
 	wanted := matcher(ts, pattern)
 	s.target(ts, args)
 	deadline := time.After(s.lab.wait)
-	tick := time.NewTicker(300 * time.Millisecond)
-	defer tick.Stop()
 	for {
 		var out, errs bytes.Buffer
+		started := time.Now()
 		err := s.run(ts, nil, &out, &errs, args)
 		done := wanted(out.Bytes(), err)
 		failed := ""
 		if !done {
+			// The server has one processor, so leave most of it to the work that the script waits for.
 			select {
-			case <-tick.C:
+			case <-time.After(min(max(2*time.Since(started), 200*time.Millisecond), 2*time.Second)):
 				continue
 			case <-s.ctx.Done():
 				failed = s.ctx.Err().Error()
