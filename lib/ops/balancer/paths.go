@@ -44,6 +44,15 @@ func (r PathResult) Check() prereq.Check {
 	return prereq.Check{Name: name, Status: r.Status, Detail: r.Detail, Remedy: r.Remedy}
 }
 
+// WarnOfPaths reports the results that are not ok.
+func WarnOfPaths(ui local.UI, results []PathResult) {
+	for _, r := range results {
+		if r.Status != prereq.OK {
+			ui.Warnf("%s: %s; %s", r.Check().Name, r.Detail, r.Remedy)
+		}
+	}
+}
+
 // savedPaths returns the last results. The next test replaces a file that cannot be read.
 func savedPaths(s *local.Server) (list []PathResult) {
 	text, _ := os.ReadFile(s.PathTests)

@@ -211,7 +211,12 @@ func QueueForStandby(ctx context.Context, s *local.Server, node string) (seq uin
 	if err != nil || needs.Features == nil {
 		return 0, err
 	}
-	return appendEntry(ctx, s, installCommand(ctx, s, needs.For(true)), queue.Nodes(node))
+	return QueueFor(ctx, s, node, needs.For(true))
+}
+
+// QueueFor queues the installation of programs on the node with an ID.
+func QueueFor(ctx context.Context, s *local.Server, node string, programs []string) (seq uint64, err error) {
+	return appendEntry(ctx, s, installCommand(ctx, s, programs), queue.Nodes(node))
 }
 
 func installCommand(ctx context.Context, s *local.Server, args []string) *queue.Command {

@@ -5,6 +5,7 @@ import (
 	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/balancer/engines"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
@@ -36,7 +37,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if _, err := lb.AbilityOf(b.Setup.Engine); err != nil {
 		return err
 	}
-	if err := b.chooseEngine(c); err != nil {
+	if err := engines.PrepareStart(c, b.Balancing); err != nil {
 		return err
 	}
 	if err := b.saveStopped(c, false); err != nil {

@@ -97,7 +97,7 @@ func (v *vipAddVerb) Run(c *cli.Context, b *balancing) error {
 		return err
 	}
 	results, err := balancer.TestPaths(c, b.Server)
-	warnOfPaths(c, slices.DeleteFunc(results, func(r balancer.PathResult) bool { return r.Node != "" || r.VIP != addr }))
+	balancer.WarnOfPaths(c, slices.DeleteFunc(results, func(r balancer.PathResult) bool { return r.Node != "" || r.VIP != addr }))
 	return err
 }
 
