@@ -40,12 +40,24 @@ func (m *Managers) follow(zone string, list []Set) {
 				data = m.extendSPF(data)
 			} else if slices.Contains(m.Absent, addr) {
 				data = m.Present[0].String()
+				m.followIPv6(set, list)
 			}
 			if !slices.Contains(changed, data) {
 				changed = append(changed, data)
 			}
 		}
 		set.Data = changed
+	}
+}
+
+// followIPv6 moves a name's AAAA record along with its only A record, or drops it if the manager has no IPv6 address.
+func (m *Managers) followIPv6(moved *Set, list []Set) {
+	for i, set := range list {
+		if moved.Type == "A" && len(moved.Data) == 1 && set.Name == moved.Name && set.Type == "AAAA" && len(set.Data) == 1 {
+			if list[i].Data = nil; len(m.Present) > 1 && m.Present[1].Is6() {
+				list[i].Data = []string{m.Present[1].String()}
+			}
+		}
 	}
 }
 

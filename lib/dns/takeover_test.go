@@ -36,3 +36,22 @@ func TestRecordsFollowTakeover(t *testing.T) {
 		t.Error("the stored zone was changed")
 	}
 }
+
+func TestIPv6FollowsTakeover(t *testing.T) {
+	zone := &Zone{Name: "example.org", Imported: true, Sets: []Set{
+		{Name: Apex, Type: "MX", Data: []string{"10 mail.example.org."}},
+		{Name: "mail", Type: "A", Data: []string{"192.0.2.1"}},
+		{Name: "mail", Type: "AAAA", Data: []string{"2001:db8::1"}},
+	}}
+	old := []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	for second, want := range map[string]int{"2001:db8::2": 1, "192.0.2.3": 0} {
+		present := []netip.Addr{netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr(second)}
+		text, err := Render(zone, &Defaults{Servers: []Host{{"web1", present[:1]}}, Managers: Managers{present, old, old}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := text(1); strings.Count(got, "AAAA") != want || strings.Count(got, second) != want {
+			t.Errorf("with the managers at %v:\n%s", present, got)
+		}
+	}
+}
