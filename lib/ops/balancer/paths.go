@@ -29,10 +29,11 @@ type PathResult struct {
 	preflight.Result
 	Node, Name string
 
-	Absent   bool // nobody took part in the test, or nothing depends on it
-	Awaited  bool // the node can take part, but never has
-	Passed   bool // the path has worked at some time
-	Repeated bool // the previous test had the same result
+	Absent    bool // nobody took part in the test, or nothing depends on it
+	Awaited   bool // the node can take part, but never has
+	Passed    bool // the path has worked at some time
+	Inherited bool // the path was in use before iwx began to test paths
+	Repeated  bool // the previous test had the same result
 }
 
 // Check returns the result as iwx-lb preflight shows it.
@@ -53,12 +54,16 @@ func WarnOfPaths(ui local.UI, results []PathResult) {
 	}
 }
 
-// savedPaths returns the last results. The next test replaces a file that cannot be read.
+// savedPaths returns the last results, or nil if an earlier version set up this manager and no test has run
+// since. The next test replaces a file that cannot be read.
 func savedPaths(s *local.Server) (list []PathResult) {
 	text, _ := os.ReadFile(s.PathTests)
 	_ = json.Unmarshal(text, &list)
 	return list
 }
+
+// ResetPaths makes a new manager test every path before it uses it.
+func ResetPaths(s *local.Server) error { return atomicfile.Write(s.PathTests, []byte("[]"), 0o600) }
 
 func findPath(list []PathResult, node string, path lb.Path) PathResult {
 	if i := slices.IndexFunc(list, func(r PathResult) bool { return r.Node == node && r.Path == path }); i >= 0 {
@@ -68,7 +73,8 @@ func findPath(list []PathResult, node string, path lb.Path) PathResult {
 }
 
 // savePaths combines new results with the previous ones. A node's path that has failed stays failed until it passes.
-func savePaths(s *local.Server, results []PathResult) error {
+// inUse says that the cluster has been balancing.
+func savePaths(s *local.Server, results []PathResult, inUse bool) error {
 	before := savedPaths(s)
 	after := lists.Map(results, func(r PathResult) PathResult {
 		old := findPath(before, r.Node, r.Path)
@@ -76,6 +82,7 @@ func savePaths(s *local.Server, results []PathResult) error {
 			old.Absent = true
 			return old
 		}
+		r.Inherited = old.Inherited || before == nil && inUse
 		r.Awaited, r.Passed, r.Repeated = r.Awaited && old.Awaited, old.Passed || r.Passed || r.Node != "" && r.Status == prereq.OK, r.Status == old.Status && (r.Absent == old.Absent || r.Status == prereq.Fail)
 		return r
 	})
@@ -89,12 +96,14 @@ func savePaths(s *local.Server, results []PathResult) error {
 
 const notTested = "its network path has not been tested yet"
 
-// blocked returns lb.Server.Blocked. A node leaves a pool only if its path has worked before, so that the first test
-// after an upgrade changes nothing.
+// blocked returns lb.Server.Blocked. A node leaves a pool only if its path has worked before. Until then, an
+// inherited path is only reported, so that an upgrade changes no pool.
 func blocked(results []PathResult, setup *lb.Setup, server *lb.Server, reachable bool) map[lb.Path]lb.Block {
 	blocks := map[lb.Path]lb.Block{}
 	for _, path := range pathsOf(setup, server) {
-		if r := findPath(results, server.ID, path); r.Status == prereq.Fail {
+		if r := findPath(results, server.ID, path); results == nil || r.Inherited && !r.Passed {
+			continue
+		} else if r.Status == prereq.Fail {
 			blocks[path] = lb.Block{Reason: r.Detail + "; fix: " + r.Remedy, Evict: r.Passed && r.Repeated}
 		} else if r.Awaited && reachable {
 			blocks[path] = lb.Block{Reason: notTested}

@@ -20,13 +20,20 @@ func TestBlocked(t *testing.T) {
 	for series, want := range map[string]string{
 		"": "not added", "absent absent": "not added", "warn": "used", "ok absent": "used", "fail fail fail": "not added", "ok fail": "not added",
 		"ok fail fail": "removed", "ok fail fail warn": "removed", "ok fail fail ok": "used",
+		"upgrade": "used", "upgrade absent": "used", "upgrade absent fail fail": "used", "upgrade fail ok fail fail": "removed",
 	} {
 		dir := t.TempDir()
 		s := &local.Server{Paths: host.Paths{PathTests: filepath.Join(dir, "paths"), Balance: dir}}
-		for word := range strings.FieldsSeq(series) {
+		tests, upgraded := strings.CutPrefix(series, "upgrade")
+		if !upgraded {
+			if err := ResetPaths(s); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for word := range strings.FieldsSeq(tests) {
 			r := PathResult{Path: path, Node: node.ID, Absent: word == "absent", Awaited: word == "absent"}
 			r.Status = prereq.Status(strings.Replace(word, "absent", "warn", 1))
-			if err := savePaths(s, []PathResult{r}); err != nil {
+			if err := savePaths(s, []PathResult{r}, true); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -80,7 +80,8 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 	defer lock.Close()
 	c, err1 := desired.LoadAddresses(ctx, s)
 	here, err2 := host.Addresses()
-	if err := errors.Join(err1, err2); err != nil {
+	verdicts, err3 := s.Store.Verdicts(ctx)
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return nil, err
 	}
 	paths, failed := pathtest.Paths(here, c.Balancing.Addrs())
@@ -142,7 +143,7 @@ func TestPaths(ctx context.Context, s *local.Server) (results []PathResult, err 
 		}
 		results = append(results, r)
 	}
-	return results, savePaths(s, results)
+	return results, savePaths(s, results, len(verdicts) > 0)
 }
 
 // exchange gives the nodes their orders, and sends packets until those that are reachable have reported. It returns the

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/lb/ipvs"
 	"iwx/lib/lb/vip"
 	"iwx/lib/local"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -122,7 +123,7 @@ func (here *Host) engineStep() Step {
 		},
 		do: func() error {
 			if !here.Sandboxed() {
-				if err := atomicfile.Write(here.EngineOpen, nil, 0o600); err != nil {
+				if err := cmp.Or(atomicfile.Write(here.EngineOpen, nil, 0o600), balancer.ResetPaths(here.Server)); err != nil {
 					return err
 				}
 			}

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/local/teardown"
 	"iwx/lib/mail"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/balancer"
 	"iwx/lib/ops/setup"
 	"iwx/lib/queue"
 	"iwx/lib/snapshot"
@@ -239,7 +240,7 @@ func (u *unpacked) putInPlace(here *setup.Host) error {
 	}
 	here.Identity = u.identity
 	here.Store, err = state.OpenAt(here.Ctx, here.Paths)
-	return cmp.Or(err, here.Clear())
+	return cmp.Or(err, here.Clear(), balancer.ResetPaths(here.Server))
 }
 
 // place installs one file of the backup, unless it is the state.
