@@ -15,17 +15,11 @@ import (
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/lists"
 )
 
 // hasPolicy reports whether there is such a policy.
 func (c *Cluster) hasPolicy(such func(*lb.Policy) bool) bool {
-	for i := range c.Balancing.Policies {
-		if such(&c.Balancing.Policies[i]) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.Balancing.Policies, func(p lb.Policy) bool { return such(&p) })
 }
 
 // KindWatch is the kind of the item with the ports and virtual IPs of a node whose state the
@@ -80,7 +74,9 @@ func (c *Cluster) addEndpoint(profile *items, id string, addr netip.Addr) {
 // name of a site: those of the settings, and the manager.
 func (c *Cluster) endpointClients() []netip.Prefix {
 	list := append(c.ownAddresses(), c.Config.LB.Allowed()...)
-	list = append(list, lists.Map(c.BalancedAt(c.ownAddress())[1:], host.Single)...)
+	for _, addr := range c.BalancedAt(c.ownAddress())[1:] {
+		list = append(list, host.Single(addr), host.Single(cmp.Or(c.Source6, addr)))
+	}
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)
 }
@@ -96,12 +92,15 @@ func (c *Cluster) addRealIP(profile *items, id string, addr netip.Addr) {
 		spec.Balancers = c.ownAddresses()
 	}
 	services := c.Balancing.ProxiedServices(id)
-	if n := c.member(id); c.Config.LB.CDN != "" && (n == nil || n.Network != nil) {
+	if n := c.member(id); n == nil || n.Network != nil {
 		web := realip.Spec{CDN: conf.Prefixes(c.Config.LB.CDN)}
-		if len(services) > 0 && services[0].Name == "http" {
+		if len(spec.Balancers) > 0 && len(services) > 0 && services[0].Name == "http" {
 			web.Balancers, services = spec.Balancers, services[1:]
+			web.Passthrough = !c.Balancing.External && c.hasPolicy(func(p *lb.Policy) bool { return p.ServerPort == 443 })
 		}
-		profile.add(realip.Item("http", web))
+		if len(web.CDN)+len(web.Balancers) > 0 {
+			profile.add(realip.Item("http", web))
+		}
 	}
 	if len(spec.Balancers) == 0 {
 		return

@@ -245,7 +245,7 @@ func load(ctx context.Context, s *local.Server, members []cluster.Registration) 
 		if err != nil {
 			return nil, err
 		}
-		c.Outward, c.NoIPv6 = host.Outward(here), !host.SourceTo(host.Internet()[1]).IsValid()
+		c.Outward, c.Source6 = host.Outward(here, c.movable()...), host.SourceTo(host.Internet()[1])
 	}
 	c.InheritsKeys = sftp.Inherited(s.Root)
 	c.Standby, err = s.Store.Standby(ctx)
@@ -321,7 +321,7 @@ type Cluster struct {
 	Sandboxed bool // with a root directory of its own, the server itself is not changed
 
 	Outward        []netip.Addr // the manager's, see host.Outward
-	NoIPv6         bool         // it has no IPv6 route to the internet
+	Source6        netip.Addr   // of the manager's IPv6 connections, which may be a temporary one; zero without a default route
 	Failover       state.Failover
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see sftp.Inherited

@@ -95,10 +95,15 @@ func (c *Cluster) Floating() (list []netip.Addr) {
 	return list
 }
 
+// movable is Floating without the only address of a single server.
+func (c *Cluster) movable() []netip.Addr {
+	return slices.DeleteFunc(c.Floating(), func(a netip.Addr) bool { return a == c.Identity.Address })
+}
+
 // addHostKeys has a manager that has taken over present the SSH host keys that customers know.
 func (c *Cluster) addHostKeys(profile *items) {
 	if c.InheritsKeys && !c.Sandboxed {
-		profile.add(converge.Make(sftp.Kind, "host keys", slices.DeleteFunc(c.Floating(), func(a netip.Addr) bool { return a == c.Identity.Address })))
+		profile.add(converge.Make(sftp.Kind, "host keys", c.movable()))
 	}
 }
 

@@ -24,17 +24,17 @@ func LoadAddresses(ctx context.Context, s *local.Server) (*Cluster, error) {
 	return load(ctx, s, members)
 }
 
-// outward returns host.Outward for the server with a cluster address.
-func (c *Cluster) outward(addr netip.Addr) []netip.Addr {
+// outward returns host.Outward for the server with a cluster address, and whether it has an IPv6 default route.
+func (c *Cluster) outward(addr netip.Addr) (list []netip.Addr, routesIPv6 bool) {
 	if addr == c.ownAddress() {
-		return c.Outward
+		return c.Outward, c.Source6.IsValid()
 	}
 	for i := range c.Members {
 		if n := &c.Members[i]; n.Address == addr && n.Network != nil {
-			return n.Network.Outward[:min(2, len(n.Network.Outward))]
+			return n.Network.Outward[:min(2, len(n.Network.Outward))], !n.Network.NoIPv6
 		}
 	}
-	return nil
+	return nil, false
 }
 
 // Public returns the addresses under which the world knows servers and virtual IPs: those in the settings, or else the
@@ -44,9 +44,10 @@ func (c *Cluster) Public(addrs ...netip.Addr) (list []netip.Addr) {
 		found := c.Config.Cluster.Public(addr)
 		if found == nil {
 			found = []netip.Addr{addr}
-			for _, other := range c.outward(addr) {
+			outward, routesIPv6 := c.outward(addr)
+			for _, other := range outward {
 				switch other = append(c.Config.Cluster.Public(other), other)[0]; {
-				case !host.IsPublic(other) || other.Zone() != "" || other.Is6() && c.NoIPv6:
+				case !host.IsPublic(other) || other.Zone() != "" || other.Is6() && !routesIPv6:
 				case other.Is4() != addr.Is4():
 					found = append(found, other)
 				case !host.IsPublic(addr):
@@ -77,7 +78,8 @@ func (c *Cluster) Unpublished() (private []string, anyPublic bool) {
 // the IP version, so it needs a second one for virtual IPs of the other version.
 func (c *Cluster) BalancedAt(addr netip.Addr) []netip.Addr {
 	list := []netip.Addr{addr}
-	for _, other := range c.outward(addr) {
+	outward, _ := c.outward(addr)
+	for _, other := range outward {
 		if b := &c.Balancing; other.Is4() != addr.Is4() && b.Engine == "ipvs" && !b.External && host.OfFamily(b.Addrs(), other).IsValid() {
 			list = append(list, other)
 		}

@@ -195,6 +195,8 @@ func (h Host) quorumIP(ctx context.Context) Result {
 	case !found && h.AddsIP:
 		if err := vip.Usable(ctx, h.Facts.Addresses, h.QuorumIP, h.ProbeAddress); err != nil {
 			return fail(fault.HintOf(err), "%s", strings.TrimPrefix(fault.Message(err), "virtual IP "))
+		} else if stray := vip.Stray(ctx, h.Facts.Addresses, h.QuorumIP); stray != "" {
+			return warn("if it is a typo: iwx-cluster-setup quorum-ip IP", "%s", stray)
 		}
 		return ok("%s is unused; iwx will add it", h.QuorumIP)
 	case !found:

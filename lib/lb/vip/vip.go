@@ -157,7 +157,15 @@ func (h *heldAddress) isHeld() bool {
 	if h.Role == Announced && !h.addedByUs() {
 		return h.heldOn("") != ""
 	}
-	return h.heldOn(h.link.Interface) != ""
+	return h.heldOn(h.link.Interface) != "" && !h.comesFirst()
+}
+
+// comesFirst reports whether the kernel sends from this IPv4 address instead of the server's own, because the latter
+// was added again, as after a lost lease. Among /32 addresses, only their order decides.
+func (h *heldAddress) comesFirst() bool {
+	return h.addr.Is4() && h.link.Prefix == host.Single(h.addr) && slices.ContainsFunc(h.here[slices.Index(h.here, h.link):], func(a host.Address) bool {
+		return a.Interface == h.link.Interface && a.Addr().Is4() && a.Addr().IsGlobalUnicast() && h.changes.Addresses[a.Addr()] == ""
+	})
 }
 
 // Check implements converge.Applier. It returns the first change that Apply would make to the address, its
@@ -297,8 +305,8 @@ func (h *heldAddress) add(ctx context.Context, k *kernel) error {
 		}
 	}
 
-	// Delete it from its former interface. Record the new one before adding it, in case of a crash.
-	if former := h.changes.Addresses[h.addr]; former != "" && former != h.link.Interface {
+	// Delete it from its former place. Record the interface before adding it, in case of a crash.
+	if former := h.changes.Addresses[h.addr]; former != "" {
 		if err := k.deleteAddress(former, h.addr); err != nil {
 			return err
 		}
@@ -372,7 +380,7 @@ func Network(here []host.Address, addr netip.Addr) (host.Address, error) {
 	for _, held := facts.Find(near); held; _, held = facts.Find(near) {
 		near = near.Next()
 	}
-	own, routed := facts.Find(host.SourceTo(near))
+	own, routed := facts.Find(host.StableSourceTo(near))
 	if routed && own.Interface != loopback && own.Addr().IsGlobalUnicast() && (host.IsPublic(addr) || !host.IsPublic(own.Addr())) {
 		return own, nil
 	}
@@ -413,6 +421,15 @@ func Usable(ctx context.Context, here []host.Address, addr netip.Addr, holder fu
 		return err
 	}
 	return inUse(link.Interface, addr, other)
+}
+
+// Stray returns a warning if only the default route leads to a private address, which suggests a typo; otherwise "".
+func Stray(ctx context.Context, here []host.Address, addr netip.Addr) string {
+	link, _ := Network(here, addr)
+	if router := Gateway(ctx, addr); addr.IsPrivate() && !link.Prefix.Contains(addr) && router == Gateway(ctx, host.OfFamily(host.Internet(), addr)) {
+		return fmt.Sprintf("%s is not in any of this server's networks, so it works only if the router %s sends it here", addr, router)
+	}
+	return ""
 }
 
 func inUse(link string, addr netip.Addr, other net.HardwareAddr) error {

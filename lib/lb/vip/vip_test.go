@@ -576,3 +576,51 @@ func TestNoNetwork(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestOwnAddresses checks that neither a floating IP nor a temporary address is taken for the server's own.
+func TestOwnAddresses(t *testing.T) {
+	s, _ := link(t)
+	want := func(floating ...netip.Addr) {
+		t.Helper()
+		s.do(func() {
+			here, _ := host.Addresses()
+			if got := host.Outward(here, floating...); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}) {
+				t.Errorf("the outward addresses among %v are %v", here, got)
+			}
+		})
+	}
+	s.ip("-4 address flush dev eth0")
+	s.ip("address add 203.0.113.1/32 dev eth0")
+	s.ip("route add default via 172.31.1.1 dev eth0 onlink")
+	s.ip("route add default via 2001:db8::2")
+	floating := item(t, "198.51.100.7", vip.Spec{Role: vip.Announced})
+	s.apply(floating)
+	s.ip("address delete 203.0.113.1/32 dev eth0")
+	s.apply(floating)
+	s.ip("address add 203.0.113.1/32 dev eth0")
+	want(netip.MustParseAddr("198.51.100.7"))
+	s.apply(floating)
+	want()
+
+	for name, value := range map[string]string{"accept_dad": "0", "use_tempaddr": "2"} {
+		s.do(func() { must(t, os.WriteFile("/proc/sys/net/ipv6/conf/eth0/"+name, []byte(value), 0o644)) })
+	}
+	s.ip("address change 2001:db8::1/64 dev eth0 mngtmpaddr nodad")
+	testenv.Until(t, "the kernel prefers a temporary address", func() bool { return !strings.Contains(s.ip("route get 2001:db8:1::1"), "src 2001:db8::1 ") })
+	want()
+}
+
+func TestStray(t *testing.T) {
+	s, _ := link(t)
+	s.ip("address add 10.0.0.1/24 dev eth0")
+	s.ip("route add default via 10.0.0.254")
+	s.ip("route add 10.1.0.0/16 via 10.0.0.253")
+	s.do(func() {
+		here, _ := host.Addresses()
+		for addr, want := range map[string]bool{"10.0.0.10": false, "10.1.0.10": false, "10.9.0.10": true} {
+			if got := vip.Stray(t.Context(), here, netip.MustParseAddr(addr)); (got != "") != want {
+				t.Errorf("%s: the warning is %q", addr, got)
+			}
+		}
+	})
+}

@@ -17,6 +17,7 @@ type Outgoing struct {
 	Sources   []netip.Addr // one for each address family in use
 	HELO      string
 	SmartHost bool
+	Temporary bool // the kernel prefers a temporary IPv6 address to the one in Sources
 }
 
 // FindOutgoing returns how the Postfix below root sends mail.
@@ -42,9 +43,10 @@ func FindOutgoing(ctx context.Context, root string) (*Outgoing, error) {
 			source = own[0]
 		}
 		if !source.IsValid() || source.IsUnspecified() {
-			if source = host.SourceTo(host.Internet()[i]); !source.IsGlobalUnicast() {
+			if source = host.StableSourceTo(host.Internet()[i]); !source.IsGlobalUnicast() {
 				continue
 			}
+			o.Temporary = source != host.SourceTo(host.Internet()[i])
 		}
 		o.Sources = append(o.Sources, source)
 	}

@@ -18,6 +18,9 @@ import (
 // publicSources returns the addresses that others see mail come from. Behind NAT, those of the mail host are the best guess.
 func (d *domainChecker) publicSources(host []netip.Addr) (list []netip.Addr) {
 	for _, source := range d.outgoing.Public(d.server.Config.Cluster) {
+		if source.Is6() && d.outgoing.Temporary && !d.outgoing.SmartHost {
+			d.add("IPv6", "temporary", condition.Failed, "mail leaves from a temporary IPv6 address, which fails SPF", fmt.Sprintf("postconf smtp_bind_address6=%s && postfix reload", source))
+		}
 		if !source.IsPrivate() {
 			list = append(list, source)
 			continue

@@ -194,8 +194,14 @@ func (here *Host) checkNewQuorumIP(to netip.AddrPort) error {
 		return fault.Hint(fault.New(fault.Usage, "%s is a public address outside this server's segments, so files and databases would cross the internet", addr),
 			"choose an unused address in the private network; for a floating IP: iwx-lb vip add %s", addr)
 	}
+	if balancing, err := here.Store.Balancing(here.Ctx); err != nil || balancing.HasVIP(addr) {
+		return cmp.Or(err, fault.Hint(fault.New(fault.Usage, "%s is a virtual IP", addr), "choose an unused address in the private network"))
+	}
 	a, found := facts.Find(to.Addr())
 	if !found && (held.Quorum || id.Address == id.Manager.Addr()) { // the profile will add it
+		if stray := vip.Stray(here.Ctx, facts.Addresses, addr); stray != "" {
+			here.Warnf("%s", stray)
+		}
 		return vip.Usable(here.Ctx, facts.Addresses, addr, host.ProbeAddress)
 	}
 	if !found {

@@ -35,10 +35,11 @@ const Kind = "client-address"
 
 // Spec is the content of an item.
 type Spec struct {
-	Listen    netip.AddrPort `json:"listen,omitzero"`  // where the service expects the PROXY protocol; none for HTTP without TLS
-	Balancers []netip.Prefix `json:"balancers"`        // the proxies that the service trusts
-	CDN       []netip.Prefix `json:"cdn,omitempty"`    // of "http": the networks whose headers name the visitor and the scheme
-	Secure    bool           `json:"secure,omitempty"` // of DefaultHost: also at port 443
+	Listen      netip.AddrPort `json:"listen,omitzero"`       // where the service expects the PROXY protocol; none for HTTP without TLS
+	Balancers   []netip.Prefix `json:"balancers"`             // the proxies that the service trusts
+	CDN         []netip.Prefix `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
+	Passthrough bool           `json:"passthrough,omitempty"` // of "http": the balancers may also connect to port 443, without decrypting
+	Secure      bool           `json:"secure,omitempty"`      // of DefaultHost: also at port 443
 }
 
 // Item returns the item of a service.

@@ -20,19 +20,18 @@ type web struct {
 
 func (w web) String() string { return w.Name }
 
-func (w web) change(spec Spec) vhost.Change {
+func (w web) changes(spec Spec) []vhost.Change {
 	if w.service == DefaultHost {
-		return w.DefaultHost(spec.Balancers, spec.Secure)
+		return []vhost.Change{w.DefaultHost(spec.Balancers, spec.Secure)}
 	}
 	if spec.CDN != nil {
-		return w.BehindCDN(spec.Balancers, spec.CDN)
+		return []vhost.Change{w.BehindCDN(spec.Balancers, spec.CDN), w.Passthrough(spec.Passthrough)}
 	}
-	return w.Forwarded(spec.Balancers)
+	return []vhost.Change{w.Forwarded(spec.Balancers), w.Passthrough(spec.Passthrough)}
 }
 
 func (w web) differs(_ context.Context, spec Spec) (bool, error) {
-	c := w.change(spec)
-	return w.Difference(c.Domain, c.Text) != "", nil
+	return w.Missing(w.changes(spec)) != nil, nil
 }
 
 func (w web) put(ctx context.Context, spec Spec) (changed bool, err error) {
@@ -41,11 +40,11 @@ func (w web) put(ctx context.Context, spec Spec) (changed bool, err error) {
 			return false, err
 		}
 	}
-	err = w.Put(ctx, []vhost.Change{w.change(spec)})
+	err = w.Put(ctx, w.changes(spec))
 	return err == nil, err
 }
 
-func (w web) drop(ctx context.Context) error { return w.Put(ctx, []vhost.Change{w.change(Spec{})}) }
+func (w web) drop(ctx context.Context) error { return w.Put(ctx, w.changes(Spec{})) }
 
 // webTLS is a web server, for HTTPS that balancers pass through.
 type webTLS struct{ *vhost.Server }

@@ -18,8 +18,8 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-// forwardedFile is the name of the file of Forwarded. It is no domain: it has no dot.
-const forwardedFile = "clients"
+// The files of Forwarded and Passthrough have names without a dot, so that no domain can clash with them.
+const forwardedFile, passthroughFile = "clients", "passthrough"
 
 // clientsNotice is the first line of the files that belong to no site.
 const clientsNotice = "# Made by iwx-queued(8), see iwx-lb(8): changes are overwritten.\n"
@@ -36,6 +36,16 @@ func (s *Server) Forwarded(balancers []netip.Prefix) Change {
 	}
 	return Change{Domain: forwardedFile, Text: clientsNotice + s.remoteIP() +
 		"RemoteIPHeader X-Forwarded-For\nRemoteIPInternalProxy " + strings.Join(Addresses(balancers), " ") + "\n"}
+}
+
+// Passthrough returns the change with which TLS virtual hosts ignore X-Forwarded-For. A balancer that does not decrypt
+// cannot add to that header, so all of it is the visitor's. No request has a header named ":", or a broadcast source.
+func (s *Server) Passthrough(on bool) Change {
+	c := Change{Domain: passthroughFile}
+	if on {
+		c.Text = clientsNotice + map[string]string{"apache": "RemoteIPHeader :\n", "nginx": "set_real_ip_from 255.255.255.255;\n"}[s.Syntax]
+	}
+	return c
 }
 
 // realIPFrom returns the balancers for ngx_http_realip_module.

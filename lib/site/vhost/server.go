@@ -109,8 +109,8 @@ const (
 func (s *Server) File(domain string) string {
 	name := filePrefix + domain + fileSuffix
 	switch {
-	case domain == proxiedFile && s.Syntax == "nginx":
-		name = "iwx-proxied.listen" // servers include it
+	case domain == proxiedFile && s.Syntax == "nginx", domain == passthroughFile:
+		name = filePrefix + domain + ".listen" // virtual hosts include it
 	case domain == proxiedFile || domain == otherNamesFile:
 		name = "zz-iwx-" + domain + fileSuffix // after all sites
 	}

@@ -77,7 +77,7 @@ func Read(root string, given ...netip.Addr) (Facts, error) {
 		return Facts{}, err
 	}
 	if f.Network = new(Network); !p.Sandboxed() {
-		f.Network.Outward = Outward(f.Addresses)
+		f.Network = &Network{Outward(f.Addresses), !SourceTo(Internet()[1]).IsValid()}
 	}
 	if f.Users, f.Services, err = readUsers(p.Passwd); err != nil {
 		return Facts{}, err

@@ -3,12 +3,17 @@ package host
 import (
 	"net"
 	"net/netip"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // Network describes how a server is connected to the world. Versions that send it also support the firewall, a CDN
 // and the test of the visitors' ports.
 type Network struct {
 	Outward []netip.Addr `json:"outward,omitempty"` // see Outward
+	NoIPv6  bool         `json:"no_ipv6,omitempty"` // it has no IPv6 default route
 }
 
 // Internet returns an IPv4 and an IPv6 address that only a default route leads to. They are for route lookups.
@@ -18,8 +23,20 @@ func Internet() []netip.Addr {
 
 // SourceTo returns the address from which this server would connect to another, or the zero address if it has no
 // route there. Connecting a UDP socket sends nothing.
-func SourceTo(addr netip.Addr) netip.Addr {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 9)))
+func SourceTo(addr netip.Addr) netip.Addr { return sourceTo(net.Dialer{}, addr) }
+
+// StableSourceTo is like SourceTo, but avoids temporary IPv6 addresses, which change daily (RFC 8981).
+func StableSourceTo(addr netip.Addr) netip.Addr {
+	const preferPublic = 2 // IPV6_PREFER_SRC_PUBLIC, RFC 5014; an IPv4 socket rejects the option
+	return sourceTo(net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_ADDR_PREFERENCES, preferPublic)
+		})
+	}}, addr)
+}
+
+func sourceTo(dialer net.Dialer, addr netip.Addr) netip.Addr {
+	conn, err := dialer.Dial("udp", netip.AddrPortFrom(addr, 9).String())
 	if err != nil {
 		return netip.Addr{}
 	}
@@ -28,13 +45,14 @@ func SourceTo(addr netip.Addr) netip.Addr {
 }
 
 // Outward returns this server's main IPv4 and IPv6 addresses, as far as it has them: the source of the default route,
-// or without one, its first address in a network. here has all of its addresses.
-func Outward(here []Address) (list []netip.Addr) {
+// or without one, its first address in a network. here has all of its addresses. If the source is among the floating
+// ones, the next address on that interface replaces it.
+func Outward(here []Address, floating ...netip.Addr) (list []netip.Addr) {
 	for _, far := range Internet() {
-		source := SourceTo(far)
+		source, routed := Facts{Addresses: here}.Find(StableSourceTo(far))
 		for _, a := range here {
-			first := !source.IsValid() && a.Addr().Is4() == far.Is4() && !a.Prefix.IsSingleIP()
-			if (first || a.Addr() == source) && a.Addr().IsGlobalUnicast() && a.Interface != "lo" {
+			main := a == source || !routed && !a.Prefix.IsSingleIP() || slices.Contains(floating, source.Addr()) && a.Interface == source.Interface
+			if main && a.Addr().Is4() == far.Is4() && a.Addr().IsGlobalUnicast() && a.Interface != "lo" && !slices.Contains(floating, a.Addr()) {
 				list = append(list, a.Addr())
 				break
 			}
