@@ -39,6 +39,7 @@ const (
 type sentry struct {
 	*nodeDaemon
 	observer atomic.Pointer[failover.Observer] // nil unless this node is in the ring
+	trying   atomic.Bool                       // this standby has decided on a failover, which has not ended
 
 	mu     sync.Mutex
 	report failover.Report
@@ -153,8 +154,7 @@ func (s *sentry) failoverBegun() bool {
 		return !setup.IsMissing(s.Witnessed)
 	}
 	locked, err := flock.IsLocked(failover.LockFile(s.Run))
-	state := s.current().Decision.State
-	return locked || err != nil || state == failover.Promote || state == failover.Running
+	return locked || err != nil || s.trying.Load()
 }
 
 // recordFailover implements failover.Observer's Record. The file is empty, so that it fits on a full disk.
@@ -199,7 +199,7 @@ func (d *decider) decide(ctx context.Context) error {
 	if spec.RingID() != d.saved.Ring || !d.observer.Load().Probed() {
 		return nil
 	}
-	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away}
+	f := failover.Facts{Delay: spec.Delay, Answers: view.Answers, Away: view.Away, Trying: d.trying.Load()}
 	f.Paused = wait.Left(spec.PausedUntil, failover.MaxPause, now)+wait.Left(failover.LocalPause(d.Run), failover.MaxPause, now) > 0
 	pause := map[failover.State]time.Duration{failover.Ready: checkSeldom, failover.NotReady: checkOften, failover.Paused: checkOften, failover.Refused: checkOften}[d.saved.Decision.State]
 	outage := d.observer.Load().Observed().Outage
@@ -219,8 +219,11 @@ func (d *decider) decide(ctx context.Context) error {
 	memory, decision := failover.Decide(d.saved.Memory, f)
 	if decision.State == failover.Ready || decision.State == failover.Promote { // only then is it worth asking MariaDB
 		f.Unfit = failover.ProblemOf(d.checkFit(ctx, &spec, f.Answers, memory.Heard))
-		if f.Answers {
-			d.saved.Unfit = f.Unfit
+		if report := d.current(); f.Answers { // the test cannot be repeated once the manager is lost; the fence decides then
+			if d.saved.Unfit = f.Unfit; report.Tested == "" && spec.Fence.Check() == nil {
+				report.Fence.Reason = "the fence has not been tested yet"
+			}
+			f.Unfit = cmp.Or(report.Fence, f.Unfit)
 		}
 		f.Unfit = cmp.Or(f.Unfit, d.saved.Unfit) // a replica that had lost touch looks like any other now
 		memory, decision = failover.Commit(d.saved.Memory, f, spec.Caller(ctx))
@@ -247,11 +250,6 @@ func (d *decider) checkFit(ctx context.Context, spec *failover.Spec, answers boo
 	if err := spec.Fence.Check(); err != nil {
 		return err
 	}
-	if report := d.current(); report.Fence.Reason != "" {
-		return report.Fence.Err()
-	} else if report.Tested == "" && d.saved.Decision.State != failover.Waiting {
-		return fault.New(fault.Failed, "the fence has not been tested yet")
-	}
 	mirror := standby.Of(d.keeper.Desired())
 	if mirror == nil {
 		return fault.New(fault.Failed, "this server is no longer the standby")
@@ -274,8 +272,14 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 		return failover.Decision{State: failover.Refused, Problem: failover.Problem{Reason: failover.ProblemOf(err).Reason, Hint: failover.ByHand}}
 	}
 	attempt, err := takeover.ReadAttempt(d.Server)
-	switch {
-	case attempt == nil && err == nil && decision.State == failover.Promote:
+	running := false
+	if attempt != nil && !d.Sandboxed() {
+		running, _ = systemd.IsActive(ctx, takeover.FailoverUnit)
+		attempt, err = takeover.ReadAttempt(d.Server) // again: it may have just ended
+	}
+	d.trying.Store(running || decision.State == failover.Promote)
+	retry := attempt != nil && d.saved.Decision.State == failover.Refused
+	if decision.State == failover.Promote && !running {
 		attempt = &takeover.Attempt{Manager: spec.Fence.Target.Name, Reason: decision.Reason}
 		if err = teardown.Note(ctx, d.Store, d.Paths, teardown.File, d.Paths.Failover, d.ctx.Now()); err == nil {
 			err = attempt.Write(d.Server)
@@ -286,17 +290,14 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 		if err != nil {
 			return refused(err)
 		}
-		return decision
+	}
+	switch {
+	case retry && d.trying.Load(): // the refusal stands, or each try would raise a new alert
+		return d.saved.Decision
 	case attempt == nil && err == nil && decision.State == failover.Running:
 		return refused(fault.New(fault.Failed, "the failover could not be started"))
-	case attempt == nil && err == nil:
+	case attempt == nil && err == nil, decision.State == failover.Promote:
 		return decision
-	}
-	running := false
-	if !d.Sandboxed() {
-		running, _ = systemd.IsActive(ctx, takeover.FailoverUnit)
-	}
-	switch attempt, err = takeover.ReadAttempt(d.Server); { // again: it may have just ended
 	case running || ctx.Err() != nil:
 		return failover.Decision{State: failover.Running, Problem: failover.Problem{Reason: "see journalctl -u iwx-failover"}}
 	case answers:
@@ -304,7 +305,7 @@ func (d *decider) act(ctx context.Context, spec *failover.Spec, decision failove
 		return decision
 	case err != nil:
 		return refused(err)
-	case attempt != nil && attempt.Failed.Reason != "":
+	case attempt.Failed.Reason != "":
 		return refused(attempt.Failed.Err())
 	}
 	return refused(fault.New(fault.Failed, "the failover was interrupted"))

@@ -24,6 +24,7 @@ type Facts struct {
 	Answers bool          // the manager has just answered the standby
 	Away    time.Duration // the rest of a shutdown that the manager has announced
 	Paused  bool
+	Trying  bool // a failover is under way
 	Members Members
 	Witness *Testimony // nil: it does not answer
 	Unfit   Problem    // why this server cannot replace the manager: its fence, backup, mirror or replica
@@ -53,7 +54,7 @@ type Memory struct {
 	Looked time.Duration `json:"looked"` // the last call
 	Heard  time.Duration `json:"heard"`  // the manager's last answer
 	Gone   time.Duration `json:"gone"`   // since then there has been a quorum without it, and no sign of life
-	Fired  bool          `json:"fired"`  // a failover has been started since its last answer
+	Tried  time.Duration `json:"tried"`  // when a failover was last under way, if that was after its last answer
 }
 
 // State is the outcome of a decision.
@@ -65,7 +66,7 @@ const (
 	NotReady State = "not ready" // it would not
 	Paused   State = "paused"
 	Waiting  State = "waiting" // the manager does not answer, but may not be lost
-	Refused  State = "refused" // it is lost, and an administrator has to take over
+	Refused  State = "refused" // it is lost, but the standby cannot take over by itself
 	Promote  State = "starting"
 	Running  State = "running"
 )
@@ -83,12 +84,15 @@ const (
 	// outOfTouch is how much longer than the standby the witness may have reached the manager. After more, the
 	// replica lacks confirmed writes.
 	outOfTouch = 10 * time.Second
+
+	// retryAfter is the pause after a failover has failed, in which an administrator can run promote.
+	retryAfter = time.Minute
 )
 
 // ByHand is the hint for a manager that has to be replaced by an administrator.
 const ByHand = "power the manager off, then on the standby: iwx-standby promote --fenced"
 
-// Decide returns the next memory, and what to do. It returns Promote at most once between two answers of the manager.
+// Decide returns the next memory, and what to do. It repeats Promote only after retryAfter.
 func Decide(m Memory, f Facts) (Memory, Decision) {
 	// An announcement counts as a sign of life: a manager that has rebooted withdraws it before its API answers.
 	alive := f.Answers || f.Away > 0 || f.Witness != nil && (f.Witness.Answers || f.Witness.Away > 0)
@@ -99,11 +103,13 @@ func Decide(m Memory, f Facts) (Memory, Decision) {
 		m.Gone = cmp.Or(m.Gone, f.Now)
 	}
 	if m.Looked = f.Now; f.Answers {
-		m.Heard, m.Fired = f.Now, false
+		m.Heard, m.Tried = f.Now, 0
 		return m, readiness(f)
 	}
 	d := whileSilent(m, f)
-	m.Fired = m.Fired || d.State == Promote
+	if f.Trying || d.State == Promote {
+		m.Tried = f.Now
+	}
 	return m, d
 }
 
@@ -136,7 +142,7 @@ func readiness(f Facts) Decision {
 // whileSilent decides while the manager does not answer the standby.
 func whileSilent(m Memory, f Facts) Decision {
 	switch {
-	case m.Fired:
+	case f.Trying, m.Tried != 0 && f.Now-m.Tried < retryAfter:
 		return decision(Running, "", "a failover has been started")
 	case f.Paused:
 		return decision(Paused, "", "an administrator has paused it")

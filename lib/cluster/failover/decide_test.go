@@ -2,6 +2,7 @@ package failover
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +45,22 @@ func TestDecide(t *testing.T) {
 		if d.State != tt.want || !strings.Contains(d.Reason, reason) {
 			t.Errorf("%s: %+v", reason, d)
 		}
+	}
+}
+
+// TestRetry checks that a failed failover is repeated a minute after its end, but not during a pause.
+func TestRetry(t *testing.T) {
+	m, d := Decide(Memory{}, Facts{Now: time.Hour, Answers: true})
+	var starts []int
+	for second := 1; second < 450; second++ {
+		f := lost(time.Duration(second) * time.Second)
+		f.Now, f.Trying, f.Paused = time.Hour+f.Witness.Silence, second > 61 && second <= 200, second > 300 && second < 400
+		if m, d = Decide(m, f); d.State == Promote {
+			starts = append(starts, second)
+		}
+	}
+	if !slices.Equal(starts, []int{61, 260, 400}) {
+		t.Errorf("failovers after %v seconds", starts)
 	}
 }
 
