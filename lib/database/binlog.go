@@ -4,31 +4,26 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
-// covers reports whether one GTID position has reached another in every replication domain.
-func covers(position, other string) bool {
-	lead := map[string]int64{}
-	for sign, list := range map[int64]string{1: position, -1: other} {
-		for _, gtid := range gtidPattern().FindAllStringSubmatch(list, -1) {
-			sequence, _ := strconv.ParseInt(gtid[2], 10, 64)
-			lead[gtid[1]] += sign * sequence
-		}
-	}
-	for _, n := range lead {
-		if n < 0 {
-			return false
-		}
-	}
-	return true
+// covers reports whether a list of GTIDs has reached a position in every replication domain.
+func covers(list, position string) bool {
+	have := gtidPattern().FindAllStringSubmatch(list, -1)
+	return !slices.ContainsFunc(gtidPattern().FindAllStringSubmatch(position, -1), func(want []string) bool {
+		return !slices.ContainsFunc(have, func(gtid []string) bool { // the longer number is the larger one
+			return gtid[1] == want[1] && cmp.Or(len(gtid[2])-len(want[2]), strings.Compare(gtid[2], want[2])) >= 0
+		})
+	})
 }
 
 var gtidPattern = input.Pattern(`(\d+)-\d+-(\d+)`)
@@ -106,4 +101,62 @@ func (s *Server) isTorn(ctx context.Context, status map[string]string) bool {
 	}
 	places, err := s.unapplied(ctx, status)
 	return err == nil && len(places) <= 2
+}
+
+// A primary that comes back older reuses the IDs of the transactions that it has lost, so its position soon looks right
+// again. But MariaDB begins a new binary log at each start, and that log records the position at which it began.
+
+// binlog is a binary log of the primary.
+type binlog struct {
+	Name    string `json:"name"`
+	Created uint32 `json:"created"` // in Unix time; names are reused too
+	Start   string `json:"start"`
+}
+
+// binlogs returns the server's binary logs, oldest first.
+func (s *Server) binlogs(ctx context.Context, own variables) (logs []binlog, err error) {
+	paths, _ := filepath.Glob(own["log_bin_basename"] + ".[0-9]*[0-9]")
+	queries := lists.Map(paths, func(p string) string { return "SELECT BINLOG_GTID_POS(" + quoteText(filepath.Base(p)) + ", 4)" })
+	starts, err := s.query(ctx, queries...)
+	for i, start := range starts {
+		var head struct{ Magic, Time uint32 }
+		file, _ := os.Open(paths[i])
+		if binary.Read(file, binary.LittleEndian, &head) == nil && start != "NULL" {
+			logs = append(logs, binlog{filepath.Base(paths[i]), head.Time, start})
+		}
+		file.Close()
+	}
+	return logs, err
+}
+
+// progress is a position that the replica had received before the primary went on from Log.
+type progress struct {
+	Log      binlog `json:"log"`
+	Position string `json:"position"`
+}
+
+func (r *Replica) progress() (at progress) {
+	text, _ := os.ReadFile(r.received)
+	_ = json.Unmarshal(text, &at)
+	return at
+}
+
+// advance stores the progress, in a file of its own because Resume does not hold the mirror's lock.
+func (r *Replica) advance(to progress) {
+	if at := r.progress(); at != to && covers(to.Position, at.Position) {
+		_ = writeJSON(r.received, to) // on a full disk, the earlier progress is still true
+	}
+}
+
+// wentBack reports whether p has begun a log since then without all of those transactions.
+func (p *Primary) wentBack(since progress) bool {
+	i := slices.Index(p.Logs, since.Log)
+	return slices.ContainsFunc(p.Logs[i+1:], func(l binlog) bool {
+		return (i >= 0 || l.Created > since.Log.Created) && !covers(l.Start+","+p.Settings["gtid_slave_pos"], since.Position)
+	})
+}
+
+// isAhead reports whether the replica has received transactions that p lacks. status must be older than p.
+func isAhead(p *Primary, status map[string]string) bool {
+	return !covers(cmp.Or(p.Settings["gtid_current_pos"], p.Settings["gtid_binlog_pos"]), status["Gtid_IO_Pos"]) || strings.Contains(status["Last_IO_Error"], "not in the master's binlog")
 }

@@ -31,27 +31,36 @@ func (s *Server) awaitReplicas(ctx context.Context, vars variables) error {
 const acknowledging = "SET GLOBAL rpl_semi_sync_slave_enabled = ON, rpl_semi_sync_slave_kill_conn_timeout = 1"
 
 // Resume restarts replication after a restart of MariaDB or a failure to receive, unless the replica is ahead of the
-// primary, which it asks only then. It leaves a replica alone that an administrator has stopped, and returns the status.
-func (r *Replica) Resume(ctx context.Context, ask func() (*Primary, error)) (map[string]string, error) {
+// primary. It leaves a replica alone that an administrator has stopped, and returns the status.
+// Unless there is doubt, it does not ask the primary while the replica keeps reading the same log.
+func (r *Replica) Resume(ctx context.Context, doubt bool, ask func() (*Primary, error)) (map[string]string, error) {
 	status, err := r.status(ctx, false)
 	if rec := r.read(); status["Master_User"] != replicaUser || rec.Ahead || rec.Attach != nil {
 		return status, err
 	}
 	rows, err := r.server.query(ctx, "SELECT @@rpl_semi_sync_slave_enabled", "SELECT @@gtid_slave_pos")
-	failed := status["Slave_IO_Running"] == "No" && status["Last_IO_Errno"] != lostLog && (status["Last_IO_Errno"] != "0" || status["Master_Server_Id"] == "0")
-	due := err == nil && (rows[0] != "1" || failed) && status["Last_SQL_Errno"] == "0"
-	if err != nil || !due && status["Slave_IO_Running"] != "Connecting" {
+	if err != nil {
 		return status, err
+	}
+	failed := status["Slave_IO_Running"] == "No" && status["Last_IO_Errno"] != lostLog && (status["Last_IO_Errno"] != "0" || status["Master_Server_Id"] == "0")
+	due := (rows[0] != "1" || failed) && status["Last_SQL_Errno"] == "0"
+	if log := r.progress().Log; log.Name != "" && log.Name == status["Master_Log_File"] {
+		if r.advance(progress{log, status["Gtid_IO_Pos"]}); !due && !doubt && status["Slave_IO_Running"] == "Yes" {
+			return status, nil
+		}
 	}
 	status["Gtid_IO_Pos"] = cmp.Or(status["Gtid_IO_Pos"], rows[1])
 	switch p, err := ask(); {
 	case p == nil || p.Error != "":
 		return status, err
-	case isAhead(p, status): // it must not reconnect once the primary has reused the numbers
+	case isAhead(p, status) || p.wentBack(r.progress()):
 		rec := r.read()
 		rec.Ahead = true
 		return status, errors.Join(r.save(rec), r.server.execLocally(ctx, "STOP SLAVE IO_THREAD"))
-	case !due:
+	case p.Logs != nil:
+		r.advance(progress{p.Logs[len(p.Logs)-1], status["Gtid_IO_Pos"]})
+	}
+	if !due {
 		return status, nil
 	}
 	return status, r.server.execLocally(ctx, acknowledging, "STOP SLAVE IO_THREAD", "START SLAVE")
@@ -65,18 +74,20 @@ var failedTable = input.Pattern(`^Could not execute \w+ event on table ([^.]+)\.
 // status is replicaStatus, but first gets the replica past an error in a MEMORY table. Such a table is empty after a
 // restart or a physical copy, so missing rows are ignored until Keep finds that the replica has caught up.
 func (r *Replica) status(ctx context.Context, promoting bool) (map[string]string, error) {
-	const tolerate = "SET GLOBAL slave_exec_mode = IDEMPOTENT"
-	remedies := map[string]string{"1032": tolerate, "1062": tolerate, "1114": "SET GLOBAL sql_slave_skip_counter = 1"} // missing, duplicate, full
 	for {
 		status, err := r.server.replicaStatus(ctx)
-		remedy := remedies[status["Last_SQL_Errno"]]
+		full, mismatch := status["Last_SQL_Errno"] == "1114", status["Last_SQL_Errno"] == "1032" || status["Last_SQL_Errno"] == "1062"
 		m := failedTable().FindStringSubmatch(columns(status["Last_SQL_Error"])[0])
-		if m == nil || remedy == "" || status["Master_User"] != replicaUser || status["Slave_SQL_Running"] == "Yes" || status["Slave_IO_Running"] == "No" && !promoting {
+		if m == nil || !full && !mismatch || status["Master_User"] != replicaUser || status["Slave_SQL_Running"] == "Yes" || status["Slave_IO_Running"] == "No" && !promoting {
 			return status, err
 		}
 		rows, err := r.server.query(ctx, fmt.Sprintf("SELECT 1 FROM information_schema.tables WHERE table_schema = _utf8 X'%x' AND table_name = _utf8 X'%x' AND engine = 'MEMORY'", m[1], m[2]))
 		if rows == nil {
 			return status, err
+		}
+		remedy := "SET GLOBAL slave_exec_mode = IDEMPOTENT"
+		if full { // the customer's session had a higher limit; skipping the change would lose what its triggers wrote
+			remedy += "; SET max_heap_table_size = 1 << 34; TRUNCATE " + quoteName(m[1]) + "." + quoteName(m[2])
 		}
 		if err := r.startApplying(ctx, status, remedy); err != nil {
 			return status, err

@@ -8,7 +8,19 @@ import (
 )
 
 func TestFailover(t *testing.T) {
-	withServer(t, map[string]func(fixture){"retire": testRetire, "writable": testWritable})
+	withServer(t, map[string]func(fixture){"retire": testRetire, "writable": testWritable, "lead": testLead})
+}
+
+// testLead checks that only a server where root can log in gets the option file, which makes it read-only at boot.
+func testLead(f fixture) {
+	r := &Replica{server: &Server{own: true, socket: filepath.Join(f.TempDir(), "none")}, options: filepath.Join(f.TempDir(), "options")}
+	f.fails(r.Lead(f.Context(), true), "not running")
+	_, err := os.Stat(r.options)
+	f.fails(err, "no such file")
+	r.server = f.Server
+	f.check(r.Lead(f.Context(), true))
+	_, err = os.Stat(r.options)
+	f.check(err)
 }
 
 func testWritable(f fixture) {

@@ -46,14 +46,11 @@ type part struct {
 }
 
 // sendCopy sends the standby all accounts and a consistent dump of all databases, with its position in the
-// binary log. It then creates a new account for the replica, and returns the password. That account is in no
-// dump or log, so a replica cannot follow a server that was set up again, whose log has other transactions
-// with the same numbers.
-func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (password string, err error) {
-	s := atSocket(here)
+// binary log.
+func (s *Server) sendCopy(ctx context.Context, out *json.Encoder) error {
 	list, system, err := s.schemas(ctx)
 	if err != nil {
-		return "", err
+		return err
 	}
 
 	// Leave out the system databases, and broken views, at which the dump would stop.
@@ -61,49 +58,47 @@ func sendCopy(ctx context.Context, here *local.Server, out *json.Encoder) (passw
 	broken := map[string][]string{}
 	for _, d := range list {
 		if broken[d.Name], _, err = s.findUnreadable(ctx, d.Name, d.views); err != nil {
-			return "", err
+			return err
 		}
 		for _, view := range broken[d.Name] {
 			ignore = append(ignore, "--ignore-table="+d.Name+"."+view)
 		}
 	}
 
-	if err := s.dropReplicaUser(ctx); err != nil {
-		return "", err
-	}
 	accounts, err := s.dumpAccounts(ctx)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if err := out.Encode(part{Databases: list, Labelled: true, SQL: accounts}); err != nil {
-		return "", err
+		return err
 	}
 
 	// Programs are read first, close to the position of the dump, and created last, when their tables exist.
 	programs, err := s.programParts(ctx, list, broken)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if err := s.sendTables(ctx, out, list, ignore); err != nil {
-		return "", err
+		return err
 	}
 	for _, p := range programs {
 		if err := out.Encode(p); err != nil {
-			return "", err
+			return err
 		}
 	}
-	return createReplicaUser(ctx, here)
+	return nil
 }
 
-// createReplicaUser replaces the replica's account with one that can connect from wherever the sites do.
+// createReplicaUser replaces the replica's account with one that can connect from wherever the sites do. It is in
+// no dump or log, so a replica cannot follow a server that was set up again.
 func createReplicaUser(ctx context.Context, here *local.Server) (password string, err error) {
 	s := atSocket(here)
 	sites, err := Open(ctx, here)
-	if err = cmp.Or(err, s.dropReplicaUser(ctx)); err != nil {
+	statements, listErr := s.query(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+replicaUser+"'")
+	if err = cmp.Or(err, listErr); err != nil {
 		return "", err
 	}
 	password = "Iwx-" + rand.Text()
-	var statements []string
 	for _, from := range sites.from {
 		user := accountName(replicaUser, from)
 		statements = append(statements, "CREATE USER "+user+" IDENTIFIED BY '"+password+"'", "GRANT REPLICATION SLAVE ON *.* TO "+user)
@@ -266,22 +261,13 @@ func (s *Server) readable(ctx context.Context) (map[string][]string, error) {
 	return readable, err
 }
 
-// dropReplicaUser removes the account of a former replica.
-func (s *Server) dropReplicaUser(ctx context.Context) error {
-	drops, err := s.query(ctx, "SELECT CONCAT('DROP USER ', QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User = '"+replicaUser+"'")
-	if err != nil || drops == nil {
-		return err
-	}
-	return s.execLocally(ctx, drops...)
-}
-
 // dumpAccounts returns the statements that create the accounts of the server. It leaves out local system
-// accounts such as root@localhost, of which each machine has its own.
+// accounts such as root@localhost, of which each machine has its own, and the replica's.
 func (s *Server) dumpAccounts(ctx context.Context) ([]byte, error) {
 	var dump bytes.Buffer
 	cmd := s.asAdmin(ctx, dumper, "--system=users", "--insert-ignore")
 	cmd.Stdout = &dump
 	err := s.runClient(ctx, cmd, nil)
-	machines := regexp.MustCompile("(?m)^.*[`'](root|mysql|mariadb\\.sys|debian-sys-maint)[`']@[`']localhost[`'].*\n")
+	machines := regexp.MustCompile("(?m)^.*[`'](root|mysql|mariadb\\.sys|debian-sys-maint)[`']@[`']localhost[`'].*\n|^.*[`']iwx\\.replica[`']@.*\n")
 	return machines.ReplaceAll(dump.Bytes(), nil), err
 }

@@ -50,7 +50,7 @@ func (s *Server) settings(ctx context.Context) (variables, error) {
 		'read_only', 'log_bin', 'binlog_format', 'log_bin_trust_function_creators', 'slave_ddl_exec_mode', 'gtid_binlog_pos',
 		'rpl_semi_sync_master_enabled', 'gtid_slave_pos', 'gtid_current_pos', 'log_slave_updates', 'event_scheduler', 'datadir', 'socket', 'pid_file',
 		'log_bin_basename', 'relay_log_basename', 'innodb_page_size', 'innodb_data_file_path', 'innodb_data_home_dir',
-		'innodb_log_group_home_dir', 'innodb_undo_directory', 'innodb_encrypt_tables')`)
+		'innodb_log_group_home_dir', 'innodb_undo_directory', 'innodb_encrypt_tables', 'gtid_binlog_state')`)
 	vars := variables{}
 	for _, row := range rows {
 		name, value, _ := strings.Cut(row, "\t")

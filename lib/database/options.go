@@ -75,7 +75,7 @@ func (r *Replica) follow(ctx context.Context, p *Primary) error {
 
 // Revive starts MariaDB if systemd has given up on it, as it does when the disk is full.
 func (r *Replica) Revive(ctx context.Context) {
-	if !r.rooted && systemd.Failed(ctx, r.unit) != nil {
+	if !r.rooted && r.read().Swap == nil && systemd.Failed(ctx, r.unit) != nil {
 		_ = systemd.Do(ctx, "start --no-block", r.unit) // the status reports a MariaDB that does not run
 	}
 }

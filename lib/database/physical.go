@@ -32,19 +32,25 @@ const (
 
 // format describes a server's files. A physical copy needs the same format on both servers, and "" allows none.
 func (vars variables) format() string {
-	elsewhere := vars["innodb_data_home_dir"] + vars["innodb_log_group_home_dir"] + vars["innodb_undo_directory"]
-	if _, err := exec.LookPath(backupProgram); err != nil || strings.Trim(elsewhere, "./") != "" || vars["innodb_encrypt_tables"] != "OFF" {
+	if _, err := exec.LookPath(backupProgram); err != nil || vars.scattered() || vars["innodb_encrypt_tables"] != "OFF" {
 		return ""
 	}
 	version, _, _ := strings.Cut(vars["version"], "-")
 	return version + " " + vars["innodb_page_size"] + " " + vars["innodb_data_file_path"]
 }
 
-// canSwap reports whether this server can use a physical copy of p, for which systemd must be running its MariaDB.
-func (r *Replica) canSwap(ctx context.Context, p *Primary, own variables) bool {
+func (p *Primary) hasFormatOf(own variables) bool { return p.Format != "" && p.Format == own.format() }
+
+// canSwap reports whether this server's files can be swapped, for which systemd must be running its MariaDB.
+func (r *Replica) canSwap(ctx context.Context, own variables) bool {
 	pid, _ := atomicfile.ReadText(own["pid_file"])
 	main, err := systemd.Show(ctx, r.unit, "MainPID")
-	return err == nil && main == strings.TrimSpace(pid) && p.Format != "" && p.Format == own.format()
+	return err == nil && main == strings.TrimSpace(pid) && !own.scattered()
+}
+
+// scattered reports whether InnoDB has files outside the data directory.
+func (vars variables) scattered() bool {
+	return strings.Trim(vars["innodb_data_home_dir"]+vars["innodb_log_group_home_dir"]+vars["innodb_undo_directory"]+filepath.Dir(vars["innodb_data_file_path"]), "./") != ""
 }
 
 // dataSize returns the bytes that a copy of a data directory takes up.
@@ -78,19 +84,22 @@ func (s *Server) sendFiles(ctx context.Context, own variables, out *json.Encoder
 	return s.runClient(ctx, cmd, nil)
 }
 
-// receiveFiles fetches a physical copy into newCopy and makes it ready for use. It returns the copy's position.
-func (r *Replica) receiveFiles(ctx context.Context, p *Primary, datadir string) (position string, err error) {
+// receive fetches a copy into newCopy and makes it ready for use. It returns the copy's position.
+func (r *Replica) receive(ctx context.Context, p *Primary, own variables) (position string, err error) {
 	runtime.LockOSThread() // Pdeathsig follows the thread
 	defer runtime.UnlockOSThread()
 	var messages strings.Builder
-	dir, owner := filepath.Join(datadir, newCopy), syscall.Stat_t{}
+	datadir, dir, owner := own["datadir"], filepath.Join(own["datadir"], newCopy), syscall.Stat_t{}
 	if err := syscall.Stat(datadir, &owner); err != nil {
 		return "", err
 	}
+	as := &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+	if !p.hasFormatOf(own) {
+		return receiveDumps(ctx, p, dir, as)
+	}
 	run := func(feed func(io.Writer) error, program string, args ...string) {
 		if cmd := command.New(ctx, program, args...); err == nil {
-			cmd.Dir, cmd.SysProcAttr = datadir, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
-			cmd.Stderr = &messages
+			cmd.Dir, cmd.SysProcAttr, cmd.Stderr = datadir, as, &messages
 			err = r.server.runClient(ctx, cmd, feed)
 		}
 	}
@@ -110,11 +119,30 @@ func (r *Replica) receiveFiles(ctx context.Context, p *Primary, datadir string) 
 	return strings.TrimSpace(text[strings.LastIndex(text, "\t")+1:]), cmp.Or(err, atomicfile.SyncFileSystem(dir))
 }
 
+// receiveDumps loads dumps into a second MariaDB with its files in dir, so that the replica keeps running meanwhile.
+func receiveDumps(ctx context.Context, p *Primary, dir string, as *syscall.SysProcAttr) (position string, err error) {
+	b, err := startSandbox(ctx, "/var/tmp", dir, as)
+	if err != nil {
+		return "", err
+	}
+	defer b.Close()
+	finish, _, err := (&Replica{server: b.server}).load(ctx, p, wantSQL, nil)
+	if err != nil {
+		return "", err
+	}
+	rows, err := b.server.queryWithin(ctx, execLimit, append(finish, "SELECT @@gtid_slave_pos", "SHUTDOWN")...)
+	if err != nil {
+		return "", err
+	}
+	return rows[0], cmp.Or(b.daemon.Wait(), atomicfile.SyncFileSystem(dir))
+}
+
 // swap is the replacement of a data directory's contents with newCopy.
 type swap struct {
-	Dir  string `json:"dir"`
-	Keep string `json:"keep"` // where the old contents go, below Dir
-	Step int    `json:"step"` // the next one
+	Dir      string `json:"dir"`
+	Keep     string `json:"keep"` // where the old contents go, below Dir
+	Step     int    `json:"step"` // the next one
+	WasExact bool   `json:"was_exact,omitempty"`
 }
 
 // staysInPlace matches the entries of a data directory that belong to the machine rather than to the data.
@@ -175,5 +203,5 @@ func (r *Replica) settleSwap(ctx context.Context) error {
 	if err := cmp.Or(r.setOptions(replicaOptions), systemd.Do(ctx, "start", r.unit)); err != nil {
 		return err
 	}
-	return cmp.Or(r.save(&record{}), os.RemoveAll(filepath.Join(rec.Swap.Dir, newCopy)))
+	return cmp.Or(r.save(&record{Exact: rec.Swap.WasExact}), os.RemoveAll(filepath.Join(rec.Swap.Dir, newCopy)))
 }

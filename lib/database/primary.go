@@ -2,12 +2,12 @@ package database
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -30,7 +30,8 @@ const Share = "databases"
 
 // The standby's requests. A manager that does not list its databases takes each of them for wantDumps.
 const (
-	wantDumps   = "copy\n"
+	wantDumps   = "copy\n" // wantSQL and wantAccount in one
+	wantSQL     = "sql\n"
 	wantFiles   = "files\n"
 	wantSize    = "size\n"
 	wantAccount = "account\n"
@@ -78,9 +79,9 @@ type primaryInfo struct {
 
 	Databases []string `json:"databases,omitempty"` // earlier versions lack this field and the rest
 	Format    string   `json:"format,omitempty"`    // see variables.format
-	Start     string   `json:"start,omitempty"`     // the position at which its binary logs begin
-	Crash     string   `json:"crash,omitempty"`     // see lastCrash
-	Exact     bool     `json:"exact,omitempty"`     // see record
+	Logs      []binlog `json:"logs,omitempty"`
+	Crash     string   `json:"crash,omitempty"` // see lastCrash
+	Exact     bool     `json:"exact,omitempty"` // see record
 }
 
 // locate returns where database.server runs, seen from the manager here, and its address.
@@ -149,8 +150,10 @@ func Serve(ctx context.Context, here *local.Server, conn io.ReadWriteCloser) {
 		err = atSocket(here).sendFiles(ctx, info.Settings, json.NewEncoder(impatient{conn, cancel}))
 	case wantAccount:
 		last.Password, err = createReplicaUser(ctx, here)
-	case wantDumps:
-		last.Password, err = sendCopy(ctx, here, out)
+	case wantDumps, wantSQL:
+		if err = atSocket(here).sendCopy(ctx, out); err == nil && request == wantDumps {
+			last.Password, err = createReplicaUser(ctx, here)
+		}
 	default:
 		return
 	}
@@ -192,10 +195,8 @@ func describe(ctx context.Context, here *local.Server) (info primaryInfo, err er
 		return info, err
 	}
 	info.Format, info.Crash, info.Exact = info.Settings.format(), lastCrash(info.Settings), ReplicaOf(here).read().Exact
-	rows, err := s.query(ctx, "SELECT BINLOG_GTID_POS("+quoteText(filepath.Base(info.Settings["log_bin_basename"])+".000001")+", 4)", "SHOW DATABASES")
-	if err != nil {
-		return info, err
-	}
-	info.Start, info.Databases = rows[0], lists.Map(rows[1:], func(row string) string { return columns(row)[0] })
-	return info, s.awaitReplicas(ctx, info.Settings)
+	rows, listErr := s.query(ctx, "SHOW DATABASES")
+	info.Databases = lists.Map(rows, func(row string) string { return columns(row)[0] })
+	info.Logs, err = s.binlogs(ctx, info.Settings)
+	return info, cmp.Or(listErr, err, s.awaitReplicas(ctx, info.Settings))
 }

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -31,6 +32,11 @@ type record struct {
 	Crash      string `json:"crash,omitempty"`       // the primary's last one before the copy
 	HandedOver bool   `json:"handed_over,omitempty"` // this was the primary until a switchover
 	Ahead      bool   `json:"ahead,omitempty"`       // the primary has lost transactions, and may reuse their numbers
+
+	Own       variables `json:"own,omitempty"` // these four are from the last check, in case MariaDB cannot start
+	Databases []string  `json:"databases,omitempty"`
+	Written   bool      `json:"written,omitempty"` // it has writes of its own
+	Swappable bool      `json:"swappable,omitempty"`
 
 	Swap   *swap   `json:"swap,omitempty"`
 	Attach *string `json:"attach,omitempty"` // the position of a complete copy that is not replicating yet
@@ -48,52 +54,66 @@ func (r *Replica) read() *record {
 	return rec
 }
 
-func (r *Replica) save(rec *record) error {
-	text, _ := json.Marshal(rec)
-	return atomicfile.Write(r.record, text, 0o600)
+func (r *Replica) save(rec *record) error { return writeJSON(r.record, rec) }
+
+func writeJSON(path string, value any) error {
+	text, _ := json.Marshal(value)
+	return atomicfile.Write(path, text, 0o600)
 }
 
 // SetHandedOver records whether this server was the primary until a switchover, so that its data may still be current.
 func (r *Replica) SetHandedOver(was bool) error { return r.save(&record{HandedOver: was}) }
-
-// isAhead reports whether the replica has received transactions that p lacks. status must be older than p.
-func isAhead(p *Primary, status map[string]string) bool {
-	return !covers(cmp.Or(p.Settings["gtid_current_pos"], p.Settings["gtid_binlog_pos"]), status["Gtid_IO_Pos"]) || strings.Contains(status["Last_IO_Error"], "not in the master's binlog")
-}
 
 func (r *Replica) aheadError() error {
 	return fault.Hint(fault.New(fault.Failed, "the replica on %s has transactions that the manager's MariaDB lacks, so it is left as it is", r.server.Name),
 		"to use the replica's data and give up the manager's later writes, power the manager off, and run on the standby: iwx-standby promote --fenced\nor, %s", rebuildHint)
 }
 
-// rebuild replaces a replica with a new copy. Unless that was requested, it refuses if the replica has writes of its own.
-func (r *Replica) rebuild(ctx context.Context, p *Primary, own variables, rec *record, o *KeepOptions) error {
-	list, _, err := r.server.schemas(ctx)
-	if err != nil || p.Databases == nil {
-		return cmp.Or(err, fault.Hint(errors.New("the manager's version of iwx cannot rebuild a replica"), "upgrade iwx on the manager"))
+// remember records the facts that rebuild needs.
+func (r *Replica) remember(ctx context.Context, own variables) (err error) {
+	written, swappable := strings.Contains(own["gtid_binlog_state"], "-"+own["server_id"]+"-"), r.canSwap(ctx, own)
+	if written {
+		_, written, err = r.server.lastWrite(ctx, own)
 	}
-	var extra []string
-	for _, d := range list {
-		if d.used && !strings.HasPrefix(d.Name, stagingPrefix) && !slices.Contains(p.Databases, d.Name) {
-			extra = append(extra, d.Name)
-		}
+	names, listErr := r.server.query(ctx, "SHOW DATABASES")
+	if err = cmp.Or(err, listErr); err != nil {
+		return err
 	}
-	if extra != nil {
-		return r.foreignError(extra)
-	}
-	_, written, err := r.server.lastWrite(ctx, own)
-	if written && !o.Rebuild {
-		return cmp.Or(err, fault.Hint(errors.New("it is not rebuilt automatically, because it has writes that the manager lacks"), rebuildHint))
-	}
-	keep := previousCopy
-	if written || rec.Ahead { // the next rebuild must not delete this copy
-		keep += o.Now.Format(timeSuffix)
-	}
-	return r.replace(ctx, p, own, rec, o, keep, true)
+	rec := r.read()
+	rec.Own, rec.Written, rec.Swappable, rec.Databases = own, written, swappable, columns(strings.Join(names, "\t"))
+	return r.save(rec)
 }
 
-// replace copies the primary's data over this server's, and keeps that: in keep, or as dumps if a physical copy is not
-// possible. Automatic copies back off from a minute to 17 hours.
+// cannotStart reports whether starting MariaDB fails. If an administrator has stopped it, it tries only with force.
+func (r *Replica) cannotStart(ctx context.Context, force bool) bool {
+	state, _ := systemd.Show(ctx, r.unit, "ActiveState")
+	return (force || state == "failed" || state == "activating") && fault.CodeOf(systemd.Do(ctx, "start", r.unit)) == fault.Failed
+}
+
+// rebuild replaces a replica with a new copy. Unless that was requested, it refuses if the replica has data that p lacks.
+// Nobody can drop a database if MariaDB is dead, so a request then sets that aside with the rest.
+func (r *Replica) rebuild(ctx context.Context, p *Primary, rec *record, o *KeepOptions, dead bool) error {
+	extra := slices.DeleteFunc(slices.Clone(rec.Databases), func(name string) bool {
+		return isSystem(name) || strings.HasPrefix(name, stagingPrefix) || strings.HasPrefix(name, busyPrefix) || slices.Contains(p.Databases, name)
+	})
+	keep, unique := previousCopy, len(extra) > 0 || rec.Written || rec.Ahead || p.wentBack(r.progress())
+	switch {
+	case p.Databases == nil:
+		return fault.Hint(errors.New("the manager's version of iwx cannot rebuild a replica"), "upgrade iwx on the manager")
+	case len(extra) > 0 && !dead:
+		return r.foreignError(extra)
+	case !rec.Swappable:
+		return fault.Hint(fmt.Errorf("iwx can rebuild it only if the unit %s runs it, with all InnoDB files in its data directory", r.unit),
+			"to start over, run this on the standby, and then drop the databases there: mariadb -e 'STOP SLAVE; RESET SLAVE ALL'")
+	case unique && !o.Rebuild:
+		return fault.Hint(errors.New("it is not rebuilt automatically, because it has writes that the manager lacks"), rebuildHint)
+	case unique || dead: // the next rebuild must not delete this copy
+		keep += o.Now.Format(timeSuffix)
+	}
+	return r.replace(ctx, p, rec.Own, rec, o, keep, true)
+}
+
+// replace swaps in a new copy, and moves this server's files to keep. Automatic copies back off from a minute to 17 hours.
 func (r *Replica) replace(ctx context.Context, p *Primary, own variables, rec *record, o *KeepOptions, keep string, isReplica bool) (err error) {
 	since := wait.Since(rec.Began, o.Now)
 	if o.Rebuild || since > 24*time.Hour {
@@ -102,7 +122,8 @@ func (r *Replica) replace(ctx context.Context, p *Primary, own variables, rec *r
 	if pause := 15 * time.Second << (2 * min(rec.Tries, 6)); rec.Tries > 0 && since < pause {
 		return fault.Hint(fault.Errorf("%s; the next copy starts after %s", cmp.Or(rec.Failed, "it has broken again since its last rebuild"), rec.Began.Add(pause).UTC().Format(time.RFC3339)), rebuildHint)
 	}
-	dir := own["datadir"]
+	dir, wasExact := own["datadir"], rec.Exact
+	_ = os.RemoveAll(filepath.Join(dir, newCopy)) // a copy may have been killed
 	size, err := p.ask(ctx, wantSize)
 	disk, diskErr := host.FilesystemOf(dir)
 	if need := size.Size + size.Size/10; err != nil || diskErr != nil || int64(disk.Free) < need {
@@ -114,14 +135,8 @@ func (r *Replica) replace(ctx context.Context, p *Primary, own variables, rec *r
 	if err := r.save(rec); err != nil {
 		return err
 	}
-	position, exact := "", r.canSwap(ctx, p, own)
-	if dumps := filepath.Join(o.Dumps, filepath.Base(keep)+"-replica"); exact {
-		o.Notef("copying the manager's databases; this server's data will be kept in %s", filepath.Join(dir, keep))
-		position, err = r.receiveFiles(ctx, p, dir)
-	} else if err = r.Retire(ctx, dumps); err == nil {
-		o.Notef("the previous replica is saved in %s", dumps)
-		err = r.server.execLocally(ctx, "STOP SLAVE", "RESET SLAVE ALL")
-	}
+	o.Notef("copying the manager's databases; this server's data will be kept in %s", filepath.Join(dir, keep))
+	position, err := r.receive(ctx, p, own)
 	if err != nil {
 		rec.Failed = "the last copy of the databases failed: " + fault.Message(err)
 		return cmp.Or(err, os.RemoveAll(filepath.Join(dir, newCopy)), r.save(rec))
@@ -132,11 +147,8 @@ func (r *Replica) replace(ctx context.Context, p *Primary, own variables, rec *r
 	if isReplica && !o.Rebuild {
 		rec.Rebuilds++
 	}
-	*rec = record{Exact: exact, Crash: p.Crash, Began: rec.Began, Tries: rec.Rebuilds, Rebuilds: rec.Rebuilds}
-	if !exact {
-		return r.seed(ctx, p, own, rec, o)
-	}
-	rec.Swap, rec.Attach = &swap{Dir: dir, Keep: keep}, &position
+	*rec = record{Exact: p.hasFormatOf(own), Own: own, Swappable: true, Crash: p.Crash, Began: rec.Began, Tries: rec.Rebuilds, Rebuilds: rec.Rebuilds}
+	rec.Swap, rec.Attach = &swap{Dir: dir, Keep: keep, WasExact: wasExact}, &position
 	if err := r.save(rec); err != nil {
 		return err
 	}

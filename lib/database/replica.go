@@ -27,14 +27,14 @@ import (
 // A replica is iwx's if it connects as replicaUser. A database is part of an
 // unfinished first copy if it is marked as half restored. All other databases are somebody else's, and stay as they are.
 type Replica struct {
-	server                *Server
-	rooted                bool   // with a root directory of its own, no address moves to this server
-	unit, options, record string // MariaDB's unit, and the paths of the option file and the record
+	server                          *Server
+	rooted                          bool   // with a root directory of its own, no address moves to this server
+	unit, options, record, received string // MariaDB's unit, and the paths of the option file, record and progress
 }
 
 // ReplicaOf returns the MariaDB of this server. It does not connect to it.
 func ReplicaOf(here *local.Server) *Replica {
-	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root), here.Replica}
+	return &Replica{atSocket(here), here.Sandboxed(), host.FamilyOf(here.Root).Unit(host.MariaDBServer), host.StandbyOptions(here.Root), here.Replica, here.Received}
 }
 
 // Times of a replica.
@@ -81,7 +81,6 @@ type KeepOptions struct {
 	Rebuild   bool          // replace the replica even if it works, or has transactions that the primary lacks
 	Limit     time.Duration // for Check
 	Now       time.Time
-	Dumps     string                           // the directory for the dumps of a replica that is replaced
 	Notef     func(format string, args ...any) // announces a copy, which can take hours
 	Replacing func() error                     // is called before this server's data changes
 }
@@ -115,16 +114,18 @@ func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error 
 	if err := cmp.Or(r.finishSwap(ctx, rec), p.err()); err != nil || rec.Attach != nil {
 		return err
 	}
-	askAgain := func() (*Primary, error) { return AskPrimary(p.open) }
+	if rec.Swappable && r.cannotStart(ctx, o.Rebuild) {
+		return because(fmt.Errorf("%s cannot start (see journalctl -u %s there)", r.server, r.unit), r.rebuild(ctx, p, rec, o, true))
+	}
 	own, err := r.server.settings(ctx)
-	status, resumeErr := r.Resume(ctx, askAgain)
+	status, resumeErr := r.Resume(ctx, p.wentBack(r.progress()), func() (*Primary, error) { return AskPrimary(p.open) })
 	if err = cmp.Or(err, resumeErr); err != nil {
 		return err
 	}
 	_ = os.RemoveAll(filepath.Join(own["datadir"], newCopy)) // a copy may have been killed
 	switch optionsErr := r.server.optionsError(r.missingOptions(own, &p.primaryInfo)); {
 	case status["Master_User"] == replicaUser:
-		err = r.server.execLocally(ctx, "SET GLOBAL read_only = 1")
+		err = cmp.Or(r.server.execLocally(ctx, "SET GLOBAL read_only = 1"), r.remember(ctx, own))
 	case optionsErr != nil:
 		return optionsErr
 	case len(status) > 0:
@@ -133,25 +134,24 @@ func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error 
 	default:
 		return r.seed(ctx, p, own, rec, o)
 	}
-	rec = r.read()
-	if status["Slave_IO_Running"] == "No" && !rec.Ahead && isAhead(p, status) { // but it may have received more since p was asked
-		if later, _ := askAgain(); later != nil && later.Error == "" && isAhead(later, status) {
-			rec.Ahead = true
-			err = r.save(rec)
-		}
-	}
-	switch {
+	switch rec = r.read(); {
 	case err != nil:
 	case o.Rebuild:
-		err = r.rebuild(ctx, p, own, rec, o)
+		err = r.rebuild(ctx, p, rec, o, false)
 	case rec.Ahead:
 		err = r.aheadError()
 	case status["Last_IO_Errno"] == lostLog || status["Slave_SQL_Running"] == "No" && status["Last_SQL_Errno"] != "0":
-		if err = r.rebuild(ctx, p, own, rec, o); err != nil {
-			err = fault.Hint(fault.Errorf("%s; %s", fault.Message(r.stoppedError(status)), fault.Message(err)), "%s", cmp.Or(fault.HintOf(err), rebuildHint))
-		}
+		err = because(r.stoppedError(status), r.rebuild(ctx, p, rec, o, false))
 	}
 	return err
+}
+
+// because adds the reason for a rebuild to its error, if it has one.
+func because(reason, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fault.Hint(fault.Errorf("%s; %s", fault.Message(reason), fault.Message(err)), "%s", cmp.Or(fault.HintOf(err), rebuildHint))
 }
 
 // Check waits up to limit until the replica has applied everything that p had when it was asked; current
@@ -362,5 +362,5 @@ func (r *Replica) End(ctx context.Context) error {
 	if exists {
 		err = r.detach(ctx)
 	}
-	return errors.Join(err, r.setOptions(""), atomicfile.Remove(r.record))
+	return errors.Join(err, r.setOptions(""), atomicfile.Remove(r.record), atomicfile.Remove(r.received))
 }

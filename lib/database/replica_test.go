@@ -36,6 +36,30 @@ func TestLacks(t *testing.T) {
 	}
 }
 
+func TestWentBack(t *testing.T) {
+	first, second := binlog{"b.1", 100, ""}, binlog{"b.2", 200, "0-1-9"}
+	for name, tt := range map[string]struct {
+		logs      []binlog
+		inherited string
+		want      bool
+	}{
+		"unchanged":           {logs: []binlog{first, second}},
+		"an earlier version":  {},
+		"restarted":           {logs: []binlog{first, second, {"b.3", 300, "0-1-50"}}},
+		"purged":              {logs: []binlog{{"b.7", 700, "1-1-3,0-1-100"}}},
+		"the clock was ahead": {logs: []binlog{{"b.1", 900, ""}, second}},
+		"promoted":            {logs: []binlog{second, {"b.3", 300, ""}}, inherited: "0-1-50"},
+		"cut short":           {logs: []binlog{second, {"b.3", 150, "0-1-49"}, {"b.4", 400, "0-1-70"}}, want: true},
+		"the name is reused":  {logs: []binlog{first, {"b.2", 300, "0-1-9"}}, want: true},
+		"empty":               {logs: []binlog{{"b.1", 300, ""}}, want: true},
+	} {
+		p := &Primary{primaryInfo: primaryInfo{Logs: tt.logs, Settings: variables{"gtid_slave_pos": tt.inherited}}}
+		if p.wentBack(progress{second, "0-1-50"}) != tt.want || p.wentBack(progress{}) {
+			t.Errorf("%s: want %t", name, tt.want)
+		}
+	}
+}
+
 // TestAskPrimary: there is a primary only if the sites use the manager's MariaDB, and it can move only at the quorum IP.
 func TestAskPrimary(t *testing.T) {
 	for server, want := range map[string]string{

@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,6 +24,7 @@ type Sandbox struct {
 	server *Server
 	dir    string
 	daemon *exec.Cmd
+	as     *syscall.SysProcAttr
 }
 
 // ErrNoSandbox is in the error of StartSandbox if the MariaDB server is not installed on this machine.
@@ -33,12 +35,17 @@ const startLimit = 10 * time.Minute
 
 // StartSandbox starts a Sandbox with its files in a new directory below parent, which all users must be able to
 // enter, such as /var/tmp. It needs room for one database at a time. The caller closes the result.
-func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
+func StartSandbox(ctx context.Context, parent string) (*Sandbox, error) {
+	return startSandbox(ctx, parent, "", unprivileged(nobody))
+}
+
+// startSandbox is StartSandbox for any user. With a datadir, it creates files there for this machine's own MariaDB.
+func startSandbox(ctx context.Context, parent, datadir string, as *syscall.SysProcAttr) (_ *Sandbox, err error) {
 	daemon, err := findDaemon()
 	if err != nil {
 		return nil, fault.Hint(ErrNoSandbox, "%s; the service does not need to be running", host.FamilyOf("").Install(host.MariaDBServer))
 	}
-	b := &Sandbox{}
+	b := &Sandbox{as: as}
 	if b.dir, err = os.MkdirTemp(parent, "iwx-verify-"); err != nil {
 		return nil, err
 	}
@@ -49,7 +56,7 @@ func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
 	}()
 	b.server = &Server{Name: "the test server", own: true, private: true, socket: filepath.Join(b.dir, "socket"), from: []string{"localhost"}}
 	if os.Geteuid() == 0 {
-		if err := os.Chown(b.dir, nobody, nobody); err != nil {
+		if err := os.Chown(b.dir, int(as.Credential.Uid), int(as.Credential.Gid)); err != nil {
 			return nil, err
 		}
 	}
@@ -59,6 +66,11 @@ func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
 	options := []string{"--no-defaults", "--datadir=" + filepath.Join(b.dir, "data"), "--tmpdir=" + b.dir, "--log-error=" + log,
 		"--innodb-buffer-pool-size=64M", "--loose-innodb-buffer-pool-size-max=64M", "--innodb-log-file-size=32M", "--innodb-use-native-aio=0",
 		"--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=0", "--loose-debug-no-sync"}
+	if datadir != "" { // the option files apply, since they have the page size, encryption and plugins
+		options = append(options[2:], "--datadir="+datadir, "--skip-log-bin", "--skip-slave-start", fmt.Sprint("--user=", as.Credential.Uid),
+			"--innodb-buffer-pool-size=256M", "--loose-innodb-buffer-pool-size-max=256M")
+		b.server.Name, _ = "the standby", os.Chmod(b.dir, 0o711) // for the loaders, which report a failure
+	}
 	failed := func(err error, output []byte) error {
 		logged, _ := os.ReadFile(log)
 		lines := slices.DeleteFunc(strings.Split(string(output)+string(logged), "\n"), func(line string) bool {
@@ -67,7 +79,8 @@ func StartSandbox(ctx context.Context, parent string) (_ *Sandbox, err error) {
 		return fault.Errorf("start a test server in %s: %w: %s", parent, fault.ExplainTimeout(ctx, err), fault.Shorten(strings.Join(lines, "; "), 400))
 	}
 
-	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket")...)
+	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket",
+		"--auth-root-socket-user=mysql", "--rpm")...) // --rpm leaves the PAM plugin's files alone
 	if output, err := b.confine(install).CombinedOutput(); err != nil {
 		return nil, failed(err, output)
 	}
@@ -100,7 +113,7 @@ func findDaemon() (path string, err error) {
 }
 
 func (b *Sandbox) confine(cmd *exec.Cmd) *exec.Cmd {
-	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = b.dir, unprivileged(nobody), time.Second
+	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = b.dir, b.as, time.Second
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), noHome, "TMPDIR=" + b.dir}
 	return cmd
 }

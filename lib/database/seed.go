@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
@@ -59,14 +60,14 @@ func (r *Replica) seed(ctx context.Context, p *Primary, own variables, rec *reco
 	if foreign != nil {
 		return r.foreignError(foreign)
 	}
-	if rec.HandedOver && !o.Rebuild && p.Start != "" {
-		if end, _, err := s.lastWrite(ctx, own); err == nil && end == p.Start {
+	if rec.Own, rec.Swappable = own, r.canSwap(ctx, own); rec.HandedOver && !o.Rebuild && p.Logs != nil && p.Logs[0].Start != "" {
+		if end, _, err := s.lastWrite(ctx, own); err == nil && end == p.Logs[0].Start {
 			o.Notef("reversing the replication, since this server has the databases as they were at the switchover")
-			*rec = record{Exact: p.Exact, Attach: &end}
+			*rec = record{Exact: p.Exact, Attach: &end, Own: own, Swappable: rec.Swappable}
 			return r.save(rec)
 		}
 	}
-	if r.canSwap(ctx, p, own) {
+	if p.hasFormatOf(own) && rec.Swappable {
 		// A replica from dumps is better than none, and takes the place of a former manager's databases.
 		err := r.replace(ctx, p, own, rec, o, previousCopy, false)
 		if err == nil || rec.Swap != nil || rec.Tries < 2 && !errors.Is(err, errNoRoom) {
@@ -79,7 +80,7 @@ func (r *Replica) seed(ctx context.Context, p *Primary, own variables, rec *reco
 	if err := cmp.Or(o.Replacing(), r.save(rec)); err != nil {
 		return err
 	}
-	finish, password, err := r.load(ctx, p, drops)
+	finish, password, err := r.load(ctx, p, wantDumps, drops)
 	if err != nil {
 		if _, drops, _ = r.classifyDatabases(ctx); drops != nil {
 			_ = s.exec(ctx, append([]string{unlogged}, drops...)...) // the disk may be full; if this fails too, the next run drops them
@@ -104,6 +105,7 @@ func (r *Replica) attach(ctx context.Context, p *Primary, position string) error
 // connect runs the statements that finish a copy, and starts replication. It empties the binary log, so that anything
 // found there later was written on the replica.
 func (r *Replica) connect(ctx context.Context, p *Primary, password string, finish []string) error {
+	_ = atomicfile.Remove(r.received) // at worst, the replica counts as ahead
 	tls := 0
 	if p.Settings["have_ssl"] == "YES" {
 		tls = 1
@@ -179,9 +181,9 @@ func (in *incoming) copyTo(to io.Writer) error {
 
 // load asks the manager for a first copy, and loads it after the statements drops. It marks each database as half
 // restored, and returns the statements that remove the marks, and the password for replication.
-func (r *Replica) load(ctx context.Context, p *Primary, drops []string) (finish []string, password string, err error) {
+func (r *Replica) load(ctx context.Context, p *Primary, request string, drops []string) (finish []string, password string, err error) {
 	s := r.server
-	in, ctx, done := p.request(ctx, wantDumps)
+	in, ctx, done := p.request(ctx, request)
 	defer done()
 	if in.failure != nil {
 		return nil, "", cmp.Or(context.Cause(ctx), in.failure)

@@ -136,7 +136,7 @@ func (n *nodeDaemon) resumeReplica(ctx context.Context) error {
 			}
 		} else if db.Held() {
 			db.Revive(ctx)
-			_, _ = db.Resume(ctx, func() (*database.Primary, error) { return n.askPrimary(ctx) })
+			_, _ = db.Resume(ctx, false, func() (*database.Primary, error) { return n.askPrimary(ctx) })
 		}
 		return nil
 	})

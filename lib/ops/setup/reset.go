@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
+	"iwx/lib/database"
 	"iwx/lib/desired"
 	"iwx/lib/local"
 	"iwx/lib/local/teardown"
@@ -110,6 +111,10 @@ func (here *Host) reset(notify bool) error {
 		if err := systemd.Do(here.Ctx, "disable --no-reload", local.BalanceUnit); err != nil {
 			return err
 		}
+	}
+	if here.Identity != nil && here.IsManager() && here.CheckFence(here.Ctx, fault.Failed) == nil {
+		// A manager that has been waiting since its boot is still read-only. A restart of MariaDB ends that too.
+		_ = database.ReplicaOf(here.Server).Lead(here.Ctx, false)
 	}
 	held := 0
 	if here.Identity != nil {

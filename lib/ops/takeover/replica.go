@@ -94,7 +94,7 @@ func KeepReplica(ctx context.Context, s *local.Server, dir string, primary *data
 	if state.Databases = primary != nil; primary == nil {
 		return nil, state.Write(dir)
 	}
-	o.Dumps, o.Replacing = filepath.Join(dir, "replaced"), func() error {
+	o.Replacing = func() error {
 		if setup.IsMissing(s.StandbyKey) {
 			return errors.New("this server is no longer the standby")
 		}
