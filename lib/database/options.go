@@ -74,8 +74,8 @@ func (r *Replica) follow(ctx context.Context, p *Primary) error {
 }
 
 // Revive starts MariaDB if systemd has given up on it, as it does when the disk is full.
-func (r *Replica) Revive(ctx context.Context) {
+func (r *Replica) Revive(ctx context.Context, wait bool) {
 	if !r.rooted && r.read().Swap == nil && systemd.Failed(ctx, r.unit) != nil {
-		_ = systemd.Do(ctx, "start --no-block", r.unit) // the status reports a MariaDB that does not run
+		_ = systemd.Do(ctx, map[bool]string{true: "start", false: "start --no-block"}[wait], r.unit) // the status reports a MariaDB that does not run
 	}
 }

@@ -79,8 +79,7 @@ func startSandbox(ctx context.Context, parent, datadir string, as *syscall.SysPr
 		return fault.Errorf("start a test server in %s: %w: %s", parent, fault.ExplainTimeout(ctx, err), fault.Shorten(strings.Join(lines, "; "), 400))
 	}
 
-	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket",
-		"--auth-root-socket-user=mysql", "--rpm")...) // --rpm leaves the PAM plugin's files alone
+	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket", "--auth-root-socket-user=mysql", "--rpm")...) // --rpm leaves the PAM plugin's files alone
 	if output, err := b.confine(install).CombinedOutput(); err != nil {
 		return nil, failed(err, output)
 	}

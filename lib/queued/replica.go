@@ -82,7 +82,7 @@ func (m *managerDaemon) keepPrimary(ctx context.Context) error {
 		here.Identity = m.rules.CurrentIdentity()
 		used, err := database.OnManager(ctx, here)
 		if used {
-			db.Revive(ctx)
+			db.Revive(ctx, false)
 		}
 		if used && !promoted {
 			wasReplica, err = takeover.FinishReplica(ctx, here)
@@ -135,7 +135,7 @@ func (n *nodeDaemon) resumeReplica(ctx context.Context) error {
 				return db.End(ctx)
 			}
 		} else if db.Held() {
-			db.Revive(ctx)
+			db.Revive(ctx, false)
 			_, _ = db.Resume(ctx, false, func() (*database.Primary, error) { return n.askPrimary(ctx) })
 		}
 		return nil

@@ -213,6 +213,7 @@ func (r *rejoining) resign() error {
 	}
 	if dir := filepath.Join(r.plan.Aside, "databases"); r.plan.Databases {
 		done := r.AnnounceIfSlow("dump this server's databases")
+		database.ReplicaOf(r.Server).Revive(r.Ctx, true) // no daemon does that on a replaced manager
 		err := database.ReplicaOf(r.Server).Retire(r.Ctx, dir)
 		if done(); err != nil {
 			return err
