@@ -123,8 +123,10 @@ func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error 
 		return err
 	}
 	_ = os.RemoveAll(filepath.Join(own["datadir"], newCopy)) // a copy may have been killed
+	_, noInfo := os.Stat(filepath.Join(own["datadir"], "master.info"))
+	damaged := len(status) == 0 && noInfo == nil && r.progress() != progress{} // RESET SLAVE ALL would have deleted the file
 	switch optionsErr := r.server.optionsError(r.missingOptions(own, &p.primaryInfo)); {
-	case status["Master_User"] == replicaUser:
+	case damaged, status["Master_User"] == replicaUser:
 		err = cmp.Or(r.server.execLocally(ctx, "SET GLOBAL read_only = 1"), r.remember(ctx, own))
 	case optionsErr != nil:
 		return optionsErr
@@ -140,7 +142,7 @@ func (r *Replica) repair(ctx context.Context, p *Primary, o *KeepOptions) error 
 		err = r.rebuild(ctx, p, rec, o, false)
 	case rec.Ahead:
 		err = r.aheadError()
-	case status["Last_IO_Errno"] == lostLog || status["Slave_SQL_Running"] == "No" && status["Last_SQL_Errno"] != "0":
+	case damaged, status["Last_IO_Errno"] == lostLog, status["Slave_SQL_Running"] == "No" && status["Last_SQL_Errno"] != "0":
 		err = because(r.stoppedError(status), r.rebuild(ctx, p, rec, o, false))
 	}
 	return err

@@ -106,13 +106,11 @@ func (r *Replica) attach(ctx context.Context, p *Primary, position string) error
 // found there later was written on the replica.
 func (r *Replica) connect(ctx context.Context, p *Primary, password string, finish []string) error {
 	_ = atomicfile.Remove(r.received) // at worst, the replica counts as ahead
-	tls := 0
-	if p.Settings["have_ssl"] == "YES" {
-		tls = 1
-	}
-	return r.server.exec(context.WithoutCancel(ctx), append(finish, "RESET MASTER", acknowledging,
+	tls := map[string]int{"YES": 1}[p.Settings["have_ssl"]]
+	err := r.server.exec(context.WithoutCancel(ctx), append(finish, "RESET MASTER", acknowledging,
 		fmt.Sprintf(`CHANGE MASTER TO MASTER_HOST = %q, MASTER_PORT = %s, MASTER_USER = %q, MASTER_PASSWORD = %q,
 		MASTER_SSL = %d, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 10`, p.Address, p.Port, replicaUser, password, tls), "START SLAVE")...)
+	return cmp.Or(err, atomicfile.SyncFileSystem(r.read().Own["datadir"])) // MariaDB does not sync master.info
 }
 
 // incoming is a first copy that is being received.
