@@ -77,7 +77,8 @@ func (l *link) send(head any, body []byte, files ...syscall.Conn) (err error) {
 	l.sending.Lock()
 	defer l.sending.Unlock()
 	defer func() {
-		if err != nil {
+		// If the peer has exited, the reader must still get to see the end of the connection.
+		if err != nil && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
 			l.conn.Close() // part of the message may have been sent
 		}
 	}()
@@ -170,7 +171,8 @@ type withFiles struct{ *link }
 func (l withFiles) Read(p []byte) (int, error) {
 	var control [1024]byte
 	n, length, _, _, err := l.conn.ReadMsgUnix(p, control[:])
-	if errors.Is(err, io.EOF) {
+	// A Unix socket is reset if its peer exits with unread data, which is an end like any other.
+	if errors.Is(err, io.EOF) || errors.Is(err, unix.ECONNRESET) {
 		err = io.EOF // callers compare it
 	}
 	if length <= 0 {

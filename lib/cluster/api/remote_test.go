@@ -58,3 +58,23 @@ func TestCancelledCallClosesFile(t *testing.T) {
 		}
 	}
 }
+
+func TestBackendExitsWithUnreadRequest(t *testing.T) {
+	dir := t.TempDir()
+	listener, err := Listen(dir, -1)
+	must(t, err)
+	defer listener.Close()
+	l, err := dial(t.Context(), dir, time.Now)
+	must(t, err)
+	backend, err := listener.Accept()
+	must(t, err)
+	must(t, l.send(&question{Path: pathProgress}, nil))
+	must(t, backend.Close())
+	if l.send(&question{Path: pathProgress}, nil) == nil {
+		t.Error("sent a request to a backend that has exited")
+	}
+
+	if err := (&remote{link: l}).run(t.Context(), nil); err != nil {
+		t.Errorf("got %v, want an ordinary end", err)
+	}
+}
