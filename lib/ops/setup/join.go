@@ -54,11 +54,6 @@ func (here *Host) Join(token *join.Token, ignore []string) (*cluster.JoinAnswer,
 	return j.answer, err
 }
 
-// PrintJoin prints what Join would do. token may be nil.
-func (here *Host) PrintJoin(token *join.Token) error {
-	return here.PrintSteps(here.nodeSteps(&joining{Host: here, token: token}))
-}
-
 // MemberSteps returns the steps that complete the setup of a node that has already joined.
 func (here *Host) MemberSteps() []Step { return here.nodeSteps(nil) }
 
