@@ -32,16 +32,27 @@ func refusal(fastCGI bool) []byte {
 }
 
 // refuse answers up to most waiting requests of a service, the oldest first, and returns their number.
-func (r *refuser) refuse(svc *service, most int) (n int) {
+func (r *refuser) refuse(svc *service, most int) int {
+	answer := refusal(svc.PHP != "")
+	return takeWaiting(svc.socket, most, func(request *os.File) {
+		_ = unix.Sendto(int(request.Fd()), answer, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil) // the client may be gone
+		if r.open.Load() < maxRefused {
+			r.drain(request)
+		}
+	})
+}
+
+// takeWaiting accepts up to most connections that wait at a service's socket, and returns their number. It closes each
+// one after handle has returned.
+func takeWaiting(socket *os.File, most int, handle func(*os.File)) (n int) {
 	if most <= 0 {
 		return 0
 	}
-	listener, err := unix.FcntlInt(svc.socket.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	listener, err := unix.FcntlInt(socket.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return 0
 	}
 	defer unix.Close(listener)
-	answer := refusal(svc.PHP != "")
 	for ; n < most; n++ {
 		if ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}, 0); ready <= 0 {
 			break
@@ -50,11 +61,8 @@ func (r *refuser) refuse(svc *service, most int) (n int) {
 		if fd < 0 { // the service has taken the last connection since the poll
 			break
 		}
-		_ = unix.Sendto(fd, answer, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil) // the client may be gone
 		file := os.NewFile(uintptr(fd), "request")
-		if r.open.Load() < maxRefused {
-			r.drain(file)
-		}
+		handle(file)
 		file.Close()
 	}
 	return n

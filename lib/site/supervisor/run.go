@@ -105,7 +105,7 @@ func (s *Supervisor) parents() (dirs []string) {
 func (s *Supervisor) stop(svc *service) {
 	if r := svc.run; r != nil {
 		r.stopped = true
-		if p := r.process; p != nil && p.Signal(r.quit) == nil {
+		if p := r.process; p != nil && (s.retirePHP(svc, r) || p.Signal(r.quit) == nil) {
 			r.kill = time.AfterFunc(drainLimit, func() { _ = p.Kill() })
 		}
 	}

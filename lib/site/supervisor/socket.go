@@ -70,10 +70,15 @@ func (s *Supervisor) listen(svc *service, inherited map[string]*os.File) (err er
 		return err
 	}
 	s.closeSocket(svc)
-	svc.socket, s.sockets[int32(socket.Fd())] = socket, svc
 	if err := s.listenChunked(svc); err != nil {
 		s.Log.Warn("cannot listen for chunked uploads", "site", svc.site.Domain, "error", err)
 	}
+	return s.attach(svc, socket)
+}
+
+// attach makes a socket that of a service, and waits for a request there.
+func (s *Supervisor) attach(svc *service, socket *os.File) error {
+	svc.socket, s.sockets[int32(socket.Fd())] = socket, svc
 	return s.arm(svc, unix.EPOLL_CTL_ADD)
 }
 
@@ -83,15 +88,19 @@ func (s *Supervisor) arm(svc *service, op int) error {
 	return unix.EpollCtl(s.epoll, op, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd)})
 }
 
-func (s *Supervisor) closeSocket(svc *service) {
-	if svc.socket == nil {
-		return
-	}
+// detach takes a service's socket from it, without closing it.
+func (s *Supervisor) detach(svc *service) (socket *os.File) {
 	fd := int(svc.socket.Fd())
 	_ = unix.EpollCtl(s.epoll, unix.EPOLL_CTL_DEL, fd, nil) // closing would not do that while a service has it open
 	delete(s.sockets, int32(fd))
-	svc.socket.Close()
-	svc.socket = nil
+	socket, svc.socket = svc.socket, nil
+	return socket
+}
+
+func (s *Supervisor) closeSocket(svc *service) {
+	if svc.socket != nil {
+		s.detach(svc).Close()
+	}
 	if svc.chunked != nil {
 		svc.chunked.Close()
 	}

@@ -34,12 +34,13 @@ type Supervisor struct {
 	Log      *slog.Logger
 	Now      func() time.Time
 
-	slices  userSlices
-	siteLog siteLog
-	caches  caches
-	refuser refuser
-	epoll   int
-	trial   bool // services run unconfined, because SELinux would keep them from the files of a trial
+	slices   userSlices
+	siteLog  siteLog
+	caches   caches
+	refuser  refuser
+	epoll    int
+	retiring sync.WaitGroup // see retirePHP
+	trial    bool           // services run unconfined, because SELinux would keep them from the files of a trial
 
 	mu       sync.Mutex // for the following, and for all fields of services and runs
 	sites    map[string]*unit.Site
@@ -192,6 +193,7 @@ func (s *Supervisor) Close() {
 			s.stop(svc)
 		}
 	})
+	s.retiring.Wait()
 }
 
 // note records a notice for the status, and writes it to the site's log.
