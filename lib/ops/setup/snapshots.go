@@ -36,7 +36,7 @@ func (r *inspection) reportFiles() error {
 	}
 	if last.Repository == "" {
 		if !last.FailedAt.IsZero() {
-			r.add("snapshot", "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-backup create")
+			r.add("snapshot", "failed", condition.Failed, "not all databases were dumped: "+last.Error, "iwx-backup create --if-configured")
 		}
 		r.Own = append(r.Own, condition.Condition{Kind: "repository", State: "not set", Advice: true, Detail: "sites and mailboxes are not backed up; see iwx-backup(7)"})
 		return nil

@@ -127,7 +127,7 @@ func (p *promotion) checkReplica() (err error) {
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "switchover cancelled, because the databases would not be carried over: %s", fault.Message(err)),
-		"%s\nor use dumps instead: run iwx-backup create on the manager, then run here: iwx-standby promote --force", fault.HintOf(err))
+		"%s\nor use dumps instead: run iwx-backup create --if-configured on the manager, then run here: iwx-standby promote --force", fault.HintOf(err))
 }
 
 // databases is the part of a promotion that gives the sites their databases. Its faults are warnings: the other sites and the

@@ -7,11 +7,21 @@ import (
 )
 
 // Create is iwx-backup create.
-type Create struct{}
+type Create struct {
+	IfConfigured bool `help:"Without a repository, dump the databases and succeed, as the hourly timer does."`
+}
 
-// Run stores a snapshot. Where there is nothing to do, it is no error: systemd runs it every hour.
-func (*Create) Run(c *cli.Context, server *local.Server) error {
-	return recovery.Snapshot(c, server)
+// Run takes a snapshot.
+func (v *Create) Run(c *cli.Context, server *local.Server) error {
+	return recovery.Snapshot(c, server, v.IfConfigured)
+}
+
+// Snapshot is iwx-site snapshot, the former spelling of create --if-configured.
+type Snapshot struct{}
+
+// Run takes a snapshot if there is a repository.
+func (*Snapshot) Run(c *cli.Context, server *local.Server) error {
+	return recovery.Snapshot(c, server, true)
 }
 
 // Verify is iwx-backup verify.

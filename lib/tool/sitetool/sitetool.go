@@ -114,7 +114,7 @@ type grammar struct {
 	Database databasetool.FormerVerbs `cmd:"" hidden:"" help:"Manage the databases and database users of a site's user."`
 	Backups  backuptool.List          `cmd:"" hidden:"" help:"List the snapshots that contain a site."`
 	Recover  backuptool.Restore       `cmd:"" hidden:"" help:"Restore sites, databases or mail from a snapshot."`
-	Snapshot backuptool.Create        `cmd:"" hidden:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	Snapshot backuptool.Snapshot      `cmd:"" hidden:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
 	Verify   backuptool.Verify        `cmd:"" hidden:"" help:"Check that the snapshots can be restored, and repair damage."`
 	DNS      dnsverbs.Verbs           `cmd:"" hidden:"" name:"dns" help:"Manage DNS zones and records."`
 }

@@ -22,9 +22,13 @@ import (
 )
 
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
-// manager's state. Once a day it also removes expired snapshots. It records the result for the status. systemd runs it
-// every hour.
-func Snapshot(ctx context.Context, server *local.Server) error {
+// manager's state. Once a day it also removes expired snapshots. It records the result for the status. Without a
+// repository it fails, unless the snapshot is optional.
+func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
+	if server.Config.Backup.Repository == "" && !optional {
+		return fault.Hint(fault.New(fault.Failed, "no snapshot was taken: backup.repository is not set in %s", server.Paths.Config),
+			"set up a repository; see iwx-backup(7)\nor only dump the databases: iwx-backup create --if-configured")
+	}
 	dumpErr := dumpDatabases(ctx, server)
 	if server.Config.Backup.Repository == "" {
 		server.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
