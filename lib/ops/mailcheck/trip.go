@@ -48,7 +48,7 @@ func (d *domainChecker) checkServers(ctx context.Context, limit time.Duration) (
 		return err
 	}
 	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(limit, 30*time.Second)) // the daemon may be applying the profile
 		defer cancel()
 		err = errors.Join(err, d.server.Store.ChangeMailAddress(end, t.name, func(*mail.Address) (*mail.Address, error) { return nil, nil }),
 			desired.ServeMail(end, d.server, d.server.Now), os.RemoveAll(filepath.Join(d.server.Root, mailserver.Mailbox(t.name))))
