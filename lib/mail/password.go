@@ -45,3 +45,6 @@ func Rehash(ctx context.Context, password, former string) (string, error) {
 	}
 	return ParseHash(out)
 }
+
+// PasswordPort is the TCP port on which the manager accepts password changes from webmail.
+const PasswordPort = 2483

@@ -174,6 +174,9 @@ func (n *nodeDaemon) surveyStandby(ctx context.Context, spec *standby.Spec, reci
 	if text := n.feedError.Load(); text != nil && wait.FileAge(spool.Complete()) > time.Minute {
 		status.Lacks = append(status.Lacks, cluster.Lack{Name: "new mail", Detail: "new mail has no second copy until the next run of the mirror: " + *text, Hint: "df " + spec.Directory})
 	}
+	if !slices.Equal(state.Peers, uses.Peers) {
+		state.Peers, n.survey = uses.Peers, lastSurvey{} // The firewall was checked for the previous ones.
+	}
 	state.Lacks, state.Units, state.Settings, state.Public = status.Lacks, uses.Units, uses.Settings, uses.Public
 	return state.Write(spec.Directory)
 }

@@ -129,4 +129,12 @@ func TestMissingRules(t *testing.T) {
 	if got := s.Firewall(t.Context()); got.Remedy != "ufw allow 25/tcp && ufw allow from 10.0.0.12/32 to any port 2049 proto tcp" {
 		t.Errorf("ufw: %+v", got)
 	}
+	s.Services, s.Limited = []uint16{80}, map[string][]netip.Prefix{
+		"5405/udp": {netip.MustParsePrefix("10.0.0.11/32"), netip.MustParsePrefix("10.0.0.12/32")},
+		"2481/tcp": {netip.MustParsePrefix("198.51.100.0/24")},
+	}
+	want = "ufw allow from 198.51.100.0/24 to any port 2481 proto tcp && ufw allow from 10.0.0.12/32 to any port 5405 proto udp"
+	if got := s.Firewall(t.Context()); got.Remedy != want {
+		t.Errorf("optional features: %+v", got)
+	}
 }

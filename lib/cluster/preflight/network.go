@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -37,7 +38,7 @@ func (h Host) Firewall(ctx context.Context) Result {
 	}
 	ports := h.openPorts(ctx)
 	if admits := firewall.UFW(h.Sys); admits != nil {
-		return h.missingRules(ctx, "ufw", admits, " && ", "%s", "ufw allow %s", "ufw allow from %[2]s to any port %s proto tcp")
+		return h.missingRules(ctx, "ufw", admits, " && ", "%s", "ufw allow %s", "ufw allow from %[2]s to any port %s proto %s")
 	}
 	if state, err := h.Command(ctx, "firewall-cmd", "--state"); err == nil && strings.HasPrefix(string(state), "running") {
 		return h.firewalld(ctx)
@@ -69,9 +70,9 @@ func (h Host) firewalld(ctx context.Context) Result {
 		"993": "imaps", "995": "pop3s", "2049": "nfs", "3306": "mysql", "4190": "managesieve",
 	}
 	admits := func(port string, from netip.Addr) bool {
-		number, _, _ := strings.Cut(port, "/")
+		number, protocol, _ := strings.Cut(port, "/")
 		words, sources := strings.Fields(string(zone)), strings.Fields(string(trusted))
-		for _, rule := range regexp.MustCompile(`source address="(\S+)" (port port="`+number+`" protocol="tcp" )?accept`).FindAllStringSubmatch(string(zone), -1) {
+		for _, rule := range regexp.MustCompile(`source address="(\S+)" (port port="`+number+`" protocol="`+protocol+`" )?accept`).FindAllStringSubmatch(string(zone), -1) {
 			sources = append(sources, rule[1])
 		}
 		return slices.Contains(words, port) || slices.Contains(words, services[number]) || slices.ContainsFunc(sources, func(source string) bool {
@@ -79,26 +80,32 @@ func (h Host) firewalld(ctx context.Context) Result {
 		})
 	}
 	return h.missingRules(ctx, "firewalld", admits, " ", "firewall-cmd --permanent %s && firewall-cmd --reload",
-		"--add-port=%s", "--add-rich-rule='rule family=%s source address=%s port port=%s protocol=tcp accept'")
+		"--add-port=%s", "--add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'")
 }
 
 // missingRules returns the rules that a firewall lacks. It opens internal ports only to the cluster. The format public
-// takes a port, internal takes an IP version, a source and a port number, and whole takes all rules, joined by separator.
+// takes a port; internal takes an IP version, a source, a port number and a protocol; and whole takes all rules, joined by
+// separator.
 func (h Host) missingRules(ctx context.Context, name string, admits firewall.Admits, separator, whole, public, internal string) Result {
 	private := []uint16{firewall.NFS, h.databasePort(ctx)}
 	private = append(private, lists.Map(lb.Proxiable(), lb.Service.ProxyPort)...)
 	var checked, closed, rules []string
 	for _, port := range h.openPorts(ctx) {
-		number, _, _ := strings.Cut(port, "/")
+		number, protocol, _ := strings.Cut(port, "/")
 		isInternal, isAPI := slices.ContainsFunc(private, func(p uint16) bool { return fmt.Sprint(p) == number }), number == fmt.Sprint(h.Port)
-		peers := h.peers()
-		if !isInternal && (!isAPI || len(peers) == 0) {
-			peers = []netip.Addr{{}}
+		peers := lists.Map(h.peers(), host.Single)
+		if clients, limited := h.Limited[port]; limited {
+			isInternal, peers = true, clients
+		} else if !isInternal && (!isAPI || len(peers) == 0) {
+			peers = []netip.Prefix{{}}
 		}
-		for _, peer := range peers {
-			rule := fmt.Sprintf(public, port)
+		for _, source := range peers {
+			rule, peer := fmt.Sprintf(public, port), source.Addr()
+			if source.IsSingleIP() {
+				source = h.networkOf(peer)
+			}
 			if isInternal {
-				rule = fmt.Sprintf(internal, map[bool]string{true: "ipv4", false: "ipv6"}[peer.Is4()], h.networkOf(peer), number)
+				rule = fmt.Sprintf(internal, map[bool]string{true: "ipv4", false: "ipv6"}[peer.Is4()], source, number, protocol)
 			}
 			if checked = append(checked, port); !admits(port, peer) && !slices.Contains(rules, rule) {
 				closed, rules = append(closed, port), append(rules, rule)
@@ -156,7 +163,7 @@ func (h Host) openPorts(ctx context.Context) (ports []string) {
 	for _, port := range slices.Compact(slices.Sorted(slices.Values(services))) {
 		ports = append(ports, fmt.Sprintf("%d/tcp", port))
 	}
-	return ports
+	return append(ports, slices.Sorted(maps.Keys(h.Limited))...)
 }
 
 // databasePort returns the port at which this server has the databases of sites, or will after a takeover; else 0.

@@ -57,6 +57,9 @@ type Host struct {
 	Peers        []netip.Addr // the other servers, as far as they are known
 	Services     []uint16     // the only ports that the firewall must allow; nil: all that iwx may need
 
+	// Limited has the ports of the optional features that are in use, such as "5405/udp", and who connects to each.
+	Limited map[string][]netip.Prefix
+
 	// Sys holds proc, sys and sbin; "/" but in tests.
 	Sys string
 	// Command runs a program and returns its standard output. A program that

@@ -36,7 +36,7 @@ import (
 )
 
 // Port is where the service listens, at the quorum IP.
-const Port = 2483
+const Port = mail.PasswordPort
 
 // requestLimit is the time for one change.
 const requestLimit = 25 * time.Second

@@ -22,7 +22,6 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/lists"
 )
 
 // CheckLimit limits the time of all checks. Only a hung mount takes so long.
@@ -38,10 +37,7 @@ func (here *Host) PreflightHost(role preflight.Role) preflight.Host {
 	if id := here.Identity; id != nil {
 		held, _ := here.Store.Standby(here.Ctx) // if the state is unreadable, the address has to be there
 		s.AddsIP = held.Quorum
-		members, _ := here.Store.Members(here.Ctx)
-		if s.Peers = lists.Map(members, func(n cluster.Node) netip.Addr { return n.Address }); !here.IsManager() {
-			s.Peers = []netip.Addr{id.Manager.Addr()}
-		}
+		here.addClients(&s)
 		s.Existing = preflight.Existing{Role: preflight.Role(id.Role), Cluster: id.ClusterName, Same: preflight.Role(id.Role) == role}
 	}
 	return s

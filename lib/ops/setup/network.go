@@ -4,20 +4,30 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
+	"path/filepath"
+	"slices"
 	"strings"
 
+	"iwx/lib/cluster"
+	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
+	"iwx/lib/cluster/standby"
 	"iwx/lib/condition"
 	"iwx/lib/converge/firewall"
 	"iwx/lib/database"
 	"iwx/lib/desired"
+	"iwx/lib/lb/endpoint"
 	"iwx/lib/local"
+	"iwx/lib/mail"
 	"iwx/lib/ops/balancer"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 )
 
@@ -97,4 +107,55 @@ func (r *inspection) reportNetwork() error {
 		}
 	}
 	return nil
+}
+
+// addClients tells the firewall check who connects to this server, or would after a takeover. It ignores what it cannot
+// read, which the status reports.
+func (here *Host) addClients(h *preflight.Host) {
+	saved, err := here.Store.Profile().Load(here.Ctx)
+	if err != nil {
+		return
+	}
+	members, _ := here.Store.Members(here.Ctx)
+	units := here.OptionalUnits()
+	if h.Peers = lists.Map(members, func(n cluster.Node) netip.Addr { return n.Address }); !here.IsManager() {
+		h.Peers = []netip.Addr{here.Identity.Manager.Addr()}
+	}
+	if spec := standby.Of(saved.Desired.Items); spec != nil {
+		mirror, _ := standby.ReadState(filepath.Join("/", here.Root, spec.Directory))
+		h.Peers, units = append(h.Peers, mirror.Peers...), mirror.Units
+	}
+	h.Limited = map[string][]netip.Prefix{}
+	limit := func(port uint16, protocol string, clients []netip.Prefix) {
+		h.Limited[fmt.Sprint(port, "/", protocol)] = slices.DeleteFunc(slices.Clone(clients), func(p netip.Prefix) bool {
+			_, own := here.Facts.Find(p.Addr())
+			return own && p.IsSingleIP()
+		})
+	}
+	if slices.Contains(units, mailPasswordUnit) {
+		limit(mail.PasswordPort, "tcp", lists.Map(h.Peers, host.Single))
+	}
+	if spec := failover.Of(saved.Desired.Items); spec.Armed() {
+		ring := lists.Map(spec.Servers, func(s failover.Server) netip.Prefix { return host.Single(s.Address) })
+		limit(spec.Port, "tcp", ring)
+		limit(5405, "udp", ring) // corosync
+	}
+	for _, item := range saved.Desired.Items {
+		if spec := (endpoint.Spec{}); item.Kind == endpoint.Kind && item.Decode(&spec) == nil {
+			limit(spec.Listen.Port(), "tcp", spec.Allow)
+		}
+	}
+}
+
+const mailPasswordUnit = "iwx-mail-password.service"
+
+// AllOptionalUnits returns the units that an administrator may enable on the manager.
+func AllOptionalUnits() []string { return []string{"iwx-metrics.service", mailPasswordUnit} }
+
+// OptionalUnits returns those that are enabled.
+func (here *Host) OptionalUnits() []string {
+	return slices.DeleteFunc(AllOptionalUnits(), func(unit string) bool {
+		links, _ := filepath.Glob(filepath.Join("/", here.Root, "etc/systemd/system/*.wants", unit))
+		return links == nil
+	})
 }

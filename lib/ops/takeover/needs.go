@@ -19,6 +19,7 @@ import (
 	"iwx/lib/cluster/preflight"
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/lb"
 	"iwx/lib/local"
@@ -49,6 +50,8 @@ type Uses struct {
 
 	Public  netip.Addr       `json:"public,omitzero"` // its address in DNS records
 	Proxied []netip.AddrPort `json:"proxied"`         // where HAProxy listens, without the mail ports that a takeover frees
+	Ports   []uint16         `json:"ports"`           // that a firewall must open
+	Peers   []netip.Addr     `json:"peers"`           // all servers but the standby
 }
 
 // need is something that the manager's work may depend on.
@@ -65,6 +68,7 @@ type survey struct {
 	cluster *desired.Cluster // nil on the standby, which gets the names of the needs instead
 	redis   string
 	proxied []netip.AddrPort
+	ports   []uint16
 }
 
 // needs returns what the manager may use, given its settings and its cluster.
@@ -122,6 +126,7 @@ func (s *survey) needs() (list []need) {
 	if homes := config.Homes(); homes != "" && ownShares(config) != nil {
 		list = append(list, need{name: "quotas", without: "disk quotas would not be enforced", check: s.quotas})
 	}
+	list = append(list, need{name: "ufw", without: "its firewall would block visitors or nodes", check: s.ufw, remote: true})
 	return append(list, s.files()...)
 }
 
@@ -166,6 +171,17 @@ func (s *survey) listeners(ctx context.Context) (ok bool, fix string) {
 		b.Setup.Policies = append(b.Setup.Policies, lb.Policy{VIP: at.Addr(), Port: at.Port()})
 	}
 	return passes(ctx, b.Probes(), preflight.NameListeners)
+}
+
+// ufw checks that the manager's ports are open here too.
+func (s *survey) ufw(ctx context.Context) (ok bool, fix string) {
+	if s.Sandboxed() || firewall.UFW("/") == nil {
+		return true, ""
+	}
+	h := s.asManager(ctx)
+	h.Services = s.ports
+	found := h.Firewall(ctx)
+	return found.Status != prereq.Warn, found.Remedy
 }
 
 // passes runs the probe of that name.
@@ -232,9 +248,6 @@ func (s *survey) quotas(context.Context) (ok bool, fix string) {
 	return account.CheckQuotas(dir) == nil, "enable user quotas on the file system of " + s.Config.Standby.Directory + "; see QUOTAS in iwx-site-files(7)"
 }
 
-// optionalUnits returns the units that an administrator may enable on the manager.
-func optionalUnits() []string { return []string{"iwx-metrics.service", "iwx-mail-password.service"} }
-
 // FindUses returns what the manager s of the cluster c works with.
 func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses, err error) {
 	if u.Settings, err = atomicfile.ReadText(s.Paths.Config); err != nil {
@@ -256,11 +269,14 @@ func FindUses(ctx context.Context, s *local.Server, c *desired.Cluster) (u Uses,
 			u.Needs = append(u.Needs, n.name)
 		}
 	}
-	for _, unit := range optionalUnits() {
-		if links, _ := filepath.Glob(filepath.Join("/", s.Root, "etc/systemd/system/*.wants", unit)); links != nil {
-			u.Units = append(u.Units, unit)
+	u.Units, u.Ports, u.Peers = (&setup.Host{Server: s}).OptionalUnits(), c.PortsInUse(), []netip.Addr{s.Identity.Address}
+	slices.Sort(u.Ports) // The standby repeats its checks whenever the answer differs.
+	for i := range c.Members {
+		if n := &c.Members[i]; n.ID != c.Standby.Node {
+			u.Peers = append(u.Peers, n.Address)
 		}
 	}
+	u.Peers = slices.DeleteFunc(u.Peers, func(a netip.Addr) bool { return !a.IsValid() })
 	return u, ctx.Err()
 }
 
@@ -283,7 +299,7 @@ func FindLacks(ctx context.Context, s *local.Server, u *Uses) (list []cluster.La
 	if server.Config, err = conf.Parse("the manager's iwx.toml", []byte(u.Settings)); err != nil {
 		return []cluster.Lack{{Name: "settings", Detail: "it cannot read " + strings.Join(strings.Fields(fault.Message(err)), " "), Hint: "install the manager's version of iwx"}}, nil
 	}
-	for _, n := range (&survey{Server: &server, redis: u.Redis, proxied: u.Proxied}).needs() {
+	for _, n := range (&survey{Server: &server, redis: u.Redis, proxied: u.Proxied, ports: u.Ports}).needs() {
 		if !slices.Contains(u.Needs, n.name) {
 			continue
 		}

@@ -228,7 +228,7 @@ func (p *promotion) routeAddresses() error {
 // enableUnits starts the optional units that the old manager had enabled.
 func (p *promotion) enableUnits() {
 	mirror, _ := standby.ReadState(mirrorDir(p.Server))
-	units := slices.DeleteFunc(optionalUnits(), func(unit string) bool { return !slices.Contains(mirror.Units, unit) })
+	units := slices.DeleteFunc(setup.AllOptionalUnits(), func(unit string) bool { return !slices.Contains(mirror.Units, unit) })
 	if len(units) == 0 || !p.EnablesUnits() {
 		return
 	}
