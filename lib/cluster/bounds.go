@@ -241,7 +241,7 @@ func (b *bounds) status(s *Status) {
 	if m := s.Mirror; m != nil {
 		b.times("the mirror", m.LastFullCopy, m.Since)
 		b.sizes("interval of the mirror", m.Interval)
-		b.texts(&m.Error)
+		b.texts(&m.Error, &m.Missed)
 		if r := m.Replica; r != nil {
 			b.times("the replica", r.Current)
 			b.texts(&r.Error, &r.Hint, &r.Remark)

@@ -96,11 +96,12 @@ func (s *Status) DropEntriesFrom(first uint64) {
 
 // MirrorStatus describes the standby's mirror of the shares.
 type MirrorStatus struct {
-	LastFullCopy int64  `json:"whole"`              // when the last run began that copied everything; 0: none has
+	LastFullCopy int64  `json:"whole"`              // up to when it has every known change; 0 before the first copy
 	Since        int64  `json:"since"`              // since when this node has made the mirror, or tried to
 	Interval     int64  `json:"interval_ms"`        // from the beginning of a run to that of the next
 	Error        string `json:"error,omitempty"`    // of the last run, one line
 	Received     int64  `json:"received,omitempty"` // bytes, while the first copy runs
+	Missed       string `json:"missed,omitempty"`   // what only a scan has found, one line
 
 	Replica *ReplicaStatus `json:"replica,omitempty"` // nil unless the databases of the sites are on the manager
 

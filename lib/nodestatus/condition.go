@@ -131,6 +131,9 @@ func mirrorCondition(m *cluster.MirrorStatus, now time.Time) condition.Condition
 		}
 	}
 	if !m.IsOld(now) {
+		if m.Missed != "" {
+			c.Advice, c.Detail = true, m.Missed
+		}
 		return c
 	}
 	c.Severity, c.Hint = condition.Warning, "if this persists, check the journal on {node}: journalctl -u iwx-queued"

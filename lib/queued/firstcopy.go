@@ -25,7 +25,7 @@ type firstCopy struct {
 // withProgress makes a connection report its progress, if the mirror has never been complete.
 func (n *nodeDaemon) withProgress(conn io.ReadWriteCloser, err error) (io.ReadWriteCloser, error) {
 	status := n.mirrored.Load()
-	if err != nil || status == nil || status.LastFullCopy != 0 {
+	if err != nil || conn == nil || status == nil || status.LastFullCopy != 0 {
 		return conn, err
 	}
 	return &firstCopy{conn, n, *status, wait.Stopwatch()}, nil

@@ -77,6 +77,7 @@ type managerDaemon struct {
 	switching atomic.Bool                              // a planned switch is running, or being undone
 	released  atomic.Pointer[func(converge.Item) bool] // selects the items of the profile that the switch has taken back
 
+	journals       journals
 	beforeMailCopy atomic.Pointer[func() error]      // stops mail, once; nil outside a switch
 	ended          atomic.Pointer[cluster.Successor] // set when the standby has taken over
 }
@@ -224,6 +225,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "site cleanup", Run: m.tidySites},
 		daemon.Member{Name: "traffic", Run: m.traffic.run},
 		daemon.Member{Name: "disk usage", Run: m.measureDisk},
+		daemon.Member{Name: "changes", Run: m.watchShares},
 		daemon.Member{Name: "flush", Run: m.flushShares},
 		daemon.Member{Name: "first backup", Run: m.firstBackup},
 		daemon.Member{Name: "another manager", Run: m.watchReplaced},

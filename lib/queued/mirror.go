@@ -1,6 +1,7 @@
 package queued
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,9 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 		}
 		return nil, nil
 	}
+	if query, ok := standby.ParseQuery(req.Share); ok {
+		return m.serveChanges(query)
+	}
 	if req.Share == database.Share {
 		return m.servePrimary(ctx)
 	}
@@ -99,7 +103,7 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 	return file, nil
 }
 
-// mirrorCheck is how often a node checks whether it is the standby.
+// mirrorCheck is how often a node checks whether it is the standby, and a standby asks for changes.
 const mirrorCheck = 2 * time.Second
 
 // mirror copies the manager's shares while this node is the standby.
@@ -120,8 +124,10 @@ func (n *nodeDaemon) mirror(ctx context.Context) error {
 }
 
 // awaitMirror waits until this node is the standby, and the interval has passed since lastEnd, the end of the
-// last run. It returns the spec of the mirror and the standby's public key, or nil when ctx ends.
+// last run, or a scan is needed. Meanwhile, it copies the changes. It returns the spec of the mirror and the standby's
+// public key, or nil when ctx ends.
 func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time) (spec *standby.Spec, recipient string) {
+	var rest time.Duration // after a failure, which the next run reports
 	for wait.Sleep(ctx, mirrorCheck) == nil {
 		if spec = standby.Of(n.keeper.Desired()); spec == nil {
 			n.mirrored.Store(nil)
@@ -132,12 +138,49 @@ func (n *nodeDaemon) awaitMirror(ctx context.Context, lastEnd time.Time) (spec *
 		if status := n.mirrored.Load(); status == nil || status.LastFullCopy == 0 {
 			pause = min(pause, firstCopyRetry)
 		}
-		if err == nil && n.ctx.Now().Sub(lastEnd) >= pause {
-			spec.Directory = filepath.Join("/", n.Root, spec.Directory)
+		if spec.Directory = filepath.Join("/", n.Root, spec.Directory); err != nil {
+			continue
+		}
+		if n.ctx.Now().Sub(lastEnd) >= pause {
+			return spec, recipient
+		}
+		if rest -= mirrorCheck; rest > 0 {
+			continue
+		}
+		took := wait.Stopwatch()
+		scan, err := n.copyChanges(ctx, spec, recipient)
+		if err != nil {
+			rest = min(10*took(), time.Minute)
+		} else if scan && (n.mirrored.Load().Error == "" || n.ctx.Now().Sub(lastEnd) >= time.Minute) {
 			return spec, recipient
 		}
 	}
 	return nil, ""
+}
+
+func (n *nodeDaemon) copier(recipient string) *standby.Mirror {
+	open := func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		return n.withProgress(n.client.Mirror(ctx, recipient, share, full))
+	}
+	return &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: open, Follows: true}
+}
+
+// copyChanges calls standby.Mirror.Follow, and updates the node's status.
+func (n *nodeDaemon) copyChanges(ctx context.Context, spec *standby.Spec, recipient string) (scan bool, err error) {
+	last := n.mirrored.Load()
+	if last == nil || last.LastFullCopy == 0 {
+		return false, nil
+	}
+	lock, err := standby.Lock(spec.Directory)
+	if err != nil {
+		return false, err
+	}
+	defer lock.Close()
+	scan, err = n.copier(recipient).Follow(ctx, spec)
+	status := *last
+	describeMirror(&status, spec)
+	n.mirrored.Store(&status)
+	return scan, err
 }
 
 // copyShares makes one run of the mirror: it sends the standby's public key (recipient) to the manager,
@@ -147,11 +190,9 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 	if last := n.mirrored.Load(); last != nil {
 		status.Since, status.Replica, status.Lacks = last.Since, last.Replica, last.Lacks
 	}
-	describeMirror(&status, spec)
-	n.mirrored.Store(&status) // the first run may take hours
-	copier := &standby.Mirror{Priority: standby.Background, Now: n.ctx.Now, Log: n.log, Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
-		return n.withProgress(n.client.Mirror(ctx, recipient, share, full))
-	}}
+	state := describeMirror(&status, spec)
+	status.Interval = (state.Took + spec.Interval).Milliseconds() // This run may scan.
+	n.mirrored.Store(&status)                                     // the first run may take hours
 	result := status
 	err := n.tryLogged(ctx, "cannot copy the manager's files", func(ctx context.Context) error {
 		lock, err := standby.Lock(spec.Directory)
@@ -168,7 +209,7 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 		if _, err := n.client.Mirror(ctx, recipient, "", false); err != nil {
 			return err
 		}
-		_, err = copier.Run(ctx, spec)
+		_, err = n.copier(recipient).Run(ctx, spec)
 		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, &result) })
 		_ = n.tryLogged(ctx, "cannot check what this standby lacks", func(ctx context.Context) error { return n.surveyStandby(ctx, spec, recipient, &result) })
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
@@ -187,13 +228,17 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 	n.replayer.WakeReporter()
 }
 
-// describeMirror adds the saved state of the mirror to status: its last complete run, and its interval.
-func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) {
+// describeMirror adds the saved state of the mirror to status, and returns it.
+func describeMirror(status *cluster.MirrorStatus, spec *standby.Spec) standby.State {
 	state, err := standby.ReadState(spec.Directory)
 	if err == nil && !state.LastFullCopy.IsZero() {
-		status.LastFullCopy = state.LastFullCopy.UnixMilli()
+		status.LastFullCopy = state.AsOf().UnixMilli()
 	}
-	status.Interval = state.Interval(spec.Interval).Milliseconds()
+	status.Interval, status.Missed = state.Interval(spec.Interval).Milliseconds(), ""
+	for _, share := range spec.Shares {
+		status.Missed = cmp.Or(status.Missed, state.Shares[share].Missed)
+	}
+	return state
 }
 
 // modified returns when a file was last written, the zero time if it is missing.

@@ -114,7 +114,7 @@ func (n *nodeDaemon) copyNewMail(ctx context.Context) error {
 			}
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			return mailcopy.SpoolOf(dir).Receive(conn, state.LastFullCopy.Add(-stranded.Margin), func() {
+			return mailcopy.SpoolOf(dir).Receive(conn, state.AsOf().Add(-stranded.Margin), func() {
 				tries.Reset()
 				if n.feedError.Store(nil); mirror() != dir {
 					conn.Close()
@@ -148,7 +148,7 @@ func (n *nodeDaemon) surveyStandby(ctx context.Context, spec *standby.Spec, reci
 	}
 	// rsync misses a message that is renamed while it runs, so wait for a second run.
 	spool := mailcopy.SpoolOf(spec.Directory)
-	if err := spool.Prune(state.LastFullCopy.Add(-state.Before - spec.Interval - time.Minute)); err != nil {
+	if err := spool.Prune(state.AsOf().Add(-state.Before - spec.Interval - time.Minute)); err != nil {
 		return err
 	}
 	conn, err := n.client.Mirror(ctx, recipient, takeover.UsesShare, false)

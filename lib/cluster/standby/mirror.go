@@ -1,7 +1,6 @@
 package standby
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,21 +10,12 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"iwx/lib/cluster"
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/command"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
-	"iwx/lib/sys/panics"
-	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/wait"
 )
 
 // ReadState returns the state of the mirror in a directory, the zero State if there is none.
@@ -60,11 +50,12 @@ type Mirror struct {
 	Log  *slog.Logger
 
 	Priority Priority
+	Follows  bool // Open also takes a Query; otherwise, every run scans the shares
 }
 
-// Run copies every share of spec from the manager, and saves and returns the state of the mirror. The caller
-// holds Lock. State.LastFullCopy advances only if all shares are on disk: a run that was cut short leaves a mix of
-// old and new files.
+// Run brings every share of spec up to date, and saves and returns the state of the mirror. It scans a share unless the
+// manager can list all of its changes. The caller holds Lock. The state's times advance only if all shares are on
+// disk: a run that was cut short leaves a mix of old and new files.
 func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err := atomicfile.MkdirAll(spec.Directory, 0o700); err != nil {
 		return State{}, err
@@ -73,7 +64,7 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	if err != nil {
 		return state, err
 	}
-	state.Began, state.Ended = m.Now(), time.Time{} // the manager has answered
+	state.Began, state.Ended, state.Following = m.Now(), time.Time{}, false // the manager has answered
 	if state.LastFullCopy.IsZero() {
 		state.Databases = true // until the manager says otherwise, or a failover could start without them
 	}
@@ -81,247 +72,62 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 		return state, err
 	}
 	var failed []error
+	shares, oldest, scanned := map[string]Position{}, state.Began, false
 	for _, share := range spec.Shares { // go on after a share that fails
-		var options []string
-		// Keep the files that a first run replaces: on a former manager, they may be the only copy.
-		if state.LastFullCopy.IsZero() {
-			options = []string{"--backup", "--backup-dir=" + filepath.Join(spec.Directory, "replaced", state.Began.UTC().Format("20060102T150405Z"), share)}
-		}
-		if err := m.copy(ctx, share, Files(spec.Directory, share), options); err != nil {
+		at := state.Shares[share]
+		if err := m.update(ctx, spec.Directory, share, &at, &state); err != nil {
 			failed = append(failed, fmt.Errorf("mirror of %s: %w", share, err))
 		}
+		if shares[share], scanned = at, scanned || at.Scanned.Equal(state.Began); at.Scanned.Before(oldest) {
+			oldest = at.Scanned
+		}
 	}
-	if failed != nil {
+	if state.Shares = shares; failed != nil {
 		// Took decides when the mirror counts as old. One very long run, such as the first, must not hide
 		// failures for as long: believe more than slowRun only if the run before was as slow.
 		state.Took = min(state.Took, max(state.Before, slowRun))
 		return state, errors.Join(append(failed, state.Write(spec.Directory))...)
 	}
 	whole := state
-	whole.LastFullCopy, whole.Took, whole.Before = state.Began, m.Now().Sub(state.Began), state.Took
+	if whole.Current, whole.LastFullCopy, whole.Following = state.Began, oldest, !scanned; scanned {
+		whole.Took, whole.Before = m.Now().Sub(state.Began), state.Took
+	}
 	if err := whole.Write(spec.Directory); err != nil {
 		return state, err
 	}
 	return whole, nil
 }
 
-// idleSeconds is how long rsync waits for the other side, in seconds. It sends something more often, also
-// while it only reads directories.
-const idleSeconds = 300
-
-// bridge is rsync's replacement for a remote shell: it connects rsync to file 3, and ends when
-// the manager has closed the connection.
-const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
-
-// Exit codes of rsync.
-const (
-	partial  = 23 // some files were not copied
-	vanished = 24 // files were deleted while it ran
-)
-
-// errTooDeep means that rsync has copied everything except paths that are longer than the kernel allows.
-var errTooDeep = errors.New("some paths are too long")
-
-// copy makes the directory to a copy of one of the manager's shares, with extra options for rsync(1). Any customer can
-// create a path that rsync cannot copy. rsync then skips its deletions, so copy runs it again to ignore that error.
-func (m *Mirror) copy(ctx context.Context, share, to string, options []string) error {
-	err := m.rsync(ctx, share, to, options)
-	if errors.Is(err, errTooDeep) {
-		err = m.rsync(ctx, share, to, append(slices.Clone(options), "--ignore-errors"))
+// update brings one share up to date.
+func (m *Mirror) update(ctx context.Context, directory, share string, at *Position, state *State) error {
+	job := &transfer{share: share, to: Files(directory, share)}
+	// Keep the files that a first run replaces: on a former manager, they may be the only copy.
+	if state.LastFullCopy.IsZero() {
+		*at = Position{}
+		job.options = []string{"--backup", "--backup-dir=" + filepath.Join(directory, "replaced", state.Began.UTC().Format("20060102T150405Z"), share)}
 	}
-	if errors.Is(err, errTooDeep) {
-		err = nil // the snapshots report these paths
-	}
-	// rsync leaves the files in memory, where a power cut would empty them. Each share may be a file system of its own.
-	return cmp.Or(err, atomicfile.SyncFileSystem(to))
-}
-
-// rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
-// nanosecond.
-func (m *Mirror) rsync(ctx context.Context, share, to string, options []string) error {
-	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	entries, err := os.ReadDir(to)
+	batch, err := m.ask(ctx, Query{share, at.Cursor, true})
 	if err != nil {
 		return err
 	}
-	manager, err := m.Open(ctx, share, len(entries) > 0)
-	if err != nil {
+	if err := m.apply(ctx, share, job.to, at, batch); err != nil {
+		if cluster.ReasonOf(err) != "" || ctx.Err() != nil {
+			return err
+		}
+		m.Log.Warn("cannot copy the changed files; scanning the share instead", "share", share, "error", err)
+		at.Gap = true
+	}
+	backstop := m.Priority == Background && wait.Since(at.Scanned, state.Began) > min(max(time.Hour, 50*state.Took), 24*time.Hour)
+	if !at.Gap && !backstop {
+		return nil
+	}
+	if !at.Gap {
+		job.options = []string{"--out-format=" + copiedPrefix + "%i %n"}
+	}
+	if err := cmp.Or(m.copy(ctx, job), atomicfile.SyncFileSystem(job.to)); err != nil {
 		return err
 	}
-	defer manager.Close()
-
-	// Start rsync with one end of a socket pair as file 3, which bridge uses.
-	own, other, err := Pair()
-	if err != nil {
-		return err
-	}
-	defer own.Close()
-	defer other.Close()
-	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
-	cmd := command.New(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
-	output := &lastOutput{}
-	verdict := &complaints{}
-	both := io.MultiWriter(output, verdict)
-	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = both, both, []*os.File{other}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	cmd.WaitDelay = 10 * time.Second
-	if err := start(cmd, m.Priority); err != nil {
-		return err
-	}
-	other.Close()
-
-	// Copy between the other end and the manager until rsync exits.
-	joined := make(chan error, 1)
-	go func() { joined <- panics.Catch(func() error { sockets.Join(own, manager); return nil }) }()
-	err = cmd.Wait()
-	own.Close()
-	<-joined
-	if err != nil && cmd.ProcessState.ExitCode() != vanished {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if cmd.ProcessState.ExitCode() == partial && verdict.tooDeep && !verdict.other {
-			return errTooDeep
-		}
-		return fmt.Errorf("rsync: %w: %s", err, output)
-	}
-	return nil
-}
-
-// complaints sorts the lines that rsync prints.
-type complaints struct {
-	tooDeep, other bool
-	rest           string // without a newline yet
-}
-
-// Write implements io.Writer.
-func (c *complaints) Write(p []byte) (int, error) {
-	lines := strings.Split(c.rest+string(p), "\n")
-	for _, line := range lines[:len(lines)-1] {
-		begins := func(start string) bool { return strings.HasPrefix(line, start) }
-		switch {
-		case begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
-			c.tooDeep = true
-		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "IO error encountered", "rsync error: some files"}, begins):
-			c.other = true
-		}
-	}
-	c.rest = lines[len(lines)-1]
-	return len(p), nil
-}
-
-// Priority is that of rsync.
-type Priority int // as in nice(1); with it goes that of its reads and writes
-
-// The priorities.
-const (
-	Background Priority = 10 // visitors come first; at 19, the mirror of a busy manager falls far behind
-	Urgent     Priority = 0  // visitors wait for it
-)
-
-// start starts an rsync command, and sets its priority.
-func start(cmd *exec.Cmd, priority Priority) error {
-	if err := cmd.Start(); err != nil {
-		if _, missing := exec.LookPath("rsync"); missing != nil {
-			err = fault.Hint(err, "install it on the manager and the standby: %s", host.FamilyOf("").Install(host.Rsync))
-		}
-		return err
-	}
-	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, int(priority))
-	return nil
-}
-
-// module is the name of a share for rsync.
-const module = "share"
-
-// marker is an empty file in a share that was mirrored. It is missing where the mirror may have the
-// only copy: in the new share of a restored manager, and at a mount point whose file system is not mounted.
-const marker = ".iwx-mirrored"
-
-// checkMarker protects the mirror from a share that is empty by accident. If the share lacks the marker file
-// and the mirror has files (full), it fails: rsync would delete them. If the mirror is empty, it creates the
-// marker.
-func checkMarker(share string, full bool) error {
-	file := filepath.Join(share, marker)
-	_, err := os.Lstat(file)
-	switch {
-	case !errors.Is(err, fs.ErrNotExist):
-		return err
-	case !full:
-		return atomicfile.Write(file, nil, 0o600)
-	}
-	return fault.Hint(fault.New(fault.Failed, "%s on the manager is not the directory that the standby mirrored, and may be missing files that now exist only on the standby", share),
-		"on the manager, check that its file system is mounted: df %s\nonce all files are back: touch %s", share, file)
-}
-
-// Serve starts an rsync(1) daemon on the manager, which can only read share, and returns the connection to
-// it. rsync ends with the connection. Serve writes rsyncd.conf to dir. full says that the standby's mirror
-// has files; then Serve fails if they came from a different share, see checkMarker.
-func Serve(ctx context.Context, dir, share string, full bool, priority Priority, log *slog.Logger) (*os.File, error) {
-	if err := checkMarker(share, full); err != nil {
-		return nil, err
-	}
-	settings := "read only = yes\nlist = no\nnumeric ids = yes\n"
-	if os.Geteuid() == 0 {
-		settings += "use chroot = yes\nuid = 0\ngid = 0\n" // no link leads out of it
-	} else {
-		settings += "use chroot = no\n"
-	}
-	file := filepath.Join(dir, "rsyncd.conf")
-	if err := atomicfile.Write(file, []byte(settings+"["+module+"]\npath = "+share+"\n"), 0o600); err != nil {
-		return nil, err
-	}
-	own, other, err := Pair()
-	if err != nil {
-		return nil, err
-	}
-	defer other.Close()
-	cmd := command.New(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
-	output := &lastOutput{}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = other, other, output
-	if err := start(cmd, priority); err != nil {
-		own.Close()
-		return nil, err
-	}
-	go func() {
-		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil && cmd.ProcessState.ExitCode() != vanished {
-			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", output.String())
-		}
-	}()
-	return own, nil
-}
-
-// Pair returns the two ends of a socket pair. own is for this process: it is non-blocking, so closing it ends
-// a pending read. other is to be passed on.
-func Pair() (own, other *os.File, err error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err == nil {
-		err = unix.SetNonblock(fds[0], true)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	return os.NewFile(uintptr(fds[0]), "connection"), os.NewFile(uintptr(fds[1]), "rsync connection"), nil
-}
-
-// lastOutput keeps the last lastOutputSize bytes that a program writes, for an error message.
-type lastOutput struct{ text []byte }
-
-const lastOutputSize = 500
-
-// Write implements io.Writer.
-func (t *lastOutput) Write(p []byte) (int, error) {
-	t.text = append(t.text, p...)
-	if extra := len(t.text) - lastOutputSize; extra > 0 {
-		t.text = t.text[extra:]
-	}
-	return len(p), nil
-}
-
-// String returns the text in one line.
-func (t *lastOutput) String() string {
-	return strings.Join(strings.Fields(strings.ToValidUTF8(string(bytes.TrimSpace(t.text)), "")), " ")
+	*at = Position{Cursor: batch.Cursor, Scanned: state.Began}
+	at.Missed, err = m.unreported(ctx, job, at.Cursor)
+	return err
 }

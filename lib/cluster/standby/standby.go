@@ -7,6 +7,9 @@
 // rsync(1) copies the files, in the cluster's own TLS connection: Serve starts it on the manager for
 // one connection, and Mirror on the standby. The manager proves nothing by it, and listens at no
 // port of rsync. The standby proves who it is, see cluster.MirrorRequest.
+//
+// Mirror.Follow copies the paths that package changes lists, every few seconds. Mirror.Run does so at standby.interval,
+// and scans a share after a gap in that list, if there is no list, and now and then as a backstop.
 package standby
 
 import (
@@ -99,9 +102,13 @@ func (a Applier) Remove(context.Context, converge.Item) error {
 // State describes a mirror. It lies in its directory, and so belongs to these files.
 type State struct {
 	Began        time.Time `json:"began"` // the last run
-	LastFullCopy time.Time `json:"whole"` // when the last run began that copied everything; zero: none has
+	LastFullCopy time.Time `json:"whole"` // since when every share has been scanned; zero: the first copy has not finished
 
-	Took   time.Duration `json:"took,omitempty"`   // how long that run took
+	Current   time.Time           `json:"current,omitzero"` // see AsOf
+	Shares    map[string]Position `json:"shares,omitempty"`
+	Following bool                `json:"following,omitempty"` // Current was reached without a scan, and none is running
+
+	Took   time.Duration `json:"took,omitempty"`   // how long the last run with a scan took
 	Before time.Duration `json:"before,omitempty"` // how long the one before it took
 
 	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not
@@ -124,8 +131,21 @@ func RejoinFile(directory string) string { return filepath.Join(directory, "rejo
 // slowRun is how long a single run may take before a mirror with failed runs counts as old.
 const slowRun = time.Hour
 
-// Interval returns the expected time between the starts of two runs: the duration of a run plus the pause.
-func (s State) Interval(pause time.Duration) time.Duration { return s.Took + pause }
+// Interval returns the longest expected time between the starts of two runs: the pause, plus the duration of a scan.
+func (s State) Interval(pause time.Duration) time.Duration {
+	if s.Following {
+		return pause
+	}
+	return s.Took + pause
+}
+
+// AsOf returns the time up to which the mirror has every known change on disk. It is zero before the first copy.
+func (s State) AsOf() time.Time {
+	if s.Current.IsZero() || s.LastFullCopy.IsZero() {
+		return s.LastFullCopy
+	}
+	return s.Current
+}
 
 const (
 	stateName = "mirror.json"

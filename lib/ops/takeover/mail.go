@@ -33,10 +33,12 @@ func (p *promotion) updateMail() error {
 		return nil // there is no mail
 	}
 	defer p.AnnounceIfSlow("update the mailboxes")()
-	if mirror := p.known.Mirror; !mirror.Began.Equal(mirror.LastFullCopy) {
-		if err := dropEmptyMessages(root, mirror.LastFullCopy.Add(-stranded.Margin)); err != nil {
-			p.Warnf("some recent messages may be empty: %s", fault.Message(err))
-		}
+	delete(p.known.Mirror.Shares, mailserver.Mailboxes) // Only a scan would undo what follows.
+	if err := p.known.Mirror.Write(p.known.Spec.Directory); err != nil {
+		return err
+	}
+	if err := dropEmptyMessages(root, p.known.Mirror.AsOf().Add(-stranded.Margin)); err != nil {
+		p.Warnf("some recent messages may be empty: %s", fault.Message(err))
 	}
 	p.lateMail, err = mailcopy.SpoolOf(p.known.Spec.Directory).Restore(root, func(m maildir.Path) { p.messages.AddMessage(m, nil) })
 	if err != nil {
@@ -80,7 +82,7 @@ func (p *promotion) reportLosses() {
 	spool := mailcopy.SpoolOf(p.known.Spec.Directory)
 	switch until := spool.Complete(); {
 	case !slices.Contains(p.known.Spec.Shares, mailserver.Mailboxes):
-	case until.After(p.known.Mirror.LastFullCopy):
+	case until.After(p.known.Mirror.AsOf().Add(-10 * time.Second)): // Each is confirmed every few seconds.
 		p.Notef("mail as of %s, with %s from after the last copy; later flags, moves and deletions are lost", stamp(until), human.Count(p.lateMail, "message", "messages"))
 	default:
 		p.Notef("mail that arrived after the last copy is missing")

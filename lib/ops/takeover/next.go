@@ -209,7 +209,7 @@ func judgeMirror(f Facts) Step {
 // behind returns the time from the start of the mirror's last complete run to the manager's last answer.
 // Files that changed in that time may be missing.
 func (f Facts) behind() time.Duration {
-	return wait.Between(f.Mirror.LastFullCopy, f.Seen, f.Now)
+	return wait.Between(f.Mirror.AsOf(), f.Seen, f.Now)
 }
 
 // describeFiles returns a line for the administrator that says how old the mirror's copy of the sites' files
@@ -221,9 +221,9 @@ func (f Facts) describeFiles() string {
 	case f.Mirror.LastFullCopy.IsZero():
 		return "site files are missing: the first run of the mirror never finished"
 	}
-	text := "site files as of " + stamp(f.Mirror.LastFullCopy)
+	text := "site files as of " + stamp(f.Mirror.AsOf())
 	if slices.Equal(f.Spec.Shares, []string{mailserver.Mailboxes}) {
-		text = "mailboxes as of " + stamp(f.Mirror.LastFullCopy)
+		text = "mailboxes as of " + stamp(f.Mirror.AsOf())
 	}
 	switch before := f.behind(); {
 	case before > wait.Long/2:

@@ -323,7 +323,7 @@ func (p *promotion) describe() error {
 	case p.IsManager():
 		return p.Printf("would complete the promotion of this server\n")
 	case p.known.Answers:
-		if took := p.known.Mirror.Took; took > longCopy && !p.known.Force {
+		if took := p.known.Mirror.Took; took > longCopy && !p.known.Force && !p.known.Mirror.Following {
 			p.Warnf("the last run of the mirror took %s; without --force, promote gives up if copying the changes takes more than %s", human.Duration(took.Round(time.Second)), human.Duration(longCopy))
 		}
 		return p.Printf("would copy the latest files, have the manager at %s hand over, and become the manager; visitors would wait meanwhile\n%s\n", p.known.Manager, data)

@@ -38,7 +38,7 @@ func (p *promotion) lockMirror() (err error) {
 		return err
 	}
 	done := p.AnnounceIfSlow("wait for the current run of the mirror")
-	err = wait.Until(p.Ctx, wait.Every(time.Second), func() (bool, error) {
+	err = wait.Until(p.Ctx, wait.Every(100*time.Millisecond), func() (bool, error) {
 		lock, err := standby.Lock(p.known.Spec.Directory)
 		if errors.Is(err, flock.ErrTaken) {
 			return false, nil
@@ -70,7 +70,7 @@ const ReadyShare = "ready"
 // copy makes one run of the mirror, with high priority. what names the step in the progress message.
 func (p *promotion) copy(what string) (err error) {
 	defer p.AnnounceIfSlow(what)()
-	mirror := &standby.Mirror{Now: p.Now, Priority: standby.Urgent, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	mirror := &standby.Mirror{Now: p.Now, Priority: standby.Urgent, Follows: true, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return p.client.Mirror(ctx, p.recipient, share, full)
 	}}
 	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {

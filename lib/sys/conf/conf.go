@@ -85,7 +85,7 @@ type Backup struct {
 
 // Standby is the [standby] table.
 type Standby struct {
-	Interval  time.Duration `toml:"interval" default:"5m" min:"1s" max:"24h" doc:"Time between the standby's copies of site files and mailboxes."`
+	Interval  time.Duration `toml:"interval" default:"5m" min:"1s" max:"24h" doc:"Longest time between the standby's copies of site files and mailboxes."`
 	Directory string        `toml:"directory" default:"/srv/iwx-mirror" rule:"path" doc:"Where the standby keeps its copy, preferably on a separate file system."`
 	Fence     string        `toml:"fence" default:"" doc:"Shell command that powers the manager off. The standby runs it, with the manager's name in $IWX_TARGET and its address in $IWX_TARGET_ADDRESS. If empty, promote asks you instead."`
 
@@ -95,6 +95,7 @@ type Standby struct {
 	FailoverPort   int           `toml:"failover_port" default:"2484" min:"1024" max:"65535" doc:"TCP port on which the standby and the witness listen while automatic failover is armed."`
 	AddressCommand string        `toml:"address_command" default:"" doc:"Shell command that has your provider route $IWX_ADDRESS to the server $IWX_TARGET. A takeover runs it for the quorum IP and each virtual IP. If empty, they are only announced on the local network."`
 	DrainTimeout   time.Duration `toml:"drain_timeout" default:"5s" min:"1s" max:"1m" doc:"How long a switchover waits for open requests before it resets them. New visitors wait meanwhile."`
+	Continuous     bool          `toml:"continuous" default:"true" doc:"Copy changed files to the standby within seconds. If false, the standby scans all files at each interval."`
 }
 
 // LB is the [lb] table.

@@ -1,0 +1,292 @@
+package standby
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"iwx/lib/cluster/standby/changes"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/panics"
+	"iwx/lib/sys/sockets"
+)
+
+// idleSeconds is how long rsync waits for the other side, in seconds. It sends something more often, also
+// while it only reads directories.
+const idleSeconds = 300
+
+// bridge is rsync's replacement for a remote shell: it connects rsync to file 3, and ends when
+// the manager has closed the connection.
+const bridge = `sh -c 'exec 4<&0; cat <&4 >&3 & cat <&3; kill $!'`
+
+// Exit codes of rsync.
+const (
+	partial  = 23 // some files were not copied
+	vanished = 24 // files were deleted while it ran
+)
+
+// errSkipped means that rsync has copied everything except paths that are longer than the kernel allows, or that have
+// disappeared since they were listed.
+var errSkipped = errors.New("some paths were skipped")
+
+// transfer is a copy of one of the manager's shares to a directory.
+type transfer struct {
+	share, to string
+	paths     []string // nil for all
+	options   []string // for rsync(1)
+	copied    []string // the first maxCopied files, if the options make rsync print them after copiedPrefix
+}
+
+const (
+	copiedPrefix = "copied "
+	maxCopied    = 10_000
+)
+
+// copy makes a transfer. The caller syncs the file system: rsync leaves the files in memory, where a power cut would
+// empty them. Any customer can create a path that rsync cannot copy. rsync then skips its deletions, so copy runs it
+// again to ignore that error.
+func (m *Mirror) copy(ctx context.Context, t *transfer) error {
+	err := m.rsync(ctx, t, t.options)
+	if errors.Is(err, errSkipped) {
+		err = m.rsync(ctx, t, append(slices.Clone(t.options), "--ignore-errors"))
+	}
+	if errors.Is(err, errSkipped) {
+		return nil // the snapshots report these paths
+	}
+	return err
+}
+
+// rsync runs rsync(1) once. It talks to the manager through the connection from m.Open, and compares times to the
+// nanosecond.
+func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error {
+	share, to := t.share, t.to
+	if err := atomicfile.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(to)
+	if err != nil {
+		return err
+	}
+	manager, err := m.Open(ctx, share, len(entries) > 0)
+	if err != nil {
+		return err
+	}
+	defer manager.Close()
+
+	// Start rsync with one end of a socket pair as file 3, which bridge uses.
+	own, other, err := Pair()
+	if err != nil {
+		return err
+	}
+	defer own.Close()
+	defer other.Close()
+	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
+	if t.paths != nil { // These have changed, even if their sizes and times have not.
+		args = append(args, "--files-from=-", "--from0", "--ignore-missing-args", "--ignore-times")
+	}
+	cmd := command.New(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
+	if t.paths != nil {
+		cmd.Stdin = strings.NewReader("./" + strings.Join(t.paths, "\x00./")) // A name that begins with # would be a comment.
+		cmd.Env = append(cmd.Environ(), "RSYNC_OLD_ARGS=1")                   // Otherwise, rsync compares each name with all others.
+	}
+	verdict := &complaints{transfer: t}
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = verdict, verdict, []*os.File{other}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = 10 * time.Second
+	if err := start(cmd, m.Priority); err != nil {
+		return err
+	}
+	other.Close()
+
+	// Copy between the other end and the manager until rsync exits.
+	joined := make(chan error, 1)
+	go func() { joined <- panics.Catch(func() error { sockets.Join(own, manager); return nil }) }()
+	err = cmd.Wait()
+	own.Close()
+	<-joined
+	if err != nil && cmd.ProcessState.ExitCode() != vanished {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if cmd.ProcessState.ExitCode() == partial && verdict.skipped && !verdict.other {
+			return errSkipped
+		}
+		return fmt.Errorf("rsync: %w: %s", err, &verdict.last)
+	}
+	return nil
+}
+
+var (
+	escaped     = input.Pattern(`\\#[0-7]{3}`)
+	disappeared = input.Pattern(`^rsync: \[sender\] .* \((2|20|21|40)\)$`) // ENOENT, ENOTDIR, EISDIR and ELOOP
+)
+
+// complaints sorts the lines that rsync prints.
+type complaints struct {
+	*transfer
+	last           lastOutput
+	skipped, other bool
+	rest           string // without a newline yet
+}
+
+// Write implements io.Writer.
+func (c *complaints) Write(p []byte) (int, error) {
+	lines := strings.Split(c.rest+string(p), "\n")
+	for _, line := range lines[:len(lines)-1] {
+		begins := func(start string) bool { return strings.HasPrefix(line, start) }
+		if item, is := strings.CutPrefix(line, copiedPrefix); is {
+			if _, name, _ := strings.Cut(item, " "); strings.HasPrefix(item, ">f") && len(c.copied) < maxCopied {
+				c.copied = append(c.copied, escaped().ReplaceAllStringFunc(name, func(octal string) string {
+					n, _ := strconv.ParseUint(octal[2:], 8, 8)
+					return string([]byte{byte(n)})
+				}))
+			}
+			continue
+		}
+		fmt.Fprintln(&c.last, line)
+		switch {
+		case c.paths != nil && disappeared().MatchString(line), begins("filename overflows max-path"), strings.HasSuffix(line, "File name too long (36)"):
+			c.skipped = true
+		case !slices.ContainsFunc([]string{"file has vanished", "directory has vanished", "IO error encountered", "rsync error: some files", "rsync warning: some files"}, begins):
+			c.other = true
+		}
+	}
+	c.rest = lines[len(lines)-1]
+	return len(p), nil
+}
+
+// Priority is that of rsync.
+type Priority int // as in nice(1); with it goes that of its reads and writes
+
+// The priorities.
+const (
+	Background Priority = 10 // visitors come first; at 19, the mirror of a busy manager falls far behind
+	Urgent     Priority = 0  // visitors wait for it
+)
+
+// start starts an rsync command, and sets its priority.
+func start(cmd *exec.Cmd, priority Priority) error {
+	if err := cmd.Start(); err != nil {
+		if _, missing := exec.LookPath("rsync"); missing != nil {
+			err = fault.Hint(err, "install it on the manager and the standby: %s", host.FamilyOf("").Install(host.Rsync))
+		}
+		return err
+	}
+	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, int(priority))
+	return nil
+}
+
+// module is the name of a share for rsync.
+const module = "share"
+
+// marker is an empty file in a share that was mirrored. It is missing where the mirror may have the
+// only copy: in the new share of a restored manager, and at a mount point whose file system is not mounted.
+const marker = ".iwx-mirrored"
+
+// checkMarker protects the mirror from a share that is empty by accident. If the share lacks the marker file
+// and the mirror has files (full), it fails: rsync would delete them. If the mirror is empty, it creates the
+// marker.
+func checkMarker(share string, full bool) error {
+	file := filepath.Join(share, marker)
+	_, err := os.Lstat(file)
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case !full:
+		return atomicfile.Write(file, nil, 0o600)
+	}
+	return fault.Hint(fault.New(fault.Failed, "%s on the manager is not the directory that the standby mirrored, and may be missing files that now exist only on the standby", share),
+		"on the manager, check that its file system is mounted: df %s\nonce all files are back: touch %s", share, file)
+}
+
+// Serve starts an rsync(1) daemon on the manager, which can only read share, and returns the connection to
+// it. rsync ends with the connection. Serve writes rsyncd.conf to dir. full says that the standby's mirror
+// has files; then Serve fails if they came from a different share, see checkMarker.
+func Serve(ctx context.Context, dir, share string, full bool, priority Priority, log *slog.Logger) (*os.File, error) {
+	if err := checkMarker(share, full); err != nil {
+		return nil, err
+	}
+	settings := "read only = yes\nlist = no\nnumeric ids = yes\n"
+	if os.Geteuid() == 0 {
+		settings += "use chroot = yes\nuid = 0\ngid = 0\n" // no link leads out of it
+	} else {
+		settings += "use chroot = no\n"
+	}
+	path, files := share, []*os.File(nil)
+	if mount, err := changes.Mount(share); err == nil { // Otherwise, the share has no journal either.
+		defer mount.Close()
+		path, files = "/proc/self/fd/3", append(files, mount)
+	}
+	file := filepath.Join(dir, "rsyncd.conf")
+	if err := atomicfile.Write(file, []byte(settings+"["+module+"]\npath = "+path+"\n"), 0o600); err != nil {
+		return nil, err
+	}
+	own, other, err := Pair()
+	if err != nil {
+		return nil, err
+	}
+	defer other.Close()
+	cmd := command.New(ctx, "rsync", "--server", "--daemon", "--config="+file, ".")
+	output := &lastOutput{}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = other, other, output, files
+	if err := start(cmd, priority); err != nil {
+		own.Close()
+		return nil, err
+	}
+	go func() {
+		if err := panics.Catch(cmd.Wait); err != nil && ctx.Err() == nil && cmd.ProcessState.ExitCode() != vanished {
+			log.Warn("rsync for the standby failed", "share", share, "error", err, "output", output.String())
+		}
+	}()
+	return own, nil
+}
+
+// Pair returns the two ends of a socket pair. own is for this process: it is non-blocking, so closing it ends
+// a pending read. other is to be passed on.
+func Pair() (own, other *os.File, err error) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		err = unix.SetNonblock(fds[0], true)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return os.NewFile(uintptr(fds[0]), "connection"), os.NewFile(uintptr(fds[1]), "rsync connection"), nil
+}
+
+// lastOutput keeps the last lastOutputSize bytes that a program writes, for an error message.
+type lastOutput struct{ text []byte }
+
+const lastOutputSize = 500
+
+// Write implements io.Writer.
+func (t *lastOutput) Write(p []byte) (int, error) {
+	t.text = append(t.text, p...)
+	if extra := len(t.text) - lastOutputSize; extra > 0 {
+		t.text = t.text[extra:]
+	}
+	return len(p), nil
+}
+
+// String returns the text in one line.
+func (t *lastOutput) String() string {
+	return strings.Join(strings.Fields(strings.ToValidUTF8(string(bytes.TrimSpace(t.text)), "")), " ")
+}
