@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -96,6 +97,7 @@ func (p *promotion) beginServing(balancing *lb.Setup) error {
 	if err := p.takeAddresses(profile.Document); err != nil {
 		return err
 	}
+	_ = os.WriteFile(p.SiteRush, []byte("\n"), 0o644) // Without it, slow sites refuse visitors as usual.
 	p.mail.begin()
 	if balance(); balances(balancing) && p.awaitPool(firstChecks, len(balancing.Policies)) { // before the daemon takes up the processors
 		release()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/site/unit"
+	"iwx/lib/sys/wait"
 )
 
 // How many requests may wait for a site. Each holds a thread of the shared Apache, which has 150 on Debian. Neither
@@ -25,6 +26,8 @@ const (
 
 	warmUp         = 5 * time.Second // a service that has only just started is not slow
 	mayWaitAtStart = 60
+
+	rush = 2 * time.Minute // after a takeover, the held visitors arrive together and meet cold PHP, so all may wait
 
 	maxStalled = 30 * checksPerSecond // after so many checks in which a service took no request, all are refused
 )
@@ -75,6 +78,9 @@ func (s *Supervisor) checkBacklogs() {
 		share := max(1, mayWait/len(queues))
 		if s.Now().Sub(svc.run.began) < warmUp {
 			share = mayWaitAtStart
+		}
+		if info, err := os.Stat(s.SiteRush); err == nil && wait.FileAge(info.ModTime()) < rush {
+			share = q.waiting
 		}
 		s.relieve(svc, q, share)
 	}

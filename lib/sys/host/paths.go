@@ -52,6 +52,7 @@ type Paths struct {
 	// iwx-sited keeps serving the sites of a server that has left its cluster, so its files are apart from the others.
 	SiteUnits   string // 0700, a file for each site with services or limits, package unit
 	SiteRun     string // 0711, sockets and configuration of those services
+	SiteRush    string // written when a takeover lets the waiting visitors in
 	SiteScratch string // empty; each site's Apache has a tmpfs there
 	SiteJobs    string // socket through which cron jobs get into their user's slice
 	SiteCache   string // 0711, opcache files of each site
@@ -117,6 +118,7 @@ func At(root string) Paths {
 		NoDatabase:   at("run/iwx/no-database"),
 		BalanceLock:  at("run/iwx/lb/lock"),
 		SiteUnits:    at("var/lib/iwx-sited"),
+		SiteRush:     at("run/iwx-rush"),
 		SiteRun:      at("run/iwx-web"),
 		SiteScratch:  at("run/iwx-web/scratch"),
 		SiteJobs:     at("run/iwx-web/jobs"),
