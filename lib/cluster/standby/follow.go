@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/cluster"
@@ -36,10 +37,12 @@ func ParseQuery(text string) (q Query, ok bool) {
 
 // Position is how far the mirror of one share has come.
 type Position struct {
-	Cursor  string    `json:"cursor,omitempty"` // "" if the manager cannot list its changes
-	Gap     bool      `json:"gap,omitempty"`    // it needs a scan
-	Scanned time.Time `json:"scanned"`
-	Missed  string    `json:"missed,omitempty"` // what that scan found although the kernel had not reported it
+	Cursor  string        `json:"cursor,omitempty"` // "" if the manager cannot list its changes
+	Gap     bool          `json:"gap,omitempty"`    // it needs a scan
+	Scanned time.Time     `json:"scanned"`
+	Took    time.Duration `json:"took"`
+	Again   bool          `json:"again,omitempty"`  // the last batch is to be repeated
+	Missed  string        `json:"missed,omitempty"` // what that scan found although the kernel had not reported it
 }
 
 // ask returns the manager's answer, or nil if nothing has changed.
@@ -69,7 +72,7 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 	if err != nil || state.LastFullCopy.IsZero() || !state.Ended.IsZero() || len(spec.Shares) == 0 {
 		return false, err
 	}
-	began, complete, changed := m.Now(), true, false
+	began, behind, complete, changed := m.Now(), time.Duration(0), true, false
 	for _, share := range spec.Shares {
 		at := state.Shares[share]
 		if at.Cursor == "" {
@@ -77,16 +80,18 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 			continue
 		}
 		batch, failed := m.ask(ctx, Query{share, at.Cursor, false})
-		if failed == nil && batch != nil {
-			failed = m.apply(ctx, share, Files(spec.Directory, share), &at, batch)
-			state.Shares[share], changed, complete = at, true, complete && !batch.Partial
+		if failed == nil {
+			batch = cmp.Or(batch, &changes.Batch{Cursor: at.Cursor})
+			failed = m.apply(ctx, share, Files(spec.Directory, share), &at, batch, false)
+			changed, behind = changed || at != state.Shares[share], max(behind, batch.Behind)
+			state.Shares[share] = at
 		}
-		err, complete = cmp.Or(err, failed), complete && failed == nil && !at.Gap
-		scan = scan || at.Gap && wait.Since(at.Scanned, began) > 10*state.Took
+		err, complete = cmp.Or(err, failed), complete && failed == nil && !at.Gap && !at.Again
+		scan = scan || at.Gap && wait.Since(at.Scanned, began) > 10*at.Took
 	}
 	const idleWrites = 10 * time.Second // The state of an idle mirror is saved less often.
 	if complete && (changed || wait.Since(state.Current, began) > idleWrites) {
-		state.Current, state.Following, changed = began, true, true
+		state.Current, state.Following, changed = began.Add(-behind), true, true
 	}
 	if changed {
 		err = cmp.Or(err, state.Write(spec.Directory))
@@ -94,17 +99,25 @@ func (m *Mirror) Follow(ctx context.Context, spec *Spec) (scan bool, err error) 
 	return scan, err
 }
 
-// apply copies a batch to the directory to, and advances the position once it is on disk.
-func (m *Mirror) apply(ctx context.Context, share, to string, at *Position, batch *changes.Batch) error {
-	_, unmounted := os.Lstat(filepath.Join(to, marker))
-	if at.Gap = at.Gap || batch.Gap || unmounted != nil; unmounted != nil || (batch.Gap || batch.Partial) && batch.Copy == nil {
-		at.Cursor = batch.Cursor
+// apply copies a batch to the directory to, and advances the position once it is on disk. all is that of the query.
+func (m *Mirror) apply(ctx context.Context, share, to string, at *Position, batch *changes.Batch, all bool) error {
+	lacks := func(name string) bool { _, err := os.Lstat(filepath.Join(to, name)); return err != nil }
+	if at.Gap = at.Gap || batch.Gap || lacks(marker); lacks(marker) || batch.Empty() && (at.Gap || !all) {
+		at.Cursor, at.Again = batch.Cursor, false
 		return nil
 	}
 	// The copy comes first and is never empty, so the manager refuses it before anything is removed if its files are lost.
 	// The marker also carries the attributes of the top directory.
 	paths := append(slices.DeleteFunc(batch.Copy, func(p string) bool { return p == "." }), marker)
-	err := m.copy(ctx, &transfer{share: share, to: to, paths: paths})
+	err := m.copy(ctx, &transfer{share: share, to: to, paths: paths, options: []string{"--ignore-times"}})
+	if err == nil && batch.Touched != nil {
+		err = m.copy(ctx, &transfer{share: share, to: to, paths: batch.Touched})
+	}
+	// If a renamed directory has moved on since it was listed, its old copy stays until the next batch has the new one.
+	moved := func(p string) bool { return strings.HasSuffix(p, "/") && lacks(p) }
+	if at.Again = !all && !at.Again && batch.Remove != nil && slices.ContainsFunc(paths, moved); at.Again {
+		return cmp.Or(err, atomicfile.SyncFileSystem(to))
+	}
 	for _, name := range batch.Remove {
 		if err == nil {
 			err = remove(to, name)
@@ -139,8 +152,9 @@ func (m *Mirror) unreported(ctx context.Context, scan *transfer, cursor string) 
 	if err != nil || later.Gap {
 		return "", err
 	}
+	listed := slices.Sorted(slices.Values(append(later.Copy, later.Touched...)))
 	missed := slices.DeleteFunc(scan.copied, func(name string) bool {
-		_, changed := slices.BinarySearch(later.Copy, name)
+		_, changed := slices.BinarySearch(listed, name)
 		return changed || slices.ContainsFunc(later.Remove, func(gone string) bool { return host.Within(name, gone) })
 	})
 	if len(missed) == 0 {

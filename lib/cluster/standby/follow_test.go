@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -123,7 +124,7 @@ func change(r *rand.Rand, root string) {
 	case 0, 1, 2:
 		os.Mkdir(fresh, 0o755)
 	case 3, 4, 5:
-		os.WriteFile(fresh, fmt.Append(nil, r.Int()), 0o644)
+		os.WriteFile(fresh, fmt.Append(make([]byte, r.IntN(2)<<15), r.Int()), 0o644)
 	case 6, 7:
 		os.WriteFile(old, fmt.Append(nil, r.IntN(10)), 0o644)
 		os.Chtimes(old, time.Time{}, time.Unix(1e9, 0))
@@ -209,7 +210,7 @@ func TestGaps(t *testing.T) {
 	for name, gap := range map[string]func(){
 		"restart":     func() { w.shell(t, "touch restart"); w.restart(t) },
 		"overflow":    func() { w.shell(t, "(cd ..; seq 17000 | xargs touch); touch overflow") },
-		"lost mirror": func() { must(t, os.RemoveAll(w.copy)); w.shell(t, "touch lost") },
+		"lost mirror": func() { must(t, os.RemoveAll(w.copy)) },
 	} {
 		before := w.run(t)
 		gap()
@@ -223,7 +224,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// TestBackstop: a write through mmap is found and reported by the regular scan, which a switchover does not wait for.
+// TestBackstop: a write through mmap is found and reported by the regular scan, which the last copy of a switchover skips.
 func TestBackstop(t *testing.T) {
 	t.Parallel()
 	w := newWatched(t, nil)
@@ -296,5 +297,41 @@ func TestSwappedDirectory(t *testing.T) {
 	w.follow(t)
 	if out, _ := exec.Command("grep", "-rl", "secret", w.copy).Output(); strings.Contains(string(out), "/own/") || len(strings.Fields(string(out))) != 2 {
 		t.Errorf("the other site's files are at:\n%s", out)
+	}
+}
+
+// TestRenamedTwice: the mirror has the directory under one of its names at all times.
+func TestRenamedTwice(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t, nil)
+	w.shell(t, "mkdir a; touch a/file")
+	w.follow(t)
+	w.shell(t, "mv a b")
+	open := w.Open
+	w.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+		if share == "/srv/iwx" {
+			w.shell(t, "test -e c || mv b c")
+		}
+		return open(ctx, share, full)
+	}
+	for _, want := range []string{"/a/file", "/c/file"} {
+		w.follow(t)
+		if got, _ := filepath.Glob(w.copy + "/*/file"); !slices.Equal(got, []string{w.copy + want}) {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+// TestChmod: the file is not written again.
+func TestChmod(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t, nil)
+	w.shell(t, "truncate -s 1M photo")
+	w.follow(t)
+	before, _ := os.Stat(w.copy + "/photo")
+	w.shell(t, "chmod 604 photo")
+	w.follow(t)
+	if after, _ := os.Stat(w.copy + "/photo"); !os.SameFile(before, after) || after.Mode() != 0o604 {
+		t.Errorf("%+v has become %+v", before, after)
 	}
 }

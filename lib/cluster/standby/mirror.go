@@ -15,6 +15,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -49,8 +51,10 @@ type Mirror struct {
 	Now  func() time.Time
 	Log  *slog.Logger
 
-	Priority Priority
-	Follows  bool // Open also takes a Query; otherwise, every run scans the shares
+	Priority  Priority
+	Follows   bool          // Open also takes a Query; otherwise, every run scans the shares
+	Scan      bool          // Run scans them in any case
+	ScanLimit time.Duration // unless 0, Run fails instead of repeating a scan that took longer
 }
 
 // Run brings every share of spec up to date, and saves and returns the state of the mirror. It scans a share unless the
@@ -90,7 +94,10 @@ func (m *Mirror) Run(ctx context.Context, spec *Spec) (State, error) {
 	}
 	whole := state
 	if whole.Current, whole.LastFullCopy, whole.Following = state.Began, oldest, !scanned; scanned {
-		whole.Took, whole.Before = m.Now().Sub(state.Began), state.Took
+		whole.Took, whole.Before = 0, state.Took
+		for _, at := range shares {
+			whole.Took += at.Took
+		}
 	}
 	if err := whole.Write(spec.Directory); err != nil {
 		return state, err
@@ -110,7 +117,7 @@ func (m *Mirror) update(ctx context.Context, directory, share string, at *Positi
 	if err != nil {
 		return err
 	}
-	if err := m.apply(ctx, share, job.to, at, batch); err != nil {
+	if err := m.apply(ctx, share, job.to, at, batch, true); err != nil {
 		if cluster.ReasonOf(err) != "" || ctx.Err() != nil {
 			return err
 		}
@@ -118,16 +125,21 @@ func (m *Mirror) update(ctx context.Context, directory, share string, at *Positi
 		at.Gap = true
 	}
 	backstop := m.Priority == Background && wait.Since(at.Scanned, state.Began) > min(max(time.Hour, 50*state.Took), 24*time.Hour)
-	if !at.Gap && !backstop {
+	if !at.Gap && !backstop && !m.Scan {
 		return nil
 	}
+	if m.ScanLimit > 0 && at.Took > m.ScanLimit {
+		return fault.Hint(fault.New(fault.Failed, "it needs another scan, for which visitors would wait %s", human.Age(at.Took)),
+			"to accept that: iwx-standby promote --force")
+	}
+	began := m.Now()
 	if !at.Gap {
 		job.options = []string{"--out-format=" + copiedPrefix + "%i %n"}
 	}
 	if err := cmp.Or(m.copy(ctx, job), atomicfile.SyncFileSystem(job.to)); err != nil {
 		return err
 	}
-	*at = Position{Cursor: batch.Cursor, Scanned: state.Began}
+	*at = Position{Cursor: batch.Cursor, Scanned: state.Began, Took: m.Now().Sub(began)}
 	at.Missed, err = m.unreported(ctx, job, at.Cursor)
 	return err
 }

@@ -1,12 +1,10 @@
 package standby_test
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -61,70 +59,4 @@ func TestPowerCut(t *testing.T) {
 	_, err := s.Run(t.Context(), s.spec)
 	must(t, err)
 	sh(`cp disk cut; umount -l $2; mount -o loop cut $2; diff -r $1 $2`)
-}
-
-// BenchmarkMirror copies 100,000 files of 4 KB, of which one in a hundred has changed: by the mirror, and by plain rsync
-// through a pipe. sender-s/op is the processor time of the side that has the files, as the manager does.
-func BenchmarkMirror(b *testing.B) {
-	const files, perDirectory = 100_000, 100
-	s := newShare(b)
-	write := func(step int) {
-		for i := 0; i < files; i += step {
-			dir := filepath.Join(s.path, fmt.Sprint(i/perDirectory))
-			must(b, os.MkdirAll(dir, 0o755))
-			must(b, os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), fmt.Appendf(make([]byte, 4096), "%v", time.Now()), 0o644))
-		}
-	}
-	write(1)
-	plain, senderTime := b.TempDir(), timeSenders(b)
-	for name, run := range map[string]func() error{
-		"iwx": func() error { _, err := s.Run(b.Context(), s.spec); return err },
-		"rsync": func() error { // env(1) stands in for ssh, and takes the host for a variable
-			return exec.Command("rsync", "-aHAXS", "--delete", "-e", "env", "host=here:"+s.path+"/", plain).Run()
-		},
-	} {
-		must(b, run())
-		senderTime()
-		b.Run(name, func(b *testing.B) {
-			var cpu time.Duration
-			for b.Loop() {
-				b.StopTimer()
-				write(100)
-				b.StartTimer()
-				must(b, run())
-				cpu += senderTime()
-			}
-			b.ReportMetric(cpu.Seconds()/float64(b.N), "sender-s/op")
-		})
-	}
-}
-
-// timeSenders puts a script into PATH that runs rsync, and notes the processor time of one that serves files. The
-// function waits for the next note.
-func timeSenders(b *testing.B) func() time.Duration {
-	rsync, err := exec.LookPath("rsync")
-	must(b, err)
-	dir := b.TempDir()
-	note := filepath.Join(dir, "time")
-	must(b, os.WriteFile(filepath.Join(dir, "rsync"), fmt.Appendf(nil, `#!/bin/bash
-[ "$1" = --server ] || exec %[1]s "$@"
-TIMEFORMAT='%%Us %%Ss'
-{ time %[1]s "$@" 2>/dev/null; } 2>%[2]s.new
-mv %[2]s.new %[2]s
-`, rsync, note), 0o755))
-	b.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	return func() (sum time.Duration) {
-		var text []byte
-		testenv.Until(b, "the sender has ended", func() bool {
-			text, err = os.ReadFile(note)
-			return err == nil
-		})
-		must(b, os.Remove(note))
-		for field := range strings.FieldsSeq(string(text)) {
-			part, err := time.ParseDuration(field)
-			must(b, err)
-			sum += part
-		}
-		return sum
-	}
 }

@@ -98,8 +98,8 @@ func (m *Mirror) rsync(ctx context.Context, t *transfer, options []string) error
 	defer own.Close()
 	defer other.Close()
 	args := append(options, "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete", "--stderr=client", "--blocking-io", fmt.Sprintf("--timeout=%d", idleSeconds), "-e", bridge)
-	if t.paths != nil { // These have changed, even if their sizes and times have not.
-		args = append(args, "--files-from=-", "--from0", "--ignore-missing-args", "--ignore-times")
+	if t.paths != nil {
+		args = append(args, "--files-from=-", "--from0", "--ignore-missing-args")
 	}
 	cmd := command.New(ctx, "rsync", append(args, "manager::"+module+"/", to+"/")...)
 	if t.paths != nil {

@@ -108,7 +108,7 @@ type State struct {
 	Shares    map[string]Position `json:"shares,omitempty"`
 	Following bool                `json:"following,omitempty"` // Current was reached without a scan, and none is running
 
-	Took   time.Duration `json:"took,omitempty"`   // how long the last run with a scan took
+	Took   time.Duration `json:"took,omitempty"`   // how long a scan of all shares takes
 	Before time.Duration `json:"before,omitempty"` // how long the one before it took
 
 	Ended time.Time `json:"ended,omitzero"` // when the manager has ended its role for this server, which has all files; zero: it has not

@@ -68,27 +68,28 @@ func (p *promotion) lockMirror() (err error) {
 const ReadyShare = "ready"
 
 // copy makes one run of the mirror, with high priority. what names the step in the progress message.
-func (p *promotion) copy(what string) (err error) {
+func (p *promotion) copy(what string, mirror standby.Mirror) (err error) {
 	defer p.AnnounceIfSlow(what)()
-	mirror := &standby.Mirror{Now: p.Now, Priority: standby.Urgent, Follows: true, Log: slog.New(slog.DiscardHandler), Open: func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
+	mirror.Now, mirror.Priority, mirror.Follows, mirror.Log = p.Now, standby.Urgent, true, slog.New(slog.DiscardHandler)
+	mirror.Open = func(ctx context.Context, share string, full bool) (io.ReadWriteCloser, error) {
 		return p.client.Mirror(ctx, p.recipient, share, full)
-	}}
+	}
 	if p.known.Mirror, err = mirror.Run(p.Ctx, &p.known.Spec); err != nil {
 		err = fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", cmp.Or(fault.HintOf(err), "check the free space: df "+p.known.Spec.Directory))
 	}
 	return err
 }
 
-// copyMost copies the files while the manager still serves them. Without Force, it fails unless one of two runs ends within
-// longCopy: the first may have much to copy, and the second shows how long visitors would wait.
+// copyMost copies the files while the manager still serves them. The first run scans, which also repairs a damaged mirror.
+// If that takes a while, a second one shows how long visitors would wait: without Force, at most longCopy.
 func (p *promotion) copyMost() error {
 	var took time.Duration
-	for range 2 {
+	for i, limit := range []time.Duration{10 * time.Second, longCopy} {
 		began := p.Now()
-		if err := p.copy("copy the site files"); err != nil {
+		if err := p.copy("copy the site files", standby.Mirror{Scan: i == 0}); err != nil {
 			return err
 		}
-		if took = p.Now().Sub(began); took <= longCopy {
+		if took = p.Now().Sub(began); took <= limit {
 			return nil
 		}
 	}
@@ -152,7 +153,11 @@ func (p *promotion) copyRest() (err error) {
 			return fault.Hint(err, "%s\nthe manager keeps serving; to try again: iwx-standby promote", fault.HintOf(err))
 		}
 	}
-	return p.copy("copy the last files") // last, since it makes the manager stop mail
+	var mirror standby.Mirror
+	if !p.known.Force {
+		mirror.ScanLimit = longCopy
+	}
+	return p.copy("copy the last files", mirror) // last, since it makes the manager stop mail
 }
 
 // release tells the old manager to end its role for good. It records that in the state of the mirror,

@@ -27,10 +27,14 @@ import (
 type Batch struct {
 	Cursor  string   // for the next request, once this batch is on disk
 	Copy    []string // a trailing slash stands for the directory and exactly the entries that it has
+	Touched []string // files whose content is probably the same
 	Remove  []string
-	Gap     bool // changes are missing, and only a scan finds them
-	Partial bool // large files that keep changing were left for a later batch
+	Gap     bool          // changes are missing, and only a scan finds them
+	Behind  time.Duration // of large files that keep changing, and were left for a later batch
 }
+
+// Empty reports whether the batch lists nothing.
+func (b *Batch) Empty() bool { return len(b.Copy)+len(b.Touched)+len(b.Remove) == 0 }
 
 // maxBytes limits the memory for paths. It holds about 200,000; more than that are a gap.
 const (
@@ -38,22 +42,31 @@ const (
 	bytesPerPath = 80 // besides the text
 )
 
+// extent is how much of a path has changed.
+type extent byte
+
+const (
+	attributes extent = iota
+	content
+	tree // It is new there, and so is everything below it.
+)
+
 // noted is a set of changes.
 type noted struct {
-	names   map[string]bool // true for a directory that is new there, and so needs all of its contents
-	written map[handle]bool // files whose other hard links have changed too
+	names   map[string]extent
+	written map[handle]extent // files whose other hard links have changed too
 	bytes   int
 	gap     bool
 }
 
-func newNoted() *noted { return &noted{names: map[string]bool{}, written: map[handle]bool{}} }
+func newNoted() *noted { return &noted{names: map[string]extent{}, written: map[handle]extent{}} }
 
-func (n *noted) add(name string, tree bool) {
+func (n *noted) add(name string, e extent) {
 	was, known := n.names[name]
 	if !known {
 		n.bytes += len(name) + bytesPerPath
 	}
-	if n.names[name] = was || tree; n.bytes+bytesPerPath*len(n.written) > maxBytes {
+	if n.names[name] = max(was, e); n.bytes+bytesPerPath*len(n.written) > maxBytes {
 		*n = *newNoted()
 		n.gap = true
 	}
@@ -73,13 +86,13 @@ type Journal struct {
 	taking          sync.Mutex
 	sent            *noted // between the two cursors
 	confirmed, next string
-	resting         map[string]time.Time // when each large file may be listed again
+	resting         map[uint64]rest // of large files, by inode
 }
 
 // Watch begins a journal. exported says that the share is served by NFS. It needs root and Linux 5.14.
 func Watch(share string, exported bool) (j *Journal, err error) {
 	j = &Journal{exported: exported, buffer: make([]byte, 64<<10), pending: newNoted(), sent: newNoted(),
-		confirmed: rand.Text(), next: rand.Text(), resting: map[string]time.Time{}}
+		confirmed: rand.Text(), next: rand.Text(), resting: map[uint64]rest{}}
 	if j.root, err = filepath.EvalSymlinks(share); err != nil {
 		return nil, err
 	}
@@ -184,19 +197,25 @@ func (j *Journal) Drain() {
 
 func (j *Journal) note(e event, dir *place) {
 	isWrite := e.mask&writes != 0 && e.mask&unix.FAN_ONDIR == 0
+	changed := attributes
+	if e.mask&arrivals != 0 {
+		changed = tree
+	} else if e.mask&unix.FAN_MODIFY != 0 {
+		changed = content
+	}
 	switch {
 	case e.mask&unix.FAN_Q_OVERFLOW != 0 || dir.failed:
 		j.pending.gap = true
 		return
 	case dir.path != "":
-		j.pending.add(filepath.Join(dir.path, e.name), e.mask&arrivals != 0 && e.mask&unix.FAN_ONDIR != 0)
+		j.pending.add(filepath.Join(dir.path, e.name), changed)
 	case dir.Nlink > 0: // elsewhere on the file system
 		return
 	case e.dir == "" && (!j.exported || !byNFS(e.pid)): // a change of the link count, whose name has an event of its own
 		return
 	}
 	if isWrite && e.file != "" && !j.pending.gap {
-		j.pending.written[e.file] = true
+		j.pending.written[e.file] = max(j.pending.written[e.file], changed)
 		j.pending.gap = bytesPerPath*len(j.pending.written) > maxBytes
 	}
 }
@@ -243,23 +262,26 @@ func (j *Journal) Take(cursor string, all bool, now time.Time) *Batch {
 	switch cursor {
 	case j.next:
 	case j.confirmed: // The last batch was not copied.
-		for name, tree := range j.sent.names {
-			set.add(name, tree)
+		for name, e := range j.sent.names {
+			set.add(name, e)
 		}
-		maps.Copy(set.written, j.sent.written)
+		for h, e := range j.sent.written {
+			set.written[h] = max(set.written[h], e)
+		}
+		clear(j.resting)
 		set.gap = set.gap || j.sent.gap
 	default:
 		set = &noted{gap: true}
 	}
-	maps.DeleteFunc(j.resting, func(_ string, until time.Time) bool { return all || now.After(until) })
+	maps.DeleteFunc(j.resting, func(_ uint64, r rest) bool { return all || now.After(r.until) })
 	batch, later := list(j.root, set, j.resting, now)
 	j.draining.Lock()
 	defer j.draining.Unlock()
 	for _, name := range later {
-		j.pending.add(name, false)
+		j.pending.add(name, content)
 	}
 	j.sent, j.confirmed, j.next = set, cursor, cursor
-	if !all && !batch.Gap && !batch.Partial && len(batch.Copy)+len(batch.Remove) == 0 {
+	if !all && !batch.Gap && later == nil && batch.Empty() {
 		return nil
 	}
 	j.next = rand.Text()

@@ -78,15 +78,18 @@ const (
 	largeFile      = 4 << 20
 	bytesPerSecond = 1 << 20
 
-	maxSearched = 20_000 // files, per batch, for the other names of hard links
+	smallFile   = 32 << 10 // Below this, a copy costs less than a separate rsync that would skip it.
+	maxSearched = 20_000   // files, per batch, for the other names of hard links
 )
+
+type rest struct{ since, until time.Time }
 
 // lister turns noted changes into a batch, by what is in the share now.
 type lister struct {
 	view
 	Batch
 	files    map[uint64]*links // by inode
-	listed   map[string]bool
+	listed   map[string]extent
 	searched map[string]bool
 	bytes    int
 }
@@ -96,79 +99,83 @@ type links struct {
 	names  []string
 	wanted int
 	size   int64
+	extent extent
 }
 
 func (f *links) complete() bool { return len(f.names) >= f.wanted }
 
 // list returns the batch for a set of changes, and the files that it has left for later.
-func list(root string, set *noted, resting map[string]time.Time, now time.Time) (_ *Batch, later []string) {
-	l := &lister{view: view{root: root}, Batch: Batch{Gap: set.gap}, files: map[uint64]*links{}, listed: map[string]bool{}, searched: map[string]bool{}}
+func list(root string, set *noted, resting map[uint64]rest, now time.Time) (_ *Batch, later []string) {
+	l := &lister{view: view{root: root}, Batch: Batch{Gap: set.gap}, files: map[uint64]*links{}, listed: map[string]extent{}, searched: map[string]bool{}}
 	defer l.close()
-	for name, tree := range set.names {
-		l.add(name, tree)
+	for name, e := range set.names {
+		l.add(name, e)
 	}
 	l.addLinks(set.written)
 	if l.bytes > maxBytes {
 		return &Batch{Gap: true}, nil
 	}
-	for _, f := range l.files {
-		if len(f.names) == 1 && f.size >= largeFile {
-			if _, rests := resting[f.names[0]]; rests {
-				later, l.Partial = append(later, f.names[0]), true
-				continue
+	for inode, f := range l.files {
+		switch r, rests := resting[inode]; {
+		case f.extent == attributes && f.size >= smallFile:
+			l.Touched = append(l.Touched, f.names...)
+		case f.extent == content && f.size >= largeFile && rests:
+			later, l.Behind = append(later, f.names...), max(l.Behind, now.Sub(r.since))
+		default:
+			if l.Copy = append(l.Copy, f.names...); f.size >= largeFile {
+				resting[inode] = rest{now, now.Add(time.Duration(f.size/bytesPerSecond) * time.Second)}
 			}
-			resting[f.names[0]] = now.Add(time.Duration(f.size/bytesPerSecond) * time.Second)
 		}
-		l.Copy = append(l.Copy, f.names...)
 	}
-	slices.Sort(l.Copy)
 	return &l.Batch, later
 }
 
-func (l *lister) add(name string, tree bool) {
-	wasTree, listed := l.listed[name]
-	if listed && (wasTree || !tree) || l.bytes > maxBytes {
+func (l *lister) add(name string, e extent) {
+	was, listed := l.listed[name]
+	if listed && was >= e || l.bytes > maxBytes {
 		return
 	}
-	l.listed[name], l.bytes = tree, l.bytes+len(name)+bytesPerPath
+	l.listed[name], l.bytes = e, l.bytes+len(name)+bytesPerPath
 	switch stat, err := l.stat(name); {
 	case errors.Is(err, unix.ENAMETOOLONG): // rsync cannot copy it
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP):
 		l.Remove = append(l.Remove, name)
-		l.add(filepath.Dir(name), false) // for its time
+		l.add(filepath.Dir(name), attributes) // for its time
 	case err != nil:
 		l.Gap = true
 	case stat.Mode&unix.S_IFMT != unix.S_IFDIR:
-		if f := l.file(&stat); !listed {
+		if f := l.file(&stat, e); !listed {
 			f.names = append(f.names, name)
 		}
-	case !tree:
+	case e != tree:
 		l.Copy = append(l.Copy, name)
 	default:
 		l.Copy = append(l.Copy, name+"/")
 		entries, _ := os.ReadDir(filepath.Join(l.root, name)) // If it is gone, that is in the next batch.
 		for _, e := range entries {
-			l.add(filepath.Join(name, e.Name()), true)
+			l.add(filepath.Join(name, e.Name()), tree)
 		}
 	}
 }
 
-func (l *lister) file(stat *unix.Stat_t) *links {
+func (l *lister) file(stat *unix.Stat_t, e extent) *links {
 	if l.files[stat.Ino] == nil {
 		l.files[stat.Ino] = &links{wanted: int(stat.Nlink), size: stat.Size}
 	}
-	return l.files[stat.Ino]
+	f := l.files[stat.Ino]
+	f.extent = max(f.extent, e)
+	return f
 }
 
 // addLinks adds the other names of the listed and the written files. Without them, a written file is a gap. Any other
 // merely takes up space twice until the next scan.
-func (l *lister) addLinks(written map[handle]bool) {
+func (l *lister) addLinks(written map[handle]extent) {
 	open := map[handle]*links{}
-	for h := range written {
+	for h, e := range written {
 		p := l.locate(h)
 		if l.Gap = l.Gap || p.failed; p.Nlink > 0 && !p.outside {
-			if open[h] = l.file(&p.Stat_t); p.path != "" {
-				l.add(p.path, false)
+			if open[h] = l.file(&p.Stat_t, e); p.path != "" {
+				l.add(p.path, attributes)
 			}
 		}
 	}
@@ -199,7 +206,7 @@ func (l *lister) search(dir string) {
 		l.searched[path] = true
 		if info, err := e.Info(); err == nil && !e.IsDir() {
 			if f := l.files[info.Sys().(*syscall.Stat_t).Ino]; f != nil && !f.complete() {
-				l.add(path[len(l.root)+1:], false)
+				l.add(path[len(l.root)+1:], attributes)
 			}
 		}
 		return nil
