@@ -251,6 +251,9 @@ func (b *bounds) status(s *Status) {
 			b.texts(&m.Lacks[i].Name, &m.Lacks[i].Detail, &m.Lacks[i].Hint)
 		}
 	}
+	if r := s.Reboot; r != nil {
+		b.texts(&r.Boot, &r.Failed)
+	}
 	if f := s.Failover; f != nil {
 		b.names("state of failover", string(f.Decision.State), f.Tested)
 		b.texts(&f.Witness, &f.Corosync.Reason, &f.Corosync.Hint, &f.Decision.Reason, &f.Decision.Hint, &f.Fence.Reason, &f.Fence.Hint)

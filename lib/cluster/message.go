@@ -74,6 +74,7 @@ type Status struct {
 	Full   []string      `json:"full,omitempty"`   // where its disks are mounted that are nearly full
 
 	Failover   *failover.Report `json:"failover,omitempty"`    // nil from an earlier version
+	Reboot     *RebootStatus    `json:"reboot,omitempty"`      // likewise
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
@@ -92,6 +93,14 @@ func (s *Status) DropEntriesFrom(first uint64) {
 	if s.Blocked != nil && s.Blocked.Seq >= first {
 		s.Blocked = nil
 	}
+}
+
+// RebootStatus is what iwx-node reboot needs to know about a node.
+type RebootStatus struct {
+	Boot      string `json:"boot"` // changes at every boot
+	Needed    bool   `json:"needed,omitempty"`
+	Promoting bool   `json:"promoting,omitempty"`
+	Failed    string `json:"failed,omitempty"` // why this standby has not taken over, one line
 }
 
 // MirrorStatus describes the standby's mirror of the shares.

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/lb"
 	"iwx/lib/nodestatus"
+	"iwx/lib/ops/reboot"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
@@ -139,6 +140,7 @@ func (m *managerDaemon) conditions(ctx context.Context) (list []condition.Condit
 		return nil, nil, err
 	}
 	list = append(list, m.databaseConditions(ctx)...)
+	list = slices.DeleteFunc(list, reboot.Read(m.Paths).Explains)
 	balancing, err := m.Store.Balancing(ctx)
 	isDrained := map[string]bool{}
 	for _, n := range m.rules.Members() {

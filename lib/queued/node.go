@@ -24,6 +24,7 @@ import (
 	"iwx/lib/lb/pulse"
 	"iwx/lib/mail"
 	"iwx/lib/mail/mailserver"
+	"iwx/lib/ops/reboot"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/site"
@@ -163,6 +164,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.pathTests.extend(s)
 	n.logs.extend(s)
 	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
+	s.Reboot = reboot.Report(n.Paths)
 	if loads := n.mailLimits.Load(); loads != nil {
 		s.MailLimits = *loads
 	}

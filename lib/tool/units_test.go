@@ -87,6 +87,7 @@ func TestUnitsExposure(t *testing.T) {
 		"iwx-queued.service":   8,  // replays commands and writes below /etc
 		"iwx-alert@.service":   10, // runs sendmail and a command of the administrator
 		"iwx-failover.service": 10, // mounts, and runs commands of the administrator
+		"iwx-reboot.service":   10, // runs a switchover
 		"iwx-sftp@.service":    10, // logs users in
 		"iwx-api.service":      1,  // reads what strangers send
 		"iwx-health.service":   2,

@@ -54,7 +54,7 @@ func layers() [][]string {
 		// the balancer's daemon, and its clients
 		{"lib/ops/balancer/control", "lib/ops/balancer/pathtest", "lib/ops/balancer/client", "lib/ops/balancer"},
 		// setting up and inspecting a server, and making it the manager
-		{"lib/ops/feature", "lib/ops/balancer/engines", "lib/ops/remote", "lib/ops/setup", "lib/ops/takeover"},
+		{"lib/ops/feature", "lib/ops/balancer/engines", "lib/ops/remote", "lib/ops/reboot", "lib/ops/setup", "lib/ops/takeover"},
 		// the DNS records for mail
 		{"lib/ops/maildns", "lib/ops/mailcheck"},
 		// the archive of an account

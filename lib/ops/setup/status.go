@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/ops/reboot"
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/state"
@@ -172,6 +173,7 @@ func (r *inspection) collect() error {
 		return nil
 	}
 	r.reportManager()
+	r.Own = append(r.Own, reboot.Conditions(r.Server, rows)...)
 	if err := r.reportNetwork(); err != nil {
 		return err
 	}

@@ -199,7 +199,7 @@ func lintReboot(s *simple) (detail, remedy string) {
 		return "", ""
 	}
 	return down + " takes every node down at once, and the outcome of the entry will be unknown on each",
-		"log in to the nodes and reboot them one at a time"
+		"reboot them one at a time: iwx-node reboot NAME"
 }
 
 // The parts of iwx on a node: the daemon that replays, the package, the state.
