@@ -89,6 +89,12 @@ func useEngine(ctx context.Context, b *client.Balancing, name string) error {
 	if err := b.AwaitItems(ctx, 3*time.Minute, vip.Kind, realip.Kind); err != nil {
 		b.Warnf("%s", fault.Message(err))
 	}
+	// The daemon adds a node a moment after it has followed. The status explains one that stays out.
+	_ = b.Await(ctx, 15*time.Second, func(r *lb.Report) bool {
+		return r.Stopped || len(r.Pending) == 0 && !slices.ContainsFunc(balancer.Members(r, nil), func(m balancer.Member) bool {
+			return m.Reason != "" || m.Pending
+		})
+	})
 	return nil
 }
 
