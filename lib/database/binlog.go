@@ -1,12 +1,15 @@
 package database
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -75,22 +78,65 @@ func lastCrash(vars variables) string {
 // The position in status is not reliable, because MariaDB does not save it with each transaction.
 func (s *Server) unapplied(ctx context.Context, status map[string]string) (places [][]string, err error) {
 	own, err := s.settings(ctx)
-	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(own["relay_log_basename"]), strings.TrimRight(status["Relay_Log_File"], "0123456789")+"[0-9]*"))
-	end := []string{status["Relay_Log_File"], status["Relay_Log_Pos"]}
+	dir := own["datadir"]
+	if name := own["relay_log_basename"]; name != "" { // It is empty unless relay_log is set.
+		dir = filepath.Dir(name)
+	}
+	logs, _ := filepath.Glob(filepath.Join(dir, strings.TrimRight(status["Relay_Log_File"], "0123456789")+"[0-9]*"))
+	if err != nil || logs == nil {
+		return nil, cmp.Or(err, fmt.Errorf("there are no relay logs in %s", dir))
+	}
+	var end []string
 	for _, log := range logs {
-		rows, err := s.queryWithin(ctx, execLimit, "SHOW RELAYLOG EVENTS IN "+quoteText(filepath.Base(log)))
-		info, statErr := os.Stat(log)
-		if err = cmp.Or(err, statErr); err != nil {
+		size, err := readGTIDs(log, func(gtid string, offset int64) {
+			if !covers(own["gtid_slave_pos"], gtid) {
+				places = append(places, []string{filepath.Base(log), fmt.Sprint(offset)})
+			}
+		})
+		if errors.Is(err, errEncrypted) { // The saved position is all there is.
+			return [][]string{{status["Relay_Log_File"], status["Relay_Log_Pos"]}}, nil
+		} else if err != nil {
 			return nil, err
 		}
-		for _, row := range rows {
-			if f := columns(row); f[2] == "Gtid" && !covers(own["gtid_slave_pos"], f[5]) {
-				places = append(places, []string{filepath.Base(log), strings.Clone(f[1])})
+		end = []string{filepath.Base(log), fmt.Sprint(size)}
+	}
+	return append(places, end), nil
+}
+
+var errEncrypted = errors.New("the log is encrypted")
+
+// readGTIDs calls found for each transaction in a log, and returns where its last whole event ends. SHOW RELAYLOG EVENTS
+// would refuse a log that a crash has cut short.
+func readGTIDs(path string, found func(gtid string, offset int64)) (end int64, err error) {
+	const magicSize, headerSize, gtidEvent, encryptionEvent = 4, 19, 162, 164
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	in, order := bufio.NewReader(file), binary.LittleEndian
+	for size := magicSize; err == nil; {
+		if _, err = in.Discard(size); err != nil {
+			break
+		}
+		end += int64(size)
+		var event []byte
+		if event, err = in.Peek(headerSize); err != nil || order.Uint32(event[9:]) < headerSize {
+			break
+		}
+		switch size = int(order.Uint32(event[9:])); event[4] {
+		case encryptionEvent:
+			return 0, errEncrypted
+		case gtidEvent: // The sequence number and the domain follow the header.
+			if event, err = in.Peek(headerSize + 12); err == nil {
+				found(fmt.Sprintf("%d-0-%d", order.Uint32(event[headerSize+8:]), order.Uint64(event[headerSize:])), end)
 			}
 		}
-		end = []string{info.Name(), fmt.Sprint(info.Size())}
 	}
-	return append(places, end), err
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return end, err
 }
 
 // isTorn reports whether the replica has stopped only because a crash has cut its last transaction short. It never
