@@ -1,6 +1,7 @@
 package queuetool
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -134,7 +135,7 @@ func idleHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, erro
 	case err != nil:
 		return nil, err
 	case held.IsSupervised(h):
-		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d", heldName(id), h.PID),
+		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d", heldName(id), cmp.Or(h.ChildPID, h.PID)),
 			"it will be released or cancelled when it exits; to stop it: iwx-queue stop %s", heldName(id))
 	case held.IsRunning(h):
 		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d, but the iwx-queue that started it was killed", heldName(id), h.ChildPID),

@@ -9,6 +9,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/local/held"
 	"iwx/lib/queue/attempt"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/process"
@@ -121,7 +122,11 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 	if len(v.Node) > 0 {
 		return fault.New(fault.Usage, "%s is running on this server, not on a node", heldName(id))
 	}
-	h, err := findHeld(c, server, id)
+	var h *state.Held
+	_, err := server.Wait(c, 10*time.Second, func() (recorded bool, err error) { // That happens just after its start.
+		h, err = findHeld(c, server, id)
+		return err == nil && (h.ChildPID != 0 || !held.IsSupervised(h)), err
+	})
 	if err != nil {
 		return err
 	}
