@@ -208,6 +208,7 @@ func (b *bounds) status(s *Status) {
 	if s.Leaving != nil {
 		b.texts(&s.Leaving.Waits)
 	}
+	b.sizes("requests of the page cache", s.Cache.Hits, s.Cache.Misses)
 	b.sizes("format of sites", int64(s.SiteFormat))
 	if s.Sites != nil {
 		r := s.Sites

@@ -77,6 +77,8 @@ type Status struct {
 	Reboot     *RebootStatus    `json:"reboot,omitempty"`      // likewise
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
 
+	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
+
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
 	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version
 }

@@ -107,7 +107,11 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	}
 	units := unit.On(i.Server.Root, nil)
 	r.PHP, r.NoLimits = phpfpm.Installed(i.Server.Root), !units.HasSystemd()
+	r.NoVarnish = !unit.HasVarnish()
 	units.Report(r)
+	if why := units.WhyUncached(specs); why != "" {
+		r.Add(site.Drift{Description: why, NotFixedBySync: true})
+	}
 	if why := cmp.Or(units.WhyStopped(), phpfpm.WhyStopped(i.Server.Root)); why != "" {
 		r.Add(site.Drift{Description: why + ", so sites cannot run PHP: see its log"})
 	}

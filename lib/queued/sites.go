@@ -27,6 +27,7 @@ type inspection struct {
 	wake      wait.Signal
 	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
 	report    atomic.Pointer[site.Report]
+	cache     atomic.Value // site.CacheCounts
 }
 
 // handle handles the manager's order to check the sites. It does not wait for the check.
@@ -38,7 +39,10 @@ func (i *inspection) handle(orders cluster.Orders) {
 
 // extend adds the report to the node's status. An empty report, before the first check, shows that
 // this node can check its sites.
-func (i *inspection) extend(s *cluster.Status) { s.Sites, s.SiteFormat = i.report.Load(), site.Format }
+func (i *inspection) extend(s *cluster.Status) {
+	s.Sites, s.SiteFormat = i.report.Load(), site.Format
+	s.Cache, _ = i.cache.Load().(site.CacheCounts)
+}
 
 // run checks the sites until ctx is done.
 func (i *inspection) run(ctx context.Context) error {
@@ -46,16 +50,24 @@ func (i *inspection) run(ctx context.Context) error {
 		return nil // the daemon ends
 	}
 	for {
-		notices := i.notices()
+		before := i.signs()
 		i.once(ctx)
-		if !i.wait(ctx, notices) {
+		if !i.wait(ctx, before) {
 			return nil
 		}
 	}
 }
 
-// notices returns the number of recent notices from iwx-sited.
-func (i *inspection) notices() int { return len(unit.On(i.Root, nil).Notices()) }
+// signs summarizes what can change without an order or a queue entry, and calls for a new check.
+type signs struct {
+	notices int // from iwx-sited
+	caching bool
+}
+
+func (i *inspection) signs() signs {
+	units := unit.On(i.Root, nil)
+	return signs{len(units.Notices()), units.CacheActive()}
+}
 
 // once checks the sites, and puts the result into the node's status. A check that is cut short reports
 // nothing.
@@ -89,9 +101,9 @@ func (i *inspection) once(ctx context.Context) {
 }
 
 // wait waits until the next check of the sites is due, and returns true; it returns false when ctx ends. A
-// check is due on an order, after about inspectEvery, or if its result may have changed. notices is the
-// number of notices before the last check.
-func (i *inspection) wait(ctx context.Context, notices int) bool {
+// check is due on an order, after about inspectEvery, or if its result may have changed. before has the
+// signs from before the last check. Meanwhile, it keeps the counts of the page cache up to date.
+func (i *inspection) wait(ctx context.Context, before signs) bool {
 	checkedAt := i.ctx.Now()
 	due, again := time.NewTimer(wait.Jitter(inspectEvery)), time.NewTicker(inspectAgain)
 	defer due.Stop()
@@ -105,8 +117,12 @@ func (i *inspection) wait(ctx context.Context, notices int) bool {
 		case <-due.C:
 			return true
 		case <-again.C:
+			counts := unit.On(i.Root, nil).CacheReport(ctx).Total
+			if reported, _ := i.cache.Swap(counts).(site.CacheCounts); reported != counts {
+				i.replayer.WakeReporter()
+			}
 			report := i.report.Load()
-			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.notices() != notices {
+			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.signs() != before {
 				return true
 			}
 		}

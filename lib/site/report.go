@@ -34,6 +34,9 @@ type Report struct {
 	// NoOwnApache says why the server cannot run a site's own Apache, with the remedy; "" if it can.
 	NoOwnApache string `json:"no_own_apache,omitempty"`
 
+	// NoVarnish is true if the server lacks the programs for the page cache.
+	NoVarnish bool `json:"no_varnish,omitempty"`
+
 	// NoLimits is true if the server cannot enforce the limits of sites, because it lacks systemd.
 	NoLimits bool `json:"no_limits,omitempty"`
 
@@ -54,7 +57,8 @@ type Report struct {
 // if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
 // Since FormatNames, they accept long database names and an OldHome in /chroot.
 // Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
-const Format = FormatSizes
+// Since FormatCache, it can have a page cache.
+const Format = FormatCache
 
 // The first Format with each of these abilities.
 const (
@@ -63,6 +67,7 @@ const (
 	FormatShared   = 4
 	FormatNames    = 5
 	FormatSizes    = 6
+	FormatCache    = 7
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

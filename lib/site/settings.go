@@ -21,6 +21,7 @@ type Settings struct {
 	PHPSettings []string `json:"php_settings,omitempty"` // "name=value", sorted
 	Redirect    string   `json:"redirect,omitempty"`     // URL for all requests; the path is appended if it ends in /
 	Proxy       string   `json:"proxy,omitempty"`        // http://HOST:PORT, https://HOST:PORT or unix:PATH
+	Cache       int      `json:"cache,omitempty"`        // seconds for which cached pages are fresh; 0 for no page cache
 	Suspended   bool     `json:"suspended,omitempty"`
 
 	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.

@@ -30,6 +30,7 @@ type Site struct {
 	CreatedBy   string    `json:"created_by"`
 
 	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
+	Purges   int `json:"purges,omitempty"`   // number of times that its page cache was emptied on request
 
 	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults when the site was last changed
 

@@ -26,6 +26,7 @@
 //	readdress ROOT IP    change the address of the server there, whose daemon must not run
 //	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
 //	                     end and signal, its name is ROOT/lb
+//	cache ROOT           start the page cache there likewise; its name is ROOT/cache
 //	serve ADDR NAME      start a web server at ADDR that answers with NAME; ! serve ADDR ends it
 //	exec visit ADDR [N]  send N requests, and print how many each server answered
 //	visits ADDR RATE     send this many requests a second

@@ -41,6 +41,7 @@ func Run(t *testing.T) {
 			"cluster":   makeCluster,
 			"readdress": readdress,
 			"balance":   balance,
+			"cache":     cache,
 			"serve":     serve,
 			"version":   version,
 			"visits":    visits,

@@ -38,7 +38,7 @@ func (all imports) chains(pkg string) map[string]string {
 
 // driverPackages matches the packages that configure the kernel or another server program.
 const driverPackages = `converge/nfs|lb/(ipvs|haproxy|vip|pulse|endpoint)|dns/bind|mail/(mailserver|mailimport)|` +
-	`site/(account|vhost|webconf|webmodule|phpfpm|unit|supervisor|sandbox|sftp|realip|localhost)|cluster/standby`
+	`site/(account|vhost|webconf|webmodule|phpfpm|unit|pagecache|supervisor|sandbox|sftp|realip|localhost)|cluster/standby`
 
 func TestWhatLayersMustNotDependOn(t *testing.T) {
 	all := importsOf(tree(t))

@@ -8,9 +8,10 @@ import (
 // request is a generated request for the files of site-compare.txtar.
 type request struct {
 	Method, Path, Query string
-	Header              string // "Name: value"; the value "current" stands for the ETag of a first response
+	Header              string // "Name: value"; the value "current" stands for the ETag of a first response, and \n repeats it
 	Size                int    // of the body
 	Chunked, Gzip, H2   bool
+	Office              bool // it comes from 127.0.0.10 instead of 127.0.0.9
 }
 
 const paths = `/ /index.php /echo.php /echo.php/a/b /echo.php/ /echo.php/dav/1/.file /echo.php/ACME.Inc.docx /echo.php/a%20b%25.jpg

@@ -25,6 +25,7 @@ import (
 
 const usage = `usage: webcompare record ADDR HOST FILE        save the responses of the stock server
        webcompare apache|nginx ADDR HOST FILE  compare those of own.example or limited.example with them
+       webcompare record-visitors|visitors ADDR HOST FILE  the same for a cached site, with several identities
        webcompare stall ADDR HOST PATH         start 60 downloads, read none, and request a page
        webcompare endless ADDR HOST PATH       send an endless body over HTTP/2, and expect status 413`
 
@@ -44,6 +45,7 @@ type exchange struct {
 	Request request
 	Status  int
 	Text    string
+	hit     bool // the page cache has answered
 }
 
 func run(args []string) error {
@@ -57,10 +59,14 @@ func run(args []string) error {
 		return s.stall(file)
 	case "endless":
 		return s.endless(file)
-	case "record":
+	case "record", "record-visitors":
 		seed, _ := strconv.ParseUint(os.Getenv("IWX_WEB_SEED"), 10, 64)
 		n, _ := strconv.Atoi(os.Getenv("IWX_WEB_REQUESTS"))
-		for _, r := range generate(seed, cmp.Or(n, 150)) {
+		list := generate(seed, cmp.Or(n, 150))
+		if verb == "record-visitors" {
+			list = generateVisits(seed, cmp.Or(n, 600))
+		}
+		for _, r := range list {
 			e, err := s.ask(r)
 			if err != nil {
 				return fmt.Errorf("%+v: %w", r, err)
@@ -72,6 +78,9 @@ func run(args []string) error {
 	}
 	text, err := os.ReadFile(file)
 	failures := []error{err, json.Unmarshal(text, &stock)}
+	if verb == "visitors" {
+		return errors.Join(append(failures, s.compareVisits(stock))...)
+	}
 	for _, want := range stock {
 		got, err := s.ask(want.Request)
 		if err != nil || !acceptable(want, got, verb == "nginx", s.host == "limited.example") {
@@ -105,23 +114,27 @@ func acceptable(want, got exchange, nginx, limited bool) bool {
 	case !limited && !nginx && path(`^//`):
 		want.Text = strings.Replace(want.Text, "|//", "|/", 1)
 	}
-	return got == want
+	return got.Status == want.Status && got.Text == want.Text
 }
 
 type server struct {
 	host       string
-	transports map[bool]*http.Transport // by whether they speak HTTP/2
+	transports map[client]*http.Transport
 }
 
+// client is what a request needs of its connection.
+type client struct{ h2, office bool }
+
 func newServer(addr, host string) *server {
-	s := &server{host, map[bool]*http.Transport{}}
-	for _, h2 := range []bool{false, true} {
-		s.transports[h2] = &http.Transport{
-			ForceAttemptHTTP2: h2, DisableCompression: true, ResponseHeaderTimeout: time.Minute,
+	s := &server{host, map[client]*http.Transport{}}
+	for _, c := range []client{{false, false}, {true, false}, {false, true}, {true, true}} {
+		from := map[bool]net.IP{false: net.IPv4(127, 0, 0, 9), true: net.IPv4(127, 0, 0, 10)}[c.office]
+		s.transports[c] = &http.Transport{
+			ForceAttemptHTTP2: c.h2, DisableCompression: true, ResponseHeaderTimeout: time.Minute,
 			ExpectContinueTimeout: 100 * time.Millisecond,                // nginx ignores the header in HTTP/2
 			TLSClientConfig:       &tls.Config{InsecureSkipVerify: true}, // the test's own certificate
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-				dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
+				dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: from}}
 				return dialer.DialContext(ctx, network, net.JoinHostPort(addr, "443"))
 			},
 		}
@@ -154,9 +167,9 @@ func (s *server) send(r request) (*http.Response, error) {
 		value = first.Header.Get("ETag")
 	}
 	if value != "" {
-		out.Header.Set(name, value)
+		out.Header[name] = strings.Split(value, "\n")
 	}
-	return s.transports[r.H2].RoundTrip(out)
+	return s.transports[client{r.H2, r.Office}].RoundTrip(out)
 }
 
 func (s *server) ask(r request) (exchange, error) {
@@ -165,7 +178,7 @@ func (s *server) ask(r request) (exchange, error) {
 		return exchange{}, err
 	}
 	defer response.Body.Close()
-	e := exchange{r, response.StatusCode, strings.TrimPrefix(response.Header.Get("Location"), "https://"+s.host)}
+	e := exchange{r, response.StatusCode, strings.TrimPrefix(response.Header.Get("Location"), "https://"+s.host), response.Header.Get("X-Iwx-Cache") == "hit"}
 	var content io.Reader = response.Body
 	if response.Header.Get("Content-Encoding") == "gzip" && r.Method != "HEAD" {
 		if content, err = gzip.NewReader(content); err != nil {
@@ -209,7 +222,7 @@ func (s *server) stall(path string) error {
 
 // endless fails unless an endless body gets status 413. curl 7.88 misses an HTTP/2 response that ends its upload.
 func (s *server) endless(path string) error {
-	client := http.Client{Transport: s.transports[true], Timeout: 2 * time.Minute}
+	client := http.Client{Transport: s.transports[client{h2: true}], Timeout: 2 * time.Minute}
 	response, err := client.Post("https://"+s.host+path, "application/octet-stream", rand.NewChaCha8([32]byte{}))
 	if err != nil {
 		return err

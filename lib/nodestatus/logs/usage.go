@@ -72,7 +72,7 @@ func Usage(ctx context.Context, server *local.Server, limit time.Duration) (list
 		missing = slices.DeleteFunc(missing, func(name string) bool { return name == line.Server })
 		for _, u := range usages {
 			sum := sums[u.UID]
-			sum.Usage = unit.Usage{UID: u.UID, CPU: sum.CPU + u.CPU, Memory: sum.Memory + u.Memory, Tasks: sum.Tasks + u.Tasks}
+			sum.Usage = unit.Usage{UID: u.UID, CPU: sum.CPU + u.CPU, Memory: sum.Memory + u.Memory, Tasks: sum.Tasks + u.Tasks, Cache: sum.Cache.Plus(u.Cache)}
 			sum.Servers = append(sum.Servers, line.Server)
 			sums[u.UID] = sum
 		}

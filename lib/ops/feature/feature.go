@@ -28,6 +28,7 @@ func All() []Feature {
 	return []Feature{
 		{"web", "web server and cron"},
 		{"php", "PHP-FPM and common extensions"},
+		{"cache", "Varnish, for the page cache of sites"},
 		{"database", "MariaDB, with a replica on the standby"},
 		{"mail", "Postfix, Dovecot and rspamd"},
 		{"backups", "restic, for snapshots"},
@@ -63,7 +64,7 @@ func nearest(name string, all []string) string {
 	name = strings.ToLower(fault.Shorten(name, 40))
 	synonyms := map[string]string{
 		"apache": "web", "apache2": "web", "httpd": "web", "nginx": "web", "php-fpm": "php", "db": "database", "mariadb": "database",
-		"mysql": "database", "postfix": "mail", "dovecot": "mail", "restic": "backups", "snapshots": "backups",
+		"mysql": "database", "postfix": "mail", "dovecot": "mail", "restic": "backups", "snapshots": "backups", "varnish": "cache",
 	}
 	if slices.Contains(all, synonyms[name]) {
 		return synonyms[name]
@@ -115,6 +116,8 @@ func NeedsOf(ctx context.Context, s *local.Server, features []string) (Needs, er
 			}
 		case "php":
 			n.All = append(n.All, "php")
+		case "cache":
+			n.All = append(n.All, "varnish")
 		case "database":
 			if hasOwnDatabase(s) {
 				n.Manager = append(n.Manager, "mariadb")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"iwx/lib/local"
+	"iwx/lib/site/pagecache"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
@@ -28,6 +29,7 @@ type program struct {
 	name     string
 	packages []host.Program
 	optional bool                    // the feature works without it, where the distribution does not have it
+	before   func(*Installer) step   // before the installation; may be nil
 	steps    func(*Installer) []step // after the installation; may be nil
 	check    func(*Installer) error  // whether it works; may be nil
 }
@@ -50,6 +52,8 @@ func programs() []program {
 		{name: "apache", packages: has{host.Apache}, steps: (*Installer).apacheSteps, check: (*Installer).checkWeb},
 		{name: "nginx", packages: has{host.Nginx, host.ApacheProgram}, steps: service(func(f *host.Family) string { return f.Unit(host.Nginx) }), check: (*Installer).checkWeb},
 		{name: "php", packages: has{host.PHPFPM, host.PHPExtensions}, check: (*Installer).checkPHP},
+		{name: "varnish", packages: has{host.Varnish}, before: (*Installer).maskVarnishStep, steps: service(func(*host.Family) string { return "iwx-cache" }),
+			check: func(i *Installer) error { return pagecache.Check(i.ctx) }},
 		{name: "mariadb", packages: has{host.MariaDBServer, host.MariaDBBackup}, steps: (*Installer).mariaDBSteps, check: (*Installer).checkMariaDB},
 		{name: "mariadb-client", packages: has{host.MariaDB}},
 		// Alerts need Postfix before there is a mail domain. The profile configures both, and starts Dovecot.
@@ -115,6 +119,9 @@ func (i *Installer) steps(names []string) (steps []step, chosen []program, err e
 		steps = slices.Insert(steps, 0, i.packageStep(stock, "", false))
 	}
 	for _, p := range chosen {
+		if p.before != nil {
+			steps = slices.Insert(steps, 0, p.before(i))
+		}
 		if p.steps != nil {
 			steps = append(steps, p.steps(i)...)
 		}

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/sockets"
+	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
 )
 
@@ -88,6 +89,21 @@ func (i *Installer) workersStep(web host.WebServer) step {
 			}
 			return atomicfile.Write(i.path(web.Tuning), []byte(workers), 0o644)
 		},
+	}
+}
+
+// maskVarnishStep keeps the package from starting its own Varnish, which would open a public port. It leaves a Varnish that
+// is already installed alone.
+func (i *Installer) maskVarnishStep() step {
+	unit := i.family.Unit(host.Varnish) + ".service"
+	return step{
+		needed: func() (string, error) {
+			if i.family.ManualStart || exists(i.path("usr/sbin/varnishd")) || exists(i.path("etc/systemd/system/"+unit)) {
+				return "", nil
+			}
+			return "mask " + unit + ", which iwx does not use", nil
+		},
+		do: func() error { return systemd.Do(i.ctx, "mask", unit, "varnishncsa.service") },
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/control"
 	"iwx/lib/ops/setup"
+	"iwx/lib/site"
+	"iwx/lib/site/unit"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/suite"
 )
@@ -36,7 +38,7 @@ func counter(name, help string, labels ...string) metric {
 // label has a value for each site or entry, of which there can be thousands.
 type metrics struct {
 	info, records, attempts, state, pending, seen, failed, conditions           metric
-	backup, snapshot, verify, mirror, certificate                               metric
+	backup, snapshot, verify, mirror, certificate, cache                        metric
 	balancer, up, weight, checked, checkTime, connections, otherConns, sessions metric
 }
 
@@ -56,6 +58,7 @@ func newMetrics() metrics {
 		backup:      gauge("backup_timestamp_seconds", "When the manager's state was last backed up."),
 		snapshot:    gauge("snapshot_timestamp_seconds", "When the last successful snapshot started."),
 		verify:      gauge("verify_timestamp_seconds", "When the snapshots were last verified."),
+		cache:       counter("cache_requests_total", "Requests for sites with a page cache, by result: hit or miss.", "server", "result"),
 
 		balancer:    gauge("lb_up", "Whether iwx-lb daemon is running and its engine matches the configuration."),
 		up:          gauge("lb_server_up", "Whether a server passes its health checks.", "service", "server"),
@@ -124,8 +127,16 @@ func (c *collector) collect(out chan<- prometheus.Metric) error {
 	if err != nil {
 		return err
 	}
+	sendCache := func(name string, counts site.CacheCounts) {
+		if counts != (site.CacheCounts{}) {
+			send(c.cache, float64(counts.Hits), name, "hit")
+			send(c.cache, float64(counts.Misses), name, "miss")
+		}
+	}
+	sendCache(identity.Name, unit.On(server.Root, nil).CacheReport(c.ctx).Total)
 	for i := range status.Nodes {
 		n := &status.Nodes[i]
+		sendCache(n.Name, n.Status.Cache)
 		send(c.state, 1, n.Name, n.QueueState())
 		send(c.pending, float64(n.Lag), n.Name)
 		sendTime(c.seen, n.LastSeen, n.Name)

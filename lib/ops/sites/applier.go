@@ -106,6 +106,9 @@ func (a *applier) apply(ctx context.Context, specs []site.Spec, leftovers ...str
 	if err != nil {
 		return err
 	}
+	if why := units.WhyUncached(specs); why != "" {
+		a.warnf("%s", why)
+	}
 	domains, shared := slices.Concat(slices.Collect(maps.Keys(domainsOf(specs))), leftovers), phpfpm.SharedPools(units.Root)
 	oldServices = oldServices || len(leftovers) > 0 || slices.ContainsFunc(domains, func(domain string) bool { return shared[domain] != nil })
 	anyDeleted := slices.ContainsFunc(specs, func(s site.Spec) bool { return s.Deleted })

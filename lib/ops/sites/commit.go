@@ -14,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
 )
 
 // Change is a change of sites.
@@ -114,7 +115,23 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 		}
 		return nil, err
 	}
-	return needs.Check(ctx, e.Server, e.Web, ch.Specs, newZones)
+	warnings, err = needs.Check(ctx, e.Server, e.Web, ch.Specs, newZones)
+	return append(cacheWarnings(ch.Specs, before), warnings...), err
+}
+
+// cacheWarnings says what a page cache cannot do, if the change turns one on.
+func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) []string {
+	var domains []string
+	for i := range specs {
+		if row := before[specs[i].Domain]; specs[i].HasCache() && !specs[i].Deleted && (row == nil || row.Cache == 0) {
+			domains = append(domains, specs[i].Domain)
+		}
+	}
+	if domains == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("address bans, GeoIP and Referer rules of %s do not apply to its cached pages; see iwx-cache(7)",
+		human.JoinAtMost(domains, 5))}
 }
 
 // checkZones fails if the names of the sites would give a DNS zone that cannot be served. It reports whether

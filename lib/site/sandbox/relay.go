@@ -110,6 +110,14 @@ func (r *Relay) serve(ctx context.Context) error {
 // SourceHeader marks a response that contains the source of a PHP script.
 const SourceHeader = "X-Iwx-Source"
 
+// The page cache fetches pages from the address Stranger, the dummy address of RFC 7600. Varnish would read an endless
+// response until its memory is full, so the relay cuts such a fetch off, and the visitor's own request takes its place.
+const (
+	Stranger    = "192.0.0.8"
+	LargestPage = 8 << 20
+	fetchLimit  = 10 * time.Second
+)
+
 // join copies between two connections until the server is done, and closes that one. It calls responding when the
 // response begins: from then on, the visitor sets the pace.
 func (r *Relay) join(client, server net.Conn, responding func()) error {
@@ -132,9 +140,14 @@ func (r *Relay) join(client, server net.Conn, responding func()) error {
 		fmt.Fprintln(r.Output, "refused to send a PHP script as text: remove the SetHandler line for it from .htaccess")
 		_, err = io.WriteString(client, "HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 	} else {
+		var body io.Reader = server
+		if bytes.Contains(head, []byte("\nX-Iwx-Cache: fetch\r")) {
+			body = io.LimitReader(server, LargestPage)
+			defer time.AfterFunc(fetchLimit, func() { server.Close() }).Stop()
+		}
 		start, _ := response.Peek(response.Buffered())
 		if _, err = client.Write(append(head, start...)); err == nil {
-			_, err = io.Copy(client, server)
+			_, err = io.Copy(client, body)
 		}
 	}
 	// Apache only reads an early response, such as 413, after it has sent the whole request.

@@ -74,6 +74,9 @@ func (s *Supervisor) Open() (err error) {
 			return err
 		}
 	}
+	if err := s.UseCache(s.CacheActive()); err != nil { // This creates the link after a boot.
+		return err
+	}
 	if s.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return os.NewSyscallError("epoll_create", err)
 	}

@@ -39,6 +39,8 @@ type Site struct {
 	Docroot string `json:"docroot,omitempty"`  // relative to Dir
 	MaxBody int64  `json:"max_body,omitempty"` // bytes of a chunked request body
 	MaxWait int    `json:"max_wait,omitempty"` // seconds after which the web server gives up on PHP
+	Cache   int    `json:"cache,omitempty"`    // site.Settings.Cache; any change to the unit empties the site's cache
+	Purges  int    `json:"purges,omitempty"`   // site.Site.Purges
 }
 
 // Service is a program that answers on a socket.
@@ -96,6 +98,9 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	}
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
+	if spec.HasCache() {
+		s.Cache, s.Purges = spec.Cache, spec.Purges
+	}
 	if spec.Pool != "" {
 		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser, Localhost: spec.Localhost, Flags: phpfpm.MasterFlags(spec.Pool)}
 		php.Config, php.Workers = phpfpm.OwnMaster(vhost.WithRoot(u.Root, spec.Pool), u.SiteSocket(php.Name))
@@ -117,11 +122,12 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	return s, nil
 }
 
-func (u Units) file(domain string) string { return filepath.Join(u.SiteUnits, domain+".json") }
+// File returns the path of a site's unit.
+func (u Units) File(domain string) string { return filepath.Join(u.SiteUnits, domain+".json") }
 
 // Read returns the stored unit of a site, or nil if there is none.
 func (u Units) Read(domain string) (s *Site, err error) {
-	text, err := os.ReadFile(u.file(domain))
+	text, err := os.ReadFile(u.File(domain))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -129,7 +135,7 @@ func (u Units) Read(domain string) (s *Site, err error) {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
-		return nil, fault.Errorf("%s: %w", u.file(domain), err)
+		return nil, fault.Errorf("%s: %w", u.File(domain), err)
 	}
 	return s, nil
 }
@@ -171,7 +177,7 @@ func (u Units) Put(ctx context.Context, specs []site.Spec) (leftovers bool, err 
 		}
 		stored, _ := u.Read(spec.Domain) // a damaged one is replaced
 		if want == nil {
-			_, err := os.Lstat(u.file(spec.Domain))
+			_, err := os.Lstat(u.File(spec.Domain))
 			leftovers = leftovers || err == nil
 			continue
 		}
@@ -206,15 +212,15 @@ func (u Units) store(ctx context.Context, changes map[string]*Site) error {
 	var files []atomicfile.New
 	var domains []string
 	for domain, s := range changes {
-		stored, err := atomicfile.ReadText(u.file(domain))
+		stored, err := atomicfile.ReadText(u.File(domain))
 		switch {
 		case err != nil:
 		case s == nil && stored == "":
 			continue
 		case s == nil:
-			err = atomicfile.Remove(u.file(domain))
+			err = atomicfile.Remove(u.File(domain))
 		case stored != s.encode():
-			files = append(files, atomicfile.New{Path: u.file(domain), Data: []byte(s.encode()), Mode: 0o600, UID: -1, GID: -1})
+			files = append(files, atomicfile.New{Path: u.File(domain), Data: []byte(s.encode()), Mode: 0o600, UID: -1, GID: -1})
 		}
 		if err != nil {
 			return err
@@ -230,7 +236,10 @@ func (u Units) store(ctx context.Context, changes map[string]*Site) error {
 	if err := atomicfile.WriteAll(files); err != nil {
 		return err
 	}
-	return u.load(ctx, domains)
+	if err := u.load(ctx, domains); err != nil {
+		return err
+	}
+	return u.loadCache(ctx, domains) // last, so that no page from the replaced programs is stored
 }
 
 func (s *Site) encode() string {
@@ -244,22 +253,22 @@ func (u Units) Difference(spec *site.Spec) string {
 	if want != nil {
 		err = phpfpm.Check(u.Root, spec)
 	}
-	stored, failed := atomicfile.ReadText(u.file(spec.Domain))
+	stored, failed := atomicfile.ReadText(u.File(spec.Domain))
 	switch err = errors.Join(err, failed); {
 	case err != nil:
 		return fault.Message(err)
 	case want == nil && stored != "":
-		return "its unit should not exist: " + u.file(spec.Domain)
+		return "its unit should not exist: " + u.File(spec.Domain)
 	case want == nil:
 		return ""
 	case stored == "":
-		return "its unit is missing: " + u.file(spec.Domain)
+		return "its unit is missing: " + u.File(spec.Domain)
 	case json.Valid([]byte(stored)) && !strings.Contains(stored, `"max_wait"`):
 		if strings.Contains(spec.Pool, phpfpm.CurrentMark) { // otherwise it is replaced when the template is applied
-			return "its unit is from an older version of iwx: " + u.file(spec.Domain)
+			return "its unit is from an older version of iwx: " + u.File(spec.Domain)
 		}
 	case stored != want.encode():
-		return "its unit was changed: " + u.file(spec.Domain)
+		return "its unit was changed: " + u.File(spec.Domain)
 	}
 	return ""
 }
@@ -272,7 +281,7 @@ func (u Units) VHost(web *vhost.Server, s *site.Site, text string) string {
 		text = strings.ReplaceAll(vhost.WithRoot(u.Root, text), u.Root+s.PHPSocket(), u.SiteSocket(s.PHPService()))
 		text = strings.ReplaceAll(text, "|fcgi://iwx-chunked", ChunkedSuffix+"|fcgi://iwx-site") // older versions lack that socket
 	}
-	text = vhost.WithoutOlderRules(text)
+	text = throughCache(s, vhost.WithoutOlderRules(text))
 	if web == nil {
 		return text
 	}

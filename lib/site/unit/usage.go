@@ -53,16 +53,25 @@ type Usage struct {
 	CPU    int64  `json:"cpu"`    // percent of one processor
 	Memory int64  `json:"memory"` // bytes, without cached files
 	Tasks  int64  `json:"tasks"`
+
+	Cache site.CacheCounts `json:"cache,omitzero"` // recent requests for its sites that have a page cache
 }
 
-// Measure returns the usage of the wanted users that have processes. It takes a second.
+// Measure returns the usage of the wanted users that have processes or cached pages. It takes a second.
 func (u Units) Measure(ctx context.Context, wanted func(uid uint32) bool) (list []Usage, err error) {
 	before, took := u.sample(wanted), wait.Stopwatch()
 	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
-	for uid, now := range u.sample(wanted) {
-		now.CPU = max(0, now.CPU-before[uid].CPU) * 100 / took().Microseconds()
+	after := u.sample(wanted)
+	elapsed := took()
+	for uid, counts := range u.CacheReport(ctx).Recent {
+		usage := after[uid]
+		usage.UID, usage.Cache = uid, counts
+		after[uid] = usage
+	}
+	for uid, now := range after {
+		now.CPU = max(0, now.CPU-before[uid].CPU) * 100 / elapsed.Microseconds()
 		list = append(list, now)
 	}
 	return list, nil

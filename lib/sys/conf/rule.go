@@ -55,6 +55,10 @@ func (k Key) check(text string) (wrong string) {
 		if _, err := input.Size(text); err != nil {
 			return fmt.Sprintf("%q is not a size such as 512M or 2G", text)
 		}
+	case "cache":
+		if size, err := input.Size(text); err != nil || size < 128<<20 {
+			return fmt.Sprintf("%q is not a size of at least 128M", text)
+		}
 	case "prefixes":
 		_, err = parsePrefixes(text)
 	case "mappings":

@@ -32,6 +32,7 @@ func debian() *Family {
 			NFTables:      {"nftables", ""},
 			PostSRSd:      {"postsrsd", ""},
 			Restic:        {"restic", ""},
+			Varnish:       {"varnish varnish-modules", "varnish"},
 
 			MariaDB:       {"mariadb-client", ""},
 			MariaDBBackup: {"mariadb-backup", ""},
@@ -59,6 +60,7 @@ func debian() *Family {
 			Config: "/etc/bind/named.conf", Include: "/etc/bind/named.conf.local", Dir: "/etc/bind",
 			Zones: "/var/lib/bind/iwx", Copies: "/var/cache/bind/iwx", RNDC: "/etc/bind/rndc.conf",
 		},
+		VarnishModules: "/usr/lib/*/varnish/vmods",
 	}
 }
 

@@ -36,6 +36,7 @@ func enterpriseLinux() *Family {
 			NFTables:      {"nftables", ""},
 			PostSRSd:      {"postsrsd", ""},
 			Restic:        {"restic", ""},
+			Varnish:       {"varnish varnish-modules", "varnish"},
 
 			MariaDB:       {"mariadb", ""},
 			MariaDBBackup: {"mariadb-backup", ""},
@@ -69,5 +70,6 @@ func enterpriseLinux() *Family {
 			Config: "/etc/named.conf", Include: "/etc/named.conf", Dir: "/etc/named",
 			Zones: "/var/named/iwx", Copies: "/var/named/slaves/iwx", RNDC: "/etc/rndc.conf",
 		},
+		VarnishModules: "/usr/lib64/varnish/vmods",
 	}
 }

@@ -28,6 +28,8 @@ type Family struct {
 	DNS         NameServer
 	MariaDBFile string             // option file for the settings that iwx adds
 	From        map[Program]string // the repositories of programs that the distribution does not have
+
+	VarnishModules string // pattern for the directory of Varnish's modules
 }
 
 // Families returns all families. The first one stands for unknown distributions.
@@ -64,6 +66,7 @@ const (
 	NFTables      Program = "nft"
 	PostSRSd      Program = "postsrsd"
 	Restic        Program = "restic"
+	Varnish       Program = "Varnish" // with its modules
 
 	MariaDB       Program = "the MariaDB client"
 	MariaDBBackup Program = "mariadb-backup"

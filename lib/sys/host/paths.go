@@ -58,6 +58,9 @@ type Paths struct {
 	SiteCache   string // 0711, opcache files of each site
 	SiteLog     string // messages of those services
 
+	PageCache     string // 0711, sockets of the page cache, and the links that lead to it
+	PageCacheWork string // 0711, the working directory of its Varnish
+
 	SiteDatabase string // socket that leads to the database server, package localhost
 	Localhost    string // 0755, that server's address, and the PHP settings for the socket
 
@@ -131,6 +134,9 @@ func At(root string) Paths {
 		OSRelease:    at("etc/os-release"),
 		Passwd:       at("etc/passwd"),
 		Group:        at("etc/group"),
+
+		PageCache:     at("run/iwx-web/cache"),
+		PageCacheWork: at("var/cache/iwx-pages"),
 	}
 }
 

@@ -2,13 +2,16 @@ package backuptool
 
 import (
 	"cmp"
+	"errors"
 	"strings"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/mail"
+	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/recovery"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -78,7 +81,7 @@ func switchText(name string, set bool) string {
 func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Recovery) error {
 	switch {
 	case v.All:
-		return r.All(v.Mail)
+		return errors.Join(r.All(v.Mail), v.purge(c, server, func(*site.Site) bool { return true }))
 	case v.Mailbox != "":
 		address, err := mail.ParseOwn(v.Mailbox)
 		if err != nil {
@@ -107,8 +110,10 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 			"restore the whole site: iwx-backup restore %[1]s\nor copy files elsewhere: iwx-backup restore %[1]s --path PATH --to /root/%[1]s", s.Domain)
 	default:
 		var hadHome bool
-		if s, hadHome, err = r.Revive(former); err != nil || !hadHome || v.At == "" && !v.Replace {
+		if s, hadHome, err = r.Revive(former); err != nil {
 			return err
+		} else if !hadHome || v.At == "" && !v.Replace {
+			return v.purge(c, server, ofUser(s))
 		}
 	}
 	if v.DatabaseName != "" {
@@ -118,11 +123,29 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 	}
 	switch {
 	case v.isDatabase():
-		return r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
+		err = r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	case v.Replace:
-		return r.Replace(s, v.Path)
+		err = r.Replace(s, v.Path)
+	default:
+		err = r.Files(s, v.Path, v.To)
 	}
-	return r.Files(s, v.Path, v.To)
+	if err != nil {
+		return err
+	}
+	return v.purge(c, server, ofUser(s))
+}
+
+// purge empties the page caches of the sites that may have changed.
+func (v *Restore) purge(c *cli.Context, server *local.Server, changed func(*site.Site) bool) error {
+	if v.DryRun || v.To != "" {
+		return nil
+	}
+	return cascade.Purge(c, server, await.Flags{}, changed)
+}
+
+// ofUser selects the sites that have the same user as s, and can therefore share its files and databases.
+func ofUser(s *site.Site) func(*site.Site) bool {
+	return func(other *site.Site) bool { return other.UID == s.UID }
 }
 
 func (v *Restore) isDatabase() bool {

@@ -15,13 +15,16 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/site"
 	"iwx/lib/site/locks"
+	"iwx/lib/site/pagecache"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/site/supervisor"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 )
 
 // Tool returns iwx-sited.
@@ -38,6 +41,7 @@ type grammar struct {
 	Server []string `name:"relay" sep:"none" hidden:"" help:"Command line of the web server to relay to, one argument at a time (internal)."`
 
 	Localhost bool `hidden:"" help:"Forward the sites' database connections (internal)."`
+	Cache     bool `hidden:"" help:"Run the page cache (internal)."`
 	Locks     bool `hidden:"" help:"Take the sites' file locks on the manager (internal)."`
 	Login     bool `hidden:"" help:"Check an SFTP password for PAM (internal)."`
 }
@@ -71,6 +75,9 @@ func (g *grammar) Run(c *cli.Context) error {
 		s.Log.Warn("using the default settings", "error", err)
 		config = conf.Default()
 	}
+	if g.Cache {
+		return runCache(c, s.Units, config)
+	}
 	kib, _ := unit.Field("/proc/meminfo", "MemTotal:")
 	s.Budget, s.IdleStop = kib<<10/100*int64(config.Site.MemoryPercent), config.Site.IdleStop
 
@@ -97,8 +104,23 @@ func (g *grammar) Run(c *cli.Context) error {
 		daemon.Member{Name: "reclaim", Run: s.Reclaim},
 		daemon.Member{Name: "requests", Run: s.WatchRequests},
 		daemon.Member{Name: "caches", Run: s.PruneCaches},
+		daemon.Member{Name: "page cache", Run: s.WatchPageCache},
 		daemon.Member{Name: "slices", Run: s.WatchSlices},
 		daemon.Member{Name: "jobs", Run: s.AdoptJobs})
+}
+
+// runCache is iwx-cache.service.
+func runCache(c *cli.Context, units unit.Units, config conf.Config) error {
+	if err := atomicfile.MkdirAll(units.PageCache, 0o711); err != nil {
+		return err
+	}
+	lock, err := daemon.Lock(filepath.Join(units.PageCache, "lock"), "iwx-cache")
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	memory, _ := input.Size(config.Site.CacheMemory) // It was checked when it was loaded.
+	return (&pagecache.Cache{Units: units, Memory: memory, Output: c.LogStream()}).Run(c, daemon.Ready)
 }
 
 // relay runs a site's Apache. The daemon has started this process as the site's user, with the socket as file

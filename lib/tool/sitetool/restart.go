@@ -34,15 +34,7 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
 	ch := &sites.Change{}
 	ch.Specs = []site.Spec{spec}
-	seq, err := cascade.Commit(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
-	if err != nil {
-		return err
-	}
-	if v.Wanted() {
-		return cascade.Await(c, editor, seq, v.Flags)
-	}
-	editor.Unlock()
-	return await.Reachable(c, server, seq, sites.Baseline())
+	return cascade.ApplyNow(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
 }
 
 // checkActive fails if a site may not run programs.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/database"
@@ -38,7 +39,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	table := siteTable(server)
-	table.Columns = append(table.Columns, diskColumns(server, v.Output)...)
+	table.Columns = slices.Concat(table.Columns, diskColumns(server, v.Output), cacheColumns())
 	return table.Write(c, v.Output, sites)
 }
 
@@ -149,8 +150,7 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 
 	// For people, the nodes are a table of their own.
 	table := siteTable(server)
-	table.Columns = append(table.Columns, diskColumns(server, v.Output)...)
-	table.Columns = append(table.Columns, ownershipColumns(c, server, &row.Site)...)
+	table.Columns = slices.Concat(table.Columns, diskColumns(server, v.Output), ownershipColumns(c, server, &row.Site), cacheColumns())
 	if !v.Human() || v.Columns != nil {
 		afterEntry := slices.IndexFunc(table.Columns, func(c cli.Column[state.SiteRow]) bool { return c.Name == "entry" }) + 1 // its released position
 		table.Columns = slices.Insert(table.Columns, afterEntry, cli.Column[state.SiteRow]{Name: "nodes", Value: func(state.SiteRow) any { return list }})
@@ -164,6 +164,12 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "state", Value: func(progress nodeState) any { return human.Mark{Text: progress.State, Level: progress.level} }},
 		{Name: "error", Value: func(progress nodeState) any { return progress.Error }, OmitIfEmpty: true, Wrap: true},
 	}}.Write(c, cli.Output{}, list)
+}
+
+func cacheColumns() []cli.Column[state.SiteRow] {
+	return []cli.Column[state.SiteRow]{
+		{Name: "cache", Value: func(s state.SiteRow) any { return limit(time.Duration(s.Cache) * time.Second) }, Detail: true},
+	}
 }
 
 // ownershipColumns returns the columns that say what belongs to a site. They read its files only if they are printed.

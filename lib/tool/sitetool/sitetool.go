@@ -39,6 +39,7 @@ func Tool() cli.Tool {
 			"delete": `iwx-site delete example.org
 				iwx-site delete old.example --purge --yes`,
 			"restart": `iwx-site restart example.org`,
+			"purge":   `iwx-site purge example.org`,
 			"run": `iwx-site run example.org -- wp plugin update --all
 				iwx-site run example.org -- bash`,
 			"check": `iwx-site check
@@ -91,7 +92,8 @@ type grammar struct {
 	Edit     editVerb      `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
-	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP on all servers and discard its compiled scripts."`
+	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP on all servers, and discard its compiled scripts and cached pages."`
+	Purge    purgeVerb     `cmd:"" help:"Empty a site's page cache on all servers."`
 	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
 	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
 	Check    checkVerb     `cmd:"" help:"Check the sites on every server for differences."`

@@ -6,6 +6,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/logs"
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 )
 
@@ -37,11 +38,20 @@ func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "cpu_limit", Value: func(u logs.SiteUsage) any { return limit(u.Site.InForce.CPU) }, OmitIfEmpty: true},
 		{Name: "memory_limit", Value: func(u logs.SiteUsage) any { return limit(cli.Bytes(u.Site.InForce.Memory)) }, OmitIfEmpty: true},
 		{Name: "tasks_limit", Value: func(u logs.SiteUsage) any { return limit(u.Site.InForce.Tasks) }, OmitIfEmpty: true},
+		{Name: "cache_hits", Head: "HIT%", Value: func(u logs.SiteUsage) any { return hitRate(u.Cache) }, OmitIfEmpty: true},
 	}}
 	if err := table.Write(c, v.Output, list); err != nil || len(missing) == 0 {
 		return err
 	}
 	return fault.Hint(fault.New(fault.Unhealthy, "no usage data from %s", strings.Join(missing, ", ")), "iwx-node status")
+}
+
+// hitRate returns the percentage of requests that the page cache has answered, or nil if it has seen none.
+func hitRate(c site.CacheCounts) any {
+	if c.Hits+c.Misses <= 0 {
+		return nil
+	}
+	return 100 * c.Hits / (c.Hits + c.Misses)
 }
 
 // limit returns a limit for a table, nil for none.

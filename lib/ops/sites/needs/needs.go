@@ -35,6 +35,7 @@ type needs struct {
 	sftp     bool                 // users of sites log in
 	own      string               // a site with --htaccess own, "" for none
 	isolated bool                 // one of those runs its Apache
+	cached   string               // a site with a page cache, "" for none
 	limited  string               // a site with limits, "" for none
 	shared   string               // a site that shares its user, "" for none
 	sized    string               // a site that sizes its PHP, "" for none
@@ -78,6 +79,9 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
 		}
+		if spec.HasCache() {
+			need.cached = spec.Domain
+		}
 		if spec.SizesPHP() {
 			need.sized = spec.Domain
 		}
@@ -114,10 +118,18 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 			return nil, fault.Errorf("site %s: %w", need.own, err)
 		}
 	}
+	if need.cached != "" && !unit.HasVarnish() {
+		return nil, need.lacksVarnish(server.Identity.Name)
+	}
 	return need, nil
 }
 
-// checkOwn fails if a node cannot run a site's own Apache, size its PHP or have sites that share a user, by its last report.
+func (need *needs) lacksVarnish(server string) error {
+	return fault.Hint(fault.New(fault.Failed, "site %s on %s: the page cache is not installed", need.cached, server),
+		"iwx-cluster-setup enable cache\nor do without it: --cache none")
+}
+
+// checkOwn fails if a node cannot run a site's own Apache, cache its pages, size its PHP or have sites that share a user, by its last report.
 func (need *needs) checkOwn(n *cluster.Node) error {
 	switch {
 	case need.shared != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatShared:
@@ -126,6 +138,10 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither long database names nor an old home in /chroot", need.names, n.Name), "install this version on %s", n.Name)
 	case need.sized != "" && n.Status.Version != "" && n.Status.SiteFormat < site.FormatSizes:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
+	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --cache", need.cached, n.Name), "install this version on %s", n.Name)
+	case need.cached != "" && n.Status.Sites != nil && n.Status.Sites.NoVarnish:
+		return need.lacksVarnish(n.Name)
 	case need.own == "":
 	case n.Status.Version != "" && n.Status.SiteFormat < site.FormatUnits:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --htaccess own", need.own, n.Name), "install this version on %s", n.Name)

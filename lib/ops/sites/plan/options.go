@@ -16,6 +16,7 @@ type Options struct {
 	Docroot             string   `placeholder:"DIR" help:"Directory to serve, relative to the site's directory, such as public_html/public."`
 	Redirect            string   `placeholder:"URL" help:"Redirect all requests to this URL. If it ends in /, the requested path is appended. Use \"none\" for no redirect."`
 	Proxy               string   `placeholder:"TARGET" help:"Forward all requests to an application at http://HOST:PORT or unix:PATH. Use \"none\" to serve files."`
+	Cache               string   `placeholder:"DURATION" help:"Cache pages for anonymous visitors for this long, such as 30s, or \"none\"; see iwx-cache(7)."`
 	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`
 	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
 	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
@@ -30,6 +31,7 @@ func (o *Options) apply(s *site.Site) []error {
 		checkPHP(o.PHP),
 		s.SetPHP(o.PHPSet),
 		s.SetTarget(o.Redirect, o.Proxy),
+		s.SetCache(o.Cache),
 	}, o.applyToUser(s)...)
 }
 

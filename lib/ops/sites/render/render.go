@@ -87,6 +87,8 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 		return unsupported("--proxy", ".Proxy")
 	case f.Own != "" && !strings.Contains(text, f.Own):
 		return unsupported("--htaccess own", ".Own")
+	case f.Cache != "" && !strings.Contains(text, site.CacheHeader):
+		return unsupported("--cache", ".Cache")
 	case s.Docroot != "" && s.ServesFiles() && f.Own == "" && !strings.Contains(text, f.Root):
 		return unsupported("--docroot", ".Root")
 	}

@@ -1,0 +1,142 @@
+package pagecache
+
+import (
+	"bufio"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"text/template"
+	"time"
+
+	"iwx/lib/site/sandbox"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+)
+
+//go:embed cache.vcl
+var vclText string
+
+// writeVCL writes the configuration of Varnish for sites, which are sorted by their keys.
+func writeVCL(w io.Writer, sites []backend) error {
+	t, err := template.New("cache.vcl").Funcs(template.FuncMap{
+		"half":     func(list []backend) int { return len(list) / 2 },
+		"stranger": func() string { return sandbox.Stranger },
+		"largest":  func() int { return sandbox.LargestPage },
+	}).Parse(vclText)
+	if err != nil {
+		return err
+	}
+	return t.Execute(w, sites)
+}
+
+// parameters returns the arguments of varnishd(1) that do not depend on the server.
+func parameters() (args []string) {
+	for _, p := range []string{
+		"cc_command=exec gcc -O0 -w -pthread -fpic -shared -o %o %s", // Optimizing 1,000 backends would take half a minute.
+		"default_ttl=3600", "shortlived=0", "nuke_limit=2000", "gzip_level=4", "max_restarts=6",
+		"first_byte_timeout=10", "between_bytes_timeout=10",
+
+		// The shared web server and the site set the limits of requests, so Varnish must not refuse any sooner.
+		"pipe_timeout=3600", "send_timeout=3600", "listen_depth=4096", "thread_pool_min=20", "thread_queue_limit=5000",
+		"http_max_hdr=256", "http_req_hdr_len=32k", "http_req_size=64k", "http_resp_hdr_len=32k", "http_resp_size=64k",
+		"workspace_client=256k", "workspace_backend=192k",
+
+		// The log only serves to count requests, and must not hold anyone's cookies.
+		"vsl_space=4m", "vsl_mask=-ReqHeader,-ReqUnset,-ReqURL,-RespHeader,-RespUnset,-BereqHeader,-BereqUnset,-BereqURL," +
+			"-BerespHeader,-BerespUnset,-Timestamp,-VCL_call,-VCL_return",
+	} {
+		args = append(args, "-p", p)
+	}
+	return args
+}
+
+// Check fails unless the installed Varnish can compile the cache's configuration.
+func Check(ctx context.Context) error {
+	dir, err := os.MkdirTemp("/var/tmp", "iwx-cache-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	var vcl strings.Builder
+	file := filepath.Join(dir, "check.vcl")
+	if err := errors.Join(writeVCL(&vcl, nil), os.WriteFile(file, []byte(vcl.String()), 0o600)); err != nil {
+		return err
+	}
+	out, err := command.Messages(command.Clean(ctx, "varnishd", append(parameters(), "-j", "none", "-C", "-n", dir, "-f", file)...))
+	if err != nil {
+		return fmt.Errorf("varnishd: %w: %s", err, fault.Shorten(strings.TrimSpace(out), 1000))
+	}
+	return nil
+}
+
+// varnish is a running varnishd. It takes commands on its standard input, see varnish-cli(7), and exits when that is
+// closed. So it needs no management port, which every site could connect to.
+type varnish struct {
+	cmd     *exec.Cmd
+	input   io.WriteCloser
+	answers *bufio.Reader
+	loads   int // number of configurations so far
+}
+
+// startVarnish runs varnishd as a user. It serves nothing before the first load.
+func startVarnish(ctx context.Context, user *syscall.Credential, output io.Writer, args ...string) (v *varnish, err error) {
+	v = &varnish{cmd: command.Clean(context.WithoutCancel(ctx), "varnishd", append(parameters(), args...)...)}
+	v.cmd.Args = append(v.cmd.Args, "-d", "-f", "", "-j", "none", "-T", "none")
+	v.cmd.Dir, v.cmd.Stderr, v.cmd.SysProcAttr = "/", output, &syscall.SysProcAttr{Credential: user, Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if v.input, err = v.cmd.StdinPipe(); err != nil {
+		return nil, err
+	}
+	answers, err := v.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	v.answers = bufio.NewReader(answers)
+	return v, v.cmd.Start()
+}
+
+// load replaces the configuration with that in a file. The stored pages stay, and no request fails.
+func (v *varnish) load(file string) error {
+	defer time.AfterFunc(2*time.Minute, v.kill).Stop()
+	v.loads++
+	commands := []string{fmt.Sprintf("vcl.load iwx%d %q", v.loads, file), fmt.Sprint("vcl.use iwx", v.loads)}
+	if v.loads > 1 {
+		commands = append(commands, fmt.Sprint("vcl.discard iwx", v.loads-1))
+	} else if err := v.answer(); err != nil { // the greeting
+		return fmt.Errorf("starting varnishd: %w", err)
+	} else {
+		commands = append(commands, "start")
+	}
+	for _, c := range commands {
+		_, err := fmt.Fprintln(v.input, c)
+		if err == nil {
+			err = v.answer()
+		}
+		if err != nil {
+			return fmt.Errorf("varnishd: %s: %w", c, err)
+		}
+	}
+	return nil
+}
+
+// answer reads the answer to a command: a line with the status and the length of the text, and the text.
+func (v *varnish) answer() error {
+	const ok, truncated = 200, 201
+	var status, length int
+	if _, err := fmt.Fscanln(v.answers, &status, &length); err != nil {
+		return err
+	}
+	text, err := io.ReadAll(io.LimitReader(v.answers, int64(length)+1))
+	if err == nil && status != ok && status != truncated {
+		err = errors.New(fault.Shorten(strings.TrimSpace(string(text)), 1000))
+	}
+	return err
+}
+
+func (v *varnish) kill() { _ = syscall.Kill(-v.cmd.Process.Pid, syscall.SIGKILL) } // It may have exited.
