@@ -30,8 +30,10 @@ Group www-data
 LoadModule mpm_event_module MODULES/mod_mpm_event.so
 LoadModule authz_core_module MODULES/mod_authz_core.so
 LoadModule alias_module MODULES/mod_alias.so
+LoadModule deflate_module MODULES/mod_deflate.so
 LoadModule dir_module MODULES/mod_dir.so
 LoadModule env_module MODULES/mod_env.so
+LoadModule filter_module MODULES/mod_filter.so
 LoadModule headers_module MODULES/mod_headers.so
 LoadModule mime_module MODULES/mod_mime.so
 LoadModule proxy_module MODULES/mod_proxy.so
@@ -48,6 +50,20 @@ Listen ADDRESS:443
 	Require all denied
 </Directory>
 IncludeOptional sites-enabled/*.conf
+`
+
+// nginxFront is the configuration of an nginx that includes its virtual hosts.
+const nginxFront = `pid ROOT/run/nginx.pid;
+error_log ROOT/var/log/nginx/error.log;
+user www-data;
+worker_processes auto;
+events { worker_connections 1024; }
+http {
+	access_log off;
+	client_body_temp_path ROOT/run/body; proxy_temp_path ROOT/run/proxy; fastcgi_temp_path ROOT/run/fastcgi;
+	uwsgi_temp_path ROOT/run/uwsgi; scgi_temp_path ROOT/run/scgi;
+	include ROOT/etc/nginx/conf.d/*.conf;
+}
 `
 
 // plainHost is a virtual host that iwx does not configure, with Debian's settings. It takes the domain and the document root.
@@ -119,41 +135,63 @@ func (c *cluster) service(ctx context.Context, on host, argv ...string) (int, er
 
 // startApache installs Apache and PHP-FPM on a server, starts Apache with these virtual hosts, and returns its PID.
 func (c *cluster) startApache(ctx context.Context, on host, hosts string) (int, error) {
-	for _, dir := range []string{"etc/apache2/sites-enabled", "etc/php/" + testenv.PHP() + "/fpm/pool.d", "run/apache2", "var/log/apache2", "srv", "usr/sbin"} {
-		if err := os.MkdirAll(c.file(on, dir), 0o755); err != nil {
-			return 0, err
-		}
-	}
 	const config = "etc/apache2/apache2.conf"
-	fpm := "/usr/sbin/php-fpm" + testenv.PHP()
-	if err := errors.Join(c.configure(on, config, apacheConfig+hosts), os.Symlink(fpm, c.file(on, fpm))); err != nil {
+	err := errors.Join(c.install(on, "etc/apache2/sites-enabled", "run/apache2", "var/log/apache2"), c.configure(on, config, apacheConfig+hosts))
+	if err != nil {
 		return 0, err
 	}
 	return c.service(ctx, on, "apache2", "-f", c.file(on, config), "-DFOREGROUND")
 }
 
+// startNginx installs nginx and PHP-FPM on a server, starts nginx with these virtual hosts, and returns its PID.
+func (c *cluster) startNginx(ctx context.Context, on host, hosts string) (int, error) {
+	const config = "etc/nginx/nginx.conf"
+	err := errors.Join(c.install(on, "var/log/nginx"), c.configure(on, config, nginxFront), c.configure(on, "etc/nginx/conf.d/hosts.conf", hosts))
+	if err != nil {
+		return 0, err
+	}
+	return c.service(ctx, on, "nginx", "-c", c.file(on, config), "-g", "daemon off;")
+}
+
+// install creates directories on a server, and installs PHP-FPM there.
+func (c *cluster) install(on host, dirs ...string) error {
+	for _, dir := range append(dirs, "etc/php/"+testenv.PHP()+"/fpm/pool.d", "run", "srv", "usr/sbin") {
+		if err := os.MkdirAll(c.file(on, dir), 0o755); err != nil {
+			return err
+		}
+	}
+	fpm := "/usr/sbin/php-fpm" + testenv.PHP()
+	return os.Symlink(fpm, c.file(on, fpm))
+}
+
 // server is a web server whose pages are measured.
 type server struct {
 	host
-	c      *cluster
-	apache int // PID
-	other  int // PID of the shared PHP-FPM master, or of iwx-queued
+	c     *cluster
+	web   int // PID of Apache or nginx
+	other int // PID of the shared PHP-FPM master, or of iwx-queued
 }
 
 // plainServer starts Apache and one PHP-FPM master without iwx.
 func (c *cluster) plainServer(ctx context.Context, on host, hosts, pools string) (s *server, err error) {
 	s = &server{host: on, c: c}
-	if s.apache, err = c.startApache(ctx, on, hosts); err != nil {
+	if s.web, err = c.startApache(ctx, on, hosts); err != nil {
 		return nil, err
 	}
+	return s, s.startFPM(ctx, pools)
+}
+
+// startFPM starts a shared PHP-FPM master with these pools.
+func (s *server) startFPM(ctx context.Context, pools string) (err error) {
+	c, on := s.c, s.host
 	const config = "etc/php-fpm.conf"
 	if err := c.configure(on, config, "[global]\nerror_log = ROOT/var/log/php-fpm.log\n"+pools); err != nil {
-		return nil, err
+		return err
 	}
 	if s.other, err = c.service(ctx, on, "php-fpm"+testenv.PHP(), "--nodaemonize", "--fpm-config", c.file(on, config)); err != nil {
-		return nil, err
+		return err
 	}
-	return s, await(ctx, "PHP-FPM on "+on.name, time.Minute, func() error {
+	return await(ctx, "PHP-FPM on "+on.name, time.Minute, func() error {
 		if log, _ := os.ReadFile(c.file(on, "var/log/php-fpm.log")); !bytes.Contains(log, []byte("ready to handle")) {
 			return fmt.Errorf("its log has: %s", log)
 		}
@@ -164,24 +202,30 @@ func (c *cluster) plainServer(ctx context.Context, on host, hosts, pools string)
 // iwxServer sets up a manager without nodes. settings is the [site] table of its iwx.toml.
 func (c *cluster) iwxServer(ctx context.Context, on host, quorumIP, settings string) (s *server, err error) {
 	s = &server{host: on, c: c}
-	if s.apache, err = c.startApache(ctx, on, ""); err != nil {
+	if s.web, err = c.startApache(ctx, on, ""); err != nil {
 		return nil, err
 	}
-	err = errors.Join(
+	return s, s.setUp(ctx, quorumIP, settings)
+}
+
+// setUp makes the server a manager.
+func (s *server) setUp(ctx context.Context, quorumIP, settings string) error {
+	c, on := s.c, s.host
+	err := errors.Join(
 		os.Mkdir(c.file(on, "srv/iwx"), 0o755),
 		c.configure(on, "etc/iwx/iwx.toml", "[site]\nreload_interval = \"0s\"\n"+settings),
 		lines(ctx, "-n "+c.f.prefix+on.name+" address replace "+quorumIP+"/24 dev eth0"))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if _, err := c.tool(ctx, on.name, nil, "iwx-cluster-setup", "manager", "--quorum-ip", quorumIP, "--address", on.addr); err != nil {
-		return nil, err
+		return err
 	}
 	if err := c.daemon(ctx, on.name, "iwx-queued"); err != nil {
-		return nil, err
+		return err
 	}
 	s.other = c.procs[len(c.procs)-1].cmd.Process.Pid
-	return s, nil
+	return nil
 }
 
 // domains returns the names of n sites. A site's user is named after the first label.
@@ -208,7 +252,7 @@ func (s *server) root(domain string) string {
 }
 
 // cpu returns the CPU time that everything on the server has used.
-func (s *server) cpu() time.Duration { return cpuOf(append(s.c.sited(s.host), s.apache, s.other)) }
+func (s *server) cpu() time.Duration { return cpuOf(append(s.c.sited(s.host), s.web, s.other)) }
 
 // get requests a page of a site on a new connection, and checks the response.
 func (s *server) get(ctx context.Context, domain string, p page) error {

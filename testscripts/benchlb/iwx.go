@@ -32,6 +32,8 @@ type cluster struct {
 	f     *field
 	dir   string
 	procs []*process
+
+	mariadb int // PID, once it has been started
 }
 
 // tool runs a tool on a server.

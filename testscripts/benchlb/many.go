@@ -71,7 +71,7 @@ func (f *field) many(ctx context.Context, readme io.Writer) error {
 	fmt.Fprintf(readme, "\n| %d sites, each visited once | |\n|---|---|\n", len(all))
 	fmt.Fprintf(readme, "| budget, `site.memory_percent = %d` | %d MiB |\n", percent, total*percent/100>>20)
 	fmt.Fprintf(readme, "| peak memory of iwx-sited and all that it runs | %.0f MiB |\n", peak)
-	fmt.Fprintf(readme, "| memory of the shared Apache | %.0f MiB |\n", memoryOf([]int{full.apache}))
+	fmt.Fprintf(readme, "| memory of the shared Apache | %.0f MiB |\n", memoryOf([]int{full.web}))
 	// The CPU time of running sites would be counted as that of the new ones.
 	if err := full.stopSites(ctx); err != nil {
 		return err
@@ -90,7 +90,7 @@ func oneMore(ctx context.Context, readme io.Writer, servers []*server, sites int
 	var own, reload [2][]time.Duration
 	for _, domain := range domains("more", load.Count(manyAdds)) {
 		for i, s := range servers {
-			all, apache := s.cpu()+reapedCPU(), cpuOf([]int{s.apache})
+			all, apache := s.cpu()+reapedCPU(), cpuOf([]int{s.web})
 			if _, err := s.c.tool(ctx, s.name, nil, "iwx-site", "add", domain, "--php", testenv.PHP(), "--wait"); err != nil {
 				return err
 			}
@@ -101,7 +101,7 @@ func oneMore(ctx context.Context, readme io.Writer, servers []*server, sites int
 			if err != nil {
 				return err
 			}
-			all, apache = s.cpu()+reapedCPU()-all, cpuOf([]int{s.apache})-apache
+			all, apache = s.cpu()+reapedCPU()-all, cpuOf([]int{s.web})-apache
 			own[i], reload[i] = append(own[i], all-apache), append(reload[i], apache)
 		}
 	}

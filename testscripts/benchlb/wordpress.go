@@ -98,7 +98,7 @@ func (c *cluster) startDatabase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.procs = append(c.procs, p)
+	c.procs, c.mariadb = append(c.procs, p), p.cmd.Process.Pid
 	if err := await(ctx, "MariaDB", time.Minute, func() error { return c.sql(ctx, "SELECT 1") }); err != nil {
 		return err
 	}
