@@ -1,7 +1,10 @@
 // Package lists has the functions on slices that the standard library lacks. None changes its argument.
 package lists
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Map returns the result of f for each element, in order. It returns nil for an empty list.
 func Map[T, U any](list []T, f func(T) U) []U {
@@ -13,6 +16,43 @@ func Map[T, U any](list []T, f func(T) U) []U {
 		results[i] = f(v)
 	}
 	return results
+}
+
+// Filter returns the elements that keep accepts, in order. It returns nil if there are none.
+func Filter[T any](list []T, keep func(T) bool) (kept []T) {
+	for _, v := range list {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}
+
+// Find returns a pointer to the first element that matches, or nil if none does.
+func Find[T any](list []T, matches func(T) bool) *T {
+	if i := slices.IndexFunc(list, matches); i >= 0 {
+		return &list[i]
+	}
+	return nil
+}
+
+// Group returns the elements by their keys. Each group keeps the order of the list.
+func Group[T any, K comparable](list []T, key func(T) K) map[K][]T {
+	groups := map[K][]T{}
+	for _, v := range list {
+		k := key(v)
+		groups[k] = append(groups[k], v)
+	}
+	return groups
+}
+
+// Set returns a map in which each element is true.
+func Set[T comparable](list []T) map[T]bool {
+	set := make(map[T]bool, len(list))
+	for _, v := range list {
+		set[v] = true
+	}
+	return set
 }
 
 // Join returns the texts of the elements, with the separator between them.
