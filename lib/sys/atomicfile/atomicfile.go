@@ -11,6 +11,7 @@
 package atomicfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -41,10 +42,7 @@ func Create(path string, mode fs.FileMode) (*File, error) {
 	if base == "" {
 		return nil, fmt.Errorf("write %q: not a file name", path)
 	}
-	if dir == "" {
-		dir = "."
-	}
-	temp, err := os.CreateTemp(dir, "."+base+".*.tmp") // 0600 until the next line
+	temp, err := os.CreateTemp(cmp.Or(dir, "."), "."+base+".*.tmp") // 0600 until the next line
 	if err != nil {
 		return nil, (&File{path: path}).wrap(err)
 	}
@@ -265,6 +263,12 @@ func Remove(path string) error {
 		return err
 	}
 	return nil
+}
+
+// Exists reports whether path leads to a file of any type. It returns false if it cannot tell.
+func Exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 // ReadText returns the content of a file, "" if there is none.

@@ -8,6 +8,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // established yields the fields of the established connections in tables of /proc/self/net; see Listeners.
@@ -54,4 +56,13 @@ func PeerUser(conn net.Conn) (uid uint32, found bool) {
 		}
 	}
 	return 0, false
+}
+
+// PeerProcess returns the credentials of the process at the other end of a Unix socket: SO_PEERCRED, unix(7).
+func PeerProcess(conn *net.UnixConn) (peer *unix.Ucred, err error) {
+	err = Control(conn, func(fd int) (err error) {
+		peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+		return err
+	})
+	return peer, err
 }
