@@ -279,8 +279,7 @@ func absoluteRoot(root string) (string, error) {
 // then prints the help or the version. It returns any other error as a usage error with a hint.
 func (t Tool) parseFailed(c *Context, err error) error {
 	node := (*kong.Node)(nil)
-	var parse *kong.ParseError
-	if errors.As(err, &parse) && parse.Context != nil {
+	if parse, ok := errors.AsType[*kong.ParseError](err); ok && parse.Context != nil {
 		node = parse.Context.Selected()
 		if node == nil {
 			node = parse.Context.Model.Node

@@ -1,14 +1,15 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
-	"iwx/lib/sys/lists"
-
 	"github.com/alecthomas/kong"
+
+	"iwx/lib/sys/lists"
 )
 
 // helpText returns the help of the tool or of one of its verbs. It fits on a page, and leaves
@@ -100,20 +101,13 @@ func visibleVerbs(n *kong.Node) []*kong.Node {
 func visibleFlags(n *kong.Node) []*kong.Flag {
 	var list []*kong.Flag
 	for ; n != nil; n = n.Parent {
-		for _, f := range n.Flags {
-			if !f.Hidden {
-				list = append(list, f)
-			}
-		}
+		list = append(list, lists.Filter(n.Flags, func(f *kong.Flag) bool { return !f.Hidden })...)
 	}
 	return list
 }
 
 func placeholder(f *kong.Flag) string {
-	if f.PlaceHolder != "" {
-		return f.PlaceHolder
-	}
-	return strings.ToUpper(f.Name)
+	return cmp.Or(f.PlaceHolder, strings.ToUpper(f.Name))
 }
 
 func isSwitch(f *kong.Flag) bool { return f.IsBool() || f.IsCounter() }

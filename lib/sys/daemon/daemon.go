@@ -96,8 +96,7 @@ func RunWithin(ctx context.Context, log *slog.Logger, grace time.Duration, membe
 // says whether a restart may help. For a problem in the settings, which stays until they are
 // edited, the code is [fault.Config]. It is never [fault.Usage]. StartError of nil is nil.
 func StartError(err error) error {
-	var problems conf.Problems
-	if errors.As(err, &problems) {
+	if _, ok := errors.AsType[conf.Problems](err); ok {
 		return fault.WithCode(err, fault.Config)
 	}
 	return restartable(err)

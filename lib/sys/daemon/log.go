@@ -172,12 +172,10 @@ func (p *patientWriter) try(line []byte, write func([]byte) error) (int, error) 
 		defer close(done)
 		err = write(text)
 	}()
-	timer := time.NewTimer(logPatience)
-	defer timer.Stop()
 	select {
 	case <-done:
 		return len(line), err
-	case <-timer.C:
+	case <-time.After(logPatience):
 		p.hung = done
 		return len(line), nil
 	}

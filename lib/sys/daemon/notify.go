@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -8,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"iwx/lib/sys/wait"
-
 	"github.com/coreos/go-systemd/v22/daemon"
+
+	"iwx/lib/sys/wait"
 )
 
 // notify sends a state to the service manager. It ignores errors: without a service manager
@@ -75,10 +76,7 @@ func (w *Watchdog) Member() Member {
 		if err != nil {
 			return err
 		}
-		if interval == 0 {
-			interval = 30 * time.Second
-		}
-		w.run(ctx, interval/2)
+		w.run(ctx, cmp.Or(interval, 30*time.Second)/2)
 		return nil
 	}}
 }

@@ -181,8 +181,7 @@ func plainPath(path string, err error) string {
 // cause returns the kernel's text for an error of a system call, without the
 // call.
 func cause(err error) string {
-	var number syscall.Errno
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		return number.Error()
 	}
 	return err.Error()

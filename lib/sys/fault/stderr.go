@@ -8,8 +8,8 @@ import (
 
 // WithStderr replaces the error of exec.Cmd.Output by the last line that the program printed.
 func WithStderr(err error) error {
-	exit := (*exec.ExitError)(nil)
-	if !errors.As(err, &exit) {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
 		return err
 	}
 	lines := strings.Split(strings.TrimSpace(string(exit.Stderr)), "\n")

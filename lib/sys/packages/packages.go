@@ -3,6 +3,7 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,10 +84,7 @@ func (m Manager) install(ctx context.Context, names []string) error {
 
 // awaitLock waits until no other program uses dpkg. apt-get can wait too, but not when it updates its lists.
 func (m Manager) awaitLock(ctx context.Context) error {
-	limit := m.LockWait
-	if limit == 0 {
-		limit = lockWait
-	}
+	limit := cmp.Or(m.LockWait, lockWait)
 	for waited := wait.Stopwatch(); ; {
 		holder := lockHolder(filepath.Join("/", m.Root, "var/lib/dpkg/lock-frontend"))
 		switch {

@@ -65,8 +65,7 @@ func Try(log *slog.Logger, work string, f func() error) error {
 // other error, which the caller handles. log may be nil, as in a tool, which prints the
 // error.
 func Log(log *slog.Logger, work string, err error) {
-	var p *Panic
-	if log != nil && errors.As(err, &p) && p.logged.CompareAndSwap(false, true) {
+	if p, ok := errors.AsType[*Panic](err); ok && log != nil && p.logged.CompareAndSwap(false, true) {
 		log.Error("a panic was caught", "work", work, keyPanic, p, "stack", p.Stack)
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"iwx/lib/sys/lists"
 )
 
 // Process is one line of the table.
@@ -116,10 +118,7 @@ func Children(parent int) ([]Process, error) {
 
 // Descendants returns the processes in table that descend from the pid root, in no order.
 func Descendants(table []Process, root int) []Process {
-	children := make(map[int][]Process, len(table))
-	for _, p := range table {
-		children[p.Parent] = append(children[p.Parent], p)
-	}
+	children := lists.Group(table, func(p Process) int { return p.Parent })
 	found := children[root]
 	delete(children, root)
 	for i := 0; i < len(found); i++ {

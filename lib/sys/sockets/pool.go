@@ -138,25 +138,23 @@ func (p *Pool) largest() (most []*Conn) {
 // remove takes c out of the pool, and reports whether it was there. The caller holds p.mu.
 func (p *Pool) remove(c *Conn) bool {
 	group := p.groups[c.group]
-	for i := range group {
-		if group[i] != c {
-			continue
-		}
-		if c.group.Total > 0 {
-			p.shared--
-		}
-		if p.nets[c.group.Net]--; p.nets[c.group.Net] == 0 {
-			delete(p.nets, c.group.Net)
-		}
-		if len(group) == 1 {
-			delete(p.groups, c.group)
-		} else {
-			p.groups[c.group] = append(group[:i:i], group[i+1:]...)
-		}
-		c.group = Group{}
-		return true
+	i := slices.Index(group, c)
+	if i < 0 {
+		return false
 	}
-	return false
+	if c.group.Total > 0 {
+		p.shared--
+	}
+	if p.nets[c.group.Net]--; p.nets[c.group.Net] == 0 {
+		delete(p.nets, c.group.Net)
+	}
+	if len(group) == 1 {
+		delete(p.groups, c.group)
+	} else {
+		p.groups[c.group] = append(group[:i:i], group[i+1:]...)
+	}
+	c.group = Group{}
+	return true
 }
 
 // Peer returns the source address of a connection, which is not valid for connections

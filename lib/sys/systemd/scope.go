@@ -2,19 +2,18 @@ package systemd
 
 import (
 	"context"
-	"fmt"
 	"math"
 
 	"github.com/coreos/go-systemd/v22/dbus"
+
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Scope asks systemd to move running processes into a new scope in a slice, see systemd.scope(5). It does not wait
 // until they are there. The scope goes on if one of them is killed for lack of memory, and ends with the last.
 func (t *Transient) Scope(ctx context.Context, name, description, slice string, pids []int) error {
-	ids := make([]uint32, len(pids))
-	for i, pid := range pids {
-		ids[i] = uint32(pid)
-	}
+	ids := lists.Map(pids, func(pid int) uint32 { return uint32(pid) })
 	properties := []dbus.Property{
 		dbus.PropDescription(description),
 		dbus.PropSlice(slice),
@@ -30,10 +29,7 @@ func (t *Transient) Scope(ctx context.Context, name, description, slice string, 
 		}
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("start %s: %w", name, err)
-	}
-	return nil
+	return fault.Wrap(err, "start %s", name)
 }
 
 // Limits are changes to the limits of a user's slice, see systemd.resource-control(5). nil changes nothing, and 0
@@ -63,8 +59,5 @@ func (t *Transient) Limit(ctx context.Context, slice string, l Limits) error {
 	err := t.call(ctx, func(ctx context.Context, bus transientBus) error {
 		return bus.SetUnitPropertiesContext(ctx, slice, true, properties...)
 	})
-	if err != nil {
-		return fmt.Errorf("limits of %s: %w", slice, err)
-	}
-	return nil
+	return fault.Wrap(err, "limits of %s", slice)
 }

@@ -3,7 +3,6 @@ package systemd
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -99,10 +98,7 @@ func (t *Transient) Start(ctx context.Context, name, description string, argv []
 		// The server is about to shut down, which stops the daemon in a moment or is called off.
 		err = fault.WithCode(err, fault.Busy)
 	}
-	if err != nil {
-		return false, fmt.Errorf("start %s: %w", name, err)
-	}
-	return started, nil
+	return started, fault.Wrap(err, "start %s", name)
 }
 
 // properties returns the settings of a service that runs one command of the queue; see
@@ -147,10 +143,7 @@ func (t *Transient) Ended(ctx context.Context, name string) (ended bool, err err
 		ended = state.Value.Value() == "inactive" || state.Value.Value() == "failed"
 		return nil
 	})
-	if err != nil {
-		return false, fmt.Errorf("state of %s: %w", name, err)
-	}
-	return ended, nil
+	return ended, fault.Wrap(err, "state of %s", name)
 }
 
 // Kill sends SIGKILL to all processes of a service and waits, for a short time,

@@ -218,12 +218,10 @@ func (c *Calls) Do(ctx context.Context, key string, now time.Time, grace time.Du
 	case <-ctx.Done():
 	}
 	// The call may notice the end of ctx a little later.
-	timer := time.NewTimer(grace)
-	defer timer.Stop()
 	select {
 	case err := <-done:
 		return time.Time{}, err
-	case <-timer.C:
+	case <-time.After(grace):
 		return time.Time{}, ErrHangs
 	}
 }
