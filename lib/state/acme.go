@@ -71,13 +71,8 @@ const acmeDue = `SELECT site.domain AS domain, CASE
 // ACMENext returns the earliest time at which an ACME certificate needs work; some is false if no site has
 // one.
 func (s *Store) ACMENext(ctx context.Context, now time.Time) (at time.Time, some bool, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		var next sql.NullInt64
-		err := t.row(`SELECT min(due) FROM (`+acmeDue+`)`, []any{now.Add(ACMELongest).UnixMilli()}, []any{&next})
-		at, some = time.UnixMilli(next.Int64), next.Valid
-		return err
-	})
-	return at, some, err
+	next, err := getOne[sql.NullInt64](ctx, s, `SELECT min(due) FROM (`+acmeDue+`)`, now.Add(ACMELongest).UnixMilli())
+	return time.UnixMilli(next.Int64), next.Valid, err
 }
 
 // ACMEDue returns the sites for whose certificates there is something to do, those that wait

@@ -28,14 +28,11 @@ func (s *Store) SetBackup(ctx context.Context, b Backup) error {
 // cannot open it, or it is older than all members. A manager restored from such a backup would know no node
 // to recover from.
 func (s *Store) NeedsBackup(ctx context.Context, now time.Time) (lacks bool, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		var joined, made int64
-		err := t.row(`SELECT coalesce(min(joined_at), 0), (SELECT coalesce(max(at), 0) FROM backup),
-			EXISTS (SELECT 1 FROM standby WHERE recipient <> '' AND recipient <> (SELECT coalesce(max(standby), '') FROM backup))
-			FROM node WHERE membership = 'member'`, nil, []any{&joined, &made, &lacks})
-		lacks = joined != 0 && (lacks || made == 0 || wait.NewestFirst(time.UnixMilli(joined), time.UnixMilli(made), now) < 0)
-		return err
-	})
+	var joined, made int64
+	err = s.getRow(ctx, `SELECT coalesce(min(joined_at), 0), (SELECT coalesce(max(at), 0) FROM backup),
+		EXISTS (SELECT 1 FROM standby WHERE recipient <> '' AND recipient <> (SELECT coalesce(max(standby), '') FROM backup))
+		FROM node WHERE membership = 'member'`, &joined, &made, &lacks)
+	lacks = joined != 0 && (lacks || made == 0 || wait.NewestFirst(time.UnixMilli(joined), time.UnixMilli(made), now) < 0)
 	return lacks, err
 }
 

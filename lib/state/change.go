@@ -188,9 +188,7 @@ func AuthorOf(ctx context.Context) Author {
 
 // DataKeys returns the keys of all changes in the log, by generation: none on a node.
 func (s *Store) DataKeys(ctx context.Context) (map[uint64][]byte, error) {
-	return get(ctx, s, func(t *tx) (map[uint64][]byte, error) {
-		return pairs[uint64, []byte](t, `SELECT generation, key FROM data_key`)
-	})
+	return getPairs[uint64, []byte](ctx, s, `SELECT generation, key FROM data_key`)
 }
 
 // recordChange appends the changes of this transaction to the log, encrypted. It fails as MayAppend does,

@@ -55,9 +55,5 @@ func (s *Store) AdoptZone(ctx context.Context, zone string) error {
 
 // ReleaseZone undoes AdoptZone, and reports whether there was something to undo.
 func (s *Store) ReleaseZone(ctx context.Context, zone string) (released bool, err error) {
-	err = s.update(ctx, func(t *tx) error {
-		released, err = t.changes(`DELETE FROM adopted_zone WHERE zone = ?`, zone)
-		return err
-	})
-	return released, err
+	return put(ctx, s, func(t *tx) (bool, error) { return t.changes(`DELETE FROM adopted_zone WHERE zone = ?`, zone) })
 }

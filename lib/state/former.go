@@ -41,7 +41,7 @@ func (s *Store) formerSite(ctx context.Context, where string, arg string) (*Form
 // endSite removes a site that no server has any more, and records it as a former site.
 func (t *tx) endSite(domain string) error {
 	const ownZones = `zone WHERE name IN (SELECT name FROM site_name WHERE domain = ?1) AND coalesce(json_extract(zone, '$.alone'), 0) = 0`
-	for _, q := range []string{
+	return t.execAll([]string{
 		`INSERT OR IGNORE INTO former_uid SELECT uid FROM site WHERE domain = ?`,
 		`INSERT OR REPLACE INTO former_site SELECT user, domain,
 			coalesce((SELECT since FROM former_site f WHERE f.user = site.user AND f.domain = site.domain), json_extract(spec, '$.created_at'), '0001-01-01T00:00:00Z'),
@@ -51,12 +51,7 @@ func (t *tx) endSite(domain string) error {
 		`DELETE FROM ` + ownZones,
 		`DELETE FROM site WHERE domain = ?`,
 		`DELETE FROM site_here WHERE domain = ?`,
-	} {
-		if err := t.exec(q, domain); err != nil {
-			return err
-		}
-	}
-	return nil
+	}, domain)
 }
 
 // succeedFormerSite hands the user of a former site to s, unless s exists already. A revived site also gets

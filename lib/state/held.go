@@ -50,15 +50,13 @@ func (t *tx) helds(where string, args ...any) ([]Held, error) {
 
 // Release moves a held command into the log, and returns its number: from now on the nodes replay it.
 func (s *Store) Release(ctx context.Context, id int64, sensitive bool) (op queue.OpID, err error) {
-	err = s.update(ctx, func(t *tx) error {
+	return put(ctx, s, func(t *tx) (queue.OpID, error) {
 		h, err := t.takeHeld(id)
 		if err != nil {
-			return err
+			return queue.OpID{}, err
 		}
-		op, err = t.appendNew([]Draft{{Kind: queue.KindCommand, Targets: h.Targets, Body: h.Body, Sensitive: sensitive}})
-		return err
+		return t.appendNew([]Draft{{Kind: queue.KindCommand, Targets: h.Targets, Body: h.Body, Sensitive: sensitive}})
 	})
-	return op, err
 }
 
 // Cancel forgets a held command.

@@ -60,10 +60,7 @@ func (s *Store) SetIdentity(ctx context.Context, id *cluster.Identity) error {
 		if id.Role == cluster.RoleManager {
 			return t.exec(`INSERT OR IGNORE INTO epoch (epoch, since) VALUES (1, 1)`)
 		}
-		if err = t.exec(`INSERT OR IGNORE INTO journal (id) VALUES (1)`); err == nil {
-			err = t.exec(`INSERT OR IGNORE INTO contact (id) VALUES (1)`)
-		}
-		return err
+		return t.execAll([]string{`INSERT OR IGNORE INTO journal (id) VALUES (1)`, `INSERT OR IGNORE INTO contact (id) VALUES (1)`})
 	})
 }
 

@@ -234,10 +234,8 @@ type Contact struct {
 // Contact returns the state of this node's connection to its manager.
 func (s *Store) Contact(ctx context.Context) (*Contact, error) {
 	c := &Contact{}
-	err := s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT heard_at, silent_at, reason, error, hint, head, orders FROM contact`, nil,
-			[]any{asTime(&c.AnsweredAt), asTime(&c.SilentAt), &c.Reason, &c.Error, &c.Hint, &c.Head, asJSON(&c.Orders)})
-	})
+	err := s.getRow(ctx, `SELECT heard_at, silent_at, reason, error, hint, head, orders FROM contact`,
+		asTime(&c.AnsweredAt), asTime(&c.SilentAt), &c.Reason, &c.Error, &c.Hint, &c.Head, asJSON(&c.Orders))
 	if errors.Is(err, sql.ErrNoRows) {
 		return c, nil
 	}

@@ -22,11 +22,7 @@ type Draft struct {
 // Append adds entries to the manager's log, all of them or none, and returns
 // the number of the first; the others follow it. It fails as MayAppend does.
 func (s *Store) Append(ctx context.Context, drafts ...Draft) (first queue.OpID, err error) {
-	err = s.update(ctx, func(t *tx) error {
-		first, err = t.appendNew(drafts)
-		return err
-	})
-	return first, err
+	return put(ctx, s, func(t *tx) (queue.OpID, error) { return t.appendNew(drafts) })
 }
 
 // appendNew is append for new entries, which must wait while MayAppend fails.
@@ -177,11 +173,7 @@ func (s *Store) RaiseEpoch(ctx context.Context, floor uint64, reason string, at 
 // BeginEpoch begins a new epoch above floor. What is known of the members stays. at is in unix
 // milliseconds.
 func (s *Store) BeginEpoch(ctx context.Context, floor uint64, reason string, at int64) (epoch uint64, err error) {
-	err = s.update(ctx, func(t *tx) error {
-		epoch, err = t.raiseEpoch(floor, reason, at)
-		return err
-	})
-	return epoch, err
+	return put(ctx, s, func(t *tx) (uint64, error) { return t.raiseEpoch(floor, reason, at) })
 }
 
 // raiseEpoch begins an epoch above floor and above all known epochs, and appends its record to the log. at is

@@ -145,9 +145,7 @@ func (s *Store) MailDomains(ctx context.Context) ([]string, error) {
 
 // CountMail returns the number of mail domains and of accounts.
 func (s *Store) CountMail(ctx context.Context) (domains, accounts int, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT (SELECT count(*) FROM mail_domain), count(json_extract(address, '$.hash')) FROM mail_address`, nil, []any{&domains, &accounts})
-	})
+	err = s.getRow(ctx, `SELECT (SELECT count(*) FROM mail_domain), count(json_extract(address, '$.hash')) FROM mail_address`, &domains, &accounts)
 	return domains, accounts, err
 }
 

@@ -126,13 +126,11 @@ func (s *Store) SaveRefused(ctx context.Context, id, text string) error {
 // SaveCertificate records a certificate that was signed for a node. The one with the former
 // serial stays valid until UseCertificate; if it is no longer valid, nothing is saved.
 func (s *Store) SaveCertificate(ctx context.Context, id string, c cluster.Certificate, formerSerial string) (saved bool, err error) {
-	err = s.update(ctx, func(t *tx) error {
+	return put(ctx, s, func(t *tx) (bool, error) {
 		t.allowWhileBlocked() // nodes that could not renew would drop out before they have sent their entries
-		saved, err = t.changes(`UPDATE node SET cert_serial = ?1, cert_expires = ?2, cert_key = ?3, former_serial = ?4, last_expiry = max(last_expiry, ?2)
+		return t.changes(`UPDATE node SET cert_serial = ?1, cert_expires = ?2, cert_key = ?3, former_serial = ?4, last_expiry = max(last_expiry, ?2)
 			WHERE id = ?5 AND ?4 IN (cert_serial, former_serial)`, c.Serial, millis(c.Expires), c.Key, formerSerial, id)
-		return err
 	})
-	return saved, err
 }
 
 // UseCertificate records that a node uses a certificate: its last one, or a newer one than all that are known
@@ -209,22 +207,19 @@ func (s *Store) EndMembership(ctx context.Context, id string, how cluster.Member
 // and its keys for zone transfers. at is in unix milliseconds.
 func (t *tx) endMembership(id, how, by string, at int64) error {
 	err := t.exec(`UPDATE node SET membership = ?, ended_by = ?, ended_at = ? WHERE id = ? AND `+belongs, how, by, at, id)
-	if err == nil {
-		err = t.exec(`DELETE FROM drain WHERE server = ?`, id)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = t.exec(`DELETE FROM turn WHERE node = ?`, id)
+	err = t.execAll([]string{
+		`DELETE FROM drain WHERE server = ?`,
+		`DELETE FROM turn WHERE node = ?`,
+		endStandby,
+		`UPDATE former_manager SET listed = 0 WHERE listed AND name IN (SELECT name FROM node WHERE id = ?)`,
+	}, id)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = t.exec(endStandby, id)
-	}
-	if err == nil {
-		err = t.exec(`UPDATE former_manager SET listed = 0 WHERE listed AND name IN (SELECT name FROM node WHERE id = ?)`, id)
-	}
-	if err == nil {
-		err = t.endTransferKeys(id)
-	}
-	return err
+	return t.endTransferKeys(id)
 }
 
 // Pause pauses the queues of nodes, or resumes them.

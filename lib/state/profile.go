@@ -58,10 +58,8 @@ func (j ProfileJournal) Report(ctx context.Context, status converge.Status) erro
 func (j ProfileJournal) Replace(ctx context.Context, items []converge.Item) error {
 	return j.store.update(ctx, func(t *tx) error {
 		t.allowWhileBlocked()
-		for _, q := range []string{`DELETE FROM profile`, `DELETE FROM profile_item`} {
-			if err := t.exec(q); err != nil {
-				return err
-			}
+		if err := t.execAll([]string{`DELETE FROM profile`, `DELETE FROM profile_item`}); err != nil {
+			return err
 		}
 		for _, item := range items {
 			if err := t.exec(`INSERT INTO profile_item (kind, name, spec) VALUES (?, ?, ?)`, item.Kind, item.Name, string(item.Spec)); err != nil {

@@ -219,19 +219,14 @@ func (r *recovery) withdraw() error {
 	if r.found.Records[0].Kind == queue.KindEpoch {
 		stays = 0
 	}
-	for _, q := range []string{
+	return r.execAll([]string{
 		`INSERT INTO withdrawn (epoch, seq, hash) SELECT epoch, seq, hash FROM log WHERE seq >= ?1`,
 		`DELETE FROM epoch WHERE since >= ?1 AND epoch > ?2`,
 		`DELETE FROM log WHERE seq >= ?1`,
 		// A node that has done a removed record has not done the record that gets
 		// its number.
 		`UPDATE node SET status = json_set(status, '$.done', min(coalesce(json_extract(status, '$.done'), 0), ?1 - 1)) WHERE ` + belongs,
-	} {
-		if err := r.exec(q, r.first, stays); err != nil {
-			return err
-		}
-	}
-	return nil
+	}, r.first, stays)
 }
 
 // insert adds the records that were found to the log.

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // SiteRow is a site as the manager keeps it.
@@ -24,17 +25,17 @@ type SiteRow struct {
 
 // Sites returns the sites, by domain, with those that are being deleted.
 func (s *Store) Sites(ctx context.Context) ([]SiteRow, error) {
-	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(``) })
+	return s.sites(ctx, ``)
 }
 
 // DeletedSites returns the sites that are being deleted, by domain.
 func (s *Store) DeletedSites(ctx context.Context) ([]SiteRow, error) {
-	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE domain IN (` + deletedSites + `)`) })
+	return s.sites(ctx, `WHERE domain IN (`+deletedSites+`)`)
 }
 
 // SecureSites returns the sites that have a certificate, or for which an authority issues one, by domain.
 func (s *Store) SecureSites(ctx context.Context) ([]SiteRow, error) {
-	return get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE domain IN (` + secureSites + `)`) })
+	return s.sites(ctx, `WHERE domain IN (`+secureSites+`)`)
 }
 
 // Queries for the domains of some sites. Each condition is that of an index: a spec is long, and to look into
@@ -47,27 +48,20 @@ const (
 
 // CountSites returns the number of sites, of those with HTTPS, and of those with a database.
 func (s *Store) CountSites(ctx context.Context) (all, secure, databases int, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT count(*), coalesce(sum(domain IN (`+secureSites+`)), 0), count(coalesce(json_extract(spec, '$.database'), json_extract(spec, '$.databases')))
-			FROM site WHERE domain NOT IN (`+deletedSites+`)`, nil, []any{&all, &secure, &databases})
-	})
+	err = s.getRow(ctx, `SELECT count(*), coalesce(sum(domain IN (`+secureSites+`)), 0), count(coalesce(json_extract(spec, '$.database'), json_extract(spec, '$.databases')))
+		FROM site WHERE domain NOT IN (`+deletedSites+`)`, &all, &secure, &databases)
 	return all, secure, databases, err
 }
 
 // CountPoolsWithout returns the number of sites whose PHP pool lacks a text.
 func (s *Store) CountPoolsWithout(ctx context.Context, text string) (n int, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT count(*) FROM site WHERE instr(json_extract(spec, '$.pool'), ?) = 0 AND domain NOT IN (`+deletedSites+`)`, []any{text}, []any{&n})
-	})
-	return n, err
+	return getOne[int](ctx, s, `SELECT count(*) FROM site WHERE instr(json_extract(spec, '$.pool'), ?) = 0 AND domain NOT IN (`+deletedSites+`)`, text)
 }
 
 // HasSites reports whether there are sites, also if they are being deleted, and whether one
 // has a certificate.
 func (s *Store) HasSites(ctx context.Context) (has, certificate bool, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT EXISTS (SELECT 1 FROM site), EXISTS (SELECT 1 FROM certificate)`, nil, []any{&has, &certificate})
-	})
+	err = s.getRow(ctx, `SELECT EXISTS (SELECT 1 FROM site), EXISTS (SELECT 1 FROM certificate)`, &has, &certificate)
 	return has, certificate, err
 }
 
@@ -117,48 +111,34 @@ const namesHere = `SELECT coalesce(group_concat(coalesce(json_extract(spec, '$.c
 
 // DomainsOf is SiteDomains for some names. It leaves out those that no site has.
 func (s *Store) DomainsOf(ctx context.Context, names []string) (map[string]string, error) {
-	rows, err := getAll(ctx, s, func(row *[2]string) []any { return []any{&row[0], &row[1]} },
-		`SELECT name, domain FROM site_name WHERE name IN (SELECT value FROM json_each(?))`, jsonText{names})
-	domains := map[string]string{}
-	for _, row := range rows {
-		domains[row[0]] = row[1]
-	}
-	return domains, err
+	return getPairs[string, string](ctx, s, `SELECT name, domain FROM site_name WHERE name IN (SELECT value FROM json_each(?))`, jsonText{names})
 }
 
 // SiteDomains returns the domain of the site for each name, also of sites that are being deleted.
 func (s *Store) SiteDomains(ctx context.Context) (map[string]string, error) {
-	return get(ctx, s, func(t *tx) (map[string]string, error) {
-		return pairs[string, string](t, `SELECT name, domain FROM site_name`)
-	})
+	return getPairs[string, string](ctx, s, `SELECT name, domain FROM site_name`)
 }
 
 // SiteUsers returns the users of the sites and their ids, also of sites that are being deleted. The lists are in no
 // common order: each is an index.
 func (s *Store) SiteUsers(ctx context.Context) (users []string, uids []uint32, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT (SELECT json_group_array(user) FROM site), (SELECT json_group_array(uid) FROM site)`, nil, []any{asJSON(&users), asJSON(&uids)})
-	})
+	err = s.getRow(ctx, `SELECT (SELECT json_group_array(user) FROM site), (SELECT json_group_array(uid) FROM site)`, asJSON(&users), asJSON(&uids))
 	return users, uids, err
 }
 
 // SiteOfUser returns a site whose user has the name or the id; nil if there is none.
 func (s *Store) SiteOfUser(ctx context.Context, user string, uid uint32) (*SiteRow, error) {
-	return first(get(ctx, s, func(t *tx) ([]SiteRow, error) { return t.sites(`WHERE user = ? OR uid = ?`, user, uid) }))
+	return first(s.sites(ctx, `WHERE user = ? OR uid = ?`, user, uid))
 }
 
 // SitesOfUser returns the sites of the user with this id, by domain, with those that are being deleted.
 func (s *Store) SitesOfUser(ctx context.Context, uid uint32) ([]SiteRow, error) {
-	return get(ctx, s, func(t *tx) ([]SiteRow, error) {
-		return t.sites(`WHERE domain IN (SELECT domain FROM site WHERE uid = ?)`, uid)
-	})
+	return s.sites(ctx, `WHERE domain IN (SELECT domain FROM site WHERE uid = ?)`, uid)
 }
 
 // CheckDatabaseFree fails if another user than uid has a database or a database user with this name.
 func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) error {
-	rows, err := get(ctx, s, func(t *tx) ([]SiteRow, error) {
-		return t.sites(`WHERE uid <> ? AND instr(spec, json_quote(?))`, uid, name)
-	})
+	rows, err := s.sites(ctx, `WHERE uid <> ? AND instr(spec, json_quote(?))`, uid, name)
 	for i := range rows {
 		if slices.Contains(rows[i].DatabaseNames(), name) || rows[i].DatabaseUser(name) != nil {
 			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s", name, rows[i].Domain), "iwx-database list %s", rows[i].Domain)
@@ -170,13 +150,11 @@ func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) 
 // SiteNamed returns the site that answers to a name, its domain or an alias; nil
 // if none does.
 func (s *Store) SiteNamed(ctx context.Context, name string) (*SiteRow, error) {
-	return first(get(ctx, s, func(t *tx) ([]SiteRow, error) {
-		return t.sites(`WHERE domain IN (SELECT domain FROM site_name WHERE name = ?)`, name)
-	}))
+	return first(s.sites(ctx, `WHERE domain IN (SELECT domain FROM site_name WHERE name = ?)`, name))
 }
 
-func (t *tx) sites(where string, args ...any) ([]SiteRow, error) {
-	return all(t, func(row *SiteRow) []any { return []any{asSpec(&row.Spec), &row.Seq, &row.Purge} }, `SELECT spec, seq, purge FROM site `+where+` ORDER BY domain`, args...)
+func (s *Store) sites(ctx context.Context, where string, args ...any) ([]SiteRow, error) {
+	return getAll(ctx, s, func(row *SiteRow) []any { return []any{asSpec(&row.Spec), &row.Seq, &row.Purge} }, `SELECT spec, seq, purge FROM site `+where+` ORDER BY domain`, args...)
 }
 
 // asSpec is asJSON for a spec. There are thousands with long texts, and json.Unmarshal would read each of them twice.
@@ -193,11 +171,7 @@ func (s *Store) LastUID(ctx context.Context) (uint32, error) {
 // them.
 func (s *Store) FormerUIDs(ctx context.Context) (map[uint32]bool, error) {
 	list, err := getAll(ctx, s, column[uint32], `SELECT uid FROM former_uid`)
-	uids := map[uint32]bool{}
-	for _, uid := range list {
-		uids[uid] = true
-	}
-	return uids, err
+	return lists.Set(list), err
 }
 
 // FreeUIDs forgets ids of sites that are gone: no file has them any more.
@@ -279,10 +253,7 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 // certificatesOf returns the digests of the certificates that may be unused after a change: the new ones, and
 // those that its sites have before it.
 func (t *tx) certificatesOf(c *SiteChange) ([]string, error) {
-	domains := slices.Clone(c.Ended)
-	for i := range c.Specs {
-		domains = append(domains, c.Specs[i].Domain)
-	}
+	domains := append(lists.Map(c.Specs, func(s site.Spec) string { return s.Domain }), c.Ended...)
 	former, err := all(t, column[string], `SELECT json_extract(spec, '$.certificate') FROM site
 		WHERE domain IN (SELECT value FROM json_each(?)) AND json_extract(spec, '$.certificate') IS NOT NULL`, jsonText{domains})
 	return slices.AppendSeq(former, maps.Keys(c.Certificates)), err

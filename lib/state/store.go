@@ -214,6 +214,16 @@ func (t *tx) exec(query string, args ...any) error {
 	return err
 }
 
+// execAll runs the queries in order, each with the same arguments, until one fails.
+func (t *tx) execAll(queries []string, args ...any) error {
+	for _, query := range queries {
+		if err := t.exec(query, args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // changes is exec, and reports whether the statement has changed a row.
 func (t *tx) changes(query string, args ...any) (some bool, err error) {
 	st, err := t.stmt(query)
@@ -293,9 +303,9 @@ func first[T any](list []T, err error) (*T, error) {
 }
 
 // pairs returns the rows of a query with two columns, by the first.
-func pairs[K comparable, V any](t *tx, query string) (map[K]V, error) {
+func pairs[K comparable, V any](t *tx, query string, args ...any) (map[K]V, error) {
 	values := map[K]V{}
-	err := t.each(query, nil, func(r *sql.Rows) error {
+	err := t.each(query, args, func(r *sql.Rows) error {
 		var key K
 		var v V
 		err := r.Scan(&key, &v)
@@ -317,6 +327,25 @@ func get[T any](ctx context.Context, s *Store, read func(*tx) (T, error)) (v T, 
 // getAll is get with all.
 func getAll[T any](ctx context.Context, s *Store, columns func(*T) []any, query string, args ...any) ([]T, error) {
 	return get(ctx, s, func(t *tx) ([]T, error) { return all(t, columns, query, args...) })
+}
+
+// getPairs is get with pairs.
+func getPairs[K comparable, V any](ctx context.Context, s *Store, query string, args ...any) (map[K]V, error) {
+	return get(ctx, s, func(t *tx) (map[K]V, error) { return pairs[K, V](t, query, args...) })
+}
+
+// getRow scans the only row of a query without arguments into dest. It returns sql.ErrNoRows if there is none.
+func (s *Store) getRow(ctx context.Context, query string, dest ...any) error {
+	return s.view(ctx, func(t *tx) error { return t.row(query, nil, dest) })
+}
+
+// put is update for a function with a result.
+func put[T any](ctx context.Context, s *Store, write func(*tx) (T, error)) (v T, err error) {
+	err = s.update(ctx, func(t *tx) (err error) {
+		v, err = write(t)
+		return err
+	})
+	return v, err
 }
 
 // getOne returns the only value of a query; the zero value if it has no row.
@@ -389,8 +418,8 @@ func (s *Store) explainWrite(err error) error { return s.explained(err, "nothing
 // explained turns an error of SQLite into one with the state's path and a hint, and returns other errors as
 // they are. full ends the message for a full disk.
 func (s *Store) explained(err error, full string) error {
-	var e *sqlite.Error
-	if !errors.As(err, &e) {
+	e, ok := errors.AsType[*sqlite.Error](err)
+	if !ok {
 		return err
 	}
 	class := e.Code() & 0xff

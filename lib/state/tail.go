@@ -102,13 +102,12 @@ func (j *Journal) Drop(ctx context.Context, first uint64) (*replay.Saved, error)
 		if err != nil || busy {
 			return err
 		}
-		for _, q := range []string{
+		err = t.execAll([]string{
 			`DELETE FROM log WHERE seq >= ?1`, `DELETE FROM void WHERE record >= ?1`,
 			`UPDATE journal SET done = min(done, ?1 - 1), retry_at = 0`,
-		} {
-			if err := t.exec(q, first); err != nil {
-				return err
-			}
+		}, first)
+		if err != nil {
+			return err
 		}
 		if err := t.giveUpAttempts(first, ""); err != nil {
 			return err

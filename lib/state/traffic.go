@@ -38,9 +38,7 @@ func (s *Store) SaveTraffic(ctx context.Context, node string, at time.Time, req 
 
 // TrafficServers returns when the counts of each server were last complete, by node id; "" is the manager.
 func (s *Store) TrafficServers(ctx context.Context) (map[string]int64, error) {
-	return get(ctx, s, func(t *tx) (map[string]int64, error) {
-		return pairs[string, int64](t, `SELECT node, at FROM traffic_server`)
-	})
+	return getPairs[string, int64](ctx, s, `SELECT node, at FROM traffic_server`)
 }
 
 // Traffic returns the requests of a site, or with "" of all, in a month such as "2026-12", or with "" in
@@ -54,9 +52,7 @@ func (s *Store) Traffic(ctx context.Context, domain, month string, byDay bool) (
 
 // TrafficBegan returns the first day with requests, or only its month, as in PruneTraffic; "" if there is none.
 func (s *Store) TrafficBegan(ctx context.Context) (string, error) {
-	return get(ctx, s, func(t *tx) (day string, err error) {
-		return day, t.row(`SELECT coalesce(min(day), '') FROM traffic`, nil, []any{&day})
-	})
+	return getOne[string](ctx, s, `SELECT coalesce(min(day), '') FROM traffic`)
 }
 
 // TrafficMonths is the number of months, the present one included, of which the manager has the days.

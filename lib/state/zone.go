@@ -46,10 +46,8 @@ func (s *Store) DeleteZone(ctx context.Context, name string) error {
 // zones there are or what is in them, as far as that is in the state: Zones,
 // AdoptedZones and SiteNames. some reports whether there is a zone to serve.
 func (s *Store) ZonesRevision(ctx context.Context) (revision uint64, some bool, err error) {
-	err = s.view(ctx, func(t *tx) error {
-		return t.row(`SELECT revision, EXISTS (SELECT 1 FROM adopted_zone)
-			OR EXISTS (SELECT 1 FROM site_name JOIN site USING (domain) WHERE `+notGone+`)
-			OR EXISTS (SELECT 1 FROM zone WHERE json_extract(zone, '$.alone')) FROM zones_revision`, nil, []any{&revision, &some})
-	})
+	err = s.getRow(ctx, `SELECT revision, EXISTS (SELECT 1 FROM adopted_zone)
+		OR EXISTS (SELECT 1 FROM site_name JOIN site USING (domain) WHERE `+notGone+`)
+		OR EXISTS (SELECT 1 FROM zone WHERE json_extract(zone, '$.alone')) FROM zones_revision`, &revision, &some)
 	return revision, some, err
 }
