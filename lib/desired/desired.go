@@ -51,6 +51,7 @@ import (
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/systemd"
 )
 
@@ -64,13 +65,9 @@ func Converger(s *local.Server, now func() time.Time, log *slog.Logger, turn Ask
 
 		// The shared storage.
 		prober := NewProber(now)
-		var ports []uint16
-		for _, service := range lb.Services() {
-			ports = append(ports, service.Port)
-		}
 		list[nfs.KindExport] = &nfs.Exporter{File: nfs.ExportsFile, Table: nfs.TableFile, Command: command.Run, Systemctl: systemd.Do}
 		list[nfs.KindMount] = &nfs.Mounter{
-			UnitDir: nfs.UnitDir, Mountinfo: nfs.Mountinfo, Systemctl: systemd.Do, SourcePorts: nfs.SourcePortsDir, Services: ports, Client: nfs.LocalClient(),
+			UnitDir: nfs.UnitDir, Mountinfo: nfs.Mountinfo, Systemctl: systemd.Do, SourcePorts: nfs.SourcePortsDir, Services: lb.Ports(lb.Services()), Client: nfs.LocalClient(),
 			Try: func(ctx context.Context, source string) error {
 				return nfs.Try(ctx, command.Run, s.Run, source, false)
 			},
@@ -336,9 +333,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 	if addr := c.Identity.Address; addr.IsValid() {
 		primaries = append(primaries, addr)
 	}
-	for _, at := range c.Identity.ManagerAddresses() {
-		primaries = append(primaries, at.Addr())
-	}
+	primaries = append(primaries, lists.Map(c.Identity.ManagerAddresses(), netip.AddrPort.Addr)...)
 	for i := range c.Members {
 		n := &c.Members[i]
 		if n.Membership == cluster.Leaving {

@@ -188,9 +188,7 @@ func (c *Cluster) reachedAt(services ...string) (list []netip.Addr) {
 		}
 	}
 	if list == nil {
-		for _, v := range c.Balancing.VIPs {
-			list = append(list, v.Addr)
-		}
+		list = c.Balancing.Addrs()
 	}
 	if list == nil {
 		list = append(list, c.ownAddress())

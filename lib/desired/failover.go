@@ -13,15 +13,12 @@ import (
 	"iwx/lib/dns"
 	"iwx/lib/lb"
 	"iwx/lib/site/sftp"
+	"iwx/lib/sys/lists"
 )
 
 // member returns the node with an id if it is a member and is not leaving, else nil.
 func (c *Cluster) member(id string) *cluster.Registration {
-	i := slices.IndexFunc(c.Members, func(n cluster.Registration) bool { return n.ID == id && n.Membership == cluster.Member })
-	if i < 0 {
-		return nil
-	}
-	return &c.Members[i]
+	return lists.Find(c.Members, func(n cluster.Registration) bool { return n.ID == id && n.Membership == cluster.Member })
 }
 
 // Fence returns the commands for the manager's power.
@@ -84,9 +81,7 @@ func (c *Cluster) ManagerFailover() failover.Spec {
 
 // Floating returns the addresses that move with the manager's role: the quorum IP and the virtual IPs.
 func (c *Cluster) Floating() (list []netip.Addr) {
-	for _, at := range c.Identity.ManagerAddresses() {
-		list = append(list, at.Addr())
-	}
+	list = lists.Map(c.Identity.ManagerAddresses(), netip.AddrPort.Addr)
 	for _, v := range c.Balancing.VIPs {
 		if !c.Balancing.External && !slices.Contains(list, v.Addr) {
 			list = append(list, v.Addr)

@@ -88,11 +88,7 @@ func (c *Cluster) mailProxy(id string, addr netip.Addr) *mailserver.Proxy {
 	if len(c.Balancing.ProxiedServices(id)) == 0 || !addr.IsValid() {
 		return nil
 	}
-	for _, service := range append(lb.Group("mail"), lb.ManageSieve()) {
-		if port := service.ProxyPort(); port != 0 {
-			p.Ports = append(p.Ports, port)
-		}
-	}
+	p.Ports = lb.ProxyPorts(append(lb.Group("mail"), lb.ManageSieve()))
 	return p
 }
 

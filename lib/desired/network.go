@@ -121,11 +121,7 @@ func (c *Cluster) addFirewall(profile *items, id string) {
 	if c.Balancing.External {
 		spec.Allow = slices.Concat(spec.Allow, c.Config.LB.TrustedProxies(), c.Config.LB.Allowed())
 	}
-	for _, service := range c.Balancing.ProxiedServices(id) {
-		if port := service.ProxyPort(); port != 0 {
-			spec.Ports = append(spec.Ports, port)
-		}
-	}
+	spec.Ports = append(spec.Ports, lb.ProxyPorts(c.Balancing.ProxiedServices(id))...)
 	profile.add(converge.Make(firewall.Kind, "internal ports", spec))
 }
 

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/state"
+	"iwx/lib/sys/lists"
 )
 
 // addExports adds the items of a manager that exports the shared storage: one for each share, open
@@ -29,11 +30,7 @@ func (c *Cluster) addExports(profile *items) {
 // has both until it has moved.
 func (c *Cluster) memberAddresses() (list []netip.Addr) {
 	for i := range c.Members {
-		for _, a := range []netip.Addr{c.Members[i].Address, c.Members[i].FormerAddr} {
-			if a.IsValid() {
-				list = append(list, a)
-			}
-		}
+		list = append(list, lists.Filter([]netip.Addr{c.Members[i].Address, c.Members[i].FormerAddr}, netip.Addr.IsValid)...)
 	}
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.Compact(list)

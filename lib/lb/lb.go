@@ -156,12 +156,7 @@ type Block struct {
 
 // Policy returns the policy of a virtual service, nil if there is none.
 func (s *Setup) Policy(key netip.AddrPort) *Policy {
-	for i := range s.Policies {
-		if s.Policies[i].Key() == key {
-			return &s.Policies[i]
-		}
-	}
-	return nil
+	return lists.Find(s.Policies, func(p Policy) bool { return p.Key() == key })
 }
 
 // Addrs returns the virtual IPs.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 )
 
 // View is the input of Desired: the state of everything at one moment.
@@ -57,9 +58,7 @@ func (v *View) Desired() (Table, []ServiceReport) {
 				Server: m.ID, Name: m.Name, Addr: m.used.addr, Manager: m.Manager, Verdict: m.verdict,
 				Reason: m.reason, Broken: m.fault != faultless, Draining: m.draining, KeptDespiteFailure: m.keptDespiteFailure, Spare: m.spare, In: m.in, Weight: m.had.Weight,
 			}
-			for _, d := range m.others {
-				r.Others = append(r.Others, d.addr)
-			}
+			r.Others = lists.Map(m.others, func(d destination) netip.AddrPort { return d.addr })
 			r.Pending = !v.Setup.External && v.Actual != nil && r.Weight == 0 && servers[r.Addr].Weight > 0
 			reports[i].Members[j] = r
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"iwx/lib/lb/health"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -312,9 +313,7 @@ func (r *Reconciler) Report(ctx context.Context) Report {
 	desired, services := view.Desired()
 	ops := Diff(desired, view.Actual)
 	Explain(ops, services)
-	for _, op := range ops {
-		report.Pending = append(report.Pending, op.String())
-	}
+	report.Pending = lists.Map(ops, Operation.String)
 
 	// Add the connections.
 	for i := range services {

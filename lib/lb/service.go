@@ -81,11 +81,18 @@ func Group(name string) []Service {
 }
 
 // MailPorts returns the ports of the group "mail" and of ManageSieve.
-func MailPorts() (ports []uint16) {
-	for _, s := range append(Group("mail"), ManageSieve()) {
-		ports = append(ports, s.Port)
-	}
-	return ports
+func MailPorts() []uint16 {
+	return Ports(append(Group("mail"), ManageSieve()))
+}
+
+// Ports returns the port of each service.
+func Ports(services []Service) []uint16 {
+	return lists.Map(services, func(s Service) uint16 { return s.Port })
+}
+
+// ProxyPorts returns the ports for the PROXY protocol of those services that have one.
+func ProxyPorts(services []Service) []uint16 {
+	return lists.Filter(lists.Map(services, Service.ProxyPort), func(port uint16) bool { return port != 0 })
 }
 
 // Lookup returns the service with a name or a port. A port without a name is the

@@ -82,10 +82,8 @@ func (s *Setup) Watched(id string) (ports []uint16, vips []netip.Addr) {
 			vips = append(vips, p.VIP)
 		}
 	}
-	for _, service := range s.ProxiedServices(id) {
-		if port := service.ProxyPort(); port != 0 && !s.External {
-			ports = append(ports, port)
-		}
+	if !s.External {
+		ports = append(ports, ProxyPorts(s.ProxiedServices(id))...)
 	}
 	slices.Sort(ports)
 	slices.SortFunc(vips, netip.Addr.Compare)

@@ -81,8 +81,7 @@ func (f Files) Spec() (spec Spec, err error) {
 
 // Wanted reports whether the server should have an endpoint.
 func (f Files) Wanted() bool {
-	_, err := os.Stat(f.spec())
-	return err == nil
+	return atomicfile.Exists(f.spec())
 }
 
 // Readiness reads the server's readiness. Until it is written, the server gets no traffic.

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"iwx/lib/sys/lists"
 )
 
 const (
@@ -154,8 +156,7 @@ func (d *dialog) handshake() error {
 	d.expect("TLS handshake")
 	conn := tls.Client(d.conn, config)
 	if err := conn.Handshake(); err != nil {
-		var record tls.RecordHeaderError
-		if errors.As(err, &record) {
+		if record, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 			return &probeError{Failed, "does not speak TLS: it started with " + quote(string(record.RecordHeader[:]))}
 		}
 		alert, isAlert := strings.CutPrefix(err.Error(), "remote error: tls: ")
@@ -193,10 +194,7 @@ func (d *dialog) certificateWarning(chain []*x509.Certificate) string {
 	case now.Before(leaf.NotBefore):
 		return "certificate is not valid for another " + days(leaf.NotBefore.Sub(now))
 	case d.check.Host != "" && leaf.VerifyHostname(d.check.Host) != nil:
-		names := leaf.DNSNames
-		for _, ip := range leaf.IPAddresses {
-			names = append(names, ip.String())
-		}
+		names := slices.Concat(leaf.DNSNames, lists.Map(leaf.IPAddresses, net.IP.String))
 		if len(names) == 0 {
 			names = []string{"no name"}
 		}

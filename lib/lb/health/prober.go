@@ -31,9 +31,8 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	warning, err := p.probe(ctx, t)
 	ended := p.Now()
 	result := Result{Outcome: OK, At: ended, Took: ended.Sub(began)}
-	var failed *probeError
-	switch {
-	case errors.As(err, &failed):
+	switch failed, ok := errors.AsType[*probeError](err); {
+	case ok:
 		result.Outcome, result.Reason = failed.word, failed.reason
 	case err != nil:
 		result.Outcome, result.Reason = Failed, err.Error()

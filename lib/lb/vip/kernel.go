@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -55,10 +56,8 @@ func (k *kernel) ask(kind, flags uint16, head []byte, attrs func(*netlink.Attrib
 // do sends a request for a change. It ignores the harmless errors.
 func (k *kernel) do(kind, flags uint16, head []byte, attrs func(*netlink.AttributeEncoder), harmless ...error) error {
 	_, err := k.ask(kind, flags|unix.NLM_F_ACK, head, attrs)
-	for _, other := range harmless {
-		if errors.Is(err, other) {
-			return nil
-		}
+	if slices.ContainsFunc(harmless, func(other error) bool { return errors.Is(err, other) }) {
+		return nil
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -31,10 +32,8 @@ func (a *Applier) Take(ctx context.Context, items []converge.Item) error {
 		asked.Go(func() { failed[i] = panics.Catch(func() error { return a.awaitFree(ctx, here, item) }) })
 	}
 	asked.Wait()
-	for _, err := range failed {
-		if err != nil {
-			return err
-		}
+	if err := cmp.Or(failed...); err != nil {
+		return err
 	}
 	// The addresses are free now, so apply them without probing again.
 	free := *a

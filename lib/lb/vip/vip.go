@@ -285,10 +285,8 @@ func (h *heldAddress) loadTunnel(ctx context.Context) error {
 	if _, err := net.InterfaceByName(device); err == nil {
 		return nil
 	}
-	if _, err := h.applier.Command(ctx, "modprobe", module); err != nil {
-		return fmt.Errorf("the tunnel for %s: modprobe %s: %w", h.addr, module, err)
-	}
-	return nil
+	_, err := h.applier.Command(ctx, "modprobe", module)
+	return fault.Wrap(err, "the tunnel for %s: modprobe %s", h.addr, module)
 }
 
 // add adds the address to its interface, and records that. It fails if another host has an announced address.

@@ -43,9 +43,7 @@ func (v *probeVerb) Run(c *cli.Context, b *balancing) error {
 		if err != nil {
 			return fault.Hint(fault.New(fault.Failed, "%q is neither a server nor a service", word), "iwx-lb status")
 		}
-		for _, s := range services {
-			ports = append(ports, s.Port)
-		}
+		ports = append(ports, lb.Ports(services)...)
 	}
 	servers, err := balancer.ReadServers(c, b.Server, c.Now)
 	if err != nil {

@@ -43,7 +43,7 @@ func (b *balancing) begin(c *cli.Context, start func() error) error {
 	if err := b.saveStopped(c, false); err != nil {
 		return err
 	}
-	if err := b.withUnit(c, start); err != nil {
+	if err := b.withUnit(start); err != nil {
 		return err
 	}
 	if !b.Balancer().Runs() {
@@ -73,7 +73,7 @@ func (*stopVerb) Run(c *cli.Context, b *balancing) error {
 	if err != nil {
 		return fault.Errorf("%w; the daemon was not stopped", err)
 	}
-	err = b.withUnit(c, func() error { return systemd.DisableNow(c, local.BalanceUnit) })
+	err = b.withUnit(func() error { return systemd.DisableNow(c, local.BalanceUnit) })
 	if err == nil {
 		c.Notef("stopped: the manager handles all connections itself")
 	}
@@ -93,7 +93,7 @@ func (b *balancing) saveStopped(c *cli.Context, stopped bool) error {
 
 // withUnit calls do, which runs systemctl for the daemon's unit. It fails without systemd. With --root there
 // is no unit, and it does nothing: the user starts and stops the daemon.
-func (b *balancing) withUnit(c *cli.Context, do func() error) error {
+func (b *balancing) withUnit(do func() error) error {
 	if b.Sandboxed() {
 		return nil
 	}
