@@ -167,10 +167,7 @@ func (a *Applier) startFailed(ctx context.Context) error {
 	if units == nil {
 		return nil
 	}
-	if err := systemd.Do(ctx, "start", units...); err != nil {
-		return fault.Hint(err, "journalctl -u dovecot -u postfix")
-	}
-	return nil
+	return fault.Hint(systemd.Do(ctx, "start", units...), "journalctl -u dovecot -u postfix")
 }
 
 // Former ends the names of the copies of originals.
@@ -179,7 +176,7 @@ const Former = ".before-iwx"
 // keep copies the originals, unless that was done, and creates the directories.
 func (s *server) keep() error {
 	dirs := s.dirs()
-	if _, err := os.Stat(dirs[len(dirs)-1]); err == nil || !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(dirs[len(dirs)-1]); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, file := range s.originals() {
@@ -272,7 +269,7 @@ func (a *Applier) load(ctx context.Context, need reloads) (err error) {
 
 // Remove implements converge.Applier. The mailboxes stay.
 func (a *Applier) Remove(ctx context.Context, item converge.Item) error {
-	p, spec := a.places(), &Spec{}
+	p, spec := PlacesAt(a.Root), &Spec{}
 	if err := item.Decode(spec); err != nil {
 		return err
 	}

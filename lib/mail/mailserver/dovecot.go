@@ -1,6 +1,7 @@
 package mailserver
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -28,10 +29,7 @@ func (p Places) Accounts() string { return filepath.Join(p.Dovecot, "iwx/account
 // Certificate returns the file with the certificate, and its key, that clients get for a name; "" is for
 // names without one of their own.
 func (p Places) Certificate(host string) string {
-	if host == "" {
-		host = "default"
-	}
-	return filepath.Join(p.Dovecot, "iwx", host+".pem")
+	return filepath.Join(p.Dovecot, "iwx", cmp.Or(host, "default")+".pem")
 }
 
 // clusterCertificate returns the file with Identity.Certificate.

@@ -33,7 +33,7 @@ func (p Places) held() string { return filepath.Join(p.Postfix, "iwx-held") }
 // Flush has Postfix try all messages in its queue now, and waits until they are delivered or ctx ends. Without the settings
 // of a cluster, it does nothing.
 func Flush(ctx context.Context, root string) error {
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	if !p.isOurs() {
 		return nil
 	}
@@ -51,7 +51,7 @@ func Flush(ctx context.Context, root string) error {
 // StopRelay pauses Postfix and stops Dovecot if they have the settings of a node, before this server takes the quorum IP:
 // they would then pass mail and logins to themselves. With the settings of a manager, they serve again.
 func StopRelay(ctx context.Context) error {
-	p := (&Applier{}).places()
+	p := PlacesAt("")
 	if !p.isOurs() {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (p Places) isOurs() bool {
 // Hold puts the messages in Postfix's queue on hold until this server gets the settings of a manager or a node again, and
 // returns how many there are. Repeating it adds those that came since. Without such settings, it adds none.
 func Hold(ctx context.Context, root string) (count int, err error) {
-	return (&Applier{Root: root}).places().hold(ctx)
+	return PlacesAt(root).hold(ctx)
 }
 
 func (p Places) hold(ctx context.Context) (count int, err error) {

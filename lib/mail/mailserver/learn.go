@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"iwx/lib/sys/atomicfile"
-	"iwx/lib/sys/command"
 )
 
 const bayesFile = "classifier-bayes.conf"
@@ -75,15 +74,5 @@ exec cat >/dev/null
 			return err
 		}
 	}
-	if is, _ := atomicfile.ReadText(s.learnRules()); is == learnScript {
-		return nil
-	}
-	if err := atomicfile.Write(s.learnRules(), []byte(learnScript), 0o644); err != nil {
-		return err
-	}
-	_, err := command.Output(ctx, "sievec", "-c", s.config(), s.learnRules())
-	if err != nil {
-		err = errors.Join(err, atomicfile.Remove(s.learnRules())) // the next run compiles it
-	}
-	return err
+	return s.writeScript(ctx, s.learnRules(), learnScript)
 }

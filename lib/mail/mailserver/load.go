@@ -24,7 +24,7 @@ func NearLimits(ctx context.Context, root string, manager bool) []mail.Load {
 	if !GuardEndpoints(root).Logins.IsValid() {
 		return nil
 	}
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	config, _ := atomicfile.ReadText(p.config())
 	open := openConnections(strings.Fields(setting(config, "listen")))
 	list := p.smtpLoads(ctx, open)

@@ -39,7 +39,7 @@ func Read(ctx context.Context, root string, node bool, r weblog.Request, now tim
 		}
 		return page([]Count{count}, r, func(Count) time.Time { return now })
 	case Queued:
-		p := (&Applier{Root: root}).places()
+		p := PlacesAt(root)
 		list, err := Queue(ctx, root)
 		if err != nil {
 			return nil, err
@@ -132,7 +132,7 @@ var (
 // Log returns what became of the messages in the log of the server's Postfix, from the oldest on, as far as wanted returns
 // true. While one waits, its last attempt counts. A log in a file is read from its beginning, others since a time.
 func Log(ctx context.Context, root string, since, now time.Time, wanted func(*Delivery) bool) ([]Delivery, error) {
-	file, err := (&Applier{Root: root}).places().postconf(ctx, "-h", "maillog_file")
+	file, err := PlacesAt(root).postconf(ctx, "-h", "maillog_file")
 	if err != nil {
 		return nil, err
 	}

@@ -125,9 +125,6 @@ func Usage(ctx context.Context, root string, accounts []string) (map[string]int6
 	return used, fault.WithStderr(err)
 }
 
-// PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
-func PlacesAt(root string) Places { return (&Applier{Root: root}).places() }
-
 // Config returns the path of dovecot.conf below a root directory.
 func Config(root string) string { return filepath.Join("/", PlacesAt(root).config()) }
 

@@ -46,7 +46,7 @@ func node() *Spec {
 func checkFilterGrace(t *testing.T, a *Applier, item converge.Item) {
 	t.Helper()
 	testenv.Need(t, "rspamd")
-	p := a.places()
+	p := PlacesAt(a.Root)
 	if is, err := p.postconf(t.Context(), "-h", "smtpd_milters"); is != strictMilter {
 		t.Errorf("just promoted: %q, %v", is, err)
 	}
@@ -153,7 +153,7 @@ func TestApply(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		killed := a.places().Table("__db.domains.new.db") // of a postmap that was killed
+		killed := PlacesAt(a.Root).Table("__db.domains.new.db") // of a postmap that was killed
 		if err := errors.Join(os.MkdirAll(filepath.Dir(killed), 0o755), os.WriteFile(killed, nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -183,29 +183,29 @@ func TestApply(t *testing.T) {
 		if change, err := a.Check(t.Context(), item); change != "" || err != nil {
 			t.Errorf("%s, left to do: %q, %v", name, change, err)
 		}
-		if out, err := command.Output(t.Context(), "postfix", "-c", a.places().Postfix, "check"); err != nil {
+		if out, err := command.Output(t.Context(), "postfix", "-c", PlacesAt(a.Root).Postfix, "check"); err != nil {
 			t.Errorf("%s: %s %v", name, out, err)
 		}
-		if out, err := a.places().postconf(t.Context(), "-M"); err != nil || strings.Count(out, "submission") != 4 || strings.Contains(out, "smtps ") || strings.Contains(out, "127.0.0.1:587 ") {
+		if out, err := PlacesAt(a.Root).postconf(t.Context(), "-M"); err != nil || strings.Count(out, "submission") != 4 || strings.Contains(out, "smtps ") || strings.Contains(out, "127.0.0.1:587 ") {
 			t.Errorf("%s: two entries for a port: %v\n%s", name, err, out)
 		}
-		if here, err := os.ReadFile(a.places().Table("here")); string(here) != "host.example OK\nlocalhost OK\nold.example OK\n" {
+		if here, err := os.ReadFile(PlacesAt(a.Root).Table("here")); string(here) != "host.example OK\nlocalhost OK\nold.example OK\n" {
 			t.Errorf("%s: here: %v\n%s", name, err, here)
 		}
-		out, err := a.places().postconf(t.Context(), "-h", "default_transport", "relay_transport", "smtp_tls_security_level", "smtp_tls_wrappermode", "transport_maps", "virtual_alias_domains")
+		out, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "default_transport", "relay_transport", "smtp_tls_security_level", "smtp_tls_wrappermode", "transport_maps", "virtual_alias_domains")
 		if is := strings.Join(strings.Fields(out), " "); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != routes[name] {
 			t.Errorf("%s: routes %q, %v", name, is, err)
 		}
-		if is, err := a.places().postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != "inline:{{shop=*}}, hash:ROOT/etc/postfix/iwx/logins static:*" {
+		if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || strings.ReplaceAll(is, a.Root, "ROOT") != "inline:{{shop=*}}, hash:ROOT/etc/postfix/iwx/logins static:*" {
 			t.Errorf("%s: senders of users: %q, %v", name, is, err)
 		}
 		for key, want := range map[string]string{"ann@example.org": "ann@example.org", "ann@elsewhere.example": ""} {
-			if is, _ := command.Output(t.Context(), "postmap", "-q", key, "hash:"+a.places().Table("addresses")); is != want {
+			if is, _ := command.Output(t.Context(), "postmap", "-q", key, "hash:"+PlacesAt(a.Root).Table("addresses")); is != want {
 				t.Errorf("%s: %s is %q", name, key, is)
 			}
 		}
 		if !spec.HasMailboxes { // the node replaces the manager: it sends mail as that did, and not to itself
-			if _, err := a.places().postconf(t.Context(), "-e", "local_login_sender_maps = inline:{{shop=shop @company.example}}, static:*"); err != nil {
+			if _, err := PlacesAt(a.Root).postconf(t.Context(), "-e", "local_login_sender_maps = inline:{{shop=shop @company.example}}, static:*"); err != nil {
 				t.Fatal(err)
 			}
 			if item, err = converge.Make(Kind, "cluster", manager()); err != nil {
@@ -221,11 +221,11 @@ func TestApply(t *testing.T) {
 			if change, err := a.Check(t.Context(), item); change != "" || err != nil {
 				t.Errorf("promoted, left to do: %q, %v", change, err)
 			}
-			out, err := a.places().postconf(t.Context(), "-x", "-h", "default_transport", "relay_transport", "smtp_tls_security_level", "smtp_tls_wrappermode", "transport_maps", "virtual_alias_domains", "relayhost", "relay_domains", "relay_recipient_maps")
+			out, err := PlacesAt(a.Root).postconf(t.Context(), "-x", "-h", "default_transport", "relay_transport", "smtp_tls_security_level", "smtp_tls_wrappermode", "transport_maps", "virtual_alias_domains", "relayhost", "relay_domains", "relay_recipient_maps")
 			if is := strings.ReplaceAll(strings.Join(strings.Fields(out), " "), a.Root, "ROOT"); err != nil || is != routes["manager"]+" smart.example" {
 				t.Errorf("promoted: routes %q, %v", is, err)
 			}
-			if is, err := a.places().postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || !strings.HasPrefix(is, "inline:{{shop=shop @company.example}}") {
+			if is, err := PlacesAt(a.Root).postconf(t.Context(), "-h", "local_login_sender_maps"); err != nil || !strings.HasPrefix(is, "inline:{{shop=shop @company.example}}") {
 				t.Errorf("promoted: senders of users: %q, %v", is, err)
 			}
 			checkFilterGrace(t, a, item)

@@ -22,7 +22,7 @@ type Outgoing struct {
 
 // FindOutgoing returns how the Postfix below root sends mail.
 func FindOutgoing(ctx context.Context, root string) (*Outgoing, error) {
-	values, err := (&Applier{Root: root}).places().values(ctx, "smtp_helo_name", "relayhost", "inet_protocols", "inet_interfaces", "smtp_bind_address", "smtp_bind_address6")
+	values, err := PlacesAt(root).values(ctx, "smtp_helo_name", "relayhost", "inet_protocols", "inet_interfaces", "smtp_bind_address", "smtp_bind_address6")
 	if err != nil {
 		return nil, err
 	}

@@ -152,7 +152,7 @@ func (s *server) writeSenders(ctx context.Context, d *mail.Directory) error {
 // Limited returns since when sites and accounts have been over their hourly limit, by the site's UID or the account's
 // address. An entry lasts until an hour has passed without a message over the limit.
 func Limited(root string, now time.Time) (map[string]time.Time, error) {
-	dir := (&Applier{Root: root}).places().Counts
+	dir := PlacesAt(root).Counts
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -176,7 +176,7 @@ func Limited(root string, now time.Time) (map[string]time.Time, error) {
 
 // Credit lets a site's UID or an account send to this many more recipients. With reset, it also starts a new hour.
 func Credit(root, id string, recipients int, reset bool, now time.Time) error {
-	file, err := os.OpenFile(filepath.Join((&Applier{Root: root}).places().Counts, id), os.O_RDWR|syscall.O_NOFOLLOW, 0)
+	file, err := os.OpenFile(filepath.Join(PlacesAt(root).Counts, id), os.O_RDWR|syscall.O_NOFOLLOW, 0)
 	if errors.Is(err, fs.ErrNotExist) { // it has sent nothing
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"iwx/lib/mail"
+	"iwx/lib/sys/lists"
 )
 
 // MainCF returns the settings of main.cf that iwx manages, as postconf(1) prints them. The others are left alone.
@@ -37,7 +38,7 @@ func MainCF(p Places, s *Spec, kind string, srs bool) []string {
 		"parent_domain_matches_subdomains = debug_peer_list,fast_flush_domains,mynetworks,permit_mx_backup_networks,qmqpd_authorized_clients,smtpd_access_maps",
 	}
 	if len(s.Listen) > 0 && !s.alike() {
-		list = append(list, "inet_interfaces = "+join(s.Listen))
+		list = append(list, "inet_interfaces = "+lists.Join(s.Listen, " ", netip.Addr.String))
 	} else {
 		list = append(list, "inet_interfaces = all")
 	}
@@ -153,14 +154,6 @@ func networks(list []netip.Prefix) string {
 	return strings.Join(text, " ")
 }
 
-func join[T fmt.Stringer](list []T) string {
-	var text []string
-	for _, v := range list {
-		text = append(text, v.String())
-	}
-	return strings.Join(text, " ")
-}
-
 // alike reports whether the server is one of several on this machine, at loopback addresses. In
 // inet_interfaces, Postfix takes only addresses that an interface has.
 func (s *Spec) alike() bool {
@@ -210,10 +203,7 @@ func MasterCF(p Places, s *Spec, srs bool) map[string]string {
 func submissionEntries(s *Spec) map[string]string {
 	at := []string{""}
 	if s.alike() {
-		at = nil
-		for _, addr := range s.Listen {
-			at = append(at, addr.String()+":")
-		}
+		at = lists.Map(s.Listen, func(addr netip.Addr) string { return addr.String() + ":" })
 	}
 	entries := map[string]string{}
 	for name, tls := range map[string]string{"submission": "smtpd_tls_security_level=encrypt", "submissions": "smtpd_tls_wrappermode=yes"} {

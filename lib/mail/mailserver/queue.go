@@ -15,6 +15,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Waiting is a message in Postfix's queue, for one recipient.
@@ -38,7 +39,7 @@ func (w *Waiting) Matches(selector string) bool {
 
 // Queue returns the messages that wait on the server below root, oldest first, without what describe adds.
 func Queue(ctx context.Context, root string) (list []Waiting, err error) {
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	out, err := command.Output(ctx, "postqueue", "-c", p.Postfix, "-j")
 	if err != nil {
 		return nil, err
@@ -67,10 +68,7 @@ func Queue(ctx context.Context, root string) (list []Waiting, err error) {
 
 // describe adds what only the messages themselves say: their owner, and why they are held.
 func (p Places) describe(ctx context.Context, list []Waiting) error {
-	var ids []string
-	for i := range list {
-		ids = append(ids, list[i].ID)
-	}
+	ids := lists.Map(list, func(w Waiting) string { return w.ID })
 	heads, err := p.readHeads(ctx, slices.Compact(ids))
 	for i := range list {
 		w, h := &list[i], heads[list[i].ID]
@@ -201,7 +199,7 @@ type Count struct {
 
 // Act applies an action to the messages on this server that match a selector. Released messages are tried at once.
 func Act(ctx context.Context, root, action, selector string) (count Count, err error) {
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	list, err := Queue(ctx, root)
 	if err == nil {
 		err = p.describe(ctx, list)

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -42,7 +44,7 @@ func lacks(what string) error {
 
 // find returns the mail server for an item. It fails if a program is missing.
 func (a *Applier) find(ctx context.Context, item converge.Item) (*server, error) {
-	s := &server{spec: &Spec{}, Places: a.places()}
+	s := &server{spec: &Spec{}, Places: PlacesAt(a.Root)}
 	if err := item.Decode(s.spec); err != nil {
 		return nil, err
 	}
@@ -100,12 +102,12 @@ func Sieve(ctx context.Context) bool {
 }
 
 func hasSieve(libexec string) bool {
-	_, err := os.Stat(filepath.Join(libexec, "managesieve"))
-	return err == nil
+	return atomicfile.Exists(filepath.Join(libexec, "managesieve"))
 }
 
-func (a *Applier) places() Places {
-	at := func(path string) string { return filepath.Join(a.Root, path) }
+// PlacesAt returns where the files below a root directory are, except those that only Postfix can name.
+func PlacesAt(root string) Places {
+	at := func(path string) string { return filepath.Join(root, path) }
 	return Places{Etc: at("/etc"), Dovecot: at("/etc/dovecot"), Postfix: at("/etc/postfix"), Rspamd: at("/etc/rspamd"), Counts: at("/var/lib/rspamd/iwx"), Mailboxes: at(Mailboxes)}
 }
 
@@ -137,11 +139,8 @@ func (p Places) config() string { return filepath.Join(p.Dovecot, "dovecot.conf"
 // changes returns the arguments of postconf that change main.cf and master.cf to what they should be.
 func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 	want := MainCF(s.Places, s.spec, s.tables, s.srs)
-	replaceable := []string{"smtp_helo_name"}
-	for _, setting := range s.replacements() {
-		replaceable = append(replaceable, setting.name)
-	}
-	values, err := s.values(ctx, replaceable...)
+	replaceable := lists.Map(s.replacements(), func(r replacement) string { return r.name })
+	values, err := s.values(ctx, append([]string{"smtp_helo_name"}, replaceable...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -167,13 +166,8 @@ func (s *server) changes(ctx context.Context) (list [][]string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var settings []string
 	is := strings.Split(out, "\n")
-	for _, setting := range want {
-		if !slices.Contains(is, strings.TrimSpace(setting)) {
-			settings = append(settings, setting)
-		}
-	}
+	settings := lists.Filter(want, func(setting string) bool { return !slices.Contains(is, strings.TrimSpace(setting)) })
 	if settings != nil {
 		list = append(list, append([]string{"-e"}, settings...))
 	}
@@ -213,11 +207,7 @@ func (s *server) shared(ctx context.Context) (list []string, err error) {
 	if s.spec.HasMailboxes {
 		settings = append(settings, setting{"transport_maps", table("transport")}, setting{"alias_maps", table("forwards")}, setting{"milter_header_checks", "regexp:" + s.Table("filtered")})
 	}
-	var names []string
-	for _, setting := range settings {
-		names = append(names, setting.name)
-	}
-	values, err := s.values(ctx, names...)
+	values, err := s.values(ctx, lists.Map(settings, func(s setting) string { return s.name })...)
 	if err != nil {
 		return nil, err
 	}
@@ -257,7 +247,7 @@ func (p Places) dirs() []string {
 // Found returns the settings of Postfix below a root directory with which somebody receives mail for
 // others than the server's own users. It fails if Postfix is not installed.
 func Found(ctx context.Context, root string) (settings []string, err error) {
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	if _, err := exec.LookPath("postconf"); err != nil {
 		return nil, lacks("Postfix")
 	}
@@ -280,7 +270,7 @@ func (p Places) baseDir(ctx context.Context) (string, error) {
 
 // Kick ends the connections of mail programs to an account, if Dovecot runs.
 func Kick(ctx context.Context, root, address string) error {
-	p := (&Applier{Root: root}).places()
+	p := PlacesAt(root)
 	dir, err := p.baseDir(ctx)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/lists"
 )
 
 // Rules returns the file with the Sieve script that runs for all accounts, before their own.
@@ -24,10 +25,7 @@ func (p Places) Rules() string { return filepath.Join(p.Dovecot, "iwx/spam.sieve
 // node, what it got from today's manager too, and postsuper -r adds a line with the user id of Postfix: 89, or
 // three digits on Debian. The Message-ID would not do: senders use one for several messages.
 func rules(s *Spec) string {
-	var nodes []netip.Addr
-	for _, node := range s.Nodes {
-		nodes = append(nodes, node.Addr())
-	}
+	nodes := lists.Map(s.Nodes, netip.Prefix.Addr)
 	// Go on to the next line while the present one is for a step within the cluster.
 	const lastLine = 6
 	var steps, ends string
@@ -89,18 +87,17 @@ func clients(addresses []netip.Addr) string {
 	return "[" + strings.Join(list, ", ") + "]"
 }
 
-// writeRules writes the script, and compiles it: the accounts cannot.
-func (s *server) writeRules(ctx context.Context, d *mail.Directory) error {
-	text := rules(s.spec) + suspendedRule(d)
-	if is, _ := atomicfile.ReadText(s.Rules()); is == text {
+// writeScript writes a Sieve script, and compiles it: the accounts cannot.
+func (s *server) writeScript(ctx context.Context, path, text string) error {
+	if is, _ := atomicfile.ReadText(path); is == text {
 		return nil
 	}
-	if err := atomicfile.Write(s.Rules(), []byte(text), 0o644); err != nil {
+	if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {
 		return err
 	}
-	_, err := command.Output(ctx, "sievec", "-c", s.config(), s.Rules())
+	_, err := command.Output(ctx, "sievec", "-c", s.config(), path)
 	if err != nil {
-		err = errors.Join(err, atomicfile.Remove(s.Rules())) // the next run compiles it
+		err = errors.Join(err, atomicfile.Remove(path)) // the next run compiles it
 	}
 	return err
 }

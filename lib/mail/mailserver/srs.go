@@ -42,12 +42,11 @@ func (s *Spec) srsTable(port uint16) string {
 }
 
 // HasSRS reports whether the server below root has postsrsd 1. Version 2 has other settings and another protocol.
-func HasSRS(root string) bool { return (&Applier{Root: root}).places().hasSRS() }
+func HasSRS(root string) bool { return PlacesAt(root).hasSRS() }
 
 func (p Places) hasSRS() bool {
 	_, missing := exec.LookPath("postsrsd")
-	_, err := os.Stat(p.srsSettings())
-	return missing == nil && err == nil
+	return missing == nil && atomicfile.Exists(p.srsSettings())
 }
 
 func (p Places) srsSettings() string { return p.Etc + "/default/postsrsd" }

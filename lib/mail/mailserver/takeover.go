@@ -12,6 +12,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
@@ -40,8 +41,7 @@ func Has(ctx context.Context, root string, part Part) bool {
 		return PlacesAt(root).hasSRS()
 	}
 	libexec, _ := command.Output(ctx, "doveconf", "-d", "-h", "libexec_dir")
-	_, err := os.Stat(filepath.Join(libexec, "lmtp"))
-	return err == nil
+	return atomicfile.Exists(filepath.Join(libexec, "lmtp"))
 }
 
 // Start begins to start Postfix and Dovecot.

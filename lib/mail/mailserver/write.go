@@ -206,7 +206,7 @@ func (s *server) configure(ctx context.Context, d *mail.Directory) (need reloads
 		}
 	}
 	if s.dovecot.Sieve && s.spec.HasMailboxes {
-		if err := errors.Join(s.writeRules(ctx, d), s.writeLearning(ctx)); err != nil {
+		if err := errors.Join(s.writeScript(ctx, s.Rules(), rules(s.spec)+suspendedRule(d)), s.writeLearning(ctx)); err != nil {
 			return need, err
 		}
 	}
