@@ -3,6 +3,7 @@
 package mail
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -77,6 +78,15 @@ type Directory struct {
 	// AlertOnly is set in a cluster that had mail before accounts had an hourly limit. Until the administrator
 	// sets a limit, reaching the default one raises an alert and holds nothing.
 	AlertOnly bool `json:"alert_only,omitempty"`
+}
+
+// Find returns the address with this name, or nil if there is none.
+func (d *Directory) Find(name string) *Address {
+	i, found := slices.BinarySearchFunc(d.Addresses, name, func(a Address, name string) int { return strings.Compare(a.Name, name) })
+	if !found {
+		return nil
+	}
+	return &d.Addresses[i]
 }
 
 // Site has what the mail servers need of a site.

@@ -82,7 +82,7 @@ func (m *mailboxes) checkFree(name string) error {
 	if !m.hasDomain(domain) {
 		return fault.Hint(fault.New(fault.Failed, "%s has no mailboxes in this cluster", domain), "iwx-mail domain add %s", domain)
 	}
-	switch a := m.findAddress(name); {
+	switch a := m.directory.Find(name); {
 	case a == nil:
 		return nil
 	case a.IsAlias():

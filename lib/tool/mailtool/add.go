@@ -145,7 +145,7 @@ func (v *addVerb) addList(c *cli.Context, m *mailboxes, defaults mail.Address) (
 // account already exists with this password.
 func (m *mailboxes) checkListed(c *cli.Context, a *mail.Address, password string, schemes []string) (exists bool, err error) {
 	var former string
-	if existing := m.findAddress(a.Name); existing != nil {
+	if existing := m.directory.Find(a.Name); existing != nil {
 		former = existing.Hash
 	}
 	if password != "" {

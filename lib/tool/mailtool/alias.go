@@ -25,7 +25,7 @@ func (v *aliasAddVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	switch a := m.findAddress(name); {
+	switch a := m.directory.Find(name); {
 	case a == nil:
 		err = m.checkFree(name)
 	case !a.IsAlias():
@@ -97,7 +97,7 @@ func (m *mailboxes) newTargets(name string, texts []string) (targets []string, e
 		case m.leadsTo(target, name, map[string]bool{}):
 			err = fault.Hint(fault.New(fault.Usage, "mail for %s would loop back through %s", name, target), "iwx-mail show %s", target)
 		case slices.Contains(m.directory.Domains, mail.Domain(target)):
-			if _, err = mail.ParseOwn(target); err == nil && m.findAddress(target) == nil {
+			if _, err = mail.ParseOwn(target); err == nil && m.directory.Find(target) == nil {
 				err = fault.Hint(fault.New(fault.Failed, "%s does not exist, so it cannot receive mail for %s", target, name), "iwx-mail add %s", target)
 			}
 		case !mail.IsPlain(target):
@@ -113,7 +113,7 @@ func (m *mailboxes) newTargets(name string, texts []string) (targets []string, e
 
 // leadsTo reports whether mail for from reaches to, through any aliases and forwards that are not yet seen.
 func (m *mailboxes) leadsTo(from, to string, seen map[string]bool) bool {
-	a := m.findAddress(from)
+	a := m.directory.Find(from)
 	if a == nil || seen[from] {
 		return false
 	}
@@ -189,7 +189,7 @@ func (v *aliasDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	a := m.findAddress(name)
+	a := m.directory.Find(name)
 	if a == nil || !a.IsAlias() {
 		return fault.Hint(fault.New(fault.Failed, "there is no alias %s", name), "iwx-mail list")
 	}

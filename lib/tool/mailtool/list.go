@@ -111,7 +111,7 @@ func (v *showVerb) Run(c *cli.Context, m *mailboxes) error {
 	if err != nil {
 		return err
 	}
-	a := m.findAddress(name)
+	a := m.directory.Find(name)
 	if a == nil {
 		return fault.Hint(fault.New(fault.Failed, "there is no address %s", name), "iwx-mail list")
 	}

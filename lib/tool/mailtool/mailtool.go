@@ -3,9 +3,6 @@
 package mailtool
 
 import (
-	"slices"
-	"strings"
-
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/local"
@@ -93,22 +90,13 @@ type mailboxes struct {
 	directory *mail.Directory
 }
 
-// findAddress returns an address, nil if there is none of that name.
-func (m *mailboxes) findAddress(name string) *mail.Address {
-	i, found := slices.BinarySearchFunc(m.directory.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) })
-	if !found {
-		return nil
-	}
-	return &m.directory.Addresses[i]
-}
-
 // account returns the account that an argument names.
 func (m *mailboxes) account(text string) (*mail.Address, error) {
 	name, err := mail.Parse(text)
 	if err != nil {
 		return nil, err
 	}
-	a := m.findAddress(name)
+	a := m.directory.Find(name)
 	switch {
 	case a == nil:
 		return nil, fault.Hint(fault.New(fault.Failed, "there is no account %s", name), "iwx-mail list; to create it: iwx-mail add %s", name)

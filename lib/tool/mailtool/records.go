@@ -11,6 +11,7 @@ import (
 	"iwx/lib/ops/mailcheck"
 	"iwx/lib/ops/maildns"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
 
@@ -86,8 +87,5 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 func (m *mailboxes) changeRecord(c *cli.Context, verb, zone string, r maildns.Record) error {
 	cmd := command.Tool(c, m.Root, "iwx-dns", append([]string{verb, zone, r.Name, r.Kind}, r.Words()...)...)
 	_, cmd.Stdout, cmd.Stderr = c.Streams()
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("iwx-dns %s %s %s %s: %w", verb, zone, r.Name, r.Kind, err)
-	}
-	return nil
+	return fault.Wrap(cmd.Run(), "iwx-dns %s %s %s %s", verb, zone, r.Name, r.Kind)
 }

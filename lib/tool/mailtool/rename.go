@@ -25,7 +25,7 @@ func (v *renameVerb) Run(c *cli.Context, m *mailboxes) error {
 		return err
 	}
 	// An alias for the account alone gives way, so that a rename can be undone.
-	if alias := m.findAddress(name); alias == nil || !slices.Equal(alias.To, []string{a.Name}) {
+	if alias := m.directory.Find(name); alias == nil || !slices.Equal(alias.To, []string{a.Name}) {
 		if err := m.checkFree(name); err != nil {
 			return err
 		}

@@ -101,7 +101,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	}
 	server.Notef("deleted %s%s", what, inResult)
 	for s, owners := range purged {
-		noteKept(ctx, server, s, owners)
+		noteKept(server, s, owners)
 	}
 	for _, name := range mailDomains {
 		server.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
@@ -111,7 +111,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 }
 
 // noteKept lists what a purge has left of a site whose user has other sites.
-func noteKept(ctx context.Context, server *local.Server, s *site.Site, owners *ownership.Map) {
+func noteKept(server *local.Server, s *site.Site, owners *ownership.Map) {
 	root, links := ownership.Live(server.Root, s).Resolve(s.RelativeRoot())
 	kept := slices.DeleteFunc(slices.Concat(owners.List(s, ownership.Own), owners.List(s, ownership.Shared)), func(name string) bool {
 		return name == "database "+s.Database || name == root && links == nil && owners.Of(s, root) == ownership.Own

@@ -17,6 +17,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 )
 
 // walk calls visit for everything below a directory of a stage.
@@ -94,10 +95,7 @@ func (c *content) Place(ctx context.Context) error {
 // swaps returns the paths to exchange between the live files in dir and those of the archive in its subdirectory
 // aside, outermost first. Exchanging a path of a site that the archive lacks brings that path back.
 func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (list []string) {
-	fromArchive := map[string]bool{}
-	for _, top := range tops {
-		fromArchive[top] = true
-	}
+	fromArchive := lists.Set(tops)
 	described := slices.DeleteFunc(r.ofUser(), func(s *site.Site) bool {
 		return !slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) })
 	})

@@ -60,7 +60,7 @@ func (r *run) list(directory *mail.Directory) {
 		add(slices.Contains(directory.Domains, d.Name) || slices.Contains(directory.SendOnly, d.Name), "keep", "mail domain", d.Name, when(d.SendOnly, "send only"))
 	}
 	for _, a := range r.Addresses {
-		exists, targets := findAddress(directory, a.Name) != nil, when(a.Targets() != nil, fmt.Sprint("to ", strings.Join(a.Targets(), " ")))
+		exists, targets := directory.Find(a.Name) != nil, when(a.Targets() != nil, fmt.Sprint("to ", strings.Join(a.Targets(), " ")))
 		if a.IsAlias() {
 			add(exists, "keep", "mail alias", a.Name, targets)
 		} else {

@@ -108,7 +108,7 @@ func (r *run) planMail(directory *mail.Directory) error {
 		r.change.MailDomains = append(r.change.MailDomains, mail.HostedDomain(d))
 	}
 	for _, a := range r.Addresses {
-		switch old := findAddress(directory, a.Name); {
+		switch old := directory.Find(a.Name); {
 		case old == nil && a.IsAlias():
 			r.change.Addresses = append(r.change.Addresses, a)
 		case old == nil:
@@ -127,13 +127,6 @@ func (r *run) planMail(directory *mail.Directory) error {
 		case old.Quota != a.Quota || old.Suspended != a.Suspended:
 			r.Skip("the quota or suspension of %s differs in the archive, and stays as it is here", a.Name)
 		}
-	}
-	return nil
-}
-
-func findAddress(directory *mail.Directory, name string) *mail.Address {
-	if i, found := slices.BinarySearchFunc(directory.Addresses, name, func(a mail.Address, name string) int { return strings.Compare(a.Name, name) }); found {
-		return &directory.Addresses[i]
 	}
 	return nil
 }
