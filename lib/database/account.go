@@ -11,11 +11,12 @@ import (
 	"strings"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/lists"
 )
 
-// password derives the password of a site's database user from the CA key and the site's state. It therefore need
+// Password derives the password of a site's database user from the CA key and the site's state. It therefore need
 // not be stored, and a manager that was restored from a backup knows it.
-func (s *Server) password(of *site.Site) string {
+func (s *Server) Password(of *site.Site) string {
 	if of.DatabasePassword != "" {
 		return of.DatabasePassword
 	}
@@ -27,9 +28,6 @@ func (s *Server) password(of *site.Site) string {
 	return fmt.Sprintf("Iwx-%x", sum.Sum(nil)[:20]) // some servers require capitals and other characters
 }
 
-// Password returns the password that iwx has given the account of a site's database.
-func (s *Server) Password(of *site.Site) string { return s.password(of) }
-
 // accountName returns an account as SQL names it.
 func accountName(user, host string) string { return quoteText(user) + "@" + quoteText(host) }
 
@@ -40,10 +38,9 @@ func grantPattern(name string) string {
 
 // grant returns the statements that give a user privileges on a database, from every host of the cluster.
 func (s *Server) grant(privileges, name, user string) (statements []string) {
-	for _, from := range s.from {
-		statements = append(statements, "GRANT "+privileges+" ON "+grantPattern(name)+" TO "+accountName(user, from))
-	}
-	return statements
+	return lists.Map(s.from, func(from string) string {
+		return "GRANT " + privileges + " ON " + grantPattern(name) + " TO " + accountName(user, from)
+	})
 }
 
 // Create creates the database of a site, and its user unless that exists, and writes the login into the site's
@@ -65,7 +62,7 @@ func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
 
 // letIn returns the statements of LetIn.
 func (s *Server) letIn(of *site.Site) (statements []string) {
-	password := " IDENTIFIED BY '" + s.password(of) + "'"
+	password := " IDENTIFIED BY '" + s.Password(of) + "'"
 	if u := of.DatabaseUser(of.Database); u != nil { // the customer has chosen it
 		password = withHash(u.Hash)
 	}
@@ -86,10 +83,7 @@ func connectionLimit(of *site.Site) string {
 
 // LimitConnections sets or removes the connection limit of all accounts of a site's user. Open connections stay.
 func (s *Server) LimitConnections(ctx context.Context, of *site.Site, c *Content) error {
-	users := []string{of.Database}
-	for _, u := range of.DatabaseUsers {
-		users = append(users, u.Name)
-	}
+	users := append([]string{of.Database}, lists.Map(of.DatabaseUsers, func(u site.DatabaseUser) string { return u.Name })...)
 	statements := []string{"DO 1"}
 	for _, user := range users {
 		for _, host := range c.accounts[user] {
@@ -113,7 +107,7 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) 
 	if len(missing) == 0 {
 		return nil
 	}
-	identified := " IDENTIFIED BY '" + s.password(of) + "'"
+	identified := " IDENTIFIED BY '" + s.Password(of) + "'"
 	if i := slices.IndexFunc(s.from, func(from string) bool { return slices.Contains(hosts, from) }); i >= 0 {
 		rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(of.Database, s.from[i]))
 		if err != nil {
@@ -136,7 +130,7 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) 
 func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
 	var statements []string
 	for _, host := range c.accounts[of.Database] {
-		statements = append(statements, "ALTER USER "+accountName(of.Database, host)+" IDENTIFIED BY '"+s.password(of)+"'")
+		statements = append(statements, "ALTER USER "+accountName(of.Database, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
 	}
 	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Database))...)
 	for _, id := range ids {

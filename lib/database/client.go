@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // The programs of the client.
@@ -88,10 +89,7 @@ func (s *Server) ByHand(program string, args ...string) string {
 	if s.login != "" {
 		words = append([]string{noHome}, words...)
 	}
-	for _, arg := range args {
-		words = append(words, queue.Quote(arg))
-	}
-	return strings.Join(words, " ")
+	return strings.Join(append(words, lists.Map(args, queue.Quote)...), " ")
 }
 
 // batchOptions make mariadb(1) run its input and nothing else: --binary-mode disables its own commands, such as

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Prefixes of the databases that a restore creates for itself. No site's database has a dot in its name, and no site
@@ -87,11 +88,8 @@ func (s *Server) Read(ctx context.Context, names ...string) (*Content, error) {
 }
 
 // Names returns the names of the sites' databases.
-func Names(sites []*site.Site) (names []string) {
-	for _, of := range sites {
-		names = append(names, of.Database)
-	}
-	return names
+func Names(sites []*site.Site) []string {
+	return lists.Map(sites, func(of *site.Site) string { return of.Database })
 }
 
 // Has reports whether a database has tables and is not half restored. One without tables may be new, or lost.

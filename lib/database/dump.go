@@ -123,8 +123,8 @@ func (s *Server) dumpTo(ctx context.Context, file, name, collation string) (left
 
 // unreadable reports whether a dump has failed because of something in the database, rather than the connection.
 func unreadable(err error) bool {
-	var e *sqlError
-	return errors.As(err, &e) && fault.CodeOf(err) == fault.Failed && !slices.Contains([]string{"1045", "1130", "1698", "2006", "2026"}, e.number)
+	e, ok := errors.AsType[*sqlError](err)
+	return ok && fault.CodeOf(err) == fault.Failed && !slices.Contains([]string{"1045", "1130", "1698", "2006", "2026"}, e.number)
 }
 
 // findUnreadable returns those of the tables or views that cannot be dumped, and the error of the first.
@@ -144,6 +144,11 @@ func (s *Server) findUnreadable(ctx context.Context, name string, tables []strin
 func dumpOptions() []string {
 	return []string{"--single-transaction", "--routines", "--triggers", "--events", "--hex-blob", "--no-tablespaces", "--comments", "--skip-dump-date",
 		"--default-character-set=utf8mb4", maxPacket}
+}
+
+// ignoreTables returns the options with which a dump leaves out tables or views of a database.
+func ignoreTables(database string, tables []string) []string {
+	return lists.Map(tables, func(table string) string { return "--ignore-table=" + database + "." + table })
 }
 
 // runDumper runs mariadb-dump, and gives up if it writes nothing for the time patience. name is for that message.
@@ -195,7 +200,7 @@ func preamble(collation string, left omissions) string {
 
 // writeDump dumps the database name to a file, except for left.
 func (s *Server) writeDump(ctx context.Context, file, name, collation string, left omissions) error {
-	args := lists.Map(slices.Concat(left.views, left.tables), func(table string) string { return "--ignore-table=" + name + "." + table })
+	args := ignoreTables(name, slices.Concat(left.views, left.tables))
 	out := openUpdate(file)
 	defer out.close()
 	if _, err := io.WriteString(out, preamble(collation, left)); err != nil {

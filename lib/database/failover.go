@@ -174,10 +174,7 @@ func (r *Replica) dumpAll(ctx context.Context, path, name string) error {
 	if err != nil {
 		return err
 	}
-	var args []string
-	for _, view := range broken {
-		args = append(args, "--ignore-table="+name+"."+view)
-	}
+	args := ignoreTables(name, broken)
 	to, err := atomicfile.Create(path, 0o600)
 	if err != nil {
 		return err

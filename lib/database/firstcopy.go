@@ -60,9 +60,7 @@ func (s *Server) sendCopy(ctx context.Context, out *json.Encoder) error {
 		if broken[d.Name], _, err = s.findUnreadable(ctx, d.Name, d.views); err != nil {
 			return err
 		}
-		for _, view := range broken[d.Name] {
-			ignore = append(ignore, "--ignore-table="+d.Name+"."+view)
-		}
+		ignore = append(ignore, ignoreTables(d.Name, broken[d.Name])...)
 	}
 
 	accounts, err := s.dumpAccounts(ctx)

@@ -41,7 +41,7 @@ func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
 	} else if s.Port != "3306" {
 		address = net.JoinHostPort(s.Name, s.Port)
 	}
-	password, tls := s.password(of), ""
+	password, tls := s.Password(of), ""
 	if s.tls == nil {
 		tls = "\n[client-mariadb]\n" + optionalTLS + "\n"
 	}

@@ -176,13 +176,13 @@ func TestRestore(t *testing.T) {
 
 		"a new password locks everybody else out": func(f fixture) {
 			of := f.site("leaked", "DO 1")
-			f.admin("CREATE USER leaked@'192.0.2.7' IDENTIFIED BY '" + f.password(of) + "'")
+			f.admin("CREATE USER leaked@'192.0.2.7' IDENTIFIED BY '" + f.Password(of) + "'")
 			defer f.hold(of, "DO 1")()
 			old := f.session(of)
 			of.DatabaseSalt = "salt"
 			f.check(f.LockOut(f.Context(), of, f.content()))
 			f.fails(old.exec(f.Context(), "DO 1"), "ERROR 1045")
-			f.expect("SELECT COUNT(*) FROM mysql.user WHERE User = 'leaked' AND authentication_string = PASSWORD('"+f.password(of)+"')", "2")
+			f.expect("SELECT COUNT(*) FROM mysql.user WHERE User = 'leaked' AND authentication_string = PASSWORD('"+f.Password(of)+"')", "2")
 			f.until("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'leaked'", "0")
 		},
 

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // nobody is the UID of programs that handle customers' SQL on behalf of no particular site.
@@ -41,11 +42,8 @@ func (s *Server) loader(owner, name string, uid uint32) (*session, []string) {
 }
 
 // forAccounts returns a statement for each account of the session's user; format has a %s for the account.
-func (l *session) forAccounts(format string) (statements []string) {
-	for _, from := range l.server.from {
-		statements = append(statements, fmt.Sprintf(format, accountName(l.user, from)))
-	}
-	return statements
+func (l *session) forAccounts(format string) []string {
+	return lists.Map(l.server.from, func(from string) string { return fmt.Sprintf(format, accountName(l.user, from)) })
 }
 
 // retire returns the statements that end all logins of a loader. If it has created views or stored programs, it is
@@ -59,7 +57,7 @@ func (l *session) retire(definer bool) []string {
 
 // customer returns a session as the site's own user, or nil if the customer has changed the password.
 func (s *Server) customer(ctx context.Context, of *site.Site) (*session, error) {
-	l := &session{s, "", of.Database, s.password(of), of.UID}
+	l := &session{s, "", of.Database, s.Password(of), of.UID}
 	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
 	defer cancel()
 	var e *sqlError
@@ -150,9 +148,6 @@ func (l *session) drop(ctx context.Context, list []object) error {
 	if len(list) == 0 {
 		return nil
 	}
-	statements := []string{"SET foreign_key_checks = 0"}
-	for _, o := range list {
-		statements = append(statements, o.drop())
-	}
+	statements := append([]string{"SET foreign_key_checks = 0"}, lists.Map(list, object.drop)...)
 	return l.exec(ctx, statements...)
 }
