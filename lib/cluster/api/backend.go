@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"net"
@@ -26,6 +25,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
 	"iwx/lib/sys/wait"
@@ -114,15 +115,9 @@ func (b *Backend) Offer(o Offer) error {
 	b.revision++
 	s := apiSettings{CA: b.CA.Raw, Claim: o.Claim, Level: o.Level, Listen: next.listen, Revision: b.revision}
 	for _, m := range next.members {
-		for _, addr := range []netip.Addr{m.address, m.connects, m.formerly} {
-			if addr.IsValid() {
-				s.Members = append(s.Members, addr)
-			}
-		}
+		s.Members = append(s.Members, lists.Filter([]netip.Addr{m.address, m.connects, m.formerly}, netip.Addr.IsValid)...)
 	}
-	for _, at := range next.listen {
-		next.listeners = append(next.listeners, o.Listeners[at])
-	}
+	next.listeners = lists.Map(next.listen, func(at netip.AddrPort) *net.TCPListener { return o.Listeners[at] })
 	var err error
 	if s.Serve, err = o.Creds.Pair(); err != nil {
 		return err
@@ -150,7 +145,7 @@ func Listen(dir string, group int) (*net.UnixListener, error) {
 	}
 	defer release()
 	path := filepath.Join(dir, socketName)
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(path); err != nil {
 		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
@@ -189,10 +184,7 @@ func (b *Backend) Serve(ctx context.Context, l *net.UnixListener) error {
 		// Refuse a process of a user who is not in Users.
 		var peer *unix.Ucred
 		if err == nil {
-			err = sockets.Control(conn, func(fd int) (err error) {
-				peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-				return err
-			})
+			peer, err = sockets.PeerProcess(conn)
 		}
 		if err == nil && !slices.Contains(b.Users, peer.Uid) {
 			err = fmt.Errorf("process %d belongs to user %d", peer.Pid, peer.Uid)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -188,8 +189,5 @@ func (l withFiles) Read(p []byte) (int, error) {
 			l.files = append(l.files, os.NewFile(uintptr(fd), "from iwx-queued"))
 		}
 	}
-	if err == nil {
-		err = failed
-	}
-	return n, err
+	return n, cmp.Or(err, failed)
 }

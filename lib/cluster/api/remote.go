@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/mail/guard"
+	"iwx/lib/sys/lists"
 )
 
 // question is the head of a message to iwx-queued. The body of the message is the request's.
@@ -142,10 +143,7 @@ func (r *remote) deliver(a *answerHead, files []*os.File) {
 // useMembers saves the addresses of the members. With a new revision, it forgets which certificates were
 // admitted.
 func (r *remote) useMembers(s *apiSettings) {
-	members := map[netip.Addr]bool{}
-	for _, addr := range s.Members {
-		members[addr] = true
-	}
+	members := lists.Set(s.Members)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.members = members

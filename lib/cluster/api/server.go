@@ -390,8 +390,8 @@ func (s *Server) refuseError(w http.ResponseWriter, r *http.Request, err error) 
 
 // refusalOf returns err if it is a refusal. Else it logs err, and returns a refusal for it.
 func refusalOf(err error, log *slog.Logger, path string) *cluster.Refusal {
-	var refusal *cluster.Refusal
-	if !errors.As(err, &refusal) {
+	refusal, ok := errors.AsType[*cluster.Refusal](err)
+	if !ok {
 		log.Error("a request failed", "path", path, "error", err)
 		refusal = cluster.Refuse(cluster.RefusedFailed, fault.HintOf(err), "the manager cannot handle the request: %v", err)
 	}

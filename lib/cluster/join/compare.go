@@ -11,6 +11,7 @@ import (
 	"iwx/lib/cluster/prereq"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // MaxSkew limits the difference between the clocks of manager and node, so that times in
@@ -177,10 +178,7 @@ func compareName(c Candidate, members []Member) prereq.Check {
 // shared storage would belong to different users on the two servers.
 func compareUsers(manager, node host.Facts) prereq.Check {
 	var conflicts []string
-	uids := map[uint32][]host.User{} // there can be tens of thousands
-	for _, ours := range manager.Users {
-		uids[ours.UID] = append(uids[ours.UID], ours)
-	}
+	uids := lists.Group(manager.Users, func(u host.User) uint32 { return u.UID }) // there can be tens of thousands
 	for _, theirs := range node.Users {
 		for _, ours := range uids[theirs.UID] {
 			if ours.Name != theirs.Name {
@@ -203,10 +201,7 @@ func compareUsers(manager, node host.Facts) prereq.Check {
 // sameNames returns a sentence for each account that has the same name and another id on manager and node. id
 // returns the uid or the gid, and idName says which.
 func sameNames(manager, node []host.User, idName string, id func(host.User) uint32) (conflicts []string) {
-	names := map[string][]host.User{}
-	for _, ours := range manager {
-		names[ours.Name] = append(names[ours.Name], ours)
-	}
+	names := lists.Group(manager, func(u host.User) string { return u.Name })
 	for _, theirs := range node {
 		for _, ours := range names[theirs.Name] {
 			if id(ours) != id(theirs) {

@@ -129,8 +129,7 @@ func (v *Verifier) Verify(ca *x509.Certificate, der []byte, now time.Time) (Memb
 // ExplainManager adds a hint to the error of a connection, if the cause is the manager's
 // certificate.
 func ExplainManager(err error) error {
-	var cert *tls.CertificateVerificationError
-	if !errors.As(err, &cert) {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
 		return err
 	}
 	invalid := x509.CertificateInvalidError{}

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/sockets"
 )
 
@@ -192,10 +193,7 @@ func (b Balance) balancingContainer(ctx context.Context) Result {
 // need.
 func (b Balance) balancedFirewall(ctx context.Context) Result {
 	s := b.Host
-	s.Services = []uint16{}
-	for i := range b.Setup.Policies {
-		s.Services = append(s.Services, b.Setup.Policies[i].Port)
-	}
+	s.Services = lists.Map(b.Setup.Policies, func(p lb.Policy) uint16 { return p.Port })
 	if len(s.Services) == 0 {
 		return skip("no services are being balanced yet")
 	}

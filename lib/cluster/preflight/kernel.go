@@ -89,10 +89,8 @@ func (h Host) sourcePorts(context.Context) Result {
 	if h.EndpointPort != 0 {
 		ports = append(ports, int(h.EndpointPort))
 	}
-	for _, service := range lb.Proxiable() {
-		if port := service.ProxyPort(); port != 0 {
-			ports = append(ports, int(port))
-		}
+	for _, port := range lb.ProxyPorts(lb.Proxiable()) {
+		ports = append(ports, int(port))
 	}
 	slices.Sort(ports)
 	reserved := strings.TrimSpace(h.readFile(reservedFile))

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/sockets"
@@ -67,11 +65,8 @@ const (
 )
 
 func (f *Forwarder) forward(client *net.UnixConn) error {
-	var peer *unix.Ucred
-	if err := sockets.Control(client, func(fd int) (err error) {
-		peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		return err
-	}); err != nil {
+	peer, err := sockets.PeerProcess(client)
+	if err != nil {
 		return err
 	}
 	defer f.count(peer.Uid, -1)
