@@ -10,6 +10,7 @@ import (
 	"text/template"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Compose returns all records of the zone but its SOA: the administrator's, and the defaults that they do
@@ -144,9 +145,7 @@ func (l *sets) has(key Key) bool {
 // its addresses are added as glue.
 func (l *sets) nameServers(name, zone string, cluster *Defaults) {
 	set := Set{Name: name, Type: "NS", TTL: DefaultTTL}
-	for _, n := range cluster.Nameservers {
-		set.Data = append(set.Data, n+".")
-	}
+	set.Data = lists.Map(cluster.Nameservers, func(n string) string { return n + "." })
 	if len(set.Data) == 0 {
 		for _, server := range cluster.Servers {
 			if host := "ns-" + strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(server.Name)); len(server.Addrs) > 0 {
@@ -197,11 +196,8 @@ type Address struct {
 	Addr netip.Addr
 }
 
-func addresses(list []netip.Addr) (out []Address) {
-	for _, addr := range list {
-		out = append(out, Address{addressType(addr), addr.Unmap()})
-	}
-	return out
+func addresses(list []netip.Addr) []Address {
+	return lists.Map(list, func(addr netip.Addr) Address { return Address{addressType(addr), addr.Unmap()} })
 }
 
 func addressType(addr netip.Addr) string {

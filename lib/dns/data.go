@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // field is a kind of field in the data of a record.
@@ -108,10 +109,7 @@ func parseArguments(zone, kind string, words []string) (string, error) {
 	case strings.TrimSpace(joined) == "":
 		return "", fault.Errorf("it is empty")
 	case strings.HasPrefix(joined, `\# `) && !strings.ContainsAny(joined, `;()"`):
-		var generic []word
-		for _, w := range strings.Fields(joined) {
-			generic = append(generic, word{text: w})
-		}
+		generic := lists.Map(strings.Fields(joined), func(w string) word { return word{text: w} })
 		return parseData(kind, generic, zone)
 	}
 

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"iwx/lib/sys/lists"
 )
 
 // DefaultTTL is the TTL of records without one, in seconds. It is short, since addresses follow the
@@ -69,10 +71,7 @@ type Defaults struct {
 // and aliases of all sites. A stored zone is needed if it is imported or named like a site. A name of a site
 // that lies in no zone gets a new one. Zones that the administrator keeps in BIND by hand are left out.
 func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
-	zones, isName := make(map[string]*Zone, len(siteNames)), make(map[string]bool, len(siteNames))
-	for _, name := range siteNames {
-		isName[name] = true
-	}
+	zones, isName := make(map[string]*Zone, len(siteNames)), lists.Set(siteNames)
 	for i := range stored {
 		if z := stored[i]; z.Imported || isName[z.Name] {
 			zones[z.Name] = &z
@@ -137,10 +136,7 @@ func AddTexts(zones []Zone, texts map[string][]string) {
 		if zone == nil {
 			continue
 		}
-		set := Set{Name: strings.TrimSuffix(name, "."+zone.Name), Type: "TXT", TTL: textTTL}
-		for _, text := range list {
-			set.Data = append(set.Data, strconv.Quote(text))
-		}
+		set := Set{Name: strings.TrimSuffix(name, "."+zone.Name), Type: "TXT", TTL: textTTL, Data: lists.Map(list, strconv.Quote)}
 		zone.Texts = append(zone.Texts, set)
 	}
 }

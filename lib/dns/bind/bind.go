@@ -115,10 +115,10 @@ func Find(root string, now func() time.Time) *Server {
 	below := func(p string) string { return filepath.Join("/", root, p) }
 	f := host.FamilyOf(root).DNS
 	l := layout{below(f.Config), below(f.Include), below(f.Dir), below(f.Zones), below(f.Copies), below(f.RNDC)}
-	if !exists(l.config) {
+	if !atomicfile.Exists(l.config) {
 		return nil
 	}
-	if !exists(l.include) {
+	if !atomicfile.Exists(l.include) {
 		l.include = l.config
 	}
 	return &Server{layout: l, Root: root, Now: now, Command: Command, catalogWait: fetchLimit}
@@ -209,7 +209,7 @@ func (p *Plan) Serve(ctx context.Context) (Refused, error) {
 func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 	path := s.zoneFile(z.Name)
 	old, err := atomicfile.ReadText(path)
-	if err != nil || old == "" || exists(s.pendingFile()) {
+	if err != nil || old == "" || atomicfile.Exists(s.pendingFile()) {
 		return false
 	}
 	changed := write{path: path, text: z.nextText(old, s.Now()), mode: 0o644, zone: z.Name}
@@ -281,13 +281,13 @@ func (s *Server) FollowChange(want *Secondary) (change string, err error) {
 // Leave removes the include lines, configuration files and zones of iwx from BIND. named goes on serving the
 // administrator's zones.
 func (s *Server) Leave(ctx context.Context) error {
-	p := &fileChanges{pending: exists(s.pendingFile())}
+	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	o, err := s.readOptions()
 	if err != nil {
 		return err
 	}
 	for _, path := range []string{o.includedBy[s.options()], o.includedBy[s.ours()], s.include} {
-		if !exists(path) {
+		if !atomicfile.Exists(path) {
 			continue // it was removed, and our lines with it
 		}
 		if err := p.edit(path, s.withoutIncludes); err != nil {
@@ -295,7 +295,7 @@ func (s *Server) Leave(ctx context.Context) error {
 		}
 	}
 	for _, path := range []string{s.ours(), s.options()} {
-		if exists(path) {
+		if atomicfile.Exists(path) {
 			p.remove(path)
 			p.conf = true
 		}

@@ -325,7 +325,7 @@ func TestFaults(t *testing.T) {
 	refuses("zone b.example is not valid and was left unchanged: line 6: www.b.example: CNAME and other data; see iwx-dns export b.example",
 		zoneOf("a.example", "192.0.2.80"), bad("b.example"))
 	same("a bad zone")
-	if exists(c.manager.zoneFile("b.example")) {
+	if atomicfile.Exists(c.manager.zoneFile("b.example")) {
 		t.Error("a bad zone was written")
 	}
 

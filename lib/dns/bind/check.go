@@ -92,8 +92,8 @@ func (s *Server) check(ctx context.Context, texts map[string]string) (Refused, e
 		return nil, err
 	}
 	_, err = s.Command(ctx, "named-checkconf", "-z", file)
-	var failure *programError
-	if !errors.As(err, &failure) || ctx.Err() != nil {
+	failure, ok := errors.AsType[*programError](err)
+	if !ok || ctx.Err() != nil {
 		return refused, err
 	}
 

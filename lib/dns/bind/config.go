@@ -1,6 +1,7 @@
 package bind
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -52,9 +53,7 @@ func (p *parser) statements() (list []statement) {
 		case "{":
 			inside := p.at
 			st.block = append(st.block, p.statements()...)
-			if st.inside == 0 {
-				st.inside = inside
-			}
+			st.inside = cmp.Or(st.inside, inside)
 		default:
 			st.words = append(st.words, strings.Trim(word, `"`))
 		}

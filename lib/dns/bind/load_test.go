@@ -86,7 +86,7 @@ func TestInterruptedReconfig(t *testing.T) {
 		if _, err := c.manager.Serve(ctx, &c.primary); err == nil || strings.Contains(err.Error(), "is not valid") != (how == "invalid") {
 			t.Errorf("%s: %v", how, err)
 		}
-		if pending := exists(c.manager.pendingFile()); pending == (how == "invalid") {
+		if pending := atomicfile.Exists(c.manager.pendingFile()); pending == (how == "invalid") {
 			t.Fatalf("%s: pending is %t", how, pending)
 		}
 		c.manager.Command = Command

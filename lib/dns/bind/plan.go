@@ -69,11 +69,6 @@ func (p *fileChanges) String() string {
 	return strings.Join(parts, ", ")
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
 // file plans to write a file, unless it has that text and mode already. It reports whether the file will
 // change.
 func (p *fileChanges) file(path, text string, mode fs.FileMode) (bool, error) {
@@ -161,7 +156,7 @@ func (s *Server) configure(p *fileChanges, conf string, render func(options) str
 // files and catalog. It leaves out a zone for which the administrator has a statement, since BIND accepts no
 // second one. A refused zone keeps its file, or is left out if it has none.
 func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
-	p := &fileChanges{pending: exists(s.pendingFile())}
+	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	list, err := s.statements()
 	if err != nil {
 		return nil, err
@@ -173,7 +168,7 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 	want := *primary
 	refused := func(z Zone) bool { return primary.Refused[z.Name] != "" }
 	want.Zones = slices.DeleteFunc(slices.Clone(primary.Zones), func(z Zone) bool {
-		return byHand[z.Name] || refused(z) && !exists(s.zoneFile(z.Name))
+		return byHand[z.Name] || refused(z) && !atomicfile.Exists(s.zoneFile(z.Name))
 	})
 	for _, z := range want.Zones {
 		if err := checkName(z.Name); err != nil {
@@ -234,7 +229,7 @@ func (s *Server) planRemoval(p *fileChanges, kept []Zone) {
 
 // planSecondary plans what a secondary needs.
 func (s *Server) planSecondary(want *Secondary) (*fileChanges, error) {
-	p := &fileChanges{pending: exists(s.pendingFile())}
+	p := &fileChanges{pending: atomicfile.Exists(s.pendingFile())}
 	return p, s.configure(p, s.renderSecondary(secondaryConf, want), func(o options) string {
 		// A node fetches a batch of zones in seconds: by default, named asks for 20 a second and
 		// fetches 2 at a time.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"iwx/lib/sys/lists"
 )
 
 // heading begins each file that is made here.
@@ -122,10 +124,7 @@ func (o options) notSetAlready(statements ...string) (text string) {
 // zones, whatever the options of a node say.
 func (p *Primary) catalog() Zone {
 	const refresh, retry, expire = 60, 10, 60 * 24 * 3600 // seconds, RFC 1035 §3.3.13
-	members := slices.Clone(p.Others)
-	for _, z := range p.Zones {
-		members = append(members, z.Name)
-	}
+	members := append(lists.Map(p.Zones, func(z Zone) string { return z.Name }), p.Others...)
 	slices.Sort(members)
 	members = slices.Compact(members)
 	records := make([]byte, 0, 80*len(members))

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/systemd"
@@ -39,8 +40,8 @@ func (e *programError) Unwrap() error { return e.err }
 
 // killed reports whether a signal has ended the program, so that it has no result.
 func (e *programError) killed() bool {
-	var exit *exec.ExitError
-	return errors.As(e.err, &exit) && !exit.Exited()
+	exit, ok := errors.AsType[*exec.ExitError](e.err)
+	return ok && !exit.Exited()
 }
 
 // Command runs a program for Server.Command, with an empty standard input and in the C locale. It
@@ -73,7 +74,7 @@ func (s *Server) run(ctx context.Context, name string, args ...string) (string, 
 
 // ask sends named a command, rndc(8), and returns the answer.
 func (s *Server) ask(ctx context.Context, words ...string) (string, error) {
-	if exists(s.rndc) {
+	if atomicfile.Exists(s.rndc) {
 		words = append([]string{"-c", s.rndc}, words...)
 	}
 	return s.run(ctx, "rndc", words...)
