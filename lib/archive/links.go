@@ -16,6 +16,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // links is the part of an unpacker that decides on links. An absolute link can only be judged once the old home is
@@ -56,9 +57,7 @@ func (u *unpacker) learn(name, base string) {
 			OldHome string `json:"old_home"`
 		}
 		if json.Unmarshal(input.Text(data), &a) == nil && a.OldHome != "" {
-			for _, dir := range site.OldHomePaths(path.Clean(a.OldHome)) {
-				u.homes = append(u.homes, oldHome(dir))
-			}
+			u.homes = append(u.homes, lists.Map(site.OldHomePaths(path.Clean(a.OldHome)), oldHome)...)
 		}
 		return
 	}

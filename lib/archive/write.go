@@ -21,6 +21,7 @@ import (
 
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // A Writer writes an archive that Unpack accepts. Call Account first, and Close last.
@@ -75,9 +76,7 @@ func (w *Writer) Account(a *Account) error {
 		return fault.New(fault.Failed, "the account %s cannot be exported: %w", a.User, err)
 	}
 	if a.OldHome != "" {
-		for _, dir := range site.OldHomePaths(a.OldHome) {
-			w.homes = append(w.homes, oldHome(dir))
-		}
+		w.homes = append(w.homes, lists.Map(site.OldHomePaths(a.OldHome), oldHome)...)
 	}
 	if err := w.tar.WriteHeader(&tar.Header{Name: AccountFile, Mode: 0o600, Size: int64(len(data) + 1), ModTime: time.Unix(1, 0)}); err != nil {
 		return err

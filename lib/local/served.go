@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"iwx/lib/queue"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/host"
 )
 
@@ -61,8 +62,7 @@ func (s *Server) ServedTo() (p queue.Position, err error) {
 
 // IsCleared reports whether this manager may serve without asking its peers, because it has served since its boot.
 func (s *Server) IsCleared() bool {
-	_, err := os.Stat(s.Served)
-	return err == nil
+	return atomicfile.Exists(s.Served)
 }
 
 // Clear lets this manager serve without asking its peers, until its next boot.

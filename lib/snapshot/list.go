@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
@@ -206,9 +207,7 @@ func (r *Repository) find(ctx context.Context, paths []string, in []Snapshot) (l
 	for _, s := range in {
 		args = append(args, "--snapshot", s.ID)
 	}
-	for _, p := range paths {
-		args = append(args, patternBelow(p))
-	}
+	args = append(args, lists.Map(paths, patternBelow)...)
 	tallies := map[string]tally{}
 	err = r.restic(ctx, call{args: args, stdout: func(out io.Reader) error {
 		d := json.NewDecoder(out)

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/database"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Saved describes a new snapshot.
@@ -47,11 +48,8 @@ func (r *Repository) Save(ctx context.Context, paths []string, partial bool) (*S
 }
 
 // relative returns paths relative to the root directory, so that --root does not become part of them.
-func relative(paths []string) (list []string) {
-	for _, path := range paths {
-		list = append(list, strings.TrimPrefix(path, "/"))
-	}
-	return list
+func relative(paths []string) []string {
+	return lists.Map(paths, func(path string) string { return strings.TrimPrefix(path, "/") })
 }
 
 func (r *Repository) backup(ctx context.Context, paths []string, options ...string) (*Saved, error) {

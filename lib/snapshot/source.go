@@ -14,6 +14,8 @@ import (
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/lists"
 )
 
 // Work is the directory for temporary files on the manager. It is not in restic's cache, which restic never backs up.
@@ -37,13 +39,9 @@ func HasMail(dir string) (bool, error) {
 
 // Source returns the paths that a snapshot contains: those of the shares, the mailboxes and the state backup, if they
 // exist.
-func Source(server *local.Server) (paths []string) {
-	for _, path := range append(server.Config.Storage.Paths(), mailserver.Mailboxes, StateBackup) {
-		if _, err := os.Stat(filepath.Join("/", server.Root, path)); err == nil {
-			paths = append(paths, path)
-		}
-	}
-	return paths
+func Source(server *local.Server) []string {
+	paths := append(server.Config.Storage.Paths(), mailserver.Mailboxes, StateBackup)
+	return lists.Filter(paths, func(path string) bool { return atomicfile.Exists(filepath.Join("/", server.Root, path)) })
 }
 
 // LostSites returns the sites whose files are missing on the manager.

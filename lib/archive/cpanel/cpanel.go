@@ -19,6 +19,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // home is where the user's files are until the translation ends.
@@ -108,9 +109,7 @@ func (t *translator) readUser() {
 	} else {
 		t.skip("cp/%s has no STARTDATE, so a newer archive cannot refresh this account", a.User)
 	}
-	for _, dir := range t.lines("homedir_paths") {
-		t.oldHomes = append(t.oldHomes, path.Clean(dir))
-	}
+	t.oldHomes = append(t.oldHomes, lists.Map(t.lines("homedir_paths"), path.Clean)...)
 	t.oldHomes = append(t.oldHomes, "/home/"+a.User)
 	// Root creates a link there, so it must not be the home of somebody else.
 	if dir := t.oldHomes[0]; archive.IsOldHome(dir) && path.Base(dir) == a.User {

@@ -14,6 +14,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // disabled begins a line that would not work here.
@@ -79,10 +80,7 @@ func shown(name string) string { return "~" + strings.TrimPrefix(name, home) }
 // siteAt returns the first site whose document root is dir, or nil.
 func (t *translator) siteAt(dir string) *archive.Site {
 	docroot := site.HomeName + strings.TrimPrefix(dir, home)
-	if i := slices.IndexFunc(t.account.Sites, func(s archive.Site) bool { return s.Docroot == docroot }); i >= 0 {
-		return &t.account.Sites[i]
-	}
-	return nil
+	return lists.Find(t.account.Sites, func(s archive.Site) bool { return s.Docroot == docroot })
 }
 
 var serverPath = input.Pattern(`(?m)^[ \t]*[\w.]+[ \t]*=[ \t"']*/(var/cpanel|opt/cpanel|opt/alt)/`)
@@ -221,10 +219,7 @@ func (t *translator) denyScripts(dir string, extensions []string) string {
 		return t.ctx.Err()
 	}))
 	if len(patterns) > most {
-		patterns = nil
-		for _, ext := range extensions {
-			patterns = append(patterns, `(?i)\.`+quoted(ext)+`(\.|$)`)
-		}
+		patterns = lists.Map(extensions, func(ext string) string { return `(?i)\.` + quoted(ext) + `(\.|$)` })
 	}
 	slices.Sort(patterns)
 	var out strings.Builder

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/archive"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // A vhost has what else cPanel knows of a site.
@@ -52,9 +53,7 @@ func scalar(n *yaml.Node) string {
 
 func sequence(n *yaml.Node) (list []string) {
 	if n != nil && n.Kind == yaml.SequenceNode {
-		for _, item := range n.Content {
-			list = append(list, scalar(item))
-		}
+		list = lists.Map(n.Content, scalar)
 	}
 	return list
 }
@@ -73,9 +72,7 @@ func (t *translator) readSites() {
 	index := t.document("userdata/main")
 	main := t.domain(cmp.Or(scalar(index["main_domain"]), t.settings["DNS"]))
 	domains := map[string][]string{main: {main}} // by virtual host
-	for _, name := range sequence(index["parked_domains"]) {
-		domains[main] = append(domains[main], t.domain(name))
-	}
+	domains[main] = append(domains[main], lists.Map(sequence(index["parked_domains"]), t.domain)...)
 	for _, name := range sequence(index["sub_domains"]) {
 		if name = t.domain(name); name != main {
 			domains[name] = nil

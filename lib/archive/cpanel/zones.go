@@ -9,6 +9,7 @@ import (
 	"iwx/lib/mail"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // addresses is a set of IP addresses.
@@ -175,10 +176,7 @@ func (t *translator) translateZones() {
 		}
 
 		// An empty set hides a record that the cluster would add.
-		has := map[dns.Key]bool{}
-		for _, set := range kept.Sets {
-			has[set.Key()] = true
-		}
+		has := lists.Set(lists.Map(kept.Sets, func(set dns.Set) dns.Key { return set.Key() }))
 		hide := func(name, kind string) {
 			if !has[dns.Key{Name: name, Type: kind}] {
 				kept.Sets = append(kept.Sets, dns.Set{Name: name, Type: kind})

@@ -193,12 +193,7 @@ func VoidFor(ctx context.Context, store *state.Store, seq uint64, node string) (
 
 // VoidOf returns the void record (skip, done or cancel) of an entry that applies to the node, or nil.
 func VoidOf(voids []state.Void, node string) *state.Void {
-	for i := range voids {
-		if voids[i].Node == "" || voids[i].Node == node {
-			return &voids[i]
-		}
-	}
-	return nil
+	return lists.Find(voids, func(v state.Void) bool { return v.Node == "" || v.Node == node })
 }
 
 // isRolling reports whether an entry runs on a few nodes at a time; false if it cannot be read.

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -94,11 +95,8 @@ func (r *Reader) Close() {
 }
 
 // Servers returns the names of all servers.
-func (r *Reader) Servers() (names []string) {
-	for _, s := range r.sources {
-		names = append(names, s.name)
-	}
-	return names
+func (r *Reader) Servers() []string {
+	return lists.Map(r.sources, func(s *source) string { return s.name })
 }
 
 // Begin returns the lines that the logs have so far, sorted by time. It waits until all reachable servers

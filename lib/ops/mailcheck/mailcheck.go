@@ -53,7 +53,7 @@ func Run(ctx context.Context, server *local.Server, directory *mail.Directory, o
 		server: server, directory: directory,
 		inside: &dns.Defaults{Servers: cluster.Servers(), Mail: cluster.MailAddresses()},
 		domain: domain, resolver: newResolver(server), defaults: defaults, outgoing: outgoing,
-		backups: maildns.BackupServers(ctx, server, defaults.Servers),
+		backups: maildns.BackupServers(server, defaults.Servers),
 	}
 	d.checkNames(ctx)
 	if o.Outside != "" {

@@ -72,7 +72,7 @@ func records(domain, key string, inbound, outgoing []netip.Addr, backups []dns.H
 }
 
 // BackupServers returns the nodes in mail.backup_mx.
-func BackupServers(ctx context.Context, server *local.Server, servers []dns.Host) (list []dns.Host) {
+func BackupServers(server *local.Server, servers []dns.Host) (list []dns.Host) {
 	for _, name := range server.Config.Mail.BackupMX {
 		if i := slices.IndexFunc(servers, func(s dns.Host) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
 			list = append(list, servers[i])
@@ -97,7 +97,7 @@ func Read(ctx context.Context, server *local.Server, defaults *dns.Defaults) (*C
 		return nil, err
 	}
 	sources := append(outgoing.Public(server.Config.Cluster), defaults.Managers.Present[1:]...) // the standby sends after a takeover
-	return &Cluster{defaults, sources, BackupServers(ctx, server, defaults.Servers)}, nil
+	return &Cluster{defaults, sources, BackupServers(server, defaults.Servers)}, nil
 }
 
 // SPFTerms returns what an SPF record needs to allow the cluster, each mechanism after a space.

@@ -115,8 +115,8 @@ func (j *joining) join() error {
 		}
 
 		// Name every check that failed on the manager.
-		var refusal *cluster.Refusal
-		if !errors.As(err, &refusal) {
+		refusal, ok := errors.AsType[*cluster.Refusal](err)
+		if !ok {
 			return err
 		}
 		j.PrintWarnings(refusal.Checks)

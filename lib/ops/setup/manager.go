@@ -47,10 +47,8 @@ func (here *Host) NFSServerStep() Step {
 			return len(missing) == 0, err
 		},
 		do: func() error {
-			if err := (packages.Manager{Family: family}).Install(here.Ctx, names...); err != nil {
-				return fault.Hint(err, "%s\nor continue without it: --ignore nfs-server", cmp.Or(fault.HintOf(err), "run this again"))
-			}
-			return nil
+			err := packages.Manager{Family: family}.Install(here.Ctx, names...)
+			return fault.Hint(err, "%s\nor continue without it: --ignore nfs-server", cmp.Or(fault.HintOf(err), "run this again"))
 		},
 	}
 }

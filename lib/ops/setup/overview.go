@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Overview has a line for each part of the cluster: what it has, coloured by its worst condition, or how to set it up.
@@ -114,10 +116,7 @@ func (o *overview) balancing() (human.Mark, error) {
 	limited, cancel := fault.WithTimeout(o.ctx, askLimit, "asking the load balancer")
 	defer cancel()
 	list, err := balancer.Conditions(limited, o.Server)
-	var vips []string
-	for _, v := range setup.VIPs {
-		vips = append(vips, v.Addr.String())
-	}
+	vips := lists.Map(setup.Addrs(), netip.Addr.String)
 	return withWorst(human.Count(len(setup.Policies), "service", "services")+" at "+human.JoinAtMost(vips, 2), list), fault.ExplainTimeout(limited, err)
 }
 

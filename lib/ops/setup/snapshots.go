@@ -130,11 +130,7 @@ func (r *inspection) isSnapshotLate(last state.Snapshot) bool {
 
 // LostFiles says whose files are missing.
 func LostFiles(lost []*site.Site) string {
-	names := make([]string, len(lost))
-	for i, s := range lost {
-		names[i] = s.Domain
-	}
-	return "the files of " + human.Count(len(lost), "site", "sites") + " are missing: " + human.JoinAtMost(names, 10)
+	return "the files of " + human.Count(len(lost), "site", "sites") + " are missing: " + human.JoinAtMost(site.Domains(lost), 10)
 }
 
 // The message about missing mailboxes, and the next steps.

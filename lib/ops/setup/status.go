@@ -27,6 +27,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -83,9 +84,7 @@ func (r *inspection) add(kind, state string, severity condition.Severity, detail
 
 // addHere adds conditions that have the name of this server, without it.
 func (r *inspection) addHere(list []condition.Condition) {
-	for _, c := range list {
-		r.Own = append(r.Own, c.Here())
-	}
+	r.Own = append(r.Own, lists.Map(list, condition.Condition.Here)...)
 }
 
 // collect fills in the status.
@@ -283,10 +282,7 @@ func (r *inspection) reportExports(doc converge.Document) {
 	if len(exports) == 0 {
 		return
 	}
-	paths := make([]string, len(exports))
-	for i, e := range exports {
-		paths[i] = e.Path
-	}
+	paths := lists.Map(exports, func(e nfs.Export) string { return e.Path })
 	r.Exports = human.Mark{Text: strings.Join(paths, " ") + " to " + human.Count(exports[0].Clients, "node", "nodes"), Level: human.Good}
 	if exports[0].Clients == 0 {
 		return

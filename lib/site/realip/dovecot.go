@@ -39,8 +39,7 @@ func (d dovecot) serves(ctx context.Context) bool {
 	if _, err := os.Stat(d.config()); err != nil || missing != nil {
 		return false
 	}
-	_, err := os.Stat(d.file())
-	return err == nil || d.speaks(ctx)
+	return atomicfile.Exists(d.file()) || d.speaks(ctx)
 }
 
 // speaks reports whether Dovecot has the protocol of the service. It returns true if the configuration

@@ -171,8 +171,7 @@ func (a *Applier) pendingFile(item converge.Item, p program) string {
 }
 
 func (a *Applier) isPending(item converge.Item, p program) bool {
-	_, err := os.Stat(a.pendingFile(item, p))
-	return err == nil
+	return atomicfile.Exists(a.pendingFile(item, p))
 }
 
 // programs returns the programs that provide a service on this server.

@@ -27,11 +27,6 @@ func (s sshd) passwords() string     { return s.at("etc/ssh/iwx-passwords") } //
 func (s sshd) passwordUsers() string { return filepath.Join(s.passwords(), "users") }
 func (s sshd) hashes() string        { return filepath.Join(s.passwords(), "hashes") } // lines of USER:HASH
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
 // pamMark ends the lines of iwx in the PAM configuration.
 const pamMark = " # iwx-site-files(7)\n"
 
@@ -67,7 +62,7 @@ func (s sshd) pamText(allowed bool) (is, want string, err error) {
 // PasswordsAllowed reports whether AllowPasswords and a Put after it are in effect.
 func PasswordsAllowed(root string) (bool, error) {
 	is, want, err := sshd(root).pamText(true)
-	return is == want && exists(sshd(root).hashes()), err
+	return is == want && atomicfile.Exists(sshd(root).hashes()), err
 }
 
 // AllowPasswords allows or forbids logins with the passwords of sites. Call Put afterwards. Repeating it is safe.
@@ -89,7 +84,7 @@ func AllowPasswords(root string, allowed bool) error {
 // passwordFiles returns the path and the text of each file for the passwords of these sites; none if passwords are
 // not allowed.
 func (s sshd) passwordFiles(specs []site.Spec) [][2]string {
-	if !exists(s.passwords()) {
+	if !atomicfile.Exists(s.passwords()) {
 		return nil
 	}
 	byUser := map[string]string{}

@@ -28,6 +28,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/process"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -185,7 +186,7 @@ func textOf(spec *site.Spec) string { return strings.Join(append(slices.Clone(sp
 // one such user for tests. Both are "" if there is none. Users without a shell get only SFTP, in a chroot.
 // The blocks override the administrator's settings, such as AllowUsers.
 func (s sshd) render(specs []site.Spec) (text, user string) {
-	passwords := exists(s.passwords())
+	passwords := atomicfile.Exists(s.passwords())
 	blocks := map[string]string{} // by user; a site that is Deleted counts only if the user has no other
 	start := startDirectories(specs)
 	for i := range specs {
@@ -196,10 +197,7 @@ func (s sshd) render(specs []site.Spec) (text, user string) {
 	if user == "" {
 		return "", ""
 	}
-	users := map[string][]string{} // by block
-	for _, name := range slices.Sorted(maps.Keys(blocks)) {
-		users[blocks[name]] = append(users[blocks[name]], name)
-	}
+	users := lists.Group(slices.Sorted(maps.Keys(blocks)), func(name string) string { return blocks[name] }) // by block
 	var b strings.Builder
 	b.WriteString("# The users of sites. iwx-site(8) overwrites this file.\n")
 	for _, block := range slices.SortedFunc(maps.Keys(users), shellsFirst) {
@@ -258,8 +256,7 @@ func (s sshd) write(text string) error {
 
 func (s sshd) installed() bool {
 	_, missing := exec.LookPath("sshd")
-	_, err := os.Stat(s.config())
-	return missing == nil && err == nil
+	return missing == nil && atomicfile.Exists(s.config())
 }
 
 // Check fails if users of sites could not log in by SFTP. The hint is a command that repairs it.

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // entryName is an entry as given on the command line: its number in the log, EPOCH:SEQ, or h and a
@@ -49,10 +50,8 @@ func findHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, erro
 	if err != nil {
 		return nil, err
 	}
-	for i := range helds {
-		if helds[i].ID == id {
-			return &helds[i], nil
-		}
+	if h := lists.Find(helds, func(h state.Held) bool { return h.ID == id }); h != nil {
+		return h, nil
 	}
 	return nil, fault.Hint(fault.New(fault.Failed, "there is no held command %s", heldName(id)), "iwx-queue list")
 }

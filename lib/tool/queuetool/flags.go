@@ -19,6 +19,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
@@ -139,8 +140,7 @@ func withoutPath(err error) error {
 // in the same way.
 func hasProgram(name string) bool {
 	if strings.Contains(name, "/") {
-		_, err := os.Stat(name)
-		return err == nil
+		return atomicfile.Exists(name)
 	}
 	for dir := range strings.SplitSeq("/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", ":") {
 		if info, err := os.Stat(filepath.Join(dir, name)); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {

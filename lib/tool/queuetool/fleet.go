@@ -92,10 +92,7 @@ func (f *fleet) progress(targets queue.Targets, seq uint64, voids []state.Void, 
 			continue
 		}
 		counts.total++
-		var last *state.Attempt
-		if j := slices.IndexFunc(attempts, func(a state.Attempt) bool { return a.Node == n.ID }); j >= 0 {
-			last = &attempts[j]
-		}
+		last := lists.Find(attempts, func(a state.Attempt) bool { return a.Node == n.ID })
 		switch blocked, void := n.Status.Blocked, await.VoidOf(voids, n.ID); {
 		case n.Settled(seq) && (hasReplayed(n, void, last) || void.Disposition == queue.Completed):
 			counts.done++

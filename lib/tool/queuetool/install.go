@@ -71,8 +71,8 @@ func shell(c *cli.Context, line string) error {
 // code.
 func runShell(cmd *exec.Cmd, line string) error {
 	err := cmd.Run()
-	var exit *exec.ExitError
-	if !errors.As(err, &exit) {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
 		return err
 	}
 	code, err := held.ExitStatus(exit.ProcessState, err)

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 type listVerb struct {
@@ -45,8 +46,7 @@ func (v *listVerb) Run(c *cli.Context, server anyServer) error {
 	}
 	l := &lister{
 		ctx: c, server: server.Server, fleet: f, people: v.Output.Human(),
-		all: server.IsManager() && v.Node == "", voids: map[uint64][]state.Void{},
-	}
+		all: server.IsManager() && v.Node == ""}
 	table := cli.Table[listed]{Singular: "entry", Plural: "entries", Columns: []cli.Column[listed]{
 		{Name: "entry", Value: func(l listed) any { return l.name }},
 		{Name: "state", Value: func(l listed) any { return l.state }},
@@ -106,9 +106,7 @@ func (l *lister) fill(v *listVerb) error {
 	if err != nil {
 		return err
 	}
-	for _, void := range voids {
-		l.voids[void.Seq] = append(l.voids[void.Seq], void)
-	}
+	l.voids = lists.Group(voids, func(v state.Void) uint64 { return v.Seq })
 	limit := v.Output.Limit(v.Limit, 20)
 	if v.All || v.Pending && v.Limit == nil {
 		limit = 0

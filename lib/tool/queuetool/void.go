@@ -14,6 +14,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // voidArgs has the arguments of skip and done.
@@ -162,11 +163,9 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	for i := range voids {
-		if voids[i].Disposition == queue.Cancelled {
-			c.Notef("entry %d is already cancelled, %s", r.Seq, saidBy(&voids[i]))
-			return nil
-		}
+	if void := lists.Find(voids, func(v state.Void) bool { return v.Disposition == queue.Cancelled }); void != nil {
+		c.Notef("entry %d is already cancelled, %s", r.Seq, saidBy(void))
+		return nil
 	}
 	nodes, err := server.Store.Statuses(c)
 	if err != nil {

@@ -49,7 +49,7 @@ func Commit(ctx context.Context, editor *sites.Editor, ch *sites.Change, done st
 		editor.WarnIfDown("nodes will apply the change once it is running")
 	}
 	if len(ch.NewDatabases) == 1 && ch.Content == nil {
-		NoteLogin(ctx, editor.Server, ch.NewDatabases[0])
+		NoteLogin(editor.Server, ch.NewDatabases[0])
 	}
 	return op.Seq, nil
 }
@@ -75,7 +75,7 @@ func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) e
 }
 
 // NoteLogin says where the login for the database of a site is, and what to do with it.
-func NoteLogin(ctx context.Context, server *local.Server, s *site.Site) {
+func NoteLogin(server *local.Server, s *site.Site) {
 	server.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, database.LoginFile(s)) + "; for WordPress, see iwx-wordpress(7)")
 }
 
@@ -132,7 +132,7 @@ func Edit(ctx context.Context, server *local.Server, name, done string, w await.
 		if err := p.RepairLogin(&spec.Site); err != nil {
 			return err
 		}
-		NoteLogin(ctx, server, p.Repaired(&spec.Site))
+		NoteLogin(server, p.Repaired(&spec.Site))
 	}
 	if !changes {
 		return nil

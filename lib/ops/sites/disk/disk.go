@@ -4,6 +4,7 @@ package disk
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -88,9 +89,7 @@ func Measure(ctx context.Context, server *local.Server, now func() time.Time, wa
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if first == nil {
-			first = failed
-		}
+		first = cmp.Or(first, failed)
 		err := update(server, func(f Figures) {
 			maps.DeleteFunc(f, func(user string, _ Usage) bool { return users[user] == nil })
 			for i, user := range some {

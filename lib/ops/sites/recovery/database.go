@@ -32,9 +32,7 @@ func dumpDatabases(ctx context.Context, here *local.Server) error {
 		return ctx.Err()
 	}
 	var failed fault.List
-	if err != nil {
-		failed.Add(err)
-	}
+	failed.Add(err)
 	for _, o := range outcomes {
 		sites.WarnBroken(here.Warnf, o.Site.Database, o.BrokenViews)
 		if o.Err != nil {

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Ignored returns the rules in files such as .htaccess that close paths of a site, and that its virtual host
@@ -66,10 +67,7 @@ func OfferOwn(domain string) string { return "iwx-site edit " + domain + " --hta
 // first rule that --close accepts, and the one that enforces all.
 func NotClosed(domain string, rules []webconf.Rule) (what, hint string) {
 	const most = 3
-	names := make([]string, len(rules))
-	for i := range rules {
-		names[i] = rules[i].String()
-	}
+	names := lists.Map(rules, webconf.Rule.String)
 	hint = "deny them with iwx-site edit --close"
 	for _, r := range rules {
 		if site.CheckClosed(r.Pattern) == nil {

@@ -2,6 +2,7 @@
 package templatecheck
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -33,10 +34,7 @@ func Run(ctx context.Context, server *local.Server, names []string) ([]Result, e
 		if slices.ContainsFunc(list, func(t vhost.Template) bool { return t.Name == name }) {
 			continue
 		}
-		syntax := render.Syntax(server)
-		if syntax == "" {
-			syntax = vhost.Syntaxes()[0]
-		}
+		syntax := cmp.Or(render.Syntax(server), vhost.Syntaxes()[0])
 		_, err := vhost.FindTemplate(server.Root, name, syntax) // its error lists the templates
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Zones are the zones of the cluster.
@@ -89,10 +90,7 @@ func related(ctx context.Context, store *state.Store, names []string) (sites []s
 
 // Find returns the zone of a domain; nil if there is none.
 func (z *Zones) Find(domain string) *dns.Zone {
-	if i := slices.IndexFunc(z.List, func(o dns.Zone) bool { return o.Name == domain }); i >= 0 {
-		return &z.List[i]
-	}
-	return nil
+	return lists.Find(z.List, func(o dns.Zone) bool { return o.Name == domain })
 }
 
 // Named returns the zone that a command-line argument names. If there is none, the error's hint says how to
@@ -167,10 +165,7 @@ func CheckNames(ctx context.Context, server *local.Server, names, former []strin
 		return false, err
 	}
 	// Compute the zones after the change, and check that those with the new names can be rendered.
-	changed := map[string]bool{}
-	for _, name := range former {
-		changed[name] = true
-	}
+	changed := lists.Set(former)
 	others := slices.DeleteFunc(present, func(name string) bool { return changed[name] })
 	list, err := desired.ZonesOf(ctx, server, slices.Concat(names, others), edited)
 	if err != nil {
