@@ -12,6 +12,7 @@ import (
 // The pages of site-cached.txtar. All show who the application takes the visitor for, and differ in their headers.
 const visitedPaths = `/ /index.php?plain /index.php?plain&page=2 /index.php?cart /index.php?private /index.php?second-private
 	/index.php?expired /index.php?language /index.php?agent /index.php?office /index.php?office-redirect /index.php?cors
+	/index.php?invalid-date /index.php?wrong-weekday
 	/index.php?missing /index.php?attachment /index.php/account.css /office/ /office/list.txt /members/ /style.css`
 
 // identities returns a header for each way in which a visitor can be somebody, or get a different page.
@@ -24,7 +25,7 @@ func identities() []string {
 		"Accept: application/json", "Accept: text/html,*/*;q=0.8", "Accept-Language: de", "Accept-Language: fr",
 		"User-Agent: Phone Mobile", "User-Agent: Crawler", "Origin: https://other.example", "X-Requested-With: XMLHttpRequest",
 		"X-Iwx-Site: other", "X-Iwx-Step: first", "X-Iwx-Failed: 1", "X-Iwx-Client: 127.0.0.10", "X-Forwarded-For: 127.0.0.10",
-		"Cache-Control: no-cache", "If-None-Match: current",
+		"Cache-Control: no-cache", "If-None-Match: current", "Accept: text/html,image/webp", "User-Agent: iPhone Mobile",
 	}
 }
 

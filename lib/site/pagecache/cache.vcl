@@ -17,7 +17,7 @@ import vsthrottle;
 {{- /* The request headers that are left out of a fetch. Every header that is named nowhere may be a credential. */}}
 {{- define "ignored" -}}
 Accept-(Charset|Language)|Cache-Control|Connection|Keep-Alive|DNT|From|Pragma|Priority|Referer|Save-Data|TE|Via
-{{- ""}}|Upgrade-Insecure-Requests|Purpose|Sec-(CH-[\w-]+|Fetch-\w+|GPC|Purpose)|X-Iwx-Server
+{{- ""}}|Upgrade-Insecure-Requests|Purpose|Sec-(CH-[\w-]+|Fetch-[\w-]+|GPC|Purpose)|X-Iwx-Server
 {{- ""}}|CDN-Loop|X-Forwarded-(For|Port)|X-Real-IP|True-Client-IP|X-Request-ID|X-Amzn-Trace-Id|X-Amz-Cf-Id
 {{- ""}}|CF-(Connecting-IP|IPCountry|Ray|Visitor)|Fastly-(Client|Client-IP|FF|SSL)|X-Timer|X-Varnish
 {{- end}}
@@ -56,7 +56,7 @@ sub find_site {
 # Turns a visitor's request into a stranger's, or decides to pipe it.
 sub anonymize {
 	header.regsub(req, "^(?i:{{template "ignored"}}):.*", "X-Iwx-Ignored: 1");
-	header.regsub(req, "^(?i:Cookie): *(({{template "trackers"}})=[^;,\s]*(; *|$))*$", "X-Iwx-Ignored: 1");
+	header.regsub(req, "^(?i:Cookie): *(?>(?:{{template "trackers"}})=[^;,\s]*(?:; *|$))*+$", "X-Iwx-Ignored: 1");
 	unset req.http.X-Iwx-Ignored;
 	header.regsub(req, "^(?!(?i:Host|Accept|Accept-Encoding|User-Agent|If-None-Match|If-Modified-Since|X-Forwarded-Proto|X-Iwx-(Site|Client|Fresh|Generation)):)[^/:]+:.*", "X-Iwx-Step: pipe");
 	if (req.http.X-Iwx-Step || req.method !~ "^(GET|HEAD)$" || req.url !~ "^/") {
@@ -69,13 +69,11 @@ sub anonymize {
 	if (req.http.X-Forwarded-Proto) {
 		set req.http.X-Forwarded-Proto = req.http.X-Forwarded-Proto;
 	}
-	if (req.http.Accept ~ "^text/html,") {
-		set req.http.Accept = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
-	} else if (req.http.Accept) {
+	if (req.http.Accept) {
 		set req.http.Accept = req.http.Accept;
 	}
-	if (req.http.User-Agent ~ "Mobi|Android") {
-		set req.http.User-Agent = "Mozilla/5.0 (Mobile; iwx page cache)";
+	if (req.http.User-Agent ~ "iPhone|Android|Mobi") {
+		set req.http.User-Agent = regsub(req.http.User-Agent, "^.*?(iPhone|Android|Mobi).*", "Mozilla/5.0 (\1; Mobile; iwx page cache)");
 	} else {
 		set req.http.User-Agent = "Mozilla/5.0 (iwx page cache)";
 	}
@@ -114,6 +112,7 @@ sub restore {
 sub vcl_pipe {
 	unset bereq.http.X-Varnish;
 	if (req.http.Upgrade) {
+		set bereq.http.Upgrade = req.http.Upgrade;
 		set bereq.http.Connection = req.http.Connection;
 	}
 	return (pipe);
@@ -131,18 +130,18 @@ sub vcl_hash {
 
 sub vcl_hit {
 	if (obj.status == 200) {
-		# An expired page is delivered while it is fetched again, for one more cache time. After that, visitors wait for the
+		# An expired page is delivered while it is fetched again, for as long as it was fresh. After that, visitors wait for the
 		# new page, unless the last attempt has just timed out.
-		if (obj.ttl + std.duration(req.http.X-Iwx-Fresh, 0s) > 0s || req.http.X-Iwx-Failed ||
+		if (obj.ttl + std.duration(obj.http.X-Iwx-Fresh, 0s) > 0s || req.http.X-Iwx-Failed ||
 		    vsthrottle.remaining(req.http.X-Iwx-Site + req.url, 1, 15s) == 0) {
 			return (deliver);
 		}
 		set req.http.X-Iwx-Step = "renew";
-	} else if (obj.status == 591) {
+	} else if (obj.status == 591 && req.method == "GET") {
 		set req.http.X-Iwx-Step = "first";
 	} else if (obj.status == 592 && obj.ttl <= 0s && !req.http.X-Iwx-Step) {
 		set req.http.X-Iwx-Step = "mark";
-	} else if (obj.status == 592) {
+	} else if (obj.status > 503) {
 		set req.http.X-Iwx-Step = "pipe";
 	} else {
 		call use_stale;
@@ -156,7 +155,8 @@ sub use_stale {
 }
 
 sub vcl_miss {
-	if (req.http.X-Iwx-Failed) {
+	# Mail scanners send HEAD for one-time links, so that must not count as a first visit.
+	if (req.http.X-Iwx-Failed || req.method == "HEAD") {
 		set req.http.X-Iwx-Step = "pipe";
 		return (restart);
 	}
@@ -180,8 +180,11 @@ sub vcl_backend_response {
 	}
 	vsthrottle.return_token(bereq.http.X-Iwx-Site + bereq.url, 1, 15s);
 	std.collect(beresp.http.Pragma);
-	if (beresp.status != 200 || beresp.ttl <= 0s || beresp.http.Set-Cookie || beresp.http.Content-Disposition ||
-	    beresp.http.Cache-Control + beresp.http.Pragma + beresp.http.Surrogate-Control ~ "(?i)private|no-cache|no-store" ||
+	if (beresp.status != 200 || beresp.http.Set-Cookie || beresp.http.Content-Disposition || beresp.http.Content-Length == "0" ||
+	    beresp.http.Cache-Control + beresp.http.Pragma + beresp.http.Surrogate-Control + beresp.http.CDN-Cache-Control ~ "(?i)private|no-cache|no-store" ||
+	    beresp.ttl <= 0s || beresp.http.X-Accel-Expires == "0" ||
+	    # Varnish ignores an invalid date, such as 0, which means expired (RFC 9111, section 5.3).
+	    beresp.http.Expires && beresp.http.Cache-Control !~ "max-?age" && std.time(beresp.http.Expires, now) <= now ||
 	    beresp.http.Vary ~ "(?i)\*|(^|[ ,])(User-Agent|X-Iwx-\w+|{{template "ignored"}}) *(,|$)" ||
 	    beresp.http.Content-Type ~ "(?i)^(text/event-stream|multipart/|video/|audio/)" ||
 	    std.integer(beresp.http.Content-Length, 0) > {{largest}} ||
@@ -191,6 +194,10 @@ sub vcl_backend_response {
 	}
 	if (beresp.ttl > std.duration(bereq.http.X-Iwx-Fresh, 0s)) {
 		set beresp.ttl = std.duration(bereq.http.X-Iwx-Fresh, 0s);
+	}
+	set beresp.http.X-Iwx-Fresh = beresp.ttl + "s";
+	if (beresp.http.Cache-Control ~ "(?i)(must|proxy)-revalidate") {
+		unset beresp.http.X-Iwx-Fresh;
 	}
 	set beresp.grace = 15m;
 	set beresp.do_stream = false;
@@ -242,6 +249,7 @@ sub vcl_deliver {
 	}
 	std.log(req.http.X-Iwx-Site + " " + resp.http.X-Iwx-Cache);
 	unset resp.http.X-Iwx-Ballast;
+	unset resp.http.X-Iwx-Fresh;
 	unset resp.http.Via;
 	unset resp.http.X-Varnish;
 	return (deliver);

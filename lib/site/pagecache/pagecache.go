@@ -155,11 +155,16 @@ func (c *Cache) load(ctx context.Context, domains []string) error {
 			c.sites[domain] = b
 		}
 	}
-	link := func(cached bool) (err error) {
+	link := func(loaded bool) (err error) {
 		for _, domain := range domains {
-			if b, found := c.sites[domain]; found && cached == (b.Cache > 0) {
-				target := map[bool]string{false: b.Socket, true: c.CacheSocket()}[cached]
-				err = cmp.Or(err, unit.Link(target, filepath.Join(c.CacheLinks(), filepath.Base(b.Socket))))
+			b, found := c.sites[domain]
+			path := filepath.Join(c.CacheLinks(), filepath.Base(b.Socket))
+			switch _, missing := os.Lstat(path); {
+			case !found:
+			case loaded && b.Cache > 0:
+				err = cmp.Or(err, unit.Link(c.CacheSocket(), path))
+			case b.Cache == 0 || missing != nil:
+				err = cmp.Or(err, unit.Link(b.Socket, path))
 			}
 		}
 		return err
@@ -228,7 +233,7 @@ func (c *Cache) start(ctx context.Context, uid uint32) error {
 
 	// The rest is for what Varnish does not count: its threads, fragmentation, and managing each page and marker.
 	v, err := startVarnish(ctx, as, c.Output, "-n", work, "-a", c.CacheSocket(),
-		"-s", fmt.Sprint("pages=malloc,", c.Memory*2/5), "-s", fmt.Sprint("Transient=malloc,", c.Memory/64))
+		"-s", fmt.Sprint("pages=malloc,", c.Memory/3), "-s", fmt.Sprint("Transient=malloc,", c.Memory/64))
 	if err != nil {
 		return err
 	}

@@ -39,14 +39,15 @@ func writeVCL(w io.Writer, sites []backend) error {
 // parameters returns the arguments of varnishd(1) that do not depend on the server.
 func parameters() (args []string) {
 	for _, p := range []string{
-		"cc_command=exec gcc -O0 -w -pthread -fpic -shared -o %o %s", // Optimizing 1,000 backends would take half a minute.
+		// Optimizing 1,000 backends would take half a minute. On Debian 13, the compiler only has its long name.
+		"cc_command=exec $(command -v gcc || echo $(uname -m)-linux-gnu-gcc) -O0 -w -pthread -fpic -shared -o %o %s",
 		"default_ttl=3600", "shortlived=0", "nuke_limit=2000", "gzip_level=4", "max_restarts=6",
 		"first_byte_timeout=10", "between_bytes_timeout=10",
 
 		// The shared web server and the site set the limits of requests, so Varnish must not refuse any sooner.
 		"pipe_timeout=3600", "send_timeout=3600", "listen_depth=4096", "thread_pool_min=20", "thread_queue_limit=5000",
 		"http_max_hdr=256", "http_req_hdr_len=32k", "http_req_size=64k", "http_resp_hdr_len=32k", "http_resp_size=64k",
-		"workspace_client=256k", "workspace_backend=192k",
+		"workspace_client=160k", "workspace_backend=128k",
 
 		// The log only serves to count requests, and must not hold anyone's cookies.
 		"vsl_space=4m", "vsl_mask=-ReqHeader,-ReqUnset,-ReqURL,-RespHeader,-RespUnset,-BereqHeader,-BereqUnset,-BereqURL," +
@@ -71,7 +72,8 @@ func Check(ctx context.Context) error {
 	}
 	out, err := command.Messages(command.Clean(ctx, "varnishd", append(parameters(), "-j", "none", "-C", "-n", dir, "-f", file)...))
 	if err != nil {
-		return fmt.Errorf("varnishd: %w: %s", err, fault.Shorten(strings.TrimSpace(out), 1000))
+		lines := strings.Split(strings.TrimSpace(out), "\n") // The reason follows the generated code.
+		return fmt.Errorf("varnishd: %w: %s", err, strings.Join(lines[max(0, len(lines)-6):], "\n"))
 	}
 	return nil
 }
@@ -88,7 +90,10 @@ type varnish struct {
 // startVarnish runs varnishd as a user. It serves nothing before the first load.
 func startVarnish(ctx context.Context, user *syscall.Credential, output io.Writer, args ...string) (v *varnish, err error) {
 	v = &varnish{cmd: command.Clean(context.WithoutCancel(ctx), "varnishd", append(parameters(), args...)...)}
-	v.cmd.Args = append(v.cmd.Args, "-d", "-f", "", "-j", "none", "-T", "none")
+	v.cmd.Args = append(v.cmd.Args, "-d", "-f", "", "-j", "none", "-T", "none",
+		"-h", "classic") // The default hash keeps a trace of every dropped page for three minutes.
+	// With an arena for each processor, the allocator would keep the memory of dropped pages beyond the limit.
+	v.cmd.Env = append(v.cmd.Env, "MALLOC_CONF=narenas:1,thp:never,dirty_decay_ms:1000", "MALLOC_ARENA_MAX=1")
 	v.cmd.Dir, v.cmd.Stderr, v.cmd.SysProcAttr = "/", output, &syscall.SysProcAttr{Credential: user, Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if v.input, err = v.cmd.StdinPipe(); err != nil {
 		return nil, err

@@ -110,10 +110,11 @@ func (r *Relay) serve(ctx context.Context) error {
 // SourceHeader marks a response that contains the source of a PHP script.
 const SourceHeader = "X-Iwx-Source"
 
-// The page cache fetches pages from the address Stranger, the dummy address of RFC 7600. Varnish would read an endless
+// The page cache fetches pages from the address Stranger. It is a multicast address for examples (RFC 6676), so no access rule
+// admits it by accident, as "Allow from 192" would admit the dummy address of RFC 7600. Varnish would read an endless
 // response until its memory is full, so the relay cuts such a fetch off, and the visitor's own request takes its place.
 const (
-	Stranger    = "192.0.0.8"
+	Stranger    = "233.252.0.1"
 	LargestPage = 8 << 20
 	fetchLimit  = 10 * time.Second
 )

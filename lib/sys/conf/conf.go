@@ -140,7 +140,7 @@ type Site struct {
 
 	MemoryPercent int           `toml:"memory_percent" default:"50" min:"1" max:"100" doc:"Share of this server's memory for the PHP and Apache processes of sites. Above it, the least recently used idle ones are stopped. Set it on each server, then reload iwx-sited."`
 	IdleStop      time.Duration `toml:"idle_stop" default:"15m" min:"1s" max:"365d" doc:"Stop a site's PHP and Apache after this long without a request. Set it on each server, then reload iwx-sited."`
-	CacheMemory   string        `toml:"cache_memory" default:"512M" rule:"cache" doc:"Memory limit of the page cache on this server, at least 128M. About 40% of it holds compressed pages. Set it on each server, then restart iwx-cache."`
+	CacheMemory   string        `toml:"cache_memory" default:"512M" rule:"cache" doc:"Memory limit of the page cache on this server, at least 128M. A third of it holds compressed pages. Set it on each server, then restart iwx-cache."`
 }
 
 // PHP is the [php] table.
