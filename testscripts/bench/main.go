@@ -7,6 +7,7 @@
 // files, open connections, their own settings for speed, and the best of several fanouts.
 //
 //	bench BINDIR [NODES...]
+//	bench BINDIR fifty      only the command on 50 nodes, which also works with the tools of earlier releases
 //	bench BINDIR changes
 //	bench BINDIR sites
 //	bench BINDIR starved
@@ -20,6 +21,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -54,7 +56,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -76,6 +78,8 @@ func run(args []string) error {
 	b := &bench{bin: args[0], dir: dir}
 	fmt.Println(load.Machine())
 	switch only {
+	case "fifty":
+		return errors.Join(b.cluster(50), b.peers(50))
 	case "changes":
 		return b.changes()
 	case "sites":
