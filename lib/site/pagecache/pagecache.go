@@ -42,7 +42,7 @@ type Cache struct {
 
 	stop    context.CancelCauseFunc
 	exited  sync.WaitGroup
-	varnish *varnish           // nil until a site has a cache
+	varnish *varnish           // nil before the first load
 	sites   map[string]backend // those with their own Apache, by domain
 	vcl     []byte             // as last loaded
 
@@ -65,7 +65,7 @@ type backend struct {
 // drainLimit is how long a stopping cache waits for the requests that pass through it.
 const drainLimit = 30 * time.Second
 
-// Run serves until ctx ends or something fails. It calls ready once the sites are loaded.
+// Run serves until ctx ends or something fails. It calls ready once Varnish serves the sites.
 func (c *Cache) Run(ctx context.Context, ready func()) (err error) {
 	c.sites, c.recent = map[string]backend{}, map[string]site.CacheCounts{}
 	if err := errors.Join(c.leave(), os.RemoveAll(c.CacheLinks()), atomicfile.Remove(c.CacheControl())); err != nil {
@@ -146,7 +146,7 @@ func (c *Cache) answer(ctx context.Context, conn net.Conn) error {
 // load reads the units of the domains again. A site's link leads to Varnish only while Varnish knows the site. The others
 // have links too, because the web server may not have loaded their new virtual hosts yet.
 func (c *Cache) load(ctx context.Context, domains []string) error {
-	if len(domains) == 0 {
+	if len(domains) == 0 && c.varnish != nil {
 		return nil
 	}
 	for _, domain := range domains {
@@ -172,7 +172,7 @@ func (c *Cache) load(ctx context.Context, domains []string) error {
 	if err := link(false); err != nil {
 		return err
 	}
-	if err := c.configure(ctx); err != nil || c.varnish == nil {
+	if err := c.configure(ctx); err != nil {
 		return err
 	}
 	if err := cmp.Or(link(true), context.Cause(ctx)); err != nil {
@@ -195,18 +195,24 @@ func (c *Cache) read(domain string) (b backend, found bool) {
 	return b, b.Socket != ""
 }
 
-// configure gives Varnish the sites that have a cache, and starts it for the first one.
+// configure gives Varnish the sites that have a cache, and starts it if necessary.
 func (c *Cache) configure(ctx context.Context) error {
 	cached := slices.DeleteFunc(slices.Collect(maps.Values(c.sites)), func(b backend) bool { return b.Cache == 0 })
 	slices.SortFunc(cached, func(a, b backend) int { return strings.Compare(a.Key, b.Key) })
 	var vcl bytes.Buffer
-	if err := writeVCL(&vcl, cached); err != nil || c.varnish == nil && len(cached) == 0 || bytes.Equal(vcl.Bytes(), c.vcl) {
+	if err := writeVCL(&vcl, cached); err != nil || bytes.Equal(vcl.Bytes(), c.vcl) {
 		return err
 	}
+	uid := c.WebUser
+	if len(cached) > 0 {
+		uid = cached[0].Client
+	}
 	if c.varnish == nil {
-		if err := c.start(ctx, cached[0].Client); err != nil {
+		if err := c.start(ctx, uid); err != nil {
 			return err
 		}
+	} else if uid != c.WebUser {
+		return fmt.Errorf("the web server's user has changed from %d to %d", c.WebUser, uid)
 	}
 	file := filepath.Join(c.PageCache, "cache.vcl")
 	if err := atomicfile.WriteAs(file, vcl.Bytes(), 0o600, int(c.WebUser), -1); err != nil {

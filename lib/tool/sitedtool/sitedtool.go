@@ -2,6 +2,7 @@
 package sitedtool
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -76,7 +77,7 @@ func (g *grammar) Run(c *cli.Context) error {
 		config = conf.Default()
 	}
 	if g.Cache {
-		return runCache(c, s.Units, config)
+		return runCache(c, config)
 	}
 	kib, _ := unit.Field("/proc/meminfo", "MemTotal:")
 	s.Budget, s.IdleStop = kib<<10/100*int64(config.Site.MemoryPercent), config.Site.IdleStop
@@ -110,7 +111,15 @@ func (g *grammar) Run(c *cli.Context) error {
 }
 
 // runCache is iwx-cache.service.
-func runCache(c *cli.Context, units unit.Units, config conf.Config) error {
+func runCache(c *cli.Context, config conf.Config) error {
+	units := unit.On(c.Root, nil)
+	for _, web := range vhost.Find(c.Root) {
+		if units.WebUser == 0 || web.Name == config.Site.WebServer {
+			units = unit.On(c.Root, web)
+		}
+	}
+	const nobody = 65534
+	units.WebUser = cmp.Or(units.WebUser, nobody) // until there is a web server
 	if err := atomicfile.MkdirAll(units.PageCache, 0o711); err != nil {
 		return err
 	}
