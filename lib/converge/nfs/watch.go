@@ -15,6 +15,10 @@ import (
 // checkEvery is the interval of checks, each of which starts a process for each mount.
 const checkEvery = 10 * time.Second
 
+// watchLimit is longer than ProbeLimit, since a hung mount takes its server out of the pools, with its open connections.
+// On a busy server, as after a boot, just starting the probe can take seconds.
+const watchLimit = 12 * time.Second
+
 // MountsOf returns the mounts in a profile, in its order. It leaves out items that cannot be
 // read, whose results have the error.
 func MountsOf(doc converge.Document) []Mount {
@@ -49,6 +53,7 @@ type Watcher struct {
 
 // NewWatcher returns a watcher. It calls mounts before each check.
 func NewWatcher(prober *Prober, mounts func(ctx context.Context) ([]Mount, error), log *slog.Logger) *Watcher {
+	prober.Limit = watchLimit
 	return &Watcher{prober: prober, mounts: mounts, log: log, changed: wait.NewSignal(), look: wait.NewSignal(), OnStale: func() {}, tries: wait.Backoff{First: 2 * time.Second, Max: checkEvery}}
 }
 
@@ -115,7 +120,7 @@ func (w *Watcher) Once(ctx context.Context) time.Duration {
 			w.OnStale()
 		}
 	}
-	took := w.prober.Now().Sub(began)
+	took := min(w.prober.Now().Sub(began), ProbeLimit) // Waiting for a dead server is no work that calls for a rest.
 	if converge.WorstMount(found) != nil {
 		return w.tries.Failed(took)
 	}

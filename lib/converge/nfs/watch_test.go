@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"iwx/lib/converge"
+	"iwx/lib/sys/wait"
 )
 
 func TestWatcher(t *testing.T) {
@@ -77,6 +78,22 @@ func TestEpoch(t *testing.T) {
 			synctest.Wait()
 			if health, epoch := w.Checked(); converge.WorstMount(health) != nil || epoch != want || time.Since(began) > 0 {
 				t.Errorf("after %s: %v in epoch %d, want %d", time.Since(began), health, epoch, want)
+			}
+		}
+	})
+}
+
+// TestSlowProbe: a busy server's mount is healthy, and a dead one's is hung.
+func TestSlowProbe(t *testing.T) {
+	info := write(t, "mountinfo", oneMount)
+	synctest.Test(t, func(t *testing.T) {
+		for takes, want := range map[time.Duration]string{10 * time.Second: converge.MountOK, time.Hour: converge.MountHung} {
+			prober := &Prober{Mountinfo: info, Now: time.Now, Probe: func(ctx context.Context, _ string) error { return wait.Sleep(ctx, takes) }}
+			w := NewWatcher(prober, func(context.Context) ([]Mount, error) {
+				return []Mount{{Path: "/srv/iwx", Source: "192.0.2.10:/srv/iwx"}}, nil
+			}, slog.New(slog.DiscardHandler))
+			if w.Once(t.Context()); w.Health()[0].State != want {
+				t.Errorf("after a probe of %s: %v", takes, w.Health())
 			}
 		}
 	})
