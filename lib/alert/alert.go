@@ -161,9 +161,10 @@ func (n *News) Again() bool { return n.Say == n.Said }
 
 // Rule says when to tell something.
 type Rule struct {
-	Delay  time.Duration // a change has to last for this long; those that come meanwhile are told with it
-	Repeat time.Duration // between two messages about something that lasts; 0: one message
-	Each   bool          // tell each change that lasts, however often the problem has come and gone
+	Delay   time.Duration // a change has to last for this long; those that come meanwhile are told with it
+	Repeat  time.Duration // between two messages about something that lasts; 0: one message
+	Each    bool          // tell each change that lasts, however often the problem has come and gone
+	Partial bool          // only some problems were looked for, so none of the others counts as over
 }
 
 // Next compares the present problems with told, the record of earlier problems and messages. It returns the
@@ -188,8 +189,8 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 	var lasting []News
 	for _, key := range keys {
 		t, p := told[key], present[key]
-		if p == nil && silent[t.Server] {
-			next[key] = t // the server is unreachable, so the problem may still exist
+		if p == nil && (silent[t.Server] || rule.Partial) {
+			next[key] = t // the problem may still exist
 			continue
 		}
 

@@ -46,6 +46,15 @@ func TestEach(t *testing.T) {
 	}
 }
 
+// TestPartial: a problem that was not looked for is not reported as over.
+func TestPartial(t *testing.T) {
+	told, news := Next(nil, Problems(one("web1", "storage", "hung"), "mgr", nil), Rule{}, start)
+	Say(told, news, start)
+	if _, news = Next(told, Problems(one("", "manager", "waiting"), "mgr", nil), Rule{Partial: true}, start); len(news) != 1 || news[0].Say != "manager waiting" {
+		t.Errorf("%+v", news)
+	}
+}
+
 // TestNext has a cluster change, and compares the subjects of all messages.
 func TestNext(t *testing.T) {
 	type step struct {

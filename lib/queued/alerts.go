@@ -26,7 +26,7 @@ type alerts struct {
 	pause *atomic.Bool // true during a switch, which stops services on purpose
 	spec  func() alert.Spec
 	every time.Duration // instead of alertEvery
-	each  bool          // see alert.Rule
+	rule  alert.Rule    // without its times, which spec has
 	find  func(context.Context) (conditions []condition.Condition, drained func(node string) bool, err error)
 
 	memory map[string]alert.Memory // by way; nil until it is read. From then on, its times do not follow the clock
@@ -81,12 +81,13 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		}
 	}
 	present := map[string]alert.Memory{}
+	a.rule.Delay, a.rule.Repeat = spec.Delay, spec.Repeat
 	for _, way := range ways {
 		// Do not report the failure of a way through that way: if the message arrives, it works.
 		others := slices.DeleteFunc(slices.Clone(conditions), func(c condition.Condition) bool { return c.Kind == alert.KindAlert && c.Item == way.Name })
 		memory := a.memory[way.Name]
 		var news []alert.News
-		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), alert.Rule{Delay: spec.Delay, Repeat: spec.Repeat, Each: a.each}, a.ctx.Now())
+		memory.Told, news = alert.Next(memory.Told, alert.Problems(others, a.Identity.Name, drained), a.rule, a.ctx.Now())
 		if len(news) > 0 && !a.ctx.Now().Before(a.next[way.Name]) {
 			a.send(ctx, way, &memory, news)
 		}
@@ -161,7 +162,7 @@ func (n *nodeDaemon) alerts() *alerts {
 		}
 		return spec
 	}
-	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, every: checkOften, each: true, find: n.conditions}
+	return &alerts{daemonBase: n.daemonBase, pause: &atomic.Bool{}, spec: spec, every: checkOften, rule: alert.Rule{Each: true}, find: n.conditions}
 }
 
 // conditions returns the problems that a node reports itself.

@@ -2,11 +2,14 @@ package queued
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"iwx/lib/cluster/failover"
+	"iwx/lib/condition"
 	"iwx/lib/lb/vip"
+	"iwx/lib/nodestatus"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/panics"
@@ -43,7 +46,7 @@ func (m *managerDaemon) awaitClearance(ctx context.Context) error {
 		}
 		if waiting.Decision.State == "" {
 			daemon.Ready() // the boot must not wait
-			for _, run := range []func(context.Context) error{m.watchdog.Member().Run, m.alerts().run} {
+			for _, run := range []func(context.Context) error{m.watchdog.Member().Run, m.bootAlerts().run} {
 				helpers.Go(func() { _ = panics.Catch(func() error { return run(ctx) }) })
 			}
 		}
@@ -65,4 +68,16 @@ func (m *managerDaemon) awaitClearance(ctx context.Context) error {
 	helpers.Wait()
 	_ = failover.Saved{}.Write(m.Run)
 	return err
+}
+
+// bootAlerts reports only that this manager is waiting. Whatever else does not work yet follows from that.
+func (m *managerDaemon) bootAlerts() *alerts {
+	a := m.alerts()
+	a.rule.Partial, a.find = true, func(ctx context.Context) ([]condition.Condition, func(string) bool, error) {
+		list, drained, err := m.conditions(ctx)
+		return slices.DeleteFunc(list, func(c condition.Condition) bool {
+			return c.Kind != nodestatus.KindManager || c.State != string(failover.Waiting)
+		}), drained, err
+	}
+	return a
 }
