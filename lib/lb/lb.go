@@ -45,6 +45,9 @@ type Drain struct {
 	Entry   uint64    `json:"entry,omitempty"` // the entry of the command queue that drains the server for its turn; 0: an administrator did
 }
 
+// RebootDrainer is the Who of the drains that iwx-node reboot begins. It ends no others.
+const RebootDrainer = "iwx-node reboot"
+
 // Fallback is the behaviour of a virtual service when no real server is left.
 type Fallback string
 

@@ -55,7 +55,7 @@ func (v *view) node(name string) *nodestatus.Row {
 // drainedByHand reports whether an administrator has drained a server, entirely or for that service.
 func (v *view) drainedByHand(id, service string) bool {
 	return slices.ContainsFunc(v.Setup.Drains, func(d lb.Drain) bool {
-		return d.Server == id && (d.Service == "" || d.Service == service) && d.Who != drainer
+		return d.Server == id && (d.Service == "" || d.Service == service) && d.Who != lb.RebootDrainer
 	})
 }
 
@@ -123,7 +123,7 @@ func (v *view) canSwitch() error {
 		return tooOld(n.Name)
 	}
 	for _, d := range v.Setup.Drains {
-		if (d.Server == n.ID || d.Server == lb.ManagerID) && d.Who != drainer {
+		if (d.Server == n.ID || d.Server == lb.ManagerID) && d.Who != lb.RebootDrainer {
 			return fault.Hint(fault.New(fault.Failed, "%s is drained, and would not stay so in a switchover", v.Name(d.Server)), "iwx-lb undrain %s", v.Name(d.Server))
 		}
 	}

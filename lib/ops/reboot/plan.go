@@ -23,6 +23,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
+	"iwx/lib/lb"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/sys/atomicfile"
@@ -35,10 +36,7 @@ import (
 	"iwx/lib/sys/wait"
 )
 
-const (
-	unit    = "iwx-reboot.service"
-	drainer = "iwx-node reboot" // lb.Drain.Who, by which it ends only its own drains
-)
+const unit = "iwx-reboot.service"
 
 // Plan is what is left of a run.
 type Plan struct {
@@ -192,7 +190,7 @@ func Prepare(ctx context.Context, s *local.Server, o Options) (p *Plan, lines []
 		p.Servers, lines = append(p.Servers, name), append(lines, name+": "+line)
 	}
 	for _, d := range v.Setup.Drains {
-		if name := v.Name(d.Server); d.Who == drainer && !slices.Contains(p.Servers, name) {
+		if name := v.Name(d.Server); d.Who == lb.RebootDrainer && !slices.Contains(p.Servers, name) {
 			return nil, nil, fault.Hint(fault.New(fault.Failed, "an earlier run has left %s drained", name), "iwx-node undrain %s", name)
 		}
 	}
@@ -240,15 +238,16 @@ func Accept(ctx context.Context, s *local.Server, text io.Reader) error {
 	return Start(ctx, s, p)
 }
 
-// Follow prints the steps of the plan on this server until it ends there, and returns its error.
+// Follow prints the steps of the plan on this server until it ends there, and returns its error. A plan that has
+// moved on to the standby has not succeeded yet, and this server goes down before it can.
 func Follow(ctx context.Context, s *local.Server) error {
 	last := &Plan{}
 	return wait.Until(ctx, wait.Every(200*time.Millisecond), func() (bool, error) {
 		p := Read(s.Paths)
 		switch {
 		case p == nil && last.Successor != "":
-			s.Notef("%s is now the manager, and will reboot this server next", last.Successor)
-			s.Notef("for the result, on %s: iwx-node reboot --follow", last.Successor)
+			return true, fault.Hint(fault.New(fault.Busy, "the run continues on %s, which is now the manager and will reboot this server next", last.Successor),
+				"for the result, on %s: iwx-node reboot --follow", last.Successor)
 		case p == nil:
 			s.Notef("no reboots are left to do")
 		case p.Error != "":

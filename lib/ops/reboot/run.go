@@ -152,7 +152,7 @@ func (r *runner) rebootNode(ctx context.Context, name string) error {
 		return err
 	}
 	return v.Change(ctx, func(setup *lb.Setup) error {
-		setup.Drains = slices.DeleteFunc(slices.Clone(setup.Drains), func(d lb.Drain) bool { return d.Server == node.ID && d.Who == drainer })
+		setup.Drains = slices.DeleteFunc(slices.Clone(setup.Drains), func(d lb.Drain) bool { return d.Server == node.ID && d.Who == lb.RebootDrainer })
 		return nil
 	})
 }
@@ -160,7 +160,7 @@ func (r *runner) rebootNode(ctx context.Context, name string) error {
 // drain gives open connections standby.drain_timeout to end. Mail clients would stay all day.
 func (r *runner) drain(ctx context.Context, v *view, node *nodestatus.Row) error {
 	drain := client.Drain{Node: node.Name}
-	v.Operator = func() string { return drainer }
+	v.Operator = func() string { return lb.RebootDrainer }
 	if err := cmp.Or(r.step("draining"), drain.Begin(ctx, v.Balancing)); err != nil || v.services == nil {
 		return err
 	}

@@ -27,12 +27,13 @@ type rebootVerb struct {
 
 // Run shows the plan, starts it, and follows it.
 func (v *rebootVerb) Run(c *cli.Context) error {
-	switch here := local.At(c); {
+	here := local.At(c)
+	switch {
 	case len(v.Names) > 0 == (v.All || v.Follow || v.Cancel || v.Work || v.Accept):
 		return fault.Hint(fault.New(fault.Usage, "give either server names or one of --all, --follow and --cancel"), "iwx-node reboot --all --dry-run")
 	case v.Timeout < time.Second || v.Timeout > 24*time.Hour:
 		return fault.New(fault.Usage, "--timeout must be between 1s and 24h")
-	case v.Follow:
+	case v.Follow && reboot.Read(here.Paths) != nil:
 		return reboot.Follow(c, here)
 	case v.Cancel:
 		return reboot.Cancel(c, here)
@@ -44,6 +45,9 @@ func (v *rebootVerb) Run(c *cli.Context) error {
 	server, err := local.OpenManager(c, "servers are rebooted from the manager")
 	if err != nil {
 		return err
+	}
+	if v.Follow { // Only the manager can tell that nothing is left to do.
+		return reboot.Follow(c, here)
 	}
 	plan, lines, err := reboot.Prepare(c, server, reboot.Options{Names: v.Names, IfNeeded: v.IfNeeded, Timeout: v.Timeout})
 	if err != nil {

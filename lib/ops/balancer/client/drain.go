@@ -39,10 +39,13 @@ func (d Drain) Begin(ctx context.Context, b *Balancing) error {
 		if len(services) == 0 {
 			services = []string{""} // all of them
 		}
+		if b.Operator() != lb.RebootDrainer && len(d.Services) == 0 { // An administrator's drain outlasts the reboot.
+			setup.Drains = slices.DeleteFunc(slices.Clone(setup.Drains), func(e lb.Drain) bool { return e.Server == id && e.Who == lb.RebootDrainer })
+		}
 		for _, service := range services {
-			// Drains by an entry do not count: they end with the server's turn.
+			// Drains by an entry or a reboot do not count: they end with the server's turn.
 			if !slices.ContainsFunc(setup.Drains, func(e lb.Drain) bool {
-				return e.Server == id && (e.Service == service || e.Service == "") && e.Entry == 0
+				return e.Server == id && (e.Service == service || e.Service == "" && e.Who != lb.RebootDrainer) && e.Entry == 0
 			}) {
 				setup.Drains = append(setup.Drains, lb.Drain{Server: id, Service: service, Since: b.Now(), Who: b.Operator()})
 			}
@@ -73,9 +76,9 @@ func (d Drain) change(ctx context.Context, b *Balancing, done, already string, e
 	}
 	changed := false
 	err = b.Change(ctx, func(setup *lb.Setup) error {
-		before := len(setup.Drains)
+		before := slices.Clone(setup.Drains)
 		err := edit(setup, id)
-		changed = len(setup.Drains) != before
+		changed = !slices.Equal(setup.Drains, before)
 		return err
 	})
 	switch {
