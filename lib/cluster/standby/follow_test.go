@@ -22,6 +22,7 @@ import (
 
 	"iwx/lib/cluster/standby"
 	"iwx/lib/cluster/standby/changes"
+	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/sys/testenv"
 )
 
@@ -224,17 +225,22 @@ func TestGaps(t *testing.T) {
 	}
 }
 
+// mapped creates a file with the line "old", and keeps it open and in memory.
+func (w *watched) mapped(t *testing.T, name string) []byte {
+	w.shell(t, "echo old >"+name+"; touch -d yesterday "+name)
+	file, err := os.OpenFile(filepath.Join(w.path, name), os.O_RDWR, 0)
+	must(t, err)
+	page, err := unix.Mmap(int(file.Fd()), 0, 3, unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, err)
+	t.Cleanup(func() { unix.Munmap(page); file.Close() })
+	return page
+}
+
 // TestBackstop: a write through mmap is found and reported by the regular scan, which the last copy of a switchover skips.
 func TestBackstop(t *testing.T) {
 	t.Parallel()
 	w := newWatched(t, nil)
-	w.shell(t, "echo old >mäpped; touch -d yesterday mäpped")
-	file, err := os.OpenFile(w.path+"/mäpped", os.O_RDWR, 0)
-	must(t, err)
-	defer file.Close()
-	page, err := unix.Mmap(int(file.Fd()), 0, 3, unix.PROT_WRITE, unix.MAP_SHARED)
-	must(t, err)
-	defer unix.Munmap(page)
+	page := w.mapped(t, "mäpped")
 	before := w.run(t)
 	copy(page, "new")
 	w.now, w.Priority = w.now.Add(2*time.Hour), standby.Urgent
@@ -245,6 +251,35 @@ func TestBackstop(t *testing.T) {
 	want := `the last scan copied 1 file that had changed unnoticed, such as "/srv/iwx/mäpped"`
 	if got, diff := w.run(t).Shares["/srv/iwx"].Missed, w.differences(t); got != want || diff != "" {
 		t.Errorf("%s\n%s", got, diff)
+	}
+}
+
+// TestRejoinAfterMmap: a write that the kernel has not reported is merged, although the mirror was current long after it.
+func TestRejoinAfterMmap(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t, nil)
+	page := w.mapped(t, "mapped")
+	w.now = time.Now()
+	w.run(t)
+	copy(page, "new")
+	w.now, w.Priority = w.now.Add(2*time.Hour), standby.Urgent
+	state, shares := w.run(t), w.spec.Shares
+	if text, _ := os.ReadFile(w.copy + "/mapped"); string(text) != "old\n" || !state.AsOf().Equal(w.now) {
+		t.Fatalf("before the takeover, the mirror has %q: %+v", text, state)
+	}
+
+	inventory, root := stranded.InventoryOf(w.spec.Directory), standby.Files(w.spec.Directory, "/")
+	must(t, inventory.Begin(&stranded.Former{Name: "old", Since: state.LastFullCopy.Add(-stranded.Margin), Replaced: w.now, Planned: true}, nil))
+	must(t, inventory.AddFiles(t.Context(), root, shares))
+	w.shell(t, "mkdir ../srv; mv ../share ../srv/iwx")
+	merger := &stranded.Merger{Inventory: inventory, Root: root, Kept: t.TempDir(), Shares: shares, Mailboxes: "/mail", Exists: func(string, uint32) bool { return true }}
+	own, other := net.Pipe()
+	defer own.Close()
+	go func() { merger.Serve(other); other.Close() }()
+	result, err := stranded.Send(t.Context(), own, filepath.Dir(w.path))
+	must(t, err)
+	if text, _ := os.ReadFile(w.copy + "/mapped"); string(text) != "new\n" || result.Files != 1 || result.Conflicts != nil {
+		t.Errorf("the new manager has %q: %+v", text, result)
 	}
 }
 
