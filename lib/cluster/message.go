@@ -500,7 +500,8 @@ type Refusal struct {
 	Reason  string         `json:"reason"` // one of the words below
 	Message string         `json:"error"`  // a sentence for people
 	Hint    string         `json:"hint,omitempty"`
-	Checks  []prereq.Check `json:"checks,omitempty"` // with RefusedChecks
+	Checks  []prereq.Check `json:"checks,omitempty"`  // with RefusedChecks
+	Planned bool           `json:"planned,omitempty"` // with RefusedFailed: the manager is handing over to its standby
 }
 
 // Error returns the message.

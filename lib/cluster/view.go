@@ -192,7 +192,7 @@ func (m *Manager) readState(ctx context.Context, old, next *view) error {
 func (v *view) member(id string) (Registration, error) {
 	n, found := v.nodes[id]
 	if v.successor.Switching() && n.Name != v.successor.Node {
-		return n, Refuse(RefusedFailed, "", "%s", v.successor) // it tries again, and reports to the next manager
+		return n, &Refusal{Reason: RefusedFailed, Message: v.successor.String(), Planned: true} // it tries again, and reports to the next manager
 	}
 	if v.successor != nil && !v.successor.Switching() {
 		return n, Refuse(RefusedFenced, "run this on the old manager: iwx-standby rejoin", "%s", v.successor)

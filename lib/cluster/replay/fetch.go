@@ -227,7 +227,9 @@ func (f *Fetcher) poll(ctx context.Context, wait time.Duration) (more bool, err 
 		}
 		reason, hint := "", fault.HintOf(err)
 		if refusal := (*cluster.Refusal)(nil); errors.As(err, &refusal) {
-			reason, hint = refusal.Reason, refusal.Hint
+			if reason, hint = refusal.Reason, refusal.Hint; refusal.Planned {
+				return false, err // The time of a switchover must not count toward the alert about a silent manager.
+			}
 		}
 		if err := f.Contacts.SaveSilent(ctx, f.Now(), reason, f.lastError, hint); err != nil {
 			f.Log.Error("cannot save the manager contact state", "error", err)

@@ -202,6 +202,31 @@ func TestOldManager(t *testing.T) {
 	})
 }
 
+// unwilling is a manager that refuses every poll.
+type unwilling struct {
+	replay.ManagerClient
+	refusal *cluster.Refusal
+}
+
+func (r unwilling) Poll(context.Context, *cluster.PollRequest) (*cluster.PollAnswer, error) {
+	return nil, r.refusal
+}
+
+// TestPlannedRefusal: a manager that is handing over does not count as silent.
+func TestPlannedRefusal(t *testing.T) {
+	onNode(t, func(t *testing.T, j *journal, m *machine) {
+		d := startDaemon(t, newReplayer(j, m, "boot", silent()))
+		defer d.stop()
+		for _, planned := range []bool{false, true} {
+			saved := &notes{}
+			f, _ := parts(d.Replayer, unwilling{refusal: &cluster.Refusal{Reason: cluster.RefusedFailed, Message: "not now", Planned: planned}}, saved)
+			if err := f.Once(t.Context()); err == nil || (saved.silent == nil) != planned {
+				t.Errorf("planned %t: %v, and the node notes %q", planned, err, saved.silent)
+			}
+		}
+	})
+}
+
 // TestReportsAgain: reports that have not reached the manager are repeated later, in order, and a
 // restart in between loses none.
 func TestReportsAgain(t *testing.T) {
