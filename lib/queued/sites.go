@@ -16,8 +16,8 @@ import (
 // Times at which a node checks its sites by itself.
 const (
 	inspectEvery = time.Hour        // on average
-	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on
-	inspectRetry = time.Minute      // after an error
+	inspectAgain = 10 * time.Second // after a fault, if the queue has gone on, and after a first error
+	inspectRetry = time.Minute      // after further errors
 )
 
 // inspection checks the sites on a node, when the manager orders it and now and then.
@@ -28,6 +28,7 @@ type inspection struct {
 	asked     atomic.Uint64 // the last request, cluster.Orders.SiteCheck
 	report    atomic.Pointer[site.Report]
 	cache     atomic.Value // site.CacheCounts
+	stumbled  bool         // only the last check has failed, as it may while the server boots; the next one precedes an alert
 }
 
 // handle handles the manager's order to check the sites. It does not wait for the check.
@@ -87,6 +88,7 @@ func (i *inspection) once(ctx context.Context) {
 	}
 	report.Seen = asked
 	previous, current := i.report.Swap(report), report
+	i.stumbled = current.Error != "" && previous.Error == ""
 	i.replayer.WakeReporter()
 
 	// Log changes.
@@ -122,7 +124,7 @@ func (i *inspection) wait(ctx context.Context, before signs) bool {
 				i.replayer.WakeReporter()
 			}
 			report := i.report.Load()
-			if isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.signs() != before {
+			if i.stumbled || isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.signs() != before {
 				return true
 			}
 		}
