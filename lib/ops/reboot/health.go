@@ -67,7 +67,8 @@ func essential(kind string) bool {
 // Explains reports whether a condition is to be expected at this point, and so needs no alert. The alerts already allow
 // a drained node to be unreachable.
 func (p *Plan) Explains(c condition.Condition) bool {
-	return p.Current() != "" && (c.Kind == nodestatus.KindFailover || c.Node == p.Current() && c.Kind != nodestatus.KindQueue && essential(c.Kind))
+	booting := c.Kind != nodestatus.KindQueue && essential(c.Kind) || c.Kind == nodestatus.KindSites && c.Severity == condition.Unknown
+	return p.Current() != "" && (c.Kind == nodestatus.KindFailover || c.Node == p.Current() && booting)
 }
 
 // canSpare fails if a server is the last one that a service has.
@@ -92,8 +93,11 @@ func (v *view) healthy(named ...string) error {
 			return v.problem(c)
 		}
 	}
-	if n := v.node(v.standby); n != nil && n.Status.Mirror == nil && !v.drainedByHand(n.ID, "") {
-		return v.problem(condition.Condition{Kind: nodestatus.KindMirror, Node: n.Name, State: "starting"})
+	if n := v.node(v.standby); n != nil && !v.drainedByHand(n.ID, "") {
+		// Until its first run after a boot has ended, the standby reports nothing about its replica either.
+		if m := n.Status.Mirror; m == nil || m.LastFullCopy < m.Since {
+			return v.problem(condition.Condition{Kind: nodestatus.KindMirror, Node: n.Name, State: "catching up"})
+		}
 	}
 	for i := range v.services {
 		name := v.services[i].Policy.Name()
