@@ -106,6 +106,9 @@ func (m *managerDaemon) mirror(ctx context.Context, id string, req *cluster.Mirr
 // mirrorCheck is how often a node checks whether it is the standby, and a standby asks for changes.
 const mirrorCheck = 2 * time.Second
 
+// lagReports is how often the standby tells the manager how far the mirror has come between two runs.
+const lagReports = 10 * time.Second
+
 // mirror copies the manager's shares while this node is the standby.
 func (n *nodeDaemon) mirror(ctx context.Context) error {
 	var last time.Time // the end of the last run
@@ -180,6 +183,9 @@ func (n *nodeDaemon) copyChanges(ctx context.Context, spec *standby.Spec, recipi
 	status := *last
 	describeMirror(&status, spec)
 	n.mirrored.Store(&status)
+	if step := lagReports.Milliseconds(); status.LastFullCopy/step != last.LastFullCopy/step {
+		n.replayer.WakeReporter()
+	}
 	return scan, err
 }
 
@@ -212,6 +218,9 @@ func (n *nodeDaemon) copyShares(ctx context.Context, spec *standby.Spec, recipie
 		_, err = n.copier(recipient).Run(ctx, spec)
 		_ = n.tryLogged(ctx, "cannot check the database replica", func(ctx context.Context) error { return n.keepReplica(ctx, spec, &result) })
 		_ = n.tryLogged(ctx, "cannot check what this standby lacks", func(ctx context.Context) error { return n.surveyStandby(ctx, spec, recipient, &result) })
+		if err == nil { // Catch up before the report, or a slow run would end as an old mirror.
+			_, _ = n.copier(recipient).Follow(ctx, spec)
+		}
 		if hint := fault.HintOf(err); hint != "" { // the log and the status have no field for a hint
 			err = fmt.Errorf("%w; %s", err, strings.ReplaceAll(hint, "\n", "; "))
 		}

@@ -54,7 +54,7 @@ func newMetrics() metrics {
 		failed:      gauge("node_failed_attempts", "Failed attempts at the entry that has halted a node.", "node"),
 		conditions:  gauge("conditions", "Number of a server's conditions, by kind and severity: ok, warning, unknown or failed.", "server", "kind", "severity"),
 		certificate: gauge("certificate_expiry_timestamp_seconds", "When a server's cluster certificate expires.", "server"),
-		mirror:      gauge("mirror_timestamp_seconds", "When the standby's last complete copy of the shares started.", "server"),
+		mirror:      gauge("mirror_timestamp_seconds", "The time up to which the standby has every known change to the shares.", "server"),
 		backup:      gauge("backup_timestamp_seconds", "When the manager's state was last backed up."),
 		snapshot:    gauge("snapshot_timestamp_seconds", "When the last successful snapshot started."),
 		verify:      gauge("verify_timestamp_seconds", "When the snapshots were last verified."),
