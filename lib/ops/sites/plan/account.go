@@ -18,6 +18,7 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/site/phpfpm"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -188,6 +189,10 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	if s.Htaccess == site.FullHtaccess && !i.Trusted {
 		s.Htaccess = site.OwnHtaccess
 		i.Skip("%s gets --htaccess own instead of full, which would let it read other sites", s.Domain)
+	}
+	if s.Cache > 0 && !unit.HasVarnish() {
+		i.Skip("%s gets no page cache, since that is not installed here; see iwx-cache(7)", s.Domain)
+		s.Cache = 0
 	}
 	if s.Proxy != "" && !i.Trusted {
 		i.Skip("%s is not forwarded to its application, since that address may be another one here; to forward it: iwx-site edit %[1]s --proxy %s", s.Domain, s.Proxy)
