@@ -148,7 +148,7 @@ func exchange(ctx context.Context, socket string, limit time.Duration, talk func
 
 // HasVarnish reports whether Varnish and its modules are installed. A server below --root uses those of the machine.
 func HasVarnish() bool {
-	_, err := exec.LookPath("/usr/sbin/varnishd") // The PATH of a cron job lacks that directory.
+	_, err := exec.LookPath("/usr/sbin/varnishd")                                        // The PATH of a cron job lacks that directory.
 	modules, _ := filepath.Glob(host.FamilyOf("").VarnishModules + "/libvmod_header.so") // The pattern is valid.
 	return err == nil && modules != nil
 }
