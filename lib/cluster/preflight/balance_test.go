@@ -111,7 +111,11 @@ func drops(_ context.Context, name string, args ...string) ([]byte, error) {
 // TestListeners: the check finds this process on a port that HAProxy needs, for each of the
 // services that iwx balances.
 func TestListeners(t *testing.T) {
-	l, err := net.Listen("tcp", "0.0.0.0:0")
+	// The port is below the ephemeral range, or another test's connection could take it while it is closed.
+	l, err := net.Listen("tcp", "0.0.0.0:29100")
+	for port := 29101; err != nil && port < 29200; port++ {
+		l, err = net.Listen("tcp", fmt.Sprint("0.0.0.0:", port))
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
