@@ -11,7 +11,7 @@ import (
 )
 
 type enableVerb struct {
-	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail, backups or firewall."`
+	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail, backups, firewall or cache."`
 	DryRun   bool     `help:"Show the plan without carrying it out."`
 	cli.Yes
 }

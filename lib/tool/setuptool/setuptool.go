@@ -53,7 +53,7 @@ type grammar struct {
 	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
 	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
 	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
-	Enable    enableVerb    `cmd:"" help:"Install and set up web, php, database, mail or backups on all servers."`
+	Enable    enableVerb    `cmd:"" help:"Install and set up features, such as web or mail, on all servers."`
 	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
 	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
 	Profile   profileVerb   `cmd:"" help:"Apply this server's profile now."`
