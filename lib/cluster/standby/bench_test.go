@@ -39,7 +39,7 @@ func BenchmarkMirror(b *testing.B) {
 			b.Run("iwx", func(b *testing.B) {
 				w.measure(b, files, func() { time.Sleep(2 * time.Second); w.follow(b) })
 				var times []time.Duration
-				for range 9 {
+				for range 21 {
 					for range 250 {
 						must(b, os.WriteFile(w.path+numbered(rand.N(files)), []byte("last"), 0o644))
 					}
@@ -49,7 +49,7 @@ func BenchmarkMirror(b *testing.B) {
 					times = append(times, time.Since(began))
 				}
 				slices.Sort(times)
-				b.ReportMetric(times[4].Seconds(), "final-s")
+				b.ReportMetric(times[len(times)/2].Seconds(), "final-s")
 			})
 			b.Run("rsync", func(b *testing.B) {
 				w.measure(b, files, func() {
