@@ -23,6 +23,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -42,6 +43,7 @@ func main() {
 	flag.StringVar(&s.skip, "skip", "", "leave the tests that match this `pattern` out of the services tier")
 	flag.Parse()
 	s.uncached = *rounds > 0
+	syscall.Umask(0o022) // Tests check the modes of files, and let other users read them.
 
 	var err error
 	if s.packages, err = packagesOf(*area); err != nil {
