@@ -21,7 +21,7 @@ export CGO_ENABLED ?= 0
 export GOFLAGS ?= -trimpath -buildvcs=false
 
 # All times in the packages: the same commit gives the same bytes.
-export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
+export SOURCE_DATE_EPOCH ?= $(shell test -e .git && git log -1 --format=%ct 2>/dev/null || date -r packaging/changelog +%s)
 
 .PHONY: build prepare check check-services repeat check-all vet staticcheck test test-slow race race-all histories bench bench-hostile bench-large bench-backups bench-migration bench-mail bench-lb bench-quick quick-queue quick-lb demo lab lab-upgrade smoke lab-shell metrics install install-el packages repo dist later clean
 
