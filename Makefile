@@ -174,27 +174,27 @@ later:
 	$(MAKE) -s packages COMPRESS=$(COMPRESS) VERSION=$(LATER) DIST='$(DIST)/later' BIN='$(DIST)/later/bin'
 
 install: build
-	install -d $(DESTDIR)$(SBINDIR) $(DESTDIR)$(LIBEXECDIR) $(DESTDIR)$(UNITDIR)
-	install -m 755 $(addprefix $(BIN)/,$(TOOLS)) $(DESTDIR)$(SBINDIR)
-	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-sited $(DESTDIR)$(LIBEXECDIR)
-	for s in 5 7 8; do install -d $(DESTDIR)$(MANDIR)/man$$s && install -m 644 man/*.$$s $(DESTDIR)$(MANDIR)/man$$s || exit 1; done
-	install -d $(DESTDIR)/usr/share/bash-completion/completions $(DESTDIR)$(ZSHDIR) $(DESTDIR)/usr/share/fish/vendor_completions.d
-	install -m 644 completions/_iwx $(DESTDIR)$(ZSHDIR)
+	install -d '$(DESTDIR)'$(SBINDIR) '$(DESTDIR)'$(LIBEXECDIR) '$(DESTDIR)'$(UNITDIR)
+	install -m 755 $(addprefix $(BIN)/,$(TOOLS)) '$(DESTDIR)'$(SBINDIR)
+	install -m 755 $(BIN)/iwx-acme $(BIN)/iwx-api $(BIN)/iwx-attempt $(BIN)/iwx-job $(BIN)/iwx-sited '$(DESTDIR)'$(LIBEXECDIR)
+	for s in 5 7 8; do install -d '$(DESTDIR)'$(MANDIR)/man$$s && install -m 644 man/*.$$s '$(DESTDIR)'$(MANDIR)/man$$s || exit 1; done
+	install -d '$(DESTDIR)'/usr/share/bash-completion/completions '$(DESTDIR)'$(ZSHDIR) '$(DESTDIR)'/usr/share/fish/vendor_completions.d
+	install -m 644 completions/_iwx '$(DESTDIR)'$(ZSHDIR)
 	for t in $(TOOLS); do \
-	  install -m 644 completions/iwx.bash $(DESTDIR)/usr/share/bash-completion/completions/$$t && \
-	  install -m 644 completions/iwx.fish $(DESTDIR)/usr/share/fish/vendor_completions.d/$$t.fish || exit 1; done
+	  install -m 644 completions/iwx.bash '$(DESTDIR)'/usr/share/bash-completion/completions/$$t && \
+	  install -m 644 completions/iwx.fish '$(DESTDIR)'/usr/share/fish/vendor_completions.d/$$t.fish || exit 1; done
 	for u in packaging/systemd/*; do \
-	  sed 's|/usr/sbin/|$(SBINDIR)/|; s|/usr/libexec/iwx/|$(LIBEXECDIR)/|' $$u > $(DESTDIR)$(UNITDIR)/$${u##*/} && chmod 644 $(DESTDIR)$(UNITDIR)/$${u##*/} || exit 1; done
-	install -d $(DESTDIR)/usr/share/iwx && install -m 644 packaging/prometheus/* $(DESTDIR)/usr/share/iwx
-	install -D -m 644 packaging/sysusers.d/iwx.conf $(DESTDIR)/usr/lib/sysusers.d/iwx.conf
-	install -D -m 644 packaging/tmpfiles.d/iwx.conf $(DESTDIR)/usr/lib/tmpfiles.d/iwx.conf
-	install -D -m 644 packaging/modprobe.d/iwx.conf $(DESTDIR)/usr/lib/modprobe.d/iwx.conf
-	install -D -m 644 packaging/sysctl.d/60-iwx.conf $(DESTDIR)/usr/lib/sysctl.d/60-iwx.conf
+	  sed 's|/usr/sbin/|$(SBINDIR)/|; s|/usr/libexec/iwx/|$(LIBEXECDIR)/|' $$u > '$(DESTDIR)'$(UNITDIR)/$${u##*/} && chmod 644 '$(DESTDIR)'$(UNITDIR)/$${u##*/} || exit 1; done
+	install -d '$(DESTDIR)'/usr/share/iwx && install -m 644 packaging/prometheus/* '$(DESTDIR)'/usr/share/iwx
+	install -D -m 644 packaging/sysusers.d/iwx.conf '$(DESTDIR)'/usr/lib/sysusers.d/iwx.conf
+	install -D -m 644 packaging/tmpfiles.d/iwx.conf '$(DESTDIR)'/usr/lib/tmpfiles.d/iwx.conf
+	install -D -m 644 packaging/modprobe.d/iwx.conf '$(DESTDIR)'/usr/lib/modprobe.d/iwx.conf
+	install -D -m 644 packaging/sysctl.d/60-iwx.conf '$(DESTDIR)'/usr/lib/sysctl.d/60-iwx.conf
 
 # What Enterprise Linux needs besides.
 install-el: install
-	install -D -m 644 packaging/el/iwx.cil $(DESTDIR)/usr/share/selinux/packages/iwx.cil
-	install -D -m 644 packaging/el/iwx-php.conf $(DESTDIR)/usr/lib/tmpfiles.d/iwx-php.conf
+	install -D -m 644 packaging/el/iwx.cil '$(DESTDIR)'/usr/share/selinux/packages/iwx.cil
+	install -D -m 644 packaging/el/iwx-php.conf '$(DESTDIR)'/usr/lib/tmpfiles.d/iwx-php.conf
 
 # $(DIST) gets the Debian and the RPM package for GOARCH, in place of those of earlier versions.
 # The best compression takes five minutes, so the lab and the tests use COMPRESS=fast.
