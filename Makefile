@@ -184,7 +184,7 @@ install: build
 	  install -m 644 completions/iwx.bash '$(DESTDIR)'/usr/share/bash-completion/completions/$$t && \
 	  install -m 644 completions/iwx.fish '$(DESTDIR)'/usr/share/fish/vendor_completions.d/$$t.fish || exit 1; done
 	for u in packaging/systemd/*; do \
-	  sed 's|/usr/sbin/|$(SBINDIR)/|; s|/usr/libexec/iwx/|$(LIBEXECDIR)/|' $$u > '$(DESTDIR)'$(UNITDIR)/$${u##*/} && chmod 644 '$(DESTDIR)'$(UNITDIR)/$${u##*/} || exit 1; done
+	  sed 's|/usr/sbin/iwx-|$(SBINDIR)/iwx-|; s|/usr/libexec/iwx/|$(LIBEXECDIR)/|' $$u > '$(DESTDIR)'$(UNITDIR)/$${u##*/} && chmod 644 '$(DESTDIR)'$(UNITDIR)/$${u##*/} || exit 1; done
 	install -d '$(DESTDIR)'/usr/share/iwx && install -m 644 packaging/prometheus/* '$(DESTDIR)'/usr/share/iwx
 	install -D -m 644 packaging/sysusers.d/iwx.conf '$(DESTDIR)'/usr/lib/sysusers.d/iwx.conf
 	install -D -m 644 packaging/tmpfiles.d/iwx.conf '$(DESTDIR)'/usr/lib/tmpfiles.d/iwx.conf
