@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"iwx/lib/sys/testenv"
 )
 
 // The tests below check that a command gets exactly what its spec says.
@@ -81,7 +83,6 @@ func TestUmaskSparesOutputs(t *testing.T) {
 }
 
 func TestUserSwitch(t *testing.T) {
-	home := t.TempDir()
 	spec := sh("id -u; id -g; id -G; pwd; echo x >/dev/stderr")
 	spec.SetUser, spec.UID, spec.GID, spec.Groups = true, 12345, 12346, []uint32{12346, 12347}
 	c := newChild(t, t.TempDir())
@@ -97,6 +98,15 @@ func TestUserSwitch(t *testing.T) {
 	if got := string(r.Stdout.Head); got != "12345\n12346\n12346 12347\n/\n" || r.Code != 0 {
 		t.Errorf("identity is %q, code %d, stderr %q", got, r.Code, r.Stderr.Head)
 	}
+}
+
+// TestUserSwitchPermissions: the working directory and the program are opened as the new user.
+func TestUserSwitchPermissions(t *testing.T) {
+	testenv.NeedRoot(t)
+	home := t.TempDir()
+	spec := sh("true")
+	spec.SetUser, spec.UID, spec.GID, spec.Groups = true, 12345, 12346, []uint32{12346, 12347}
+	c := newChild(t, t.TempDir())
 	t.Run("directory of another", func(t *testing.T) {
 		private := filepath.Join(home, "private")
 		if err := os.Mkdir(private, 0o700); err != nil {
