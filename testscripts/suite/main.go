@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -44,6 +45,8 @@ func main() {
 	flag.Parse()
 	s.uncached = *rounds > 0
 	syscall.Umask(0o022) // Tests check the modes of files, and let other users read them.
+	os.Setenv("TMPDIR", tempDir(os.Stderr, cmp.Or(os.Getenv("GOTMPDIR"), os.TempDir())))
+	os.Unsetenv("GOTMPDIR") // Tests would prefer it to TMPDIR.
 
 	var err error
 	if s.packages, err = packagesOf(*area); err != nil {
@@ -62,6 +65,19 @@ func main() {
 	if !s.repeat(tier, max(1, *rounds)) {
 		os.Exit(1)
 	}
+}
+
+// shortAndPlain matches a directory that leaves room for the tests' Unix sockets, whose paths have at most 107 bytes,
+// and that needs no quotes in scripts and configuration files.
+var shortAndPlain = regexp.MustCompile(`^/[\w./-]{1,15}$`)
+
+// tempDir returns the directory for the files of the tests: the real path of the user's choice, or else /tmp.
+func tempDir(notes io.Writer, chosen string) string {
+	if dir, err := filepath.EvalSymlinks(chosen); err == nil && shortAndPlain.MatchString(dir) {
+		return dir
+	}
+	fmt.Fprintf(notes, "note: using /tmp instead of %s: the tests need a plain path of at most 16 bytes\n", chosen)
+	return "/tmp"
 }
 
 // packagesOf returns the packages of an area: its scripts, and the part of the library with the same name.

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -57,4 +59,17 @@ func TestTiers(t *testing.T) {
 
 	t.Setenv("PATH", os.DevNull)
 	check(s.repeat(s.quick, 1), false, "executable file not found")
+}
+
+func TestTempDir(t *testing.T) {
+	long := t.TempDir()
+	link := filepath.Join(long, "link")
+	if err := os.Symlink("/proc", link); err != nil {
+		t.Fatal(err)
+	}
+	for chosen, want := range map[string]string{"/proc/": "/proc", link: "/proc", long: "/tmp", ".": "/tmp"} {
+		if got := tempDir(io.Discard, chosen); got != want {
+			t.Errorf("%s: got %s, want %s", chosen, got, want)
+		}
+	}
 }
