@@ -59,7 +59,7 @@
 //
 // A script begins with what it needs: [!root] skip, [!installed:PROGRAM] skip, [!commit:COMMIT] skip or
 // [!authority] skip. These conditions hold only in the services tier (see package testenv), and so does [services],
-// which is for scripts that merely take long.
+// which is for scripts that merely take long. [ipv6] holds in both tiers, if the machine has the address ::1.
 //
 // Golden outputs are compared with cmp after norm, and updated with
 // go test ./testscripts/tools/AREA -update.

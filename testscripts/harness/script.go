@@ -86,6 +86,8 @@ func condition(name string, buildPebble func() error) (bool, error) {
 		return testenv.Services(), nil
 	case "root":
 		return testenv.Root(), nil
+	case "ipv6":
+		return testenv.IPv6(), nil
 	case "installed":
 		return testenv.Installed(value), nil
 	case "authority":

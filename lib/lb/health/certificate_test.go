@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"iwx/lib/sys/testenv"
 )
 
 // certificate returns a self-signed certificate for a name, valid from begin to end, relative to
@@ -86,6 +88,7 @@ func upgraded(cert tls.Certificate, lines ...string) func(net.Conn) {
 const day = 24 * time.Hour
 
 func TestProbeCertificate(t *testing.T) {
+	testenv.NeedIPv6(t)
 	for _, tt := range []struct {
 		name, of   string
 		begin, end time.Duration

@@ -144,6 +144,7 @@ const (
 )
 
 func TestProbeValidAnswers(t *testing.T) {
+	testenv.NeedIPv6(t)
 	for _, tt := range []struct {
 		kind    Kind
 		service func(net.Conn)
@@ -245,6 +246,7 @@ func TestProbeInvalidAnswers(t *testing.T) {
 }
 
 func TestProbeNobodyThere(t *testing.T) {
+	testenv.NeedIPv6(t)
 	for _, host := range []string{"127.0.0.1", "::1"} {
 		addr := testenv.FreePort(t, host)
 		for _, kind := range Kinds() {
@@ -331,6 +333,7 @@ func TestConnectLookedAtLate(t *testing.T) {
 
 // At level Connect, the kernel answers, and the service does not see the connection.
 func TestProbeConnect(t *testing.T) {
+	testenv.NeedIPv6(t)
 	for _, host := range []string{"127.0.0.1", "::1"} {
 		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 		if err != nil {

@@ -47,6 +47,7 @@ func addrs(list ...string) (out []netip.Addr) {
 }
 
 func TestListening(t *testing.T) {
+	testenv.NeedIPv6(t)
 	tests := []struct {
 		network, at string
 		hears       []string

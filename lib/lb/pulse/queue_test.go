@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"iwx/lib/sys/testenv"
 )
 
 // TestQueues looks at one queue several times. Each letter is a waiting connection.
@@ -66,6 +68,7 @@ func connect(t testing.TB, l net.Listener, n int) (list []net.Conn) {
 // TestStalled uses a real socket whose program accepts nothing at first, with clients that connect,
 // give up, and are accepted in the end.
 func TestStalled(t *testing.T) {
+	testenv.NeedIPv6(t)
 	for _, at := range []string{"127.0.0.1", "::1"} {
 		l, port := listen(t, "tcp", at)
 		var reader Reader

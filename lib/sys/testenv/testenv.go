@@ -117,6 +117,20 @@ func NeedRoot(t testing.TB) {
 // Root reports whether this is the services tier, and the tests run as root.
 func Root() bool { return Services() && os.Geteuid() == 0 }
 
+// NeedIPv6 skips the test on a machine without the address ::1, such as many containers.
+func NeedIPv6(t testing.TB) {
+	t.Helper()
+	if !IPv6() {
+		t.Skip("this test needs the address ::1")
+	}
+}
+
+// IPv6 reports whether the machine has the address ::1.
+func IPv6() bool {
+	l, err := net.Listen("tcp", "[::1]:0")
+	return err == nil && l.Close() == nil
+}
+
 // FreePort returns an address of a host with a port that stays free until the test, or a
 // program that it starts, listens there. The kernel picks ports from 32768 on for
 // connections and for listeners without one, so this is below; a UDP socket keeps it from
