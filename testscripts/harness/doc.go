@@ -14,7 +14,7 @@
 //	exits CODE CMD...    run a command, and expect this exit code; output as with exec
 //	settle [ROOT] [NODE[=STATE]...]  wait until the cluster has settled, see settle.go
 //	wait-for CMD...      repeat a command until it succeeds; for events that settle does not cover
-//	locked ROOT CMD...   run a command while the daemon there cannot apply its profile
+//	locked ROOT CMD...   run a command while the daemon there can neither apply its profile nor reload
 //	start ROOT           start iwx-queued there, and wait until it runs
 //	end ROOT             end it with SIGTERM, and wait for the end
 //	signal SIG ROOT      send it a signal, and wait for the effect: HUP, STOP, CONT, TERM, KILL

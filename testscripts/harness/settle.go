@@ -60,20 +60,26 @@ func awaitNodes(ts *testscript.TestScript, root string, states map[string]string
 	})
 }
 
-// locked is the command "locked ROOT CMD...". Use it to change files that the daemon there would restore.
+// locked is the command "locked ROOT CMD...". Use it to change files that the daemon there would restore, and to break
+// the configuration of a web server, which would exit if that happened between the test and the signal of a reload.
 func locked(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: locked ROOT CMD...")
 	}
 	defer lockProfile(ts, args[0])()
+	defer takeLock(ts, host.At(args[0]).ReloadLock)()
 	ts.Check(ts.Exec(args[1], args[2:]...))
 }
 
 // lockProfile takes the lock that a server holds while it applies its profile.
 func lockProfile(ts *testscript.TestScript, root string) (unlock func()) {
-	lock, err := flock.Open(filepath.Join(host.At(root).Run, "profile.lock"))
+	return takeLock(ts, filepath.Join(host.At(root).Run, "profile.lock"))
+}
+
+func takeLock(ts *testscript.TestScript, path string) (unlock func()) {
+	lock, err := flock.Open(path)
 	ts.Check(err)
-	until(ts, "the server below "+root+" has applied its profile", func() bool {
+	until(ts, path+" is free", func() bool {
 		return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 	})
 	return func() { lock.Close() }
