@@ -8,12 +8,15 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/state"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // settle is the command "settle [ROOT] [NODE[=STATE]...]". It waits until the manager knows that the nodes (by default
-// all) have replayed the whole queue and applied their profiles, and until no daemon is still applying one.
+// all) have replayed the whole queue and applied their profiles, and until no daemon is still applying one or is about
+// to reload a web server.
 //
 // NODE=STATE expects another state than current, such as halted. ROOT is the manager's, and defaults to $IWX_ROOT
 // or $M.
@@ -34,8 +37,28 @@ func settle(ts *testscript.TestScript, neg bool, args []string) {
 	for server := range running(ts) {
 		if listens(server) {
 			lockProfile(ts, server)()
+			awaitReloads(ts, server)
 		}
 	}
+}
+
+// awaitReloads waits until a server has tried every reload that was requested, except those that the failed reload of
+// another server has stopped. It reads the table directly, because opening the state of an earlier version would
+// migrate it.
+func awaitReloads(ts *testscript.TestScript, root string) {
+	db, err := testenv.OpenState(host.At(root).State)
+	ts.Check(err)
+	defer db.Close()
+	count := func(query string, args ...any) (n int) {
+		ts.Check(db.QueryRow("SELECT count(*) FROM "+query, args...).Scan(&n))
+		return n
+	}
+	if count(`pragma_table_info('reload') WHERE name = 'held'`) == 0 {
+		return
+	}
+	until(ts, "the web server below "+root+" is reloaded", func() bool {
+		return count(`reload WHERE requested > tried AND held != ?`, state.WaitStopped) == 0
+	})
 }
 
 // awaitNodes waits until the nodes have the given states, or all are current if there are none, and accept is true

@@ -73,6 +73,12 @@ func apache(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	root := layOut(ts, args, "etc/apache2/apache2.conf", ApacheConfig, "etc/apache2/sites-enabled", "run/apache2", "var/log/apache2")
 	service(ts, root, args[1]+":80", exec.Command("apache2", "-f", filepath.Join(root, "etc/apache2/apache2.conf"), "-DFOREGROUND"))
+
+	// Apache listens before it writes its pid file. Until then, "apache2 -k graceful" would start a second server.
+	until(ts, "apache2 writes its pid file", func() bool {
+		pid, _ := host.ReadPID(filepath.Join(root, "run/apache2/apache2.pid"))
+		return pid != 0
+	})
 }
 
 // modules loads more modules into the apache2 below a root directory.
