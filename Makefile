@@ -62,7 +62,7 @@ vet:
 	$(LESS_GC) $(GO) vet ./...
 
 # The thorough tier, to run before a task is done: also the slow tests, the race detector over
-# everything, and all scripts of the lab. It takes an hour or two.
+# everything, and all scripts of the lab. On two cores it takes several hours.
 check-all: check check-services staticcheck bench-quick demo test-slow histories race-all lab
 	$(MAKE) lab RELEASE=bare KERNEL=testing
 
