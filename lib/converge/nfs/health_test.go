@@ -87,3 +87,18 @@ func TestStatfs(t *testing.T) {
 		t.Errorf("a path that is not there: %v", err)
 	}
 }
+
+// The child of this stat keeps its output open, which has the same effect as a server too busy to read it in time.
+func TestStatfsGoesByTheExitCode(t *testing.T) {
+	program := write(t, "stat", "#!/bin/sh\nsleep 3 &\n[ \"$4\" = /srv/iwx ]\n")
+	if err := os.Chmod(program, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", filepath.Dir(program))
+	if err := Statfs(t.Context(), "/srv/iwx"); err != nil {
+		t.Errorf("a mount that answers: %v", err)
+	}
+	if err := Statfs(t.Context(), "/srv/stale"); err == nil {
+		t.Error("a mount that fails has no error")
+	}
+}
