@@ -30,8 +30,8 @@ type Evidence struct {
 	Setup   *lb.Setup
 }
 
-// Judge decides whether clients get through to the node by a path. A lost packet proves something only if an ordinary
-// one has arrived; otherwise the result is a warning.
+// Judge decides whether clients get through to the node by a path. A lost packet proves something only if ordinary
+// ones have arrived; otherwise the result is a warning.
 func (e *Evidence) Judge(p lb.Path) preflight.Result {
 	broken := func(format string, args ...any) preflight.Result {
 		return preflight.Result{Status: prereq.Fail, Detail: fmt.Sprintf(format, args...), Remedy: UseProxy}
@@ -62,7 +62,7 @@ func (e *Evidence) Judge(p lb.Path) preflight.Result {
 	case rules != nil: // its rules were only read, so this is no proof
 		return preflight.Result{Status: prereq.Warn, Detail: "ufw on " + e.Name + " has no rule for the visitors' packets", Remedy: "on " + e.Name + ": " + strings.Join(rules, " && ")}
 	case !nat && !replied || !forwarded:
-		return Untested("allow UDP port 9 between the servers, also at their public addresses; or: "+UseProxy, "even ordinary test packets between the manager and %s are lost", e.Name)
+		return Untested("allow UDP port 9 between the servers, also at their public addresses; or: "+UseProxy, "even ordinary test packets between the manager and %s are lost or late", e.Name)
 	}
 	return preflight.Result{Status: prereq.OK, Detail: fmt.Sprintf("packets with %s pass to and from %s", p.VIP, e.Name)}
 }

@@ -33,7 +33,29 @@ import (
 const (
 	sendEvery   = 100 * time.Millisecond
 	sendsEnough = 10
+	proofEnough = 3 // ordinary packets that must arrive before a missing one counts as filtered
 )
+
+// arrivals counts the test packets that have arrived, by the address that they test.
+type arrivals map[netip.Addr]int
+
+// complete reports whether a packet has arrived for each virtual IP.
+func (a arrivals) complete(paths []cluster.TestedPath) bool {
+	return !slices.ContainsFunc(paths, func(p cluster.TestedPath) bool { return a[p.VIP] == 0 })
+}
+
+// evidence returns the addresses to judge by. An ordinary address beside a missing virtual IP means that the network
+// filters, so it takes several packets: a busy server may start or stop between the packets of one round.
+func (a arrivals) evidence(paths []cluster.TestedPath) (addrs []netip.Addr) {
+	for addr, n := range a {
+		virtual := slices.ContainsFunc(paths, func(p cluster.TestedPath) bool { return p.VIP == addr })
+		if virtual || n >= proofEnough || a.complete(paths) {
+			addrs = append(addrs, addr)
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return addrs
+}
 
 // Answer is a node's end of a path test. It fills in the report, at the latest when ctx ends.
 func Answer(ctx context.Context, pathTest *cluster.PathTest, report *cluster.PathTestReport) (err error) {
@@ -84,16 +106,21 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 	defer receiver.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	// A round has a packet like a reply to a client for each path, and one from each of this server's own addresses.
+	var round []vip.Packet
+	for _, p := range pathTest.Paths {
+		for _, from := range []netip.Addr{host.SourceTo(p.Manager), p.VIP} {
+			if packet := (vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce}); !slices.Contains(round, packet) {
+				round = append(round, packet)
+			}
+		}
+	}
 	sent := make(chan error, 1)
 	go func() {
-		// Send packets from this server's own address, and others like replies to a client. One that cannot be sent
-		// counts as lost.
 		sent <- panics.Catch(func() error {
 			return repeat(ctx, func() error {
-				for _, p := range pathTest.Paths {
-					for _, from := range []netip.Addr{host.SourceTo(p.Manager), p.VIP} {
-						_ = vip.SendRouted(ctx, vip.Packet{From: from, To: p.Manager, Text: pathTest.Nonce})
-					}
+				for _, packet := range round {
+					_ = vip.SendRouted(ctx, packet) // One that cannot be sent counts as lost.
 				}
 				return nil
 			})
@@ -101,15 +128,14 @@ func exchange(ctx context.Context, pathTest *cluster.PathTest) ([]netip.Addr, er
 	}()
 	// Collect the manager's packets. Once all have arrived, send a little longer, so that the manager gets
 	// ours.
-	var received []netip.Addr
+	received := arrivals{}
 	for {
 		p, err := receiver.Next(ctx)
 		if err != nil {
-			return received, errors.Join(<-sent, unlessOver(err))
+			return received.evidence(pathTest.Paths), errors.Join(<-sent, unlessOver(err))
 		}
-		if p.Text == pathTest.Nonce && !slices.Contains(received, p.To) {
-			received = append(received, p.To)
-			if !slices.ContainsFunc(pathTest.Paths, func(p cluster.TestedPath) bool { return !slices.Contains(received, p.VIP) }) {
+		if p.Text == pathTest.Nonce {
+			if received[p.To]++; received[p.To] == 1 && received.complete(pathTest.Paths) {
 				time.AfterFunc(sendsEnough*sendEvery, stop)
 			}
 		}
@@ -166,18 +192,22 @@ func Ask(ctx context.Context, here []host.Address, peers []Peer) (received map[s
 	defer receiver.Close()
 	var senders sync.WaitGroup
 	defer senders.Wait()
-	received = map[string][]netip.Addr{}
+	counts := map[string]arrivals{}
 	for _, p := range peers {
-		received[p.PathTest.Nonce] = nil
+		counts[p.PathTest.Nonce] = arrivals{}
 		senders.Go(func() { _ = panics.Catch(func() error { return p.ask(ctx, here) }) }) // the node reports that nothing came
 	}
 	for {
 		p, err := receiver.Next(ctx)
 		if err != nil {
+			received = map[string][]netip.Addr{}
+			for _, peer := range peers {
+				received[peer.PathTest.Nonce] = counts[peer.PathTest.Nonce].evidence(peer.PathTest.Paths)
+			}
 			return received, unlessOver(err)
 		}
-		if list, ours := received[p.Text]; ours && !slices.Contains(list, p.From) {
-			received[p.Text] = append(list, p.From)
+		if count, ours := counts[p.Text]; ours {
+			count[p.From]++
 		}
 	}
 }

@@ -173,6 +173,8 @@ func TestPathTest(t *testing.T) {
 	const (
 		own   = "192.0.2.2 2001:db8::2"
 		nodes = "192.0.2.2 192.0.2.80 2001:db8::2 2001:db8::80"
+		// Only the first packet passes, as if one end were too busy for more.
+		once = "udp dport 9 limit rate over 1/hour burst 1 packets drop"
 	)
 	for _, tt := range []struct {
 		name        string
@@ -187,6 +189,8 @@ func TestPathTest(t *testing.T) {
 		{"foreign sources of IPv4 alone", "node", "ip saddr != 192.0.2.2 drop", false, "192.0.2.2 2001:db8::2 2001:db8::80", nodes},
 		{"foreign sources from the manager", "manager", "ip saddr != 192.0.2.1 drop; ip6 saddr != 2001:db8::1 ip6 nexthdr udp drop", false, nodes, own},
 		{"foreign destinations from the manager", "manager", "ip daddr 192.0.2.80 drop; ip6 daddr 2001:db8::80 drop", false, nodes, own},
+		{"one ordinary packet from the node", "node", "ip saddr != 192.0.2.2 drop; ip6 nexthdr udp drop; " + once, false, "", nodes},
+		{"one ordinary packet from the manager", "manager", "ip saddr != 192.0.2.1 drop; ip6 nexthdr udp drop; " + once, false, nodes, ""},
 		{"all of UDP", "node", "meta l4proto udp drop", false, "", nodes},
 		{"everything", "node", "drop", false, "", ""},
 	} {
