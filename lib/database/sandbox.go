@@ -71,16 +71,16 @@ func startSandbox(ctx context.Context, parent, datadir string, as *syscall.SysPr
 			"--innodb-buffer-pool-size=256M", "--loose-innodb-buffer-pool-size-max=256M")
 		b.server.Name, _ = "the standby", os.Chmod(b.dir, 0o711) // for the loaders, which report a failure
 	}
-	failed := func(err error, output []byte) error {
+	failed := func(err error, output string) error {
 		logged, _ := os.ReadFile(log)
-		lines := slices.DeleteFunc(strings.Split(string(output)+string(logged), "\n"), func(line string) bool {
+		lines := slices.DeleteFunc(strings.Split(output+string(logged), "\n"), func(line string) bool {
 			return !strings.Contains(line, "ERROR") && !strings.Contains(line, "denied")
 		})
 		return fault.Errorf("start a test server in %s: %w: %s", parent, fault.ExplainTimeout(ctx, err), fault.Shorten(strings.Join(lines, "; "), 400))
 	}
 
 	install := command.New(ctx, "mariadb-install-db", append(options, "--skip-test-db", "--skip-name-resolve", "--auth-root-authentication-method=socket", "--auth-root-socket-user=mysql", "--rpm")...) // --rpm leaves the PAM plugin's files alone
-	if output, err := b.confine(install).CombinedOutput(); err != nil {
+	if output, err := command.Messages(b.confine(install)); err != nil {
 		return nil, failed(err, output)
 	}
 	options = append(options, "--socket="+b.server.socket, "--pid-file="+filepath.Join(b.dir, "pid"), "--skip-networking", "--skip-ssl",
@@ -96,7 +96,7 @@ func startSandbox(ctx context.Context, parent, datadir string, as *syscall.SysPr
 		err = wait.Until(ctx, wait.Every(50*time.Millisecond), b.ready)
 	}
 	if err != nil {
-		return nil, failed(err, nil)
+		return nil, failed(err, "")
 	}
 	return b, nil
 }
@@ -112,7 +112,7 @@ func findDaemon() (path string, err error) {
 }
 
 func (b *Sandbox) confine(cmd *exec.Cmd) *exec.Cmd {
-	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = b.dir, b.as, time.Second
+	cmd.Dir, cmd.SysProcAttr = b.dir, b.as
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), noHome, "TMPDIR=" + b.dir}
 	return cmd
 }

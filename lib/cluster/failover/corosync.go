@@ -160,17 +160,15 @@ func (c Corosync) control(ctx context.Context, verb string) error {
 func AskCorosync(ctx context.Context) Members {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	cmd := command.New(ctx, "corosync-quorumtool", "-s", "-i")
-	cmd.WaitDelay = time.Second
-	out, err := cmd.CombinedOutput() // its exit codes differ between versions
-	m, valid := parseMembers(string(out))
+	out, err := command.Messages(command.New(ctx, "corosync-quorumtool", "-s", "-i")) // its exit codes differ between versions
+	m, valid := parseMembers(out)
 	switch {
 	case valid:
 		return m
 	case ctx.Err() != nil:
 		return Members{Error: "it hangs"}
 	}
-	line, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
+	line, _, _ := strings.Cut(strings.TrimSpace(out), "\n")
 	return Members{Error: cmp.Or(line, fmt.Sprint(err))}
 }
 

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -112,9 +111,6 @@ func (p *Prober) Check(ctx context.Context, mounts []Mount) []converge.MountHeal
 // own, stat(1). It is for Prober.Probe.
 func Statfs(ctx context.Context, path string) error {
 	_, err := command.Run(ctx, "stat", "--file-system", "--format=%T", "--", path)
-	if errors.Is(err, exec.ErrWaitDelay) { // It succeeded, and this server was only too busy to read the output in time.
-		return nil
-	}
 	return fault.WithStderr(err)
 }
 

@@ -50,7 +50,7 @@ func Command(ctx context.Context, name string, args ...string) ([]byte, error) {
 	cmd := command.Clean(ctx, name, args...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	err := cmd.Run()
+	err := command.Execute(cmd)
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, Missing()
 	}

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/queue"
@@ -116,13 +115,13 @@ func (s *Server) run(script string, stdin io.Reader, stdout io.Writer, each func
 	cmd := command.New(s.ctx, "ssh", "-T", "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+filepath.Join(s.dir, "control"),
 		"-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=8", "--", s.destination, strings.Join(argv, " "))
 	stderr := &lines{each: each}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, stdout, stderr, time.Second // the shared connection may keep the pipes open
-	err := cmd.Run()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stderr
+	err := command.Execute(cmd)
 	switch {
 	case s.ctx.Err() != nil:
 		s.ui.Notef("hint: to finish, run this command again")
 		return s.ctx.Err()
-	case err == nil || errors.Is(err, exec.ErrWaitDelay):
+	case err == nil:
 		return nil
 	case errors.Is(err, exec.ErrNotFound):
 		return fault.Hint(errors.New("ssh is not installed"), "install the OpenSSH client, or omit --ssh to get a token")

@@ -3,7 +3,8 @@
 //   - The system's programs run in the C locale, because iwx parses their output. An administrator's own commands keep
 //     the administrator's locale.
 //   - The context is the only deadline. When it ends, the program is killed, or asked to stop if StopWith says so.
-//   - A child that outlives the program does not block the caller by keeping its output open.
+//   - A child that outlives the program does not block the caller by keeping its output open, and none of the
+//     program's own output is lost. Callers that connect the streams themselves get this from Execute.
 //   - An error has the command line, the cause and what the program printed, so secrets go on standard input.
 //
 // Only the supervisors that testscripts/house lists start programs without this package.
@@ -11,7 +12,6 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,9 +26,6 @@ import (
 const (
 	locale     = "LC_ALL=C"
 	systemPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-
-	// linger is how long output is still collected after a program has exited.
-	linger = time.Second
 )
 
 // New prepares one of the system's programs, for callers that connect its streams themselves.
@@ -82,11 +79,11 @@ func Output(ctx context.Context, program string, args ...string) (string, error)
 func Filter(ctx context.Context, input, program string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := New(ctx, program, args...)
-	cmd.Stderr, cmd.WaitDelay = &stderr, 10*linger // The output is data, so a slow machine must not cut it short.
+	cmd.Stderr = &stderr
 	if input != "" {
 		cmd.Stdin = strings.NewReader(input)
 	}
-	out, err := cmd.Output()
+	out, err := Capture(cmd)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w: %s", strings.Join(cmd.Args, " "), fault.ExplainTimeout(ctx, err), strings.TrimSpace(stderr.String()))
 	}
@@ -96,12 +93,10 @@ func Filter(ctx context.Context, input, program string, args ...string) (string,
 // Messages runs a prepared program and returns its standard output and standard error together, even if it fails. The
 // caller words the error.
 func Messages(cmd *exec.Cmd) (string, error) {
-	cmd.WaitDelay = max(cmd.WaitDelay, linger)
-	out, err := cmd.CombinedOutput()
-	if errors.Is(err, exec.ErrWaitDelay) {
-		err = nil
-	}
-	return string(out), err
+	var out strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &out
+	err := Execute(cmd)
+	return out.String(), err
 }
 
 // Clean prepares one of the system's programs with nothing but the locale and the system's PATH in its environment.
@@ -113,5 +108,5 @@ func Clean(ctx context.Context, program string, args ...string) *exec.Cmd {
 
 // Run runs a program as Clean prepares it, and returns its standard output as it is. fault.WithStderr words the error.
 func Run(ctx context.Context, program string, args ...string) ([]byte, error) {
-	return Clean(ctx, program, args...).Output()
+	return Capture(Clean(ctx, program, args...))
 }

@@ -207,10 +207,9 @@ func getents(ctx context.Context, limit time.Duration, database string, keys []s
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	cmd := command.New(ctx, "getent", append([]string{database}, keys...)...)
-	cmd.WaitDelay = time.Second // a child that it leaves may hold its output open
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+	out, err := command.Capture(cmd)
 	exit := (*exec.ExitError)(nil)
 	switch {
 	case ctx.Err() != nil:

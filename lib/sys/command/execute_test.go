@@ -1,0 +1,80 @@
+package command
+
+import (
+	"bytes"
+	"errors"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// slowWriter takes its first bytes as late as a process on a busy machine might.
+type slowWriter struct{ got bytes.Buffer }
+
+func (w *slowWriter) Write(p []byte) (int, error) {
+	if w.got.Len() == 0 {
+		time.Sleep(2 * linger)
+	}
+	return w.got.Write(p)
+}
+
+func TestSlowReaderLosesNothing(t *testing.T) {
+	t.Parallel()
+	var out slowWriter
+	cmd := New(t.Context(), "head", "-c", "60000", "/dev/zero") // This fits into the pipe, but not into one read.
+	cmd.Stdout = &out
+	if err := Execute(cmd); err != nil || out.got.Len() != 60000 {
+		t.Errorf("%d bytes, %v", out.got.Len(), err)
+	}
+}
+
+func TestChildKeepsTheStreamsOpen(t *testing.T) {
+	t.Parallel()
+	for name, child := range map[string]string{"quiet": "sleep 600", "noisy": "while echo more; do sleep 0.1; done >&2"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			out, err := Filter(t.Context(), strings.Repeat("unread", 1<<20), "sh", "-c", "exec 3<&0; "+child+" & echo $!")
+			pid, _ := strconv.Atoi(out)
+			if err != nil || pid <= 0 {
+				t.Fatalf("%q, %v", out, err)
+			}
+			if name == "quiet" {
+				if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+					t.Errorf("the child was no longer running: %v", err)
+				}
+			}
+		})
+	}
+}
+
+func TestFailureKeepsTheOutput(t *testing.T) {
+	const script = "echo one; echo two >&2; echo three; exit 3"
+	out, err := Run(t.Context(), "sh", "-c", script)
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || exit.ExitCode() != 3 || string(exit.Stderr) != "two\n" || string(out) != "one\nthree\n" {
+		t.Errorf("%q, %v", out, err)
+	}
+	if all, err := Messages(New(t.Context(), "sh", "-c", script)); err == nil || all != "one\ntwo\nthree\n" {
+		t.Errorf("%q, %v", all, err)
+	}
+}
+
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+func TestWriterFails(t *testing.T) {
+	cmd := New(t.Context(), "echo", "lost")
+	cmd.Stdout = fullDisk{}
+	if err := Execute(cmd); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("%v", err)
+	}
+	cmd = New(t.Context(), "yes")
+	cmd.Stdout = fullDisk{}
+	if Execute(cmd) == nil {
+		t.Error("a program whose output was lost has succeeded")
+	}
+}
