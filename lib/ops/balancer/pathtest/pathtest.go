@@ -33,7 +33,10 @@ import (
 const (
 	sendEvery   = 100 * time.Millisecond
 	sendsEnough = 10
-	proofEnough = 3 // ordinary packets that must arrive before a missing one counts as filtered
+
+	// proofEnough ordinary packets must arrive before a missing one counts as filtered. Two would do, but a packet is
+	// seen on each interface that it passes: a port, its bond, a VLAN and a bridge.
+	proofEnough = 5
 )
 
 // arrivals counts the test packets that have arrived, by the address that they test.
