@@ -33,7 +33,6 @@ const (
 	execLimit  = 30 * time.Minute // for statements that drop or rename tables
 	dumpLimit  = 12 * time.Hour   // for one dump, or one restore
 	stallLimit = 5 * time.Minute  // for a dump that writes nothing
-	slowDisk   = 5 * time.Minute  // to write what the client printed before it ended
 )
 
 // maxPacket lets the client send and read statements of 1 GiB, the most that a server can be set to accept.
@@ -148,7 +147,7 @@ func quoteText(text string) string {
 // writes the client's standard input. If cmd.Stderr is set, it gets a copy of the messages.
 func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writer) error) error {
 	var messages bytes.Buffer
-	cmd.Stderr, cmd.WaitDelay = io.MultiWriter(&messages, cmp.Or(cmd.Stderr, io.Discard)), slowDisk
+	cmd.Stderr = io.MultiWriter(&messages, cmp.Or(cmd.Stderr, io.Discard))
 	var in io.WriteCloser
 	var err error
 	if feed != nil {
@@ -156,7 +155,8 @@ func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writ
 			return err
 		}
 	}
-	if err := cmd.Start(); err != nil {
+	ended, err := command.Start(cmd)
+	if err != nil {
 		if errors.Is(err, exec.ErrNotFound) && s.own {
 			return s.notRunningError()
 		}
@@ -169,7 +169,7 @@ func (s *Server) runClient(ctx context.Context, cmd *exec.Cmd, feed func(io.Writ
 	if feed != nil {
 		feedErr = cmp.Or(feed(in), in.Close())
 	}
-	err = cmd.Wait()
+	err = ended()
 	switch {
 	case ctx.Err() != nil:
 		return fault.ExplainTimeout(ctx, ctx.Err())

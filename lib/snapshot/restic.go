@@ -64,7 +64,8 @@ func (r *Repository) run(parent context.Context, c call) error {
 	m := &messages{take: c.stderr, giveUp: func() { stop(errHopeless) }}
 	out, pipe := io.Pipe()
 	cmd.Stdout, cmd.Stderr = pipe, m
-	if err := cmd.Start(); errors.Is(err, exec.ErrNotFound) {
+	ended, err := command.Start(cmd)
+	if errors.Is(err, exec.ErrNotFound) {
 		return fault.Hint(fault.New(fault.Failed, "restic(1), which stores the snapshots, is not installed"), "install it: apt-get install restic, or dnf install restic (from EPEL)")
 	} else if err != nil {
 		return err
@@ -82,7 +83,7 @@ func (r *Repository) run(parent context.Context, c call) error {
 		_, _ = io.Copy(io.Discard, out)
 	})
 	group.Go(func() { stop(panics.Catch(func() error { return r.watch(ctx, cmd.Process.Pid) })) })
-	err := cmd.Wait()
+	err = ended()
 	stalled := errors.Is(context.Cause(ctx), errStalled)
 	pipe.Close()
 	stop(nil)
@@ -93,7 +94,7 @@ func (r *Repository) run(parent context.Context, c call) error {
 	case stalled:
 		return fault.Hint(fault.New(fault.Busy, "%s", strings.TrimSuffix(fmt.Sprintf("repository %s: no progress for %s: %s", r.Location, r.settings.Timeout, m), ": ")),
 			"check that its server is responding: %s", r.ByHand("snapshots"))
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ssh(1) may outlive restic
+	case err != nil:
 		return r.explain(err, m.String())
 	case strings.Contains(m.String(), "unable to remove"): // some versions exit with 0
 		return r.explain(errDenied, m.String())

@@ -298,7 +298,7 @@ func runProgram(ctx context.Context, program string, args ...string) error {
 	cmd := command.New(ctx, program, args...)
 	cmd.Dir = "/"
 	cmd.Stderr = &printed
-	err := cmd.Run()
+	err := command.Execute(cmd)
 	if err == nil {
 		return nil
 	}

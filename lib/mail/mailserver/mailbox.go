@@ -113,7 +113,7 @@ func Usage(ctx context.Context, root string, accounts []string) (map[string]int6
 	}
 	cmd := command.New(ctx, "doveadm", "-c", Config(root), "-f", "tab", "quota", "get", "-F", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(accounts, "\n") + "\n")
-	out, err := cmd.Output()
+	out, err := command.Capture(cmd)
 	for line := range strings.Lines(string(out)) {
 		// The columns are account, quota name, type and value.
 		if cells := strings.Split(line, "\t"); len(cells) > 3 && cells[2] == "STORAGE" {

@@ -250,8 +250,8 @@ func (r *runner) standbyTool(ctx context.Context, verb string) error {
 		return err
 	}
 	r.Store.Close()
-	out, err := r.standbyCommand(ctx, verb).CombinedOutput()
-	for line := range strings.Lines(string(out)) {
+	out, err := command.Messages(r.standbyCommand(ctx, verb))
+	for line := range strings.Lines(out) {
 		if r.Notef("%s", strings.TrimSpace(line)); err != nil && strings.HasPrefix(line, "iwx-standby: ") {
 			err = errors.New(strings.TrimSpace(line))
 		}

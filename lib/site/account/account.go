@@ -192,13 +192,13 @@ func (a Accounts) run(ctx context.Context, tool string, args ...string) error {
 	if a.Lock != nil {
 		cmd.ExtraFiles = []*os.File{a.Lock}
 	}
-	out, err := cmd.CombinedOutput()
+	out, err := command.Messages(cmd)
 	if err == nil {
 		return nil
 	}
 	if errors.Is(err, exec.ErrNotFound) {
 		return fault.Hint(fault.New(fault.Failed, "%s is not installed", tool), "%s", host.FamilyOf("").Install(host.Shadow))
 	}
-	text := strings.TrimSpace(string(out))
+	text := strings.TrimSpace(out)
 	return fault.New(fault.Failed, "%s %s: %s (%w)", tool, args[len(args)-1], text, err)
 }

@@ -290,9 +290,7 @@ func (s *Server) queryWithin(ctx context.Context, limit time.Duration, config st
 // Run runs a program, and returns its standard output and standard error together. If the program fails, the
 // error contains that output.
 func Run(ctx context.Context, program string, args ...string) (string, error) {
-	cmd := command.New(ctx, program, args...)
-	cmd.WaitDelay = 10 * time.Second // a program that it has started, such as Apache by apachectl, may hold the output
-	out, err := command.Messages(cmd)
+	out, err := command.Messages(command.New(ctx, program, args...))
 	if err == nil {
 		return out, nil
 	}

@@ -4,7 +4,7 @@
 //     the administrator's locale.
 //   - The context is the only deadline. When it ends, the program is killed, or asked to stop if StopWith says so.
 //   - A child that outlives the program does not block the caller by keeping its output open, and none of the
-//     program's own output is lost. Callers that connect the streams themselves get this from Execute.
+//     program's own output is lost. Callers that connect the streams themselves get this from Start and Execute.
 //   - An error has the command line, the cause and what the program printed, so secrets go on standard input.
 //
 // Only the supervisors that testscripts/house lists start programs without this package.

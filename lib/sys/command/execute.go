@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"reflect"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,81 +15,116 @@ import (
 	"iwx/lib/sys/panics"
 )
 
-// linger is how long the children of a program that has exited may still write to its output, unless WaitDelay is longer.
-const linger = time.Second
+const (
+	linger    = time.Second // how long the children of a program that has exited may still write to its output
+	maxStderr = 64 << 10    // bytes at the end of standard error that Capture keeps
+)
 
-// Execute is like cmd.Run, but it does not wait for children that keep the program's output open, and it delivers
-// everything that the program itself wrote. WaitDelay alone cannot do both: on a busy machine, it may expire before
-// the output has been read.
-func Execute(cmd *exec.Cmd) (err error) {
+// Start is like cmd.Start, and returns a replacement for cmd.Wait. That function does not wait for children that keep
+// the program's output open, yet it delivers everything that the program itself wrote. WaitDelay cannot do both: on a
+// busy machine, it may expire before the output has been read. As with cmd.Wait, cmd.Stdin must not block unless it
+// is a file.
+func Start(cmd *exec.Cmd) (wait func() error, err error) {
 	var streams []*stream
-	shared := cmd.Stdout == cmd.Stderr
-	for _, target := range []*io.Writer{&cmd.Stdout, &cmd.Stderr} {
-		switch {
-		case shared && target == &cmd.Stderr:
-			cmd.Stderr = cmd.Stdout
-		case *target != nil && err == nil:
-			var s *stream
-			if s, err = newStream(*target); err == nil {
-				streams, *target = append(streams, s), s.w
-			}
+	connect := func(to io.Writer) io.Writer {
+		if _, isFile := to.(*os.File); isFile || to == nil || err != nil {
+			return to
 		}
+		s := &stream{copied: make(chan error, 1)}
+		if s.r, s.w, err = os.Pipe(); err == nil {
+			streams = append(streams, s)
+			go func() { s.copied <- panics.Catch(func() error { return s.copy(to) }) }()
+		}
+		return s.w
 	}
-	cmd.WaitDelay = max(cmd.WaitDelay, linger)
+	shared := reflect.ValueOf(cmd.Stdout).Comparable() && cmd.Stdout == cmd.Stderr
+	if cmd.Stdout = connect(cmd.Stdout); shared {
+		cmd.Stderr = cmd.Stdout
+	} else {
+		cmd.Stderr = connect(cmd.Stderr)
+	}
+	if cmd.Stdin != nil {
+		cmd.WaitDelay = cmp.Or(cmd.WaitDelay, linger) // A child may keep the input open too.
+	}
 	if err == nil {
-		if err = cmd.Run(); errors.Is(err, exec.ErrWaitDelay) { // Only its input was left.
-			err = nil
-		}
+		err = cmd.Start()
 	}
 	for _, s := range streams {
 		s.w.Close()
-		defer time.AfterFunc(cmd.WaitDelay, s.interrupt).Stop()
 	}
-	for _, s := range streams {
-		err = cmp.Or(err, <-s.copied)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return func() error {
+		err := cmd.Wait()
+		if errors.Is(err, exec.ErrWaitDelay) { // Only input was left.
+			err = nil
+		}
+		for _, s := range streams {
+			defer time.AfterFunc(linger, s.interrupt).Stop()
+		}
+		for _, s := range streams {
+			err = cmp.Or(err, <-s.copied)
+		}
+		return err
+	}, nil
 }
 
-// Capture is like cmd.Output, with the guarantees of Execute.
+// Execute is like cmd.Run, with the guarantees of Start.
+func Execute(cmd *exec.Cmd) error {
+	wait, err := Start(cmd)
+	if err != nil {
+		return err
+	}
+	return wait()
+}
+
+// Capture is like cmd.Output, with the guarantees of Start.
 func Capture(cmd *exec.Cmd) ([]byte, error) {
-	var stdout, stderr bytes.Buffer
+	var stdout bytes.Buffer
+	var stderr tail
 	cmd.Stdout, cmd.Stderr = &stdout, cmp.Or[io.Writer](cmd.Stderr, &stderr)
 	err := Execute(cmd)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		exit.Stderr = stderr.Bytes()
+		exit.Stderr = stderr
 	}
 	return stdout.Bytes(), err
 }
 
-// stream is a pipe from a program to a writer.
+// tail keeps the last maxStderr bytes that are written to it.
+type tail []byte
+
+func (t *tail) Write(p []byte) (int, error) {
+	*t = append(*t, p...)
+	*t = (*t)[max(0, len(*t)-maxStderr):]
+	return len(p), nil
+}
+
+// stream is a pipe for a program's output.
 type stream struct {
 	r, w   *os.File
+	rest   io.Reader // what the pipe held when it was interrupted
 	copied chan error
 }
 
-func newStream(to io.Writer) (s *stream, err error) {
-	s = &stream{copied: make(chan error, 1)}
-	if s.r, s.w, err = os.Pipe(); err != nil {
-		return nil, err
-	}
-	go func() { s.copied <- panics.Catch(func() error { return s.copy(to) }) }()
-	return s, nil
-}
-
-// interrupt stops waiting for more output. It has no effect once the copy has ended.
-func (s *stream) interrupt() { _ = s.r.SetReadDeadline(time.Unix(1, 0)) }
-
-// copy ends at the end of the output, or when it is interrupted. By then the program has exited, so the rest of its
-// output is in the pipe.
 func (s *stream) copy(to io.Writer) error {
 	defer s.r.Close()
-	if _, err := io.Copy(to, s.r); !errors.Is(err, os.ErrDeadlineExceeded) {
-		return err
+	_, err := io.Copy(to, s)
+	return err
+}
+
+// interrupt ends the stream after what the pipe holds. Once the program has exited, that is the rest of its output.
+func (s *stream) interrupt() { _ = s.r.SetReadDeadline(time.Unix(1, 0)) }
+
+func (s *stream) Read(p []byte) (int, error) {
+	if s.rest != nil {
+		return s.rest.Read(p)
+	}
+	n, err := s.r.Read(p)
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, err
 	}
 	unread, err := unix.IoctlGetInt(int(s.r.Fd()), unix.TIOCINQ)
-	if err = cmp.Or(err, s.r.SetReadDeadline(time.Time{})); err == nil {
-		_, err = io.CopyN(to, s.r, int64(unread))
-	}
-	return err
+	s.rest = io.LimitReader(s.r, int64(unread))
+	return n, cmp.Or(err, s.r.SetReadDeadline(time.Time{}))
 }

@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os/exec"
 	"strconv"
@@ -76,5 +77,30 @@ func TestWriterFails(t *testing.T) {
 	cmd.Stdout = fullDisk{}
 	if Execute(cmd) == nil {
 		t.Error("a program whose output was lost has succeeded")
+	}
+}
+
+func TestOnlyTheEndOfStderrIsKept(t *testing.T) {
+	_, err := Run(t.Context(), "sh", "-c", "head -c 2000000 /dev/zero >&2; echo why >&2; exit 1")
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || len(exit.Stderr) != maxStderr || !bytes.HasSuffix(exit.Stderr, []byte("why\n")) {
+		t.Errorf("%v", err)
+	}
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// A package manager must not be killed, however long it takes to stop.
+func TestSlowStopIsAwaited(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	cmd := New(ctx, "sh", "-c", "trap 'sleep 2; exit 7' TERM; echo ready; while sleep 0.1; do :; done")
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.Stdout = writerFunc(func(p []byte) (int, error) { cancel(); return len(p), nil })
+	cmd.Stderr = cmd.Stdout
+	if err := Execute(cmd); cmd.ProcessState.ExitCode() != 7 {
+		t.Errorf("%v", err)
 	}
 }

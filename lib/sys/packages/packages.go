@@ -135,7 +135,7 @@ func run(ctx context.Context, program string, args ...string) error {
 		out.line("")
 		return cmd.Process.Signal(os.Interrupt)
 	}
-	switch err := cmd.Run(); {
+	switch err := command.Execute(cmd); {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && len(out.errors) > 0:

@@ -129,7 +129,7 @@ func systemctl(ctx context.Context, verb string, units ...string) (out string, c
 		end, _ := limited.Deadline()
 		cmd.Env = append(cmd.Env, fmt.Sprintf("SYSTEMD_BUS_TIMEOUT=%.0f", max(1, time.Until(end).Seconds())))
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
-		runErr = cmd.Run()
+		runErr = command.Execute(cmd)
 		code = cmd.ProcessState.ExitCode()
 		return runErr == nil || !unanswered().MatchString(stderr.String()), nil
 	})
