@@ -318,8 +318,8 @@ func (n *nodeDaemon) once(c context.Context) error {
 		cancel()
 		return errors.Join(err, <-replayed)
 	}
-	if n.isOld(n.creds.Leaf()) {
-		n.tryLogged(ctx, "cannot replace this server's key", n.renewNow)
+	if leaf := n.creds.Leaf(); n.isOld(leaf) || n.ctx.Now().After(pki.RenewAt(leaf, 0)) {
+		n.tryLogged(ctx, "cannot renew the certificate", n.renewNow)
 	}
 	n.keeper.Once(ctx)
 	n.mounts.Once(ctx)

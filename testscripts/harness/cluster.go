@@ -2,17 +2,23 @@ package harness
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"iwx/lib/cluster"
+	"iwx/lib/cluster/pki"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
@@ -114,4 +120,25 @@ func readdress(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	id.Address = address
 	ts.Check(store.SetIdentity(context.Background(), id))
+}
+
+// age signs the certificate of the server at ROOT again, as if it had only a day left. The daemon there must not run.
+func age(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: age ROOT")
+	}
+	dir := host.At(ts.Getenv("M")).PKI
+	ca, err := tls.LoadX509KeyPair(filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key"))
+	ts.Check(err)
+	store := pki.Store{Dir: host.At(args[0]).PKI}
+	own, err := store.Certificate()
+	ts.Check(err)
+	cert := own.Leaf
+	shift := time.Until(cert.NotAfter) - 24*time.Hour
+	cert.NotBefore, cert.NotAfter = cert.NotBefore.Add(-shift), cert.NotAfter.Add(-shift)
+	der, err := x509.CreateCertificate(rand.Reader, cert, ca.Leaf, cert.PublicKey, ca.PrivateKey)
+	ts.Check(err)
+	cert, err = x509.ParseCertificate(der)
+	ts.Check(err)
+	ts.Check(store.SaveCertificate(cert))
 }

@@ -24,6 +24,7 @@
 //	version [COMMIT]     use the tools of an earlier commit from here on, or this version's
 //	                     again; [!commit:COMMIT] is true in a clone that lacks the commit
 //	readdress ROOT IP    change the address of the server there, whose daemon must not run
+//	age ROOT             leave the certificate there only a day; the daemon must not run either
 //	balance ROOT         start iwx-lb daemon there, and wait until it runs; for the commands
 //	                     end and signal, its name is ROOT/lb
 //	cache ROOT           start the page cache there likewise; its name is ROOT/cache
