@@ -83,6 +83,10 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 	if plan == nil {
 		return err
 	}
+	if plan.FirstLostChange > 0 {
+		c.Warnf("sites, policies and all other state will be as they were before record %d: no reachable node has that change", plan.FirstLostChange)
+		c.Notef("hint: first bring the offline nodes back, or restore a newer backup from the copies on the nodes")
+	}
 	// List the records for --dry-run, and also if the dry run has failed.
 	if v.DryRun || err != nil {
 		rows := make([]lostEntry, len(plan.Records))
@@ -93,10 +97,6 @@ func (v *recoverVerb) Run(c *cli.Context) error {
 			}
 		}
 		return cmp.Or(lostTable().Write(c, cli.Output{}, rows), err)
-	}
-	if plan.FirstLostChange > 0 {
-		c.Warnf("sites, policies and all other state will be as they were before record %d: no reachable node has that change", plan.FirstLostChange)
-		c.Notef("hint: first bring the offline nodes back, or restore a newer backup from the copies on the nodes")
 	}
 	if err := c.Confirm(v.Yes.Yes, "recover %s from %s?", recordRange(plan.Records), names[plan.Node]); err != nil {
 		return err
