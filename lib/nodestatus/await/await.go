@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
 )
 
 // Flags are the flags of verbs that can wait for the entry that they queue.
@@ -42,6 +43,30 @@ func (f Flags) Wait(ctx context.Context, server *local.Server, seq uint64, targe
 	return f.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets})
 }
 
+// WaitRun is Wait for commands that the caller has just queued, and may rely on. It also fails (code Unhealthy) if one of
+// the entries from first to last was cancelled.
+func (f Flags) WaitRun(ctx context.Context, server *local.Server, first, last uint64, targets queue.Targets) error {
+	if err := f.Wait(ctx, server, last, targets); err != nil || !f.Wanted() {
+		return err
+	}
+	voids, err := server.Store.Voids(ctx, first, last)
+	if void := lists.Find(voids, func(v state.Void) bool { return v.Disposition == queue.Cancelled }); void != nil {
+		return fault.Hint(fault.New(fault.Unhealthy, "entry %d was cancelled before all nodes had run it", void.Seq), "iwx-queue show %d", void.Seq)
+	}
+	return err
+}
+
+// WaitHalted is Wait for the entry at which each of these nodes has halted, with one time limit for all.
+func (f Flags) WaitHalted(ctx context.Context, server *local.Server, nodes []cluster.Node) (err error) {
+	spent := wait.Stopwatch()
+	for _, n := range nodes {
+		if f.Wanted() && err == nil {
+			err = f.wait(&waiter{ctx: ctx, server: server, seq: n.Status.Blocked.Seq, targets: queue.Nodes(n.ID), spent: spent()})
+		}
+	}
+	return err
+}
+
 // Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
 func Reachable(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
 	return Flags{}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true})
@@ -52,7 +77,7 @@ func (f Flags) wait(p *waiter) error {
 	p.progress = p.server.Progress()
 	p.name = sync.OnceValue(func() string { return nameOf(ctx, server.Store, seq) })
 	defer p.progress.Clear()
-	late, err := server.Wait(ctx, cmp.Or(f.Timeout, local.Forever), func() (bool, error) { return p.check(ctx) })
+	late, err := server.Wait(ctx, max(cmp.Or(f.Timeout, local.Forever)-p.spent, time.Millisecond), func() (bool, error) { return p.check(ctx) })
 	if late {
 		return p.late(f.Timeout)
 	}
@@ -93,7 +118,8 @@ type waiter struct {
 	progress *cli.Progress
 	left     []cluster.Node // the targets that were not done at the last check
 
-	onlyReachable bool // see Reachable
+	onlyReachable bool          // see Reachable
+	spent         time.Duration // of the time limit, on other nodes
 }
 
 // check reports whether all target nodes are done with the entry. It fails if one of them has halted.

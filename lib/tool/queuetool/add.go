@@ -284,7 +284,7 @@ func (b *batch) queue(w await.Flags, asJSON bool) error {
 		return fault.Hint(fault.New(fault.Failed, "queued as %s, but cannot print the number: standard output: %v", numbers, withoutPath(err)),
 			"do not queue it again; iwx-queue show %d", first.Seq)
 	}
-	return w.Wait(b.ctx, b.server, last, b.targets)
+	return w.WaitRun(b.ctx, b.server, first.Seq, last, b.targets)
 }
 
 // queued describes entries that were queued together.

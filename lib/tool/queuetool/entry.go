@@ -123,7 +123,7 @@ func (v *releaseVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	server.Poke()
 	c.Notef("released %s as %d: %s", v.Held, op.Seq, command)
-	return v.Wait(c, server, op.Seq, h.Targets)
+	return v.WaitRun(c, server, op.Seq, op.Seq, h.Targets)
 }
 
 // idleHeld returns the held command with that id. It fails while the command, or the iwx-queue run that

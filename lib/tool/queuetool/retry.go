@@ -8,7 +8,6 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/lists"
 )
@@ -70,12 +69,7 @@ func (v *retryVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		c.Notef("%s will retry entry %d%s", n.Name, n.Status.Blocked.Seq, when)
 	}
-	for _, n := range halted {
-		if err := v.Wait(c, server, n.Status.Blocked.Seq, queue.Nodes(n.ID)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return v.WaitHalted(c, server, halted)
 }
 
 // choose returns the nodes to retry: the named ones, which must be halted; with --all every halted node;

@@ -104,5 +104,5 @@ func (v *runVerb) Run(c *cli.Context) error {
 	}
 	server.Poke()
 	batch.announce(fmt.Sprintf("queued as %d", op.Seq))
-	return v.Wait(c, server, op.Seq, batch.targets)
+	return v.WaitRun(c, server, op.Seq, op.Seq, batch.targets)
 }
