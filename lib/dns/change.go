@@ -85,7 +85,9 @@ func (z *Zone) Delete(cluster *Defaults, key Key, data string) (n int, err error
 			continue
 		}
 		had := len(set.Data)
-		set.Data = slices.DeleteFunc(slices.Clone(set.Data), func(d string) bool { return data == "" || strings.EqualFold(d, data) })
+		set.Data = slices.DeleteFunc(slices.Clone(set.Data), func(d string) bool { // Case matters only in quoted text.
+			return data == "" || d == data || !strings.Contains(d, `"`) && strings.EqualFold(d, data)
+		})
 		if had == len(set.Data) {
 			continue
 		}

@@ -52,6 +52,8 @@ func TestChanges(t *testing.T) {
 		{"edit @ MX 0 .", "@ MX", "MX 0 ."},
 		{"add @ NS ns.example.net", "@ NS", "NS ns-manager.example.org., NS ns-web1-lan.example.org., NS ns.example.net."},
 		{"add _dmarc TXT v=DMARC1; p=none", "_dmarc", `TXT "v=DMARC1; p=none"`},
+		{"add t TXT key=abc|add t TXT key=ABC|delete t TXT key=abc", "t", `TXT "key=ABC"`},
+		{"add a CNAME Example.NET|delete a CNAME example.net", "a", ""},
 		{"add *.dev A 192.0.2.1|add @ MX 5 x.dev.example.org", "*.dev", "A 192.0.2.1"},
 		{"add bücher A 192.0.2.1", "xn--bcher-kva", "A 192.0.2.1"},
 		{"add a CNAME bücher.example", "a", "CNAME xn--bcher-kva.example."},
