@@ -66,6 +66,9 @@ func (p *parser) readLines(text string) {
 	}
 }
 
+// passwdFields matches what follows the name in a passwd file: password, UID, GID, comment and home.
+var passwdFields = input.Pattern(`^:[^:]*:\d*:\d*:[^:]*:`)
+
 func (p *parser) readLine(e *Entry, line string) error {
 	at := strings.IndexAny(line, ":|")
 	if at < 0 {
@@ -75,13 +78,13 @@ func (p *parser) readLine(e *Entry, line string) error {
 		return err
 	}
 	separator, rest := line[at:at+1], line[at+1:]
-	if p.Plain { // the password may contain the separator
-		return p.setPassword(e, rest)
-	}
 	fields := strings.Split(rest, separator)
+	if _, err := mail.ParseHash(fields[0]); err != nil && p.Plain && !passwdFields().MatchString(line[at:]) {
+		return p.setPassword(e, rest) // The password may contain the separator.
+	}
 	const shadowFields, extraField = 8, 6 // after the name
 	isShadow := separator == ":" && len(fields) == shadowFields && strings.Trim(strings.Join(fields[1:], ""), "0123456789-") == ""
-	if isShadow && !strings.ContainsAny(fields[0], "${") { // DES, which has no prefix
+	if isShadow && !p.Plain && !strings.ContainsAny(fields[0], "${") { // DES, which has no prefix
 		hash, locked := unlock(fields[0])
 		fields[0], e.Suspended = "{CRYPT}"+hash, locked
 	}
