@@ -90,6 +90,8 @@ func (c *copier) run(ctx context.Context) error {
 			c.Problems.Add(fault.Errorf("cannot read folder %q: %s", f.name, reason(err)))
 		} else if err != nil {
 			return c.readError(fmt.Errorf("folder %q: %s", f.name, reason(err)))
+		} else if f.unlisted > 0 {
+			c.Problems.Add(fault.Errorf("the server does not list %d of the messages in folder %q", f.unlisted, f.name))
 		}
 	}
 	here, _, err := c.to.folders()

@@ -24,6 +24,7 @@ type folder struct {
 	virtual  bool   // shows messages of other folders, as Gmail's "All Mail" does
 	validity uint32 // of its UIDs
 	messages []message
+	unlisted int // messages that the server counts, but does not list
 }
 
 // plan says what an import has to do. Its maps are by the source's folders.

@@ -146,13 +146,20 @@ func (s *session) scan(f *folder) error {
 	f.validity = status.UIDValidity
 	fields := &imap.FetchItemBodySection{Peek: true, Specifier: imap.PartSpecifierHeader, HeaderFields: []string{"Message-ID", "Date", "From", "To", "Subject", "Received"}}
 	options := &imap.FetchOptions{UID: true, Flags: true, InternalDate: true, RFC822Size: true, BodySection: []*imap.FetchItemBodySection{fields}}
-	return s.fetch(imap.UIDSet{{Start: 1}}, options, maxHeader, func(m message, header []byte) bool {
-		if m.size > 0 || len(bytes.TrimSpace(header)) > 0 { // an empty file is not a message
+	listed := 0
+	err = s.fetch(imap.UIDSet{{Start: 1}}, options, maxHeader, func(m message, header []byte) bool {
+		if listed++; m.size > 0 || len(bytes.TrimSpace(header)) > 0 { // an empty file is not a message
 			m.key = makeKey(header, m.size)
 			f.messages = append(f.messages, m)
 		}
 		return true
 	})
+	if before := status.NumMessages; err == nil && listed < int(before) {
+		if status, err = s.examine(f); err == nil { // Another client may have deleted some.
+			f.unlisted = max(0, int(min(before, status.NumMessages))-listed)
+		}
+	}
+	return err
 }
 
 // makeKey returns the key of a message with these header fields. Servers differ in their order and white space.
