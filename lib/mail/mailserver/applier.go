@@ -2,6 +2,7 @@ package mailserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"iwx/lib/converge"
 	"iwx/lib/mail"
@@ -181,8 +183,10 @@ func (s *server) keep() error {
 	}
 	for _, file := range s.originals() {
 		text, err := os.ReadFile(file)
-		if err == nil {
-			err = atomicfile.Write(file+Former, text, 0o644)
+		info, statErr := os.Stat(file)
+		if err = cmp.Or(err, statErr); err == nil { // The original may be closed to others because it has passwords.
+			owner := info.Sys().(*syscall.Stat_t)
+			err = atomicfile.WriteAs(file+Former, text, info.Mode().Perm(), int(owner.Uid), int(owner.Gid))
 		}
 		if err != nil {
 			return err
