@@ -14,6 +14,7 @@ import (
 
 	"iwx/lib/mail"
 	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -117,7 +118,11 @@ func (p Places) readHeads(ctx context.Context, ids []string) (map[string]queuedH
 	heads := map[string]queuedHead{}
 	for len(ids) > 0 && ctx.Err() == nil {
 		batch := ids[:min(len(ids), 500)]
-		out, failed := command.New(ctx, "postcat", append([]string{"-c", p.Postfix, "-qeh"}, batch...)...).Output()
+		cmd := command.New(ctx, "postcat", append([]string{"-c", p.Postfix, "-qeh"}, batch...)...)
+		out, failed := command.Capture(cmd)
+		if failed != nil && cmd.ProcessState.ExitCode() != 1 { // It was killed, or did not start.
+			return heads, fault.Wrap(fault.WithStderr(fault.ExplainTimeout(ctx, failed)), "read the mail queue with postcat")
+		}
 		text := string(out)
 		starts := postcatStart().FindAllStringSubmatchIndex(text, -1)
 		for i, at := range starts {
