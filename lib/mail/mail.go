@@ -94,6 +94,8 @@ type Site struct {
 	Domain string `json:"domain"`
 	UID    uint32 `json:"uid"`              // of its programs
 	Hourly int    `json:"hourly,omitempty"` // to how many recipients they can send in an hour; 0: mail.site_hourly, -1: any number
+
+	Others []string `json:"others,omitempty"` // the domains of the user's other sites
 }
 
 // Load is how much of a server's limit on connections is in use.

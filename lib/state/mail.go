@@ -84,7 +84,16 @@ func (t *tx) mailSenders() (map[string][]string, error) {
 
 // mailSites returns the first site of each user whose programs can run.
 func (t *tx) mailSites() ([]mail.Site, error) {
-	return all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT min(domain), uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site GROUP BY uid ORDER BY uid`)
+	others, err := groups(t, `SELECT first, domain FROM site JOIN (SELECT uid, min(domain) AS first FROM site GROUP BY uid) USING (uid)
+		WHERE domain <> first ORDER BY domain`)
+	if err != nil {
+		return nil, err
+	}
+	sites, err := all(t, func(s *mail.Site) []any { return []any{&s.Domain, &s.UID, &s.Hourly} }, `SELECT min(domain), uid, coalesce(json_extract(spec, '$.mail_hourly'), 0) FROM site GROUP BY uid ORDER BY uid`)
+	for i := range sites {
+		sites[i].Others = others[sites[i].Domain]
+	}
+	return sites, err
 }
 
 // Mail returns the cluster's mail directory as the servers get it: domains, addresses, senders, DKIM keys and

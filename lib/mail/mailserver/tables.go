@@ -214,14 +214,20 @@ func (t tables) addAddresses(b *addressBook, srs bool) {
 // addSites adds the senders that each site may use, and redirects the bounces of its default senders: the bare user
 // name for sendmail(1), and USER@DOMAIN for PHP.
 func (t tables) addSites(b *addressBook) {
+	others := map[string][]string{}
+	for _, s := range b.Sites {
+		others[s.Domain] = s.Others
+	}
 	for _, user := range slices.Sorted(maps.Keys(b.Senders)) {
 		names := b.Senders[user]
 		domain := b.enclosing(names[0])
 		if _, found := b.receives[domain]; found {
 			t.add("senders", user, "postmaster@"+domain)
 		}
-		if php := user + "@" + names[0]; b.addresses[php] == nil && b.addresses["@"+names[0]] == nil {
-			t.add("senders", php, "postmaster@"+domain)
+		for _, name := range append([]string{names[0]}, others[names[0]]...) {
+			if php := user + "@" + name; b.addresses[php] == nil && b.addresses["@"+name] == nil {
+				t.add("senders", php, "postmaster@"+b.enclosing(name))
+			}
 		}
 		if hasWildcard(names) { // the table cannot hold patterns
 			t.add(logins, user, "*")

@@ -75,7 +75,8 @@ func (s *selection) selector(m *mailboxes) (string, error) {
 		return "#" + s.Sender, nil
 	}
 	domain, _ := site.ParseDomain(s.Sender)
-	if i := slices.IndexFunc(m.directory.Sites, func(s mail.Site) bool { return s.Domain == domain }); i >= 0 {
+	owns := func(s mail.Site) bool { return s.Domain == domain || slices.Contains(s.Others, domain) }
+	if i := slices.IndexFunc(m.directory.Sites, owns); i >= 0 {
 		return fmt.Sprint(m.directory.Sites[i].UID), nil
 	}
 	return "", fault.Hint(fault.New(fault.Failed, "%.80q is not an account, a site or a message ID", s.Sender), "iwx-mail queue -o id,owner,reason")
