@@ -13,6 +13,7 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 )
 
 // publicSources returns the addresses that others see mail come from. Behind NAT, those of the mail host are the best guess.
@@ -78,16 +79,19 @@ func (d *domainChecker) checkOutside(ctx context.Context, other string, now func
 	if err == nil && len(addrs) == 0 {
 		err = fault.Errorf("%s has no mail server", other)
 	}
+	usable := func(source netip.Addr) bool { return host.OfFamily(addrs, source).IsValid() }
+	if err == nil && !d.outgoing.SmartHost && !slices.ContainsFunc(d.outgoing.Sources, usable) {
+		err = fault.Errorf("the mail server of %s has no address in the IP version that this cluster sends with", other)
+	}
 	if err != nil {
 		d.addDNSResult("port 25", err, condition.Unknown, "", "")
 	}
 	for _, source := range d.outgoing.Sources {
-		i := slices.IndexFunc(addrs, func(a netip.Addr) bool { return a.Is4() == source.Is4() })
-		if i < 0 || d.outgoing.SmartHost {
+		if !usable(source) || d.outgoing.SmartHost {
 			continue
 		}
 		detail := ""
-		if err := greet(ctx, source, addrs[i], now); err != nil {
+		if err := greet(ctx, source, host.OfFamily(addrs, source), now); err != nil {
 			detail = fmt.Sprintf("mail from %s cannot reach %s: %s", source, other, fault.Message(err))
 		}
 		d.addDNSResult("port 25", nil, condition.Failed, detail, "ask the hosting provider to open outgoing port 25, or set relayhost in Postfix")

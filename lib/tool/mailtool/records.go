@@ -71,7 +71,7 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 	if r := lacks.MX; r != nil {
 		warnForeignMX(c, domain, lacks.ForeignMX, fmt.Sprintf("iwx-dns edit %s %s MX %s", zone.Name, r.Name, r.Data))
 	}
-	if sendOnly && lacks.SPF != nil {
+	if lacks.SPF != nil {
 		c.Warnf("the SPF record of %s may not allow this cluster: add%s to it", domain, terms)
 	}
 	for i, r := range slices.Concat(lacks.Add, lacks.Replace) {
