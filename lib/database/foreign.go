@@ -43,7 +43,7 @@ func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time
 	if err != nil {
 		return "", err
 	}
-	if c.Has(of.Database) {
+	if c.hasTables[of.Database] { // also after an interrupted load, since the site may have written more
 		kept = s.keptPath(of, &now, c)
 		left, err := s.dumpTo(ctx, kept, of.Database, c.collations[of.Database])
 		if err == nil && left.tables != nil {
@@ -56,7 +56,11 @@ func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time
 	if err = s.loadForeign(ctx, of, dump); err == nil {
 		return kept, nil
 	}
-	if undoErr := s.Revert(context.WithoutCancel(ctx), of, kept); undoErr != nil {
+	undoErr := s.Revert(context.WithoutCancel(ctx), of, kept)
+	if undoErr == nil && kept != "" && c.Incomplete(of.Database) {
+		undoErr = s.exec(context.WithoutCancel(ctx), markBusy(of.Database))
+	}
+	if undoErr != nil {
 		return "", fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Database, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept, "no dump: it was empty"))
 	}
 	return "", fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Database, err)

@@ -66,9 +66,20 @@ func TestLoad(t *testing.T) {
 		"saved on Windows": loads("\ufeff"+strings.ReplaceAll("-- MySQL dump 10.13\nUSE old;\n"+table+"DELIMITER $$\nCREATE PROCEDURE p() BEGIN\nINSERT INTO t VALUES (1);\nEND$$ \nDELIMITER ;\nCALL p(); CALL p(); -- twice\nCALL p();\n"+trailer+"\n", "\n", "\r\n"),
 			"SELECT x FROM t", "1|1|1"),
 		"USE with another delimiter": loads("DELIMITER $$\nUSE ´old´$$\nCREATE PROCEDURE p() SELECT 'trigger it.'$$\n", "CALL p()", "trigger it."),
-		"two databases on one line":  refuses("USE old; USE other;\n", "another database"),
-		"UTF-16":                     refuses("\xff\xfeD\x00O\x00", "it is encoded in UTF-16"),
-		"zip":                        refuses("PK\x03\x04\x14\x00", "it is compressed with zip"),
+		"failure after an interrupted load": func(f fixture) {
+			of := f.site("shop", table+"INSERT INTO t VALUES ('written since')")
+			f.admin(markBusy("shop"))
+			defer f.admin(dropDatabase(busyName("shop")))
+			_, err := f.load(of, "no statement;\n")
+			f.fails(err, "database shop is unchanged")
+			f.expect("SELECT x FROM shop.t", "written since")
+			if !f.content().Incomplete("shop") {
+				f.Error("it no longer counts as half loaded")
+			}
+		},
+		"two databases on one line": refuses("USE old; USE other;\n", "another database"),
+		"UTF-16":                    refuses("\xff\xfeD\x00O\x00", "it is encoded in UTF-16"),
+		"zip":                       refuses("PK\x03\x04\x14\x00", "it is compressed with zip"),
 
 		"Windows-1252 in a row":        refuses(lax+table+"INSERT INTO t VALUES ('Gr\xfc\xdfe');\n", "Incorrect string value"),
 		"Windows-1252 in a definition": refuses(lax+"CREATE TABLE t (x enum('\xfc'));\n", "line 2 is not valid UTF-8"),
