@@ -180,7 +180,9 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 		}
 	}
 	for _, s := range lost {
-		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" {
+		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" && !r.At.IsZero() {
+			err = r.Database(s, database.Request{})
+		} else if dump != "" {
 			err = r.loadDatabase(s, database.Request{Dump: dump})
 		} else if r.DryRun {
 			err = r.Printf("would re-create database %s without tables: it has no dump\n", s.Database)
