@@ -70,6 +70,9 @@ func (v *userArgs) add(c *cli.Context, server *local.Server, password hashSource
 	case v.Grant == nil:
 		return fault.Hint(fault.New(fault.Usage, "a database user needs privileges on a database"), "add --grant DATABASE")
 	}
+	if _, err := sites.FindDatabase(c, server, &row.Site, v.Name); err == nil {
+		c.Warnf("%s is the account of the database with that name: it keeps all privileges there, and applications need the new password", v.Name)
+	}
 	hash, err := password(c, v.Name)
 	if err != nil {
 		return err
