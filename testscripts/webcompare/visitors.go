@@ -26,6 +26,7 @@ func identities() []string {
 		"User-Agent: Phone Mobile", "User-Agent: Crawler", "Origin: https://other.example", "X-Requested-With: XMLHttpRequest",
 		"X-Iwx-Site: other", "X-Iwx-Step: first", "X-Iwx-Failed: 1", "X-Iwx-Client: 127.0.0.10", "X-Forwarded-For: 127.0.0.10",
 		"Cache-Control: no-cache", "If-None-Match: current", "Accept: text/html,image/webp", "User-Agent: iPhone Mobile",
+		"User-Agent: Android Tablet",
 	}
 }
 

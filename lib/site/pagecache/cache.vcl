@@ -72,7 +72,9 @@ sub anonymize {
 	if (req.http.Accept) {
 		set req.http.Accept = req.http.Accept;
 	}
-	if (req.http.User-Agent ~ "iPhone|Android|Mobi") {
+	if (req.http.User-Agent ~ "Android" && req.http.User-Agent !~ "Mobi") {
+		set req.http.User-Agent = "Mozilla/5.0 (Android; iwx page cache)";
+	} else if (req.http.User-Agent ~ "iPhone|Mobi") {
 		set req.http.User-Agent = regsub(req.http.User-Agent, "^.*?(iPhone|Android|Mobi).*", "Mozilla/5.0 (\1; Mobile; iwx page cache)");
 	} else {
 		set req.http.User-Agent = "Mozilla/5.0 (iwx page cache)";
