@@ -23,6 +23,7 @@ type Change struct {
 	NewHomes map[string]bool     // domains whose homes the change makes
 	Taken    map[string]Takeover // what sites take over, by domain; nil for nothing
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
+	Restart  bool                // the change only restarts the sites, so it goes ahead even if a server lacks what they need
 
 	Content Content // of an imported account; nil for none
 
@@ -105,6 +106,9 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 // It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	if ch.Restart {
+		return nil, nil
+	}
 	newZones, err := e.checkZones(ctx, ch.Specs, before)
 	if err != nil {
 		return nil, err

@@ -7,7 +7,6 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
-	"iwx/lib/site/phpfpm"
 	"iwx/lib/sys/fault"
 )
 
@@ -30,9 +29,8 @@ func (v *restartVerb) Run(c *cli.Context, server *local.Server) error {
 	if spec.Pool == "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s does not use PHP, so there is nothing to restart", spec.Domain), "iwx-site show %s", spec.Domain)
 	}
-	spec.Restarts++
-	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
-	ch := &sites.Change{}
+	cascade.CountRestart(&spec)
+	ch := &sites.Change{Restart: true}
 	ch.Specs = []site.Spec{spec}
 	return cascade.ApplyNow(c, editor, ch, "restarted site "+spec.Domain, v.Flags)
 }

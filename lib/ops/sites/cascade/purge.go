@@ -8,11 +8,13 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
+	"iwx/lib/site/phpfpm"
 	"iwx/lib/state"
 	"iwx/lib/sys/human"
 )
 
-// Purge empties the page cache of the chosen sites on all servers. It ignores sites without a cache.
+// Purge empties the page cache of the chosen sites on all servers. It also restarts their PHP, whose compiled scripts
+// would otherwise fill the cache with old pages again. It ignores sites without a cache.
 func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func(*site.Site) bool) error {
 	cached := func() ([]state.SiteRow, error) {
 		rows, err := server.Store.Sites(ctx)
@@ -29,12 +31,20 @@ func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func
 	if len(rows) == 0 {
 		return err
 	}
-	ch, domains := &sites.Change{}, []string{}
+	ch, domains := &sites.Change{Restart: true}, []string{}
 	for _, row := range rows {
-		row.Purges++
+		if row.Purges++; row.Pool != "" {
+			CountRestart(&row.Spec)
+		}
 		ch.Specs, domains = append(ch.Specs, row.Spec), append(domains, row.Domain)
 	}
 	return ApplyNow(ctx, editor, ch, "emptied the page cache of "+human.JoinAtMost(domains, 5), w)
+}
+
+// CountRestart changes the pool of a site so that every server restarts its PHP.
+func CountRestart(spec *site.Spec) {
+	spec.Restarts++
+	spec.Pool = phpfpm.WithRestarts(spec.Pool, spec.Restarts)
 }
 
 // ApplyNow is like Apply, but without flags it still waits for the nodes that can be reached.
