@@ -29,57 +29,63 @@ type Foreign struct {
 	own bool // see script.own
 }
 
-// Load runs a dump in the database of a site, as its customer. If the database has tables, Load dumps it first,
-// returns the path of that dump, and restores it after a failure.
-func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time.Time) (kept string, err error) {
+// Kept is what a database was before a Load.
+type Kept struct {
+	File       string // its dump; "" if it had no tables
+	incomplete bool   // see Content.Incomplete
+}
+
+// Load runs a dump in the database of a site, as its customer. If the database has tables, Load dumps it first, and
+// restores that dump after a failure.
+func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time.Time) (kept Kept, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
 	unlock, err := s.lock(of)
 	if err != nil {
-		return "", err
+		return Kept{}, err
 	}
 	defer unlock()
 	c, err := s.Read(ctx, of.Database)
 	if err != nil {
-		return "", err
+		return Kept{}, err
 	}
 	if c.hasTables[of.Database] { // also after an interrupted load, since the site may have written more
-		kept = s.keptPath(of, &now, c)
-		left, err := s.dumpTo(ctx, kept, of.Database, c.collations[of.Database])
+		kept = Kept{s.keptPath(of, &now, c), c.Incomplete(of.Database)}
+		left, err := s.dumpTo(ctx, kept.File, of.Database, c.collations[of.Database])
 		if err == nil && left.tables != nil {
 			err = fault.Hint(fault.Errorf("table %s: %w", left.tables[0], left.cause), "repair or drop that table first")
 		}
 		if err != nil {
-			return "", fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
+			return Kept{}, fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
 		}
 	}
 	if err = s.loadForeign(ctx, of, dump); err == nil {
 		return kept, nil
 	}
-	undoErr := s.Revert(context.WithoutCancel(ctx), of, kept)
-	if undoErr == nil && kept != "" && c.Incomplete(of.Database) {
-		undoErr = s.exec(context.WithoutCancel(ctx), markBusy(of.Database))
+	if undoErr := s.Revert(context.WithoutCancel(ctx), of, kept); undoErr != nil {
+		return Kept{}, fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Database, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept.File, "no dump: it was empty"))
 	}
-	if undoErr != nil {
-		return "", fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Database, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept, "no dump: it was empty"))
-	}
-	return "", fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Database, err)
+	return Kept{}, fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Database, err)
 }
 
-// Revert undoes a Load that has returned kept, and deletes that file.
-func (s *Server) Revert(ctx context.Context, of *site.Site, kept string) error {
-	if kept == "" {
+// Revert undoes a Load that has returned kept, and deletes its file.
+func (s *Server) Revert(ctx context.Context, of *site.Site, kept Kept) error {
+	if kept.File == "" {
 		return s.exec(ctx, append(recreate(of.Database, ""), dropDatabase(busyName(of.Database)))...)
 	}
-	f, err := os.Open(kept)
+	f, err := os.Open(kept.File)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := s.loadForeign(ctx, of, Foreign{File: f, Replace: true, own: true}); err != nil {
+	err = s.loadForeign(ctx, of, Foreign{File: f, Replace: true, own: true})
+	if err == nil && kept.incomplete {
+		err = s.exec(ctx, markBusy(of.Database))
+	}
+	if err != nil {
 		return err
 	}
-	return os.Remove(kept)
+	return os.Remove(kept.File)
 }
 
 func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) error {

@@ -124,8 +124,8 @@ func (v *loadVerb) Run(c *cli.Context, server *local.Server) error {
 	if done(); err != nil {
 		return fault.Errorf("%s: %w", v.File, err)
 	}
-	if c.Notef("loaded %s into database %s", v.File, of.Database); kept != "" {
-		c.Notef("the previous state is in %s", kept)
+	if c.Notef("loaded %s into database %s", v.File, of.Database); kept.File != "" {
+		c.Notef("the previous state is in %s", kept.File)
 	}
 	return nil
 }

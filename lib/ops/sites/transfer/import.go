@@ -316,8 +316,8 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 		return err
 	}
 	r.undo = append(r.undo, func(ctx context.Context) error { return server.Revert(ctx, of, kept) })
-	if kept != "" {
-		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Database, kept))
+	if kept.File != "" {
+		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Database, kept.File))
 	}
 	_, err = server.RefreshLogin(ctx, of) // the archive's home has the old server's
 	return err
