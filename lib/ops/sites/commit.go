@@ -15,6 +15,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Change is a change of sites.
@@ -23,7 +24,7 @@ type Change struct {
 	NewHomes map[string]bool     // domains whose homes the change makes
 	Taken    map[string]Takeover // what sites take over, by domain; nil for nothing
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
-	Restart  bool                // the change only restarts the sites, so it goes ahead even if a server lacks what they need
+	Restart  bool                // the change only restarts the sites, which needs neither Varnish nor Redis
 
 	Content Content // of an imported account; nil for none
 
@@ -106,9 +107,6 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 // It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
-	if ch.Restart {
-		return nil, nil
-	}
 	newZones, err := e.checkZones(ctx, ch.Specs, before)
 	if err != nil {
 		return nil, err
@@ -119,7 +117,11 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 		}
 		return nil, err
 	}
-	warnings, err = needs.Check(ctx, e.Server, e.Web, ch.Specs, newZones)
+	needed := ch.Specs
+	if ch.Restart {
+		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache = 0; return s })
+	}
+	warnings, err = needs.Check(ctx, e.Server, e.Web, needed, newZones)
 	return append(cacheWarnings(ch.Specs, before), warnings...), err
 }
 
@@ -172,6 +174,9 @@ func (e *Editor) storedSites(ctx context.Context, specs []site.Spec) (map[string
 // its own sessions instead, it returns a warning for each web policy without persistence, which would log
 // visitors out. before has the sites before the change, by domain.
 func (e *Editor) openSessions(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
+	if ch.Restart {
+		return nil, nil
+	}
 	var pools []site.Spec // other changes do not need Redis
 	for _, spec := range ch.Specs {
 		if row := before[spec.Domain]; !spec.Suspended && !spec.Deleted && (row == nil || row.Suspended || row.Pool != spec.Pool) {
