@@ -181,7 +181,10 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	}
 	for _, s := range lost {
 		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" && !r.At.IsZero() {
-			err = r.Database(s, database.Request{})
+			if err = r.Database(s, database.Request{}); errors.Is(err, errNotFound) {
+				r.Warnf("database %s has no dump from that time, so it gets its last one", s.Database)
+				err = r.loadDatabase(s, database.Request{Dump: dump})
+			}
 		} else if dump != "" {
 			err = r.loadDatabase(s, database.Request{Dump: dump})
 		} else if r.DryRun {

@@ -151,10 +151,12 @@ func (r *snapshotRun) isPartial() (bool, error) {
 	if len(lost) > 0 {
 		r.Warnf("the files of %s are missing, so old snapshots are kept", human.JoinAtMost(site.Domains(lost), 3))
 	}
-	if target, err := os.Readlink(filepath.Join("/", r.Root, mailboxes)); err == nil { // restic stores only the link.
-		r.warn("the mailboxes are not in the snapshot, because " + mailboxes + " is a symbolic link")
-		r.Hint("replace it with a directory, and mount " + target + " there with the option bind")
-		return true, nil
+	for _, dir := range snapshot.Source(r.Server) {
+		if target, err := os.Readlink(filepath.Join("/", r.Root, dir)); err == nil { // restic stores only the link.
+			r.warn("the snapshot is missing the files in " + dir + ", because that is a symbolic link")
+			r.Hint("replace it with a directory, and bind-mount " + target + " there")
+			return true, nil
+		}
 	}
 	mailLost, err := checkMailboxes(r.ctx, r.Server, &r.record.MailMarked, r.began)
 	if mailLost {
