@@ -79,7 +79,8 @@ func (p *parser) readLine(e *Entry, line string) error {
 	}
 	separator, rest := line[at:at+1], line[at+1:]
 	fields := strings.Split(rest, separator)
-	if _, err := mail.ParseHash(fields[0]); err != nil && p.Plain && !passwdFields().MatchString(line[at:]) {
+	first, _ := unlock(fields[0])
+	if _, err := mail.ParseHash(first); err != nil && p.Plain && !passwdFields().MatchString(line[at:]) {
 		return p.setPassword(e, rest) // The password may contain the separator.
 	}
 	const shadowFields, extraField = 8, 6 // after the name

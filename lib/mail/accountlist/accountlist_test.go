@@ -37,7 +37,7 @@ func TestParse(t *testing.T) {
 		{name: "plain text with colons", text: "ann@example.org:a:b", options: Options{Plain: true}, want: `ann@example.org "a:b"`},
 		{name: "plain text in a passwd-file", text: "ann@example.org:secret:5000:5000::/home::userdb_quota_rule=*:bytes=7M nologin\nbob@example.org:pw:::::::", options: Options{Plain: true},
 			want: `ann@example.org "secret" 7340032 suspended; bob@example.org "pw"`},
-		{name: "hash among plain text", text: "ann@example.org|HASH|nologin", options: Options{Plain: true}, want: "ann@example.org suspended"},
+		{name: "hash among plain text", text: "ann@example.org|!HASH|", options: Options{Plain: true}, want: "ann@example.org suspended"},
 		{name: "unquoted comma", text: "Email,Password\nann@example.org,a,b", options: Options{Plain: true}, want: "2: the row has more cells than the header"},
 		{name: "plain text unannounced", text: "Email,Password\nann@example.org,correct-horse", want: "2: this is not a password hash"},
 		{name: "truncated", text: "ann@example.org:" + hash[:60], want: "1: the SHA512-CRYPT hash is truncated or damaged"},
