@@ -14,6 +14,7 @@ import (
 	"iwx/lib/cluster/backup"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/cluster/standby"
+	"iwx/lib/cluster/standby/stranded"
 	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/local"
@@ -189,13 +190,17 @@ func (p *promotion) merge() error {
 	if recovery != nil {
 		p.recovered += len(recovery.Records)
 	}
+	unless := ", unless the old manager made some that no reachable node received"
+	if former, _ := stranded.InventoryOf(mirrorDir(p.Server)).Former(); former != nil && former.Planned {
+		unless = ""
+	}
 	switch {
 	case p.recovered == 0:
-		p.Notef("no configuration changes were lost")
+		p.Notef("no configuration changes were lost%s", unless)
 	case recovery != nil && (recovery.FirstLostChange > 0 || len(recovery.Lost) > 0):
 		p.Warnf("configuration changes were lost: no reachable node has the contents of %s", human.JoinAtMost(lostRecords(recovery), 10))
 	default:
-		p.Notef("no configuration changes were lost: %s came after the backup", human.Count(p.recovered, "record", "records"))
+		p.Notef("no configuration changes were lost%s: %s came after the backup", unless, human.Count(p.recovered, "record", "records"))
 	}
 	return p.enter(Merged)
 }

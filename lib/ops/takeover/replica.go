@@ -21,6 +21,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -136,7 +137,7 @@ type databases struct {
 	*setup.Host
 	current time.Time       // when the replica last had everything; zero: never
 	failed  error           // why the replica is not the primary
-	later   map[string]bool // by domain: whether the site has a dump that is later than current
+	later   map[string]bool // by database: whether it has a dump that is later than current
 	listErr error           // why sites has failed, for report
 }
 
@@ -213,11 +214,11 @@ func (p *promotion) promoteLateReplica() error {
 }
 
 // keepLaterDumps keeps dumps that were made after the replica was last current, under a second name: they may
-// have writes that the replica lacks, and the next dump would replace them. It notes their sites in d.later,
-// and handles each site once. It skips sites whose database is missing, which are not dumped.
+// have writes that the replica lacks, and the next dump would replace them. It notes them in d.later,
+// and handles each database once. It skips sites whose database is missing, which are not dumped.
 func (d *databases) keepLaterDumps() {
 	sites := slices.DeleteFunc(d.sites(), func(s *site.Site) bool {
-		_, seen := d.later[s.Domain]
+		_, seen := d.later[s.Database]
 		dump, err := os.Stat(filepath.Join("/", d.Root, database.DumpOf(s)))
 		return seen || err != nil || !wait.FileOlder(d.current, dump.ModTime())
 	})
@@ -226,14 +227,22 @@ func (d *databases) keepLaterDumps() {
 	}
 	content, err := database.ReplicaOf(d.Server).Content(d.Ctx)
 	for _, s := range sites {
-		d.later[s.Domain] = d.later[s.Domain] || (err == nil && content.Has(s.Database)) || d.failed != nil
-		if !d.later[s.Domain] {
+		d.later[s.Database] = d.later[s.Database] || (err == nil && content.Has(s.Database)) || d.failed != nil
+		if !d.later[s.Database] {
 			continue
 		}
 		if _, err := database.KeepDump(d.Root, s); err != nil {
 			d.Warnf("the next dump of database %s will overwrite the old manager's last one: %s", s.Database, fault.Message(err))
 		}
 	}
+}
+
+// describeDatabase names the site of a database, and the database too unless it is the first of its user.
+func describeDatabase(of *site.Site) string {
+	if of.Additional {
+		return of.Domain + " (" + of.Database + ")"
+	}
+	return of.Domain
 }
 
 // report warns of sites whose database is missing or may be older than its dump, and of a replica that could
@@ -243,19 +252,14 @@ func (d *databases) report() {
 		d.Config = config
 	}
 	d.keepLaterDumps() // for sites that were added after the backup
-	var later []string
-	for domain, isLater := range d.later {
-		if isLater {
-			later = append(later, domain)
-		}
-	}
-	if slices.Sort(later); later != nil {
+	if later := lists.Filter(d.sites(), func(s *site.Site) bool { return d.later[s.Database] }); len(later) > 0 {
 		why := "this server's MariaDB was not a replica"
 		if !d.current.IsZero() {
 			why = "the replica was last up to date at " + stamp(d.current)
 		}
-		d.Warnf("%s; the last dump may be newer than the database for: %s", why, human.JoinAtMost(later, 10))
-		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-backup restore " + later[0] + " --database; a copy is kept in the site's directory as database_TIME.sql")
+		d.Warnf("%s; the last dump may be newer than the database for: %s", why, human.JoinAtMost(lists.Map(later, describeDatabase), 10))
+		d.Hint("to load the dump alongside the database, run this before the next hourly dump: iwx-backup restore " + database.Selector(later[0]) +
+			"; a copy of the dump, with its time in the name, is kept in the site's directory")
 	}
 	if d.failed != nil {
 		if exists, err := database.ReplicaOf(d.Server).Exists(d.Ctx); !exists && err == nil {
