@@ -21,6 +21,7 @@ import (
 
 	"iwx/lib/converge"
 	"iwx/lib/desired"
+	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/queue"
@@ -267,8 +268,8 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 // Delete marks sites as deleted and queues their removal for the nodes, unless that is queued already. With
 // purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
 // the nodes have run that, Remove finishes the deletion on the manager.
-func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, purge bool) (last uint64, err error) {
-	ch := state.SiteChange{Purge: purge}
+func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, purge bool, keptZones []dns.Zone) (last uint64, err error) {
+	ch := state.SiteChange{Purge: purge, Zones: keptZones}
 	for i := range rows {
 		row := &rows[i]
 		if !row.Deleted || row.Purge != purge {

@@ -86,8 +86,13 @@ func (p *Plan) renameZone(from, to string) error {
 		p.Change.Warnings = append(p.Change.Warnings, "the mail and the DNS records of "+from+" stay with that domain; for mail at the new one: iwx-mail domain add "+to)
 		return p.keepZone(old)
 	}
-	if present, err := p.editor.Store.Zone(p.ctx, to); present != nil || err != nil {
+	present, err := p.editor.Store.Zone(p.ctx, to)
+	if err != nil {
 		return err
+	}
+	if present != nil {
+		p.Change.Warnings = append(p.Change.Warnings, to+" already has DNS records, so those of "+from+" stay in their zone: iwx-dns list "+from)
+		return p.keepZone(old)
 	}
 	zone := dns.Zone{Name: to, Imported: old.Imported}
 	for _, set := range old.Sets {
@@ -100,7 +105,43 @@ func (p *Plan) renameZone(from, to string) error {
 		zone.Sets = append(zone.Sets, set)
 	}
 	p.Change.Zones = append(p.Change.Zones, zone)
+	return p.KeepSharedZones([]string{from}, []string{from})
+}
+
+// KeepSharedZones keeps those of the named zones that have records for a site other than the leaving ones, such as the
+// MX record of a subdomain.
+func (p *Plan) KeepSharedZones(names, leaving []string) error {
+	for _, name := range names {
+		zone, err := p.editor.Store.Zone(p.ctx, name)
+		if err != nil {
+			return err
+		}
+		if zone == nil || zone.Imported {
+			continue
+		}
+		other, err := p.otherSiteIn(zone, leaving)
+		if other != "" {
+			p.Change.Warnings = append(p.Change.Warnings, "zone "+name+" is kept, because it has records of site "+other)
+			err = p.keepZone(zone)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// otherSiteIn returns a site that is not leaving and has records in the zone, at or below one of its names; or "".
+func (p *Plan) otherSiteIn(zone *dns.Zone, leaving []string) (string, error) {
+	owners, err := p.editor.Store.SiteDomains(p.ctx)
+	for _, set := range zone.Sets {
+		for name := set.Name + "." + zone.Name; name != zone.Name; _, name, _ = strings.Cut(name, ".") {
+			if owner := owners[name]; owner != "" && !slices.Contains(leaving, owner) {
+				return owner, nil
+			}
+		}
+	}
+	return "", err
 }
 
 // keepZone lets a zone outlive its site. Such a zone gets no records from the template, so those for mail are stored.

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -69,6 +70,15 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	if err != nil {
 		return err
 	}
+	p, leaving := plan.New(ctx, editor), slices.Collect(maps.Keys(chosen))
+	for i := range rows {
+		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
+			return err
+		}
+	}
+	for _, text := range p.Change.Warnings {
+		server.Warnf("%s", text)
+	}
 	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
 	if o.Purge {
 		inQuestion, inResult = " and "+homes, " and "+homes
@@ -81,7 +91,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	}
 
 	// Queue the deletion, and wait for the nodes before the manager removes the sites.
-	lastSeq, err := editor.Delete(ctx, rows, o.Purge)
+	lastSeq, err := editor.Delete(ctx, rows, o.Purge, p.Change.Zones)
 	if err != nil {
 		return err
 	}
