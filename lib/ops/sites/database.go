@@ -45,8 +45,9 @@ func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (
 		ch.NewDatabases = append(ch.NewDatabases, lacking(after, before)...)
 		d.removed = append(d.removed, lacking(before, after)...)
 		now, then := u.after[0], u.former()
-		resumed := then.Suspended && now.InForce.Connections > 0
-		if len(u.before) > 0 && !now.Suspended && (then.InForce.Connections != now.InForce.Connections || resumed) {
+		// Earlier versions did not apply the limit of a suspended site.
+		resumed := then.Suspended && !now.Suspended && now.InForce.Connections > 0
+		if len(u.before) > 0 && (then.InForce.Connections != now.InForce.Connections || resumed) {
 			d.limits = append(d.limits, after...)
 		}
 		if len(now.DatabaseUsers)+len(then.DatabaseUsers) > 0 && !reflect.DeepEqual(now.DatabaseUsers, then.DatabaseUsers) {

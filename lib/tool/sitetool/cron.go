@@ -43,6 +43,10 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
+	active := map[uint32]bool{}
+	for i := range rows {
+		active[rows[i].UID] = active[rows[i].UID] || !rows[i].Suspended && !rows[i].Deleted
+	}
 	if v.Domain != "" {
 		one, err := sites.Find(c, server, v.Domain)
 		if err != nil {
@@ -61,10 +65,7 @@ func (v *cronListVerb) Run(c *cli.Context, server *local.Server) error {
 	jobServer := names[job.ReadLease(server.JobServer).Server]
 
 	var jobs []siteJob
-	listed, active := map[uint32]bool{}, map[uint32]bool{} // the sites of a user share its crontab
-	for i := range rows {
-		active[rows[i].UID] = active[rows[i].UID] || !rows[i].Suspended && !rows[i].Deleted
-	}
+	listed := map[uint32]bool{} // the sites of a user share its crontab
 	for i := range rows {
 		s := &rows[i]
 		if s.Crontab == "" || s.Deleted || listed[s.UID] {

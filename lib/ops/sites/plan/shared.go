@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -46,7 +47,14 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "no site has the user %.100q", r.Owner), "iwx-site list; to create a user: --user NAME"))
 	}
 	s.CopyUser(other)
+	siblings, err := p.sitesOfUser(s.UID)
+	if err != nil {
+		return err
+	}
 	s.Additional, s.Docroot = true, path.Join(site.SitesName, s.Domain)
+	for n := 2; slices.ContainsFunc(siblings, func(o *site.Site) bool { return o.OwnRoot() == s.Docroot }); n++ {
+		s.Docroot = path.Join(site.SitesName, fmt.Sprint(s.Domain, "-", n)) // A renamed site keeps its directory.
+	}
 	if r.Shell {
 		s.Shell = loginShell
 	}
