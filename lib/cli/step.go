@@ -27,6 +27,7 @@ var _ wait.Announcer = (*Context)(nil)
 // AnnounceIfSlow shows a step, such as "join the cluster", on standard error if it takes longer than slowAfter. A
 // terminal gets a line that is updated with the elapsed time and the latest wait.Report, and erased when the step
 // ends. Anything else gets one line of text. The caller calls done at the end of the step. Steps may be nested.
+// Other goroutines may call wait.Report only within the outermost step.
 func (c *Context) AnnounceIfSlow(name string) (done func()) {
 	d, outermost := c.display, false
 	stdout, stderr := c.Stdout, c.Stderr

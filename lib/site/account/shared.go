@@ -42,26 +42,18 @@ func (h Homes) makeOwnRoot(userDir *os.File, s *site.Site) error {
 // the real path.
 func (h Homes) Roots(sites []*site.Site) (roots []string) {
 	for _, s := range sites {
-		roots = append(roots, h.withTargets(s, s.RelativeRoot())...)
+		roots = append(roots, s.RelativeRoot())
+		dir, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.Dir))
+		real, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.DocumentRoot()))
+		if relative, inside := strings.CutPrefix(real, dir+"/"); inside {
+			roots = append(roots, relative)
+		}
 	}
 	return roots
 }
 
-// withTargets returns paths in the directory of a site, and the real paths of those behind a link.
-func (h Homes) withTargets(s *site.Site, paths ...string) (all []string) {
-	dir, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.Dir))
-	for _, name := range paths {
-		all = append(all, name)
-		real, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.Dir, name))
-		if relative, inside := strings.CutPrefix(real, dir+"/"); inside {
-			all = append(all, relative)
-		}
-	}
-	return all
-}
-
 // RemoveRoot deletes the document root of a site whose user has other sites, except for what leads to their
-// document roots and application directories. Repeating it is safe.
+// document roots. Repeating it is safe.
 func (h Homes) RemoveRoot(s *site.Site, others []*site.Site) error {
 	dir, err := os.OpenRoot(filepath.Join("/", h.Root, s.Dir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,11 +63,8 @@ func (h Homes) RemoveRoot(s *site.Site, others []*site.Site) error {
 		return err
 	}
 	defer dir.Close()
-	root, used := s.RelativeRoot(), h.Roots(others)
-	for _, other := range others {
-		used = append(used, h.withTargets(other, other.AppDirs...)...)
-	}
-	spared, whole := site.Spared(root, used)
+	root := s.RelativeRoot()
+	spared, whole := site.Spared(root, h.Roots(others))
 	content, err := OpenContent(filepath.Join("/", h.Root, s.DocumentRoot()))
 	if whole || err != nil { // it is missing, or behind a link that may lead to another site's files
 		return nil

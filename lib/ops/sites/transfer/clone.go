@@ -37,6 +37,8 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The export reports its progress from another goroutine, so a step has to be open for as long as that runs.
+	defer m.server.AnnounceIfSlow("copy site " + original.Domain)()
 	var exporting sync.WaitGroup
 	var skipped []string
 	var exportErr error
