@@ -43,6 +43,7 @@ func (s *Set) Key() Key { return Key{s.Name, s.Type} }
 type Zone struct {
 	Name     string `json:"name"`            // A-labels, lower case, no final dot
 	Imported bool   `json:"alone,omitempty"` // its only defaults are SOA and NS records
+	Kept     bool   `json:"kept,omitempty"`  // it has outlived its site, and is Imported only while no site has its name
 	Sets     []Set  `json:"sets,omitempty"`  // the administrator's; one without Data hides a default
 
 	Hosts []string `json:"-"` // names of sites in the zone, relative to it
@@ -74,6 +75,9 @@ func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
 	zones, isName := make(map[string]*Zone, len(siteNames)), lists.Set(siteNames)
 	for i := range stored {
 		if z := stored[i]; z.Imported || isName[z.Name] {
+			if z.Kept && isName[z.Name] {
+				z.Imported, z.Kept = false, false
+			}
 			zones[z.Name] = &z
 		}
 	}

@@ -46,7 +46,7 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	former := *zone
-	zone.Imported, zone.Sets = true, file.Sets
+	zone.Imported, zone.Kept, zone.Sets = true, false, file.Sets
 	after, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err

@@ -94,7 +94,7 @@ func (p *Plan) renameZone(from, to string) error {
 		p.Change.Warnings = append(p.Change.Warnings, to+" already has DNS records, so those of "+from+" stay in their zone: iwx-dns list "+from)
 		return p.keepZone(old)
 	}
-	zone := dns.Zone{Name: to, Imported: old.Imported}
+	zone := dns.Zone{Name: to, Imported: old.Imported && !old.Kept}
 	for _, set := range old.Sets {
 		set.Data = slices.Clone(set.Data)
 		for i, data := range set.Data {
@@ -134,14 +134,15 @@ func (p *Plan) KeepSharedZones(names, leaving []string) error {
 // otherSiteIn returns a site that is not leaving and has records in the zone, at or below one of its names; or "".
 func (p *Plan) otherSiteIn(zone *dns.Zone, leaving []string) (string, error) {
 	owners, err := p.editor.Store.SiteDomains(p.ctx)
+	live, liveErr := p.editor.Store.SiteNames(p.ctx) // without those of sites that are being deleted
 	for _, set := range zone.Sets {
 		for name := set.Name + "." + zone.Name; name != zone.Name; _, name, _ = strings.Cut(name, ".") {
-			if owner := owners[name]; owner != "" && !slices.Contains(leaving, owner) {
+			if owner := owners[name]; owner != "" && !slices.Contains(leaving, owner) && slices.Contains(live, name) {
 				return owner, nil
 			}
 		}
 	}
-	return "", err
+	return "", cmp.Or(err, liveErr)
 }
 
 // keepZone lets a zone outlive its site. Such a zone gets no records from the template, so those for mail are stored.
@@ -156,7 +157,7 @@ func (p *Plan) keepZone(zone *dns.Zone) error {
 			zone.Sets = append(zone.Sets, set)
 		}
 	}
-	zone.Imported = true
+	zone.Imported, zone.Kept = true, zone.Kept || !zone.Imported
 	p.Change.Zones = append(p.Change.Zones, *zone)
 	return err
 }

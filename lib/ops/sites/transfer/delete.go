@@ -72,6 +72,9 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	}
 	p, leaving := plan.New(ctx, editor), slices.Collect(maps.Keys(chosen))
 	for i := range rows {
+		if rows[i].Deleted { // The first run has seen to that.
+			continue
+		}
 		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
 			return err
 		}
