@@ -16,6 +16,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // databaseChange is what a change does on the database server, besides creating Change.NewDatabases.
@@ -33,6 +34,10 @@ func lacking(databases, others []*site.Site) []*site.Site {
 	return slices.DeleteFunc(slices.Clone(databases), func(of *site.Site) bool { return slices.Contains(names, of.Database) })
 }
 
+func countSuspended(sites []*site.Site) int {
+	return len(lists.Filter(sites, func(s *site.Site) bool { return s.Suspended }))
+}
+
 // checkDatabases finds out what a change of these users does on the database server, and fails if a name is taken
 // there. It creates nothing.
 func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (err error) {
@@ -45,9 +50,10 @@ func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (
 		ch.NewDatabases = append(ch.NewDatabases, lacking(after, before)...)
 		d.removed = append(d.removed, lacking(before, after)...)
 		now, then := u.after[0], u.former()
-		// Earlier versions did not apply the limit of a suspended site.
-		resumed := then.Suspended && !now.Suspended && now.InForce.Connections > 0
-		if len(u.before) > 0 && (then.InForce.Connections != now.InForce.Connections || resumed) {
+		// A suspension must not depend on the database server, so a new default limit waits until the site is resumed.
+		suspends := countSuspended(u.after) - countSuspended(u.before)
+		resumed := suspends < 0 && now.InForce.Connections > 0
+		if len(u.before) > 0 && suspends <= 0 && (then.InForce.Connections != now.InForce.Connections || resumed) {
 			d.limits = append(d.limits, after...)
 		}
 		if len(now.DatabaseUsers)+len(then.DatabaseUsers) > 0 && !reflect.DeepEqual(now.DatabaseUsers, then.DatabaseUsers) {

@@ -38,22 +38,24 @@ func (h Homes) makeOwnRoot(userDir *os.File, s *site.Site) error {
 	return setModeAndOwner(root, int(s.UID), h.GID, rootMode)
 }
 
-// Roots returns the document roots of sites, relative to their directory. For one behind a link, it also returns
-// the real path.
+// Roots returns the document roots and declared application directories of sites, relative to their directory. For one
+// behind a link, it also returns the real path.
 func (h Homes) Roots(sites []*site.Site) (roots []string) {
 	for _, s := range sites {
-		roots = append(roots, s.RelativeRoot())
 		dir, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.Dir))
-		real, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.DocumentRoot()))
-		if relative, inside := strings.CutPrefix(real, dir+"/"); inside {
-			roots = append(roots, relative)
+		for _, name := range append([]string{s.RelativeRoot()}, s.AppDirs...) {
+			roots = append(roots, name)
+			real, _ := filepath.EvalSymlinks(filepath.Join("/", h.Root, s.Dir, name))
+			if relative, inside := strings.CutPrefix(real, dir+"/"); inside {
+				roots = append(roots, relative)
+			}
 		}
 	}
 	return roots
 }
 
 // RemoveRoot deletes the document root of a site whose user has other sites, except for what leads to their
-// document roots. Repeating it is safe.
+// Roots. Repeating it is safe.
 func (h Homes) RemoveRoot(s *site.Site, others []*site.Site) error {
 	dir, err := os.OpenRoot(filepath.Join("/", h.Root, s.Dir))
 	if errors.Is(err, fs.ErrNotExist) {
