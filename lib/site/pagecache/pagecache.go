@@ -68,7 +68,7 @@ const drainLimit = 30 * time.Second
 // Run serves until ctx ends or something fails. It calls ready once Varnish serves the sites.
 func (c *Cache) Run(ctx context.Context, ready func()) (err error) {
 	c.sites, c.recent = map[string]backend{}, map[string]site.CacheCounts{}
-	if err := errors.Join(c.leave(), os.RemoveAll(c.CacheLinks()), atomicfile.Remove(c.CacheControl())); err != nil {
+	if err := errors.Join(c.leave(), os.RemoveAll(c.CacheLinks())); err != nil {
 		return err
 	}
 	listener, err := net.Listen("unix", c.CacheControl())
@@ -101,9 +101,10 @@ func (c *Cache) Run(ctx context.Context, ready func()) (err error) {
 	return cmp.Or(context.Cause(running), err)
 }
 
-// leave takes the cache out of the path of new requests. The socket goes first, or iwx-sited would put it back.
+// leave takes the cache out of the path of new requests. The control socket goes first, or iwx-sited would put the
+// cache back. Varnish's socket goes last, so that no request finds a dangling link.
 func (c *Cache) leave() error {
-	return errors.Join(atomicfile.Remove(c.CacheSocket()), c.UseCache(false))
+	return errors.Join(atomicfile.Remove(c.CacheControl()), c.UseCache(false), atomicfile.Remove(c.CacheSocket()))
 }
 
 // drain stops Varnish once it has no connections left.

@@ -11,7 +11,7 @@ import (
 // when it exits, but cannot if it is killed or frozen.
 func (s *Supervisor) WatchPageCache(ctx context.Context) error {
 	for wait.Sleep(ctx, 500*time.Millisecond) == nil {
-		active := s.CacheActive() // before the probe, because a stopping cache removes its socket before the link
+		active := s.CacheActive() // before the probe, because a stopping cache removes its control socket before the link
 		probe := s.ProbeCache(ctx)
 		if active == (probe == nil) || ctx.Err() != nil {
 			continue

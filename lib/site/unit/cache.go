@@ -88,8 +88,11 @@ func Link(target, path string) error {
 	return os.Rename(draft, path)
 }
 
-// ProbeCache fails unless Varnish answers a request within a few seconds.
+// ProbeCache fails unless Varnish answers a request within a few seconds, and the cache is not stopping.
 func (u Units) ProbeCache(ctx context.Context) error {
+	if _, err := os.Stat(u.CacheControl()); err != nil {
+		return err
+	}
 	return exchange(ctx, u.CacheSocket(), 3*time.Second, func(conn net.Conn) error {
 		_, err := io.WriteString(conn, "GET / HTTP/1.0\r\n\r\n")
 		if err == nil {
