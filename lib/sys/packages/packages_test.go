@@ -58,7 +58,7 @@ func TestInstallDespiteABrokenRepository(t *testing.T) {
 	}
 }
 
-func TestInstallWaitsForTheLock(t *testing.T) {
+func TestWaitsForTheLock(t *testing.T) {
 	m, calls := debian(t, nil)
 	f, err := os.Create(filepath.Join(m.Root, "var/lib/dpkg/lock-frontend"))
 	if err != nil {
@@ -70,6 +70,9 @@ func TestInstallWaitsForTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := m.Install(t.Context(), "x"); fault.CodeOf(err) != fault.Busy || calls() != "" {
+		t.Errorf("%v, after %q", err, calls())
+	}
+	if _, _, err := m.Pending(t.Context()); fault.CodeOf(err) != fault.Busy || calls() != "" {
 		t.Errorf("%v, after %q", err, calls())
 	}
 	m.LockWait = time.Hour

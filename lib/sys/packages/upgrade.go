@@ -56,8 +56,12 @@ func (m Manager) Upgrade(ctx context.Context, keepConfig bool, names ...string) 
 }
 
 // Pending returns the packages that Upgrade would install or configure, and those whose updates it would leave out
-// because they are on hold or need another package removed.
+// because they are on hold or need another package removed. It first waits for any other apt: halfway through an
+// installation nothing may be pending, and yet the server must not reboot.
 func (m Manager) Pending(ctx context.Context) (names, keptBack []string, err error) {
+	if err := m.awaitLock(ctx); err != nil {
+		return nil, nil, err
+	}
 	cmd, pattern := command.New(ctx, "apt-get", aptUpgrade("--simulate")...), `(?m)^(?:Inst|Conf) ([^\s:]+)`
 	if m.Family.RPM {
 		cmd, pattern = command.New(ctx, "dnf", "-q", "-y", "check-update"), `(?m)^(\S+)\.\w+\s+\S+-\S+\s+\S+`
