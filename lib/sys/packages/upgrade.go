@@ -56,8 +56,8 @@ func (m Manager) Upgrade(ctx context.Context, keepConfig bool, names ...string) 
 }
 
 // Pending returns the packages that Upgrade would install or configure, and those whose updates it would leave out
-// because they are on hold or need another package removed. It first waits for any other apt: halfway through an
-// installation nothing may be pending, and yet the server must not reboot.
+// because they are on hold, are being phased in, or need another package removed. It first waits for any other apt:
+// halfway through an installation nothing may be pending, and yet the server must not reboot.
 func (m Manager) Pending(ctx context.Context) (names, keptBack []string, err error) {
 	if err := m.awaitLock(ctx); err != nil {
 		return nil, nil, err
@@ -76,8 +76,8 @@ func (m Manager) Pending(ctx context.Context) (names, keptBack []string, err err
 	for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(out, -1) {
 		names = append(names, string(match[1]))
 	}
-	if match := regexp.MustCompile(`have been kept back:((?:\n .*)+)`).FindSubmatch(out); match != nil {
-		keptBack = strings.Fields(string(match[1]))
+	for _, match := range regexp.MustCompile(`(?:kept back|due to phasing):((?:\n .*)+)`).FindAllSubmatch(out, -1) {
+		keptBack = append(keptBack, strings.Fields(string(match[1]))...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names), keptBack, nil

@@ -35,6 +35,12 @@ func wantPending(t *testing.T, m Manager, names, keptBack string) {
 	}
 }
 
+func TestPhasedUpdatesAreKeptBack(t *testing.T) {
+	m, _ := debian(t, map[string]string{"apt-get": `printf '%s\n' 'The following upgrades have been deferred due to phasing:' '  a b' '  c' \
+		'The following packages have been kept back:' '  d' 'The following packages will be upgraded:' '  e' 'Inst e [1] (2)'`})
+	wantPending(t, m, "e", "a b c d")
+}
+
 // TestUpgradeWithApt runs the real apt and dpkg, in a directory of their own.
 func TestUpgradeWithApt(t *testing.T) {
 	testenv.NeedRoot(t)
