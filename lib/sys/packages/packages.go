@@ -209,6 +209,10 @@ func (o *output) examine(line string) {
 	if strings.HasPrefix(line, "dpkg: error ") && o.last != "" && !strings.HasSuffix(o.last, "...") && o.errors == nil {
 		keep(o.last)
 	}
+	// apt calls a repository with an expired or unknown key "not signed", and gives the reason only in a warning.
+	if strings.HasPrefix(line, "W: GPG error: ") || strings.HasPrefix(line, "W: OpenPGP ") {
+		keep(strings.TrimPrefix(line, "W: "))
+	}
 	for _, prefix := range []string{"E: ", "Error: ", "dpkg: error "} {
 		if text, is := strings.CutPrefix(line, prefix); is {
 			keep(text)

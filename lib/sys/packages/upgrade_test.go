@@ -41,6 +41,14 @@ func TestPhasedUpdatesAreKeptBack(t *testing.T) {
 	wantPending(t, m, "e", "a b c d")
 }
 
+func TestFetchNamesAnExpiredKey(t *testing.T) {
+	m, _ := debian(t, map[string]string{"apt-get": `echo 'W: GPG error: file:/repo ./ InRelease: EXPKEYSIG DC5EFC03EE1F6D71'
+		echo "E: The repository 'file:/repo ./ InRelease' is not signed."; exit 100`})
+	if err := m.Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "EXPKEYSIG DC5EFC03EE1F6D71; The repository") {
+		t.Error(err)
+	}
+}
+
 // TestUpgradeWithApt runs the real apt and dpkg, in a directory of their own.
 func TestUpgradeWithApt(t *testing.T) {
 	testenv.NeedRoot(t)
