@@ -95,7 +95,9 @@ func (m Manager) RunsReplaced(pid int) bool {
 			continue
 		}
 		// Shared memory and code that is compiled at run time look like deleted files too, but not in these directories.
+		// Java programs in /opt unpack libraries into a temporary directory there, and delete them at every start.
 		if f := strings.Fields(line); len(f) > 6 && strings.Contains(f[1], "x") &&
+			!strings.Contains(f[5], "/tmp/") && !strings.Contains(f[5], "/temp/") &&
 			slices.ContainsFunc([]string{"/usr/", "/lib", "/bin/", "/sbin/", "/opt/"}, func(dir string) bool { return strings.HasPrefix(f[5], dir) }) {
 			return true
 		}

@@ -211,6 +211,8 @@ func TestReplaced(t *testing.T) {
 		{"system.slice/current.service", "r-xp 00000000 08:01 12 /usr/lib/libssl.so.3"},
 		{"system.slice/locale.service", "r--p 00000000 08:01 12 /usr/lib/locale/locale-archive (deleted)"},
 		{"system.slice/jit.service", "r-xs 00000000 00:01 12 /dev/zero (deleted)"},
+		{"system.slice/tomcat.service", "r-xp 00000000 08:01 12 /opt/tomcat/temp/jna1.tmp (deleted)"},
+		{"system.slice/search.service", "r-xp 00000000 08:01 12 /usr/local/search/tmp/libnetty1.so (deleted)"},
 		{"system.slice/iwx-replay-1-7.service", library},
 		{"system.slice/iwx-reboot.service", library},
 		{"system.slice/iwx-snapshot.service", library},
