@@ -47,6 +47,7 @@ type Plan struct {
 	InPlace    bool     `json:"in_place,omitempty"` // the manager is upgraded without a switchover
 	First      []string `json:"first,omitempty"`    // those that have yet to get iwx, before any server's turn
 	Idle       []string `json:"idle,omitempty"`     // those that have nothing else to install or restart
+	IwxHeld    bool     `json:"iwx_held,omitempty"` // apt keeps back iwx on the manager
 	Results    []string `json:"results,omitempty"`
 
 	Boot      string    `json:"boot,omitempty"`      // the first server's boot ID before its reboot

@@ -26,7 +26,8 @@ import (
 type order struct {
 	Rest       bool      `json:"rest"` // install the rest; otherwise download everything, and install only iwx
 	KeepConfig bool      `json:"keep_config"`
-	Until      time.Time `json:"until"` // afterwards the manager no longer waits, and the server may be serving again
+	IwxHeld    bool      `json:"iwx_held"` // on the manager
+	Until      time.Time `json:"until"`    // afterwards the manager no longer waits, and the server may be serving again
 }
 
 // result is a server's answer to an order.
@@ -34,6 +35,7 @@ type result struct {
 	Done   []string `json:"done"`
 	More   bool     `json:"more"`   // something is left to install or restart
 	Reboot bool     `json:"reboot"` // that takes a reboot
+	Held   bool     `json:"held"`   // apt keeps back iwx
 
 	Error    string `json:"error"`
 	Begun    bool   `json:"begun"`    // the error came after the installation had begun
@@ -77,7 +79,11 @@ func (r *result) installIwx(ctx context.Context, m packages.Manager, o order) er
 	if err != nil {
 		return err
 	}
+	r.Held = slices.Contains(keptBack, "iwx")
 	if i := slices.Index(pending, "iwx"); i >= 0 {
+		if o.IwxHeld {
+			return errors.New("apt keeps back iwx on the manager, and no node may have a newer version; hold it on all servers or on none")
+		}
 		r.Begun = true
 		if err := m.Upgrade(ctx, o.KeepConfig, "iwx"); err != nil {
 			return err

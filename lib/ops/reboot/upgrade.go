@@ -51,12 +51,15 @@ func (r *runner) upgradeIwx(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		res, err := r.stage(ctx, v, name, order{})
+		res, err := r.stage(ctx, v, name, order{IwxHeld: r.IwxHeld})
 		if err != nil {
 			if res.Begun && v.node(name) != nil && ctx.Err() == nil {
 				err = cmp.Or(r.drain(ctx, v, name), err)
 			}
 			return err
+		}
+		if name == r.Identity.Name {
+			r.IwxHeld = res.Held
 		}
 		if !res.More && !v.leftDrained(name) {
 			r.Idle = append(r.Idle, name)
