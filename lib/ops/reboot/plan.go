@@ -107,6 +107,15 @@ func (p *Plan) verb() string {
 	return "reboot"
 }
 
+// again returns the command that does what is left of the plan.
+func (p *Plan) again() string {
+	words := []string{"iwx-node", p.verb()}
+	if p.KeepConfig {
+		words = append(words, "--keep-config")
+	}
+	return strings.Join(append(words, p.Servers...), " ")
+}
+
 // Options select the servers.
 type Options struct {
 	Names    []string // none: all
@@ -257,7 +266,7 @@ func Cancel(ctx context.Context, s *local.Server) error {
 	}
 	p.Error, p.Hint, p.Cancelled = "the run was cancelled", "once it is healthy: iwx-node undrain "+p.Current(), true
 	if p.Upgrade {
-		p.Hint = "a node finishes the installation that it has begun\nto continue: iwx-node upgrade " + strings.Join(p.Servers, " ")
+		p.Hint = "a node finishes the installation that it has begun\nto continue: " + p.again()
 	}
 	s.Hint(p.Hint)
 	return p.write(s.Paths)

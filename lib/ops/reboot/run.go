@@ -62,7 +62,7 @@ func Run(ctx context.Context, s *local.Server, open func() (*local.Server, error
 		return nil
 	}
 	r.Error = strings.ReplaceAll(fault.Message(err), "\n", "; ")
-	r.Plan.Hint = fmt.Sprintf("%s\nonce that is fixed: iwx-node %s %s\nto dismiss this: iwx-node %[2]s --cancel", fault.HintOf(err), r.verb(), strings.Join(r.Servers, " "))
+	r.Plan.Hint = fmt.Sprintf("%s\nonce that is fixed: %s\nto dismiss this: iwx-node %s --cancel", fault.HintOf(err), r.again(), r.verb())
 	s.Warnf("%s", r.Error)
 	return r.write(s.Paths)
 }
