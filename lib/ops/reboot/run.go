@@ -36,7 +36,8 @@ type runner struct {
 }
 
 // Run works through the plan of the server s, whose state open opens. It stores an error in the plan. If it is
-// interrupted, the next call continues. The output of this server's package manager goes to log.
+// interrupted, the next call continues. The output of this server's package manager goes to log, which must be
+// a file to get the rest of an installation that outlasts the run.
 func Run(ctx context.Context, s *local.Server, open func() (*local.Server, error), log io.Writer) error {
 	lock, err := flock.Open(lockFile(s.Paths))
 	if err != nil {

@@ -33,7 +33,7 @@ func (v *rebootVerb) Run(c *cli.Context) error {
 	case v.Accept:
 		return reboot.Accept(c, here, c.Stdin)
 	case v.Work:
-		return reboot.Run(c, here, func() (*local.Server, error) { return local.Open(c) }, c.Stderr)
+		return reboot.Run(c, here, func() (*local.Server, error) { return local.Open(c) }, c.LogStream())
 	}
 	o := reboot.Options{Names: v.Names, IfNeeded: v.IfNeeded, Timeout: v.Timeout}
 	return rolling{"reboot", o, v.Exclude, v.All, v.DryRun, v.Follow, v.Cancel, v.Yes.Yes}.run(c)
