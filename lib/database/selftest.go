@@ -40,3 +40,21 @@ func SelfTestLogin(ctx context.Context, here *local.Server) (*selftest.Login, er
 	}
 	return login, err
 }
+
+// DropSelfTestLogin deletes the accounts of SelfTestLogin, if the cluster has a database server.
+func DropSelfTestLogin(ctx context.Context, here *local.Server) error {
+	if here.Config.Database.Server == "" {
+		return nil
+	}
+	s, err := Open(ctx, here)
+	if err != nil {
+		return err
+	}
+	hosts, err := s.query(ctx, "SELECT Host FROM mysql.user WHERE User = "+quoteText(selfTestUser))
+	for _, from := range hosts {
+		if err == nil {
+			_, err = s.query(ctx, "DROP USER IF EXISTS "+accountName(selfTestUser, from))
+		}
+	}
+	return err
+}

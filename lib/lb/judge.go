@@ -15,7 +15,7 @@ import (
 // Settle is how long a server has to fail beside one that passes before it leaves, and how long it has to pass before
 // it returns. It is longer than the pause between two self-tests, so that a fault which reaches all servers within
 // that pause removes none.
-const Settle = 2500 * time.Millisecond
+const Settle = 3 * time.Second
 
 // Tested is the latest self-test of a server.
 type Tested struct {

@@ -3,11 +3,16 @@ package queued
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
@@ -88,14 +93,17 @@ func (d *daemonBase) saveSelfTest(result *health.SelfTest) {
 	if before.Fails() && !result.Fails() {
 		d.log.Info("the self-test passes again")
 	}
-	text, _ := json.Marshal(result)               // It has only texts and numbers.
-	_ = atomicfile.Write(d.SelfTest, text, 0o600) // The status reports a full disk.
+	if !reflect.DeepEqual(before, result) || unix.Utimes(d.SelfTest, nil) != nil {
+		text, _ := json.Marshal(result)               // It has only texts and numbers.
+		_ = atomicfile.Write(d.SelfTest, text, 0o600) // The status reports a full disk.
+	}
 }
 
-// publishSelfTest keeps the self-test's page on the share and its account in the database, until ctx ends. It looks at
-// them when the settings or the members change, once a minute, and more often while the manager's own test fails.
+// publishSelfTest keeps the self-test's page on the share and its account in the database while they are needed, until ctx
+// ends. It looks at them when the settings or the members change, once a minute, and more often while the manager's own
+// test fails.
 func (m *managerDaemon) publishSelfTest(ctx context.Context) error {
-	var published string
+	var published, publishedAt string
 	var tried time.Time
 	var retry bool
 	return m.repeat(ctx, "cannot set up the self-test", func(error) time.Duration { return time.Second }, func(ctx context.Context) error {
@@ -110,6 +118,10 @@ func (m *managerDaemon) publishSelfTest(ctx context.Context) error {
 		if dir == "" {
 			m.selfTests.unpublished.Store(nil)
 		}
+		if former := publishedAt; dir == "" && former != "" {
+			published, publishedAt = "", ""
+			return errors.Join(os.RemoveAll(former), database.DropSelfTestLogin(ctx, here))
+		}
 		every := time.Minute
 		if failing {
 			every = 5 * time.Second
@@ -119,6 +131,7 @@ func (m *managerDaemon) publishSelfTest(ctx context.Context) error {
 		}
 		published, tried = wanted, m.ctx.Now()
 		dir = filepath.Join("/", m.Root, dir)
+		publishedAt = dir
 		settings, err := &selftest.Settings{}, selftest.Publish(dir, nil)
 		if php := here.Config.PHP; php.SessionServer != "" && (php.Sessions == "redis" || php.Sessions == "memcached") {
 			settings.Sessions = &selftest.Sessions{Handler: php.Sessions, Address: php.SessionServer}

@@ -21,7 +21,7 @@ const (
 // Watcher reads this server's pulse until its context ends, and reports changes at once.
 type Watcher struct {
 	Watch    func(ctx context.Context) (Watch, error)            // what to watch; called once a second
-	Broken   func() map[string]string                            // returns Pulse.Broken; may be nil
+	Broken   func() map[string]string                            // returns Pulse.Broken; called once a second; may be nil
 	SelfTest func() *health.SelfTest                             // may be nil
 	Report   func(ctx context.Context, pulse health.Pulse) error // gets a deadline; called by one goroutine
 	Alive    func()                                              // called before and after each reading; may be nil
@@ -30,6 +30,7 @@ type Watcher struct {
 
 	reader   Reader
 	watch    Watch
+	broken   map[string]string
 	asked    time.Time     // when Watch was last called
 	last     *health.Pulse // the last report; nil: there was none, or it failed
 	took     time.Duration // of the last reading
@@ -80,7 +81,9 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		w.watch, w.asked = watch, w.Now()
+		if w.watch, w.asked = watch, w.Now(); w.Broken != nil && !watch.Empty() {
+			w.broken = w.Broken()
+		}
 	}
 	if w.watch.Empty() {
 		w.last = nil
@@ -88,12 +91,8 @@ func (w *Watcher) readAndReport(ctx context.Context) error {
 	}
 
 	began := w.Now()
-	var broken map[string]string
-	if w.Broken != nil {
-		broken = w.Broken()
-	}
 	pulse, err := w.reader.Read(w.watch)
-	pulse.Broken = broken
+	pulse.Broken = w.broken
 	w.took = w.Now().Sub(began)
 	if err != nil {
 		return err

@@ -15,10 +15,9 @@ func readLoad() load {
 	return load{idle + iowait, user + nice + system + idle + iowait + irq + softirq + steal}
 }
 
-// overloadedSince reports whether the processors have hardly been idle since before, or processes wait for memory.
+// overloaded reports whether the processors have hardly been idle between before and now, or processes wait for memory.
 // A server whose requests hang has little to do.
-func overloadedSince(before load) bool {
-	now := readLoad()
+func (before load) overloaded(now load) bool {
 	return 10*(now.idle-before.idle) < now.all-before.all || pressure("memory") >= 10
 }
 

@@ -43,6 +43,6 @@ case 'sessions':
 	@fwrite($server, $store['handler'] === 'redis' ? "PING\r\n" : "version\r\n") && @fgets($server) or fail("$store[address] does not reply");
 	break;
 default:
-	answer(['extensions' => array_map('strtolower', get_loaded_extensions())]);
+	answer(['extensions' => array_map('strtolower', get_loaded_extensions()), 'steps' => array_keys($settings)]);
 }
 answer([]);

@@ -28,7 +28,7 @@ import (
 
 // A broken server leaves the pools after at most Every, stepLimit and lb.Settle together.
 const (
-	Every     = 1500 * time.Millisecond // between two tests
+	Every     = 2 * time.Second // between two tests
 	stepLimit = 4 * time.Second
 )
 
@@ -61,7 +61,8 @@ func (t *Tester) Test(ctx context.Context, spec Spec) *health.SelfTest {
 	if r.Steps == nil {
 		return nil
 	}
-	r.Busy, t.load = overloadedSince(t.load) || pressure("io") >= 30, readLoad()
+	now := readLoad()
+	r.Busy, t.load = t.load.overloaded(now) || pressure("io") >= 30, now
 	// Errors that the self-test explains are forgotten, so that they do not outlast the repair.
 	if t.errors.Root = t.Root; slices.ContainsFunc(r.Steps, func(s health.Step) bool { return s.Error != "" && !s.Excused && s.Web() }) {
 		t.errors = weblog.Errors{}
@@ -77,6 +78,7 @@ type round struct {
 	*health.SelfTest
 	ctx      context.Context
 	server   *http.Client // of the shared web server
+	further  []string     // the steps that the page's settings ask for
 	timedOut bool         // Further requests would only delay the result.
 }
 
@@ -96,14 +98,13 @@ func (r *round) step(part string, test func(context.Context) error) (passed bool
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, stepLimit)
 	defer cancel()
-	before := readLoad()
 	err := test(ctx)
 	if errors.Is(err, errSkipped) {
 		return true
 	}
 	if r.timedOut = err != nil && ctx.Err() != nil; r.timedOut {
 		// A web server that does not answer at all is left to the balancer's checks: its workers may all be busy.
-		if err = fmt.Errorf("no answer within %s", stepLimit); part == partWeb || overloadedSince(before) || !r.responds() {
+		if err = fmt.Errorf("no answer within %s", stepLimit); part == partWeb || r.load.overloaded(readLoad()) || !r.responds() {
 			err = excused{fmt.Errorf("%w; the server may be overloaded", err)}
 		}
 	}
@@ -166,7 +167,7 @@ func (r *round) web(spec Spec) {
 	if working == "" {
 		return
 	}
-	for _, part := range []string{partShare, partDatabase, "sessions"} {
+	for _, part := range append([]string{partShare}, r.further...) {
 		r.step(part, func(ctx context.Context) error { return r.page(ctx, web, working, part) })
 	}
 }
@@ -181,7 +182,7 @@ func (r *round) page(ctx context.Context, c *http.Client, version, step string) 
 	var answer struct {
 		Answered, Skipped, Excused bool
 		Error                      string
-		Extensions                 []string
+		Extensions, Steps          []string
 	}
 	switch {
 	case json.Unmarshal(body, &answer) != nil || !answer.Answered:
@@ -193,6 +194,7 @@ func (r *round) page(ctx context.Context, c *http.Client, version, step string) 
 	case answer.Error != "":
 		return errors.New(answer.Error)
 	case answer.Extensions != nil:
+		r.further = answer.Steps
 		if r.Extensions == nil {
 			r.Extensions = map[string][]string{}
 		}

@@ -46,9 +46,10 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 		if _, err := os.Stat(s.SiteRun); errors.Is(err, fs.ErrNotExist) {
 			return ErrGone
 		}
-		measure := map[*run]int{}
+		measure, serving := map[*run]int{}, false
 		s.locked("find used services", func() {
 			for svc := range s.running {
+				serving = serving || svc.site.Domain != unit.SelfTest
 				if r := svc.run; r != nil && r.process != nil {
 					if wasUsed(s.SiteSocket(svc.Name)) {
 						r.used = s.Now()
@@ -64,7 +65,7 @@ func (s *Supervisor) Reclaim(ctx context.Context) error {
 			for r, bytes := range memory {
 				r.memory, r.measured = bytes, s.Now()
 			}
-			if round%2 == 1 {
+			if round%2 == 1 && serving || round%10 == 1 { // On an idle server, this would be most of the self-test's cost.
 				s.stopOutdated()
 			}
 			s.stopIdle()
