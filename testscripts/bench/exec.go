@@ -42,7 +42,7 @@ func (b *bench) execs() error {
 	if err := os.WriteFile(text, bytes.Repeat([]byte(strings.Repeat("x", 79)+"\n"), lines), 0o644); err != nil {
 		return err
 	}
-	return c.race(h, min(n, 8), load.Count(5), lines, "cat", text)
+	return c.race(h, min(n, 8), load.Count(3), lines, "cat", text)
 }
 
 // race runs a command on n nodes with each tool in turn, so that other load affects all alike. Each of the other tools

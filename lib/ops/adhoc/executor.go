@@ -92,7 +92,7 @@ func (e *Executor) spawn(work func()) {
 }
 
 // errAbandoned is the reason to stop a command.
-var errAbandoned = errors.New("stopped from the manager")
+var errAbandoned = errors.New("interrupted on the manager")
 
 // listen passes on the tool's input, and calls stop when the tool ends the call. A lost connection does not stop the
 // command, which may be restarting this daemon or the network, unless that cuts its input short.
