@@ -23,6 +23,7 @@ func questions() map[string]string {
 	return map[string]string{
 		"journal": "journalctl --boot --no-pager --output=short-precise",
 		"units":   "systemctl list-units --no-pager --all 'iwx*' '*.mount' '*.automount'; systemctl --failed --no-pager",
+		"web":     "tail -n 500 /var/log/apache2/error.log /var/log/httpd/error_log /var/log/nginx/error.log",
 		"network": "ip address; ip route; ss -tnlp",
 		"iwx": `for c in 'iwx-cluster-setup status' 'iwx-queue status' 'iwx-queue list' 'iwx-queue log' 'iwx-queue history'; do
 			echo "# $c"; timeout 20 $c 2>&1; echo "exit code $?"; done; cat /etc/iwx/iwx.toml`,
