@@ -29,7 +29,7 @@ const (
 
 	// maxStatus limits the stored size of a node's status, in bytes. Most of it are the
 	// names and errors of the profile's items.
-	maxStatus = 2 * converge.MaxSize
+	maxStatus = 512 << 10
 
 	// maxFacts limits the stored size of a node's facts, in bytes: some thousand
 	// addresses.

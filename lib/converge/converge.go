@@ -21,8 +21,8 @@ import (
 // Limits of a document, so that the answer with it stays small.
 const (
 	MaxItems = 256
-	MaxSize  = 256 << 10 // bytes, as JSON
-	MaxName  = 4096      // bytes of an item's kind and name: PATH_MAX, limits.h(0P)
+	MaxSize  = 2 << 20 // bytes, as JSON; only bans take that much
+	MaxName  = 4096    // bytes of an item's kind and name: PATH_MAX, limits.h(0P)
 )
 
 // None is the version that a node reports before it has received a document.

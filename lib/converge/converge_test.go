@@ -54,7 +54,7 @@ func TestCheck(t *testing.T) {
 		{document("mount /a=1", "mount /a=2"), "profile: mount /a is listed twice"},
 		{document("mount =1"), `profile: item "mount " has no kind or no name`},
 		{converge.Document{Items: []converge.Item{{Kind: "mount", Name: "/a", Spec: json.RawMessage("{")}}}, "profile: the specification of mount /a is not valid JSON"},
-		{document("mount /a=" + strings.Repeat("x", converge.MaxSize)), "profile: it is 262194 bytes long; the limit is 262144"},
+		{document("mount /a=" + strings.Repeat("x", converge.MaxSize)), "profile: it is 2097202 bytes long; the limit is 2097152"},
 		{many, "profile: it has 257 items; the limit is 256"},
 		{document("mount /" + strings.Repeat("x", 5000)), "profile: the name of mount /" + strings.Repeat("x", 33) + "… is longer than 4096 bytes"},
 	}

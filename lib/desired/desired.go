@@ -176,7 +176,10 @@ func LoadFor(ctx context.Context, s *local.Server, members []cluster.Registratio
 	var c *Cluster
 	err := s.Store.View(ctx, func(ctx context.Context) (err error) {
 		keep := s.Config.Backup.Keep
-		if c, err = load(ctx, s, members); err != nil || keep == 0 {
+		if c, err = load(ctx, s, members); err != nil {
+			return err
+		}
+		if err := c.loadVisitors(ctx, s); err != nil || keep == 0 {
 			return err
 		}
 		last, err := s.Store.LastBackup(ctx)
@@ -203,7 +206,7 @@ func LoadFor(ctx context.Context, s *local.Server, members []cluster.Registratio
 	return c, err
 }
 
-// LoadTraffic is Load for load balancing. It reads neither backups nor zones, which do not matter
+// LoadTraffic is Load for load balancing. It reads no backups, bans or zones, which do not matter
 // there, so the documents lack their items. nodes has the members, sorted by name.
 func LoadTraffic(ctx context.Context, s *local.Server, nodes []cluster.Node) (*Cluster, error) {
 	registrations, err := s.Store.Registrations(ctx)
@@ -327,13 +330,16 @@ type Cluster struct {
 	Failover       state.Failover
 	FormerManagers []state.FormerManager
 	InheritsKeys   bool // see sftp.Inherited
+
+	Bans         []state.Ban
+	LimitsLogins bool
 }
 
 // Documents returns the profile of each member, by node id. That of a leaving node is empty, so that it
 // removes what it has applied. Items that a node's version does not know go into Document.Unknown.
 func (c *Cluster) Documents() (map[string]converge.Document, error) {
 	documents := make(map[string]converge.Document, len(c.Members))
-	reporters := c.reporters()
+	reporters, visitors := c.reporters(), c.visitorItems()
 	var primaries []netip.Addr // the manager's BIND
 	if addr := c.Identity.Address; addr.IsValid() {
 		primaries = append(primaries, addr)
@@ -392,6 +398,7 @@ func (c *Cluster) Documents() (map[string]converge.Document, error) {
 		if n.SelfTests { // An older node stays in the pools without one.
 			c.addSelfTest(&profile, n.ID, n.Address)
 		}
+		profile.addAll(visitors)
 		if n.ID == c.Standby.Node {
 			spec := standby.Spec{Directory: c.Config.Standby.Directory, Interval: c.Config.Standby.Interval, Shares: c.Mirrored()}
 			profile.add(spec.Item())
@@ -454,6 +461,9 @@ func (c *Cluster) Mirrored() (paths []string) {
 // version lacks, so decide here, for each new field, which nodes get the item. SharesKey identifies the
 // first release, which has no default host.
 func knows(n *cluster.Registration, item converge.Item) bool {
+	if item.Kind == firewall.Kind && item.Name == firewall.BansItem || item.Kind == realip.Kind && (item.Name == realip.Bans || item.Name == realip.Trusted) {
+		return n.SelfTests // The same version has brought both.
+	}
 	if item.Kind == firewall.Kind {
 		return n.Network != nil
 	}
@@ -501,6 +511,7 @@ func (c *Cluster) Manager() (converge.Document, error) {
 	c.addRealIP(&profile, lb.ManagerID, c.Identity.Address)
 	c.addDefaultHost(&profile, c.Identity.Address)
 	c.addSelfTest(&profile, lb.ManagerID, c.Identity.Address)
+	profile.addAll(c.visitorItems())
 	c.addHostKeys(&profile)
 	c.addFailover(&profile, lb.ManagerID)
 	return converge.Document{Items: profile.list}, profile.err
@@ -514,4 +525,8 @@ type items struct {
 
 func (i *items) add(item converge.Item, err error) {
 	i.list, i.err = append(i.list, item), cmp.Or(i.err, err)
+}
+
+func (i *items) addAll(more items) {
+	i.list, i.err = append(i.list, more.list...), cmp.Or(i.err, more.err)
 }

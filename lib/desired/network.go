@@ -21,7 +21,11 @@ func LoadAddresses(ctx context.Context, s *local.Server) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return load(ctx, s, members)
+	c, err := load(ctx, s, members)
+	if err != nil {
+		return nil, err
+	}
+	return c, c.loadVisitors(ctx, s)
 }
 
 // outward returns host.Outward for the server with a cluster address, and whether it has an IPv6 default route.
@@ -132,7 +136,7 @@ type firewallApplier struct {
 }
 
 func (a firewallApplier) Remove(ctx context.Context, item converge.Item) error {
-	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil {
+	if successor, err := a.server.Store.Successor(ctx); err != nil || successor != nil && item.Name != firewall.BansItem {
 		return err
 	}
 	return a.Applier.Remove(ctx, item)

@@ -109,6 +109,8 @@ func (i *Inspector) inspect(ctx context.Context, r *site.Report, here []state.Si
 	r.PHP, r.NoLimits = phpfpm.Installed(i.Server.Root), !units.HasSystemd()
 	r.NoVarnish = !unit.HasVarnish()
 	units.Report(r)
+	r.Failing = append(r.Failing, unreachableTargets(ctx, i.Server.Root, specs)...)
+	r.Failing = r.Failing[:min(len(r.Failing), site.MaxDrifts)]
 	if why := units.WhyUncached(specs); why != "" {
 		r.Add(site.Drift{Description: why, NotFixedBySync: true})
 	}

@@ -3,16 +3,22 @@ package desired
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
+	"sync"
+	"time"
 
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
+	"iwx/lib/sys/lists"
+	"iwx/lib/sys/panics"
 )
 
 // unitDifferences returns how the virtual host and the unit of a site differ from its spec; entries may be empty.
@@ -76,4 +82,56 @@ func RescueSharedPools(ctx context.Context, server *local.Server) (moved int, er
 		moved++
 	}
 	return moved, nil
+}
+
+// RefreshUnits rewrites the units that the previous release has written, and returns their number. See unit.Site.Outdated.
+func RefreshUnits(ctx context.Context, server *local.Server) (refreshed int, err error) {
+	units := unit.On(server.Root, nil)
+	outdated := lists.Set(lists.Filter(units.Domains(), func(domain string) bool { s, _ := units.Read(domain); return s.Outdated() }))
+	if len(outdated) == 0 {
+		return 0, nil
+	}
+	lock, err := daemon.WaitLock(ctx, server.SiteLock, lockWait, "changing sites")
+	if err != nil {
+		return 0, err
+	}
+	defer lock.Close()
+	here, err := server.Store.SitesHere(ctx)
+	here = lists.Filter(here, func(s state.SiteHere) bool { return outdated[s.Domain] })
+	for name, sites := range lists.Group(here, func(s state.SiteHere) string { return s.WebServer }) {
+		web, failed := vhost.Named(server.Root, name)
+		if failed == nil {
+			_, failed = unit.On(server.Root, web).Put(ctx, lists.Map(sites, func(s state.SiteHere) site.Spec { return s.Spec }))
+		}
+		err = errors.Join(err, failed)
+	}
+	return len(here), err
+}
+
+// unreachableTargets returns a fault for each site whose proxy target accepts no connection on this server.
+func unreachableTargets(ctx context.Context, root string, specs []site.Spec) (list []site.Drift) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	results := make([]error, len(specs))
+	var dials sync.WaitGroup
+	for i := range specs {
+		if network, address := specs[i].ProxyAddress(root); address != "" && !specs[i].Suspended {
+			dials.Go(func() {
+				results[i] = panics.Catch(func() error {
+					conn, err := new(net.Dialer).DialContext(ctx, network, address)
+					if err != nil {
+						return errors.Unwrap(err)
+					}
+					return conn.Close()
+				})
+			})
+		}
+	}
+	dials.Wait()
+	for i, err := range results {
+		if err != nil {
+			list = append(list, site.Drift{Domain: specs[i].Domain, Description: "its application at " + specs[i].Proxy + " cannot be reached: " + err.Error()})
+		}
+	}
+	return list
 }

@@ -17,6 +17,8 @@ import (
 	"iwx/lib/ops/adhoc"
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
+	"iwx/lib/site/unit"
+	"iwx/lib/site/weblog"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/systemd"
 	"iwx/lib/sys/wait"
@@ -45,6 +47,11 @@ func (d *daemonBase) services() (services channel.Services, end func()) {
 	services = channel.Services{
 		adhoc.Service:      executor.Serve,
 		serverlogs.Service: serverlogs.Serve(d.Server),
+		weblog.CostService: channel.Answering(func(ctx context.Context, r weblog.CostRequest) weblog.Costs {
+			return weblog.ReadCosts(ctx, d.Root, r, d.ctx.Now())
+		}),
+		unit.CacheService: channel.Answering(d.askCache),
+		purgeService:      d.exchangePurges,
 		cluster.OutputService: channel.Answering(func(_ context.Context, op queue.OpID) attempt.SoFar {
 			return attempt.OutputSoFar(d.Attempts, op.Epoch, op.Seq)
 		}),

@@ -32,6 +32,7 @@ import (
 	"iwx/lib/ops/feature"
 	"iwx/lib/queue"
 	"iwx/lib/site/job"
+	"iwx/lib/state"
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
@@ -221,6 +222,8 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "api", Run: m.front.serve},
 		daemon.Member{Name: "iwx-api", Run: m.front.run},
 		daemon.Member{Name: "channels", Run: m.serveChannels},
+		daemon.Member{Name: "purge relay", Run: m.relayPurges},
+		daemon.Member{Name: "bans", Run: m.expireBans},
 		daemon.Member{Name: "members", Run: m.front.follow},
 		daemon.Member{Name: "watch", Run: m.watch},
 		daemon.Member{Name: "database accounts", Run: m.admitNodes},
@@ -455,6 +458,19 @@ func (m *managerDaemon) updateProfile(context.Context) error {
 	rev := doc.Revision()
 	m.keeper.Receive(&rev)
 	return nil
+}
+
+// expireBans lifts bans when their time has passed, until ctx ends.
+func (m *managerDaemon) expireBans(ctx context.Context) error {
+	return m.repeat(ctx, "cannot lift expired bans", func(error) time.Duration { return 2 * time.Second }, func(ctx context.Context) error {
+		now := m.ctx.Now()
+		expired := func(b state.Ban) bool { return !b.Until.IsZero() && !b.Until.After(now) }
+		if c := m.read.Load(); c == nil || m.switching.Load() || !slices.ContainsFunc(c.Bans, expired) || m.Store.MayAppend(ctx) != nil {
+			return nil
+		}
+		defer m.Poke()
+		return m.Store.ExpireBans(ctx, now)
+	})
 }
 
 // finishMove has the API listen at the manager's present addresses. If the quorum IP is moving, it ends the

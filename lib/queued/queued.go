@@ -94,6 +94,7 @@ type daemonBase struct {
 	keeper   *converge.Keeper
 	turns    turns
 
+	purges    purges
 	selfTests selfTests
 
 	oldKey  atomic.Pointer[string] // cluster.Orders.Rekey, as last received
@@ -218,6 +219,7 @@ func (d *daemonBase) run(members ...daemon.Member) error {
 		daemon.Member{Name: "profile", Run: d.keeper.Run},
 		daemon.Member{Name: "reloads", Run: d.reloads},
 		daemon.Member{Name: "units", Run: d.watchUnits},
+		daemon.Member{Name: "purges", Run: d.takePurges},
 		daemon.Member{Name: "pipes", Run: d.watchPipes},
 		daemon.Member{Name: "packages", Run: d.watchPackages},
 	)

@@ -134,5 +134,5 @@ func (i *inspection) wait(ctx context.Context, before signs) bool {
 // isCheckDue reports whether the result may have changed since the check. done is the last entry
 // that the node has replayed, and ago the time since the check.
 func isCheckDue(r *site.Report, done uint64, ago time.Duration) bool {
-	return r.Count() > 0 && r.Done != done || r.Error != "" && ago >= inspectRetry
+	return r.Count() > 0 && r.Done != done || (r.Error != "" || len(r.Failing) > 0) && ago >= inspectRetry
 }

@@ -8,10 +8,11 @@ import (
 	"iwx/lib/desired"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/sys/systemd"
 )
 
 // watchUnits keeps the PHP of sites available where nothing else does, until ctx ends: it starts iwx-sited on a server
-// without systemd, and moves sites whose shared PHP-FPM was removed.
+// without systemd, and moves sites whose shared PHP-FPM was removed. After an upgrade, it brings the units up to date.
 func (d *daemonBase) watchUnits(ctx context.Context) error {
 	pause := func(err error) time.Duration {
 		if err != nil {
@@ -19,10 +20,19 @@ func (d *daemonBase) watchUnits(ctx context.Context) error {
 		}
 		return time.Second
 	}
-	round := 0
+	round, refreshed := 0, false
 	return d.repeat(ctx, "cannot run the PHP of sites", pause, func(ctx context.Context) error {
 		if units := unit.On(d.Root, nil); !units.HasSystemd() && units.WhyStopped() != "" {
 			if err := units.StartDaemon(ctx); err != nil {
+				return err
+			}
+		}
+		if !refreshed {
+			n, err := desired.RefreshUnits(ctx, d.Server)
+			if err == nil && n > 0 && unit.On(d.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
+				err = systemd.Do(ctx, "try-restart", unit.CacheUnit)
+			}
+			if refreshed = err == nil; !refreshed {
 				return err
 			}
 		}

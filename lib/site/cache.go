@@ -1,6 +1,8 @@
 package site
 
 import (
+	"slices"
+	"strconv"
 	"time"
 
 	"iwx/lib/sys/fault"
@@ -13,7 +15,17 @@ const MaxCache = time.Hour
 // CacheHeader is the request header in which a virtual host gives the page cache its site's Key.
 const CacheHeader = "X-Iwx-Site"
 
-// HasCache reports whether the site's requests go through the page cache.
+// DefaultLoginLimit is the LoginLimit of new sites.
+const DefaultLoginLimit = 20
+
+const maxLoginLimit = 10000
+
+// UsesVarnish reports whether the site's requests go through Varnish, which also limits logins and is the shield.
+func (s *Site) UsesVarnish() bool {
+	return (s.Cache > 0 || s.LoginLimit > 0 || s.Shield) && s.HasOwnApache() && !s.Suspended
+}
+
+// HasCache reports whether the site's pages are cached.
 func (s *Site) HasCache() bool { return s.Cache > 0 && s.HasOwnApache() && !s.Suspended }
 
 // SetCache applies --cache: a duration such as "30s", "none" to turn the cache off, or "" to change nothing.
@@ -28,8 +40,36 @@ func (s *Site) SetCache(text string) error {
 	case !s.ServesFiles():
 		return fault.New(fault.Usage, "--cache cannot be used with a redirect or a proxy")
 	default:
+		if s.Cache == 0 && !slices.Contains(s.CacheKeep, IgnoreConsent) { // An existing cache has to opt in.
+			_ = s.CacheRules.Change([]string{IgnoreConsent}, nil)
+		}
 		s.Cache = int(fresh / time.Second)
 	}
+	return nil
+}
+
+// SetLoginLimit applies --login-limit: a number, "none", "default", or "" to change nothing.
+func (s *Site) SetLoginLimit(text string) error {
+	switch n, err := strconv.Atoi(text); {
+	case text == "":
+	case text == "none", text == "off", text == "0":
+		s.LoginLimit = 0
+	case text == "default":
+		s.LoginLimit = DefaultLoginLimit
+	case err != nil || n < 1 || n > maxLoginLimit:
+		return fault.New(fault.Usage, `login limit %.30q is not "none", "default" or a number from 1 to %d`, text, maxLoginLimit)
+	default:
+		s.LoginLimit = n
+	}
+	return nil
+}
+
+// SetShield applies --shield: "on", "off", or "" to change nothing.
+func (s *Site) SetShield(text string) error {
+	if text != "" && text != "on" && text != "off" && text != "none" {
+		return fault.New(fault.Usage, `shield %.30q is not "on" or "off"`, text)
+	}
+	s.Shield = text == "on" || text == "" && s.Shield
 	return nil
 }
 
@@ -40,8 +80,13 @@ func (s *Site) checkCache() error {
 	case s.Cache > 0 && s.Htaccess != OwnHtaccess:
 		return fault.Hint(fault.New(fault.Usage, "the page cache requires --htaccess own"),
 			"add --htaccess own, or turn the cache off with --cache none")
+	case s.Shield && !s.HasOwnApache():
+		return fault.Hint(fault.New(fault.Usage, "the shield requires --htaccess own, and no redirect or proxy"),
+			"add --htaccess own, or turn it off with --shield=off")
+	case s.LoginLimit < 0 || s.LoginLimit > maxLoginLimit:
+		return fault.New(fault.Usage, "invalid login limit %d", s.LoginLimit)
 	}
-	return nil
+	return s.CacheRules.check()
 }
 
 // CacheCounts counts the requests for sites with a page cache. A miss is any request that the site itself answered.

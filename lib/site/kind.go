@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"net"
 	"net/netip"
 	"net/url"
 	"path"
@@ -144,6 +145,18 @@ func parseRedirect(text string) (string, error) {
 
 // UnixTarget begins a Proxy that is a socket.
 const UnixTarget = "unix:"
+
+// ProxyAddress returns what to dial for the site's proxy target on the server below root; address is "" if it has none.
+func (s *Site) ProxyAddress(root string) (network, address string) {
+	if socket, is := strings.CutPrefix(s.Proxy, UnixTarget); is {
+		return "unix", path.Join("/", root, socket)
+	}
+	u, valid := parseURL(s.Proxy)
+	if !valid {
+		return "", ""
+	}
+	return "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), u.Scheme))
+}
 
 func parseProxy(text string) (string, error) {
 	const longest = 95 // Apache's limit for a socket

@@ -57,8 +57,8 @@ type Report struct {
 // if they lack its own. Since FormatUnits, they know OwnHtaccess and Limits. Since FormatShared, sites can share a user.
 // Since FormatNames, they accept long database names and an OldHome in /chroot.
 // Since FormatSizes, a site can set its number of PHP workers and the size of its opcache.
-// Since FormatCache, it can have a page cache.
-const Format = FormatCache
+// Since FormatCache, it can have a page cache. Since FormatShield, it can have CacheRules, a LoginLimit and a Shield.
+const Format = FormatShield
 
 // The first Format with each of these abilities.
 const (
@@ -68,6 +68,7 @@ const (
 	FormatNames    = 5
 	FormatSizes    = 6
 	FormatCache    = 7
+	FormatShield   = 8
 )
 
 // MissingPrerequisite is something that sites need and a server lacks.

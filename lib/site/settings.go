@@ -23,6 +23,9 @@ type Settings struct {
 	Proxy       string   `json:"proxy,omitempty"`        // http://HOST:PORT, https://HOST:PORT or unix:PATH
 	Cache       int      `json:"cache,omitempty"`        // seconds for which cached pages are fresh; 0 for no page cache
 	Suspended   bool     `json:"suspended,omitempty"`
+	LoginLimit  int      `json:"login_limit,omitempty"` // POSTs to login pages from one address in two minutes; 0 for no limit
+	Shield      bool     `json:"shield,omitempty"`      // crawlers are turned away while its PHP is overloaded
+	CacheRules
 
 	// These say which of its user's files and databases belong to the site. With nil, package ownership detects them.
 	AppDirs      []string `json:"app_dirs,omitempty"`      // relative to Dir

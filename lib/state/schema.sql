@@ -1,4 +1,4 @@
--- Schema 29, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 30, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -86,6 +86,14 @@ CREATE TABLE balancing (
     external INTEGER NOT NULL DEFAULT 0,
     stopped INTEGER NOT NULL DEFAULT 0
 ) STRICT;
+
+CREATE TABLE ban (
+    network TEXT PRIMARY KEY,
+    since INTEGER NOT NULL,
+    until INTEGER NOT NULL,
+    who TEXT NOT NULL,
+    reason TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE certificate (
     digest TEXT PRIMARY KEY,
@@ -363,6 +371,7 @@ BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER site_limited_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
+CREATE INDEX site_login_limit ON site (domain) WHERE json_extract(spec, '$.login_limit') IS NOT NULL;
 CREATE INDEX site_seq ON site (seq);
 CREATE INDEX site_user ON site (user);
 

@@ -14,7 +14,7 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Kind is the kind of the item that closes a server's internal ports.
+// Kind is the kind of the item that closes a server's internal ports, and of BansItem.
 const Kind = "firewall"
 
 // NFS is the port of the NFS server.
@@ -33,7 +33,19 @@ type Applier struct{}
 // the port, which these programs choose at random at every start.
 var helperPort = input.Pattern(`(?m)^\s*1000(?:24|05|11|21)\s+\d+\s+(tcp|udp)(6?)\s+\S*\.(\d+)\.(\d+)\s`)
 
+func tableOf(item converge.Item) Table {
+	if item.Name == BansItem {
+		return Banned
+	}
+	return Internal
+}
+
 func chains(ctx context.Context, item converge.Item) (string, error) {
+	if item.Name == BansItem {
+		var bans Bans
+		err := item.Decode(&bans)
+		return bans.chains(), err
+	}
 	var spec Spec
 	err := item.Decode(&spec)
 	rules := "iif lo accept\ntcp flags & (syn | ack) != syn accept\n"
@@ -56,8 +68,11 @@ func chains(ctx context.Context, item converge.Item) (string, error) {
 
 // Check implements converge.Applier.
 func (Applier) Check(ctx context.Context, item converge.Item) (string, error) {
-	if text, err := chains(ctx, item); err != nil || Internal.Has(ctx, text) {
+	if text, err := chains(ctx, item); err != nil || tableOf(item).Has(ctx, text) {
 		return "", err
+	}
+	if item.Name == BansItem {
+		return "block the banned addresses", nil
 	}
 	return "close the internal ports to hosts outside the cluster", nil
 }
@@ -68,8 +83,10 @@ func (Applier) Apply(ctx context.Context, item converge.Item) error {
 	if err != nil {
 		return err
 	}
-	return Internal.Put(ctx, text)
+	return tableOf(item).Put(ctx, text)
 }
 
 // Remove implements converge.Applier.
-func (Applier) Remove(ctx context.Context, _ converge.Item) error { return Internal.Put(ctx, "") }
+func (Applier) Remove(ctx context.Context, item converge.Item) error {
+	return tableOf(item).Put(ctx, "")
+}

@@ -24,6 +24,7 @@ const (
 	Internal Table = "iwx-firewall" // closes the internal ports
 	Diverted Table = "iwx-haproxy"  // sends visitors to HAProxy
 	Direct   Table = "iwx-direct"   // gets direct routing through ufw and firewalld
+	Banned   Table = "iwx-bans"     // blocks visitors
 )
 
 // mark returns a comment by which a version of the rules can be recognized.
@@ -31,7 +32,7 @@ func mark(chains string) string { return fmt.Sprintf(`comment "%.8x"`, sha256.Su
 
 // Has reports whether the table has what Put wrote for these chains.
 func (t Table) Has(ctx context.Context, chains string) bool {
-	out, err := command.Run(ctx, "nft", "list table inet "+string(t))
+	out, err := command.Run(ctx, "nft", "list chain inet "+string(t)+" revision")
 	return chains == "" && err != nil && ctx.Err() == nil || strings.Contains(string(out), mark(chains))
 }
 
@@ -44,7 +45,9 @@ func (t Table) Put(ctx context.Context, chains string) error {
 	if chains != "" {
 		text += fmt.Sprintf("table inet %s {\n%schain revision { return %s; }\n}\n", t, chains, mark(chains))
 	}
-	_, err := command.Run(ctx, "nft", text)
+	cmd := command.Clean(ctx, "nft", "-f", "-") // Bans do not fit into an argument.
+	cmd.Stdin = strings.NewReader(text)
+	_, err := command.Capture(cmd)
 	return fault.Wrap(Explain(err), "nftables table %s", t)
 }
 
@@ -58,7 +61,7 @@ func Explain(err error) error {
 
 // DeleteTables deletes all tables of this package, as far as it can.
 func DeleteTables(ctx context.Context) {
-	for _, t := range []Table{Internal, Diverted, Direct} {
+	for _, t := range []Table{Internal, Diverted, Direct, Banned} {
 		_ = t.Put(ctx, "")
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/site/pagecache"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -119,25 +120,32 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 	}
 	needed := ch.Specs
 	if ch.Restart {
-		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache = 0; return s })
+		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache, s.Shield = 0, false; return s })
 	}
 	warnings, err = needs.Check(ctx, e.Server, e.Web, needed, newZones)
 	return append(cacheWarnings(ch.Specs, before), warnings...), err
 }
 
-// cacheWarnings says what a page cache cannot do, if the change turns one on.
-func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) []string {
+// cacheWarnings says what a page cache cannot do, if the change turns one on, and names new rules that look like a mistake.
+func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) (warnings []string) {
 	var domains []string
 	for i := range specs {
-		if row := before[specs[i].Domain]; specs[i].HasCache() && !specs[i].Deleted && (row == nil || row.Cache == 0) {
+		row := before[specs[i].Domain]
+		for _, rule := range specs[i].CacheIgnore {
+			if pagecache.IsPersonal(rule) && (row == nil || !slices.Contains(row.CacheIgnore, rule)) {
+				warnings = append(warnings, fmt.Sprintf("%s looks like a login or a cart, whose visitors would get a stranger's pages; to take it back: iwx-site edit %s --cache-keep '%[1]s'",
+					rule, specs[i].Domain))
+			}
+		}
+		if specs[i].HasCache() && !specs[i].Deleted && (row == nil || row.Cache == 0) {
 			domains = append(domains, specs[i].Domain)
 		}
 	}
 	if domains == nil {
-		return nil
+		return warnings
 	}
-	return []string{fmt.Sprintf("address bans, GeoIP and Referer rules of %s do not apply to its cached pages; see iwx-cache(7)",
-		human.JoinAtMost(domains, 5))}
+	return append(warnings, fmt.Sprintf("address, GeoIP and Referer rules of %s do not apply to every request for a cached page; see iwx-cache(7)",
+		human.JoinAtMost(domains, 5)))
 }
 
 // checkZones fails if the names of the sites would give a DNS zone that cannot be served. It reports whether

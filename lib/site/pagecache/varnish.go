@@ -7,14 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"text/template"
 	"time"
 
+	"iwx/lib/site"
 	"iwx/lib/site/sandbox"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -23,17 +26,33 @@ import (
 //go:embed cache.vcl
 var vclText string
 
-// writeVCL writes the configuration of Varnish for sites, which are sorted by their keys.
-func writeVCL(w io.Writer, sites []backend) error {
+// config has the values of cache.vcl. A change of one needs the compiler, which takes seconds with a thousand slots.
+type config struct {
+	SlotDir string
+	Slots   []string // names of the links to the sites' sockets in SlotDir, sorted
+	Rules   []rules
+	Trusted []netip.Prefix // addresses whose logins are not limited
+}
+
+// fields names the words of a site's variable, see Cache.publish.
+func fields() []string { return strings.Fields("key slot fresh rules generation logins shield probes") }
+
+// writeVCL writes the configuration of Varnish.
+func writeVCL(w io.Writer, c config) error {
 	t, err := template.New("cache.vcl").Funcs(template.FuncMap{
-		"half":     func(list []backend) int { return len(list) / 2 },
-		"stranger": func() string { return sandbox.Stranger },
-		"largest":  func() int { return sandbox.LargestPage },
+		"half": func(list []string) int { return len(list) / 2 },
+		"field": func(request, name string) string {
+			return fmt.Sprintf(`regsub(%s.http.X-Iwx-Site, "^(?:\S+ ){%d}(\S+).*", "\1")`, request, slices.Index(fields(), name))
+		},
 	}).Parse(vclText)
 	if err != nil {
 		return err
 	}
-	return t.Execute(w, sites)
+	return t.Execute(w, struct {
+		config
+		Stranger, Probe, ShieldCookie                string
+		Largest, LoginPeriod, LoginBlock, ProbeEvery int
+	}{c, sandbox.Stranger, sandbox.Probe, "iwx_shield", sandbox.LargestPage, 120, 300, 10})
 }
 
 // parameters returns the arguments of varnishd(1) that do not depend on the server.
@@ -41,13 +60,13 @@ func parameters() (args []string) {
 	for _, p := range []string{
 		// Optimizing 1,000 backends would take half a minute. On Debian 13, the compiler only has its long name.
 		"cc_command=exec $(command -v gcc || echo $(uname -m)-linux-gnu-gcc) -O0 -w -pthread -fpic -shared -o %o %s",
-		"default_ttl=3600", "shortlived=0", "nuke_limit=2000", "gzip_level=4", "max_restarts=6",
+		"cli_limit=1m", "default_ttl=3600", "shortlived=0", "nuke_limit=2000", "gzip_level=4", "max_restarts=10",
 		"first_byte_timeout=10", "between_bytes_timeout=10",
 
 		// The shared web server and the site set the limits of requests, so Varnish must not refuse any sooner.
 		"pipe_timeout=3600", "send_timeout=3600", "listen_depth=4096", "thread_pool_min=20", "thread_queue_limit=5000",
 		"http_max_hdr=256", "http_req_hdr_len=32k", "http_req_size=64k", "http_resp_hdr_len=32k", "http_resp_size=64k",
-		"workspace_client=160k", "workspace_backend=128k",
+		"workspace_client=384k", "workspace_backend=128k",
 
 		// The log only serves to count requests, and must not hold anyone's cookies.
 		"vsl_space=4m", "vsl_mask=-ReqHeader,-ReqUnset,-ReqURL,-RespHeader,-RespUnset,-BereqHeader,-BereqUnset,-BereqURL," +
@@ -67,7 +86,7 @@ func Check(ctx context.Context) error {
 	defer os.RemoveAll(dir)
 	var vcl strings.Builder
 	file := filepath.Join(dir, "check.vcl")
-	if err := errors.Join(writeVCL(&vcl, nil), os.WriteFile(file, []byte(vcl.String()), 0o600)); err != nil {
+	if err := errors.Join(writeVCL(&vcl, config{Rules: []rules{rulesOf("0", site.CacheRules{})}}), os.WriteFile(file, []byte(vcl.String()), 0o600)); err != nil {
 		return err
 	}
 	out, err := command.Messages(command.Clean(ctx, "varnishd", append(parameters(), "-j", "none", "-C", "-n", dir, "-f", file)...))
@@ -139,7 +158,9 @@ func (v *varnish) answer() error {
 	}
 	text, err := io.ReadAll(io.LimitReader(v.answers, int64(length)+1))
 	if err == nil && status != ok && status != truncated {
-		err = errors.New(fault.Shorten(strings.TrimSpace(string(text)), 1000))
+		const warning = "(That was just a warning)" // There is one for each spare slot.
+		parts := strings.Split(string(text), warning)
+		err = errors.New(fault.Shorten(strings.TrimSpace(parts[len(parts)-1]), 1000))
 	}
 	return err
 }

@@ -23,6 +23,8 @@ import (
 	"syscall"
 
 	"iwx/lib/converge"
+	"iwx/lib/converge/firewall"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
@@ -35,12 +37,13 @@ const Kind = "client-address"
 
 // Spec is the content of an item.
 type Spec struct {
-	Listen      netip.AddrPort `json:"listen,omitzero"`       // where the service expects the PROXY protocol; none for HTTP without TLS
-	Balancers   []netip.Prefix `json:"balancers"`             // the proxies that the service trusts
-	CDN         []netip.Prefix `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
-	Passthrough bool           `json:"passthrough,omitempty"` // of "http": the balancers may also connect to port 443, without decrypting
-	Secure      bool           `json:"secure,omitempty"`      // of DefaultHost: also at port 443
-	Dir         string         `json:"dir,omitempty"`         // of SelfTest: the directory of its page
+	Listen      netip.AddrPort    `json:"listen,omitzero"`       // where the service expects the PROXY protocol; none for HTTP without TLS
+	Balancers   []netip.Prefix    `json:"balancers"`             // the proxies that the service trusts
+	CDN         []netip.Prefix    `json:"cdn,omitempty"`         // of "http": the networks whose headers name the visitor and the scheme
+	Passthrough bool              `json:"passthrough,omitempty"` // of "http": the balancers may also connect to port 443, without decrypting
+	Secure      bool              `json:"secure,omitempty"`      // of DefaultHost: also at port 443
+	Dir         string            `json:"dir,omitempty"`         // of SelfTest: the directory of its page
+	Banned      firewall.Networks `json:"banned,omitempty"`      // of Bans
 }
 
 // Item returns the item of a service.
@@ -92,6 +95,12 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	}
 	if len(names) == 0 {
 		return "", nil
+	}
+	if item.Name == Bans {
+		return "have " + strings.Join(names, " and ") + " refuse the banned addresses", nil
+	}
+	if item.Name == Trusted {
+		return "exempt the cluster's own addresses and its proxies from the limit on logins", nil
 	}
 	if item.Name == SelfTest {
 		return "add the self-test's page to " + strings.Join(names, " and "), nil
@@ -181,7 +190,9 @@ func (a *Applier) isPending(item converge.Item, p program) bool {
 // programs returns the programs that provide a service on this server.
 func (a *Applier) programs(ctx context.Context, service string) (list []program, err error) {
 	switch service {
-	case "http", "https", DefaultHost, SelfTest:
+	case Trusted:
+		return []program{varnish{unit.On(a.Root, nil)}}, nil
+	case "http", "https", DefaultHost, SelfTest, Bans:
 		for _, s := range vhost.Find(a.Root) {
 			switch {
 			case !s.Installed():

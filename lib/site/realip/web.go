@@ -15,7 +15,10 @@ const DefaultHost = "default-host"
 // SelfTest is the name of the item with the virtual host of package selftest. It is of this Kind for the same reason.
 const SelfTest = "self-test"
 
-// web is a web server, for HTTP without TLS or for DefaultHost.
+// Bans is the name of the item that has web servers refuse the visitors whose addresses only they can see.
+const Bans = "bans"
+
+// web is a web server, for HTTP without TLS or for one of the items above.
 type web struct {
 	*vhost.Server
 	service string
@@ -26,6 +29,9 @@ func (w web) String() string { return w.Name }
 func (w web) changes(spec Spec) []vhost.Change {
 	if w.service == DefaultHost {
 		return []vhost.Change{w.DefaultHost(spec.Balancers, spec.Secure)}
+	}
+	if w.service == Bans {
+		return []vhost.Change{w.Bans(spec.Banned)}
 	}
 	if w.service == SelfTest {
 		return []vhost.Change{w.SelfTest(spec.Dir)}

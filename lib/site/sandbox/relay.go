@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"net"
 	"os"
@@ -34,6 +35,8 @@ type Relay struct {
 	// TLS encrypts the connections to the server, because mod_rewrite sets %{HTTPS} from nothing else. Without
 	// it, the usual rule that redirects to HTTPS would loop.
 	TLS bool
+
+	refusals refusals
 }
 
 // Run relays until ctx ends, then lets the open connections finish and stops the server. It fails if the
@@ -81,6 +84,7 @@ func (r *Relay) serve(ctx context.Context) error {
 	// TLS 1.2 resumes a session without any public-key operation. The peer is the site's own process.
 	config := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
 	context.AfterFunc(ctx, func() { r.Listener.Close() })
+	r.refusals.seed = maphash.MakeSeed()
 	var open sync.WaitGroup
 	defer open.Wait()
 	for places := make(chan struct{}, r.Most); ; {
@@ -94,6 +98,16 @@ func (r *Relay) serve(ctx context.Context) error {
 				release := sync.OnceFunc(func() { <-places })
 				defer release()
 				defer client.Close()
+				start := make([]byte, 4096)
+				n, err := client.Read(start)
+				if err != nil {
+					return err
+				}
+				key, isProbe := r.refusals.keyOf(start[:n])
+				if isProbe && r.refusals.has(key) {
+					_, err = io.WriteString(client, "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+					return err
+				}
 				server, err := net.Dial("tcp", RelayAddress)
 				if err != nil {
 					return err
@@ -101,7 +115,11 @@ func (r *Relay) serve(ctx context.Context) error {
 				if r.TLS {
 					server = tls.Client(server, config)
 				}
-				return r.join(client, server, release)
+				return r.join(client, server, start[:n], func(head []byte) {
+					if release(); key != 0 && !isProbe {
+						r.refusals.note(key, head)
+					}
+				})
 			})
 		})
 	}
@@ -119,13 +137,14 @@ const (
 	fetchLimit  = 10 * time.Second
 )
 
-// join copies between two connections until the server is done, and closes that one. It calls responding when the
-// response begins: from then on, the visitor sets the pace.
-func (r *Relay) join(client, server net.Conn, responding func()) error {
+// join copies between two connections until the server is done, and closes that one. request has what was already read
+// from the client. It calls responding when the response begins: from then on, the visitor sets the pace.
+func (r *Relay) join(client, server net.Conn, request []byte, responding func(head []byte)) error {
 	defer server.Close()
 	received := make(chan struct{})
 	go panics.Catch(func() error {
 		defer close(received)
+		_, _ = server.Write(request)
 		_, _ = io.Copy(server, client) // the server may respond without reading the body
 		_ = closeWrite(server)
 		_, err := io.Copy(io.Discard, client)
@@ -136,9 +155,9 @@ func (r *Relay) join(client, server net.Conn, responding func()) error {
 	if err != nil {
 		return err
 	}
-	responding()
+	responding(head)
 	if bytes.Contains(head, []byte("\n"+SourceHeader+":")) {
-		fmt.Fprintln(r.Output, "refused to send a PHP script as text: remove the SetHandler line for it from .htaccess")
+		fmt.Fprintln(r.Output, "refused to send a PHP script as text: remove the SetHandler, AddHandler or AddType line for it from .htaccess")
 		_, err = io.WriteString(client, "HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 	} else {
 		var body io.Reader = server

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/site"
 	"iwx/lib/site/unit"
 	"iwx/lib/sys/wait"
 )
@@ -81,13 +82,17 @@ func (s *Supervisor) checkBacklogs() {
 		if len(q.running) > 0 {
 			svc.run.accepting(s.Now())
 		}
-		if svc.run.warmsUp(s.Now()) {
+		warmsUp := svc.run.warmsUp(s.Now())
+		if warmsUp {
 			share = mayWaitAtStart
 		}
 		if info, err := os.Stat(s.SiteRush); err == nil && wait.FileAge(info.ModTime()) < rush {
 			share = q.waiting
 		}
 		s.relieve(svc, q, share)
+		if q.calls >= minCalls && q.waiting >= svc.Workers && (!warmsUp || q.waiting >= site.ApacheThreads/2) {
+			s.raiseShield(svc, q.perSecond())
+		}
 	}
 	s.noteRefusals()
 }
@@ -182,9 +187,11 @@ func (q *backlog) surplus(before *backlog, share int) int {
 	if q.calls < minCalls {
 		return 0
 	}
-	perSecond := q.ended / q.calls * checksPerSecond
-	return q.waiting - max(share, int(perSecond*maxWaitSeconds))
+	return q.waiting - max(share, int(q.ended/q.calls*checksPerSecond*maxWaitSeconds))
 }
+
+// perSecond returns how many requests the service has been answering.
+func (q *backlog) perSecond() int { return int(q.ended / q.calls * checksPerSecond) }
 
 // tables caches the results of readQueues, by the path of the table.
 type tables map[string]map[string]*backlog

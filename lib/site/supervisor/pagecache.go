@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/panics"
 	"iwx/lib/sys/wait"
 )
 
@@ -24,4 +26,16 @@ func (s *Supervisor) WatchPageCache(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// raiseShield tells the page cache that a service is overloaded, if its site has a shield. The caller holds the lock.
+func (s *Supervisor) raiseShield(svc *service, perSecond int) {
+	const every = 5 * time.Second
+	if !svc.site.Shield || s.Now().Sub(svc.raised) < every {
+		return
+	}
+	svc.raised = s.Now()
+	s.note(unit.Overloaded, svc.site.Domain, "it cannot keep up with its requests, so its shield was raised")
+	request := unit.CacheRequest{Overloaded: svc.site.Key, PerSecond: perSecond}
+	go panics.Catch(func() error { s.AskCache(context.Background(), request); return nil }) // The status reports a cache that is down.
 }

@@ -62,6 +62,7 @@ type service struct {
 	run     *run         // nil while it is stopped
 	retryAt time.Time    // until then its requests are refused, because it has failed; zero otherwise
 	queue   *backlog     // nil unless requests wait
+	raised  time.Time    // when it last asked for its site's shield
 }
 
 // Open loads all units and listens on their sockets. It takes over those that this process has inherited from

@@ -27,7 +27,7 @@ var apacheTemplate = sync.OnceValues(func() (*template.Template, error) {
 const ApacheCertificate = "certificate.pem"
 
 // ApacheConfig returns the whole configuration of a site's own Apache. php is the socket of its PHP-FPM, and
-// tasks is the site's limit of tasks, or 0.
+// tasks is the site's limit of tasks, or 0. f.Cache is only set if its pages are cached.
 func ApacheConfig(paths host.Paths, f vhost.Fields, php string, tasks int64) (string, error) {
 	t, err := apacheTemplate()
 	if err != nil {
@@ -43,11 +43,11 @@ func ApacheConfig(paths host.Paths, f vhost.Fields, php string, tasks int64) (st
 	var b strings.Builder
 	err = t.Execute(&b, struct {
 		vhost.Fields
-		Modules, Scratch, Listen, PEM, Chunked, SourceHeader, Stranger string
-		Threads, Processes, AllThreads                                 int
+		Modules, Scratch, Listen, PEM, Chunked, SourceHeader, Stranger, Probe string
+		Threads, Processes, AllThreads                                        int
 	}{
 		f, vhost.ApacheModules(paths.Root), paths.SiteScratch, sandbox.RelayAddress, ApacheCertificate, ChunkedSuffix, sandbox.SourceHeader,
-		sandbox.Stranger, site.ApacheThreads, processes, processes * site.ApacheThreads,
+		sandbox.Stranger, sandbox.Probe, site.ApacheThreads, processes, processes * site.ApacheThreads,
 	})
 	b.WriteString(vhost.UseRefresh(paths.Root, paths.SiteRun))
 	return vhost.WithRoot(paths.Root, b.String()), err

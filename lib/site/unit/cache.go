@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"iwx/lib/site"
+	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
@@ -39,14 +41,14 @@ func (u Units) CacheLinks() string { return filepath.Join(u.SiteRun, cachedRoute
 // CacheSocket returns the socket of Varnish. It exists only while Varnish has the current configuration.
 func (u Units) CacheSocket() string { return filepath.Join(u.PageCache, "varnish", "http") }
 
-// CacheControl returns the socket at which root sends the page cache a JSON list of domains to load again. The answer
-// is a CacheReport.
+// CacheControl returns the socket at which root sends the page cache a JSON list of domains to load again, which it
+// answers with a CacheReport, or a CacheRequest.
 func (u Units) CacheControl() string { return filepath.Join(u.PageCache, "control") }
 
 // throughCache returns a virtual host that reaches the site's Apache through the cache. The server does this instead of
 // the manager, so that older servers keep serving the site directly.
 func throughCache(s *site.Site, text string) string {
-	if !s.HasCache() || !strings.Contains(text, site.CacheHeader) {
+	if !s.UsesVarnish() || !strings.Contains(text, site.CacheHeader) {
 		return text
 	}
 	paths := host.At("")
@@ -60,12 +62,12 @@ func (u Units) CacheActive() bool {
 	return target == cachedRoute
 }
 
-// WhyUncached returns a message if one of the sites has a page cache and is served without it, else "".
+// WhyUncached returns a message if one of the sites uses Varnish and is served without it, else "".
 func (u Units) WhyUncached(specs []site.Spec) string {
-	if u.CacheActive() || !slices.ContainsFunc(specs, func(s site.Spec) bool { return s.HasCache() && !s.Deleted }) {
+	if u.CacheActive() || !slices.ContainsFunc(specs, func(s site.Spec) bool { return s.UsesVarnish() && !s.Deleted }) {
 		return ""
 	}
-	return "the page cache is not running, so sites are served without it: systemctl status " + CacheUnit
+	return "the page cache is not running, so sites are served without it, and without their login limits and shields: systemctl status " + CacheUnit
 }
 
 // UseCache sends the requests for cached sites through Varnish, or directly to the sites.
@@ -110,14 +112,63 @@ type CacheReport struct {
 
 // CacheReport returns the counts of the page cache, which are zero if it does not answer.
 func (u Units) CacheReport(ctx context.Context) CacheReport {
-	report, _ := u.askCache(ctx, nil, 5*time.Second) // The status reports a cache that is down.
+	var report CacheReport
+	_ = u.askCache(ctx, nil, &report, 5*time.Second) // The status reports a cache that is down.
 	return report
+}
+
+// PurgeAddress is where iwx-queued takes the PURGE requests of the sites on its server.
+const PurgeAddress = "127.0.0.1:2487"
+
+// CacheRequest asks the page cache of one server to do something. Sites are named by their keys.
+type CacheRequest struct {
+	Purge []string `json:"purge,omitempty"` // sites whose cache is emptied
+	By    *uint32  `json:"by,omitempty"`    // if set, only those of this user
+	Host  string   `json:"host,omitempty"`  // and also that user's site with this name
+
+	Overloaded string `json:"overloaded,omitempty"` // a site whose shield is raised
+	PerSecond  int    `json:"per_second,omitempty"` // the requests that it manages
+
+	Status  string `json:"status,omitempty"`   // a site to report on
+	Trust   bool   `json:"trust,omitempty"`    // Trusted has changed
+	PurgeAt string `json:"purge_at,omitempty"` // replaces PurgeAddress, for servers that share a machine
+}
+
+// CacheAnswer is the answer to a CacheRequest.
+type CacheAnswer struct {
+	Error    string           `json:"error,omitempty"`
+	Stopped  bool             `json:"stopped,omitempty"` // the cache is not running, so it has no pages
+	Purged   []string         `json:"purged,omitempty"`
+	Counts   site.CacheCounts `json:"counts,omitzero"`   // recent ones
+	Reasons  map[string]int64 `json:"reasons,omitempty"` // for the misses
+	Shielded bool             `json:"shielded,omitempty"`
+}
+
+// CacheService is the name of AskCache in the servers' channels.
+const CacheService = "cache"
+
+// AskCache sends a request to the page cache of this server.
+func (u Units) AskCache(ctx context.Context, r CacheRequest) (answer CacheAnswer) {
+	err := u.askCache(ctx, r, &answer, time.Minute)
+	if answer.Stopped = errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED); err != nil && !answer.Stopped {
+		answer.Error = "its page cache does not respond; systemctl restart " + CacheUnit
+	}
+	return answer
+}
+
+// TrustedFile lists the networks whose logins are never limited, separated by spaces.
+func (u Units) TrustedFile() string { return filepath.Join(u.Lib, "trusted") }
+
+// Trusted returns the networks in TrustedFile.
+func (u Units) Trusted() []netip.Prefix {
+	text, _ := os.ReadFile(u.TrustedFile()) // It is missing unless a site limits logins.
+	return conf.Prefixes(string(text))
 }
 
 // loadCache has the page cache load the units of the domains. One that is not running loads all of them when it starts,
 // and one that cannot load them stops.
 func (u Units) loadCache(ctx context.Context, domains []string) error {
-	_, err := u.askCache(ctx, domains, 3*time.Minute)
+	err := u.askCache(ctx, domains, &CacheReport{}, 3*time.Minute)
 	for _, stopped := range []error{syscall.ENOENT, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF} {
 		if errors.Is(err, stopped) {
 			return nil
@@ -126,14 +177,13 @@ func (u Units) loadCache(ctx context.Context, domains []string) error {
 	return fault.Hint(fault.Wrap(err, "updating the page cache"), "systemctl restart %s", CacheUnit)
 }
 
-func (u Units) askCache(ctx context.Context, domains []string, limit time.Duration) (report CacheReport, err error) {
-	err = exchange(ctx, u.CacheControl(), limit, func(conn net.Conn) error {
-		if err := json.NewEncoder(conn).Encode(domains); err != nil {
+func (u Units) askCache(ctx context.Context, request, answer any, limit time.Duration) error {
+	return exchange(ctx, u.CacheControl(), limit, func(conn net.Conn) error {
+		if err := json.NewEncoder(conn).Encode(request); err != nil {
 			return err
 		}
-		return json.NewDecoder(conn).Decode(&report)
+		return json.NewDecoder(conn).Decode(answer)
 	})
-	return report, err
 }
 
 // exchange connects to a Unix socket, and gives talk a limited time.

@@ -41,6 +41,25 @@ type Site struct {
 	MaxWait int    `json:"max_wait,omitempty"` // seconds after which the web server gives up on PHP
 	Cache   int    `json:"cache,omitempty"`    // site.Settings.Cache; any change to the unit empties the site's cache
 	Purges  int    `json:"purges,omitempty"`   // site.Site.Purges
+
+	Revision int `json:"revision,omitempty"` // of its Apache's configuration
+
+	// These are only set for a site that uses Varnish; see site.Settings.
+	Names      []string `json:"names,omitempty"`
+	LoginLimit int      `json:"login_limit,omitempty"`
+	Shield     bool     `json:"shield,omitempty"`
+	site.CacheRules
+}
+
+// RevisionProbes is the first Revision whose Apache answers the probes of the page cache.
+const RevisionProbes = 1
+
+// UsesVarnish is site.Site.UsesVarnish.
+func (s *Site) UsesVarnish() bool { return s.Cache > 0 || s.LoginLimit > 0 || s.Shield }
+
+// Outdated reports whether the previous release has written this unit, and iwx-queued is about to replace it.
+func (s *Site) Outdated() bool {
+	return s != nil && s.MaxWait > 0 && s.Revision < RevisionProbes && slices.ContainsFunc(s.Services, func(svc Service) bool { return svc.PHP == "" })
 }
 
 // Service is a program that answers on a socket.
@@ -98,8 +117,9 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	}
 	s := &Site{Domain: spec.Domain, Key: spec.Key(), User: spec.User, UID: spec.UID, Dir: filepath.Join("/", u.Root, spec.Dir), Limits: spec.InForce.OfProcesses()}
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
-	if spec.HasCache() {
-		s.Cache, s.Purges = spec.Cache, spec.Purges
+	if spec.UsesVarnish() {
+		s.Cache, s.Purges, s.Names, s.CacheRules = spec.Cache, spec.Purges, spec.Names(), spec.CacheRules
+		s.LoginLimit, s.Shield = spec.LoginLimit, spec.Shield
 	}
 	if spec.Pool != "" {
 		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser, Localhost: spec.Localhost, Flags: phpfpm.MasterFlags(spec.Pool)}
@@ -109,14 +129,20 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 		}
 		if spec.HasOwnApache() {
 			php.Client = spec.UID
+			php.Config += "security.limit_extensions = .php .html .htm .phtml .inc .php5 .php7\n"
 		}
 		s.Services = append(s.Services, php)
 	}
 	if spec.HasOwnApache() {
-		config, err := ApacheConfig(u.Paths, vhost.FieldsOf(u.Root, &spec.Site), u.SiteSocket(spec.PHPService()), s.Limits.Tasks)
+		fields := vhost.FieldsOf(u.Root, &spec.Site)
+		if !spec.HasCache() {
+			fields.Cache = ""
+		}
+		config, err := ApacheConfig(u.Paths, fields, u.SiteSocket(spec.PHPService()), s.Limits.Tasks)
 		if err != nil {
 			return nil, err
 		}
+		s.Revision = RevisionProbes
 		s.Services = append(s.Services, Service{Name: spec.ApacheService(), TLS: spec.Certificate != "", Client: u.WebUser, Workers: site.ApacheThreads, Config: config})
 	}
 	return s, nil
@@ -273,7 +299,9 @@ func (u Units) Difference(spec *site.Spec) string {
 			return "its unit is from an older version of iwx: " + u.File(spec.Domain)
 		}
 	case stored != want.encode():
-		return "its unit was changed: " + u.File(spec.Domain)
+		if old, _ := u.Read(spec.Domain); !old.Outdated() {
+			return "its unit was changed: " + u.File(spec.Domain)
+		}
 	}
 	return ""
 }

@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/site/webconf"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/wait"
 )
 
@@ -120,25 +121,9 @@ func (s *Server) HasProxied() bool {
 // allBut returns networks with all addresses except those of the list.
 func allBut(list []netip.Prefix) (rest []netip.Prefix) {
 	for _, half := range []string{"0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"} {
-		rest = append(rest, subtract(netip.MustParsePrefix(half), list)...)
+		rest = append(rest, host.Subtract(netip.MustParsePrefix(half), list)...)
 	}
 	return rest
-}
-
-// subtract returns networks with the addresses of p that are in no network of the list.
-func subtract(p netip.Prefix, list []netip.Prefix) []netip.Prefix {
-	switch {
-	case slices.ContainsFunc(list, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) }):
-		return nil
-	case !slices.ContainsFunc(list, p.Overlaps):
-		return []netip.Prefix{p}
-	}
-	// A part of p is in the list: split p into its two halves, and subtract from each.
-	low := netip.PrefixFrom(p.Addr(), p.Bits()+1)
-	bytes := p.Addr().AsSlice()
-	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
-	upper, _ := netip.AddrFromSlice(bytes)
-	return append(subtract(low, list), subtract(netip.PrefixFrom(upper, low.Bits()), list)...)
 }
 
 // CheckTLSHostsAt fails unless each virtual host at port 443 is also at port, so that clients find the same sites at

@@ -116,7 +116,8 @@ func (s *Server) MakeDefaultCertificate() error {
 const siteLog = "log"
 
 // Log returns the change with which the server logs the requests for all sites to one file, which package
-// weblog reads. Log creates that file, since nginx would make it readable by everybody. It is among the
+// weblog reads. A line has the site, the time, the combined log format, the milliseconds that the request took, and the
+// visitor that a CDN has named. Log creates that file, since nginx would make it readable by everybody. It is among the
 // server's own logs, so that logrotate(8) rotates it. The change turns the log off if hasSites is false, or
 // if the directory of the logs is missing, since Apache would end then.
 func (s *Server) Log(hasSites bool) (Change, error) {
@@ -132,9 +133,9 @@ func (s *Server) Log(hasSites bool) (Change, error) {
 		return Change{}, err
 	}
 	const notice = "# Made by iwx-site(8), which reads the log: changes are overwritten.\n"
-	text := notice + `CustomLog "` + path + `" "%v %{end:msec}t %h %l %u %t \"%r\" %>s %b \"%{Referer}i\" \"%{User-Agent}i\""` + "\n"
+	text := notice + `CustomLog "` + path + `" "%v %{end:msec}t %h %l %u %t \"%r\" %>s %b \"%{Referer}i\" \"%{User-Agent}i\" %{ms}T %{IWX_VISITOR}e"` + "\n"
 	if s.Syntax == "nginx" {
-		text = notice + `log_format iwx_sites '$server_name $msec $remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent"';` +
+		text = notice + `log_format iwx_sites '$server_name $msec $remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent" $request_time -';` +
 			"\naccess_log " + path + " iwx_sites;\n"
 	}
 	return Change{Domain: siteLog, Text: text}, f.Close()
@@ -197,8 +198,8 @@ func (s *Server) OtherNames(sites []site.Spec) (Change, error) {
 	<VirtualHost *:80>
 		ServerName ` + strings.Join(names, "\n\t\tServerAlias ") + `
 		RewriteEngine on
-		RewriteCond %{HTTP_HOST} "^www\.([^:]+)" [NC]
-		RewriteRule ^ "http://%1%{REQUEST_URI}" [R=301,L]
+		RewriteCond "%{HTTP_HOST} %{THE_REQUEST}" "^www\.([^: ]+)\S* \S+ +(?:https?://[^/]*)?(/[^? ]*)" [NC]
+		RewriteRule ^ "http://%1%2" [R=301,NE,L]
 	</VirtualHost>
 </IfModule>
 `}, err

@@ -158,7 +158,7 @@ type Fields struct {
 	MaxWait      int      // seconds to wait for an answer of PHP
 	Suspended    bool     // the virtual host shows only a page that says so
 	Own          string   // socket of the site's own Apache, which answers all requests; "" for none
-	Cache        string   // value of the request header X-Iwx-Site, if requests go through the page cache; "" otherwise
+	Cache        string   // value of the request header X-Iwx-Site, if requests go through Varnish; "" otherwise
 	Redirect     string   // URL to which all requests are redirected, "" for none
 	KeepsPath    bool     // the path and query of the request are appended to Redirect, which ends in /
 	Proxy        string   // http://HOST:PORT, https://HOST:PORT or unix:PATH that answers all requests; "" for none
@@ -183,7 +183,7 @@ func FieldsOf(root string, one *site.Site) Fields {
 	if one.HasOwnApache() {
 		f.Own = mark + host.At("").SiteSocket(one.ApacheService())
 	}
-	if one.HasCache() {
+	if one.UsesVarnish() {
 		f.Cache = one.Key()
 	}
 	f.Redirect, f.Proxy = one.Redirect, one.Proxy

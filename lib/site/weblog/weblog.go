@@ -98,7 +98,7 @@ func parseRequest(text, domain string) (l Line, ours bool) {
 		return l, false
 	}
 	l.At, _ = strconv.ParseInt(strings.Replace(seconds, ".", "", 1), 10, 64)
-	l.Text = rest
+	l.Text, _ = cutExtras(rest)
 	return l, true
 }
 
@@ -174,11 +174,8 @@ func Read(ctx context.Context, root string, r Request) (*Page, error) {
 	return page, err
 }
 
-// last returns the position at which the last n lines of a site begin, or the end of the log if it has none.
-// It searches only the last 128 MiB of the log and its rotated predecessor.
-func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
-	// Begin in the former file if the present one is short.
-	var from cursor
+// earliest returns the position of the last 128 MiB of the log and its rotated predecessor, which are all that is searched.
+func (l log) earliest() (from cursor) {
 	remaining := int64(searched)
 	for _, path := range []string{l.path, l.former()} {
 		if info, err := os.Stat(path); err == nil && remaining > 0 {
@@ -186,6 +183,12 @@ func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
 			remaining -= info.Size()
 		}
 	}
+	return from
+}
+
+// last returns the position at which the last n lines of a site begin, or the end of the log if it has none.
+func (l log) last(ctx context.Context, domain string, n int) (cursor, error) {
+	from := l.earliest()
 	var found []cursor
 	end, err := l.each(ctx, from, domain, func(_ Line, place cursor) bool {
 		if place == from && place.Offset > 0 { // the search may have begun within this line

@@ -78,3 +78,19 @@ func OfFamily(list []netip.Addr, like netip.Addr) netip.Addr {
 
 // Single returns the network that consists of one address.
 func Single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+
+// Subtract returns networks with the addresses of p that are in no network of the list.
+func Subtract(p netip.Prefix, list []netip.Prefix) []netip.Prefix {
+	switch {
+	case slices.ContainsFunc(list, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) }):
+		return nil
+	case !slices.ContainsFunc(list, p.Overlaps):
+		return []netip.Prefix{p}
+	}
+	// A part of p is in the list: split p into its two halves, and subtract from each.
+	low := netip.PrefixFrom(p.Addr(), p.Bits()+1)
+	bytes := p.Addr().AsSlice()
+	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	upper, _ := netip.AddrFromSlice(bytes)
+	return append(Subtract(low, list), Subtract(netip.PrefixFrom(upper, low.Bits()), list)...)
+}

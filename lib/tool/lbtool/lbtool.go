@@ -40,6 +40,12 @@ func Tool() cli.Tool {
 				iwx-lb status -H -o service,server,state`,
 			"drain": `iwx-lb drain web2 --wait --wait-timeout 10m
 				iwx-lb drain web2 imap imaps`,
+			"ban": `iwx-lb ban 203.0.113.7 --for 24h --reason 'guesses passwords'
+				iwx-lb ban 198.51.100.0/24 2001:db8:bad::/48
+				iwx-lb ban --from crawlers.txt`,
+			"unban": `iwx-lb unban 203.0.113.7`,
+			"bans": `iwx-lb bans
+				iwx-lb bans 198.51.100.7`,
 			"probe": `iwx-lb probe
 				iwx-lb probe web2
 				iwx-lb probe web2 imap imaps`,
@@ -63,6 +69,9 @@ type grammar struct {
 	Status    statusVerb    `cmd:"" help:"Show the state of each service and server."`
 	Drain     drainVerb     `cmd:"" help:"Stop sending new connections to a server."`
 	Undrain   undrainVerb   `cmd:"" help:"Resume sending connections to a server."`
+	Ban       banVerb       `cmd:"" help:"Block web and mail visitors on all servers."`
+	Unban     unbanVerb     `cmd:"" help:"Lift bans."`
+	Bans      bansVerb      `cmd:"" help:"List the bans."`
 	Probe     probeVerb     `cmd:"" help:"Check the services once, without changing anything."`
 	VIP       vipVerbs      `cmd:"" name:"vip" help:"Manage the virtual IPs that clients connect to."`
 	Engine    engineVerb    `cmd:"" help:"List the engines, or switch to another one."`
@@ -131,6 +140,11 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	case "vip":
 		for _, v := range b.Setup.VIPs {
 			offer(v.Addr.String(), strings.Join(servicesAt(&b.Setup, v.Addr), ", "))
+		}
+	case "ban":
+		bans, _ := b.Store.Bans(c)
+		for _, ban := range bans {
+			offer(networkText(ban.Network), ban.Reason)
 		}
 	case "service":
 		for _, name := range lb.Groups() {

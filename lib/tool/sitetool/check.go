@@ -69,6 +69,9 @@ func (v *checkVerb) Run(c *cli.Context) error {
 			c.Notef("%s; to apply them: %s", note.Detail, note.Hint)
 		}
 	}
+	if domain != "" && server.IsManager() && v.Human() {
+		noteIdleCache(c, server, domain)
+	}
 	return c.FinishStatus(v.Output, worst)
 }
 

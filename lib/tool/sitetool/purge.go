@@ -4,9 +4,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
-	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 )
 
@@ -15,17 +15,22 @@ type purgeVerb struct {
 	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }
 
-// Run empties the site's page cache on every server, and waits for the nodes that can be reached.
+// Run empties the site's page cache and restarts its PHP on every server, and waits for the nodes that can be reached.
 func (v *purgeVerb) Run(c *cli.Context, server *local.Server) error {
-	row, err := sites.Find(c, server, v.Domain)
+	editor, row, err := cascade.LockSite(c, server, v.Domain)
 	if err != nil {
 		return err
 	}
-	if err := checkActive(&row.Spec); err != nil {
+	if err := checkCached(&row.Spec); err != nil {
 		return err
 	}
-	if !row.HasCache() {
-		return fault.Hint(fault.New(fault.Failed, "site %s has no page cache", row.Domain), "turn it on: iwx-site edit %s --cache 30s", row.Domain)
+	return cascade.PurgeRows(c, editor, []state.SiteRow{*row}, v.Flags)
+}
+
+// checkCached fails unless a site's pages are cached.
+func checkCached(s *site.Spec) error {
+	if err := checkActive(s); err != nil || s.HasCache() {
+		return err
 	}
-	return cascade.Purge(c, server, v.Flags, func(s *site.Site) bool { return s.Domain == row.Domain })
+	return fault.Hint(fault.New(fault.Failed, "site %s has no page cache", s.Domain), "turn it on: iwx-site edit %s --cache 30s", s.Domain)
 }

@@ -38,8 +38,13 @@ func Tool() cli.Tool {
 				iwx-site edit example.org --template wordpress`,
 			"delete": `iwx-site delete example.org
 				iwx-site delete old.example --purge --yes`,
-			"restart": `iwx-site restart example.org`,
-			"purge":   `iwx-site purge example.org`,
+			"restart":      `iwx-site restart example.org`,
+			"purge":        `iwx-site purge example.org`,
+			"cache status": `iwx-site cache status example.org`,
+			"cache purge":  `iwx-site cache purge example.org`,
+			"top": `iwx-site top
+				iwx-site top example.org --since 1h
+				iwx-site top example.org --by network -n 50`,
 			"run": `iwx-site run example.org -- wp plugin update --all
 				iwx-site run example.org -- bash`,
 			"check": `iwx-site check
@@ -93,7 +98,8 @@ type grammar struct {
 	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
 	Restart  restartVerb   `cmd:"" help:"Restart a site's PHP on all servers, and discard its compiled scripts and cached pages."`
-	Purge    purgeVerb     `cmd:"" help:"Empty a site's page cache on all servers."`
+	Purge    purgeVerb     `cmd:"" help:"Empty a site's page cache and restart its PHP, on all servers."`
+	Cache    cacheVerbs    `cmd:"" help:"Inspect or empty a site's page cache."`
 	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
 	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
 	Check    checkVerb     `cmd:"" help:"Check the sites on every server for differences."`
@@ -106,7 +112,7 @@ type grammar struct {
 	Key      keyVerbs      `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Password passwordVerb  `cmd:"" help:"Set or delete a site's SFTP password."`
 	Log      logVerb       `cmd:"" help:"Print a site's requests and errors from all servers."`
-	Top      topVerb       `cmd:"" help:"List the sites that use the most CPU and memory, across all servers."`
+	Top      topVerb       `cmd:"" help:"List the sites that use the most CPU and memory, or the visitors that cost one site most."`
 	Traffic  trafficVerb   `cmd:"" help:"List requests and bytes sent per site, across all servers."`
 	Template templateVerbs `cmd:"" help:"Manage virtual host templates."`
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`

@@ -334,7 +334,7 @@ func TestLacks(t *testing.T) {
 		"it does not know that yet": {nil, []converge.Result{result(held, converge.StateOK, "")}, "web1: undo vip 192.0.2.80"},
 		"something else":            {[]converge.Item{mount}, []converge.Result{result(mount, converge.StateFailed, "no route to host")}, ""},
 	} {
-		if got := strings.Join(unappliedItems("web1", tt.desired, converge.Status{Items: tt.reported}, []string{vip.Kind, endpoint.Kind}), ", "); got != tt.want {
+		if got := strings.Join(unappliedItems("web1", tt.desired, converge.Status{Items: tt.reported}, func(kind, _ string) bool { return slices.Contains([]string{vip.Kind, endpoint.Kind}, kind) }), ", "); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}

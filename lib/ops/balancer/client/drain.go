@@ -156,6 +156,10 @@ func (b *Balancing) AwaitVIPs(ctx context.Context) error {
 
 // AwaitItems is AwaitVIPs for any kinds of profile items.
 func (b *Balancing) AwaitItems(ctx context.Context, limit time.Duration, kinds ...string) error {
+	return b.awaitItems(ctx, limit, func(kind, _ string) bool { return slices.Contains(kinds, kind) })
+}
+
+func (b *Balancing) awaitItems(ctx context.Context, limit time.Duration, counts func(kind, name string) bool) error {
 	if !b.QueueDaemon().Runs() {
 		return nil
 	}
@@ -175,10 +179,10 @@ func (b *Balancing) AwaitItems(ctx context.Context, limit time.Duration, kinds .
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return false, err
 		}
-		left = unappliedItems(b.Identity.Name, managerDoc.Items, saved.Status, kinds)
+		left = unappliedItems(b.Identity.Name, managerDoc.Items, saved.Status, counts)
 		for i := range nodes {
 			if n := &nodes[i]; n.Membership == cluster.Member && n.QueueState() != cluster.StateUnreachable {
-				left = append(left, unappliedItems(n.Name, documents[n.ID].Items, n.Profile(), kinds)...)
+				left = append(left, unappliedItems(n.Name, documents[n.ID].Items, n.Profile(), counts)...)
 			}
 		}
 		return len(left) == 0, nil
@@ -190,10 +194,13 @@ func (b *Balancing) AwaitItems(ctx context.Context, limit time.Duration, kinds .
 	return err
 }
 
-// unappliedItems compares the items of a server's profile with its status. It returns those of some kinds
+// unappliedItems compares the items of a server's profile with its status. It returns those that count, and
 // that the server has not applied or removed yet, as "web1: vip 192.0.2.80".
-func unappliedItems(server string, items []converge.Item, s converge.Status, kinds []string) (left []string) {
-	for _, r := range s.Unapplied(items, func(kind string) bool { return slices.Contains(kinds, kind) }) {
+func unappliedItems(server string, items []converge.Item, s converge.Status, counts func(kind, name string) bool) (left []string) {
+	for _, r := range s.Unapplied(items, func(string) bool { return true }) {
+		if !counts(r.Kind, r.Name) {
+			continue
+		}
 		text := fmt.Sprintf("%s: %s", server, &r)
 		if r.Removal {
 			text = fmt.Sprintf("%s: undo %s", server, &r)

@@ -31,6 +31,11 @@ func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func
 	if len(rows) == 0 {
 		return err
 	}
+	return PurgeRows(ctx, editor, rows, w)
+}
+
+// PurgeRows is Purge for sites that the caller has read under the lock.
+func PurgeRows(ctx context.Context, editor *sites.Editor, rows []state.SiteRow, w await.Flags) error {
 	ch, domains := &sites.Change{Restart: true}, []string{}
 	for _, row := range rows {
 		if row.Purges++; row.Pool != "" {

@@ -36,6 +36,7 @@ type needs struct {
 	own      string               // a site with --htaccess own, "" for none
 	isolated bool                 // one of those runs its Apache
 	cached   string               // a site with a page cache, "" for none
+	shield   string               // a site that needs site.FormatShield, "" for none
 	limited  string               // a site with limits, "" for none
 	shared   string               // a site that shares its user, "" for none
 	sized    string               // a site that sizes its PHP, "" for none
@@ -79,8 +80,11 @@ func needsOf(server *local.Server, web *vhost.Server, specs []site.Spec) (*needs
 		if spec.Additional || len(specs) == 2 && specs[0].UID == specs[1].UID { // or a site is renamed
 			need.shared = spec.Domain
 		}
-		if spec.HasCache() {
+		if spec.UsesVarnish() && (spec.Cache > 0 || spec.Shield) { // The status reports a node that cannot limit logins.
 			need.cached = spec.Domain
+		}
+		if spec.UsesVarnish() && (spec.Shield || slices.ContainsFunc(spec.CacheKeep, func(rule string) bool { return rule != site.IgnoreConsent })) {
+			need.shield = spec.Domain
 		}
 		if spec.SizesPHP() {
 			need.sized = spec.Domain
@@ -140,6 +144,8 @@ func (need *needs) checkOwn(n *cluster.Node) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support pm and opcache settings", need.sized, n.Name), "install this version on %s", n.Name)
 	case need.cached != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatCache:
 		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx does not support --cache", need.cached, n.Name), "install this version on %s", n.Name)
+	case need.shield != "" && n.Status.SiteFormat > 0 && n.Status.SiteFormat < site.FormatShield:
+		return fault.Hint(fault.New(fault.Failed, "site %s on %s: its version of iwx supports neither --shield nor --cache-keep", need.shield, n.Name), "install this version on %s", n.Name)
 	case need.cached != "" && n.Status.Sites != nil && n.Status.Sites.NoVarnish:
 		return need.lacksVarnish(n.Name)
 	case need.own == "":

@@ -190,9 +190,9 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 		s.Htaccess = site.OwnHtaccess
 		i.Skip("%s gets --htaccess own instead of full, which would let it read other sites", s.Domain)
 	}
-	if s.Cache > 0 && !unit.HasVarnish() {
-		i.Skip("%s gets no page cache, since that is not installed here; see iwx-cache(7)", s.Domain)
-		s.Cache = 0
+	if s.UsesVarnish() && !unit.HasVarnish() {
+		i.Skip("%s gets no page cache, login limit or shield, since Varnish is not installed here; see iwx-cache(7)", s.Domain)
+		s.Cache, s.LoginLimit, s.Shield = 0, 0, false
 	}
 	if s.Proxy != "" && !i.Trusted {
 		i.Skip("%s is not forwarded to its application, since that address may be another one here; to forward it: iwx-site edit %[1]s --proxy %s", s.Domain, s.Proxy)

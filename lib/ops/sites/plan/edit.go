@@ -55,7 +55,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := cmp.Or(setPages(s, v.Index, v.Missing), setClosed(s, v.Close, v.NoClose)); err != nil {
 		return err
 	}
-	if err := cmp.Or(v.apply(s)...); err != nil {
+	if err := cmp.Or(append(v.apply(s), v.checkLoginLimit(s))...); err != nil {
 		return err
 	}
 	if err := cmp.Or(p.setPHP(s, v.PHP), p.setQuota(s, v.Quota), s.SetDocroot(v.Docroot)); err != nil {

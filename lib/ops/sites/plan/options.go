@@ -1,6 +1,12 @@
 package plan
 
-import "iwx/lib/site"
+import (
+	"strings"
+
+	"iwx/lib/site"
+	"iwx/lib/site/unit"
+	"iwx/lib/sys/fault"
+)
 
 // Options are the settings that both a new and an existing site can get, as the administrator types them. The tags
 // make them flags of iwx-site add and edit, and words in a file of sites. An empty value changes nothing.
@@ -17,6 +23,10 @@ type Options struct {
 	Redirect            string   `placeholder:"URL" help:"Redirect all requests to this URL. If it ends in /, the requested path is appended. Use \"none\" for no redirect."`
 	Proxy               string   `placeholder:"TARGET" help:"Forward all requests to an application at http://HOST:PORT or unix:PATH. Use \"none\" to serve files."`
 	Cache               string   `placeholder:"DURATION" help:"Cache pages for anonymous visitors for this long, such as 30s, or \"none\"; see iwx-cache(7)."`
+	CacheIgnore         []string `placeholder:"RULE,..." help:"Also serve cached pages despite cookie:NAME, header:NAME, param:NAME, vary:NAME, consent or expiry; \"default\" resets the rules."`
+	CacheKeep           []string `placeholder:"RULE,..." help:"Stop ignoring this, even if it is on a built-in list."`
+	LoginLimit          string   `placeholder:"N" help:"Maximum login attempts from one address in two minutes, \"none\" or \"default\"; see iwx-floods(7)."`
+	Shield              string   `bare:"on" placeholder:"on|off" help:"Turn crawlers away while the site's PHP is overloaded; see iwx-floods(7)."`
 	Memory              string   `placeholder:"SIZE" help:"Memory limit per server: a size such as 1G, \"none\" or \"default\"."`
 	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
 	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
@@ -32,7 +42,27 @@ func (o *Options) apply(s *site.Site) []error {
 		s.SetPHP(o.PHPSet),
 		s.SetTarget(o.Redirect, o.Proxy),
 		s.SetCache(o.Cache),
+		s.CacheRules.Change(words(o.CacheIgnore), words(o.CacheKeep)),
+		s.SetLoginLimit(o.LoginLimit),
+		s.SetShield(o.Shield),
 	}, o.applyToUser(s)...)
+}
+
+// words splits lists at commas, which only a command line has done already.
+func words(lists []string) []string {
+	return strings.FieldsFunc(strings.Join(lists, ","), func(r rune) bool { return r == ',' })
+}
+
+// checkLoginLimit fails if the options set a limit on logins that would have no effect.
+func (o *Options) checkLoginLimit(s *site.Site) error {
+	switch {
+	case o.LoginLimit == "" || s.LoginLimit == 0:
+	case !s.HasOwnApache():
+		return fault.Hint(fault.New(fault.Usage, "the limit on logins requires --htaccess own, and no redirect or proxy"), "add --htaccess own")
+	case !unit.HasVarnish():
+		return fault.Hint(fault.New(fault.Failed, "the limit on logins needs the page cache, which is not installed"), "iwx-cluster-setup enable cache")
+	}
+	return nil
 }
 
 // applyToUser is the part of apply that sets site.UserSettings.

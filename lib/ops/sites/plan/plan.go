@@ -16,6 +16,7 @@ import (
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
+	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
 	"iwx/lib/site/webconf"
 	"iwx/lib/state"
@@ -170,7 +171,10 @@ func (p *Plan) Add(r *Request) error {
 			return err
 		}
 	}
-	err := cmp.Or(p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
+	if r.LoginLimit == "" && s.LoginLimit == 0 && s.HasOwnApache() && p.canLimitLogins(s.Template) {
+		s.LoginLimit = site.DefaultLoginLimit
+	}
+	err := cmp.Or(r.checkLoginLimit(&s), p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
 	switch {
 	case err != nil:
 	case r.Owner != "":
@@ -206,6 +210,15 @@ func (p *Plan) Add(r *Request) error {
 	p.claim(&s)
 	p.added[s.Domain] = true
 	return p.Put(s)
+}
+
+// canLimitLogins reports whether the page cache is enabled, and a template passes requests through it.
+func (p *Plan) canLimitLogins(template string) bool {
+	if p.editor.Web == nil || !unit.On(p.editor.Root, nil).CacheActive() {
+		return false
+	}
+	t, err := vhost.FindTemplate(p.editor.Root, template, p.editor.Web.Syntax)
+	return err == nil && strings.Contains(t.Text, site.CacheHeader)
 }
 
 // Put checks a site, renders its virtual host and PHP pool, and adds it to the change. A site with the former

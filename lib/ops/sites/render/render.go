@@ -88,7 +88,7 @@ func VHost(server *local.Server, web *vhost.Server, s *site.Site) (string, error
 	case f.Own != "" && !strings.Contains(text, f.Own):
 		return unsupported("--htaccess own", ".Own")
 	case f.Cache != "" && !strings.Contains(text, site.CacheHeader):
-		return unsupported("--cache", ".Cache")
+		return unsupported(map[bool]string{true: "--cache", false: "--login-limit or --shield"}[s.Cache > 0], ".Cache")
 	case s.Docroot != "" && s.ServesFiles() && f.Own == "" && !strings.Contains(text, f.Root):
 		return unsupported("--docroot", ".Root")
 	}
