@@ -16,7 +16,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"iwx/lib/site/vhost"
@@ -179,10 +178,7 @@ func (f *field) pageCache(ctx context.Context, readme io.Writer, database *clust
 			float64(k.queries)/float64(k.n), milliseconds(k.database/time.Duration(k.n)))
 	}
 	fmt.Fprint(readme, "\n| | |\n|---|---|\n")
-	if err := apache.crowds(ctx, readme, database); err != nil {
-		return err
-	}
-	return apache.oneMoreCache(ctx, readme)
+	return apache.crowds(ctx, readme, database)
 }
 
 // measure adds one turn of requests to the sums.
@@ -243,41 +239,6 @@ func (v *reader) crowds(ctx context.Context, readme io.Writer, database *cluster
 		}
 	}
 	return nil
-}
-
-// oneMoreCache turns the cache on for one more of many sites, while a visitor keeps requesting a cached page.
-func (v *reader) oneMoreCache(ctx context.Context, readme io.Writer) error {
-	n := load.Count(cachedSites)
-	if err := v.add(ctx, domains("site", n-1), "htaccess=own cache=1h"); err != nil {
-		return err
-	}
-	_, err := v.c.tool(ctx, v.name, nil, "iwx-site", "edit", cachedSite, "--cache", "1h", "--wait")
-	for i := 0; i < 2 && err == nil; i++ {
-		_, err = v.visit(ctx, cachedSite, "", "")
-	}
-	if err != nil {
-		return err
-	}
-	var requests, misses, failures atomic.Int64
-	var done atomic.Bool
-	var group sync.WaitGroup
-	group.Go(func() {
-		for ; !done.Load(); time.Sleep(5 * time.Millisecond) {
-			requests.Add(1)
-			if hit, err := v.visit(ctx, cachedSite, "", ""); err != nil {
-				failures.Add(1)
-			} else if !hit {
-				misses.Add(1)
-			}
-		}
-	})
-	before := cpuOf([]int{v.cache})
-	_, err = v.c.tool(ctx, v.name, nil, "iwx-site", "edit", uncachedSite, "--cache", "1h", "--wait")
-	done.Store(true)
-	group.Wait()
-	fmt.Fprintf(readme, "| turning the cache on for one more of %d sites: CPU time of the cache | %s |\n", n, milliseconds(cpuOf([]int{v.cache})-before))
-	fmt.Fprintf(readme, "| of %d requests for another site meanwhile: failures / misses | %d / %d |\n", requests.Load(), failures.Load(), misses.Load())
-	return err
 }
 
 // cachingServer sets up a manager with two WordPress sites, one of which has a page cache.

@@ -5,7 +5,7 @@
 //
 //	benchlb BINDIR [CONTENDER...]
 //	benchlb BINDIR php                        changes to many PHP sites on a cluster
-//	benchlb BINDIR pages [PART...]            what WordPress pages cost, or the parts warm, stopped, cache and many
+//	benchlb BINDIR pages [PART...]            what WordPress pages cost, or the parts warm, stopped, cache, floods and many
 //
 // With QUICK=1 it only shows that all of this works, see [load.Quick]. It needs root, and changes nothing outside its own namespaces. Balancers that use
 // IPVS are measured in the lab: see testscripts/lab.

@@ -45,7 +45,7 @@ func (s *side) visit(ctx context.Context, p page, n, sites int) (cpu, elapsed ti
 
 // pages measures what WordPress pages cost, and writes the README's tables. Without parts, it measures all of them.
 func (f *field) pages(ctx context.Context, readme io.Writer, parts ...string) error {
-	all := []string{"warm", "stopped", "cache", "many"}
+	all := []string{"warm", "stopped", "cache", "floods", "many"}
 	for _, part := range parts {
 		if !slices.Contains(all, part) {
 			return fmt.Errorf("pages has no part %q; choose from %s", part, strings.Join(all, ", "))
@@ -73,6 +73,11 @@ func (f *field) pages(ctx context.Context, readme io.Writer, parts ...string) er
 	}
 	if wanted("cache") {
 		if err := f.pageCache(ctx, readme, c); err != nil {
+			return err
+		}
+	}
+	if wanted("floods") && (len(parts) > 0 || !load.Quick()) { // The scripts site-floods and site-cache-rules run the same programs.
+		if err := f.floods(ctx, readme); err != nil {
 			return err
 		}
 	}
