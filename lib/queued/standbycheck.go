@@ -2,6 +2,7 @@ package queued
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"iwx/lib/cluster"
@@ -39,10 +40,11 @@ func (n *nodeDaemon) recheckStandby(ctx context.Context, spec *standby.Spec, rec
 		return
 	}
 	moved := queue.Done != n.checked.done
-	if since := n.checked.since(); since < recheckEvery || since < 5*n.checked.took && !moved {
-		return
+	broken, rest := last.Replica != nil && last.Replica.Error != "", 5*n.checked.took
+	if broken || slices.ContainsFunc(last.Lacks, func(l cluster.Lack) bool { return l.Vital }) {
+		rest = min(rest, 2*recheckEvery) // iwx-node edit --standby --wait gives up on a problem that lasts.
 	}
-	if broken := last.Replica != nil && last.Replica.Error != ""; !broken && len(last.Lacks) == 0 {
+	if since := n.checked.since(); since < recheckEvery || since < rest && !moved || !broken && len(last.Lacks) == 0 {
 		return
 	}
 	lock, err := standby.Lock(spec.Directory)

@@ -18,7 +18,7 @@ import (
 )
 
 // lasting is how long a problem of an idle standby must last to be more than the result of an outdated check.
-const lasting = 20 * time.Second
+const lasting = 45 * time.Second
 
 // AwaitStandby waits on the manager until the standby of that name could take over, and reports its progress. It returns
 // what it was still waiting for at the limit, or else the lacks that a takeover can do without. It fails for a problem
@@ -57,7 +57,7 @@ func AwaitStandby(ctx context.Context, s *local.Server, name string, limit time.
 		case lacksBackup(ctx, s, n):
 			waits = "it has no backup of the manager yet"
 		default:
-			return len(lacks) == 0 || idle() > lasting/2 || took() > limit, nil
+			return len(lacks) == 0 || idle() > lasting/4 || took() > limit, nil
 		}
 		if wait.Report(ctx, "%s", waits); idle() < lasting {
 			return took() > limit, nil
