@@ -27,21 +27,19 @@ func (d *daemonBase) watchUnits(ctx context.Context) error {
 				return err
 			}
 		}
-		if !refreshed {
-			n, err := desired.RefreshUnits(ctx, d.Server)
-			if err == nil && n > 0 && unit.On(d.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
-				err = systemd.Do(ctx, "try-restart", unit.CacheUnit)
-			}
-			if refreshed = err == nil; !refreshed {
-				return err
-			}
-		}
 		if round++; round%5 != 1 {
 			return nil
 		}
 		sites, err := desired.RescueSharedPools(ctx, d.Server)
 		if sites > 0 {
 			d.log.Info("switched sites whose PHP version was removed to a newer version", "sites", sites)
+		}
+		if !refreshed {
+			n, failed := desired.RefreshUnits(ctx, d.Server)
+			if n > 0 && failed == nil && unit.On(d.Root, nil).HasSystemd() { // An upgrade leaves the old page cache running.
+				failed = systemd.Do(ctx, "try-restart", unit.CacheUnit)
+			}
+			refreshed, err = failed == nil, errors.Join(err, failed)
 		}
 		return err
 	})

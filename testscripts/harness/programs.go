@@ -69,6 +69,7 @@ func Main(m *testing.M) {
 	commands["visit"] = visit
 	commands["ask"] = ask
 	commands["resolve"] = resolve
+	commands["downgrade"] = downgrade
 	commands["late-systemd"] = lateSystemd
 	if signal.Ignored(os.Interrupt) {
 		// A shell has started this in the background, and testscript ends programs by this

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"log"
 	"maps"
 	"os"
 	"slices"
@@ -119,6 +120,18 @@ func saveRows(ts *testscript.TestScript, neg bool, args []string) {
 		if len(tables[name]) == 0 {
 			ts.Stdout().Write([]byte(name + "\n"))
 		}
+	}
+}
+
+// downgrade undoes the migrations after schema 29 in the state below the root in its argument.
+func downgrade() {
+	db, err := testenv.OpenState(host.At(os.Args[1]).State)
+	if err == nil {
+		_, err = db.Exec(`DROP TABLE ban; DROP INDEX site_login_limit; PRAGMA user_version = 29`)
+		err = errors.Join(err, db.Close())
+	}
+	if err != nil {
+		log.Fatal(err)
 	}
 }
 
