@@ -53,7 +53,7 @@ func (s *Site) SetLoginLimit(text string) error {
 	switch n, err := strconv.Atoi(text); {
 	case text == "":
 	case text == "none", text == "off", text == "0":
-		s.LoginLimit = 0
+		s.LoginLimit = -1
 	case text == "default":
 		s.LoginLimit = DefaultLoginLimit
 	case err != nil || n < 1 || n > maxLoginLimit:
@@ -83,7 +83,7 @@ func (s *Site) checkCache() error {
 	case s.Shield && !s.HasOwnApache():
 		return fault.Hint(fault.New(fault.Usage, "the shield requires --htaccess own, and no redirect or proxy"),
 			"add --htaccess own, or turn it off with --shield=off")
-	case s.LoginLimit < 0 || s.LoginLimit > maxLoginLimit:
+	case s.LoginLimit < -1 || s.LoginLimit > maxLoginLimit:
 		return fault.New(fault.Usage, "invalid login limit %d", s.LoginLimit)
 	}
 	return s.CacheRules.check()

@@ -23,7 +23,7 @@ type Settings struct {
 	Proxy       string   `json:"proxy,omitempty"`        // http://HOST:PORT, https://HOST:PORT or unix:PATH
 	Cache       int      `json:"cache,omitempty"`        // seconds for which cached pages are fresh; 0 for no page cache
 	Suspended   bool     `json:"suspended,omitempty"`
-	LoginLimit  int      `json:"login_limit,omitempty"` // POSTs to login pages from one address in two minutes; 0 for no limit
+	LoginLimit  int      `json:"login_limit,omitempty"` // POSTs to login pages from one address in two minutes; 0 or less for no limit, -1 also in a copy
 	Shield      bool     `json:"shield,omitempty"`      // crawlers are turned away while its PHP is overloaded
 	CacheRules
 

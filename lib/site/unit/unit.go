@@ -119,7 +119,7 @@ func (u Units) For(spec *site.Spec) (*Site, error) {
 	s.Docroot, s.MaxBody, s.MaxWait = spec.RelativeRoot(), spec.MaxBodyBytes(), spec.MaxWait()
 	if spec.UsesVarnish() {
 		s.Cache, s.Purges, s.Names, s.CacheRules = spec.Cache, spec.Purges, spec.Names(), spec.CacheRules
-		s.LoginLimit, s.Shield = spec.LoginLimit, spec.Shield
+		s.LoginLimit, s.Shield = max(0, spec.LoginLimit), spec.Shield
 	}
 	if spec.Pool != "" {
 		php := Service{Name: spec.PHPService(), PHP: spec.PHP, Client: u.WebUser, Localhost: spec.Localhost, Flags: phpfpm.MasterFlags(spec.Pool)}

@@ -167,17 +167,20 @@ func (v *showVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 func cacheColumns() []cli.Column[state.SiteRow] {
+	ifOwn := func(value func(state.SiteRow) any) func(state.SiteRow) any {
+		return func(s state.SiteRow) any {
+			if !s.HasOwnApache() {
+				return nil
+			}
+			return value(s)
+		}
+	}
 	return []cli.Column[state.SiteRow]{
 		{Name: "cache", Value: func(s state.SiteRow) any { return limit(time.Duration(s.Cache) * time.Second) }, Detail: true},
 		{Name: "cache_ignore", Value: func(s state.SiteRow) any { return s.CacheIgnore }, Detail: true, OmitIfEmpty: true},
 		{Name: "cache_keep", Value: func(s state.SiteRow) any { return s.CacheKeep }, Detail: true, OmitIfEmpty: true},
-		{Name: "login_limit", Value: func(s state.SiteRow) any {
-			if !s.HasOwnApache() {
-				return nil
-			}
-			return limit(int64(s.LoginLimit))
-		}, Detail: true},
-		{Name: "shield", Value: func(s state.SiteRow) any { return s.Shield }, Detail: true},
+		{Name: "login_limit", Value: ifOwn(func(s state.SiteRow) any { return limit(int64(max(0, s.LoginLimit))) }), Detail: true},
+		{Name: "shield", Value: ifOwn(func(s state.SiteRow) any { return s.Shield }), Detail: true},
 	}
 }
 

@@ -112,7 +112,7 @@ type grammar struct {
 	Key      keyVerbs      `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Password passwordVerb  `cmd:"" help:"Set or delete a site's SFTP password."`
 	Log      logVerb       `cmd:"" help:"Print a site's requests and errors from all servers."`
-	Top      topVerb       `cmd:"" help:"List the sites that use the most CPU and memory, or the visitors that cost one site most."`
+	Top      topVerb       `cmd:"" help:"List the busiest sites, or the visitors that cost one site most."`
 	Traffic  trafficVerb   `cmd:"" help:"List requests and bytes sent per site, across all servers."`
 	Template templateVerbs `cmd:"" help:"Manage virtual host templates."`
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`

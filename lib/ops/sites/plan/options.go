@@ -56,7 +56,7 @@ func words(lists []string) []string {
 // checkLoginLimit fails if the options set a limit on logins that would have no effect.
 func (o *Options) checkLoginLimit(s *site.Site) error {
 	switch {
-	case o.LoginLimit == "" || s.LoginLimit == 0:
+	case o.LoginLimit == "" || s.LoginLimit <= 0:
 	case !s.HasOwnApache():
 		return fault.Hint(fault.New(fault.Usage, "the limit on logins requires --htaccess own, and no redirect or proxy"), "add --htaccess own")
 	case !unit.HasVarnish():

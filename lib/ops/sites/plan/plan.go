@@ -171,7 +171,7 @@ func (p *Plan) Add(r *Request) error {
 			return err
 		}
 	}
-	if r.LoginLimit == "" && s.LoginLimit == 0 && s.HasOwnApache() && p.canLimitLogins(s.Template) {
+	if s.LoginLimit == 0 && s.HasOwnApache() && p.canLimitLogins(s.Template) {
 		s.LoginLimit = site.DefaultLoginLimit
 	}
 	err := cmp.Or(r.checkLoginLimit(&s), p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
