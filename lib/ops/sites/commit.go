@@ -133,7 +133,7 @@ func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) (warning
 		row := before[specs[i].Domain]
 		for _, rule := range specs[i].CacheIgnore {
 			if pagecache.IsPersonal(rule) && (row == nil || !slices.Contains(row.CacheIgnore, rule)) {
-				warnings = append(warnings, fmt.Sprintf("%s looks like a login or a cart, whose visitors would get a stranger's pages; to take it back: iwx-site edit %s --cache-keep '%[1]s'",
+				warnings = append(warnings, fmt.Sprintf("%s looks like a login or a cart, whose visitors would get a stranger's pages; to undo that: iwx-site edit %s --cache-keep '%[1]s'",
 					rule, specs[i].Domain))
 			}
 		}
