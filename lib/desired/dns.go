@@ -119,10 +119,34 @@ func ZonesOf(ctx context.Context, s *local.Server, names []string, edited []dns.
 	if err != nil {
 		return nil, err
 	}
+	keys, err := s.Store.ZoneKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for name, key := range keys { // A signed zone must not merge into one above it, which happens unless it is stored.
+		if key.Active && !slices.ContainsFunc(edited, func(z dns.Zone) bool { return z.Name == name }) {
+			edited = append(slices.Clip(edited), dns.Zone{Name: name})
+		}
+	}
 	challenges, err := s.Store.ACMERecords(ctx)
 	zones := dns.Needed(names, edited, adopted)
 	dns.AddTexts(zones, challenges)
+	for i := range zones {
+		z := &zones[i]
+		if z.Key, z.Week = nil, 0; keys[z.Name].Active {
+			z.Key, z.Week = keys[z.Name].Key, dns.SigningWeek(z.Name, s.Now())
+		}
+	}
 	return zones, err
+}
+
+// Served returns a zone as BIND gets it. text is the result of dns.Render.
+func Served(z *dns.Zone, text func(serial uint32) string) bind.Zone {
+	served := bind.Zone{Name: z.Name, Text: text, Shift: z.Shift}
+	if z.Key != nil {
+		served.Signer = &bind.Signer{DNSKEY: z.Key.DNSKEY(), Tag: z.Key.Tag(), Private: z.Key.Private, Week: z.Week}
+	}
+	return served
 }
 
 // templateFile returns the path of the administrator's template of zones.
@@ -242,7 +266,7 @@ func (c *Cluster) primary(ctx context.Context, s *local.Server, unchanged func(*
 		if err != nil {
 			p.Refused[zones[i].Name] = fault.Message(err)
 		}
-		p.Zones = append(p.Zones, bind.Zone{Name: zones[i].Name, Text: text})
+		p.Zones = append(p.Zones, Served(&zones[i], text))
 	}
 	return p, nil
 }

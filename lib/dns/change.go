@@ -3,7 +3,6 @@ package dns
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -85,14 +84,16 @@ func (z *Zone) Delete(cluster *Defaults, key Key, data string) (n int, err error
 			continue
 		}
 		had := len(set.Data)
+		wasForeign := z.Imported && set.Custom && leadsSomewhere(set.Type) && !slices.ContainsFunc(set.Data, cluster.isWeb)
 		set.Data = slices.DeleteFunc(slices.Clone(set.Data), func(d string) bool { // Case matters only in quoted text.
 			return data == "" || d == data || !strings.Contains(d, `"`) && strings.EqualFold(d, data)
 		})
 		if had == len(set.Data) {
 			continue
 		}
-		n += had - len(set.Data)
-		if err := z.replace(cluster, set); err != nil {
+		if n += had - len(set.Data); wasForeign && len(set.Data) == 0 { // The former host's address gives way to the cluster's.
+			z.Reset(set.Name, set.Type)
+		} else if err := z.replace(cluster, set); err != nil {
 			return n, err
 		}
 	}
@@ -191,15 +192,10 @@ func newProblems(zone string, before, after []Set) []Problem {
 // before, and no longer with the sets after.
 func (z *Zone) Lost(cluster *Defaults, before, after []Set) (list []string) {
 	oldContents, newContents := contentsOf(z.Name, before), contentsOf(z.Name, after)
-	hosts := z.Hosts
-	if !z.Imported {
-		hosts = append([]string{Apex}, hosts...)
-	}
-	for _, host := range hosts {
+	for _, host := range z.SiteNames() {
 		current := newContents.addresses(host)
 		gone := slices.DeleteFunc(oldContents.addresses(host), func(addr string) bool {
-			isAddr := func(web netip.Addr) bool { return web.Unmap().String() == addr }
-			return slices.Contains(current, addr) || !slices.ContainsFunc(cluster.Web, isAddr)
+			return slices.Contains(current, addr) || !cluster.isWeb(addr)
 		})
 		if len(gone) > 0 {
 			list = append(list, fmt.Sprintf("%s belongs to a site, but no longer points to the cluster's %s", fullName(host, z.Name), strings.Join(gone, " ")))

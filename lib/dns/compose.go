@@ -115,7 +115,10 @@ func (z *Zone) defaults(cluster *Defaults) ([]Set, error) {
 			return list.has(set.Key()) || z.delegates(set.Name)
 		})...)
 	}
-	for _, host := range z.Hosts {
+	for _, host := range z.SiteNames() {
+		if host == Apex && !z.Imported { // The template decides.
+			continue
+		}
 		// A site gets the cluster's addresses, unless its name has an alias, or in an imported zone an
 		// address of either type.
 		overrides := func(set Set) bool {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"iwx/lib/sys/lists"
 )
@@ -45,10 +46,31 @@ type Zone struct {
 	Imported bool   `json:"alone,omitempty"` // its only defaults are SOA and NS records
 	Kept     bool   `json:"kept,omitempty"`  // it has outlived its site, and is Imported only while no site has its name
 	Sets     []Set  `json:"sets,omitempty"`  // the administrator's; one without Data hides a default
+	Shift    uint32 `json:"shift,omitempty"` // how far its serial is ahead of the time, see FollowSerial
+
+	IsSite bool        `json:"-"` // it is Imported, and a site has its name
+	Key    *SigningKey `json:"-"` // nil unless it is signed
+	Week   int64       `json:"-"` // the SigningWeek, if it is signed
 
 	Hosts []string `json:"-"` // names of sites in the zone, relative to it
 	Cuts  []string `json:"-"` // our zones beneath it, relative to it
 	Texts []Set    `json:"-"` // TXT records with which certificate authorities check names, added by AddTexts for a while
+}
+
+// FollowSerial makes sure that the zone's serials come after one that it had elsewhere, so that existing secondaries
+// transfer it (RFC 1982). Serials are the time plus Shift, so they also keep growing when another server takes over.
+func (z *Zone) FollowSerial(serial uint32, now time.Time) {
+	if ahead := int32(serial - uint32(now.Unix()) - z.Shift); ahead > 0 && serial != 0 {
+		z.Shift += uint32(ahead) + 1
+	}
+}
+
+// SiteNames returns the names of sites in the zone, relative to it. The apex comes first.
+func (z *Zone) SiteNames() []string {
+	if z.Imported && !z.IsSite {
+		return z.Hosts
+	}
+	return append([]string{Apex}, z.Hosts...)
 }
 
 // Host is a name server of the cluster.
@@ -78,6 +100,7 @@ func Needed(siteNames []string, stored []Zone, byHand []string) []Zone {
 			if z.Kept && isName[z.Name] {
 				z.Imported, z.Kept = false, false
 			}
+			z.IsSite = z.Imported && isName[z.Name]
 			zones[z.Name] = &z
 		}
 	}
@@ -140,7 +163,8 @@ func AddTexts(zones []Zone, texts map[string][]string) {
 		if zone == nil {
 			continue
 		}
-		set := Set{Name: strings.TrimSuffix(name, "."+zone.Name), Type: "TXT", TTL: textTTL, Data: lists.Map(list, strconv.Quote)}
+		relative, _ := relativeName(name, zone.Name)
+		set := Set{Name: relative, Type: "TXT", TTL: textTTL, Data: lists.Map(list, strconv.Quote)}
 		zone.Texts = append(zone.Texts, set)
 	}
 }

@@ -30,6 +30,7 @@ type File struct {
 	Sets    []Set
 	LeftOut []LeftOut // records that are not in Sets, by reason
 	Signed  bool      // the zone was signed
+	Serial  uint32    // of its SOA record; 0 without one
 	Notes   []string  // what was not read to the letter
 
 	Places map[Key]string // where the records of a name and type begin: "example.zone:12"
@@ -79,6 +80,10 @@ func Read(src Source) (*File, error) {
 	if _, err := ParseZone(f.Zone); err != nil {
 		return nil, fault.Errorf("%s: %w", src.Name, err)
 	}
+	if soa >= 0 {
+		var server, mailbox string
+		_, _ = fmt.Sscan(r.records[soa].data, &server, &mailbox, &f.Serial) // The reader has checked the record.
+	}
 	f.Signed = slices.ContainsFunc(r.records, func(rec resource) bool { return rec.kind == "RRSIG" })
 
 	// Sort the records into sets, each once, and into those that are left out.
@@ -104,8 +109,8 @@ func Read(src Source) (*File, error) {
 			leaveOut(rec, outside)
 		case rec.kind == "SOA", rec.kind == "NS" && name == Apex:
 			leaveOut(rec, "the cluster provides its own")
-		case bySigner(rec.kind), f.Signed && name == Apex && slices.Contains([]string{"DNSKEY", "CDS", "CDNSKEY"}, rec.kind):
-			leaveOut(rec, "DNSSEC data, but the zone is served unsigned")
+		case bySigner(rec.kind), name == Apex && (rec.kind == "CDS" || rec.kind == "CDNSKEY" || rec.kind == "DNSKEY" && f.Signed):
+			leaveOut(rec, "DNSSEC data of the former signer")
 		case rec.data == "":
 			leaveOut(rec, "iwx only reads this type in RFC 3597 format: "+onlyBIND()[rec.kind]+` \# SIZE DIGITS`)
 		default:

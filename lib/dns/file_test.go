@@ -34,7 +34,7 @@ www RRSIG A 8 3 3600 20300101000000 20200101000000 1 example.org. AAAA
 		{Name: "sub", Type: "NS", TTL: 3600, Data: []string{"ns.sub.example.org."}},
 		{Name: "ns.sub", Type: "A", TTL: 3600, Data: []string{"192.0.2.3"}},
 	}
-	left := "[{the cluster provides its own [example.org SOA example.org NS]} {DNSSEC data, but the zone is served unsigned [www.example.org RRSIG]}]"
+	left := "[{the cluster provides its own [example.org SOA example.org NS]} {DNSSEC data of the former signer [www.example.org RRSIG]}]"
 	if fmt.Sprint(f.Sets) != fmt.Sprint(want) || fmt.Sprint(f.LeftOut) != left || !f.Signed {
 		t.Errorf("%v, without %v", f.Sets, f.LeftOut)
 	}

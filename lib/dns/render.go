@@ -54,6 +54,9 @@ func Render(z *Zone, cluster *Defaults) (func(serial uint32) string, error) {
 
 	var b strings.Builder
 	for i := range list {
+		if list[i].Type == "DS" && z.Key != nil && len(findSet(list, Key{list[i].Name, "NS"}).Data) == 0 {
+			continue // Its delegation is gone, and the zone could not be signed with it.
+		}
 		for _, data := range list[i].Data {
 			fmt.Fprintf(&b, "%s\t%d\tIN\t%s\t%s\n", list[i].Name, list[i].TTL, list[i].Type, data)
 		}

@@ -12,7 +12,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/local"
 	"iwx/lib/site"
-	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
@@ -437,80 +436,4 @@ func panicCondition(n panics.Count, now time.Time) condition.Condition {
 		c.Severity = condition.Warning
 	}
 	return c
-}
-
-// KindSiteCertificate is the kind of the conditions of SiteCertificates.
-const KindSiteCertificate = "site certificate"
-
-// SiteCertificates returns a condition for each site whose certificate is missing, expires soon, or fails
-// to renew. Call it on the manager. If domain is not "", it checks only that site.
-func SiteCertificates(ctx context.Context, server *local.Server, domain string) (list []condition.Condition, err error) {
-	rows, err := server.Store.SecureSites(ctx)
-	if err != nil {
-		return nil, err
-	}
-	tries, err := server.Store.ACMECertificates(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for i := range rows {
-		s := &rows[i].Site
-		if rows[i].Deleted || domain != "" && domain != s.Domain {
-			continue
-		}
-		var expires time.Time
-		if s.Certificate != "" {
-			pem, err := server.Store.SiteCertificate(ctx, s.Certificate)
-			if err == nil {
-				expires, err = site.Expires(pem)
-			}
-			if err != nil {
-				continue // the check of the server reports it
-			}
-		}
-		if one := siteCertificate(s, tries[s.Domain], expires, server.Now()); one != nil {
-			list = append(list, *one)
-		}
-	}
-	return list, nil
-}
-
-// A renewal that fails for longer is reported before the certificate expires soon: the limits of an authority
-// can last for a week.
-const (
-	manyFailures = 3 // in a row
-	longPause    = 12 * time.Hour
-)
-
-// siteCertificate returns the condition of a site's certificate, or nil if it needs no attention. try is
-// the state of its ACME renewal. expires is zero if the site has no certificate yet.
-func siteCertificate(s *site.Site, try state.ACMECertificate, expires, now time.Time) *condition.Condition {
-	one := &condition.Condition{Kind: KindSiteCertificate, Item: s.Domain, State: "expiring", Severity: condition.Warning}
-	switch {
-	case s.Certificate == "":
-		one.State, one.Detail = "missing", "no certificate yet"
-	case now.After(expires):
-		one.State, one.Severity, one.Detail = "expired", condition.Failed, "the certificate expired on "+expires.UTC().Format(time.DateOnly)
-	case expires.Sub(now) < RenewSoon:
-		one.Detail = "the certificate expires on " + expires.UTC().Format(time.DateOnly)
-	case s.Challenges != "" && (try.Failures >= manyFailures || try.Failures > 0 && try.Next.Sub(now) > longPause):
-		one.State, one.Detail = "not renewed", "the certificate expires on "+expires.UTC().Format(time.DateOnly)
-	default:
-		return nil
-	}
-	if s.Challenges == "" { // not by ACME: the administrator supplies the certificate
-		one.Hint = fmt.Sprintf("run iwx-site edit %s with --tls-cert FILE --tls-key FILE, or with --tls auto", s.Domain)
-		return one
-	}
-	late := now.Sub(try.Next) > 24*time.Hour
-	switch {
-	case try.Error != "":
-		one.Detail += fmt.Sprintf(": %s; next attempt %s", try.Error, try.Next.UTC().Format("2006-01-02 15:04 MST"))
-	case one.State == "expiring" && !late:
-		return nil // a short-lived certificate, whose renewal is not overdue
-	case one.State == "expiring":
-		one.Detail += ", and iwx-queued has not renewed it"
-	}
-	one.Hint = "to retry now: iwx-site renew " + s.Domain
-	return one
 }

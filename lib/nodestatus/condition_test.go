@@ -40,7 +40,7 @@ func TestSiteCertificate(t *testing.T) {
 			s.Certificate = "digest"
 		}
 		got := ""
-		if one := siteCertificate(s, tt.try, now.Add(tt.expires), now); one != nil {
+		if one := siteCertificate(s, tt.try, installed{expires: now.Add(tt.expires)}, now); one != nil {
 			got = one.State + ": " + one.Detail
 		}
 		if got != tt.want {

@@ -63,7 +63,11 @@ func OfManager(ctx context.Context, server *local.Server) ([]condition.Condition
 		return nil, err
 	}
 	certificates, err := SiteCertificates(ctx, server, "")
-	return slices.Concat(otherConditions(n, server.Now()), localConditions(ctx, server), certificates, Mail(ctx, server)), err
+	if err != nil {
+		return nil, err
+	}
+	zones, err := signedZones(ctx, server)
+	return slices.Concat(otherConditions(n, server.Now()), localConditions(ctx, server), certificates, zones, Mail(ctx, server)), err
 }
 
 // ownStatus sets the status of this server's profile and mounts.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site/phpfpm"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -89,9 +90,19 @@ func (m *managerDaemon) tidySites(ctx context.Context) error {
 // the clock; 0 if one is due.
 func (m *managerDaemon) untilRenewal(ctx context.Context) (time.Duration, error) {
 	now := m.ctx.Now()
-	next, found, err := m.Store.ACMENext(ctx, now)
+	next, found, err := m.Store.ACMENext(ctx, m.config.Load().ACME.Directory, now)
 	if err != nil || !found {
 		return clockCheckEvery, err
 	}
 	return min(max(next.Sub(now), 0), clockCheckEvery), nil
+}
+
+// watchParents looks up the DS records of the signed zones at the start and then every hour, until ctx ends.
+func (m *managerDaemon) watchParents(ctx context.Context) error {
+	for {
+		_ = m.tryLogged(ctx, "cannot look up DS records", func(ctx context.Context) error { return zones.AskParents(ctx, m.Server) })
+		if wait.Sleep(ctx, wait.Jitter(time.Hour)) != nil {
+			return nil
+		}
+	}
 }

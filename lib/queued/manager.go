@@ -233,6 +233,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "lease", Run: func(ctx context.Context) error { return m.jobs.renew(ctx, m.rules) }},
 		daemon.Member{Name: "mounts", Run: mounts.Run},
 		daemon.Member{Name: "certificates", Run: m.renewDueCertificates},
+		daemon.Member{Name: "DS records", Run: m.watchParents},
 		daemon.Member{Name: "site cleanup", Run: m.tidySites},
 		daemon.Member{Name: "traffic", Run: m.traffic.run},
 		daemon.Member{Name: "disk usage", Run: m.measureDisk},

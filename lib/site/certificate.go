@@ -242,6 +242,34 @@ func Expires(pair []byte) (time.Time, error) {
 	return certificates[0].NotAfter, nil
 }
 
+// Leaf returns the certificate of a pair, or nil if it has none.
+func Leaf(pair []byte) *x509.Certificate {
+	certificates, err := readCertificates(pair)
+	if err != nil {
+		return nil
+	}
+	return certificates[0]
+}
+
+// Trusted reports whether this machine trusts the issuer of a pair, as browsers then probably do.
+func Trusted(pair []byte, now time.Time) bool {
+	certificates, err := readCertificates(pair)
+	if err != nil {
+		return false
+	}
+	options := x509.VerifyOptions{Intermediates: x509.NewCertPool(), CurrentTime: now}
+	for _, issuer := range certificates[1:] {
+		options.Intermediates.AddCert(issuer)
+	}
+	_, err = certificates[0].Verify(options)
+	return err == nil
+}
+
+// Uncovered returns those of the names for which a certificate is not valid; all of them for nil.
+func Uncovered(leaf *x509.Certificate, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return leaf != nil && leaf.VerifyHostname(name) == nil })
+}
+
 // CheckCovers fails if the certificate of a pair is not valid for all of the names.
 func CheckCovers(pair []byte, names []string) error {
 	certificates, err := readCertificates(pair)
@@ -253,7 +281,7 @@ func CheckCovers(pair []byte, names []string) error {
 
 // covers fails if the certificate is not for all of the names.
 func covers(leaf *x509.Certificate, names []string) error {
-	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return leaf.VerifyHostname(name) == nil })
+	missing := Uncovered(leaf, names)
 	if len(missing) == 0 {
 		return nil
 	}

@@ -1,12 +1,14 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"slices"
 	"time"
 
+	"iwx/lib/site/acme"
 	"iwx/lib/sys/wait"
 )
 
@@ -38,18 +40,19 @@ type ACMECertificate struct {
 	Aliases  []string  // of the site at the last try
 	Digest   string    // of PEM; "" before the first
 	PEM      []byte    // the last one issued, with its key; the site may not have it yet
-	Next     time.Time // when to ask the authority again
-	Failures int       // in a row
-	Error    string    // of the last try; "" if it succeeded
+	Next     time.Time // when to look at it again
+	Failures int       // in a row, of what has failed most often
+	Error    string    // what is failing; "" for nothing
+	acme.History
 }
 
 // ACMELongest is the longest time for which an authority can ask to be left alone. If Next is
 // further away, the clock was wrong, and the certificate is due.
 const ACMELongest = 7 * 24 * time.Hour
 
-// Waits reports whether it is not yet time to ask the authority again for a site with these aliases.
-func (c *ACMECertificate) Waits(aliases []string, now time.Time) bool {
-	return slices.Equal(c.Aliases, aliases) && wait.Left(c.Next, ACMELongest, now) > 0
+// Waits reports whether it is not yet time to look again at a site with these aliases, given the authority's directory.
+func (c *ACMECertificate) Waits(aliases []string, directory string, now time.Time) bool {
+	return slices.Equal(c.Aliases, aliases) && cmp.Or(c.Asked, directory) == directory && wait.Left(c.Next, ACMELongest, now) > 0
 }
 
 // acmeNext is SQL for ACMECertificate.Next.
@@ -58,27 +61,27 @@ const acmeNext = `coalesce(nullif(a.look, 0), a.next)`
 // acmeDue is SQL for the sites whose certificates an authority issues, with the time in
 // milliseconds at which there is something to do: at once when the site has another certificate
 // than the last one issued, or other names than at the last try, or when the time is later than ?1;
-// or when a killed process has left records.
+// or when the directory is no longer ?2, or a killed process has left records.
 const acmeDue = `SELECT site.domain AS domain, CASE
 		WHEN EXISTS (SELECT 1 FROM acme_record WHERE acme_record.domain = site.domain) THEN 0
 		WHEN a.domain IS NULL OR a.aliases <> coalesce(json_extract(spec, '$.aliases'), '') THEN 0
 		WHEN a.failures = 0 AND a.digest <> coalesce(json_extract(spec, '$.certificate'), '') THEN 0
-		WHEN ` + acmeNext + ` > ?1 THEN 0
+		WHEN ` + acmeNext + ` > ?1 OR json_extract(a.history, '$.asked') <> ?2 THEN 0
 		ELSE ` + acmeNext + ` END AS due
 	FROM site LEFT JOIN acme_certificate a ON a.domain = site.domain
 	WHERE site.domain IN (SELECT domain FROM site WHERE json_extract(spec, '$.challenges') IS NOT NULL UNION ALL SELECT domain FROM acme_record) AND ` + notGone
 
 // ACMENext returns the earliest time at which an ACME certificate needs work; some is false if no site has
 // one.
-func (s *Store) ACMENext(ctx context.Context, now time.Time) (at time.Time, some bool, err error) {
-	next, err := getOne[sql.NullInt64](ctx, s, `SELECT min(due) FROM (`+acmeDue+`)`, now.Add(ACMELongest).UnixMilli())
+func (s *Store) ACMENext(ctx context.Context, directory string, now time.Time) (at time.Time, some bool, err error) {
+	next, err := getOne[sql.NullInt64](ctx, s, `SELECT min(due) FROM (`+acmeDue+`)`, now.Add(ACMELongest).UnixMilli(), directory)
 	return time.UnixMilli(next.Int64), next.Valid, err
 }
 
 // ACMEDue returns the sites for whose certificates there is something to do, those that wait
 // longest first.
-func (s *Store) ACMEDue(ctx context.Context, now time.Time) ([]string, error) {
-	return getAll(ctx, s, column[string], `SELECT domain FROM (`+acmeDue+`) WHERE due <= ?2 ORDER BY due, domain`, now.Add(ACMELongest).UnixMilli(), now.UnixMilli())
+func (s *Store) ACMEDue(ctx context.Context, directory string, now time.Time) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT domain FROM (`+acmeDue+`) WHERE due <= ?3 ORDER BY due, domain`, now.Add(ACMELongest).UnixMilli(), directory, now.UnixMilli())
 }
 
 // ACMECertificates returns the state of the certificates that authorities issue, by domain.
@@ -103,8 +106,8 @@ func (s *Store) ACMECertificate(ctx context.Context, domain string) (ACMECertifi
 
 func (s *Store) acmeCertificates(ctx context.Context, where string, args ...any) ([]ACMECertificate, error) {
 	return getAll(ctx, s, func(c *ACMECertificate) []any {
-		return []any{&c.Domain, asJSON(&c.Aliases), &c.Digest, &c.PEM, asTime(&c.Next), &c.Failures, &c.Error}
-	}, `SELECT domain, aliases, digest, pem, `+acmeNext+`, failures, error FROM acme_certificate a WHERE `+where, args...)
+		return []any{&c.Domain, asJSON(&c.Aliases), &c.Digest, &c.PEM, asTime(&c.Next), &c.Failures, &c.Error, asJSON(&c.History)}
+	}, `SELECT domain, aliases, digest, pem, `+acmeNext+`, failures, error, history FROM acme_certificate a WHERE `+where, args...)
 }
 
 // SaveACMECertificate records the result of an attempt to get a certificate. If only Next has changed, it
@@ -114,11 +117,11 @@ func (s *Store) SaveACMECertificate(ctx context.Context, c *ACMECertificate) err
 	if len(c.Aliases) > 0 {
 		aliases = jsonText{c.Aliases}
 	}
-	return s.note(ctx, `INSERT INTO acme_certificate (domain, aliases, digest, pem, next, failures, error, look)
-		SELECT domain, ?7, ?2, ?3, ?4, ?5, ?6, ?4 FROM site WHERE domain = ?1
-		ON CONFLICT (domain) DO UPDATE SET aliases = ?7, digest = ?2, pem = ?3, failures = ?5, error = ?6, look = ?4,
+	return s.note(ctx, `INSERT INTO acme_certificate (domain, aliases, digest, pem, next, failures, error, look, history)
+		SELECT domain, ?7, ?2, ?3, ?4, ?5, ?6, ?4, ?8 FROM site WHERE domain = ?1
+		ON CONFLICT (domain) DO UPDATE SET aliases = ?7, digest = ?2, pem = ?3, failures = ?5, error = ?6, look = ?4, history = ?8,
 			next = CASE WHEN (aliases, digest, pem, failures, error) IS (?7, ?2, ?3, ?5, ?6) THEN next ELSE ?4 END`,
-		c.Domain, c.Digest, append([]byte{}, c.PEM...), c.Next.UnixMilli(), c.Failures, c.Error, aliases)
+		c.Domain, c.Digest, append([]byte{}, c.PEM...), c.Next.UnixMilli(), c.Failures, c.Error, aliases, jsonText{&c.History})
 }
 
 // AddACMERecord adds a TXT record with which an authority checks a site. Repeating it is safe.
@@ -140,4 +143,29 @@ func (s *Store) DeleteACMERecords(ctx context.Context, domain string) (some bool
 		return false, err
 	}
 	return true, s.note(ctx, `DELETE FROM acme_record WHERE domain = ?`, domain)
+}
+
+// DNSProviders returns the outside DNS providers, by zone.
+func (s *Store) DNSProviders(ctx context.Context) (map[string]acme.Provider, error) {
+	return objects[acme.Provider](ctx, s, `SELECT zone, provider FROM dns_provider`)
+}
+
+// SetDNSProviders gives zones a provider, or with nil removes theirs. Failing certificates are looked at again at once.
+func (s *Store) SetDNSProviders(ctx context.Context, zones []string, p *acme.Provider) error {
+	return s.update(ctx, func(t *tx) error {
+		for _, zone := range zones {
+			var err error
+			if p == nil {
+				err = t.exec(`DELETE FROM dns_provider WHERE zone = ?`, zone)
+			} else {
+				own := *p
+				own.Zone = zone
+				err = t.exec(`INSERT INTO dns_provider (zone, provider) VALUES (?1, ?2) ON CONFLICT DO UPDATE SET provider = ?2`, zone, jsonText{&own})
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return t.exec(`UPDATE acme_certificate SET look = 1 WHERE failures > 0`)
+	})
 }

@@ -35,16 +35,16 @@ func TestACMEDue(t *testing.T) {
 	}
 	due := func(want ...string) {
 		t.Helper()
-		got, err := s.ACMEDue(t.Context(), now)
+		got, err := s.ACMEDue(t.Context(), "", now)
 		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("due are %q (%v), want %q", got, err, want)
 		}
-		next, some, err := s.ACMENext(t.Context(), now)
+		next, some, err := s.ACMENext(t.Context(), "", now)
 		if err != nil || !some || next.After(now) == (len(want) > 0) {
 			t.Errorf("next at %v, %v, %v", next, some, err)
 		}
 	}
-	if _, some, err := s.ACMENext(t.Context(), now); some || err != nil {
+	if _, some, err := s.ACMENext(t.Context(), "", now); some || err != nil {
 		t.Errorf("something is due without a site: %v", err)
 	}
 	put("file.example", "")

@@ -89,7 +89,7 @@ var contents = [...]content{
 	{table: "certificate", carried: "digest pem"},
 	{
 		table:    "acme_certificate",
-		carried:  "domain aliases digest pem next failures error",
+		carried:  "domain aliases digest pem next failures error history",
 		measured: "look",
 		why:      "the authority is asked again, a few hours early",
 		repeats:  "digest",
@@ -98,6 +98,8 @@ var contents = [...]content{
 	{table: "transfer_key", carried: "node secret"},
 	{table: "adopted_zone", carried: "zone"},
 	{table: "zone", carried: "name zone"},
+	{table: "zone_key", carried: "zone key active", measured: "parent", why: "the parent zone is asked again"},
+	{table: "dns_provider", carried: "zone provider"},
 	{table: "mail_domain", carried: "name dkim send_only"},
 	{table: "mail_address", carried: "name address"},
 	{table: "mail_revision", carried: "id revision alert_only"},

@@ -27,7 +27,7 @@ func TestIndexes(t *testing.T) {
 	} {
 		var plan strings.Builder
 		err := s.view(t.Context(), func(tx *tx) error {
-			return tx.each(`EXPLAIN QUERY PLAN `+strings.NewReplacer(`?1`, `1`, `?`, `'[]'`).Replace(query), nil, func(r *sql.Rows) error {
+			return tx.each(`EXPLAIN QUERY PLAN `+strings.NewReplacer(`?1`, `1`, `?2`, `2`, `?`, `'[]'`).Replace(query), nil, func(r *sql.Rows) error {
 				row, err := scanRow(r, 4)
 				if err == nil {
 					plan.WriteString(row[3].(string) + "\n")

@@ -1,4 +1,4 @@
--- Schema 30, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 31, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -15,7 +15,8 @@ CREATE TABLE acme_certificate (
     next INTEGER NOT NULL,
     failures INTEGER NOT NULL,
     error TEXT NOT NULL,
-    look INTEGER NOT NULL DEFAULT 0
+    look INTEGER NOT NULL DEFAULT 0,
+    history TEXT NOT NULL DEFAULT '{}'
 ) STRICT;
 CREATE INDEX acme_certificate_digest ON acme_certificate (digest);
 
@@ -123,6 +124,11 @@ CREATE TABLE data_key (
     state_size INTEGER NOT NULL DEFAULT 0,
     standby TEXT NOT NULL DEFAULT ''
 ) STRICT;
+
+CREATE TABLE dns_provider (
+    zone TEXT PRIMARY KEY,
+    provider TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE drain (
     server TEXT NOT NULL,
@@ -552,6 +558,17 @@ BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER zone_changed AFTER UPDATE ON zone WHEN old.name <> new.name OR old.zone <> new.zone
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 CREATE TRIGGER zone_deleted AFTER DELETE ON zone
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+
+CREATE TABLE zone_key (
+    zone TEXT PRIMARY KEY,
+    key TEXT NOT NULL,
+    active INTEGER NOT NULL,
+    parent TEXT NOT NULL DEFAULT ''
+) STRICT, WITHOUT ROWID;
+CREATE TRIGGER zone_key_added AFTER INSERT ON zone_key
+BEGIN UPDATE zones_revision SET revision = revision + 1; END;
+CREATE TRIGGER zone_key_changed AFTER UPDATE ON zone_key WHEN old.active <> new.active
 BEGIN UPDATE zones_revision SET revision = revision + 1; END;
 
 CREATE TABLE zones_revision (

@@ -51,3 +51,32 @@ func (s *Store) ZonesRevision(ctx context.Context) (revision uint64, some bool, 
 		OR EXISTS (SELECT 1 FROM zone WHERE json_extract(zone, '$.alone')) FROM zones_revision`, &revision, &some)
 	return revision, some, err
 }
+
+// ZoneKey is the DNSSEC key of a zone. It stays when the zone is deleted or no longer signed.
+type ZoneKey struct {
+	Zone   string
+	Key    *dns.SigningKey
+	Active bool // the zone is signed with it
+	Parent dns.Delegation
+}
+
+// ZoneKeys returns the keys of all zones that were ever signed, by name.
+func (s *Store) ZoneKeys(ctx context.Context) (map[string]ZoneKey, error) {
+	list, err := getAll(ctx, s, func(k *ZoneKey) []any { return []any{&k.Zone, asJSON(&k.Key), &k.Active, asJSON(&k.Parent)} },
+		`SELECT zone, key, active, parent FROM zone_key`)
+	keys := map[string]ZoneKey{}
+	for _, k := range list {
+		keys[k.Zone] = k
+	}
+	return keys, err
+}
+
+// SetZoneKey turns the signing of a zone on or off. It never replaces a key that the zone has.
+func (s *Store) SetZoneKey(ctx context.Context, k ZoneKey) error {
+	return s.set(ctx, `INSERT INTO zone_key (zone, key, active) VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET active = ?3`, k.Zone, jsonText{k.Key}, k.Active)
+}
+
+// SetDelegation records what the parent of a zone with a key publishes.
+func (s *Store) SetDelegation(ctx context.Context, zone string, parent dns.Delegation) error {
+	return s.note(ctx, `UPDATE zone_key SET parent = ?2 WHERE zone = ?1`, zone, jsonText{&parent})
+}

@@ -29,7 +29,7 @@ func pebbleBuilder() func() error {
 // authority runs a certificate authority at ADDR, and waits until it answers. It ends with the
 // script. It finds all names at the web servers of MANAGER and NODE in turn, but for those below
 // nowhere.example, and records at their name servers. In its environment there may be SETTINGS (PEBBLE_WFE_NONCEREJECT=20). With LIFE=N as
-// the first, certificates are valid for N seconds.
+// the first, certificates are valid for N seconds; with RESOLVER=ADDR, it asks that resolver about all names instead.
 func authority(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: authority ADDR MANAGER NODE [SETTING...]")
@@ -42,7 +42,13 @@ func authority(ts *testscript.TestScript, neg bool, args []string) {
 		life = time.Duration(seconds) * time.Second
 		settings = settings[1:]
 	}
-	cmd, err := testenv.Authority(dir, args[0], names(ts, args[0], args[1:3]), life)
+	resolver := ""
+	if len(settings) > 0 && strings.HasPrefix(settings[0], "RESOLVER=") {
+		resolver, settings = strings.TrimPrefix(settings[0], "RESOLVER=")+":53", settings[1:]
+	} else {
+		resolver = names(ts, args[0], args[1:3])
+	}
+	cmd, err := testenv.Authority(dir, args[0], resolver, life)
 	ts.Check(err)
 	log, err := os.Create(filepath.Join(dir, "log"))
 	ts.Check(err)

@@ -45,6 +45,7 @@
 //	mariadbd ROOT ADDR   start an empty MariaDB
 //	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go
+//	internet ROOT ADDR [ZONE...]  start a resolver, a signed parent zone and a DNS provider, see internet.go
 //	suggest-renewal ADDR SERVER DOMAIN  have it suggest to renew the certificate on SERVER
 //	exec ask ADDR URL [WANT]  request a page from the server at ADDR, and print status and text
 //	exec webcompare VERB ADDR HOST FILE  compare a site with a stock Apache; see its package

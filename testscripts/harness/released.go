@@ -127,7 +127,8 @@ func saveRows(ts *testscript.TestScript, neg bool, args []string) {
 func downgrade() {
 	db, err := testenv.OpenState(host.At(os.Args[1]).State)
 	if err == nil {
-		_, err = db.Exec(`DROP TABLE ban; DROP INDEX site_login_limit; PRAGMA user_version = 29`)
+		_, err = db.Exec(`DROP TABLE ban; DROP INDEX site_login_limit; DROP TABLE zone_key; DROP TABLE dns_provider;
+			ALTER TABLE acme_certificate DROP COLUMN history; PRAGMA user_version = 29`)
 		err = errors.Join(err, db.Close())
 	}
 	if err != nil {

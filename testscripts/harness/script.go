@@ -64,6 +64,7 @@ func Run(t *testing.T) {
 			"authority": authority,
 
 			"suggest-renewal": suggestRenewal,
+			"internet":        internet,
 			"formerimap":      formerIMAP,
 			"unrecorded":      unrecorded,
 

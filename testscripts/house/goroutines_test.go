@@ -21,7 +21,7 @@ func bare() map[string]string {
 		"lib/cluster/preflight/preflight.go: Run":         tool,
 		"lib/cluster/preflight/preflight.go: Probe.check": tool,
 		"lib/local/held/held.go: Run":                     tool,
-		"lib/ops/sites/renewal/renewal.go: Renew":         tool,
+		"lib/ops/sites/renewal/renewal.go: renew":         tool,
 
 		"lib/queue/attempt/child.go: Child.Start":     "started.follow catches",
 		"lib/queue/attempt/stream.go: Streamer.Start": "started.follow catches",

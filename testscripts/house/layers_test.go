@@ -34,7 +34,7 @@ func layers() [][]string {
 		// sites
 		{"lib/site/webmodule", "lib/site", "lib/site/weblog", "lib/site/job", "lib/site/localhost", "lib/site/crontab", "lib/site/acme", "lib/site/authority", "lib/site/account", "lib/site/webconf", "lib/site/sandbox", "lib/site/vhost", "lib/site/phpfpm", "lib/site/phpfpm/sessions", "lib/site/unit", "lib/site/pagecache", "lib/site/locks", "lib/site/supervisor", "lib/site/selftest", "lib/site/sftp", "lib/site/realip"},
 		// zones
-		{"lib/dns", "lib/dns/bind"},
+		{"lib/dns", "lib/dns/bind", "lib/dns/lookup"},
 		// mailboxes
 		{"lib/mail", "lib/mail/maildir", "lib/mail/accountlist", "lib/mail/guard", "lib/mail/autoconfig", "lib/mail/mailserver", "lib/mail/mailimport"},
 		// membership
@@ -89,7 +89,7 @@ func drivers() map[string]string {
 		"filippo.io/age":                           "lib/cluster/backup",
 		"github.com/cloudflare/ipvs":               "lib/lb/ipvs",
 		"github.com/mdlayher/netlink":              "lib/lb/pulse lib/lb/vip",
-		"github.com/miekg/dns":                     "lib/dns/bind lib/dns",
+		"github.com/miekg/dns":                     "lib/dns/bind lib/dns/lookup lib/dns",
 		"github.com/go-acme/lego":                  "lib/site/authority",
 		"github.com/adhocore/gronx":                "lib/site/crontab",
 		"github.com/emersion/go-imap":              "lib/mail/mailimport",

@@ -53,7 +53,9 @@ type Zone struct {
 	Name string // without a final dot
 	// Text renders the zone file, RFC 1035 §5, with a serial. The serial grows when something else
 	// in the text changes. nil: the file stays as it is.
-	Text func(serial uint32) string
+	Text   func(serial uint32) string
+	Shift  uint32  // how far its serial is ahead of the time
+	Signer *Signer // nil unless it is signed
 }
 
 // Key signs transfers and notifies with hmac-sha256. An attacker who has the key of a node can act as
@@ -191,6 +193,9 @@ func (p *Plan) Serve(ctx context.Context) (Refused, error) {
 		}
 	}
 	refused, err := s.check(ctx, texts)
+	if err == nil && len(refused) == 0 {
+		refused, err = s.sign(ctx, changes)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +209,7 @@ func (p *Plan) Serve(ctx context.Context) (Refused, error) {
 }
 
 // ServeZone is a quick form of Serve for a change of one existing zone, which the caller has checked with
-// CheckZone. It returns false if the zone is new, an earlier change is pending, or anything fails. The
+// CheckZone. It returns false if the zone is new or unchanged, an earlier change is pending, or anything fails. The
 // caller then uses Serve, which does the rest or returns the error.
 func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 	path := s.zoneFile(z.Name)
@@ -212,8 +217,13 @@ func (s *Server) ServeZone(ctx context.Context, z Zone) bool {
 	if err != nil || old == "" || atomicfile.Exists(s.pendingFile()) {
 		return false
 	}
-	changed := write{path: path, text: z.nextText(old, s.Now()), mode: 0o644, zone: z.Name}
-	return s.apply(ctx, &fileChanges{write: []write{changed}, changed: []string{z.Name}}) == nil
+	text := z.nextText(old, s.Now())
+	if text == old {
+		return false
+	}
+	changes := &fileChanges{write: []write{{path: path, text: text, mode: 0o644, zone: z.Name, signer: z.Signer}}, changed: []string{z.Name}}
+	refused, err := s.sign(ctx, changes)
+	return err == nil && len(refused) == 0 && s.apply(ctx, changes) == nil
 }
 
 // ZoneStamp identifies the state of a zone's file; "" if there is none.

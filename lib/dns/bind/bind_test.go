@@ -310,7 +310,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	bad := func(name string) Zone {
-		return Zone{name, func(uint32) string {
+		return Zone{Name: name, Text: func(uint32) string {
 			return "$TTL 300\n@ SOA ns1 hostmaster 1 1 1 1 1\n@ NS ns1\nns1 A 192.0.2.1\nwww CNAME @\nwww A 192.0.2.1\n"
 		}}
 	}

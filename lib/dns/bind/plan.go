@@ -33,7 +33,8 @@ type write struct {
 	path   string
 	text   string
 	mode   fs.FileMode
-	zone   string // the zone whose file it is; "" for the configuration and the catalog
+	zone   string  // the zone whose file it is; "" for the configuration and the catalog
+	signer *Signer // signs the text before it is written
 	remove bool
 }
 
@@ -190,7 +191,8 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 		if err != nil {
 			return nil, err
 		}
-		changes, err := p.file(path, z.nextText(old, s.Now()), 0o644)
+		text := z.nextText(old, s.Now())
+		changes, err := p.file(path, text, 0o644)
 		if err != nil {
 			return nil, err
 		}
@@ -205,7 +207,10 @@ func (s *Server) planPrimary(primary *Primary) (*fileChanges, error) {
 		default:
 			p.fresh = append(p.fresh, z.Name)
 		}
-		p.write[len(p.write)-1].zone = z.Name // the write that p.file has just planned
+		planned := &p.write[len(p.write)-1]
+		if planned.zone = z.Name; text != old { // Otherwise only the mode changes, and the signatures are there.
+			planned.signer = z.Signer
+		}
 	}
 	s.planRemoval(p, want.Zones)
 	return p, nil

@@ -133,24 +133,31 @@ func (p *Primary) catalog() Zone {
 		label := sha1.Sum([]byte(name))
 		records = append(hex.AppendEncode(records, label[:]), ".zones PTR "+name+".\n"...)
 	}
-	return Zone{Catalog, func(serial uint32) string {
+	return Zone{Name: Catalog, Text: func(serial uint32) string {
 		return fmt.Sprintf("$TTL 0\n@ SOA invalid. invalid. %d %d %d %d 0\n@ NS invalid.\nversion TXT \"1\"\nallow-query APL 1:0.0.0.0/0 2:0::/0\n", serial, refresh, retry, expire) + string(records)
 	}}
 }
 
 // nextText returns the zone file to serve, given the old one. If only the serial would differ, that is old.
-// Otherwise the new text has the current time as its serial, or the old serial plus one if the time is not
-// later (RFC 1982).
+// Otherwise the new text has no signatures yet. Its serial is the current time plus the zone's shift, or the old serial
+// plus one if that is not later (RFC 1982).
 func (z Zone) nextText(old string, now time.Time) string {
+	footer := ""
+	if z.Shift != 0 {
+		footer = fmt.Sprintf("; the serial is %d ahead of the time\n", z.Shift)
+	}
+	if z.Signer != nil {
+		footer += fmt.Sprintf("@\t3600\tIN\tDNSKEY\t%s ; week %d\n", z.Signer.DNSKEY, z.Signer.Week)
+	}
 	serial := serialOf(z.Name, old)
-	if old != "" && z.Text(serial) == old {
+	if unsigned, _, signed := strings.Cut(old, "\n"+signedMark); signed && z.Text(serial)+footer == unsigned+"\n" || old != "" && z.Signer == nil && z.Text(serial)+footer == old {
 		return old
 	}
-	nextSerial := uint32(now.Unix())
+	nextSerial := uint32(now.Unix()) + z.Shift
 	if old != "" && !serialBefore(serial, nextSerial) {
 		nextSerial = serial + 1
 	}
-	return z.Text(nextSerial)
+	return z.Text(nextSerial) + footer
 }
 
 // serialOf returns the serial of a zone's text; 0 without one.

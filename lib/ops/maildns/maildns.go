@@ -144,6 +144,8 @@ type Lacks struct {
 	SPF       *Record  // the zone's own, if it does not name the cluster's addresses
 	MX        *Record  // the cluster's, if the zone's leads elsewhere
 	ForeignMX []string // to these
+
+	ForeignHost []string // the records by which the name of the mail server leads elsewhere
 }
 
 // Compare returns what a zone lacks for a domain. Other existing records are kept.
@@ -157,6 +159,13 @@ func (c *Cluster) Compare(zone *dns.Zone, d mail.HostedDomain) (l Lacks, err err
 		return l, err
 	}
 	own := "10 " + mail.Host(d.Name) + "."
+	host := Record{Name: "mail"}.In(zone.Name, d.Name).Name
+	for _, set := range sets {
+		isForeign := func(data string) bool { return !slices.Contains(list, Record{"mail", set.Type, data}) }
+		if !d.SendOnly && set.Name == host && set.Custom && slices.Contains([]string{"A", "AAAA", "CNAME"}, set.Type) && slices.ContainsFunc(set.Data, isForeign) {
+			l.ForeignHost = append(l.ForeignHost, mail.Host(d.Name)+" "+set.Type+" "+strings.Join(set.Data, " "))
+		}
+	}
 	for _, r := range list {
 		r = r.In(zone.Name, d.Name)
 		var existing []string
@@ -164,6 +173,7 @@ func (c *Cluster) Compare(zone *dns.Zone, d mail.HostedDomain) (l Lacks, err err
 			existing = sets[at].Data
 		}
 		switch {
+		case l.ForeignHost != nil && (r.Name == host || r.Kind == "SRV" || r.Kind == "MX" && existing == nil): // They wait for the move.
 		case existing == nil:
 			l.Add = append(l.Add, r)
 		case strings.HasPrefix(r.Name, mail.Selector+"._domainkey"):

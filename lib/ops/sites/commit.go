@@ -108,7 +108,7 @@ func (e *Editor) prepare(ctx context.Context, ch *Change) (before map[string]*st
 // It returns warnings for lacks that do not stop the change. before has the sites before the change, by
 // domain.
 func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (warnings []string, err error) {
-	newZones, err := e.checkZones(ctx, ch.Specs, before)
+	newZones, elsewhere, err := e.checkZones(ctx, ch, before)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (e *Editor) check(ctx context.Context, ch *Change, before map[string]*state
 		needed = lists.Map(needed, func(s site.Spec) site.Spec { s.Cache, s.Shield = 0, false; return s })
 	}
 	warnings, err = needs.Check(ctx, e.Server, e.Web, needed, newZones)
-	return append(cacheWarnings(ch.Specs, before), warnings...), err
+	return slices.Concat(elsewhere, cacheWarnings(ch.Specs, before), warnings), err
 }
 
 // cacheWarnings says what a page cache cannot do, if the change turns one on, and names new rules that look like a mistake.
@@ -148,9 +148,10 @@ func cacheWarnings(specs []site.Spec, before map[string]*state.SiteRow) (warning
 		human.JoinAtMost(domains, 5)))
 }
 
-// checkZones fails if the names of the sites would give a DNS zone that cannot be served. It reports whether
-// BIND gets new zones. before has the sites before the change, by domain.
-func (e *Editor) checkZones(ctx context.Context, specs []site.Spec, before map[string]*state.SiteRow) (newZones bool, err error) {
+// checkZones fails if the names of the sites would give a DNS zone that cannot be served, or end a signed one
+// too early. It reports whether BIND gets new zones. before has the sites before the change, by domain.
+func (e *Editor) checkZones(ctx context.Context, ch *Change, before map[string]*state.SiteRow) (newZones bool, warnings []string, err error) {
+	specs := ch.Specs
 	var names, former []string
 	for i := range specs {
 		if !specs[i].Deleted {
@@ -159,6 +160,10 @@ func (e *Editor) checkZones(ctx context.Context, specs []site.Spec, before map[s
 		if row := before[specs[i].Domain]; row != nil {
 			former = append(former, row.Names()...)
 		}
+	}
+	staying := lists.Set(names)
+	if err := zones.CheckLeaving(ctx, e.Server, lists.Filter(former, func(name string) bool { return !staying[name] }), ch.Zones); err != nil {
+		return false, nil, err
 	}
 	return zones.CheckNames(ctx, e.Server, names, former)
 }

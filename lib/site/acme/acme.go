@@ -2,13 +2,8 @@
 // certificates, and answers challenges. iwx-acme talks to the certificate authority, without
 // privileges, by RFC 8555 and RFC 9773 (package authority).
 //
-// A process issues one certificate: it reads an Order, writes a Challenge for each name, waits
-// for an Answer to each, and ends with a Result.
-//
-// iwx-queued runs iwx-site renew when a certificate is due. That writes the answers to challenges to
-// the share and waits until all servers give them; for a wildcard, BIND serves them. The new
-// certificate is stored before anything else happens, so that a run that is killed does not request
-// it again.
+// A process answers one Order: it reads that, writes a Challenge for each name, waits for an Answer to each, and ends
+// with a Result. History is what iwx-site remembers between orders.
 package acme
 
 import (
@@ -17,7 +12,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
 	"io"
 	"regexp"
 	"strings"
@@ -27,7 +21,7 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Order asks for a certificate.
+// Order asks for a certificate, or when to renew one.
 type Order struct {
 	Directory string `json:"directory"`         // URL of the authority's directory
 	Email     string `json:"email,omitempty"`   // for a new account
@@ -35,38 +29,66 @@ type Order struct {
 	HMAC      string `json:"hmac,omitempty"`    // its key, in base64url
 	Key       []byte `json:"key"`               // of the account, PKCS #8
 	Account   string `json:"account,omitempty"` // its URL, "" before it is registered
-	Request   []byte `json:"request"`           // PKCS #10: the names and the key of the certificate
-	Current   []byte `json:"current,omitempty"` // PEM: renew this certificate if it is time; nil: issue one
+	Request   []byte `json:"request"`           // PKCS #10: the names and the key; nil only asks when to renew Current
+	Current   []byte `json:"current,omitempty"` // DER: the certificate that this account has got before, if any
+
+	Routes    map[string]Route `json:"routes,omitempty"`    // by name
+	Resolvers []string         `json:"resolvers,omitempty"` // for the DNS providers, as HOST:PORT
+	Insist    bool             `json:"insist,omitempty"`    // ask for validation even if an Answer has an error
+}
+
+// Route says how a name is validated: by a file on the web servers if Record is "", and else by a TXT record.
+type Route struct {
+	Record   string    `json:"record,omitempty"`   // the name of that record, after any CNAME
+	Provider *Provider `json:"provider,omitempty"` // who serves it; nil for the cluster
 }
 
 // Challenge is a file that the authority requests next (RFC 8555 §8.3), or a record in DNS (§8.4).
 type Challenge struct {
-	Domain string `json:"domain"`
-	Token  string `json:"token"`         // name of the file
-	Text   string `json:"text"`          // the key authorization
-	DNS    bool   `json:"dns,omitempty"` // it is a record, for the wildcard of the domain
+	Domain string `json:"domain"` // may be a wildcard
+	Token  string `json:"token"`  // name of the file
+	Text   string `json:"text"`   // the key authorization
 }
 
-// Record returns the name and the text of the TXT record that answers the challenge.
-func (c *Challenge) Record() (name, text string) {
+// Label begins the name of the record that answers a challenge.
+const Label = "_acme-challenge."
+
+// RecordText returns the text of the TXT record that answers the challenge.
+func (c *Challenge) RecordText() string {
 	sum := sha256.Sum256([]byte(c.Text))
-	return "_acme-challenge." + c.Domain, base64.RawURLEncoding.EncodeToString(sum[:])
+	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // Answer reports whether a challenge is answered on all servers.
 type Answer struct {
 	Error string `json:"error,omitempty"` // why not
+	Hint  string `json:"hint,omitempty"`
 }
 
 // Result ends the conversation.
 type Result struct {
 	Account     string    `json:"account,omitempty"`
-	Certificate []byte    `json:"certificate,omitempty"` // PEM, with the certificates that signed it; nil: it is not time to renew
-	Next        time.Time `json:"next,omitzero"`         // when to ask again
-	Error       string    `json:"error,omitempty"`
-	AffectsAll  bool      `json:"general,omitempty"` // the next certificate would get the same error: the authority is down, or it limits us
-	Retry       time.Time `json:"retry,omitzero"`    // the authority refuses requests before this time
+	Certificate []byte    `json:"certificate,omitempty"` // PEM, with the certificates that signed it
+	Next        time.Time `json:"next,omitzero"`         // when to ask again whether to renew; if not in the future, renew now
+
+	Passed []string           `json:"passed,omitempty"` // the names that were validated
+	Failed map[string]Problem `json:"failed,omitempty"` // the names that were not
+
+	Error string    `json:"error,omitempty"` // the order failed as a whole
+	About []string  `json:"about,omitempty"` // the names that Error mentions, as a rate limit for a domain does
+	Down  bool      `json:"down,omitempty"`  // the authority does not work, so other orders would fail too
+	Retry time.Time `json:"retry,omitzero"`  // it refuses this order before that time
 }
+
+// Problem says why a name was not validated.
+type Problem struct {
+	Error   string `json:"error"`
+	Hint    string `json:"hint,omitempty"`
+	Refused bool   `json:"refused,omitempty"` // by the authority, and not just by a check of our own
+}
+
+// ProblemOf returns the problem for an error of iwx's own.
+func ProblemOf(err error) Problem { return Problem{Error: fault.Message(err), Hint: fault.HintOf(err)} }
 
 // message is a message of iwx-acme. It has one of the two.
 type message struct {
@@ -101,8 +123,11 @@ func (o *Order) Place(ctx context.Context, conn io.ReadWriteCloser, answer func(
 			return nil, broken(ctx, err)
 		}
 		if m.Result != nil {
-			text := m.Result.Error
-			m.Result.Error = strings.ToValidUTF8(text[:min(len(text), maxError)], "")
+			shorten := func(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxError)], "") }
+			m.Result.Error = shorten(m.Result.Error)
+			for name, p := range m.Result.Failed {
+				m.Result.Failed[name] = Problem{shorten(p.Error), shorten(p.Hint), p.Refused}
+			}
 			return m.Result, nil
 		}
 		if m.Challenge == nil || !tokenText().MatchString(m.Challenge.Token) || !keyText().MatchString(m.Challenge.Text) {
@@ -110,7 +135,7 @@ func (o *Order) Place(ctx context.Context, conn io.ReadWriteCloser, answer func(
 		}
 		var a Answer
 		if err := answer(ctx, m.Challenge); err != nil {
-			a.Error = fault.Message(err)
+			a = Answer{fault.Message(err), fault.HintOf(err)}
 		}
 		if err := out.Encode(a); err != nil {
 			return nil, broken(ctx, err)
@@ -141,24 +166,14 @@ func Converse(r io.Reader, w io.Writer) (*Conversation, *Order, error) {
 	return c, o, nil
 }
 
-// Present sends a challenge to iwx-site, and blocks until that reports that all servers answer it. If they
-// do not, the error is ErrUnanswered.
-func (c *Conversation) Present(ch *Challenge) error {
+// Present sends a challenge to iwx-site, and blocks until that reports whether all servers answer it.
+func (c *Conversation) Present(ch *Challenge) (a Answer, err error) {
 	if err := c.out.Encode(message{Challenge: ch}); err != nil {
-		return err
+		return a, err
 	}
-	var a Answer
-	if err := c.in.Decode(&a); err != nil {
-		return err
-	}
-	if a.Error != "" {
-		return fmt.Errorf("%w: %s", ErrUnanswered, a.Error)
-	}
-	return nil
+	err = c.in.Decode(&a)
+	return a, err
 }
-
-// ErrUnanswered is the error of Present if a server does not answer the challenge.
-var ErrUnanswered = fault.New(fault.Failed, "the certificate authority was not contacted")
 
 // End sends the result.
 func (c *Conversation) End(r *Result) error { return c.out.Encode(message{Result: r}) }
@@ -170,11 +185,4 @@ func ParseEAB(text []byte) (keyID, hmac string, err error) {
 		return "", "", fault.New(fault.Usage, "expected the key ID and the base64url HMAC key, separated by a space")
 	}
 	return string(words[0]), string(words[1]), nil
-}
-
-// Pause returns how long to wait after a number of failures in a row. Authorities allow five failures an
-// hour for a name (letsencrypt.org/docs/rate-limits).
-func Pause(failures int) time.Duration {
-	const first, most = 15 * time.Minute, 12 * time.Hour
-	return min(most, first<<min(failures-1, 10))
 }

@@ -52,7 +52,7 @@ func TestHostileAgent(t *testing.T) {
 }
 
 func TestPause(t *testing.T) {
-	for failures, want := range map[int]time.Duration{1: 15 * time.Minute, 2: 30 * time.Minute, 6: 8 * time.Hour, 7: 12 * time.Hour, 1000: 12 * time.Hour} {
+	for failures, want := range map[int]time.Duration{1: 15 * time.Minute, 2: 30 * time.Minute, 6: 8 * time.Hour, 7: 12 * time.Hour, 30: 12 * time.Hour, 1000: 24 * time.Hour} {
 		if got := Pause(failures); got != want {
 			t.Errorf("after %d failures %v, want %v", failures, got, want)
 		}

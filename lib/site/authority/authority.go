@@ -13,13 +13,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	legoacme "github.com/go-acme/lego/v5/acme"
 	"github.com/go-acme/lego/v5/acme/api"
 	"github.com/go-acme/lego/v5/certificate"
-	"github.com/go-acme/lego/v5/challenge/dns01"
 	"github.com/go-acme/lego/v5/lego"
 	legolog "github.com/go-acme/lego/v5/log"
 	"github.com/go-acme/lego/v5/registration"
@@ -34,46 +34,81 @@ type Agent struct {
 
 	talk    *acme.Conversation
 	order   *acme.Order
+	names   []string // of the order
 	key     crypto.Signer
 	account *legoacme.ExtendedAccount
-
-	answered bool // the authority is not down
+	core    *api.Core
+	result  *acme.Result
 }
 
-// Serve gets the certificate of an order from the authority, and has the challenges answered through talk.
-// It returns errors within the result. Result.AffectsAll marks those that other orders would get too: a rate
-// limit, or an authority that is down.
+// Serve answers an order, and has the challenges answered through talk. It returns errors within the result.
 func (a *Agent) Serve(ctx context.Context, talk *acme.Conversation, order *acme.Order) *acme.Result {
 	legolog.SetDefault(slog.New(slog.DiscardHandler))
-	a.talk, a.order = talk, order
-	result, err := a.carryOut(ctx)
+	a.talk, a.order, a.result = talk, order, &acme.Result{Failed: map[string]acme.Problem{}}
+	err := a.carryOut(ctx)
 	problem, refused := errors.AsType[*legoacme.ProblemDetails](err)
 	if refused && problem.Type == legoacme.AccountDoesNotExistErrorType && order.Account != "" {
 		order.Account, a.account = "", nil // the authority has deleted it: make another
-		result, err = a.carryOut(ctx)
+		err = a.carryOut(ctx)
 		problem, refused = errors.AsType[*legoacme.ProblemDetails](err)
 	}
 	switch {
 	case refused:
-		result = &acme.Result{Error: "the certificate authority refused: " + problem.Detail}
-		for _, sub := range problem.SubProblems {
-			result.Error += fmt.Sprintf("; %s: %s", sub.Identifier.Value, sub.Detail)
-		}
-		result.AffectsAll = problem.Type == legoacme.RateLimitedErrorType || problem.HTTPStatus == http.StatusTooManyRequests || problem.HTTPStatus == http.StatusServiceUnavailable
-		if problem.RetryAfter > 0 {
-			result.Retry = a.Now().Add(problem.RetryAfter)
-		}
-	case err != nil:
-		text := err.Error()
-		if at := strings.Index(text, acme.ErrUnanswered.Error()); at >= 0 { // lego puts its own words around it
-			text = strings.TrimRight(text[at:], "]")
-		}
-		result = &acme.Result{Error: text, AffectsAll: !a.answered}
+		a.blame(problem)
+	case err != nil && !errors.Is(err, errNames):
+		a.result.Error, a.result.Down = err.Error(), true
 	}
 	if a.account != nil {
-		result.Account = a.account.Location
+		a.result.Account = a.account.Location
 	}
-	return result
+	return a.result
+}
+
+// blame records the authority's refusal of an order, for the names that have caused it if that is known. A rate limit
+// never counts as the authority being down: ACME does not say whether it applies to other orders.
+func (a *Agent) blame(problem *legoacme.ProblemDetails) {
+	r := a.result
+	if problem.Type != legoacme.RateLimitedErrorType && problem.HTTPStatus < http.StatusTooManyRequests {
+		for _, name := range a.names {
+			at := slices.IndexFunc(problem.SubProblems, func(sub legoacme.SubProblem) bool { return sub.Identifier.Value == name })
+			if at >= 0 {
+				r.Failed[name] = refusal(name, problem.SubProblems[at].Type, problem.SubProblems[at].Detail)
+			} else if problem.SubProblems == nil && slices.Contains(words(problem.Detail), name) { // Let's Encrypt does that for a single name.
+				r.Failed[name] = refusal(name, problem.Type, problem.Detail)
+			}
+		}
+		if len(r.Failed) > 0 {
+			return
+		}
+	}
+	r.Error, r.Down = "the certificate authority refused: "+problem.Detail, problem.HTTPStatus >= http.StatusInternalServerError
+	for _, name := range a.names {
+		if slices.ContainsFunc(words(problem.Detail), func(w string) bool { return strings.HasSuffix("."+name, "."+w) }) {
+			r.About = append(r.About, name)
+		}
+	}
+	if problem.RetryAfter > 0 {
+		r.Retry = a.Now().Add(problem.RetryAfter)
+	}
+}
+
+// words returns what looks like a domain in a text.
+func words(text string) (list []string) {
+	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \n\"',;:()[]", r) }) {
+		if word = strings.TrimSuffix(word, "."); strings.Contains(word, ".") {
+			list = append(list, word)
+		}
+	}
+	return list
+}
+
+// refusal returns the problem of a name that the authority has refused.
+func refusal(name, kind, detail string) acme.Problem {
+	p := acme.Problem{Error: "the certificate authority refused: " + detail, Refused: true}
+	if kind == legoacme.CaaErrorType {
+		p.Hint = "allow the authority in the CAA records of the name or a domain above it; to see them: dig CAA " + strings.TrimPrefix(name, "*.")
+	}
+	return p
 }
 
 // GetEmail, GetRegistration and GetPrivateKey implement registration.User.
@@ -81,97 +116,76 @@ func (a *Agent) GetEmail() string                           { return a.order.Ema
 func (a *Agent) GetRegistration() *legoacme.ExtendedAccount { return a.account }
 func (a *Agent) GetPrivateKey() crypto.Signer               { return a.key }
 
-// carryOut registers an account if the order has none, and gets the certificate. If the order has a current
-// certificate that is not due for renewal, it returns only the time at which to ask again.
-func (a *Agent) carryOut(ctx context.Context) (*acme.Result, error) {
+// carryOut fills in the result: when to renew the current certificate, or a new one.
+func (a *Agent) carryOut(ctx context.Context) error {
 	key, err := x509.ParsePKCS8PrivateKey(a.order.Key)
 	if err != nil {
-		return nil, err
-	}
-	request, err := x509.ParseCertificateRequest(a.order.Request)
-	if err != nil {
-		return nil, err
+		return err
 	}
 	a.key = key.(crypto.Signer)
 	if a.order.Account != "" {
 		a.account = &legoacme.ExtendedAccount{Location: a.order.Account}
 	}
-	config := lego.NewConfig(a)
-	config.CADirURL, config.UserAgent = a.order.Directory, a.UserAgent
-	config.HTTPClient.Transport = prompt{config.HTTPClient.Transport}
-	client, err := lego.NewClient(config) // gets the directory
-	if err != nil {
-		return nil, fmt.Errorf("the certificate authority is not responding: %w", err)
+	if a.core, err = api.New(lego.NewConfig(a).HTTPClient, a.UserAgent, a.order.Directory, a.order.Account, a.key); err != nil {
+		return fmt.Errorf("the certificate authority is not responding: %v", err)
 	}
-	a.answered = true
+	certifier := certificate.NewCertifier(a.core, a, certificate.CertifierOptions{})
 
-	// Ask first whether it is time to renew the present certificate. The order names the certificate that
-	// it replaces (RFC 9773 §5), if this account has one from this authority: others are refused.
+	// The order names the certificate that it replaces (RFC 9773 §5), if the authority knows that: others are refused.
 	replaces := ""
-	if block, _ := pem.Decode(a.order.Current); block != nil {
-		current, err := x509.ParseCertificate(block.Bytes)
+	if a.order.Current != nil {
+		current, err := x509.ParseCertificate(a.order.Current)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		info, err := client.Certificate.GetRenewalInfo(ctx, current)
+		info, err := certifier.GetRenewalInfo(ctx, current)
 		if err != nil {
 			info = nil // renew by the certificate's life alone
 		}
-		if next := renewAt(current, info, a.Now()); next.After(a.Now()) {
-			return &acme.Result{Next: next}, nil
+		if a.order.Request == nil {
+			a.result.Next = renewAt(current, info, a.Now())
+			return nil
 		}
 		if info != nil && a.account != nil {
-			if replaces, err = api.MakeARICertID(current); err != nil {
-				return nil, err
-			}
+			replaces, _ = api.MakeARICertID(current) // GetRenewalInfo has done the same
 		}
 	}
-
-	// Register an account. For a key that has one, the authority returns that.
-	if a.account == nil && a.order.KeyID == "" {
-		a.account, err = client.Registration.Register(ctx, registration.RegisterOptions{TermsOfServiceAgreed: true})
-	} else if a.account == nil {
-		a.account, err = client.Registration.RegisterWithExternalAccountBinding(ctx, registration.RegisterEABOptions{
-			TermsOfServiceAgreed: true, Kid: a.order.KeyID, HmacEncoded: a.order.HMAC,
-		})
-	}
+	request, err := x509.ParseCertificateRequest(a.order.Request)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := client.Challenge.SetHTTP01Provider(a); err != nil {
-		return nil, err
+	a.names = request.DNSNames
+	if err := a.register(ctx); err != nil {
+		return err
 	}
-	// lego need not look for the record in DNS: Present returns when all name servers have it.
-	noPreCheck := func(context.Context, string, string, string, dns01.PreCheckFunc) (bool, error) { return true, nil }
-	if err := client.Challenge.SetDNS01Provider(byDNS{a}, dns01.WrapPreCheck(noPreCheck)); err != nil { // for wildcards
-		return nil, err
-	}
-	issued, err := client.Certificate.ObtainForCSR(ctx, certificate.ObtainForCSRRequest{CSR: request, Bundle: true, ReplacesCertID: replaces})
+	issued, err := certifier.ObtainForCSR(ctx, certificate.ObtainForCSRRequest{CSR: request, Bundle: true, ReplacesCertID: replaces})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	block, _ := pem.Decode(issued.Certificate)
 	if block == nil {
-		return nil, errors.New("the certificate authority sent no certificate")
+		return errors.New("the certificate authority sent no certificate")
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return &acme.Result{Certificate: issued.Certificate, Next: a.Now().Add(min(askEvery, lifeOf(leaf)/10))}, nil
+	a.result.Certificate, a.result.Next = issued.Certificate, a.Now().Add(min(askEvery, lifeOf(leaf)/10))
+	return nil
 }
 
-// prompt has lego poll again after a second if the authority does not say when; lego would wait for
-// five.
-type prompt struct{ http.RoundTripper }
-
-// RoundTrip implements http.RoundTripper.
-func (p prompt) RoundTrip(request *http.Request) (*http.Response, error) {
-	response, err := p.RoundTripper.RoundTrip(request)
-	if err == nil && request.Method == http.MethodPost && response.StatusCode < http.StatusBadRequest && response.Header.Get("Retry-After") == "" {
-		response.Header.Set("Retry-After", "1")
+// register creates an account if the order has none. For a key that has one, the authority returns that.
+func (a *Agent) register(ctx context.Context) (err error) {
+	switch registrar := registration.NewRegistrar(a.core, a); {
+	case a.account != nil:
+	case a.order.KeyID == "":
+		a.account, err = registrar.Register(ctx, registration.RegisterOptions{TermsOfServiceAgreed: true})
+	default:
+		a.account, err = registrar.RegisterWithExternalAccountBinding(ctx, registration.RegisterEABOptions{
+			TermsOfServiceAgreed: true, Kid: a.order.KeyID, HmacEncoded: a.order.HMAC,
+		})
 	}
-	return response, err
+	return err
 }
 
 // How often to ask the authority whether to renew: by default, and at least and at most where it says how
@@ -209,22 +223,3 @@ func renewAt(current *x509.Certificate, info *certificate.RenewalInfo, now time.
 }
 
 func lifeOf(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) }
-
-// Present implements challenge.Provider.
-func (a *Agent) Present(_ context.Context, domain, token, text string) error {
-	return a.talk.Present(&acme.Challenge{Domain: domain, Token: token, Text: text})
-}
-
-// CleanUp implements challenge.Provider. iwx-site removes files and records when the conversation ends.
-func (*Agent) CleanUp(context.Context, string, string, string) error { return nil }
-
-// byDNS answers challenges by DNS.
-type byDNS struct{ *Agent }
-
-// Present implements challenge.Provider. All name servers have the record when it returns.
-func (b byDNS) Present(_ context.Context, domain, token, text string) error {
-	return b.talk.Present(&acme.Challenge{Domain: domain, Token: token, Text: text, DNS: true})
-}
-
-// Timeout implements challenge.ProviderTimeout: lego need not wait for the record.
-func (byDNS) Timeout() (timeout, interval time.Duration) { return time.Minute, time.Millisecond }

@@ -83,15 +83,30 @@ func TestRefusals(t *testing.T) {
 	}{
 		{
 			429, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many new orders"}`, "7200",
-			acme.Result{Error: "the certificate authority refused: too many new orders", AffectsAll: true, Retry: now.Add(2 * time.Hour)},
+			acme.Result{Error: "the certificate authority refused: too many new orders", Retry: now.Add(2 * time.Hour)},
+		},
+		{
+			429, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many for \"a.example\", see https://ca.example/limits"}`, "",
+			acme.Result{Error: `the certificate authority refused: too many for "a.example", see https://ca.example/limits`, About: []string{"a.example"}},
+		},
+		{
+			400, `{"type": "urn:ietf:params:acme:error:rejectedIdentifier", "detail": "not for \"a.example\": policy"}`, "",
+			acme.Result{Failed: map[string]acme.Problem{"a.example": {Error: `the certificate authority refused: not for "a.example": policy`, Refused: true}}},
+		},
+		{
+			403, `{"type": "urn:ietf:params:acme:error:caa", "detail": "CAA record for a.example prevents issuance"}`, "",
+			acme.Result{Failed: map[string]acme.Problem{"a.example": {
+				Error: "the certificate authority refused: CAA record for a.example prevents issuance", Refused: true,
+				Hint: "allow the authority in the CAA records of the name or a domain above it; to see them: dig CAA a.example",
+			}}},
 		},
 		{
 			503, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "Service busy; retry later."}`, "",
-			acme.Result{Error: "the certificate authority refused: Service busy; retry later.", AffectsAll: true},
+			acme.Result{Error: "the certificate authority refused: Service busy; retry later.", Down: true},
 		},
 		{
 			400, `{"type": "urn:ietf:params:acme:error:rejectedIdentifier", "detail": "no", "subproblems": [{"detail": "policy", "identifier": {"type": "dns", "value": "a.example"}}]}`, "",
-			acme.Result{Error: "the certificate authority refused: no; a.example: policy"},
+			acme.Result{Failed: map[string]acme.Problem{"a.example": {Error: "the certificate authority refused: policy", Refused: true}}},
 		},
 	} {
 		order := orderFor(t, refusing(t, tt.status, tt.problem, tt.retry))
@@ -113,7 +128,7 @@ func TestRefusals(t *testing.T) {
 func TestAuthorityIsDown(t *testing.T) {
 	order := orderFor(t, "https://127.0.0.1:1/directory")
 	got := (&Agent{Now: time.Now}).Serve(t.Context(), nil, order)
-	if !strings.HasPrefix(got.Error, "the certificate authority is not responding: ") || !strings.Contains(got.Error, "connection refused") || !got.AffectsAll {
+	if !strings.HasPrefix(got.Error, "the certificate authority is not responding: ") || !strings.Contains(got.Error, "connection refused") || !got.Down {
 		t.Errorf("got %+v", *got)
 	}
 }

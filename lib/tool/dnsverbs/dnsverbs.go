@@ -2,6 +2,8 @@
 package dnsverbs
 
 import (
+	"slices"
+
 	"iwx/lib/cli"
 	"iwx/lib/desired"
 	"iwx/lib/dns"
@@ -86,6 +88,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 			{Name: "site", Value: func(z dns.Zone) any { return !z.Imported }},
 			{Name: "changed", Value: func(z dns.Zone) any { return len(z.Sets) }},
 			{Name: "hosts", Value: func(z dns.Zone) any { return z.Hosts }, OmitIfEmpty: true, Truncate: true},
+			{Name: "signed", Value: func(z dns.Zone) any { return z.Key != nil }, Detail: !slices.ContainsFunc(z.List, func(z dns.Zone) bool { return z.Key != nil })},
 		}}.Write(c, v.Output, z.List)
 	}
 
@@ -120,7 +123,7 @@ type exportVerb struct {
 	Zone string `arg:"" complete:"zone" help:"Zone name."`
 }
 
-// Run prints the zone file. Its serial is the time, which is above that of the served zone.
+// Run prints the zone file. Its serial follows from the time, and so is above that of the served zone.
 func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	z, err := zones.Read(c, server)
 	if err != nil {
@@ -134,7 +137,7 @@ func (v *exportVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	return c.PrintFile(text(uint32(c.Now().Unix())))
+	return c.PrintFile(text(uint32(c.Now().Unix()) + zone.Shift))
 }
 
 type adoptVerb struct {

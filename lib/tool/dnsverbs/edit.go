@@ -2,6 +2,7 @@ package dnsverbs
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"iwx/lib/cli"
@@ -136,6 +137,11 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 		if err != nil {
 			return err
 		}
+		if differs && done == "added" {
+			if err := z.SettleMX(c, zone, r); err != nil {
+				return err
+			}
+		}
 		if differs {
 			changed = append(changed, r)
 		} else {
@@ -178,6 +184,11 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Notef("zone %s has no changes to revert; it is deleted with its site", zone.Name)
 			return nil
 		}
+		if zone.Imported && !zone.IsSite {
+			if err := zones.CheckDispensable(c, server, zone.Name); err != nil {
+				return err
+			}
+		}
 		if err := c.Confirm(v.Yes.Yes, "delete %s?", what); err != nil {
 			return err
 		}
@@ -213,6 +224,10 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	c.Notef("deleted %s of %s", human.Count(n, "record", "records"), phrase(r, zone.Name))
+	isAddress := func(s dns.Set) bool { return s.Name == r.Name && (s.Type == "A" || s.Type == "AAAA") && !s.Custom }
+	if after, _ := zone.Compose(z.Defaults); slices.ContainsFunc(after, isAddress) && !slices.ContainsFunc(before, isAddress) {
+		c.Notef("%s belongs to a site, so it now points to the cluster", phrase(dns.Record{Key: dns.Key{Name: r.Name}}, zone.Name))
+	}
 	return warnOfMistakes(c, z, zone, before)
 }
 

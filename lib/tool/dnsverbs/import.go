@@ -1,14 +1,18 @@
 package dnsverbs
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/dns"
+	"iwx/lib/dns/lookup"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
@@ -46,7 +50,9 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	former := *zone
+	zone.IsSite = replaces && slices.Contains(zone.SiteNames(), dns.Apex)
 	zone.Imported, zone.Kept, zone.Sets = true, false, file.Sets
+	zone.FollowSerial(file.Serial, c.Now())
 	after, err := zone.Compose(z.Defaults)
 	if err != nil {
 		return err
@@ -70,6 +76,9 @@ func (v *importVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	noteImported(c, file)
+	if zone.Key == nil {
+		warnIfSigned(c, server, file)
+	}
 	for _, warning := range append(warnings, former.Lost(z.Defaults, before, after)...) {
 		c.Warnf("%s", warning)
 	}
@@ -97,8 +106,7 @@ func problems(file *dns.File, records []dns.Set) (warnings []string, err error) 
 	return warnings, wrong.Join()
 }
 
-// noteImported prints how many records were imported, and which were left out and why. It warns if the zone
-// was signed.
+// noteImported prints how many records were imported, and which were left out and why.
 func noteImported(c *cli.Context, file *dns.File) {
 	records := 0
 	for i := range file.Sets {
@@ -116,9 +124,15 @@ func noteImported(c *cli.Context, file *dns.File) {
 		}
 		c.Notef("skipped: %s: %s", strings.Join(list, ", "), l.Why)
 	}
-	if file.Signed {
+}
+
+// warnIfSigned warns if resolvers may expect signatures for a zone that has none here.
+func warnIfSigned(c *cli.Context, server *local.Server, file *dns.File) {
+	ctx, cancel := context.WithTimeout(c, 5*time.Second)
+	defer cancel()
+	if records, _, err := lookup.New(server.Root).DS(ctx, file.Zone); records != nil || err != nil && file.Signed {
 		c.Warnf("zone %s was signed but is now served unsigned: validating resolvers will reject it while the parent zone has a DS record for it", file.Zone)
-		c.Notef("hint: check with dig +short %s DS, and ask the registrar to remove any records that it lists", file.Zone)
+		c.Hint("before its name servers or its parent lead here, run iwx-dns sign " + file.Zone + ", and follow DNSSEC in iwx-dns(8)")
 	}
 }
 

@@ -68,8 +68,10 @@ func (m *mailboxes) addRecords(c *cli.Context, domain string, sendOnly bool) err
 	if err != nil {
 		return err
 	}
-	if r := lacks.MX; r != nil {
-		warnForeignMX(c, domain, lacks.ForeignMX, fmt.Sprintf("iwx-dns edit %s %s MX %s", zone.Name, r.Name, r.Data))
+	if lacks.MX != nil {
+		warnForeignMX(c, domain, lacks.ForeignMX, "iwx-dns point "+zone.Name+" --mail")
+	} else if lacks.ForeignHost != nil {
+		c.Warnf("these records still point elsewhere: %s; when the mailboxes are ready: iwx-dns point %s --mail", strings.Join(lacks.ForeignHost, ", "), zone.Name)
 	}
 	if lacks.SPF != nil {
 		c.Warnf("the SPF record of %s may not allow this cluster: add%s to it", domain, terms)

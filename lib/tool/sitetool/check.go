@@ -66,7 +66,7 @@ func (v *checkVerb) Run(c *cli.Context) error {
 	}
 	for _, note := range conditions {
 		if note.Advice && v.Human() {
-			c.Notef("%s; to apply them: %s", note.Detail, note.Hint)
+			c.Notef("%s; %s", note.Detail, note.Hint)
 		}
 	}
 	if domain != "" && server.IsManager() && v.Human() {

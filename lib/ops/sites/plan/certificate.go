@@ -11,7 +11,6 @@ import (
 
 	"iwx/lib/dns/bind"
 	"iwx/lib/ops/sites"
-	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -84,22 +83,19 @@ func (p *Plan) setAuthority(s *site.Site) error {
 	return p.checkWildcards(s)
 }
 
-// checkWildcards fails if the site has a wildcard alias and iwx does not serve its zone: the certificate
-// authority validates a wildcard by a DNS record.
+// checkWildcards fails if the site has a wildcard alias, and iwx can create no DNS record for it: that is how the
+// certificate authority validates a wildcard.
 func (p *Plan) checkWildcards(s *site.Site) error {
 	i := slices.IndexFunc(s.Aliases, func(name string) bool { return strings.HasPrefix(name, site.Wildcard) })
-	if i < 0 {
+	if i < 0 || p.editor.Config.DNS.Provider != "none" && bind.Find(p.editor.Root, nil) != nil {
 		return nil
 	}
-	if p.editor.Config.DNS.Provider == "none" || bind.Find(p.editor.Root, nil) == nil {
-		return fault.Hint(fault.New(fault.Failed, "site %s: %s must be validated through a DNS record, but iwx serves no zones here", s.Domain, s.Aliases[i]),
-			"install BIND on the manager (%s), or use your own certificate: --tls-cert FILE --tls-key FILE", host.FamilyOf("").Install(host.BIND))
-	}
-	z, err := zones.Read(p.ctx, p.editor.Server)
-	if err != nil {
+	if providers, err := p.editor.Store.DNSProviders(p.ctx); err != nil || len(providers) > 0 { // A CNAME may lead to any of them.
 		return err
 	}
-	return z.CheckOurs(p.ctx, strings.TrimPrefix(s.Aliases[i], site.Wildcard))
+	return fault.Hint(fault.New(fault.Failed, "site %s: %s must be validated through a DNS record, but iwx serves no zones here", s.Domain, s.Aliases[i]),
+		"install BIND on the manager (%s), or use your own certificate: --tls-cert FILE --tls-key FILE\nor give iwx access to the DNS provider: iwx-dns provider set cloudflare|PROGRAM %s",
+		host.FamilyOf("").Install(host.BIND), strings.TrimPrefix(s.Aliases[i], site.Wildcard))
 }
 
 // CheckStored fails if web servers would refuse the stored certificate of a site, which an earlier version of

@@ -13,8 +13,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -23,7 +23,6 @@ import (
 	"iwx/lib/dns/bind"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
-	"iwx/lib/site"
 	"iwx/lib/site/acme"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/daemon"
@@ -39,7 +38,8 @@ const agentUser = "iwx-acme"
 type agent struct {
 	io.ReadCloser
 	io.WriteCloser
-	cmd *exec.Cmd
+	cmd  *exec.Cmd
+	wait sync.Once // A second Wait at the same time would never return.
 }
 
 // startAgent starts iwx-acme as an unprivileged user, with pipes for its input and output. It passes on only
@@ -50,7 +50,7 @@ func startAgent(ctx context.Context, server *local.Server, stderr io.Writer) (*a
 		return nil, err
 	}
 	a := &agent{cmd: command.New(ctx, filepath.Join(dir, "iwx-acme"))}
-	a.cmd.Dir, a.cmd.Env, a.cmd.Stderr = "/", []string{"LEGO_DISABLE_CNAME_SUPPORT=true"}, stderr // the record is in our zone
+	a.cmd.Dir, a.cmd.Env, a.cmd.Stderr = "/", []string{}, stderr
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"} {
 		if value, set := os.LookupEnv(name); set {
 			a.cmd.Env = append(a.cmd.Env, name+"="+value)
@@ -75,7 +75,7 @@ func startAgent(ctx context.Context, server *local.Server, stderr io.Writer) (*a
 // Close ends the process.
 func (a *agent) Close() error {
 	err := errors.Join(a.WriteCloser.Close(), a.cmd.Process.Kill())
-	_ = a.cmd.Wait() // it was killed
+	a.wait.Do(func() { _ = a.cmd.Wait() }) // it was killed
 	return err
 }
 
@@ -193,14 +193,10 @@ func probeCertificate(ctx context.Context, addr netip.Addr, domain string, der [
 	return "", nil
 }
 
-// answerByDNS answers the authority's challenge for a wildcard: when it returns, all name servers have the
-// record.
-func (r *renewal) answerByDNS(ctx context.Context, s *site.Site, ch *acme.Challenge) error {
-	if !slices.Contains(s.Aliases, site.Wildcard+ch.Domain) {
-		return fault.New(fault.Failed, "the certificate authority asked for %q, which is not a wildcard of the site", ch.Domain)
-	}
-	name, text := ch.Record()
-	if err := r.Store.AddACMERecord(ctx, s.Domain, name, text); err != nil {
+// answerByDNS adds a TXT record for the site of that domain to the cluster's zones, and waits until all name servers
+// have it.
+func (r *renewal) answerByDNS(ctx context.Context, domain, name, text string) error {
+	if err := r.Store.AddACMERecord(ctx, domain, name, text); err != nil {
 		return err
 	}
 	if err := r.serveZones(ctx, r.Now); err != nil {

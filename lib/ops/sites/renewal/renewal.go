@@ -1,14 +1,14 @@
 // Package renewal has a certificate authority issue the certificates of sites, and gives them to all servers. iwx-acme talks
 // to the authority, by package acme. Each new certificate is a change of the sites.
+//
+// iwx-queued runs iwx-site renew when a certificate is due. attempt.go decides what to order, route.go how each name is
+// validated, and order.go carries it out. A new certificate is stored before anything else happens, so that a run that
+// is killed does not request it again.
 package renewal
 
 import (
 	"cmp"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"net/netip"
@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,7 +27,6 @@ import (
 	"iwx/lib/site"
 	"iwx/lib/site/acme"
 	"iwx/lib/state"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/daemon"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
@@ -46,7 +46,7 @@ const (
 // Due does the periodic work for sites. It finishes deletions that had to wait, as for Redis or a node that was
 // down, and renews the certificates that are due. Repeating it is safe.
 func Due(ctx context.Context, server *local.Server) error {
-	due, err := server.Store.ACMEDue(ctx, server.Now())
+	due, err := server.Store.ACMEDue(ctx, server.Config.ACME.Directory, server.Now())
 	if err != nil {
 		return err
 	}
@@ -63,16 +63,18 @@ func Due(ctx context.Context, server *local.Server) error {
 			editor.Unlock()
 		}
 	}
-	return errors.Join(err, Renew(ctx, server, due, WhenDue))
+	return errors.Join(err, renew(&renewal{Server: server, ctx: ctx, onlyNews: true}, due))
 }
 
 // renewal renews certificates.
 type renewal struct {
 	*local.Server
-	ctx     context.Context
-	urgency Urgency
-	refused atomic.Int32                // how many certificates in a row have got a general error
-	refusal atomic.Pointer[acme.Result] // the last one
+	ctx      context.Context
+	urgency  Urgency
+	onlyNews bool // do not repeat the errors of earlier runs
+	router   func() (*router, error)
+	outages  atomic.Int32                // how many orders in a row have found the authority down
+	outage   atomic.Pointer[acme.Result] // the last one
 }
 
 // certificate is the certificate of one site in a renewal.
@@ -86,9 +88,15 @@ type certificate struct {
 // Renew has the authority issue the certificates of sites, and gives them to all servers. A failure of
 // one site does not stop the others. Repeating it is safe.
 func Renew(ctx context.Context, server *local.Server, domains []string, urgency Urgency) error {
+	return renew(&renewal{Server: server, ctx: ctx, urgency: urgency}, domains)
+}
+
+func renew(r *renewal, domains []string) error {
 	if len(domains) == 0 {
 		return nil
 	}
+	ctx, server := r.ctx, r.Server
+	r.router = sync.OnceValues(r.newRouter)
 	// A certificate that cannot be stored would be asked for again, up to the authority's limits.
 	if err := server.Store.MayAppend(ctx); err != nil {
 		return err
@@ -113,7 +121,6 @@ func Renew(ctx context.Context, server *local.Server, domains []string, urgency 
 	})
 
 	// Ask for several at the same time.
-	r := &renewal{Server: server, ctx: ctx, urgency: urgency}
 	todo, done := make(chan string, len(domains)), make(chan *certificate, len(domains))
 	for _, domain := range domains {
 		todo <- domain
@@ -142,7 +149,11 @@ func Renew(ctx context.Context, server *local.Server, domains []string, urgency 
 		r.install(batch)
 		for _, cert := range batch {
 			if cert.err != nil {
-				wrong.Add(fault.Errorf("certificate of %s: %w", cert.Domain, cert.err))
+				err := fault.Errorf("certificate of %s: %w", cert.Domain, cert.err)
+				if cert.Failures > 0 {
+					err = fault.Hint(err, "%siwx-queued will retry; to retry now: iwx-site renew %s", cert.Hints(), cert.Domain)
+				}
+				wrong.Add(err)
 			}
 			if cert.lock != nil {
 				cert.lock.Close()
@@ -178,21 +189,11 @@ func (r *renewal) renewOne(domain string) *certificate {
 	if cert.ACMECertificate, cert.err = r.Store.ACMECertificate(r.ctx, domain); cert.err != nil {
 		return cert
 	}
-	now := r.Now()
-	tooEarly := cert.Waits(row.Aliases, now)
-	cert.Aliases = row.Aliases
-	if cert.PEM != nil {
-		cert.pair, _ = site.ParsePair(cert.PEM, cert.PEM, row.Names(), now) // nil: it has expired, or is for other names
-	}
-	switch {
-	// Unless it is urgent, wait for the time of the next try: keep a valid certificate, or repeat the last
-	// error.
-	case r.urgency > WhenDue:
-	case cert.pair != nil && tooEarly:
-		return cert
-	case cert.Failures > 0 && tooEarly:
-		cert.err = errors.New(cert.Error)
-		return cert
+	var installed []byte
+	if row.Certificate != "" {
+		if installed, cert.err = r.Store.SiteCertificate(r.ctx, row.Certificate); cert.err != nil {
+			return cert
+		}
 	}
 
 	// Go on for a moment after r.ctx ends: a certificate that the authority is about to issue would be
@@ -201,185 +202,24 @@ func (r *renewal) renewOne(domain string) *certificate {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.ctx))
 	defer cancel()
 	defer context.AfterFunc(r.ctx, func() { time.AfterFunc(grace, cancel) })()
-	result, err := r.ask(ctx, row, cert.pair)
-	now = r.Now()
-	if err == nil {
-		err = cert.recordAnswer(result, row.Names(), now)
-	}
-	if ctx.Err() != nil {
-		cert.err = ctx.Err()
+	a := &attempt{certificate: cert, world: &orders{renewal: r, ctx: ctx, site: &row.Site}, names: row.Names(), directory: r.Config.ACME.Directory, urgency: r.urgency, now: r.Now}
+	a.chooseCurrent(installed, row.Certificate)
+	if r.urgency == WhenDue && a.current != nil && !a.foreign && a.Failures == 0 && a.Waits(row.Aliases, a.directory, r.Now()) {
 		return cert
 	}
-	if err != nil {
-		cert.fail(err, now)
-		if result != nil && result.Retry.After(cert.Next) {
-			cert.Next = result.Retry
-		}
+	last := cert.Digest
+	if a.run(); ctx.Err() != nil {
+		cert.pair, cert.err = nil, ctx.Err()
+		return cert
 	}
-	if latest := now.Add(state.ACMELongest); cert.Next.After(latest) {
-		cert.Next = latest
+	if cert.Digest != last {
+		cert.Replaced = row.Certificate
+	}
+	if r.onlyNews && !a.acted {
+		cert.err = nil
 	}
 	cert.err = errors.Join(cert.err, r.Store.SaveACMECertificate(ctx, &cert.ACMECertificate))
 	return cert
-}
-
-// recordAnswer records the authority's answer: the new certificate, if there is one, and when to ask again.
-// It fails if the answer is an error, or the certificate is not valid for the names.
-func (cert *certificate) recordAnswer(result *issued, names []string, now time.Time) error {
-	if result.Error != "" {
-		return errors.New(result.Error)
-	}
-	if result.Certificate != nil {
-		pair, err := site.ParsePair(result.Certificate, result.key, names, now)
-		if err != nil {
-			return fault.Errorf("the certificate authority issued an unusable certificate: %w", err)
-		}
-		cert.pair, cert.PEM, cert.Digest = pair, pair.PEM, pair.Digest
-	}
-	cert.Next, cert.Failures, cert.Error = result.Next, 0, ""
-	return nil
-}
-
-// fail records a failure.
-func (cert *certificate) fail(err error, now time.Time) {
-	cert.Failures++
-	cert.err, cert.Error, cert.Next = err, fault.Message(err), now.Add(acme.Pause(cert.Failures))
-}
-
-// issued is the authority's answer, and the key of the certificate.
-type issued struct {
-	*acme.Result
-	key []byte // PEM
-}
-
-// ask orders a certificate with a new key for a site. If the site has a valid certificate, current, the
-// authority is first asked whether to renew it, and the result may have none. ask saves the ACME account too.
-func (r *renewal) ask(ctx context.Context, row *state.SiteRow, current *site.Pair) (*issued, error) {
-	// After several general errors in a row, repeat the last one without asking. They mean a rate limit of the
-	// account, which more requests would prolong, or an authority that is down, which costs 30 s each time.
-	const maxRefusals = 3
-	if r.refused.Load() >= maxRefusals {
-		return &issued{Result: r.refusal.Load()}, nil
-	}
-	keyDER, err := newKey()
-	if err != nil {
-		return nil, err
-	}
-	key, err := x509.ParsePKCS8PrivateKey(keyDER)
-	if err != nil {
-		return nil, err
-	}
-	order := &acme.Order{Directory: r.Config.ACME.Directory, Email: r.Config.ACME.Email}
-	if order.Request, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{DNSNames: site.CertificateNames(row.Names())}, key); err != nil {
-		return nil, err
-	}
-	if current != nil && r.urgency < Anew {
-		order.Current = current.PEM[:strings.Index(string(current.PEM), "-----BEGIN PRIVATE KEY")]
-	}
-	if order.Key, order.Account, err = r.Store.ACMEAccount(ctx, order.Directory, newKey); err != nil {
-		return nil, err
-	}
-	// Fail now if the disk is full, and not when there is a certificate to store.
-	if err = r.Store.SaveACMEAccount(ctx, order.Directory, order.Account); err != nil {
-		return nil, err
-	}
-	if order.Account == "" && r.Config.ACME.EAB != "" {
-		text, err := input.ReadFile(ctx, filepath.Join(r.Root, r.Config.ACME.EAB), 1<<20)
-		if err == nil {
-			order.KeyID, order.HMAC, err = acme.ParseEAB(input.Text(text))
-		}
-		if err != nil {
-			return nil, fault.Errorf("acme.eab, %s: %w", r.Config.ACME.EAB, err)
-		}
-	}
-	result, err := r.placeOrder(ctx, row, order)
-	if err != nil {
-		return nil, err
-	}
-	if result.Account != order.Account && result.Account != "" {
-		err = r.Store.SaveACMEAccount(ctx, order.Directory, result.Account)
-	}
-	if result.AffectsAll {
-		r.refusal.Store(result)
-		r.refused.Add(1)
-	} else {
-		r.refused.Store(0)
-	}
-	return &issued{result, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})}, err
-}
-
-// newKey returns a new key in PKCS #8.
-func newKey() ([]byte, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	return x509.MarshalPKCS8PrivateKey(key)
-}
-
-// placeOrder has the program iwx-acme carry out an ACME order. It answers the authority's challenges with a
-// file on the share or a DNS record, waits until all servers serve the answer, and removes the answers at the
-// end.
-func (r *renewal) placeOrder(ctx context.Context, row *state.SiteRow, order *acme.Order) (*acme.Result, error) {
-	const limit, answerLimit = 10 * time.Minute, 2 * time.Minute // a new site has to reach the nodes first
-	ctx, cancel := fault.WithTimeout(ctx, limit, "asking "+order.Directory)
-	defer cancel()
-	if order.Current == nil {
-		// The authority looks up the names of a new site, whose zone iwx-queued may not have served yet.
-		// If BIND fails here, the names can still be in DNS elsewhere.
-		if err := r.serveZones(ctx, r.Now); err != nil {
-			r.Warnf("the zone of %s may not be served yet: %v", row.Domain, err)
-		}
-	}
-	var stderr strings.Builder
-	defer func() {
-		for line := range strings.Lines(stderr.String()) {
-			r.Notef("%s", line)
-		}
-	}()
-	agent, err := startAgent(ctx, r.Server, &stderr)
-	if err != nil {
-		return nil, err
-	}
-	defer agent.Close()
-	var files []string
-	defer func() {
-		const limit = 10 * time.Second
-		later, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
-		defer cancel()
-		_ = onShare(later, func() error { // if it fails, a later run does it
-			for _, file := range files {
-				_ = os.Remove(file)
-			}
-			return nil
-		})
-		if err := r.removeChallengeRecords(ctx, row.Domain, r.Now); err != nil {
-			r.Warnf("the ACME challenge records for %s will remain in DNS for a while: %v", row.Domain, err)
-		}
-	}()
-	result, err := order.Place(ctx, agent, func(ctx context.Context, ch *acme.Challenge) error {
-		ctx, cancel := context.WithTimeout(ctx, answerLimit)
-		defer cancel()
-		if ch.DNS {
-			return r.answerByDNS(ctx, &row.Site, ch)
-		}
-		if !slices.Contains(row.Names(), ch.Domain) {
-			return fault.New(fault.Failed, "the certificate authority asked for %q, which is not one of the site's names", ch.Domain)
-		}
-		file := filepath.Join(r.Root, row.Challenges, ch.Token)
-		files = append(files, file)
-		err := onShare(ctx, func() error {
-			if err := atomicfile.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-				return err
-			}
-			return atomicfile.Write(file, []byte(ch.Text), 0o644)
-		})
-		if err != nil {
-			return err
-		}
-		return r.awaitServers(ctx, "web server", nil, probeChallenge(ch))
-	})
-	return result, fault.ExplainTimeout(ctx, err)
 }
 
 // install gives the certificates to their sites on all servers, in one change. If that fails, it tries each
@@ -399,7 +239,12 @@ func (r *renewal) install(batch []*certificate) {
 		}
 		return
 	}
-	batch[0].fail(err, r.Now())
+	a := &attempt{certificate: batch[0], now: r.Now}
+	if a.Failed == nil {
+		a.Failed = map[string]acme.Failure{}
+	}
+	a.fail(acme.WholeOrder, acme.ProblemOf(err), time.Time{}, sight{})
+	a.schedule()
 	batch[0].err = errors.Join(err, r.Store.SaveACMECertificate(r.ctx, &batch[0].ACMECertificate))
 }
 
@@ -503,5 +348,5 @@ func Await(c context.Context, server *local.Server, specs []site.Spec, w await.F
 	if errors.Is(err, context.DeadlineExceeded) && c.Err() == nil {
 		return fault.Hint(fault.New(fault.TimedOut, "timed out after %s: some servers still do not have the certificate", human.Duration(w.Timeout)), "iwx-site check")
 	}
-	return fault.Hint(err, "iwx-queued will retry; to retry now: iwx-site renew %s", domains[0])
+	return err
 }

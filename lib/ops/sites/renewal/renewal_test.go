@@ -132,7 +132,8 @@ func TestInvalidCertificateIsRefused(t *testing.T) {
 	} {
 		had := &site.Pair{Digest: "before"}
 		one := &certificate{ACMECertificate: state.ACMECertificate{Digest: "before"}, pair: had}
-		err := one.recordAnswer(&issued{&acme.Result{Certificate: tt.text}, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: own})}, []string{"a.example"}, now)
+		a := &attempt{certificate: one, now: func() time.Time { return now }}
+		err := a.accept(&issued{&acme.Result{Certificate: tt.text}, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: own})}, []string{"a.example"})
 		switch {
 		case tt.want == "" && (err != nil || one.Digest == "before" || one.pair == had):
 			t.Errorf("%s: %v", tt.what, err)

@@ -123,7 +123,7 @@ func checkRules(ctx context.Context, server *local.Server, domain string) (list 
 	}
 	if rewriting != nil {
 		list = append(list, condition.Condition{
-			Kind: nodestatus.KindSites, State: "ok", Advice: true, Hint: OfferOwn(rewriting[0]),
+			Kind: nodestatus.KindSites, State: "ok", Advice: true, Hint: "to apply them: " + OfferOwn(rewriting[0]),
 			Detail: "the web server ignores the rewrite rules in .htaccess of " + human.JoinAtMost(rewriting, 5),
 		})
 	}

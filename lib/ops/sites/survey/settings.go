@@ -12,7 +12,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/nodestatus"
 	"iwx/lib/ops/sites/render"
-	"iwx/lib/site/vhost"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -28,9 +28,48 @@ func (a *Answer) AddSettings(ctx context.Context, server *local.Server, domain s
 	if err != nil {
 		return err
 	}
+	strays, err := strayNames(ctx, server, domain)
+	if err != nil {
+		return err
+	}
 	rules, err := checkRules(ctx, server, domain)
-	a.settings = slices.Concat(templates, certificates, rules)
+	a.settings = slices.Concat(templates, certificates, strays, rules)
 	return err
+}
+
+// strayNames returns a note if zones send www to the cluster for sites with a certificate that do not have that name.
+// With a domain, it checks only that site.
+func strayNames(ctx context.Context, server *local.Server, domain string) ([]condition.Condition, error) {
+	rows, err := server.Store.SecureSites(ctx)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	z, err := zones.Read(ctx, server)
+	if err != nil || z.Cluster.DNS == nil {
+		return nil, err
+	}
+	owners := map[string]string{}
+	for i := range rows {
+		for _, name := range rows[i].Names() {
+			if !rows[i].Deleted && (domain == "" || domain == rows[i].Domain) {
+				owners[name] = rows[i].Domain
+			}
+		}
+	}
+	var names []string
+	note := condition.Condition{Kind: nodestatus.KindSites, State: "ok", Advice: true}
+	for i := range z.List {
+		zone := &z.List[i]
+		if owners[zone.Name] != "" && !slices.Contains(zone.Hosts, "www") && !slices.Contains(zone.Hosts, "*") && zone.LeadsHere(z.Defaults, "www") {
+			names = append(names, "www."+zone.Name)
+			note.Hint = cmp.Or(note.Hint, "to add one: iwx-site edit "+owners[zone.Name]+" --alias www."+zone.Name)
+		}
+	}
+	if names == nil {
+		return nil, nil
+	}
+	note.Detail = "the cluster's zones have these names, but no site has them, so HTTPS does not work there: " + human.JoinAtMost(names, 5)
+	return []condition.Condition{note}, nil
 }
 
 // outdatedTemplates returns a condition for each template that has changed since it was applied to sites,
@@ -50,7 +89,7 @@ func outdatedTemplates(ctx context.Context, server *local.Server, domain string)
 		if row.Deleted || domain != "" && row.Domain != domain {
 			continue
 		}
-		text, err := web.Render(row.Template, vhost.FieldsOf(server.Root, &row.Site))
+		text, err := render.VHost(server, web, &row.Site)
 		pool := ""
 		if err == nil {
 			pool, err = render.Pool(ctx, server, web, &row.Site)

@@ -12,6 +12,7 @@ import (
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
+	"iwx/lib/ops/sites/zones"
 	"iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -76,6 +77,9 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 			continue
 		}
 		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
+			return err
+		}
+		if err := zones.CheckLeaving(ctx, server, rows[i].Names(), p.Change.Zones); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -26,11 +27,15 @@ const (
 
 // lock keeps other processes from changing or serving zones until the verb has ended.
 func lock(ctx context.Context, server *local.Server) error {
-	file, err := daemon.WaitLock(ctx, server.ProfileLock, lockWait, "applying this server's profile")
+	file, err := lockFile(ctx, server)
 	if err == nil {
 		server.Cleanup(func() { file.Close() })
 	}
 	return err
+}
+
+func lockFile(ctx context.Context, server *local.Server) (*os.File, error) {
+	return daemon.WaitLock(ctx, server.ProfileLock, lockWait, "applying this server's profile")
 }
 
 // LockAll locks the zones, and reads all of them.
@@ -88,7 +93,7 @@ func Save(c context.Context, z *Zones, zone *dns.Zone, former func(serial uint32
 	}
 	var onlyZone *bind.Zone
 	if zone == z.Find(zone.Name) { // only its records have changed
-		onlyZone = &bind.Zone{Name: zone.Name, Text: text}
+		onlyZone = new(desired.Served(zone, text))
 	}
 	err = Commit(c, z, zone.Name, onlyZone, func(ctx context.Context) error { return z.Store.PutZone(ctx, zone) })
 	for _, warning := range warnings {

@@ -147,29 +147,29 @@ func (z *Zones) CheckOurs(ctx context.Context, zone string) error {
 }
 
 // CheckNames fails if a change of sites would give a zone that cannot be served, and reports whether BIND
-// gets new zones. names are the domains and aliases of the changed sites after the change, and former those
+// gets new zones. It warns of new names that point elsewhere. names are the domains and aliases of the changed sites after the change, and former those
 // before it.
-func CheckNames(ctx context.Context, server *local.Server, names, former []string) (newZones bool, err error) {
+func CheckNames(ctx context.Context, server *local.Server, names, former []string) (newZones bool, warnings []string, err error) {
 	if server.Config.DNS.Provider == "none" {
-		return false, nil
+		return false, nil, nil
 	}
 	present, edited, err := related(ctx, server.Store, names)
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
 	z, err := withoutList(ctx, server)
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
 	if z.List, err = desired.ZonesOf(ctx, server, present, edited); err != nil {
-		return false, err
+		return false, nil, err
 	}
 	// Compute the zones after the change, and check that those with the new names can be rendered.
 	changed := lists.Set(former)
 	others := slices.DeleteFunc(present, func(name string) bool { return changed[name] })
 	list, err := desired.ZonesOf(ctx, server, slices.Concat(names, others), edited)
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
 	affected := map[string]bool{} // the names, and all above them
 	for _, name := range names {
@@ -178,31 +178,33 @@ func CheckNames(ctx context.Context, server *local.Server, names, former []strin
 		}
 	}
 	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return !affected[o.Name] })
+	added := lists.Set(lists.Filter(names, func(name string) bool { return !changed[name] }))
 	for i := range list {
 		if _, err := dns.Render(&list[i], z.Defaults); err != nil {
-			return false, err
+			return false, nil, err
 		}
+		warnings = append(warnings, z.elsewhere(&list[i], added)...)
 	}
 
 	// Check the new zones with BIND.
 	b := z.BIND()
 	if b == nil && z.Cluster.Config.DNS.Provider == "bind" {
-		return false, bind.Missing()
+		return false, nil, bind.Missing()
 	}
 	list = slices.DeleteFunc(list, func(o dns.Zone) bool { return z.Find(o.Name) != nil })
 	if b == nil || len(list) == 0 {
-		return false, nil
+		return false, warnings, nil
 	}
 	var wrong fault.List
 	for i := range list {
 		wrong.Add(z.CheckOurs(ctx, list[i].Name))
 	}
 	if err := wrong.Join(); err != nil {
-		return false, err
+		return false, nil, err
 	}
 	text, err := dns.Render(&list[0], z.Defaults) // the others are of the same template
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
-	return true, b.CheckZone(ctx, list[0].Name, text(1))
+	return true, warnings, b.CheckZone(ctx, list[0].Name, text(1))
 }

@@ -1,0 +1,69 @@
+package dns
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// leadsSomewhere reports whether records of a type decide which server a browser connects to.
+func leadsSomewhere(kind string) bool {
+	return kind == "A" || kind == "AAAA" || kind == "CNAME" || kind == "HTTPS"
+}
+
+func (d *Defaults) isWeb(addr string) bool {
+	return slices.ContainsFunc(d.Web, func(web netip.Addr) bool { return web.Unmap().String() == addr })
+}
+
+// Reset removes the administrator's records of a name and some types, so that the defaults apply again.
+func (z *Zone) Reset(name string, kinds ...string) {
+	z.Sets = slices.DeleteFunc(slices.Clone(z.Sets), func(s Set) bool { return s.Name == name && slices.Contains(kinds, s.Type) })
+}
+
+// Elsewhere returns the records because of which a site's name does not lead to the cluster alone, such as
+// "example.org A 192.0.2.1". sets are the zone's composed records.
+func (z *Zone) Elsewhere(cluster *Defaults, sets []Set, name string) (records []string) {
+	addrs := contentsOf(z.Name, sets).addresses(name)
+	isHere := len(addrs) > 0 && !slices.ContainsFunc(addrs, func(addr string) bool { return !cluster.isWeb(addr) })
+	hintsElsewhere := func(data string) bool {
+		return strings.Contains(data, "hint=") && !slices.ContainsFunc(addrs, func(addr string) bool { return strings.Contains(data, addr) })
+	}
+	for _, set := range z.Sets {
+		if set.Name == name && leadsSomewhere(set.Type) && (!isHere || slices.ContainsFunc(set.Data, hintsElsewhere)) {
+			records = append(records, strings.TrimSpace(fullName(name, z.Name)+" "+set.Type+" "+strings.Join(set.Data, " ")))
+		}
+	}
+	return records
+}
+
+// IsMailHost reports whether an MX record among the zone's composed records leads to a name, if only through a CNAME.
+func (z *Zone) IsMailHost(sets []Set, name string) bool {
+	contents := contentsOf(z.Name, sets)
+	for _, set := range sets {
+		for _, data := range set.Data {
+			if set.Type != "MX" {
+				break
+			}
+			if host, inZone := relativeName(strings.TrimSuffix(data[strings.LastIndexByte(data, ' ')+1:], "."), z.Name); inZone {
+				if a := contents.followAliases(host)["A"]; host == name || a != nil && a.Name == name {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// LeadsHere reports whether a name in the zone has an address of the cluster's web servers.
+func (z *Zone) LeadsHere(cluster *Defaults, name string) bool {
+	sets, _ := z.Compose(cluster) // A zone that cannot be composed leads nowhere.
+	return slices.ContainsFunc(contentsOf(z.Name, sets).addresses(name), cluster.isWeb)
+}
+
+// CanHold reports whether the zone would serve a new record of a full name: that is no CNAME, and not delegated.
+func (z *Zone) CanHold(cluster *Defaults, full string) bool {
+	sets, _ := z.Compose(cluster) // The change of the zone reports an error.
+	contents := contentsOf(z.Name, sets)
+	name, _ := relativeName(full, z.Name)
+	return name == Apex || !contents.delegated(name) && contents.at[name]["NS"] == nil && contents.at[name]["CNAME"] == nil
+}

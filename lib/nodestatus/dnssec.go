@@ -1,0 +1,66 @@
+package nodestatus
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"iwx/lib/condition"
+	"iwx/lib/dns/bind"
+	"iwx/lib/local"
+	"iwx/lib/state"
+	"iwx/lib/sys/human"
+)
+
+// KindDNSSEC is the kind of the conditions of zones that are signed, or have been.
+const KindDNSSEC = "dnssec"
+
+// signedZones returns a condition for each zone whose signatures or DS records need attention.
+func signedZones(ctx context.Context, server *local.Server) (list []condition.Condition, err error) {
+	keys, err := server.Store.ZoneKeys(ctx)
+	named := bind.Find(server.Root, server.Now)
+	if named == nil {
+		return nil, err
+	}
+	var unlinked []string
+	for _, zone := range slices.Sorted(maps.Keys(keys)) {
+		until, served := named.SignedUntil(zone)
+		if one := signedZone(keys[zone], until, server.Now()); served && one != nil {
+			list = append(list, *one)
+		} else if k := keys[zone]; served && k.Active && !k.Parent.At.IsZero() && k.Parent.DS == nil {
+			unlinked = append(unlinked, zone)
+		}
+	}
+	if unlinked != nil {
+		list = append(list, condition.Condition{
+			Kind: KindDNSSEC, State: "ok", Advice: true, Hint: "to print the record for the registrar: iwx-dns sign " + unlinked[0],
+			Detail: "DNSSEC protects nothing until the parent has a DS record: " + human.JoinAtMost(unlinked, 5),
+		})
+	}
+	return list, err
+}
+
+// signedZone returns the condition of a zone whose signatures last until then, or nil if all is well.
+func signedZone(k state.ZoneKey, until, now time.Time) *condition.Condition {
+	const overdue = bind.Validity - 9*24*time.Hour // They are replaced every week.
+	one := &condition.Condition{Kind: KindDNSSEC, Item: k.Zone, Severity: condition.Failed}
+	switch {
+	case !k.Active && k.Parent.DS != nil && k.Key.IsIn(k.Zone, k.Parent.DS):
+		one.State, one.Detail = "unsigned", "the parent still has the DS record, so resolvers reject the domain"
+		one.Hint = "remove that record at the registrar, or: iwx-dns sign " + k.Zone
+	case !k.Active:
+		return nil
+	case k.Parent.DS != nil && !k.Key.IsIn(k.Zone, k.Parent.DS):
+		one.State, one.Detail = "wrong DS", "the parent's DS record is for another key, so resolvers reject the cluster's answers"
+		one.Hint = "give the registrar the record that this prints: iwx-dns sign " + k.Zone
+	case until.Sub(now) < overdue:
+		one.State, one.Detail, one.Hint = "expired", "it has no valid signatures", "iwx-dns sign "+k.Zone
+		if until.After(now) {
+			one.State, one.Severity, one.Detail = "expiring", condition.Warning, "its signatures were not renewed, and expire on "+until.Format(time.DateOnly)
+		}
+	default:
+		return nil
+	}
+	return one
+}

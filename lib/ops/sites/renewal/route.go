@@ -1,0 +1,130 @@
+package renewal
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/dns"
+	"iwx/lib/dns/lookup"
+	"iwx/lib/ops/maildns"
+	"iwx/lib/ops/sites/zones"
+	"iwx/lib/site"
+	"iwx/lib/site/acme"
+	"iwx/lib/sys/fault"
+)
+
+// lookLimit is how long the lookups for one name may take.
+const lookLimit = 20 * time.Second
+
+// A router chooses how names are validated.
+type router struct {
+	resolver  *lookup.Resolver
+	providers map[string]acme.Provider
+	zones     *zones.Zones
+}
+
+// newRouter reads the zones and providers once for all sites of a renewal.
+func (r *renewal) newRouter() (t *router, err error) {
+	t = &router{resolver: lookup.New(r.Root)}
+	if t.providers, err = r.Store.DNSProviders(r.ctx); err == nil {
+		t.zones, err = zones.Read(r.ctx, r.Server)
+	}
+	return t, err
+}
+
+// look returns how to validate a name. A record is preferred if the administrator has arranged for one, or if the name
+// points elsewhere. After a record has failed, a file gets its turn, so that a wrong token alone costs no certificate.
+func (t *router) look(ctx context.Context, name string, last acme.Failure, insist bool) (s sight) {
+	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+	defer cancel()
+	domain, isWildcard := strings.CutPrefix(name, site.Wildcard)
+	record := acme.Label + domain
+	chain, followErr := t.resolver.Follow(ctx, record)
+	place := "nowhere"
+	addrs, err := t.resolver.Addresses(ctx, domain)
+	if slices.ContainsFunc(addrs, t.isOurs) {
+		place = "here"
+	} else if addrs != nil {
+		place = "elsewhere"
+	}
+
+	// If the end of the chain is out of reach, a record at its start replaces a CNAME that a wildcard has produced.
+	if s.Route = t.routeTo(ctx, chain[len(chain)-1]); s.Record == "" && len(chain) > 1 {
+		s.Route = t.routeTo(ctx, record)
+	}
+	isLoop := errors.Is(followErr, lookup.ErrLoop)
+	if err == nil && (followErr == nil || isLoop) {
+		s.summary = fmt.Sprintf("%s %.4x", place, sha256.Sum256(fmt.Append(nil, chain, s.Record, s.Provider)))
+	}
+	switch {
+	case isLoop && (isWildcard || place != "here"):
+		s.Route, s.problem = acme.Route{Record: record}, fault.Hint(followErr, "correct them at the DNS provider: dig CNAME %s", record)
+		if !isWildcard && (place == "elsewhere" || insist) { // It may be behind a CDN.
+			s.Route, s.problem = acme.Route{}, nil
+		}
+	case isWildcard && s.Record == "" && len(chain) > 1:
+		s.Record, s.problem = record, fault.Hint(fault.Errorf("%s is a CNAME for %s, where iwx cannot create records", record, chain[len(chain)-1]),
+			"delete that CNAME if the former host has left it; otherwise %s", t.offerDNS(ctx, domain))
+	case isWildcard && s.Record == "":
+		s.Record, s.problem = record, fault.Hint(fault.Errorf("a wildcard must be validated through DNS, but %s is served outside the cluster", domain), "%s", t.offerDNS(ctx, domain))
+	case isWildcard:
+	case isLoop, last.ByDNS && (place != "nowhere" || insist), s.Provider == nil && len(chain) == 1 && place != "elsewhere":
+		s.Route = acme.Route{}
+	}
+	return s
+}
+
+func (t *router) isOurs(addr netip.Addr) bool {
+	return slices.Contains(t.zones.Defaults.Web, addr) ||
+		slices.ContainsFunc(t.zones.Defaults.Servers, func(s dns.Host) bool { return slices.Contains(s.Addrs, addr) })
+}
+
+// routeTo returns who can create a record; the zero Route for nobody.
+func (t *router) routeTo(ctx context.Context, record string) acme.Route {
+	zone, provider := maildns.ZoneOf(t.zones.List, record), acme.ProviderOf(t.providers, record)
+	if zone != nil && t.zones.Cluster.DNS != nil && zone.CanHold(t.zones.Defaults, record) {
+		if delegated, err := t.zones.IsDelegated(ctx, t.resolver, zone); delegated || err != nil && provider == nil {
+			return acme.Route{Record: record}
+		}
+	}
+	if provider == nil {
+		return acme.Route{}
+	}
+	return acme.Route{Record: record, Provider: provider}
+}
+
+// offerDNS says how a domain whose zone is elsewhere can be validated through DNS.
+func (t *router) offerDNS(ctx context.Context, domain string) string {
+	provider := "give iwx access to the DNS provider: iwx-dns provider set cloudflare|PROGRAM ZONE"
+	if zone := t.zones.Public(ctx, t.resolver); zone != "" {
+		return fmt.Sprintf("add this record at its DNS provider: %s%s. CNAME %[2]s._acme.%s.\nor %s", acme.Label, domain, zone, provider)
+	}
+	return provider + "\nor delegate a zone to the cluster, and point " + acme.Label + domain + " into it with a CNAME"
+}
+
+// advise says what to do about a name of a site that the authority has refused.
+func (t *router) advise(ctx context.Context, domain, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+	defer cancel()
+	var lines []string
+	if addrs, err := t.resolver.Addresses(ctx, name); err == nil && !strings.HasPrefix(name, site.Wildcard) {
+		switch others := slices.DeleteFunc(slices.Clone(addrs), t.isOurs); {
+		case addrs == nil:
+			lines = append(lines, name+" has no address; point it to the cluster")
+		case len(others) == len(addrs):
+			lines = append(lines, fmt.Sprintf("%s points to %s; to get the certificate before it points here, %s", name, others[0], t.offerDNS(ctx, name)))
+		case len(others) > 0:
+			lines = append(lines, fmt.Sprintf("%s also points to %s, which is not the cluster; delete that record", name, others[0]))
+		}
+	}
+	if name != domain {
+		lines = append(lines, fmt.Sprintf("if the site no longer needs that name: iwx-site edit %s --no-alias '%s'", domain, name))
+	}
+	return strings.Join(lines, "\n")
+}
