@@ -125,7 +125,7 @@ func (a *Account) checkUser() error {
 	const huge = 1 << 60
 	l := a.Limits
 	err := cmp.Or(atMost("SSH keys", len(a.Keys), site.MaxKeys), atMost("skipped items", len(a.Skipped), maxSkipped),
-		inRange("quota", a.Quota, 0, huge), inRange("mail_hourly", a.MailHourly, -1, 1e6),
+		inRange("quota", a.Quota, 0, huge), inRange("query_timeout", a.QueryTimeout, -1, 86400), inRange("mail_hourly", a.MailHourly, -1, 1e6),
 		inRange("memory", l.Memory, -1, huge), inRange("cpu", l.CPU, -1, 1e6), inRange("tasks", l.Tasks, -1, 1e6), inRange("connections", l.Connections, -1, 1e6))
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -134,8 +133,7 @@ func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
 	}
 	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Database))...)
 	for _, id := range ids {
-		var e *sqlError
-		if _, err := s.query(ctx, "KILL "+id); err != nil && (!errors.As(err, &e) || e.number != "1094") { // it has ended by itself
+		if err := s.kill(ctx, "KILL "+id); err != nil {
 			return err
 		}
 	}

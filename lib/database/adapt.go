@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"iwx/lib/sys/fault"
@@ -18,6 +19,11 @@ type foreignFilter struct {
 	target  string // the database that it is loaded into
 	version string // of the server
 	replace bool   // the dump defines the whole database
+
+	siblings  []string // the user's other databases
+	moved     bool     // it is part of an import or a clone, so other databases that it names may have stayed behind
+	isNew     bool     // the database has no tables yet, and nothing has chosen its collation
+	collation string   // to give the database before the current statement runs
 }
 
 // orText ends a pattern for replaceCode. It matches strings, quoted names and comments, so that they are skipped.
@@ -71,6 +77,7 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		if clauses == nil || !f.replace {
 			return nil, nil
 		}
+		f.isNew = false
 		text = append([]byte("ALTER DATABASE"), bytes.Join(clauses, nil)...)
 	case serverSetting().Match(text), emptyStandIn().Match(text):
 		return nil, nil
@@ -81,7 +88,13 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		text = bytes.Replace(text, []byte("@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO'"), []byte("@@SQL_MODE, SQL_MODE="+dumpMode), 1)
 	case createTable().Match(text):
 		text = bytes.ReplaceAll(f.unqualify(text), []byte("/*!80023 INVISIBLE */"), []byte("INVISIBLE"))
-		if !isMySQL(f.version) {
+		if f.isNew && bytes.Contains(text, []byte(" COLLATE="+mysqlDefault)) { // Routines and new tables have to match the tables.
+			f.isNew, f.collation = false, closestCollation(mysqlDefault, f.version)
+		}
+		if text = f.dropOutsideKeys(text); !isMySQL(f.version) {
+			if err := f.checkFeatures(text); err != nil {
+				return nil, err
+			}
 			text = f.allowGeneratedNull(text)
 		}
 		if !f.own { // DYNAMIC holds every row that the older formats do, and InnoDB has no FIXED.
@@ -99,6 +112,38 @@ func (f *foreignFilter) adapt() ([]byte, error) {
 		text = f.relocate(text)
 	}
 	return replaceCode(text, newCollation(), func(m []string) string { return m[1] + closestCollation(m[2], f.version) + m[3] }), nil
+}
+
+// mysqlDefault is the collation of a database on MySQL 8, which its dumps do not mention.
+const mysqlDefault = "utf8mb4_0900_ai_ci"
+
+// dropOutsideKeys removes the foreign keys into databases that did not move along with this one.
+func (f *foreignFilter) dropOutsideKeys(create []byte) []byte {
+	return outsideKey().ReplaceAllFunc(create, func(key []byte) []byte {
+		name := unquoteName(outsideKey().FindSubmatch(key)[2])
+		if !f.moved || name == f.target || slices.Contains(f.siblings, name) {
+			return key
+		}
+		f.note(fmt.Sprintf("a foreign key of the table at line %d is left out, because this user has no database %s", f.start, name))
+		return nil
+	})
+}
+
+// onlyMySQL matches what MariaDB lacks in the definition of a table. Each further group is one of mysqlFeatures.
+var onlyMySQL = input.Pattern(`(?i)((\bas \w+(?:\(\d+\))? array\))|(\bKEY ` + backquoted + ` \((?:[^\n]*,)?\((?:[^c]|c[^a]))|(WITH PARSER .?(?:ngram|mecab))|` +
+	`(\b(?:uuid_to_bin|bin_to_uuid|regexp_like|json_storage_size)\(|\bas json\)|\bmember of\b)|(\bKEY ` + backquoted + ` \(\(cast\([^\n]* as \w+(?:\(\d+\))?(?: charset \w+)?\)))` + orText)
+
+// checkFeatures fails if a table uses a feature of MySQL that MariaDB lacks, which would only report a syntax error.
+func (f *foreignFilter) checkFeatures(create []byte) (err error) {
+	features := []string{"multi-valued indexes", "indexes on expressions", "the full-text parsers ngram and MeCab", "this function", "indexes on expressions"}
+	replaceCode(create, onlyMySQL(), func(m []string) string {
+		if i := slices.IndexFunc(m[2:], func(group string) bool { return group != "" }); err == nil {
+			err = fault.Hint(fault.Errorf("the table at line %d cannot be created, because MariaDB lacks %s: %.60s", f.start, features[i], m[1]),
+				"remove that from a copy of the dump; for an index, a generated column can take the expression's place")
+		}
+		return ""
+	})
+	return err
 }
 
 // allowGeneratedNull removes NULL and NOT NULL from generated columns, where MariaDB accepts neither.

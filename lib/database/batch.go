@@ -36,6 +36,10 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 	if err != nil {
 		return nil, err
 	}
+	if err := s.beginPositions(ctx); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, s.savePositions()) }()
 	var batch, single []*site.Site
 	var size int64
 	flush := func() {
@@ -82,7 +86,7 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 		}
 	}
 	if s.login == "" { // it runs on the manager, set up as iwx-database(7) says
-		err = s.allowPurge(ctx)
+		err = errors.Join(s.allowPurge(ctx), s.countCPU(ctx))
 	}
 	return outcomes, err
 }
@@ -107,7 +111,8 @@ func (s *Server) dumpBatch(ctx context.Context, sites []*site.Site, c *Content) 
 	defer cancel()
 	names := Names(sites)
 	var out limitedBuffer
-	if s.runDumper(ctx, &out, min(s.patience, batchPatience), "", append([]string{"--no-create-db", "--databases"}, names...)...) != nil {
+	position, err := s.dumpWithPosition(ctx, &out, min(s.patience, batchPatience), "", append([]string{"--no-create-db", "--databases"}, names...)...)
+	if err != nil {
 		return sites
 	}
 	dumps := splitBatch(out.data, names)
@@ -119,6 +124,8 @@ func (s *Server) dumpBatch(ctx context.Context, sites []*site.Site, c *Content) 
 		_, err := u.Write(append([]byte(preamble(c.collations[of.Database], omissions{})), dumps[i]...))
 		if err != nil || u.commit() != nil {
 			rest = append(rest, of) // which reports the error
+		} else {
+			s.notePosition(of, position)
 		}
 		u.close()
 	}

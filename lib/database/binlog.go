@@ -108,7 +108,6 @@ var errEncrypted = errors.New("the log is encrypted")
 // readGTIDs calls found for each transaction in a log, and returns where its last whole event ends. SHOW RELAYLOG EVENTS
 // would refuse a log that a crash has cut short.
 func readGTIDs(path string, found func(gtid string, offset int64)) (end int64, err error) {
-	const magicSize, headerSize, gtidEvent, encryptionEvent = 4, 19, 162, 164
 	file, err := os.Open(path)
 	if err != nil {
 		return 0, err

@@ -44,6 +44,10 @@ type Server struct {
 	locks    string        // directory of the lock files of restores
 	private  bool          // a Sandbox: the option files of this machine do not apply
 	patience time.Duration // how long a dump may stall before a table counts as locked
+
+	logs      string              // the directory of the binary logs, while DumpAll records positions
+	positions map[string]Position // of the dumps that it has written
+	now       func() time.Time
 }
 
 // String returns what to call the server in a message.
@@ -61,7 +65,7 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 		return nil, fault.Hint(fault.New(fault.Failed, "no database server is configured: database.server is not set in %s", here.Paths.Config),
 			"to run MariaDB on this server: iwx-cluster-setup enable database; for another server, see iwx-database(7)")
 	}
-	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit}
+	s := &Server{homes: account.Homes{Root: here.Root}, locks: here.Run, patience: stallLimit, now: here.Now}
 	s.Name, s.Port = settings.Endpoint()
 	s.alone = here.Identity.Address == here.Identity.Manager.Addr() && s.Name == here.Identity.Address.String()
 	var err error

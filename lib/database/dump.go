@@ -20,6 +20,7 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
@@ -81,6 +82,9 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenVie
 		}
 	}
 	left, err := s.dumpTo(ctx, s.dumpPath(of), of.Database, c.collations[of.Database])
+	if err == nil && left.tables == nil && left.apart == nil {
+		s.notePosition(of, left.position)
+	}
 	if err == nil && left.tables != nil {
 		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Database, human.JoinAtMost(left.tables, 5), left.cause),
 			"repair them: %s; or restore them: iwx-backup restore %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), strings.TrimSuffix(Selector(of), " --database"))
@@ -92,6 +96,9 @@ func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenVie
 type omissions struct {
 	views, tables []string
 	cause         error // of the first table
+
+	apart    []string // tables that keep being emptied, altered or replaced, and so are dumped by themselves
+	position Position // of the dump, if Server.positions is not nil
 }
 
 // dumpTo dumps the database name to a file. mariadb-dump stops at the first object that it cannot read, and with
@@ -100,7 +107,7 @@ type omissions struct {
 func (s *Server) dumpTo(ctx context.Context, file, name, collation string) (left omissions, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	if err = s.writeDump(ctx, file, name, collation, left); !unreadable(err) {
+	if err = s.writeDespiteChanges(ctx, file, name, collation, &left); !unreadable(err) {
 		return left, err
 	}
 	list, err := s.objects(ctx, name)
@@ -111,14 +118,49 @@ func (s *Server) dumpTo(ctx context.Context, file, name, collation string) (left
 		return left, err
 	}
 	if left.views != nil {
-		if err = s.writeDump(ctx, file, name, collation, left); !unreadable(err) {
+		if err = s.writeDespiteChanges(ctx, file, name, collation, &left); !unreadable(err) {
 			return left, err
 		}
 	}
 	if left.tables, left.cause, err = s.findUnreadable(ctx, name, namesOf(list, tableKind)); err != nil {
 		return left, err
 	}
-	return left, s.writeDump(ctx, file, name, collation, left) // if none is broken, a table was altered during the dump
+	err = s.writeDespiteChanges(ctx, file, name, collation, &left)
+	return left, err
+}
+
+// changedTable returns the table because of which a dump has failed, if that was redefined or dropped meanwhile.
+func changedTable(err error) (table string, changed bool) {
+	e, ok := errors.AsType[*sqlError](err)
+	if !ok || e.number != "1412" && e.number != "1146" && !strings.Contains(e.text, "Couldn't find table") {
+		return "", false
+	}
+	if m := quotedName().FindAll([]byte(e.text), -1); m != nil {
+		table = unquoteName(m[len(m)-1])
+	}
+	return table, true
+}
+
+var quotedName = input.Pattern(backquoted)
+
+// writeDespiteChanges is writeDump for a database whose application truncates or alters tables, which a transaction
+// cannot read afterwards. It starts over, and dumps a table by itself once that has happened twice. Locks would stop
+// the site for as long as the dump takes.
+func (s *Server) writeDespiteChanges(ctx context.Context, file, name, collation string, left *omissions) (err error) {
+	const tries = 12
+	seen := map[string]bool{}
+	for range tries {
+		err = s.writeDump(ctx, file, name, collation, left)
+		table, changed := changedTable(err)
+		if !changed {
+			break
+		}
+		if seen[table] && table != "" && !slices.Contains(left.apart, table) {
+			left.apart = append(left.apart, table)
+		}
+		seen[table] = true
+	}
+	return err
 }
 
 // unreadable reports whether a dump has failed because of something in the database, rather than the connection.
@@ -131,7 +173,9 @@ func unreadable(err error) bool {
 func (s *Server) findUnreadable(ctx context.Context, name string, tables []string) (broken []string, cause, err error) {
 	for _, table := range tables {
 		var e *sqlError
-		if err := s.runDumper(ctx, io.Discard, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); unreadable(err) && errors.As(err, &e) {
+		if err := s.runDumper(ctx, io.Discard, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); errors.As(err, &e) && e.number == "1412" { // It is only busy.
+			continue
+		} else if unreadable(err) && errors.As(err, &e) {
 			broken, cause = append(broken, table), cmp.Or(cause, error(e))
 		} else if err != nil {
 			return nil, nil, err
@@ -199,14 +243,25 @@ func preamble(collation string, left omissions) string {
 }
 
 // writeDump dumps the database name to a file, except for left.
-func (s *Server) writeDump(ctx context.Context, file, name, collation string, left omissions) error {
-	args := ignoreTables(name, slices.Concat(left.views, left.tables))
+func (s *Server) writeDump(ctx context.Context, file, name, collation string, left *omissions) error {
+	args := ignoreTables(name, slices.Concat(left.views, left.tables, left.apart))
 	out := openUpdate(file)
 	defer out.close()
-	if _, err := io.WriteString(out, preamble(collation, left)); err != nil {
+	if _, err := io.WriteString(out, preamble(collation, *left)); err != nil {
 		return err
 	}
-	if err := s.runDumper(ctx, out, s.patience, name, append(args, name)...); err != nil {
+	for _, table := range left.apart {
+		if rows, err := s.query(ctx, "SELECT 1 FROM information_schema.tables WHERE table_schema = "+quoteText(name)+" AND table_name = "+quoteText(table)); err != nil {
+			return err
+		} else if rows == nil || slices.Contains(left.tables, table) {
+			continue
+		}
+		if err := s.runDumper(ctx, out, s.patience, name, "--skip-routines", "--skip-events", "--", name, table); err != nil {
+			return err
+		}
+	}
+	var err error
+	if left.position, err = s.dumpWithPosition(ctx, out, s.patience, name, append(args, name)...); err != nil {
 		return err
 	}
 	if left.tables != nil {

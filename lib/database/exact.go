@@ -49,7 +49,7 @@ func (l *session) loadExactly(ctx context.Context, f *foreignFilter) error {
 	cmd := l.command(ctx, "--force", "--skip-reconnect", "--show-warnings", "--delimiter="+x.end)
 	cmd.Stdout, cmd.Stderr = &lineWriter{use: x.readWarning}, &lineWriter{use: x.readError}
 	err := l.server.runClient(ctx, cmd, x.feed)
-	if e, is := errors.AsType[*sqlError](err); is && missesObject(e) && cmd.ProcessState.Exited() {
+	if e, is := errors.AsType[*sqlError](err); is && (missesObject(e) || x.moved && e.denied()) && cmd.ProcessState.Exited() {
 		err = nil // Some clients exit with 1 despite --force. readError has judged the error.
 	}
 	if err = cmp.Or(x.failure, err); err != nil {
@@ -83,6 +83,10 @@ func (x *exactLoad) feed(to io.Writer) error {
 		}
 		for ; line < x.start; line++ {
 			_ = w.WriteByte('\n')
+		}
+		if x.collation != "" {
+			fmt.Fprint(w, setCollation, x.collation, x.end)
+			x.collation = ""
 		}
 		if now := filledTable(text); now != table { // Warnings name only the column.
 			table = now
@@ -144,6 +148,8 @@ func (x *exactLoad) readError(line string) {
 	e, p := &sqlError{m[1], line}, x.optional[number]
 	// A function without backquotes is built into the old server, so the view has worked there.
 	if call := missingCall().FindStringSubmatch(line); p != nil && missesObject(e) && (call == nil || strings.Contains(p.text, quoteName(call[1]))) {
+		p.stale = m[3]
+	} else if p != nil && x.moved && e.denied() && strings.HasPrefix(p.what, "view") { // It reads a database that it may not.
 		p.stale = m[3]
 	} else if x.failure == nil {
 		x.failure = blameDump(x.session.server.explain(e, line))

@@ -18,7 +18,7 @@ import (
 
 // Foreign is a dump from elsewhere.
 type Foreign struct {
-	File      *os.File // SQL, perhaps compressed with gzip
+	File      *os.File // SQL, perhaps compressed
 	Of        string   // the only database that it may name; "" for any one
 	Replace   bool     // empty the database first
 	Collation string   // of the emptied database; "" for the default
@@ -26,7 +26,8 @@ type Foreign struct {
 	// Warnf, if not nil, is told of the broken views and triggers that are left out.
 	Warnf func(format string, args ...any)
 
-	own bool // see script.own
+	own       bool // see script.own
+	intoEmpty bool // the database has no tables
 }
 
 // Kept is what a database was before a Load.
@@ -59,6 +60,7 @@ func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time
 			return Kept{}, fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
 		}
 	}
+	dump.intoEmpty = !c.hasTables[of.Database]
 	if err = s.loadForeign(ctx, of, dump); err == nil {
 		return kept, nil
 	}
@@ -89,7 +91,7 @@ func (s *Server) Revert(ctx context.Context, of *site.Site, kept Kept) error {
 }
 
 func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) error {
-	in, compressed, err := openScript(dump.File)
+	in, compressed, err := openScript(ctx, dump.File)
 	if err != nil {
 		return err
 	}
@@ -104,7 +106,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	}
 	defer restore()
 
-	filter := &foreignFilter{script: in, name: dump.Of, target: of.Database, version: version, replace: dump.Replace}
+	filter := &foreignFilter{script: in, name: dump.Of, target: of.Database, version: version, replace: dump.Replace, siblings: siblingsOf(of), moved: dump.Of != ""}
 	prepare, finish := []string{markBusy(of.Database)}, []string{dropDatabase(busyName(of.Database))}
 	if dump.Replace {
 		prepare = append(prepare, recreate(of.Database, closestCollation(dump.Collation, version))...)
@@ -121,7 +123,14 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	if err := s.exec(ctx, prepare...); err != nil {
 		return err
 	}
-	if err := owner.loadExactly(ctx, filter); err != nil {
+	owner.siblings = filter.siblings
+	revoke, err := owner.lendReferences(ctx, filter.siblings)
+	if err != nil {
+		return err
+	}
+	filter.isNew = dump.Collation == "" && !dump.own && (dump.Replace || dump.intoEmpty)
+	err = owner.loadExactly(ctx, filter)
+	if revoke(); err != nil {
 		return err
 	}
 	for _, text := range in.notes {
@@ -133,8 +142,10 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 }
 
 // Check reads the dump without loading it, and fails if it is truncated or names another database.
-func (d Foreign) Check() error {
-	in, _, err := openScript(d.File)
+func (d Foreign) Check(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in, _, err := openScript(ctx, d.File)
 	for f := (&foreignFilter{script: in, name: d.Of}); err == nil; {
 		if _, err = f.nextAdapted(); err == io.EOF {
 			return nil

@@ -79,7 +79,7 @@ func TestLoad(t *testing.T) {
 		},
 		"two databases on one line": refuses("USE old; USE other;\n", "another database"),
 		"UTF-16":                    refuses("\xff\xfeD\x00O\x00", "it is encoded in UTF-16"),
-		"zip":                       refuses("PK\x03\x04\x14\x00", "it is compressed with zip"),
+		"zip":                       refuses("PK\x03\x04\x14\x00", "it is truncated or damaged"),
 
 		"Windows-1252 in a row":        refuses(lax+table+"INSERT INTO t VALUES ('Gr\xfc\xdfe');\n", "Incorrect string value"),
 		"Windows-1252 in a definition": refuses(lax+"CREATE TABLE t (x enum('\xfc'));\n", "line 2 is not valid UTF-8"),
@@ -178,7 +178,7 @@ func TestLoad(t *testing.T) {
 func TestTruncated(t *testing.T) {
 	const body = "CREATE TABLE t (x text);\n/* rows */\nINSERT INTO t VALUES ('a;\n'),\n('b');\n-- keys\nALTER TABLE t ADD KEY (x);\n"
 	read := func(dump string) error {
-		s, _, err := openScript(strings.NewReader(dump))
+		s, _, err := openScript(t.Context(), strings.NewReader(dump))
 		for err == nil {
 			err = s.next()
 		}

@@ -13,9 +13,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
+	"iwx/lib/site"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/input"
 )
 
 // source is a dump file that was read once and found complete, or some tables of it.
@@ -30,8 +33,11 @@ type source struct {
 	collation   string // of the database; dumps of earlier versions have none
 	longest     int    // statement, in bytes
 	programs    bool   // it has views or stored programs
+	disabled    bool   // it has an event that is disabled
 	foreignKeys bool
-	sequences   bool // a column's default comes from one
+	sequences   bool     // a column's default comes from one
+	references  []string // the other databases that foreign keys lead to
+	loose       []string // the tables that are not InnoDB
 }
 
 // openSource opens a dump of the database name, and checks that it is complete and has the tables only.
@@ -56,13 +62,19 @@ func openSource(path, name string, only []string) (_ *source, err error) {
 	var tables []string
 	d.notes, err = scan(f, func(st *statement) error {
 		if st.creates {
-			tables = append(tables, st.table)
+			if tables = append(tables, st.table); !bytes.Contains(st.text, []byte("\n) ENGINE=InnoDB")) {
+				d.loose = append(d.loose, st.table)
+			}
+			for _, m := range outsideKey().FindAllSubmatch(st.text, -1) {
+				d.references = append(d.references, unquoteName(m[2]))
+			}
 		}
 		if name, ok := bytes.CutPrefix(st.text, []byte(setCollation)); ok {
 			d.collation = string(name)
 		}
 		if d.wants(st) {
 			d.longest = max(d.longest, len(st.text))
+			d.disabled = d.disabled || st.role == programPart && disabledEvent().Match(st.text)
 			d.programs = d.programs || st.role == programPart
 			d.foreignKeys = d.foreignKeys || st.creates && bytes.Contains(st.text, []byte(" FOREIGN KEY "))
 			d.sequences = d.sequences || st.creates && len(d.own.ReplaceAll(st.text, []byte("$1$2$3"))) != len(st.text)
@@ -75,10 +87,32 @@ func openSource(path, name string, only []string) (_ *source, err error) {
 	for _, table := range only {
 		if !slices.Contains(tables, table) {
 			return nil, fault.Hint(fault.New(fault.Failed, "the dump of database %s from %s has no table %.100q", name, d.time.Local().Format(time.DateTime), table),
-				"its tables are: %s", cmp.Or(human.JoinAtMost(tables, 30), "none"))
+				"its tables are: %s\nif that one was dropped before, use an older snapshot: --at TIME", cmp.Or(human.JoinAtMost(tables, 30), "none"))
 		}
 	}
 	return d, nil
+}
+
+var disabledEvent = input.Pattern(` ON COMPLETION (NOT )?PRESERVE DISABLE `)
+
+// CheckDumpOf fails if the header of a dump names another database than the site's.
+func CheckDumpOf(of *site.Site, path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	start, _ := io.ReadAll(io.LimitReader(f, 4<<10)) // openSource reports an error.
+	load := "iwx-database load " + of.Domain + " " + of.Database + " " + path + " --replace"
+	if !utf8.Valid(start[:min(len(start), 4)]) || hasPrefix(start, "PK\x03", "BZh") {
+		return fault.Hint(fault.New(fault.Failed, "%s is compressed, so it is not one of iwx's dumps", path), "%s", load)
+	}
+	for line := range bytes.Lines(start) {
+		if m := titleComment().FindSubmatch(line); m != nil && string(m[1]) != of.Database {
+			return fault.Hint(fault.New(fault.Failed, "%s is a dump of database %s, not %s", path, m[1], of.Database), "if you mean to copy that data: %s", load)
+		}
+	}
+	return nil
 }
 
 // setCollation begins the statement in which a dump records the collation of its database.
@@ -137,6 +171,11 @@ func (l *session) loadTables(ctx context.Context, d *source) error {
 		return err
 	}
 	defer restore()
+	revoke, err := l.lendReferences(ctx, d.references)
+	if err != nil {
+		return err
+	}
+	defer revoke()
 	var generated generatedColumns
 	return l.run(ctx, d.feed(func(st *statement) []byte {
 		switch {

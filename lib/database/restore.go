@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/flock"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Request says how to restore a site's database.
@@ -56,6 +56,9 @@ func (s *Server) Plan(ctx context.Context, of *site.Site, r Request) (*Restore, 
 	if err := p.chooseTarget(ctx, r.Replace); err != nil {
 		p.Close()
 		return nil, err
+	}
+	if d.disabled && p.Target == of.Database {
+		p.Warnings = append(p.Warnings, "the dump has disabled events, as it does if the site was suspended then; to list them: SHOW EVENTS FROM "+of.Database)
 	}
 	return p, nil
 }
@@ -162,6 +165,7 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 		return nil
 	}
 	loader, create := s.loader(p.site.Database, name, p.site.UID)
+	loader.siblings = siblingsOf(p.site)
 	err := s.exec(ctx, slices.Concat([]string{markBusy(name)}, recreate(name, p.collation()), create)...)
 	var failed []*sqlError
 	if err == nil {
@@ -179,6 +183,7 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 func (p *Restore) loadLive(ctx context.Context) error {
 	s, live := p.server, p.site.Database
 	staging, create := s.loader(live, stagingPrefix+stem(live), p.site.UID)
+	staging.siblings = siblingsOf(p.site)
 	defer func() { // if this fails, the next run drops them
 		_ = s.exec(context.WithoutCancel(ctx), append(staging.retire(false), dropDatabase(staging.database))...)
 	}()
@@ -208,7 +213,7 @@ func (p *Restore) loadLive(ctx context.Context) error {
 	}
 	if owner == nil {
 		owner, create = s.loader(live, live, p.site.UID)
-		prepare = append(prepare, create...)
+		owner.siblings, prepare = staging.siblings, append(prepare, create...)
 		defer func() { _ = s.exec(context.WithoutCancel(ctx), owner.retire(true)...) }() // nobody knows its password anyway
 	}
 	if err := s.exec(ctx, prepare...); err != nil {
@@ -338,18 +343,10 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 // referencedFromOutside reports whether another database of the customer has a foreign key to this one. It asks about
 // each by name, or the server would open the tables of all customers.
 func (p *Restore) referencedFromOutside(ctx context.Context) (bool, error) {
-	names := p.site.DatabaseNames()
-	for _, u := range p.site.DatabaseUsers {
-		names = slices.AppendSeq(names, maps.Keys(u.Grants))
-	}
-	slices.Sort(names)
-	var queries []string
-	for _, name := range slices.Compact(names) {
-		if name != p.site.Database {
-			queries = append(queries, "SELECT unique_constraint_schema FROM information_schema.referential_constraints WHERE constraint_schema = "+quoteText(name))
-		}
-	}
-	if queries == nil {
+	queries := lists.Map(siblingsOf(p.site), func(name string) string {
+		return "SELECT unique_constraint_schema FROM information_schema.referential_constraints WHERE constraint_schema = " + quoteText(name)
+	})
+	if len(queries) == 0 {
 		return false, nil
 	}
 	rows, err := p.server.queryWithin(ctx, execLimit, queries...)
@@ -428,8 +425,17 @@ func (p *Restore) halfRestored(err error) error {
 
 // RefreshLogin is PutLogin, unless the customer has changed the password: then the files may have the new one.
 func (s *Server) RefreshLogin(ctx context.Context, of *site.Site) (stay []string, err error) {
-	if own, err := s.customer(ctx, of); own == nil {
+	if known, err := s.KnowsPassword(ctx, of); !known {
 		return nil, err
 	}
 	return s.PutLogin(of)
+}
+
+// KnowsPassword reports whether Password is that of a site's account, even if the account is locked.
+func (s *Server) KnowsPassword(ctx context.Context, of *site.Site) (bool, error) {
+	if own, err := s.customer(ctx, of); own != nil || err != nil {
+		return own != nil, err
+	}
+	hashes, err := s.Hashes(ctx, []string{of.Database})
+	return hashes[of.Database] == site.HashDatabasePassword(s.Password(of)), err
 }

@@ -156,7 +156,7 @@ func TestRestore(t *testing.T) {
 			of := f.site("secret", everything)
 			dump := f.dump(of)
 			f.as(of, "SET PASSWORD = PASSWORD('mine')")
-			own := &session{f.Server, of.Database, of.Database, "mine", of.UID}
+			own := &session{f.Server, of.Database, of.Database, "mine", of.UID, nil}
 			f.restore(of, dump, Request{})
 			f.restore(of, dump, Request{Replace: true})
 			f.admin("DROP DATABASE secret")

@@ -140,6 +140,7 @@ func (b *Sandbox) Load(ctx context.Context, name, dump string) error {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
 	loader, create := s.loader(name, stagingPrefix+stem(name), nobody)
+	loader.siblings = d.references
 	if err := s.exec(ctx, append(recreate(loader.database, d.collation), create...)...); err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@ package database
 import (
 	"bufio"
 	"bytes"
-	"compress/gzip"
+	"context"
 	"errors"
 	"io"
 	"strings"
@@ -37,23 +37,19 @@ type script struct {
 // lineBuffer is how much of a dump is read at a time.
 const lineBuffer = 1 << 20
 
-// openScript starts to read a dump, which may be compressed with gzip.
-func openScript(dump io.Reader) (s *script, compressed bool, err error) {
+// openScript starts to read a dump, which may be compressed. The caller ends ctx when it is done.
+func openScript(ctx context.Context, dump io.Reader) (s *script, compressed bool, err error) {
 	in := bufio.NewReaderSize(dump, lineBuffer)
-	head, _ := in.Peek(4)
-	if compressed = hasPrefix(head, "\x1f\x8b"); compressed {
-		unzipped, err := gzip.NewReader(in)
+	for layers := 0; layers < 3; layers++ { // Browsers and web servers sometimes compress a download again.
+		unpacked, err := unpack(ctx, in, dump)
 		if err != nil {
 			return nil, false, err
+		} else if unpacked == nil {
+			break
 		}
-		in = bufio.NewReaderSize(unzipped, lineBuffer)
-		head, _ = in.Peek(4)
+		in, dump, compressed = bufio.NewReaderSize(unpacked, lineBuffer), nil, true
 	}
-	for magic, format := range map[string]string{"PK\x03\x04": "zip", "BZh": "bzip2", "\xfd7zX": "xz", "\x28\xb5\x2f\xfd": "zstd", "\x1f\x8b": "gzip twice"} {
-		if hasPrefix(head, magic) {
-			return nil, false, fault.Hint(fault.Errorf("it is compressed with %s", format), "unpack it first; only gzip is supported")
-		}
-	}
+	head, _ := in.Peek(4)
 	if hasPrefix(head, "\xff\xfe", "\xfe\xff") || bytes.Count(head, []byte{0}) == 2 {
 		return nil, false, fault.Hint(fault.Errorf("it is encoded in UTF-16"), "PowerShell's > does that, and can damage the data; dump it again with mysqldump --result-file=FILE")
 	}

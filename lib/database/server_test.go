@@ -83,7 +83,7 @@ func (f fixture) site(name, sql string) *site.Site {
 }
 
 func (f fixture) session(of *site.Site) *session {
-	return &session{f.Server, of.Database, of.Database, f.Password(of), of.UID}
+	return &session{f.Server, of.Database, of.Database, f.Password(of), of.UID, nil}
 }
 
 // as runs SQL as a site's user, with ` for ´.

@@ -28,6 +28,7 @@ type session struct {
 	database       string
 	user, password string
 	uid            uint32
+	siblings       []string // the databases into which it may create foreign keys
 }
 
 // loaderPrefix is how the names of a site's loaders begin. They are hashes because MySQL allows only 32 characters.
@@ -36,7 +37,7 @@ func loaderPrefix(owner string) string { return fmt.Sprintf("iwx.%.6x.", sha256.
 // loader returns a session on the database name, which belongs to the site with the database owner, and the
 // statements that create its account.
 func (s *Server) loader(owner, name string, uid uint32) (*session, []string) {
-	l := &session{s, name, fmt.Sprintf("%s%.6x", loaderPrefix(owner), sha256.Sum256([]byte(name))), "Iwx-" + rand.Text(), uid}
+	l := &session{s, name, fmt.Sprintf("%s%.6x", loaderPrefix(owner), sha256.Sum256([]byte(name))), "Iwx-" + rand.Text(), uid, nil}
 	statements := append(l.forAccounts("DROP USER IF EXISTS %s"), l.forAccounts("CREATE USER %s IDENTIFIED BY '"+l.password+"'")...)
 	return l, append(statements, s.grant("ALL", name, l.user)...)
 }
@@ -57,7 +58,7 @@ func (l *session) retire(definer bool) []string {
 
 // customer returns a session as the site's own user, or nil if the customer has changed the password.
 func (s *Server) customer(ctx context.Context, of *site.Site) (*session, error) {
-	l := &session{s, "", of.Database, s.Password(of), of.UID}
+	l := &session{s, "", of.Database, s.Password(of), of.UID, siblingsOf(of)}
 	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
 	defer cancel()
 	var e *sqlError
@@ -106,7 +107,7 @@ func (l *session) run(ctx context.Context, feed func(io.Writer) error) error {
 }
 
 // outsideHint says what to do about a dump that reaches beyond its database.
-const outsideHint = "the usual cause is a foreign key or view that refers to another database, even one of the same user\n" +
+const outsideHint = "the usual cause is a view that reads another database, or a foreign key into another user's\n" +
 	"remove it from a copy of the dump and use iwx-database load; for an import or a clone, see iwx-accounts(7)"
 
 // blameDump corrects the explanation of a session's error.

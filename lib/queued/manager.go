@@ -227,6 +227,7 @@ func (m *managerDaemon) serve(ctx context.Context) error {
 		daemon.Member{Name: "members", Run: m.front.follow},
 		daemon.Member{Name: "watch", Run: m.watch},
 		daemon.Member{Name: "database accounts", Run: m.admitNodes},
+		daemon.Member{Name: "query limit", Run: m.limitQueries},
 		daemon.Member{Name: "pools", Run: m.pools.run},
 		daemon.Member{Name: "jobs", Run: m.jobs.run},
 		daemon.Member{Name: "mail guard", Run: func(ctx context.Context) error { return mailserver.RunGuard(ctx, m.Root, m.rules.Guard) }},

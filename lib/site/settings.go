@@ -1,7 +1,9 @@
 package site
 
 import (
+	"cmp"
 	"strconv"
+	"time"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
@@ -34,10 +36,11 @@ type Settings struct {
 
 // UserSettings are like Settings, but all sites of a user share them.
 type UserSettings struct {
-	Crontab    string `json:"crontab,omitempty"`     // jobs in crontab(5) format, each run on one server at a time
-	Quota      int64  `json:"quota,omitempty"`       // bytes on the shared storage; 0 for no limit
-	Limits     Limits `json:"limits,omitzero"`       // as the administrator has set them
-	MailHourly int    `json:"mail_hourly,omitempty"` // recipients per hour; 0 for mail.site_hourly, -1 for no limit
+	Crontab      string `json:"crontab,omitempty"`       // jobs in crontab(5) format, each run on one server at a time
+	Quota        int64  `json:"quota,omitempty"`         // bytes on the shared storage; 0 for no limit
+	Limits       Limits `json:"limits,omitzero"`         // as the administrator has set them
+	MailHourly   int    `json:"mail_hourly,omitempty"`   // recipients per hour; 0 for mail.site_hourly, -1 for no limit
+	QueryTimeout int    `json:"query_timeout,omitempty"` // seconds for a database query; 0 for site.query_timeout, -1 for no limit
 }
 
 // SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.
@@ -55,6 +58,27 @@ func (s *Site) SetQuota(text string) error {
 	}
 	s.Quota = size
 	return nil
+}
+
+// SetQueryTimeout sets the time limit for database queries. text is a duration, "none" or "default"; "" changes nothing.
+func (s *Site) SetQueryTimeout(text string) error {
+	switch d, err := input.Duration(text); {
+	case text == "":
+	case text == "none":
+		s.QueryTimeout = -1
+	case text == "default":
+		s.QueryTimeout = 0
+	case err == nil && d >= time.Second && d <= 24*time.Hour:
+		s.QueryTimeout = int(d / time.Second)
+	default:
+		return fault.New(fault.Usage, `query-timeout %.30q is not "none", "default" or a duration from 1s to 24h`, text)
+	}
+	return nil
+}
+
+// QueryLimit returns the time limit for the site's database queries, given the default; 0 for none.
+func (s *Site) QueryLimit(usual time.Duration) time.Duration {
+	return max(0, cmp.Or(time.Duration(s.QueryTimeout)*time.Second, usual))
 }
 
 // SetMailHourly sets the maximum number of mail recipients per hour. text is a number, "none" for

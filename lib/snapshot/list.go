@@ -25,6 +25,8 @@ type Snapshot struct {
 	Time  time.Time `json:"time"`
 	Tags  []string  `json:"tags"`
 	Paths []string  `json:"paths"` // as they were on the server, with --root
+
+	Excludes []string `json:"excludes"` // restic's patterns
 }
 
 // Partial reports whether sites or mailboxes were missing when the snapshot was taken.

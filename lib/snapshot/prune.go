@@ -14,11 +14,16 @@ import (
 // Expired returns the snapshots that the settings no longer keep; list is sorted with the newest first. It keeps
 //
 //   - all from the last keep_hourly hours, and those that seem to be from the future;
-//   - the newest complete one of each of the last keep_daily days and keep_weekly weeks that have one.
+//   - the newest complete one of each of the last keep_daily days, keep_weekly weeks and keep_monthly months that
+//     have one;
+//   - for each domain of which the newest one lacks something, the last one that does not.
 //
 // So snapshots that fail or are partial never displace good ones. restic's own policy cannot express that.
 func Expired(list []Snapshot, keep conf.Backup, now time.Time) (expired []Snapshot) {
-	days, weeks := map[string]bool{}, map[string]bool{}
+	days, weeks, months, wanted := map[string]bool{}, map[string]bool{}, map[string]bool{}, Lacks{}
+	if len(list) > 0 {
+		wanted = list[0].Lacks()
+	}
 	first := func(periods map[string]bool, most int, period string) bool {
 		if periods[period] || len(periods) == most {
 			return false
@@ -35,6 +40,14 @@ func Expired(list []Snapshot, keep conf.Backup, now time.Time) (expired []Snapsh
 		if !s.Partial() {
 			kept = first(days, keep.KeepDaily, s.Time.Local().Format(time.DateOnly)) || kept
 			kept = first(weeks, keep.KeepWeekly, fmt.Sprint(s.Time.Local().ISOWeek())) || kept
+			kept = first(months, keep.KeepMonthly, s.Time.Local().Format("2006-01")) || kept
+			lacks := s.Lacks()
+			for domain := range wanted {
+				if lacks.Of(domain) == "" {
+					kept = true
+					delete(wanted, domain)
+				}
+			}
 		}
 		if !kept {
 			expired = append(expired, s)

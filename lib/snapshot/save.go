@@ -35,11 +35,22 @@ type Saved struct {
 // partialTag marks a snapshot that was taken while sites or mailboxes were missing.
 const partialTag = "partial"
 
-// Save takes a snapshot of the paths. A partial snapshot never replaces a complete one, see Expired.
-func (r *Repository) Save(ctx context.Context, paths []string, partial bool) (*Saved, error) {
-	options := []string{"--host", r.cluster}
-	if partial {
+// Content says what a snapshot is taken of.
+type Content struct {
+	Paths   []string
+	Homes   []string // the directories that contain those of the sites, where backup.exclude applies
+	Partial bool     // such a snapshot never replaces a complete one, see Expired
+	Lacks   Lacks
+}
+
+// Save takes a snapshot.
+func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
+	paths, options := c.Paths, append([]string{"--host", r.cluster}, r.exclusions(c.Homes)...)
+	if c.Partial {
 		options = append(options, "--tag", partialTag)
+	}
+	for _, tag := range c.Lacks.tags() {
+		options = append(options, "--tag", tag)
 	}
 	saved, err := r.backup(ctx, relative(paths), options...)
 	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
@@ -86,6 +97,7 @@ func (s *Saved) skip(root, line string) bool {
 			Err     any    // before: the errno, if restic has not wrapped it
 		}
 	}
+	line = line[max(0, strings.LastIndex(line, `{"message_type"`)):] // restic ends some warnings without a newline.
 	if json.Unmarshal([]byte(line), &report) != nil || report.Type != "error" {
 		return false
 	}

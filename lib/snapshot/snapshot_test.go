@@ -53,7 +53,7 @@ func save(t *testing.T, server *local.Server, r *Repository) (Snapshot, *Saved) 
 	t.Helper()
 	_, missing := os.Stat(r.hintFile())
 	must(t, r.Prepare(t.Context(), missing != nil))
-	saved, err := r.Save(t.Context(), Source(server), false)
+	saved, err := r.Save(t.Context(), Content{Paths: Source(server)})
 	must(t, err)
 	return Snapshot{ID: saved.ID}, saved
 }
@@ -270,4 +270,26 @@ func TestStagesAtOnce(t *testing.T) {
 		})
 	}
 	runs.Wait()
+}
+
+// TestExpiredKeepsLastCompleteCopy: one site's trouble keeps one more snapshot, and does not stop retention.
+func TestExpiredKeepsLastCompleteCopy(t *testing.T) {
+	now := time.Date(2026, 12, 20, 12, 0, 0, 0, time.Local)
+	var list []Snapshot
+	for days := range 70 {
+		s := Snapshot{Time: now.AddDate(0, 0, -days)}
+		if days < 5 {
+			s.Tags = Lacks{"a.example": "a dump, of course"}.tags()
+		}
+		list = append(list, s)
+	}
+	expired, kept := Expired(list, conf.Backup{KeepHourly: 1, KeepDaily: 2, KeepWeekly: 1, KeepMonthly: 2}, now), []int{}
+	for days, s := range list {
+		if !slices.ContainsFunc(expired, func(e Snapshot) bool { return e.Time.Equal(s.Time) }) {
+			kept = append(kept, days)
+		}
+	}
+	if !slices.Equal(kept, []int{0, 1, 5, 20}) || list[0].Lacks().Of("a.example") != "a dump, of course" {
+		t.Errorf("kept those of %v days ago; the newest lacks %v", kept, list[0].Lacks())
+	}
 }

@@ -2,7 +2,9 @@ package snapshot
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -37,10 +39,29 @@ func HasMail(dir string) (bool, error) {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.IsDir() && e.Name() != "lost+found" && e.Name()[0] != '.' }), err
 }
 
-// Source returns the paths that a snapshot contains: those of the shares, the mailboxes and the state backup, if they
-// exist.
+// Inventory is the directory with what the manager itself has to read from a snapshot, unlike StateBackup, which only
+// the recovery key opens. It has database.PositionsFile and AccountsFile.
+const Inventory = Work + "/inventory"
+
+// AccountsFile has each user's Account, as JSON by name.
+const AccountsFile = Inventory + "/accounts.json"
+
+// Account has the settings of a user through which an intruder can come back.
+type Account struct {
+	Crontab  string   `json:"crontab,omitempty"`
+	Keys     []string `json:"keys,omitempty"`
+	Password string   `json:"password,omitempty"` // a digest of the hash
+}
+
+// AccountOf returns the Account of a site's user.
+func AccountOf(s *site.Site) Account {
+	return Account{s.Crontab, s.Keys, fmt.Sprintf("%.8x", sha256.Sum256([]byte(s.Password)))}
+}
+
+// Source returns the paths that a snapshot contains, if they exist: the shares, the mailboxes, backup.follow, and
+// what the manager has prepared.
 func Source(server *local.Server) []string {
-	paths := append(server.Config.Storage.Paths(), mailserver.Mailboxes, StateBackup)
+	paths := slices.Concat(server.Config.Storage.Paths(), server.Config.Backup.Follow, []string{mailserver.Mailboxes, StateBackup, Inventory})
 	return lists.Filter(paths, func(path string) bool { return atomicfile.Exists(filepath.Join("/", server.Root, path)) })
 }
 

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"iwx/lib/local"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/flock"
 )
 
@@ -49,6 +51,15 @@ func NewStage(parent string) (*Stage, error) {
 			return nil, errors.Join(err, os.Remove(dir))
 		}
 	}
+}
+
+// NewWorkStage returns a stage for temporary files of the manager.
+func NewWorkStage(server *local.Server) (*Stage, error) {
+	work := filepath.Join("/", server.Root, Work)
+	if err := atomicfile.MkdirAll(work, 0o700); err != nil {
+		return nil, err
+	}
+	return NewStage(work)
 }
 
 // sweep removes a stage, unless a run still uses it.

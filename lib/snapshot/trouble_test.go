@@ -77,7 +77,7 @@ func TestOddFiles(t *testing.T) {
 	var saved *Saved
 	go func() {
 		var err error
-		saved, err = r.Save(t.Context(), Source(server), false)
+		saved, err = r.Save(t.Context(), Content{Paths: Source(server)})
 		done <- err
 	}()
 	reached()
@@ -137,7 +137,7 @@ func TestFullAndReadOnly(t *testing.T) {
 	backdate(t, server, r, 20)
 
 	write(t, file, noise(3<<20))
-	_, err := r.Save(t.Context(), Source(server), false)
+	_, err := r.Save(t.Context(), Content{Paths: Source(server)})
 	if !errors.Is(err, ErrFull) || strings.Contains(err.Error(), "\n") {
 		t.Fatalf("got %v", err)
 	}
@@ -152,7 +152,7 @@ func TestFullAndReadOnly(t *testing.T) {
 	s, _ := save(t, server, r)
 
 	must(t, unix.Mount("", r.location, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
-	_, err = r.Save(t.Context(), Source(server), false)
+	_, err = r.Save(t.Context(), Content{Paths: Source(server)})
 	fails(t, err, "does not allow changes", "check that it is writable")
 	to := t.TempDir()
 	_, err = r.Restore(t.Context(), s, []string{"/srv/iwx"}, to)

@@ -83,6 +83,7 @@ var contents = [...]content{
 	{table: "site_uid", carried: "id last"},
 	{table: "former_uid", carried: "uid"},
 	{table: "former_site", carried: "user domain since seq site certificate zones"},
+	{table: "database_pause", carried: "user pause"},
 	{table: "intent", carried: "id intent"},
 	{table: "reload", local: "kind name requested urgent tried loaded last error held", why: "of this server's programs"},
 	{table: "acme_account", carried: "directory key url"},

@@ -1,4 +1,4 @@
--- Schema 31, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 32, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -124,6 +124,11 @@ CREATE TABLE data_key (
     state_size INTEGER NOT NULL DEFAULT 0,
     standby TEXT NOT NULL DEFAULT ''
 ) STRICT;
+
+CREATE TABLE database_pause (
+    user TEXT PRIMARY KEY,
+    pause TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE dns_provider (
     zone TEXT PRIMARY KEY,
@@ -378,6 +383,7 @@ CREATE TRIGGER site_limited_mail AFTER UPDATE OF spec ON site
 WHEN json_extract(old.spec, '$.mail_hourly') IS NOT json_extract(new.spec, '$.mail_hourly')
 BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 CREATE INDEX site_login_limit ON site (domain) WHERE json_extract(spec, '$.login_limit') IS NOT NULL;
+CREATE INDEX site_query_timeout ON site (domain) WHERE json_extract(spec, '$.query_timeout') > 0;
 CREATE INDEX site_seq ON site (seq);
 CREATE INDEX site_user ON site (user);
 

@@ -42,7 +42,7 @@
 //	freshmail ROOT ADDRS  the same, for iwx-mail to configure
 //	rspamd ROOT ADDR     start a rspamd with the configuration below ROOT
 //	formerimap ROOT ADDR SETTINGS  start an IMAP server to import from
-//	mariadbd ROOT ADDR   start an empty MariaDB
+//	mariadbd ROOT ADDR [OPTION...]  start an empty MariaDB
 //	postsrsd ROOT ADDR   start a postsrsd likewise
 //	authority ADDR MANAGER NODE [SETTING...]  start a certificate authority, see authority.go
 //	internet ROOT ADDR [ZONE...]  start a resolver, a signed parent zone and a DNS provider, see internet.go

@@ -10,8 +10,8 @@ import (
 
 // mariadbd is the command "mariadbd ROOT ADDR". It starts an empty MariaDB with its socket below ROOT.
 func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 2 {
-		ts.Fatalf("usage: mariadbd ROOT ADDR")
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: mariadbd ROOT ADDR [OPTION...]")
 	}
 	root := ts.MkAbs(args[0])
 	socket := filepath.Join(root, "run/mysqld/mysqld.sock")
@@ -22,5 +22,5 @@ func mariadbd(ts *testscript.TestScript, neg bool, args []string) {
 	if out, err := exec.Command("mariadb-install-db", append(options, "--auth-root-authentication-method=socket", "--skip-test-db")...).CombinedOutput(); err != nil {
 		ts.Fatalf("mariadb-install-db: %v\n%s", err, out)
 	}
-	service(ts, root, socket, exec.Command("mariadbd", append(options, "--skip-ssl", "--socket="+socket, "--bind-address="+args[1])...))
+	service(ts, root, socket, exec.Command("mariadbd", append(append(options, args[2:]...), "--skip-ssl", "--socket="+socket, "--bind-address="+args[1])...))
 }

@@ -45,8 +45,9 @@ type Merged struct {
 }
 
 // Merge moves what the mailbox live lacks from the mailbox restored, which must be on the same file system. With a
-// folder, it takes only that and its subfolders. It overwrites nothing.
-func Merge(restored, live, folder string) (merged Merged, err error) {
+// folder, it takes only that and its subfolders. It overwrites nothing. Unless into is "", that folder stands for the
+// inbox, and the other folders become its subfolders.
+func Merge(restored, live, folder, into string) (merged Merged, err error) {
 	wanted := func(string) bool { return true }
 	if folder != "" {
 		only := FolderDir(folder)
@@ -86,6 +87,12 @@ func Merge(restored, live, folder string) (merged Merged, err error) {
 		}
 	}
 
+	if into != "" {
+		if err := nest(restored, into); err != nil {
+			return merged, err
+		}
+		wanted, folder = func(string) bool { return true }, into
+	}
 	folders, _ := os.ReadDir(filepath.Join(restored, inbox))
 	var added []string
 	for _, e := range folders {
@@ -103,6 +110,37 @@ func Merge(restored, live, folder string) (merged Merged, err error) {
 		err = move(restored, live, folder != "")
 	}
 	return merged, cmp.Or(err, subscribe(restored, live, added))
+}
+
+// nest rearranges a restored mailbox so that all of its messages are in one folder or below, to which it is subscribed.
+// It drops the folders without messages.
+func nest(restored, into string) error {
+	files, err := messagesIn(restored)
+	top, former := filepath.Join(restored, inbox), filepath.Join(restored, "former")
+	info, statErr := os.Stat(top)
+	if err := cmp.Or(err, statErr, os.Rename(top, former)); err != nil {
+		return err
+	}
+	uid, gid := Owner(info)
+	mkdir := func(dir string) error { return cmp.Or(os.MkdirAll(dir, info.Mode().Perm()), os.Chown(dir, uid, gid)) }
+	subscriptions, done := "V\t2\n\n", map[string]bool{}
+	err = mkdir(top)
+	for key := range files {
+		if done[key.folder] || err != nil || !strings.HasPrefix(key.folder, inbox) {
+			continue
+		}
+		name := strings.TrimPrefix(strings.TrimPrefix(key.folder, inbox), "/") // "", or a dot and the folder's name
+		to := filepath.Join(restored, FolderDir(into)+name)
+		done[key.folder], err = true, mkdir(to)
+		for _, part := range []string{"cur", "new", "dovecot-keywords"} {
+			if failed := os.Rename(filepath.Join(former, name, part), filepath.Join(to, part)); !errors.Is(failed, fs.ErrNotExist) {
+				err = cmp.Or(err, failed)
+			}
+		}
+		err = cmp.Or(err, mkdir(to+"/tmp"), mkdir(to+"/new"), mkdir(to+"/cur"))
+		subscriptions += strings.ReplaceAll(filepath.Base(to)[1:], ".", "\t") + "\n"
+	}
+	return cmp.Or(err, os.RemoveAll(former), atomicfile.WriteAs(filepath.Join(top, "subscriptions"), []byte(subscriptions), 0o600, uid, gid))
 }
 
 // message identifies a message in a mailbox.

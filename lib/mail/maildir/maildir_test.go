@@ -42,7 +42,7 @@ func TestMerge(t *testing.T) {
 	} {
 		to := live.write(t)
 		for _, count := range []Merged{want.Merged, {0, want.Elsewhere}} { // a second run adds nothing
-			if merged, err := Merge(old.write(t), to, folder); merged != count || err != nil {
+			if merged, err := Merge(old.write(t), to, folder, ""); merged != count || err != nil {
 				t.Errorf("folder %q: %+v, %v; want %+v", folder, merged, err, count)
 			}
 		}

@@ -25,6 +25,7 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/systemd"
 )
 
 // ownLog has the records of this node beyond a backup, and its attempts at them.
@@ -228,6 +229,9 @@ func (p *promotion) finish() error {
 		return p.promoteLateReplica()
 	}
 	p.databases.report()
+	if p.Config.Database.Server != "" && !p.Sandboxed() { // No dump of the old manager's has a place in the binary logs here.
+		_ = systemd.Do(p.Ctx, "start --no-block", "iwx-snapshot.service") // Otherwise its timer does that within the hour.
+	}
 	return nil
 }
 

@@ -78,6 +78,10 @@ type Backup struct {
 	KeepHourly  int    `toml:"keep_hourly" default:"24" min:"1" max:"10000" doc:"Number of hours for which every snapshot is kept."`
 	KeepDaily   int    `toml:"keep_daily" default:"14" min:"1" max:"10000" doc:"Number of days for which one snapshot per day is kept."`
 	KeepWeekly  int    `toml:"keep_weekly" default:"8" min:"1" max:"10000" doc:"Number of weeks for which one snapshot per week is kept."`
+	KeepMonthly int    `toml:"keep_monthly" default:"0" min:"0" max:"10000" doc:"Number of months for which one snapshot per month is kept."`
+
+	Exclude []string `toml:"exclude" rule:"exclusion" doc:"Files and directories of sites that snapshots leave out, at any depth, such as wp-content/cache or *.log. Directories with a CACHEDIR.TAG are always left out."`
+	Follow  []string `toml:"follow" rule:"path" doc:"Directories outside the shares that snapshots include, because symbolic links lead there from homes or mailboxes."`
 
 	AppendOnly bool          `toml:"append_only" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
 	Timeout    time.Duration `toml:"timeout" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`
@@ -137,6 +141,8 @@ type Site struct {
 	CPUPercent          int    `toml:"cpu_percent" default:"0" min:"0" max:"1000000" doc:"Default CPU limit of a site on each server, in percent of one processor. 0 means no limit. Run iwx-site template apply after a change."`
 	Tasks               int    `toml:"tasks" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's processes and threads on each server. 0 means no limit. Run iwx-site template apply after a change."`
 	DatabaseConnections int    `toml:"database_connections" default:"0" min:"0" max:"1000000" doc:"Default limit on a site's database connections. 0 means no limit. Run iwx-site template apply after a change."`
+
+	QueryTimeout time.Duration `toml:"query_timeout" default:"0" min:"0" max:"24h" doc:"Default time limit for a database query; 0 for none."`
 
 	MemoryPercent int           `toml:"memory_percent" default:"50" min:"1" max:"100" doc:"Share of this server's memory for the PHP and Apache processes of sites. Above it, the least recently used idle ones are stopped. Set it on each server, then reload iwx-sited."`
 	IdleStop      time.Duration `toml:"idle_stop" default:"15m" min:"1s" max:"365d" doc:"Stop a site's PHP and Apache after this long without a request. Set it on each server, then reload iwx-sited."`

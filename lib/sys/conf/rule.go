@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"net/url"
 	"path"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,10 @@ func (k Key) check(text string) (wrong string) {
 		return checkShare(text)
 	case "path":
 		return checkPath(text)
+	case "exclusion":
+		if _, err := path.Match(text, ""); err != nil || path.Clean(text) != text || !filepath.IsLocal(text) || strings.Contains(text, "**") || strings.Trim(text, "*/.") == "" {
+			return fmt.Sprintf("%q is not a relative path with at most * ? and [ ], such as wp-content/cache", text)
+		}
 	case "repository":
 		if place, _, scheme := strings.Cut(text, ":"); !path.IsAbs(text) && (!scheme || place == "" || strings.Contains(place, "/")) {
 			return fmt.Sprintf("%q is neither an absolute path nor a repository such as sftp:backup@store.example:/srv/iwx", text)

@@ -67,9 +67,17 @@ var (
 // Time reads a time in the past as people type it: "14:30", "yesterday", "yesterday 14:30", "3 days ago",
 // "2h", "2026-12-20", "20.12.2026 14:30", or as RFC 3339 has it. The result is the last moment that the text can
 // mean: a date is the end of that day, and 14:30 is almost 14:31. Without a date, it is today, or else yesterday.
-func Time(text string, now time.Time) (time.Time, error) {
+func Time(text string, now time.Time) (time.Time, error) { return parseTime(text, now, false) }
+
+// Moment is Time for an exact limit: it returns the first moment that the text can mean, so 14:30 is 14:30:00. It
+// fails for a time that the clocks have skipped or repeated.
+func Moment(text string, now time.Time) (time.Time, error) { return parseTime(text, now, true) }
+
+func parseTime(text string, now time.Time, first bool) (time.Time, error) {
 	text = strings.Join(strings.Fields(strings.ToLower(strings.ReplaceAll(text, "\u00a0", " "))), " ")
-	if at, err := time.Parse(time.RFC3339, strings.ToUpper(text)); err == nil {
+	if at, err := time.Parse(time.RFC3339, strings.ToUpper(text)); err == nil && first {
+		return at, nil
+	} else if err == nil {
 		return at.Add(time.Second - 1), nil
 	}
 	if found := ago().FindStringSubmatch(text); found != nil {
@@ -97,30 +105,35 @@ func Time(text string, now time.Time) (time.Time, error) {
 			day = text // which is no day either
 		}
 	}
-	// on returns the last moment of the given day, minute or second on that date.
-	on := func(date time.Time) time.Time {
+	// on returns the first or last moment of the given day, minute or second on that date.
+	on := func(date time.Time) (time.Time, error) {
 		begins := time.Date(date.Year(), date.Month(), date.Day(), at.Hour(), at.Minute(), at.Second(), 0, now.Location())
-		if unit > time.Hour {
-			return begins.AddDate(0, 0, 1).Add(-1) // not every day has 24 hours
+		switch hour := at.Hour(); {
+		case first && unit < time.Hour && (begins.Hour() != hour || begins.Add(time.Hour).Hour() == hour || begins.Add(-time.Hour).Hour() == hour):
+			return begins, fmt.Errorf("%.40q did not occur exactly once, because the clocks were changed; add the UTC offset, as in %s", text, begins.Format(time.RFC3339))
+		case first:
+			return begins, nil
+		case unit > time.Hour:
+			return begins.AddDate(0, 0, 1).Add(-1), nil // not every day has 24 hours
 		}
-		return begins.Add(unit - 1)
+		return begins.Add(unit - 1), nil
 	}
 	switch {
 	case day == "" && unit < time.Hour:
-		if today := on(now); today.Sub(now) < unit {
-			return today, nil
+		if today, err := on(now); today.Sub(now) < unit {
+			return today, err
 		}
-		return on(now.AddDate(0, 0, -1)), nil
+		return on(now.AddDate(0, 0, -1))
 	case day == "now" && unit > time.Hour:
 		return now, nil
 	case day == "today":
-		return on(now), nil
+		return on(now)
 	case day == "yesterday":
-		return on(now.AddDate(0, 0, -1)), nil
+		return on(now.AddDate(0, 0, -1))
 	}
 	for _, layout := range []string{time.DateOnly, "2.1.2006", "2 Jan 2006", "2 January 2006", "Jan 2 2006", "January 2 2006", "Jan 2, 2006", "January 2, 2006"} {
 		if date, err := time.Parse(layout, day); err == nil {
-			return on(date), nil
+			return on(date)
 		}
 	}
 	return time.Time{}, fmt.Errorf(`%.40q is not a time such as 2026-12-20, "2026-12-20 14:30", "yesterday 14:30" or "3 days ago"`, text)

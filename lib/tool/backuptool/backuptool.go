@@ -17,9 +17,11 @@ func Tool() cli.Tool {
 		Examples: map[string]string{
 			"list": `iwx-backup list example.org
 				iwx-backup list example.org --path public_html/index.html`,
+			"diff": `iwx-backup diff example.org --from yesterday`,
 			"restore": `iwx-backup restore example.org --at 'yesterday 14:30' --replace
 				iwx-backup restore example.org --path public_html/images
 				iwx-backup restore example.org --table wp_posts --at '2 days ago'
+				iwx-backup restore example.org --database --until 14:29
 				iwx-backup restore --mailbox ann@example.org --folder Sent
 				iwx-backup restore --all`,
 		},
@@ -27,10 +29,11 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Create  Create  `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	List    List    `cmd:"" help:"List all snapshots, or those that contain a site."`
-	Restore Restore `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
-	Verify  Verify  `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+	Create  Create   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	List    List     `cmd:"" help:"List all snapshots, or those that contain a site."`
+	Diff    diffVerb `cmd:"" help:"List the files of a site that changed between two snapshots."`
+	Restore Restore  `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Verify  Verify   `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

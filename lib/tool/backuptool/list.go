@@ -1,6 +1,8 @@
 package backuptool
 
 import (
+	"strings"
+
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/recovery"
@@ -31,7 +33,8 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	copies, from, location, err := recovery.New(c, server, recovery.Options{User: v.User}).Backups(s, v.Path)
+	r := recovery.New(c, server, recovery.Options{User: v.User})
+	copies, from, location, err := r.Backups(r.Resolved(s), v.Path)
 	if err != nil {
 		return err
 	}
@@ -41,6 +44,7 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 		{Name: "size", Value: func(b snapshot.Copy) any { return cli.Bytes(b.Size) }},
 		{Name: "snapshot", Value: func(b snapshot.Copy) any { return b.ID[:min(len(b.ID), 8)] }, OmitIfNarrow: true}, // as restic(1) shows it
 		{Name: "repository", Value: func(snapshot.Copy) any { return location }, Truncate: true},
+		{Name: "lacks", Value: func(b snapshot.Copy) any { return b.Lacks().Of(s.Domain) }, OmitIfEmpty: true, Truncate: true},
 	}}.Write(c, v.Output, copies)
 }
 
@@ -56,6 +60,7 @@ func (v *List) listAll(c *cli.Context, server *local.Server) error {
 		{Name: "time", Value: func(s snapshot.Snapshot) any { return cli.Date(s.Time) }},
 		{Name: "snapshot", Value: func(s snapshot.Snapshot) any { return s.ID[:min(len(s.ID), 8)] }},
 		{Name: "partial", Value: func(s snapshot.Snapshot) any { return s.Partial() }},
+		{Name: "lacks", Value: func(s snapshot.Snapshot) any { return strings.Join(s.Lacks().List(), "; ") }, OmitIfEmpty: true, Truncate: true},
 	}
 	table := cli.Table[snapshot.Snapshot]{Singular: "backup", Plural: "backups", Empty: "no snapshots yet: iwx-backup create", Columns: columns}
 	return table.Write(c, v.Output, list)

@@ -33,8 +33,9 @@ type Restore struct {
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
 	Account      bool     `help:"With --replace, roll back all sites, files and databases of the site's user."`
 	At           string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
+	Until        string   `placeholder:"TIME" help:"Restore the database as it was just before this time, from a dump and the binary logs. Implies --database."`
 	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
-	To           string   `placeholder:"DIR" help:"Restore the files under this new name."`
+	To           string   `placeholder:"DIR" help:"Restore the files under this new name, or with --mailbox, the messages into this folder."`
 	User         string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
 	DryRun       bool     `help:"Show what would be restored, without changing anything."`
 	Domain       string   `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
@@ -51,7 +52,9 @@ func (v *Restore) Run(c *cli.Context, server *local.Server) (err error) {
 			return fault.New(fault.Usage, "--at: %w", err)
 		}
 	}
-	err = v.restore(c, server, recovery.New(c, server, options))
+	r := recovery.New(c, server, options)
+	err = v.restore(c, server, r)
+	r.Finish()
 
 	// A suggested command has to read the same snapshots as this one, and must not turn a dry run into a real one.
 	const command = "iwx-backup restore"
@@ -87,9 +90,9 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 		if err != nil {
 			return err
 		}
-		return r.Mail(address, v.Folder)
+		return r.Mail(address, v.Folder, v.To)
 	case v.Mail:
-		return r.Mail("", "")
+		return r.Mail("", "", "")
 	}
 
 	s, former, err := findSite(c, server, v.Domain)
@@ -103,7 +106,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 	case former == nil, v.To != "":
 	case renamed != "":
 		flags := flagText("path", v.Path) + switchText("database", v.Database) + flagText("database-name", v.DatabaseName) +
-			flagText("table", v.Table...) + flagText("dump", v.Dump) + switchText("account", v.Account) + switchText("replace", v.Replace)
+			flagText("table", v.Table...) + flagText("dump", v.Dump) + flagText("until", v.Until) + switchText("account", v.Account) + switchText("replace", v.Replace)
 		return fault.Hint(fault.New(fault.Failed, "site %s was renamed to %s, which has its snapshots", s.Domain, renamed), "iwx-backup restore %s%s", renamed, flags)
 	case v.Path != "" || v.isDatabase():
 		return fault.Hint(fault.New(fault.Failed, "site %s was deleted", s.Domain),
@@ -121,7 +124,15 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 			return err
 		}
 	}
-	switch {
+	switch s = r.Resolved(s); {
+	case v.Until != "":
+		until, err := input.Moment(v.Until, c.Now().Local())
+		if err != nil {
+			return fault.New(fault.Usage, "--until: %w", err)
+		}
+		if err := r.DatabaseUntil(s, database.Request{Tables: v.Table, Replace: v.Replace}, until); err != nil {
+			return err
+		}
 	case v.isDatabase():
 		err = r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	case v.Replace:
@@ -129,10 +140,10 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *recovery.Reco
 	default:
 		err = r.Files(s, v.Path, v.To)
 	}
-	if err != nil {
+	if err != nil && (!v.Replace || c.Err() != nil) { // A rollback may have changed something before it failed.
 		return err
 	}
-	return v.purge(c, server, ofUser(s))
+	return cmp.Or(err, v.purge(c, server, ofUser(s)))
 }
 
 // purge empties the page caches of the sites that may have changed.
@@ -149,7 +160,7 @@ func ofUser(s *site.Site) func(*site.Site) bool {
 }
 
 func (v *Restore) isDatabase() bool {
-	return v.Database || v.Table != nil || v.Dump+v.DatabaseName != ""
+	return v.Database || v.Table != nil || v.Dump+v.DatabaseName+v.Until != ""
 }
 
 // check fails if the flags do not go together.
@@ -163,11 +174,15 @@ func (v *Restore) check() error {
 		return usage("--account requires --replace and cannot be limited to a path or a database", "iwx-backup restore DOMAIN --account --replace")
 	case v.Dump != "" && v.At+v.User != "":
 		return usage("--dump does not use a snapshot and cannot be combined with --at or --user", "omit one of them")
+	case v.Until != "" && v.At+v.Dump+v.User != "":
+		return usage("--until chooses the dump itself and cannot be combined with --at, --dump or --user", "omit one of them")
+	case v.Mailbox != "" && v.To != "" && (strings.Trim(v.To, "/.") == "" || strings.EqualFold(v.To, "INBOX") || len(v.To) > 100):
+		return usage("with --mailbox, --to takes the name of a folder other than INBOX", "iwx-backup restore --mailbox ADDRESS --to Restored")
 	case v.Folder != "" && v.Mailbox == "":
 		return usage("--folder requires --mailbox", "iwx-backup restore --mailbox ADDRESS --folder NAME")
 	case (v.Domain != "") == (v.All || isMail), v.All && v.Mailbox != "":
 		return usage("specify either a site, --all, --mail or --mailbox", "iwx-backup restore DOMAIN\niwx-backup restore --all")
-	case v.Domain == "" && (v.Replace || cmp.Or(v.Path, v.To, v.User) != ""):
+	case v.Domain == "" && (v.Replace || v.Path+v.User != "" || v.To != "" && v.Mailbox == ""):
 		return usage("--replace, --path, --to and --user require a site", "iwx-backup restore DOMAIN --replace")
 	case v.Replace && v.To != "":
 		return usage("--replace restores in place and cannot be combined with --to", "omit one of them")

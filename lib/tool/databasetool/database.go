@@ -95,7 +95,7 @@ func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
 type loadVerb struct {
 	Replace bool `help:"Drop everything in the database first."`
 	databaseArgs
-	File string `arg:"" complete:"file" help:"SQL dump, plain or compressed with gzip, or - for standard input."`
+	File string `arg:"" complete:"file" help:"SQL dump, plain or compressed, or - for standard input."`
 }
 
 // Run loads a dump. If that fails, the database is as it was.
@@ -108,7 +108,8 @@ func (v *loadVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	file, isFile := c.Stdin.(*os.File)
+	stdin, _, _ := c.Streams()
+	file, isFile := stdin.(*os.File)
 	if v.File != "-" || !isFile {
 		if file, err = sites.OpenDump(server, of, v.File); err != nil {
 			return err

@@ -17,6 +17,7 @@ func Tool() cli.Tool {
 		Examples: map[string]string{
 			"add":      `iwx-database add example.org ann_wiki`,
 			"load":     `iwx-database load example.org ann_wiki wiki.sql.gz`,
+			"dump":     `iwx-database dump example.org | gzip >example.sql.gz`,
 			"user add": `iwx-database user add example.org ann_report --grant ann_wiki=SELECT`,
 		},
 	}
@@ -31,6 +32,8 @@ type databaseVerbs struct {
 
 type grammar struct {
 	databaseVerbs
+	Dump dumpVerb `cmd:"" help:"Write a dump of a database to standard output."`
+	Top  topVerb  `cmd:"" help:"Show the CPU time, running queries and size of each site's databases."`
 	User struct {
 		Add      userAddVerb      `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
 		Edit     userEditVerb     `cmd:"" help:"Change a database user's privileges."`

@@ -4,6 +4,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
@@ -36,6 +37,7 @@ func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 			c.Warnf("%v; the site has been suspended without it", err)
 			s.Certificate = ""
 		}
+		sites.PauseDatabases(c, server, s)
 		return nil
 	})
 }
@@ -49,6 +51,7 @@ type resumeVerb struct {
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		s.Suspended = false
+		sites.PauseDatabases(c, server, s)
 		return nil
 	})
 }

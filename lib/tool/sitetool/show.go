@@ -181,6 +181,9 @@ func cacheColumns() []cli.Column[state.SiteRow] {
 		{Name: "cache_keep", Value: func(s state.SiteRow) any { return s.CacheKeep }, Detail: true, OmitIfEmpty: true},
 		{Name: "login_limit", Value: ifOwn(func(s state.SiteRow) any { return limit(int64(max(0, s.LoginLimit))) }), Detail: true},
 		{Name: "shield", Value: ifOwn(func(s state.SiteRow) any { return s.Shield }), Detail: true},
+		{Name: "query_timeout", Value: func(s state.SiteRow) any {
+			return map[bool]any{true: s.QueryLimit(0)}[s.QueryTimeout != 0]
+		}, Detail: true, OmitIfEmpty: true},
 	}
 }
 

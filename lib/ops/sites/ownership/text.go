@@ -2,13 +2,20 @@ package ownership
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
 
+	"iwx/lib/archive"
+	"iwx/lib/site"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // ReadText returns the content of a customer's file, or nil unless it is a readable text file of up to limit bytes.
@@ -103,4 +110,26 @@ func Mentions(text []byte, name string) (list []Mention) {
 // NamesDatabase reports whether a program or its settings name a database.
 func NamesDatabase(text []byte, name string) bool {
 	return slices.ContainsFunc(Mentions(text, name), func(m Mention) bool { return m.Role == AsDatabase })
+}
+
+// EachSetting calls visit for each text file of a user that may hold settings, with its path in the user's directory.
+// It follows no links.
+func EachSetting(ctx context.Context, t Tree, visit func(in *os.Root, name string, text []byte)) error {
+	root, err := os.OpenRoot(t.Dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, top := range lists.Filter([]string{site.HomeName, site.RootName, site.SitesName}, t.IsDir) {
+		err = errors.Join(err, archive.Walk(root, top, func(in *os.Root, dir string, e fs.DirEntry) error {
+			switch name := path.Join(dir, e.Name()); {
+			case strings.Count(name, "/") > searchDepth, notSettings().MatchString(e.Name()):
+				return fs.SkipDir
+			case e.Type().IsRegular() && !IsRecord(name):
+				visit(in, name, ReadText(in, e.Name(), searchSize))
+			}
+			return ctx.Err()
+		}))
+	}
+	return err
 }

@@ -284,6 +284,7 @@ func (p *Plan) capLimits(i *Import, s *site.Site) {
 		Tasks: capped("tasks", l.Tasks, most.Tasks), Connections: capped("database-connections", l.Connections, most.Connections),
 	}
 	s.MailHourly = int(capped("mail-hourly", int64(s.MailHourly), int64(p.editor.Config.Mail.SiteHourly)))
+	s.QueryTimeout = int(capped("query-timeout", int64(s.QueryTimeout), int64(p.editor.Config.Site.QueryTimeout.Seconds())))
 }
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from

@@ -31,6 +31,7 @@ type Options struct {
 	CPU                 string   `name:"cpu" placeholder:"PERCENT" help:"CPU limit per server: a percentage of one core such as 150%, \"none\" or \"default\"."`
 	Tasks               string   `placeholder:"N" help:"Maximum processes and threads per server: a number, \"none\" or \"default\"."`
 	DatabaseConnections string   `placeholder:"N" help:"Maximum database connections: a number, \"none\" or \"default\"."`
+	QueryTimeout        string   `placeholder:"TIME" help:"Time limit for a database query: a duration, \"none\" or \"default\"."`
 	Database            bool     `help:"Create a database and write its credentials to the site's home, or repair the credentials of an existing one."`
 }
 
@@ -71,6 +72,7 @@ func (o *Options) applyToUser(s *site.Site) []error {
 		s.SetQuota(o.Quota),
 		s.Limits.Set(o.Memory, o.CPU, o.Tasks, o.DatabaseConnections),
 		s.SetMailHourly(o.MailHourly),
+		s.SetQueryTimeout(o.QueryTimeout),
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 // All restores everything that the manager has lost: the files and databases of sites, and the mailboxes. With mail,
 // it also restores deleted messages into mailboxes that are not lost. One failure does not stop the rest.
 func (r *Recovery) All(mail bool) error {
+	followed, failed := r.restoreFollowed() // first, since homes may be links into those
 	lost, err := snapshot.LostSites(r.ctx, r.Server)
 	if err != nil {
 		return err
@@ -25,12 +26,11 @@ func (r *Recovery) All(mail bool) error {
 	if err != nil {
 		return err
 	}
-	var failed fault.List
 	if len(lost) > 0 {
 		if err := r.open(); err != nil {
 			return err
 		}
-		failed = r.restoreSites(lost)
+		failed = append(failed, r.restoreSites(lost)...)
 	}
 	if r.ctx.Err() != nil {
 		return r.ctx.Err()
@@ -38,9 +38,9 @@ func (r *Recovery) All(mail bool) error {
 	databases, err := r.restoreLostDatabases()
 	failed.Add(err)
 	if mail = mail && hasAccounts(directory) || !mailLost.IsZero(); mail {
-		failed.Add(r.Mail("", ""))
+		failed.Add(r.Mail("", "", ""))
 	}
-	if len(lost) == 0 && databases == 0 && !mail && err == nil {
+	if len(lost)+followed+databases == 0 && !mail && err == nil {
 		r.Notef("nothing to restore: no site, database or mailbox is missing")
 	}
 	return failed.Join()

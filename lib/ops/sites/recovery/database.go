@@ -11,19 +11,25 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/site"
+	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/systemd"
 )
 
 // dumpDatabases dumps the databases of all sites. It continues after the error of one site, and returns the
-// errors joined, each with the name of its site.
-func dumpDatabases(ctx context.Context, here *local.Server) error {
+// errors joined, each with the name of its site. It adds what it could not dump to lacks.
+func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks) (err error) {
+	if err := sites.PauseAllDatabases(ctx, here); err != nil {
+		here.Warnf("the databases of suspended sites were not locked or unlocked: %s", fault.Message(err))
+	}
 	list, err := database.Sites(ctx, here.Store)
 	if err != nil || len(list) == 0 {
 		return err
 	}
 	server, err := database.Open(ctx, here)
 	if err != nil {
+		lacks.Add(snapshot.Everybody, "fresh dumps")
 		return err
 	}
 	defer here.AnnounceIfSlow("dump " + human.Count(len(list), "database", "databases"))()
@@ -32,11 +38,14 @@ func dumpDatabases(ctx context.Context, here *local.Server) error {
 		return ctx.Err()
 	}
 	var failed fault.List
-	failed.Add(err)
+	if failed.Add(err); err != nil {
+		lacks.Add(snapshot.Everybody, "fresh dumps")
+	}
 	for _, o := range outcomes {
 		sites.WarnBroken(here.Warnf, o.Site.Database, o.BrokenViews)
 		if o.Err != nil {
 			failed.Add(fault.Errorf("site %s: %w", o.Site.Domain, o.Err))
+			lacks.Add(o.Site.Domain, "a complete dump of database "+o.Site.Database)
 		}
 	}
 	return failed.Join()
@@ -45,11 +54,10 @@ func dumpDatabases(ctx context.Context, here *local.Server) error {
 // Database restores the database of a site as request says. request.Dump names a file, absolute or in the site's
 // directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
 func (r *Recovery) Database(s *site.Site, request database.Request) error {
+	if err := checkHasDatabase(s); err != nil {
+		return err
+	}
 	switch {
-	case s.Database == "" && s.Databases != nil:
-		return fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
-	case s.Database == "":
-		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
 	case request.Dump != "":
 		request.Dump = r.absolute(s, request.Dump)
 		// Root must not read through a customer's link.
@@ -57,6 +65,9 @@ func (r *Recovery) Database(s *site.Site, request database.Request) error {
 			if err := onlyRoot(dir); err != nil {
 				return fault.Hint(err, "copy the dump to /root first")
 			}
+		}
+		if err := database.CheckDumpOf(s, request.Dump); err != nil {
+			return err
 		}
 		return r.loadDatabase(s, request)
 	case r.At.IsZero() && r.User == "" && r.exists(database.DumpOf(s)):
@@ -80,6 +91,16 @@ func (r *Recovery) Database(s *site.Site, request database.Request) error {
 		request.Dump = stage.path(found.Path)
 		return r.loadDatabase(s, request)
 	}, found)
+}
+
+func checkHasDatabase(s *site.Site) error {
+	switch {
+	case s.Database == "" && s.Databases != nil:
+		return fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
+	case s.Database == "":
+		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
+	}
+	return nil
 }
 
 // dumpNames returns the names that a database's dump can have in the directory of its site: with tables, and without.
@@ -134,7 +155,30 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	case restore.KeptDump != "":
 		r.Notef("the previous state is in %s", restore.KeptDump)
 	}
+	r.replaced = append(r.replaced, s)
 	return r.refreshLogin(s)
+}
+
+// Finish completes the restores. It pauses the restored databases of suspended sites again, and has them dumped: the
+// binary logs cannot be replayed across a restore.
+func (r *Recovery) Finish() {
+	if len(r.replaced) == 0 || r.ctx.Err() != nil {
+		return
+	}
+	if err := sites.PauseAllDatabases(r.ctx, r.Server); err != nil {
+		r.Warnf("the databases of suspended sites were not locked: %s", fault.Message(err))
+	}
+	server, err := database.Open(r.ctx, r.Server)
+	if err != nil {
+		return
+	}
+	if _, err := server.CheckReplayable(r.ctx); err == nil && r.Config.Backup.Repository != "" { // Otherwise the last dump is the only one.
+		defer r.AnnounceIfSlow("dump the restored databases")()
+		_, _ = server.DumpAll(r.ctx, r.replaced) // The next hourly dump reports an error.
+		if !r.Sandboxed() {
+			_ = systemd.Do(r.ctx, "start --no-block", "iwx-snapshot.service") // Otherwise its timer does that.
+		}
+	}
 }
 
 // refreshLogin rewrites the files with a site's database login, which may name another server or an earlier

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/queue"
 	"iwx/lib/site"
@@ -26,6 +27,9 @@ import (
 func (r *Recovery) Files(s *site.Site, given, to string) error {
 	what, err := r.pathIn(s, given)
 	if err != nil {
+		return err
+	}
+	if done, err := r.restoreLinked(s, what, to, false, nil); done || err != nil {
 		return err
 	}
 	found, dir, err := r.newest(s, what)
@@ -71,6 +75,8 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 		r.Notef("restored %s: %s", at, describe(found))
 		if place != what && to == "" {
 			r.Hint("the live files are unchanged; to replace them instead, add --replace")
+		} else if to == "" {
+			sites.UpdateApplications(r.ctx, r.Server, s)
 		}
 		return nil
 	}, found)

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -19,15 +20,39 @@ import (
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 )
 
 const mailboxes = mailserver.Mailboxes
 
 // Mail restores missing messages and folders: of one folder of the mailbox of address, of all its folders if folder is
-// "", and of all mailboxes if address is "" too. Mail that has arrived since stays, and no message is doubled.
-func (r *Recovery) Mail(address, folder string) error {
-	found, err := r.newestMail(address, folder)
+// "", and of all mailboxes if address is "" too. Mail that has arrived since stays, and no message is doubled. Unless
+// into is "", the messages go to that folder instead of their own.
+func (r *Recovery) Mail(address, folder, into string) error {
+	home, depth := mailboxes, 2
+	if address != "" {
+		home, depth = mailserver.Mailbox(address), 0
+	}
+	if err := r.mailAt(home, depth, address, folder, into); err != nil || address != "" {
+		return err
+	}
+	for link, target := range linkedMail(r.Server) {
+		if isFollowed(r.Server, target) {
+			if err := r.mailAt(link, 2-strings.Count(strings.TrimPrefix(link, mailboxes), "/"), "", "", ""); err != nil && !errors.Is(err, errNotFound) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// mailAt is Mail for the mailboxes that are depth levels below the directory top, which may be a link.
+func (r *Recovery) mailAt(top string, depth int, address, folder, into string) error {
+	if real := realPath(r.Server, top); isFollowed(r.Server, real) {
+		top = real
+	}
+	found, err := r.newestMail(top, address, folder)
 	if err != nil {
 		return err
 	}
@@ -38,7 +63,9 @@ func (r *Recovery) Mail(address, folder string) error {
 	// An account that was created after the snapshot may be somebody else's now.
 	isNewer := map[string]bool{}
 	for _, a := range directory.Addresses {
-		isNewer[mailserver.Mailbox(a.Name)] = a.Created.After(found.Time)
+		if a.Created.After(found.Time) {
+			isNewer[mailserver.Mailbox(a.Name)], isNewer[realPath(r.Server, mailserver.Mailbox(a.Name))] = true, true
+		}
 	}
 	if address != "" && isNewer[found.Path] {
 		r.Warnf("account %s is newer than the snapshot: the mail in it belongs to an earlier account with the same name", address)
@@ -50,21 +77,33 @@ func (r *Recovery) Mail(address, folder string) error {
 		}
 		return r.Printf("would restore %s from %s (%s)\n", what, found.Path, describe(found))
 	}
-	if err := atomicfile.MkdirAll(r.onDisk(mailboxes), 0o700); err != nil {
+	near := mailboxes
+	for _, dir := range r.Config.Backup.Follow {
+		if host.Within(top, dir) {
+			near = dir
+		}
+	}
+	if err := atomicfile.MkdirAll(r.onDisk(near), 0o700); err != nil {
 		return err
 	}
-	return r.restore(r.onDisk(mailboxes), func(stage staged) error {
+	return r.restore(r.onDisk(near), func(stage staged) error {
 		var total maildir.Merged
-		err := eachMailbox(stage.path(mailboxes), func(name string) error {
-			home := path.Join(mailboxes, name)
+		err := eachMailbox(stage.path(top), depth, func(name string) error {
+			home := path.Join(top, name)
 			if address == "" && isNewer[home] {
 				r.Warnf("skipped %s: the account is newer than the snapshot; to restore it anyway, specify it with --mailbox", home)
 				return nil
 			}
+			if info, err := os.Lstat(stage.path(home)); err != nil || !info.IsDir() { // The snapshot has only a link.
+				if depth == 0 {
+					return fault.Hint(fault.New(fault.Failed, "the snapshot has only a symbolic link for %s", home), "%s", followHint(r.Server, realPath(r.Server, home)))
+				}
+				return ignoreExisting(errors.Join(copyDir(stage.path(path.Dir(home)), r.onDisk(path.Dir(home))), atomicfile.RenameNew(stage.path(home), r.onDisk(home))))
+			}
 			if err := copyDir(stage.path(path.Dir(home)), r.onDisk(path.Dir(home))); err != nil {
 				return err
 			}
-			merged, err := maildir.Merge(stage.path(home), r.onDisk(home), folder)
+			merged, err := maildir.Merge(stage.path(home), r.onDisk(home), folder, into)
 			total.Restored, total.Elsewhere = total.Restored+merged.Restored, total.Elsewhere+merged.Elsewhere
 			return err
 		})
@@ -93,7 +132,7 @@ func (r *Recovery) reportMail(found snapshot.Copy, total maildir.Merged) {
 }
 
 // newestMail returns the copy of a mailbox, or of all, in the newest snapshot that has files in the folder.
-func (r *Recovery) newestMail(address, folder string) (found snapshot.Copy, err error) {
+func (r *Recovery) newestMail(home, address, folder string) (found snapshot.Copy, err error) {
 	if r.At.IsZero() { // after a loss, later snapshots have only the mail that has arrived since
 		if r.At, err = r.Store.MailLost(r.ctx); err != nil {
 			return found, err
@@ -102,9 +141,9 @@ func (r *Recovery) newestMail(address, folder string) (found snapshot.Copy, err 
 	if err := r.open(); err != nil {
 		return found, err
 	}
-	what, home := "mailboxes", mailboxes
+	what := "mailboxes"
 	if address != "" {
-		what, home = "the mailbox of "+address, mailserver.Mailbox(address)
+		what = "the mailbox of " + address
 	}
 	wanted := home
 	if folder != "" {
@@ -129,21 +168,34 @@ func (r *Recovery) newestMail(address, folder string) (found snapshot.Copy, err 
 	return whole[0], err
 }
 
-// eachMailbox calls do with DOMAIN/NAME for each mailbox below dir.
-func eachMailbox(dir string, do func(name string) error) error {
+// eachMailbox calls do with the relative path of each mailbox depth levels below dir, and of each link on the way.
+func eachMailbox(dir string, depth int, do func(name string) error) error {
+	if depth == 0 {
+		return do(".")
+	}
 	return fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || !e.IsDir() || !strings.Contains(name, "/") {
+		switch {
+		case err == nil && e.Type() == fs.ModeSymlink:
+			return do(name)
+		case err != nil || !e.IsDir() || name == "." || strings.Count(name, "/")+1 < depth:
 			return err
 		}
-		if err := do(name); err != nil {
-			return err
-		}
-		return fs.SkipDir
+		return cmp.Or(do(name), fs.SkipDir)
 	})
+}
+
+func ignoreExisting(err error) error {
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
 }
 
 // copyDir creates the empty directory to, with the owner and mode of from, unless it exists.
 func copyDir(from, to string) error {
+	if atomicfile.Exists(to) {
+		return nil
+	}
 	info, err := os.Stat(from)
 	if err != nil {
 		return err

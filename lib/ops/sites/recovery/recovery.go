@@ -13,6 +13,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/local"
@@ -22,6 +23,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Options apply to all restores of a Recovery.
@@ -41,6 +43,8 @@ type Recovery struct {
 	repository *snapshot.Repository // nil before open
 	snapshots  []snapshot.Snapshot  // up to At, the newest first
 	purged     time.Time            // when the site that is being revived lost its files; may be zero
+	used       snapshot.Snapshot    // the last result of newest
+	replaced   []*site.Site         // the live databases that were restored
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.
@@ -142,6 +146,10 @@ func (r *Recovery) newest(s *site.Site, what string) (found snapshot.Copy, dir s
 	own := o.own(r.snapshots)
 	defer r.AnnounceIfSlow("search the snapshots for " + from)()
 	copies, err := r.repository.Newest(r.ctx, []string{from}, own, o.has)
+	r.used = copies[from].Snapshot
+	if lacks := copies[from].Lacks().Of(s.Domain); lacks != "" {
+		r.Warnf("the snapshot from %s lacks %s; iwx-backup list %s shows which ones are complete", timeText(copies[from].Time), lacks, s.Domain)
+	}
 	if err != nil || len(copies) > 0 {
 		return copies[from], o.dir, err
 	}
@@ -173,6 +181,34 @@ func (r *Recovery) Backups(s *site.Site, given string) (copies []snapshot.Copy, 
 	defer r.AnnounceIfSlow("search the snapshots for " + from)()
 	copies, err = r.repository.Copies(r.ctx, []string{from}, o.own(r.snapshots)...)
 	return copies, from, r.repository.Location, err
+}
+
+// Diff returns the files of a site that differ between the snapshots at two times, and those snapshots. Without the
+// first time, it takes the snapshot before the second. The site's paths are relative to its directory.
+func (r *Recovery) Diff(s *site.Site, since time.Time) (changes []snapshot.Change, from, to snapshot.Snapshot, err error) {
+	o, err := r.originOf(s)
+	if err == nil {
+		err = r.open()
+	}
+	if err != nil {
+		return nil, from, to, err
+	}
+	list := o.own(r.snapshots)
+	earlier := slices.IndexFunc(list[min(1, len(list)):], func(s snapshot.Snapshot) bool { return since.IsZero() || !s.Time.After(since) })
+	if earlier < 0 || !since.IsZero() && !list[0].Time.After(since) {
+		return nil, from, to, fault.Hint(fault.New(fault.Failed, "site %s does not have two snapshots to compare at those times", s.Domain),
+			"list them: iwx-backup list %s\nto compare with the live files, first run: iwx-backup create", s.Domain)
+	}
+	from, to = list[earlier+1], list[0]
+	defer r.AnnounceIfSlow("compare the snapshots")()
+	changes, err = r.repository.Diff(r.ctx, from, to, append(lists.Map(r.links(s, "."), func(l link) string { return l.target }), o.dir))
+	for i := range changes {
+		changes[i].Path = strings.TrimPrefix(changes[i].Path, o.dir+"/")
+	}
+	return slices.DeleteFunc(changes, func(c snapshot.Change) bool { // Earlier restores would bury the rest.
+		top, _, _ := strings.Cut(c.Path, "/")
+		return isKept(top) && (path.Ext(top) != ".sql" || strings.Contains(top, "_before_"))
+	}), from, to, err
 }
 
 // Snapshots returns all snapshots, the newest first.

@@ -35,9 +35,29 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 		return err
 	}
 	owners, err := ownership.Find(r.ctx, r.Root, list, "")
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	covers := func(name string) bool { return r.Account || what != "." || owners.Of(s, name) == ownership.Own }
+	linked := slices.ContainsFunc(r.links(s, what), func(l link) bool { return ownership.Within(what, l.name) })
+	if !linked {
+		err = r.replaceOwn(s, list, owners, what)
+	}
+	if err == nil {
+		_, err = r.restoreLinked(s, what, "", true, covers)
+	}
+	if err == nil && !r.DryRun {
+		sites.UpdateApplications(r.ctx, r.Server, s)
+	}
+	if err == nil && what == "." {
+		err = r.settleAccount(s, r.used)
+	}
+	return err
+}
+
+// replaceOwn is Replace for the files in the directory of a site. list has the sites of its user.
+func (r *Recovery) replaceOwn(s *site.Site, list []*site.Site, owners *ownership.Map, what string) error {
+	switch {
 	case what != ".":
 		return r.replacePath(s, owners, what)
 	case r.Account:
@@ -254,7 +274,8 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	}
 	replaced := lists.Map(sc.paths, func(name string) string { return r.onDisk(s.Dir, name) })
 	r.Notef("replaced %s: %s; the previous files are in %s", human.JoinAtMost(replaced, 10), describe(found), r.onDisk(s.Dir, aside))
-	if root, _ := w.live.Resolve(s.RelativeRoot()); root == "" {
+	r.keepExcluded(s, aside, found.Snapshot)
+	if root, _ := w.live.Resolve(s.RelativeRoot()); root == "" && !isFollowed(r.Server, realPath(r.Server, s.DocumentRoot())) {
 		r.Warnf("the document root leads outside %s; the files there are unchanged", s.Dir)
 	}
 	if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {

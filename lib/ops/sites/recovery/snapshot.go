@@ -1,10 +1,14 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
+	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,18 +22,20 @@ import (
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/panics"
 )
 
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
 // manager's state. Once a day it also removes expired snapshots. It records the result for the status. Without a
-// repository it fails, unless the snapshot is optional.
+// repository it fails, unless the snapshot is optional. If the snapshot lacks something, the error is fault.Unhealthy.
 func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
 	if server.Config.Backup.Repository == "" && !optional {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot was taken: backup.repository is not set in %s", server.Paths.Config),
 			"set up a repository; see iwx-backup(7)\nor only dump the databases: iwx-backup create --if-configured")
 	}
-	dumpErr := dumpDatabases(ctx, server)
+	lacks := snapshot.Lacks{}
+	dumpErr := dumpDatabases(ctx, server, lacks)
 	if server.Config.Backup.Repository == "" {
 		server.Notef("no snapshot was taken: backup.repository is not set in %s", server.Paths.Config)
 		return errors.Join(dumpErr, noteDumps(ctx, server, dumpErr))
@@ -38,7 +44,7 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
 	if err != nil {
 		return err
 	}
-	run := &snapshotRun{Server: server, ctx: ctx, record: last, began: server.Now()}
+	run := &snapshotRun{Server: server, ctx: ctx, record: last, began: server.Now(), lacks: lacks}
 	if !last.At.IsZero() || last.Began.IsZero() { // a first snapshot that is killed again and again must become overdue
 		run.record.Began = run.began
 	}
@@ -63,11 +69,13 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
 		return err
 	}
 	verified, err := server.Store.Verifications(ctx, record.Repository)
-	if err != nil || len(verified) > 0 {
-		return err
+	if err == nil && len(verified) == 0 { // Start the clock, so that the status notices if verification never runs.
+		err = server.Store.SetVerifications(ctx, record.Repository, []state.Verification{{Part: whole, At: run.began, Result: state.VerifiedOK}})
 	}
-	// Start the clock, so that the status notices if verification never runs.
-	return server.Store.SetVerifications(ctx, record.Repository, []state.Verification{{Part: whole, At: run.began, Result: state.VerifiedOK}})
+	if err == nil && (run.partial || len(lacks) > 0) {
+		err = fault.New(fault.Unhealthy, "%s", "the snapshot is incomplete: "+cmp.Or(human.JoinAtMost(lacks.List(), 5), "sites or mailboxes are missing"))
+	}
+	return err
 }
 
 // noteDumps records the error of the database dumps for the status, or clears an earlier one if dumpErr is
@@ -92,6 +100,9 @@ type snapshotRun struct {
 	record     state.Snapshot // of the previous run, apart from Began
 	began      time.Time
 	warnings   []string // for the status
+	partial    bool
+	lacks      snapshot.Lacks
+	sites      []*site.Site
 }
 
 func (r *snapshotRun) warn(text string) {
@@ -100,7 +111,9 @@ func (r *snapshotRun) warn(text string) {
 }
 
 func (r *snapshotRun) take() (err error) {
-	partial, err := r.isPartial()
+	if r.partial, err = r.isPartial(); err == nil {
+		err = r.takeInventory()
+	}
 	if err == nil {
 		err = r.Store.SetSnapshot(r.ctx, r.record)
 	}
@@ -113,18 +126,21 @@ func (r *snapshotRun) take() (err error) {
 	defer r.repository.Close()
 	if err := r.backUpState(); err != nil {
 		r.warn("the snapshot does not include a fresh backup of the manager's state: " + fault.Message(err))
+		r.lacks.Add("manager", "a fresh backup of its state")
 	}
-	mayPrune := !partial && !r.Config.Backup.AppendOnly
+	r.findLinks()
+	mayPrune := !r.partial && !r.Config.Backup.AppendOnly
 
-	saved, err := r.save(partial)
+	saved, err := r.save()
 	if errors.Is(err, snapshot.ErrFull) && mayPrune && r.prune() == nil {
-		saved, err = r.save(partial)
+		saved, err = r.save()
 	}
 	if err != nil {
 		return err
 	}
 	r.Notef("stored %s (%s) in %s: %s of new data, took %s", human.Count(saved.Files, "file", "files"), human.Size(saved.Size), r.repository.Location,
 		human.Size(saved.Stored), human.Duration(time.Duration(saved.Duration*float64(time.Second))))
+	r.markUnread(saved)
 	if len(saved.TooDeep) > 0 {
 		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
 	}
@@ -152,9 +168,9 @@ func (r *snapshotRun) isPartial() (bool, error) {
 		r.Warnf("the files of %s are missing, so old snapshots are kept", human.JoinAtMost(site.Domains(lost), 3))
 	}
 	for _, dir := range snapshot.Source(r.Server) {
-		if target, err := os.Readlink(filepath.Join("/", r.Root, dir)); err == nil { // restic stores only the link.
+		if target := realPath(r.Server, dir); !isStored(r.Server, target) { // restic stores only the link.
 			r.warn("the snapshot is missing the files in " + dir + ", because that is a symbolic link")
-			r.Hint("replace it with a directory, and bind-mount " + target + " there")
+			r.Hint(followHint(r.Server, target))
 			return true, nil
 		}
 	}
@@ -166,18 +182,49 @@ func (r *snapshotRun) isPartial() (bool, error) {
 	return len(lost) > 0 || mailLost, err
 }
 
-// newStage returns a stage for temporary files of the manager.
-func newStage(server *local.Server) (*snapshot.Stage, error) {
-	work := filepath.Join("/", server.Root, snapshot.Work)
-	if err := atomicfile.MkdirAll(work, 0o700); err != nil {
-		return nil, err
+// takeInventory reads the sites, and writes snapshot.AccountsFile.
+func (r *snapshotRun) takeInventory() error {
+	rows, err := r.Store.Sites(r.ctx)
+	if err != nil {
+		return err
 	}
-	return snapshot.NewStage(work)
+	accounts := map[string]snapshot.Account{}
+	for i := range rows {
+		if s := &rows[i].Site; !rows[i].Deleted {
+			r.sites, accounts[s.User] = append(r.sites, s), snapshot.AccountOf(s)
+		}
+	}
+	text, err := json.Marshal(accounts)
+	if err := errors.Join(err, atomicfile.MkdirAll(filepath.Join("/", r.Root, snapshot.Inventory), 0o700)); err != nil {
+		return err
+	}
+	return atomicfile.Write(filepath.Join("/", r.Root, snapshot.AccountsFile), text, 0o600)
+}
+
+// markUnread records in a new snapshot whose files restic could not read.
+func (r *snapshotRun) markUnread(saved *snapshot.Saved) {
+	unread := snapshot.Lacks{}
+	for _, name := range slices.Concat(saved.Unread, saved.TooDeep) {
+		domain := snapshot.Everybody
+		if i := slices.IndexFunc(r.sites, func(s *site.Site) bool { return strings.HasPrefix(name, filepath.Join("/", r.Root, s.Dir)+"/") }); i >= 0 {
+			domain = r.sites[i].Domain
+		}
+		unread.Add(domain, "files that could not be read")
+		r.lacks.Add(domain, "files that could not be read")
+	}
+	for domain := range unread {
+		unread[domain] = r.lacks[domain] // A later tag replaces an earlier one.
+	}
+	if len(unread) > 0 {
+		if err := r.repository.Mark(r.ctx, saved.ID, unread); err != nil {
+			r.warn("the snapshot could not be marked as incomplete: " + fault.Message(err))
+		}
+	}
 }
 
 // backUpState writes the backup of the manager's state that goes into the snapshot.
 func (r *snapshotRun) backUpState() error {
-	stage, err := newStage(r.Server)
+	stage, err := snapshot.NewWorkStage(r.Server)
 	if err != nil {
 		return err
 	}
@@ -195,7 +242,7 @@ func (r *snapshotRun) backUpState() error {
 
 // save runs restic. A first snapshot can take days, and systemd starts no other run until it ends, so save keeps dumping
 // the databases every hour.
-func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
+func (r *snapshotRun) save() (*snapshot.Saved, error) {
 	defer r.AnnounceIfSlow("store a snapshot in " + r.repository.Location)()
 	var dumps sync.WaitGroup
 	defer dumps.Wait()
@@ -207,7 +254,7 @@ func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
 			case <-done:
 				return
 			case <-hourly:
-				if err := panics.Catch(func() error { return dumpDatabases(r.ctx, r.Server) }); err != nil {
+				if err := panics.Catch(func() error { return dumpDatabases(r.ctx, r.Server, snapshot.Lacks{}) }); err != nil {
 					r.Warnf("not all databases were dumped: %s", err)
 				}
 			}
@@ -216,7 +263,9 @@ func (r *snapshotRun) save(partial bool) (*snapshot.Saved, error) {
 	if err := r.repository.Prepare(r.ctx, r.record.At.IsZero()); err != nil {
 		return nil, err
 	}
-	return r.repository.Save(r.ctx, snapshot.Source(r.Server), partial)
+	homes := lists.Map(r.sites, func(s *site.Site) string { return path.Dir(s.Dir) })
+	slices.Sort(homes)
+	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: slices.Compact(homes), Partial: r.partial, Lacks: r.lacks})
 }
 
 func (r *snapshotRun) prune() error {

@@ -183,7 +183,7 @@ func (r *run) dropEmptyDumps() (err error) {
 func (r *run) checkDumps() (err error) {
 	for _, d := range r.Databases {
 		if file, missing := os.Open(r.staged(archive.DatabasesDir, d.Name+".sql")); missing == nil {
-			err = errors.Join(err, fault.Wrap(database.Foreign{File: file, Of: d.Name}.Check(), "the dump of database %s", d.Name), file.Close())
+			err = errors.Join(err, fault.Wrap(database.Foreign{File: file, Of: d.Name}.Check(r.ctx), "the dump of database %s", d.Name), file.Close())
 		}
 	}
 	return err

@@ -270,7 +270,7 @@ func (r *run) mergeMailbox(address string) error {
 	if _, err := os.Lstat(r.stagedHome(address)); err == nil {
 		home, err := mailserver.MakeHome(r.ctx, r.server.Root, address)
 		if err == nil {
-			_, err = maildir.Merge(r.stagedHome(address), home, "")
+			_, err = maildir.Merge(r.stagedHome(address), home, "", "")
 		}
 		return err
 	}

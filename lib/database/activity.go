@@ -1,0 +1,90 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"iwx/lib/site"
+)
+
+// Query is a statement that is running.
+type Query struct {
+	Account  string
+	Database string
+	Running  time.Duration
+	Text     string // its beginning
+
+	connection string
+}
+
+// Queries returns the running statements of all accounts, the oldest first.
+func (s *Server) Queries(ctx context.Context) (list []Query, err error) {
+	rows, err := s.query(ctx, "SELECT user, COALESCE(db, ''), time, LEFT(info, 200), id"+
+		" FROM information_schema.processlist WHERE info IS NOT NULL AND id <> CONNECTION_ID() ORDER BY time DESC")
+	for _, row := range rows {
+		f := columns(row)
+		seconds, _ := strconv.Atoi(f[2])
+		list = append(list, Query{f[0], f[1], time.Duration(seconds) * time.Second, f[3], f[4]})
+	}
+	return list, err
+}
+
+// Kill ends a statement, unless it belongs to a restore or a load, which run as the customer too. With
+// force it closes the connection, since a stored program can ignore the interruption.
+func (s *Server) Kill(ctx context.Context, q Query, force bool) (killed bool, err error) {
+	if rows, err := s.query(ctx, "SELECT 1 FROM information_schema.schemata WHERE schema_name = "+quoteText(busyName(q.Account))); rows != nil || err != nil {
+		return false, err
+	}
+	// The connection may have gone on to another statement. A query's own ID would not do: it changes within a procedure.
+	return true, s.kill(ctx, fmt.Sprintf("SELECT COALESCE(MAX(id), 0) INTO @id FROM information_schema.processlist WHERE id = %s AND time >= %d; KILL %s @id",
+		q.connection, int(q.Running.Seconds()), map[bool]string{true: "CONNECTION", false: "QUERY"}[force]))
+}
+
+// kill runs a KILL statement, whose target may have ended by itself.
+func (s *Server) kill(ctx context.Context, statement string) error {
+	_, err := s.query(ctx, statement)
+	if e, is := errors.AsType[*sqlError](err); is && e.number == "1094" {
+		return nil
+	}
+	return err
+}
+
+// countCPU has MariaDB count the CPU time of each account, which it does not by default.
+func (s *Server) countCPU(ctx context.Context) error {
+	_, err := s.query(ctx, "SET @iwx = 1 /*M! , GLOBAL userstat = 1 */")
+	return err
+}
+
+// CPUTimes returns the CPU time of each account's finished statements. It returns nil if the server does not count that.
+func (s *Server) CPUTimes(ctx context.Context) map[string]time.Duration {
+	_ = s.countCPU(ctx) // A managed service may not allow it.
+	rows, err := s.query(ctx, "SELECT '', 0", "SELECT user, cpu_time FROM information_schema.user_statistics")
+	if err != nil {
+		return nil
+	}
+	times := map[string]time.Duration{}
+	for _, row := range rows {
+		f := columns(row)
+		seconds, _ := strconv.ParseFloat(f[1], 64)
+		times[f[0]] = time.Duration(seconds * float64(time.Second))
+	}
+	return times
+}
+
+// Accounts returns the site that each database account belongs to. Those that a user's sites share count for the first.
+func Accounts(databases []*site.Site) map[string]*site.Site {
+	owners := map[string]*site.Site{}
+	for _, of := range slices.Backward(databases) {
+		for _, u := range of.DatabaseUsers {
+			owners[u.Name] = of
+		}
+	}
+	for _, of := range databases {
+		owners[of.Database] = of
+	}
+	return owners
+}

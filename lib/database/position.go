@@ -1,0 +1,156 @@
+package database
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/flock"
+	"iwx/lib/sys/input"
+)
+
+// PositionsFile has the Position of each database's last dump, as JSON by name. Snapshots contain it. A position is not
+// in the dump itself, which must stay the same while its database does.
+const PositionsFile = "/var/cache/iwx-snapshot/inventory/dumps.json"
+
+// Position says where a dump belongs in the binary logs.
+type Position struct {
+	Log    string    `json:"log"`
+	Offset int64     `json:"offset"`
+	Origin logOrigin `json:"origin"` // of that log, since other servers use the same names
+	At     time.Time `json:"at"`     // when the dump was complete
+
+	Size    int64     `json:"size"` // of the dump's file
+	ModTime time.Time `json:"mtime"`
+}
+
+// Describes reports whether the position is that of a dump file with this size and time.
+func (p Position) Describes(size int64, modTime time.Time) bool {
+	return p.Log != "" && p.Size == size && p.ModTime.Equal(modTime)
+}
+
+// logOrigin identifies a binary log by its first event.
+type logOrigin struct{ Created, ServerID uint32 }
+
+func originOf(path string) (o logOrigin) {
+	head := make([]byte, magicSize+headerSize)
+	if file, err := os.Open(path); err == nil {
+		defer file.Close()
+		if _, err := io.ReadFull(file, head); err == nil {
+			o = logOrigin{binary.LittleEndian.Uint32(head[magicSize:]), binary.LittleEndian.Uint32(head[magicSize+5:])}
+		}
+	}
+	return o
+}
+
+// beginPositions has the following dumps record their positions, if the server keeps binary logs on this machine.
+func (s *Server) beginPositions(ctx context.Context) error {
+	if s.login != "" || s.now == nil {
+		return nil
+	}
+	rows, err := s.query(ctx, "SELECT @@log_bin_basename FROM DUAL WHERE @@log_bin AND @@version LIKE '%MariaDB%'", "SHOW MASTER STATUS")
+	if len(rows) < 2 {
+		return err
+	}
+	s.logs, s.positions = filepath.Dir(columns(rows[0])[0]), map[string]Position{}
+	const long = 16 << 20 // For each dump, the server reads the current log from its beginning.
+	if size, _ := strconv.Atoi(columns(rows[1])[1]); size > long {
+		_, err = s.query(ctx, "FLUSH LOCAL BINARY LOGS")
+	}
+	return err
+}
+
+// dumpWithPosition is runDumper, and returns the position of the dump if those are being recorded.
+func (s *Server) dumpWithPosition(ctx context.Context, to io.Writer, patience time.Duration, name string, args ...string) (Position, error) {
+	if s.positions == nil {
+		return Position{}, s.runDumper(ctx, to, patience, name, args...)
+	}
+	filter := &positionFilter{to: to}
+	err := s.runDumper(ctx, filter, patience, name, append([]string{"--master-data=2"}, args...)...)
+	if err == nil {
+		_, err = to.Write(filter.held)
+	}
+	filter.At, filter.Origin = s.now(), originOf(filepath.Join(s.logs, filter.Log))
+	return filter.Position, err
+}
+
+// positionFilter takes the comments with the position out of a dump.
+type positionFilter struct {
+	Position
+	to   io.Writer
+	held []byte // the last newline and what follows, if that may be the start of such a comment
+}
+
+var positionComment = input.Pattern(`\n-- (?:CHANGE MASTER TO MASTER_LOG_FILE='([\w.-]+)', MASTER_LOG_POS=(\d+)|SET GLOBAL gtid_slave_pos='[\d,-]*');`)
+
+// Write implements io.Writer.
+func (f *positionFilter) Write(data []byte) (int, error) {
+	const longest = 1000
+	text := append(f.held, data...)
+	if end := bytes.LastIndexByte(text, '\n'); end >= 0 && len(text)-end < longest {
+		text, f.held = text[:end], bytes.Clone(text[end:])
+	} else {
+		f.held = nil
+	}
+	if bytes.Contains(text, []byte("\n-- ")) { // The regular expression is much slower.
+		for _, m := range positionComment().FindAllSubmatch(text, -1) {
+			if f.Log == "" { // The first comes before any text of the customer's.
+				f.Log = string(m[1])
+				f.Offset, _ = strconv.ParseInt(string(m[2]), 10, 64)
+			}
+		}
+		text = positionComment().ReplaceAll(text, nil)
+	}
+	_, err := f.to.Write(text)
+	return len(data), err
+}
+
+// notePosition remembers the position of the dump that was just written for a database.
+func (s *Server) notePosition(of *site.Site, p Position) {
+	if info, err := os.Stat(s.dumpPath(of)); err == nil && p.Log != "" {
+		p.Size, p.ModTime = info.Size(), info.ModTime()
+		s.positions[of.Database] = p
+	}
+}
+
+// savePositions adds the noted positions to PositionsFile.
+func (s *Server) savePositions() error {
+	noted, file := s.positions, filepath.Join("/", s.homes.Root, PositionsFile)
+	if s.positions = nil; len(noted) == 0 {
+		return nil
+	}
+	if err := atomicfile.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	lock, err := os.Open(filepath.Dir(file))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := flock.Lock(lock); err != nil {
+		return err
+	}
+	text, _ := os.ReadFile(file) // Without it, the other databases get theirs with their next dumps.
+	all := ParsePositions(text)
+	maps.Copy(all, noted)
+	if text, err = json.Marshal(all); err != nil {
+		return err
+	}
+	return atomicfile.Write(file, text, 0o600)
+}
+
+// ParsePositions returns what the text of a PositionsFile has, as far as it can be read.
+func ParsePositions(text []byte) map[string]Position {
+	all := map[string]Position{}
+	_ = json.Unmarshal(text, &all) // A damaged file has no positions.
+	return all
+}

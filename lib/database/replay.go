@@ -1,0 +1,175 @@
+package database
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"iwx/lib/site"
+	"iwx/lib/sys/command"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
+)
+
+// Replay says how to bring a dump forward to a point in time.
+type Replay struct {
+	Dump     string
+	Position Position // of Dump
+	Until    time.Time
+	Dir      string // an empty directory for the result and temporary files, which only root can enter
+	Scratch  string // where a Sandbox may go
+}
+
+// Replayed is the result of Server.Replay.
+type Replayed struct {
+	Dump         string // the file; its modification time is Replay.Until
+	Transactions int
+	Warnings     []string
+}
+
+// CheckReplayable fails unless the server keeps the binary logs that Replay needs.
+func (s *Server) CheckReplayable(ctx context.Context) (logs []string, err error) {
+	if s.login != "" {
+		return nil, fault.Hint(fault.New(fault.Failed, "--until needs the binary logs on this server, but %s is used through database.login", s), "restore a dump with --at, or use that server's own tools")
+	}
+	vars, err := s.settings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if vars["log_bin"] != "ON" || vars["binlog_format"] != "ROW" {
+		return nil, s.optionsError([]string{"log_bin = binlog", "binlog_format = ROW"})
+	}
+	rows, err := s.query(ctx, "SHOW BINARY LOGS")
+	return lists.Map(rows, func(row string) string { return filepath.Join(filepath.Dir(vars["log_bin_basename"]), columns(row)[0]) }), err
+}
+
+// Replay writes a dump of a site's database as it was just before a time. It changes nothing on this server.
+//
+// Replaying changed rows takes a privilege that reaches all databases, so it happens in a Sandbox that has only this one.
+func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed, error) {
+	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
+	defer cancel()
+	logs, err := s.CheckReplayable(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d, err := openSource(r.Dump, of.Database, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer d.close()
+	selected, err := os.Create(filepath.Join(r.Dir, "binlog"))
+	if err != nil {
+		return nil, err
+	}
+	defer selected.Close()
+	out := bufio.NewWriter(selected)
+	h := &history{database: of.Database, from: r.Position, until: r.Until, loose: d.loose, out: out, sequence: map[uint32]uint64{}}
+	if err := cmp.Or(h.read(ctx, logs), out.Flush()); err != nil {
+		return nil, err
+	}
+	if h.breaks == nil {
+		return nil, h.gapError("%s is empty", r.Position.Log)
+	}
+	if disk, err := host.FilesystemOf(r.Scratch); err == nil && disk.Free < 2*uint64(d.size) {
+		return nil, fault.Hint(fault.New(fault.Failed, "not enough space for a temporary copy of database %s: it needs about %s in %s", of.Database, human.Size(2*d.size), r.Scratch),
+			"free up some space: df %s", r.Scratch)
+	}
+	c, err := s.Read(ctx, of.Database)
+	if err != nil {
+		return nil, err
+	}
+	b, err := StartSandbox(ctx, r.Scratch)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Close()
+	var parts []io.Reader
+	for i, end := range append(h.breaks[1:], h.size) {
+		if size := end - h.breaks[i]; size > int64(magicSize+len(h.format)) {
+			parts = append(parts, io.NewSectionReader(selected, h.breaks[i], size))
+		}
+	}
+	result := &Replayed{Dump: filepath.Join(r.Dir, DumpName), Transactions: h.count}
+	if result.Warnings, err = b.replay(ctx, of, d, definers(of, c), parts, result.Dump); err != nil {
+		if e := (*sqlError)(nil); errors.As(err, &e) { // The hints are about the cluster's server.
+			err = fault.Hint(fault.Errorf("the binary logs of database %s cannot be replayed, as when a statement spans databases: %s", of.Database, e.text),
+				"choose an earlier time, or restore a dump alone, with --at instead of --until")
+		}
+		return nil, err
+	}
+	return result, os.Chtimes(result.Dump, r.Until, r.Until)
+}
+
+// definers returns the accounts that may have created views and stored programs in a site's database.
+func definers(of *site.Site, c *Content) (accounts []string) {
+	for user, hosts := range c.accounts {
+		if user == of.Database || of.DatabaseUser(user) != nil || strings.HasPrefix(user, loaderPrefix(of.Database)) {
+			accounts = append(accounts, lists.Map(hosts, func(host string) string { return accountName(user, host) })...)
+		}
+	}
+	return accounts
+}
+
+// replay loads a dump, applies binary logs to it, and dumps the result to a file.
+func (b *Sandbox) replay(ctx context.Context, of *site.Site, d *source, definers []string, logs []io.Reader, to string) (warnings []string, err error) {
+	s, name := b.server, of.Database
+	loader, create := s.loader(name, name, nobody)
+	loader.siblings, s.patience = d.references, stallLimit
+	for _, account := range definers {
+		create = append(create, "CREATE USER IF NOT EXISTS "+account+" ACCOUNT LOCK", "GRANT ALL ON "+grantPattern(name)+" TO "+account)
+	}
+	if err := s.exec(ctx, slices.Concat(recreate(name, d.collation), create)...); err != nil {
+		return nil, err
+	}
+	if err := loader.loadTables(ctx, d); err != nil {
+		return nil, err
+	}
+	failed, err := loader.loadPrograms(ctx, d, false) // The sandbox runs no events.
+	if err == nil {
+		err = s.exec(ctx, loader.forAccounts("GRANT BINLOG REPLAY, SET USER ON *.* TO %s")...)
+	}
+	loader.database = "" // The logs choose it, and it may not exist at their beginning.
+	for _, log := range logs {
+		if err == nil {
+			err = loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, to) })
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	c, err := s.Read(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if !c.Exists(name) {
+		return nil, fault.Hint(fault.New(fault.Failed, "database %s had already been dropped at that time", name), "choose an earlier time")
+	}
+	broken, err := s.DumpTo(ctx, of, to, c)
+	for _, e := range failed {
+		warnings = append(warnings, "a view, trigger, routine or event was not restored: "+e.text)
+	}
+	if broken != nil {
+		warnings = append(warnings, "these views were broken at that time, and are left out: "+human.JoinAtMost(broken, 10))
+	}
+	return warnings, err
+}
+
+// decodeLog writes the SQL that applies a binary log to one database.
+func (b *Sandbox) decodeLog(ctx context.Context, log io.Reader, name string, to io.Writer) error {
+	var messages bytes.Buffer
+	cmd := b.confine(command.New(ctx, "mariadb-binlog", "--no-defaults", "--database="+name, "--skip-annotate-row-events", "--force-if-open", "-"))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, to, &messages, unprivileged(nobody)
+	err := command.Execute(cmd)
+	return fault.Wrap(err, "mariadb-binlog: %s", fault.Shorten(strings.TrimSpace(messages.String()), 300))
+}

@@ -1,0 +1,106 @@
+package sites
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+
+	"iwx/lib/database"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/site"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/human"
+	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
+)
+
+var (
+	// generatedPassword matches the results of database.Server.Password. Nothing else looks like them.
+	generatedPassword = input.Pattern(`\bIwx-[0-9a-f]{40}\b`)
+	// setsPassword matches a setting that gives a password as text.
+	setsPassword = input.Pattern(`(?im)pass(word|wd)?['"\]]*\s*(=>|[=:,>])\s*(['"][^'"\n]|[^\s'"$(]+\s*(<|$))|mysql://\w+:[^@\s]+@`)
+	// settingValue matches the values in a file, among which a password may be.
+	settingValue = input.Pattern(`'([^'\n]*)'|"([^"\n]*)"|[=:>] *([^\s'"@<:]+)`)
+)
+
+// UpdateApplications makes sure that the applications of a site's user can log in to their databases, after a password
+// has changed or their files were rolled back. It replaces the outdated passwords that iwx has generated, and warns of
+// files with other wrong ones. It only warns of errors too.
+func UpdateApplications(ctx context.Context, server *local.Server, s *site.Site) {
+	list, err := OfUser(ctx, server, s)
+	if err == nil && site.AllDatabases(list) != nil {
+		err = updateApplications(ctx, server, s, site.AllDatabases(list))
+	}
+	if err != nil {
+		server.Warnf("cannot check the database passwords in the files of %s: %s", s.Domain, fault.Message(err))
+	}
+}
+
+func updateApplications(ctx context.Context, here *local.Server, s *site.Site, all []*site.Site) error {
+	server, err := database.Open(ctx, here)
+	if err != nil {
+		return err
+	}
+	hashes, err := server.Hashes(ctx, slices.Collect(maps.Keys(database.Accounts(all))))
+	if err != nil {
+		return err
+	}
+	valid := lists.Set(slices.Collect(maps.Values(hashes)))
+	works := func(password []byte) bool {
+		return valid[site.HashDatabasePassword(string(password))] ||
+			slices.ContainsFunc(all, func(of *site.Site) bool { return hashes[of.Database] == "" && server.Password(of) == string(password) })
+	}
+	namesHost := regexp.MustCompile(`\b(localhost|127\.0\.0\.1|` + regexp.QuoteMeta(server.Name) + `)\b`) // The login may be for another cluster.
+	var updated, wrong []string
+	tree := ownership.Live(here.Root, s)
+	err = ownership.EachSetting(ctx, tree, func(in *os.Root, name string, text []byte) {
+		named := lists.Filter(all, func(of *site.Site) bool { return ownership.NamesDatabase(text, of.Database) })
+		if named == nil || bytes.Contains(text, []byte(database.LoginMark)) {
+			return
+		}
+		stale := slices.DeleteFunc(generatedPassword().FindAll(text, -1), works)
+		switch password := []byte(server.Password(named[0])); {
+		case len(stale) > 0 && len(named) == 1 && len(password) == len(stale[0]) && works(password) && namesHost.Match(text) &&
+			overwrite(in, path.Base(name), s.UID, generatedPassword().ReplaceAllFunc(text, func(old []byte) []byte {
+				return map[bool][]byte{true: old, false: password}[works(old)]
+			})) == nil:
+			updated = append(updated, filepath.Join(tree.Dir, name))
+		case len(stale) > 0, setsPassword().Match(text) && !slices.ContainsFunc(settingValue().FindAllSubmatch(text, -1), func(m [][]byte) bool { return works(slices.Concat(m[1:]...)) }):
+			wrong = append(wrong, filepath.Join(tree.Dir, name))
+		}
+	})
+	if updated != nil {
+		here.Notef("put the current database password into %s", human.JoinAtMost(updated, 10))
+	}
+	if wrong != nil {
+		here.Warnf("the database password in these files is not the current one: %s", human.JoinAtMost(wrong, 10))
+		here.Hint("copy it from " + filepath.Join("/", here.Root, database.LoginFile(all[0])) + ", or set the one that they have: iwx-database user password " + s.Domain + " NAME")
+	}
+	return err
+}
+
+// overwrite replaces the content of a user's file with text of the same size, so that all else about it stays.
+func overwrite(in *os.Root, name string, uid uint32, text []byte) error {
+	f, err := in.OpenFile(name, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if st := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || st.Uid != uid && st.Nlink > 1 || info.Size() != int64(len(text)) {
+		return errors.New("it is not the user's file, or has changed")
+	}
+	_, err = f.WriteAt(text, 0)
+	return errors.Join(err, f.Sync())
+}

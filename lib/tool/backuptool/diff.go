@@ -1,0 +1,53 @@
+package backuptool
+
+import (
+	"time"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/recovery"
+	"iwx/lib/snapshot"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/input"
+)
+
+type diffVerb struct {
+	cli.Output
+	From   string `placeholder:"TIME" help:"Compare the latest snapshot at this time (default: the one before that of --to)."`
+	To     string `placeholder:"TIME" help:"Compare it with the latest snapshot at this time (default: the newest)."`
+	Domain string `arg:"" complete:"site" help:"Site name; deleted sites are accepted too."`
+}
+
+// Run lists the files that were added, removed or changed.
+func (v *diffVerb) Run(c *cli.Context, server *local.Server) (err error) {
+	var times [2]time.Time
+	for i, text := range []string{v.From, v.To} {
+		if text == "" {
+			continue
+		}
+		if times[i], err = input.Time(text, c.Now().Local()); err != nil {
+			return fault.New(fault.Usage, "%s: %w", []string{"--from", "--to"}[i], err)
+		}
+	}
+	s, _, err := findSite(c, server, v.Domain)
+	if err != nil {
+		return err
+	}
+	r := recovery.New(c, server, recovery.Options{At: times[1]})
+	changes, from, to, err := r.Diff(r.Resolved(s), times[0])
+	if err != nil {
+		return err
+	}
+	if v.Human() {
+		c.Notef("from %s to %s", from.Time.Local().Format(time.DateTime), to.Time.Local().Format(time.DateTime))
+	}
+	return cli.Table[snapshot.Change]{Singular: "change", Plural: "changes", Columns: []cli.Column[snapshot.Change]{
+		{Name: "change", Value: func(change snapshot.Change) any {
+			if word, known := map[string]string{"+": "added", "-": "removed"}[change.Modifier]; known {
+				return word
+			}
+			return "changed"
+		}},
+		{Name: "path", Value: func(change snapshot.Change) any { return change.Path }},
+	}}.Write(c, v.Output, changes)
+}
