@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/converge"
 	"iwx/lib/desired"
 	"iwx/lib/site"
 	"iwx/lib/site/unit"
@@ -63,11 +64,18 @@ func (i *inspection) run(ctx context.Context) error {
 type signs struct {
 	notices int // from iwx-sited
 	caching bool
+	mounted bool // all shares are known to be healthy
 }
 
 func (i *inspection) signs() signs {
-	units := unit.On(i.Root, nil)
-	return signs{len(units.Notices()), units.CacheActive()}
+	units, mounts := unit.On(i.Root, nil), i.mounts.Health()
+	return signs{len(units.Notices()), units.CacheActive(), len(mounts) > 0 && converge.WorstMount(mounts) == nil}
+}
+
+// outdate reports whether the changes since before outdate a report. A share that fails has an alert of its own. A
+// share that comes up, as after a boot, may have ended the report's faults.
+func (s signs) outdate(r *site.Report, before signs) bool {
+	return s.notices != before.notices || s.caching != before.caching || s.mounted && !before.mounted && r.Count() > 0
 }
 
 // once checks the sites, and puts the result into the node's status. A check that is cut short reports
@@ -123,8 +131,8 @@ func (i *inspection) wait(ctx context.Context, before signs) bool {
 			if reported, _ := i.cache.Swap(counts).(site.CacheCounts); reported != counts {
 				i.replayer.WakeReporter()
 			}
-			report := i.report.Load()
-			if i.stumbled || isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || i.signs() != before {
+			report, now := i.report.Load(), i.signs()
+			if i.stumbled || isCheckDue(report, i.replayer.Status().Done, i.ctx.Now().Sub(checkedAt)) || now.outdate(report, before) {
 				return true
 			}
 		}

@@ -29,3 +29,25 @@ func TestLookAgain(t *testing.T) {
 		}
 	}
 }
+
+// A node that checks its sites while it boots may find a share missing. That fault must not stand for an hour.
+func TestAShareThatComesUpOutdatesTheFaults(t *testing.T) {
+	drifted := &site.Report{Drifts: []site.Drift{{Description: "the share with the homes, /home, is missing"}}}
+	up, down := signs{mounted: true}, signs{}
+	for _, tt := range []struct {
+		report      *site.Report
+		before, now signs
+		want        bool
+	}{
+		{drifted, down, up, true},
+		{drifted, down, down, false},
+		{drifted, up, up, false},
+		{drifted, up, down, false},
+		{&site.Report{}, down, up, false},
+		{&site.Report{}, up, signs{mounted: true, notices: 1}, true},
+	} {
+		if got := tt.now.outdate(tt.report, tt.before); got != tt.want {
+			t.Errorf("%d faults, from %+v to %+v: %t", tt.report.Count(), tt.before, tt.now, got)
+		}
+	}
+}
