@@ -60,9 +60,15 @@ func generate(seed uint64) *account {
 			run("iwx-site", "database", "add", s.domain, s.databases[0])
 		}
 		sql(fmt.Sprintf("CREATE TABLE %s.t SELECT %d AS n, 'Größe' AS t, x'00%x' AS b", s.databases[0], a.Int32(), a.bytes(20)))
-		if i == 0 || a.IntN(3) == 0 {
-			s.databases = append(s.databases, s.databases[0]+"_empty")
-			run("iwx-site", "database", "add", s.domain, s.databases[1])
+		var more []string
+		if i == 0 {
+			more = []string{"_ids", "_empty"}
+		} else if a.IntN(3) == 0 {
+			more = []string{"_empty"}
+		}
+		for _, suffix := range more {
+			s.databases = append(s.databases, s.databases[0]+suffix)
+			run("iwx-site", "database", "add", s.domain, s.databases[0]+suffix)
 		}
 		a.fill(l.app)
 		a.fill(l.served)
@@ -75,6 +81,9 @@ func generate(seed uint64) *account {
 		}
 		a.sites, a.databases = append(a.sites, s), append(a.databases, s.databases...)
 	}
+	a.createBusyTables()
+	sql(fmt.Sprintf(`CREATE TABLE %[2]s.parent (id INT PRIMARY KEY) SELECT 1 AS id;
+		CREATE TABLE %[1]s.child (id INT, FOREIGN KEY (id) REFERENCES %[2]s.parent (id)) SELECT 1 AS id`, a.databases[0], a.databases[1]))
 	a.fill("home/notes")
 	uid := int(must(os.Stat(a.path("home"))).Sys().(*syscall.Stat_t).Uid)
 	a.walk(func(name string, _ fs.FileInfo) {
@@ -82,6 +91,12 @@ func generate(seed uint64) *account {
 			check(os.Lchown(a.path(name), uid, -1))
 		}
 	})
+
+	if seed%2 == 1 { // The account has outgrown its disk, and was moved to one that backup.follow lists.
+		moved := path.Join(os.Getenv("IWX_ROOT"), "mnt/big", a.user)
+		check(os.Rename(a.dir, moved))
+		check(os.Symlink(moved, a.dir))
+	}
 
 	a.mailbox = "ann@" + a.sites[0].domain
 	run("iwx-mail", "domain", "add", "--yes", a.sites[0].domain)

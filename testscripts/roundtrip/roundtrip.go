@@ -27,10 +27,12 @@ func Main(seeds []string) {
 		log.SetPrefix("seed " + seed + ": ")
 		a := generate(must(strconv.ParseUint(seed, 10, 32)))
 		original := a.state()
-		for _, s := range a.sites {
-			a.exportOne(s, original)
-		}
-		run("iwx-site", "clone", pick(a, a.sites...).domain, "copy"+seed+".example")
+		a.whileBusy(func() {
+			for _, s := range a.sites {
+				a.exportOne(s, original)
+			}
+			run("iwx-site", "clone", pick(a, a.sites...).domain, "copy"+seed+".example")
+		})
 		compare("after exports and a clone", a.state(), original)
 		a.rollBack(original)
 		a.move(original)
@@ -59,7 +61,7 @@ func (a *account) exportOne(s site, original state) {
 
 // rollBack checks that the rollback of a site restores that site alone, and that of the account everything.
 func (a *account) rollBack(original state) {
-	run("iwx-site", "snapshot")
+	a.whileBusy(func() { run("iwx-site", "snapshot") })
 	for _, i := range a.Perm(len(a.sites))[:2] {
 		s := a.sites[i]
 		a.damage(s)
@@ -81,7 +83,8 @@ func (a *account) rollBack(original state) {
 func (a *account) move(original state) {
 	file := a.user + pick(a, ".tar", ".tar.gz", ".tar.zst")
 	for _, way := range [][2]string{{file, file}, {"-", "/dev/stdin"}} {
-		piped := run("iwx-site", "export", "--user", a.user, "--to", way[0])
+		var piped string
+		a.whileBusy(func() { piped = run("iwx-site", "export", "--user", a.user, "--to", way[0]) })
 		command := []string{"delete", "--purge", "--yes"}
 		for _, s := range a.sites {
 			command = append(command, s.domain)
@@ -112,9 +115,14 @@ func (a *account) state() state {
 		target, _ := os.Readlink(a.path(name))
 		s[name] = fmt.Sprintf("%s owned=%t %.8x %s", info.Mode(), info.Sys().(*syscall.Stat_t).Uid == uid, sha256.Sum256(data), target)
 	})
-	for _, name := range a.databases {
-		s["database "+name] = "dump: " + run("mariadb-dump", append(socket(), "--compact", "--hex-blob", name)...)
+	dump := append(socket(), "--compact", "--hex-blob")
+	for _, table := range busyTables {
+		dump = append(dump, "--ignore-table="+a.databases[0]+"."+table)
 	}
+	for _, name := range a.databases {
+		s["database "+name] = "dump: " + run("mariadb-dump", append(dump, name)...)
+	}
+	s["database "+a.databases[0]] += "balance: " + a.balance()
 	s["mail"] = doveadm("", "fetch", "-u", a.mailbox, "mailbox uid text", "all")
 	for line := range strings.Lines(run("iwx-site", "list", "-H", "-o", "user,domain,state,docroot,database")) {
 		if strings.HasPrefix(line, a.user+"\t") {

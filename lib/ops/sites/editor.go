@@ -333,6 +333,9 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		case keptFiles[s.UID] != nil:
 			err = homes.RemoveRoot(s, keptFiles[s.UID])
 		default:
+			if target, err := os.Readlink(filepath.Join("/", e.Root, s.Dir)); err == nil {
+				e.applier.warnf("%s was a symbolic link, so the files of user %s remain in %s", s.Dir, s.User, target)
+			}
 			err = homes.Remove(ctx, s)
 		}
 		if err != nil {

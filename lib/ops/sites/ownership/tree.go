@@ -16,8 +16,16 @@ type Tree struct {
 	Dir  string // where the files are on this machine
 }
 
-// Live returns the files that a site is served from.
-func Live(root string, s *site.Site) Tree { return Tree{s, root, filepath.Join("/", root, s.Dir)} }
+// Live returns the files that a site is served from. The user's directory may be root's link to another disk.
+func Live(root string, s *site.Site) Tree {
+	dir := filepath.Join("/", root, s.Dir)
+	if _, err := os.Readlink(dir); err == nil {
+		if target, err := filepath.EvalSymlinks(dir); err == nil {
+			dir = target
+		}
+	}
+	return Tree{s, root, dir}
+}
 
 // Has reports whether a path exists, even as a broken link.
 func (t Tree) Has(name string) bool {

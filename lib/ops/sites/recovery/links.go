@@ -12,12 +12,14 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/local"
+	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/lists"
 )
 
 // restic stores a symbolic link as such. Data behind one is in a snapshot only if backup.follow lists its place, and
@@ -149,6 +151,12 @@ func (r *Recovery) Resolved(s *site.Site) *site.Site {
 		return s
 	}
 	return &real
+}
+
+// sitesOfUser is sites.OfUser, with each site resolved.
+func (r *Recovery) sitesOfUser(s *site.Site) ([]*site.Site, error) {
+	list, err := sites.OfUser(r.ctx, r.Server, s)
+	return lists.Map(list, r.Resolved), err
 }
 
 // A link is one from a site's directory to its user's files in backup.follow.

@@ -30,7 +30,7 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 	if what != "." && !r.exists(s.Dir, what) {
 		return r.Files(s, r.onDisk(s.Dir, what), "")
 	}
-	list, err := sites.OfUser(r.ctx, r.Server, s)
+	list, err := r.sitesOfUser(s)
 	if err != nil {
 		return err
 	}
@@ -281,7 +281,7 @@ func (r *Recovery) swapIn(from ownership.Tree, found snapshot.Copy, sc scope) er
 	if space, err := r.homes.Space(s); err == nil && s.Quota > 0 && space.Used > s.Quota {
 		r.Warnf("these files put the site over its quota of %s, so it cannot write anything; move or delete them", human.Size(s.Quota))
 	}
-	list, err := sites.OfUser(r.ctx, r.Server, s)
+	list, err := r.sitesOfUser(s)
 	for _, of := range site.AllDatabases(list) {
 		if slices.ContainsFunc(database.LoginFiles(of), sc.covers) {
 			err = errors.Join(err, r.refreshLogin(of))

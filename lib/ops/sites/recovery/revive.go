@@ -90,7 +90,7 @@ func (r *Recovery) Successor(former *state.FormerSite) (string, error) {
 	var list []*site.Site
 	s, err := sites.FindUser(r.ctx, r.Server, former.User)
 	if s != nil {
-		list, err = sites.OfUser(r.ctx, r.Server, s)
+		list, err = r.sitesOfUser(s)
 	}
 	last, lastErr := r.Store.FormerSiteOfUser(r.ctx, former.User)
 	if last != nil {

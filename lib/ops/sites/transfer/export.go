@@ -164,7 +164,8 @@ func (e *Export) Write(to io.Writer, compression string) (skipped []string, err 
 		return nil, err
 	}
 	wait.Report(e.ctx, "files")
-	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir), e.skips); err != nil {
+	// The final slash follows a link to another disk, which only root can have put in the place of the directory.
+	if err := w.Tree(e.ctx, archive.FilesDir, filepath.Join("/", e.server.Root, s.Dir)+"/", e.skips); err != nil {
 		return nil, err
 	}
 	if err := e.writeMail(w, filepath.Join(stage.Dir, "note")); err != nil {
