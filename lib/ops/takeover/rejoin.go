@@ -164,6 +164,8 @@ func (r *rejoining) makePlan() error {
 				return err
 			}
 			r.plan.Disks = append(r.plan.Disks, share)
+		} else if err := r.checkNotHidden(share); err != nil {
+			return err
 		}
 	}
 	r.plan.Databases, err = database.OnManager(r.Ctx, r.Server)

@@ -3,11 +3,13 @@ package takeover
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
@@ -54,6 +56,24 @@ func (m remount) edited() (string, error) {
 		return "", m.byHand("it is not in " + m.fstab)
 	}
 	return edited, nil
+}
+
+// checkNotHidden fails if a share is not mounted although fstab(5) or a promotion's unit says that it should be. Its
+// directory then has the stale files that the mount used to hide, which must not be merged.
+func (r *rejoining) checkNotHidden(share string) error {
+	m := r.remountOf(share)
+	unit, _ := atomicfile.ReadText(filepath.Join("/", r.Root, nfs.UnitDir, nfs.UnitName(share, "mount")))
+	if strings.Contains(unit, "\nWhat="+m.to+"\n") {
+		return fault.Hint(fault.New(fault.Failed, "nothing was changed, because %s is not mounted at %s", m.to, m.from),
+			"mount --bind %s %s && iwx-standby rejoin", m.to, m.from)
+	}
+	if edited, err := m.edited(); err == nil {
+		if text, _ := atomicfile.ReadText(m.fstab); text != edited {
+			return fault.Hint(fault.New(fault.Failed, "nothing was changed, because %s is in %s but is not mounted", m.from, m.fstab),
+				"mount %s && iwx-standby rejoin\nif its disk is lost, remove the entry and empty the directory", m.from)
+		}
+	}
+	return nil
 }
 
 // run changes fstab only after the new entry has been seen to mount the same files. Repeating it continues.

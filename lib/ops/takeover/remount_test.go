@@ -1,12 +1,16 @@
 package takeover
 
 import (
+	"errors"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 
+	"iwx/lib/converge/nfs"
 	"iwx/lib/local"
 	"iwx/lib/ops/setup"
 	"iwx/lib/sys/host"
@@ -56,5 +60,28 @@ func TestShareOnOwnDisk(t *testing.T) {
 		}
 		sh(fstab + `$2 | cmp - etc/fstab; ls $2/page aside/srv/iwx/stale aside/srv/iwx.hidden/hidden; test ! -e $1/page`)
 		sh(`umount $2; mount --all --fstab etc/fstab`)
+	}
+}
+
+// A share that should be mounted shows stale files while it is not.
+func TestAShareThatIsNotMountedIsRefused(t *testing.T) {
+	root := t.TempDir()
+	r := &rejoining{Host: &setup.Host{Server: &local.Server{Paths: host.At(root)}}}
+	r.Config.Standby.Directory = "/mirror"
+	share, mirror := root+"/srv/iwx", root+"/mirror/files/srv/iwx"
+	unit := filepath.Join(nfs.UnitDir, "srv-iwx.mount")
+	for _, tt := range []struct{ file, text, want string }{
+		{"etc/fstab", "/dev/vda1 / ext4\n", ""},
+		{"etc/fstab", "/dev/vdb1 " + mirror + " ext4\n", ""},
+		{"etc/fstab", "/dev/vdb1 " + share + " ext4 nofail\n", "but is not mounted"},
+		{unit, mirrorUnit(mirror, "/srv/iwx"), "is not mounted at"},
+	} {
+		file := filepath.Join(root, tt.file)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(tt.text), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+		if err := r.checkNotHidden("/srv/iwx"); (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%q: %v", tt.text, err)
+		}
 	}
 }

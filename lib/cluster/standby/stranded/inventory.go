@@ -201,7 +201,7 @@ func (v Inventory) AddFiles(ctx context.Context, root string, shares []string) e
 // what it cannot read, such as paths that are too long.
 func walk(ctx context.Context, root string, shares []string, visit func(path string, info fs.FileInfo) error) error {
 	for _, share := range shares {
-		top := filepath.Join("/", root, share)
+		top := filepath.Join("/", root, share) + "/" // The share itself may be a link to another disk.
 		err := filepath.WalkDir(top, func(file string, entry fs.DirEntry, err error) error {
 			if err != nil || file == top || entry.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
 				return ctx.Err()
@@ -210,7 +210,7 @@ func walk(ctx context.Context, root string, shares []string, visit func(path str
 			if err != nil || ctx.Err() != nil {
 				return ctx.Err()
 			}
-			return visit(share+file[len(top):], info)
+			return visit(share+file[len(top)-1:], info)
 		})
 		if err != nil {
 			return err

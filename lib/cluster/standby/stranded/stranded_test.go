@@ -37,12 +37,13 @@ func mergeIn(t *testing.T, dir string) *Result {
 	return result
 }
 
-// TestMerge covers what the tools' scripts do not: links in the way, odd names, repeated deliveries, and a second merge.
+// TestMerge covers what the tools' scripts do not: a share that is a link, links in the way, odd names, repeated
+// deliveries, and a second merge.
 func TestMerge(t *testing.T) {
 	dir := t.TempDir()
 	sh := shellIn(t, dir)
 	const deliver = `deliver() { mkdir -p $1/mail/d/ann/Maildir/new; printf 'Return-Path: <>\nReceived: by a with LMTP id %s\nReceived: by a id %s;\n\n' $2 $3 >$1/mail/d/ann/Maildir/new/2000000000.$2; }; `
-	sh(deliver + `mkdir -p old/srv/a/up old/srv/b; deliver old first Q1; cp -a old new`)
+	sh(deliver + `mkdir -p old/srv/a/up old/srv/b; deliver old first Q1; cp -a old new; mv old/srv disk; ln -s ../disk old/srv`)
 	inventory, known := InventoryOf(dir), Keys{}
 	first := maildir.Path("d/ann/Maildir/new/2000000000.first")
 	header, _ := maildir.Header(dir + "/new/mail/" + string(first))
