@@ -76,6 +76,7 @@ type Status struct {
 	Failover   *failover.Report `json:"failover,omitempty"`    // nil from an earlier version
 	Reboot     *RebootStatus    `json:"reboot,omitempty"`      // likewise
 	MailLimits []mail.Load      `json:"mail_limits,omitempty"` // those that its mail servers have nearly reached
+	OpenProxy  bool             `json:"open_proxy,omitempty"`  // see mailserver.ProxyIsOpen
 
 	Cache site.CacheCounts `json:"cache,omitzero"` // since its page cache started
 

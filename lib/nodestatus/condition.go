@@ -107,6 +107,7 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 		}
 	}
 	list = append(list, mailLimits(n.Status.MailLimits)...)
+	list = append(list, openProxy(n.Status.OpenProxy)...)
 	for _, path := range n.Status.Full {
 		list = append(list, condition.Condition{Kind: KindDisk, Item: path, State: "nearly full", Severity: condition.Warning, Hint: "free up space on {node}: df -h " + path})
 	}

@@ -21,6 +21,7 @@ const (
 	KindSiteMail    = "site mail"
 	KindAccountMail = "account mail"
 	KindMailLimit   = "mail limit"
+	KindMailProxy   = "mail proxy"
 	KindHeldMail    = "held mail"
 )
 
@@ -30,6 +31,7 @@ const manyHeld = 1000
 // Mail returns the conditions of the cluster's mail. Only the manager can tell.
 func Mail(ctx context.Context, server *local.Server) []condition.Condition {
 	list := append(limitedSenders(ctx, server), mailLimits(mailserver.NearLimits(ctx, server.Root, true))...)
+	list = append(list, openProxy(mailserver.ProxyIsOpen(server.Root))...)
 	if count := mailserver.HeldCount(server.Root); count > 0 {
 		held := condition.Condition{Kind: KindHeldMail, State: "held", Detail: human.Count(count, "message", "messages") + ", see iwx-mail queue", Advice: true}
 		if count >= manyHeld {
@@ -49,6 +51,16 @@ func mailLimits(loads []mail.Load) (list []condition.Condition) {
 		})
 	}
 	return list
+}
+
+// openProxy returns the condition of a server that cannot restrict its PROXY protocol ports. It is only a note, because
+// another firewall may close them.
+func openProxy(open bool) []condition.Condition {
+	if !open {
+		return nil
+	}
+	return []condition.Condition{{Kind: KindMailProxy, State: "unprotected", Advice: true,
+		Detail: "without nftables, any client of the PROXY protocol ports can forge its address; install it, or close them in your firewall"}}
 }
 
 // limitedSenders returns a condition for each site and account that has reached its hourly limit.

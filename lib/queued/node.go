@@ -172,7 +172,7 @@ func (n *nodeDaemon) extend(s *cluster.Status) {
 	n.logs.extend(s)
 	n.channel.extend(s)
 	s.Mirror, s.Full, s.Failover = n.mirrored.Load(), n.FullDisks(), n.sentry.current()
-	s.Reboot = reboot.Report(n.Paths)
+	s.Reboot, s.OpenProxy = reboot.Report(n.Paths), mailserver.ProxyIsOpen(n.Root)
 	if loads := n.mailLimits.Load(); loads != nil {
 		s.MailLimits = *loads
 	}

@@ -60,7 +60,7 @@ func (a *Applier) Check(ctx context.Context, item converge.Item) (change string,
 	switch {
 	case !isClosed(ctx, s.spec.SendmailOnly):
 		return "allow or block SMTP access for site scripts", nil
-	case !s.spec.Proxy.isGuarded(ctx):
+	case !s.spec.Proxy.isGuarded(ctx), s.spec.Proxy.isOpen(ctx) != ProxyIsOpen(a.Root):
 		return "restrict the PROXY protocol ports to the balancers", nil
 	case s.filter && !s.answers(ctx):
 		return "start rspamd, which signs mail", nil
@@ -150,7 +150,7 @@ func (a *Applier) Apply(ctx context.Context, item converge.Item) error {
 	if s.spec.HasMailboxes {
 		s.dovecot.raiseInotify()
 	}
-	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.spec.Proxy.guard(ctx), a.startFailed(ctx))
+	return errors.Join(companions, closeSMTP(ctx, s.spec.SendmailOnly), s.guardProxy(ctx, s.spec.Proxy), a.startFailed(ctx))
 }
 
 // failedUnits returns the failed units of Postfix and Dovecot, unless mail is meant to be down. On Debian 12, Postfix runs

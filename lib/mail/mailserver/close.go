@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"path/filepath"
 	"strings"
 
 	"iwx/lib/converge/firewall"
+	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -78,4 +80,22 @@ func (p *Proxy) guard(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// isOpen reports whether the ports are in use, and the kernel lacks the rules for them.
+func (p *Proxy) isOpen(ctx context.Context) bool { return p != nil && !proxyTable.Has(ctx, p.chains()) }
+
+// openMark is the file that exists while the server cannot restrict the ports of its Proxy.
+func (p Places) openMark() string { return filepath.Join(p.Dovecot, "iwx/proxy-open") }
+
+// ProxyIsOpen reports whether a server accepts the PROXY protocol from anyone, because it has no working nftables.
+func ProxyIsOpen(root string) bool { return atomicfile.Exists(PlacesAt(root).openMark()) }
+
+// guardProxy restricts the ports of proxy, and records for the status if that is not possible.
+func (p Places) guardProxy(ctx context.Context, proxy *Proxy) error {
+	err := proxy.guard(ctx)
+	if proxy.isOpen(ctx) {
+		return errors.Join(err, atomicfile.Write(p.openMark(), nil, 0o644))
+	}
+	return errors.Join(err, atomicfile.Remove(p.openMark()))
 }

@@ -3,7 +3,9 @@ package mailserver
 import (
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"syscall"
 	"testing"
@@ -75,6 +77,20 @@ func TestProxyPorts(t *testing.T) {
 		}
 		if root, site := connects("0"), connects("20000"); root != step.root || site != step.site {
 			t.Errorf("%+v: root connects: %v, a site: %v", step.proxy, root, site)
+		}
+	}
+}
+
+func TestProxyPortsWithoutNftablesAreReported(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	root := t.TempDir()
+	places := PlacesAt(root)
+	if err := os.MkdirAll(filepath.Dir(places.openMark()), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, proxy := range []*Proxy{{Addr: netip.MustParseAddr("127.0.0.2"), Ports: []uint16{10025}}, nil} {
+		if err := places.guardProxy(t.Context(), proxy); err != nil || ProxyIsOpen(root) != (proxy != nil) {
+			t.Errorf("%+v: open: %t, error: %v", proxy, ProxyIsOpen(root), err)
 		}
 	}
 }
