@@ -32,7 +32,7 @@ type Outcome struct {
 // database that fails or is locked does not keep the others from being dumped. It returns an outcome for each site
 // that has something to report. The error is about the server as a whole.
 func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Outcome, err error) {
-	c, err := s.Read(ctx)
+	c, err := s.Read(ctx, Names(sites)...)
 	if err != nil {
 		return nil, err
 	}
