@@ -131,6 +131,20 @@ func TestSelfTestsRemoveAtMostHalf(t *testing.T) {
 	}
 }
 
+func TestDeadServerIsNotBlamedOnItsLastSelfTest(t *testing.T) {
+	for outcome, want := range map[health.Outcome]string{health.Unreachable: "", health.Refused: "broken"} {
+		v := scene(1).tell("UH")
+		v.Servers[1].SelfTest = map[string]Block{"http": {Reason: "broken", Evict: true}}
+		for target, verdict := range v.Verdicts {
+			verdict.Last.Outcome = outcome
+			v.Verdicts[target] = verdict
+		}
+		if _, reports := v.Desired(); reports[0].Members[1].Reason != want {
+			t.Errorf("%v: the reason is %q, want %q", outcome, reports[0].Members[1].Reason, want)
+		}
+	}
+}
+
 func described(list []Finding) (text string) {
 	for _, f := range list {
 		text += fmt.Sprintf("%s %s %s: %s\n", f.Kind, f.Server, f.Item, f.Detail)

@@ -172,6 +172,9 @@ func (v *View) member(p *Policy, s *Server, f Forwarding) *member {
 	chosen := v.choose(p, s, destinations)
 	m.used, m.others = destinations[chosen], slices.Delete(slices.Clone(destinations), chosen, chosen+1)
 	m.verdict = v.verdict(p, s, m.used)
+	if m.verdict.State == health.Down && m.verdict.Last.Silent() && m.reason == m.selfTest.Reason {
+		m.reason = "" // The last self-test of a dead server must not hide that it is dead.
+	}
 	m.had, m.in = v.Actual[p.Key()].Servers[m.used.addr]
 	block, blocked := s.Blocked[Path{p.VIP, f}]
 	m.reason = cmp.Or(m.reason, block.Reason)
