@@ -133,6 +133,15 @@ func (f *fixture) echo(expected bool) error {
 	return err
 }
 
+func TestCallAfterARestartWaitsForANodeThatBacksOff(t *testing.T) {
+	testenv.Long(t)
+	f := newFixture(t)
+	defer time.AfterFunc(AnswerWait+200*time.Millisecond, func() { f.connect(f.node("n1", 2)) }).Stop()
+	if err := f.echo(true); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestCallCannotBeReadOrRepeated(t *testing.T) {
 	f := newFixture(t)
 	conn, ended := f.connect(f.node("n1", 2))

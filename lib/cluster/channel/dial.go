@@ -56,7 +56,7 @@ func Dial(ctx context.Context, dir string, n *cluster.Node, service string) (*ne
 		return nil, err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, 2*AnswerWait+5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, reconnectWait+AnswerWait+5*time.Second)
 	defer cancel()
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: name, Net: "unix"})
 	if err != nil {

@@ -22,6 +22,9 @@ import (
 // AnswerWait is how long a node has to accept a call, and also how long the manager waits for a channel that it expects.
 const AnswerWait = 5 * time.Second
 
+// reconnectWait is how long the nodes may take to return after a restart of the daemon, because they back off.
+const reconnectWait = 2 * AnswerWait
+
 // Hub is the manager's end of all channels. It is safe for concurrent use.
 type Hub struct {
 	TLS      *tls.Config // see pki.ManagerChannel
@@ -119,16 +122,22 @@ func (h *Hub) Serve(ctx context.Context, dir string) error {
 	}
 	defer l.Close()
 	defer context.AfterFunc(ctx, func() { l.Close() })()
+	starting, cancel := context.WithTimeout(ctx, reconnectWait-AnswerWait)
+	defer cancel()
 	for ctx.Err() == nil {
 		conn, err := l.AcceptUnix()
 		if err != nil {
 			_ = wait.Sleep(ctx, 100*time.Millisecond) // There may be too many open files.
 			continue
 		}
+		limit := AnswerWait
+		if starting.Err() == nil {
+			limit = reconnectWait
+		}
 		go func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			if err := panics.Try(h.Log, "call of a tool", func() error { return h.relay(ctx, conn) }); err != nil {
+			if err := panics.Try(h.Log, "call of a tool", func() error { return h.relay(ctx, conn, limit) }); err != nil {
 				h.Log.Debug("a call of a tool has failed", "error", err)
 			}
 		}()
@@ -136,8 +145,8 @@ func (h *Hub) Serve(ctx context.Context, dir string) error {
 	return nil
 }
 
-// relay connects a tool to the service that it asks for.
-func (h *Hub) relay(ctx context.Context, conn *net.UnixConn) error {
+// relay connects a tool to the service that it asks for. limit is how long it waits for an expected channel.
+func (h *Hub) relay(ctx context.Context, conn *net.UnixConn, limit time.Duration) error {
 	var call Call
 	if err := ReadJSON(conn, &call); err != nil {
 		return err
@@ -154,7 +163,7 @@ func (h *Hub) relay(ctx context.Context, conn *net.UnixConn) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	late := time.AfterFunc(AnswerWait, cancel)
+	late := time.AfterFunc(limit, cancel)
 	answer, err := h.call(ctx, call, fromTool{conn}, late)
 	if err != nil {
 		return WriteJSON(conn, err.Error())
