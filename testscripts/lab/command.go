@@ -272,6 +272,9 @@ func (s *session) waitFor(ts *testscript.TestScript, neg bool, args []string) {
 	wanted := matcher(ts, pattern)
 	s.target(ts, args)
 	deadline := time.After(s.lab.wait)
+	defer time.AfterFunc(s.lab.wait/5, func() {
+		fmt.Fprintf(os.Stderr, "lab: %s, in %s, is still waiting for: %s %s\n", s.name, s.lab.dir, pattern, strings.Join(args, " "))
+	}).Stop()
 	for {
 		var out, errs bytes.Buffer
 		started := time.Now()
