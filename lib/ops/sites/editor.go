@@ -4,7 +4,7 @@
 // Order for the nodes, which each of them carries out with Apply. An intent in the state lets the next process that locks
 // the sites finish or undo what a killed one has begun.
 //
-// Package plan makes such changes of what an administrator asks for.
+// Package plan turns an administrator's request into such a change.
 package sites
 
 import (

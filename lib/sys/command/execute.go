@@ -53,6 +53,10 @@ func Start(cmd *exec.Cmd) (wait func() error, err error) {
 		s.w.Close()
 	}
 	if err != nil {
+		for _, s := range streams {
+			s.interrupt()
+			<-s.copied // Even an empty copy touches the caller's writer.
+		}
 		return nil, err
 	}
 	return func() error {

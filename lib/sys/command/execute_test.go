@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -102,5 +104,27 @@ func TestSlowStopIsAwaited(t *testing.T) {
 	cmd.Stderr = cmd.Stdout
 	if err := Execute(cmd); cmd.ProcessState.ExitCode() != 7 {
 		t.Errorf("%v", err)
+	}
+}
+
+// copyCounter counts the copies to it that have ended.
+type copyCounter struct {
+	io.Writer
+	ended atomic.Int32
+}
+
+func (c *copyCounter) ReadFrom(r io.Reader) (int64, error) {
+	defer c.ended.Add(1)
+	return io.Copy(io.Discard, r)
+}
+
+func TestFailedStartLeavesTheWriterAlone(t *testing.T) {
+	var out copyCounter
+	for n := range int32(100) {
+		cmd := exec.Command("iwx-no-such-program")
+		cmd.Stdout = &out
+		if err := Execute(cmd); !errors.Is(err, exec.ErrNotFound) || out.ended.Load() != n+1 {
+			t.Fatalf("%v, and %d of %d copies have ended", err, out.ended.Load(), n+1)
+		}
 	}
 }
