@@ -33,12 +33,16 @@ func established(tables ...string) iter.Seq[[]string] {
 // Connected yields the local and the remote end of every established TCP connection.
 func Connected() iter.Seq2[netip.AddrPort, netip.AddrPort] {
 	return func(yield func(local, remote netip.AddrPort) bool) {
+		// The kernel repeats the last rows of a table that has grown while it was being read.
+		seen := map[[2]netip.AddrPort]bool{}
 		for field := range established("tcp", "tcp6") {
 			local, err := parseAddress(field[1])
 			remote, _ := parseAddress(field[2])
-			if err == nil && !yield(local, remote) {
+			ends := [2]netip.AddrPort{local, remote}
+			if err == nil && !seen[ends] && !yield(local, remote) {
 				return
 			}
+			seen[ends] = true
 		}
 	}
 }
