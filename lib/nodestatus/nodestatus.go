@@ -114,10 +114,21 @@ func Load(ctx context.Context, server *local.Server, read func(context.Context) 
 		err = SetBaselines(ctx, server, nodes)
 	}
 	addReasons(nodes, server.Now())
+	markCurrent(nodes, last)
 	if err == nil {
 		err = SetContacts(ctx, server, nodes, last)
 	}
 	return nodes, last, err
+}
+
+// markCurrent shows nodes that have nothing to replay as current. A daemon that has just started reports "replaying",
+// because it cannot know that before the manager has answered. last is the number of the last entry in the log.
+func markCurrent(nodes []cluster.Node, last uint64) {
+	for i := range nodes {
+		if s := &nodes[i].Status; s.State == cluster.StateReplaying && s.Done >= max(last, s.Head) {
+			s.State = cluster.StateCurrent
+		}
+	}
 }
 
 // addReasons sets the errors of halted nodes. If a command cannot be killed, the error says for how

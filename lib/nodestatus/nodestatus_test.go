@@ -266,3 +266,22 @@ func haltHints(seq int, nodes ...string) []string {
 		fmt.Sprint("to cancel it on all nodes: iwx-queue cancel --yes ", seq),
 	}
 }
+
+func TestRestartedNodeWithNothingToReplayIsCurrent(t *testing.T) {
+	for _, tt := range []struct {
+		reported         string
+		done, head, last uint64
+		want             string
+	}{
+		{"replaying", 0, 0, 0, "current"},
+		{"replaying", 7, 7, 7, "current"},
+		{"replaying", 7, 7, 8, "replaying"}, // It has yet to fetch an entry.
+		{"replaying", 7, 8, 7, "replaying"}, // An entry was queued while the status was being read.
+		{"paused", 7, 7, 7, "paused"},
+	} {
+		nodes := []cluster.Node{{Status: cluster.Status{State: tt.reported, Done: tt.done, Head: tt.head}}}
+		if markCurrent(nodes, tt.last); nodes[0].Status.State != tt.want {
+			t.Errorf("%+v: got %s", tt, nodes[0].Status.State)
+		}
+	}
+}
