@@ -30,7 +30,7 @@ func (s *Store) QueuedAt(ctx context.Context, seq uint64) (at time.Time, err err
 	err = s.view(ctx, func(t *tx) error {
 		return t.each(`SELECT body, coalesce((SELECT max(at) FROM void WHERE record = log.seq), 0) FROM log
 			WHERE seq >= ? AND (kind = ? AND body IS NOT NULL OR seq IN (SELECT record FROM void)) ORDER BY seq LIMIT 1`, []any{seq, queue.KindCommand}, func(r *sql.Rows) error {
-			var body []byte
+			var body sql.RawBytes // It can be megabytes long, so avoid a copy.
 			var voided int64
 			if err := r.Scan(&body, &voided); err != nil {
 				return err
