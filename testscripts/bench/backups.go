@@ -53,8 +53,8 @@ func (b *bench) backups() error {
 	// restic fits the cost of a key to the machine's speed when it creates it, and pays it again at each start. So both
 	// repositories are created at the same moment, or a restore would mostly compare their keys.
 	created := make(chan error)
-	go func() { created <- small.site("snapshot")(0) }()
-	if err := cmp.Or(large.site("snapshot")(0), <-created, small.populate(), large.populate()); err != nil {
+	go func() { created <- small.task("iwx-backup", "create")(0) }()
+	if err := cmp.Or(large.task("iwx-backup", "create")(0), <-created, small.populate(), large.populate()); err != nil {
 		return err
 	}
 
@@ -64,16 +64,17 @@ func (b *bench) backups() error {
 		}
 	}
 	table := "\n| | compared with | measured | ratio | at most |\n|---|---|---|---|---|\n"
-	add, restore := []string{"add", "one#.example", "--database"}, []string{"recover", "site0.example", "--replace"}
+	add := []string{"iwx-site", "add", "one#.example", "--database"}
+	restore := []string{"iwx-backup", "restore", "site0.example", "--replace"}
 	for _, m := range []struct {
 		what           string
 		most           float64
 		runs           int
 		base, measured func(run int) error
 	}{
-		{fmt.Sprintf("`iwx-site snapshot` without changes, %d sites, against mariadb-dump and restic", large.sites), 1.5, 3, large.plain, large.site("snapshot")},
-		{fmt.Sprintf("`iwx-site recover --replace`, %d sites against %d", large.sites, small.sites), 2, 5, small.site(restore...), large.site(restore...)},
-		{fmt.Sprintf("`iwx-site add --database`, %d sites against %d", large.sites, small.sites), 2, 9, small.site(add...), large.site(add...)},
+		{fmt.Sprintf("`iwx-backup create` without changes, %d sites, against mariadb-dump and restic", large.sites), 1.5, 3, large.plain, large.task("iwx-backup", "create")},
+		{fmt.Sprintf("`iwx-backup restore --replace`, %d sites against %d", large.sites, small.sites), 2, 5, small.task(restore...), large.task(restore...)},
+		{fmt.Sprintf("`iwx-site add --database`, %d sites against %d", large.sites, small.sites), 2, 9, small.task(add...), large.task(add...)},
 	} {
 		took, err := inTurns(m.runs, m.base, m.measured)
 		if err != nil {
@@ -101,13 +102,13 @@ func inTurns(runs int, tasks ...func(run int) error) (took [2]spread, err error)
 	return took, nil
 }
 
-// site returns a task that runs iwx-site, and fails on a warning. A # stands for the number of the run.
-func (h *hosting) site(args ...string) func(int) error {
+// task returns a task that runs a tool, and fails on a warning. A # stands for the number of the run.
+func (h *hosting) task(args ...string) func(int) error {
 	return func(run int) error {
 		line := strings.ReplaceAll(strings.Join(args, " "), "#", fmt.Sprint(run))
-		out, err := h.command("manager", strings.Fields("iwx-site "+line)...).CombinedOutput()
+		out, err := h.command("manager", strings.Fields(line)...).CombinedOutput()
 		if err != nil || strings.Contains(string(out), "warning: ") {
-			return fmt.Errorf("iwx-site %s: %v\n%s", line, err, out)
+			return fmt.Errorf("%s: %v\n%s", line, err, out)
 		}
 		return nil
 	}
@@ -168,7 +169,7 @@ func (h *hosting) populate() error {
 	if err := h.shell("mariadb --no-defaults --socket=run/mysqld/mysqld.sock <tables.sql")(0); err != nil {
 		return err
 	}
-	return h.site("snapshot")(0)
+	return h.task("iwx-backup", "create")(0)
 }
 
 // startMariaDB starts a server with its default settings, and waits until it answers.
