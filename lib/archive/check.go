@@ -188,7 +188,7 @@ func (s *Site) check() (err error) {
 	}
 
 	// Package site has the rules. It needs a whole site, so the values that the cluster chooses are made up.
-	whole := site.Site{Domain: s.Domain, User: "user", UID: host.FirstUID, Shell: "/bin/sh", Settings: s.Settings}
+	whole := site.Site{Domain: s.Domain, Account: site.Account{User: "user", UID: host.FirstUID, Shell: "/bin/sh"}, Settings: s.Settings}
 	whole.SetDir("/nonexistent/user")
 	whole.Template, whole.Docroot, whole.Redirect, whole.Proxy = cmp.Or(s.Template, "default"), "", "", "" // They are checked below.
 	if s.PHP == "yes" {

@@ -15,14 +15,14 @@ import (
 
 // Password derives the password of a site's database user from the CA key and the site's state. It therefore need
 // not be stored, and a manager that was restored from a backup knows it.
-func (s *Server) Password(of *site.Site) string {
-	if of.DatabasePassword != "" {
-		return of.DatabasePassword
+func (s *Server) Password(of *site.Database) string {
+	if of.Password != "" {
+		return of.Password
 	}
 	sum := hmac.New(sha256.New, s.key)
-	fmt.Fprintf(sum, "database of %s %d", of.User, of.CreatedAt.UnixMilli())
-	if of.DatabaseSalt != "" {
-		fmt.Fprintf(sum, " %s", of.DatabaseSalt)
+	fmt.Fprintf(sum, "database of %s %d", of.Site.User, of.Site.CreatedAt.UnixMilli())
+	if of.Site.DatabaseSalt != "" {
+		fmt.Fprintf(sum, " %s", of.Site.DatabaseSalt)
 	}
 	return fmt.Sprintf("Iwx-%x", sum.Sum(nil)[:20]) // some servers require capitals and other characters
 }
@@ -47,8 +47,8 @@ func (s *Server) grant(privileges, name, user string) (statements []string) {
 
 // Create creates the database of a site, and its user unless that exists, and writes the login into the site's
 // home. The database must not exist: call CheckFree first, unless it was lost. stay is as with PutLogin.
-func (s *Server) Create(ctx context.Context, of *site.Site) (stay []string, err error) {
-	statements := append([]string{"CREATE DATABASE " + quoteName(of.Database) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
+func (s *Server) Create(ctx context.Context, of *site.Database) (stay []string, err error) {
+	statements := append([]string{"CREATE DATABASE " + quoteName(of.Name) + " CHARACTER SET utf8mb4"}, s.letIn(of)...)
 	if _, err := s.query(ctx, statements...); err != nil {
 		return nil, err
 	}
@@ -57,39 +57,39 @@ func (s *Server) Create(ctx context.Context, of *site.Site) (stay []string, err 
 
 // LetIn creates the accounts of a site's user, one for each network or address of the cluster, or resets their
 // password and privileges. Accounts for other hosts stay until Drop: triggers can run as them.
-func (s *Server) LetIn(ctx context.Context, of *site.Site) error {
+func (s *Server) LetIn(ctx context.Context, of *site.Database) error {
 	_, err := s.query(ctx, s.letIn(of)...)
 	return err
 }
 
 // letIn returns the statements of LetIn.
-func (s *Server) letIn(of *site.Site) (statements []string) {
+func (s *Server) letIn(of *site.Database) (statements []string) {
 	password := " IDENTIFIED BY '" + s.Password(of) + "'"
-	if u := of.DatabaseUser(of.Database); u != nil { // the customer has chosen it
+	if u := of.Site.DatabaseUser(of.Name); u != nil { // the customer has chosen it
 		password = withHash(s.hashOf(*u))
 	}
 	for _, from := range s.from {
-		login := password + connectionLimit(of)
-		statements = append(statements, s.createUser(of.Database, from, login), "ALTER USER "+accountName(of.Database, from)+login)
+		login := password + connectionLimit(&of.Site.Account)
+		statements = append(statements, s.createUser(of.Name, from, login), "ALTER USER "+accountName(of.Name, from)+login)
 	}
-	return append(statements, s.grant("ALL", of.Database, of.Database)...)
+	return append(statements, s.grant("ALL", of.Name, of.Name)...)
 }
 
 // connectionLimit returns the clause with a site's limit, or "" so that one which was set by hand stays.
-func connectionLimit(of *site.Site) string {
-	if of.InForce.Connections == 0 {
+func connectionLimit(a *site.Account) string {
+	if a.InForce.Connections == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" WITH MAX_USER_CONNECTIONS %d", of.InForce.Connections)
+	return fmt.Sprintf(" WITH MAX_USER_CONNECTIONS %d", a.InForce.Connections)
 }
 
 // LimitConnections sets or removes the connection limit of all accounts of a site's user. Open connections stay.
-func (s *Server) LimitConnections(ctx context.Context, of *site.Site, c *Content) error {
-	users := append([]string{of.Database}, lists.Map(of.DatabaseUsers, func(u site.DatabaseUser) string { return u.Name })...)
+func (s *Server) LimitConnections(ctx context.Context, of *site.Database, c *Content) error {
+	users := append([]string{of.Name}, lists.Map(of.Site.DatabaseUsers, func(u site.DatabaseUser) string { return u.Name })...)
 	statements := []string{"DO 1"}
 	for _, user := range users {
 		for _, host := range c.accounts[user] {
-			statements = append(statements, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(user, host), of.InForce.Connections))
+			statements = append(statements, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS %d", accountName(user, host), of.Site.InForce.Connections))
 		}
 	}
 	_, err := s.query(ctx, statements...)
@@ -98,28 +98,28 @@ func (s *Server) LimitConnections(ctx context.Context, of *site.Site, c *Content
 
 // letInIfMissing creates those accounts of a site's user that the server lacks, such as the one for a node in a new
 // network. They get the password that the user has now, which the customer may have changed.
-func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) error {
+func (s *Server) letInIfMissing(ctx context.Context, of *site.Database, c *Content) error {
 	if statements := s.missingUsers(of, c); statements != nil {
 		if _, err := s.query(ctx, statements...); err != nil {
 			return err
 		}
 	}
-	hosts := c.accounts[of.Database]
+	hosts := c.accounts[of.Name]
 	missing := slices.DeleteFunc(slices.Clone(s.from), func(from string) bool { return slices.Contains(hosts, from) })
 	if len(missing) == 0 {
 		return nil
 	}
 	identified := " IDENTIFIED BY '" + s.Password(of) + "'"
 	if s.mysql {
-		hashes, err := s.Hashes(ctx, []string{of.Database})
+		hashes, err := s.Hashes(ctx, []string{of.Name})
 		if err != nil {
 			return err
 		}
-		if hash := hashes[of.Database]; hash != "" {
+		if hash := hashes[of.Name]; hash != "" {
 			identified = withHash(hash)
 		}
 	} else if i := slices.IndexFunc(s.from, func(from string) bool { return slices.Contains(hosts, from) }); i >= 0 {
-		rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(of.Database, s.from[i]))
+		rows, err := s.query(ctx, "SHOW CREATE USER "+accountName(of.Name, s.from[i]))
 		if err != nil {
 			return err
 		}
@@ -129,20 +129,20 @@ func (s *Server) letInIfMissing(ctx context.Context, of *site.Site, c *Content) 
 	}
 	var statements []string
 	for _, from := range missing {
-		statements = append(statements, s.createUser(of.Database, from, identified+connectionLimit(of)))
+		statements = append(statements, s.createUser(of.Name, from, identified+connectionLimit(&of.Site.Account)))
 	}
-	_, err := s.query(ctx, append(statements, s.grant("ALL", of.Database, of.Database)...)...)
+	_, err := s.query(ctx, append(statements, s.grant("ALL", of.Name, of.Name)...)...)
 	return err
 }
 
 // LockOut ends all use of earlier passwords: it sets the current one on every account of the site's user, whatever
 // its host, and closes the user's connections.
-func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
+func (s *Server) LockOut(ctx context.Context, of *site.Database, c *Content) error {
 	var statements []string
-	for _, host := range c.accounts[of.Database] {
-		statements = append(statements, "ALTER USER "+accountName(of.Database, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
+	for _, host := range c.accounts[of.Name] {
+		statements = append(statements, "ALTER USER "+accountName(of.Name, host)+" IDENTIFIED BY '"+s.Password(of)+"'")
 	}
-	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Database))...)
+	ids, err := s.query(ctx, append(statements, "SELECT id FROM information_schema.processlist WHERE user = "+quoteText(of.Name))...)
 	for _, id := range ids {
 		if err := s.killConnection(ctx, id); err != nil {
 			return err
@@ -153,18 +153,18 @@ func (s *Server) LockOut(ctx context.Context, of *site.Site, c *Content) error {
 
 // Drop removes the database of a site, its user, and everything that restores have created beside it. Repeating it
 // is safe.
-func (s *Server) Drop(ctx context.Context, of *site.Site, c *Content) error {
+func (s *Server) Drop(ctx context.Context, of *site.Database, c *Content) error {
 	statements := s.revokeUsers(of, c)
-	copies := regexp.MustCompile("^" + regexp.QuoteMeta(stem(of.Database)) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
+	copies := regexp.MustCompile("^" + regexp.QuoteMeta(stem(of.Name)) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
 	for name := range c.collations {
 		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
-		if base == of.Database || base == stem(of.Database) || name == busyName(of.Database) || copies.MatchString(base) && c.accounts[base] == nil {
+		if base == of.Name || base == stem(of.Name) || name == busyName(of.Name) || copies.MatchString(base) && c.accounts[base] == nil {
 			statements = append(statements, "DROP DATABASE IF EXISTS "+quoteName(name))
 		}
 	}
-	loaders := loaderPrefix(of.Database)
+	loaders := loaderPrefix(of.Name)
 	for user, hosts := range c.accounts {
-		if (user != of.Database || of.DatabaseUser(user) != nil) && !strings.HasPrefix(user, loaders) {
+		if (user != of.Name || of.Site.DatabaseUser(user) != nil) && !strings.HasPrefix(user, loaders) {
 			continue
 		}
 		for _, host := range hosts {

@@ -89,16 +89,16 @@ func (s *Server) CPUTimes(ctx context.Context) map[string]time.Duration {
 	return times
 }
 
-// Accounts returns the site that each database account belongs to. Those that a user's sites share count for the first.
-func Accounts(databases []*site.Site) map[string]*site.Site {
-	owners := map[string]*site.Site{}
+// Accounts returns the database that each login belongs to. Those that a customer's databases share count for the first.
+func Accounts(databases []*site.Database) map[string]*site.Database {
+	owners := map[string]*site.Database{}
 	for _, of := range slices.Backward(databases) {
-		for _, u := range of.DatabaseUsers {
+		for _, u := range of.Site.DatabaseUsers {
 			owners[u.Name] = of
 		}
 	}
 	for _, of := range databases {
-		owners[of.Database] = of
+		owners[of.Name] = of
 	}
 	return owners
 }

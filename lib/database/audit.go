@@ -20,11 +20,11 @@ import (
 
 // Findings are the databases that their sites cannot use, as Sites lists them.
 type Findings struct {
-	Missing       []*site.Site
-	NoLogin       []*site.Site // an account, or its privileges on the database, are missing
-	WrongPassword []*site.Site // the server would reject the password in the login file, or that of a database user
+	Missing       []*site.Database
+	NoLogin       []*site.Database // an account, or its privileges on the database, are missing
+	WrongPassword []*site.Database // the server would reject the password in the login file, or that of a database user
 
-	outdated []*site.Site // the login file is missing or wrong, and PutLogin would repair it
+	outdated []*site.Database // the login file is missing or wrong, and PutLogin would repair it
 }
 
 // Audit compares the sites' databases and accounts with those on the server. Customers can change a password by SQL, so
@@ -53,33 +53,33 @@ func Audit(ctx context.Context, here *local.Server, passwords bool) (found Findi
 }
 
 // audit judges the sites. has lists what the server has by kind and name, with the password hashes of an account.
-func (s *Server) audit(sites []*site.Site, has map[[2]string][]string, passwords bool) (found Findings) {
+func (s *Server) audit(databases []*site.Database, has map[[2]string][]string, passwords bool) (found Findings) {
 	accepts := func(user, password string) bool { // Other kinds of passwords cannot be compared.
 		return slices.ContainsFunc(has[[2]string{"account", user}], func(known string) bool { return known == "" || site.MatchesDatabaseHash(known, password) })
 	}
 	differs := func(u site.DatabaseUser) bool {
 		return !slices.ContainsFunc(has[[2]string{"account", u.Name}], func(known string) bool { return known == "" || known == u.Hash || known == u.SHA2 })
 	}
-	for _, of := range sites {
-		users := slices.DeleteFunc(slices.Clone(of.DatabaseUsers), func(u site.DatabaseUser) bool { return u.Name != of.Database && u.Grants[of.Database] == "" })
+	for _, of := range databases {
+		users := slices.DeleteFunc(slices.Clone(of.Site.DatabaseUsers), func(u site.DatabaseUser) bool { return u.Name != of.Name && u.Grants[of.Name] == "" })
 		absent := func(u site.DatabaseUser) bool {
 			return has[[2]string{"account", u.Name}] == nil || has[[2]string{"grant", u.Name}] == nil
 		}
 		switch {
-		case has[[2]string{"database", of.Database}] == nil:
+		case has[[2]string{"database", of.Name}] == nil:
 			found.Missing = append(found.Missing, of)
-		case absent(site.DatabaseUser{Name: of.Database}) || slices.ContainsFunc(users, absent):
+		case absent(site.DatabaseUser{Name: of.Name}) || slices.ContainsFunc(users, absent):
 			found.NoLogin = append(found.NoLogin, of)
 		case !passwords:
 		case slices.ContainsFunc(users, differs):
 			found.WrongPassword = append(found.WrongPassword, of)
-		case of.DatabaseUser(of.Database) == nil:
+		case of.Site.DatabaseUser(of.Name) == nil:
 			password, missing := s.savedPassword(of)
-			wrong := password != "" && !accepts(of.Database, password)
+			wrong := password != "" && !accepts(of.Name, password)
 			if wrong {
 				found.WrongPassword = append(found.WrongPassword, of)
 			}
-			if (wrong || missing) && accepts(of.Database, s.Password(of)) {
+			if (wrong || missing) && accepts(of.Name, s.Password(of)) {
 				found.outdated = append(found.outdated, of)
 			}
 		}
@@ -90,9 +90,9 @@ func (s *Server) audit(sites []*site.Site, has map[[2]string][]string, passwords
 var savedLogin = input.Pattern(`(?s)made by iwx-site\(8\).*\ndefine\('DB_PASSWORD', '([^'\\]+)'\);`)
 
 // savedPassword returns the password in a site's login file, or "" if iwx has not written that.
-func (s *Server) savedPassword(of *site.Site) (password string, missing bool) {
+func (s *Server) savedPassword(of *site.Database) (password string, missing bool) {
 	path := filepath.Join("/", s.homes.Root, LoginFile(of))
-	file, err := s.homes.OpenFile(of, path)
+	file, err := s.homes.OpenFile(of.Site, path)
 	if err != nil {
 		_, noHome := os.Lstat(filepath.Dir(path))
 		_, err = os.Lstat(path)
@@ -108,7 +108,7 @@ func (s *Server) savedPassword(of *site.Site) (password string, missing bool) {
 
 // RefreshLogins rewrites the login files that lack a password which both the state and the server have. It returns their
 // sites. Repeating it is safe.
-func RefreshLogins(ctx context.Context, here *local.Server) ([]*site.Site, error) {
+func RefreshLogins(ctx context.Context, here *local.Server) ([]*site.Database, error) {
 	found, err := Audit(ctx, here, true)
 	if found.outdated == nil {
 		return nil, err
@@ -125,18 +125,18 @@ func RefreshLogins(ctx context.Context, here *local.Server) ([]*site.Site, error
 }
 
 // Describe names the site of a database, and the database too unless it is the first of its user.
-func Describe(of *site.Site) string {
-	if of.Additional {
-		return of.Domain + " (" + of.Database + ")"
+func Describe(of *site.Database) string {
+	if !of.IsMain() {
+		return of.Site.Domain + " (" + of.Name + ")"
 	}
-	return of.Domain
+	return of.Site.Domain
 }
 
 // RepairCommand returns the command that recreates a missing database as an empty one, and restores its account and
 // login file.
-func RepairCommand(of *site.Site) string {
-	if of.Additional {
-		return "iwx-database add " + of.Domain + " " + of.Database
+func RepairCommand(of *site.Database) string {
+	if !of.IsMain() {
+		return "iwx-database add " + of.Site.Domain + " " + of.Name
 	}
-	return "iwx-site edit " + of.Domain + " --database"
+	return "iwx-site edit " + of.Site.Domain + " --database"
 }

@@ -23,7 +23,7 @@ const (
 
 // Outcome is the result of dumping one site's database, as Server.Dump returns it.
 type Outcome struct {
-	Site        *site.Site
+	Database    *site.Database
 	BrokenViews []string
 	Err         error
 }
@@ -31,8 +31,8 @@ type Outcome struct {
 // DumpAll dumps the databases of sites, and creates their accounts for networks that have joined the cluster. A
 // database that fails or is locked does not keep the others from being dumped. It returns an outcome for each site
 // that has something to report. The error is about the server as a whole.
-func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Outcome, err error) {
-	c, err := s.Read(ctx, Names(sites)...)
+func (s *Server) DumpAll(ctx context.Context, databases []*site.Database) (outcomes []Outcome, err error) {
+	c, err := s.Read(ctx, Names(databases)...)
 	if err != nil {
 		return nil, err
 	}
@@ -40,32 +40,32 @@ func (s *Server) DumpAll(ctx context.Context, sites []*site.Site) (outcomes []Ou
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.savePositions()) }()
-	var batch, single []*site.Site
+	var batch, single []*site.Database
 	var size int64
 	flush := func() {
 		single = append(single, s.dumpBatch(ctx, batch, c)...)
 		batch, size = nil, 0
 	}
-	for _, of := range sites {
+	for _, of := range databases {
 		switch err := s.letInIfMissing(ctx, of, c); {
-		case c.Incomplete(of.Database):
-			err = fault.Errorf("database %s is only partially restored: repeat the restore, or load the last dump: iwx-backup restore %s", of.Database, Selector(of))
-			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+		case c.Incomplete(of.Name):
+			err = fault.Errorf("database %s is only partially restored: repeat the restore, or load the last dump: iwx-backup restore %s", of.Name, Selector(of))
+			outcomes = append(outcomes, Outcome{Database: of, Err: err})
 			continue
-		case !c.Exists(of.Database):
-			err = fault.Errorf("database %s is missing: %s", of.Database, RepairCommand(of))
+		case !c.Exists(of.Name):
+			err = fault.Errorf("database %s is missing: %s", of.Name, RepairCommand(of))
 			fallthrough
 		case err != nil:
-			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+			outcomes = append(outcomes, Outcome{Database: of, Err: err})
 		}
 		if err := s.dumpIfEmpty(ctx, of, c); err != nil {
-			outcomes = append(outcomes, Outcome{Site: of, Err: err})
+			outcomes = append(outcomes, Outcome{Database: of, Err: err})
 		}
-		if !c.Has(of.Database) {
+		if !c.Has(of.Name) {
 			continue
 		}
 		previous, ok := batchable(s.dumpPath(of))
-		if !ok || c.marked[of.Database] {
+		if !ok || c.marked[of.Name] {
 			single = append(single, of)
 			continue
 		}
@@ -102,26 +102,26 @@ func batchable(previous string) (size int64, ok bool) {
 	return info.Size(), err == nil && !bytes.Contains(text, []byte("\n/*!50001 ")) && !bytes.Contains(text, []byte("\n"+notePrefix))
 }
 
-// dumpBatch dumps databases in one run, and returns the sites that have to be dumped one by one instead.
-func (s *Server) dumpBatch(ctx context.Context, sites []*site.Site, c *Content) (rest []*site.Site) {
-	if len(sites) < 2 {
-		return sites
+// dumpBatch dumps databases in one run, and returns those that have to be dumped one by one instead.
+func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *Content) (rest []*site.Database) {
+	if len(databases) < 2 {
+		return databases
 	}
 	ctx, cancel := context.WithTimeout(ctx, execLimit)
 	defer cancel()
-	names := Names(sites)
+	names := Names(databases)
 	var out limitedBuffer
 	position, err := s.dumpWithPosition(ctx, &out, min(s.patience, batchPatience), "", append([]string{"--no-create-db", "--databases"}, names...)...)
 	if err != nil {
-		return sites
+		return databases
 	}
 	dumps := splitBatch(out.data, names)
 	if dumps == nil {
-		return sites
+		return databases
 	}
-	for i, of := range sites {
+	for i, of := range databases {
 		u := openUpdate(s.dumpPath(of))
-		_, err := u.Write(append([]byte(preamble(c.collations[of.Database], omissions{})), dumps[i]...))
+		_, err := u.Write(append([]byte(preamble(c.collations[of.Name], omissions{})), dumps[i]...))
 		if err != nil || u.commit() != nil {
 			rest = append(rest, of) // which reports the error
 		} else {

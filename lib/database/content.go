@@ -93,9 +93,9 @@ func (s *Server) Read(ctx context.Context, names ...string) (*Content, error) {
 	return c, err
 }
 
-// Names returns the names of the sites' databases.
-func Names(sites []*site.Site) []string {
-	return lists.Map(sites, func(of *site.Site) string { return of.Database })
+// Names returns the names of databases.
+func Names(databases []*site.Database) []string {
+	return lists.Map(databases, func(of *site.Database) string { return of.Name })
 }
 
 // Has reports whether a database has tables and is not half restored. One without tables may be new, or lost.
@@ -122,11 +122,11 @@ func (c *Content) CheckFree(name string) error {
 		"choose another user for the site with --user NAME; or, if the %s is not needed: %s", what, c.server.ByHand(shell, "-e", drop))
 }
 
-// Lost returns the sites whose database is missing in c, and that have a dump on the shared storage.
-func Lost(root string, sites []*site.Site, c *Content) []*site.Site {
-	return slices.DeleteFunc(slices.Clone(sites), func(of *site.Site) bool {
+// Lost returns the databases that are missing in c, and that have a dump on the shared storage.
+func Lost(root string, databases []*site.Database, c *Content) []*site.Database {
+	return slices.DeleteFunc(slices.Clone(databases), func(of *site.Database) bool {
 		_, err := os.Stat(filepath.Join("/", root, DumpOf(of)))
-		return c.Has(of.Database) || errors.Is(err, fs.ErrNotExist)
+		return c.Has(of.Name) || errors.Is(err, fs.ErrNotExist)
 	})
 }
 

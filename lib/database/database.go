@@ -151,7 +151,8 @@ func (s *Server) findClients(ctx context.Context, here *local.Server, source net
 }
 
 // Sites returns the databases of all sites, as site.AllDatabases does.
-func Sites(ctx context.Context, store *state.Store) (sites []*site.Site, err error) {
+func Sites(ctx context.Context, store *state.Store) ([]*site.Database, error) {
+	var sites []*site.Site
 	rows, err := store.Sites(ctx)
 	for i := range rows {
 		if !rows[i].Deleted {
@@ -162,9 +163,9 @@ func Sites(ctx context.Context, store *state.Store) (sites []*site.Site, err err
 }
 
 // Selector returns the arguments of iwx-backup restore that choose the database of a site.
-func Selector(of *site.Site) string {
-	if of.Additional {
-		return of.Domain + " --database-name " + of.Database
+func Selector(of *site.Database) string {
+	if !of.IsMain() {
+		return of.Site.Domain + " --database-name " + of.Name
 	}
-	return of.Domain + " --database"
+	return of.Site.Domain + " --database"
 }

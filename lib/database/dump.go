@@ -30,26 +30,28 @@ import (
 const DumpName = "database.sql"
 
 // DumpOf returns the path of the last dump of a site's database, on the shared storage.
-func DumpOf(of *site.Site) string { return path.Join(of.Dir, fileName(of, DumpName)) }
+func DumpOf(of *site.Database) string { return path.Join(of.Site.Dir, fileName(of, DumpName)) }
 
 // fileName returns the name of a file that belongs to a database: database.sql for that of a user's first site,
 // and database-NAME.sql for the others.
-func fileName(of *site.Site, name string) string {
-	if of.Additional {
-		return strings.Replace(name, ".", "-"+of.Database+".", 1)
+func fileName(of *site.Database, name string) string {
+	if !of.IsMain() {
+		return strings.Replace(name, ".", "-"+of.Name+".", 1)
 	}
 	return name
 }
 
 // dumpPath is DumpOf below this server's root directory.
-func (s *Server) dumpPath(of *site.Site) string { return filepath.Join("/", s.homes.Root, DumpOf(of)) }
+func (s *Server) dumpPath(of *site.Database) string {
+	return filepath.Join("/", s.homes.Root, DumpOf(of))
+}
 
 // Keep is KeepDump below this server's root directory.
-func (s *Server) Keep(of *site.Site) (name string, err error) { return KeepDump(s.homes.Root, of) }
+func (s *Server) Keep(of *site.Database) (name string, err error) { return KeepDump(s.homes.Root, of) }
 
 // KeepDump links the last dump of a site to a name with its time, since the next dump replaces the file. It
 // returns that name, or "" if there is no dump.
-func KeepDump(root string, of *site.Site) (name string, err error) {
+func KeepDump(root string, of *site.Database) (name string, err error) {
 	last := filepath.Join("/", root, DumpOf(of))
 	info, err := os.Stat(last)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -70,24 +72,24 @@ func KeepDump(root string, of *site.Site) (name string, err error) {
 //
 // Views that cannot be read are left out, and returned. Tables that cannot be read are taken from the previous dump,
 // and named in the error. After any other error, the previous dump stays.
-func (s *Server) Dump(ctx context.Context, of *site.Site, c *Content) (brokenViews []string, err error) {
-	if !c.Has(of.Database) {
+func (s *Server) Dump(ctx context.Context, of *site.Database, c *Content) (brokenViews []string, err error) {
+	if !c.Has(of.Name) {
 		return nil, nil
 	}
-	if c.marked[of.Database] { // if the table is new, the database may be half restored, and the previous dump the only good one
-		if previous, err := openSource(s.dumpPath(of), of.Database, []string{formerMark}); err == nil {
+	if c.marked[of.Name] { // if the table is new, the database may be half restored, and the previous dump the only good one
+		if previous, err := openSource(s.dumpPath(of), of.Name, []string{formerMark}); err == nil {
 			previous.close()
 		} else if _, err := s.Keep(of); err != nil {
 			return nil, err
 		}
 	}
-	left, err := s.dumpTo(ctx, s.dumpPath(of), of, c.collations[of.Database])
+	left, err := s.dumpTo(ctx, s.dumpPath(of), of, c.collations[of.Name])
 	if err == nil && left.tables == nil && left.apart == nil {
 		s.notePosition(of, left.position)
 	}
 	if err == nil && left.tables != nil {
-		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Database, human.JoinAtMost(left.tables, 5), left.cause),
-			"repair them: %s; or restore them: iwx-backup restore %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Database), strings.TrimSuffix(Selector(of), " --database"))
+		err = fault.Hint(fault.Errorf("database %s has unreadable tables, so their dump is out of date: %s: %w", of.Name, human.JoinAtMost(left.tables, 5), left.cause),
+			"repair them: %s; or restore them: iwx-backup restore %s --table NAME --replace", s.ByHand("mariadb-check", "--auto-repair", of.Name), strings.TrimSuffix(Selector(of), " --database"))
 	}
 	return left.views, err
 }
@@ -102,9 +104,9 @@ type omissions struct {
 }
 
 // dumpTo dumps a site's database to a file, even if the site has used up its quota.
-func (s *Server) dumpTo(ctx context.Context, file string, of *site.Site, collation string) (left omissions, err error) {
-	err = s.homes.PastQuota(of, func() error {
-		left, err = s.dumpReadable(ctx, file, of.Database, collation)
+func (s *Server) dumpTo(ctx context.Context, file string, of *site.Database, collation string) (left omissions, err error) {
+	err = s.homes.PastQuota(of.Site, func() error {
+		left, err = s.dumpReadable(ctx, file, of.Name, collation)
 		return err
 	})
 	return left, err

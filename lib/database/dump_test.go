@@ -15,14 +15,14 @@ import (
 const oneTable = "CREATE TABLE t (x TEXT); INSERT INTO t VALUES (DATABASE())"
 
 // dumpAll returns the errors of DumpAll, by database.
-func (f fixture) dumpAll(sites ...*site.Site) map[string]error {
+func (f fixture) dumpAll(sites ...*site.Database) map[string]error {
 	f.Helper()
 	outcomes, err := f.DumpAll(f.Context(), sites)
 	f.check(err)
 	failed := map[string]error{}
 	for _, o := range outcomes {
 		if o.Err != nil {
-			failed[o.Site.Database] = o.Err
+			failed[o.Database.Name] = o.Err
 		}
 	}
 	return failed
@@ -32,7 +32,7 @@ func TestDump(t *testing.T) {
 	t.Parallel()
 	withServer(t, map[string]func(fixture){
 		"a batch writes what single dumps do, and only if it has changed": func(f fixture) {
-			sites := []*site.Site{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b"), f.site("c", oneTable)}
+			sites := []*site.Database{f.site("a", oneTable), f.site("b", everything+"; DROP VIEW a, b"), f.site("c", oneTable)}
 			if rest := f.dumpBatch(f.Context(), sites, f.content()); rest != nil {
 				f.Fatalf("not dumped in a batch: %v", Names(rest))
 			}
@@ -55,7 +55,7 @@ func TestDump(t *testing.T) {
 		},
 
 		"a stored program that looks like a dump stays in its own": func(f fixture) {
-			sites := []*site.Site{f.site("first", oneTable+"; CREATE PROCEDURE p() SELECT '\n--\n-- Current Database: ´second´\n--\n\nUSE ´second´;\nmine'"), f.site("second", oneTable)}
+			sites := []*site.Database{f.site("first", oneTable+"; CREATE PROCEDURE p() SELECT '\n--\n-- Current Database: ´second´\n--\n\nUSE ´second´;\nmine'"), f.site("second", oneTable)}
 			if failed := f.dumpAll(sites...); len(failed) > 0 {
 				f.Fatal(failed)
 			}
@@ -128,7 +128,7 @@ func TestDump(t *testing.T) {
 		},
 
 		"a database that is missing, empty or half restored keeps its dump": func(f fixture) {
-			sites := []*site.Site{f.site("missing", oneTable), f.site("empty", oneTable), f.site("half", oneTable)}
+			sites := []*site.Database{f.site("missing", oneTable), f.site("empty", oneTable), f.site("half", oneTable)}
 			f.dumpAll(sites...)
 			f.admin("DROP DATABASE missing; DROP TABLE empty.t; DELETE FROM half.t; " + markBusy("half"))
 			defer f.admin(dropDatabase(busyPrefix + "half"))
@@ -137,8 +137,8 @@ func TestDump(t *testing.T) {
 			f.fails(failed["half"], "is only partially restored")
 			f.check(failed["empty"])
 			for _, of := range sites {
-				if !strings.Contains(f.dumpText(of), "('"+of.Database+"')") {
-					f.Errorf("the dump of %s was replaced", of.Database)
+				if !strings.Contains(f.dumpText(of), "('"+of.Name+"')") {
+					f.Errorf("the dump of %s was replaced", of.Name)
 				}
 			}
 		},

@@ -38,7 +38,7 @@ type Kept struct {
 
 // Load runs a dump in the database of a site, as its customer. If the database has tables, Load dumps it first, and
 // restores that dump after a failure.
-func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time.Time) (kept Kept, err error) {
+func (s *Server) Load(ctx context.Context, of *site.Database, dump Foreign, now time.Time) (kept Kept, err error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
 	unlock, err := s.lock(of)
@@ -46,34 +46,34 @@ func (s *Server) Load(ctx context.Context, of *site.Site, dump Foreign, now time
 		return Kept{}, err
 	}
 	defer unlock()
-	c, err := s.Read(ctx, of.Database)
+	c, err := s.Read(ctx, of.Name)
 	if err != nil {
 		return Kept{}, err
 	}
-	if c.hasTables[of.Database] { // also after an interrupted load, since the site may have written more
-		kept = Kept{s.keptPath(of, &now, c), c.Incomplete(of.Database)}
-		left, err := s.dumpTo(ctx, kept.File, of, c.collations[of.Database])
+	if c.hasTables[of.Name] { // also after an interrupted load, since the site may have written more
+		kept = Kept{s.keptPath(of, &now, c), c.Incomplete(of.Name)}
+		left, err := s.dumpTo(ctx, kept.File, of, c.collations[of.Name])
 		if err == nil && left.tables != nil {
 			err = fault.Hint(fault.Errorf("table %s: %w", left.tables[0], left.cause), "repair or drop that table first")
 		}
 		if err != nil {
-			return Kept{}, fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Database, err)
+			return Kept{}, fault.Errorf("cannot back up the current data, so database %s is unchanged: %w", of.Name, err)
 		}
 	}
-	dump.intoEmpty = !c.hasTables[of.Database]
+	dump.intoEmpty = !c.hasTables[of.Name]
 	if err = s.loadForeign(ctx, of, dump); err == nil {
 		return kept, nil
 	}
 	if undoErr := s.Revert(context.WithoutCancel(ctx), of, kept); undoErr != nil {
-		return Kept{}, fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Database, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept.File, "no dump: it was empty"))
+		return Kept{}, fault.Hint(fault.Errorf("database %s is only partially loaded: %w", of.Name, errors.Join(err, undoErr)), "its previous state is in %s", cmp.Or(kept.File, "no dump: it was empty"))
 	}
-	return Kept{}, fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Database, err)
+	return Kept{}, fault.Errorf("the dump failed to load, so database %s is unchanged: %w", of.Name, err)
 }
 
 // Revert undoes a Load that has returned kept, and deletes its file.
-func (s *Server) Revert(ctx context.Context, of *site.Site, kept Kept) error {
+func (s *Server) Revert(ctx context.Context, of *site.Database, kept Kept) error {
 	if kept.File == "" {
-		return s.exec(ctx, append(recreate(of.Database, ""), dropDatabase(busyName(of.Database)))...)
+		return s.exec(ctx, append(recreate(of.Name, ""), dropDatabase(busyName(of.Name)))...)
 	}
 	f, err := os.Open(kept.File)
 	if err != nil {
@@ -82,7 +82,7 @@ func (s *Server) Revert(ctx context.Context, of *site.Site, kept Kept) error {
 	defer f.Close()
 	err = s.loadForeign(ctx, of, Foreign{File: f, Replace: true, own: true})
 	if err == nil && kept.incomplete {
-		err = s.exec(ctx, markBusy(of.Database))
+		err = s.exec(ctx, markBusy(of.Name))
 	}
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *Server) Revert(ctx context.Context, of *site.Site, kept Kept) error {
 	return os.Remove(kept.File)
 }
 
-func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) error {
+func (s *Server) loadForeign(ctx context.Context, of *site.Database, dump Foreign) error {
 	in, compressed, err := openScript(ctx, dump.File)
 	if err != nil {
 		return err
@@ -106,10 +106,10 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	}
 	defer restore()
 
-	filter := &foreignFilter{script: in, name: dump.Of, target: of.Database, version: version, replace: dump.Replace, siblings: siblingsOf(of), moved: dump.Of != ""}
-	prepare, finish := []string{markBusy(of.Database)}, []string{dropDatabase(busyName(of.Database))}
+	filter := &foreignFilter{script: in, name: dump.Of, target: of.Name, version: version, replace: dump.Replace, siblings: siblingsOf(of), moved: dump.Of != ""}
+	prepare, finish := []string{markBusy(of.Name)}, []string{dropDatabase(busyName(of.Name))}
 	if dump.Replace {
-		prepare = append(prepare, recreate(of.Database, closestCollation(dump.Collation, version))...)
+		prepare = append(prepare, recreate(of.Name, closestCollation(dump.Collation, version))...)
 	}
 	owner, err := s.customer(ctx, of)
 	if err != nil {
@@ -117,7 +117,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	}
 	if owner == nil {
 		var create []string
-		owner, create = s.loader(of.Database, of.Database, of.UID)
+		owner, create = s.loader(of.Name, of.Name, of.Site.UID)
 		prepare, finish = append(prepare, create...), append(finish, owner.retire(true)...)
 	}
 	if err := s.exec(ctx, prepare...); err != nil {
@@ -135,7 +135,7 @@ func (s *Server) loadForeign(ctx context.Context, of *site.Site, dump Foreign) e
 	}
 	for _, text := range in.notes {
 		if dump.Warnf != nil {
-			dump.Warnf("database %s: %s", of.Database, text)
+			dump.Warnf("database %s: %s", of.Name, text)
 		}
 	}
 	return s.exec(ctx, finish...)
@@ -156,7 +156,7 @@ func (d Foreign) Check(ctx context.Context) error {
 
 // DumpTo writes a consistent dump of a site's database to a file, and returns the tables and views that it had to
 // leave out because they are broken.
-func (s *Server) DumpTo(ctx context.Context, of *site.Site, file string, c *Content) (broken []string, err error) {
-	left, err := s.dumpTo(ctx, file, of, c.collations[of.Database])
+func (s *Server) DumpTo(ctx context.Context, of *site.Database, file string, c *Content) (broken []string, err error) {
+	left, err := s.dumpTo(ctx, file, of, c.collations[of.Name])
 	return slices.Concat(left.tables, left.views), err
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // load replaces a site's database by a dump from elsewhere, with ` for ´.
-func (f fixture) load(of *site.Site, dump string) (warnings string, err error) {
+func (f fixture) load(of *site.Database, dump string) (warnings string, err error) {
 	file, err := os.Open(f.file(strings.ReplaceAll(dump, "´", "`")))
 	f.check(err)
 	defer file.Close()
@@ -153,7 +153,7 @@ func TestLoad(t *testing.T) {
 			of := f.site("real", everything+"; SET sql_mode = "+dumpMode+"; CREATE TABLE z (id int AUTO_INCREMENT KEY, d date); INSERT INTO z VALUES (0, '2020-02-31')")
 			dump := f.dump(of)
 			var compact strings.Builder
-			f.check(f.runDumper(f.Context(), &compact, f.patience, "", "--compact", of.Database))
+			f.check(f.runDumper(f.Context(), &compact, f.patience, "", "--compact", of.Name))
 			for _, text := range []string{dump, "\ufeff" + strings.ReplaceAll(dump, "\n", "\r\n"), setCollation + "latin1_german1_ci;\n" + compact.String()} {
 				_, err := f.load(of, text)
 				f.check(err)

@@ -97,20 +97,20 @@ func openSource(path, name string, only []string) (_ *source, err error) {
 var disabledEvent = input.Pattern(` ON COMPLETION (NOT )?PRESERVE DISABLE `)
 
 // CheckDumpOf fails if the header of a dump names another database than the site's.
-func CheckDumpOf(of *site.Site, path string) error {
+func CheckDumpOf(of *site.Database, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	start, _ := io.ReadAll(io.LimitReader(f, 4<<10)) // openSource reports an error.
-	load := "iwx-database load " + of.Domain + " " + of.Database + " " + path + " --replace"
+	load := "iwx-database load " + of.Site.Domain + " " + of.Name + " " + path + " --replace"
 	if !utf8.Valid(start[:min(len(start), 4)]) || hasPrefix(start, "PK\x03", "BZh") {
 		return fault.Hint(fault.New(fault.Failed, "%s is compressed, so it is not one of iwx's dumps", path), "%s", load)
 	}
 	for line := range bytes.Lines(start) {
-		if m := titleComment().FindSubmatch(line); m != nil && string(m[1]) != of.Database {
-			return fault.Hint(fault.New(fault.Failed, "%s is a dump of database %s, not %s", path, m[1], of.Database), "if you mean to copy that data: %s", load)
+		if m := titleComment().FindSubmatch(line); m != nil && string(m[1]) != of.Name {
+			return fault.Hint(fault.New(fault.Failed, "%s is a dump of database %s, not %s", path, m[1], of.Name), "if you mean to copy that data: %s", load)
 		}
 	}
 	return nil

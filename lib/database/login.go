@@ -18,12 +18,12 @@ const (
 )
 
 // LoginFile returns the path of the PHP file with the login to a site's database.
-func LoginFile(of *site.Site) string { return path.Join(of.Home, fileName(of, loginPHP)) }
+func LoginFile(of *site.Database) string { return path.Join(of.Site.Home, fileName(of, loginPHP)) }
 
 // LoginFiles returns LoginFile and the other files with that login, relative to the site's directory.
-func LoginFiles(of *site.Site) []string {
-	php := strings.TrimPrefix(LoginFile(of), of.Dir+"/")
-	if of.Additional {
+func LoginFiles(of *site.Database) []string {
+	php := strings.TrimPrefix(LoginFile(of), of.Site.Dir+"/")
+	if !of.IsMain() {
 		return []string{php}
 	}
 	return []string{php, path.Join(path.Dir(php), loginCnf)}
@@ -31,12 +31,12 @@ func LoginFiles(of *site.Site) []string {
 
 // PutLogin writes database.php and .my.cnf, with the login to the site's database, into the home of its user.
 // It does not replace files that the user has made, and returns their paths in stay.
-func (s *Server) PutLogin(of *site.Site) (stay []string, err error) {
-	if of.DatabaseUser(of.Database) != nil { // only the customer knows the password
+func (s *Server) PutLogin(of *site.Database) (stay []string, err error) {
+	if of.Site.DatabaseUser(of.Name) != nil { // only the customer knows the password
 		return nil, nil
 	}
 	address := s.Name
-	if s.alone && of.Localhost { // customers copy this into their applications
+	if s.alone && of.Site.Localhost { // customers copy this into their applications
 		address = "localhost"
 	} else if s.Port != "3306" {
 		address = net.JoinHostPort(s.Name, s.Port)
@@ -54,7 +54,7 @@ define('DB_NAME', '%s');
 define('DB_USER', '%[4]s');
 define('DB_PASSWORD', '%s');
 define('DB_HOST', '%s');
-`, of.Domain, LoginMark, strings.Repeat("/..", strings.Count(of.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Database, password, address),
+`, of.Site.Domain, LoginMark, strings.Repeat("/..", strings.Count(of.Site.RelativeRoot(), "/")+1)+"/home/"+fileName(of, loginPHP), of.Name, password, address),
 		loginCnf: fmt.Sprintf(`# The database of %s, %s.
 [client]
 host = %s
@@ -64,30 +64,30 @@ password = %s
 %s
 [mysql]
 database = %[5]s
-`, of.Domain, LoginMark, s.Name, s.Port, of.Database, password, tls),
+`, of.Site.Domain, LoginMark, s.Name, s.Port, of.Name, password, tls),
 	})
 }
 
 // RemoveLogin removes the files with the login.
-func (s *Server) RemoveLogin(of *site.Site) error {
+func (s *Server) RemoveLogin(of *site.Database) error {
 	_, err := s.putFiles(of, map[string]string{loginPHP: "", loginCnf: ""})
 	return err
 }
 
 // putFiles writes the login files, by name in texts, into the home of the site's user; "" removes a file. It
 // returns the paths of the files that it leaves alone because the user has made them.
-func (s *Server) putFiles(of *site.Site, texts map[string]string) (stay []string, err error) {
+func (s *Server) putFiles(of *site.Database, texts map[string]string) (stay []string, err error) {
 	for _, kind := range []string{loginPHP, loginCnf} {
-		if of.Additional && kind == loginCnf { // the client reads only one
+		if !of.IsMain() && kind == loginCnf { // the client reads only one
 			continue
 		}
 		name := fileName(of, kind)
-		stays, err := s.homes.PutFile(of, name, texts[kind], LoginMark)
+		stays, err := s.homes.PutFile(of.Site, name, texts[kind], LoginMark)
 		if err != nil {
 			return nil, err
 		}
 		if stays {
-			stay = append(stay, filepath.Join("/", s.homes.Root, of.Home, name))
+			stay = append(stay, filepath.Join("/", s.homes.Root, of.Site.Home, name))
 		}
 	}
 	return stay, nil

@@ -94,7 +94,7 @@ func (s *Server) SetPassword(ctx context.Context, u *site.DatabaseUser, password
 
 // alterOwnEvent runs the statement that enables or disables an event. If the administrator may not name a definer, it
 // runs it as the definer, provided that this is the own account of one of the databases.
-func (s *Server) alterOwnEvent(ctx context.Context, definer, statement string, databases []*site.Site) error {
+func (s *Server) alterOwnEvent(ctx context.Context, definer, statement string, databases []*site.Database) error {
 	if _, err := s.query(ctx, statement); errorNumber(err) != "1227" {
 		return err
 	}

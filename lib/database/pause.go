@@ -16,7 +16,7 @@ import (
 // what an earlier call has done to others, according to before, and leaves alone what was locked or disabled anyway.
 // It calls save before it changes anything, and again at the end. owned are all databases of their user.
 // Repeating it is safe.
-func (s *Server) Pause(ctx context.Context, owned []*site.Site, users, databases []string, before state.DatabasePause, save func(state.DatabasePause) error) error {
+func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, databases []string, before state.DatabasePause, save func(state.DatabasePause) error) error {
 	c, err := s.Read(ctx, "mysql")
 	if err != nil {
 		return err

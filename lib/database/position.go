@@ -115,10 +115,10 @@ func (f *positionFilter) Write(data []byte) (int, error) {
 }
 
 // notePosition remembers the position of the dump that was just written for a database.
-func (s *Server) notePosition(of *site.Site, p Position) {
+func (s *Server) notePosition(of *site.Database, p Position) {
 	if info, err := os.Stat(s.dumpPath(of)); err == nil && p.Log != "" {
 		p.Size, p.ModTime = info.Size(), info.ModTime()
-		s.positions[of.Database] = p
+		s.positions[of.Name] = p
 	}
 }
 

@@ -15,13 +15,13 @@ var outsideKey = input.Pattern(`(,\s*CONSTRAINT ` + backquoted + ` FOREIGN KEY \
 	`(?: ON (?:DELETE|UPDATE) (?:CASCADE|RESTRICT|SET NULL|SET DEFAULT|NO ACTION))*)`)
 
 // siblingsOf returns the other databases of a site's user, as far as one account can reach them.
-func siblingsOf(of *site.Site) []string {
-	names := of.DatabaseNames()
-	for _, u := range of.DatabaseUsers {
+func siblingsOf(of *site.Database) []string {
+	names := of.Site.DatabaseNames()
+	for _, u := range of.Site.DatabaseUsers {
 		names = slices.AppendSeq(names, maps.Keys(u.Grants))
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == of.Database })
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == of.Name })
 }
 
 // lendReferences lets the session create foreign keys into those of the databases that are its siblings, until revoke

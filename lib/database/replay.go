@@ -56,14 +56,14 @@ func (s *Server) CheckReplayable(ctx context.Context) (logs []string, err error)
 // Replay writes a dump of a site's database as it was just before a time. It changes nothing on this server.
 //
 // Replaying changed rows takes a privilege that reaches all databases, so it happens in a Sandbox that has only this one.
-func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed, error) {
+func (s *Server) Replay(ctx context.Context, of *site.Database, r Replay) (*Replayed, error) {
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
 	logs, err := s.CheckReplayable(ctx)
 	if err != nil {
 		return nil, err
 	}
-	d, err := openSource(r.Dump, of.Database, nil)
+	d, err := openSource(r.Dump, of.Name, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed
 	}
 	defer selected.Close()
 	out := bufio.NewWriter(selected)
-	h := &history{database: of.Database, from: r.Position, until: r.Until, loose: d.loose, out: out, sequence: map[uint32]uint64{}}
+	h := &history{database: of.Name, from: r.Position, until: r.Until, loose: d.loose, out: out, sequence: map[uint32]uint64{}}
 	if err := cmp.Or(h.read(ctx, logs), out.Flush()); err != nil {
 		return nil, err
 	}
@@ -82,10 +82,10 @@ func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed
 		return nil, h.gapError("%s is empty", r.Position.Log)
 	}
 	if disk, err := host.FilesystemOf(r.Scratch); err == nil && disk.Free < 2*uint64(d.size) {
-		return nil, fault.Hint(fault.New(fault.Failed, "not enough space for a temporary copy of database %s: it needs about %s in %s", of.Database, human.Size(2*d.size), r.Scratch),
+		return nil, fault.Hint(fault.New(fault.Failed, "not enough space for a temporary copy of database %s: it needs about %s in %s", of.Name, human.Size(2*d.size), r.Scratch),
 			"free up some space: df %s", r.Scratch)
 	}
-	c, err := s.Read(ctx, of.Database)
+	c, err := s.Read(ctx, of.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed
 	result := &Replayed{Dump: filepath.Join(r.Dir, DumpName), Transactions: h.count}
 	if result.Warnings, err = b.replay(ctx, of, d, definers(of, c), parts, result.Dump); err != nil {
 		if e := (*sqlError)(nil); errors.As(err, &e) { // The hints are about the cluster's server.
-			err = fault.Hint(fault.Errorf("the binary logs of database %s cannot be replayed, as when a statement spans databases: %s", of.Database, e.text),
+			err = fault.Hint(fault.Errorf("the binary logs of database %s cannot be replayed, as when a statement spans databases: %s", of.Name, e.text),
 				"choose an earlier time, or restore a dump alone, with --at instead of --until")
 		}
 		return nil, err
@@ -112,9 +112,9 @@ func (s *Server) Replay(ctx context.Context, of *site.Site, r Replay) (*Replayed
 }
 
 // definers returns the accounts that may have created views and stored programs in a site's database.
-func definers(of *site.Site, c *Content) (accounts []string) {
+func definers(of *site.Database, c *Content) (accounts []string) {
 	for user, hosts := range c.accounts {
-		if user == of.Database || of.DatabaseUser(user) != nil || strings.HasPrefix(user, loaderPrefix(of.Database)) {
+		if user == of.Name || of.Site.DatabaseUser(user) != nil || strings.HasPrefix(user, loaderPrefix(of.Name)) {
 			accounts = append(accounts, lists.Map(hosts, func(host string) string { return accountName(user, host) })...)
 		}
 	}
@@ -122,8 +122,8 @@ func definers(of *site.Site, c *Content) (accounts []string) {
 }
 
 // replay loads a dump, applies binary logs to it, and dumps the result to a file.
-func (b *Sandbox) replay(ctx context.Context, of *site.Site, d *source, definers []string, logs []io.Reader, to string) (warnings []string, err error) {
-	s, name := b.server, of.Database
+func (b *Sandbox) replay(ctx context.Context, of *site.Database, d *source, definers []string, logs []io.Reader, to string) (warnings []string, err error) {
+	s, name := b.server, of.Name
 	loader, create := s.loader(name, name, nobody)
 	loader.siblings, s.patience = d.references, stallLimit
 	for _, account := range definers {

@@ -35,7 +35,7 @@ type Restore struct {
 	Warnings []string // what was not restored
 
 	server  *Server
-	site    *site.Site
+	of      *site.Database
 	content *Content
 	dump    *source
 	now     time.Time
@@ -47,24 +47,24 @@ const timeSuffix = "_20060102_150405"
 // Plan checks that a dump is complete, and decides where it goes. It changes nothing. A site's database that is
 // missing, has no tables or is half restored gets the dump itself; otherwise the dump becomes a copy, unless
 // r.Replace is set. The caller closes the result.
-func (s *Server) Plan(ctx context.Context, of *site.Site, r Request) (*Restore, error) {
-	d, err := openSource(r.Dump, of.Database, r.Tables)
+func (s *Server) Plan(ctx context.Context, of *site.Database, r Request) (*Restore, error) {
+	d, err := openSource(r.Dump, of.Name, r.Tables)
 	if err != nil {
 		return nil, err
 	}
-	p := &Restore{Target: of.Database, server: s, site: of, dump: d, now: r.Now, Warnings: d.notes}
+	p := &Restore{Target: of.Name, server: s, of: of, dump: d, now: r.Now, Warnings: d.notes}
 	if err := p.chooseTarget(ctx, r.Replace); err != nil {
 		p.Close()
 		return nil, err
 	}
-	if d.disabled && p.Target == of.Database {
-		p.Warnings = append(p.Warnings, "the dump has disabled events, as it does if the site was suspended then; to list them: SHOW EVENTS FROM "+of.Database)
+	if d.disabled && p.Target == of.Name {
+		p.Warnings = append(p.Warnings, "the dump has disabled events, as it does if the site was suspended then; to list them: SHOW EVENTS FROM "+of.Name)
 	}
 	return p, nil
 }
 
 func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
-	live := p.site.Database
+	live := p.of.Name
 	beside := stem(live) + p.dump.time.Local().Format(timeSuffix)
 	if p.content, err = p.server.Read(ctx, live, beside); err != nil {
 		return err
@@ -73,7 +73,7 @@ func (p *Restore) chooseTarget(ctx context.Context, replace bool) (err error) {
 	switch {
 	case replace && !whole && (!c.Exists(live) || c.Incomplete(live)):
 		return fault.Hint(fault.New(fault.Failed, "cannot replace individual tables: database %s is missing or only partially restored", live),
-			"restore the whole database: iwx-backup restore %s", Selector(p.site))
+			"restore the whole database: iwx-backup restore %s", Selector(p.of))
 	case replace || whole && !c.Has(live):
 		p.Replaces = c.hasTables[live]
 		return nil
@@ -108,46 +108,46 @@ func (p *Restore) String() string {
 // unchanged or Incomplete, and running it again is safe. It never changes a password.
 func (p *Restore) Run(ctx context.Context) error {
 	s := p.server
-	unlock, err := s.lock(p.site)
+	unlock, err := s.lock(p.of)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, s.String())
 	defer cancel()
-	if err := s.letInIfMissing(ctx, p.site, p.content); err != nil {
+	if err := s.letInIfMissing(ctx, p.of, p.content); err != nil {
 		return err
 	}
 	unaffected := func(u site.DatabaseUser) bool {
-		return p.content.accounts[u.Name] != nil || s.grantsOn(p.site.Database, u) == nil
+		return p.content.accounts[u.Name] != nil || s.grantsOn(p.of.Name, u) == nil
 	}
-	p.Warnings = append(p.Warnings, s.PasswordWarnings(p.site, lists.Filter(p.site.DatabaseUsers, unaffected))...)
-	if p.Target != p.site.Database {
+	p.Warnings = append(p.Warnings, s.PasswordWarnings(p.of.Site, lists.Filter(p.of.Site.DatabaseUsers, unaffected))...)
+	if p.Target != p.of.Name {
 		return p.loadCopy(ctx)
 	}
 	return p.loadLive(ctx)
 }
 
 // lock keeps other processes from restoring or loading a database.
-func (s *Server) lock(of *site.Site) (unlock func(), err error) {
+func (s *Server) lock(of *site.Database) (unlock func(), err error) {
 	if err := os.MkdirAll(s.locks, 0o700); err != nil {
 		return nil, err
 	}
-	file, err := flock.Open(filepath.Join(s.locks, "restore-"+of.Database+".lock"))
+	file, err := flock.Open(filepath.Join(s.locks, "restore-"+of.Name+".lock"))
 	if err != nil {
 		return nil, err
 	}
 	if flock.TryLock(file) != nil {
 		file.Close()
-		return nil, fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", of.Database), "try again when it has finished")
+		return nil, fault.Hint(fault.New(fault.Busy, "another restore of database %s is running", of.Name), "try again when it has finished")
 	}
 	return func() { file.Close() }, nil
 }
 
 // collation returns the collation that the target gets, "" for the default.
 func (p *Restore) collation() string {
-	live := p.content.collations[p.site.Database]
-	if p.dump.only != nil && p.Target == p.site.Database {
+	live := p.content.collations[p.of.Name]
+	if p.dump.only != nil && p.Target == p.of.Name {
 		return live
 	}
 	if p.dump.mysql != p.server.mysql {
@@ -171,8 +171,8 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 	if p.content.Has(name) {
 		return nil
 	}
-	loader, create := s.loader(p.site.Database, name, p.site.UID)
-	loader.siblings = siblingsOf(p.site)
+	loader, create := s.loader(p.of.Name, name, p.of.Site.UID)
+	loader.siblings = siblingsOf(p.of)
 	err := s.exec(ctx, slices.Concat([]string{markBusy(name)}, recreate(name, p.collation()), create)...)
 	var failed []*sqlError
 	if err == nil {
@@ -183,14 +183,14 @@ func (p *Restore) loadCopy(ctx context.Context) error {
 		return err
 	}
 	p.warnOf(failed)
-	return s.exec(ctx, slices.Concat(loader.retire(p.dump.programs), s.grant(copyPrivileges, name, p.site.Database), []string{dropDatabase(busyName(name))})...)
+	return s.exec(ctx, slices.Concat(loader.retire(p.dump.programs), s.grant(copyPrivileges, name, p.of.Name), []string{dropDatabase(busyName(name))})...)
 }
 
 // loadLive loads the dump into a staging database, which shows whether it is good, and only then into the site's.
 func (p *Restore) loadLive(ctx context.Context) error {
-	s, live := p.server, p.site.Database
-	staging, create := s.loader(live, stagingPrefix+stem(live), p.site.UID)
-	staging.siblings = siblingsOf(p.site)
+	s, live := p.server, p.of.Name
+	staging, create := s.loader(live, stagingPrefix+stem(live), p.of.Site.UID)
+	staging.siblings = siblingsOf(p.of)
 	defer func() { // if this fails, the next run drops them
 		_ = s.exec(context.WithoutCancel(ctx), append([]string{dropDatabase(staging.database)}, staging.retire(false)...)...)
 	}()
@@ -214,12 +214,12 @@ func (p *Restore) loadLive(ctx context.Context) error {
 
 	// Views and stored programs belong to the account that creates them, and that should be the customer's.
 	prepare := append([]string{"CREATE DATABASE IF NOT EXISTS " + quoteName(live) + characterSet(p.collation())}, s.grant("ALL", live, live)...)
-	owner, err := s.customer(ctx, p.site)
+	owner, err := s.customer(ctx, p.of)
 	if err != nil {
 		return err
 	}
 	if owner == nil {
-		owner, create = s.loader(live, live, p.site.UID)
+		owner, create = s.loader(live, live, p.of.Site.UID)
 		owner.siblings, prepare = staging.siblings, append(prepare, create...)
 		defer func() { _ = s.exec(context.WithoutCancel(ctx), owner.retire(true)...) }() // nobody knows its password anyway
 	}
@@ -236,7 +236,7 @@ func without(list []object, unwanted func(object) bool) []object {
 
 // replace keeps the present state of the site's database, and puts the staged tables and the dump's programs there.
 func (p *Restore) replace(ctx context.Context, owner *session, staged []string) error {
-	s, live := p.server, p.site.Database
+	s, live := p.server, p.of.Name
 	old, err := s.objects(ctx, live)
 	if err != nil {
 		return err
@@ -301,17 +301,17 @@ func divide(old []object, broken []string, movable bool) (drop []object, move []
 
 // keep dumps the site's database, which has the objects old, to p.KeptDump. It returns the unreadable tables.
 func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err error) {
-	s, live := p.server, p.site.Database
+	s, live := p.server, p.of.Name
 	if p.dump.only != nil && !p.Replaces { // the next hourly dump would have these tables alone
-		if _, err := s.Keep(p.site); err != nil {
+		if _, err := s.Keep(p.of); err != nil {
 			return nil, err
 		}
 	}
 	if len(old) == 0 {
 		return nil, nil
 	}
-	p.KeptDump = s.keptPath(p.site, &p.now, p.content)
-	left, err := s.dumpTo(ctx, p.KeptDump, p.site, p.content.collations[live])
+	p.KeptDump = s.keptPath(p.of, &p.now, p.content)
+	left, err := s.dumpTo(ctx, p.KeptDump, p.of, p.content.collations[live])
 	if left.tables != nil {
 		p.Warnings = append(p.Warnings, p.KeptDump+" is missing tables that could not be read: "+human.JoinAtMost(left.tables, 10))
 	}
@@ -321,10 +321,10 @@ func (p *Restore) keep(ctx context.Context, old []object) (broken []string, err 
 func keptSuffix(now time.Time) string { return "_before" + now.Local().Format(timeSuffix) }
 
 // keptPath returns a new file for the present state of a database. It advances now until its keptSuffix is unused.
-func (s *Server) keptPath(of *site.Site, now *time.Time, c *Content) string {
+func (s *Server) keptPath(of *site.Database, now *time.Time, c *Content) string {
 	for ; ; *now = now.Add(time.Second) {
 		file := strings.TrimSuffix(s.dumpPath(of), ".sql") + keptSuffix(*now) + ".sql"
-		if _, err := os.Lstat(file); err != nil && !c.Exists(stem(of.Database)+keptSuffix(*now)) {
+		if _, err := os.Lstat(file); err != nil && !c.Exists(stem(of.Name)+keptSuffix(*now)) {
 			return file
 		}
 	}
@@ -340,7 +340,7 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 	if d.only == nil || d.sequences || d.foreignKeys {
 		return d.only == nil && !d.sequences, nil
 	}
-	rows, err := p.server.query(ctx, "SELECT table_name, referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = "+quoteText(p.site.Database))
+	rows, err := p.server.query(ctx, "SELECT table_name, referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = "+quoteText(p.of.Name))
 	return !slices.ContainsFunc(rows, func(row string) bool {
 		f := columns(row)
 		return slices.Contains(d.only, f[0]) || slices.Contains(d.only, f[1])
@@ -350,20 +350,20 @@ func (p *Restore) movable(ctx context.Context) (bool, error) {
 // referencedFromOutside reports whether another database of the customer has a foreign key to this one. It asks about
 // each by name, or the server would open the tables of all customers.
 func (p *Restore) referencedFromOutside(ctx context.Context) (bool, error) {
-	queries := lists.Map(siblingsOf(p.site), func(name string) string {
+	queries := lists.Map(siblingsOf(p.of), func(name string) string {
 		return "SELECT unique_constraint_schema FROM information_schema.referential_constraints WHERE constraint_schema = " + quoteText(name)
 	})
 	if len(queries) == 0 {
 		return false, nil
 	}
 	rows, err := p.server.queryWithin(ctx, execLimit, queries...)
-	return slices.Contains(rows, p.site.Database), err
+	return slices.Contains(rows, p.of.Name), err
 }
 
 // swap moves the tables old out of the site's database, and the staged ones in. It is one statement, so the site
 // never sees an empty database, in which a program such as WordPress would offer its installer to any visitor.
 func (p *Restore) swap(ctx context.Context, old, staged []string) error {
-	live := p.site.Database
+	live := p.of.Name
 	aside := stem(live) + keptSuffix(p.now)
 	var statements, moves []string
 	move := func(tables []string, from, to string) {
@@ -394,7 +394,7 @@ func (p *Restore) rollBack(ctx context.Context, owner *session, tables bool, cau
 	}
 	ctx, cancel := fault.WithTimeout(ctx, dumpLimit, p.server.String())
 	defer cancel()
-	live := p.site.Database
+	live := p.of.Name
 	kept, err := openSource(p.KeptDump, live, nil)
 	if err != nil {
 		return p.halfRestored(errors.Join(cause, err))
@@ -427,11 +427,11 @@ func (p *Restore) halfRestored(err error) error {
 	if p.KeptDump != "" {
 		hint += "; the previous state is in " + p.KeptDump
 	}
-	return fault.Hint(fault.Errorf("database %s is only partially restored: %w", p.site.Database, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
+	return fault.Hint(fault.Errorf("database %s is only partially restored: %w", p.of.Name, err), "%s\n%s", cmp.Or(fault.HintOf(err), "fix the cause"), hint)
 }
 
 // RefreshLogin is PutLogin, unless the customer has changed the password: then the files may have the new one.
-func (s *Server) RefreshLogin(ctx context.Context, of *site.Site) (stay []string, err error) {
+func (s *Server) RefreshLogin(ctx context.Context, of *site.Database) (stay []string, err error) {
 	if known, err := s.KnowsPassword(ctx, of); !known {
 		return nil, err
 	}
@@ -439,10 +439,10 @@ func (s *Server) RefreshLogin(ctx context.Context, of *site.Site) (stay []string
 }
 
 // KnowsPassword reports whether Password is that of a site's account, even if the account is locked.
-func (s *Server) KnowsPassword(ctx context.Context, of *site.Site) (bool, error) {
+func (s *Server) KnowsPassword(ctx context.Context, of *site.Database) (bool, error) {
 	if own, err := s.customer(ctx, of); own != nil || err != nil {
 		return own != nil, err
 	}
-	hashes, err := s.Hashes(ctx, []string{of.Database})
-	return site.MatchesDatabaseHash(hashes[of.Database], s.Password(of)), err
+	hashes, err := s.Hashes(ctx, []string{of.Name})
+	return site.MatchesDatabaseHash(hashes[of.Name], s.Password(of)), err
 }

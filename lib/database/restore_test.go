@@ -71,7 +71,7 @@ func TestRestore(t *testing.T) {
 
 		"a foreign key from another database keeps its target": func(f fixture) {
 			of := f.site("parent", "CREATE TABLE t (id INT KEY); INSERT INTO t VALUES (1)")
-			of.DatabaseUsers = []site.DatabaseUser{{Name: "both", Hash: site.HashDatabasePassword("secret"),
+			of.Site.DatabaseUsers = []site.DatabaseUser{{Name: "both", Hash: site.HashDatabasePassword("secret"),
 				Grants: map[string]string{"parent": "ALL", "child": "ALL"}}}
 			dump := f.dump(of)
 			f.admin("CREATE DATABASE child; CREATE TABLE child.t (id INT, FOREIGN KEY (id) REFERENCES parent.t (id)); DELETE FROM parent.t")
@@ -99,7 +99,7 @@ func TestRestore(t *testing.T) {
 		"a bad dump changes nothing": func(f fixture) {
 			of := f.site("careful", everything)
 			dump := f.dump(of)
-			f.check(f.sandbox.Load(f.Context(), of.Database, f.file(dump)))
+			f.check(f.sandbox.Load(f.Context(), of.Name, f.file(dump)))
 			f.as(of, "DELETE FROM comment")
 			live := f.dump(of)
 			for _, tt := range []struct{ dump, want string }{
@@ -111,7 +111,7 @@ func TestRestore(t *testing.T) {
 			} {
 				_, err := f.tryRestore(of, tt.dump, Request{Replace: true})
 				f.fails(err, tt.want)
-				f.fails(f.sandbox.Load(f.Context(), of.Database, f.file(tt.dump)), tt.want)
+				f.fails(f.sandbox.Load(f.Context(), of.Name, f.file(tt.dump)), tt.want)
 			}
 			_, err := f.tryRestore(of, dump, Request{Replace: true, Tables: []string{"post", "a"}})
 			f.fails(err, `has no table "a"`)
@@ -130,7 +130,7 @@ func TestRestore(t *testing.T) {
 			f.admin("CREATE DATABASE stuck" + keptSuffix(p.now))
 			f.fails(p.Run(f.Context()), "database stuck is unchanged: ")
 			f.same(of, live)
-			if f.content().Incomplete(of.Database) {
+			if f.content().Incomplete(of.Name) {
 				f.Error("it counts as half restored")
 			}
 		},
@@ -157,7 +157,7 @@ func TestRestore(t *testing.T) {
 			of := f.site("secret", everything)
 			dump := f.dump(of)
 			f.as(of, "SET PASSWORD = PASSWORD('mine')")
-			own := &session{f.Server, of.Database, of.Database, "mine", of.UID, nil}
+			own := &session{f.Server, of.Name, of.Name, "mine", of.Site.UID, nil}
 			f.restore(of, dump, Request{})
 			f.restore(of, dump, Request{Replace: true})
 			f.admin("DROP DATABASE secret")
@@ -180,7 +180,7 @@ func TestRestore(t *testing.T) {
 			f.admin("CREATE USER leaked@'192.0.2.7' IDENTIFIED BY '" + f.Password(of) + "'")
 			defer f.hold(of, "DO 1")()
 			old := f.session(of)
-			of.DatabaseSalt = "salt"
+			of.Site.DatabaseSalt = "salt"
 			f.check(f.LockOut(f.Context(), of, f.content()))
 			f.fails(old.exec(f.Context(), "DO 1"), "ERROR 1045")
 			f.expect("SELECT COUNT(*) FROM mysql.user WHERE User = 'leaked' AND authentication_string = PASSWORD('"+f.Password(of)+"')", "2")

@@ -20,7 +20,8 @@ func SelfTestLogin(ctx context.Context, here *local.Server) (*selftest.Login, er
 	if err != nil {
 		return nil, err
 	}
-	login := &selftest.Login{Host: s.Name, Port: s.Port, User: selfTestUser, Password: s.Password(&site.Site{User: selfTestUser}), TLS: s.tls != nil}
+	password := s.Password(&site.Database{Site: &site.Site{Account: site.Account{User: selfTestUser}}})
+	login := &selftest.Login{Host: s.Name, Port: s.Port, User: selfTestUser, Password: password, TLS: s.tls != nil}
 	rows, err := s.query(ctx, "SELECT @@read_only", "SELECT Host FROM mysql.user WHERE User = "+quoteText(selfTestUser))
 	if err != nil || len(rows) == 0 {
 		return nil, err

@@ -72,28 +72,28 @@ func (f fixture) expect(sql, want string) {
 }
 
 // site creates a site with a database, and runs SQL as its user.
-func (f fixture) site(name, sql string) *site.Site {
+func (f fixture) site(name, sql string) *site.Database {
 	f.Helper()
-	of := &site.Site{Domain: name + ".example", User: name, Database: name, UID: nobody}
-	of.SetDir("/" + name)
-	f.check(os.MkdirAll(filepath.Join(f.homes.Root, of.Home), 0o755))
+	of := (&site.Site{Domain: name + ".example", Account: site.Account{User: name, UID: nobody}, Database: name}).OwnDatabase()
+	of.Site.SetDir("/" + name)
+	f.check(os.MkdirAll(filepath.Join(f.homes.Root, of.Site.Home), 0o755))
 	f.check(f.exec(f.Context(), append(recreate(name, ""), f.letIn(of)...)...))
 	f.as(of, sql)
 	return of
 }
 
-func (f fixture) session(of *site.Site) *session {
-	return &session{f.Server, of.Database, of.Database, f.Password(of), of.UID, nil}
+func (f fixture) session(of *site.Database) *session {
+	return &session{f.Server, of.Name, of.Name, f.Password(of), of.Site.UID, nil}
 }
 
 // as runs SQL as a site's user, with ` for ´.
-func (f fixture) as(of *site.Site, sql string) {
+func (f fixture) as(of *site.Database, sql string) {
 	f.Helper()
 	f.check(f.session(of).exec(f.Context(), strings.ReplaceAll(sql, "´", "`")))
 }
 
 // hold runs SQL as a site's user, and keeps the connection open until the result is called.
-func (f fixture) hold(of *site.Site, sql string) (release func()) {
+func (f fixture) hold(of *site.Database, sql string) (release func()) {
 	f.Helper()
 	cmd := f.session(of).command(context.Background(), "--unbuffered")
 	in, err := cmd.StdinPipe()
@@ -116,14 +116,14 @@ func (f fixture) content() *Content {
 }
 
 // dump dumps a site's database, and returns the dump.
-func (f fixture) dump(of *site.Site) string {
+func (f fixture) dump(of *site.Database) string {
 	f.Helper()
 	_, err := f.Dump(f.Context(), of, f.content())
 	f.check(err)
 	return f.dumpText(of)
 }
 
-func (f fixture) dumpText(of *site.Site) string {
+func (f fixture) dumpText(of *site.Database) string {
 	f.Helper()
 	text, err := os.ReadFile(f.dumpPath(of))
 	f.check(err)
@@ -140,7 +140,7 @@ func (f fixture) file(dump string) string {
 	return name
 }
 
-func (f fixture) tryRestore(of *site.Site, dump string, r Request) (*Restore, error) {
+func (f fixture) tryRestore(of *site.Database, dump string, r Request) (*Restore, error) {
 	r.Dump, r.Now = f.file(dump), *f.clock
 	p, err := f.Plan(f.Context(), of, r)
 	if err != nil {
@@ -151,7 +151,7 @@ func (f fixture) tryRestore(of *site.Site, dump string, r Request) (*Restore, er
 }
 
 // restore restores a dump, and expects no warning.
-func (f fixture) restore(of *site.Site, dump string, r Request) *Restore {
+func (f fixture) restore(of *site.Database, dump string, r Request) *Restore {
 	f.Helper()
 	p, err := f.tryRestore(of, dump, r)
 	f.check(err)
@@ -163,7 +163,7 @@ func (f fixture) restore(of *site.Site, dump string, r Request) *Restore {
 }
 
 // same checks that a site's database is exactly as in a dump.
-func (f fixture) same(of *site.Site, want string) {
+func (f fixture) same(of *site.Database, want string) {
 	f.Helper()
 	got, wanted := strings.Split(f.dump(of), "\n"), strings.Split(want, "\n")
 	for i := range wanted {

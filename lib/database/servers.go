@@ -10,16 +10,16 @@ import (
 
 // AdmitServers creates the accounts that the sites need to connect from every server of the cluster. Repeating it is safe.
 func AdmitServers(ctx context.Context, here *local.Server) error {
-	return eachAccount(ctx, here, func(s *Server, of *site.Site, c *Content) error { return s.letInIfMissing(ctx, of, c) })
+	return eachAccount(ctx, here, func(s *Server, of *site.Database, c *Content) error { return s.letInIfMissing(ctx, of, c) })
 }
 
 // PutLogins rewrites the login files of all sites after database.server has changed.
 func PutLogins(ctx context.Context, here *local.Server) error {
-	return eachAccount(ctx, here, func(s *Server, of *site.Site, _ *Content) error { _, err := s.PutLogin(of); return err })
+	return eachAccount(ctx, here, func(s *Server, of *site.Database, _ *Content) error { _, err := s.PutLogin(of); return err })
 }
 
 // eachAccount calls do for each database of a site whose user exists, and continues after errors.
-func eachAccount(ctx context.Context, here *local.Server, do func(*Server, *site.Site, *Content) error) error {
+func eachAccount(ctx context.Context, here *local.Server, do func(*Server, *site.Database, *Content) error) error {
 	sites, err := Sites(ctx, here.Store)
 	if len(sites) == 0 || here.Config.Database.Server == "" {
 		return err
@@ -28,9 +28,9 @@ func eachAccount(ctx context.Context, here *local.Server, do func(*Server, *site
 	if err != nil {
 		return err
 	}
-	c, err := s.Read(ctx, sites[0].Database) // the tables do not matter
+	c, err := s.Read(ctx, sites[0].Name) // the tables do not matter
 	for _, of := range sites {
-		if c.accounts[of.Database] != nil {
+		if c.accounts[of.Name] != nil {
 			err = errors.Join(err, do(s, of, c))
 		}
 	}

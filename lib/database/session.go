@@ -62,8 +62,8 @@ func (l *session) retire(definer bool) []string {
 }
 
 // customer returns a session as the site's own user, or nil if the customer has changed the password.
-func (s *Server) customer(ctx context.Context, of *site.Site) (*session, error) {
-	l := &session{s, "", of.Database, s.Password(of), of.UID, siblingsOf(of)}
+func (s *Server) customer(ctx context.Context, of *site.Database) (*session, error) {
+	l := &session{s, "", of.Name, s.Password(of), of.Site.UID, siblingsOf(of)}
 	ctx, cancel := fault.WithTimeout(ctx, askLimit, s.String())
 	defer cancel()
 	if err := l.exec(ctx, "DO 1"); slices.Contains([]string{"1045", "1698", "3118", "4151"}, errorNumber(err)) { // The last two mean locked.
@@ -71,7 +71,7 @@ func (s *Server) customer(ctx context.Context, of *site.Site) (*session, error) 
 	} else if err != nil {
 		return nil, err
 	}
-	l.database = of.Database
+	l.database = of.Name
 	return l, nil
 }
 

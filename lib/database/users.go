@@ -12,9 +12,9 @@ import (
 // PutUsers creates or updates the database users of a site's user, and drops those of former that it no longer has.
 // It skips a user that is the same as in former, so a password that the customer has changed by SQL stays. databases
 // are all that the user has. Repeating it is safe.
-func (s *Server) PutUsers(ctx context.Context, of *site.Site, former []site.DatabaseUser, databases []*site.Site, c *Content) error {
+func (s *Server) PutUsers(ctx context.Context, of *site.Account, former []site.DatabaseUser, databases []*site.Database, c *Content) error {
 	var statements []string
-	before := site.Site{DatabaseUsers: former}
+	before := site.Account{DatabaseUsers: former}
 	for _, u := range former {
 		if of.DatabaseUser(u.Name) != nil {
 			continue
@@ -62,12 +62,12 @@ func (s *Server) grantsOn(name string, u site.DatabaseUser) []string {
 
 // missingUsers returns the statements that create the accounts which the users of a database lack, such as after
 // the server has lost its data.
-func (s *Server) missingUsers(of *site.Site, c *Content) (statements []string) {
-	for _, u := range of.DatabaseUsers {
-		grants, before := s.grantsOn(of.Database, u), len(statements)
+func (s *Server) missingUsers(of *site.Database, c *Content) (statements []string) {
+	for _, u := range of.Site.DatabaseUsers {
+		grants, before := s.grantsOn(of.Name, u), len(statements)
 		for _, from := range s.from {
-			if grants != nil && (!slices.Contains(c.accounts[u.Name], from) || !c.Has(of.Database)) {
-				statements = append(statements, s.createUser(u.Name, from, withHash(s.hashOf(u))+connectionLimit(of)))
+			if grants != nil && (!slices.Contains(c.accounts[u.Name], from) || !c.Has(of.Name)) {
+				statements = append(statements, s.createUser(u.Name, from, withHash(s.hashOf(u))+connectionLimit(&of.Site.Account)))
 			}
 		}
 		if len(statements) > before {
@@ -79,10 +79,10 @@ func (s *Server) missingUsers(of *site.Site, c *Content) (statements []string) {
 
 // revokeUsers returns the statements that remove all privileges of the database users on a database. The server
 // keeps them when the database is dropped, and they would apply to the next customer's with that name.
-func (s *Server) revokeUsers(of *site.Site, c *Content) (statements []string) {
-	for _, u := range of.DatabaseUsers {
+func (s *Server) revokeUsers(of *site.Database, c *Content) (statements []string) {
+	for _, u := range of.Site.DatabaseUsers {
 		for _, host := range c.accounts[u.Name] {
-			on, account := " ON "+s.grantPattern(of.Database), accountName(u.Name, host)
+			on, account := " ON "+s.grantPattern(of.Name), accountName(u.Name, host)
 			statements = append(statements, "GRANT SELECT"+on+" TO "+account, "REVOKE ALL"+on+" FROM "+account) // REVOKE fails if there is nothing to revoke
 		}
 	}

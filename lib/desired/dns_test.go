@@ -128,7 +128,7 @@ func (n *nameserver) site(domain string, change func(*site.Spec)) {
 	if !is {
 		n.users++
 		user := fmt.Sprint("u", n.users)
-		spec.Site = site.Site{Domain: domain, User: user, UID: uint32(20000 + n.users), Home: "/srv/iwx/home/" + user}
+		spec.Site = site.Site{Domain: domain, Account: site.Account{User: user, UID: uint32(20000 + n.users), Home: "/srv/iwx/home/" + user}}
 	}
 	if change != nil {
 		change(&spec)

@@ -13,7 +13,7 @@ import (
 // would not do, since a session can raise it.
 func (m *managerDaemon) limitQueries(ctx context.Context) error {
 	const every, keepSites = 2 * time.Second, 10 * time.Second
-	var owners map[string]*site.Site
+	var owners map[string]*site.Database
 	var interrupted map[string]bool // connections of the last round; only those may be closed
 	age := wait.Stopwatch()
 	for pause := every; wait.Sleep(ctx, pause) == nil; {
@@ -31,7 +31,7 @@ func (m *managerDaemon) limitQueries(ctx context.Context) error {
 			}
 			queries, err := server.Queries(ctx)
 			if len(queries) > 0 && queries[0].Running > 0 && (owners == nil || age() > keepSites) {
-				var list []*site.Site
+				var list []*site.Database
 				list, err = database.Sites(ctx, here.Store)
 				owners, age = database.Accounts(list), wait.Stopwatch()
 			}
@@ -40,7 +40,7 @@ func (m *managerDaemon) limitQueries(ctx context.Context) error {
 			for _, q := range queries {
 				of, limit := owners[q.Account], time.Duration(0)
 				if of != nil {
-					limit = of.QueryLimit(here.Config.Site.QueryTimeout)
+					limit = of.Site.QueryLimit(here.Config.Site.QueryTimeout)
 				}
 				if limit == 0 || q.Running < limit {
 					continue
@@ -49,7 +49,7 @@ func (m *managerDaemon) limitQueries(ctx context.Context) error {
 				if killed, err := server.Kill(ctx, q, before[q.Connection] && q.Running >= limit+2*every); err != nil {
 					return err
 				} else if killed { // The query's text may have personal data.
-					m.log.Warn("ended a database query at its time limit", "site", of.Domain, "account", q.Account, "after", q.Running)
+					m.log.Warn("ended a database query at its time limit", "site", of.Site.Domain, "account", q.Account, "after", q.Running)
 				}
 			}
 			return err

@@ -13,15 +13,25 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// Database is a database of a user, beside those that belong to one of its sites. Like those, it has an account of
-// the same name.
+// Database is a database of an account. It has a login of the same name.
 type Database struct {
 	Name     string `json:"name"`
-	Password string `json:"password,omitempty"` // of that account, unless a DatabaseUser has its name
+	Password string `json:"password,omitempty"` // of that login, unless a DatabaseUser has its name; "" if it is derived
 
 	// Collation is the default for new tables, such as utf8mb4_general_ci; "" for that of the server.
 	Collation string `json:"collation,omitempty"`
+
+	// OwnDatabase, EachDatabase and AllDatabases set these. They are not stored.
+	Site *Site `json:"-"` // a site of its account
+	Own  bool  `json:"-"` // it belongs to Site, and is dropped with it
 }
+
+// BelongsTo reports whether the database is the site's own.
+func (d *Database) BelongsTo(s *Site) bool { return d.Own && d.Site.Domain == s.Domain }
+
+// IsMain reports whether the database belongs to the first site of its account. The dumps and login files of all
+// others have the database's name in theirs.
+func (d *Database) IsMain() bool { return d.Own && !d.Site.Additional }
 
 // DatabaseUser is an account on the database server whose name and password the customer has chosen.
 type DatabaseUser struct {
@@ -147,27 +157,33 @@ func NewDatabase(name string) Database {
 	return Database{Name: name, Password: "Iwx-" + rand.Text()} // some servers require several kinds of characters
 }
 
-// EachDatabase returns the site if it has a Database, and for each of its user's Databases a copy of the site
-// that has that one instead. So whatever works on the database of a site works on all of them.
-func (s *Site) EachDatabase() (list []*Site) {
-	if s.Database != "" {
-		list = append(list, s)
+// OwnDatabase returns the database that belongs to the site, or nil.
+func (s *Site) OwnDatabase() *Database {
+	if s.Database == "" {
+		return nil
+	}
+	return &Database{Name: s.Database, Password: s.DatabasePassword, Site: s, Own: true}
+}
+
+// EachDatabase returns the site's own database, and those that belong to its account as a whole.
+func (s *Site) EachDatabase() (list []*Database) {
+	if own := s.OwnDatabase(); own != nil {
+		list = append(list, own)
 	}
 	for _, d := range s.Databases {
-		with := *s
-		with.Database, with.DatabasePassword, with.Additional = d.Name, d.Password, true
-		list = append(list, &with)
+		d.Site, d.Own = s, false
+		list = append(list, &d)
 	}
 	return list
 }
 
 // AllDatabases is EachDatabase for several sites. A database that they share is listed once.
-func AllDatabases(sites []*Site) (list []*Site) {
+func AllDatabases(sites []*Site) (list []*Database) {
 	seen := map[string]bool{}
 	for _, s := range sites {
 		for _, of := range s.EachDatabase() {
-			if !seen[of.Database] {
-				seen[of.Database], list = true, append(list, of)
+			if !seen[of.Name] {
+				seen[of.Name], list = true, append(list, of)
 			}
 		}
 	}
@@ -177,24 +193,24 @@ func AllDatabases(sites []*Site) (list []*Site) {
 // DatabaseNames returns the names of the site's own database and of its user's Databases.
 func (s *Site) DatabaseNames() (names []string) {
 	for _, of := range s.EachDatabase() {
-		names = append(names, of.Database)
+		names = append(names, of.Name)
 	}
 	return names
 }
 
 // DatabaseUser returns the database user with this name, or nil.
-func (s *Site) DatabaseUser(name string) *DatabaseUser {
-	if i := slices.IndexFunc(s.DatabaseUsers, func(u DatabaseUser) bool { return u.Name == name }); i >= 0 {
-		return &s.DatabaseUsers[i]
+func (a *Account) DatabaseUser(name string) *DatabaseUser {
+	if i := slices.IndexFunc(a.DatabaseUsers, func(u DatabaseUser) bool { return u.Name == name }); i >= 0 {
+		return &a.DatabaseUsers[i]
 	}
 	return nil
 }
 
 // KeepGrants removes the privileges of the DatabaseUsers on all but these databases.
-func (s *Site) KeepGrants(databases []string) {
-	s.DatabaseUsers = slices.Clone(s.DatabaseUsers)
-	for i := range s.DatabaseUsers {
-		u := &s.DatabaseUsers[i]
+func (a *Account) KeepGrants(databases []string) {
+	a.DatabaseUsers = slices.Clone(a.DatabaseUsers)
+	for i := range a.DatabaseUsers {
+		u := &a.DatabaseUsers[i]
 		u.Grants = maps.Clone(u.Grants)
 		maps.DeleteFunc(u.Grants, func(name, _ string) bool { return !slices.Contains(databases, name) })
 	}

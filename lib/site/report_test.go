@@ -10,8 +10,8 @@ import (
 )
 
 func TestDigest(t *testing.T) {
-	a := Spec{Site: Site{Domain: "a.example", User: "a", UID: 20000}, VHost: "of a"}
-	b := Spec{Site: Site{Domain: "b.example", User: "b", UID: 20001}, VHost: "of b"}
+	a := Spec{Site: Site{Domain: "a.example", Account: Account{User: "a", UID: 20000}}, VHost: "of a"}
+	b := Spec{Site: Site{Domain: "b.example", Account: Account{User: "b", UID: 20001}}, VHost: "of b"}
 	gone := Spec{Site: Site{Domain: "c.example"}, Deleted: true}
 	is := Digest([]Spec{a, b})
 	later := a

@@ -9,24 +9,36 @@ import (
 	"iwx/lib/sys/input"
 )
 
-// This file has the rules for sites that share a user. They have the same User, UID and Dir, and each carries a
-// copy of the user's settings, so that a Spec is complete by itself and any of them can be deleted.
+// Account is a customer's Unix user and home, with everything that the customer's sites share. Each Spec embeds it, so
+// that a node can apply any site by itself.
+type Account struct {
+	User string `json:"user"`      // system user, and its group
+	UID  uint32 `json:"uid"`       // and GID, on every server
+	Dir  string `json:"home"`      // on the shared storage, absolute; root's, so that the user cannot replace Home and Root
+	Home string `json:"user_home"` // in Dir; Dir itself until the account is converted, see SetDir
+	Root string `json:"root"`      // the default document root, in Dir
+
+	Shell    string   `json:"shell"`                   // such as "/usr/sbin/nologin"
+	Keys     []string `json:"keys,omitzero"`           // for SSH, each a Key.Line; nil if it never had one
+	Password string   `json:"sftp_password,omitempty"` // for SFTP, as in shadow(5); "" for none
+
+	UserSettings
+	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults at the time of the last change
+
+	Databases     []Database     `json:"databases,omitempty"` // besides those that belong to one site
+	DatabaseUsers []DatabaseUser `json:"database_users,omitempty"`
+	Localhost     bool           `json:"localhost,omitempty"` // its programs reach the database server as localhost
+
+	OldHome string `json:"old_home,omitempty"` // a link to Home on every server, see IsOldHome
+	Origin  string `json:"origin,omitempty"`   // identifies the account that it was imported from
+}
 
 // SitesName is the directory in Dir for the document roots of Additional sites. It belongs to root.
 const SitesName = "sites"
 
-// CopyUser gives the site the user of another one, with everything that belongs to that user.
-func (s *Site) CopyUser(from *Site) {
-	s.User, s.UID, s.Dir, s.Home, s.Root = from.User, from.UID, from.Dir, from.Home, from.Root
-	s.Shell, s.Keys, s.Password = from.Shell, from.Keys, from.Password
-	s.UserSettings, s.InForce = from.UserSettings, from.InForce
-	s.Databases, s.DatabaseUsers = from.Databases, from.DatabaseUsers
-	s.OldHome, s.Origin, s.Localhost = from.OldHome, from.Origin, from.Localhost
-}
-
-// HasShell reports whether the site's user can log in to a shell.
-func (s *Site) HasShell() bool {
-	return !slices.Contains([]string{"nologin", "false"}, path.Base(s.Shell))
+// HasShell reports whether the user can log in to a shell.
+func (a *Account) HasShell() bool {
+	return !slices.Contains([]string{"nologin", "false"}, path.Base(a.Shell))
 }
 
 // Locked reports whether the site's user cannot log in or run jobs, because all of its sites are suspended. Call

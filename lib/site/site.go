@@ -12,19 +12,15 @@ import (
 	"time"
 )
 
-// Site is a hosting account, with every value resolved.
+// Site is a domain of an account, with every value resolved.
 type Site struct {
-	Domain      string    `json:"domain"`                // A-labels, lower case, no final dot: RFC 5890 §2.3.2.1
-	Aliases     []string  `json:"aliases,omitempty"`     // as Domain, sorted
-	User        string    `json:"user"`                  // system user, and its group
-	UID         uint32    `json:"uid"`                   // and gid, on every server
-	Dir         string    `json:"home"`                  // directory of the site on the shared storage, absolute; root's, so that the user cannot replace Home and Root
-	Home        string    `json:"user_home"`             // of the user, in Dir; Dir itself until the site is converted, see SetDir
-	Root        string    `json:"root"`                  // document root, in Dir
-	Shell       string    `json:"shell"`                 // of the user, "/usr/sbin/nologin"
+	Domain  string   `json:"domain"`            // A-labels, lower case, no final dot: RFC 5890 §2.3.2.1
+	Aliases []string `json:"aliases,omitempty"` // as Domain, sorted
+
+	Account
+
 	Certificate string    `json:"certificate,omitempty"` // PairDigest, "" for none
 	Challenges  string    `json:"challenges,omitempty"`  // directory on the storage for the challenges of a certificate authority, "" without one
-	Keys        []string  `json:"keys,omitzero"`         // with which its user logs in by SSH, each a Key.Line; nil if it never had one
 	Database    string    `json:"database,omitempty"`    // name of its database and of the user there, "" for none
 	CreatedAt   time.Time `json:"created_at"`
 	CreatedBy   string    `json:"created_by"`
@@ -32,27 +28,15 @@ type Site struct {
 	Restarts int `json:"restarts,omitempty"` // number of times that iwx-site restart has replaced its PHP
 	Purges   int `json:"purges,omitempty"`   // number of times that its page cache was emptied on request
 
-	InForce Limits `json:"limits_in_force,omitzero"` // Limits, with the defaults when the site was last changed
-
 	// DatabaseSalt changes the database password, which is derived from it and the CA key; "" for the first password.
 	DatabaseSalt string `json:"database_salt,omitempty"`
 
 	DatabasePassword string `json:"database_password,omitempty"` // replaces the derived one, for a database that was imported
 
-	// Additional is set if its user had another site first. Then the dump and the login of its database have the
-	// database's name. See CopyUser for what the sites of a user share.
-	Additional    bool           `json:"additional,omitempty"`
-	Databases     []Database     `json:"databases,omitempty"`
-	DatabaseUsers []DatabaseUser `json:"database_users,omitempty"`
-	OldHome       string         `json:"old_home,omitempty"` // a link to Home on every server, see IsOldHome
-	Origin        string         `json:"origin,omitempty"`   // identifies the account that the user was imported from
-	userActive    bool           // see MarkActive
+	Additional bool `json:"additional,omitempty"` // its account had another site first
+	userActive bool // see MarkActive
 
 	Settings
-	UserSettings
-
-	Localhost bool   `json:"localhost,omitempty"`     // its programs reach the cluster's database server as localhost
-	Password  string `json:"sftp_password,omitempty"` // with which its user logs in by SFTP, as in shadow(5); "" for none
 }
 
 // What .htaccess files of a site may set, where the web server reads them.

@@ -132,8 +132,7 @@ func TestNextID(t *testing.T) {
 
 func example() Spec {
 	return Spec{Site: Site{
-		Domain: "example.org", Aliases: []string{"www.example.org"}, User: "example", UID: 20000,
-		Dir: "/srv/iwx/home/example", Home: "/srv/iwx/home/example/home", Root: "/srv/iwx/home/example/public_html", Shell: "/usr/sbin/nologin", Settings: Settings{Template: "default"},
+		Domain: "example.org", Aliases: []string{"www.example.org"}, Account: Account{User: "example", UID: 20000, Dir: "/srv/iwx/home/example", Home: "/srv/iwx/home/example/home", Root: "/srv/iwx/home/example/public_html", Shell: "/usr/sbin/nologin"}, Settings: Settings{Template: "default"},
 	}}
 }
 

@@ -18,7 +18,7 @@ func TestACMEDue(t *testing.T) {
 	now := time.UnixMilli(1_800_000_000_000)
 	put := func(domain, certificate string, aliases ...string) {
 		t.Helper()
-		one := site.Site{Domain: domain, Aliases: aliases, User: domain, Certificate: certificate, Challenges: "/srv/iwx/.acme-challenges"}
+		one := site.Site{Domain: domain, Aliases: aliases, Account: site.Account{User: domain}, Certificate: certificate, Challenges: "/srv/iwx/.acme-challenges"}
 		one.UID = uint32(20000 + len(domain))
 		if domain == "file.example" {
 			one.Challenges = ""
@@ -99,7 +99,7 @@ func TestACMEDue(t *testing.T) {
 // which has all certificates.
 func TestACMELooks(t *testing.T) {
 	s := newManager(t)
-	one := site.Site{Domain: "a.example", User: "a", UID: 20000, Challenges: "/srv/iwx/.acme-challenges"}
+	one := site.Site{Domain: "a.example", Account: site.Account{User: "a", UID: 20000}, Challenges: "/srv/iwx/.acme-challenges"}
 	if _, err := s.ChangeSites(t.Context(), &state.SiteChange{Specs: []site.Spec{{Site: one}}}); err != nil {
 		t.Fatal(err)
 	}

@@ -136,7 +136,7 @@ var steps = []step{
 		for range h.IntN(3) {
 			name := h.some("site")
 			h.uid++
-			spec := site.Spec{Site: site.Site{Domain: name + ".org", User: name, UID: h.uid, Aliases: []string{h.some("alias") + ".org"}}}
+			spec := site.Spec{Site: site.Site{Domain: name + ".org", Account: site.Account{User: name, UID: h.uid}, Aliases: []string{h.some("alias") + ".org"}}}
 			if row, err := h.s.SiteNamed(ctx, spec.Domain); err == nil && row != nil {
 				spec.UID = row.UID
 			}

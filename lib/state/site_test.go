@@ -12,7 +12,7 @@ import (
 )
 
 func aSite(domain, user string, uid uint32, aliases ...string) site.Spec {
-	return site.Spec{Site: site.Site{Domain: domain, Aliases: aliases, User: user, UID: uid, Home: "/srv/iwx/home/" + user}, VHost: "of " + domain}
+	return site.Spec{Site: site.Site{Domain: domain, Aliases: aliases, Account: site.Account{User: user, UID: uid, Home: "/srv/iwx/home/" + user}}, VHost: "of " + domain}
 }
 
 func order() []state.Draft {

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/converge"
 	"iwx/lib/queue"
+	"iwx/lib/site"
 	sitepkg "iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
@@ -114,7 +115,7 @@ func populate(t *testing.T, path string) {
 	body, err := (&queue.Command{Argv: []string{"/bin/false"}}).Encode()
 	must(err)
 	_, err = store.ChangeSites(t.Context(), &state.SiteChange{WebServer: "nginx", LastUID: 20000, Specs: []sitepkg.Spec{{
-		Site: sitepkg.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, User: "example", UID: 20000, Home: "/srv/iwx/home/example"}, VHost: "text",
+		Site: sitepkg.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, Account: site.Account{User: "example", UID: 20000, Home: "/srv/iwx/home/example"}}, VHost: "text",
 	}}, Drafts: []state.Draft{{Kind: queue.KindCommand, Targets: queue.Targets{Scope: queue.ScopeBaseline}, Body: body}}})
 	must(err)
 	output := cluster.Output{Head: []byte("out"), Size: 3}

@@ -83,7 +83,7 @@ func (c *cluster) putSites() error {
 	for i := range load.Count(manySites) {
 		domain, user := fmt.Sprintf("site%d.example", i), fmt.Sprintf("site%d", i)
 		change.Specs = append(change.Specs, site.Spec{Site: site.Site{
-			Domain: domain, Aliases: []string{"www." + domain}, User: user, UID: uint32(20001 + i), Home: "/srv/iwx/home/" + user,
+			Domain: domain, Aliases: []string{"www." + domain}, Account: site.Account{User: user, UID: uint32(20001 + i), Home: "/srv/iwx/home/" + user},
 		}})
 	}
 	if _, err := store.ChangeSites(ctx, &change); err != nil {

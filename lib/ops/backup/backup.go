@@ -44,7 +44,7 @@ type Recovery struct {
 	snapshots  []snapshot.Snapshot  // up to At, the newest first
 	purged     time.Time            // when the site that is being revived lost its files; may be zero
 	used       snapshot.Snapshot    // the last result of newest
-	replaced   []*site.Site         // the live databases that were restored
+	replaced   []*site.Database     // the live databases that were restored
 }
 
 // New returns a Recovery, which does not connect to the repository until it needs a snapshot.

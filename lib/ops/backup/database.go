@@ -42,10 +42,10 @@ func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks
 		lacks.Add(snapshot.Everybody, "fresh dumps")
 	}
 	for _, o := range outcomes {
-		sites.WarnBroken(here.Warnf, o.Site.Database, o.BrokenViews)
+		sites.WarnBroken(here.Warnf, o.Database.Name, o.BrokenViews)
 		if o.Err != nil {
-			failed.Add(fault.Errorf("site %s: %w", o.Site.Domain, o.Err))
-			lacks.Add(o.Site.Domain, "a complete dump of database "+o.Site.Database)
+			failed.Add(fault.Errorf("site %s: %w", o.Database.Site.Domain, o.Err))
+			lacks.Add(o.Database.Site.Domain, "a complete dump of database "+o.Database.Name)
 		}
 	}
 	return failed.Join()
@@ -53,63 +53,67 @@ func dumpDatabases(ctx context.Context, here *local.Server, lacks snapshot.Lacks
 
 // Database restores the database of a site as request says. request.Dump names a file, absolute or in the site's
 // directory. If it is "", the dump is the last one, or with r.At or r.User the newest in the snapshots.
-func (r *Recovery) Database(s *site.Site, request database.Request) error {
-	if err := checkHasDatabase(s); err != nil {
-		return err
-	}
+func (r *Recovery) Database(of *site.Database, request database.Request) error {
 	switch {
 	case request.Dump != "":
-		request.Dump = r.absolute(s, request.Dump)
+		request.Dump = r.absolute(of.Site, request.Dump)
 		// Root must not read through a customer's link.
-		if dir := filepath.Dir(request.Dump); dir != r.onDisk(s.Dir) {
+		if dir := filepath.Dir(request.Dump); dir != r.onDisk(of.Site.Dir) {
 			if err := onlyRoot(dir); err != nil {
 				return fault.Hint(err, "copy the dump to /root first")
 			}
 		}
-		if err := database.CheckDumpOf(s, request.Dump); err != nil {
+		if err := database.CheckDumpOf(of, request.Dump); err != nil {
 			return err
 		}
-		return r.loadDatabase(s, request)
-	case r.At.IsZero() && r.User == "" && r.exists(database.DumpOf(s)):
-		request.Dump = r.onDisk(database.DumpOf(s))
-		return r.loadDatabase(s, request)
+		return r.loadDatabase(of, request)
+	case r.At.IsZero() && r.User == "" && r.exists(database.DumpOf(of)):
+		request.Dump = r.onDisk(database.DumpOf(of))
+		return r.loadDatabase(of, request)
 	}
-	found, _, err := r.newest(s, dumpNames(s)[0])
+	found, _, err := r.newest(of.Site, dumpNames(of)[0])
 	if errors.Is(err, errNotFound) && !r.At.IsZero() {
-		if empty, _, missing := r.newest(s, dumpNames(s)[1]); missing == nil {
+		if empty, _, missing := r.newest(of.Site, dumpNames(of)[1]); missing == nil {
 			found, err = empty, nil
 		}
 	}
 	if err != nil {
 		return err
 	}
-	parent, err := r.homes.MakeParent(s)
+	parent, err := r.homes.MakeParent(of.Site)
 	if err != nil {
 		return err
 	}
 	return r.restore(parent, func(stage staged) error {
 		request.Dump = stage.path(found.Path)
-		return r.loadDatabase(s, request)
+		return r.loadDatabase(of, request)
 	}, found)
 }
 
-func checkHasDatabase(s *site.Site) error {
+// FindDatabase returns the named database of a site's account, or with "" the site's own.
+func (r *Recovery) FindDatabase(s *site.Site, name string) (*site.Database, error) {
 	switch {
+	case name != "":
+		of, err := sites.FindDatabase(r.ctx, r.Server, s, name)
+		if err == nil {
+			of.Site = r.Resolved(of.Site)
+		}
+		return of, err
 	case s.Database == "" && s.Databases != nil:
-		return fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
+		return nil, fault.Hint(fault.New(fault.Usage, "site %s has no database of its own", s.Domain), "choose one of its user's: --database-name %s", s.Databases[0].Name)
 	case s.Database == "":
-		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
+		return nil, fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
 	}
-	return nil
+	return r.Resolved(s).OwnDatabase(), nil
 }
 
 // dumpNames returns the names that a database's dump can have in the directory of its site: with tables, and without.
-func dumpNames(of *site.Site) []string {
+func dumpNames(of *site.Database) []string {
 	return []string{filepath.Base(database.DumpOf(of)), filepath.Base(database.EmptyDumpOf(of))}
 }
 
 // dumpIn returns the path of a database's dump in a directory, or "" if there is none.
-func dumpIn(dir string, of *site.Site) string {
+func dumpIn(dir string, of *site.Database) string {
 	for _, name := range dumpNames(of) {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, os.ErrNotExist) {
 			return filepath.Join(dir, name)
@@ -119,13 +123,13 @@ func dumpIn(dir string, of *site.Site) string {
 }
 
 // loadDatabase restores a site's database as request says, and reports the result; a dry run only describes it.
-func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
+func (r *Recovery) loadDatabase(of *site.Database, request database.Request) error {
 	server, err := database.Open(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
 	request.Now = r.Now()
-	restore, err := server.Plan(r.ctx, s, request)
+	restore, err := server.Plan(r.ctx, of, request)
 	if err != nil {
 		return err
 	}
@@ -147,7 +151,7 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 		r.Warnf("%s", warning)
 	}
 	switch {
-	case restore.Target != s.Database:
+	case restore.Target != of.Name:
 		r.Hint("this is a copy, which the site's user can read; to replace the live data instead, add --replace")
 		return nil
 	case restore.KeptIn != "":
@@ -155,8 +159,8 @@ func (r *Recovery) loadDatabase(s *site.Site, request database.Request) error {
 	case restore.KeptDump != "":
 		r.Notef("the previous state is in %s", restore.KeptDump)
 	}
-	r.replaced = append(r.replaced, s)
-	return r.refreshLogin(s)
+	r.replaced = append(r.replaced, of)
+	return r.refreshLogin(of)
 }
 
 // Finish completes the restores. It pauses the restored databases of suspended sites again, and has them dumped: the
@@ -183,15 +187,15 @@ func (r *Recovery) Finish() {
 
 // refreshLogin rewrites the files with a site's database login, which may name another server or an earlier
 // password after a restore. It leaves them alone if the customer has changed the password.
-func (r *Recovery) refreshLogin(s *site.Site) error {
-	if s.Database == "" || r.DryRun {
+func (r *Recovery) refreshLogin(of *site.Database) error {
+	if r.DryRun {
 		return nil
 	}
 	server, err := database.Open(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
-	userFiles, err := server.RefreshLogin(r.ctx, s)
+	userFiles, err := server.RefreshLogin(r.ctx, of)
 	for _, warning := range sites.LoginWarnings(userFiles) {
 		r.Warnf("%s", warning)
 	}
@@ -215,30 +219,30 @@ func (r *Recovery) restoreLostDatabases() (int, error) {
 	}
 	var failed fault.List
 	lost := database.Lost(r.Root, list, content)
-	for _, s := range list {
-		if !content.Exists(s.Database) && !slices.Contains(lost, s) && r.exists(s.Dir) { // a missing home may have its dump
-			lost = append(lost, s)
+	for _, of := range list {
+		if !content.Exists(of.Name) && !slices.Contains(lost, of) && r.exists(of.Site.Dir) { // a missing home may have its dump
+			lost = append(lost, of)
 		}
 		if !r.DryRun {
-			failed.Add(server.RecreateIdleUsers(r.ctx, s, content))
+			failed.Add(server.RecreateIdleUsers(r.ctx, of, content))
 		}
 	}
-	for _, s := range lost {
-		if dump := dumpIn(r.onDisk(s.Dir), s); dump != "" && !r.At.IsZero() {
-			if err = r.Database(s, database.Request{}); errors.Is(err, errNotFound) {
-				r.Warnf("database %s has no dump from that time, so it gets its last one", s.Database)
-				err = r.loadDatabase(s, database.Request{Dump: dump})
+	for _, of := range lost {
+		if dump := dumpIn(r.onDisk(of.Site.Dir), of); dump != "" && !r.At.IsZero() {
+			if err = r.Database(of, database.Request{}); errors.Is(err, errNotFound) {
+				r.Warnf("database %s has no dump from that time, so it gets its last one", of.Name)
+				err = r.loadDatabase(of, database.Request{Dump: dump})
 			}
 		} else if dump != "" {
-			err = r.loadDatabase(s, database.Request{Dump: dump})
+			err = r.loadDatabase(of, database.Request{Dump: dump})
 		} else if r.DryRun {
-			err = r.Printf("would re-create database %s without tables: it has no dump\n", s.Database)
-		} else if err = server.Recreate(r.ctx, s, content); err == nil {
-			r.Notef("re-created database %s without tables: it has no dump", s.Database)
-			err = r.refreshLogin(s)
+			err = r.Printf("would re-create database %s without tables: it has no dump\n", of.Name)
+		} else if err = server.Recreate(r.ctx, of, content); err == nil {
+			r.Notef("re-created database %s without tables: it has no dump", of.Name)
+			err = r.refreshLogin(of)
 		}
 		if err != nil {
-			failed.Add(fault.Hint(fault.Errorf("site %s: %w", s.Domain, err), "%s", fault.HintOf(err)))
+			failed.Add(fault.Hint(fault.Errorf("site %s: %w", of.Site.Domain, err), "%s", fault.HintOf(err)))
 		}
 		if r.ctx.Err() != nil {
 			break

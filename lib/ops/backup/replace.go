@@ -100,7 +100,7 @@ func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string)
 }
 
 // replaceAccount rolls back the whole directory of a user, except for sites that are newer than the snapshot.
-func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, databases []*site.Site) error {
+func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, databases []*site.Database) error {
 	oldest := slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	found, dir, err := r.newest(oldest, ".")
 	if err != nil {
@@ -110,7 +110,7 @@ func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, data
 	for _, s := range newer {
 		r.Warnf("site %s is newer than the snapshot, so it is unchanged", s.Domain)
 		own := database.Names(owners.Databases(s, ownership.Own))
-		databases = slices.DeleteFunc(databases, func(of *site.Site) bool { return slices.Contains(own, of.Database) })
+		databases = slices.DeleteFunc(databases, func(of *site.Database) bool { return slices.Contains(own, of.Name) })
 	}
 	lost := !r.exists(oldest.Dir)
 	err = r.rollBack(oldest, found, dir, scope{paths: []string{"."}, borders: owners.Below("."), databases: databases, covers: func(name string) bool {
@@ -226,19 +226,19 @@ func (r *Recovery) printRollback(s *site.Site, found snapshot.Copy, dir string, 
 		case err != nil:
 			return err
 		case len(dumps) == 0:
-			r.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", of.Database)
+			r.Printf("would leave database %s unchanged: the snapshot has no dump of it\n", of.Name)
 		default:
-			r.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Database, human.Size(dumps[0].Size))
+			r.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Name, human.Size(dumps[0].Size))
 		}
 	}
 	return nil
 }
 
 // replaceDatabases replaces databases with their dumps in the directory dir.
-func (r *Recovery) replaceDatabases(list []*site.Site, dir string) error {
+func (r *Recovery) replaceDatabases(list []*site.Database, dir string) error {
 	for _, of := range list {
 		if dump := dumpIn(dir, of); dump == "" {
-			r.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Database)
+			r.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Name)
 		} else if err := r.loadDatabase(of, database.Request{Dump: dump, Replace: true}); err != nil {
 			return err
 		}

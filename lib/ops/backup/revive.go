@@ -106,12 +106,12 @@ func (r *Recovery) Successor(former *state.FormerSite) (string, error) {
 
 // restoreDump restores the last dump of a site that was purged while its user had other sites.
 func (r *Recovery) restoreDump(s *site.Site) error {
-	if s.Database == "" || r.exists(database.DumpOf(s)) {
+	if s.Database == "" || r.exists(database.DumpOf(s.OwnDatabase())) {
 		return nil
 	}
-	err := r.Files(s, dumpNames(s)[0], "")
+	err := r.Files(s, dumpNames(s.OwnDatabase())[0], "")
 	if errors.Is(err, errNotFound) {
-		if _, _, missing := r.newest(s, dumpNames(s)[1]); missing == nil { // it never had tables
+		if _, _, missing := r.newest(s, dumpNames(s.OwnDatabase())[1]); missing == nil { // it never had tables
 			return nil
 		}
 	}

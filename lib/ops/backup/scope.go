@@ -23,7 +23,7 @@ type scope struct {
 	paths     []string // the outermost ones that it covers
 	covers    func(name string) bool
 	borders   []string // further paths for which covers may differ from the directory above
-	databases []*site.Site
+	databases []*site.Database
 }
 
 // swap is the way to exchange the files in a scope with those of a snapshot.

@@ -15,10 +15,7 @@ import (
 
 // DatabaseUntil restores the database of a site as it was just before a time: it takes the last dump before then, and
 // replays the binary logs.
-func (r *Recovery) DatabaseUntil(s *site.Site, request database.Request, until time.Time) error {
-	if err := checkHasDatabase(s); err != nil {
-		return err
-	}
+func (r *Recovery) DatabaseUntil(of *site.Database, request database.Request, until time.Time) error {
 	if until = until.Truncate(time.Second); until.After(r.Now()) {
 		return fault.Hint(fault.New(fault.Usage, "--until: %s is in the future", timeText(until)), "the time here is %s", r.Now().Local().Format(time.DateTime+" MST"))
 	}
@@ -29,35 +26,35 @@ func (r *Recovery) DatabaseUntil(s *site.Site, request database.Request, until t
 	if err != nil {
 		return err
 	}
-	return r.withDumpBefore(s, until, func(dump string, position database.Position) error {
+	return r.withDumpBefore(of, until, func(dump string, position database.Position) error {
 		if r.DryRun {
-			return r.Printf("would restore database %s from the dump of %s, and replay the binary logs until %s\n", s.Database, timeText(position.At), timeText(until))
+			return r.Printf("would restore database %s from the dump of %s, and replay the binary logs until %s\n", of.Name, timeText(position.At), timeText(until))
 		}
 		stage, err := snapshot.NewWorkStage(r.Server)
 		if err != nil {
 			return err
 		}
 		defer stage.Remove()
-		done := r.AnnounceIfSlow("replay the binary logs of database " + s.Database)
-		replayed, err := server.Replay(r.ctx, s, database.Replay{Dump: dump, Position: position, Until: until, Dir: stage.Dir, Scratch: "/var/tmp"})
+		done := r.AnnounceIfSlow("replay the binary logs of database " + of.Name)
+		replayed, err := server.Replay(r.ctx, of, database.Replay{Dump: dump, Position: position, Until: until, Dir: stage.Dir, Scratch: "/var/tmp"})
 		if done(); err != nil {
-			return fault.Errorf("database %s is unchanged: %w", s.Database, err)
+			return fault.Errorf("database %s is unchanged: %w", of.Name, err)
 		}
 		r.Notef("replayed %s between the dump of %s and %s", human.Count(replayed.Transactions, "transaction", "transactions"), timeText(position.At), until.Local().Format(time.DateTime+" MST"))
 		for _, warning := range replayed.Warnings {
 			r.Warnf("%s", warning)
 		}
 		request.Dump = replayed.Dump
-		return r.loadDatabase(s, request)
+		return r.loadDatabase(of, request)
 	})
 }
 
 // withDumpBefore calls use with the last dump of a site's database before a time, among those with a known position.
-func (r *Recovery) withDumpBefore(s *site.Site, until time.Time, use func(dump string, p database.Position) error) error {
+func (r *Recovery) withDumpBefore(of *site.Database, until time.Time, use func(dump string, p database.Position) error) error {
 	text, _ := os.ReadFile(r.onDisk(database.PositionsFile)) // The snapshots have their own.
-	p, last := database.ParsePositions(text)[s.Database], r.onDisk(database.DumpOf(s))
-	missing := fault.Hint(fault.New(fault.Failed, "database %s has no dump from before %s whose place in the binary logs is known", s.Database, timeText(until)),
-		"restore a dump alone, with --at instead of --until; to list them: iwx-backup list %s --path %s", s.Domain, dumpNames(s)[0])
+	p, last := database.ParsePositions(text)[of.Name], r.onDisk(database.DumpOf(of))
+	missing := fault.Hint(fault.New(fault.Failed, "database %s has no dump from before %s whose place in the binary logs is known", of.Name, timeText(until)),
+		"restore a dump alone, with --at instead of --until; to list them: iwx-backup list %s --path %s", of.Site.Domain, dumpNames(of)[0])
 	if r.Config.Backup.Repository == "" {
 		missing = fault.Hint(missing, "without backup.repository, only the last hourly dump is kept")
 	}
@@ -70,7 +67,7 @@ func (r *Recovery) withDumpBefore(s *site.Site, until time.Time, use func(dump s
 	if r.Config.Backup.Repository == "" {
 		return missing
 	}
-	o, err := r.originOf(s)
+	o, err := r.originOf(of.Site)
 	if err == nil {
 		err = r.connect()
 	}
@@ -86,10 +83,10 @@ func (r *Recovery) withDumpBefore(s *site.Site, until time.Time, use func(dump s
 		if text, err = r.repository.ReadFile(r.ctx, from, database.PositionsFile); err != nil {
 			return err
 		}
-		if p = database.ParsePositions(text)[s.Database]; p.Log == "" || p.At.After(before) {
+		if p = database.ParsePositions(text)[of.Name]; p.Log == "" || p.At.After(before) {
 			continue
 		}
-		found, isRight := snapshot.Copy{Snapshot: from, Path: path.Join(o.dir, dumpNames(s)[0]), Files: 1, Size: p.Size}, false
+		found, isRight := snapshot.Copy{Snapshot: from, Path: path.Join(o.dir, dumpNames(of)[0]), Files: 1, Size: p.Size}, false
 		if err := r.repository.Walk(r.ctx, from, []string{found.Path}, func(f snapshot.File) { isRight = isRight || f.Path == found.Path && p.Describes(f.Size, f.ModTime) }); err != nil {
 			return err
 		}
@@ -99,7 +96,7 @@ func (r *Recovery) withDumpBefore(s *site.Site, until time.Time, use func(dump s
 		if r.DryRun {
 			return use("", p)
 		}
-		parent, err := r.homes.MakeParent(s)
+		parent, err := r.homes.MakeParent(of.Site)
 		if err != nil {
 			return err
 		}

@@ -129,7 +129,7 @@ func (v *verifier) run() error {
 	if err != nil {
 		return err
 	}
-	due := map[string]*site.Site{} // by the path of the dump
+	due := map[string]*site.Database{} // by the path of the dump
 	for _, s := range all {
 		if v.results[partOf(s)] != nil {
 			due[database.DumpOf(s)] = s
@@ -145,7 +145,9 @@ func (v *verifier) run() error {
 	return v.loadDumps(dumps, due)
 }
 
-func partOf(s *site.Site) int { return int(crc32.ChecksumIEEE([]byte(s.Database))%snapshot.Parts) + 1 }
+func partOf(of *site.Database) int {
+	return int(crc32.ChecksumIEEE([]byte(of.Name))%snapshot.Parts) + 1
+}
 
 // readData checks the repository, and repairs it if it is damaged.
 func (v *verifier) readData() (err error) {
@@ -198,7 +200,7 @@ const (
 
 // pick returns a random sample of the files in the newest snapshot, with the state backup, and those of the dumps
 // that it has.
-func (v *verifier) pick(due map[string]*site.Site) (sample, dumps []snapshot.Copy, err error) {
+func (v *verifier) pick(due map[string]*site.Database) (sample, dumps []snapshot.Copy, err error) {
 	if len(v.snapshots) == 0 {
 		return nil, nil, v.notFound("any files")
 	}
@@ -261,7 +263,7 @@ func (v *verifier) try(copies []snapshot.Copy, use func(c snapshot.Copy, file st
 const dumpBytes = 1 << 30
 
 // loadDumps loads dumps from the snapshot into a throwaway database server.
-func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) error {
+func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Database) error {
 	if len(dumps) == 0 {
 		return nil
 	}
@@ -287,15 +289,15 @@ func (v *verifier) loadDumps(dumps []snapshot.Copy, due map[string]*site.Site) e
 			size += dumps[n].Size
 		}
 		err := v.try(dumps[:n], func(c snapshot.Copy, file string) error {
-			s := due[c.Path]
-			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, s.Domain)
-			err := sandbox.Load(v.ctx, s.Database, file)
+			of := due[c.Path]
+			wait.Report(v.ctx, "%d of %d, %s", v.dumps+1, total, of.Site.Domain)
+			err := sandbox.Load(v.ctx, of.Name, file)
 			if errors.Is(err, database.ErrMySQLDump) {
 				untested()
 				return nil
 			}
 			if err != nil && v.ctx.Err() == nil {
-				v.problem(partOf(s), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", s.Domain, s.Database, err),
+				v.problem(partOf(of), fault.Hint(fault.Errorf("site %s: the dump of database %s failed to load: %w", of.Site.Domain, of.Name, err),
 					"fix the database, then run: iwx-backup create; iwx-backup verify"))
 			}
 			v.dumps++

@@ -174,7 +174,7 @@ func addSites(t testing.TB, s *local.Server, domains ...string) {
 	for i, domain := range domains {
 		last++
 		user := fmt.Sprint("u", last)
-		specs[i] = site.Spec{VHost: "server { }", Site: site.Site{Domain: domain, Aliases: []string{"www." + domain}, User: user, UID: 20000 + last, Home: "/srv/iwx/home/" + user}}
+		specs[i] = site.Spec{VHost: "server { }", Site: site.Site{Domain: domain, Aliases: []string{"www." + domain}, Account: site.Account{User: user, UID: 20000 + last, Home: "/srv/iwx/home/" + user}}}
 	}
 	_, err = s.Store.ChangeSites(t.Context(), &state.SiteChange{Specs: specs, LastUID: last, WebServer: "nginx"})
 	must(t, err)

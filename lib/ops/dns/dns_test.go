@@ -20,7 +20,7 @@ func TestRelated(t *testing.T) {
 	defer store.Close()
 	var change state.SiteChange
 	for i, domain := range []string{"a.example", "x.y.a.example", "aa.example", "b.example", "a.internal", "b.internal"} {
-		change.Specs = append(change.Specs, site.Spec{Site: site.Site{Domain: domain, User: domain, UID: uint32(i)}})
+		change.Specs = append(change.Specs, site.Spec{Site: site.Site{Domain: domain, Account: site.Account{User: domain, UID: uint32(i)}}})
 	}
 	if _, err := store.ChangeSites(t.Context(), &change); err != nil {
 		t.Fatal(err)

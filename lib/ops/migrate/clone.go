@@ -83,20 +83,20 @@ func (r *run) makeCopy(e *Export, domain string) error {
 		return err
 	}
 	// If the site shares the database of its user's first site, database.php has to keep leading to that one.
-	borrows := slices.ContainsFunc(e.dumped, func(of *site.Site) bool { return of != original && !of.Additional })
+	borrows := slices.ContainsFunc(e.dumped, func(of *site.Database) bool { return !of.BelongsTo(original) && of.IsMain() })
 	for i, of := range e.dumped { // in the order of r.Databases
 		name := r.As
-		if of != original {
-			name = r.As + "_" + strings.TrimPrefix(of.Database, original.User+"_")
+		if !of.BelongsTo(original) {
+			name = r.As + "_" + strings.TrimPrefix(of.Name, original.User+"_")
 			if site.CheckDatabaseName(name) != nil || r.dumps[name] != "" {
 				name = fmt.Sprintf("%s_%d", r.As, i+1)
 			}
 		}
 		r.Databases[i] = site.NewDatabase(name)
-		l.copies[of.Database], r.dumps[name] = r.Databases[i], of.Database
+		l.copies[of.Name], r.dumps[name] = r.Databases[i], of.Name
 
 		// Programs that read the original's login file get the copy's.
-		copied := site.Site{Database: name, Additional: of != original || borrows}
+		copied := site.Database{Name: name, Site: &site.Site{}, Own: of.BelongsTo(original) && !borrows}
 		old, now := path.Base(database.LoginFile(of)), path.Base(database.LoginFile(&copied))
 		if link := path.Join(site.HomeName, old); old != now && files.Rename(link, path.Join(site.HomeName, now)) == nil {
 			if err := files.Symlink(now, link); err != nil {
@@ -127,7 +127,7 @@ func (e *Export) logins() (logins, error) {
 		return l, err
 	}
 	for _, of := range all {
-		l.passwords[of.Database] = server.Password(of)
+		l.passwords[of.Name] = server.Password(of)
 	}
 	return l, nil
 }

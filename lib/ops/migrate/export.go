@@ -35,9 +35,9 @@ type Export struct {
 	server    *local.Server
 	ctx       context.Context
 	sites     []*site.Site
-	dumped    []*site.Site   // the databases
-	omitted   []*site.Site   // the databases of the user's other sites
-	owners    *ownership.Map // nil if no site is left out
+	dumped    []*site.Database // the databases
+	omitted   []*site.Database // the databases of the user's other sites
+	owners    *ownership.Map   // nil if no site is left out
 	databases *database.Server
 }
 
@@ -136,7 +136,7 @@ func (e *Export) describeDatabases() (err error) {
 		e.DatabaseUsers = append(e.DatabaseUsers, u.WithHash(hashes[u.Name]))
 	}
 	for _, of := range list {
-		d := site.Database{Name: of.Database, Password: e.databases.Password(of)}
+		d := site.Database{Name: of.Name, Password: e.databases.Password(of)}
 		if hash := hashes[d.Name]; hash != "" && !site.MatchesDatabaseHash(hash, d.Password) && user.DatabaseUser(d.Name) == nil {
 			e.DatabaseUsers = append(e.DatabaseUsers, site.DatabaseUser{Name: d.Name}.WithHash(hash))
 		}
@@ -183,19 +183,19 @@ func (e *Export) writeDatabases(w *archive.Writer, scratch string) (skipped []st
 		return nil, err
 	}
 	for _, of := range list {
-		if !content.Exists(of.Database) || content.Incomplete(of.Database) {
-			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Database), "iwx-backup restore %s", database.Selector(of))
+		if !content.Exists(of.Name) || content.Incomplete(of.Name) {
+			return nil, fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Name), "iwx-backup restore %s", database.Selector(of))
 		}
-		wait.Report(e.ctx, "database %s", of.Database)
+		wait.Report(e.ctx, "database %s", of.Name)
 		broken, err := e.databases.DumpTo(e.ctx, of, scratch, content)
 		if err == nil {
-			err = w.File(path.Join(archive.DatabasesDir, of.Database+".sql"), scratch)
+			err = w.File(path.Join(archive.DatabasesDir, of.Name+".sql"), scratch)
 		}
 		if err = cmp.Or(err, os.Remove(scratch)); err != nil {
 			return nil, err
 		}
 		if broken != nil {
-			skipped = append(skipped, fmt.Sprintf("broken tables or views of database %s: %s", of.Database, human.JoinAtMost(broken, 10)))
+			skipped = append(skipped, fmt.Sprintf("broken tables or views of database %s: %s", of.Name, human.JoinAtMost(broken, 10)))
 		}
 	}
 	return skipped, nil

@@ -289,19 +289,19 @@ func (r *run) loadDatabases(ctx context.Context) error {
 		return err
 	}
 	for _, of := range site.AllDatabases(r.ofUser()) {
-		i := slices.IndexFunc(r.Databases, func(d site.Database) bool { return d.Name == of.Database })
+		i := slices.IndexFunc(r.Databases, func(d site.Database) bool { return d.Name == of.Name })
 		if i < 0 {
 			continue
 		}
 		if err := r.loadDatabase(ctx, server, of, r.Databases[i].Collation); err != nil {
-			return fault.Errorf("database %s: %w", of.Database, err)
+			return fault.Errorf("database %s: %w", of.Name, err)
 		}
 	}
 	return nil
 }
 
-func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *site.Site, collation string) error {
-	name := cmp.Or(r.dumps[of.Database], of.Database)
+func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *site.Database, collation string) error {
+	name := cmp.Or(r.dumps[of.Name], of.Name)
 	file, err := os.Open(r.staged(archive.DatabasesDir, name+".sql"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -310,14 +310,14 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 		return err
 	}
 	defer file.Close()
-	defer r.server.AnnounceIfSlow("load database " + of.Database)()
+	defer r.server.AnnounceIfSlow("load database " + of.Name)()
 	kept, err := server.Load(ctx, of, database.Foreign{File: file, Of: name, Replace: true, Collation: collation, Warnf: r.Skip}, r.server.Now())
-	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Database) {
+	if err != nil || slices.Contains(database.Names(r.change.NewDatabases), of.Name) {
 		return err
 	}
 	r.undo = append(r.undo, func(ctx context.Context) error { return server.Revert(ctx, of, kept) })
 	if kept.File != "" {
-		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Database, kept.File))
+		r.result.Notes = append(r.result.Notes, fmt.Sprintf("the previous state of database %s is in %s", of.Name, kept.File))
 	}
 	_, err = server.RefreshLogin(ctx, of) // the archive's home has the old server's
 	return err

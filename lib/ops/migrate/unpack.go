@@ -28,7 +28,7 @@ func (u *unpacked) dir() string { return filepath.Join(u.Dir, "archive") }
 
 // unpack unpacks an archive into a new stage, which the caller removes.
 func (m *Importer) unpack(ctx context.Context, file string, o archive.Options) (*unpacked, error) {
-	parent, err := account.Homes{Root: m.server.Root}.MakeParent(&site.Site{Dir: path.Join(m.server.Config.Homes(), "user")})
+	parent, err := account.Homes{Root: m.server.Root}.MakeParent(&site.Site{Account: site.Account{Dir: path.Join(m.server.Config.Homes(), "user")}})
 	if err != nil {
 		return nil, err
 	}

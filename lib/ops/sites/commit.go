@@ -29,7 +29,7 @@ type Change struct {
 
 	Content Content // of an imported account; nil for none
 
-	NewDatabases []*site.Site // as site.Site.EachDatabase returns them; Commit finds them
+	NewDatabases []*site.Database // Commit finds them
 	databases    databaseChange
 }
 

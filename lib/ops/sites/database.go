@@ -23,15 +23,15 @@ import (
 type databaseChange struct {
 	server  *database.Server
 	content *database.Content
-	limits  []*site.Site // databases whose connection limit changes
-	users   []user       // whose database users change
-	removed []*site.Site // databases to drop once the change is committed
+	limits  []*site.Database // databases whose connection limit changes
+	users   []user           // whose database users change
+	removed []*site.Database // databases to drop once the change is committed
 }
 
 // lacking returns those of the databases whose names are not among others.
-func lacking(databases, others []*site.Site) []*site.Site {
+func lacking(databases, others []*site.Database) []*site.Database {
 	names := database.Names(others)
-	return slices.DeleteFunc(slices.Clone(databases), func(of *site.Site) bool { return slices.Contains(names, of.Database) })
+	return slices.DeleteFunc(slices.Clone(databases), func(of *site.Database) bool { return slices.Contains(names, of.Name) })
 }
 
 func countSuspended(sites []*site.Site) int {
@@ -116,22 +116,22 @@ func databaseNames(sites []*site.Site) []string {
 // warning if the home has the dump of a former database, or a file of the user in place of a login file.
 func (ch *Change) makeDatabases(ctx context.Context) error {
 	d := &ch.databases
-	for _, s := range d.limits {
-		if err := d.server.LimitConnections(ctx, s, d.content); err != nil {
-			return fault.Errorf("site %s: %w", s.Domain, err)
+	for _, of := range d.limits {
+		if err := d.server.LimitConnections(ctx, of, d.content); err != nil {
+			return fault.Errorf("site %s: %w", of.Site.Domain, err)
 		}
 	}
-	for _, s := range ch.NewDatabases {
-		formerDump, err := d.server.Keep(s)
+	for _, of := range ch.NewDatabases {
+		formerDump, err := d.server.Keep(of)
 		var userFiles []string
 		if err == nil {
-			userFiles, err = d.server.Create(ctx, s)
+			userFiles, err = d.server.Create(ctx, of)
 		}
 		if err != nil {
-			return fault.Errorf("site %s: %w", s.Domain, err)
+			return fault.Errorf("site %s: %w", of.Site.Domain, err)
 		}
-		if formerDump != "" && !ch.Revived[s.Domain] {
-			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-backup restore "+database.Selector(s))
+		if formerDump != "" && !ch.Revived[of.Site.Domain] {
+			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-backup restore "+database.Selector(of))
 		}
 		if ch.Content == nil {
 			ch.Warnings = append(ch.Warnings, LoginWarnings(userFiles)...)
@@ -143,7 +143,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 		}
 	}
 	for _, u := range d.users {
-		if err := d.server.PutUsers(ctx, u.after[0], u.former().DatabaseUsers, site.AllDatabases(u.after), d.content); err != nil {
+		if err := d.server.PutUsers(ctx, &u.after[0].Account, u.former().DatabaseUsers, site.AllDatabases(u.after), d.content); err != nil {
 			return fault.Errorf("site %s: %w", u.after[0].Domain, err)
 		}
 		ch.Warnings = append(ch.Warnings, d.server.PasswordWarnings(u.after[0], u.former().DatabaseUsers)...)
@@ -177,23 +177,23 @@ func (e *Editor) undoDatabases(ctx context.Context, users []user, loaded bool) {
 		if err == nil {
 			content, err = server.Read(ctx, database.Names(created)...)
 		}
-		for _, s := range created {
-			if err == nil && content.Has(s.Database) && !loaded { // somebody else's
+		for _, of := range created {
+			if err == nil && content.Has(of.Name) && !loaded { // somebody else's
 				continue
 			}
 			if err == nil {
-				err = server.Drop(ctx, s, content)
+				err = server.Drop(ctx, of, content)
 			}
 			if err != nil {
-				e.applier.warnf("database %s may be left over: %s", s.Database, fault.Message(err))
+				e.applier.warnf("database %s may be left over: %s", of.Name, fault.Message(err))
 				continue
 			}
-			if err := server.RemoveLogin(s); err != nil {
+			if err := server.RemoveLogin(of); err != nil {
 				e.applier.warnf("the login files of a dropped database may be left over: %s", fault.Message(err))
 			}
 		}
 		if err == nil {
-			err = server.PutUsers(ctx, u.former(), begun, stored, content)
+			err = server.PutUsers(ctx, &u.former().Account, begun, stored, content)
 		}
 		if err != nil && begun != nil {
 			e.applier.warnf("the database users of %s may be left half changed: %s", u.after[0].User, fault.Message(err))
@@ -209,7 +209,8 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 	for i := range rows {
 		purged[rows[i].Domain] = rows[i].Purge
 	}
-	var list, last []*site.Site // last has a site of each user that is deleted with its database users
+	var list []*site.Database
+	var last []*site.Site // a site of each user that is deleted with its database users
 	for _, u := range users {
 		list = append(list, lacking(site.AllDatabases(u.before), site.AllDatabases(u.after))...)
 		if len(u.after) == 0 && u.former().DatabaseUsers != nil {
@@ -220,8 +221,8 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 		return nil
 	}
 	if e.Config.Database.Server == "" {
-		for _, s := range list {
-			e.applier.warnf("database %s of site %s was not dropped: database.server is not set in %s", s.Database, s.Domain, e.Paths.Config)
+		for _, of := range list {
+			e.applier.warnf("database %s of site %s was not dropped: database.server is not set in %s", of.Name, of.Site.Domain, e.Paths.Config)
 		}
 		return nil
 	}
@@ -230,20 +231,20 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 	if serverErr == nil {
 		content, serverErr = server.Read(ctx, database.Names(list)...)
 	}
-	for _, s := range list {
+	for _, of := range list {
 		err := serverErr
 		if err == nil {
-			err = e.dropDatabase(ctx, server, content, s, purged[s.Domain])
+			err = e.dropDatabase(ctx, server, content, of, purged[of.Site.Domain])
 		}
 		if err != nil {
-			e.applier.warnf("database %s was kept: %s; iwx-queued will try every hour to dump and drop it, and then free the name", s.Database, fault.Message(err))
-			kept = append(kept, s.Domain)
+			e.applier.warnf("database %s was kept: %s; iwx-queued will try every hour to dump and drop it, and then free the name", of.Name, fault.Message(err))
+			kept = append(kept, of.Site.Domain)
 		}
 	}
 	for _, s := range last {
 		err := serverErr
 		if err == nil {
-			err = server.PutUsers(ctx, &site.Site{}, s.DatabaseUsers, nil, content)
+			err = server.PutUsers(ctx, &site.Account{}, s.DatabaseUsers, nil, content)
 		}
 		if err != nil {
 			e.applier.warnf("the database users of %s were kept: %s; iwx-queued will try every hour to drop them", s.User, fault.Message(err))
@@ -254,22 +255,22 @@ func (e *Editor) dropDatabases(ctx context.Context, rows []state.SiteRow, users 
 }
 
 // dropDatabase drops a database and removes its login. It leaves a last dump, or with purge none.
-func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, content *database.Content, s *site.Site, purge bool) error {
-	_ = os.Remove(filepath.Join("/", e.Root, database.EmptyDumpOf(s))) // there may be none
+func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, content *database.Content, of *site.Database, purge bool) error {
+	_ = os.Remove(filepath.Join("/", e.Root, database.EmptyDumpOf(of))) // there may be none
 	if purge {
-		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(s))) // there may be none
+		_ = os.Remove(filepath.Join("/", e.Root, database.DumpOf(of))) // there may be none
 	} else {
-		done := e.slow("dump database " + s.Database)
-		broken, err := server.Dump(ctx, s, content)
+		done := e.slow("dump database " + of.Name)
+		broken, err := server.Dump(ctx, of, content)
 		done()
-		if WarnBroken(e.applier.warnf, s.Database, broken); err != nil {
+		if WarnBroken(e.applier.warnf, of.Name, broken); err != nil {
 			return err
 		}
 	}
-	if err := server.Drop(ctx, s, content); err != nil {
+	if err := server.Drop(ctx, of, content); err != nil {
 		return err
 	}
-	if err := server.RemoveLogin(s); !purge {
+	if err := server.RemoveLogin(of); !purge {
 		return err
 	}
 	return nil
@@ -277,10 +278,10 @@ func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, cont
 
 // dropRemoved drops the databases that a committed change has taken from their user.
 func (e *Editor) dropRemoved(ctx context.Context, d *databaseChange) error {
-	for _, s := range d.removed {
-		if err := e.dropDatabase(ctx, d.server, d.content, s, false); err != nil {
-			return fault.Hint(fault.Errorf("database %s no longer belongs to user %s, but was not dropped: %w", s.Database, s.User, err),
-				"drop it by hand: %s", d.server.ByHand("mariadb-admin", "drop", s.Database))
+	for _, of := range d.removed {
+		if err := e.dropDatabase(ctx, d.server, d.content, of, false); err != nil {
+			return fault.Hint(fault.Errorf("database %s no longer belongs to user %s, but was not dropped: %w", of.Name, of.Site.User, err),
+				"drop it by hand: %s", d.server.ByHand("mariadb-admin", "drop", of.Name))
 		}
 	}
 	return nil
@@ -295,14 +296,14 @@ func WarnBroken(warnf func(format string, args ...any), name string, views []str
 
 // OpenDump opens a dump that is to be loaded into a site's database. On the shared storage, it follows no link and
 // reads only the files of that site's user, since the customer could make root read another one's.
-func OpenDump(server *local.Server, of *site.Site, name string) (*os.File, error) {
+func OpenDump(server *local.Server, of *site.Database, name string) (*os.File, error) {
 	file, err := filepath.Abs(name)
 	if err != nil {
 		return nil, err
 	}
-	if !host.Within(file, filepath.Join("/", server.Root, path.Dir(of.Dir))) {
+	if !host.Within(file, filepath.Join("/", server.Root, path.Dir(of.Site.Dir))) {
 		f, err := os.Open(file)
 		return f, fault.WithCode(err, fault.Usage)
 	}
-	return account.Homes{Root: server.Root}.OpenFile(of, file)
+	return account.Homes{Root: server.Root}.OpenFile(of.Site, file)
 }

@@ -39,7 +39,7 @@ func TestLockOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec := func(domain string, suspended bool) site.Spec {
-		return site.Spec{Site: site.Site{Domain: domain, User: "ann", UID: 20000, Settings: site.Settings{Suspended: suspended}}}
+		return site.Spec{Site: site.Site{Domain: domain, Account: site.Account{User: "ann", UID: 20000}, Settings: site.Settings{Suspended: suspended}}}
 	}
 	for _, other := range []site.Spec{spec("other.example", false), spec("other.example", true)} {
 		a := &applier{accounts: account.Accounts{UIDs: site.UIDs{First: 20000, Last: 20009}}, warnf: t.Errorf}

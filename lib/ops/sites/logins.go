@@ -44,7 +44,7 @@ func UpdateApplications(ctx context.Context, server *local.Server, s *site.Site)
 	}
 }
 
-func updateApplications(ctx context.Context, here *local.Server, s *site.Site, all []*site.Site) error {
+func updateApplications(ctx context.Context, here *local.Server, s *site.Site, all []*site.Database) error {
 	server, err := database.Open(ctx, here)
 	if err != nil {
 		return err
@@ -56,13 +56,13 @@ func updateApplications(ctx context.Context, here *local.Server, s *site.Site, a
 	valid := slices.Collect(maps.Values(hashes))
 	works := func(password []byte) bool {
 		return slices.ContainsFunc(valid, func(hash string) bool { return site.MatchesDatabaseHash(hash, string(password)) }) ||
-			slices.ContainsFunc(all, func(of *site.Site) bool { return hashes[of.Database] == "" && server.Password(of) == string(password) })
+			slices.ContainsFunc(all, func(of *site.Database) bool { return hashes[of.Name] == "" && server.Password(of) == string(password) })
 	}
 	namesHost := regexp.MustCompile(`\b(localhost|127\.0\.0\.1|` + regexp.QuoteMeta(server.Name) + `)\b`) // The login may be for another cluster.
 	var updated, wrong []string
 	tree := ownership.Live(here.Root, s)
 	err = ownership.EachSetting(ctx, tree, func(in *os.Root, name string, text []byte) {
-		named := lists.Filter(all, func(of *site.Site) bool { return ownership.NamesDatabase(text, of.Database) })
+		named := lists.Filter(all, func(of *site.Database) bool { return ownership.NamesDatabase(text, of.Name) })
 		if named == nil || bytes.Contains(text, []byte(database.LoginMark)) {
 			return
 		}

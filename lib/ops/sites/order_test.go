@@ -17,7 +17,7 @@ import (
 
 // orderOf returns an order with one site.
 func orderOf(user string, awaited bool) *site.Order {
-	s := site.Site{Domain: user + ".example", User: user, UID: 20000, Shell: "/bin/sh", Settings: site.Settings{Template: "default"}}
+	s := site.Site{Domain: user + ".example", Account: site.Account{User: user, UID: 20000, Shell: "/bin/sh"}, Settings: site.Settings{Template: "default"}}
 	s.SetDir("/srv/iwx/home/" + user)
 	return &site.Order{WebServer: "apache2", Specs: []site.Spec{{Site: s}}, WaitForReload: awaited}
 }

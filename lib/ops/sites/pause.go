@@ -82,7 +82,7 @@ func pause(ctx context.Context, server *local.Server, user string, list []*site.
 	var users []string
 	for name, of := range database.Accounts(all) {
 		reaches := []string{name}
-		if u := of.DatabaseUser(name); u != nil {
+		if u := of.Site.DatabaseUser(name); u != nil {
 			reaches = slices.Collect(maps.Keys(u.Grants))
 		}
 		if suspended == len(list) || reaches != nil && !slices.ContainsFunc(reaches, func(name string) bool { return !slices.Contains(idle, name) }) {

@@ -74,7 +74,7 @@ func (e *Editor) shareSettings(ctx context.Context, ch *Change) ([]user, error) 
 			stored[i] = *other
 		}
 		for _, s := range u.after[1:] {
-			s.CopyUser(first)
+			s.Account = first.Account
 		}
 		if first.DatabaseUsers != nil {
 			names := database.Names(site.AllDatabases(u.after))
@@ -113,11 +113,11 @@ func Owners(ctx context.Context, server *local.Server, s *site.Site) (*ownership
 	return ownership.Find(ctx, server.Root, list, "")
 }
 
-// FindDatabase returns the named database of a site's user, as site.Site.EachDatabase does.
-func FindDatabase(ctx context.Context, server *local.Server, s *site.Site, name string) (*site.Site, error) {
+// FindDatabase returns the named database of a site's user.
+func FindDatabase(ctx context.Context, server *local.Server, s *site.Site, name string) (*site.Database, error) {
 	list, err := OfUser(ctx, server, s)
 	for _, of := range site.AllDatabases(list) {
-		if of.Database == name {
+		if of.Name == name {
 			return of, err
 		}
 	}

@@ -33,7 +33,7 @@ func (r *inspection) reportDatabases() {
 // every site whose password the server rejects.
 func DatabaseConditions(ctx context.Context, s *local.Server) (list []condition.Condition, err error) {
 	found, err := database.Audit(ctx, s, AfterFailover(s))
-	add := func(sites []*site.Site, state string, severity condition.Severity, hint string) {
+	add := func(sites []*site.Database, state string, severity condition.Severity, hint string) {
 		if sites != nil {
 			list = append(list, condition.Condition{
 				Kind: condition.KindDatabases, State: state, Severity: severity, Detail: strings.Join(lists.Map(sites, database.Describe), ", "),

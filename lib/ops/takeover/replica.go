@@ -153,7 +153,7 @@ type databases struct {
 }
 
 // sites returns the sites that have a database. It keeps an error in d.listErr.
-func (d *databases) sites() []*site.Site {
+func (d *databases) sites() []*site.Database {
 	sites, err := database.Sites(d.Ctx, d.Store)
 	if err != nil {
 		d.listErr = err
@@ -228,8 +228,8 @@ func (p *promotion) promoteLateReplica() error {
 // have writes that the replica lacks, and the next dump would replace them. It notes them in d.later,
 // and handles each database once. It skips sites whose database is missing, which are not dumped.
 func (d *databases) keepLaterDumps() {
-	sites := slices.DeleteFunc(d.sites(), func(s *site.Site) bool {
-		_, seen := d.later[s.Database]
+	sites := slices.DeleteFunc(d.sites(), func(s *site.Database) bool {
+		_, seen := d.later[s.Name]
 		dump, err := os.Stat(filepath.Join("/", d.Root, database.DumpOf(s)))
 		return seen || err != nil || !wait.FileOlder(d.current, dump.ModTime())
 	})
@@ -238,12 +238,12 @@ func (d *databases) keepLaterDumps() {
 	}
 	content, err := database.ReplicaOf(d.Server).Content(d.Ctx)
 	for _, s := range sites {
-		d.later[s.Database] = d.later[s.Database] || (err == nil && content.Has(s.Database)) || d.failed != nil
-		if !d.later[s.Database] {
+		d.later[s.Name] = d.later[s.Name] || (err == nil && content.Has(s.Name)) || d.failed != nil
+		if !d.later[s.Name] {
 			continue
 		}
 		if _, err := database.KeepDump(d.Root, s); err != nil {
-			d.Warnf("the next dump of database %s will overwrite the old manager's last one: %s", s.Database, fault.Message(err))
+			d.Warnf("the next dump of database %s will overwrite the old manager's last one: %s", s.Name, fault.Message(err))
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (d *databases) report() {
 		d.Config = config
 	}
 	d.keepLaterDumps() // for sites that were added after the backup
-	if later := lists.Filter(d.sites(), func(s *site.Site) bool { return d.later[s.Database] }); len(later) > 0 {
+	if later := lists.Filter(d.sites(), func(s *site.Database) bool { return d.later[s.Name] }); len(later) > 0 {
 		why := "this server's MariaDB was not a replica"
 		if !d.current.IsZero() {
 			why = "the replica was last up to date at " + stamp(d.current)
@@ -282,7 +282,7 @@ func (d *databases) report() {
 }
 
 // reportDatabases warns of those sites whose database this server lacks, because it was on the lost manager.
-func (d *databases) reportDatabases(sites []*site.Site) {
+func (d *databases) reportDatabases(sites []*site.Database) {
 	if len(sites) == 0 {
 		return
 	}
@@ -297,7 +297,7 @@ func (d *databases) reportDatabases(sites []*site.Site) {
 	}
 	names := make([]string, len(lost))
 	for i, s := range lost {
-		names[i] = s.Domain
+		names[i] = s.Site.Domain
 	}
 	d.Warnf("these sites are missing their database: %s", human.JoinAtMost(names, 10))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 func spec(user string, uid uint32) site.Spec {
-	s := site.Spec{Site: site.Site{Domain: user + ".example", User: user, UID: uid, Shell: "/usr/sbin/nologin"}}
+	s := site.Spec{Site: site.Site{Domain: user + ".example", Account: site.Account{User: user, UID: uid, Shell: "/usr/sbin/nologin"}}}
 	s.SetDir("/srv/iwx/home/" + user)
 	return s
 }

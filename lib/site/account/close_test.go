@@ -13,7 +13,7 @@ import (
 // TestReplaceRootCloses: no directory is left open if the link cannot be renamed.
 func TestReplaceRootCloses(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a finalizer would close it
-	s := &site.Site{UID: uint32(os.Getuid())}
+	s := &site.Site{Account: site.Account{UID: uint32(os.Getuid())}}
 	s.SetDir(t.TempDir())
 	err := errors.Join(os.MkdirAll(filepath.Join(s.Dir, "app/public"), 0o755), os.Symlink("app/public", s.Root))
 	for n := range maxNames {

@@ -99,7 +99,7 @@ func crontabOf() string {
 func TestCronAcceptsCrontabs(t *testing.T) {
 	testenv.Need(t, "crontab")
 	c := Cron{Paths: host.At(""), Shell: "/usr/libexec/iwx/iwx-job"}
-	text, err := c.render(&site.Spec{Site: site.Site{Domain: "example.org", User: "example", UserSettings: site.UserSettings{Crontab: crontabOf()}}})
+	text, err := c.render(&site.Spec{Site: site.Site{Domain: "example.org", Account: site.Account{User: "example", UserSettings: site.UserSettings{Crontab: crontabOf()}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestCronAcceptsCrontabs(t *testing.T) {
 
 // TestJobNames: jobs with the same command but different variables or input have different names.
 func TestJobNames(t *testing.T) {
-	text, err := Cron{}.render(&site.Spec{Site: site.Site{User: "u", UserSettings: site.UserSettings{Crontab: "@daily x\n@daily x%1\n@daily x%2\nA=1\n@daily x\nA=2\n@daily x\n@weekly x"}}})
+	text, err := Cron{}.render(&site.Spec{Site: site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily x\n@daily x%1\n@daily x%2\nA=1\n@daily x\nA=2\n@daily x\n@weekly x"}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestPut(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec := func(user, crontab string) site.Spec {
-		return site.Spec{Site: site.Site{Domain: user + ".example", User: user, UserSettings: site.UserSettings{Crontab: crontab}}}
+		return site.Spec{Site: site.Site{Domain: user + ".example", Account: site.Account{User: user, UserSettings: site.UserSettings{Crontab: crontab}}}}
 	}
 	one, two, suspended := spec("one", "MAILTO=a@one.example\nSHELL=/bin/bash\n@daily  true"), spec("two", "0 3 * * * false\n"), spec("three", "@daily x")
 	suspended.Suspended = true
@@ -191,7 +191,7 @@ func TestPut(t *testing.T) {
 // TestLocalhost: only the jobs of a site with Localhost get the PHP settings for it.
 func TestLocalhost(t *testing.T) {
 	for _, on := range []bool{false, true} {
-		text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: site.Site{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: on}})
+		text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: on}}})
 		if err != nil || strings.Contains(text, "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost\"\n") != on {
 			t.Errorf("%v: %v\n%s", on, err, text)
 		}
@@ -200,7 +200,7 @@ func TestLocalhost(t *testing.T) {
 
 // TestPHP: jobs find the site's PHP first, and add its settings to those for localhost.
 func TestPHP(t *testing.T) {
-	s := site.Site{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Settings: site.Settings{PHP: "8.1"}, Localhost: true}
+	s := site.Site{Account: site.Account{User: "u", UserSettings: site.UserSettings{Crontab: "@daily php job.php"}, Localhost: true}, Settings: site.Settings{PHP: "8.1"}}
 	text, err := Cron{Paths: host.At("")}.render(&site.Spec{Site: s})
 	dir := host.At("").SiteCLI(s.PHPService())
 	for _, want := range []string{"\nPATH=\"" + dir + ":/usr/bin:", "\nPHP_INI_SCAN_DIR=\":/etc/iwx-localhost:" + dir + "\"\n"} {

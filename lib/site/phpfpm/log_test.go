@@ -10,7 +10,7 @@ import (
 
 func TestRotate(t *testing.T) {
 	root := t.TempDir()
-	s := &site.Site{Domain: "a.example", Dir: "/srv/a"}
+	s := &site.Site{Domain: "a.example", Account: site.Account{Dir: "/srv/a"}}
 	log := filepath.Join(root, s.PHPDir("log"), "php.log")
 	if err := Rotate(root, s); err == nil {
 		t.Error("a site without a directory is no error")

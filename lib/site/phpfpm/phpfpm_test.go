@@ -35,7 +35,7 @@ func TestCheck(t *testing.T) {
 
 // TestOwnMaster: a rendered pool protects a shared master, and an own master does without that.
 func TestOwnMaster(t *testing.T) {
-	s := site.Site{Domain: "a.example", User: "a", UID: 20000, Settings: site.Settings{PHP: "8.2", PHPSettings: []string{"memory_limit=99M"}}}
+	s := site.Site{Domain: "a.example", Account: site.Account{User: "a", UID: 20000}, Settings: site.Settings{PHP: "8.2", PHPSettings: []string{"memory_limit=99M"}}}
 	s.SetDir("/srv/iwx/home/a")
 	pool, err := Pool{Site: &s, WebServer: "www-data", PHP: conf.PHP{MaxChildren: 7}}.Render("")
 	if err != nil || !WantsOwnMaster(pool) {

@@ -15,7 +15,7 @@ import (
 func TestDeleted(t *testing.T) {
 	testenv.NeedRoot(t)
 	root := t.TempDir()
-	spec := site.Spec{Site: site.Site{Domain: "a.example", User: "ann", UID: 20000, Dir: "/srv/ann", Shell: "/usr/sbin/nologin", Keys: []string{"ssh-ed25519 AAAA"}}}
+	spec := site.Spec{Site: site.Site{Domain: "a.example", Account: site.Account{User: "ann", UID: 20000, Dir: "/srv/ann", Shell: "/usr/sbin/nologin", Keys: []string{"ssh-ed25519 AAAA"}}}}
 	gone := spec
 	gone.Deleted = true
 	for _, step := range []struct {

@@ -64,7 +64,7 @@ func write(t *testing.T, path, text string) {
 
 func example() *site.Site {
 	home := "/srv/iwx/home/example"
-	return &site.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, User: "example", UID: 20000, Home: home, Root: home + "/public_html", Settings: site.Settings{Template: "default"}}
+	return &site.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, Account: site.Account{User: "example", UID: 20000, Home: home, Root: home + "/public_html"}, Settings: site.Settings{Template: "default"}}
 }
 
 func render(t *testing.T, s *Server, one *site.Site) string {

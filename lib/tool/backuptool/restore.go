@@ -119,8 +119,9 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 			return v.purge(c, server, ofUser(s))
 		}
 	}
-	if v.DatabaseName != "" {
-		if s, err = sites.FindDatabase(c, server, s, v.DatabaseName); err != nil {
+	var of *site.Database
+	if v.isDatabase() {
+		if of, err = r.FindDatabase(s, v.DatabaseName); err != nil {
 			return err
 		}
 	}
@@ -130,11 +131,11 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		if err != nil {
 			return fault.New(fault.Usage, "--until: %w", err)
 		}
-		if err := r.DatabaseUntil(s, database.Request{Tables: v.Table, Replace: v.Replace}, until); err != nil {
+		if err := r.DatabaseUntil(of, database.Request{Tables: v.Table, Replace: v.Replace}, until); err != nil {
 			return err
 		}
 	case v.isDatabase():
-		err = r.Database(s, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
+		err = r.Database(of, database.Request{Dump: v.Dump, Tables: v.Table, Replace: v.Replace})
 	case v.Replace:
 		err = r.Replace(s, v.Path)
 	default:

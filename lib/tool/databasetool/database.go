@@ -32,27 +32,27 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		if err != nil {
 			return err
 		}
-		list = slices.DeleteFunc(list, func(of *site.Site) bool { return of.UID != row.UID })
+		list = slices.DeleteFunc(list, func(of *site.Database) bool { return of.Site.UID != row.UID })
 	}
-	slices.SortFunc(list, func(a, b *site.Site) int { return strings.Compare(a.Database, b.Database) })
-	siteOf := func(of *site.Site) any {
-		if slices.ContainsFunc(of.Databases, func(d site.Database) bool { return d.Name == of.Database }) {
+	slices.SortFunc(list, func(a, b *site.Database) int { return strings.Compare(a.Name, b.Name) })
+	siteOf := func(of *site.Database) any {
+		if !of.Own {
 			return nil
 		}
-		return of.Domain
+		return of.Site.Domain
 	}
-	users := func(of *site.Site) any {
-		names := []string{of.Database}
-		for _, u := range of.DatabaseUsers {
-			if u.Name != of.Database && u.Grants[of.Database] != "" {
+	users := func(of *site.Database) any {
+		names := []string{of.Name}
+		for _, u := range of.Site.DatabaseUsers {
+			if u.Name != of.Name && u.Grants[of.Name] != "" {
 				names = append(names, u.Name)
 			}
 		}
 		return names
 	}
-	return cli.Table[*site.Site]{Singular: "database", Plural: "databases", Empty: "no databases yet: iwx-database add DOMAIN NAME", Columns: []cli.Column[*site.Site]{
-		{Name: "name", Value: func(of *site.Site) any { return of.Database }},
-		{Name: "owner", Value: func(of *site.Site) any { return of.User }},
+	return cli.Table[*site.Database]{Singular: "database", Plural: "databases", Empty: "no databases yet: iwx-database add DOMAIN NAME", Columns: []cli.Column[*site.Database]{
+		{Name: "name", Value: func(of *site.Database) any { return of.Name }},
+		{Name: "owner", Value: func(of *site.Database) any { return of.Site.User }},
 		{Name: "site", Value: siteOf},
 		{Name: "users", Value: users, Truncate: true},
 	}}.Write(c, v.Output, list)
@@ -125,7 +125,7 @@ func (v *loadVerb) Run(c *cli.Context, server *local.Server) error {
 	if done(); err != nil {
 		return fault.Errorf("%s: %w", v.File, err)
 	}
-	if c.Notef("loaded %s into database %s", v.File, of.Database); kept.File != "" {
+	if c.Notef("loaded %s into database %s", v.File, of.Name); kept.File != "" {
 		c.Notef("the previous state is in %s", kept.File)
 	}
 	return nil

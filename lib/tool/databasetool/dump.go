@@ -34,18 +34,18 @@ func (v *dumpVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	if c.IsTerminal(c.Stdout) {
-		return fault.Hint(fault.New(fault.Usage, "refusing to write a dump to a terminal"), "iwx-database dump %s %s >%[2]s.sql", v.Domain, of.Database)
+		return fault.Hint(fault.New(fault.Usage, "refusing to write a dump to a terminal"), "iwx-database dump %s %s >%[2]s.sql", v.Domain, of.Name)
 	}
 	databases, err := database.Open(c, server)
 	if err != nil {
 		return err
 	}
-	content, err := databases.Read(c, of.Database)
+	content, err := databases.Read(c, of.Name)
 	if err != nil {
 		return err
 	}
-	if !content.Exists(of.Database) || content.Incomplete(of.Database) {
-		return fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Database), "iwx-backup restore %s", database.Selector(of))
+	if !content.Exists(of.Name) || content.Incomplete(of.Name) {
+		return fault.Hint(fault.New(fault.Failed, "database %s is missing or only partially restored", of.Name), "iwx-backup restore %s", database.Selector(of))
 	}
 	stage, err := snapshot.NewWorkStage(server)
 	if err != nil {

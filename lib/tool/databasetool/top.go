@@ -49,15 +49,15 @@ func (v *topVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	bySite, times, owners := map[string]*usage{}, databases.CPUTimes(c), database.Accounts(list)
 	for _, of := range list {
-		bySite[of.Domain] = cmp.Or(bySite[of.Domain], &usage{domain: of.Domain})
-		bySite[of.Domain].size += sizes[of.Database]
+		bySite[of.Site.Domain] = cmp.Or(bySite[of.Site.Domain], &usage{domain: of.Site.Domain})
+		bySite[of.Site.Domain].size += sizes[of.Name]
 	}
 	for account, of := range owners {
-		bySite[of.Domain].cpu += times[account]
+		bySite[of.Site.Domain].cpu += times[account]
 	}
 	for _, q := range queries {
 		if of := owners[q.Account]; of != nil {
-			bySite[of.Domain].queries = append(bySite[of.Domain].queries, q)
+			bySite[of.Site.Domain].queries = append(bySite[of.Site.Domain].queries, q)
 		}
 	}
 	rows := slices.SortedFunc(maps.Values(bySite), func(a, b *usage) int {

@@ -76,8 +76,8 @@ func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) e
 }
 
 // NoteLogin says where the login for the database of a site is, and what to do with it.
-func NoteLogin(server *local.Server, s *site.Site) {
-	server.Hint("the credentials for database " + s.Database + " are in " + filepath.Join("/", server.Root, database.LoginFile(s)) + "; for WordPress, see iwx-wordpress(7)")
+func NoteLogin(server *local.Server, of *site.Database) {
+	server.Hint("the credentials for database " + of.Name + " are in " + filepath.Join("/", server.Root, database.LoginFile(of)) + "; for WordPress, see iwx-wordpress(7)")
 }
 
 // LockSite locks the sites, and returns the one with that name. It fails if the site is being deleted.

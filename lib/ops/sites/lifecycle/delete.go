@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"iwx/lib/database"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
@@ -61,7 +62,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
 			s := &rows[i].Site
 			owners := OwnersOrNone(ctx, server, s)
-			if slices.Contains(owners.Databases(s, ownership.Shared), s) {
+			if slices.Contains(database.Names(owners.Databases(s, ownership.Shared)), s.Database) {
 				server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
 			}
 			if o.Purge {

@@ -126,8 +126,8 @@ func (v *view) search(ctx context.Context, settled *Map) error {
 // read makes the claims that follow from the text of one file.
 func (v *view) read(settled *Map, name string, text []byte) {
 	for _, of := range v.all {
-		if v.Site.AppDatabases == nil && (NamesDatabase(text, of.Database) || bytes.Contains(text, []byte(database.LoginFiles(of)[0]))) {
-			v.databases.add(of.Database, v.Site.Domain, used)
+		if v.Site.AppDatabases == nil && (NamesDatabase(text, of.Name) || bytes.Contains(text, []byte(database.LoginFiles(of)[0]))) {
+			v.databases.add(of.Name, v.Site.Domain, used)
 		}
 	}
 	for line := range bytes.Lines(text) {

@@ -70,8 +70,8 @@ func (c claim) relation(s *site.Site) Relation {
 // Map has the owners of one user's files and databases.
 type Map struct {
 	paths, databases claims
-	all              []*site.Site // the databases, as site.AllDatabases returns them
-	logins           []string     // the files that iwx writes for them
+	all              []*site.Database
+	logins           []string // the files that iwx writes for them
 	unassigned       []string
 }
 
@@ -113,8 +113,8 @@ func Find(ctx context.Context, root string, sites []*site.Site, snapshot string)
 	}
 	for _, of := range m.all {
 		for _, name := range database.LoginFiles(of) {
-			if m.logins = append(m.logins, name); m.databases[of.Database].domains != nil {
-				m.paths[name] = m.databases[of.Database]
+			if m.logins = append(m.logins, name); m.databases[of.Name].domains != nil {
+				m.paths[name] = m.databases[of.Name]
 			}
 		}
 	}
@@ -184,16 +184,16 @@ func (m *Map) Paths(s *site.Site, r Relation) []string {
 }
 
 // Databases returns the databases that have one of these relations to a site.
-func (m *Map) Databases(s *site.Site, r ...Relation) []*site.Site {
-	return slices.DeleteFunc(slices.Clone(m.all), func(of *site.Site) bool {
-		return !slices.Contains(r, m.databases[of.Database].relation(s))
+func (m *Map) Databases(s *site.Site, r ...Relation) []*site.Database {
+	return slices.DeleteFunc(slices.Clone(m.all), func(of *site.Database) bool {
+		return !slices.Contains(r, m.databases[of.Name].relation(s))
 	})
 }
 
 // List returns the databases and paths that have a relation to a site, for people to read.
 func (m *Map) List(s *site.Site, r Relation) (list []string) {
 	for _, of := range m.Databases(s, r) {
-		list = append(list, "database "+of.Database)
+		list = append(list, "database "+of.Name)
 	}
 	return append(list, m.Paths(s, r)...)
 }

@@ -41,7 +41,7 @@ func TestFind(t *testing.T) {
 			"database ann_ab,home/a/public,home/data||home/b|database ann_a,home/a/.env"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			first := site.Site{Domain: "a.example", Settings: site.Settings{Docroot: c.first}, OldHome: "/home/ann", Databases: []site.Database{{Name: "ann_a"}, {Name: "ann_ab"}}}
+			first := site.Site{Domain: "a.example", Settings: site.Settings{Docroot: c.first}, Account: site.Account{OldHome: "/home/ann", Databases: []site.Database{{Name: "ann_a"}, {Name: "ann_ab"}}}}
 			first.SetDir(t.TempDir())
 			second := first
 			if second.Domain, second.Docroot = "b.example", c.second; c.edit != nil {

@@ -152,7 +152,7 @@ func (i *Import) addDatabases(s *site.Site) {
 		ofNewSite := slices.ContainsFunc(i.Sites, func(o archive.Site) bool {
 			return o.Database == d.Name && !slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), o.Domain) })
 		})
-		if !ofNewSite && !slices.ContainsFunc(had, func(of *site.Site) bool { return of.Database == d.Name }) {
+		if !ofNewSite && !slices.ContainsFunc(had, func(of *site.Database) bool { return of.Name == d.Name }) {
 			s.Databases = append(s.Databases, site.Database{Name: d.Name, Password: d.Password})
 		}
 	}
@@ -167,8 +167,7 @@ func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
 	r.Docroot = cmp.Or(from.Docroot, site.RootName)
 	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
 	r.Site = site.Site{
-		Domain: from.Domain, Aliases: from.Aliases, Settings: from.Settings, Localhost: true,
-		Shell: noShell, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator(),
+		Domain: from.Domain, Aliases: from.Aliases, Settings: from.Settings, Account: site.Account{Localhost: true, Shell: noShell}, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator(),
 	}
 	s := &r.Site
 	s.Docroot, s.PHP = "", "" // The request sets these, once it has checked them against this cluster.

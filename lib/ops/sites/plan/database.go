@@ -31,7 +31,7 @@ func (p *Plan) setDatabase(s *site.Site) error {
 
 // login is how a site logs in to its database, which exists or has to be made again.
 type login struct {
-	of      *site.Site // the database, if it is not the site's own
+	of      *site.Database // the database, if it is not the site's own
 	server  *database.Server
 	content *database.Content
 	rotated bool // the site gets a new password
@@ -40,17 +40,17 @@ type login struct {
 // checkLogin prepares RepairLogin: it connects to the database server and keeps the connection in p.login. It
 // fails if the site's database is lost and has to be recovered from its dump first. It changes nothing on the
 // server.
-func (p *Plan) checkLogin(s *site.Site) error {
+func (p *Plan) checkLogin(of *site.Database) error {
 	server, err := database.Open(p.ctx, p.editor.Server)
 	if err != nil {
 		return err
 	}
-	content, err := server.Read(p.ctx, s.Database)
+	content, err := server.Read(p.ctx, of.Name)
 	if err != nil {
 		return err
 	}
-	if !content.Exists(s.Database) && len(database.Lost(p.editor.Root, []*site.Site{s}, content)) > 0 {
-		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, s.Database, s.Domain), "restore its last dump: iwx-backup restore %s", database.Selector(s))
+	if !content.Exists(of.Name) && len(database.Lost(p.editor.Root, []*site.Database{of}, content)) > 0 {
+		return fault.Hint(fault.New(fault.Failed, "%s has lost database %s of site %s", server, of.Name, of.Site.Domain), "restore its last dump: iwx-backup restore %s", database.Selector(of))
 	}
 	p.login = &login{server: server, content: content}
 	return nil
@@ -62,7 +62,7 @@ func (p *Plan) rotatePassword(s *site.Site) error {
 	if s.Database == "" {
 		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
 	}
-	if err := p.checkLogin(s); err != nil {
+	if err := p.checkLogin(s.OwnDatabase()); err != nil {
 		return err
 	}
 	s.DatabaseSalt, s.DatabasePassword, p.login.rotated = rand.Text(), "", true
@@ -74,26 +74,26 @@ func (p *Plan) rotatePassword(s *site.Site) error {
 func (p *Plan) RepairsLogin() bool { return p.login != nil }
 
 // Repaired returns the database whose login RepairLogin repairs.
-func (p *Plan) Repaired(s *site.Site) *site.Site { return cmp.Or(p.login.of, s) }
+func (p *Plan) Repaired(s *site.Site) *site.Database { return cmp.Or(p.login.of, s.OwnDatabase()) }
 
 // RepairLogin restores the database accounts of a site, and rewrites the files with its login. Call it last,
 // because running programs may have to log in again, and only if RepairsLogin returns true. Repeating it is
 // safe.
 func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	server, content := p.login.server, p.login.content
-	s = p.Repaired(s)
-	if content.Exists(s.Database) {
-		err = server.LetIn(p.ctx, s)
+	of := p.Repaired(s)
+	if content.Exists(of.Name) {
+		err = server.LetIn(p.ctx, of)
 	} else { // it never had tables
-		_, err = server.Create(p.ctx, s)
+		_, err = server.Create(p.ctx, of)
 	}
 	if err == nil && p.login.rotated {
-		err = server.LockOut(p.ctx, s, content)
+		err = server.LockOut(p.ctx, of, content)
 	}
 	if err != nil {
 		return err
 	}
-	usersOwnFiles, err := server.PutLogin(s) // these are not replaced
+	usersOwnFiles, err := server.PutLogin(of) // these are not replaced
 	for _, warning := range sites.LoginWarnings(usersOwnFiles) {
 		p.editor.Warnf("%s", warning)
 	}
@@ -124,8 +124,8 @@ func (p *Plan) DeleteDatabase(s *site.Site, name string) error {
 	switch {
 	case err != nil:
 		return err
-	case of.Domain != s.Domain:
-		return fault.Hint(fault.New(fault.Failed, "database %s belongs to site %s", name, of.Domain), "iwx-database delete %s %s", of.Domain, name)
+	case of.Site.Domain != s.Domain:
+		return fault.Hint(fault.New(fault.Failed, "database %s belongs to site %s", name, of.Site.Domain), "iwx-database delete %s %s", of.Site.Domain, name)
 	case s.Database == name:
 		s.Database, s.DatabasePassword, s.DatabaseSalt = "", "", rand.Text() // a later one gets another password
 	}

@@ -74,7 +74,7 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 			return err
 		}
 	} else if v.Database && s.Database != "" {
-		if err := p.checkLogin(s); err != nil {
+		if err := p.checkLogin(s.OwnDatabase()); err != nil {
 			return err
 		}
 	} else if v.Database {

@@ -34,7 +34,7 @@ func TestEditReadsNoUsers(t *testing.T) {
 	defer store.Close()
 	p := New(t.Context(), &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
 	for _, database := range []bool{false, true} {
-		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{"b.example"}, Options: Options{Database: database}})
+		err := p.Edit(&site.Site{Domain: "a.example", Account: site.Account{User: "a"}}, &Edit{Alias: []string{"b.example"}, Options: Options{Database: database}})
 		if err != nil || (p.users != nil) != database {
 			t.Errorf("with a database: %t; users are read: %t, %v", database, p.users != nil, err)
 		}
@@ -50,8 +50,8 @@ func TestEditReadsFewNames(t *testing.T) {
 	}
 	defer store.Close()
 	_, err = store.ChangeSites(t.Context(), &state.SiteChange{Specs: []site.Spec{
-		{Site: site.Site{Domain: "b.example", Aliases: []string{"*.b.example"}, User: "b", UID: 1}},
-		{Site: site.Site{Domain: "shop.c.example", User: "c", UID: 2}},
+		{Site: site.Site{Domain: "b.example", Aliases: []string{"*.b.example"}, Account: site.Account{User: "b", UID: 1}}},
+		{Site: site.Site{Domain: "shop.c.example", Account: site.Account{User: "c", UID: 2}}},
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestEditReadsFewNames(t *testing.T) {
 		{"*.c.example", "*.c.example covers shop.c.example, which belongs to site shop.c.example", 3},
 	} {
 		p := New(t.Context(), &sites.Editor{Server: &local.Server{Paths: host.At(root), Store: store}})
-		err := p.Edit(&site.Site{Domain: "a.example", User: "a"}, &Edit{Alias: []string{tt.alias}})
+		err := p.Edit(&site.Site{Domain: "a.example", Account: site.Account{User: "a"}}, &Edit{Alias: []string{tt.alias}})
 		if fmt.Sprint(err) != tt.clash || len(p.names) != tt.read {
 			t.Errorf("%s: %v, with %d names", tt.alias, err, len(p.names))
 		}

@@ -31,7 +31,7 @@ type Request struct {
 // server, so that wrong settings are reported even where sites cannot be made yet.
 func (r *Request) Parse(ctx context.Context, by local.Caller) {
 	s := &r.Site
-	*s = site.Site{Settings: site.Settings{Template: r.Template}, Shell: noShell, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
+	*s = site.Site{Settings: site.Settings{Template: r.Template}, Account: site.Account{Shell: noShell}, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
 	if r.Shell {
 		s.Shell = loginShell
 	}

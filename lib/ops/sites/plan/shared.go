@@ -46,7 +46,7 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 	if other == nil {
 		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "no site has the user %.100q", r.Owner), "iwx-site list; to create a user: --user NAME"))
 	}
-	s.CopyUser(other)
+	s.Account = other.Account
 	siblings, err := p.sitesOfUser(s.UID)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 	}
 	if p.added[other.Domain] { // Commit takes the user's settings from the first of its sites
 		s.InForce = render.Limits(p.editor.Server, s)
-		other.CopyUser(s)
+		other.Account = s.Account
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func (p *Plan) rejoinUser(s *site.Site) (rejoined bool, err error) {
 	if other == nil {
 		last, err := p.editor.Store.FormerSiteOfUser(p.ctx, s.User)
 		if last != nil && last.UID == s.UID {
-			s.CopyUser(&last.Site)
+			s.Account = last.Account
 		}
 		return false, err
 	}
@@ -88,7 +88,7 @@ func (p *Plan) rejoinUser(s *site.Site) (rejoined bool, err error) {
 			return false, err
 		}
 	}
-	s.CopyUser(other)
+	s.Account = other.Account
 	return true, nil
 }
 

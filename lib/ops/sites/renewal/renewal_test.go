@@ -62,8 +62,8 @@ func TestMissingShareIsReportedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	due := site.Site{Domain: "due.example", User: "due", UID: 20000, Challenges: "/srv/iwx/.acme-challenges"}
-	deleted := site.Site{Domain: "deleted.example", User: "deleted", UID: 20001}
+	due := site.Site{Domain: "due.example", Account: site.Account{User: "due", UID: 20000}, Challenges: "/srv/iwx/.acme-challenges"}
+	deleted := site.Site{Domain: "deleted.example", Account: site.Account{User: "deleted", UID: 20001}}
 	_, err = store.ChangeSites(ctx, &state.SiteChange{Specs: []site.Spec{{Site: due}, {Site: deleted, Deleted: true}}})
 	if err := errors.Join(err, store.SetIdentity(ctx, &cluster.Identity{Role: cluster.RoleManager})); err != nil {
 		t.Fatal(err)
