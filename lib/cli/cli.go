@@ -1,5 +1,5 @@
 // Package cli gives all tools of the suite the same command line: exit codes and hints, help,
-// tables for people and for scripts, questions, and shell completion.
+// tables for people and for scripts, questions, shell completion, and the journal's record of who did what.
 //
 // A Tool has a name, a kong grammar and its dynamic completions. Main runs it: it parses the
 // arguments, runs the verb, and reports its error.
@@ -41,7 +41,7 @@ type Tool struct {
 
 	// Complete returns the values that the shell offers for a flag or argument
 	// with the tag complete:"KIND". It has half a second, and offers nothing on errors.
-	// May be nil.
+	// For -o, the kind is "columns of " and the type of the verb. May be nil.
 	Complete func(c *Context, kind string) []Candidate
 
 	// Examples are the command lines at the end of a verb's help, one per line, by the verb: "dns
@@ -117,6 +117,7 @@ func Main(t Tool, args []string, stdin io.Reader, stdout, stderr io.Writer) (cod
 			}
 			code = int(fault.Failed)
 		}
+		c.writeRecord(code)
 	}()
 	return c.finish(t.run(c, args, signals))
 }
@@ -172,6 +173,10 @@ func (t Tool) run(c *Context, args []string, signals *interruptions) error {
 	}
 	if !isDaemon(parser.Model.Node) && !isDaemon(parsed.Selected()) { // SIGHUP reloads a daemon
 		signals.catchHangup()
+	}
+	if c.verb = parsed.Selected(); isRecorded(parsed) {
+		c.record = &journalRecord{sites: map[string]bool{}}
+		c.Context = context.WithValue(c.Context, journalKey{}, c.record)
 	}
 	defer c.Clean()
 	return parsed.Run(c)

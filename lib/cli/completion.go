@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -110,14 +111,14 @@ func (t Tool) completion(c *Context, words []string) completion {
 				i++
 			}
 			if i == last {
-				return t.values(c, f.Value, placeholder(f), 0)
+				return t.values(c, verb, f.Value, placeholder(f), 0)
 			}
 			if f.Name == "root" {
 				c.Root = words[i][start:]
 			}
 		case arguments == 0 && verbNamed(verb, word) != nil:
 			verb = verbNamed(verb, word)
-		case takesCommand(verb):
+		case takesCommand(verb, arguments):
 			return completion{kind: "command", start: i + 1, label: "command"}
 		default:
 			arguments++
@@ -129,19 +130,19 @@ func (t Tool) completion(c *Context, words []string) completion {
 	if !onlyArguments && strings.HasPrefix(word, "-") {
 		if flags, start := flagsIn(verb, word); start > 0 {
 			f := flags[len(flags)-1]
-			return t.values(c, f.Value, placeholder(f), start)
+			return t.values(c, verb, f.Value, placeholder(f), start)
 		}
 		return flagsLeft(verb, given)
 	}
 	if verbs := visibleVerbs(verb); len(verbs) > 0 {
 		return completion{kind: "values", label: "verb", values: lists.Map(verbs, func(v *kong.Node) Candidate { return Candidate{v.Name, withoutFullStop(v.Help)} })}
 	}
-	if takesCommand(verb) {
+	if takesCommand(verb, arguments) {
 		return completion{kind: "command", start: last + 1, label: "command"}
 	}
 	for i, p := range verb.Positional {
 		if i == arguments || i < arguments && p.Target.Kind() == reflect.Slice {
-			return t.values(c, p, strings.ToUpper(p.Name), 0)
+			return t.values(c, verb, p, strings.ToUpper(p.Name), 0)
 		}
 	}
 	if onlyArguments {
@@ -157,10 +158,11 @@ func flagsIn(verb *kong.Node, word string) (flags []*kong.Flag, start int) {
 	if long, ok := strings.CutPrefix(word, "--"); ok {
 		name, _, hasValue := strings.Cut(long, "=")
 		for _, f := range visible {
-			if f.Name == name && hasValue && !isSwitch(f) {
+			named := f.Name == name || slices.Contains(f.Aliases, name)
+			if named && hasValue && !isSwitch(f) {
 				return []*kong.Flag{f}, len("--" + name + "=")
 			}
-			if f.Name == name {
+			if named {
 				return []*kong.Flag{f}, 0
 			}
 		}
@@ -215,17 +217,36 @@ func verbNamed(n *kong.Node, name string) *kong.Node {
 	return nil
 }
 
-// takesCommand reports that the verb's argument is a command line.
-func takesCommand(verb *kong.Node) bool {
-	return len(verb.Positional) > 0 && verb.Positional[0].Target.Type() == reflect.TypeFor[Argv]()
+// takesCommand reports whether the verb's argument number i is a command line.
+func takesCommand(verb *kong.Node, i int) bool {
+	return len(verb.Positional) > i && verb.Positional[i].Target.Type() == reflect.TypeFor[Argv]()
+}
+
+// valuesOf returns the verb's own flags, and its arguments.
+func valuesOf(verb *kong.Node) []*kong.Value {
+	return append(lists.Map(verb.Flags, func(f *kong.Flag) *kong.Value { return f.Value }), verb.Positional...)
 }
 
 // values returns the candidates for the flag or argument v, by its tag "complete": the shell itself finds
 // files, directories, users and groups; without the tag, they are the values of the enum; Tool.Complete
 // supplies all other kinds. label and start are passed on to the shell.
-func (t Tool) values(c *Context, v *kong.Value, label string, start int) completion {
+func (t Tool) values(c *Context, verb *kong.Node, v *kong.Value, label string, start int) completion {
 	found := completion{kind: "values", start: start, label: label}
-	switch kind := v.Tag.Get("complete"); kind {
+	kind := v.Tag.Get("complete")
+	if kind == "column" {
+		kind = "columns of " + verb.Target.Type().String()
+	} else if v.Name == "exclude" && slices.ContainsFunc(valuesOf(verb), func(v *kong.Value) bool { return v.Tag.Get("complete") == "server" }) {
+		kind = "server"
+	}
+
+	// In a list, complete the last element, and do not offer the others again.
+	taken := map[string]bool{}
+	if kind == "node" || kind == "server" || v.Flag != nil && v.IsSlice() && v.Tag.Sep == ',' {
+		list := c.Args[len(c.Args)-1][start:]
+		list = list[:strings.LastIndexByte(list, ',')+1]
+		found.start, taken = start+len(list), lists.Set(strings.Split(list, ","))
+	}
+	switch kind {
 	case "file", "dir", "user", "group":
 		found.kind = kind
 	case "":
@@ -247,5 +268,9 @@ func (t Tool) values(c *Context, v *kong.Value, label string, start int) complet
 			found.values = t.Complete(c, kind)
 		}
 	}
+	found.values = slices.DeleteFunc(found.values, func(one Candidate) (again bool) {
+		again, taken[one.Value] = taken[one.Value], true
+		return again
+	})
 	return found
 }

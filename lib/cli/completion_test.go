@@ -101,7 +101,7 @@ var completions = []struct {
 	{"sample add -- cat pay", []string{"payload.txt"}},
 	{"sample add -y cat pay", []string{"payload.txt"}},
 	{"sample add cat --nod", nil},
-	{"sample list -Ho ", nil},
+	{"sample list -Ho ", []string{"name", "state"}},
 	{"sample inn", nil},
 }
 
@@ -126,7 +126,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	}
 }
 
-func TestCompletionAfterEquals(t *testing.T) {
+func TestCompletionWithinAWord(t *testing.T) {
 	tests := []struct {
 		shell  string
 		offers completer
@@ -137,6 +137,12 @@ func TestCompletionAfterEquals(t *testing.T) {
 		{"bash", bashOffers, "sample add --node=we", []string{"web1", "web2"}},
 		{"bash", bashOffers, "sample add --node db:", []string{"1"}},
 		{"bash", bashOffers, "sample add --stdin=pay", []string{"payload.txt"}},
+		{"bash", bashOffers, "sample add -n web1,", []string{"web1,db:1", "web1,web2"}},
+		{"bash", bashOffers, "sample list --columns=name,s", []string{"name,state"}},
+		{"zsh", zshOffers, "sample add -n web2,w", []string{"web1 -- current"}},
+		{"zsh", zshOffers, "sample list -o name,", []string{"state"}},
+		{"fish", fishOffers, "sample add -n web2,w", []string{"web2,web1\tcurrent"}},
+		{"fish", fishOffers, "sample list -o name,", []string{"name,state"}},
 		{"zsh", zshOffers, "sample add --order=", []string{"first", "last"}},
 		{"fish", fishOffers, "sample add --node=web1", []string{"--node=web1\tcurrent"}},
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 )
@@ -29,6 +31,8 @@ type Context struct {
 	Getenv func(string) string
 	Umask  int // of the caller, for the commands that it gives; that of the tool is 022
 
+	verb       *kong.Node     // nil in a tool without verbs
+	record     *journalRecord // nil unless the verb gets one
 	streams    streams
 	colourMark string        // see newColourMark
 	slowAfter  time.Duration // 0: use the constant

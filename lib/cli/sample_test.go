@@ -192,6 +192,9 @@ func sampleTool() Tool {
 		Grammar:  func() any { return &sample{} },
 		Examples: map[string]string{"add": "sample add -- apt-get -y install php-gd"},
 		Complete: func(c *Context, kind string) []Candidate {
+			if kind == "columns of cli.listVerb" {
+				return []Candidate{{Value: "name"}, {Value: "state"}}
+			}
 			switch {
 			case kind == "node" && c.Root != "":
 				return []Candidate{{"below", c.Root}}

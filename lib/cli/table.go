@@ -25,7 +25,7 @@ import (
 // Output is embedded by verbs that print a table or a record.
 type Output struct {
 	NoHeader bool     `short:"H" help:"Omit the header and separate columns with a tab, for scripts."`
-	Columns  []string `short:"o" placeholder:"COLUMN,..." empty:"unset" help:"Print only these columns, in this order."`
+	Columns  []string `short:"o" placeholder:"COLUMN,..." empty:"unset" complete:"column" help:"Print only these columns, in this order."`
 	Exact    bool     `short:"p" help:"Print exact numbers and RFC 3339 times."`
 	JSON     bool     `name:"json" help:"Print the output as JSON."`
 }

@@ -1,10 +1,7 @@
 package local
 
 import (
-	"fmt"
-	"os"
-	"slices"
-	"strings"
+	"context"
 	"sync"
 	"time"
 
@@ -38,7 +35,7 @@ type Caller struct {
 
 // CallerOf returns the Caller for a tool.
 func CallerOf(c *cli.Context) Caller {
-	return Caller{UI: c, Now: c.Now, Operator: sync.OnceValue(func() string { return operator(c) }), Cleanup: c.Cleanup}
+	return Caller{UI: c, Now: c.Now, Operator: sync.OnceValue(c.Operator), Cleanup: c.Cleanup}
 }
 
 // At returns the server that a tool runs on, without reading its settings or opening its state.
@@ -58,20 +55,9 @@ func attribute(c *cli.Context) {
 		return
 	}
 	c.Context = state.WithAuthor(c.Context, sync.OnceValues(func() (string, string) {
-		sensitive := slices.ContainsFunc(c.Args, func(arg string) bool { return strings.HasPrefix(arg, "--sensitive") }) // iwx-queue add
-		command := queue.Command{Argv: append([]string{c.Tool}, c.Args...), Sensitive: sensitive}
-		return operator(c), fault.Shorten(command.String(), longestCommand)
+		return c.Operator(), fault.Shorten(queue.Join(c.PublicCommand()), longestCommand)
 	}))
 }
 
-// operator names the user who runs the tool: "alice", or with sudo(8) "alice as root".
-func operator(c *cli.Context) string {
-	name := fmt.Sprint(os.Getuid())
-	if u, err := host.LookupUser(c, name); err == nil {
-		name = u.Name
-	}
-	if by := c.Getenv("SUDO_USER"); by != "" && by != name {
-		return by + " as " + name
-	}
-	return name
-}
+// Concerns is cli.Concerns, for operations.
+func Concerns(ctx context.Context, domain string) { cli.Concerns(ctx, domain) }

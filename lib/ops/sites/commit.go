@@ -8,6 +8,7 @@ import (
 
 	"iwx/lib/desired"
 	"iwx/lib/lb/health"
+	"iwx/lib/local"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites/needs"
 	"iwx/lib/queue"
@@ -56,6 +57,9 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	before, warnings, err := e.prepare(ctx, ch)
 	if err != nil {
 		return op, err
+	}
+	for i := range ch.Specs {
+		local.Concerns(ctx, ch.Specs[i].Domain)
 	}
 	if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs, WaitForReload: awaited}, Baseline()); err != nil {
 		return op, err

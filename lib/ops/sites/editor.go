@@ -110,6 +110,9 @@ func Find(ctx context.Context, server *local.Server, text string) (*state.SiteRo
 		return nil, err
 	}
 	row, err := server.Store.SiteNamed(ctx, name)
+	if row != nil {
+		local.Concerns(ctx, row.Domain)
+	}
 	if err != nil || row != nil {
 		return row, err
 	}

@@ -3,6 +3,7 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -42,6 +43,23 @@ func newLogger(name string, w io.Writer, level slog.Leveler, getenv func(string)
 	}
 	out := &journalWriter{patientWriter: patientWriter{w: w}, send: send, name: name}
 	return slog.New(&journalHandler{Handler: slog.NewTextHandler(out, options), out: out})
+}
+
+// HasJournal reports whether the server below root has a journal. With --root, the journal of the machine is only the
+// server's if /run/systemd/journal there is a link to it.
+func HasJournal(root string) bool {
+	_, err := os.Stat(root + "/run/systemd/journal/socket")
+	return err == nil
+}
+
+// Record sends a notice to the journal. It gives up after logPatience.
+func Record(message string, fields map[string]string) error {
+	var w patientWriter
+	_, err := w.try(nil, func([]byte) error { return journal.Send(message, journal.PriNotice, fields) })
+	if w.hung != nil {
+		return errors.New("systemd-journald is not responding")
+	}
+	return err
 }
 
 // sender is the type of journal.Send.

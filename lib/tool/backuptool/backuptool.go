@@ -13,7 +13,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-backup",
 		Summary:  "back up and restore sites, databases and mail",
 		Grammar:  func() any { return &grammar{} },
-		Complete: view.CompleteSites,
+		Complete: view.Complete,
 		Examples: map[string]string{
 			"list": `iwx-backup list example.org
 				iwx-backup list example.org --path public_html/index.html`,
@@ -30,8 +30,8 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	Create  Create   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	List    List     `cmd:"" help:"List all snapshots, or those that contain a site."`
-	Diff    diffVerb `cmd:"" help:"List the files of a site that changed between two snapshots."`
+	List    List     `cmd:"" journal:"no" help:"List all snapshots, or those that contain a site."`
+	Diff    diffVerb `cmd:"" journal:"no" help:"List the files of a site that changed between two snapshots."`
 	Restore Restore  `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
 	Verify  Verify   `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 }

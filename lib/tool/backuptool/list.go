@@ -15,7 +15,7 @@ import (
 type List struct {
 	cli.Output
 	Path   string `placeholder:"PATH" help:"List only the copies of this file or directory, relative to the site's directory."`
-	User   string `placeholder:"NAME" help:"Look in this user's home directory, even if it belonged to another site."`
+	User   string `placeholder:"NAME" complete:"user" help:"Look in this user's home directory, even if it belonged to another site."`
 	Domain string `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 

@@ -24,10 +24,10 @@ import (
 type Restore struct {
 	All          bool     `help:"Restore all sites, databases and mailboxes that are missing."`
 	Mail         bool     `help:"Restore missing and deleted messages in all mailboxes."`
-	Mailbox      string   `placeholder:"ADDRESS" help:"Restore missing and deleted messages in this mailbox."`
+	Mailbox      string   `placeholder:"ADDRESS" complete:"mailbox" help:"Restore missing and deleted messages in this mailbox."`
 	Folder       string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
 	Database     bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
-	DatabaseName string   `placeholder:"NAME" help:"Restore this database of the site's user, instead of the site's own. Implies --database."`
+	DatabaseName string   `placeholder:"NAME" complete:"database" help:"Restore this database of the site's user, instead of the site's own. Implies --database."`
 	Table        []string `placeholder:"NAME" sep:"none" help:"Restore only this database table. May be repeated."`
 	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
@@ -35,8 +35,8 @@ type Restore struct {
 	At           string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
 	Until        string   `placeholder:"TIME" help:"Restore the database as it was just before this time, from a dump and the binary logs. Implies --database."`
 	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
-	To           string   `placeholder:"DIR" help:"Restore the files under this new name, or with --mailbox, the messages into this folder."`
-	User         string   `placeholder:"NAME" help:"Restore from this user's home directory, even if it belonged to another site."`
+	To           string   `placeholder:"DIR" complete:"dir" help:"Restore the files under this new name, or with --mailbox, the messages into this folder."`
+	User         string   `placeholder:"NAME" complete:"user" help:"Restore from this user's home directory, even if it belonged to another site."`
 	DryRun       bool     `help:"Show what would be restored, without changing anything."`
 	Domain       string   `arg:"" optional:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }

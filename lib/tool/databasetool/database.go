@@ -61,7 +61,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 // databaseArgs name a database or a database user.
 type databaseArgs struct {
 	Domain string `arg:"" complete:"site" help:"Any site of the customer."`
-	Name   string `arg:"" help:"Name of the database, or with the user verbs, of the database user."`
+	Name   string `arg:"" complete:"database" help:"Name of the database."`
 }
 
 type addVerb struct {

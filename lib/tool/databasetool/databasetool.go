@@ -13,7 +13,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-database",
 		Summary:  "manage the sites' databases and their users",
 		Grammar:  func() any { return &grammar{} },
-		Complete: view.CompleteSites,
+		Complete: view.Complete,
 		Examples: map[string]string{
 			"add":      `iwx-database add example.org ann_wiki`,
 			"load":     `iwx-database load example.org ann_wiki wiki.sql.gz`,
@@ -24,7 +24,7 @@ func Tool() cli.Tool {
 }
 
 type databaseVerbs struct {
-	List   listVerb   `cmd:"" help:"List databases and their users."`
+	List   listVerb   `cmd:"" journal:"no" help:"List databases and their users."`
 	Add    addVerb    `cmd:"" help:"Create another database for a site's user."`
 	Delete deleteVerb `cmd:"" help:"Dump a database one last time, and drop it."`
 	Load   loadVerb   `cmd:"" help:"Load a customer's SQL dump, with that customer's privileges."`
@@ -33,7 +33,7 @@ type databaseVerbs struct {
 type grammar struct {
 	databaseVerbs
 	Dump dumpVerb `cmd:"" help:"Write a dump of a database to standard output."`
-	Top  topVerb  `cmd:"" help:"Show the CPU time, running queries and size of each site's databases."`
+	Top  topVerb  `cmd:"" journal:"no" help:"Show the CPU time, running queries and size of each site's databases."`
 	User struct {
 		Add      userAddVerb      `cmd:"" help:"Create a database user; the password is prompted for or read from standard input."`
 		Edit     userEditVerb     `cmd:"" help:"Change a database user's privileges."`

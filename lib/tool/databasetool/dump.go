@@ -17,7 +17,7 @@ import (
 
 type dumpVerb struct {
 	Domain string `arg:"" complete:"site" help:"Any site of the customer."`
-	Name   string `arg:"" optional:"" help:"Name of the database (default: the site's own)."`
+	Name   string `arg:"" optional:"" complete:"database" help:"Name of the database (default: the site's own)."`
 }
 
 // Run dumps to a temporary file first, since a dump starts over if the application alters a table.

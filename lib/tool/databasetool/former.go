@@ -18,7 +18,7 @@ type FormerVerbs struct {
 }
 
 type hashArgument struct {
-	Hash string `placeholder:"HASH" help:"Password hash from another server: * and 40 hex digits."`
+	Hash string `placeholder:"HASH" secret:"" help:"Password hash from another server: * and 40 hex digits."`
 }
 
 func (f hashArgument) read(c *cli.Context, user string) (string, bool, error) {

@@ -34,9 +34,9 @@ func (f passwordFlags) read(c *cli.Context, user string) (string, bool, error) {
 
 // userArgs name a database user and its new privileges.
 type userArgs struct {
-	Grant []string `sep:"none" placeholder:"DATABASE[=PRIVILEGES]" help:"Grant all privileges on a database, or only some, as in shop=SELECT,INSERT. May be repeated."`
+	Grant []string `sep:"none" placeholder:"DATABASE[=PRIVILEGES]" complete:"database" help:"Grant all privileges on a database, or only some, as in shop=SELECT,INSERT. May be repeated."`
 	await.Flags
-	databaseArgs
+	userNameArgs
 }
 
 // checkDatabaseUser fails unless the user of a site has the database user.
@@ -82,12 +82,12 @@ func (v *userArgs) add(c *cli.Context, server *local.Server, password passwordSo
 type userPasswordVerb struct {
 	passwordFlags
 	await.Flags
-	databaseArgs
+	userNameArgs
 }
 
 // Run changes a database user's password.
 func (v *userPasswordVerb) Run(c *cli.Context, server *local.Server) error {
-	edit := userEditVerb{userArgs: userArgs{Flags: v.Flags, databaseArgs: v.databaseArgs}}
+	edit := userEditVerb{userArgs: userArgs{Flags: v.Flags, userNameArgs: v.userNameArgs}}
 	if err := edit.change(c, server, v.read); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (v *userPasswordVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type userEditVerb struct {
-	Revoke []string `sep:"none" placeholder:"DATABASE" help:"Revoke all privileges on a database. May be repeated."`
+	Revoke []string `sep:"none" placeholder:"DATABASE" complete:"database" help:"Revoke all privileges on a database. May be repeated."`
 	userArgs
 }
 
@@ -125,8 +125,9 @@ func (v *userEditVerb) change(c *cli.Context, server *local.Server, password pas
 }
 
 type userDeleteVerb struct {
+	cli.Yes
 	await.Flags
-	databaseArgs
+	userNameArgs
 }
 
 // Run drops a database user.
@@ -135,4 +136,9 @@ func (v *userDeleteVerb) Run(c *cli.Context, server *local.Server) error {
 		defer p.DeleteDatabaseUser(s, v.Name)
 		return checkDatabaseUser(s, v.Name)
 	})
+}
+
+type userNameArgs struct {
+	Domain string `arg:"" complete:"site" help:"Any site of the customer."`
+	Name   string `arg:"" complete:"database-user" help:"Name of the database user."`
 }

@@ -5,6 +5,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/tool/dnsverbs"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-dns.
@@ -19,7 +20,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-dns",
 		Summary:  "manage DNS zones and records",
 		Grammar:  func() any { return &grammar{} },
-		Complete: func(c *cli.Context, _ string) []cli.Candidate { return dnsverbs.Complete(c) },
+		Complete: view.Completer(dnsverbs.Complete),
 		Examples: examples,
 	}
 }
@@ -30,7 +31,7 @@ type grammar struct {
 	Sign     signVerb   `cmd:"" help:"Turn on DNSSEC, and print the DS record for the registrar."`
 	Unsign   unsignVerb `cmd:"" help:"Turn off DNSSEC."`
 	Provider struct {
-		List   providerListVerb   `cmd:"" help:"List the zones at outside providers."`
+		List   providerListVerb   `cmd:"" journal:"no" help:"List the zones at outside providers."`
 		Set    providerSetVerb    `cmd:"" help:"Let iwx validate certificates in zones at a provider."`
 		Delete providerDeleteVerb `cmd:"" help:"Forget the provider of zones, with its credentials."`
 	} `cmd:"" help:"Manage the outside DNS providers through which certificates are validated."`

@@ -13,7 +13,7 @@ type pointVerb struct {
 	Mail   bool     `help:"Point the MX record and the mail server's name here, instead of the sites."`
 	DryRun bool     `help:"Show which records would be replaced, without changing anything."`
 	Zone   string   `arg:"" complete:"zone" help:"Zone name."`
-	Names  []string `arg:"" optional:"" name:"name" help:"Point only these names here, relative to the zone."`
+	Names  []string `arg:"" optional:"" name:"name" complete:"record" help:"Point only these names here, relative to the zone."`
 }
 
 // Run replaces the records that lead to a former host. It prints them, so that they can be added again.

@@ -47,7 +47,7 @@ type providerSetVerb struct {
 	Credentials string        `placeholder:"FILE" complete:"file" help:"File with lines of NAME=VALUE, or - for standard input (default: keep them, or prompt for Cloudflare's token)."`
 	Propagation time.Duration `placeholder:"TIME" help:"Maximum time until the provider serves a new record (default: keep it, or 5m)."`
 	Provider    string        `arg:"" complete:"file" help:"cloudflare, or the path of a program that creates records."`
-	Zones       []string      `arg:"" name:"zone" help:"Zones at that provider."`
+	Zones       []string      `arg:"" name:"zone" complete:"provider-zone" help:"Zones at that provider."`
 }
 
 // Run stores the provider for each zone.
@@ -132,7 +132,8 @@ func parseZones(zones []string) (err error) {
 }
 
 type providerDeleteVerb struct {
-	Zones []string `arg:"" name:"zone" help:"Zones whose provider to forget."`
+	cli.Yes
+	Zones []string `arg:"" name:"zone" complete:"provider-zone" help:"Zones whose provider to forget."`
 }
 
 // Run forgets the providers of zones.

@@ -41,31 +41,14 @@ func Open(c *cli.Context) (*local.Server, error) {
 	return local.OpenManager(c, "zones can only be changed on the manager")
 }
 
-// Complete lists the zones for the shell.
-func Complete(c *cli.Context) (list []cli.Candidate) {
-	server, err := Open(c)
-	if err != nil {
-		return nil
-	}
-	cluster, err := desired.Load(c, server)
-	if err != nil {
-		return nil
-	}
-	zones, _ := cluster.Zones(c, server)
-	for i := range zones {
-		list = append(list, cli.Candidate{Value: zones[i].Name})
-	}
-	return list
-}
-
 // Verbs are the verbs of the tool.
 type Verbs struct {
-	List    listVerb    `cmd:"" help:"List the zones, or the records of one zone."`
+	List    listVerb    `cmd:"" journal:"no" help:"List the zones, or the records of one zone."`
 	Add     addVerb     `cmd:"" help:"Add a record."`
 	Edit    editVerb    `cmd:"" help:"Replace the records with a given name and type, or change their TTL."`
 	Delete  deleteVerb  `cmd:"" help:"Delete records or a zone."`
 	Import  importVerb  `cmd:"" help:"Import a zone from a zone file."`
-	Export  exportVerb  `cmd:"" help:"Print a zone in zone file format."`
+	Export  exportVerb  `cmd:"" journal:"no" help:"Print a zone in zone file format."`
 	Adopt   adoptVerb   `cmd:"" help:"Serve a manually maintained BIND zone from the nodes too."`
 	Release releaseVerb `cmd:"" help:"Stop serving an adopted zone on the nodes."`
 }
@@ -163,7 +146,7 @@ func (v *adoptVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type releaseVerb struct {
-	Zone string `arg:"" name:"zone" help:"Adopted zone to release."`
+	Zone string `arg:"" name:"zone" complete:"zone" help:"Adopted zone to release."`
 }
 
 // Run removes the zone from the catalog.

@@ -17,7 +17,7 @@ import (
 type recordFlags struct {
 	TTL  string `name:"ttl" placeholder:"TIME" help:"How long resolvers may cache the records of this name and type, in seconds or as 1h or 7d."`
 	Zone string `arg:"" complete:"zone" help:"Zone name."`
-	Name string `arg:"" help:"Record name, relative to the zone; @ is the zone itself."`
+	Name string `arg:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself."`
 }
 
 // parseRecord parses the arguments NAME TYPE DATA... of a record in a zone. If words is empty, the record
@@ -53,7 +53,7 @@ func phrase(r dns.Record, zone string) string {
 
 type addVerb struct {
 	recordFlags
-	Type string   `arg:"" optional:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME must be a complete record, or - to read records from standard input."`
+	Type string   `arg:"" optional:"" complete:"record-type" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA. If omitted, NAME must be a complete record, or - to read records from standard input."`
 	Data []string `arg:"" empty:"" optional:"" help:"Record data. A name that contains a dot is fully qualified."`
 }
 
@@ -89,7 +89,7 @@ func (v *addVerb) Run(c *cli.Context, server *local.Server) error {
 
 type editVerb struct {
 	recordFlags
-	Type string   `arg:"" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA."`
+	Type string   `arg:"" complete:"record-type" help:"Record type, such as A, AAAA, CNAME, MX, TXT, SRV or CAA."`
 	Data []string `arg:"" empty:"" optional:"" help:"New record data, replacing all records of this name and type. Omit it to change only the TTL."`
 }
 
@@ -163,8 +163,8 @@ func (f *recordFlags) change(c *cli.Context, server *local.Server, done string, 
 type deleteVerb struct {
 	cli.Yes
 	Zone string   `arg:"" complete:"zone" help:"Zone name."`
-	Name string   `arg:"" optional:"" help:"Record name, relative to the zone; @ is the zone itself."`
-	Type string   `arg:"" optional:"" help:"Delete only records of this type."`
+	Name string   `arg:"" optional:"" complete:"record" help:"Record name, relative to the zone; @ is the zone itself."`
+	Type string   `arg:"" optional:"" complete:"record-type" help:"Delete only records of this type."`
 	Data []string `arg:"" empty:"" optional:"" help:"Delete only the record with this data."`
 }
 

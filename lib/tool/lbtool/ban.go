@@ -1,12 +1,14 @@
 package lbtool
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"iwx/lib/cli"
+	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -16,8 +18,9 @@ import (
 
 // networkArgs are the networks that a verb is about.
 type networkArgs struct {
-	From   string `placeholder:"FILE" complete:"file" help:"Read them from a file, one per line; - is standard input."`
-	NoWait bool   `help:"Return without waiting for the servers."`
+	From    string        `placeholder:"FILE" complete:"file" help:"Read them from a file, one per line; - is standard input."`
+	NoWait  bool          `help:"Return without waiting for the servers."`
+	Timeout time.Duration `name:"wait-timeout" default:"1m" placeholder:"TIME" help:"Maximum time to wait; the servers continue regardless."`
 }
 
 // read parses the arguments and the file. The error names all that are invalid.
@@ -51,7 +54,7 @@ func (a *networkArgs) await(c *cli.Context, b *balancing) error {
 	if b.Poke(); a.NoWait {
 		return nil
 	}
-	return b.AwaitBans(c)
+	return b.AwaitBans(c, cmp.Or(a.Timeout, local.Forever))
 }
 
 func networkText(p netip.Prefix) string {
@@ -123,6 +126,7 @@ func (v *unbanVerb) Run(c *cli.Context, b *balancing) error {
 	if lifted == nil {
 		if len(wrong) == 0 {
 			c.Notef("%s is not banned; nothing changed", networksText(networks))
+			return v.await(c, b)
 		}
 		return wrong.Join()
 	}
@@ -146,7 +150,7 @@ func enclosing(p netip.Prefix, set map[netip.Prefix]bool) netip.Prefix {
 
 type bansVerb struct {
 	cli.Output
-	Network string `arg:"" optional:"" help:"List only the bans that affect this address or network."`
+	Network string `arg:"" optional:"" complete:"ban" help:"List only the bans that affect this address or network."`
 }
 
 // Run lists the bans.

@@ -10,7 +10,7 @@ import (
 )
 
 type drainVerb struct {
-	Node string `arg:"" complete:"node" help:"Server name, list or pattern (nodes or the manager)."`
+	Node string `arg:"" complete:"server" help:"Server name, list or pattern (nodes or the manager)."`
 	cli.Except
 	Services []string      `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 	Wait     bool          `help:"Wait until all connections have closed."`
@@ -62,7 +62,7 @@ func (b *balancing) drain(nodes string, exclude, words []string) (client.Drains,
 }
 
 type undrainVerb struct {
-	Node string `arg:"" complete:"node" help:"Server name, list or pattern (nodes or the manager)."`
+	Node string `arg:"" complete:"server" help:"Server name, list or pattern (nodes or the manager)."`
 	cli.Except
 	Services []string `arg:"" name:"service" optional:"" complete:"policy" help:"Only affect these services or groups (web, mail)."`
 }

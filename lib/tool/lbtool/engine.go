@@ -8,7 +8,7 @@ import (
 
 type engineVerb struct {
 	cli.Output
-	Name string `arg:"" optional:"" complete:"engine" help:"Engine to switch to: ipvs or haproxy."`
+	Name string `arg:"" optional:"" complete:"engine" journal:"if-set" help:"Engine to switch to: ipvs or haproxy."`
 }
 
 // Run lists the engines. With a name, it switches to that engine, if it is usable and supports all policies,

@@ -20,15 +20,15 @@ type policyFlags struct {
 	Scheduler     string         `placeholder:"NAME" complete:"scheduler" help:"How to choose the server for a new connection: wlc, rr, wrr, lc, lblc, sh, ..."`
 	Persistence   *time.Duration `placeholder:"TIME" help:"Keep a client on the same server for this long (0 disables it)."`
 	Forwarding    string         `placeholder:"HOW" complete:"forwarding" help:"Forwarding method: dr, nat, tun or proxy."`
-	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," help:"Server weight, from 0 (no new connections) to 255."`
-	Only          []string       `sep:"none" placeholder:"NODES" complete:"node" help:"Balance across these servers only; use \"all\" to select every server again."`
+	Weight        map[string]int `placeholder:"NODE=N" mapsep:"," complete:"server" help:"Server weight, from 0 (no new connections) to 255."`
+	Only          []string       `sep:"none" placeholder:"NODES" complete:"server" help:"Balance across these servers only; use \"all\" to select every server again."`
 	Fallback      string         `placeholder:"WHO" complete:"fallback" help:"Where connections go when no server is healthy: manager, all or reject."`
 	OneServer     string         `placeholder:"ON" complete:"switch" help:"Send all connections to one server at a time, with the others on standby: on or off."`
 	ServerPort    uint16         `placeholder:"PORT" min:"1" help:"Port on the servers, if different from the virtual service's."`
 	ProxyProtocol string         `placeholder:"ON" complete:"switch" help:"Pass client addresses to the servers with the PROXY protocol: on or off."`
 
 	CheckLevel     string         `placeholder:"LEVEL" complete:"level" help:"Health check level: connect, protocol or certificate."`
-	CheckHost      string         `placeholder:"NAME" help:"Host name for health checks, or none."`
+	CheckHost      string         `placeholder:"NAME" complete:"site" help:"Host name for health checks, or none."`
 	CheckPath      string         `placeholder:"PATH" help:"Path for HTTP health checks."`
 	CheckStatus    string         `placeholder:"LIST" help:"HTTP status codes that count as success, such as 200,301-302."`
 	Interval       *time.Duration `placeholder:"TIME" help:"Time between health checks of a server."`

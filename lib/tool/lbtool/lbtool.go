@@ -16,6 +16,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-lb.
@@ -24,7 +25,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-lb",
 		Summary:  "manage load balancing",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"add": `iwx-lb add web
 				iwx-lb add mail --vip 192.0.2.25 --persistence 1h
@@ -64,27 +65,27 @@ type grammar struct {
 	Add       addVerb       `cmd:"" help:"Start balancing a service."`
 	Edit      editVerb      `cmd:"" help:"Change how a service is balanced."`
 	Delete    deleteVerb    `cmd:"" help:"Stop balancing a service."`
-	List      listVerb      `cmd:"" help:"List the policies."`
-	Show      showVerb      `cmd:"" help:"Show a policy in detail."`
-	Status    statusVerb    `cmd:"" help:"Show the state of each service and server."`
+	List      listVerb      `cmd:"" journal:"no" help:"List the policies."`
+	Show      showVerb      `cmd:"" journal:"no" help:"Show a policy in detail."`
+	Status    statusVerb    `cmd:"" journal:"no" help:"Show the state of each service and server."`
 	Drain     drainVerb     `cmd:"" help:"Stop sending new connections to a server."`
 	Undrain   undrainVerb   `cmd:"" help:"Resume sending connections to a server."`
 	Ban       banVerb       `cmd:"" help:"Block web and mail visitors on all servers."`
 	Unban     unbanVerb     `cmd:"" help:"Lift bans."`
-	Bans      bansVerb      `cmd:"" help:"List the bans."`
-	Probe     probeVerb     `cmd:"" help:"Check the services once, without changing anything."`
+	Bans      bansVerb      `cmd:"" journal:"no" help:"List the bans."`
+	Probe     probeVerb     `cmd:"" journal:"no" help:"Check the services once, without changing anything."`
 	VIP       vipVerbs      `cmd:"" name:"vip" help:"Manage the virtual IPs that clients connect to."`
 	Engine    engineVerb    `cmd:"" help:"List the engines, or switch to another one."`
-	Preflight preflightVerb `cmd:"" help:"Check whether this server can balance services."`
+	Preflight preflightVerb `cmd:"" journal:"no" help:"Check whether this server can balance services."`
 	Start     startVerb     `cmd:"" help:"Start balancing, now and at every boot."`
 	Stop      stopVerb      `cmd:"" help:"Stop balancing; the manager handles all connections itself."`
 	Restart   restartVerb   `cmd:"" help:"Restart the daemon."`
-	Diff      diffVerb      `cmd:"" help:"Show how the engine differs from the configuration."`
+	Diff      diffVerb      `cmd:"" journal:"no" help:"Show how the engine differs from the configuration."`
 	Apply     applyVerb     `cmd:"" help:"Apply the configuration to the engine."`
 	Daemon    daemonVerb    `cmd:"" help:"Run the health checks and configure the engine (for systemd)."`
 
 	External externalVerb `cmd:"" help:"Switch to or from an external balancer."`
-	Export   exportVerb   `cmd:"" help:"Print a configuration for an external balancer."`
+	Export   exportVerb   `cmd:"" journal:"no" help:"Print a configuration for an external balancer."`
 	Endpoint endpointVerb `cmd:"" help:"Serve the health endpoint for an external balancer (for systemd)."`
 }
 
@@ -122,7 +123,7 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	}
 	offer := func(value, help string) { list = append(list, cli.Candidate{Value: value, Help: help}) }
 	ability, _ := lb.AbilityOf(b.Setup.Engine)
-	if kind == "node" || kind == "probe" {
+	if kind == "probe" {
 		for _, s := range b.Servers {
 			help := "node"
 			if s.Manager {

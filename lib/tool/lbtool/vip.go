@@ -17,7 +17,7 @@ import (
 type vipVerbs struct {
 	Add    vipAddVerb    `cmd:"" help:"Add a virtual IP to the manager."`
 	Delete vipDeleteVerb `cmd:"" help:"Remove a virtual IP."`
-	List   vipListVerb   `cmd:"" help:"List the virtual IPs."`
+	List   vipListVerb   `cmd:"" journal:"no" help:"List the virtual IPs."`
 }
 
 type vipAddVerb struct {

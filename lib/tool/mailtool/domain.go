@@ -19,7 +19,7 @@ import (
 
 type domainVerbs struct {
 	Add    domainAddVerb    `cmd:"" help:"Add a mail domain, and create or print its DNS records."`
-	List   domainListVerb   `cmd:"" help:"List the domains."`
+	List   domainListVerb   `cmd:"" journal:"no" help:"List the domains."`
 	Delete domainDeleteVerb `cmd:"" help:"Delete a domain and its addresses."`
 }
 

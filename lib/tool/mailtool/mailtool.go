@@ -8,6 +8,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/mail"
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
+	"slices"
 )
 
 // Tool returns iwx-mail.
@@ -16,7 +19,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-mail",
 		Summary:  "mailboxes",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"domain add": `iwx-mail domain add example.org
 				iwx-mail domain add shop.example --send-only`,
@@ -55,8 +58,8 @@ type grammar struct {
 	Domain          domainVerbs         `cmd:"" help:"Manage mail domains."`
 	Add             addVerb             `cmd:"" help:"Create one or more accounts."`
 	Alias           aliasVerbs          `cmd:"" help:"Manage aliases, which redirect mail to other addresses."`
-	List            listVerb            `cmd:"" help:"List accounts and aliases."`
-	Show            showVerb            `cmd:"" help:"Show an address and its mail client settings."`
+	List            listVerb            `cmd:"" journal:"no" help:"List accounts and aliases."`
+	Show            showVerb            `cmd:"" journal:"no" help:"Show an address and its mail client settings."`
 	Edit            editVerb            `cmd:"" help:"Change an account's limits, forwarding, senders and spam folder."`
 	Rename          renameVerb          `cmd:"" help:"Rename an account; the old address becomes an alias."`
 	Password        passwdVerb          `cmd:"" help:"Change an account's password."`
@@ -69,12 +72,12 @@ type grammar struct {
 	Autoconfig      autoconfigVerb      `cmd:"" help:"Publish mail client settings on a domain's website."`
 	PasswordService passwordServiceVerb `cmd:"" help:"Handle password changes from webmail (run by systemd)."`
 	SmartHost       smartHostVerbs      `cmd:"" help:"Manage the server through which outgoing mail is sent."`
-	Check           checkVerb           `cmd:"" help:"Check a domain's DNS records, and send test messages through all servers."`
-	Log             logVerb             `cmd:"" help:"Show what happened to recent messages."`
-	Queue           queueVerb           `cmd:"" help:"List deferred and held messages, with the reason."`
+	Check           checkVerb           `cmd:"" journal:"no" help:"Check a domain's DNS records, and send test messages through all servers."`
+	Log             logVerb             `cmd:"" journal:"no" help:"Show what happened to recent messages."`
+	Queue           queueVerb           `cmd:"" journal:"no" help:"List deferred and held messages, with the reason."`
 	Release         releaseVerb         `cmd:"" help:"Deliver an account's or a site's queued mail now."`
 	Discard         discardVerb         `cmd:"" help:"Delete an account's or a site's queued mail."`
-	Failures        failuresVerb        `cmd:"" help:"List recent failed logins and blocked clients."`
+	Failures        failuresVerb        `cmd:"" journal:"no" help:"List recent failed logins and blocked clients."`
 	Unblock         unblockVerb         `cmd:"" help:"Clear the failed logins for an account or a client."`
 
 	// This is the former name of password.
@@ -147,7 +150,16 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 			list = append(list, cli.Candidate{Value: domain})
 		}
 	}
-	if kind == "domain" {
+	if kind == "sender" {
+		for _, owner := range c.Args {
+			l := m.directory.Lists[owner]
+			if a := lists.Find(m.directory.Addresses, func(a mail.Address) bool { return a.Name == owner }); a != nil {
+				l = a.Lists
+			}
+			list = append(list, view.Offer(slices.Concat(l.Allow, l.Block))...)
+		}
+	}
+	if kind != "owner" && kind != "address" && kind != "account" && kind != "alias" {
 		return list
 	}
 	for i := range m.directory.Addresses {

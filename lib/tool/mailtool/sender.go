@@ -18,20 +18,23 @@ type senderVerbs struct {
 	Allow  senderAllowVerb  `cmd:"" help:"Never treat mail from these senders as spam, unless it is forged."`
 	Block  senderBlockVerb  `cmd:"" help:"Always treat mail from these senders as spam."`
 	Delete senderDeleteVerb `cmd:"" help:"Remove senders from the lists."`
-	List   senderListVerb   `cmd:"" help:"List the allowed and blocked senders."`
+	List   senderListVerb   `cmd:"" journal:"no" help:"List the allowed and blocked senders."`
 }
 
 // senderArguments name the lists of an account or a domain, and some senders.
 type senderArguments struct {
 	From    string   `placeholder:"FILE" complete:"file" help:"Read the senders from a file, one per line (- for standard input)."`
 	Owner   string   `arg:"" name:"account-or-domain" complete:"owner" help:"Whose lists to change."`
-	Senders []string `arg:"" optional:"" name:"sender" help:"Addresses, domains or IP addresses."`
+	Senders []string `arg:"" optional:"" name:"sender" complete:"sender" help:"Addresses, domains or IP addresses."`
 }
 
 type (
 	senderAllowVerb  struct{ senderArguments }
 	senderBlockVerb  struct{ senderArguments }
-	senderDeleteVerb struct{ senderArguments }
+	senderDeleteVerb struct {
+		cli.Yes
+		senderArguments
+	}
 )
 
 // Run moves senders to the allow list.

@@ -16,7 +16,7 @@ import (
 
 type smartHostVerbs struct {
 	Set    smartHostSetVerb    `cmd:"" help:"Send all outgoing mail through another server."`
-	Show   smartHostShowVerb   `cmd:"" help:"Show the smart host, and test the login."`
+	Show   smartHostShowVerb   `cmd:"" journal:"no" help:"Show the smart host, and test the login."`
 	Delete smartHostDeleteVerb `cmd:"" help:"Deliver outgoing mail directly again."`
 }
 
@@ -109,7 +109,9 @@ func (v *smartHostShowVerb) Run(c *cli.Context, m *mailboxes) error {
 	return cmp.Or(err, fault.WithCode(mailcheck.TrySmartHost(c, h), fault.Unhealthy))
 }
 
-type smartHostDeleteVerb struct{}
+type smartHostDeleteVerb struct {
+	cli.Yes
+}
 
 // Run removes the smart host, if there is one.
 func (*smartHostDeleteVerb) Run(c *cli.Context, m *mailboxes) error {

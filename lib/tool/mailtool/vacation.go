@@ -10,6 +10,7 @@ import (
 )
 
 type vacationVerb struct {
+	cli.Yes
 	End     bool   `name:"delete" aliases:"end" help:"Turn off the vacation reply."`
 	Address string `arg:"" complete:"account" help:"The account."`
 }

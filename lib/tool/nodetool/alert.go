@@ -23,10 +23,10 @@ import (
 )
 
 type alertVerbs struct {
-	List alertListVerb `cmd:"" help:"List current problems and when they were reported."`
+	List alertListVerb `cmd:"" journal:"no" help:"List current problems and when they were reported."`
 	Test alertTestVerb `cmd:"" help:"Send a test alert."`
 
-	Failed alertFailedVerb `cmd:"" hidden:"" help:"Report a failed unit (for systemd)."`
+	Failed alertFailedVerb `cmd:"" journal:"no" hidden:"" help:"Report a failed unit (for systemd)."`
 }
 
 type alertListVerb struct{ cli.Output }

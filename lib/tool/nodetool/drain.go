@@ -8,7 +8,7 @@ import (
 )
 
 type drainVerb struct {
-	Name string `arg:"" complete:"node" help:"Node name, list or pattern."`
+	Name string `arg:"" complete:"server" help:"Node name, list or pattern."`
 	cli.Except
 	Wait    bool          `help:"Wait until all connections have closed."`
 	Timeout time.Duration `name:"wait-timeout" aliases:"timeout" placeholder:"TIME" help:"Maximum time to wait; the node stays drained. Implies --wait."`
@@ -33,7 +33,7 @@ func (v *drainVerb) Run(c *cli.Context, b *client.Balancing) error {
 }
 
 type undrainVerb struct {
-	Name string `arg:"" complete:"node" help:"Node name, list or pattern."`
+	Name string `arg:"" complete:"server" help:"Node name, list or pattern."`
 	cli.Except
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 type execVerb struct {
-	Node []string `short:"n" sep:"none" placeholder:"NODES" complete:"node" help:"Run only on these servers, such as web1,web2 or 'web*' (default: the manager and all nodes)."`
+	Node []string `short:"n" sep:"none" placeholder:"NODES" complete:"server" help:"Run only on these servers, such as web1,web2 or 'web*' (default: the manager and all nodes)."`
 	cli.Except
 	Group    bool           `short:"b" xor:"format" help:"Wait for all servers, and print identical outputs once."`
 	NoPrefix bool           `short:"N" xor:"format" help:"Do not print the server's name in front of each line."`
@@ -27,7 +27,7 @@ type execVerb struct {
 	User     string         `placeholder:"USER" complete:"user" help:"Run as this user instead of root."`
 	Timeout  *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
 	Stdin    string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input (default: your own, unless it is a terminal)."`
-	Env      []string       `sep:"none" placeholder:"KEY=VALUE" help:"Set an environment variable. May be repeated."`
+	Env      []string       `sep:"none" placeholder:"KEY=VALUE" secret:"" help:"Set an environment variable. May be repeated."`
 	Cwd      string         `placeholder:"DIR" complete:"dir" help:"Working directory (default: /)."`
 	Command  cli.Argv       `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or one quoted line for the shell."`
 }

@@ -11,6 +11,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/balancer/client"
 	"iwx/lib/sys/fault"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-node.
@@ -19,7 +20,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-node",
 		Summary:  "manage the nodes of the cluster",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"add": `iwx-node add web1 --ssh root@192.0.2.11 --standby
 				iwx-node add web2
@@ -48,11 +49,11 @@ func Tool() cli.Tool {
 type grammar struct {
 	Add     addVerb     `cmd:"" help:"Add a server over SSH, or print a token that lets it join."`
 	Token   tokenVerbs  `cmd:"" help:"Manage join tokens."`
-	List    listVerb    `cmd:"" help:"List the nodes."`
-	Show    showVerb    `cmd:"" help:"Show a node in detail."`
-	Status  statusVerb  `cmd:"" help:"Show the state of the nodes."`
+	List    listVerb    `cmd:"" journal:"no" help:"List the nodes."`
+	Show    showVerb    `cmd:"" journal:"no" help:"Show a node in detail."`
+	Status  statusVerb  `cmd:"" journal:"no" help:"Show the state of the nodes."`
 	Exec    execVerb    `cmd:"" help:"Run a command on all servers now, outside the queue."`
-	History historyVerb `cmd:"" help:"List the commands that exec has run."`
+	History historyVerb `cmd:"" journal:"no" help:"List the commands that exec has run."`
 	Drain   drainVerb   `cmd:"" help:"Stop sending new connections to a node."`
 	Undrain undrainVerb `cmd:"" help:"Resume sending connections to a node."`
 	Reboot  rebootVerb  `cmd:"" help:"Reboot servers one at a time, while the others serve."`
@@ -89,21 +90,13 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 		return nil
 	}
 	var list []cli.Candidate
-	switch {
-	case kind == "token" && server.IsManager():
+	if kind == "token" && server.IsManager() {
 		tokens, _ := server.Store.Tokens(c) // without them, there is nothing to complete
 		for _, k := range tokens {
 			if k.State(c.Now()) == cluster.TokenOpen {
 				list = append(list, cli.Candidate{Value: k.ID, Help: "for " + k.Name})
 			}
 		}
-	case kind == "node" && server.IsManager():
-		members, _ := server.Store.Members(c)
-		for _, n := range members {
-			list = append(list, cli.Candidate{Value: n.Name, Help: n.QueueState()})
-		}
-	case kind == "node":
-		list = append(list, cli.Candidate{Value: server.Identity.Name, Help: "this server"})
 	}
 	return list
 }

@@ -13,7 +13,7 @@ import (
 )
 
 type tokenVerbs struct {
-	List   tokenListVerb   `cmd:"" help:"List the tokens."`
+	List   tokenListVerb   `cmd:"" journal:"no" help:"List the tokens."`
 	Revoke tokenRevokeVerb `cmd:"" help:"Revoke a token."`
 }
 
@@ -60,6 +60,7 @@ func (v *tokenListVerb) Run(c *cli.Context) error {
 }
 
 type tokenRevokeVerb struct {
+	cli.Yes
 	Token string `arg:"" complete:"token" help:"Token ID, or the name of its node."`
 }
 

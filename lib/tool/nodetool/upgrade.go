@@ -9,7 +9,7 @@ import (
 )
 
 type upgradeVerb struct {
-	Names      []string      `arg:"" name:"name" optional:"" complete:"node" help:"Server names or patterns (nodes or the manager)."`
+	Names      []string      `arg:"" name:"name" optional:"" complete:"server" help:"Server names or patterns (nodes or the manager)."`
 	All        bool          `xor:"mode" help:"Upgrade all servers; the standby becomes the manager."`
 	KeepConfig bool          `help:"Keep edited configuration files instead of stopping when dpkg asks about one."`
 	Timeout    time.Duration `default:"30m" placeholder:"TIME" help:"How long to wait for each step."`

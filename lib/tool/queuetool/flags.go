@@ -80,7 +80,7 @@ func parseRolling(text string, nodes int) (uint16, error) {
 type commandFlags struct {
 	Stdin     string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to forward standard input."`
 	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
-	Env       []string       `sep:"none" placeholder:"KEY=VALUE" help:"Set an environment variable. May be repeated."`
+	Env       []string       `sep:"none" placeholder:"KEY=VALUE" secret:"" help:"Set an environment variable. May be repeated."`
 	Cwd       string         `placeholder:"DIR" complete:"dir" help:"Working directory (default on the nodes: /)."`
 	Rerun     bool           `help:"Retry automatically if a crash leaves the outcome unknown."`
 	Sensitive bool           `help:"Never display the command, and erase it once all nodes have run it."`

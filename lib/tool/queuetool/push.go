@@ -27,7 +27,7 @@ type pushVerb struct {
 	Check     string         `placeholder:"COMMAND" help:"Shell command to run after writing; if it fails, all old files are restored."`
 	Reload    string         `placeholder:"COMMAND" help:"Shell command to run once all files are in place."`
 	IfChanged bool           `name:"if-changed" help:"Skip --reload on servers where nothing has changed."`
-	Diff      bool           `help:"Only show what would change on each node."`
+	Diff      bool           `journal:"no" help:"Only show what would change on each node."`
 	DryRun    bool           `help:"Same as --diff."`
 	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit for --check and --reload, or 0 for none (default: queue.timeout in iwx.toml(5))."`
 	JSON      bool           `name:"json" xor:"stdout" help:"Print the entry number as JSON."`

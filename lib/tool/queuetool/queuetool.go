@@ -11,9 +11,9 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
-	"iwx/lib/nodestatus"
 	"iwx/lib/queue"
 	"iwx/lib/state"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-queue.
@@ -22,7 +22,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-queue",
 		Summary:  "run commands on all servers of the cluster",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"run": `iwx-queue run --baseline -- apt-get -y install php-gd
 				iwx-queue run --wait -- a2enmod rewrite`,
@@ -55,7 +55,7 @@ func Tool() cli.Tool {
 			"resume": `iwx-queue resume --all`,
 			"cancel": `iwx-queue cancel 42 --reason "wrong package"`,
 			"wait": `iwx-queue wait
-				iwx-queue wait 42 --timeout 5m`,
+				iwx-queue wait 42 --wait-timeout 5m`,
 			"log": `iwx-queue log -n 10 --follow
 				iwx-queue log -n 0 --json`,
 			"recover": `iwx-queue recover --dry-run
@@ -70,10 +70,10 @@ type grammar struct {
 	Run     runVerb     `cmd:"" help:"Run a command here and, if it succeeds, queue it for the nodes."`
 	Add     addVerb     `cmd:"" help:"Queue a command for the nodes."`
 	Push    pushVerb    `cmd:"" help:"Copy files and directories to the nodes, as one change."`
-	List    listVerb    `cmd:"" help:"List the entries in the queue."`
-	Show    showVerb    `cmd:"" help:"Show an entry in detail."`
-	Status  statusVerb  `cmd:"" help:"Show the state of the nodes' queues."`
-	History historyVerb `cmd:"" help:"List attempts, newest first."`
+	List    listVerb    `cmd:"" journal:"no" help:"List the entries in the queue."`
+	Show    showVerb    `cmd:"" journal:"no" help:"Show an entry in detail."`
+	Status  statusVerb  `cmd:"" journal:"no" help:"Show the state of the nodes' queues."`
+	History historyVerb `cmd:"" journal:"no" help:"List attempts, newest first."`
 	Retry   retryVerb   `cmd:"" help:"Retry a failed entry now."`
 	Stop    stopVerb    `cmd:"" help:"Stop a running command."`
 	Skip    skipVerb    `cmd:"" help:"Skip an entry on a node."`
@@ -82,12 +82,12 @@ type grammar struct {
 	Resume  resumeVerb  `cmd:"" help:"Resume the queue on paused nodes."`
 	Release releaseVerb `cmd:"" help:"Queue a held command for the nodes."`
 	Cancel  cancelVerb  `cmd:"" help:"Cancel an entry on all nodes that have not run it."`
-	Wait    waitVerb    `cmd:"" help:"Wait until the nodes have finished an entry."`
-	Log     logVerb     `cmd:"" help:"Print the queue's log records."`
+	Wait    waitVerb    `cmd:"" journal:"no" help:"Wait until the nodes have finished an entry."`
+	Log     logVerb     `cmd:"" journal:"no" help:"Print the queue's log records."`
 	Recover recoverVerb `cmd:"" help:"Recover lost entries from the nodes after a restore."`
 	Accept  acceptVerb  `cmd:"" help:"Discard lost entries after a restore."`
-	Install installVerb `cmd:"" hidden:"" help:"Install a pushed file on a node (internal)."`
-	Unpack  unpackVerb  `cmd:"" hidden:"" help:"Install the files of a push on a node (internal)."`
+	Install installVerb `cmd:"" journal:"no" hidden:"" help:"Install a pushed file on a node (internal)."`
+	Unpack  unpackVerb  `cmd:"" journal:"no" hidden:"" help:"Install the files of a push on a node (internal)."`
 }
 
 // ProvideServer opens this server, the manager, for verbs that take it, see cli.Tool.
@@ -128,16 +128,6 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 			return nil
 		})
 		slices.Reverse(list[first:])
-	}
-	if kind == "node" {
-		nodes, _, _ := nodestatus.Nodes(c, server)
-		for i := range nodes {
-			help := nodes[i].QueueState()
-			if b := nodes[i].Status.Blocked; b != nil {
-				help += fmt.Sprintf(" at %d", b.Seq)
-			}
-			list = append(list, cli.Candidate{Value: nodes[i].Name, Help: help})
-		}
 	}
 	return list
 }

@@ -17,10 +17,10 @@ import (
 )
 
 type configVerbs struct {
-	Get   configGetVerb   `cmd:"" help:"Print the value of a setting."`
+	Get   configGetVerb   `cmd:"" journal:"no" help:"Print the value of a setting."`
 	Set   configSetVerb   `cmd:"" help:"Change settings and apply them."`
 	Unset configUnsetVerb `cmd:"" help:"Reset settings to their defaults."`
-	List  configListVerb  `cmd:"" help:"List the settings."`
+	List  configListVerb  `cmd:"" journal:"no" help:"List the settings."`
 }
 
 type configGetVerb struct {
@@ -70,6 +70,23 @@ func (v *configSetVerb) Run(c *cli.Context) error {
 		return fault.Hint(fault.New(fault.Usage, "%s: missing value", *unfinished), "iwx-cluster-setup config set %s=VALUE", *unfinished)
 	}
 	return configure(c, changes, v.DryRun)
+}
+
+// Secrets returns what logs must not show. Any free text may hold a password, so only numbers, durations and choices
+// are public. An unknown key may be part of a value that was not quoted.
+func (v *configSetVerb) Secrets() (secrets []string) {
+	changes, unfinished := parseSettings(v.Settings)
+	if unfinished != nil {
+		secrets = append(secrets, *unfinished)
+	}
+	for _, change := range changes {
+		if k, err := conf.Find(change.Key); err != nil {
+			secrets = append(secrets, change.Key, *change.Value)
+		} else if k.Type != "integer" && k.Type != "duration" && k.Choices() == nil {
+			secrets = append(secrets, *change.Value)
+		}
+	}
+	return secrets
 }
 
 // parseSettings reads the arguments of config set. unfinished is a last key without a value.

@@ -13,7 +13,7 @@ import (
 
 type preflightVerb struct {
 	cli.Output
-	Role     string `placeholder:"ROLE" help:"Role to check for: manager or node (default: manager with --quorum-ip, otherwise the current role, or node)."`
+	Role     string `placeholder:"ROLE" complete:"role" help:"Role to check for: manager or node (default: manager with --quorum-ip, otherwise the current role, or node)."`
 	QuorumIP ip     `name:"quorum-ip" placeholder:"IP" complete:"address" help:"For a manager: the address at which nodes will reach it."`
 	Manager  string `placeholder:"ADDR" help:"For a node: also test the connection to the manager at this IP[:PORT]."`
 	Address  ip     `placeholder:"IP" complete:"address" help:"With --root: the server's own address."`

@@ -7,10 +7,10 @@ import (
 	"net/netip"
 
 	"iwx/lib/cli"
-	"iwx/lib/cluster/prereq"
 	"iwx/lib/ops/setup/feature"
 	"iwx/lib/sys/host"
 	"iwx/lib/tool/standbytool"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-cluster-setup.
@@ -19,7 +19,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-cluster-setup",
 		Summary:  "set up this server as the manager or a node of a cluster",
 		Grammar:  func() any { return new(grammar) },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"manager": `iwx-cluster-setup manager --quorum-ip 192.0.2.10
 				iwx-cluster-setup manager --quorum-ip 192.0.2.10 --name web > recovery.key`,
@@ -51,8 +51,8 @@ func Tool() cli.Tool {
 type grammar struct {
 	Manager   managerVerb   `cmd:"" help:"Create a new cluster with this server as its manager."`
 	Node      nodeVerb      `cmd:"" help:"Join a cluster as a node, using a token from the manager."`
-	Preflight preflightVerb `cmd:"" help:"Check whether this server meets the requirements."`
-	Status    statusVerb    `cmd:"" help:"Show this server's role and any problems."`
+	Preflight preflightVerb `cmd:"" journal:"no" help:"Check whether this server meets the requirements."`
+	Status    statusVerb    `cmd:"" journal:"no" help:"Show this server's role and any problems."`
 	Enable    enableVerb    `cmd:"" help:"Install and set up features, such as web or mail, on all servers."`
 	Install   installVerb   `cmd:"" help:"Install and set up programs on this server only."`
 	Config    configVerbs   `cmd:"" help:"Show and change the settings in iwx.toml."`
@@ -85,10 +85,8 @@ func complete(c *cli.Context, kind string) []cli.Candidate {
 		for _, name := range feature.Programs() {
 			list = append(list, cli.Candidate{Value: name})
 		}
-	case "check":
-		for _, name := range prereq.Names() {
-			list = append(list, cli.Candidate{Value: name})
-		}
+	case "role":
+		return view.Offer([]string{"manager", "node"})
 	case "address":
 		facts, err := host.Read("")
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 type cacheVerbs struct {
-	Status cacheStatusVerb `cmd:"" help:"Show a site's hit rate, and why requests miss the cache."`
+	Status cacheStatusVerb `cmd:"" journal:"no" help:"Show a site's hit rate, and why requests miss the cache."`
 	Purge  cachePurgeVerb  `cmd:"" help:"Empty a site's page cache on all servers, without restarting its PHP."`
 }
 

@@ -17,9 +17,9 @@ import (
 )
 
 type cronVerbs struct {
-	List   cronListVerb   `cmd:"" help:"List cron jobs, with the time and server of their next run."`
+	List   cronListVerb   `cmd:"" journal:"no" help:"List cron jobs, with the time and server of their next run."`
 	Set    cronSetVerb    `cmd:"" help:"Replace a site's crontab."`
-	Show   cronShowVerb   `cmd:"" help:"Print a site's crontab."`
+	Show   cronShowVerb   `cmd:"" journal:"no" help:"Print a site's crontab."`
 	Delete cronDeleteVerb `cmd:"" help:"Delete a site's crontab."`
 }
 
@@ -140,6 +140,7 @@ func (v *cronShowVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type cronDeleteVerb struct {
+	cli.Yes
 	await.Flags
 	Domain string `arg:"" complete:"site" help:"The site's domain name."`
 }

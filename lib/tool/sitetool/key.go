@@ -20,7 +20,7 @@ import (
 
 type keyVerbs struct {
 	Add    keyAddVerb    `cmd:"" help:"Add SSH keys to a site."`
-	List   keyListVerb   `cmd:"" help:"List a site's SSH keys."`
+	List   keyListVerb   `cmd:"" journal:"no" help:"List a site's SSH keys."`
 	Delete keyDeleteVerb `cmd:"" help:"Delete a site's SSH keys."`
 }
 
@@ -174,6 +174,7 @@ func (v *keyListVerb) Run(c *cli.Context, server *local.Server) error {
 }
 
 type keyDeleteVerb struct {
+	cli.Yes
 	await.Flags
 	Domain string   `arg:"" complete:"site" help:"The site's domain name."`
 	Key    []string `arg:"" complete:"key" help:"Keys to delete, by fingerprint or comment."`

@@ -12,8 +12,9 @@ import (
 )
 
 type runVerb struct {
-	Domain  string   `arg:"" complete:"site" help:"The site's domain name."`
-	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments."`
+	Sensitive bool     `help:"Keep the command's arguments out of the journal."`
+	Domain    string   `arg:"" complete:"site" help:"The site's domain name."`
+	Command   cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments."`
 }
 
 // Run runs the command on this server, and exits with its exit code.

@@ -8,6 +8,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
+	"iwx/lib/site/phpfpm"
 	"iwx/lib/site/vhost"
 	"iwx/lib/tool/backuptool"
 	"iwx/lib/tool/databasetool"
@@ -21,7 +22,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-site",
 		Summary:  "create and manage web sites",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Completer(complete),
 		Examples: map[string]string{
 			"add": `iwx-site add example.org --alias www.example.org
 				iwx-site add example.net --tls auto --wait
@@ -92,8 +93,8 @@ func Tool() cli.Tool {
 
 type grammar struct {
 	Add      addVerb       `cmd:"" help:"Create one or more sites."`
-	List     listVerb      `cmd:"" help:"List the sites."`
-	Show     showVerb      `cmd:"" help:"Show a site and its state on each node."`
+	List     listVerb      `cmd:"" journal:"no" help:"List the sites."`
+	Show     showVerb      `cmd:"" journal:"no" help:"Show a site and its state on each node."`
 	Edit     editVerb      `cmd:"" help:"Change a site's settings."`
 	Suspend  suspendVerb   `cmd:"" help:"Suspend a site: show a notice instead, and lock its user out."`
 	Resume   resumeVerb    `cmd:"" help:"Resume a suspended site."`
@@ -102,7 +103,7 @@ type grammar struct {
 	Cache    cacheVerbs    `cmd:"" help:"Inspect or empty a site's page cache."`
 	Run      runVerb       `cmd:"" help:"Run a command as a site, with its PHP version, settings and limits."`
 	Delete   deleteVerb    `cmd:"" help:"Delete sites."`
-	Check    checkVerb     `cmd:"" help:"Check the sites on every server for differences."`
+	Check    checkVerb     `cmd:"" journal:"no" help:"Check the sites on every server for differences."`
 	Sync     syncVerb      `cmd:"" help:"Repair sites that differ from the manager's records."`
 	Renew    renewVerb     `cmd:"" help:"Renew certificates that are due."`
 	Import   importVerb    `cmd:"" help:"Import existing virtual hosts, or accounts from archives."`
@@ -111,16 +112,16 @@ type grammar struct {
 	Rename   renameVerb    `cmd:"" help:"Change a site's domain name."`
 	Key      keyVerbs      `cmd:"" help:"Manage a site's SSH keys for SFTP."`
 	Password passwordVerb  `cmd:"" help:"Set or delete a site's SFTP password."`
-	Log      logVerb       `cmd:"" help:"Print a site's requests and errors from all servers."`
-	Top      topVerb       `cmd:"" help:"List the busiest sites, or the visitors that cost one site most."`
-	Traffic  trafficVerb   `cmd:"" help:"List requests and bytes sent per site, across all servers."`
+	Log      logVerb       `cmd:"" journal:"no" help:"Print a site's requests and errors from all servers."`
+	Top      topVerb       `cmd:"" journal:"no" help:"List the busiest sites, or the visitors that cost one site most."`
+	Traffic  trafficVerb   `cmd:"" journal:"no" help:"List requests and bytes sent per site, across all servers."`
 	Template templateVerbs `cmd:"" help:"Manage virtual host templates."`
 	Cron     cronVerbs     `cmd:"" help:"Manage sites' cron jobs."`
-	Apply    applyVerb     `cmd:"" hidden:"" help:"Apply a site change on a node (internal)."`
+	Apply    applyVerb     `cmd:"" journal:"no" hidden:"" help:"Apply a site change on a node (internal)."`
 
 	// These are former names of the verbs of iwx-database, iwx-backup and iwx-dns.
 	Database databasetool.FormerVerbs `cmd:"" hidden:"" help:"Manage the databases and database users of a site's user."`
-	Backups  backuptool.List          `cmd:"" hidden:"" help:"List the snapshots that contain a site."`
+	Backups  backuptool.List          `cmd:"" journal:"no" hidden:"" help:"List the snapshots that contain a site."`
 	Recover  backuptool.Restore       `cmd:"" hidden:"" help:"Restore sites, databases or mail from a snapshot."`
 	Snapshot backuptool.Snapshot      `cmd:"" hidden:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
 	Verify   backuptool.Verify        `cmd:"" hidden:"" help:"Check that the snapshots can be restored, and repair damage."`
@@ -144,14 +145,9 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 	}
 	add := func(value, help string) { list = append(list, cli.Candidate{Value: value, Help: help}) }
 	switch kind {
-	case "site":
-		return view.CompleteSites(c, kind)
-	case "user":
-		sites, _ := server.Store.Sites(c)
-		for i := range sites {
-			if !sites[i].Additional {
-				add(sites[i].User, sites[i].Domain)
-			}
+	case "php":
+		for _, php := range phpfpm.Find(server.Root) {
+			add(php.Version, "")
 		}
 	case "key":
 		sites, _ := server.Store.Sites(c)
@@ -174,8 +170,6 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 				add(f.Names[0], f.Root)
 			}
 		}
-	case "zone":
-		return dnsverbs.Complete(c)
 	case "template": // of the web server that serves the sites
 		templates, _ := vhost.Templates(server.Root)
 		syntax := render.Syntax(server)
@@ -183,12 +177,6 @@ func complete(c *cli.Context, kind string) (list []cli.Candidate) {
 			if t := &templates[i]; syntax == "" || t.Syntax == syntax {
 				add(t.Name, templateOrigin(t))
 			}
-		}
-	case "server":
-		add(server.Identity.Name, "the manager")
-		nodes, _ := server.Store.Statuses(c)
-		for i := range nodes {
-			add(nodes[i].Name, nodes[i].QueueState())
 		}
 	}
 	return list

@@ -20,9 +20,9 @@ import (
 )
 
 type templateVerbs struct {
-	List  templateListVerb  `cmd:"" help:"List the virtual host templates."`
-	Show  templateShowVerb  `cmd:"" help:"Print a template, or render it for a site."`
-	Check templateCheckVerb `cmd:"" help:"Test templates with the web server."`
+	List  templateListVerb  `cmd:"" journal:"no" help:"List the virtual host templates."`
+	Show  templateShowVerb  `cmd:"" journal:"no" help:"Print a template, or render it for a site."`
+	Check templateCheckVerb `cmd:"" journal:"no" help:"Test templates with the web server."`
 	Apply templateApplyVerb `cmd:"" help:"Regenerate the virtual hosts of all sites that use a template."`
 }
 

@@ -3,8 +3,7 @@ package standbytool
 
 import (
 	"iwx/lib/cli"
-	"iwx/lib/cluster/prereq"
-	"iwx/lib/sys/lists"
+	"iwx/lib/tool/view"
 )
 
 // Tool returns iwx-standby.
@@ -13,7 +12,7 @@ func Tool() cli.Tool {
 		Name:     "iwx-standby",
 		Summary:  "replace the manager with its standby, by hand or automatically",
 		Grammar:  func() any { return &grammar{} },
-		Complete: complete,
+		Complete: view.Complete,
 		Examples: map[string]string{
 			"promote": `iwx-standby promote --dry-run
 				iwx-standby promote
@@ -28,14 +27,9 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Status   statusVerb  `cmd:"" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
+	Status   statusVerb  `cmd:"" journal:"no" help:"Show whether the standby could take over. To choose one, use iwx-node edit NAME --standby."`
 	Promote  Promote     `cmd:"" help:"On the standby: become the manager. A working manager hands over; a lost one is fenced."`
 	Rejoin   Rejoin      `cmd:"" help:"On the old manager: become the standby, and merge the mail and files that only it has."`
 	Rebuild  rebuildVerb `cmd:"" help:"On the standby: replace the database replica with a new copy."`
 	Failover Failover    `cmd:"" help:"Arm, pause or test automatic failover."`
-}
-
-// complete offers the checks that rejoin can ignore.
-func complete(*cli.Context, string) []cli.Candidate {
-	return lists.Map(prereq.Names(), func(name string) cli.Candidate { return cli.Candidate{Value: name} })
 }

@@ -81,11 +81,11 @@ func (b *Balancing) Ban(ctx context.Context, networks []netip.Prefix, lasts time
 }
 
 // AwaitBans waits until the servers have applied the present bans. It fails with exit code 3 if one cannot.
-func (b *Balancing) AwaitBans(ctx context.Context) error {
+func (b *Balancing) AwaitBans(ctx context.Context, limit time.Duration) error {
 	if !b.QueueDaemon().Runs() {
 		return fault.Hint(fault.New(fault.Unhealthy, "iwx-queued is not running, so the change is not in effect yet"), "systemctl start iwx-queued")
 	}
-	err := b.awaitItems(ctx, time.Minute, func(kind, name string) bool {
+	err := b.awaitItems(ctx, limit, func(kind, name string) bool {
 		return kind == firewall.Kind && name == firewall.BansItem || kind == realip.Kind && name == realip.Bans
 	})
 	if err != nil {

@@ -15,8 +15,8 @@ type Options struct {
 	TLSCert             string   `name:"tls-cert" placeholder:"FILE" complete:"file" help:"Certificate and its chain, in PEM format."`
 	TLSKey              string   `name:"tls-key" placeholder:"FILE" complete:"file" help:"Private key for the certificate, in PEM format."`
 	Htaccess            string   `enum:"limited,own,full," default:"" placeholder:"SCOPE" help:"How to handle .htaccess: limited, own (the site gets its own Apache, and every rule works), or full (breaks the isolation between all sites). New sites default to site.htaccess in iwx.toml(5)."`
-	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have. Use none to disable PHP."`
-	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" help:"Set a PHP option that the user cannot override; an empty value restores the default. May be repeated."`
+	PHP                 string   `name:"php" bare:"default" placeholder:"VERSION" complete:"php" help:"Enable PHP-FPM, optionally with a version such as 8.4; without one, use the newest that all servers have. Use none to disable PHP."`
+	PHPSet              []string `name:"php-set" sep:"none" placeholder:"NAME=VALUE" secret:"" help:"Set a PHP option that the user cannot override; an empty value restores the default. May be repeated."`
 	Quota               string   `placeholder:"SIZE" help:"Disk quota on the shared storage, such as 5G, or \"none\"."`
 	MailHourly          string   `placeholder:"N" help:"Maximum mail recipients per hour, \"none\" for no limit, or \"default\" for mail.site_hourly in iwx.toml(5)."`
 	Docroot             string   `placeholder:"DIR" help:"Directory to serve, relative to the site's directory, such as public_html/public."`
@@ -89,7 +89,7 @@ type Settings struct {
 // Edit is a change of a site. An empty value changes nothing.
 type Edit struct {
 	Alias    []string `sep:"none" placeholder:"DOMAIN" help:"Add an alias. May be repeated."`
-	NoAlias  []string `sep:"none" placeholder:"DOMAIN" help:"Remove an alias. May be repeated."`
+	NoAlias  []string `sep:"none" placeholder:"DOMAIN" complete:"site-alias" help:"Remove an alias. May be repeated."`
 	Template string   `placeholder:"NAME" complete:"template" help:"Virtual host template."`
 	Options
 	NoTLS               bool     `name:"no-tls" hidden:"" help:"Remove the certificate."`
@@ -98,7 +98,7 @@ type Edit struct {
 	Close               []string `sep:"none" placeholder:"PATTERN" help:"Deny requests for paths that match this regular expression. May be repeated."`
 	NoClose             []string `sep:"none" placeholder:"PATTERN" help:"Stop denying paths that match this pattern. May be repeated."`
 	AppDir              []string `placeholder:"DIR,..." help:"Directories that belong to the site in an export, clone or rollback, or \"auto\" to detect them."`
-	AppDatabase         []string `placeholder:"NAME,..." help:"Databases of its user that belong to the site, \"none\", or \"auto\" to detect them."`
+	AppDatabase         []string `placeholder:"NAME,..." complete:"database" help:"Databases of its user that belong to the site, \"none\", or \"auto\" to detect them."`
 	NewDatabasePassword bool     `help:"Change the database password, close the database user's connections, and rewrite the login files."`
 	Localhost           bool     `xor:"localhost" help:"Make the database host localhost lead to the cluster's database server, as it does for new sites."`
 	NoLocalhost         bool     `xor:"localhost" help:"Make localhost lead to PHP's default socket on each server."`

@@ -1,0 +1,136 @@
+package tool_test
+
+import (
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+
+	"iwx/lib/cli"
+	"iwx/testscripts/harness"
+)
+
+// The tests in this file enforce CONVENTIONS in iwx(7) for every verb of every tool.
+
+func eachVerb(t *testing.T, visit func(tool string, verb *kong.Node)) {
+	for tool, parser := range parsers(t) {
+		for _, verb := range parser.Model.Leaves(false) {
+			visit(tool, verb)
+		}
+	}
+}
+
+func flagNamed(verb *kong.Node, name string) *kong.Flag {
+	for _, f := range verb.Flags {
+		if f.Name == name || slices.Contains(f.Aliases, name) {
+			return f
+		}
+	}
+	return nil
+}
+
+func isOneOf(word, words string) bool { return slices.Contains(strings.Fields(words), word) }
+
+func isVisible(verb *kong.Node) bool { return verb == nil || !verb.Hidden && isVisible(verb.Parent) }
+
+func TestVerbsThatDeleteTakeYes(t *testing.T) {
+	eachVerb(t, func(_ string, verb *kong.Node) {
+		yes := flagNamed(verb, "yes")
+		deletes := isOneOf(verb.Name, "delete remove discard cancel revoke reset undo") || flagNamed(verb, "delete") != nil
+		if deletes && yes == nil || yes != nil && yes.Short != 'y' {
+			t.Errorf("%s does not take -y; embed cli.Yes", verb.FullPath())
+		}
+	})
+}
+
+func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {
+	eachVerb(t, func(_ string, verb *kong.Node) {
+		waits := verb.Name == "wait" || flagNamed(verb, "wait") != nil || flagNamed(verb, "no-wait") != nil
+		if waits && flagNamed(verb, "wait-timeout") == nil {
+			t.Errorf("%s does not take --wait-timeout; embed await.Flags", verb.FullPath())
+		}
+	})
+}
+
+func TestOnlyVerbsThatReadSkipTheJournal(t *testing.T) {
+	const reading = "list show status get log history diff top traffic check preflight probe wait bans queue failures backups"
+	others := []string{
+		"iwx-dns export", "iwx-site dns export", "iwx-lb export", // They print no customer's data.
+		"iwx-site apply", "iwx-queue install", "iwx-queue unpack", "iwx-node alert failed", // Only iwx runs them.
+	}
+	eachVerb(t, func(_ string, verb *kong.Node) {
+		reads := isOneOf(verb.Name, reading) || slices.Contains(others, verb.FullPath())
+		if skips := verb.Tag.Get("journal") == "no"; skips != reads {
+			t.Errorf(`%s: it only reads: %t, but it has the tag journal:"no": %t`, verb.FullPath(), reads, skips)
+		}
+	})
+}
+
+// freeText lists the flags and arguments whose text neither names an existing object nor is secret, by tool.
+func freeText() map[string]string {
+	return map[string]string{
+		"iwx-backup":        "--path --from --to --at --until --folder --table",
+		"iwx-cluster-setup": "--name --manager --repository --at",
+		"iwx-dns":           "--ttl data adopt:zone",
+		"iwx-lb":            "--check-path --check-status --reason ban:network add:ip",
+		"iwx-mail":          "--quota --hourly --user --fingerprint --spf --outside add:domain add:address new host[:port]",
+		"iwx-node":          "--ssh --address --reason add:name",
+		"iwx-queue":         "--rolling --umask --mode --check --reload --reason --grep",
+		"iwx-site": "--user --alias --quota --mail-hourly --docroot --redirect --proxy --cache --cache-ignore --cache-keep " +
+			"--login-limit --shield --memory --cpu --tasks --database-connections --query-timeout --index --close --no-close " +
+			"--app-dir --drop --open --share --month add:domain copy new",
+	}
+}
+
+// TestTextsAreClassified makes the author of a flag or argument decide whether it completes, and whether the journal may
+// have it.
+func TestTextsAreClassified(t *testing.T) {
+	eachVerb(t, func(tool string, verb *kong.Node) {
+		values := slices.Clone(verb.Positional)
+		for _, f := range verb.Flags {
+			values = append(values, f.Value)
+		}
+		for _, v := range values {
+			name, kind, free := v.Name, v.Tag.Get("complete"), freeText()[tool]
+			if v.Flag != nil {
+				name = "--" + name
+			}
+			switch typ := v.Target.Type().String(); {
+			case v.Tag.Has("secret"):
+				if typ != "string" && (typ != "[]string" || v.Tag.Get("sep") != "none") || v.Tag.Short != 0 {
+					t.Errorf(`%s %s: a secret is a string or a list with sep:"none", and has no short flag`, verb.FullPath(), name)
+				}
+			case !strings.Contains(typ, "string") && v.Target.Kind() != reflect.String, v.Enum != "", !isVisible(verb):
+			case kind != "":
+				if !knowsKind(t, verb, kind) {
+					t.Errorf("%s %s: nothing completes the kind %q", verb.FullPath(), name, kind)
+				}
+			case !isOneOf(name, free) && !isOneOf(verb.Name+":"+name, free):
+				t.Errorf(`%s %s: add the tag complete:"KIND" or secret:"", or list it in freeText`, verb.FullPath(), name)
+			}
+		}
+	})
+}
+
+// knowsKind reports whether the code that completes for a verb mentions a kind outside of a tag.
+func knowsKind(t *testing.T, verb *kong.Node, kind string) bool {
+	files, _ := filepath.Glob(filepath.Base(verb.Target.Type().PkgPath()) + "/*.go")
+	return slices.ContainsFunc(append(files, "view/complete.go", "dnsverbs/complete.go"), func(name string) bool {
+		_, code, _ := strings.Cut(strings.ToLower(string(file(t, name))), "\nfunc complete")
+		return isOneOf(kind, "file dir user group column") || strings.Contains(code, ` "`+kind+`"`) || strings.Contains(code, "\t\""+kind+`"`)
+	})
+}
+
+func TestColumnsComplete(t *testing.T) {
+	eachVerb(t, func(tool string, verb *kong.Node) {
+		if flagNamed(verb, "columns") == nil || !isVisible(verb) {
+			return
+		}
+		if harness.Tools()[tool].Complete(&cli.Context{Context: t.Context(), Root: t.TempDir()}, "columns of "+verb.Target.Type().String()) == nil {
+			t.Errorf("%s -o offers no columns; use view.Completer, and see view/columns.txt", verb.FullPath())
+		}
+	})
+}
