@@ -11,7 +11,7 @@ BIN        ?= bin
 DIST       ?= dist
 override VERSION := $(or $(VERSION),$(shell ./packaging/version))
 
-TOOLS   := iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby
+TOOLS   := iwx-account iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby
 GO      ?= go
 LDFLAGS := -s -w $(VERSION:%=-X iwx/lib/sys/suite.Version=%)
 NFPM    := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.45.0

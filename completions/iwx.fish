@@ -33,7 +33,7 @@ function __iwx_complete
     return 0
 end
 
-for tool in iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby
+for tool in iwx-account iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby
     complete -c $tool -e
     complete -c $tool -n __iwx_complete -f -a '$__iwx_values'
 end

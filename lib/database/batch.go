@@ -121,7 +121,7 @@ func (s *Server) dumpBatch(ctx context.Context, databases []*site.Database, c *C
 	}
 	for i, of := range databases {
 		u := openUpdate(s.dumpPath(of))
-		_, err := u.Write(append([]byte(preamble(c.collations[of.Name], omissions{})), dumps[i]...))
+		_, err := s.unpaused(u, of.Name).Write(append([]byte(preamble(c.collations[of.Name], omissions{})), dumps[i]...))
 		if err != nil || u.commit() != nil {
 			rest = append(rest, of) // which reports the error
 		} else {

@@ -49,6 +49,8 @@ type Server struct {
 	logs      string              // the directory of the binary logs, while DumpAll records positions
 	positions map[string]Position // of the dumps that it has written
 	now       func() time.Time
+
+	pauses map[string]state.DatabasePause // by user, as they were when the server was opened
 }
 
 // String returns what to call the server in a message.
@@ -71,6 +73,9 @@ func Open(ctx context.Context, here *local.Server) (*Server, error) {
 	s.alone = here.Identity.Address == here.Identity.Manager.Addr() && s.Name == here.Identity.Address.String()
 	var err error
 	if s.key, err = os.ReadFile(pki.Store{Dir: here.PKI}.CAKeyFile()); err != nil {
+		return nil, err
+	}
+	if s.pauses, err = here.Store.DatabasePauses(ctx); err != nil {
 		return nil, err
 	}
 	source, remote, err := s.route(ctx)

@@ -272,7 +272,7 @@ func (s *Server) writeDump(ctx context.Context, file, name, collation string, le
 		}
 	}
 	var err error
-	if left.position, err = s.dumpWithPosition(ctx, out, s.patience, name, append(args, name)...); err != nil {
+	if left.position, err = s.dumpWithPosition(ctx, s.unpaused(out, name), s.patience, name, append(args, name)...); err != nil {
 		return err
 	}
 	if left.tables != nil {

@@ -1,9 +1,12 @@
 package database
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
+	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -94,4 +97,40 @@ func (s *Server) Pause(ctx context.Context, owned []*site.Database, users, datab
 		return err
 	}
 	return save(after)
+}
+
+// unpaused returns a writer for the dump of a database that enables the events which Pause has disabled, since a
+// suspension is not part of the data. The dump must end with a newline.
+func (s *Server) unpaused(to io.Writer, name string) io.Writer {
+	var events []string
+	for _, pause := range s.pauses {
+		for _, event := range pause.Events {
+			if event[0] == name {
+				events = append(events, regexp.QuoteMeta(quoteName(event[1])))
+			}
+		}
+	}
+	if events == nil {
+		return to
+	}
+	return &eventEnabler{to: to, paused: regexp.MustCompile(
+		`^(/\*!50106 CREATE\b.*? EVENT (?:` + strings.Join(events, "|") + `) ON SCHEDULE .*? PRESERVE )(?:DIS|EN)ABLE `)}
+}
+
+type eventEnabler struct {
+	to     io.Writer
+	paused *regexp.Regexp
+	line   []byte // so far
+}
+
+// Write implements io.Writer.
+func (w *eventEnabler) Write(data []byte) (int, error) {
+	var out []byte
+	for part := range bytes.Lines(data) {
+		if w.line = append(w.line, part...); part[len(part)-1] == '\n' {
+			out, w.line = append(out, w.paused.ReplaceAll(w.line, []byte("${1}ENABLE "))...), w.line[:0]
+		}
+	}
+	_, err := w.to.Write(out)
+	return len(data), err
 }

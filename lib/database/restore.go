@@ -58,7 +58,7 @@ func (s *Server) Plan(ctx context.Context, of *site.Database, r Request) (*Resto
 		return nil, err
 	}
 	if d.disabled && p.Target == of.Name {
-		p.Warnings = append(p.Warnings, "the dump has disabled events, as it does if the site was suspended then; to list them: SHOW EVENTS FROM "+of.Name)
+		p.Warnings = append(p.Warnings, "the dump has disabled events; to list them: SHOW EVENTS FROM "+of.Name)
 	}
 	return p, nil
 }

@@ -90,6 +90,14 @@ type Directory struct {
 	// AlertOnly is set in a cluster that had mail before accounts had an hourly limit. Until the administrator
 	// sets a limit, reaching the default one raises an alert and holds nothing.
 	AlertOnly bool `json:"alert_only,omitempty"`
+
+	// SuspendedUsers has the customer of each domain whose whole account is suspended. Only the manager has it.
+	SuspendedUsers map[string]string `json:"-"`
+}
+
+// IsSuspended reports whether a mailbox is suspended, by itself or with its customer.
+func (d *Directory) IsSuspended(a *Address) bool {
+	return a.Suspended || !a.IsAlias() && d.SuspendedUsers[Domain(a.Name)] != ""
 }
 
 // Find returns the address with this name, or nil if there is none.

@@ -41,6 +41,27 @@ type UserSettings struct {
 	Limits       Limits `json:"limits,omitzero"`         // as the administrator has set them
 	MailHourly   int    `json:"mail_hourly,omitempty"`   // recipients per hour; 0 for mail.site_hourly, -1 for no limit
 	QueryTimeout int    `json:"query_timeout,omitempty"` // seconds for a database query; 0 for site.query_timeout, -1 for no limit
+
+	AccountSuspended bool `json:"account_suspended,omitempty"` // with all its sites and mailboxes
+}
+
+// OwnSettings returns the settings of a site as they are without a suspension of its account.
+func (s *Site) OwnSettings() Settings {
+	own := s.Settings
+	own.Suspended = s.Suspended && !s.SuspendedWithAccount
+	return own
+}
+
+// SetSettings sets what OwnSettings returns.
+func (s *Site) SetSettings(own Settings) {
+	s.Settings = own
+	s.SetSuspended(own.Suspended)
+}
+
+// SetSuspended sets or lifts the site's own suspension. The field Suspended, which is what servers act on, also
+// follows the account.
+func (s *Site) SetSuspended(own bool) {
+	s.Suspended, s.SuspendedWithAccount = own || s.AccountSuspended, !own && s.AccountSuspended
 }
 
 // SetQuota sets the quota to a size such as "5G", or removes it with "none"; "" changes nothing.

@@ -37,6 +37,7 @@ type Site struct {
 	userActive bool // see MarkActive
 
 	Settings
+	SuspendedWithAccount bool `json:"suspended_with_account,omitempty"` // it is Suspended for no other reason
 }
 
 // What .htaccess files of a site may set, where the web server reads them.
@@ -73,6 +74,8 @@ type Spec struct {
 	VHost   string `json:"vhost"`          // the virtual host's configuration, rendered on the manager
 	Pool    string `json:"pool,omitempty"` // PHP-FPM's configuration, likewise
 	Deleted bool   `json:"gone,omitempty"` // the server removes the user and the virtual host, and keeps the files
+
+	WithAccount bool `json:"account_gone,omitempty"` // it is Deleted because its whole account is
 }
 
 // Equal reports whether two specs agree in every field. An empty list equals a missing one.

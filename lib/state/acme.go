@@ -166,6 +166,9 @@ func (s *Store) SetDNSProviders(ctx context.Context, zones []string, p *certorde
 				return err
 			}
 		}
+		if err := t.pruneOwners(); err != nil {
+			return err
+		}
 		return t.exec(`UPDATE acme_certificate SET look = 1 WHERE failures > 0`)
 	})
 }

@@ -109,9 +109,9 @@ func replaceObjects[V any](ctx context.Context, s *Store, table string, values m
 }
 
 // groups runs a query of two columns, and returns the values of the second for each value of the first.
-func groups(t *tx, query string) (map[string][]string, error) {
+func groups(t *tx, query string, args ...any) (map[string][]string, error) {
 	values := map[string][]string{}
-	return values, t.each(query, nil, func(r *sql.Rows) error {
+	return values, t.each(query, args, func(r *sql.Rows) error {
 		var key, value string
 		err := r.Scan(&key, &value)
 		values[key] = append(values[key], value)

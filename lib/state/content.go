@@ -83,6 +83,8 @@ var contents = [...]content{
 	{table: "site_uid", carried: "id last"},
 	{table: "former_uid", carried: "uid"},
 	{table: "former_site", carried: "user domain since seq site certificate zones"},
+	{table: "former_part", carried: "user domain source sites content"},
+	{table: "domain_owner", carried: "name user"},
 	{table: "database_pause", carried: "user pause"},
 	{table: "intent", carried: "id intent"},
 	{table: "reload", local: "kind name requested urgent tried loaded last error held", why: "of this server's programs"},

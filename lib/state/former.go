@@ -14,15 +14,21 @@ import (
 // FormerSite is a deleted site, with the settings that it had. Its home and its snapshots still belong to it.
 type FormerSite struct {
 	site.Site
-	Pair   []byte    // its certificate and key, as PEM; empty for none
-	Purged bool      // its files were deleted, but its user had other sites
-	Seq    uint64    // the entry that deleted it
-	Since  time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
+	Pair        []byte    // its certificate and key, as PEM; empty for none
+	Purged      bool      // its files were deleted, but its user had other sites
+	WithAccount bool      // its whole account was deleted
+	Seq         uint64    // the entry that deleted it
+	Since       time.Time // from when on the user's files are this domain's: earlier than CreatedAt if it inherited them
 }
 
 // FormerSite returns the site with this domain that was deleted last, or nil.
 func (s *Store) FormerSite(ctx context.Context, domain string) (*FormerSite, error) {
-	return s.formerSite(ctx, `domain = ? ORDER BY seq DESC LIMIT 1`, domain)
+	return s.FormerSiteAt(ctx, domain, "")
+}
+
+// FormerSiteAt is FormerSite for the site of one user. If that user had none with this domain, it is FormerSite.
+func (s *Store) FormerSiteAt(ctx context.Context, domain, user string) (*FormerSite, error) {
+	return s.formerSite(ctx, `domain = ? ORDER BY user <> ?, seq DESC LIMIT 1`, domain, user)
 }
 
 // FormerSiteOfUser returns the deleted site that last had this user, or nil. If a site has taken the user
@@ -31,11 +37,13 @@ func (s *Store) FormerSiteOfUser(ctx context.Context, user string) (*FormerSite,
 	return s.formerSite(ctx, `user = ? ORDER BY seq DESC LIMIT 1`, user)
 }
 
-func (s *Store) formerSite(ctx context.Context, where string, arg string) (*FormerSite, error) {
+func (s *Store) formerSite(ctx context.Context, where string, args ...any) (*FormerSite, error) {
 	columns := func(f *FormerSite) []any {
-		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged, &f.Seq}
+		return []any{asJSON(&f.Site), &f.Domain, asJSON(&f.Since), &f.Pair, &f.Purged, &f.Seq, &f.WithAccount}
 	}
-	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate, coalesce(json_extract(site, '$.purged'), 0), seq FROM former_site WHERE `+where, arg))
+	return first(getAll(ctx, s, columns, `SELECT site, domain, json_quote(since), certificate, coalesce(json_extract(site, '$.purged'), 0), seq,
+		EXISTS (SELECT 1 FROM former_site o WHERE o.user = f.user AND o.seq >= f.seq AND json_extract(o.site, '$.account_gone'))
+		FROM former_site f WHERE `+where, args...))
 }
 
 // endSite removes a site that no server has any more, and records it as a former site.
@@ -57,6 +65,9 @@ func (t *tx) endSite(domain string) error {
 // succeedFormerSite hands the user of a former site to s, unless s exists already. A revived site also gets
 // its DNS records back.
 func (t *tx) succeedFormerSite(s *site.Site, revived bool) error {
+	if err := t.separateTraffic(s); err != nil {
+		return err
+	}
 	if revived {
 		if err := t.exec(`INSERT OR IGNORE INTO zone SELECT z.key, z.value FROM former_site, json_each(zones) z WHERE user = ? AND domain = ?`, s.User, s.Domain); err != nil {
 			return err

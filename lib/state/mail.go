@@ -113,12 +113,15 @@ func (t *tx) mailSites() ([]mail.Site, error) {
 func (s *Store) Mail(ctx context.Context) (*mail.Directory, error) {
 	d, err := s.MailAsEntered(ctx)
 	if err == nil {
+		for i := range d.Addresses {
+			d.Addresses[i].Suspended = d.IsSuspended(&d.Addresses[i])
+		}
 		d.Addresses = mail.Expand(d.Addresses)
 	}
 	return d, err
 }
 
-// MailAsEntered is Mail with each domain alias as one address: see mail.Expand.
+// MailAsEntered is Mail with each domain alias as one address (see mail.Expand), and with only their own suspensions.
 func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 	return get(ctx, s, func(t *tx) (*mail.Directory, error) {
 		d := &mail.Directory{Certificates: map[string][]byte{}, Lists: map[string]mail.Lists{}}
@@ -137,6 +140,9 @@ func (s *Store) MailAsEntered(ctx context.Context) (*mail.Directory, error) {
 			return nil, err
 		}
 		if d.Addresses, err = t.mailAddresses(); err != nil {
+			return nil, err
+		}
+		if d.SuspendedUsers, err = t.suspendedDomains(slices.Concat(d.Domains, d.SendOnly)); err != nil {
 			return nil, err
 		}
 		if d.Senders, err = t.mailSenders(); err != nil {
@@ -237,6 +243,10 @@ func (s *Store) AddSendOnlyDomain(ctx context.Context, domain, key string) error
 }
 
 func (t *tx) putMailDomain(domain, key string, sendOnly bool) error {
+	// The mailboxes may be somebody else's from now on, so the logins of a deleted account must not return to them.
+	if err := t.exec(`DELETE FROM former_part WHERE domain = ? AND source GLOB 'mail_*'`, domain); err != nil {
+		return err
+	}
 	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only) VALUES (?, ?, ?)
 		ON CONFLICT DO UPDATE SET dkim = iif(dkim = '', excluded.dkim, dkim), send_only = excluded.send_only`, domain, key, sendOnly)
 }
@@ -250,7 +260,10 @@ func (s *Store) DeleteMailDomain(ctx context.Context, domain string) error {
 		if err := t.revokeSendAs(func(address string) bool { return mail.Domain(address) == domain }); err != nil {
 			return err
 		}
-		return t.exec(`DELETE FROM mail_domain WHERE name = ?`, domain)
+		if err := t.exec(`DELETE FROM mail_domain WHERE name = ?`, domain); err != nil {
+			return err
+		}
+		return t.pruneOwners()
 	})
 }
 

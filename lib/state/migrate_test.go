@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -152,5 +153,26 @@ func TestMigrationsKeepColumns(t *testing.T) {
 			}
 		}
 		columns = now
+	}
+}
+
+// TestMigrateLeftovers: what deleted sites have left behind is set aside, or gets an owner.
+func TestMigrateLeftovers(t *testing.T) {
+	t.Parallel()
+	s, err := Open(t.Context(), firstRelease(t, "SELECT 1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	text, _ := migrations.ReadFile("migration/034.sql")
+	err = s.update(t.Context(), func(t *tx) error {
+		return t.exec(`INSERT INTO former_site VALUES ('ann', 'a.org', '', 1, '{"aliases":["b.org"]}', x'', '{}');
+			INSERT INTO mail_domain (name) VALUES ('a.org');
+			INSERT INTO zone_key VALUES ('a.org', '{}', 1, '');
+			INSERT INTO dns_provider VALUES ('b.org', '{}'), ('c.org', '{}');` + string(text[bytes.Index(text, []byte("CREATE TEMP")):]))
+	})
+	list, _ := s.Holdings(t.Context())
+	if fmt.Sprint(list) != "[the mail of a.org the DNS provider login of c.org]" || list[0].User != "ann" {
+		t.Errorf("%v, %v", list, err)
 	}
 }

@@ -1,4 +1,4 @@
--- Schema 33, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 34, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -135,6 +135,11 @@ CREATE TABLE dns_provider (
     provider TEXT NOT NULL
 ) STRICT, WITHOUT ROWID;
 
+CREATE TABLE domain_owner (
+    name TEXT PRIMARY KEY,
+    user TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
+
 CREATE TABLE drain (
     server TEXT NOT NULL,
     service TEXT NOT NULL,
@@ -171,6 +176,15 @@ CREATE TABLE former_manager (
     address TEXT NOT NULL,
     fence TEXT NOT NULL,
     listed INTEGER NOT NULL
+) STRICT;
+
+CREATE TABLE former_part (
+    user TEXT NOT NULL,
+    domain TEXT NOT NULL,
+    source TEXT NOT NULL,
+    sites TEXT NOT NULL,
+    content TEXT NOT NULL,
+    PRIMARY KEY (user, domain, source)
 ) STRICT;
 
 CREATE TABLE former_site (
@@ -378,6 +392,7 @@ CREATE TABLE site (
     seq INTEGER NOT NULL,
     purge INTEGER NOT NULL DEFAULT 0
 ) STRICT, WITHOUT ROWID;
+CREATE INDEX site_account_suspended ON site (user) WHERE json_extract(spec, '$.account_suspended');
 CREATE INDEX site_by_uid ON site (uid);
 CREATE INDEX site_certificate ON site (json_extract(spec, '$.certificate')) WHERE json_extract(spec, '$.certificate') IS NOT NULL;
 CREATE INDEX site_challenges ON site (domain) WHERE json_extract(spec, '$.challenges') IS NOT NULL;
@@ -391,6 +406,9 @@ BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 CREATE INDEX site_login_limit ON site (domain) WHERE json_extract(spec, '$.login_limit') IS NOT NULL;
 CREATE INDEX site_query_timeout ON site (domain) WHERE json_extract(spec, '$.query_timeout') > 0;
 CREATE INDEX site_seq ON site (seq);
+CREATE TRIGGER site_suspended_mail AFTER UPDATE OF spec ON site
+WHEN json_extract(old.spec, '$.account_suspended') IS NOT json_extract(new.spec, '$.account_suspended')
+BEGIN UPDATE mail_revision SET revision = hex(randomblob(8)); END;
 CREATE INDEX site_user ON site (user);
 
 CREATE TABLE site_here (

@@ -190,6 +190,13 @@ type SiteChange struct {
 	Ended        []string          // domains to remove: no server has them any more
 	Revived      map[string]bool   // domains of deleted sites that return with their former settings
 
+	DeletedAccounts []string          // the users whose holdings go too
+	Assigned        map[string]string // the users that own these domains from now on
+
+	// ChangeSites reports here which holdings it has taken out of use or brought back, and which ones stay with
+	// another account although a site has taken their domain.
+	SetAside, Returned, Withheld []Holding
+
 	// What an imported account brings besides its sites.
 	Zones       []dns.Zone
 	MailDomains []mail.HostedDomain
@@ -202,6 +209,10 @@ type SiteChange struct {
 func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, err error) {
 	err = s.update(ctx, func(t *tx) (err error) {
 		certificates, err := t.certificatesOf(c)
+		if err != nil {
+			return err
+		}
+		handover, err := t.beginHandover(c)
 		if err != nil {
 			return err
 		}
@@ -231,6 +242,9 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 			if err := t.endSite(domain); err != nil {
 				return err
 			}
+		}
+		if err := handover.finish(); err != nil {
+			return err
 		}
 		if c.LastUID != 0 {
 			if err := t.exec(`INSERT INTO site_uid (id, last) VALUES (1, ?) ON CONFLICT DO UPDATE SET last = excluded.last`, c.LastUID); err != nil {

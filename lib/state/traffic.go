@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"iwx/lib/cluster"
+	"iwx/lib/site"
 	"iwx/lib/site/weblog"
 )
 
@@ -82,4 +83,19 @@ func (s *Store) PruneTraffic(ctx context.Context, now time.Time) error {
 		}
 		return err
 	})
+}
+
+// separateTraffic files the figures of a domain under "DOMAIN/USER" when a new site takes it from another user, and
+// gives the new site those that its own user had.
+func (t *tx) separateTraffic(s *site.Site) error {
+	user, err := first(all(t, column[string], `SELECT user FROM former_site WHERE domain = ?1
+		AND NOT EXISTS (SELECT 1 FROM site WHERE domain = ?1) ORDER BY seq DESC LIMIT 1`, s.Domain))
+	if user == nil || *user == s.User {
+		return err
+	}
+	const move = `UPDATE OR IGNORE traffic SET domain = ?2 WHERE domain = ?1`
+	if err := t.exec(move, s.Domain, s.Domain+"/"+*user); err != nil {
+		return err
+	}
+	return t.exec(move, s.Domain+"/"+s.User, s.Domain)
 }

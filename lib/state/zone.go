@@ -39,7 +39,12 @@ const putZone = `INSERT INTO zone (name, zone) VALUES (?1, ?2) ON CONFLICT DO UP
 // DeleteZone deletes a zone that the administrator has changed or made. Repeating it changes
 // nothing.
 func (s *Store) DeleteZone(ctx context.Context, name string) error {
-	return s.set(ctx, `DELETE FROM zone WHERE name = ?`, name)
+	return s.update(ctx, func(t *tx) error {
+		if err := t.exec(`DELETE FROM zone WHERE name = ?`, name); err != nil {
+			return err
+		}
+		return t.pruneOwners()
+	})
 }
 
 // ZonesRevision returns a number that is raised in each transaction that changes which
@@ -52,7 +57,7 @@ func (s *Store) ZonesRevision(ctx context.Context) (revision uint64, some bool, 
 	return revision, some, err
 }
 
-// ZoneKey is the DNSSEC key of a zone. It stays when the zone is deleted or no longer signed.
+// ZoneKey is the DNSSEC key of a zone. It stays when the zone is no longer signed.
 type ZoneKey struct {
 	Zone   string
 	Key    *dns.SigningKey

@@ -39,7 +39,7 @@ func TestWrongCommands(t *testing.T) {
 			wrongCommands(t, tool)
 		})
 	}
-	for _, name := range []string{"iwx-backup", "iwx-database", "iwx-dns", "iwx-lb", "iwx-node", "iwx-queue", "iwx-site"} {
+	for _, name := range []string{"iwx-account", "iwx-backup", "iwx-database", "iwx-dns", "iwx-lb", "iwx-node", "iwx-queue", "iwx-site"} {
 		t.Run(name+" on a manager", func(t *testing.T) {
 			t.Setenv("IWX_ROOT", t.TempDir())
 			ended(t, harness.Tools()["iwx-cluster-setup"], "manager", "--quorum-ip", "127.0.0.1", "--address", "127.0.0.2", "--name", "c")

@@ -9,14 +9,14 @@ import (
 
 // linkedBy returns the large libraries, and the only programs that may link each.
 func linkedBy() map[string]string {
-	const withState = "iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby"
+	const withState = "iwx-account iwx-backup iwx-cluster-setup iwx-database iwx-dns iwx-lb iwx-mail iwx-metrics iwx-node iwx-queue iwx-queued iwx-site iwx-standby"
 	return map[string]string{
 		"blitiri.com.ar/go/spf":       "iwx-mail",
-		"github.com/adhocore/gronx":   "iwx-backup iwx-cluster-setup iwx-database iwx-metrics iwx-queued iwx-site iwx-standby",
+		"github.com/adhocore/gronx":   "iwx-account iwx-backup iwx-cluster-setup iwx-database iwx-metrics iwx-queued iwx-site iwx-standby",
 		"github.com/cloudflare/ipvs":  "iwx-backup iwx-cluster-setup iwx-lb iwx-metrics iwx-queued iwx-site iwx-standby",
 		"github.com/emersion/go-imap": "iwx-mail",
 		"github.com/go-acme/lego":     "iwx-acme",
-		"github.com/gomodule/redigo":  "iwx-backup iwx-database iwx-site",
+		"github.com/gomodule/redigo":  "iwx-account iwx-backup iwx-database iwx-site",
 		"github.com/miekg/dns":        withState + " iwx-acme", // the state stores zones
 		"github.com/prometheus":       "iwx-metrics",
 		"modernc.org/sqlite":          withState,

@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/cli"
 	"iwx/lib/sys/testenv"
+	"iwx/lib/tool/accounttool"
 	"iwx/lib/tool/acmetool"
 	"iwx/lib/tool/apitool"
 	"iwx/lib/tool/backuptool"
@@ -38,6 +39,7 @@ import (
 func Tools() map[string]cli.Tool {
 	return map[string]cli.Tool{
 		"iwx-cluster-setup": setuptool.Tool(),
+		"iwx-account":       accounttool.Tool(),
 		"iwx-backup":        backuptool.Tool(),
 		"iwx-database":      databasetool.Tool(),
 		"iwx-standby":       standbytool.Tool(),

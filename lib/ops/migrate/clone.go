@@ -13,6 +13,7 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/database"
+	"iwx/lib/inventory"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/sys/panics"
@@ -69,9 +70,9 @@ func (r *run) makeCopy(e *Export, domain string) error {
 	if r.Crontab != "" {
 		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", s.Domain)
 	}
-	s.Domain, s.Aliases, s.Certificate, s.AutoTLS, s.Suspended = domain, nil, "", false, false
-	s.AppDirs, s.AppDatabases = nil, nil
-	r.ID, r.OldHome, r.Crontab, r.DatabaseUsers = rand.Text(), "", "", nil
+	inventory.Strip(inventory.Clone, r.Account)
+	s = &r.Sites[0]
+	s.Domain, r.ID = domain, rand.Text()
 
 	files, err := os.OpenRoot(r.staged(archive.FilesDir))
 	if err != nil {

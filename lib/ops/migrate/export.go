@@ -86,7 +86,7 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 			}
 		}
 		e.Sites = append(e.Sites, archive.Site{
-			Domain: s.Domain, Aliases: s.Aliases, Settings: s.Settings,
+			Domain: s.Domain, Aliases: s.Aliases, Settings: s.OwnSettings(),
 			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "",
 		})
 	}

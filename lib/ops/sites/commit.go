@@ -74,12 +74,17 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 		return op, err
 	}
 	if err = e.applyHere(ctx, ch, intent); err == nil {
-		op, err = e.Store.ChangeSites(ctx, &ch.SiteChange)
+		op, err = e.Save(ctx, &ch.SiteChange)
 	}
 	if err != nil {
 		return op, e.undo(ctx, err)
 	}
 	e.Poke()
+	if ch.databases.server != nil || ch.Content != nil { // New logins and events are subject to a suspension too.
+		for _, s := range site.OnePerUser(lists.Filter(ch.Specs, func(s site.Spec) bool { return s.Suspended && !s.Deleted })) {
+			PauseDatabases(ctx, e.Server, &s.Site)
+		}
+	}
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
 		e.Warnf("%s", warning)
 	}

@@ -23,7 +23,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/converge/nfs"
 	"iwx/lib/desired"
-	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/render"
 	"iwx/lib/queue"
@@ -271,30 +270,29 @@ func (e *Editor) resolveIntent(ctx context.Context, intent *site.Intent) error {
 }
 
 // Delete marks sites as deleted and queues their removal for the nodes, unless that is queued already. With
-// purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
+// ch.Purge, their homes are deleted too. It returns the number of the last queue entry about these sites. Once
 // the nodes have run that, Remove finishes the deletion on the manager.
-func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, purge bool, keptZones []dns.Zone) (last uint64, err error) {
-	ch := state.SiteChange{Purge: purge, Zones: keptZones}
+func (e *Editor) Delete(ctx context.Context, rows []state.SiteRow, ch state.SiteChange) (last uint64, err error) {
 	for i := range rows {
 		row := &rows[i]
-		if !row.Deleted || row.Purge != purge {
-			row.Deleted, row.Purge = true, purge
+		whole := row.WithAccount || slices.Contains(ch.DeletedAccounts, row.User)
+		if !row.Deleted || row.Purge != ch.Purge || row.WithAccount != whole {
+			row.Deleted, row.Purge, row.WithAccount = true, ch.Purge, whole
 			ch.Specs = append(ch.Specs, row.Spec)
 		}
 		last = max(last, row.Seq)
 	}
-	if len(ch.Specs) == 0 {
-		return last, nil
+	if len(ch.Specs) > 0 {
+		if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
+			return last, err
+		}
 	}
-	if ch.Drafts, err = e.drafts(ctx, site.Order{Specs: ch.Specs}, Baseline()); err != nil {
-		return last, err
-	}
-	op, err := e.Store.ChangeSites(ctx, &ch)
+	op, err := e.Save(ctx, &ch)
 	if err != nil {
 		return last, err
 	}
 	e.Poke()
-	return op.Seq, nil
+	return max(last, op.Seq), nil
 }
 
 // Remove finishes the deletion of sites that the nodes have removed: it removes them from the manager, with
@@ -352,7 +350,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 		e.applier.warnf("%s; iwx-queued will try every hour to delete the user there, and will then free the name", fault.Message(err))
 		return e.applier.pruneCertificates(ctx)
 	}
-	if _, err := e.Store.ChangeSites(ctx, &state.SiteChange{Ended: domains}); err != nil {
+	if _, err := e.Save(ctx, &state.SiteChange{Ended: domains}); err != nil {
 		return err
 	}
 	return e.applier.pruneCertificates(ctx)

@@ -287,7 +287,7 @@ func isOwnPath(name string, recursive bool) bool {
 	}
 	name = path.Clean(strings.TrimRight(name, "*"))
 	if strings.HasSuffix(path.Dir(name), "/sbin") && slices.Contains([]string{
-		"iwx-backup", "iwx-cluster-setup", "iwx-database", "iwx-dns", "iwx-lb", "iwx-mail", "iwx-node", "iwx-queue", ownDaemon, "iwx-site", "iwx-standby",
+		"iwx-account", "iwx-backup", "iwx-cluster-setup", "iwx-database", "iwx-dns", "iwx-lb", "iwx-mail", "iwx-node", "iwx-queue", ownDaemon, "iwx-site", "iwx-standby",
 	}, path.Base(name)) {
 		return true
 	}

@@ -29,7 +29,7 @@ func (v *diffVerb) Run(c *cli.Context, server *local.Server) (err error) {
 			return fault.New(fault.Usage, "%s: %w", []string{"--from", "--to"}[i], err)
 		}
 	}
-	s, _, err := findSite(c, server, v.Domain)
+	s, _, err := findSite(c, server, v.Domain, "")
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 	}
-	s, _, err := findSite(c, server, v.Domain)
+	s, _, err := findSite(c, server, v.Domain, "")
 	if err != nil {
 		return err
 	}

@@ -95,7 +95,7 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		return r.Mail("", "", "")
 	}
 
-	s, former, err := findSite(c, server, v.Domain)
+	s, former, err := findSite(c, server, v.Domain, v.User)
 	renamed := ""
 	if former != nil {
 		renamed, err = r.Successor(former)
@@ -194,7 +194,7 @@ func (v *Restore) check() error {
 }
 
 // findSite returns the site with a name, or else the deleted site with that domain, which is then also former.
-func findSite(c *cli.Context, server *local.Server, name string) (s *site.Site, former *state.FormerSite, err error) {
+func findSite(c *cli.Context, server *local.Server, name, user string) (s *site.Site, former *state.FormerSite, err error) {
 	row, missing := sites.Find(c, server, name)
 	if missing == nil {
 		return &row.Site, nil, nil
@@ -203,7 +203,7 @@ func findSite(c *cli.Context, server *local.Server, name string) (s *site.Site, 
 	if err != nil {
 		return nil, nil, err
 	}
-	if former, err = server.Store.FormerSite(c, domain); former == nil {
+	if former, err = server.Store.FormerSiteAt(c, domain, user); former == nil {
 		return nil, nil, cmp.Or(err, missing)
 	}
 	return &former.Site, former, nil

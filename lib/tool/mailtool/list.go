@@ -80,7 +80,7 @@ func (m *mailboxes) addressTable(c *cli.Context, rows []mail.Address) cli.Table[
 		switch {
 		case a.IsAlias():
 			return human.Mark{Text: "alias"}
-		case a.Suspended:
+		case m.directory.IsSuspended(&a):
 			return human.Mark{Text: "suspended", Level: human.Warn}
 		}
 		return human.Mark{Text: "active", Level: human.Good}

@@ -121,7 +121,7 @@ func (v *releaseVerb) Run(c *cli.Context, m *mailboxes) error {
 	if single {
 		owner = credit.Owner
 	}
-	if a := m.directory.Find(selector); a != nil && a.Suspended {
+	if a := m.directory.Find(selector); a != nil && m.directory.IsSuspended(a) {
 		return fault.Hint(fault.New(fault.Failed, "%s is suspended", a.Name), "iwx-mail resume %s", a.Name)
 	}
 	if !single || slices.ContainsFunc(m.directory.Sites, func(s mail.Site) bool { return fmt.Sprint(s.UID) == owner }) {

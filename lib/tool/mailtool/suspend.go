@@ -62,6 +62,9 @@ func (v *resumeVerb) Run(c *cli.Context, m *mailboxes) error {
 			return err
 		}
 	}
+	if user := m.directory.SuspendedUsers[mail.Domain(a.Name)]; user != "" {
+		c.Warnf("%s stays suspended until its customer is resumed: iwx-account resume %s", a.Name, user)
+	}
 	held, err := mailserver.Act(c, m.Root, mailserver.CountQueued, a.Name)
 	m.noteRedirects(c, a.Name)
 	noteHeld(c, a.Name, held)

@@ -32,11 +32,8 @@ type suspendVerb struct {
 // deleted. Repeating it is no error.
 func (v *suspendVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "suspended site", v.Flags, func(p *plan.Plan, s *site.Site) error {
-		s.Suspended = true
-		if err := p.CheckStored(s); err != nil {
-			c.Warnf("%v; the site has been suspended without it", err)
-			s.Certificate = ""
-		}
+		s.SetSuspended(true)
+		p.DropBadCertificate(s)
 		sites.PauseDatabases(c, server, s)
 		return nil
 	})
@@ -50,7 +47,9 @@ type resumeVerb struct {
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
 	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
-		s.Suspended = false
+		if s.SetSuspended(false); s.Suspended {
+			c.Warnf("site %s stays offline until its account is resumed: iwx-account resume %s", s.Domain, s.User)
+		}
 		sites.PauseDatabases(c, server, s)
 		return nil
 	})

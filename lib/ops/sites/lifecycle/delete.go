@@ -1,15 +1,15 @@
-// Package lifecycle deletes and renames sites. Both take two steps, unlike other changes: the manager frees a site's
-// name only after all nodes have stopped serving it.
+// Package lifecycle suspends and deletes accounts, and deletes and renames sites. Deleting and renaming take two steps:
+// the manager frees a site's name only after all nodes have stopped serving it.
 package lifecycle
 
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"iwx/lib/database"
+	"iwx/lib/dns"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
@@ -20,6 +20,7 @@ import (
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // DeleteOptions are the options of Delete.
@@ -70,24 +71,13 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 			}
 		}
 	}
-	mailDomains, err := mailDomainsOf(ctx, server, slices.Collect(maps.Keys(chosen)))
+	holdings, err := server.Store.Holdings(ctx)
 	if err != nil {
 		return err
 	}
-	p, leaving := plan.New(ctx, editor), slices.Collect(maps.Keys(chosen))
-	for i := range rows {
-		if rows[i].Deleted { // The first run has seen to that.
-			continue
-		}
-		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
-			return err
-		}
-		if err := dnsops.CheckLeaving(ctx, server, rows[i].Names(), p.Change.Zones); err != nil {
-			return err
-		}
-	}
-	for _, text := range p.Change.Warnings {
-		server.Warnf("%s", text)
+	kept, err := keptZones(ctx, editor, rows)
+	if err != nil {
+		return err
 	}
 	inQuestion, inResult := ", and keep "+homes, ", and kept "+homes
 	if o.Purge {
@@ -100,34 +90,57 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 		return err
 	}
 
-	// Queue the deletion, and wait for the nodes before the manager removes the sites.
-	lastSeq, err := editor.Delete(ctx, rows, o.Purge, p.Change.Zones)
+	lastSeq, err := editor.Delete(ctx, rows, state.SiteChange{Purge: o.Purge, Zones: kept})
+	if err == nil {
+		err = finishDeletion(ctx, editor, rows, lastSeq, what, o.Timeout)
+	}
 	if err != nil {
-		return err
-	}
-	nodes, err := editor.Store.Unsettled(ctx, lastSeq)
-	if err != nil {
-		return err
-	}
-	if len(nodes) > 0 {
-		editor.WarnIfDown("nodes will not delete anything until it is running")
-		if err := (await.Flags{Asked: true, Timeout: o.Timeout}).Wait(ctx, server, lastSeq, sites.Baseline()); err != nil {
-			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
-		}
-	}
-
-	if err := editor.Remove(ctx, rows); err != nil {
 		return err
 	}
 	server.Notef("deleted %s%s", what, inResult)
 	for s, owners := range purged {
 		noteKept(server, s, owners)
 	}
-	for _, name := range mailDomains {
+	for _, name := range sites.MailDomains(lists.Filter(holdings, func(held state.Holding) bool { return chosen[held.Site] })) {
 		server.Warnf("mail domain %s was not deleted: any addresses and logins in it still work", name)
 		server.Hint("to delete it: iwx-mail domain delete " + name)
 	}
 	return nil
+}
+
+// keptZones returns the zones that have to outlive some sites. It fails if one of their other zones cannot end yet.
+func keptZones(ctx context.Context, editor *sites.Editor, rows []state.SiteRow) ([]dns.Zone, error) {
+	p, leaving := plan.New(ctx, editor), lists.Map(rows, func(row state.SiteRow) string { return row.Domain })
+	for i := range rows {
+		if rows[i].Deleted { // The first run has seen to that.
+			continue
+		}
+		if err := p.KeepSharedZones(rows[i].Names(), leaving); err != nil {
+			return nil, err
+		}
+		if err := dnsops.CheckLeaving(ctx, editor.Server, rows[i].Names(), p.Change.Zones); err != nil {
+			return nil, err
+		}
+	}
+	for _, text := range p.Change.Warnings {
+		editor.Warnf("%s", text)
+	}
+	return p.Change.Zones, nil
+}
+
+// finishDeletion waits until the nodes have removed the sites, and then removes them from the manager.
+func finishDeletion(ctx context.Context, editor *sites.Editor, rows []state.SiteRow, lastSeq uint64, what string, timeout time.Duration) error {
+	nodes, err := editor.Store.Unsettled(ctx, lastSeq)
+	if err != nil {
+		return err
+	}
+	if len(nodes) > 0 {
+		editor.WarnIfDown("nodes will not delete anything until it is running")
+		if err := (await.Flags{Asked: true, Timeout: timeout}).Wait(ctx, editor.Server, lastSeq, sites.Baseline()); err != nil {
+			return fault.Hint(fmt.Errorf("%s: %w", what, err), "the site stays on this server until all nodes have removed it; iwx-queued then deletes it within an hour")
+		}
+	}
+	return editor.Remove(ctx, rows)
 }
 
 // noteKept lists what a purge has left of a site whose user has other sites.
@@ -149,16 +162,4 @@ func OwnersOrNone(ctx context.Context, server *local.Server, s *site.Site) *owne
 		return &ownership.Map{}
 	}
 	return owners
-}
-
-// mailDomainsOf returns the mail domains that belong to the sites with these domains.
-func mailDomainsOf(ctx context.Context, server *local.Server, domains []string) ([]string, error) {
-	directory, err := server.Store.MailAsEntered(ctx)
-	if err != nil {
-		return nil, err
-	}
-	names, err := server.Store.SiteDomains(ctx)
-	return slices.DeleteFunc(slices.Concat(directory.Domains, directory.SendOnly), func(name string) bool {
-		return !slices.Contains(domains, ownership.OfName(names, name))
-	}), err
 }

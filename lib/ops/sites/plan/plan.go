@@ -225,6 +225,7 @@ func (p *Plan) canLimitLogins(template string) bool {
 // layout, in the user's own directory, gets the layout of new sites.
 func (p *Plan) Put(s site.Site) error {
 	s.SetDir(s.Dir)
+	s.SetSettings(s.OwnSettings())
 	if s.Password != "" && s.Keys == nil { // sshd confines the user from now on, also once the password is gone
 		s.Keys = []string{}
 	}
@@ -245,6 +246,15 @@ func (p *Plan) Put(s site.Site) error {
 	}
 	p.Change.Specs = append(p.Change.Specs, site.Spec{Site: s, VHost: text, Pool: pool})
 	return nil
+}
+
+// DropBadCertificate takes a certificate that can no longer be served from a site that is being suspended, so that it
+// does not stand in the way.
+func (p *Plan) DropBadCertificate(s *site.Site) {
+	if err := p.CheckStored(s); err != nil {
+		p.editor.Warnf("%v; the site has been suspended without it", err)
+		s.Certificate = ""
+	}
 }
 
 // checkFree fails if a name of the site belongs to another site, or overlaps with one through a wildcard. The

@@ -23,13 +23,13 @@ const (
 
 // userFor chooses the user name for a domain: the one that the domain had before, or else one derived from
 // it. Homes, dumps and snapshots go by user name, so it never chooses a name that another domain has had, or
-// whose home has a site's files.
+// whose home has a site's files, or that of a deleted account.
 func (p *Plan) userFor(domain string) (string, error) {
 	former, err := p.editor.Store.FormerSite(p.ctx, domain)
 	if err != nil {
 		return "", err
 	}
-	if former != nil && !p.users[former.User] {
+	if former != nil && !former.WithAccount && !p.users[former.User] {
 		return former.User, nil
 	}
 	unclaimed := "" // a home that no record explains
@@ -65,7 +65,7 @@ func (p *Plan) newUser(s *site.Site, name string) (err error) {
 	if err != nil {
 		return err
 	}
-	own, err := p.editor.Store.FormerSite(p.ctx, s.Domain)
+	own, err := p.editor.Store.FormerSiteAt(p.ctx, s.Domain, name)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,254 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"iwx/lib/inventory"
+	"iwx/lib/local"
+	"iwx/lib/mail"
+	"iwx/lib/mail/mailserver"
+	"iwx/lib/nodestatus/await"
+	dnsops "iwx/lib/ops/dns"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/plan"
+	"iwx/lib/site"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
+)
+
+// Account is an account with all that belongs to it. Once its last site is deleted, only User and Holdings are set.
+type Account struct {
+	site.Account
+	Rows     []state.SiteRow // with the sites that are being deleted
+	Sites    []*site.Site    // without them
+	Holdings []state.Holding
+}
+
+// Accounts returns all accounts, sorted by user.
+func Accounts(ctx context.Context, server *local.Server) ([]*Account, error) {
+	rows, err := server.Store.Sites(ctx)
+	if err != nil {
+		return nil, err
+	}
+	byUser := map[string]*Account{}
+	of := func(user string) *Account {
+		byUser[user] = cmp.Or(byUser[user], &Account{Account: site.Account{User: user}})
+		return byUser[user]
+	}
+	for i, row := range rows {
+		a := of(row.User)
+		if a.Rows = append(a.Rows, row); !row.Deleted {
+			a.Account, a.Sites = row.Account, append(a.Sites, &rows[i].Site)
+		}
+	}
+	holdings, err := server.Store.Holdings(ctx)
+	for user, list := range lists.Group(holdings, func(held state.Holding) string { return held.User }) {
+		if user != "" {
+			of(user).Holdings = list
+		}
+	}
+	return slices.SortedFunc(maps.Values(byUser), func(a, b *Account) int { return cmp.Compare(a.User, b.User) }), err
+}
+
+// FindAccount returns the account of a user, and fails if there is none.
+func FindAccount(ctx context.Context, server *local.Server, user string) (*Account, error) {
+	list, err := Accounts(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	if a := lists.Find(list, func(a *Account) bool { return a.User == user }); a != nil {
+		for _, row := range (*a).Rows {
+			local.Concerns(ctx, row.Domain)
+		}
+		return *a, nil
+	}
+	err = fault.New(fault.Failed, "no such account: %.100q", user)
+	if row, _ := sites.Find(ctx, server, user); row != nil {
+		return nil, fault.Hint(err, "that site belongs to account %s", row.User)
+	}
+	return nil, fault.Hint(err, "iwx-account list")
+}
+
+// lockAccount locks the sites, and returns an account that has some.
+func lockAccount(ctx context.Context, server *local.Server, user string) (*sites.Editor, *Account, error) {
+	editor, err := sites.Lock(ctx, server)
+	if err != nil {
+		return nil, nil, err
+	}
+	a, err := FindAccount(ctx, server, user)
+	if err == nil && a.Sites == nil {
+		err = fault.Hint(fault.New(fault.Failed, "the sites of account %s have been deleted", user), "iwx-account show %s", user)
+	}
+	return editor, a, err
+}
+
+// Suspend sets or lifts the suspension of a whole account. Sites and mailboxes that are suspended by themselves stay so.
+// Repeating it completes an interrupted run.
+func Suspend(ctx context.Context, server *local.Server, user string, suspended bool, w await.Flags) error {
+	editor, a, err := lockAccount(ctx, server, user)
+	if err != nil {
+		return err
+	}
+	p, done := plan.New(ctx, editor), "resumed"
+	for i, row := range lists.Filter(a.Rows, func(row state.SiteRow) bool { return !row.Deleted }) {
+		s := row.Site
+		if s.AccountSuspended = suspended; suspended {
+			done = "suspended"
+			p.DropBadCertificate(&s)
+		}
+		if err := p.Put(s); err != nil {
+			return err
+		}
+		if err := p.CheckHtaccess(&row, &p.Change.Specs[i]); err != nil {
+			return err
+		}
+	}
+	seq := slices.MaxFunc(a.Rows, func(x, y state.SiteRow) int { return cmp.Compare(x.Seq, y.Seq) }).Seq
+	if a.AccountSuspended == suspended {
+		server.Notef("account %s is already %s", user, done)
+	} else if seq, err = cascade.Commit(ctx, editor, p.Change, done+" account "+user, w); err != nil {
+		return err
+	}
+	if err := sites.EnforceSuspension(ctx, server, &p.Change.Specs[0].Site); err != nil {
+		return err
+	}
+	if !suspended {
+		directory, err := server.Store.MailAsEntered(ctx)
+		if err != nil {
+			return err
+		}
+		if names := a.SuspendedParts(directory.Addresses); names != nil {
+			server.Notef("these were suspended separately, and stay so: %s", strings.Join(names, ", "))
+		}
+	}
+	return cascade.Await(ctx, editor, seq, w)
+}
+
+// Addresses returns those of the addresses that belong to the account.
+func (a *Account) Addresses(all []mail.Address) []mail.Address {
+	own := lists.Set(sites.MailDomains(a.Holdings))
+	return lists.Filter(all, func(address mail.Address) bool { return own[mail.Domain(address.Name)] })
+}
+
+// SuspendedParts returns the account's sites and mailboxes that have a suspension of their own.
+func (a *Account) SuspendedParts(addresses []mail.Address) (names []string) {
+	for _, s := range a.Sites {
+		if s.OwnSettings().Suspended {
+			names = append(names, s.Domain)
+		}
+	}
+	for _, address := range a.Addresses(addresses) {
+		if address.Suspended {
+			names = append(names, address.Name)
+		}
+	}
+	return names
+}
+
+// Assign gives an account the zone, mail and keys of a domain.
+func Assign(ctx context.Context, server *local.Server, user, name string) error {
+	domain, err := site.ParseDomain(name)
+	if err != nil {
+		return err
+	}
+	editor, a, err := lockAccount(ctx, server, user)
+	if err != nil {
+		return err
+	}
+	holdings, err := server.Store.Holdings(ctx)
+	if holdings = lists.Filter(holdings, func(held state.Holding) bool { return held.Domain == domain }); holdings == nil {
+		return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "%s has neither mail nor DNS records of its own", domain), "iwx-mail domain list\niwx-dns list"))
+	}
+	if _, err := editor.Save(ctx, &state.SiteChange{Assigned: map[string]string{domain: user}}); err != nil {
+		return err
+	}
+	server.Notef("account %s now has %s", user, lists.Join(holdings, ", ", state.Holding.String))
+	return sites.EnforceSuspension(ctx, server, a.Sites[0])
+}
+
+// DeleteAccount deletes all sites and holdings of an account. Restoring its sites brings the holdings back.
+func DeleteAccount(ctx context.Context, server *local.Server, user string, o DeleteOptions) error {
+	editor, err := sites.Lock(ctx, server)
+	if err != nil {
+		return err
+	}
+	a, err := FindAccount(ctx, server, user)
+	if err != nil {
+		return err
+	}
+	kept, err := keptZones(ctx, editor, a.Rows)
+	if err != nil {
+		return err
+	}
+	if err := a.checkHoldings(ctx, server); err != nil {
+		return err
+	}
+	parts := slices.Concat(
+		lists.Map(a.Rows, func(row state.SiteRow) string { return "site " + row.Domain }),
+		lists.Map(site.AllDatabases(a.Sites), func(d *site.Database) string { return "database " + d.Name }))
+	question, result := "its files and messages are kept", "its files and messages were kept"
+	if o.Purge {
+		question, result = "all its files and messages too", "its files and messages were purged"
+	}
+	if !o.Yes {
+		all := slices.Concat(parts, lists.Map(a.Holdings, state.Holding.String))
+		if err := server.Ask("delete account %s with %s (%s)?", user, strings.Join(all, ", "), question); err != nil {
+			return err
+		}
+	}
+	seq, err := editor.Delete(ctx, a.Rows, state.SiteChange{Purge: o.Purge, Zones: kept, DeletedAccounts: []string{user}})
+	if err != nil {
+		return err
+	}
+	err = errors.Join(a.closeMail(ctx, server, o.Purge), finishDeletion(ctx, editor, a.Rows, seq, "account "+user, o.Timeout))
+	if err != nil {
+		return err
+	}
+	server.Notef("deleted %s; %s", strings.Join(slices.Insert(parts, 0, "account "+user), ", "), result)
+	if left, _ := FindAccount(ctx, server, user); left != nil && left.Holdings != nil {
+		server.Warnf("kept what the sites of other accounts depend on: %s", lists.Join(left.Holdings, ", ", state.Holding.String))
+	}
+	return nil
+}
+
+// checkHoldings fails if a signed zone of the account cannot end yet, and warns of other addresses that lead to its mail.
+func (a *Account) checkHoldings(ctx context.Context, server *local.Server) error {
+	directory, err := server.Store.MailAsEntered(ctx)
+	if err != nil {
+		return err
+	}
+	own := lists.Set(sites.MailDomains(a.Holdings))
+	for _, address := range directory.Addresses {
+		for _, to := range address.Targets() {
+			if own[mail.Domain(to)] && !own[mail.Domain(address.Name)] {
+				server.Warnf("%s passes its mail on to %s, which is deleted with account %s", address.Name, to, a.User)
+			}
+		}
+	}
+	zones := lists.Filter(a.Holdings, func(held state.Holding) bool { return held.Part.Name == inventory.Zone })
+	return dnsops.CheckDispensable(ctx, server, lists.Map(zones, func(held state.Holding) string { return held.Domain })...)
+}
+
+// closeMail ends the mail sessions of a deleted account, and with purge deletes its messages.
+func (a *Account) closeMail(ctx context.Context, server *local.Server, purge bool) error {
+	domains := sites.MailDomains(a.Holdings)
+	if domains == nil {
+		return nil
+	}
+	err := sites.ApplyMail(ctx, server, domains)
+	if purge {
+		for _, domain := range domains {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(server.Root, mailserver.Mailboxes, domain)))
+		}
+	}
+	return err
+}

@@ -1,0 +1,69 @@
+// Package accounttool is iwx-account(8), which acts on everything that belongs to one customer.
+package accounttool
+
+import (
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/local"
+	"iwx/lib/ops/sites/lifecycle"
+	"iwx/lib/site"
+	"iwx/lib/sys/human"
+	"iwx/lib/tool/view"
+)
+
+// Tool returns iwx-account.
+func Tool() cli.Tool {
+	return cli.Tool{
+		Name:     "iwx-account",
+		Summary:  "manage customers with all their sites, databases and mail",
+		Grammar:  func() any { return &grammar{} },
+		Complete: view.Completer(complete),
+		Examples: map[string]string{
+			"suspend": `iwx-account suspend ann`,
+			"delete":  `iwx-account delete ann --purge`,
+			"assign":  `iwx-account assign ann example.net`,
+		},
+	}
+}
+
+type grammar struct {
+	List    listVerb    `cmd:"" journal:"no" help:"List accounts."`
+	Show    showVerb    `cmd:"" journal:"no" help:"Show what belongs to an account."`
+	Suspend suspendVerb `cmd:"" help:"Suspend an account's sites, logins, cron jobs, databases and mailboxes."`
+	Resume  resumeVerb  `cmd:"" help:"Resume an account, except for sites and mailboxes that were suspended separately."`
+	Delete  deleteVerb  `cmd:"" help:"Delete an account with its sites, databases, zones and mail addresses."`
+	Assign  assignVerb  `cmd:"" help:"Give an account the mail and the zone of a domain."`
+}
+
+// ProvideServer opens this server for verbs that take it, see cli.Tool.
+func (*grammar) ProvideServer(c *cli.Context) (*local.Server, error) {
+	return local.OpenManager(c, "accounts can only be managed on the manager")
+}
+
+type accountArg struct {
+	User string `arg:"" complete:"account" help:"The account's user name."`
+}
+
+// complete lists accounts or the domains of holdings for the shell.
+func complete(c *cli.Context, kind string) (list []cli.Candidate) {
+	server, err := (*grammar)(nil).ProvideServer(c)
+	if err != nil {
+		return nil
+	}
+	switch kind {
+	case "domain":
+		holdings, _ := server.Store.Holdings(c)
+		for _, held := range holdings {
+			if candidate := (cli.Candidate{Value: held.Domain, Help: held.User}); !slices.Contains(list, candidate) {
+				list = append(list, candidate)
+			}
+		}
+	case "account":
+		accounts, _ := lifecycle.Accounts(c, server)
+		for _, a := range accounts {
+			list = append(list, cli.Candidate{Value: a.User, Help: human.JoinAtMost(site.Domains(a.Sites), 3)})
+		}
+	}
+	return list
+}
