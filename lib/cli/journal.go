@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unsafe"
 
 	"github.com/alecthomas/kong"
 
@@ -61,7 +63,8 @@ func (c *Context) writeRecord(code int) {
 	if c.record == nil || !daemon.HasJournal(c.Root) {
 		return
 	}
-	command := fault.Shorten(lists.Join(c.PublicCommand(), " ", func(word string) string {
+	public := c.PublicCommand()
+	command := fault.Shorten(lists.Join(public, " ", func(word string) string {
 		if quoted := strconv.Quote(word); word == "" || strings.ContainsAny(quoted, ` \'`) {
 			return quoted
 		}
@@ -79,12 +82,35 @@ func (c *Context) writeRecord(code int) {
 	if len(c.record.sites) > 0 {
 		result += "; sites: " + strings.Join(slices.Sorted(maps.Keys(c.record.sites)), " ")
 	}
-	err := daemon.Record(fmt.Sprintf("%s: %s (%s)", printable(user), command, result), map[string]string{
-		"SYSLOG_IDENTIFIER": "iwx", "IWX_USER": user, "IWX_VERB": c.verb.FullPath(), "IWX_EXIT": strconv.Itoa(code),
-	})
+	message := fmt.Sprintf("%s: %s (%s)", printable(user), command, result)
+	var err error
+	if !slices.Equal(public[1:], c.Args) {
+		err = eraseArguments(c.Args)
+	}
+	if err == nil {
+		err = daemon.Record(message, map[string]string{
+			"SYSLOG_IDENTIFIER": "iwx", "IWX_USER": user, "IWX_VERB": c.verb.FullPath(), "IWX_EXIT": strconv.Itoa(code),
+		})
+	}
 	if err != nil {
 		c.Warnf("this command is not recorded in the journal: %v", err)
 	}
+}
+
+// eraseArguments removes args from the command line of this process, because journald adds that to each record as
+// _CMDLINE. The strings in args are unusable afterwards.
+func eraseArguments(args []string) error {
+	text := strings.Join(args, "\x00") + "\x00"
+	if line, err := os.ReadFile("/proc/self/cmdline"); !strings.HasSuffix(string(line), text) {
+		return err
+	}
+	for _, arg := range args { // They are the process's own, so they point into the memory that /proc shows.
+		clear(unsafe.Slice(unsafe.StringData(arg), len(arg)))
+	}
+	if line, _ := os.ReadFile("/proc/self/cmdline"); strings.HasSuffix(string(line), text) {
+		return errors.New("its secrets cannot be hidden")
+	}
+	return nil
 }
 
 // Operator names the user who runs the tool: "alice", or with sudo(8) "alice as root".
