@@ -234,6 +234,9 @@ func (i *Inspector) webs(ctx context.Context, r *site.Report, here []state.SiteH
 			if err != nil {
 				return nil, err
 			}
+			if reload.Pending() {
+				r.Reloading, r.ReloadFailed = true, reload.Tried >= reload.Requested || reload.Waits == state.WaitStopped
+			}
 			if reload.Waits == state.WaitStopped {
 				r.Add(site.Drift{Description: name + " has not loaded the latest changes because another server's reload failed; see the iwx-queued journal on the manager", NotFixedBySync: true})
 			}

@@ -3,6 +3,8 @@ package nodestatus
 import (
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +13,9 @@ import (
 	"iwx/lib/condition"
 	"iwx/lib/converge"
 	"iwx/lib/local"
+	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/panics"
@@ -24,6 +28,11 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 	list := []condition.Condition{Queue(n)}
 	if !n.Membership.InCluster() || list[0].State == cluster.StateUnreachable {
 		return list, nil
+	}
+	if n.Paused && list[0].State == cluster.StatePaused {
+		if err := describePause(ctx, server, n, &list[0]); err != nil {
+			return nil, err
+		}
 	}
 	list = append(list, otherConditions(n, server.Now())...)
 	if server.IsManager() {
@@ -52,6 +61,30 @@ func Conditions(ctx context.Context, server *local.Server, n *cluster.Node) ([]c
 		manager.State, manager.Temporary = "has not answered yet", true
 	}
 	return append(list, manager), nil
+}
+
+// pauseLimit is how long an entry may wait for a paused node before that needs attention.
+const pauseLimit = time.Hour
+
+// describePause turns the condition of a paused queue into a note if the node lacks an entry, and later into a warning.
+func describePause(ctx context.Context, server *local.Server, n *cluster.Node, c *condition.Condition) error {
+	voids, err := server.Store.Voids(ctx, n.Status.Done+1, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	lacks := func(r *queue.Record) bool {
+		targets, err := queue.DecodeTargets(r.Targets)
+		return err == nil && r.Body != nil && targets.Include(n.ID, n.Start, r.Seq) &&
+			!slices.ContainsFunc(voids, func(v state.Void) bool { return v.Seq == r.Seq && (v.Node == "" || v.Node == n.ID) })
+	}
+	first := state.EntryFilter{Kind: queue.KindCommand, After: n.Status.Done, Limit: 1, Matches: lacks}
+	return server.Store.Entries(ctx, first, func(r *queue.Record) error {
+		c.Advice, c.Detail, c.Hint = true, fmt.Sprintf("entry %d is waiting", r.Seq), "on the manager: iwx-queue resume {nodes}"
+		if command, err := queue.DecodeCommand(r.Body); err == nil && wait.Since(command.QueuedAt, server.Now()) > pauseLimit {
+			c.Advice, c.Severity, c.Since = false, condition.Warning, command.QueuedAt
+		}
+		return nil
+	})
 }
 
 // otherConditions returns the conditions in the status of a node, except that of its queue: address,

@@ -23,6 +23,10 @@ type Report struct {
 	More   int     `json:"more,omitempty"`   // number of drifts beyond those
 	Error  string  `json:"error,omitempty"`  // why the server could not compare them
 
+	// Reloading is true until the web server has loaded the last change, and ReloadFailed if it has tried in vain.
+	Reloading    bool `json:"reloading,omitempty"`
+	ReloadFailed bool `json:"reload_failed,omitempty"`
+
 	// Busy lists the sites that are as they should be, and too slow for their visitors; up to MaxDrifts.
 	Busy []Drift `json:"busy,omitempty"`
 

@@ -35,23 +35,21 @@ type Flags struct {
 // Wanted reports whether one of the flags was given.
 func (f Flags) Wanted() bool { return f.Asked || f.Timeout > 0 }
 
-// Wait blocks until the targets are done with entry seq, if a flag was given. It fails at once if a
-// node halts at the entry or before it (code Unhealthy), and when the time is over (TimedOut). The
-// nodes go on.
+// Wait follows every change that was queued. If a flag was given, it blocks until the targets have run entry seq. It
+// fails (code Unhealthy) if a node halts at the entry or before it, or if the entry is cancelled or skipped, and when the
+// time is over (TimedOut); the nodes continue. Without a flag, it names the nodes that are held up.
 func (f Flags) Wait(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
-	if !f.Wanted() {
-		return nil
-	}
-	return f.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets})
+	return f.WaitRun(ctx, server, seq, seq, targets)
 }
 
-// WaitRun is Wait for commands that the caller has just queued, and may rely on. It also fails (code Unhealthy) if one of
-// the entries from first to last was cancelled, or skipped on all its nodes.
+// WaitRun is Wait for the entries from first to last.
 func (f Flags) WaitRun(ctx context.Context, server *local.Server, first, last uint64, targets queue.Targets) error {
-	if !f.Wanted() {
-		return nil
-	}
 	return f.wait(&waiter{ctx: ctx, server: server, first: first, seq: last, targets: targets, mustRun: true})
+}
+
+// Settle is Wait, but only warns if the entry was cancelled or skipped.
+func (f Flags) Settle(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
+	return f.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets})
 }
 
 // WaitHalted is Wait for the entry at which each of these nodes has halted, with one time limit for all.
@@ -59,7 +57,7 @@ func (f Flags) WaitHalted(ctx context.Context, server *local.Server, nodes []clu
 	spent := wait.Stopwatch()
 	for _, n := range nodes {
 		if f.Wanted() && err == nil {
-			err = f.wait(&waiter{ctx: ctx, server: server, seq: n.Status.Blocked.Seq, targets: queue.Nodes(n.ID), spent: spent()})
+			err = f.wait(&waiter{ctx: ctx, server: server, seq: n.Status.Blocked.Seq, targets: queue.Nodes(n.ID), spent: spent(), mustRun: true, retried: true})
 		}
 	}
 	return err
@@ -67,10 +65,14 @@ func (f Flags) WaitHalted(ctx context.Context, server *local.Server, nodes []clu
 
 // Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
 func Reachable(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
-	return Flags{}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true})
+	return Flags{Asked: true}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true, mustRun: true})
 }
 
 func (f Flags) wait(p *waiter) error {
+	if !f.Wanted() {
+		p.mentionHeldUp()
+		return nil
+	}
 	ctx, server, seq := p.ctx, p.server, p.seq
 	p.progress = p.server.Progress()
 	p.name = sync.OnceValue(func() string { return nameOf(ctx, server.Store, seq) })
@@ -134,7 +136,8 @@ type waiter struct {
 
 	onlyReachable bool          // see Reachable
 	spent         time.Duration // of the time limit, on other nodes
-	mustRun       bool          // see WaitRun
+	mustRun       bool          // false for Settle
+	retried       bool          // the caller knows of the failed attempts
 	patient       bool          // see Flags.Patient
 
 	awaited  map[string]string // the names of all nodes that were in left, by ID
@@ -180,7 +183,10 @@ func (p *waiter) check(ctx context.Context) (done bool, err error) {
 		return false, fault.Hint(fault.New(fault.Unhealthy, "%s is still queued for %s, and will run there later", p.name(), p.describeLeft()), "iwx-node status")
 	}
 	if !p.progress.Shown() {
-		return false, nil
+		if slices.ContainsFunc(p.left, func(n cluster.Node) bool { return n.Paused && !slices.Contains(p.absent, n.ID) }) {
+			err = p.mentionAbsent(ctx)
+		}
+		return false, err
 	}
 	// Show the nodes that are not done yet on the terminal.
 	if err := nodestatus.SetContacts(p.ctx, p.server, p.left, p.seq); err != nil {

@@ -1,6 +1,7 @@
 package await
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,6 +10,8 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/replay"
+	"iwx/lib/condition"
+	"iwx/lib/nodestatus"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
@@ -21,7 +24,7 @@ const maxWarnings = 10
 
 // mention warns about what has gone wrong with the entries from p.first to p.seq, beyond the error of the wait: nodes that
 // skipped one or have left, attempts that failed, and processes that were killed. With p.mustRun, it fails if an entry
-// was cancelled, or skipped on all its nodes.
+// was cancelled, or skipped on a node.
 func (p *waiter) mention(ctx context.Context) error {
 	store := p.server.Store
 	voids, err := store.Voids(ctx, p.first, p.seq)
@@ -70,8 +73,9 @@ func (p *waiter) mention(ctx context.Context) error {
 				continue
 			}
 			add(n.Name, fmt.Sprintf("entry %d was marked as %s on ", v.Seq, v.Disposition), " by "+v.Who)
-			if v.Disposition == queue.Skipped {
-				if skips[v.Seq]++; skips[v.Seq] == len(nodes) && p.mustRun {
+			if v.Disposition == queue.Skipped && p.mustRun {
+				unrun = notRun(v.Seq, "has not run on every node")
+				if skips[v.Seq]++; skips[v.Seq] == len(nodes) {
 					unrun = notRun(v.Seq, "was skipped on every node")
 				}
 			}
@@ -85,7 +89,7 @@ func (p *waiter) mention(ctx context.Context) error {
 			add(n.Name, fmt.Sprintf("entry %d on ", a.Seq), ": "+a.Note)
 		case !n.Settled(a.Seq):
 			add(n.Name, fmt.Sprintf("entry %d failed on ", a.Seq), ": "+replay.Cause(&a.Attempt))
-		case p.mustRun && VoidOf(lists.Filter(voids, func(v state.Void) bool { return v.Seq == a.Seq }), n.ID) == nil:
+		case p.mustRun && !p.retried && VoidOf(lists.Filter(voids, func(v state.Void) bool { return v.Seq == a.Seq }), n.ID) == nil:
 			add(n.Name, fmt.Sprintf("entry %d only succeeded on ", a.Seq), " after a failed attempt: "+replay.Cause(&a.Attempt))
 		}
 	}
@@ -125,6 +129,35 @@ func (p *waiter) mentionAbsent(ctx context.Context) error {
 		p.server.Notef("%s is waiting for %s", p.name(), human.JoinAtMost(absent, 12))
 	}
 	return err
+}
+
+// mentionHeldUp names the nodes that will not get to the entry without help. The entry is queued whatever happens here,
+// so an error only costs the notes.
+func (p *waiter) mentionHeldUp() {
+	nodes, _ := p.server.Store.Unsettled(p.ctx, p.seq)
+	names := map[string][]string{}
+	for i := range nodes {
+		n, why := &nodes[i], ""
+		switch blocked := n.Status.Blocked; {
+		case !p.targets.Include(n.ID, n.Start, p.seq):
+		case n.Paused:
+			why = "paused; see iwx-queue resume"
+		case !n.SilentSince.IsZero() && !n.Status.Once:
+			why = "unreachable; see iwx-node status"
+		case blocked != nil:
+			if void, _ := VoidFor(p.ctx, p.server.Store, blocked.Seq, n.ID); void == nil && blocked.Seq < cmp.Or(p.first, p.seq+1) {
+				why = fmt.Sprintf("halted at entry %d; see iwx-queue show %[1]d", blocked.Seq)
+			}
+		case nodestatus.Queue(n).Severity == condition.Failed:
+			why = n.QueueState() + "; see iwx-node status"
+		}
+		if why != "" {
+			names[why] = append(names[why], n.Name)
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(names)) {
+		p.server.Notef("entry %d is held up on %s: %s", p.seq, human.JoinAtMost(names[why], 12), why)
+	}
 }
 
 // isAtWork reports whether a node replays entries if it can.

@@ -118,6 +118,9 @@ func (v *editVerb) Run(c *cli.Context) error {
 			"to keep waiting: %s", again)
 	case err == nil:
 		c.Notef("node %s has moved to %s", node.Name, to)
+		if v.Standby != nil && *v.Standby {
+			return v.awaitStandby(c, server, node.Name)
+		}
 	case c.Err() != nil:
 		c.Notef("node %s is still moving; to keep waiting: %s", node.Name, again)
 	}

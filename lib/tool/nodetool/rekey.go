@@ -44,6 +44,9 @@ func (v *rekeyVerb) Run(c *cli.Context) error {
 	server.WarnIfDown("no node can connect until it is running")
 	late, err := server.Wait(c, v.Timeout, func() (done bool, err error) {
 		now, err := findNode(c, server, node.ID)
+		if err == nil && !now.Membership.InCluster() {
+			err = fault.New(fault.Failed, "%s", describeFormer(c, now))
+		}
 		return err == nil && now.Rekey == "", err
 	})
 	if late {

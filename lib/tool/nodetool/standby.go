@@ -6,7 +6,9 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
+	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/setup/feature"
+	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
 )
@@ -48,6 +50,7 @@ func (v *editVerb) setStandby(c *cli.Context, server *local.Server, node *cluste
 		return err
 	} else if seq != 0 {
 		c.Notef("queued as %d: %s installs the packages that a manager needs", seq, node.Name)
+		_ = await.Flags{}.Wait(c, server, seq, queue.Nodes(node.ID)) // This only says if the node is held up.
 	}
 	if err := server.Store.SetStandby(c, node.ID); err != nil {
 		return err

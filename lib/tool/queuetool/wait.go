@@ -39,7 +39,7 @@ func (v *waitVerb) Run(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return w.Wait(c, server, last, queue.Targets{Scope: queue.ScopeBaseline})
+		return w.Settle(c, server, last, queue.Targets{Scope: queue.ScopeBaseline})
 	}
 	names, err := findEntries(c, server, v.Entry)
 	if err != nil {
@@ -73,7 +73,7 @@ func (v *waitVerb) waitFor(c *cli.Context, server *local.Server, w await.Flags, 
 			w.Timeout = max(v.Timeout-spent(), time.Millisecond)
 		}
 		seen[string(r.Targets)] = true
-		if err := w.Wait(c, server, r.Seq, targets); err != nil {
+		if err := w.Settle(c, server, r.Seq, targets); err != nil {
 			return err
 		}
 	}

@@ -159,7 +159,7 @@ func setCrontab(c *cli.Context, server *local.Server, name, text, done string, w
 	}
 	if row.Crontab == text {
 		c.Notef("the crontab of %s is already up to date; nothing changed", row.Domain)
-		return nil
+		return cascade.Unchanged(c, editor, w, row.Domain)
 	}
 	spec := row.Spec
 	spec.Crontab = text

@@ -17,8 +17,10 @@ import (
 	"iwx/lib/ops/sites/sitecheck"
 	"iwx/lib/ops/sites/vhostimport"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 type importVerb struct {
@@ -89,8 +91,18 @@ func (v *importVerb) Run(c *cli.Context) error {
 			wrong.Add(fault.Hint(fault.New(fault.Failed, "%s cannot be imported: %s", cand.Subject(), cand.Why()[0]), "%s", strings.Join(cand.Advice(), "\n")))
 		}
 	}
-	if err := wrong.Join(); err != nil || ch == nil {
+	if err := wrong.Join(); err != nil {
 		return err
+	}
+	if ch == nil { // An earlier run may have imported them.
+		rows, err := server.Store.Sites(c)
+		if err != nil {
+			return err
+		}
+		if domains == nil {
+			domains = lists.Map(rows, func(row state.SiteRow) string { return row.Domain })
+		}
+		return cascade.Unchanged(c, editor, v.Flags, domains...)
 	}
 	what := human.Count(len(ch.Specs), "virtual host", "virtual hosts")
 	if slices.ContainsFunc(importer.Chosen, func(cand *vhostimport.Candidate) bool { return !cand.Skipped() && len(cand.Differences) > 0 }) {

@@ -15,8 +15,10 @@ import (
 	"iwx/lib/ops/sites/templatecheck"
 	"iwx/lib/site/unit"
 	"iwx/lib/site/vhost"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 type templateVerbs struct {
@@ -159,7 +161,10 @@ func (v *templateApplyVerb) Run(c *cli.Context, server *local.Server) error {
 		return errUndecided
 	case len(ch.Specs) == 0:
 		c.Notef("%s with template %s: already up to date", human.Count(len(rows), "site", "sites"), v.Name)
-		return nil
+		if v.DryRun {
+			return nil
+		}
+		return cascade.Unchanged(c, editor, v.Flags, lists.Map(rows, func(row state.SiteRow) string { return row.Domain })...)
 	case v.DryRun:
 		for i := range ch.Specs {
 			c.Printf("%s\n", ch.Specs[i].Domain)

@@ -56,11 +56,11 @@ func Commit(ctx context.Context, editor *sites.Editor, ch *sites.Change, done st
 }
 
 // Await waits until all nodes have run the entry seq and the manager's web server has been reloaded.
-// It does nothing unless the flags ask to wait. It releases the editor's lock first, so other processes may
-// change sites meanwhile.
+// It releases the editor's lock first, so other processes may change sites meanwhile. Unless the flags ask to wait, it
+// only names the nodes that are held up.
 func Await(c context.Context, editor *sites.Editor, seq uint64, w await.Flags) error {
 	if !w.Wanted() {
-		return nil
+		return w.Wait(c, editor.Server, seq, sites.Baseline())
 	}
 	editor.Unlock()
 	if err := w.Wait(c, editor.Server, seq, sites.Baseline()); err != nil {
@@ -120,7 +120,6 @@ func Edit(ctx context.Context, server *local.Server, name, done string, w await.
 	changes := !row.Equal(spec)
 	if !changes && !p.RepairsLogin() {
 		server.Notef("site %s already has these settings; nothing changed", row.Domain)
-		return nil
 	}
 	seq := uint64(0)
 	if changes {
@@ -135,10 +134,12 @@ func Edit(ctx context.Context, server *local.Server, name, done string, w await.
 		}
 		NoteLogin(server, p.Repaired(&spec.Site))
 	}
-	if !changes {
-		return nil
+	if changes {
+		err = Await(ctx, editor, seq, w)
+	} else {
+		err = Unchanged(ctx, editor, w, row.Domain)
 	}
-	if err := Await(ctx, editor, seq, w); err != nil {
+	if err != nil {
 		return err
 	}
 	return renewal.Await(ctx, server, ch.Specs, w)

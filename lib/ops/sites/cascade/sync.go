@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"iwx/lib/cluster"
 	"iwx/lib/condition"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
@@ -104,8 +103,7 @@ func convertHomes(ctx context.Context, editor *sites.Editor) error {
 	return Apply(ctx, editor, ch, "converted the homes of "+Describe(ch.Specs), await.Flags{})
 }
 
-// queue queues the order of sync for the nodes in targets. It names those that will run it only later, as
-// answers has their state.
+// queue queues the order of sync for the nodes in targets.
 func (v Sync) queue(ctx context.Context, editor *sites.Editor, order *site.Order, targets *sitecheck.Servers, answers []sitecheck.Answer) error {
 	order.WaitForReload = v.Wanted()
 	nodes := queue.Nodes(targets.IDs()...)
@@ -121,19 +119,6 @@ func (v Sync) queue(ctx context.Context, editor *sites.Editor, order *site.Order
 		}
 	}
 	editor.Notef("queued as %d for %s", op.Seq, human.JoinAtMost(names, 5))
-	for i := range answers {
-		switch n := answers[i].Node; {
-		case n == nil:
-		case n.QueueState() == cluster.StateUnreachable:
-			editor.Notef("%s is unreachable and will be repaired when it is back", n.Name)
-		case n.Paused:
-			editor.Notef("%s is paused and will be repaired when it is resumed: iwx-queue resume %[1]s", n.Name)
-		case n.Status.Blocked != nil:
-			editor.Notef("%s is halted at entry %d and will be repaired once that is fixed: iwx-queue show %[2]d", n.Name, n.Status.Blocked.Seq)
-		case n.QueueState() != cluster.StateCurrent && n.QueueState() != cluster.StateReplaying:
-			editor.Notef("%s is %s and will be repaired once that is resolved: iwx-node status", n.Name, n.QueueState())
-		}
-	}
 	editor.WarnIfDown("nodes will apply the change once it is running")
 	return v.Wait(ctx, editor.Server, op.Seq, nodes)
 }

@@ -59,6 +59,23 @@ func (a *Answer) Conditions(onManager bool) []condition.Condition {
 	return list
 }
 
+// Lacks says why the server does not have these sites as the manager has stored them, or returns "". skipped is true if
+// it has passed over an entry about them; only a report that matches the manager's then shows that it was repaired.
+func (a *Answer) Lacks(domains map[string]bool, skipped bool) string {
+	switch r := a.Report; {
+	case skipped && (a.ServerCondition != nil || r.Error != ""):
+		return "it has not run the last change"
+	case r == nil: // It has run the change, which is all that it can say now.
+	case r.ReloadFailed:
+		return "its web server could not be reloaded"
+	default:
+		if d := lists.Find(r.Drifts, func(d site.Drift) bool { return domains[d.Domain] && !d.NotFixedBySync }); d != nil {
+			return d.Domain + ": " + d.Description
+		}
+	}
+	return ""
+}
+
 // Servers are servers to ask: nodes, and the manager itself.
 type Servers struct {
 	Manager bool
