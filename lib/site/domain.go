@@ -101,6 +101,11 @@ func ParseAliases(domain string, texts []string) ([]string, error) {
 	return slices.Compact(list), nil
 }
 
+// Covers reports whether alias is a wildcard that matches name.
+func Covers(alias, name string) bool {
+	return strings.HasPrefix(alias, Wildcard) && strings.HasSuffix(name, alias[1:])
+}
+
 // Covering returns the closest wildcard that matches name and for which has returns true, or "". As in web
 // servers, *.example.org matches at any depth: also a.b.example.org.
 func Covering(name string, has func(name string) bool) string {

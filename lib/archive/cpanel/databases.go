@@ -26,8 +26,15 @@ func (t *translator) readDatabases() {
 			t.skip("%.300q is not a database dump, or its dump is missing", file)
 		case name == "roundcube" || name == "horde":
 			t.skip("%s has the address books and settings of cPanel's webmail, which are not carried over", file)
-		case !archive.IsDatabaseName(name) || t.exists(dump):
-			t.reject("%.300q: a database needs a unique name of up to 64 letters, digits, _ and -", file)
+		case t.exists(dump):
+			t.reject("%.300q: the database has two dumps", file)
+		case !isUsable(name):
+			kept := e.Name()
+			for t.exists(path.Join(home, kept)) {
+				kept = "_" + kept
+			}
+			t.rename(file, path.Join(home, kept))
+			t.skip("database %.100q is left out: %s; its dump is %.200q in the home, for iwx-database add and load under another name", name, nameRule, kept)
 		default:
 			t.rename(file, dump)
 			if strings.HasSuffix(file, ".gz") {
@@ -39,6 +46,13 @@ func (t *translator) readDatabases() {
 		}
 	}
 	t.readGrants()
+}
+
+const nameRule = "a name may only have up to 64 letters, digits, _ and -, with each _ counting as two"
+
+// isUsable reports whether the name of a database or its user follows nameRule.
+func isUsable(name string) bool {
+	return archive.IsDatabaseName(name) && (len(name) <= site.ShortDatabaseName || site.CheckDatabaseName(name) == nil)
 }
 
 var (
@@ -170,8 +184,8 @@ func (t *translator) addDatabaseUser(name string, logins map[string]*login, remo
 		}
 	}
 	switch {
-	case !archive.IsDatabaseName(name):
-		t.skip("database user %.100q is left out: a name may only have up to 64 letters, digits, _ and -", name)
+	case !isUsable(name):
+		t.skip("database user %.100q is left out: %s", name, nameRule)
 	case u.Hash == "":
 		t.skip("database user %s is left out, because it has no mysql_native_password hash; create it again with the password from the site's configuration", name)
 	case len(u.Grants) > 0 || name != t.account.User:

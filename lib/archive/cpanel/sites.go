@@ -58,30 +58,45 @@ func sequence(n *yaml.Node) (list []string) {
 	return list
 }
 
-// domain normalizes a name from userdata/main, which may be a wildcard.
-func (t *translator) domain(text string) string {
-	names, err := site.ParseAliases("", []string{text})
-	if err != nil {
-		t.refuse("userdata/main: %w", err)
-		return "invalid.invalid"
+// domains normalizes names from userdata/main, which may be wildcards. It leaves out those that no site can have.
+func (t *translator) domains(texts ...string) (list []string) {
+	for _, text := range texts {
+		if names, err := site.ParseAliases("", []string{text}); err != nil {
+			t.skip("%v; that name is not served, and any files of it stay in the home", err)
+		} else {
+			list = append(list, names...)
+		}
 	}
-	return names[0]
+	return list
 }
 
 func (t *translator) readSites() {
 	index := t.document("userdata/main")
-	main := t.domain(cmp.Or(scalar(index["main_domain"]), t.settings["DNS"]))
+	main, err := site.ParseDomain(cmp.Or(scalar(index["main_domain"]), t.settings["DNS"]))
+	if err != nil {
+		t.refuse("userdata/main: %w", err)
+		return
+	}
 	domains := map[string][]string{main: {main}} // by virtual host
-	domains[main] = append(domains[main], lists.Map(sequence(index["parked_domains"]), t.domain)...)
-	for _, name := range sequence(index["sub_domains"]) {
-		if name = t.domain(name); name != main {
+	domains[main] = append(domains[main], t.domains(sequence(index["parked_domains"])...)...)
+	for _, name := range t.domains(sequence(index["sub_domains"])...) {
+		if name != main {
 			domains[name] = nil
 		}
 	}
 	addons := mapping(index["addon_domains"])
 	for _, name := range slices.Sorted(maps.Keys(addons)) {
 		// Domains that are parked on an addon domain have the same subdomain. That is named after the addon domain.
-		name, sub := t.domain(name), t.domain(scalar(addons[name]))
+		valid, sub := t.domains(name), scalar(addons[name])
+		if valid == nil {
+			continue
+		}
+		name = valid[0]
+		if parsed, err := site.ParseDomain(sub); err == nil { // Otherwise it only names the files in userdata.
+			sub = parsed
+		} else if sub == "" || strings.ContainsAny(sub, "/*") {
+			sub = name
+		}
 		if label, _, _ := strings.Cut(name, "."); strings.HasPrefix(sub, label+".") && sub != main {
 			domains[sub] = slices.Insert(domains[sub], 0, name)
 		} else {
@@ -134,7 +149,10 @@ var shortTags = input.Pattern(`(?m)^\s*short_open_tag\s*=`)
 
 func (t *translator) addSite(v vhost) {
 	data := t.document("userdata/" + v.name)
-	names := append(slices.Clone(v.domains), v.name)
+	names := slices.Clone(v.domains)
+	if _, err := site.ParseDomain(v.name); err == nil {
+		names = append(names, v.name)
+	}
 	s := archive.Site{
 		Domain: names[0], Aliases: slices.Clone(names), Settings: site.Settings{Htaccess: site.OwnHtaccess, NotFound: true, Suspended: t.isSuspended(), PHP: cmp.Or(versionIn(scalar(data["phpversion"])), "yes")},
 	}
@@ -253,11 +271,24 @@ func (t *translator) addWildcard(name string) {
 	for i := range t.account.Sites {
 		if s := &t.account.Sites[i]; slices.Contains(s.Aliases, name[len(site.Wildcard):]) && s.Docroot == path.Join(site.HomeName, dir) {
 			s.Aliases = append(s.Aliases, name)
+			t.yieldTo(name, s)
 			return
 		}
 	}
 	delete(t.names, name)
 	t.skip("the wildcard subdomain %s is not served, because its document root differs from that of its domain", name)
+}
+
+// yieldTo drops the aliases that cannot take precedence over the wildcard of a site: the internal subdomains of addon
+// domains.
+func (t *translator) yieldTo(wildcard string, of *archive.Site) {
+	covered := func(name string) bool { return site.Covers(wildcard, name) }
+	for i := range t.account.Sites {
+		if s := &t.account.Sites[i]; s != of && !covered(s.Domain) && slices.ContainsFunc(s.Aliases, covered) {
+			t.skip("%s: its aliases below %s are left out, so %s answers for them", s.Domain, wildcard, of.Domain)
+			s.Aliases = slices.DeleteFunc(s.Aliases, covered)
+		}
+	}
 }
 
 // readCertificates gives each site its certificate. That must cover all of the site's names, which cPanel does not

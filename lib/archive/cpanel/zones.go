@@ -175,6 +175,16 @@ func (t *translator) translateZones() {
 			}
 		}
 
+		// cPanel's name server accepts more than BIND does here, such as an address for a name with an underscore.
+		invalid := map[dns.Key]bool{}
+		for _, p := range dns.Problems(z.name, kept.Sets) {
+			if p.Severity >= dns.Wrong && p.Name != dns.Apex {
+				invalid[p.Key] = true
+				t.skip("zone %s: a record is left out: %v", z.name, p.Err)
+			}
+		}
+		kept.Sets = slices.DeleteFunc(kept.Sets, func(set dns.Set) bool { return invalid[set.Key()] })
+
 		// An empty set hides a record that the cluster would add.
 		has := lists.Set(lists.Map(kept.Sets, func(set dns.Set) dns.Key { return set.Key() }))
 		hide := func(name, kind string) {
