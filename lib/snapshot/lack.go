@@ -75,10 +75,15 @@ func (r *Repository) Mark(ctx context.Context, id string, l Lacks) error {
 // anyDepth separates the sites' directories from the administrator's pattern in an exclusion of restic.
 const anyDepth = "/*/**/"
 
-// exclusions returns restic's options for backup.exclude. parents are the directories that contain those of the sites.
-// The patterns apply only there, and never to dumps.
-func (r *Repository) exclusions(parents []string) []string {
-	options := []string{"--exclude-caches"}
+// exclusions returns restic's options for caches and for backup.exclude. parents are the directories that contain those of
+// the sites. The patterns apply only there, and never to dumps.
+func (r *Repository) exclusions(parents, caches []string) (options []string) {
+	for _, dir := range caches {
+		options = append(options, "--exclude", patternBelow(dir)+cacheContent)
+	}
+	if caches != nil {
+		options = append(options, "--exclude", "!"+CacheTag)
+	}
 	for _, parent := range parents {
 		dir := patternBelow(path.Join(r.root, parent))
 		for _, pattern := range r.settings.Exclude {
@@ -120,22 +125,40 @@ func (r *Repository) ReadFile(ctx context.Context, s Snapshot, name string) (tex
 // Change is a difference between two snapshots.
 type Change struct {
 	Path     string
-	Modifier string // + added, - removed, M other content, T other type
+	Modifier string // + added, - removed, M other content, T other type, U other mode, owner or link target
 }
 
 // Diff returns the changes from one snapshot to another below the directories.
 func (r *Repository) Diff(ctx context.Context, from, to Snapshot, dirs []string) (list []Change, err error) {
-	err = r.restic(ctx, call{args: []string{"diff", "--json", "--no-lock", from.ID, to.ID}, stdout: func(out io.Reader) error {
+	err = r.restic(ctx, call{args: []string{"diff", "--json", "--metadata", "--no-lock", from.ID, to.ID}, stdout: func(out io.Reader) error {
 		for d := json.NewDecoder(out); d.More(); {
 			var c Change
 			if err := d.Decode(&c); err != nil {
 				return fault.Errorf("cannot parse the output of restic diff: %w", err)
 			}
-			if slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(c.Path, dir+"/") }) {
+			if slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(c.Path, dir+"/") && c.Path != dir+"/" }) {
 				list = append(list, c)
 			}
 		}
 		return nil
 	}})
-	return list, err
+
+	// restic also reports other times and inodes, which all files have after a restore or a takeover.
+	key := func(c Change) string { return strings.TrimSuffix(c.Path, "/") }
+	touched := map[string]*[2]Attributes{}
+	for _, c := range list {
+		if c.Modifier == "U" {
+			touched[key(c)] = new([2]Attributes)
+		}
+	}
+	for i, s := range []Snapshot{from, to} {
+		if err == nil && len(touched) > 0 {
+			err = r.search(ctx, dirs, []Snapshot{s}, func(f File) {
+				if both := touched[f.Path]; both != nil {
+					both[i] = f.Attributes
+				}
+			}, func(string) {})
+		}
+	}
+	return slices.DeleteFunc(list, func(c Change) bool { return c.Modifier == "U" && touched[key(c)][0] == touched[key(c)][1] }), err
 }

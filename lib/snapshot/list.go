@@ -27,6 +27,7 @@ type Snapshot struct {
 	Paths []string  `json:"paths"` // as they were on the server, with --root
 
 	Excludes []string `json:"excludes"` // restic's patterns
+	Original string   `json:"original"` // its first ID, if its tags have changed since
 }
 
 // Partial reports whether sites or mailboxes were missing when the snapshot was taken.
@@ -69,6 +70,13 @@ type File struct {
 	Type    string    // file, dir, symlink, …
 	Size    int64     // bytes
 	ModTime time.Time `json:"mtime"`
+	Attributes
+}
+
+// Attributes are what matters about a file besides its content.
+type Attributes struct {
+	Mode, UID, GID uint32
+	LinkTarget     string // Walk leaves it empty
 }
 
 // Walk calls each for everything at or below the paths in a snapshot.
@@ -205,16 +213,24 @@ func (r *Repository) copiesIn(ctx context.Context, s Snapshot, paths []string) (
 
 // find is Copies with a single run of restic.
 func (r *Repository) find(ctx context.Context, paths []string, in []Snapshot) (list []Copy, err error) {
+	t, tallies := newTally(paths), map[string]tally{}
+	err = r.search(ctx, paths, in, func(f File) { t.add(f) }, func(id string) { tallies[id], t = t, newTally(paths) })
+	for _, s := range in {
+		list = append(list, tallies[s.ID].copies(s, paths)...)
+	}
+	return list, err
+}
+
+// search calls each for everything at or below the paths in the snapshots, and done after the files of each snapshot.
+func (r *Repository) search(ctx context.Context, paths []string, in []Snapshot, each func(File), done func(id string)) error {
 	args := []string{"find", "--json", "--no-lock"}
 	for _, s := range in {
 		args = append(args, "--snapshot", s.ID)
 	}
 	args = append(args, lists.Map(paths, patternBelow)...)
-	tallies := map[string]tally{}
-	err = r.restic(ctx, call{args: args, stdout: func(out io.Reader) error {
+	return r.restic(ctx, call{args: args, stdout: func(out io.Reader) error {
 		d := json.NewDecoder(out)
 		return eachElement(d, func() error { // {"matches": [FILE, …], "hits": N, "snapshot": ID}
-			t := newTally(paths)
 			return eachElement(d, func() (err error) {
 				var value any
 				switch name, _ := d.Token(); name {
@@ -222,20 +238,16 @@ func (r *Repository) find(ctx context.Context, paths []string, in []Snapshot) (l
 					return eachElement(d, func() error {
 						var f File
 						err := d.Decode(&f)
-						t.add(f)
+						each(f)
 						return err
 					})
 				case "snapshot":
-					defer func() { tallies[fmt.Sprint(value)] = t }()
+					defer func() { done(fmt.Sprint(value)) }()
 				}
 				return d.Decode(&value)
 			})
 		})
 	}})
-	for _, s := range in {
-		list = append(list, tallies[s.ID].copies(s, paths)...)
-	}
-	return list, err
 }
 
 // eachElement calls read for each element of the next array or object. restic's output may not fit into memory.

@@ -14,6 +14,7 @@ import (
 // Expired returns the snapshots that the settings no longer keep; list is sorted with the newest first. It keeps
 //
 //   - all from the last keep_hourly hours, and those that seem to be from the future;
+//   - those with a name;
 //   - the newest complete one of each of the last keep_daily days, keep_weekly weeks and keep_monthly months that
 //     have one;
 //   - for each domain of which the newest one lacks something, the last one that does not.
@@ -36,7 +37,7 @@ func Expired(list []Snapshot, keep conf.Backup, now time.Time) (expired []Snapsh
 		if age == wait.Long {
 			continue
 		}
-		kept := i == 0 || age <= time.Duration(keep.KeepHourly)*time.Hour
+		kept := i == 0 || s.Names() != nil || age <= time.Duration(keep.KeepHourly)*time.Hour
 		if !s.Partial() {
 			kept = first(days, keep.KeepDaily, s.Time.Local().Format(time.DateOnly)) || kept
 			kept = first(weeks, keep.KeepWeekly, fmt.Sprint(s.Time.Local().ISOWeek())) || kept

@@ -21,11 +21,12 @@ import (
 
 // Saved describes a new snapshot.
 type Saved struct {
-	ID       string  `json:"snapshot_id"`
-	Files    int     `json:"total_files_processed"`
-	Size     int64   `json:"total_bytes_processed"`
-	Stored   int64   `json:"data_added"`     // bytes that were new to the repository, before compression
-	Duration float64 `json:"total_duration"` // seconds
+	ID       string   `json:"snapshot_id"`
+	Files    int      `json:"total_files_processed"`
+	Size     int64    `json:"total_bytes_processed"`
+	Stored   int64    `json:"data_added"`     // bytes that were new to the repository, before compression
+	Duration float64  `json:"total_duration"` // seconds
+	Caches   []string `json:"-"`              // see Snapshot.Caches
 
 	// The first few files that it lacks. Files that were deleted while restic ran do not count.
 	Unread  []string `json:"-"` // could not be read, each with the reason: older snapshots may have the only copy
@@ -41,11 +42,17 @@ type Content struct {
 	Homes   []string // the directories that contain those of the sites, where backup.exclude applies
 	Partial bool     // such a snapshot never replaces a complete one, see Expired
 	Lacks   Lacks
+	Needed  []string // directories that are never part of a cache
+	Name    string   // see Snapshot.Names; "" for none
 }
 
 // Save takes a snapshot.
 func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
-	paths, options := c.Paths, append([]string{"--host", r.cluster}, r.exclusions(c.Homes)...)
+	caches := r.findCaches(ctx, c)
+	paths, options := c.Paths, append([]string{"--host", r.cluster}, r.exclusions(c.Homes, caches)...)
+	if c.Name != "" {
+		options = append(options, "--tag", nameTag+c.Name)
+	}
 	if c.Partial {
 		options = append(options, "--tag", partialTag)
 	}
@@ -56,6 +63,7 @@ func (r *Repository) Save(ctx context.Context, c Content) (*Saved, error) {
 	if failedWith(err, "loading snapshot") { // restic 0.14 stops at a damaged snapshot while it looks for the last one
 		saved, err = r.backup(ctx, relative(paths), append(options, "--force")...)
 	}
+	saved.Caches = caches
 	return saved, err
 }
 

@@ -281,6 +281,9 @@ func (r *Recovery) restore(near string, place func(staged) error, copies ...snap
 	if err != nil {
 		return err
 	}
+	if caches := slices.Concat(lists.Map(copies, func(c snapshot.Copy) []string { return c.Caches(r.onDisk(c.Path)) })...); len(caches) > 0 {
+		r.Notef("the snapshot has skipped the content of these caches: %s", human.JoinAtMost(caches, 10))
+	}
 	if len(skipped.TooDeep) > 0 {
 		r.Warnf("cannot restore %s: the path is too long", fault.Shorten(skipped.TooDeep[0], 120))
 	}

@@ -109,7 +109,7 @@ func linkedMail(server *local.Server) map[string]string {
 	return links
 }
 
-// findLinks records the data that the snapshot is going to lack because it is behind a link, or marked as a cache.
+// findLinks records the data that the snapshot is going to lack because it is behind a link.
 func (r *snapshotRun) findLinks() {
 	const most = 5
 	reported := 0
@@ -125,13 +125,6 @@ func (r *snapshotRun) findLinks() {
 	}
 	seen := map[string]bool{}
 	for _, s := range r.sites {
-		for _, dir := range []string{s.Dir, s.Home, s.DocumentRoot()} {
-			if atomicfile.Exists(filepath.Join("/", r.Root, dir, cacheTag)) {
-				r.lacks.Add(s.Domain, dir)
-				r.warn("the snapshot is missing " + dir + ", because it has a file " + cacheTag)
-				break
-			}
-		}
 		if !seen[s.Dir] && !r.partial {
 			check(s.Domain, s.Dir, realPath(r.Server, s.Dir))
 			eachLink(r.Server, s, func(name, target string) { check(s.Domain, path.Join(s.Dir, name), target) })

@@ -30,8 +30,9 @@ import (
 // Snapshot dumps the sites' databases and, if a repository is set, takes a snapshot of all sites, mailboxes and the
 // manager's state. Once a day it also removes expired snapshots. It records the result for the status. Without a
 // repository it fails, unless the snapshot is optional. If the snapshot lacks something, the error is fault.Unhealthy.
-func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
-	if server.Config.Backup.Repository == "" && !optional {
+// Unless name is "", the snapshot is kept under it.
+func Snapshot(ctx context.Context, server *local.Server, optional bool, name string) error {
+	if server.Config.Backup.Repository == "" && (!optional || name != "") {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot was taken: backup.repository is not set in %s", server.Paths.Config),
 			"set up a repository; see iwx-backup(7)\nor only dump the databases: iwx-backup create --if-configured")
 	}
@@ -42,10 +43,20 @@ func Snapshot(ctx context.Context, server *local.Server, optional bool) error {
 		return errors.Join(dumpErr, noteDumps(ctx, server, dumpErr))
 	}
 	last, err := server.Store.LastSnapshot(ctx, server.Config.Backup.Repository)
+	var others []snapshot.Snapshot
+	if err == nil && name != "" && !last.At.IsZero() {
+		r := New(ctx, server, Options{})
+		if others, err = r.Snapshots(); err == nil {
+			r.repository.Close() // Otherwise it would count as in use.
+		}
+	}
+	if err == nil && name != "" {
+		err = snapshot.CheckName(name, others, server.Now())
+	}
 	if err != nil {
 		return err
 	}
-	run := &snapshotRun{Server: server, ctx: ctx, record: last, began: server.Now(), lacks: lacks}
+	run := &snapshotRun{Server: server, ctx: ctx, record: last, began: server.Now(), lacks: lacks, name: name}
 	if !last.At.IsZero() || last.Began.IsZero() { // a first snapshot that is killed again and again must become overdue
 		run.record.Began = run.began
 	}
@@ -102,6 +113,7 @@ type snapshotRun struct {
 	began      time.Time
 	warnings   []string // for the status
 	partial    bool
+	name       string
 	lacks      snapshot.Lacks
 	sites      []*site.Site
 }
@@ -141,6 +153,9 @@ func (r *snapshotRun) take() (err error) {
 	}
 	r.Notef("stored %s (%s) in %s: %s of new data, took %s", human.Count(saved.Files, "file", "files"), human.Size(saved.Size), r.repository.Location,
 		human.Size(saved.Stored), human.Duration(time.Duration(saved.Duration*float64(time.Second))))
+	if saved.Caches != nil {
+		r.Notef("skipped as caches (see backup.skip_caches): %s", human.JoinAtMost(saved.Caches, 10))
+	}
 	r.markUnread(saved)
 	if len(saved.TooDeep) > 0 {
 		r.warn("the snapshot is missing files whose paths are too long: " + strings.Join(saved.TooDeep, ", "))
@@ -266,7 +281,12 @@ func (r *snapshotRun) save() (*snapshot.Saved, error) {
 	}
 	homes := lists.Map(r.sites, func(s *site.Site) string { return path.Dir(s.Dir) })
 	slices.Sort(homes)
-	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: slices.Compact(homes), Partial: r.partial, Lacks: r.lacks})
+	var needed []string
+	for _, s := range r.sites {
+		needed = append(needed, realPath(r.Server, s.Home), realPath(r.Server, s.DocumentRoot()))
+	}
+	return r.repository.Save(r.ctx, snapshot.Content{Paths: snapshot.Source(r.Server), Homes: slices.Compact(homes),
+		Partial: r.partial, Lacks: r.lacks, Needed: needed, Name: r.name})
 }
 
 func (r *snapshotRun) prune() error {

@@ -17,9 +17,9 @@ import (
 
 // Repository says where to find a state backup among the snapshots.
 type Repository struct {
-	Location    string    // as restic(1) takes it
-	Environment string    // file with its login, or ""
-	At          time.Time // use no later snapshot; zero for any
+	Location    string // as restic(1) takes it
+	Environment string // file with its login, or ""
+	At          string // use no later snapshot; see snapshot.Parse
 }
 
 // RestoreFromRepository is Restore with the state backup of the newest snapshot in which that is intact. The recovery
@@ -57,7 +57,7 @@ func RestoreFromRepository(here *setup.Host, from Repository, key string, v Rest
 }
 
 // fetchBackup restores snapshot.StateBackup below the directory files in dir.
-func fetchBackup(here *setup.Host, repository *snapshot.Repository, at time.Time, dir string) error {
+func fetchBackup(here *setup.Host, repository *snapshot.Repository, when, dir string) error {
 	defer here.AnnounceIfSlow("read " + repository.Location)()
 	list, err := repository.Snapshots(here.Ctx, here.Now())
 	if err != nil {
@@ -66,6 +66,10 @@ func fetchBackup(here *setup.Host, repository *snapshot.Repository, at time.Time
 	const hint = "restore from a backup file instead: iwx-cluster-setup restore FILE"
 	if list = slices.DeleteFunc(list, func(s snapshot.Snapshot) bool { return !s.HasState() }); len(list) == 0 {
 		return fault.Hint(fault.New(fault.Failed, "no snapshot in %s contains a backup of the manager", repository.Location), hint)
+	}
+	at, _, err := snapshot.Parse("--at", when, here.Now(), func() ([]snapshot.Snapshot, error) { return list, nil })
+	if err != nil {
+		return err
 	}
 	if list, err = snapshot.Until(list, at); err != nil {
 		return err

@@ -80,9 +80,10 @@ type Backup struct {
 	KeepWeekly  int    `toml:"keep_weekly" default:"8" min:"1" max:"10000" doc:"Number of weeks for which one snapshot per week is kept."`
 	KeepMonthly int    `toml:"keep_monthly" default:"0" min:"0" max:"10000" doc:"Number of months for which one snapshot per month is kept."`
 
-	Exclude []string `toml:"exclude" rule:"exclusion" doc:"Files and directories of sites that snapshots leave out, at any depth, such as wp-content/cache or *.log. Directories with a CACHEDIR.TAG are always left out."`
+	Exclude []string `toml:"exclude" rule:"exclusion" doc:"Files and directories of sites that snapshots leave out, at any depth, such as wp-content/cache or *.log."`
 	Follow  []string `toml:"follow" rule:"path" doc:"Directories outside the shares that snapshots include, because symbolic links lead there from homes or mailboxes."`
 
+	SkipCaches bool          `toml:"skip_caches" default:"true" doc:"Leave out the content of directories with a CACHEDIR.TAG, except for virtual environments and document roots."`
 	AppendOnly bool          `toml:"append_only" default:"false" doc:"Never delete from the repository. Set this if its server does not allow deletions, and remove old snapshots there."`
 	Timeout    time.Duration `toml:"timeout" default:"10m" min:"1s" max:"24h" doc:"Give up when restic(1) has made no progress for this long."`
 }

@@ -17,7 +17,9 @@ func Tool() cli.Tool {
 		Examples: map[string]string{
 			"list": `iwx-backup list example.org
 				iwx-backup list example.org --path public_html/index.html`,
-			"diff": `iwx-backup diff example.org --from yesterday`,
+			"keep":    `iwx-backup keep before-upgrade --at yesterday`,
+			"release": `iwx-backup release before-upgrade`,
+			"diff":    `iwx-backup diff example.org --from yesterday`,
 			"restore": `iwx-backup restore example.org --at 'yesterday 14:30' --replace
 				iwx-backup restore example.org --path public_html/images
 				iwx-backup restore example.org --table wp_posts --at '2 days ago'
@@ -29,11 +31,13 @@ func Tool() cli.Tool {
 }
 
 type grammar struct {
-	Create  Create   `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
-	List    List     `cmd:"" journal:"no" help:"List all snapshots, or those that contain a site."`
-	Diff    diffVerb `cmd:"" journal:"no" help:"List the files of a site that changed between two snapshots."`
-	Restore Restore  `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
-	Verify  Verify   `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
+	Create  Create      `cmd:"" help:"Take a snapshot of all sites, databases and mailboxes now."`
+	List    List        `cmd:"" journal:"no" help:"List all snapshots, or those that contain a site."`
+	Diff    diffVerb    `cmd:"" journal:"no" help:"List the files of a site that changed between two snapshots."`
+	Restore Restore     `cmd:"" help:"Restore sites, databases or mail from a snapshot."`
+	Keep    keepVerb    `cmd:"" help:"Name a snapshot, and keep it until it is released."`
+	Release releaseVerb `cmd:"" help:"Let a kept snapshot expire like the others."`
+	Verify  Verify      `cmd:"" help:"Check that the snapshots can be restored, and repair damage."`
 }
 
 // ProvideServer opens this server for verbs that take it, see cli.Tool.

@@ -8,12 +8,13 @@ import (
 
 // Create is iwx-backup create.
 type Create struct {
-	IfConfigured bool `help:"Without a repository, dump the databases and succeed, as the hourly timer does."`
+	IfConfigured bool   `help:"Without a repository, dump the databases and succeed, as the hourly timer does."`
+	Keep         string `placeholder:"NAME" help:"Name the snapshot, and keep it until it is released."`
 }
 
 // Run takes a snapshot.
 func (v *Create) Run(c *cli.Context, server *local.Server) error {
-	return backup.Snapshot(c, server, v.IfConfigured)
+	return backup.Snapshot(c, server, v.IfConfigured, v.Keep)
 }
 
 // Snapshot is iwx-site snapshot, the former spelling of create --if-configured.
@@ -21,7 +22,7 @@ type Snapshot struct{}
 
 // Run takes a snapshot if there is a repository.
 func (*Snapshot) Run(c *cli.Context, server *local.Server) error {
-	return backup.Snapshot(c, server, true)
+	return backup.Snapshot(c, server, true, "")
 }
 
 // Verify is iwx-backup verify.

@@ -7,34 +7,30 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/backup"
 	"iwx/lib/snapshot"
-	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
 )
 
 type diffVerb struct {
 	cli.Output
-	From   string `placeholder:"TIME" help:"Compare the latest snapshot at this time (default: the one before that of --to)."`
-	To     string `placeholder:"TIME" help:"Compare it with the latest snapshot at this time (default: the newest)."`
+	From   string `placeholder:"TIME" help:"Compare the snapshot with this ID or name, or the latest at this time (default: the one before that of --to)."`
+	To     string `placeholder:"TIME" help:"Compare it with the snapshot with this ID or name, or the latest at this time (default: the newest)."`
 	Domain string `arg:"" complete:"site" help:"Site name; deleted sites are accepted too."`
 }
 
 // Run lists the files that were added, removed or changed.
 func (v *diffVerb) Run(c *cli.Context, server *local.Server) (err error) {
-	var times [2]time.Time
-	for i, text := range []string{v.From, v.To} {
-		if text == "" {
-			continue
-		}
-		if times[i], err = input.Time(text, c.Now().Local()); err != nil {
-			return fault.New(fault.Usage, "%s: %w", []string{"--from", "--to"}[i], err)
-		}
+	r := backup.New(c, server, backup.Options{})
+	since, _, err := snapshot.Parse("--from", v.From, c.Now(), r.Snapshots)
+	if err == nil {
+		r.At, _, err = snapshot.Parse("--to", v.To, c.Now(), r.Snapshots)
+	}
+	if err != nil {
+		return err
 	}
 	s, _, err := findSite(c, server, v.Domain, "")
 	if err != nil {
 		return err
 	}
-	r := backup.New(c, server, backup.Options{At: times[1]})
-	changes, from, to, err := r.Diff(r.Resolved(s), times[0])
+	changes, from, to, err := r.Diff(r.Resolved(s), since)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package backuptool
 
 import (
+	"path"
 	"strings"
 
 	"iwx/lib/cli"
@@ -45,6 +46,8 @@ func (v *List) Run(c *cli.Context, server *local.Server) error {
 		{Name: "snapshot", Value: func(b snapshot.Copy) any { return b.ID[:min(len(b.ID), 8)] }, OmitIfNarrow: true}, // as restic(1) shows it
 		{Name: "repository", Value: func(snapshot.Copy) any { return location }, Truncate: true},
 		{Name: "lacks", Value: func(b snapshot.Copy) any { return b.Lacks().Of(s.Domain) }, OmitIfEmpty: true, Truncate: true},
+		{Name: "kept", Value: func(b snapshot.Copy) any { return b.Names() }, OmitIfEmpty: true},
+		{Name: "skipped", Value: func(b snapshot.Copy) any { return b.Caches(path.Join("/", server.Root, from)) }, OmitIfEmpty: true, Truncate: true},
 	}}.Write(c, v.Output, copies)
 }
 
@@ -61,6 +64,8 @@ func (v *List) listAll(c *cli.Context, server *local.Server) error {
 		{Name: "snapshot", Value: func(s snapshot.Snapshot) any { return s.ID[:min(len(s.ID), 8)] }},
 		{Name: "partial", Value: func(s snapshot.Snapshot) any { return s.Partial() }},
 		{Name: "lacks", Value: func(s snapshot.Snapshot) any { return strings.Join(s.Lacks().List(), "; ") }, OmitIfEmpty: true, Truncate: true},
+		{Name: "kept", Value: func(s snapshot.Snapshot) any { return s.Names() }, OmitIfEmpty: true},
+		{Name: "skipped", Value: func(s snapshot.Snapshot) any { return s.Caches("/") }, OmitIfEmpty: true, Truncate: true},
 	}
 	table := cli.Table[snapshot.Snapshot]{Singular: "backup", Plural: "backups", Empty: "no snapshots yet: iwx-backup create", Columns: columns}
 	return table.Write(c, v.Output, list)

@@ -32,7 +32,7 @@ type Restore struct {
 	Dump         string   `placeholder:"FILE" complete:"file" help:"Restore the database from this dump, such as one that --replace saved in the site's directory."`
 	Replace      bool     `help:"Replace the live files and database, keeping a copy of their current state."`
 	Account      bool     `help:"With --replace, roll back all sites, files and databases of the site's user."`
-	At           string   `placeholder:"TIME" help:"Use the latest snapshot taken at or before this time, such as 'yesterday 14:30' (default: the newest)."`
+	At           string   `placeholder:"TIME" help:"Use the snapshot with this ID or name, or the latest one at this time, such as 'yesterday 14:30' (default: the newest)."`
 	Until        string   `placeholder:"TIME" help:"Restore the database as it was just before this time, from a dump and the binary logs. Implies --database."`
 	Path         string   `placeholder:"PATH" help:"Restore only this file or directory, relative to the site's directory."`
 	To           string   `placeholder:"DIR" complete:"dir" help:"Restore the files under this new name, or with --mailbox, the messages into this folder."`
@@ -46,13 +46,10 @@ func (v *Restore) Run(c *cli.Context, server *local.Server) (err error) {
 	if err := v.check(); err != nil {
 		return err
 	}
-	options := backup.Options{User: v.User, Account: v.Account, DryRun: v.DryRun}
-	if v.At != "" {
-		if options.At, err = input.Time(v.At, c.Now().Local()); err != nil {
-			return fault.New(fault.Usage, "--at: %w", err)
-		}
+	r := backup.New(c, server, backup.Options{User: v.User, Account: v.Account, DryRun: v.DryRun})
+	if err := r.Select(v.At); err != nil {
+		return err
 	}
-	r := backup.New(c, server, options)
 	err = v.restore(c, server, r)
 	r.Finish()
 

@@ -53,12 +53,7 @@ func (v *restoreVerb) Run(c *cli.Context) error {
 }
 
 func (v *restoreVerb) fromRepository(c *cli.Context, here *setup.Host, options takeover.RestoreOptions) (err error) {
-	from := takeover.Repository{Location: v.Repository, Environment: v.Environment}
-	if v.At != "" {
-		if from.At, err = input.Time(v.At, c.Now().Local()); err != nil {
-			return fault.New(fault.Usage, "--at: %w", err)
-		}
-	}
+	from := takeover.Repository{Location: v.Repository, Environment: v.Environment, At: v.At}
 	key, err := local.RecoveryKey(c, v.Key)
 	if err != nil {
 		return err
