@@ -36,6 +36,9 @@ const (
 	formatEvent     = 15
 	xidEvent        = 16
 	tableMapEvent   = 19
+	writeRowsEvent  = 23
+	updateRowsEvent = 24
+	deleteRowsEvent = 25
 	incidentEvent   = 26
 	xaPrepareEvent  = 38
 	gtidEvent       = 162
@@ -66,7 +69,7 @@ type logged struct {
 	ours       bool
 	tables     []string // the IDs of our tables that its current statement may change
 	changes    bool     // it has rows of those tables, or a statement in our database
-	creates    bool     // it creates the database
+	unselects  bool     // it creates, alters or drops the database, see finish
 	obstacle   string   // why it cannot be replayed, if it is ours
 }
 
@@ -156,6 +159,10 @@ func (h *history) readLog(ctx context.Context, path string, offset int64, last b
 		if err := h.inspect(&t, kind, data[headerSize:], at+size, at >= offset); err != nil {
 			return err
 		}
+		const suppressUse = 8 // a flag of the event
+		if kind == queryEvent && t.tables == nil && data[17]&suppressUse != 0 {
+			t.unselects = true
+		}
 		if kind == gtidListEvent && offset == 0 && !when.Before(h.until) { // This log was begun later.
 			return errReached
 		}
@@ -209,7 +216,7 @@ func (h *history) inspect(t *logged, kind byte, body []byte, end int64, wanted b
 					"restore a dump alone, with --at instead of --until")
 			}
 		}
-	case 23, 24, 25, 30, 31, 32, 166, 167, 168, 169, 170, 171: // Rows are written, updated or deleted.
+	case writeRowsEvent, updateRowsEvent, deleteRowsEvent, 30, 31, 32, 166, 167, 168, 169, 170, 171: // Rows are written, updated or deleted.
 		t.changes = t.changes || slices.Contains(t.tables, string(body[:6]))
 	case queryEvent:
 		rest := body[min(13+int(order.Uint16(body[11:])), len(body)):]
@@ -233,7 +240,6 @@ func counted(data []byte) (name string, rest []byte) {
 }
 
 var (
-	createsDatabase = input.Pattern(`(?i)^\s*CREATE\s+(OR\s+REPLACE\s+)?(DATABASE|SCHEMA)\b`)
 	// noData matches the logged statements that change nothing in a database.
 	noData = input.Pattern(`(?i)^\s*(/\*[^!*][^*]*\*/\s*)*(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|XA|FLUSH|ANALYZE|GRANT|REVOKE|SET (PASSWORD|DEFAULT)|(CREATE|ALTER|DROP|RENAME) (OR REPLACE )?(USER|ROLE))\b`)
 )
@@ -247,7 +253,7 @@ func (h *history) inspectQuery(t *logged, current string, text []byte) {
 		return
 	}
 	if current == h.database {
-		t.ours, t.changes, t.creates = true, true, createsDatabase().Match(text)
+		t.ours, t.changes = true, true
 		return
 	}
 	before, name := beforeObject, regexp.QuoteMeta(h.database)
@@ -270,13 +276,19 @@ func (h *history) finish(log *os.File, t logged, offset int64) error {
 	case !t.at.Before(h.until):
 		return errReached
 	case t.obstacle != "" || !t.changes: // The logs do not have the rows that a foreign key changes.
-		return fault.Hint(fault.New(fault.Failed, "the statement of %s cannot be replayed: %s", timeText(t.at), cmp.Or(t.obstacle, "it reaches the database from another one, through a foreign key")),
-			"stop before it: --until '%s'\nor restore a later dump alone, with --at instead of --until", timeText(t.at))
+		return cannotReplay(t.at, cmp.Or(t.obstacle, "it reaches the database from another one, through a foreign key"))
 	}
 	h.count++
 	n, err := io.Copy(h.out, io.NewSectionReader(log, t.start, t.end-t.start))
-	if h.size += n; err == nil && t.creates { // A session that has dropped its database does not return to it by itself.
+	// mariadb-binlog prints no USE for such a statement, so the next ones need a new session.
+	if h.size += n; err == nil && t.unselects {
 		return h.beginLog()
 	}
 	return err
+}
+
+// cannotReplay returns the error for a statement, with the last time that works.
+func cannotReplay(at time.Time, cause string) error {
+	return fault.Hint(fault.New(fault.Failed, "the statement of %s cannot be replayed: %s", timeText(at), cause),
+		"stop before it: --until '%s'\nor restore a later dump alone, with --at instead of --until", timeText(at))
 }

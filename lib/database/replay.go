@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
 
@@ -94,17 +96,13 @@ func (s *Server) Replay(ctx context.Context, of *site.Database, r Replay) (*Repl
 		return nil, err
 	}
 	defer b.Close()
-	var parts []io.Reader
-	for i, end := range append(h.breaks[1:], h.size) {
-		if size := end - h.breaks[i]; size > int64(magicSize+len(h.format)) {
-			parts = append(parts, io.NewSectionReader(selected, h.breaks[i], size))
-		}
+	if err := b.imitate(ctx, s); err != nil {
+		return nil, err
 	}
 	result := &Replayed{Dump: filepath.Join(r.Dir, DumpName), Transactions: h.count}
-	if result.Warnings, err = b.replay(ctx, of, d, definers(of, c), parts, result.Dump); err != nil {
+	if result.Warnings, err = b.replay(ctx, of, d, definers(of, c), h, selected, result.Dump); err != nil {
 		if e := (*sqlError)(nil); errors.As(err, &e) { // The hints are about the cluster's server.
-			err = fault.Hint(fault.Errorf("the binary logs of database %s cannot be replayed, as when a statement spans databases: %s", of.Name, e.text),
-				"choose an earlier time, or restore a dump alone, with --at instead of --until")
+			err = fault.Hint(fault.Errorf("a temporary server cannot load or dump it: %s", e.text), "restore a dump alone, with --at instead of --until")
 		}
 		return nil, err
 	}
@@ -121,8 +119,23 @@ func definers(of *site.Database, c *Content) (accounts []string) {
 	return accounts
 }
 
-// replay loads a dump, applies binary logs to it, and dumps the result to a file.
-func (b *Sandbox) replay(ctx context.Context, of *site.Database, d *source, definers []string, logs []io.Reader, to string) (warnings []string, err error) {
+// imitate gives the sandbox what logged statements depend on, although the logs do not record it.
+func (b *Sandbox) imitate(ctx context.Context, s *Server) error {
+	settings, err := s.query(ctx, `SELECT CONCAT('SET GLOBAL innodb_strict_mode = 0, default_storage_engine = ', QUOTE(@@default_storage_engine),
+		', innodb_default_row_format = ', QUOTE(@@innodb_default_row_format))`)
+	var zones strings.Builder
+	if err == nil {
+		err = s.runDumper(ctx, &zones, stallLimit, "mysql", "--skip-routines", "--skip-events", "--no-create-info", "mysql",
+			"time_zone", "time_zone_name", "time_zone_transition", "time_zone_transition_type")
+	}
+	if err != nil {
+		return err
+	}
+	return b.server.exec(ctx, append(settings, "USE mysql", zones.String()+"DO 1")...)
+}
+
+// replay loads a dump, applies the logs that h has written to it, and dumps the result to a file.
+func (b *Sandbox) replay(ctx context.Context, of *site.Database, d *source, definers []string, h *history, logs *os.File, to string) (warnings []string, err error) {
 	s, name := b.server, of.Name
 	loader, create := s.loader(name, name, nobody)
 	loader.siblings, s.patience = d.references, stallLimit
@@ -139,10 +152,16 @@ func (b *Sandbox) replay(ctx context.Context, of *site.Database, d *source, defi
 	if err == nil {
 		err = s.exec(ctx, loader.forAccounts("GRANT BINLOG REPLAY, SET USER ON *.* TO %s")...)
 	}
-	loader.database = "" // The logs choose it, and it may not exist at their beginning.
-	for _, log := range logs {
-		if err == nil {
-			err = loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, to) })
+	var rounded map[string]*roundedTable
+	if err == nil {
+		rounded, err = s.roundedTables(ctx, name)
+	}
+	if err == nil {
+		err = h.roundFloats(logs, rounded)
+	}
+	for i, end := range append(h.breaks[1:], h.size) {
+		if size := end - h.breaks[i]; err == nil && size > int64(magicSize+len(h.format)) {
+			err = b.applyLog(ctx, *loader, io.NewSectionReader(logs, h.breaks[i], size))
 		}
 	}
 	if err != nil {
@@ -165,11 +184,73 @@ func (b *Sandbox) replay(ctx context.Context, of *site.Database, d *source, defi
 	return warnings, err
 }
 
+// applyLog applies a binary log in a new session. That begins in its database if it exists, since ALTER DATABASE need not
+// name it.
+func (b *Sandbox) applyLog(ctx context.Context, loader session, log io.Reader) error {
+	name := loader.database
+	c, err := b.server.Read(ctx, name)
+	if err != nil {
+		return err
+	}
+	if !c.Exists(name) {
+		loader.database = ""
+	}
+	var times timeline
+	return times.explain(loader.run(ctx, func(to io.Writer) error { return b.decodeLog(ctx, log, name, io.MultiWriter(&times, to)) }))
+}
+
 // decodeLog writes the SQL that applies a binary log to one database.
 func (b *Sandbox) decodeLog(ctx context.Context, log io.Reader, name string, to io.Writer) error {
 	var messages bytes.Buffer
 	cmd := b.confine(command.New(ctx, "mariadb-binlog", "--no-defaults", "--database="+name, "--skip-annotate-row-events", "--force-if-open", "-"))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, to, &messages, unprivileged(nobody)
+	cmd.Env = append(cmd.Env, "TZ=UTC")
 	err := command.Execute(cmd)
 	return fault.Wrap(err, "mariadb-binlog: %s", fault.Shorten(strings.TrimSpace(messages.String()), 300))
+}
+
+// A timeline reads the output of decodeLog, to tell the time of the transaction in which a client has failed.
+type timeline struct {
+	line   int    // the number of complete lines
+	head   []byte // the beginning of the next one
+	starts []int  // the first line of each second
+	times  []string
+}
+
+var (
+	gtidComment = input.Pattern(`^#(\d{6} [ \d]\d:\d\d:\d\d) server id .*\tGTID `)
+	atLine      = input.Pattern(` at line (\d+)`)
+)
+
+// Write implements io.Writer.
+func (t *timeline) Write(data []byte) (int, error) {
+	const enough = 120
+	for part := range bytes.Lines(data) {
+		if t.head = append(t.head, part[:min(len(part), enough-len(t.head))]...); part[len(part)-1] != '\n' {
+			break
+		}
+		if m := gtidComment().FindSubmatch(t.head); m != nil && (t.times == nil || t.times[len(t.times)-1] != string(m[1])) {
+			t.starts, t.times = append(t.starts, t.line), append(t.times, string(m[1]))
+		}
+		t.line, t.head = t.line+1, t.head[:0]
+	}
+	return len(data), nil
+}
+
+// explain adds the time and the cause to the error of a statement.
+func (t *timeline) explain(err error) error {
+	e, is := errors.AsType[*sqlError](err)
+	if !is || !atLine().MatchString(e.text) || t.times == nil {
+		return err
+	}
+	line, _ := strconv.Atoi(atLine().FindStringSubmatch(e.text)[1])
+	next, _ := slices.BinarySearch(t.starts, line)
+	at, _ := time.Parse("060102 15:04:05", t.times[max(0, next-1)])
+	cause := atLine().ReplaceAllString(e.text, "")
+	if e.denied() {
+		cause = "it needs another database, or the administrator's privileges: " + cause
+	} else if e.number == "1032" {
+		cause = "its row differs from the dump, because of an unlogged write or a rounded FLOAT value: " + cause
+	}
+	return cannotReplay(at, cause)
 }
