@@ -26,7 +26,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	user, err := plan.UserForCopy(m.ctx, m.server, domain, m.User)
+	user, err := plan.UserForCopy(m.ctx, m.server, original, domain, m.User)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 			return err
 		})
 	})
-	r := &run{Importer: m, Import: &plan.Import{As: user, Trusted: true}, dumps: map[string]string{}}
+	r := &run{Importer: m, Import: &plan.Import{As: user, Trusted: true, CopyOf: original.User}, dumps: map[string]string{}}
 	r.prepare = func(r *run) error { return r.makeCopy(e, domain) }
 	result, err := m.importFrom(fmt.Sprintf("/proc/self/fd/%d", from.Fd()), r)
 	from.Close()

@@ -230,6 +230,9 @@ func (t *Template) Render(f Fields) (string, error) {
 	if strings.TrimSpace(b.String()) == "" {
 		return "", fault.New(fault.Failed, "template %s renders an empty virtual host for %s", t, f.Domain)
 	}
+	if t.Syntax == "apache" {
+		return yielding(b.String(), f), nil
+	}
 	return b.String(), nil
 }
 

@@ -29,6 +29,7 @@ type Import struct {
 	*archive.Account
 	As      string // the name of its user here; "" for the one in the archive
 	Trusted bool   // it is this cluster's own, so it may have settings that reach beyond the account
+	CopyOf  string // see Request.CopyOf
 	Bytes   int64  // of its files
 
 	// HasFile reports whether the archive has a file, by its path in the user's directory.
@@ -163,7 +164,7 @@ func (i *Import) addDatabases(s *site.Site) {
 
 // requestFor converts a site of an account. What this cluster cannot or must not take over is left out and noted.
 func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
-	r := &Request{Domain: from.Domain}
+	r := &Request{Domain: from.Domain, CopyOf: i.CopyOf}
 	r.Docroot = cmp.Or(from.Docroot, site.RootName)
 	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
 	r.Site = site.Site{
@@ -288,12 +289,12 @@ func (p *Plan) capLimits(i *Import, s *site.Site) {
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from
 // the domain. It fails if the domain or the name is taken, so that nothing is copied in vain.
-func UserForCopy(ctx context.Context, server *local.Server, domain, name string) (string, error) {
+func UserForCopy(ctx context.Context, server *local.Server, original *site.Site, domain, name string) (string, error) {
 	editor, err := sites.Look(ctx, server)
 	if err != nil {
 		return "", err
 	}
-	r := Request{Domain: domain, Settings: Settings{User: name, Template: "default"}}
+	r := Request{Domain: domain, CopyOf: original.User, Settings: Settings{User: name, Template: "default"}}
 	r.Parse(ctx, server.Caller)
 	ch, err := NewSites(ctx, editor, []Request{r})
 	if err != nil {

@@ -26,17 +26,17 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 			return fault.New(fault.Usage, "%s is not an alias of site %s", name, s.Domain)
 		}
 	}
-	before := s.Aliases
-	s.Aliases = slices.DeleteFunc(slices.Concat(before, toAdd), func(name string) bool { return slices.Contains(toRemove, name) })
+	before := *s
+	s.Aliases = slices.DeleteFunc(slices.Concat(before.Aliases, toAdd), func(name string) bool { return slices.Contains(toRemove, name) })
 	slices.Sort(s.Aliases)
 	s.Aliases = slices.Compact(s.Aliases)
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}
-	if err := p.checkFree(s); err != nil {
+	if err := p.checkFree(s, &before, s.User); err != nil {
 		return err
 	}
-	added := slices.DeleteFunc(slices.Clone(s.Aliases), func(name string) bool { return slices.Contains(before, name) })
+	added := slices.DeleteFunc(slices.Clone(s.Aliases), func(name string) bool { return slices.Contains(before.Aliases, name) })
 	if err := p.checkUnserved(added); err != nil {
 		return err
 	}

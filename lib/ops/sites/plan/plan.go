@@ -163,7 +163,7 @@ func (p *Plan) Add(r *Request) error {
 	case p.names[s.Domain] == s.Domain:
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
 	}
-	if err := cmp.Or(p.checkFree(&s), p.readUsers()); err != nil {
+	if err := cmp.Or(p.checkFree(&s, nil, cmp.Or(r.CopyOf, r.Owner)), p.readUsers()); err != nil {
 		return err
 	}
 	if !r.Replace {
@@ -255,37 +255,6 @@ func (p *Plan) DropBadCertificate(s *site.Site) {
 		p.editor.Warnf("%v; the site has been suspended without it", err)
 		s.Certificate = ""
 	}
-}
-
-// checkFree fails if a name of the site belongs to another site, or overlaps with one through a wildcard. The
-// caller has called readNames.
-func (p *Plan) checkFree(s *site.Site) error {
-	taken := func(name string) bool { return p.names[name] != "" && p.names[name] != s.Domain }
-	clash := func(otherSite, format string, args ...any) error {
-		err := fault.New(fault.Failed, format, args...)
-		if p.added[otherSite] { // there is nothing to show yet
-			return err
-		}
-		return fault.Hint(err, "iwx-site show %s", otherSite)
-	}
-	for _, name := range s.Names() {
-		if taken(name) {
-			return clash(p.names[name], "%s already belongs to site %s", name, p.names[name])
-		}
-		// Refuse overlaps: web servers differ in whether a wildcard or an exact name takes precedence.
-		wildcard := site.Covering(name, taken)
-		if wildcard != "" {
-			return clash(p.names[wildcard], "%s covers %s and belongs to site %s", wildcard, name, p.names[wildcard])
-		}
-		if parent, isWildcard := strings.CutPrefix(name, site.Wildcard); isWildcard {
-			for other := range p.names {
-				if taken(other) && strings.HasSuffix(other, "."+parent) {
-					return clash(p.names[other], "%s covers %s, which belongs to site %s", name, other, p.names[other])
-				}
-			}
-		}
-	}
-	return nil
 }
 
 // checkUnserved fails if a virtual host that iwx has not made serves one of the names: only one

@@ -45,7 +45,7 @@ func (p *Plan) Rename(row *state.SiteRow, name string) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "iwx-site show %s", domain)
 	}
 	added := slices.DeleteFunc(s.Names(), func(name string) bool { return slices.Contains(row.Names(), name) })
-	if err := cmp.Or(p.checkFree(&s), p.checkUnserved(added), p.renameCertificate(&s), p.renameZone(row.Domain, domain)); err != nil {
+	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added), p.renameCertificate(&s), p.renameZone(row.Domain, domain)); err != nil {
 		return err
 	}
 

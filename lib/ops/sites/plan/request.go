@@ -19,6 +19,7 @@ type Request struct {
 	Chain    string           // file with the certificates that signed the site's, "" for none
 	Existing *account.Account // the user that it has already, nil for a new one
 	Replace  bool             // the site replaces the virtual hosts that serve its names
+	CopyOf   string           // the user of the site that it is a copy of, whose wildcards it may be below
 	hasRoot  bool             // its document root comes with the change
 
 	// What Parse has read.

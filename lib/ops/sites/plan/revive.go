@@ -26,7 +26,7 @@ func (p *Plan) revive(former *state.FormerSite) error {
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}
-	if err := p.checkFree(&s); err != nil {
+	if err := p.checkFree(&s, &former.Site, s.User); err != nil {
 		return fault.Hint(err, "free the name first; or restore only the files: iwx-backup restore %s --to /root/%[1]s", s.Domain)
 	}
 	if err := p.checkUnserved(s.Names()); err != nil {
