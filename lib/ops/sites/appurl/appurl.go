@@ -88,18 +88,20 @@ func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir strin
 }
 
 // Update changes the address that cloning has written into the files of a site, after that site was renamed. It
-// returns the files that it has changed, and those whose address the customer has set, which it leaves alone.
-func Update(ctx context.Context, server *local.Server, old, renamed *site.Site) (changed, left []string, err error) {
+// returns the files that it has changed, and those whose address the customer has set, which it leaves alone. wordPress
+// has the directories of the installations that were not cloned, whose databases have the old address.
+func Update(ctx context.Context, server *local.Server, old, renamed *site.Site) (changed, left, wordPress []string, err error) {
 	owners, err := sites.Owners(ctx, server, renamed)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
+	files := []string{WordPressFile, EnvFile, ".htaccess", "configuration.php", "settings.php", "config.php", "LocalSettings.php"}
 	err = archive.WalkIn(ownership.Live(server.Root, renamed).Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		name := path.Join(dir, e.Name())
 		if !ownership.IsContent(name) {
 			return fs.SkipDir
 		}
-		if !e.Type().IsRegular() || !slices.Contains([]string{WordPressFile, EnvFile, ".htaccess"}, e.Name()) || owners.Of(renamed, name) == ownership.Foreign {
+		if !e.Type().IsRegular() || !slices.Contains(files, e.Name()) || owners.Of(renamed, name) == ownership.Foreign {
 			return ctx.Err()
 		}
 		text := ownership.ReadText(in, e.Name(), MaxFile)
@@ -111,9 +113,12 @@ func Update(ctx context.Context, server *local.Server, old, renamed *site.Site) 
 		if Pattern(old).Match(text) {
 			left = append(left, name)
 		}
+		if e.Name() == WordPressFile {
+			wordPress = append(wordPress, dir)
+		}
 		return nil
 	})
-	return changed, left, err
+	return changed, left, wordPress, err
 }
 
 // overwrite changes an existing file in place, so that it keeps its owner and mode.
