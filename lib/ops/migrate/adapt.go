@@ -46,8 +46,17 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		a.paths[old] = path.Join("/", r.server.Root, r.server.Config.Homes(), r.As, dir)
 		a.paths[strings.ReplaceAll(old, "/", `\/`)] = strings.ReplaceAll(a.paths[old], "/", `\/`) // as in JSON
 	}
-	var changed, reasons []string
-	err := archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
+	notes, reasons, err := appurl.Isolate(r.ctx, tree)
+	if err != nil {
+		return err
+	}
+	r.result.Notes = append(r.result.Notes, notes...)
+	public, err := ownership.FindPublic(r.ctx, tree, []*site.Site{original})
+	if err != nil {
+		return err
+	}
+	var changed []string
+	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		name := path.Join(dir, e.Name())
 		if !e.Type().IsRegular() || ownership.IsRecord(name) {
 			return r.ctx.Err()
@@ -58,6 +67,12 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 			case differs && (!whole || serialized().Match(old)):
 				clean = false
 			case differs:
+				for _, d := range l.copies {
+					if public.Reveals(name, text, []byte(d.Password)) {
+						text = bytes.ReplaceAll(text, []byte(d.Password), nil)
+						r.Skip("%s gets no database password, because visitors may be able to download it; check the original's too", name)
+					}
+				}
 				if dir != site.HomeName || !bytes.Contains(text, []byte(database.LoginMark)) {
 					changed = append(changed, name)
 				}

@@ -37,14 +37,15 @@ var (
 func UpdateApplications(ctx context.Context, server *local.Server, s *site.Site) {
 	list, err := OfUser(ctx, server, s)
 	if err == nil && site.AllDatabases(list) != nil {
-		err = updateApplications(ctx, server, s, site.AllDatabases(list))
+		err = updateApplications(ctx, server, list)
 	}
 	if err != nil {
 		server.Warnf("cannot check the database passwords in the files of %s: %s", s.Domain, fault.Message(err))
 	}
 }
 
-func updateApplications(ctx context.Context, here *local.Server, s *site.Site, all []*site.Database) error {
+func updateApplications(ctx context.Context, here *local.Server, list []*site.Site) error {
+	s, all := list[0], site.AllDatabases(list)
 	server, err := database.Open(ctx, here)
 	if err != nil {
 		return err
@@ -59,8 +60,12 @@ func updateApplications(ctx context.Context, here *local.Server, s *site.Site, a
 			slices.ContainsFunc(all, func(of *site.Database) bool { return hashes[of.Name] == "" && server.Password(of) == string(password) })
 	}
 	namesHost := regexp.MustCompile(`\b(localhost|127\.0\.0\.1|` + regexp.QuoteMeta(server.Name) + `)\b`) // The login may be for another cluster.
-	var updated, wrong []string
+	var updated, wrong, exposed []string
 	tree := ownership.Live(here.Root, s)
+	public, err := ownership.FindPublic(ctx, tree, list)
+	if err != nil {
+		return err
+	}
 	err = ownership.EachSetting(ctx, tree, func(in *os.Root, name string, text []byte) {
 		named := lists.Filter(all, func(of *site.Database) bool { return ownership.NamesDatabase(text, of.Name) })
 		if named == nil || bytes.Contains(text, []byte(database.LoginMark)) {
@@ -68,8 +73,10 @@ func updateApplications(ctx context.Context, here *local.Server, s *site.Site, a
 		}
 		stale := slices.DeleteFunc(generatedPassword().FindAll(text, -1), works)
 		switch password := []byte(server.Password(named[0])); {
+		case slices.ContainsFunc(stale, func(old []byte) bool { return public.Reveals(name, text, old) }):
+			exposed = append(exposed, filepath.Join(tree.Dir, name))
 		case len(stale) > 0 && len(named) == 1 && len(password) == len(stale[0]) && works(password) && namesHost.Match(text) &&
-			overwrite(in, path.Base(name), s.UID, generatedPassword().ReplaceAllFunc(text, func(old []byte) []byte {
+			overwrite(in, path.Base(name), generatedPassword().ReplaceAllFunc(text, func(old []byte) []byte {
 				return map[bool][]byte{true: old, false: password}[works(old)]
 			})) == nil:
 			updated = append(updated, filepath.Join(tree.Dir, name))
@@ -80,6 +87,10 @@ func updateApplications(ctx context.Context, here *local.Server, s *site.Site, a
 	if updated != nil {
 		here.Notef("put the current database password into %s", human.JoinAtMost(updated, 10))
 	}
+	if exposed != nil {
+		here.Warnf("visitors may be able to download these files, so they keep their outdated database password: %s", human.JoinAtMost(exposed, 10))
+		here.Hint("delete them, or move them out of the document root; then run: iwx-database add " + s.Domain + " " + all[0].Name)
+	}
 	if wrong != nil {
 		here.Warnf("the database password in these files is not the current one: %s", human.JoinAtMost(wrong, 10))
 		here.Hint("copy it from " + filepath.Join("/", here.Root, database.LoginFile(all[0])) + ", or set the one that they have: iwx-database user password " + s.Domain + " NAME")
@@ -88,7 +99,7 @@ func updateApplications(ctx context.Context, here *local.Server, s *site.Site, a
 }
 
 // overwrite replaces the content of a user's file with text of the same size, so that all else about it stays.
-func overwrite(in *os.Root, name string, uid uint32, text []byte) error {
+func overwrite(in *os.Root, name string, text []byte) error {
 	f, err := in.OpenFile(name, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -98,8 +109,8 @@ func overwrite(in *os.Root, name string, uid uint32, text []byte) error {
 	if err != nil {
 		return err
 	}
-	if st := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || st.Uid != uid && st.Nlink > 1 || info.Size() != int64(len(text)) {
-		return errors.New("it is not the user's file, or has changed")
+	if st := info.Sys().(*syscall.Stat_t); !info.Mode().IsRegular() || st.Nlink > 1 || info.Size() != int64(len(text)) {
+		return errors.New("it has another name, which may be public or another user's, or it has changed")
 	}
 	_, err = f.WriteAt(text, 0)
 	return errors.Join(err, f.Sync())

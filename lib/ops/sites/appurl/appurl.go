@@ -1,5 +1,6 @@
 // Package appurl changes the URL that an application has in its configuration files, when its site is cloned or renamed.
-// It knows WordPress's wp-config.php and the .env file of Laravel and similar frameworks.
+// It knows WordPress's wp-config.php and the .env file of Laravel and similar frameworks. It also keeps a clone away from
+// the services that the original uses.
 package appurl
 
 import (
@@ -70,6 +71,7 @@ func SetInEnv(text []byte, original *site.Site, domain string) []byte {
 func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir string) []byte {
 	const scheme = `(empty($_SERVER['HTTPS']) ? 'http' : 'https') . ` // a clone has no certificate at first
 	text = fixedAddress().ReplaceAll(moveAddress(text, original, domain), []byte("${1}"+strings.ReplaceAll(scheme, "$", "$$")+"${2}://"+domain))
+	text = withOwnKeys(text, domain)
 	at := endOfSettings().FindIndex(text)
 	if at == nil || bytes.Contains(text, []byte(addressMark)) {
 		return text
