@@ -155,10 +155,9 @@ func (s *Server) LockOut(ctx context.Context, of *site.Database, c *Content) err
 // is safe.
 func (s *Server) Drop(ctx context.Context, of *site.Database, c *Content) error {
 	statements := s.revokeUsers(of, c)
-	copies := regexp.MustCompile("^" + regexp.QuoteMeta(stem(of.Name)) + `(_before)?_\d{8}_\d{6}(_part\d+)?$`)
 	for name := range c.collations {
 		base := strings.TrimPrefix(strings.TrimPrefix(name, busyPrefix), stagingPrefix)
-		if base == of.Name || base == stem(of.Name) || name == busyName(of.Name) || copies.MatchString(base) && c.accounts[base] == nil {
+		if base == of.Name || base == stem(of.Name) || name == busyName(of.Name) || c.originalOf(base) == stem(of.Name) {
 			statements = append(statements, "DROP DATABASE IF EXISTS "+quoteName(name))
 		}
 	}

@@ -107,19 +107,19 @@ func (c *Content) Incomplete(name string) bool { return c.Exists(busyName(name))
 // Exists reports whether there is a database, with or without tables.
 func (c *Content) Exists(name string) bool { return c.collations[name] != "" }
 
-// CheckFree fails if a database or a user has the name. The hint has the command that drops it.
+// CheckFree fails if a database or a user has the name. Its hint destroys nothing, since that may be anybody's.
 func (c *Content) CheckFree(name string) error {
-	what, drop := "", ""
+	what, show := "", ""
 	switch {
 	case c.Exists(name):
-		what, drop = "database", "DROP DATABASE "+quoteName(name)
+		what, show = "database", "SHOW TABLES FROM "+quoteName(name)
 	case c.accounts[name] != nil:
-		what, drop = "user", "DROP USER "+accountName(name, c.accounts[name][0])
+		what, show = "user", "SHOW GRANTS FOR "+accountName(name, c.accounts[name][0])
 	default:
 		return nil
 	}
 	return fault.Hint(fault.New(fault.Failed, "%s already has a %s named %s", c.server, what, name),
-		"choose another user for the site with --user NAME; or, if the %s is not needed: %s", what, c.server.ByHand(shell, "-e", drop))
+		"choose another name, or for a new site another user with --user NAME; to inspect that %s: %s", what, c.server.ByHand(shell, "-e", show))
 }
 
 // Lost returns the databases that are missing in c, and that have a dump on the shared storage.

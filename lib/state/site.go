@@ -141,7 +141,8 @@ func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) 
 	rows, err := s.sites(ctx, `WHERE uid <> ? AND instr(spec, json_quote(?))`, uid, name)
 	for i := range rows {
 		if slices.Contains(rows[i].DatabaseNames(), name) || rows[i].DatabaseUser(name) != nil {
-			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s", name, rows[i].Domain), "iwx-database list %s", rows[i].Domain)
+			return fault.Hint(fault.New(fault.Failed, "the database or database user %s belongs to site %s of user %s", name, rows[i].Domain, rows[i].User),
+				"choose another name, or for a new site another user with --user NAME; to see theirs: iwx-database list %s", rows[i].Domain)
 		}
 	}
 	return err

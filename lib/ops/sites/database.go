@@ -1,6 +1,7 @@
 package sites
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path"
@@ -73,8 +74,8 @@ func (e *Editor) checkDatabases(ctx context.Context, ch *Change, users []user) (
 	return e.checkNamesFree(ctx, d.content, users)
 }
 
-// checkNamesFree fails if a new database or database user has a name that is in use on the server. Names that
-// customers choose are also compared with the state, since the server may have lost its data.
+// checkNamesFree fails if a new database or database user has a name that is in use on the server. The state is
+// asked too, since it knows the owner, and the server may have lost its data.
 func (e *Editor) checkNamesFree(ctx context.Context, content *database.Content, users []user) error {
 	var wrong fault.List
 	claimed := map[string]bool{}
@@ -86,8 +87,9 @@ func (e *Editor) checkNamesFree(ctx context.Context, content *database.Content, 
 			}
 			s := u.after[0]
 			err := content.CheckFree(name)
-			if err == nil && name != s.User {
-				err = e.Store.CheckDatabaseFree(ctx, name, s.UID)
+			const few = 100 // Each comparison reads all sites.
+			if err != nil || name != s.User || len(users) <= few {
+				err = cmp.Or(e.Store.CheckDatabaseFree(ctx, name, s.UID), err)
 			}
 			if err == nil && claimed[name] {
 				err = fault.New(fault.Usage, "two users cannot both have a database named %s", name)
@@ -306,4 +308,24 @@ func OpenDump(server *local.Server, of *site.Database, name string) (*os.File, e
 		return f, fault.WithCode(err, fault.Usage)
 	}
 	return account.Homes{Root: server.Root}.OpenFile(of.Site, file)
+}
+
+// FindOriginal returns the database of a site's user that has name among its database.Copies, or nil.
+func FindOriginal(ctx context.Context, server *local.Server, domain, name string) (*site.Database, error) {
+	row, err := Find(ctx, server, domain)
+	if err != nil || site.CheckDatabaseName(name) == nil { // The names of copies are reserved.
+		return nil, err
+	}
+	list, err := OfUser(ctx, server, &row.Site)
+	if err != nil {
+		return nil, err
+	}
+	all := site.AllDatabases(list)
+	copies, err := database.Copies(ctx, server, all)
+	for _, of := range all {
+		if slices.Contains(copies[of.Name], name) {
+			return of, err
+		}
+	}
+	return nil, err
 }

@@ -35,6 +35,10 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		list = slices.DeleteFunc(list, func(of *site.Database) bool { return of.Site.UID != row.UID })
 	}
 	slices.SortFunc(list, func(a, b *site.Database) int { return strings.Compare(a.Name, b.Name) })
+	copies, err := database.Copies(c, server, list)
+	if err != nil {
+		c.Warnf("the copies from restores are not listed: %s", fault.Message(err))
+	}
 	siteOf := func(of *site.Database) any {
 		if !of.Own {
 			return nil
@@ -55,6 +59,7 @@ func (v *listVerb) Run(c *cli.Context, server *local.Server) error {
 		{Name: "owner", Value: func(of *site.Database) any { return of.Site.User }},
 		{Name: "site", Value: siteOf},
 		{Name: "users", Value: users, Truncate: true},
+		{Name: "copies", Value: func(of *site.Database) any { return copies[of.Name] }, OmitIfEmpty: true},
 	}}.Write(c, v.Output, list)
 }
 
@@ -84,6 +89,17 @@ type deleteVerb struct {
 
 // Run asks, and then drops a database. Its last dump stays in the user's directory.
 func (v *deleteVerb) Run(c *cli.Context, server *local.Server) error {
+	if of, err := sites.FindOriginal(c, server, v.Domain, v.Name); err != nil {
+		return err
+	} else if of != nil {
+		if err := c.Confirm(v.Yes.Yes, "drop %s, a copy of database %s, without dumping it?", v.Name, of.Name); err != nil {
+			return err
+		}
+		if err = database.DropCopy(c, server, of, v.Name); err == nil {
+			c.Notef("deleted %s, a copy of database %s", v.Name, of.Name)
+		}
+		return err
+	}
 	return cascade.Edit(c, server, v.Domain, "deleted database "+v.Name+" of site", v.Flags, func(p *plan.Plan, s *site.Site) error {
 		if err := p.DeleteDatabase(s, v.Name); err != nil {
 			return err

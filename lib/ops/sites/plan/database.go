@@ -59,7 +59,32 @@ func (p *Plan) checkLogin(of *site.Database) error {
 // rotatePassword gives the site a new database password, which RepairLogin then sets. The salt is part of the site's
 // state, so the password survives a restore and a takeover.
 func (p *Plan) rotatePassword(s *site.Site) error {
-	if s.Database == "" {
+	list, err := sites.OfUser(p.ctx, p.editor.Server, s)
+	if err != nil {
+		return err
+	}
+	var commands []string // for the logins that this does not change
+	for _, u := range s.DatabaseUsers {
+		if u.Name != s.Database && (s.Database == "" || u.Grants[s.Database] != "") {
+			commands = append(commands, "iwx-database user password "+s.Domain+" "+u.Name)
+		}
+	}
+	for _, of := range site.AllDatabases(list) {
+		switch {
+		case s.Database != "" || s.DatabaseUser(of.Name) != nil:
+		case of.Own:
+			commands = append(commands, "iwx-site edit "+of.Site.Domain+" --new-database-password")
+		default:
+			commands = append(commands, "iwx-database user add "+s.Domain+" "+of.Name+" --grant "+of.Name)
+		}
+	}
+	switch {
+	case commands != nil && s.Database == "":
+		return fault.Hint(fault.New(fault.Failed, "site %s has no database login of its own, but can use those of user %s", s.Domain, s.User),
+			"change the one in the application's settings, and enter the new password there:\n%s", strings.Join(commands, "\n"))
+	case commands != nil:
+		p.Change.Warnings = append(p.Change.Warnings, "other logins to database "+s.Database+" keep their passwords; to change them: "+strings.Join(commands, "; "))
+	case s.Database == "":
 		return fault.Hint(fault.New(fault.Failed, "site %s has no database", s.Domain), "create one: iwx-site edit %s --database", s.Domain)
 	}
 	if err := p.checkLogin(s.OwnDatabase()); err != nil {
