@@ -89,6 +89,9 @@ func pause(ctx context.Context, server *local.Server, user string, list []*site.
 			users = append(users, name)
 		}
 	}
+	if isBeingCleaned(server, user) {
+		users = nil
+	}
 	databases, err := database.Open(ctx, server)
 	if err != nil {
 		return err

@@ -35,6 +35,17 @@ func (s *Supervisor) writeCLI(site *unit.Site, svc *unit.Service) error {
 	return err
 }
 
+// WriteCLI provides the php(1) of a suspended site, which has no unit for iwx-sited to derive it from.
+func WriteCLI(root string, spec site.Spec) error {
+	s := &Supervisor{Units: unit.On(root, nil)}
+	spec.Suspended = false
+	u, err := s.For(&spec)
+	if err != nil || spec.Pool == "" {
+		return err
+	}
+	return s.writeCLI(u, &u.Services[0])
+}
+
 // RunCommand runs a command in the foreground as a site's PHP would: as its user, in its namespaces and within its
 // limits. env has further variables. It returns the exit code; see sandbox.Command.Run.
 func RunCommand(ctx context.Context, root string, of *site.Site, argv, env []string, streams []*os.File) (code int, err error) {

@@ -1,12 +1,15 @@
 package sitetool
 
 import (
+	"context"
+	"io"
 	"os"
 	"path/filepath"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
+	"iwx/lib/site"
 	"iwx/lib/site/supervisor"
 	"iwx/lib/sys/fault"
 )
@@ -23,8 +26,18 @@ func (v *runVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if err := checkActive(&row.Spec); err != nil {
-		return err
+	if row.Deleted {
+		return checkActive(&row.Spec)
+	}
+	if row.Suspended {
+		if err := supervisor.WriteCLI(server.Root, row.Spec); err != nil {
+			return err
+		}
+		cleanup, err := sites.BeginCleanup(c, server, &row.Site)
+		if err != nil {
+			return err
+		}
+		defer endCleanup(c, cleanup, &row.Site)
 	}
 	if _, err := os.Stat(filepath.Join(server.SiteCLI(row.PHPService()), "php")); err != nil && row.Pool != "" {
 		c.Warnf("the php command for PHP %s is missing; install that version's command-line package, or run iwx-site check", row.PHP)
@@ -42,4 +55,19 @@ func (v *runVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	return cli.Exit(fault.Code(code))
+}
+
+// endCleanup opens the state again for sites.EndCleanup, even after an interrupt.
+func endCleanup(c *cli.Context, cleanup io.Closer, s *site.Site) {
+	cleanup.Close()
+	after := *c
+	after.Context = context.WithoutCancel(c.Context)
+	server, err := local.Open(&after)
+	if err == nil {
+		defer server.Store.Close()
+		err = sites.EndCleanup(&after, server, s.UID)
+	}
+	if err != nil {
+		c.Warnf("the database logins of %s may still be unlocked: %s; to lock them: iwx-site suspend %[1]s", s.Domain, err)
+	}
 }
