@@ -23,11 +23,9 @@ func bare() map[string]string {
 		"lib/local/held/held.go: Run":                     tool,
 		"lib/ops/sites/renewal/renewal.go: renew":         tool,
 
-		"lib/queue/attempt/child.go: Child.Start":     "started.follow catches",
-		"lib/queue/attempt/stream.go: Streamer.Start": "started.follow catches",
-		"lib/sys/daemon/log.go: patientWriter.try":    nothing,
-		"lib/sys/daemon/wake.go: Listen":              nothing,
-		"lib/state/writerqueue.go: lock":              nothing,
+		"lib/sys/daemon/log.go: patientWriter.try": nothing,
+		"lib/sys/daemon/wake.go: Listen":           nothing,
+		"lib/state/writerqueue.go: lock":           nothing,
 	}
 }
 

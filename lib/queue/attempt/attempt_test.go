@@ -77,7 +77,7 @@ func buildAndRun(m *testing.M) int {
 // path is the PATH that the tests' commands get.
 const path = "PATH=/usr/bin:/bin"
 
-func newChild(t testing.TB, dir string) *Child {
+func newChild(t testing.TB, dir string) *Shims {
 	t.Helper()
 	c, err := NewChild(dir, shimPath)
 	if err != nil {
@@ -94,7 +94,7 @@ func sh(script string) Spec {
 var testID = ID{Epoch: 1, Seq: 42, Attempt: 3}
 
 // run runs spec to its end.
-func run(t testing.TB, c *Child, spec Spec) Result {
+func run(t testing.TB, c *Shims, spec Spec) Result {
 	t.Helper()
 	running, err := c.Start(t.Context(), testID, spec)
 	if err != nil {

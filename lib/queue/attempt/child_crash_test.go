@@ -60,7 +60,7 @@ func startDaemon(t *testing.T, dir, script string) *os.Process {
 	return cmd.Process
 }
 
-func find(t *testing.T, c *Child) Found {
+func find(t *testing.T, c *Shims) Found {
 	t.Helper()
 	found, err := c.Find(t.Context(), testID)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 
 // runTooLong runs a command with a short timeout, and repeats it with longer ones until it has got
 // far enough for the test: the time that a shell needs to start depends on the machine.
-func runTooLong(t *testing.T, c *Child, spec *Spec, farEnough func(Result) bool) Result {
+func runTooLong(t *testing.T, c *Shims, spec *Spec, farEnough func(Result) bool) Result {
 	t.Helper()
 	for spec.Timeout = 250 * time.Millisecond; ; spec.Timeout *= 2 {
 		if r := run(t, c, *spec); farEnough(r) || spec.Timeout > testenv.Wait()/4 {

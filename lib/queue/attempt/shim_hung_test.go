@@ -152,7 +152,7 @@ func TestHungLeftovers(t *testing.T) {
 
 // blinded starts a script. When the script has made the file ready, it keeps the shim from opening
 // files, also in /proc, until see is called.
-func blinded(t *testing.T, c *Child, spec Spec) (running Running, see func()) {
+func blinded(t *testing.T, c *Shims, spec Spec) (running Running, see func()) {
 	t.Helper()
 	spec.Dir, spec.KillAfter = t.TempDir(), 100*time.Millisecond
 	running = start(t, c, spec)

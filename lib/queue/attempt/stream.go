@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"iwx/lib/queue/attempt/shim"
 	"iwx/lib/sys/sockets"
 )
 
@@ -24,35 +22,30 @@ import (
 //
 // If this process ends, the commands go on until their time limit, and their shims take over reading the output.
 type Streamer struct {
-	child *Child
-	units Units // nil: shims are children of this process
+	shims *Shims
 	last  atomic.Uint64
 }
 
 // NewStreamer returns a streamer that has its files in dir, and removes those of ended commands. units may be nil.
 func NewStreamer(dir, shim string, units Units) (*Streamer, error) {
-	child, err := NewChild(dir, shim)
+	shims, err := NewChild(dir, shim)
 	if err != nil {
 		return nil, err
 	}
-	s := &Streamer{child: child, units: units}
-	ids, err := child.List()
+	shims.units = units
+	s := &Streamer{shims: shims}
+	ids, err := shims.List()
 	for _, id := range ids {
 		s.last.Store(max(s.last.Load(), id.Seq))
-		if runs, _ := child.shimRuns(id); !runs {
-			err = errors.Join(err, child.Remove(id))
+		if runs, _ := shims.shimRuns(id); !runs {
+			err = errors.Join(err, shims.Remove(id))
 		}
 	}
 	return s, err
 }
 
 // Close ends the idle shim. Commands go on.
-func (s *Streamer) Close() error {
-	if s.units != nil {
-		s.units.Close()
-	}
-	return s.child.Close()
-}
+func (s *Streamer) Close() error { return s.shims.Close() }
 
 // Stream is a command that a Streamer has started.
 type Stream struct {
@@ -66,8 +59,8 @@ type Stream struct {
 // Start starts a command, and does not wait for it. With input, it reads from Stream.Stdin instead of spec.Stdin. After an
 // error, or if ctx ends first, nothing runs. The caller closes the stream.
 func (s *Streamer) Start(ctx context.Context, spec Spec, input bool) (_ *Stream, err error) {
-	stream := &Stream{id: ID{Seq: s.last.Add(1), Attempt: 1}, dirs: s.child.attemptDirs}
-	file, err := s.child.create(ctx, stream.id, &spec)
+	stream := &Stream{id: ID{Seq: s.last.Add(1), Attempt: 1}, dirs: s.shims.attemptDirs}
+	file, err := s.shims.create(ctx, stream.id, &spec)
 	if err != nil {
 		return nil, err
 	}
@@ -97,69 +90,19 @@ func (s *Streamer) Start(ctx context.Context, spec Spec, input bool) (_ *Stream,
 			stream.Outputs[i], passed = &Pipe{file: os.NewFile(uintptr(own), "output"), left: -1}, append(passed, own, other)
 		}
 	}
-	dir := s.child.dir(stream.id)
-	p := s.child.takeIdle()
-	if p != nil && p.pass(dir, file, passed...) != nil { // it was killed
-		p.dismiss()
-		p = nil
+	ctx, cancel := context.WithTimeout(ctx, shimWait)
+	defer cancel()
+	unit := "iwx-exec-" + strings.ToLower(rand.Text()[:10]) + ".service"
+	p, err := s.shims.handOver(ctx, s.shims.takeIdle(), unit, stream.id, file, passed...)
+	if err != nil {
+		return nil, fmt.Errorf("start %s: %w", s.shims.shim, err)
 	}
-	if p == nil {
-		if p, err = s.startShim(ctx, dir); err != nil {
-			return nil, fmt.Errorf("start %s: %w", s.child.shim, err)
-		}
-		if err := p.pass(dir, file, passed...); err != nil {
-			p.dismiss()
-			return nil, err
-		}
-	}
-	running := &started{ended: make(chan struct{})}
-	go running.follow(s.child, stream.id, p)
-	stream.Running = running
+	stream.Running = inBackground(func() (Result, error) { return s.shims.follow(stream.id, p) })
 	return stream, nil
 }
 
 // shimWait limits the start of a shim.
 const shimWait = 30 * time.Second
-
-// startShim starts a shim that connects to a socket in dir, and returns when it is idle.
-func (s *Streamer) startShim(ctx context.Context, dir string) (_ *childShim, err error) {
-	ctx, cancel := context.WithTimeout(ctx, shimWait)
-	defer cancel()
-	name, release, err := sockets.Name(dir, shim.SocketFile)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: name, Net: "unixpacket"})
-	if err != nil {
-		return nil, err
-	}
-	defer l.Close()
-	defer context.AfterFunc(ctx, func() { l.Close() })()
-
-	p, argv := &childShim{}, []string{s.child.shim, shim.ServeFlag, dir}
-	if s.units != nil {
-		_, err = s.units.Start(ctx, "iwx-exec-"+strings.ToLower(rand.Text()[:10])+".service", "iwx-node exec", argv)
-	} else if null, failed := os.OpenFile(os.DevNull, os.O_RDWR, 0); failed != nil {
-		err = failed
-	} else {
-		defer null.Close()
-		p.process, err = os.StartProcess(argv[0], argv, &os.ProcAttr{Dir: "/", Env: []string{"GOMAXPROCS=1"}, Files: []*os.File{null, null, null}})
-	}
-	if err != nil {
-		return nil, err
-	}
-	conn, err := l.AcceptUnix()
-	if err == nil {
-		p.socket, err = conn.File()
-		conn.Close()
-	}
-	if err != nil || !p.awaitIdle() || ctx.Err() != nil {
-		p.dismiss()
-		return nil, errors.New("it has not responded")
-	}
-	return p, nil
-}
 
 // Stop is Runner.Stop for this command.
 func (s *Stream) Stop(reason string) error { return s.dirs.Stop(s.id, reason) }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/testenv"
@@ -31,6 +32,7 @@ type supervisor struct {
 	held       []func() // starts that are carried out later, without an answer
 	hold       bool
 	refuse     error
+	stopping   bool // the server is shutting down
 }
 
 func newSupervisor() *supervisor { return &supervisor{procs: map[string]*exec.Cmd{}} }
@@ -97,6 +99,8 @@ func (s *supervisor) Kill(_ context.Context, name string) error {
 	return nil
 }
 
+func (s *supervisor) Reusable(context.Context, string) bool { return !s.stopping }
+
 func (s *supervisor) Close() error { return nil }
 
 // settle waits until no process is left.
@@ -109,13 +113,13 @@ func (s *supervisor) settle(t *testing.T) {
 	})
 }
 
-func newUnit(t *testing.T, dir string, s *supervisor) *Unit {
+func newUnit(t *testing.T, dir string, s *supervisor) *Shims {
 	t.Helper()
 	u, err := NewUnit(dir, shimPath, s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { s.settle(t) })
+	t.Cleanup(func() { u.Close(); s.settle(t) })
 	return u
 }
 
@@ -154,14 +158,16 @@ func TestUnitIsAdopted(t *testing.T) {
 	gate, count := filepath.Join(scratch, "gate"), filepath.Join(scratch, "count")
 	s := newSupervisor()
 	ctx, end := context.WithCancel(t.Context())
-	running, err := newUnit(t, dir, s).Start(ctx, testID, sh(fmt.Sprintf(
+	first := newUnit(t, dir, s)
+	running, err := first.Start(ctx, testID, sh(fmt.Sprintf(
 		"echo ran >>%s; until [ -e %s ]; do sleep 0.01; done; exit 4", count, gate)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	testenv.Until(t, "the command runs", func() bool { _, err := os.Stat(count); return err == nil })
 	end()
-	if _, err := running.Wait(t.Context()); !errors.Is(err, context.Canceled) {
+	first.Close()
+	if _, err := running.Wait(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("the first daemon's wait: %v", err)
 	}
 	next := newUnit(t, dir, s)
@@ -190,6 +196,7 @@ func TestLostAnswer(t *testing.T) {
 		if r := await(t, start(t, u, sh(fmt.Sprintf(script, count)))); r.Outcome != Exited || r.Code != 0 {
 			t.Errorf("%v, code %d, %s", r.Outcome, r.Code, r.Error)
 		}
+		u.Close()
 		s.settle(t)
 		if b, _ := os.ReadFile(count); string(b) != "ran\n" {
 			t.Errorf("ran %d times", strings.Count(string(b), "ran"))
@@ -236,6 +243,7 @@ func TestLateStart(t *testing.T) {
 			if r := await(t, again); r.Outcome != Exited || r.Code != 0 {
 				t.Errorf("%v, code %d, %s", r.Outcome, r.Code, r.Error)
 			}
+			u.Close()
 			s.settle(t)
 			if b, _ := os.ReadFile(count); string(b) != "ran\n" {
 				t.Errorf("ran %d times", strings.Count(string(b), "ran"))
@@ -285,7 +293,7 @@ func TestUnitNotStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	os.Remove(gone)
-	for want, u := range map[string]*Unit{
+	for want, u := range map[string]*Shims{
 		"start iwx-replay-1-42.service: access denied":                        newUnit(t, t.TempDir(), refused),
 		"the unit iwx-replay-1-42.service exited before starting the command": vanished,
 	} {
@@ -327,4 +335,31 @@ func TestUnitShimKilled(t *testing.T) {
 	if found, err := u.Find(t.Context(), testID); err != nil || found.State != CutShort {
 		t.Errorf("found %v, %v", found.State, err)
 	}
+}
+
+// TestUnitIsReused checks that entries share a unit, except after a killed command, during a shutdown and after a pause.
+func TestUnitIsReused(t *testing.T) {
+	s := newSupervisor()
+	u := newUnit(t, t.TempDir(), s)
+	u.linger = time.Hour
+	id := testID
+	run := func(script string, wantStarts int) {
+		t.Helper()
+		id.Seq++
+		running, err := u.Start(t.Context(), id, sh(script))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := await(t, running); r.Outcome == NotStarted || s.starts != wantStarts {
+			t.Fatalf("%s: %v after %d starts, want %d", script, r.Outcome, s.starts, wantStarts)
+		}
+	}
+	run("true", 1)
+	run("kill $$", 1)
+	run("true", 2)
+	s.stopping, u.linger = true, time.Millisecond
+	run("true", 3)
+	s.settle(t)
+	s.stopping = false
+	run("true", 4)
 }

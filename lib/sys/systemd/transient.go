@@ -128,13 +128,8 @@ func property(name string, value any) dbus.Property {
 // exist.
 func (t *Transient) Ended(ctx context.Context, name string) (ended bool, err error) {
 	err = t.call(ctx, func(ctx context.Context, bus transientBus) error {
-		job, err := bus.GetUnitPropertyContext(ctx, name, "Job")
-		if err != nil {
+		if pending, err := hasJob(ctx, bus, name); pending || err != nil {
 			return err
-		}
-		// A job id other than 0 means that a job, such as the start, is pending.
-		if id, ok := job.Value.Value().([]any); ok && len(id) > 0 && id[0] != uint32(0) {
-			return nil
 		}
 		state, err := bus.GetUnitPropertyContext(ctx, name, "ActiveState")
 		if err != nil {
@@ -144,6 +139,30 @@ func (t *Transient) Ended(ctx context.Context, name string) (ended bool, err err
 		return nil
 	})
 	return ended, fault.Wrap(err, "state of %s", name)
+}
+
+// hasJob reports whether a unit is about to be started or stopped.
+func hasJob(ctx context.Context, bus transientBus, name string) (bool, error) {
+	job, err := bus.GetUnitPropertyContext(ctx, name, "Job")
+	if err != nil {
+		return false, err
+	}
+	id, _ := job.Value.Value().([]any)
+	return len(id) > 0 && id[0] != uint32(0), nil
+}
+
+// Reusable reports whether a running service is known to stay up, and has no drop-in files of its own family, such as
+// iwx-replay-.service.d. Those may have settings like RuntimeMaxSec= that are meant for each command.
+func (t *Transient) Reusable(ctx context.Context, name string) (reusable bool) {
+	_ = t.call(ctx, func(ctx context.Context, bus transientBus) error {
+		if pending, err := hasJob(ctx, bus, name); pending || err != nil {
+			return err
+		}
+		dropIns, err := bus.GetUnitPropertyContext(ctx, name, "DropInPaths")
+		reusable = err == nil && !strings.Contains(dropIns.Value.String(), "-.service.d/")
+		return err
+	})
+	return reusable
 }
 
 // Kill sends SIGKILL to all processes of a service and waits, for a short time,

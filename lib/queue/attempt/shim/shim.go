@@ -3,15 +3,12 @@
 // implements iwx-attempt, which runs one command and saves its result, whatever happens to the
 // daemon.
 //
-// A shim is started in one of two ways. A daemon that is its parent hands it
-// the attempt's file open and locked, as a descriptor named on the command
-// line. A service manager starts it with the attempt's directory alone, and it
-// locks the file itself. Either way the lock lasts exactly as long as the shim works on
-// the attempt: the descriptor is closed in the command, and nobody else keeps one.
+// Starting the shim takes longer than a short command, so with ServeFlag it runs one attempt after another: see next.
+// The daemon passes it each attempt's file, open and locked. The lock lasts exactly as long as the shim works on the
+// attempt: the descriptor is closed in the command, and nobody else keeps one.
 //
-// Starting the shim takes longer than a short command, so a parent can keep it for further
-// attempts: see next. With ServeFlag it begins that way, and connects to the daemon itself, which then need not be its
-// parent.
+// A daemon of version 0.1, which keeps running while its package is upgraded, names the first attempt on the command
+// line instead: see lock.
 //
 // What the command writes comes through two pipes, whose other ends only the shim
 // has, and goes to two files: see output.
@@ -41,7 +38,7 @@ const (
 	SocketFile = "socket" // see ServeFlag
 )
 
-// ServeFlag, followed by a directory, has the shim take its attempts from SocketFile there.
+// ServeFlag has the shim take its attempts from its standard input, or from SocketFile in the directory that follows.
 const ServeFlag = "--serve"
 
 var outputNames = [...]string{StdoutFile, StderrFile}
@@ -98,11 +95,16 @@ func Main(now func() time.Time) int {
 	dir, files := args[1], []int{-1}
 	if dir != ServeFlag {
 		files[0], err = lock(dir, args[2:])
-	} else if err = connect(args[len(args)-1]); err == nil {
-		dir, files = next()
+	} else if len(args) == 3 {
+		err = connect(args[2])
 	}
 	if err != nil {
 		return complain(exitBroken, err)
+	}
+	// Keep descriptors that the parent has leaked from the command. Older kernels lack this call.
+	unix.CloseRange(3, ^uint(0)>>1, unix.CLOSE_RANGE_CLOEXEC)
+	if dir == ServeFlag {
+		dir, files = next()
 	}
 	for count := 1; files != nil; dir, files = next() {
 		if count++; count%100 == 0 {
@@ -138,7 +140,6 @@ func connect(dir string) error {
 	if err != nil {
 		return opError("connect", dir, err)
 	}
-	unix.CloseRange(3, ^uint(0)>>1, unix.CLOSE_RANGE_CLOEXEC) // as in lock
 	return unix.Close(socket)
 }
 
@@ -146,6 +147,9 @@ func connect(dir string) error {
 // It waits for the next attempt: a message with its directory and its file, locked, which attempt.pipes may follow.
 // files is nil if the parent has ended, or has given the shim no socket.
 func next() (dir string, files []int) {
+	// An idle shim has no result to save, so it need not delay the stop of its unit.
+	setDisposition(int(unix.SIGTERM), sigDefault)
+	defer setDisposition(int(unix.SIGTERM), sigIgnore)
 	if unix.Sendto(0, []byte{0}, unix.MSG_NOSIGNAL, nil) != nil {
 		return "", nil
 	}
@@ -199,8 +203,6 @@ func lock(dir string, inherited []string) (file int, err error) {
 		}
 	}
 	unix.CloseOnExec(file)
-	// Keep descriptors that the parent has leaked from the command. Older kernels lack this call.
-	unix.CloseRange(3, ^uint(0)>>1, unix.CLOSE_RANGE_CLOEXEC)
 	return file, nil
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // shimOf runs a command, and returns the process id of its shim.
-func shimOf(t *testing.T, c *Child) int {
+func shimOf(t *testing.T, c *Shims) int {
 	t.Helper()
 	r := run(t, c, sh("echo $PPID"))
 	pid, err := strconv.Atoi(strings.TrimSpace(r.Stdout.String()))
