@@ -15,6 +15,7 @@ const (
 	KindAddress     = "address"     // a node connects from a new address
 	KindQuorumIP    = "quorum ip"   // the quorum IP is being moved
 	KindQueue       = "queue"       // the state of a node's queue, or that the node is unreachable
+	KindHeld        = "held"        // iwx-queue run was interrupted on the manager, so the nodes lack its command
 	KindJournal     = "journal"     // a node has lost its record of the entries that it has run
 	KindChanges     = "changes"     // the nodes store too much of the manager's state
 	KindProfile     = "profile"     // an item of the desired state

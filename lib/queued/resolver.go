@@ -5,19 +5,14 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"iwx/lib/queue"
 	"iwx/lib/queue/attempt"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 )
-
-// searchPath is the PATH of a replayed command, that of a root login on Debian.
-const searchPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // resolver prepares a queued command for this node, with the ids of its user and its
 // whole environment.
@@ -53,20 +48,7 @@ func (r *resolver) resolve(c *queue.Command, number int, id string) (attempt.Spe
 
 	// Make the environment. Only the name of the node differs between nodes. The operator's variables
 	// replace defaults, and those of iwx replace all others.
-	path := searchPath
-	if dir := filepath.Dir(r.program); r.program != "" && !slices.Contains(filepath.SplitList(path), dir) {
-		path = dir + ":" + path
-	}
-	env := []string{
-		"PATH=" + path,
-		"HOME=" + account.Home,
-		"USER=" + account.Name,
-		"LOGNAME=" + account.Name,
-		"SHELL=/bin/sh",
-		"LANG=C.UTF-8",
-		"DEBIAN_FRONTEND=noninteractive", // no terminal is there to be asked on, debconf(7)
-		"DPKG_FORCE=confdef,confold",     // and none from dpkg(1): files that an administrator changed stay
-	}
+	login := []string{"HOME=" + account.Home, "USER=" + account.Name, "LOGNAME=" + account.Name}
 	iwx := []string{
 		id,
 		"IWX_NODE=" + r.node,
@@ -75,15 +57,9 @@ func (r *resolver) resolve(c *queue.Command, number int, id string) (attempt.Spe
 	if r.root != "" {
 		iwx = append(iwx, "IWX_ROOT="+r.root)
 	}
-	for _, kv := range slices.Concat(c.Env, iwx) {
-		key, _, _ := strings.Cut(kv, "=")
-		env = slices.DeleteFunc(env, func(have string) bool { return strings.HasPrefix(have, key+"=") })
-		env = append(env, kv)
-	}
-
 	spec := attempt.Spec{
 		Argv:      c.Argv,
-		Env:       env,
+		Env:       queue.Environment(r.program, login, slices.Concat(c.Env, iwx)...),
 		Dir:       c.Dir,
 		Umask:     c.Umask,
 		Stdin:     c.Stdin,

@@ -64,9 +64,9 @@ func TestSpec(t *testing.T) {
 // TestSpecPath: the tools are found beside the daemon, wherever it is.
 func TestSpecPath(t *testing.T) {
 	for program, want := range map[string]string{
-		"/opt/iwx/sbin/iwx-queued": "/opt/iwx/sbin:" + searchPath,
-		"/usr/sbin/iwx-queued":     searchPath,
-		"":                         searchPath,
+		"/opt/iwx/sbin/iwx-queued": "/opt/iwx/sbin:" + queue.SearchPath,
+		"/usr/sbin/iwx-queued":     queue.SearchPath,
+		"":                         queue.SearchPath,
 	} {
 		r := &resolver{program: program}
 		spec, err := r.spec(queue.OpID{Epoch: 1, Seq: 1}, 1, &queue.Command{Argv: []string{"true"}})

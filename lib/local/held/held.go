@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -23,21 +24,26 @@ import (
 	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
-	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/process"
 )
 
-// Run runs the command that is held under the id, in dir on this server. It returns the exit code that
-// a shell would show.
-func Run(c *cli.Context, server *local.Server, id int64, command *queue.Command, dir string) (fault.Code, error) {
-	cmd := exec.Command(command.Argv[0], command.Argv[1:]...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), command.Env...)
-	in, out, messages := c.Streams()
-	cmd.Stdout, cmd.Stderr = out, messages
+// Run runs the manager's half of a command in the foreground, in dir or else the current directory. It gets the
+// caller's environment with the defaults of a replay. started is called with its process ID. Run returns the exit code
+// that a shell would show.
+func Run(c *cli.Context, command *queue.Command, dir string, stdout io.Writer, started func(pid int)) (fault.Code, error) {
+	tool, _ := os.Executable() // If it is unknown, the tools are only found in the usual places.
+	env := queue.Environment(tool, os.Environ(), command.Env...)
+	if c.Root != "" {
+		env = append(env, "IWX_ROOT="+c.Root)
+	}
+	in, _, messages := c.Streams()
+	cmd := &exec.Cmd{Path: queue.LookPath(command.Argv[0], env), Args: command.Argv, Env: env, Dir: dir, Stdout: stdout, Stderr: messages}
+	if cmd.Path == "" {
+		cmd.Err = exec.ErrNotFound
+	}
 	switch {
 	case command.Stdin != nil:
 		cmd.Stdin = bytes.NewReader(command.Stdin)
@@ -52,7 +58,10 @@ func Run(c *cli.Context, server *local.Server, id int64, command *queue.Command,
 	if c.IsTerminal(in) {
 		keyboard = ignored
 	}
-	signal.Notify(forward, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Notify(forward, syscall.SIGTERM)
+	if !signal.Ignored(syscall.SIGHUP) { // Under nohup(1), the command must inherit that it is ignored.
+		signal.Notify(forward, syscall.SIGHUP)
+	}
 	signal.Notify(keyboard, syscall.SIGINT, syscall.SIGQUIT)
 	defer signal.Stop(forward)
 	defer signal.Stop(ignored)
@@ -62,7 +71,7 @@ func Run(c *cli.Context, server *local.Server, id int64, command *queue.Command,
 
 	// Adopt the orphans of the command, so that iwx-queue stop finds them below this process.
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-	umask := syscall.Umask(c.Umask)
+	umask := syscall.Umask(int(command.Umask))
 	err := cmd.Start()
 	syscall.Umask(umask)
 	if err != nil {
@@ -86,15 +95,10 @@ func Run(c *cli.Context, server *local.Server, id int64, command *queue.Command,
 		}
 	}()
 
-	// The command can outlive this process. Save its process, so that nobody releases it before it
-	// ends.
-	pid := cmd.Process.Pid
-	if err := server.Store.Started(context.WithoutCancel(c), id, pid, ProcessKey(pid)); err != nil {
-		c.Warnf("cannot record the process ID of h%d: %v", id, err)
-	}
+	started(cmd.Process.Pid)
 	err = cmd.Wait()
 	close(ended)
-	return ExitStatus(cmd.ProcessState, err)
+	return exitStatus(cmd.ProcessState, err)
 }
 
 // reap collects the zombies among the adopted children of this process, as init does: the command may wait
@@ -108,8 +112,8 @@ func reap(commandPID int) {
 	}
 }
 
-// ExitStatus returns the exit code that a shell shows for a process that has ended.
-func ExitStatus(state *os.ProcessState, err error) (fault.Code, error) {
+// exitStatus returns the exit code that a shell shows for a process that has ended.
+func exitStatus(state *os.ProcessState, err error) (fault.Code, error) {
 	if state == nil {
 		return 0, fault.New(fault.Internal, "wait for the command: %w", err)
 	}
@@ -136,6 +140,11 @@ func ProcessKey(pid int) string {
 // IsRunning reports whether a held command, or the iwx-queue that runs it, still runs.
 func IsRunning(h *state.Held) bool {
 	return IsSupervised(h) || h.Child != "" && h.Child == ProcessKey(h.ChildPID)
+}
+
+// Hint returns the commands for a held command whose run was cut short.
+func Hint(h *state.Held) string {
+	return fmt.Sprintf("queue it with iwx-queue release h%[1]d or discard it with iwx-queue cancel h%[1]d", h.ID)
 }
 
 // IsSupervised reports whether the iwx-queue that runs a held command still runs.

@@ -129,6 +129,8 @@ func (r *inspection) collect() error {
 		r.add(condition.KindDisk, "full", condition.Warning, fmt.Sprintf("the disk holding %s has only %s free", r.Lib, human.Size(int64(f.Free))), "free up space: df "+r.Lib)
 	}
 
+	r.addHeld()
+
 	// The newest backup, and on the manager whether the daily one is overdue.
 	list, err := r.Shelf().List(r.Now())
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package lint finds likely mistakes in commands before they are queued. It is apart from package queue so that
-// only iwx-queue links the shell parser.
+// only the tools that start commands link the shell parser.
 package lint
 
 import (
@@ -22,6 +22,9 @@ type Finding struct {
 	Detail string // what is wrong, one line
 	Remedy string // what to do instead
 }
+
+// Disrupts reports whether the finding is about a command that harms a cluster even if it is not queued.
+func (f Finding) Disrupts() bool { return f.Name == "reboot" || f.Name == "self" || f.Name == "id" }
 
 // Check looks for common mistakes in commands for all nodes: in the command, in
 // what programs such as sudo(8) and env(1) run for it, and in the script of a
@@ -198,7 +201,7 @@ func lintReboot(s *simple) (detail, remedy string) {
 	if down == "" {
 		return "", ""
 	}
-	return down + " takes every node down at once, and the outcome of the entry will be unknown on each",
+	return down + " takes every node down at once, and its outcome will be unknown on each",
 		"reboot them one at a time: iwx-node reboot NAME"
 }
 

@@ -267,6 +267,9 @@ func (w *walker) visit(node syntax.Node) bool {
 			switch r.Op {
 			case syntax.RdrIn, syntax.RdrInOut, syntax.Hdoc, syntax.DashHdoc, syntax.WordHdoc, syntax.DplIn:
 				here.input = true
+				if call, ok := n.Cmd.(*syntax.CallExpr); ok && len(call.Args) == 1 && call.Args[0].Lit() == "exec" {
+					w.around[len(w.around)-1].input = true // It applies to the commands that follow.
+				}
 			case syntax.RdrOut, syntax.AppOut, syntax.RdrAll, syntax.AppAll, syntax.RdrClob:
 				// Record ">FILE" as "tee FILE", so that the lint rules see the write.
 				w.found = append(w.found, simple{argv: []string{"tee", w.word(r.Word)}, input: true})
@@ -276,6 +279,10 @@ func (w *walker) visit(node syntax.Node) bool {
 		if n.Op == syntax.Pipe || n.Op == syntax.PipeAll {
 			w.piped[n.Y] = true
 		}
+	case *syntax.ProcSubst:
+		here.input = here.input || n.Op == syntax.CmdOut
+	case *syntax.FuncDecl:
+		here.input = true // That depends on the caller.
 	case *syntax.CallExpr:
 		w.call(n, here)
 	}

@@ -14,6 +14,32 @@ import (
 // list, or a redirection such as 2>&1.
 var operator = input.Pattern(`^(\|\|?|\|&|&&?|;;?|[0-9]*(>>?|<|>\||<>|<<<?)(&[0-9-])?|&>>?|[0-9&]*>>?/dev/null)$`)
 
+// Argv applies the quoting rule of all verbs that start a command. Several arguments are a program and its arguments.
+// A single one with blanks or shell syntax is a line for sh(1), unless a program of that name is installed.
+func Argv(words []string, installed func(string) bool) []string {
+	if len(words) == 1 && strings.ContainsAny(words[0], " \t\n;&|<>$`*?(") && !installed(words[0]) {
+		return []string{"sh", "-c", words[0]}
+	}
+	return words
+}
+
+// Missing returns the first program that c runs if it is not installed, and otherwise "". It does not judge the later
+// commands of a script, which the earlier ones may install.
+func Missing(c *queue.Command, installed func(string) bool) string {
+	for _, s := range simpleCommands(c) {
+		name := s.argv[0]
+		isRelative := strings.Contains(name, "/") && !strings.HasPrefix(name, "/")
+		if name == queue.Quote(name) && !isRelative && !installed(name) && !isBuiltin(name, installed) {
+			return name
+		}
+		_, wraps := s.wrapped()
+		if _, isScript := s.script(); !isScript && !wraps {
+			break
+		}
+	}
+	return ""
+}
+
 // CheckWords returns a usage error, with a corrected command as its hint, if argv needs a shell or was
 // mangled by copying. installed reports whether a program or file of that name exists. asTyped means that
 // argv comes from the user's shell, with the quotes removed; only then are operators such as | among the
@@ -22,15 +48,10 @@ func CheckWords(argv []string, asTyped bool, installed func(string) bool) error 
 	if len(argv) == 0 || argv[0] == "" {
 		return nil // Check reports this
 	}
+	argv = Argv(argv, installed)
 	first, line := argv[0], strings.Join(argv, " ")
 	typed, dash := input.UndoTypography(first)
 	switch {
-	case strings.ContainsAny(first, " \t\n") && len(argv) == 1 && !installed(first):
-		hint := "iwx-queue add -- " + first
-		if strings.ContainsAny(first, "|&;<>()$`*?[]{}~!'\"\\\n#") {
-			hint = "run it in a shell: sh -c " + queue.Quote(first)
-		}
-		return fault.Hint(fault.New(fault.Usage, "%q is a whole command in a single argument, not a program name", first), "%s", hint)
 	case isAssignment(first):
 		if len(argv) == 1 {
 			return fault.Hint(fault.New(fault.Usage, "%s has no effect on later commands: each entry has its own environment", first),

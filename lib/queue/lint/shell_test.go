@@ -14,9 +14,6 @@ func TestCheckWords(t *testing.T) {
 		want string // in the error
 		hint string // in the hint
 	}{
-		{[]string{"ls | wc"}, `"ls | wc" is a whole command in a single argument`, "sh -c 'ls | wc'"},
-		{[]string{"ls -l"}, `"ls -l" is a whole command in a single argument`, "iwx-queue add -- ls -l"},
-		{[]string{"/usr/bin/ls -l /x"}, "a whole command in a single argument", "iwx-queue add -- /usr/bin/ls -l /x"},
 		{[]string{"A=b", "cmd"}, "A=b before a command requires a shell", "--env A=b"},
 		{[]string{"PATH+=:/x", "cmd"}, "requires a shell", "--env"},
 		{[]string{"A=b"}, "has no effect on later commands", "--env A=b"},

@@ -6,30 +6,28 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
-	"iwx/lib/queue"
+	"iwx/lib/queue/lint"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/launch"
 )
 
 type execVerb struct {
 	Node []string `short:"n" sep:"none" placeholder:"NODES" complete:"server" help:"Run only on these servers, such as web1,web2 or 'web*' (default: the manager and all nodes)."`
 	cli.Except
-	Group    bool           `short:"b" xor:"format" help:"Wait for all servers, and print identical outputs once."`
-	NoPrefix bool           `short:"N" xor:"format" help:"Do not print the server's name in front of each line."`
-	JSON     bool           `name:"json" xor:"format" help:"Print each server's result and output as JSON."`
-	User     string         `placeholder:"USER" complete:"user" help:"Run as this user instead of root."`
-	Timeout  *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
-	Stdin    string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input (default: your own, unless it is a terminal)."`
-	Env      []string       `sep:"none" placeholder:"KEY=VALUE" secret:"" help:"Set an environment variable. May be repeated."`
-	Cwd      string         `placeholder:"DIR" complete:"dir" help:"Working directory (default: /)."`
-	Command  cli.Argv       `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or one quoted line for the shell."`
+	Group    bool   `short:"b" xor:"format" help:"Wait for all servers, and print identical outputs once."`
+	NoPrefix bool   `short:"N" xor:"format" help:"Do not print the server's name in front of each line."`
+	JSON     bool   `name:"json" xor:"format" help:"Print each server's result and output as JSON."`
+	User     string `placeholder:"USER" complete:"user" help:"Run as this user instead of root."`
+	Stdin    string `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input (default: your own, unless it is a terminal)."`
+	launch.Flags
+	cli.Yes
+	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or one quoted line for the shell."`
 }
 
 // Run runs the command on the servers, and prints its output.
@@ -38,16 +36,11 @@ func (v *execVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	o := adhoc.Options{Command: &queue.Command{
-		Argv: v.Command, Env: v.Env, Dir: cmp.Or(v.Cwd, "/"), User: v.User, Umask: 0o022,
-		Timeout: *cmp.Or(v.Timeout, &server.Config.Queue.Timeout), QueuedAt: c.Now(), QueuedBy: server.Operator(),
-	}}
-	if line := v.Command[0]; len(v.Command) == 1 && strings.ContainsAny(line, " \t\n;&|<>$`*?(") {
-		o.Command.Argv = []string{"sh", "-c", line}
-	}
-	if err := o.Command.Check(); err != nil {
+	var o adhoc.Options
+	if o.Command, err = v.Build(server, v.Command); err != nil {
 		return fault.Hint(err, "iwx-node exec --help")
 	}
+	o.Command.User = v.User
 	if o.Servers, err = server.SelectServers(c, v.Node, v.Exclude); err != nil {
 		return err
 	}
@@ -56,6 +49,17 @@ func (v *execVerb) Run(c *cli.Context) error {
 	}
 	if o.Input, err = v.input(c); err != nil {
 		return err
+	}
+	if o.Input == nil {
+		if err := launch.GuardInput(c, o.Command); err != nil {
+			return err
+		}
+	}
+	if len(o.Servers) > 1 {
+		found := lists.Filter(lint.Check(o.Command, nil), lint.Finding.Disrupts)
+		if err := launch.Confirm(c, server, v.Yes, found, false, "run it anyway?"); err != nil {
+			return err
+		}
 	}
 	if daemon := server.QueueDaemon(); !daemon.Runs() {
 		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so nothing was run"), "%s", daemon.Hint())
@@ -99,16 +103,11 @@ func (v *execVerb) refuseMisplaced(c *cli.Context, server *local.Server) error {
 // input returns the command's standard input, nil for none. A terminal is only read if asked for, so that a command that
 // waits for an answer does not hang.
 func (v *execVerb) input(c *cli.Context) (io.Reader, error) {
-	if v.Stdin != "" && v.Stdin != "-" {
-		f, err := input.Open(c, v.Stdin)
-		if err != nil {
-			return nil, fault.WithCode(err, fault.Usage)
-		}
-		c.Cleanup(func() { f.Close() })
-		return f, nil
+	if v.Stdin != "" {
+		return launch.Open(c, v.Stdin)
 	}
 	in, _, _ := c.Streams()
-	if f, isFile := in.(*os.File); isFile && v.Stdin == "" {
+	if f, isFile := in.(*os.File); isFile {
 		info, err := f.Stat()
 		null, _ := os.Stat(os.DevNull)
 		if err != nil || os.SameFile(info, null) || c.IsTerminal(f) {

@@ -19,6 +19,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/launch"
 )
 
 // readOnly is the reason for which verbs that write fail on a node.
@@ -35,7 +36,7 @@ type addVerb struct {
 	JSON  bool    `name:"json" xor:"stdout" help:"Print the entry numbers as JSON."`
 	waitFlags
 	cli.Yes
-	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or - to read one command per line."`
+	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, one quoted line for the shell, or - to read one command per line."`
 }
 
 // Run queues one command, or one for each line of standard input, all or none.
@@ -61,12 +62,30 @@ func (v *addVerb) Run(c *cli.Context) error {
 	if err := lintCommands(c, server, v.Yes, commands, where, misplacedFlags(c, v.Command)...); err != nil {
 		return err
 	}
+	if !v.Yes.Yes && server.Config.Queue.Lint {
+		warnOfTypo(c, commands, where)
+	}
 	for i, command := range commands {
 		if err := batch.add(command); err != nil {
 			return fault.Errorf("%s%w", where(i), err)
 		}
 	}
 	return batch.queue(v.waitFlags, v.JSON)
+}
+
+// warnOfTypo names the first program that the manager lacks. That is not an error, since only the nodes may have it.
+func warnOfTypo(c *cli.Context, commands []*queue.Command, where func(int) string) {
+	known := map[string]bool{}
+	installed := func(name string) bool {
+		known[name] = known[name] || launch.Installed(name)
+		return known[name]
+	}
+	for i, command := range commands {
+		if program := lint.Missing(command, installed); program != "" {
+			c.Warnf("%s%s is not installed on this server; a node that lacks it will halt", where(i), program)
+			return
+		}
+	}
 }
 
 // commands returns the commands to queue: the one in the arguments, or for "-" those on standard input.
@@ -76,15 +95,15 @@ func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Comma
 	// Check the words of a command, and catch the name of a node in place of the program.
 	check := func(argv []string, asTyped bool) error {
 		first := argv[0]
-		if hasProgram(first) {
-			return lint.CheckWords(argv, asTyped, hasProgram)
+		if launch.Installed(first) {
+			return lint.CheckWords(argv, asTyped, launch.Installed)
 		}
 		members, err := readMembers()
 		if err != nil {
 			return err
 		}
 		if !slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Name == first }) {
-			return lint.CheckWords(argv, asTyped, hasProgram)
+			return lint.CheckWords(argv, asTyped, launch.Installed)
 		}
 		err = fault.New(fault.Usage, "%s is a node, not a program", first)
 		if v.Node != nil {
@@ -110,16 +129,16 @@ func (v *addVerb) commands(c *cli.Context, server *local.Server) ([]*queue.Comma
 	if err := check(v.Command, true); err != nil {
 		return nil, nil, err
 	}
-	command, err := v.buildCommand(c, server, v.Command, stdin)
-	if err == nil {
-		err = refuseUnread(c, command)
+	command, err := v.buildCommand(server, v.Command, stdin)
+	if err == nil && stdin == nil {
+		err = launch.GuardInput(c, command)
 	}
 	return []*queue.Command{command}, func(int) string { return "" }, err
 }
 
 // buildCommand returns the queue command for argv and its standard input, with the flags of add applied.
-func (v *addVerb) buildCommand(c *cli.Context, server *local.Server, argv []string, stdin []byte) (*queue.Command, error) {
-	command, err := v.command(c, server, argv, stdin)
+func (v *addVerb) buildCommand(server *local.Server, argv []string, stdin []byte) (*queue.Command, error) {
+	command, err := v.command(server, argv, stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +212,7 @@ func (v *addVerb) readList(c *cli.Context, server *local.Server, check func(argv
 		}
 		var command *queue.Command
 		if err == nil {
-			command, err = v.buildCommand(c, server, argv, stdin)
+			command, err = v.buildCommand(server, argv, stdin)
 		}
 		if err != nil {
 			code := fault.Usage

@@ -197,7 +197,7 @@ func idleHeld(c *cli.Context, server *local.Server, id int64) (*state.Held, erro
 			"it will be released or cancelled when it exits; to stop it: iwx-queue stop %s", heldName(id))
 	case held.IsRunning(h):
 		return nil, fault.Hint(fault.New(fault.Busy, "%s is still running here as process %d, but the iwx-queue that started it was killed", heldName(id), h.ChildPID),
-			"once it has exited, queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
+			"once it has exited, %s", held.Hint(h))
 	}
 	return h, nil
 }
@@ -212,6 +212,5 @@ func heldState(h *state.Held) human.Mark {
 
 // heldHint returns the commands for a held command whose run was cut short.
 func heldHint(h *state.Held) string {
-	return fmt.Sprintf("%s was interrupted here: queue it with iwx-queue release %s or discard it with iwx-queue cancel %s",
-		heldName(h.ID), heldName(h.ID), heldName(h.ID))
+	return heldName(h.ID) + " was interrupted here: " + held.Hint(h)
 }

@@ -1,29 +1,24 @@
 package queuetool
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"iwx/lib/cli"
 	"iwx/lib/cluster"
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/lint"
-	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
+	"iwx/lib/sys/wait"
+	"iwx/lib/tool/launch"
 )
 
 // targetFlags has the flags for the targets of an entry.
@@ -78,14 +73,10 @@ func parseRolling(text string, nodes int) (uint16, error) {
 
 // commandFlags has the flags for the execution of a command.
 type commandFlags struct {
-	Stdin     string         `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to forward standard input."`
-	Timeout   *time.Duration `placeholder:"TIME" help:"Time limit, or 0 for none (default: queue.timeout in iwx.toml(5))."`
-	Env       []string       `sep:"none" placeholder:"KEY=VALUE" secret:"" help:"Set an environment variable. May be repeated."`
-	Cwd       string         `placeholder:"DIR" complete:"dir" help:"Working directory (default on the nodes: /)."`
-	Rerun     bool           `help:"Retry automatically if a crash leaves the outcome unknown."`
-	Sensitive bool           `help:"Never display the command, and erase it once all nodes have run it."`
-
-	by string `kong:"-"` // who queues; looked up once, not for each line of a list
+	Stdin string `placeholder:"FILE" complete:"file" help:"File to use as the command's standard input, or - to forward standard input."`
+	launch.Flags
+	Rerun     bool `help:"Retry automatically if a crash leaves the outcome unknown."`
+	Sensitive bool `help:"Never display the command, and erase it once all nodes have run it."`
 }
 
 // keepOrForget refuses --baseline with --sensitive: an entry that is erased cannot be replayed by
@@ -100,22 +91,13 @@ func keepOrForget(r *targetFlags, t *commandFlags) error {
 
 // command returns the checked queue command for argv, with the flags applied. stdin is the content of
 // --stdin, or nil.
-func (t *commandFlags) command(c *cli.Context, server *local.Server, argv []string, stdin []byte) (*queue.Command, error) {
-	if t.by == "" {
-		t.by = server.Operator()
-	}
-	command := &queue.Command{
-		Argv: argv, Env: t.Env, Dir: cmp.Or(t.Cwd, "/"), Umask: 0o022, Stdin: stdin,
-		Timeout: server.Config.Queue.Timeout, Rerun: t.Rerun, Sensitive: t.Sensitive,
-		QueuedAt: c.Now(), QueuedBy: t.by,
-	}
-	if t.Timeout != nil {
-		command.Timeout = *t.Timeout
-	}
-	if err := command.Check(); err != nil {
+func (t *commandFlags) command(server *local.Server, argv []string, stdin []byte) (*queue.Command, error) {
+	command, err := t.Build(server, argv)
+	if err != nil {
 		return nil, err
 	}
-	if program := argv[0]; t.Cwd == "" && strings.Contains(program, "/") && !strings.HasPrefix(program, "/") {
+	command.Stdin, command.Rerun, command.Sensitive = stdin, t.Rerun, t.Sensitive
+	if program := command.Argv[0]; t.Cwd == "" && strings.Contains(program, "/") && !strings.HasPrefix(program, "/") {
 		return nil, fault.Hint(fault.New(fault.Usage, "program %q is a relative path, but the nodes run it in /", program),
 			"use an absolute path, or set the directory: --cwd DIR")
 	}
@@ -124,18 +106,20 @@ func (t *commandFlags) command(c *cli.Context, server *local.Server, argv []stri
 
 // input returns the content of --stdin, nil without it.
 func (t *commandFlags) input(c *cli.Context) ([]byte, error) {
-	switch t.Stdin {
-	case "":
+	if t.Stdin == "" {
 		return nil, nil
-	case "-":
-		return readAll(c.Stdin, "standard input")
 	}
-	f, err := input.Open(c, t.Stdin)
+	in, err := launch.Open(c, t.Stdin)
 	if err != nil {
-		return nil, fault.WithCode(err, fault.Usage)
+		return nil, err
 	}
-	defer f.Close()
-	return readAll(f, t.Stdin)
+	if t.Stdin != "-" {
+		return readAll(in, t.Stdin)
+	}
+	if !c.IsTerminal(in) {
+		defer wait.AnnounceIfSlow(c, "the end of standard input")()
+	}
+	return readAll(in, "standard input")
 }
 
 // readAll reads the content for an entry, and fails if that is too long. It never returns nil
@@ -158,56 +142,6 @@ func withoutPath(err error) error {
 		return p.Err
 	}
 	return err
-}
-
-// hasProgram reports whether a program with that name or path exists on this server. Nodes search
-// in the same way.
-func hasProgram(name string) bool {
-	if strings.Contains(name, "/") {
-		return atomicfile.Exists(name)
-	}
-	for dir := range strings.SplitSeq("/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", ":") {
-		if info, err := os.Stat(filepath.Join(dir, name)); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// refuseUnread fails if the user has piped or redirected data to iwx-queue for a command that reads its
-// instructions from standard input, such as sh, but has not given --stdin. The command would not get the
-// data.
-func refuseUnread(c *cli.Context, command *queue.Command) error {
-	program := lint.WantsInput(command)
-	in, _, _ := c.Streams()
-	f, isFile := in.(*os.File)
-	if program == "" || !isFile {
-		return nil
-	}
-	info, err := f.Stat()
-	if err != nil {
-		return nil
-	}
-
-	// Find out whether a file or pipe has something to read, without reading it. The program at the
-	// other end of a pipe has a second to write something.
-	hasData := false
-	switch mode := info.Mode(); {
-	case mode.IsRegular():
-		at, err := f.Seek(0, io.SeekCurrent)
-		hasData = err == nil && at < info.Size()
-	case mode&(fs.ModeNamedPipe|fs.ModeSocket) != 0:
-		ready := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
-		if _, err := unix.Poll(ready, 1000); err == nil && ready[0].Revents&unix.POLLIN != 0 {
-			n, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCINQ)
-			hasData = err == nil && n > 0
-		}
-	}
-	if !hasData {
-		return nil
-	}
-	return fault.Hint(fault.New(fault.Usage, "%s reads commands from standard input, which iwx-queue does not pass on by default", program),
-		"to forward it, add --stdin -; to provide no input, add </dev/null")
 }
 
 // misplacedFlags returns a lint finding if a flag of iwx-queue, such as --wait, follows the command, which
@@ -233,34 +167,11 @@ func misplacedFlags(c *cli.Context, command []string) []lint.Finding {
 // lintCommands checks the commands for likely mistakes, and asks whether to queue them anyway. where returns the
 // prefix for messages about command i. more adds findings about the first command.
 func lintCommands(c *cli.Context, server *local.Server, yes cli.Yes, commands []*queue.Command, where func(int) string, more ...lint.Finding) error {
-	found := lists.Map(more, func(f lint.Finding) located { return located{where(0), f} })
 	for i, command := range commands {
 		for _, f := range lint.Check(command, server.Config.Storage.Paths()) {
-			found = append(found, located{where(i), f})
+			f.Detail = where(i) + f.Detail
+			more = append(more, f)
 		}
 	}
-	return confirmFindings(c, server, yes, found)
-}
-
-// located is a finding with its prefix.
-type located struct {
-	where string
-	lint.Finding
-}
-
-// confirmFindings prints the lint findings and asks whether to go on; nil means yes. It does nothing with
-// --yes, or if queue.lint is off.
-func confirmFindings(c *cli.Context, server *local.Server, yes cli.Yes, found []located) error {
-	if yes.Yes || !server.Config.Queue.Lint || len(found) == 0 {
-		return nil
-	}
-	const most = 10 // more would scroll the question off the screen
-	for _, f := range found[:min(len(found), most)] {
-		c.Warnf("%s%s", f.where, f.Detail)
-		c.Hint(f.Remedy)
-	}
-	if len(found) > most {
-		c.Warnf("and %d more", len(found)-most)
-	}
-	return c.Ask("queue it anyway?")
+	return launch.Confirm(c, server, yes, more, true, "queue it anyway?")
 }

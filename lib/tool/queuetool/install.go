@@ -1,11 +1,9 @@
 package queuetool
 
 import (
-	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"os/exec"
+	"io"
 	"time"
 
 	"iwx/lib/cli"
@@ -13,7 +11,6 @@ import (
 	"iwx/lib/local/held"
 	"iwx/lib/queue"
 	"iwx/lib/queue/install"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -87,32 +84,22 @@ func replayPush(c *cli.Context, parse func(stdin []byte) (*queue.Push, error)) e
 	if err := node.Prune(time.Duration(server.Config.Queue.HistoryDays)*24*time.Hour, c.Now()); err != nil {
 		c.Warnf("cannot remove old copies of replaced files: %v", err)
 	}
-	if err := node.Install(c, op, push, func(line string) error { return shell(c, line) }, c.Stdout); err != nil {
+	_, stdout, _ := c.Streams()
+	if err := node.Install(c, op, push, func(line string) error { return shell(c, line, stdout) }, c.Stdout); err != nil {
 		return err
 	}
 	return server.Store.RecordOp(c, op, digest, c.Now())
 }
 
-// shell runs a command line with sh(1), nothing for "". An error has the command's exit code.
-func shell(c *cli.Context, line string) error {
+// shell runs the check or the reload of a push, on any server. It does nothing for "". An error has the command's exit
+// code.
+func shell(c *cli.Context, line string, stdout io.Writer) error {
 	if line == "" {
 		return nil
 	}
-	cmd := command.Verbatim(context.WithoutCancel(c), "/bin/sh", "-c", line)
-	_, cmd.Stdout, cmd.Stderr = c.Streams()
-	return runShell(cmd, line)
-}
-
-// runShell runs cmd, a shell for the command line. If it fails, the error names line and carries its exit
-// code.
-func runShell(cmd *exec.Cmd, line string) error {
-	err := cmd.Run()
-	exit, ok := errors.AsType[*exec.ExitError](err)
-	if !ok {
-		return err
-	}
-	code, err := held.ExitStatus(exit.ProcessState, err)
-	if err != nil {
+	command := &queue.Command{Argv: []string{"/bin/sh", "-c", line}, Umask: 0o022, Stdin: []byte{}}
+	code, err := held.Run(c, command, "", stdout, func(int) {})
+	if err != nil || code == 0 {
 		return err
 	}
 	return fault.New(code, "%s: exit %d", queue.Quote(line), code)

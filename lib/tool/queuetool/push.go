@@ -2,7 +2,6 @@ package queuetool
 
 import (
 	"bytes"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -11,13 +10,12 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/queue"
 	"iwx/lib/queue/install"
-	"iwx/lib/queue/lint"
 	"iwx/lib/state"
-	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
+	"iwx/lib/tool/launch"
 )
 
 type pushVerb struct {
@@ -59,11 +57,11 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 		return err
 	}
 	warnOfLinks(c, push)
-	if err := confirmFindings(c, server, v.Yes, lists.Map(files.Findings, func(f lint.Finding) located { return located{Finding: f} })); err != nil {
+	if err := launch.Confirm(c, server, v.Yes, files.Findings, true, "queue it anyway?"); err != nil {
 		return err
 	}
 	if !v.NodesOnly {
-		if err := install.Rehearse(server.Paths, push, func(step, line string) error { return runHere(c, server, step, line) }); err != nil {
+		if err := install.Rehearse(server.Paths, push, func(step, line string) error { return runHere(c, step, line) }); err != nil {
 			return err
 		}
 	}
@@ -77,10 +75,10 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 // directory.
 func (v *pushVerb) addEntries(b *batch, push *queue.Push) error {
 	// Repeating a push is safe.
-	flags := commandFlags{Timeout: v.Timeout, Rerun: true}
+	flags := commandFlags{Flags: launch.Flags{Timeout: v.Timeout}, Rerun: true}
 	build := func(p *queue.Push) (*queue.Command, error) {
 		argv, stdin := p.Command()
-		return flags.command(b.ctx, b.server, argv, stdin)
+		return flags.command(b.server, argv, stdin)
 	}
 	whole, err := build(push)
 	if err != nil {
@@ -164,17 +162,9 @@ func warnOfLinks(c *cli.Context, push *queue.Push) {
 }
 
 // runHere runs the command line of a step on the manager, nothing for "".
-func runHere(c *cli.Context, server *local.Server, step, line string) error {
-	if line == "" {
-		return nil
-	}
-	cmd := command.Verbatim(c, "/bin/sh", "-c", line)
-	_, _, messages := c.Streams()
-	cmd.Stdout, cmd.Stderr = messages, messages // standard output is for the number
-	if server.Sandboxed() {
-		cmd.Env = append(os.Environ(), "IWX_ROOT="+server.Root)
-	}
-	if err := runShell(cmd, line); err != nil {
+func runHere(c *cli.Context, step, line string) error {
+	_, _, messages := c.Streams() // Standard output is for the number.
+	if err := shell(c, line, messages); err != nil {
 		return fault.Hint(fault.New(fault.Failed, "the %s command failed on this server, so nothing was queued: %w", step, err),
 			"fix the file, or use --nodes-only if it is only meant for the nodes")
 	}

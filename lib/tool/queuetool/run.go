@@ -15,6 +15,7 @@ import (
 	"iwx/lib/queue/lint"
 	"iwx/lib/state"
 	"iwx/lib/sys/fault"
+	"iwx/lib/tool/launch"
 )
 
 type runVerb struct {
@@ -22,7 +23,7 @@ type runVerb struct {
 	commandFlags
 	waitFlags
 	cli.Yes
-	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments."`
+	Command cli.Argv `arg:"" passthrough:"partial" complete:"command" help:"The command and its arguments, or one quoted line for the shell."`
 }
 
 // Run runs the command on this server as the shell would, and queues it for the nodes if it
@@ -47,7 +48,7 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := lint.CheckWords(v.Command, true, hasProgram); err != nil {
+	if err := lint.CheckWords(v.Command, true, launch.Installed); err != nil {
 		return err
 	}
 	if v.Cwd != "" {
@@ -55,12 +56,14 @@ func (v *runVerb) Run(c *cli.Context) error {
 			return err
 		}
 	}
-	command, err := v.command(c, server, v.Command, stdin)
+	command, err := v.command(server, v.Command, stdin)
 	if err != nil {
 		return err
 	}
-	if err := refuseUnread(c, command); err != nil {
-		return err
+	if stdin == nil {
+		if err := launch.GuardInput(c, command); err != nil {
+			return err
+		}
 	}
 	command.Umask = uint32(c.Umask)
 	findings := misplacedFlags(c, v.Command)
@@ -84,7 +87,16 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if err != nil {
 		return fault.WithCode(err, fault.Internal)
 	}
-	status, err := held.Run(c, server, id, command, v.Cwd)
+	if batch.targets.Scope == queue.ScopeNodes {
+		c.Notef("running on this server (%s) first, then on %s; iwx-queue add leaves out the manager", server.Identity.Name, nameList(batch.nodes))
+	}
+	_, stdout, _ := c.Streams()
+	status, err := held.Run(c, command, v.Cwd, stdout, func(pid int) {
+		// The command can outlive this process. Save its own, so that nobody releases it before it ends.
+		if err := server.Store.Started(context.WithoutCancel(c), id, pid, held.ProcessKey(pid)); err != nil {
+			c.Warnf("cannot record the process ID of %s: %v", heldName(id), err)
+		}
+	})
 
 	// Save the outcome also if a signal has ended the command.
 	detached := *c
@@ -95,6 +107,14 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if _, findErr := findHeld(batch.ctx, server, id); fault.CodeOf(findErr) == fault.Failed && err == nil {
 		c.Notef("%s: the command was stopped on this server, so nothing was queued", c.Tool)
 		return cli.Exit(cmp.Or(status, 128+fault.Code(syscall.SIGTERM)))
+	}
+
+	// An interrupted command may have done part of its work, so it stays in sight. A signal from the terminal can end the
+	// command before this process has noticed it.
+	if signal := syscall.Signal(status - 128); status != 0 && (c.Err() != nil || signal == syscall.SIGHUP || signal == syscall.SIGINT) {
+		c.Notef("%s: the command was interrupted on this server, so nothing was queued", c.Tool)
+		c.Hint(held.Hint(&state.Held{ID: id}))
+		return cli.Exit(status)
 	}
 
 	// After a failure, forget the held command.

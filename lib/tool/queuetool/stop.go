@@ -150,7 +150,7 @@ func (v *stopVerb) stopHeld(c *cli.Context, server *local.Server, id int64) erro
 		if held.IsSupervised(h) {
 			return fault.Hint(fault.New(fault.Busy, "%s is currently starting or exiting", heldName(id)), "iwx-queue list")
 		}
-		return fault.Hint(fault.New(fault.Failed, "%s is no longer running", heldName(id)), "queue it with iwx-queue release %[1]s or discard it with iwx-queue cancel %[1]s", heldName(id))
+		return fault.Hint(fault.New(fault.Failed, "%s is no longer running", heldName(id)), "%s", held.Hint(h))
 	}
 	if err := server.Store.Cancel(c, id); err != nil {
 		return err
