@@ -39,6 +39,7 @@ type Store interface {
 	PositionAt(ctx context.Context, seq uint64) (queue.Position, error)
 	CountBetween(ctx context.Context, after, last uint64) (uint64, error) // without changes of the state
 	NotInherited(ctx context.Context, id string, start uint64, each func(*queue.Record) error) error
+	Superseded(ctx context.Context, start uint64) (map[uint64]bool, error)
 	Registrations(ctx context.Context) ([]Registration, error)
 	Statuses(ctx context.Context) ([]Node, error)
 	Rolls(ctx context.Context) ([]Roll, error)

@@ -82,6 +82,7 @@ type Status struct {
 
 	SiteFormat int  `json:"site_format,omitempty"` // site.Format of its version; 0 from an earlier one
 	Stops      bool `json:"stops,omitempty"`       // the node follows Orders.StopSeq; false from an earlier version
+	Undoes     bool `json:"undoes,omitempty"`      // it can undo pushes, and delete files with them
 	Channel    bool `json:"channel,omitempty"`     // it keeps a channel open, see package channel
 
 	Once bool `json:"once,omitempty"` // from iwx-queued --once: the node is silent until its next run

@@ -32,6 +32,8 @@ type presence struct {
 	jobs         bool   // it can run the jobs of sites, by its last poll
 	nonce        string // for the node's next proof; "" for none
 
+	superseded map[uint64]bool // the pushes that it does not need, while it fetches the baseline
+
 	complained time.Time // of the last log message about a refusal
 }
 
@@ -346,8 +348,15 @@ func (m *Manager) page(ctx context.Context, v *view, n *Registration, after uint
 		a.Orders.Detail = fmt.Sprintf("the manager's log no longer has the entries after %d", after)
 		return nil
 	}
+	superseded, err := m.superseded(ctx, n, after)
+	if err != nil {
+		return err
+	}
 	forNode := make([]queue.Record, len(records))
 	for i, r := range records {
+		if superseded[r.Seq] {
+			r.Body, r.Erased = nil, true // Nodes of every version pass over an erased entry.
+		}
 		if r.Kind != queue.KindEpoch && !r.IsChange() {
 			targets, err := queue.DecodeTargets(r.Targets)
 			if err != nil || !targets.Include(n.ID, n.Start, r.Seq) {
@@ -362,6 +371,27 @@ func (m *Manager) page(ctx context.Context, v *view, n *Registration, after uint
 		a.Sig = m.Signer.SignHead(last)
 	}
 	return nil
+}
+
+// superseded returns the pushes to withhold from a node that has the records up to number after. It reads the baseline
+// once for all pages.
+func (m *Manager) superseded(ctx context.Context, n *Registration, after uint64) (pushes map[uint64]bool, err error) {
+	p := m.presence(n.ID)
+	p.mu.Lock()
+	pushes, p.superseded = p.superseded, nil
+	p.mu.Unlock()
+	if after+1 >= n.Start {
+		return nil, nil
+	}
+	if after == 0 || pushes == nil {
+		if pushes, err = m.Store.Superseded(ctx, n.Start); err != nil {
+			return nil, err
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.superseded = pushes
+	return pushes, nil
 }
 
 func (m *Manager) records(ctx context.Context, v *view, after uint64) ([]queue.Record, error) {

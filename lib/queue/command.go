@@ -114,7 +114,7 @@ func (c *Command) String() string {
 	if c.Sensitive {
 		return Quote(c.Argv[0]) + " (sensitive)"
 	}
-	if p := c.Push(); p != nil && c.Argv[3] == pushMarker {
+	if p := c.Push(); p != nil && c.Argv[1] != "install" {
 		return p.String() // in place of the script
 	}
 	return Join(c.Argv)

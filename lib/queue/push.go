@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"bytes"
 	_ "embed"
 	"fmt"
 	"path"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // Push is a change of files that a node makes completely or not at all.
@@ -17,6 +19,12 @@ type Push struct {
 	Check     string // shell command; if it fails, the old files are restored
 	Reload    string // shell command
 	IfChanged bool   // reload only after a change
+
+	// Undoes is the push whose changes each node reverts, or zero. Items then has the earlier versions of its files from
+	// the baseline, for the nodes that joined too late to get those.
+	Undoes OpID
+	// Corrects has the numbers of failed pushes in whose place a node installs this one.
+	Corrects []uint64
 }
 
 // ItemKind is the type of an Item.
@@ -28,7 +36,23 @@ const (
 	ItemDir    ItemKind = "dir"
 	ItemFile   ItemKind = "file"
 	ItemLink   ItemKind = "link"
+	ItemTree   ItemKind = "tree" // a directory below which everything that is not pushed is deleted
+	ItemGone   ItemKind = "gone" // a path that is deleted, with its contents
 )
+
+// IsDir reports whether an item of this kind is a directory.
+func (k ItemKind) IsDir() bool { return k == ItemParent || k == ItemDir || k == ItemTree }
+
+// Deletes reports whether the push removes files.
+func (p *Push) Deletes() bool {
+	return slices.ContainsFunc(p.Items, func(it Item) bool { return it.Kind == ItemTree || it.Kind == ItemGone })
+}
+
+// IsUndo reports whether the push reverts another one.
+func (p *Push) IsUndo() bool { return p.Undoes != OpID{} }
+
+// correctsPrefix begins the environment variable that holds Push.Corrects, which earlier versions ignore.
+const correctsPrefix = "iwx_corrects="
 
 // Item is a file, a directory or a symbolic link of a Push.
 type Item struct {
@@ -68,10 +92,20 @@ func (p *Push) Args() (args []string, stdin []byte) {
 	return args, stdin
 }
 
-// Command returns the command line and the standard input of the entry for the push.
-func (p *Push) Command() (argv []string, stdin []byte) {
+// Command returns the command line, the environment and the standard input of the entry for the push. A node that is
+// too old to delete or undo rejects the flag for that, and so halts without changing anything.
+func (p *Push) Command() (argv, env []string, stdin []byte) {
+	argv = []string{"sh", "-c", pushScript, pushMarker}
+	if p.IsUndo() {
+		argv = []string{"iwx-queue", "unpack", "--undo=" + p.Undoes.String(), "--"}
+	} else if p.Deletes() {
+		argv = []string{"iwx-queue", "unpack", "--exact", "--"}
+	}
+	if p.Corrects != nil {
+		env = []string{correctsPrefix + strings.Trim(fmt.Sprint(p.Corrects), "[]")}
+	}
 	args, stdin := p.Args()
-	return append([]string{"sh", "-c", pushScript, pushMarker}, args...), stdin
+	return append(argv, args...), env, stdin
 }
 
 // ParsePush reads what Push.Args returned. The contents of the files are parts of stdin.
@@ -96,7 +130,7 @@ func ParsePush(args []string, stdin []byte) (*Push, error) {
 			}
 		case ItemLink:
 			it.Content = []byte(a[7])
-		case ItemParent, ItemDir:
+		case ItemParent, ItemDir, ItemTree, ItemGone:
 		default:
 			valid = false
 		}
@@ -108,18 +142,37 @@ func ParsePush(args []string, stdin []byte) (*Push, error) {
 	return p, nil
 }
 
-// Push returns the change that the command makes, or nil if iwx-queue push did not queue it. Of the entry that an
-// earlier version queued for a file, it returns only the path.
+// Push returns the change that the command makes, or nil if iwx-queue push or undo did not queue it.
 func (c *Command) Push() *Push {
+	var args []string
 	switch {
 	case len(c.Argv) < 4:
 		return nil
-	case slices.Equal(c.Argv[:3], []string{"iwx-queue", "install", "--path"}):
-		return &Push{Items: []Item{{Kind: ItemFile, Path: c.Argv[3]}}}
-	case c.Argv[3] != pushMarker:
-		return nil
+	case c.Argv[3] == pushMarker, c.Argv[0] == "iwx-queue" && c.Argv[1] == "unpack":
+		args = c.Argv[4:]
+	case slices.Equal(c.Argv[:3], []string{"iwx-queue", "install", "--path"}): // Earlier versions queue this for each file.
+		f := map[string]string{}
+		for i := 3; i < len(c.Argv); i += 2 {
+			f[strings.TrimPrefix(c.Argv[i-1], "--")] = c.Argv[i]
+		}
+		args = []string{
+			f["check"], f["reload"], "false",
+			string(ItemFile), f["path"], f["mode"], f["owner"], f["uid"], f["group"], f["gid"], strconv.Itoa(len(c.Stdin)),
+		}
 	}
-	p, _ := ParsePush(c.Argv[4:], c.Stdin) // what cannot be read is an ordinary command
+	p, err := ParsePush(args, c.Stdin)
+	if err != nil {
+		return nil // What cannot be read is an ordinary command.
+	}
+	if op, isUndo := strings.CutPrefix(c.Argv[2], "--undo="); isUndo {
+		p.Undoes, _ = ParseOpID(op)
+	}
+	for _, kv := range c.Env {
+		for number := range strings.FieldsSeq(strings.TrimPrefix(kv, correctsPrefix)) {
+			seq, _ := strconv.ParseUint(number, 10, 64)
+			p.Corrects = append(p.Corrects, seq)
+		}
+	}
 	return p
 }
 
@@ -137,16 +190,51 @@ func (p *Push) Named() (named []Item) {
 	return named
 }
 
-// Covers reports whether the push writes the path, or a directory that contains it.
-func (p *Push) Covers(name string) bool {
-	return slices.ContainsFunc(p.Items, func(it Item) bool {
-		return it.Kind != ItemParent && it.Path == name || it.Kind == ItemDir && strings.HasPrefix(name, it.Path+"/")
-	})
+// Covers returns a function that reports whether the push has a path, or a directory that contains it.
+func (p *Push) Covers() func(name string) bool {
+	named := lists.Set(lists.Map(p.Named(), func(it Item) string { return it.Path }))
+	return func(name string) bool {
+		for !named[name] && len(name) > 1 {
+			name = path.Dir(name)
+		}
+		return named[name]
+	}
+}
+
+// Overlap returns a path that both pushes cover, or "".
+func (p *Push) Overlap(other *Push) string {
+	inThis, inOther := p.Covers(), other.Covers()
+	for _, it := range slices.Concat(p.Named(), other.Named()) {
+		if inThis(it.Path) && inOther(it.Path) {
+			return it.Path
+		}
+	}
+	return ""
+}
+
+// Replaces reports whether the push covers all paths of an earlier one, and deletes if that does.
+func (p *Push) Replaces(earlier *Push) bool {
+	covers := p.Covers()
+	return !p.IsUndo() && !earlier.IsUndo() && (p.Deletes() || !earlier.Deletes()) &&
+		!slices.ContainsFunc(earlier.Named(), func(it Item) bool { return !covers(it.Path) })
+}
+
+// Repeats reports whether both pushes have the same files and commands.
+func (p *Push) Repeats(other *Push) bool {
+	return p.Check == other.Check && p.Reload == other.Reload && p.Undoes == other.Undoes &&
+		slices.EqualFunc(p.Items, other.Items, func(a, b Item) bool {
+			return a.Kind == b.Kind && a.Path == b.Path && a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && bytes.Equal(a.Content, b.Content)
+		})
 }
 
 // String returns the push on one line. Scripts may rely on the form for a single file.
 func (p *Push) String() string {
 	argv, named := []string{"iwx-queue", "install"}, p.Named()
+	if p.IsUndo() {
+		argv, named = []string{"iwx-queue", "undo", fmt.Sprint(p.Undoes.Seq)}, nil
+	} else if p.Deletes() {
+		argv = append(argv, "--delete")
+	}
 	for _, it := range named {
 		argv = append(argv, "--path", it.Path)
 	}

@@ -137,6 +137,14 @@ func (t Targets) Include(node string, start, seq uint64) bool {
 	return false
 }
 
+// Cover reports whether an entry with these targets reaches every node that an earlier entry with those does.
+func (t Targets) Cover(earlier Targets) bool {
+	if t.Scope != ScopeNodes {
+		return t.Scope == ScopeBaseline || earlier.Scope != ScopeBaseline
+	}
+	return earlier.Scope == ScopeNodes && !slices.ContainsFunc(earlier.Nodes, func(id string) bool { return !t.Include(id, 0, 0) })
+}
+
 // Record is one numbered place in the log.
 type Record struct {
 	OpID

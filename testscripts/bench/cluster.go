@@ -50,23 +50,29 @@ func (b *bench) startCluster(name string, n int, settings string) (*cluster, err
 	if _, err := c.daemon("manager"); err != nil {
 		return nil, err
 	}
-	for i := range n {
-		name := fmt.Sprintf("node%d", i+1)
-		token, err := c.tool("manager", nil, "iwx-node", "add", name)
-		if err != nil {
+	for range n {
+		if err := c.join(); err != nil {
 			return c, err
 		}
-		if _, err := c.tool(name, token, "iwx-cluster-setup", "node", "-", "--address", fmt.Sprintf("127.0.1.%d", i+1)); err != nil {
-			return c, err
-		}
-		p, err := c.daemon(name)
-		if err != nil {
-			return c, err
-		}
-		c.nodes = append(c.nodes, p)
 	}
 	_, err = c.tool("manager", nil, "iwx-queue", "add", "--wait", "--", "/bin/true")
 	return c, err
+}
+
+// join adds and starts another node.
+func (c *cluster) join() error {
+	number := len(c.nodes) + 1
+	name := fmt.Sprintf("node%d", number)
+	token, err := c.tool("manager", nil, "iwx-node", "add", name)
+	if err != nil {
+		return err
+	}
+	if _, err := c.tool(name, token, "iwx-cluster-setup", "node", "-", "--address", fmt.Sprintf("127.0.1.%d", number)); err != nil {
+		return err
+	}
+	p, err := c.daemon(name)
+	c.nodes = append(c.nodes, p)
+	return err
 }
 
 func freePort() (int, error) {

@@ -57,7 +57,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -81,6 +81,8 @@ func run(args []string) error {
 	switch only {
 	case "fifty":
 		return errors.Join(b.cluster(50), b.peers(50))
+	case "baseline":
+		return b.baseline()
 	case "exec":
 		return b.execs()
 	case "changes":

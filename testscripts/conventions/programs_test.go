@@ -20,7 +20,7 @@ func linkedBy() map[string]string {
 		"github.com/miekg/dns":        withState + " iwx-acme", // the state stores zones
 		"github.com/prometheus":       "iwx-metrics",
 		"modernc.org/sqlite":          withState,
-		"mvdan.cc/sh/v3":              "iwx-queue",
+		"mvdan.cc/sh/v3":              "iwx-node iwx-queue",
 	}
 }
 

@@ -20,6 +20,7 @@
 //	signal SIG ROOT      send it a signal, and wait for the effect: HUP, STOP, CONT, TERM, KILL
 //	cluster [NAME...]    set up and start the manager at $M and these nodes;
 //	                     web1 gets $W1 and $N1, and so on; the first entry gets number 101
+//	push-history SEED    run random pushes and joins on a cluster of web1; IWX_PUSH_SEED overrides the seed
 //	unrecorded ROOT      change the state there to that of an earlier version, which recorded no changes
 //	version [COMMIT]     use the tools of an earlier commit from here on, or this version's
 //	                     again; [!commit:COMMIT] is true in a clone that lacks the commit

@@ -68,6 +68,7 @@ func Run(t *testing.T) {
 			"suggest-renewal": suggestRenewal,
 			"internet":        internet,
 			"formerimap":      formerIMAP,
+			"push-history":    pushHistory,
 			"unrecorded":      unrecorded,
 
 			"fill": fill,

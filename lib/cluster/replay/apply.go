@@ -156,6 +156,7 @@ func (r *Replayer) publishStatus() (changed bool) {
 		Mode:    r.Runner.Mode(),
 
 		Stops:     true,
+		Undoes:    true,
 		WaitsAt:   r.state.WaitsAt(),
 		RetrySeen: r.state.RetrySeen,
 		CaughtUp:  r.caughtUp,

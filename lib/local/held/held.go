@@ -33,14 +33,14 @@ import (
 // Run runs the manager's half of a command in the foreground, in dir or else the current directory. It gets the
 // caller's environment with the defaults of a replay. started is called with its process ID. Run returns the exit code
 // that a shell would show.
-func Run(c *cli.Context, command *queue.Command, dir string, stdout io.Writer, started func(pid int)) (fault.Code, error) {
+func Run(c *cli.Context, command *queue.Command, dir string, stdout, stderr io.Writer, started func(pid int)) (fault.Code, error) {
 	tool, _ := os.Executable() // If it is unknown, the tools are only found in the usual places.
 	env := queue.Environment(tool, os.Environ(), command.Env...)
 	if c.Root != "" {
 		env = append(env, "IWX_ROOT="+c.Root)
 	}
-	in, _, messages := c.Streams()
-	cmd := &exec.Cmd{Path: queue.LookPath(command.Argv[0], env), Args: command.Argv, Env: env, Dir: dir, Stdout: stdout, Stderr: messages}
+	in, _, _ := c.Streams()
+	cmd := &exec.Cmd{Path: queue.LookPath(command.Argv[0], env), Args: command.Argv, Env: env, Dir: dir, Stdout: stdout, Stderr: stderr}
 	if cmd.Path == "" {
 		cmd.Err = exec.ErrNotFound
 	}

@@ -144,6 +144,7 @@ func (p *waiter) mentionHeldUp() {
 			why = "paused; see iwx-queue resume"
 		case !n.SilentSince.IsZero() && !n.Status.Once:
 			why = "unreachable; see iwx-node status"
+		case blocked != nil && n.Retry > n.Status.RetrySeen: // It is about to try again, as after a corrected push.
 		case blocked != nil:
 			if void, _ := VoidFor(p.ctx, p.server.Store, blocked.Seq, n.ID); void == nil && blocked.Seq < cmp.Or(p.first, p.seq+1) {
 				why = fmt.Sprintf("halted at entry %d; see iwx-queue show %[1]d", blocked.Seq)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -122,7 +123,11 @@ func shims(t *testing.T, dir string) []int {
 	for _, p := range table {
 		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
 		args := strings.Split(string(line), "\x00")
-		if err == nil && len(args) > 1 && args[0] == shimPath && strings.HasPrefix(args[1], dir+"/") {
+		if err != nil || args[0] != shimPath {
+			continue
+		}
+		open, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.PID))
+		if slices.ContainsFunc(open, func(fd string) bool { file, _ := os.Readlink(fd); return strings.HasPrefix(file, dir+"/") }) {
 			found = append(found, p.PID)
 		}
 	}

@@ -2,7 +2,9 @@ package install
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"io/fs"
@@ -10,6 +12,7 @@ import (
 	"path/filepath"
 
 	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
 	"iwx/lib/sys/atomicfile"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -22,45 +25,60 @@ type Change struct {
 	Target string      // where it is written: below the root directory, and at the end of root's symbolic links
 	New    Attributes  // with this node's IDs
 	Old    *Attributes // nil: it is missing
+	Digest queue.Hash  // of the new content
+	// After is the number, from 1, of the change that deletes what is in the way of this one; 0 if there is none.
+	After int
 
 	content []byte
 }
 
-func (c *Change) isDir() bool { return c.Kind == queue.ItemDir || c.Kind == queue.ItemParent }
+func (c *Change) isDir() bool { return c.Kind.IsDir() }
 
-// replaces reports whether the change removes a file or a link.
+// replaces reports whether the change removes a file or a link, or deletes a directory.
 func (c *Change) replaces() bool { return c.Old != nil && !c.isDir() }
 
-// Compare returns the changes that the push makes on this node, and changes nothing. It fails if the node has
-// something in the way, such as a directory in place of a file.
-func (n Node) Compare(ctx context.Context, p *queue.Push) (changes []Change, err error) {
-	type names struct{ owner, group string }
-	type ids struct{ uid, gid *uint32 }
-	known := map[names]ids{}      // a look-up may run a program
+// Compare returns the changes that the push makes on this node, and changes nothing. Unless the push deletes, it fails
+// if the node has something in the way, such as a directory in place of a file.
+func (n Node) Compare(ctx context.Context, p *queue.Push) ([]Change, error) {
+	if p.IsUndo() {
+		return n.compareUndo(ctx, p)
+	}
+	return n.compare(ctx, p.Items, nil)
+}
+
+// compare is Compare for a list of items. reverted has the paths of an undo, which may replace whatever is there.
+func (n Node) compare(ctx context.Context, items []queue.Item, reverted map[string]bool) (changes []Change, err error) {
 	pathOf := map[string]string{} // by target
-	pushed := map[string]bool{}
-	for _, it := range p.Items {
+	after := map[string]int{}     // Change.After, by path
+	pushed, files := map[string]bool{}, baseline.Files{}
+	files.Prepend(items)
+	for _, it := range items {
 		pushed[filepath.Join(n.Root, it.Path)] = it.Kind != queue.ItemParent
 	}
-	for _, it := range p.Items {
+	var trees []string
+	owners := ownerCache{}
+	for _, it := range items {
 		if !filepath.IsAbs(it.Path) || filepath.Clean(it.Path) != it.Path {
 			return nil, fault.New(fault.Usage, "path %q is not a normalized absolute path", it.Path)
 		}
-		id, found := known[names{it.Owner, it.Group}]
-		if !found {
-			if id.uid, id.gid, err = lookUp(ctx, it.Owner, it.Group); err != nil {
+		c := Change{Kind: it.Kind, Path: it.Path, Target: filepath.Join(n.Root, it.Path), After: after[filepath.Dir(it.Path)]}
+		c.content, c.Digest = it.Content, sha256.Sum256(it.Content)
+		inTree := files.Closed(it.Path)
+		if c.After == 0 && (it.Kind == queue.ItemGone || inTree || reverted[it.Path]) {
+			if gone, err := n.obstacle(it, reverted[it.Path]); err != nil {
 				return nil, err
+			} else if gone != nil {
+				changes = append(changes, *gone)
+				c.After = len(changes)
 			}
-			known[names{it.Owner, it.Group}] = id
 		}
-		c := Change{Kind: it.Kind, Path: it.Path, Target: filepath.Join(n.Root, it.Path), New: Attributes{it.Mode, it.UID, it.GID}, content: it.Content}
-		if id.uid != nil {
-			c.New.UID = *id.uid
+		if after[it.Path] = c.After; it.Kind == queue.ItemGone {
+			continue
 		}
-		if id.gid != nil {
-			c.New.GID = *id.gid
+		differs := true
+		if c.New, err = owners.attributes(ctx, it); err == nil && c.After == 0 {
+			differs, err = c.inspect(pushed)
 		}
-		differs, err := c.inspect(pushed)
 		if err != nil {
 			return nil, err
 		}
@@ -69,12 +87,29 @@ func (n Node) Compare(ctx context.Context, p *queue.Push) (changes []Change, err
 				return nil, fault.New(fault.Failed, "cannot write both %s and %s: they are the same file on this node", other, c.Path)
 			}
 			pathOf[c.Target] = c.Path
+		} else if c.Old != nil && (inTree || it.Kind == queue.ItemTree) {
+			trees = append(trees, it.Path)
 		}
 		if differs {
 			changes = append(changes, c)
 		}
 	}
-	return changes, nil
+	extra, err := n.extras(trees, files)
+	return append(changes, extra...), err
+}
+
+// ownerCache has this node's IDs for pairs of a user and a group, since a look-up may run a program.
+type ownerCache map[[2]string][2]*uint32
+
+// attributes returns those that the item gets on this node.
+func (o ownerCache) attributes(ctx context.Context, it queue.Item) (_ Attributes, err error) {
+	names := [2]string{it.Owner, it.Group}
+	ids, known := o[names]
+	if !known {
+		ids[0], ids[1], err = lookUp(ctx, it.Owner, it.Group)
+		o[names] = ids
+	}
+	return Attributes{it.Mode, *cmp.Or(ids[0], &it.UID), *cmp.Or(ids[1], &it.GID)}, err
 }
 
 // lookUp returns the IDs of a user and a group, each nil if this server does not know the name.
@@ -99,11 +134,13 @@ func (c *Change) inspect(pushed map[string]bool) (differs bool, err error) {
 		end, err := atomicfile.Follow(c.Target)
 		// If a link leads to another path of the push, the manager has both as separate things, so the link has to go.
 		switch {
+		case c.Kind == queue.ItemFile && (errors.Is(err, fs.ErrNotExist) || err == nil && !atomicfile.Exists(filepath.Dir(end))):
+			// So does a link into a directory that the node lacks.
 		case err != nil:
 			return false, err
 		case end == c.Target || !pushed[end] || c.Kind == queue.ItemParent:
 			c.Target = end
-		case c.Kind == queue.ItemDir:
+		case c.isDir():
 			return false, fault.New(fault.Failed, "%s is a symbolic link to %s on this node; remove it there", c.Target, end)
 		}
 	}
@@ -124,7 +161,7 @@ func (c *Change) inspect(pushed map[string]bool) (differs bool, err error) {
 	case c.isDir() && !info.IsDir():
 		return false, fault.New(fault.Failed, "%s is not a directory on this node", c.Target)
 	case c.isDir():
-		return c.Kind == queue.ItemDir && *c.Old != c.New, nil
+		return c.Kind != queue.ItemParent && *c.Old != c.New, nil
 	case info.IsDir():
 		return false, fault.New(fault.Failed, "%s is a directory on this node", c.Target)
 	case !isLink && !info.Mode().IsRegular(): // such as /dev/null behind the link of a masked unit

@@ -15,8 +15,8 @@ import (
 const maxDiff = 1 << 20
 
 // Diff describes what the push would change on this node: a line for each change, and a unified diff for the text files
-// that it would replace. It changes nothing, and is empty if the push would not either.
-func (n Node) Diff(ctx context.Context, p *queue.Push) ([]byte, error) {
+// that it would replace, unless they are secret. It changes nothing, and is empty if the push would not either.
+func (n Node) Diff(ctx context.Context, p *queue.Push, secret bool) ([]byte, error) {
 	changes, err := n.Compare(ctx, p)
 	if err != nil {
 		return nil, err
@@ -26,12 +26,14 @@ func (n Node) Diff(ctx context.Context, p *queue.Push) ([]byte, error) {
 		path := queue.Quote(c.Path)
 		_, notLink := os.Readlink(c.Target)
 		var old []byte
-		if c.replaces() {
+		if c.replaces() && c.Kind != queue.ItemGone {
 			if old, err = c.oldContent(MaxEntry + 1); err != nil {
 				return nil, err
 			}
 		}
 		switch {
+		case c.Kind == queue.ItemGone:
+			fmt.Fprintf(&b, "%s: deleted\n", path)
 		case c.Kind == queue.ItemLink && c.Old == nil:
 			fmt.Fprintf(&b, "%s: new link to %s\n", path, queue.Quote(string(c.content)))
 		case c.Old == nil && c.isDir():
@@ -47,7 +49,7 @@ func (n Node) Diff(ctx context.Context, p *queue.Push) ([]byte, error) {
 		default:
 			c.diffAttributes(&b)
 			if !c.isDir() && !bytes.Equal(old, c.content) {
-				c.diffContent(&b, old)
+				c.diffContent(&b, old, secret)
 			}
 		}
 	}
@@ -63,8 +65,12 @@ func (c *Change) diffAttributes(b *bytes.Buffer) {
 	}
 }
 
-func (c *Change) diffContent(b *bytes.Buffer, old []byte) {
+func (c *Change) diffContent(b *bytes.Buffer, old []byte, secret bool) {
 	path := queue.Quote(c.Path)
+	if secret {
+		fmt.Fprintf(b, "%s: the content differs\n", path)
+		return
+	}
 	if bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(c.content, 0) >= 0 {
 		fmt.Fprintf(b, "%s: the binary content differs\n", path)
 		return

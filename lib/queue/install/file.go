@@ -1,6 +1,7 @@
 package install
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"syscall"
 
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 )
 
@@ -114,9 +116,12 @@ func copyFile(from, to string) error {
 	return f.Commit()
 }
 
-// move renames a file, also to another file system or onto a mount point.
+// move renames a file or a directory, also to another file system or onto a mount point.
 func move(from, to string) error {
 	err := os.Rename(from, to)
+	if info, _ := os.Lstat(from); errors.Is(err, syscall.EXDEV) && info != nil && info.IsDir() {
+		return command.Execute(command.New(context.Background(), "mv", "-T", "--", from, to))
+	}
 	if errors.Is(err, syscall.EXDEV) || errors.Is(err, syscall.EBUSY) {
 		// The copy gets a short name first: that of the target may leave no room for a temporary one.
 		short := filepath.Join(filepath.Dir(to), filepath.Base(from)+".copy")

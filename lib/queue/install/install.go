@@ -26,7 +26,13 @@ import (
 )
 
 // Node is a server that receives pushed files. The queue runs one push at a time, so nothing is locked.
-type Node struct{ host.Paths }
+type Node struct {
+	host.Paths
+
+	// These are only needed for an undo.
+	Start  uint64                // the number of its first own entry
+	Passed func(queue.OpID) bool // whether an entry was skipped or cancelled for it
+}
 
 // KeptIn returns the directory in which a node keeps the files that an entry has replaced, each under its full path.
 func KeptIn(p host.Paths, op queue.OpID) string {
@@ -49,30 +55,33 @@ func journalFile(p host.Paths) string { return filepath.Join(p.Replaced, "journa
 
 func loadJournal(p host.Paths) (*journal, error) {
 	j := &journal{Pending: map[string]bool{}, Pushed: map[string]queue.Hash{}}
-	data, err := os.ReadFile(journalFile(p))
-	if errors.Is(err, fs.ErrNotExist) {
-		return j, nil
-	}
-	if err == nil {
-		err = gob.NewDecoder(bytes.NewReader(data)).Decode(j)
-	}
-	if err != nil {
+	if err := readGob(journalFile(p), j); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Hint(fmt.Errorf("cannot read %s: %w", journalFile(p), err), "if it is damaged, remove it")
 	}
 	return j, nil
 }
 
-func (j *journal) save(p host.Paths) error {
-	var b bytes.Buffer
-	if err := gob.NewEncoder(&b).Encode(j); err != nil {
+func (j *journal) save(p host.Paths) error { return writeGob(journalFile(p), j) }
+
+func readGob(path string, value any) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
 		return err
 	}
-	if !atomicfile.Exists(p.Replaced) {
-		if err := errors.Join(atomicfile.MkdirAll(p.Replaced, 0o700), atomicfile.SyncDir(p.Lib)); err != nil {
+	return gob.NewDecoder(bytes.NewReader(data)).Decode(value)
+}
+
+func writeGob(path string, value any) error {
+	var b bytes.Buffer
+	if err := gob.NewEncoder(&b).Encode(value); err != nil {
+		return err
+	}
+	if dir := filepath.Dir(path); !atomicfile.Exists(dir) {
+		if err := errors.Join(atomicfile.MkdirAll(dir, 0o700), atomicfile.SyncDir(filepath.Dir(dir))); err != nil {
 			return err
 		}
 	}
-	return atomicfile.Write(journalFile(p), b.Bytes(), 0o600)
+	return atomicfile.Write(path, b.Bytes(), 0o600)
 }
 
 // beside returns the name of a hidden file next to the target of change i: "new" until it is renamed to the target,
@@ -129,7 +138,7 @@ func (n Node) Install(ctx context.Context, op queue.OpID, p *queue.Push, shell f
 		return err
 	}
 
-	pending := lists.Filter(slices.Collect(maps.Keys(j.Pending)), p.Covers)
+	pending := lists.Filter(slices.Collect(maps.Keys(j.Pending)), p.Covers())
 	if p.Reload == "" || p.IfChanged && pending == nil {
 		return nil
 	}
@@ -147,6 +156,8 @@ func (j *journal) write() error {
 	for i, c := range j.Changes {
 		var err error
 		switch {
+		case c.Kind == queue.ItemGone:
+			err = os.Rename(c.Target, j.beside(i, "old"))
 		case c.Kind == queue.ItemFile:
 			err = create(j.beside(i, "new"), bytes.NewReader(c.content), c.New)
 		case c.Kind == queue.ItemLink:
@@ -158,7 +169,7 @@ func (j *journal) write() error {
 		default:
 			err = setDirectory(c.Target, c.New)
 		}
-		if err == nil && c.replaces() {
+		if err == nil && c.replaces() && c.Kind != queue.ItemGone {
 			err = os.Link(c.Target, j.beside(i, "old"))
 			if err != nil { // a file that is mounted there cannot be linked, and some file systems have no links
 				err = copyFile(c.Target, j.beside(i, "old"))
@@ -172,7 +183,7 @@ func (j *journal) write() error {
 		return err
 	}
 	for i, c := range j.Changes {
-		if c.isDir() {
+		if c.isDir() || c.Kind == queue.ItemGone {
 			continue
 		}
 		if err := move(j.beside(i, "new"), c.Target); err != nil {
@@ -185,6 +196,11 @@ func (j *journal) write() error {
 // rollBack undoes the changes, however far they or an earlier rollBack have got.
 func (n Node) rollBack(j *journal) (err error) {
 	for i, c := range slices.Backward(j.Changes) {
+		if c.After != 0 {
+			if _, err := os.Lstat(j.beside(c.After-1, "old")); err != nil {
+				continue // What was in the way is still there, or is back.
+			}
+		}
 		var undoErr error
 		switch {
 		case c.replaces():
@@ -210,7 +226,7 @@ func (n Node) rollBack(j *journal) (err error) {
 // commit makes the changes final, and moves the old files to KeptIn.
 func (n Node) commit(j *journal, out io.Writer) error {
 	if j.Changes == nil {
-		return nil
+		return n.saveReceipt(j)
 	}
 	j.Committed = true
 	for _, c := range j.Changes {
@@ -219,6 +235,9 @@ func (n Node) commit(j *journal, out io.Writer) error {
 		}
 	}
 	if err := j.save(n.Paths); err != nil {
+		return err
+	}
+	if err := n.saveReceipt(j); err != nil {
 		return err
 	}
 	for i, c := range j.Changes {
@@ -257,7 +276,7 @@ func (n Node) end(j *journal) error {
 // sync makes the names in the directories of the changes durable.
 func (j *journal) sync() error {
 	for dir := range lists.Group(j.Changes, func(c Change) string { return filepath.Dir(c.Target) }) {
-		if err := atomicfile.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 			return err
 		}
 	}

@@ -27,7 +27,7 @@ func must(t *testing.T, err error) {
 
 // newNode returns a node with the files /etc/a and /etc/b, and a push that replaces both and adds a directory.
 func newNode(t *testing.T) (Node, *queue.Push) {
-	n := Node{host.At(t.TempDir())}
+	n := Node{Paths: host.At(t.TempDir())}
 	must(t, errors.Join(os.MkdirAll(n.Lib, 0o700), os.Mkdir(n.Root+"/etc", 0o755),
 		os.WriteFile(n.Root+"/etc/a", []byte("old"), 0o600), os.WriteFile(n.Root+"/etc/b", []byte("old"), 0o600)))
 	p := &queue.Push{Check: "check", Reload: "reload", IfChanged: true}
@@ -118,11 +118,42 @@ func TestNextEntryAfterCrash(t *testing.T) {
 	}
 
 	must(t, n.Prune(time.Hour, time.Now()))
-	if left, _ := os.ReadDir(n.Replaced); len(left) != 2 {
+	if left, _ := os.ReadDir(n.Replaced); len(left) != 3 { // the journal, and a directory for each entry
 		t.Errorf("recent copies were removed: %v", left)
 	}
 	must(t, n.Prune(time.Hour, time.Now().Add(2*time.Hour)))
 	if left, _ := os.ReadDir(n.Replaced); len(left) != 1 || left[0].Name() != "journal" {
 		t.Errorf("left after pruning: %v", left)
+	}
+}
+
+// TestDeletionIsRolledBack checks that a deleting push restores everything after a crash and a failed check, even where
+// a directory replaces a file, and that it can be undone.
+func TestDeletionIsRolledBack(t *testing.T) {
+	n, p := newNode(t)
+	item := func(kind queue.ItemKind, path string) queue.Item {
+		it := p.Items[0]
+		it.Kind, it.Path = kind, path
+		return it
+	}
+	p.Items = []queue.Item{item(queue.ItemTree, "/etc"), item(queue.ItemTree, "/etc/a"), item(queue.ItemFile, "/etc/a/c")}
+	want := func(files string) {
+		t.Helper()
+		if got := tree(n.Root + "/etc"); got != files {
+			t.Fatalf("got %s, want %s", got, files)
+		}
+	}
+	crashIn(t, n, p, "check")
+	must(t, errors.Join(os.RemoveAll(n.Root+"/etc/a"), os.Rename(n.Root+"/etc/.iwx-1-7-1.old", n.Root+"/etc/a"))) // half restored
+	if n.Install(t.Context(), op, p, func(string) error { return errors.New("bad") }, io.Discard) == nil {
+		t.Fatal("the failed check was ignored")
+	}
+	want("a=old b=old")
+	succeed := func(string) error { return nil }
+	must(t, n.Install(t.Context(), op, p, succeed, io.Discard))
+	want("a= a/c=new")
+	for range 2 {
+		must(t, n.Install(t.Context(), queue.OpID{Epoch: 1, Seq: 8}, &queue.Push{Undoes: op}, succeed, io.Discard))
+		want("a=old b=old")
 	}
 }

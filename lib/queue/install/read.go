@@ -17,6 +17,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 // Limits of a push. The list of its items has to fit into the arguments of a program.
@@ -29,9 +30,12 @@ const (
 
 // Reader reads the files of a push on the manager.
 type Reader struct {
-	Paths host.Paths
-	Mode  string // for all files, in octal; "": each one's own
-	Owner string // "USER", "USER:GROUP" or ":GROUP" for all that is pushed; "": each one's own
+	Paths  host.Paths
+	Mode   string   // for all files, in octal; "": each one's own
+	Owner  string   // "USER", "USER:GROUP" or ":GROUP" for all that is pushed; "": each one's own
+	Delete bool     // the named directories become trees, and missing paths are deleted
+	Shares []string // the paths of the shared storage, for Delete
+	Follow bool     // symbolic links are replaced by their targets
 
 	Items    []queue.Item
 	Findings []lint.Finding // likely mistakes
@@ -42,8 +46,7 @@ type Reader struct {
 	names    map[[2]uint32][2]string
 }
 
-// Read adds the named files and directories to Items, with the directories above them. It follows no symbolic link
-// that it finds in a directory.
+// Read adds the named files and directories to Items, with the directories above them.
 func (r *Reader) Read(ctx context.Context, names []string) error {
 	if len(names) > MaxItems {
 		return errTooMany()
@@ -61,13 +64,21 @@ func (r *Reader) Read(ctx context.Context, names []string) error {
 		if inside == "/" || path == r.Paths.Root {
 			return fault.New(fault.Usage, "cannot push the root directory")
 		}
-		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-			return fault.Hint(fault.New(fault.Usage, "cannot push %s: no such file", path), "create it on this server first; nothing was queued")
+		if r.Delete {
+			if err := lint.CheckDeletable(inside, r.Shares); err != nil {
+				return err
+			}
+		}
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && r.Delete {
+			r.Items = append(r.Items, queue.Item{Kind: queue.ItemGone, Path: inside})
+			continue
+		} else if errors.Is(err, fs.ErrNotExist) {
+			return fault.Hint(fault.New(fault.Usage, "cannot push %s: no such file", path), "create it on this server first, or remove it from the nodes with --delete")
 		}
 		// Does the operator mean the link or its target? Either guess could harm the nodes.
-		if target, err := os.Readlink(path); err == nil {
+		if target, err := os.Readlink(path); err == nil && !r.Follow {
 			return fault.Hint(fault.New(fault.Usage, "%s is a symbolic link to %s", path, target),
-				"push its target instead, or its directory; to create the link: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
+				"to push its content, add --follow-links; to create the link: iwx-queue add -- ln -sfn %s %s", queue.Quote(target), queue.Quote(path))
 		}
 		if err := errors.Join(r.addParent(ctx, filepath.Dir(inside)), r.add(ctx, inside)); err != nil {
 			return fault.WithCode(err, fault.Usage)
@@ -101,6 +112,12 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 		return nil
 	}
 	path, it := filepath.Join(r.Paths.Root, inside), queue.Item{Path: inside}
+	if r.Follow {
+		var err error
+		if path, err = filepath.EvalSymlinks(path); err != nil {
+			return fmt.Errorf("cannot follow %s: %w", inside, err)
+		}
+	}
 	info, err := os.Lstat(path)
 	if err = errors.Join(err, ctx.Err(), lint.CheckNotState(r.Paths, path)); err != nil {
 		return err
@@ -109,6 +126,8 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 	case mode.IsRegular():
 		it.Kind = queue.ItemFile
 		it.Content, info, err = r.readFile(path)
+	case mode.IsDir() && r.Delete:
+		it.Kind = queue.ItemTree
 	case mode.IsDir():
 		it.Kind = queue.ItemDir
 	case mode&fs.ModeSymlink != 0:
@@ -125,7 +144,7 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 		return err
 	}
 	r.Findings = append(r.Findings, lint.File(r.Paths, path, inside, it.Content)...)
-	if it.Kind != queue.ItemDir {
+	if !it.Kind.IsDir() {
 		return nil
 	}
 
@@ -193,7 +212,7 @@ func (r *Reader) put(ctx context.Context, it queue.Item, info fs.FileInfo) (err 
 		r.Items[i] = it
 		return nil
 	}
-	if len(r.Items) == MaxItems {
+	if len(r.Items) >= MaxItems {
 		return errTooMany()
 	}
 	r.index[it.Path], r.Items = len(r.Items), append(r.Items, it)
@@ -253,7 +272,14 @@ func Rehearse(paths host.Paths, p *queue.Push, run func(step, line string) error
 	if err != nil {
 		return err
 	}
-	changed := false
+	changed, covers := false, p.Covers()
+	present := lists.Set(lists.Map(p.Items, func(it queue.Item) string { return it.Path }))
+	for path := range j.Pushed {
+		if covers(path) && !present[path] {
+			delete(j.Pushed, path)
+			changed = true
+		}
+	}
 	for _, it := range p.Items {
 		digest := queue.Hash(sha256.Sum256(fmt.Appendf(nil, "%s %o %d %d %s", it.Kind, it.Mode, it.UID, it.GID, it.Content)))
 		if it.Kind != queue.ItemParent && j.Pushed[it.Path] != digest {

@@ -15,6 +15,7 @@ import (
 	"iwx/lib/queue"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
+	"iwx/lib/sys/input"
 )
 
 // Within returns the path of a file on this machine, and its path inside the root directory of the server
@@ -154,6 +155,34 @@ func CheckNotState(p host.Paths, path string) error {
 		if err == nil && (host.Within(path, dir) || host.Within(resolved(path), resolved(dir)) || hasHardLinkIn(info, dir)) {
 			return fault.Hint(fault.New(fault.Usage, "%s is part of iwx's state in %s: it would give the nodes this server's identity", path, dir),
 				"iwx-queued already sends the nodes what they need; to make another server the manager: iwx-cluster-setup restore")
+		}
+	}
+	return nil
+}
+
+// generated matches the notice at the top of the files that iwx writes.
+var generated = input.Pattern(`(?m)^(#|;|//|--) .*((Written|Generated|Made) by iwx|iwx-\w+\(8\) (over)?writes)`)
+
+// NoticeSize is how many bytes of a file Managed looks at.
+const NoticeSize = 512
+
+// Managed reports whether iwx maintains the file on each server by itself. inside is its path on the nodes.
+func Managed(inside string, content []byte) bool {
+	inOwnDir := host.Within(inside, "/etc") && strings.Contains(inside+"/", "/iwx/") && !host.Within(inside, host.At("").Templates)
+	return inOwnDir || generated().Match(content[:min(len(content), NoticeSize)])
+}
+
+// CheckDeletable refuses a deleting push of a directory that belongs to the whole system or to the shared storage.
+func CheckDeletable(inside string, shares []string) error {
+	parent := path.Dir(inside)
+	if parent == "/" || parent == "/usr" || parent == "/var" && inside != "/var/www" {
+		return fault.Hint(fault.New(fault.Usage, "cannot use --delete on %s: each node has files of its own there", inside),
+			"name the files or directories in it that you manage")
+	}
+	for _, share := range shares {
+		if host.Within(inside, share) || host.Within(share, inside) {
+			return fault.Hint(fault.New(fault.Usage, "cannot use --delete on %s: it overlaps the shared storage %s", inside, share),
+				"delete shared files once, on the manager")
 		}
 	}
 	return nil

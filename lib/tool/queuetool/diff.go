@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/gob"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -13,9 +14,7 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/node/adhoc"
 	"iwx/lib/queue"
-	"iwx/lib/queue/install"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 	"iwx/lib/sys/lists"
 )
@@ -66,27 +65,43 @@ func (a *answer) failure() string {
 	return cmp.Or(strings.TrimPrefix(line, "iwx-queue: "), a.String())
 }
 
-// diff prints what the push would change on each node. It fails unless all of them were compared.
-func (v *pushVerb) diff(b *batch, push *queue.Push) error {
-	c := b.ctx
+// compare asks the nodes what the push would change. Each answer has that as its standard output, and as its standard
+// error the files that only the node has.
+func compare(b *batch, nodes []cluster.Node, push *queue.Push, timeout *time.Duration, secret bool) ([]answer, error) {
 	if daemon := b.server.QueueDaemon(); !daemon.Runs() {
-		return fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so nothing was compared"), "%s", daemon.Hint())
+		return nil, fault.Hint(fault.New(fault.Busy, "iwx-queued is not running here, so nothing was compared"), "%s", daemon.Hint())
 	}
 	var input bytes.Buffer
 	if err := gob.NewEncoder(&input).Encode(push); err != nil {
-		return err
+		return nil, err
 	}
-	answers, err := askNodes(c, b.server, b.nodes, *cmp.Or(v.Timeout, new(5*time.Minute)), input.Bytes(), "iwx-queue", "unpack", "--diff")
-	if err != nil {
-		return err
+	argv := []string{"iwx-queue", "unpack", "--diff"}
+	if secret {
+		argv = append(argv, "--sensitive")
 	}
+	return askNodes(b.ctx, b.server, nodes, *cmp.Or(timeout, new(5*time.Minute)), input.Bytes(), argv...)
+}
+
+// extras returns the quoted paths that only the node has.
+func (a *answer) extras() []string {
+	if a.failure() != "" {
+		return nil
+	}
+	return strings.FieldsFunc(string(a.stderr), func(r rune) bool { return r == '\n' })
+}
+
+// printComparison prints the answers of compare. It fails unless all nodes were compared.
+func printComparison(c *cli.Context, answers []answer, asJSON bool) (err error) {
 	var compared []cli.ServerOutput
 	var failures []error
 	code := fault.Unhealthy
 	for _, a := range answers {
 		if a.failure() == "" {
 			if len(a.stdout) == 0 {
-				a.stdout = []byte("no changes")
+				a.stdout = []byte("no changes\n")
+			}
+			for _, path := range a.extras() {
+				a.stdout = fmt.Appendf(a.stdout, "%s: not on the manager; stays without --delete\n", path)
 			}
 			compared = append(compared, cli.ServerOutput{Server: a.Server, Stdout: a.stdout})
 			continue
@@ -96,7 +111,7 @@ func (v *pushVerb) diff(b *batch, push *queue.Push) error {
 		}
 		failures = append(failures, fault.Errorf("%s was not compared: %s", a.Server, a.failure()))
 	}
-	if v.JSON {
+	if asJSON {
 		err = cli.Table[answer]{Singular: "node", Plural: "nodes", Columns: []cli.Column[answer]{
 			{Name: "node", Value: func(a answer) any { return a.Server }},
 			{Name: "changed", Value: func(a answer) any {
@@ -107,6 +122,7 @@ func (v *pushVerb) diff(b *batch, push *queue.Push) error {
 			}},
 			{Name: "diff", Value: func(a answer) any { return human.Text(a.stdout) }},
 			{Name: "error", Value: func(a answer) any { return a.failure() }},
+			{Name: "extra", Value: func(a answer) any { return a.extras() }},
 		}}.Write(c, cli.Output{JSON: true}, answers)
 	} else if err = c.PrintGrouped(compared); len(answers) == 0 {
 		c.Notef("there are no nodes to compare")
@@ -118,15 +134,29 @@ func (v *pushVerb) diff(b *batch, push *queue.Push) error {
 	return cli.Exit(code)
 }
 
-// printDiff is the node's part of pushVerb.diff.
-func printDiff(c *cli.Context) error {
+// printDiff is the node's part of compare.
+func printDiff(c *cli.Context, secret bool) error {
 	var push queue.Push
 	if err := gob.NewDecoder(c.Stdin).Decode(&push); err != nil {
 		return fault.Errorf("cannot read the files to compare: %w", err)
 	}
-	text, err := install.Node{Paths: host.At(c.Root)}.Diff(c, &push)
+	server, err := local.Open(c)
 	if err != nil {
 		return err
+	}
+	node := receiver(c, server)
+	text, err := node.Diff(c, &push, secret)
+	if err != nil {
+		return err
+	}
+	if !push.IsUndo() {
+		extras, err := node.Extras(&push)
+		if extras = lists.Map(extras, queue.Quote); err != nil {
+			extras = append(extras, "(and more)")
+		}
+		for _, path := range extras {
+			c.Notef("%s", path)
+		}
 	}
 	return c.PrintFile(string(text))
 }

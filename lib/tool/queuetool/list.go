@@ -2,6 +2,7 @@ package queuetool
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -121,7 +122,12 @@ func (l *lister) fill(v *listVerb) error {
 	case v.Failed:
 		return l.printNumbers(l.fleet.haltingEntries())
 	case v.Baseline:
-		filter := state.EntryFilter{Kind: queue.KindCommand, Baseline: true, Limit: limit}
+		superseded, err := l.server.Store.Superseded(l.ctx, math.MaxInt64)
+		if err != nil {
+			return err
+		}
+		isNeeded := func(r *queue.Record) bool { return !superseded[r.Seq] }
+		filter := state.EntryFilter{Kind: queue.KindCommand, Baseline: true, Limit: limit, Matches: isNeeded}
 		if err := l.each(filter); err != nil || limit == 0 {
 			return err
 		}

@@ -90,8 +90,8 @@ func (v *runVerb) Run(c *cli.Context) error {
 	if batch.targets.Scope == queue.ScopeNodes {
 		c.Notef("running on this server (%s) first, then on %s; iwx-queue add leaves out the manager", server.Identity.Name, nameList(batch.nodes))
 	}
-	_, stdout, _ := c.Streams()
-	status, err := held.Run(c, command, v.Cwd, stdout, func(pid int) {
+	_, stdout, stderr := c.Streams()
+	status, err := held.Run(c, command, v.Cwd, stdout, stderr, func(pid int) {
 		// The command can outlive this process. Save its own, so that nobody releases it before it ends.
 		if err := server.Store.Started(context.WithoutCancel(c), id, pid, held.ProcessKey(pid)); err != nil {
 			c.Warnf("cannot record the process ID of %s: %v", heldName(id), err)

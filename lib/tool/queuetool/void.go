@@ -69,7 +69,7 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 	var list []voiding
 	var remarks []error
 	for _, name := range names {
-		one, passed, err := v.plan(c, server, name, nodes)
+		one, passed, err := v.plan(c, server, name, nodes, how)
 		if err != nil {
 			return err
 		}
@@ -99,6 +99,11 @@ func (v *voidArgs) voidEntry(c *cli.Context, server *local.Server, how queue.Dis
 		return err
 	}
 	c.Notef("marked %s as %s on %s", entries, how, nameList(affected))
+	for _, one := range list {
+		if one.targets.Scope == queue.ScopeBaseline {
+			c.Notef("all nodes have skipped push %d, so it is no longer in the baseline", one.seq)
+		}
+	}
 	for _, n := range affected {
 		if b := n.Status.Blocked; b != nil && b.Hung != nil && slices.ContainsFunc(list, func(v voiding) bool { return v.seq == b.Seq }) {
 			c.Notef("%s will continue once the unkillable process has exited: free the resource it is waiting for, or reboot the server", n.Name)
@@ -119,7 +124,7 @@ type voiding struct {
 }
 
 // plan returns the void record of one entry for those of the nodes that need it, and why it passes over others.
-func (v *voidArgs) plan(c *cli.Context, server *local.Server, name entryName, nodes []cluster.Node) (one voiding, passed []error, err error) {
+func (v *voidArgs) plan(c *cli.Context, server *local.Server, name entryName, nodes []cluster.Node, how queue.Disposition) (one voiding, passed []error, err error) {
 	find := findCommand
 	if v.Entry == "" {
 		find = findRecord
@@ -144,7 +149,28 @@ func (v *voidArgs) plan(c *cli.Context, server *local.Server, name entryName, no
 		}
 	}
 	one.targets = queue.Nodes(lists.Map(one.nodes, idOf)...)
+	if err == nil && how == queue.Skipped && targets.Scope == queue.ScopeBaseline && pushOf(r) != nil {
+		err = one.extendToBaseline(c, server)
+	}
 	return one, passed, err
+}
+
+// extendToBaseline makes a skip apply to future nodes too if all present ones skip the push. They would otherwise get
+// files that no other node has.
+func (v *voiding) extendToBaseline(c *cli.Context, server *local.Server) error {
+	voids, err := server.Store.Voids(c, v.seq, v.seq)
+	if err != nil {
+		return err
+	}
+	members, err := server.Store.Positions(c)
+	takes := func(n cluster.Node) bool {
+		void := await.VoidOf(voids, n.ID)
+		return !v.targets.Include(n.ID, n.Start, v.seq) && (void == nil || void.Disposition != queue.Skipped)
+	}
+	if !slices.ContainsFunc(members, takes) && slices.ContainsFunc(members, func(n cluster.Node) bool { return n.Start <= v.seq }) {
+		v.targets = queue.Targets{Scope: queue.ScopeBaseline}
+	}
+	return err
 }
 
 // describeVoidings returns the entries in words, "entry 42" or "entries 42, 43", and all their nodes.
@@ -187,17 +213,20 @@ func (v *voidArgs) ask(c *cli.Context, n *cluster.Node, r *voiding, verb string)
 // appendVoids writes the void records and wakes the daemon. The last entry comes first: a node that is halted at the first
 // one must not go on before it has received them all.
 func appendVoids(c *cli.Context, server *local.Server, list []voiding, how queue.Disposition, reason string) error {
-	var drafts []state.Draft
-	void := queue.Void{Disposition: how, Who: server.Operator(), Reason: reason, At: c.Now().UnixMilli()}
-	for _, one := range slices.Backward(list) {
-		void.Seq = one.seq
-		drafts = append(drafts, state.Draft{Kind: queue.KindVoid, Targets: one.targets, Body: void.Encode()})
-	}
-	_, err := server.Store.Append(c, drafts...)
+	_, err := server.Store.Append(c, voidDrafts(server, list, how, reason)...)
 	if err == nil {
 		server.Poke()
 	}
 	return err
+}
+
+func voidDrafts(server *local.Server, list []voiding, how queue.Disposition, reason string) (drafts []state.Draft) {
+	void := queue.Void{Disposition: how, Who: server.Operator(), Reason: reason, At: server.Now().UnixMilli()}
+	for _, one := range slices.Backward(list) {
+		void.Seq, one.targets.Rolling = one.seq, 0
+		drafts = append(drafts, state.Draft{Kind: queue.KindVoid, Targets: one.targets, Body: void.Encode()})
+	}
+	return drafts
 }
 
 type cancelVerb struct {
@@ -237,7 +266,6 @@ func (v *cancelVerb) Run(c *cli.Context, server *local.Server) error {
 		}
 		// The void record has the same targets as the entry, so that it also reaches nodes that join
 		// later and would replay the entry as baseline.
-		targets.Rolling = 0
 		included := lists.Filter(nodes, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
 		open := lists.Filter(included, func(n cluster.Node) bool { return !n.Settled(r.Seq) })
 		past := settledSummary(lists.Filter(included, func(n cluster.Node) bool { return n.Settled(r.Seq) }), voids)

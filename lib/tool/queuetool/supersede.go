@@ -1,0 +1,131 @@
+package queuetool
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"iwx/lib/cluster"
+	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
+	"iwx/lib/state"
+	"iwx/lib/sys/lists"
+)
+
+// relate fits a push in with the earlier ones: it follows them into the baseline, and replaces those that have failed.
+// It returns the files that the baseline has at the pushed paths.
+func (v *pushVerb) relate(b *batch, push *queue.Push) (baseline.Files, error) {
+	past, err := readBaseline(b, push)
+	if err != nil {
+		return nil, err
+	}
+	// Unless the push joins the baseline, nodes that join later would get an older version than the others.
+	switch shared := queue.Quote(past.shared); {
+	case past.shared == "":
+	case b.targets.Scope == queue.ScopeNodes || v.Sensitive:
+		b.remarks = append(b.remarks, "the baseline is unchanged: nodes that join later will get the earlier version of "+shared)
+	case past.isSame && v.IfChanged && slices.ContainsFunc(b.nodes, func(n cluster.Node) bool { return n.Settled(past.newest) }):
+		b.targets.Scope = queue.ScopeMembers // The entry only repairs the nodes' own changes, and need not be kept.
+		b.remarks = append(b.remarks, fmt.Sprintf("the baseline already has these files, from entry %d", past.newest))
+	case b.targets.Scope == queue.ScopeMembers:
+		b.targets.Scope = queue.ScopeBaseline
+		b.remarks = append(b.remarks, shared+" is in the baseline, so this push updates the baseline")
+	}
+	replaced, err := replaceFailed(b, push)
+	if err == nil && replaced != nil {
+		past, err = readBaseline(b, push, replaced...)
+	}
+	now := baseline.Files{}
+	now.Prepend(push.Items)
+	if stale := lists.Filter(past.files.Of(push), func(it queue.Item) bool {
+		_, has := now[it.Path]
+		return !has && !now.Closed(it.Path) && it.Kind != queue.ItemGone && it.Kind != queue.ItemParent
+	}); stale != nil {
+		b.ctx.Warnf("the baseline has files that this server no longer has, and new nodes will get them: %s", pathList(stale))
+		b.ctx.Hint("to remove them from the nodes and the baseline, push again with --delete")
+	}
+	return past.files, err
+}
+
+// pushHistory is what the baseline has to do with a push.
+type pushHistory struct {
+	files  baseline.Files
+	shared string // a path that both have; "": none
+	newest uint64 // the last entry with such a path
+	isSame bool   // that entry equals the push, and no command can have changed its files since
+}
+
+// readBaseline reads the baseline backwards, without the ignored entries, until it knows all paths of the push.
+func readBaseline(b *batch, push *queue.Push, ignored ...uint64) (h pushHistory, err error) {
+	plan, open, untouched := baseline.NewPlan(math.MaxUint64), push.Named(), true
+	h.files = plan.Files()
+	err = b.server.Store.Commands(b.ctx, state.EntryFilter{Baseline: true, Newest: true}, func(e *baseline.Entry, _ []state.Void) bool {
+		switch {
+		case e.Push == nil || e.Push.IsUndo():
+			untouched = untouched && e.IsSite
+		case slices.Contains(ignored, e.Seq) || e.Push.Overlap(push) == "":
+			return true
+		case h.shared == "":
+			h.shared, h.newest, h.isSame = e.Push.Overlap(push), e.Seq, untouched && !e.Skipped && push.Repeats(e.Push)
+		}
+		plan.Prepend(e)
+		for len(open) > 0 && h.files[open[0].Path].Kind == queue.ItemFile {
+			open = open[1:]
+		}
+		return len(open) > 0
+	})
+	return h, err
+}
+
+// replaceFailed has the push replace those at which nodes have halted, and their repetitions, if it covers their paths
+// and nodes. It returns their numbers.
+//
+// They are cancelled, unless other entries wait behind them. Those expect the files to be there, so the nodes then
+// install this push in the failed one's place; see installOrFallBack.
+func replaceFailed(b *batch, push *queue.Push) (replaced []uint64, err error) {
+	nodes, err := b.server.Store.Statuses(b.ctx)
+	halting := (&fleet{nodes: nodes}).haltingEntries()
+	if err != nil || halting == nil {
+		return nil, err
+	}
+	var list []voiding
+	differs, othersWait := false, false
+	err = b.server.Store.Commands(b.ctx, state.EntryFilter{After: slices.Min(halting) - 1}, func(e *baseline.Entry, voids []state.Void) bool {
+		isLeftOut := func(n cluster.Node) bool {
+			return e.Targets.Include(n.ID, n.Start, e.Seq) && !b.targets.Include(n.ID, n.Start, unnumbered)
+		}
+		covered := b.targets.Cover(e.Targets) || e.Targets.Scope != queue.ScopeBaseline && !slices.ContainsFunc(nodes, isLeftOut)
+		switch {
+		case slices.ContainsFunc(voids, isWithdrawal):
+		case e.Push != nil && covered && push.Replaces(e.Push) && (list != nil || slices.Contains(halting, e.Seq)):
+			list, replaced = append(list, voiding{seq: e.Seq, targets: e.Targets}), append(replaced, e.Seq)
+			differs = differs || !push.Repeats(e.Push)
+		default:
+			othersWait = list != nil
+		}
+		return true
+	})
+	if err != nil || list == nil {
+		return nil, err
+	}
+	b.retry = map[string]uint64{}
+	for _, n := range nodes {
+		if n.Halted() && slices.Contains(replaced, n.Status.Blocked.Seq) {
+			b.retry[n.ID] = n.Status.Blocked.Seq
+		}
+	}
+	switch {
+	case !differs: // Replacing it would restart the clock of its alert, with each run of a cron job.
+		return nil, nil
+	case othersWait:
+		push.Corrects = replaced
+	default:
+		b.voids, b.retry = voidDrafts(b.server, list, queue.Cancelled, "replaced by a corrected push"), nil
+	}
+	entries, _ := describeVoidings(list)
+	b.remarks = append(b.remarks, "this push replaces the failed "+entries)
+	return replaced, nil
+}
+
+// isWithdrawal reports whether the void record applies to all nodes of its entry.
+func isWithdrawal(v state.Void) bool { return v.Node == "" || v.Disposition == queue.Cancelled }

@@ -1,0 +1,161 @@
+package queuetool
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"iwx/lib/cli"
+	"iwx/lib/cluster"
+	"iwx/lib/local"
+	"iwx/lib/queue"
+	"iwx/lib/queue/baseline"
+	"iwx/lib/state"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
+)
+
+type undoVerb struct {
+	Entry  string  `arg:"" complete:"entry" help:"Number of the push."`
+	Check  string  `placeholder:"COMMAND" help:"Shell command to run on the restored files; if it fails, the pushed files stay."`
+	Reload *string `placeholder:"COMMAND" empty:"" help:"Shell command to run afterwards (default: the push's own)."`
+	DryRun bool    `help:"Only show what would change on each node."`
+	waitFlags
+	cli.Yes
+}
+
+const pushInstead = "correct the files on this server, and push them again"
+
+// Run queues an entry with which each node restores its own former files. Nodes that have not run the push skip it.
+func (v *undoVerb) Run(c *cli.Context, server *local.Server) error {
+	name, err := parseEntry(v.Entry)
+	if err != nil {
+		return err
+	}
+	r, targets, err := findCommand(c, server, name)
+	if err != nil {
+		return err
+	}
+	push := pushOf(r)
+	if push == nil || push.IsUndo() {
+		return fault.Hint(fault.New(fault.Failed, "entry %d is not a push that can be undone: %s", r.Seq, commandLine(r.Body)), "iwx-queue list")
+	}
+	members, err := server.Store.Positions(c)
+	if err != nil {
+		return err
+	}
+	b := &batch{ctx: c, server: server, targets: targets}
+	b.nodes = lists.Filter(members, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
+	undo := &queue.Push{Undoes: r.OpID, Check: v.Check, Reload: *cmp.Or(v.Reload, &push.Reload)}
+	if targets.Scope != queue.ScopeBaseline {
+		b.targets = queue.Nodes(lists.Map(b.nodes, idOf)...)
+		b.targets.Rolling = targets.Rolling
+	} else if undo.Items, err = earlierVersions(b, r.Seq, push); err != nil {
+		return err
+	}
+	if err := b.needUndo("undo a push"); err != nil {
+		return err
+	}
+	if err := refuseOvertaken(b, r.OpID, push); err != nil {
+		return err
+	}
+	return v.queue(b, push, undo)
+}
+
+// queue has the nodes rehearse the undo, and queues it unless one objects. An unreachable node checks it when it is back.
+func (v *undoVerb) queue(b *batch, push, undo *queue.Push) error {
+	seq := undo.Undoes.Seq
+	answers, err := compare(b, lists.Filter(b.nodes, func(n cluster.Node) bool { return n.Settled(seq) }), undo, nil, false)
+	if err != nil {
+		return err
+	}
+	if v.DryRun {
+		return printComparison(b.ctx, answers, false)
+	}
+	if a := lists.Find(answers, func(a answer) bool { return a.Outcome == cluster.OutcomeFailed }); a != nil {
+		return fault.Hint(fault.New(fault.Failed, "cannot undo entry %d on %s: %s", seq, a.Server, a.failure()), pushInstead)
+	}
+	if len(answers) > 0 && len(answers) == len(b.nodes) && !slices.ContainsFunc(answers, func(a answer) bool { return a.failure() != "" || len(a.stdout) > 0 }) {
+		b.ctx.Warnf("entry %d has changed no files on the nodes", seq)
+	}
+	if err := b.ctx.Confirm(v.Yes.Yes, "undo the push of %s on %s?", pathList(push.Named()), countNodes(len(b.nodes))); err != nil {
+		return err
+	}
+	if open := lists.Filter(b.nodes, func(n cluster.Node) bool { return !n.Settled(seq) }); open != nil {
+		skip := voiding{seq: seq, targets: queue.Nodes(lists.Map(open, idOf)...)}
+		if b.targets.Scope == queue.ScopeBaseline {
+			if err := skip.extendToBaseline(b.ctx, b.server); err != nil {
+				return err
+			}
+		}
+		b.voids = voidDrafts(b.server, []voiding{skip}, queue.Skipped, "undone")
+	}
+	if err := addEntries(b, &commandFlags{}, undo); err != nil {
+		return err
+	}
+	b.remarks = []string{"this server's own files are unchanged; to compare them: iwx-queue push --diff " +
+		lists.Join(push.Named(), " ", func(it queue.Item) string { return queue.Quote(it.Path) })}
+	return b.queue(v.waitFlags, false)
+}
+
+// pushOf returns the push in a record, or nil.
+func pushOf(r *queue.Record) *queue.Push {
+	command, err := queue.DecodeCommand(r.Body)
+	if err != nil {
+		return nil
+	}
+	return command.Push()
+}
+
+// earlierVersions returns the files of the baseline that push number seq has superseded. No push before a command is
+// superseded by one after it.
+func earlierVersions(b *batch, seq uint64, push *queue.Push) ([]queue.Item, error) {
+	plan := baseline.NewPlan(math.MaxUint64)
+	err := b.server.Store.Commands(b.ctx, state.EntryFilter{Baseline: true, Newest: true, Last: seq}, func(e *baseline.Entry, _ []state.Void) bool {
+		if e.Seq < seq && !slices.Contains(push.Corrects, e.Seq) {
+			plan.Prepend(e)
+		}
+		return e.Push != nil
+	})
+	return plan.Files().Of(push), err
+}
+
+// refuseOvertaken fails if the push is already undone, or a later one has touched its paths.
+func refuseOvertaken(b *batch, op queue.OpID, push *queue.Push) error {
+	var later []*baseline.Entry
+	withdrawn := map[uint64]bool{}
+	err := b.server.Store.Commands(b.ctx, state.EntryFilter{After: op.Seq, Newest: true}, func(e *baseline.Entry, voids []state.Void) bool {
+		switch p := e.Push; {
+		case p == nil, p.Repeats(push) && e.Targets.Scope != queue.ScopeBaseline:
+		case p.Undoes == op, !p.IsUndo() && p.Overlap(push) != "":
+			p.Items, later = nil, append(later, e)
+			withdrawn[e.Seq] = slices.ContainsFunc(voids, isWithdrawal)
+		}
+		return true
+	})
+	for _, e := range later {
+		attempts, err := b.server.Store.LastAttempts(b.ctx, e.OpID)
+		switch {
+		case err != nil:
+			return err
+		case withdrawn[e.Seq] && !slices.ContainsFunc(attempts, func(a state.Attempt) bool { return a.Outcome == cluster.OutcomeDone }):
+		case e.Push.IsUndo():
+			return fault.Hint(fault.New(fault.Failed, "entry %d is already undone, by entry %d", op.Seq, e.Seq), "iwx-queue show %d", e.Seq)
+		default:
+			return fault.Hint(fault.New(fault.Failed, "cannot undo entry %d: entry %d has pushed some of its files since", op.Seq, e.Seq), pushInstead)
+		}
+	}
+	return err
+}
+
+// needUndo fails if one of the nodes is too old for deleting pushes and for undo.
+func (b *batch) needUndo(what string) error {
+	nodes, err := b.server.Store.Statuses(b.ctx)
+	old := lists.Filter(nodes, func(n cluster.Node) bool {
+		return n.Status.Version != "" && !n.Status.Undoes && b.targets.Include(n.ID, n.Start, unnumbered)
+	})
+	if old == nil {
+		return err
+	}
+	return fault.Hint(fault.New(fault.Failed, "the version of iwx on %s cannot %s", nameList(old), what), "upgrade it first: iwx-node upgrade %s", old[0].Name)
+}
