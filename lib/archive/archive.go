@@ -7,6 +7,7 @@ package archive
 
 import (
 	"cmp"
+	"time"
 
 	"iwx/lib/dns"
 	"iwx/lib/mail"
@@ -16,6 +17,9 @@ import (
 // Version is the version of the format.
 const Version = 1
 
+// DefaultHomes is where a cluster with the default settings has the directories of its users.
+const DefaultHomes = "/srv/iwx/home"
+
 // The top level of an archive.
 const (
 	AccountFile  = "account.json" // an Account
@@ -24,7 +28,7 @@ const (
 	MailDir      = "mail"         // a Maildir++ or mdbox directory for each account, named by its address
 )
 
-// Account describes a user and everything that belongs to it.
+// Account describes a user and everything that belongs to it. Archives, snapshots and iwx-account all use it.
 type Account struct {
 	Version int    `json:"version"`
 	User    string `json:"user"`
@@ -32,6 +36,9 @@ type Account struct {
 	// ID is the same in all archives of an account, and hard for other customers to guess. Only an archive with
 	// the same ID can refresh an imported account.
 	ID string `json:"id,omitempty"`
+
+	// Dir is the path of FilesDir on the cluster that wrote the archive; "" for the user's directory in DefaultHomes.
+	Dir string `json:"dir,omitempty"`
 
 	OldHome  string   `json:"old_home,omitempty"` // the path of the home on the old server, such as /home/ann
 	Shell    bool     `json:"shell,omitempty"`
@@ -61,6 +68,8 @@ type Site struct {
 	Database    string `json:"database,omitempty"`    // the one of Account.Databases that belongs to this site alone
 	Certificate string `json:"certificate,omitempty"` // key, certificate and chain, in PEM
 	AutoTLS     bool   `json:"auto_tls,omitempty"`    // the certificate is renewed automatically
+
+	Created time.Time `json:"created,omitzero"` // identifies the site in snapshots, even after a rename
 }
 
 // Root returns the document root, relative to FilesDir.

@@ -18,6 +18,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/input"
+	"iwx/lib/sys/lists"
 )
 
 // Limits of a description.
@@ -63,11 +64,16 @@ func Privileges() []string {
 }
 
 // Check validates the description, and rewrites its names, hashes, keys and records in the form that the cluster
-// stores. It fails with fault.Usage. Whether a name is reserved or taken is for the cluster to decide.
-func (a *Account) Check() error {
+// stores. It fails with fault.Usage. Whether a name is reserved or taken is for the cluster to decide. Zones and mail
+// domains must be at or below a name of a site, or one of others.
+func (a *Account) Check(others ...string) error {
 	own := names{}
 	user, domains := a.checkUser(), a.checkSites(own)
+	if len(a.Sites)+len(others) == 0 {
+		domains = errors.New("the account has no site")
+	}
 	if domains == nil {
+		maps.Copy(own, lists.Set(others))
 		domains = errors.Join(a.checkZones(own), a.checkMail(own))
 	}
 	return fault.WithCode(errors.Join(user, domains, a.checkDatabases()), fault.Usage)
@@ -116,6 +122,8 @@ func (a *Account) checkUser() error {
 		return fmt.Errorf("invalid user name %.100q", a.User)
 	case !accountID().MatchString(a.ID):
 		return fmt.Errorf("id must be at most 200 ASCII characters without spaces")
+	case a.Dir != "" && (!path.IsAbs(a.Dir) || path.Base(a.Dir) != a.User || !printable().MatchString(a.Dir)):
+		return fmt.Errorf("dir %.100q is not an absolute path that ends in the user's name", a.Dir)
 	case a.OldHome != "" && !IsOldHome(a.OldHome):
 		return fmt.Errorf("old_home %.100q is not a path such as /home/ann or /chroot/home/ann", a.OldHome)
 	}
@@ -152,9 +160,6 @@ func (a *Account) checkUser() error {
 }
 
 func (a *Account) checkSites(own names) error {
-	if len(a.Sites) == 0 {
-		return fmt.Errorf("the account has no site")
-	}
 	if err := atMost("sites", len(a.Sites), maxSites); err != nil {
 		return err
 	}
@@ -317,7 +322,7 @@ func (a *Account) checkZones(own names) error {
 			if err := atMost("DNS records", records, maxRecords); err != nil {
 				return err
 			}
-			if err = checkSet(z.Name, set); err == nil {
+			if err = CheckSet(z.Name, set); err == nil {
 				err = sets.add("record set", set.Name+" "+set.Type)
 			}
 			if err != nil {
@@ -328,7 +333,8 @@ func (a *Account) checkZones(own names) error {
 	return nil
 }
 
-func checkSet(zone string, set *dns.Set) (err error) {
+// CheckSet is Check for one record set of a zone.
+func CheckSet(zone string, set *dns.Set) (err error) {
 	// A final dot and the zone make the name absolute, so that it is never shortened a second time.
 	if name := set.Name; name != dns.Apex && !strings.HasSuffix(name, ".") {
 		set.Name = name + "." + zone + "."
@@ -416,9 +422,14 @@ func checkAddress(a *mail.Address) (err error) {
 	}
 	if !a.IsAlias() {
 		a.Hash, err = mail.ParseHash(a.Hash)
+		err = fault.Wrap(err, "hash")
 	}
 	targets := a.Targets()
 	if err := cmp.Or(err, inRange("quota", a.Quota, 0, 1<<60), inRange("hourly", a.Hourly, -1, 1e6), atMost("targets", len(targets), maxList)); err != nil {
+		return err
+	}
+	if a.AliasedDomain() != "" && a.Name[0] == '@' {
+		a.To[0], err = mail.ParseAlias(a.To[0])
 		return err
 	}
 	for i := range targets {

@@ -74,7 +74,13 @@ type Table[T any] struct {
 	Singular, Plural string // "node", "nodes"
 	Empty            string // the message for people when there is no row; "no PLURAL" without it
 	Columns          []Column[T]
-	LegacyFields     map[string]any // fields that the JSON object has for scripts of an earlier version
+	Fields           map[string]any // further fields of the JSON object
+}
+
+// Check fails if Write would refuse the flags. A verb that changes something calls it first.
+func (t Table[T]) Check(o Output) error {
+	_, err := t.selectColumns(o, false)
+	return err
 }
 
 // Write prints rows. Without rows it prints an empty list in JSON, nothing with
@@ -115,8 +121,8 @@ func (t Table[T]) WriteEach(c *Context, o Output, each func(print func(T) error)
 			return err
 		})
 		out.WriteString("\n]")
-		for _, name := range slices.Sorted(maps.Keys(t.LegacyFields)) {
-			value, failed := encodeJSON(t.LegacyFields[name])
+		for _, name := range slices.Sorted(maps.Keys(t.Fields)) {
+			value, failed := encodeJSON(t.Fields[name])
 			err = cmp.Or(err, failed)
 			fmt.Fprintf(out, ",%q:%s", name, value)
 		}

@@ -120,7 +120,7 @@ func TestJSONOfEveryColumn(t *testing.T) {
 
 // TestFormerColumn: a column of an earlier version is only in JSON, and where -o asks.
 func TestFormerColumn(t *testing.T) {
-	table := Table[int]{Singular: "n", Plural: "ns", LegacyFields: map[string]any{"olds": []int{2}}, Columns: []Column[int]{
+	table := Table[int]{Singular: "n", Plural: "ns", Fields: map[string]any{"olds": []int{2}}, Columns: []Column[int]{
 		{Name: "new", Value: func(n int) any { return n }},
 		{Name: "old", Value: func(n int) any { return n }, Legacy: true},
 	}}

@@ -5,13 +5,22 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
 
+	"iwx/lib/cluster/pki"
+	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/sys/lists"
 )
+
+// Offline returns a Server that is only good for Password, and needs neither settings nor a network.
+func Offline(here *local.Server) (*Server, error) {
+	key, err := os.ReadFile(pki.Store{Dir: here.PKI}.CAKeyFile())
+	return &Server{key: key}, err
+}
 
 // Password derives the password of a site's database user from the CA key and the site's state. It therefore need
 // not be stored, and a manager that was restored from a backup knows it.

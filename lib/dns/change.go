@@ -100,7 +100,7 @@ func (z *Zone) Delete(cluster *Defaults, key Key, data string) (n int, err error
 	if n == 0 {
 		return 0, z.missing(key)
 	}
-	return n, z.check(cluster, list)
+	return n, z.Check(cluster, list)
 }
 
 func (z *Zone) missing(key Key) error {
@@ -127,7 +127,7 @@ func (z *Zone) put(cluster *Defaults, set Set, ttl *uint32, before []Set) error 
 	if err := z.replace(cluster, set); err != nil {
 		return err
 	}
-	return z.check(cluster, before)
+	return z.Check(cluster, before)
 }
 
 // replace stores set among the administrator's sets, in place of one with the same name and type. A set
@@ -145,9 +145,9 @@ func (z *Zone) replace(cluster *Defaults, set Set) error {
 	return nil
 }
 
-// check fails if a change has made records that resolvers cannot use, or if BIND would not load the zone.
+// Check fails if a change has made records that resolvers cannot use, or if BIND would not load the zone.
 // before has the zone's sets before the change.
-func (z *Zone) check(cluster *Defaults, before []Set) error {
+func (z *Zone) Check(cluster *Defaults, before []Set) error {
 	after, err := z.Compose(cluster)
 	if err != nil {
 		return err

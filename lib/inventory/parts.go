@@ -16,7 +16,7 @@ func Parts() []Part {
 	)
 	return []Part{
 		{
-			Name: "sites", Covered: described | Clone | Rollback,
+			Name: "sites", Covered: described | Clone, // A rollback neither deletes nor revives one.
 			Tables: []string{"site", "site_here", "site_name", "former_site"},
 			Fields: []string{"archive.Account Version User Sites Skipped", "archive.Site Domain", "site.Site Domain"},
 		},
@@ -30,7 +30,7 @@ func Parts() []Part {
 		},
 		{
 			Name: "site settings", Covered: described,
-			Fields: []string{"site.Settings AppDirs AppDatabases", "site.Account OldHome", "archive.Account OldHome"},
+			Fields: []string{"site.Settings AppDirs AppDatabases", "site.Account OldHome", "archive.Account OldHome Dir"},
 		},
 		{
 			Name: "aliases", Covered: described,
@@ -113,7 +113,7 @@ func Parts() []Part {
 		{
 			Name: Zone, Covered: described, ByDomain: true,
 			Tables: []string{"zone"},
-			Fields: []string{"archive.Account Zones", "dns.Zone Name Imported Kept Sets Shift"},
+			Fields: []string{"archive.Account Zones", "dns.Zone Name Imported Kept Sets Shift", "dns.Set Name Type TTL Data"},
 		},
 		{
 			Name: ZoneKey, Covered: Release | Delete, ByDomain: true,
@@ -134,8 +134,10 @@ func Parts() []Part {
 			Fields: []string{
 				"site.Account User UID Dir Home Root InForce Localhost",
 				"site.Site CreatedAt CreatedBy Restarts Purges Additional SuspendedWithAccount",
+				"archive.Site Created",
 				"site.Database Site Own",
 				"dns.Zone IsSite Week Hosts Cuts Texts",
+				"dns.Set Custom",
 			},
 		},
 	}

@@ -50,3 +50,15 @@ func Expand(addresses []Address) []Address {
 	slices.SortFunc(list, func(a, b Address) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
+
+// LeadsTo reports whether mail for from reaches to, through any aliases and forwards.
+func (d *Directory) LeadsTo(from, to string) bool { return d.leadsTo(from, to, map[string]bool{}) }
+
+func (d *Directory) leadsTo(from, to string, seen map[string]bool) bool {
+	a := d.Find(from)
+	if a == nil || seen[from] {
+		return false
+	}
+	seen[from] = true
+	return slices.ContainsFunc(a.Targets(), func(next string) bool { return next == to || d.leadsTo(next, to, seen) })
+}

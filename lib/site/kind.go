@@ -18,10 +18,10 @@ import (
 )
 
 // ServesFiles reports whether requests are answered from the document root, not by a redirect or a proxy.
-func (s *Site) ServesFiles() bool { return s.Redirect == "" && s.Proxy == "" }
+func (s *Settings) ServesFiles() bool { return s.Redirect == "" && s.Proxy == "" }
 
 // HasOwnApache reports whether the site is served by an Apache that runs as its user.
-func (s *Site) HasOwnApache() bool { return s.Htaccess == OwnHtaccess && s.ServesFiles() }
+func (s *Settings) HasOwnApache() bool { return s.Htaccess == OwnHtaccess && s.ServesFiles() }
 
 // Key names the site's sockets and caches. It is short enough for the path of a socket, and a later site with
 // the same domain or user has a different one.

@@ -9,6 +9,12 @@ import (
 	"iwx/lib/sys/input"
 )
 
+// The shells of users who may log in, and of those who may not.
+const (
+	LoginShell = "/bin/bash"
+	NoShell    = "/usr/sbin/nologin"
+)
+
 // maxUser is the longest name that useradd(8) accepts: 32 bytes in utmp(5) with the final NUL.
 const maxUser = 31
 

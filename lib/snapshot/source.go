@@ -2,9 +2,7 @@ package snapshot
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -43,20 +41,9 @@ func HasMail(dir string) (bool, error) {
 // the recovery key opens. It has database.PositionsFile and AccountsFile.
 const Inventory = Work + "/inventory"
 
-// AccountsFile has each user's Account, as JSON by name.
+// AccountsFile has the description of each account, as JSON by user. In snapshots of version 0.1, it has only the
+// crontab, the keys and a digest of the password, or is missing.
 const AccountsFile = Inventory + "/accounts.json"
-
-// Account has the settings of a user through which an intruder can come back.
-type Account struct {
-	Crontab  string   `json:"crontab,omitempty"`
-	Keys     []string `json:"keys,omitempty"`
-	Password string   `json:"password,omitempty"` // a digest of the hash
-}
-
-// AccountOf returns the Account of a site's user.
-func AccountOf(s *site.Site) Account {
-	return Account{s.Crontab, s.Keys, fmt.Sprintf("%.8x", sha256.Sum256([]byte(s.Password)))}
-}
 
 // Source returns the paths that a snapshot contains, if they exist: the shares, the mailboxes, backup.follow, and
 // what the manager has prepared.

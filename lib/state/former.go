@@ -85,8 +85,40 @@ func (t *tx) recordFormerSites() error {
 		site site.Site
 	}
 	var found []deletion
-	err := t.each(`SELECT seq, body FROM log WHERE kind = ? AND erased = 0 AND `+forBaseline+` AND instr(body, CAST('"gone":true' AS BLOB))
-		AND (SELECT role FROM identity) = 'manager' ORDER BY seq`, []any{queue.KindCommand}, func(r *sql.Rows) error {
+	err := t.eachOrdered(`"gone":true`, func(seq uint64, _ time.Time, spec site.Spec) {
+		if spec.Deleted {
+			found = append(found, deletion{seq, spec.Site})
+		}
+	})
+	for _, d := range found {
+		if err == nil {
+			err = t.exec(`INSERT OR REPLACE INTO former_site SELECT ?1, ?2,
+				coalesce((SELECT since FROM former_site WHERE user = ?1 AND domain = ?2), json_extract(?4, '$.created_at')), ?3, ?4, x'', '{}'`,
+				d.site.User, d.site.Domain, d.seq, jsonText{d.site})
+		}
+	}
+	return err
+}
+
+// SitesAt returns the sites that a user had at an earlier time, according to the baseline.
+func (s *Store) SitesAt(ctx context.Context, user string, at time.Time) (list []*site.Site, err error) {
+	err = s.view(ctx, func(t *tx) error {
+		return t.eachOrdered(`"user":"`+user+`"`, func(_ uint64, queued time.Time, spec site.Spec) {
+			if spec.User != user || queued.After(at) {
+				return
+			}
+			if list = slices.DeleteFunc(list, func(s *site.Site) bool { return s.Domain == spec.Domain }); !spec.Deleted {
+				list = append(list, &spec.Site)
+			}
+		})
+	})
+	return list, err
+}
+
+// eachOrdered calls use for each site in those orders of a manager's baseline that contain a text, the oldest first.
+func (t *tx) eachOrdered(text string, use func(seq uint64, queued time.Time, spec site.Spec)) error {
+	return t.each(`SELECT seq, body FROM log WHERE kind = ? AND erased = 0 AND `+forBaseline+` AND instr(body, CAST(? AS BLOB))
+		AND (SELECT role FROM identity) = 'manager' ORDER BY seq`, []any{queue.KindCommand, text}, func(r *sql.Rows) error {
 		var seq uint64
 		var body []byte
 		if err := r.Scan(&seq, &body); err != nil {
@@ -98,18 +130,8 @@ func (t *tx) recordFormerSites() error {
 			return nil // an administrator's own command
 		}
 		for _, spec := range order.Specs {
-			if spec.Deleted {
-				found = append(found, deletion{seq, spec.Site})
-			}
+			use(seq, command.QueuedAt, spec)
 		}
 		return nil
 	})
-	for _, d := range found {
-		if err == nil {
-			err = t.exec(`INSERT OR REPLACE INTO former_site SELECT ?1, ?2,
-				coalesce((SELECT since FROM former_site WHERE user = ?1 AND domain = ?2), json_extract(?4, '$.created_at')), ?3, ?4, x'', '{}'`,
-				d.site.User, d.site.Domain, d.seq, jsonText{d.site})
-		}
-	}
-	return err
 }

@@ -100,7 +100,7 @@ func (h *handover) finish() error {
 			}
 		}
 	}
-	if len(h.before)+len(c.Assigned) == 0 {
+	if len(h.before)+len(c.Assigned)+len(c.DeletedZones) == 0 {
 		return nil
 	}
 	return h.pruneOwners()

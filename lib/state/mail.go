@@ -206,10 +206,33 @@ func (s *Store) changeMail(ctx context.Context, change func(*tx) error) error {
 
 const newMailRevision = `INSERT INTO mail_revision (id, revision) VALUES (1, hex(randomblob(8))) ON CONFLICT DO UPDATE SET revision = excluded.revision`
 
-// addMail adds mail domains and addresses. It fails if an address exists.
-func (t *tx) addMail(domains []mail.HostedDomain, addresses []mail.Address) error {
-	if len(domains)+len(addresses) == 0 {
+// HostedMail returns the mail domains and the addresses as they were entered, both sorted by name.
+func (s *Store) HostedMail(ctx context.Context) (domains []mail.HostedDomain, addresses []mail.Address, err error) {
+	err = s.view(ctx, func(t *tx) (err error) {
+		columns := func(d *mail.HostedDomain) []any { return []any{&d.Name, &d.SendOnly, &d.Key, asJSON(&d.Lists)} }
+		if domains, err = all(t, columns, `SELECT name, send_only, dkim, coalesce(nullif(lists, ''), '{}') FROM mail_domain ORDER BY name`); err == nil {
+			addresses, err = t.mailAddresses()
+		}
+		return err
+	})
+	return domains, addresses, err
+}
+
+// saveMail saves the mail domains and addresses of a change. It fails if a new address exists.
+func (t *tx) saveMail(c *SiteChange) error {
+	if !c.ChangesMail() {
 		return nil
+	}
+	domains, addresses := c.MailDomains, c.Addresses
+	for i, a := range c.ChangedAddresses {
+		if err := t.putMailAddress(a.Name, &c.ChangedAddresses[i]); err != nil {
+			return err
+		}
+	}
+	for _, name := range c.DeletedMail {
+		if err := t.deleteMail(name); err != nil {
+			return err
+		}
 	}
 	if err := t.checkMailLimit(addresses...); err != nil {
 		return err
@@ -253,18 +276,22 @@ func (t *tx) putMailDomain(domain, key string, sendOnly bool) error {
 
 // DeleteMailDomain deletes a domain with its addresses. Repeating it is safe.
 func (s *Store) DeleteMailDomain(ctx context.Context, domain string) error {
-	return s.changeMail(ctx, func(t *tx) error {
-		if err := t.exec(`DELETE FROM mail_address WHERE substr(name, instr(name, '@') + 1) = ?`, domain); err != nil {
-			return err
-		}
-		if err := t.revokeSendAs(func(address string) bool { return mail.Domain(address) == domain }); err != nil {
-			return err
-		}
-		if err := t.exec(`DELETE FROM mail_domain WHERE name = ?`, domain); err != nil {
-			return err
-		}
-		return t.pruneOwners()
-	})
+	return s.changeMail(ctx, func(t *tx) error { return t.deleteMail(domain) })
+}
+
+// deleteMail deletes an address, or a domain with its addresses.
+func (t *tx) deleteMail(name string) error {
+	err := t.execAll([]string{
+		`DELETE FROM mail_address WHERE ? IN (name, substr(name, instr(name, '@') + 1))`,
+		`DELETE FROM mail_domain WHERE name = ?`,
+	}, name)
+	if err == nil {
+		err = t.revokeSendAs(func(address string) bool { return mail.Domain(address) == name || address == name && name[0] != '@' })
+	}
+	if err != nil {
+		return err
+	}
+	return t.pruneOwners()
 }
 
 // revokeSendAs takes the addresses that are gone from the accounts that may send as them, since they may return with
@@ -328,10 +355,7 @@ func (s *Store) ChangeMailAddress(ctx context.Context, name string, change func(
 			return err
 		}
 		if next == nil {
-			if err := t.revokeSendAs(func(address string) bool { return address == name && name[0] != '@' }); err != nil {
-				return err
-			}
-			return t.exec(`DELETE FROM mail_address WHERE name = ?`, name)
+			return t.deleteMail(name)
 		}
 		if err := t.putMailAddress(name, next); err != nil || present != nil || !next.IsAlias() {
 			return err

@@ -136,6 +136,14 @@ func (s *Store) SitesOfUser(ctx context.Context, uid uint32) ([]SiteRow, error) 
 	return s.sites(ctx, `WHERE domain IN (SELECT domain FROM site WHERE uid = ?)`, uid)
 }
 
+// SitesOfUsers is Sites for the users with these names, or without any, for all.
+func (s *Store) SitesOfUsers(ctx context.Context, users []string) ([]SiteRow, error) {
+	if len(users) == 0 {
+		return s.Sites(ctx)
+	}
+	return s.sites(ctx, `WHERE domain IN (SELECT domain FROM site WHERE user IN (SELECT value FROM json_each(?)))`, jsonText{users})
+}
+
 // CheckDatabaseFree fails if another user than uid has a database or a database user with this name.
 func (s *Store) CheckDatabaseFree(ctx context.Context, name string, uid uint32) error {
 	rows, err := s.sites(ctx, `WHERE uid <> ? AND instr(spec, json_quote(?))`, uid, name)
@@ -198,10 +206,18 @@ type SiteChange struct {
 	// another account although a site has taken their domain.
 	SetAside, Returned, Withheld []Holding
 
-	// What an imported account brings besides its sites.
-	Zones       []dns.Zone
-	MailDomains []mail.HostedDomain
-	Addresses   []mail.Address
+	// What changes in an account besides its sites.
+	Zones            []dns.Zone
+	MailDomains      []mail.HostedDomain
+	Addresses        []mail.Address // new ones
+	ChangedAddresses []mail.Address
+	DeletedMail      []string // addresses and mail domains
+	DeletedZones     []string
+}
+
+// ChangesMail reports whether the change has anything for the mail servers.
+func (c *SiteChange) ChangesMail() bool {
+	return len(c.MailDomains)+len(c.Addresses)+len(c.ChangedAddresses)+len(c.DeletedMail) > 0
 }
 
 // ChangeSites makes the change, queues its entries, and ends the intent. It returns the last entry. It
@@ -231,12 +247,17 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 				return err
 			}
 		}
+		for _, name := range c.DeletedZones {
+			if err := t.exec(`DELETE FROM zone WHERE name = ?`, name); err != nil {
+				return err
+			}
+		}
 		for i := range c.Zones {
 			if err := t.exec(putZone, c.Zones[i].Name, jsonText{&c.Zones[i]}); err != nil {
 				return err
 			}
 		}
-		if err := t.addMail(c.MailDomains, c.Addresses); err != nil {
+		if err := t.saveMail(c); err != nil {
 			return err
 		}
 		for _, domain := range c.Ended {

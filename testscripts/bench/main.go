@@ -57,7 +57,7 @@ func run(args []string) error {
 		return attackManager(args[1:])
 	}
 	only := ""
-	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
+	if len(args) == 2 && slices.Contains([]string{"fifty", "exec", "baseline", "changes", "sites", "accounts", "starved", "hostile-there", "large-there", "backups-there", "migration-there", "mail-there"}, args[1]) {
 		only = args[1]
 	}
 	sizes := load.Few([]int{1, 8, 50})
@@ -89,6 +89,8 @@ func run(args []string) error {
 		return b.changes()
 	case "sites":
 		return b.sites()
+	case "accounts":
+		return b.accounts()
 	case "starved":
 		return b.starved()
 	case "hostile-there":
@@ -127,6 +129,9 @@ func run(args []string) error {
 		return err
 	}
 	if err := b.sites(); err != nil {
+		return err
+	}
+	if err := b.accounts(); err != nil {
 		return err
 	}
 	if err := b.starved(); err != nil {

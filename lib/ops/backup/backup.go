@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"iwx/lib/archive"
 	"iwx/lib/local"
 	"iwx/lib/site"
 	"iwx/lib/site/account"
@@ -44,6 +45,9 @@ type Recovery struct {
 	snapshots  []snapshot.Snapshot  // up to At, the newest first
 	purged     time.Time            // when the site that is being revived lost its files; may be zero
 	used       snapshot.Snapshot    // the last result of newest
+	then       *archive.Account     // the account in that snapshot, once a rollback has read it
+	partial    bool                 // then has neither zones nor mail
+	returning  []string             // the deleted databases that a rollback re-creates
 	replaced   []*site.Database     // the live databases that were restored
 }
 

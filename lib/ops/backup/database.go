@@ -90,8 +90,19 @@ func (r *Recovery) Database(of *site.Database, request database.Request) error {
 	}, found)
 }
 
-// FindDatabase returns the named database of a site's account, or with "" the site's own.
+// FindDatabase returns the named database of a site's account, or with "" the site's own. It re-creates one that has
+// been deleted since the snapshot.
 func (r *Recovery) FindDatabase(s *site.Site, name string) (*site.Database, error) {
+	of, missing := r.presentDatabase(s, name)
+	if missing != nil {
+		if of, err := r.deletedDatabase(s, name); of != nil {
+			return of, err
+		}
+	}
+	return of, missing
+}
+
+func (r *Recovery) presentDatabase(s *site.Site, name string) (*site.Database, error) {
 	switch {
 	case name != "":
 		of, err := sites.FindDatabase(r.ctx, r.Server, s, name)

@@ -22,6 +22,7 @@ import (
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
 const mailboxes = mailserver.Mailboxes
@@ -88,6 +89,8 @@ func (r *Recovery) mailAt(top string, depth int, address, folder, into string) e
 	}
 	return r.restore(r.onDisk(near), func(stage staged) error {
 		var total maildir.Merged
+		var deleted []string
+		hosted := lists.Set(slices.Concat(directory.Domains, directory.SendOnly))
 		err := eachMailbox(stage.path(top), depth, func(name string) error {
 			home := path.Join(top, name)
 			if address == "" && isNewer[home] {
@@ -103,6 +106,9 @@ func (r *Recovery) mailAt(top string, depth int, address, folder, into string) e
 			if err := copyDir(stage.path(path.Dir(home)), r.onDisk(path.Dir(home))); err != nil {
 				return err
 			}
+			if dir, domain := path.Split(path.Dir(home)); dir == mailboxes+"/" && domain[0] != '.' && !hosted[domain] {
+				deleted = append(deleted, domain)
+			}
 			merged, err := maildir.Merge(stage.path(home), r.onDisk(home), folder, into)
 			total.Restored, total.Elsewhere = total.Restored+merged.Restored, total.Elsewhere+merged.Elsewhere
 			return err
@@ -114,7 +120,10 @@ func (r *Recovery) mailAt(top string, depth int, address, folder, into string) e
 			return err
 		}
 		r.reportMail(found, total)
-		if address != "" && !slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool { return a.Name == address && !a.IsAlias() }) {
+		for _, domain := range slices.Compact(deleted) {
+			r.Hint("mail domain " + domain + " was deleted; to restore its logins and aliases: iwx-backup restore --mail-domain " + domain)
+		}
+		if deleted == nil && address != "" && !slices.ContainsFunc(directory.Addresses, func(a mail.Address) bool { return a.Name == address && !a.IsAlias() }) {
 			r.Hint("there is no account " + address + "; create it with this mail: iwx-mail add --keep-mail " + address)
 		}
 		return nil

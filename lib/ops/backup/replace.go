@@ -46,11 +46,11 @@ func (r *Recovery) Replace(s *site.Site, given string) error {
 	if err == nil {
 		_, err = r.restoreLinked(s, what, "", true, covers)
 	}
-	if err == nil && !r.DryRun {
-		sites.UpdateApplications(r.ctx, r.Server, s)
+	if err == nil && r.then != nil {
+		err = r.settleAccount(s)
 	}
-	if err == nil && what == "." {
-		err = r.settleAccount(s, r.used)
+	if err == nil && !r.DryRun {
+		sites.Verify(r.ctx, r.Server, s)
 	}
 	return err
 }
@@ -60,10 +60,8 @@ func (r *Recovery) replaceOwn(s *site.Site, list []*site.Site, owners *ownership
 	switch {
 	case what != ".":
 		return r.replacePath(s, owners, what)
-	case r.Account:
-		return r.replaceAccount(list, owners, site.AllDatabases(list))
-	case len(list) == 1 && s.AppDirs == nil && s.AppDatabases == nil, !r.exists(s.Dir):
-		return r.replaceAccount(list[:1], owners, owners.Databases(s, ownership.Own))
+	case r.Account, len(list) == 1 && s.AppDirs == nil && s.AppDatabases == nil, !r.exists(s.Dir):
+		return r.replaceAccount(list, owners)
 	}
 	return r.replaceSite(list, owners, ".")
 }
@@ -100,11 +98,23 @@ func (r *Recovery) replacePath(s *site.Site, owners *ownership.Map, what string)
 }
 
 // replaceAccount rolls back the whole directory of a user, except for sites that are newer than the snapshot.
-func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, databases []*site.Database) error {
-	oldest := slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+// Without r.Account, it covers only the databases of the first site.
+func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map) error {
+	oldest := list[0]
+	if r.Account {
+		oldest = slices.MinFunc(list, func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	}
 	found, dir, err := r.newest(oldest, ".")
 	if err != nil {
 		return err
+	}
+	at := slices.Index(list, oldest)
+	if list, owners, err = r.withDeleted(list, owners); err != nil {
+		return err
+	}
+	oldest, databases := list[at], site.AllDatabases(list)
+	if !r.Account {
+		list, databases = list[:1], owners.Databases(oldest, ownership.Own)
 	}
 	newer := slices.DeleteFunc(slices.Clone(list), func(s *site.Site) bool { return s == oldest || r.User != "" || s.CreatedAt.Before(found.Time) })
 	for _, s := range newer {
@@ -122,15 +132,28 @@ func (r *Recovery) replaceAccount(list []*site.Site, owners *ownership.Map, data
 	return err
 }
 
+// withDeleted returns the sites and their owners as they would be with the databases of the snapshot r.used.
+func (r *Recovery) withDeleted(list []*site.Site, owners *ownership.Map) ([]*site.Site, *ownership.Map, error) {
+	list, changed, err := r.recall(list)
+	if changed {
+		owners, err = ownership.Find(r.ctx, r.Root, list, "")
+	}
+	return list, owners, err
+}
+
 // replaceSite rolls back what belongs to the first of a user's sites, to the newest snapshot that has the path wanted.
 // Only the files in the snapshot can be trusted to tell what that is, so even a dry run extracts them.
-func (r *Recovery) replaceSite(list []*site.Site, live *ownership.Map, wanted string) error {
-	s := list[0]
-	found, dir, err := r.newest(s, wanted)
+func (r *Recovery) replaceSite(present []*site.Site, live *ownership.Map, wanted string) error {
+	found, dir, err := r.newest(present[0], wanted)
 	if err != nil {
 		return err
 	}
-	omitted := r.unrelated(s, live)
+	list, extended, err := r.withDeleted(present, live)
+	if err != nil {
+		return err
+	}
+	s := list[0]
+	omitted := r.unrelated(s, extended)
 	if found, err = r.repository.CopyExcept(r.ctx, found.Snapshot, dir, omitted); err != nil {
 		return err
 	}
@@ -150,6 +173,8 @@ func (r *Recovery) replaceSite(list []*site.Site, live *ownership.Map, wanted st
 		case len(sc.paths) == 0 || root != "" && !sc.covers(root):
 			return fault.Hint(fault.New(fault.Failed, "another site of user %s is served from %s too", s.User, cmp.Or(root, s.RelativeRoot())),
 				"to roll back the files of both: iwx-backup restore %s --path %s --replace\nor all sites and databases of the user: iwx-backup restore %[1]s --account --replace", s.Domain, s.RelativeRoot())
+		case then.LacksRoot() && r.formerRoot(s) != s.RelativeRoot():
+			return r.noRoot(s, found.Snapshot)
 		case !then.Has(root):
 			missing = root
 			return nil
@@ -167,7 +192,7 @@ func (r *Recovery) replaceSite(list []*site.Site, live *ownership.Map, wanted st
 	case missing == "":
 		return err
 	case wanted == ".":
-		return r.replaceSite(list, live, missing)
+		return r.replaceSite(present, live, missing)
 	}
 	return r.notFound(path.Join(dir, missing))
 }
@@ -187,12 +212,23 @@ func (r *Recovery) unrelated(s *site.Site, owners *ownership.Map) []string {
 
 // rollBack replaces what a scope covers with a copy. dir is the user's directory in the snapshot.
 func (r *Recovery) rollBack(s *site.Site, found snapshot.Copy, dir string, sc scope) error {
-	if r.DryRun {
+	// A dry run only needs the files if the snapshot may lack a document root.
+	list, err := r.sitesOfUser(s)
+	if err != nil {
+		return err
+	}
+	if r.DryRun && !slices.ContainsFunc(list, func(s *site.Site) bool { return r.formerRoot(s) != s.RelativeRoot() }) {
 		return r.printRollback(s, found, dir, sc)
 	}
 	return r.extract(s, found, func(stage staged) error {
-		if r.exists(s.Dir) {
-			return r.swapIn(ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}, found, sc)
+		then := ownership.Tree{Site: s, Root: r.Root, Dir: stage.path(dir)}
+		switch err := r.checkRoots(then, found.Snapshot, sc); {
+		case err != nil:
+			return err
+		case r.DryRun:
+			return r.printRollback(s, found, dir, sc)
+		case r.exists(s.Dir):
+			return r.swapIn(then, found, sc)
 		}
 		if err := r.putBack(stage.path(dir), s, "."); err != nil {
 			return err
@@ -231,11 +267,14 @@ func (r *Recovery) printRollback(s *site.Site, found snapshot.Copy, dir string, 
 			r.Printf("would replace database %s with its dump from that snapshot (%s), and keep the current data\n", of.Name, human.Size(dumps[0].Size))
 		}
 	}
-	return nil
+	return r.recreate(sc.databases)
 }
 
 // replaceDatabases replaces databases with their dumps in the directory dir.
 func (r *Recovery) replaceDatabases(list []*site.Database, dir string) error {
+	if err := r.recreate(list); err != nil {
+		return err
+	}
 	for _, of := range list {
 		if dump := dumpIn(dir, of); dump == "" {
 			r.Warnf("database %s is unchanged: the snapshot has no dump of it", of.Name)

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"iwx/lib/database"
+	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
@@ -19,11 +20,10 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	if err := sites.CheckShare(r.ctx, r.Server); err != nil {
 		return nil, false, err
 	}
-	change, err := r.reserve(former)
+	s, hadHome, err = r.reserve(former)
 	if err != nil {
 		return nil, false, err
 	}
-	s, hadHome = &change.Specs[0].Site, !change.NewHomes[former.Domain]
 	var damaged error
 	if !hadHome {
 		if damaged = r.Files(s, "", ""); damaged != nil && !r.exists(s.Dir) {
@@ -42,26 +42,18 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		return s, hadHome, r.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
 	}
 
-	editor, err := sites.Lock(r.ctx, r.Server)
+	x, a, err := r.execute(func(x *accounts.Executor) (*plan.Account, error) { return r.planRevival(x, former) })
 	if err != nil {
-		return nil, false, err
+		return nil, false, fault.Errorf("cannot restore site %s: %w", former.Domain, err)
 	}
-	defer editor.Unlock()
-	if change, err = plan.Revive(r.ctx, editor, former); err != nil {
-		return nil, false, err
-	}
-	if _, err := editor.Commit(r.ctx, change, false); err != nil {
-		return nil, false, err
-	}
-	editor.Unlock()
-	s = &change.Specs[0].Site
+	s = a.Sites[len(a.Sites)-1]
 	r.Notef("re-created site %s with its previous settings", s.Domain)
-	for _, of := range change.NewDatabases {
+	for _, of := range x.Sites.Change.NewDatabases {
 		if r.exists(database.DumpOf(of)) {
 			err = errors.Join(err, r.loadDatabase(of, database.Request{Dump: r.onDisk(database.DumpOf(of))}))
 		}
 	}
-	return s, hadHome, errors.Join(err, damaged)
+	return s, hadHome, errors.Join(err, damaged, x.Finish())
 }
 
 // stopAt excludes the snapshots that were taken after an entry was queued, if the log still has that entry.
@@ -120,22 +112,31 @@ func (r *Recovery) restoreDump(s *site.Site) error {
 
 // reserve plans the return of a site, and reserves its UID. Restoring the files may take hours, and other sites can be
 // added meanwhile.
-func (r *Recovery) reserve(former *state.FormerSite) (*sites.Change, error) {
-	if r.DryRun {
-		editor, err := sites.Look(r.ctx, r.Server)
-		if err != nil {
-			return nil, err
-		}
-		return plan.Revive(r.ctx, editor, former)
+func (r *Recovery) reserve(former *state.FormerSite) (s *site.Site, hasHome bool, err error) {
+	x, err := accounts.Begin(r.ctx, r.Server, accounts.Options{DryRun: r.DryRun})
+	if err != nil {
+		return nil, false, err
 	}
-	editor, err := sites.Lock(r.ctx, r.Server)
+	defer x.Unlock()
+	a, err := r.planRevival(x, former)
+	if err == nil {
+		err = x.Add(a)
+	}
+	if err != nil {
+		return nil, false, fault.Hint(fault.New(fault.CodeOf(err), "cannot restore site %s: %s", former.Domain, fault.Message(err)),
+			"resolve that first, or restore only its files and its dump: iwx-backup restore %s --to /root/%[1]s", former.Domain)
+	}
+	change := x.Sites.Change
+	if !r.DryRun {
+		_, err = r.Store.ChangeSites(r.ctx, &state.SiteChange{LastUID: change.LastUID})
+	}
+	return a.Sites[len(a.Sites)-1], !change.NewHomes[former.Domain], err
+}
+
+func (r *Recovery) planRevival(x *accounts.Executor, former *state.FormerSite) (*plan.Account, error) {
+	catalog, err := accounts.Read(r.ctx, r.Server, former.User)
 	if err != nil {
 		return nil, err
 	}
-	defer editor.Unlock()
-	change, err := plan.Revive(r.ctx, editor, former)
-	if err == nil {
-		_, err = r.Store.ChangeSites(r.ctx, &state.SiteChange{LastUID: change.LastUID})
-	}
-	return change, err
+	return x.Sites.Revival(former, catalog.Sites[former.User])
 }

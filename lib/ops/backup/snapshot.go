@@ -15,6 +15,7 @@ import (
 
 	"iwx/lib/cluster/statebackup"
 	"iwx/lib/local"
+	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/setup"
 	"iwx/lib/ops/status"
 	"iwx/lib/site"
@@ -200,17 +201,18 @@ func (r *snapshotRun) isPartial() (bool, error) {
 
 // takeInventory reads the sites, and writes snapshot.AccountsFile.
 func (r *snapshotRun) takeInventory() error {
-	rows, err := r.Store.Sites(r.ctx)
+	catalog, err := accounts.Read(r.ctx, r.Server)
 	if err != nil {
 		return err
 	}
-	accounts := map[string]snapshot.Account{}
-	for i := range rows {
-		if s := &rows[i].Site; !rows[i].Deleted {
-			r.sites, accounts[s.User] = append(r.sites, s), snapshot.AccountOf(s)
+	catalog.Of("") // Even a cluster without accounts has a description then.
+	for user, list := range catalog.Sites {
+		if r.sites, err = append(r.sites, list...), catalog.AddPasswords(user); err != nil {
+			return err
 		}
 	}
-	text, err := json.Marshal(accounts)
+	slices.SortFunc(r.sites, func(a, b *site.Site) int { return strings.Compare(a.Domain, b.Domain) })
+	text, err := json.Marshal(catalog.Accounts)
 	if err := errors.Join(err, atomicfile.MkdirAll(filepath.Join("/", r.Root, snapshot.Inventory), 0o700)); err != nil {
 		return err
 	}

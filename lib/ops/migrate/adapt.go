@@ -1,14 +1,9 @@
 package migrate
 
 import (
-	"bufio"
 	"bytes"
-	"cmp"
-	"io"
-	"io/fs"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -26,9 +21,8 @@ type adapter struct {
 	logins
 	original *site.Site
 	domain   string
-	docroot  string            // with links resolved
-	paths    map[string]string // the clone's absolute paths, by the original's
-	buffer   *bufio.Reader
+	docroot  string // with links resolved
+	paths    moves
 }
 
 var (
@@ -40,12 +34,8 @@ var (
 func (r *run) adaptFiles(original *site.Site, l logins) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
-	a := &adapter{logins: l, original: original, domain: s.Domain, paths: map[string]string{}, buffer: bufio.NewReaderSize(nil, appurl.MaxFile)}
+	a := &adapter{logins: l, original: original, domain: s.Domain, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
-	for old, dir := range tree.Prefixes() {
-		a.paths[old] = path.Join("/", r.server.Root, r.server.Config.Homes(), r.As, dir)
-		a.paths[strings.ReplaceAll(old, "/", `\/`)] = strings.ReplaceAll(a.paths[old], "/", `\/`) // as in JSON
-	}
 	notes, reasons, err := appurl.Isolate(r.ctx, tree)
 	if err != nil {
 		return err
@@ -56,41 +46,35 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		return err
 	}
 	var changed []string
-	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
-		name := path.Join(dir, e.Name())
-		if !e.Type().IsRegular() || ownership.IsRecord(name) {
-			return r.ctx.Err()
+	err = r.eachText(func(in *os.Root, name string, old []byte, whole bool) error {
+		text, clean := a.adapt(name, old)
+		switch differs := !bytes.Equal(text, old); {
+		case differs && (!whole || serialized().Match(old)):
+			clean = false
+		case differs:
+			for _, d := range l.copies {
+				if public.Reveals(name, text, []byte(d.Password)) {
+					text = bytes.ReplaceAll(text, []byte(d.Password), nil)
+					r.Skip("%s gets no database password, because visitors may be able to download it; check the original's too", name)
+				}
+			}
+			if path.Dir(name) != site.HomeName || !bytes.Contains(text, []byte(database.LoginMark)) {
+				changed = append(changed, name)
+			}
+			if err := in.WriteFile(path.Base(name), text, 0o600); err != nil {
+				return err
+			}
 		}
-		return a.read(in, e.Name(), func(old []byte, whole bool) error {
-			text, clean := a.adapt(name, old)
-			switch differs := !bytes.Equal(text, old); {
-			case differs && (!whole || serialized().Match(old)):
-				clean = false
-			case differs:
-				for _, d := range l.copies {
-					if public.Reveals(name, text, []byte(d.Password)) {
-						text = bytes.ReplaceAll(text, []byte(d.Password), nil)
-						r.Skip("%s gets no database password, because visitors may be able to download it; check the original's too", name)
-					}
-				}
-				if dir != site.HomeName || !bytes.Contains(text, []byte(database.LoginMark)) {
-					changed = append(changed, name)
-				}
-				if err := in.WriteFile(e.Name(), text, 0o600); err != nil {
-					return err
-				}
-			}
-			if !clean {
-				reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
-			}
-			if e.Name() == appurl.WordPressFile && multisite().Match(text) {
-				reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
-			}
-			if e.Name() == ".htaccess" && appurl.Pattern(original).Match(text) || appurl.IsSet(text, original) {
-				r.Skip("%s contains the original's address, and may redirect visitors there", name)
-			}
-			return r.ctx.Err()
-		})
+		if !clean {
+			reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
+		}
+		if path.Base(name) == appurl.WordPressFile && multisite().Match(text) {
+			reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
+		}
+		if path.Base(name) == ".htaccess" && appurl.Pattern(original).Match(text) || appurl.IsSet(text, original) {
+			r.Skip("%s contains the original's address, and may redirect visitors there", name)
+		}
+		return nil
 	})
 	if s.Proxy != "" {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
@@ -108,41 +92,9 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	return err
 }
 
-// read calls use with the content of a text file, or with overlapping parts of a large one. It skips other files.
-func (a *adapter) read(in *os.Root, name string, use func(text []byte, whole bool) error) error {
-	const overlap = 4 << 10
-	f, err := in.Open(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	head := make([]byte, overlap)
-	if n, _ := f.ReadAt(head, 0); bytes.IndexByte(head[:n], 0) >= 0 && path.Ext(name) != ".php" { // Peek repeats an error
-		return nil
-	}
-	a.buffer.Reset(f)
-	for first := true; ; first = false {
-		text, err := a.buffer.Peek(appurl.MaxFile)
-		if err == io.EOF {
-			return use(text, first)
-		}
-		if err = cmp.Or(err, use(text, false)); err != nil {
-			return err
-		}
-		_, _ = a.buffer.Discard(appurl.MaxFile - overlap) // these bytes are in the buffer
-	}
-}
-
 // adapt returns the text of a file for the clone, and whether it is free of the original's logins.
 func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
-	for old, now := range a.paths {
-		if bytes.Contains(text, []byte(old)) {
-			whole := regexp.MustCompile(`(^|[^\w.~-])` + regexp.QuoteMeta(old) + `($|[^\w.-])`)
-			for range 2 { // two paths may share a separator
-				text = whole.ReplaceAll(text, []byte("${1}"+now+"${2}"))
-			}
-		}
-	}
+	text = a.paths.apply(text)
 	switch path.Base(name) {
 	case appurl.WordPressFile:
 		text = appurl.SetInWordPress(a.replaceInWordPress(text), a.original, a.domain, a.docroot, path.Dir(name))

@@ -1,32 +1,41 @@
 package migrate
 
 import (
-	"crypto/rand"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
 	"iwx/lib/archive"
+	"iwx/lib/archive/reconcile"
 	"iwx/lib/database"
-	"iwx/lib/inventory"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/accounts"
+	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
+	"iwx/lib/sys/fault"
 	"iwx/lib/sys/panics"
 )
 
 // Clone copies a site with its files and databases to a new domain and a new user. The copy gets databases with
-// names and passwords of their own. It gets no aliases, certificate, DNS records, mail or cron jobs.
+// names and passwords of their own. It gets no aliases, certificate, DNS records, mail or cron jobs. With Again,
+// it replaces the files and databases of an earlier copy.
 func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	domain, err := site.ParseDomain(name)
 	if err != nil {
 		return nil, err
 	}
-	user, err := plan.UserForCopy(m.ctx, m.server, original, domain, m.User)
+	r := &run{Importer: m, op: reconcile.Clone, copyOf: original.User, dumps: map[string]string{}}
+	id, err := secretID(m.server, fmt.Sprintf("copy of %s %d at %s", original.User, original.CreatedAt.UnixNano(), domain))
+	if err == nil {
+		err = r.findCopy(original, domain, id)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -50,8 +59,7 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 			return err
 		})
 	})
-	r := &run{Importer: m, Import: &plan.Import{As: user, Trusted: true, CopyOf: original.User}, dumps: map[string]string{}}
-	r.prepare = func(r *run) error { return r.makeCopy(e, domain) }
+	r.prepare = func(r *run) error { return r.makeCopy(e, domain, id) }
 	result, err := m.importFrom(fmt.Sprintf("/proc/self/fd/%d", from.Fd()), r)
 	from.Close()
 	if exporting.Wait(); exportErr != nil && !errors.Is(exportErr, syscall.EPIPE) {
@@ -64,15 +72,53 @@ func (m *Importer) Clone(original *site.Site, name string) (*Result, error) {
 	return result, err
 }
 
-// makeCopy turns the staged account of the original site into that of its copy.
-func (r *run) makeCopy(e *Export, domain string) error {
-	s, original := &r.Sites[0], e.sites[0]
-	if r.Crontab != "" {
-		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", s.Domain)
+// findCopy chooses the user of a copy. It only takes one with files if those are from an earlier copy of the same site,
+// or if the administrator names the user and asks to replace them.
+func (r *run) findCopy(original *site.Site, domain, id string) error {
+	row, err := r.server.Store.SiteNamed(r.ctx, domain)
+	former, formerErr := r.server.Store.FormerSite(r.ctx, domain)
+	if err = cmp.Or(err, formerErr); err != nil {
+		return err
 	}
-	inventory.Strip(inventory.Clone, r.Account)
-	s = &r.Sites[0]
-	s.Domain, r.ID = domain, rand.Text()
+	given := r.Options.User
+	isCopy := func(s *site.Site) bool {
+		return s.UID != original.UID && cmp.Or(given, s.User) == s.User && (s.Origin == origin(s.User, id) || r.Again && given != "")
+	}
+	switch {
+	case row == nil || row.Domain != domain || row.Deleted || row.UID == original.UID:
+	case isCopy(&row.Site) && r.Again:
+		r.as, r.known = row.User, true
+		return nil
+	case isCopy(&row.Site):
+		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "to refresh that copy: iwx-site clone --replace %s %s", original.Domain, domain)
+	case r.Again:
+		return fault.Hint(fault.New(fault.Failed, "site %s is not known to be a copy of %s", domain, original.Domain),
+			"check the order of the arguments; to replace the files and databases of %s anyway, also name its user with --user", domain)
+	}
+	r.as, err = plan.UserForCopy(r.ctx, r.server, original, domain, given)
+	r.known = former != nil && former.User == r.as && isCopy(&former.Site)
+	return err
+}
+
+// makeCopy turns the staged account of the original site into that of its copy.
+func (r *run) makeCopy(e *Export, domain, id string) error {
+	original := e.sites[0]
+	if r.Crontab != "" {
+		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", original.Domain)
+	}
+	catalog, err := accounts.Read(r.ctx, r.server, r.as)
+	if err == nil {
+		err = catalog.AddPasswords(r.as)
+	}
+	if err != nil {
+		return err
+	}
+	have := catalog.Of(r.as)
+	if len(have.Sites) > 1 {
+		return fault.Hint(fault.New(fault.Failed, "user %s has other sites, whose files a refresh could replace", r.as), "iwx-account show %s", r.as)
+	}
+	r.Account = reconcile.CopyOf(r.Account, have, domain)
+	r.ID = id
 
 	files, err := os.OpenRoot(r.staged(archive.FilesDir))
 	if err != nil {
@@ -86,14 +132,8 @@ func (r *run) makeCopy(e *Export, domain string) error {
 	// If the site shares the database of its user's first site, database.php has to keep leading to that one.
 	borrows := slices.ContainsFunc(e.dumped, func(of *site.Database) bool { return !of.BelongsTo(original) && of.IsMain() })
 	for i, of := range e.dumped { // in the order of r.Databases
-		name := r.As
-		if !of.BelongsTo(original) {
-			name = r.As + "_" + strings.TrimPrefix(of.Name, original.User+"_")
-			if site.CheckDatabaseName(name) != nil || r.dumps[name] != "" {
-				name = fmt.Sprintf("%s_%d", r.As, i+1)
-			}
-		}
-		r.Databases[i] = site.NewDatabase(name)
+		name := r.Databases[i].Name
+		r.Databases[i].Password = cmp.Or(r.Databases[i].Password, site.NewDatabase(name).Password)
 		l.copies[of.Name], r.dumps[name] = r.Databases[i], of.Name
 
 		// Programs that read the original's login file get the copy's.
@@ -105,10 +145,14 @@ func (r *run) makeCopy(e *Export, domain string) error {
 			}
 		}
 	}
-	if s.Database != "" {
-		s.Database = r.As
+	if err := r.adaptFiles(original, l); err != nil || !r.Sites[0].Suspended || have.Sites == nil || have.Sites[0].Suspended {
+		return err
 	}
-	return r.adaptFiles(original, l)
+	// No server may run the new files, so the suspension has to reach them all first.
+	return cascade.Edit(r.ctx, r.server, domain, "suspended site", await.Flags{Asked: true, Timeout: sites.LockWait}, func(_ *plan.Plan, s *site.Site) error {
+		s.SetSuspended(true)
+		return nil
+	})
 }
 
 // logins returns all database logins of the exported site's user.

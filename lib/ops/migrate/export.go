@@ -13,17 +13,21 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/archive"
 	"iwx/lib/cluster/pki"
 	"iwx/lib/database"
+	"iwx/lib/inventory"
 	"iwx/lib/local"
+	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 	"iwx/lib/sys/wait"
 )
 
@@ -39,6 +43,7 @@ type Export struct {
 	omitted   []*site.Database // the databases of the user's other sites
 	owners    *ownership.Map   // nil if no site is left out
 	databases *database.Server
+	catalog   *accounts.Catalog
 }
 
 // NewExport describes a site, or with wholeUser all the sites of its user.
@@ -68,29 +73,65 @@ func describeSites(ctx context.Context, server *local.Server, s *site.Site, whol
 			return nil, err
 		}
 	}
-	key, err := os.ReadFile(pki.Store{Dir: server.PKI}.CAKeyFile())
+	if e.catalog, err = accounts.Read(ctx, server, s.User); err == nil {
+		err = e.catalog.AddSecrets(ctx, s.User)
+	}
 	if err != nil {
 		return nil, err
 	}
-	id := hmac.New(sha256.New, key) // so that one customer's archive does not give away the ID of another's
-	fmt.Fprintf(id, "archive of %s %d", s.User, s.UID)
-	e.Account = &archive.Account{
-		Version: archive.Version, User: s.User, ID: fmt.Sprintf("iwx-%.16x", id.Sum(nil)), OldHome: s.OldHome,
-		Shell: s.HasShell(), Password: s.Password, Keys: s.Keys, UserSettings: s.UserSettings,
+	e.Account = e.catalog.Of(s.User).Copy()
+	inventory.Strip(inventory.Export, e.Account)
+	e.KeepDomains(func(string) bool { return false })
+	e.Sites = lists.Filter(e.Sites, func(described archive.Site) bool { return wholeUser || described.Domain == s.Domain })
+	if e.Sites == nil {
+		return nil, fault.New(fault.Failed, "site %s is being deleted", s.Domain)
 	}
-	for _, s := range e.sites {
-		var pem []byte
-		if s.Certificate != "" {
-			if pem, err = server.Store.SiteCertificate(ctx, s.Certificate); err != nil {
-				return nil, err
-			}
-		}
-		e.Sites = append(e.Sites, archive.Site{
-			Domain: s.Domain, Aliases: s.Aliases, Settings: s.OwnSettings(),
-			Database: s.Database, Certificate: string(pem), AutoTLS: s.Challenges != "",
-		})
+	if path.Dir(s.Dir) != archive.DefaultHomes {
+		e.Dir = s.Dir
+	}
+	if e.ID, err = secretID(server, fmt.Sprintf("archive of %s %d", s.User, s.UID)); err != nil {
+		return nil, err
 	}
 	return e, e.describeDatabases()
+}
+
+// secretID returns an ID from which no customer can work out another.
+func secretID(server *local.Server, of string) (string, error) {
+	key, err := os.ReadFile(pki.Store{Dir: server.PKI}.CAKeyFile())
+	id := hmac.New(sha256.New, key)
+	id.Write([]byte(of))
+	return fmt.Sprintf("iwx-%.16x", id.Sum(nil)), err
+}
+
+// describeDomains adds the zones and the mail of the exported sites, without the DNS records that lead mail to this
+// cluster. It names the account's holdings that an archive cannot have.
+func (e *Export) describeDomains() error {
+	whole := e.catalog.Of(e.User)
+	e.Zones, e.MailDomains, e.Addresses = whole.Zones, whole.MailDomains, whole.Addresses
+	names := e.SiteNames()
+	included := func(domain string) bool {
+		if owner := e.catalog.Owners.Of(domain); owner.Site != "" {
+			return e.Site(owner.Site) != nil
+		}
+		return slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(domain, "."+name) })
+	}
+	e.KeepDomains(included)
+	holdings, err := e.server.Store.Holdings(e.ctx)
+	keys, keysErr := e.server.Store.ZoneKeys(e.ctx)
+	for _, held := range holdings {
+		switch {
+		case held.User != e.User, held.Site != "" && e.Site(held.Site) == nil:
+		case held.Part.Name == inventory.ZoneKey && keys[held.Domain].Active:
+			e.Skip("zone %s was signed, and archives have no DNSSEC keys; to keep it resolving, remove its DS record at the registrar, and wait for "+
+				"that to expire before you change its name servers; then run iwx-dns sign %[1]s in the new cluster, and publish the new DS record", held.Domain)
+		case held.Part.Name == inventory.ZoneKey:
+		case !held.Part.In(inventory.Export):
+			e.Skip("%s is left out, because archives never have one; set it again in the new cluster", held)
+		case !included(held.Domain):
+			e.Skip("%s is left out, because no site has that name any more; to include it, add the name as an alias", held)
+		}
+	}
+	return cmp.Or(err, keysErr, accounts.EachMailRecord(e.ctx, e.server, e.Account, accounts.RemoveRecord))
 }
 
 // keepOnly leaves out what belongs to the other sites of the user of s. Whatever s may need stays in, and is named.
@@ -115,7 +156,7 @@ func (e *Export) keepOnly(s *site.Site) (err error) {
 // change them by SQL.
 func (e *Export) describeDatabases() (err error) {
 	list := e.dumped
-	if len(list) == 0 {
+	if e.Databases, e.DatabaseUsers = nil, nil; len(list) == 0 && e.sites[0].DatabaseUsers == nil {
 		return nil
 	}
 	if e.databases, err = database.Open(e.ctx, e.server); err != nil {

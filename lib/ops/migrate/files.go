@@ -52,7 +52,7 @@ func (c *content) Place(ctx context.Context) error {
 		return atomicfile.RenameNew(files, dir)
 	}
 
-	owners, err := ownership.Find(ctx, c.server.Root, c.ofUser(), "")
+	owners, err := ownership.Find(ctx, c.server.Root, c.planned.Sites, "")
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (c *content) Place(ctx context.Context) error {
 // aside, outermost first. Exchanging a path of a site that the archive lacks brings that path back.
 func (r *run) swaps(dir, aside string, tops []string, owners *ownership.Map) (list []string) {
 	fromArchive := lists.Set(tops)
-	described := slices.DeleteFunc(r.ofUser(), func(s *site.Site) bool {
+	described := slices.DeleteFunc(slices.Clone(r.planned.Sites), func(s *site.Site) bool {
 		return !slices.ContainsFunc(r.Sites, func(from archive.Site) bool { return slices.Contains(s.Names(), from.Domain) })
 	})
 	live, staged := ownership.Tree{Dir: dir}, ownership.Tree{Dir: filepath.Join(dir, aside)}

@@ -3,6 +3,8 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,10 +14,14 @@ import (
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/cpanel"
+	"iwx/lib/archive/reconcile"
 	"iwx/lib/database"
 	"iwx/lib/local"
-	"iwx/lib/ops/mail/maildns"
+	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/cascade"
+	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/site"
 	"iwx/lib/snapshot"
@@ -26,15 +32,10 @@ import (
 
 // Options apply to all imports of an Importer.
 type Options struct {
-	User   string   // the name of the user here; "" for the one in the archive
-	Share  []string // names of others that the account may overlap with; *.NAME for only those below it
-	NoMail bool     // leave out mail domains and mailboxes
-	Again  bool     // import an archive even if it was imported before
-	DryRun bool
-	Await  bool // the caller will wait for the nodes
-
-	// ConfirmMail is asked before the cluster gets its first mail domain.
-	ConfirmMail func() error
+	accounts.Options
+	User   string // the name of the user here; "" for the one in the archive
+	NoMail bool   // leave out mail domains and mailboxes
+	Again  bool   // import an archive even if it was imported before, or refresh an earlier copy
 }
 
 // Importer imports accounts, one after another. Call Finish after the last.
@@ -43,15 +44,17 @@ type Importer struct {
 	Editor *sites.Editor // of the last import, no longer locked
 	Seq    uint64        // the last entry that it has queued
 
+	Repeated []string // the names of the sites in the archives that were imported before
+
 	server   *local.Server
 	ctx      context.Context
-	mailDNS  *maildns.Cluster
 	ahead    *ahead
 	unserved bool // the mail servers do not know the latest addresses yet
 }
 
 // New returns an Importer. It fails if the storage is not ready.
 func New(ctx context.Context, server *local.Server, o Options) (*Importer, error) {
+	o.LeaveMail = true // Finish reloads the mail server once for all.
 	return &Importer{Options: o, server: server, ctx: ctx}, sites.CheckShare(ctx, server)
 }
 
@@ -77,7 +80,14 @@ type Item struct {
 // run is the import of one account.
 type run struct {
 	*Importer
-	*plan.Import
+	*archive.Account
+	op      reconcile.Op
+	as      string              // the name of the user here; "" for the one in the archive
+	copyOf  string              // the user of the site that is cloned
+	known   bool                // the caller has made sure that this user's files may be replaced
+	private map[string][]string // by domain: patterns to close
+	size    int64               // of the files, if they may exceed the quota
+	planned *plan.Account
 	result  Result
 	stage   string            // the unpacked archive
 	digest  string            // of the archive
@@ -96,7 +106,7 @@ type run struct {
 //
 // next is the archive that will follow, or "". It may be unpacked meanwhile, so call Close in the end.
 func (m *Importer) Import(file, next string) (*Result, error) {
-	return m.importFrom(file, &run{Importer: m, Import: &plan.Import{As: m.Options.User}, next: next})
+	return m.importFrom(file, &run{Importer: m, op: reconcile.Import, as: m.User, next: next})
 }
 
 func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
@@ -118,14 +128,13 @@ func (m *Importer) importFrom(file string, r *run) (_ *Result, err error) {
 	}
 	if err == nil && !m.Again {
 		if user, err := r.importedAs(); user != "" || err != nil {
+			m.Repeated = append(m.Repeated, r.SiteNames()...)
 			return &Result{User: user, Repeated: true, Items: []Item{{"keep", "user", user, "this archive was already imported"}}}, err
 		}
 	}
 	defer r.removeMailStage()
-	if m.DryRun {
-		err = errors.Join(err, r.rehearse(), r.checkDumps())
-	} else {
-		err = r.commit()
+	if err = errors.Join(err, r.execute()); m.DryRun {
+		err = errors.Join(err, r.checkDumps())
 	}
 	r.result.Skipped = r.Skipped
 	return &r.result, err
@@ -149,15 +158,11 @@ func (r *run) read(stats archive.Stats) (err error) {
 	for _, text := range stats.Skipped {
 		r.Skip("left out: %s", text)
 	}
-	r.HasFile = func(name string) bool {
-		_, err := os.Lstat(r.staged(archive.FilesDir, name))
-		return err == nil
-	}
 	if err := errors.Join(err, r.dropEmptyDumps(), r.closePrivate(readable)); err != nil {
 		return err
 	}
 	if r.Quota > 0 && stats.Bytes > r.Quota { // mail and dumps do not count
-		if r.Bytes, err = r.sizeOfFiles(); err != nil {
+		if r.size, err = r.sizeOfFiles(); err != nil {
 			return err
 		}
 	}
@@ -193,62 +198,86 @@ func (r *run) staged(name ...string) string {
 	return filepath.Join(append([]string{r.stage}, name...)...)
 }
 
-// plan makes the change, and lists it in the result.
-func (r *run) plan(editor *sites.Editor) error {
-	directory, err := r.server.Store.MailAsEntered(r.ctx)
-	if err != nil {
-		return err
-	}
-	p := plan.New(r.ctx, editor)
-	r.change = p.Change
-	if err = p.Account(r.Import); !r.Trusted {
-		err = errors.Join(err, r.checkNames(directory, err == nil))
-	}
-	if err == nil || r.DryRun {
-		err = errors.Join(err, r.planMail(directory))
+// plan compares the archive with the account, adds the result to the executor's change, and lists it.
+func (r *run) plan(x *accounts.Executor) error {
+	a := &plan.Account{Origin: origin(r.Account.User, r.ID), CopyOf: r.copyOf, Inherits: r.known, HasFile: ownership.Tree{Dir: r.staged(archive.FilesDir)}.Has}
+	user, err := r.earlierUser(a.Origin)
+	refreshes := user != ""
+	if err == nil && !refreshes {
+		user, err = x.Sites.UserFor(r.Account, r.as)
 	}
 	if err != nil {
 		return err
 	}
-	if err := r.planZones(); err != nil {
+	catalog, err := accounts.Read(r.ctx, r.server, user)
+	if err != nil {
 		return err
 	}
-	r.list(directory)
+	have := archive.Describe(user, nil)
+	if refreshes {
+		have, a.Before, err = catalog.Of(user), catalog.Sites[user], catalog.AddSecrets(r.ctx, user)
+	}
+	if r.NoMail && len(r.MailDomains) > 0 {
+		r.Skip("%s and %s are left out because of --no-mail", human.Count(len(r.MailDomains), "mail domain", "mail domains"), human.Count(len(r.Addresses), "address", "addresses"))
+		r.MailDomains, r.Addresses = nil, nil
+	}
+	if err == nil && r.op == reconcile.Import {
+		err = r.relocate(user, a.Before)
+	}
+	request := reconcile.Request{Op: r.op, Have: catalog.Adopt(have, r.Domains()), Want: r.Account, Private: r.private}
+	if err == nil {
+		err = x.Sites.Fit(request, r.size)
+	}
+	if err == nil {
+		a.Plan, err = reconcile.Make(request)
+	}
+	if err != nil {
+		return err
+	}
+	r.planned, r.change, a.After.Skipped = a, x.Sites.Change, nil
+	if err := x.Add(a); err != nil {
+		return err
+	}
+	r.list()
 	return nil
 }
 
-// rehearse makes all checks of an import.
-func (r *run) rehearse() error {
-	editor, err := sites.Look(r.ctx, r.server)
-	if err == nil {
-		err = r.plan(editor)
-	}
-	if r.change == nil || len(r.change.Specs) == 0 {
-		return err
-	}
-	warnings, failed := editor.Check(r.ctx, r.change)
-	for _, warning := range warnings {
-		r.server.Warnf("%s", warning)
-	}
-	return errors.Join(err, failed)
+// origin identifies an account in later archives. One without an ID cannot be refreshed, since anyone could pose as it.
+func origin(user, id string) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, user, " ", cmp.Or(id, rand.Text()))))
 }
 
-// commit imports the unpacked account.
-func (r *run) commit() error {
+// earlierUser returns the user whose account this run refreshes, or "".
+func (r *run) earlierUser(origin string) (string, error) {
+	if r.known {
+		return r.as, nil
+	}
+	for _, s := range r.Sites {
+		row, err := r.server.Store.SiteNamed(r.ctx, s.Domain)
+		if err != nil {
+			return "", err
+		}
+		if row != nil && !row.Deleted && row.Origin == origin && cmp.Or(r.as, row.User) == row.User {
+			return row.User, nil
+		}
+	}
+	return "", nil
+}
+
+// execute imports the unpacked account. A dry run makes as many checks as it can.
+func (r *run) execute() error {
 	if err := r.stageMail(); err != nil { // before the lock: it may copy everything to another disk
 		return err
 	}
-	editor, err := sites.Lock(r.ctx, r.server)
+	x, err := accounts.Begin(r.ctx, r.server, r.Options.Options)
 	if err != nil {
 		return err
 	}
-	defer editor.Unlock()
-	if err := r.plan(editor); err != nil {
-		return err
+	defer x.Unlock()
+	if err = r.plan(x); err == nil || r.DryRun {
+		err = errors.Join(err, x.Commit(&content{r, x.Editor}))
 	}
-	r.change.Content = &content{r, editor}
-	op, err := editor.Commit(r.ctx, r.change, r.Await)
-	if err != nil && op.Seq == 0 {
+	if !x.Saved {
 		for _, undo := range slices.Backward(r.undo) {
 			if failed := undo(context.WithoutCancel(r.ctx)); failed != nil {
 				err = errors.Join(err, fault.Errorf("the rollback also failed: %w", failed))
@@ -256,13 +285,19 @@ func (r *run) commit() error {
 		}
 		return err
 	}
-	editor.Unlock()
-	r.Editor, r.Seq = editor, op.Seq
-	r.unserved = r.unserved || len(r.change.MailDomains)+len(r.change.Addresses) > 0
-	if err := errors.Join(err, r.releaseQuota(), r.mergeMail()); err != nil {
+	r.Editor, r.Seq, r.unserved = x.Editor, x.Seq, r.unserved || r.change.ChangesMail()
+	if err := errors.Join(err, x.Finish(), r.releaseQuota(), r.mergeMail(), r.purgeCaches()); err != nil {
 		return fault.Hint(fault.Errorf("user %s was imported, but: %w", r.result.User, err), "fix the cause, and import the archive again")
 	}
 	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
+}
+
+// purgeCaches drops the cached pages of an account whose files were replaced.
+func (r *run) purgeCaches() error {
+	if !r.result.Refreshed {
+		return nil
+	}
+	return cascade.Purge(r.ctx, r.server, await.Flags{}, func(s *site.Site) bool { return s.User == r.result.User })
 }
 
 // content implements sites.Content.
@@ -288,7 +323,7 @@ func (r *run) loadDatabases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, of := range site.AllDatabases(r.ofUser()) {
+	for _, of := range site.AllDatabases(r.planned.Sites) {
 		i := slices.IndexFunc(r.Databases, func(d site.Database) bool { return d.Name == of.Name })
 		if i < 0 {
 			continue
@@ -321,17 +356,4 @@ func (r *run) loadDatabase(ctx context.Context, server *database.Server, of *sit
 	}
 	_, err = server.RefreshLogin(ctx, of) // the archive's home has the old server's
 	return err
-}
-
-// ofUser returns the user's sites after the change.
-func (r *run) ofUser() (list []*site.Site) {
-	for i := range r.change.Specs {
-		list = append(list, &r.change.Specs[i].Site)
-	}
-	for _, s := range r.Before {
-		if !slices.Contains(site.Domains(list), s.Domain) {
-			list = append(list, s)
-		}
-	}
-	return list
 }

@@ -9,13 +9,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
 	"iwx/lib/archive"
 	"iwx/lib/desired"
-	"iwx/lib/mail"
 	"iwx/lib/mail/maildir"
 	"iwx/lib/mail/mailserver"
 	"iwx/lib/snapshot"
@@ -23,7 +21,6 @@ import (
 	"iwx/lib/sys/command"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
-	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -76,73 +73,11 @@ func (e *Export) writeMail(w *archive.Writer, scratch string) error {
 	return nil
 }
 
-// planMail adds the mail domains and addresses that the cluster lacks to the change.
-func (r *run) planMail(directory *mail.Directory) error {
-	if r.NoMail && len(r.MailDomains) > 0 {
-		r.Skip("%s and %s are left out because of --no-mail", human.Count(len(r.MailDomains), "mail domain", "mail domains"), human.Count(len(r.Addresses), "address", "addresses"))
-		r.MailDomains, r.Addresses = nil, nil
-	}
-	present := slices.Concat(directory.Domains, directory.SendOnly)
-	if len(present) == 0 && len(r.MailDomains) > 0 {
-		_, err := mailserver.Found(r.ctx, r.server.Root)
-		if err == nil && !r.DryRun {
-			err = r.ConfirmMail()
-		}
-		if err != nil {
-			return fault.Hint(err, "%s\nor leave the mail out: --no-mail", fault.HintOf(err))
-		}
-	}
-	for _, d := range r.MailDomains {
-		if slices.Contains(present, d.Name) {
-			if slices.Contains(directory.SendOnly, d.Name) != d.SendOnly {
-				r.Skip("mail domain %s is send-only either here or in the archive, and stays as it is here", d.Name)
-			}
-			continue
-		}
-		if d.Key == "" {
-			var err error
-			if d.Key, err = mail.NewKey(); err != nil {
-				return err
-			}
-		}
-		r.change.MailDomains = append(r.change.MailDomains, mail.HostedDomain(d))
-	}
-	for _, a := range r.Addresses {
-		switch old := directory.Find(a.Name); {
-		case old == nil && a.IsAlias():
-			r.change.Addresses = append(r.change.Addresses, a)
-		case old == nil:
-			a.Created = r.server.Now().UTC()
-			if most := cmp.Or(max(r.server.Config.Mail.AccountHourly, 0), mailserver.DefaultHourly); a.Hourly < 0 || a.Hourly > most {
-				r.Skip("%s gets the cluster's hourly limit instead of a higher one; to change it: iwx-mail edit %[1]s --hourly", a.Name)
-				a.Hourly = 0
-			}
-			a.SendAs = slices.DeleteFunc(a.SendAs, func(address string) bool {
-				own := slices.ContainsFunc(r.MailDomains, func(d archive.MailDomain) bool { return d.Name == mail.Domain(address) })
-				if !own {
-					r.Skip("%s may not send as %s, which is not in this account; to allow it: iwx-mail edit %[1]s --send-as %[2]s", a.Name, address)
-				}
-				return !own
-			})
-			r.change.Addresses = append(r.change.Addresses, a)
-		case old.IsAlias() && !a.IsAlias():
-			r.Skip("the mailbox %s is left out, because that address is an alias here", a.Name)
-		case old.Hash != a.Hash:
-			r.Skip("the password of %s differs in the archive, and stays as it is here", a.Name)
-		case !slices.Equal(old.Targets(), a.Targets()):
-			r.Skip("the forwarding of %s differs in the archive, and stays as it is here", a.Name)
-		case old.Quota != a.Quota || old.Suspended != a.Suspended:
-			r.Skip("the quota or suspension of %s differs in the archive, and stays as it is here", a.Name)
-		}
-	}
-	return nil
-}
-
 // stageMail moves the account's mail to a stage on the disk of the mailboxes, and turns each Maildir into the home of
 // an account there.
 func (r *run) stageMail() (err error) {
 	entries, _ := os.ReadDir(r.staged(archive.MailDir)) // Read has checked it
-	if r.NoMail || len(entries) == 0 {
+	if r.NoMail || r.DryRun || len(entries) == 0 {
 		return nil
 	}
 	defer r.server.AnnounceIfSlow("move the mail to the mailbox disk")()
@@ -221,21 +156,10 @@ func (r *run) removeMailStage() {
 	}
 }
 
-// placeMail gives the new accounts their mailboxes, before anything can be delivered to them. It sets aside what a
-// former owner of an address has left.
+// placeMail gives the new accounts their mailboxes, before anything can be delivered to them.
 func (r *run) placeMail(ctx context.Context) error {
 	for _, a := range r.change.Addresses {
-		if a.IsAlias() {
-			continue
-		}
-		former, err := mailserver.SetAside(r.server.Root, a.Name, r.server.Now())
-		if err != nil {
-			return err
-		}
-		if former != "" {
-			r.result.Notes = append(r.result.Notes, "the mail of an earlier "+a.Name+" is in "+former)
-		}
-		if r.mailStage == nil {
+		if a.IsAlias() || r.mailStage == nil {
 			continue
 		}
 		if _, err := os.Lstat(r.stagedHome(a.Name)); err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"iwx/lib/archive"
+	"iwx/lib/archive/reconcile"
 	"iwx/lib/queue"
 	"iwx/lib/site"
 	"iwx/lib/sys/input"
@@ -32,10 +33,10 @@ func (r *run) closePrivate(readable fs.FileMode) error {
 		return err
 	}
 	defer files.Close()
-	r.Private = map[string][]string{}
+	r.private = map[string][]string{}
 	for _, s := range r.Sites {
 		ranAsOwner := s.Htaccess == site.OwnHtaccess && strings.HasPrefix(r.ID, "iwx-")
-		if r.Trusted || s.Htaccess == "" || ranAsOwner {
+		if r.op == reconcile.Clone || s.Htaccess == "" || ranAsOwner {
 			continue
 		}
 		search := privateSearch{files: files, readable: readable, top: path.Join(archive.FilesDir, s.Root())}
@@ -53,7 +54,7 @@ func (r *run) closePrivate(readable fs.FileMode) error {
 		rules, _ := archive.ReadFile(files, search.top+"/.htaccess", settingsLimit)
 		for _, name := range names {
 			pattern := closingPattern(name, string(rules))
-			r.Private[s.Domain] = append(r.Private[s.Domain], pattern)
+			r.private[s.Domain] = append(r.private[s.Domain], pattern)
 			r.Skip("%.300q is closed to visitors, because file modes kept it, or many files in it, private; to open it: iwx-site edit %s --no-close %s",
 				s.Domain+"/"+name, s.Domain, queue.Quote(pattern))
 		}

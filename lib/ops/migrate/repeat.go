@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"iwx/lib/archive/reconcile"
 	"iwx/lib/site"
 	"iwx/lib/sys/atomicfile"
 )
@@ -27,7 +28,7 @@ func (r *run) importedAs() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if row == nil || row.Deleted || row.Origin == "" || cmp.Or(r.As, row.User) != row.User {
+		if row == nil || row.Deleted || row.Origin == "" || cmp.Or(r.as, row.User) != row.User {
 			continue
 		}
 		if text, err := atomicfile.ReadText(r.importsFile(&row.Site)); err != nil || strings.Contains(text, r.receipt()) {
@@ -41,7 +42,7 @@ func (r *run) importedAs() (string, error) {
 func (r *run) remember() error {
 	file := r.importsFile(&r.change.Specs[0].Site)
 	text, err := atomicfile.ReadText(file)
-	if err != nil || r.Trusted || strings.Contains(text, r.receipt()) {
+	if err != nil || r.op == reconcile.Clone || strings.Contains(text, r.receipt()) {
 		return err
 	}
 	return atomicfile.Write(file, []byte(text+r.receipt()), 0o600)

@@ -27,6 +27,7 @@ type Change struct {
 	Taken    map[string]Adoption // what sites take over, by domain; nil for nothing
 	Warnings []string            // what works and is mostly a mistake, in a sentence each
 	Restart  bool                // the change only restarts the sites, which needs neither Varnish nor Redis
+	Restores bool                // the caller fills the new databases afterwards
 
 	Content Content // of an imported account; nil for none
 

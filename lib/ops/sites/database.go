@@ -132,7 +132,7 @@ func (ch *Change) makeDatabases(ctx context.Context) error {
 		if err != nil {
 			return fault.Errorf("site %s: %w", of.Site.Domain, err)
 		}
-		if formerDump != "" && !ch.Revived[of.Site.Domain] {
+		if formerDump != "" && !ch.Restores && ch.Content == nil {
 			ch.Warnings = append(ch.Warnings, formerDump+" is the last dump of a former database; to restore it: iwx-backup restore "+database.Selector(of))
 		}
 		if ch.Content == nil {

@@ -22,6 +22,8 @@ func Tool() cli.Tool {
 		Examples: map[string]string{
 			"suspend": `iwx-account suspend ann`,
 			"delete":  `iwx-account delete ann --purge`,
+			"dump":    `iwx-account dump ann`,
+			"apply":   `iwx-account apply --dry-run ann.toml`,
 			"assign":  `iwx-account assign ann example.net`,
 		},
 	}
@@ -33,6 +35,8 @@ type grammar struct {
 	Suspend suspendVerb `cmd:"" help:"Suspend an account's sites, logins, cron jobs, databases and mailboxes."`
 	Resume  resumeVerb  `cmd:"" help:"Resume an account, except for sites and mailboxes that were suspended separately."`
 	Delete  deleteVerb  `cmd:"" help:"Delete an account with its sites, databases, zones and mail addresses."`
+	Dump    dumpVerb    `cmd:"" help:"Print the description of accounts as TOML or JSON."`
+	Apply   applyVerb   `cmd:"" help:"Create or change accounts to match their descriptions."`
 	Assign  assignVerb  `cmd:"" help:"Give an account the mail and the zone of a domain."`
 }
 

@@ -25,6 +25,7 @@ type Restore struct {
 	All          bool     `help:"Restore all sites, databases and mailboxes that are missing."`
 	Mail         bool     `help:"Restore missing and deleted messages in all mailboxes."`
 	Mailbox      string   `placeholder:"ADDRESS" complete:"mailbox" help:"Restore missing and deleted messages in this mailbox."`
+	MailDomain   string   `placeholder:"DOMAIN" complete:"site" help:"Restore a deleted mail domain, or its deleted logins and aliases."`
 	Folder       string   `placeholder:"NAME" help:"With --mailbox, restore only this folder and its subfolders."`
 	Database     bool     `help:"Restore the database instead of the files; if it still exists, restore to a copy."`
 	DatabaseName string   `placeholder:"NAME" complete:"database" help:"Restore this database of the site's user, instead of the site's own. Implies --database."`
@@ -82,6 +83,12 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 	switch {
 	case v.All:
 		return errors.Join(r.All(v.Mail), v.purge(c, server, func(*site.Site) bool { return true }))
+	case v.MailDomain != "":
+		domain, err := site.ParseDomain(v.MailDomain)
+		if err != nil {
+			return err
+		}
+		return r.MailDomain(domain)
 	case v.Mailbox != "":
 		address, err := mail.ParseOwn(v.Mailbox)
 		if err != nil {
@@ -166,6 +173,9 @@ func (v *Restore) check() error {
 	usage := func(text, hint string) error { return fault.Hint(fault.New(fault.Usage, "%s", text), "%s", hint) }
 	isDatabase, isMail := v.isDatabase(), v.Mail || v.Mailbox != ""
 	switch {
+	case v.MailDomain != "" && (isDatabase || isMail || v.All || v.Replace || v.Account || v.Domain+v.Path+v.To+v.Folder != ""):
+		return usage("--mail-domain can only be combined with --at, --user and --dry-run", "iwx-backup restore --mail-domain DOMAIN")
+	case v.MailDomain != "":
 	case isDatabase && (v.Domain == "" || v.Path != "" || v.To != ""):
 		return usage("--database, --table and --dump require a site and cannot be combined with --path or --to", "iwx-backup restore DOMAIN --database\niwx-backup restore --all")
 	case v.Account && (!v.Replace || isDatabase || v.Path != ""):

@@ -86,7 +86,7 @@ func (m *mailboxes) newTargets(name string, texts []string) (targets []string, e
 		switch {
 		case target == name:
 			err = fault.New(fault.Usage, "%s cannot be an alias for itself", name)
-		case m.leadsTo(target, name, map[string]bool{}):
+		case m.directory.LeadsTo(target, name):
 			err = fault.Hint(fault.New(fault.Usage, "mail for %s would loop back through %s", name, target), "iwx-mail show %s", target)
 		case slices.Contains(m.directory.Domains, mail.Domain(target)):
 			if _, err = mail.ParseOwn(target); err == nil && m.directory.Find(target) == nil {
@@ -101,16 +101,6 @@ func (m *mailboxes) newTargets(name string, texts []string) (targets []string, e
 		targets = append(targets, target)
 	}
 	return targets, nil
-}
-
-// leadsTo reports whether mail for from reaches to, through any aliases and forwards that are not yet seen.
-func (m *mailboxes) leadsTo(from, to string, seen map[string]bool) bool {
-	a := m.directory.Find(from)
-	if a == nil || seen[from] {
-		return false
-	}
-	seen[from] = true
-	return slices.ContainsFunc(a.Targets(), func(next string) bool { return next == to || m.leadsTo(next, to, seen) })
 }
 
 // presentTargets reads addresses, and fails for one that does not get the mail of a.

@@ -160,5 +160,8 @@ func (v *domainDeleteVerb) Run(c *cli.Context, m *mailboxes) error {
 		c.Notef("its mail is still in %s", mailboxes)
 	}
 	c.Notef("its mail records are still in DNS")
+	if m.Config.Backup.Repository != "" {
+		c.Hint("to get its addresses back from a snapshot: iwx-backup restore --mail-domain " + domain)
+	}
 	return nil
 }

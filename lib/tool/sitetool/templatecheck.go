@@ -75,7 +75,7 @@ func showResults(c *cli.Context, o cli.Output, results []templatecheck.Result) e
 		c.Printf("%s\n", verdict)
 	}
 	levels := map[condition.Severity]human.Level{condition.OK: human.Good, condition.Failed: human.Bad, condition.Unknown: human.Warn, condition.Warning: human.Warn}
-	table := cli.Table[templatecheck.Result]{Singular: "result", Plural: "results", LegacyFields: map[string]any{"trials": trials(results)}, Columns: []cli.Column[templatecheck.Result]{
+	table := cli.Table[templatecheck.Result]{Singular: "result", Plural: "results", Fields: map[string]any{"trials": trials(results)}, Columns: []cli.Column[templatecheck.Result]{
 		{Name: "template", Value: func(t templatecheck.Result) any { return t.Template.Name }},
 		{Name: "syntax", Value: func(t templatecheck.Result) any { return t.Template.Syntax }},
 		{Name: "with", Value: func(t templatecheck.Result) any { return t.Of }},

@@ -13,6 +13,7 @@ import (
 	"iwx/lib/cli"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
+	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/migrate"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/cascade"
@@ -117,16 +118,13 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 	case v.Template != "default" || v.Htaccess != "" || v.Drop != nil || v.Open != nil || v.Changed || v.NewUser:
 		return fault.New(fault.Usage, "--template, --htaccess, --drop, --open, --changed and --new-user only apply to virtual hosts, not to --archive")
 	}
-	options := migrate.Options{User: v.User, NoMail: v.NoMail, Again: v.Again, DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
-		return c.Confirm(v.Yes.Yes, "this is the cluster's first mail domain: replace the configuration of Dovecot and Postfix on the manager and all nodes?")
+	options := migrate.Options{User: v.User, NoMail: v.NoMail, Again: v.Again}
+	options.Options = accounts.Options{DryRun: v.DryRun, Await: v.Wanted(), ConfirmMail: func() error {
+		return c.Confirm(v.Yes.Yes, accounts.FirstMail)
 	}}
-	for _, name := range v.Share {
-		plain := strings.TrimPrefix(name, site.Wildcard)
-		domain, err := site.ParseDomain(plain)
-		if err != nil {
-			return err
-		}
-		options.Share = append(options.Share, strings.TrimSuffix(name, plain)+domain)
+	var err error
+	if options.Share, err = site.ParseAliases("", v.Share); err != nil {
+		return err
 	}
 	server, err := open(c)
 	if err != nil {
@@ -178,6 +176,12 @@ func (v *importVerb) importArchives(c *cli.Context) error {
 		}}.Write(c, v.Output, rows))
 	}
 	failed.Add(finish(c, importer, v.Flags))
+	if importer.Repeated != nil && importer.Editor == nil && !v.DryRun {
+		editor, err := sites.Look(c, server)
+		if failed.Add(err); err == nil {
+			failed.Add(cascade.Unchanged(c, editor, v.Flags, importer.Repeated...))
+		}
+	}
 	if bad != nil && len(files) > 1 {
 		failed.Add(fault.New(code, "%d of %d archives failed: %s", len(bad), len(files), strings.Join(bad, " ")))
 	}
@@ -214,7 +218,8 @@ func finish(c *cli.Context, importer *migrate.Importer, w await.Flags) error {
 }
 
 type cloneVerb struct {
-	User string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
+	User    string `placeholder:"NAME" help:"Name of the copy's user (default: derived from its domain)."`
+	Replace bool   `help:"Refresh an earlier copy: replace its files and databases, keeping their current state."`
 	await.Flags
 	Domain string `arg:"" complete:"site" help:"The site to copy."`
 	Copy   string `arg:"" help:"Domain name of the copy, such as staging.example.org."`
@@ -226,7 +231,7 @@ func (v *cloneVerb) Run(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	importer, err := migrate.New(c, server, migrate.Options{User: v.User, Await: v.Wanted()})
+	importer, err := migrate.New(c, server, migrate.Options{User: v.User, Again: v.Replace, Options: accounts.Options{Await: v.Wanted()}})
 	if err != nil {
 		return err
 	}

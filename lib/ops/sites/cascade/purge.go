@@ -27,6 +27,7 @@ func Purge(ctx context.Context, server *local.Server, w await.Flags, chosen func
 	if err != nil {
 		return err
 	}
+	defer editor.Unlock()
 	rows, err := cached()
 	if len(rows) == 0 {
 		return err

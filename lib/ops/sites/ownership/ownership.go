@@ -198,14 +198,6 @@ func (m *Map) List(s *site.Site, r Relation) (list []string) {
 	return append(list, m.Paths(s, r)...)
 }
 
-// OfName returns the domain of the site that a name belongs to: the one with the closest name at or above it. sites
-// has the domain for each name of a site.
-func OfName(sites map[string]string, name string) string {
-	for ; name != "" && sites[name] == ""; _, name, _ = strings.Cut(name, ".") {
-	}
-	return sites[name]
-}
-
 // IsContent reports whether a path in the user's directory is the customer's, unlike dumps, sessions and the results of
 // restores.
 func IsContent(name string) bool {

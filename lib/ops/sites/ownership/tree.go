@@ -71,3 +71,10 @@ func (t Tree) Resolve(name string) (resolved string, links []string) {
 	}
 	return resolved, links
 }
+
+// LacksRoot reports whether the site needs a document root that the tree does not have. It does not follow links
+// that lead outside.
+func (t Tree) LacksRoot() bool {
+	root, _ := t.Resolve(t.Site.RelativeRoot())
+	return t.Site.ServesFiles() && root != "" && !t.IsDir(root)
+}

@@ -4,287 +4,235 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/archive"
+	"iwx/lib/archive/reconcile"
+	"iwx/lib/dns"
 	"iwx/lib/local"
+	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites"
-	"iwx/lib/ops/sites/render"
 	"iwx/lib/site"
-	"iwx/lib/site/account"
-	"iwx/lib/site/phpfpm"
-	"iwx/lib/site/unit"
-	"iwx/lib/site/vhost"
+	"iwx/lib/state"
 	"iwx/lib/sys/fault"
-	"iwx/lib/sys/human"
+	"iwx/lib/sys/lists"
 )
 
-// Import is an account from an archive.
-type Import struct {
-	*archive.Account
-	As      string // the name of its user here; "" for the one in the archive
-	Trusted bool   // it is this cluster's own, so it may have settings that reach beyond the account
-	CopyOf  string // see Request.CopyOf
-	Bytes   int64  // of its files
+// Account is the plan for an account, with what it takes to turn its description into sites.
+type Account struct {
+	*reconcile.Plan
+	Before []*site.Site // the sites that Have describes
+	Former *site.Site   // the deleted site that returns, from Revival; may be nil
+	Origin string       // for site.Account.Origin; "" to leave that alone
+	CopyOf string       // see Request.CopyOf
+	Source string       // the file that describes it, for errors; may be ""
 
-	// HasFile reports whether the archive has a file, by its path in the user's directory.
+	Inherits bool // a new user may take over the directory of a deleted one
+
+	// Defines reports whether that file has a record set. It may be nil.
+	Defines func(zone string, key dns.Key) bool
+
+	// HasFile reports whether a file comes with the plan, by its path in the user's directory. It is nil if none do.
 	HasFile func(name string) bool
 
-	Private map[string][]string // by domain: patterns to close, even in a site that exists
-
-	// Plan.Account sets these.
-	Before []*site.Site // the user's sites, if an earlier archive of the account was imported
+	Sites []*site.Site // the sites that After describes; Plan.Account sets this
 }
 
-// Skip notes something that is not carried over.
-func (i *Import) Skip(format string, args ...any) {
-	i.Skipped = append(i.Skipped, fmt.Sprintf(format, args...))
+// At puts the file and a field in front of each error, if the description is from a file. field may be "".
+func (a *Account) At(field string, err error) error {
+	if joined, is := err.(interface{ Unwrap() []error }); is {
+		return errors.Join(lists.Map(joined.Unwrap(), func(err error) error { return a.At(field, err) })...)
+	} else if a.Source == "" {
+		return err
+	}
+	return fault.Wrap(err, "%s", strings.TrimSuffix(a.Source+": "+field, ": "))
 }
 
-// origin identifies the account in later archives. One without an ID cannot be refreshed, since anyone could pose as it.
-func (i *Import) origin() string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, i.User, " ", cmp.Or(i.ID, rand.Text()))))
+// FieldOf returns the field that has one of the names of a site.
+func FieldOf(domain, name string) string {
+	if name == domain {
+		return "sites[" + domain + "].domain"
+	}
+	return "sites[" + domain + "].aliases"
 }
 
-// Account plans the sites of an account, with its user and its databases. If the account was imported before,
-// the existing sites keep their settings, and what is new is added. The first of the change's specs has the settings
-// of the user.
-func (p *Plan) Account(i *Import) error {
-	for _, s := range i.Sites {
-		row, err := p.editor.Store.SiteNamed(p.ctx, s.Domain)
-		if err != nil {
-			return err
-		}
-		if row != nil && !row.Deleted && row.Origin == i.origin() && cmp.Or(i.As, row.User) == row.User {
-			if i.Before, err = sites.OfUser(p.ctx, p.editor.Server, &row.Site); err != nil {
-				return err
-			}
-			break
+// Account adds the sites that a plan creates or changes to the change, and with them the user and the databases.
+func (p *Plan) Account(a *Account) error {
+	var wrong fault.List
+	for _, name := range a.Names(reconcile.Create, reconcile.Database) {
+		if d := a.After.Database(name); a.Former == nil {
+			d.Password = cmp.Or(d.Password, site.NewDatabase(name).Password)
+			wrong.Add(p.checkDatabaseName(a, "databases", name))
 		}
 	}
-	for n, old := range i.Before {
-		s := *old
-		if n == 0 {
-			i.addDatabases(&s)
-		}
-		err := p.renewCertificate(i, &s)
-		for _, name := range s.Names() {
-			if i.Private[name] != nil {
-				err = cmp.Or(err, setClosed(&s, i.Private[name], nil))
-			}
-		}
-		if err == nil && (n == 0 || len(s.Closed) != len(old.Closed) || s.Certificate != old.Certificate) {
-			err = p.Put(s)
-		}
-		if err != nil {
-			return err
-		}
+	for _, name := range a.Names(reconcile.Create, reconcile.DatabaseUser) {
+		wrong.Add(p.checkDatabaseName(a, "database_users", name))
 	}
-	var wrong []error
-	for n := range i.Sites {
-		s := &i.Sites[n]
-		if slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), s.Domain) }) {
-			continue
-		}
-		r, err := p.requestFor(i, s)
-		if err == nil {
-			err = p.Add(r)
-		}
-		if err != nil {
-			wrong = append(wrong, err)
-		}
+	for _, described := range a.After.Sites {
+		wrong.Add(p.describedSite(a, described))
 	}
-	if wrong != nil { // A fault of the user is that of each site.
-		return errors.Join(slices.CompactFunc(wrong, func(a, b error) bool { return a.Error() == b.Error() })...)
+	for _, domain := range a.Names(reconcile.Delete, reconcile.Site) { // They are deleted afterwards, which is too late to refuse.
+		wrong.Add(a.At("sites", dnsops.CheckLeaving(p.ctx, p.editor.Server, a.Have.Site(domain).Names(), a.After.Zones)))
 	}
 	p.Change.LastUID = p.last
-	if first := &p.Change.Specs[0]; i.Before == nil && !p.Change.NewHomes[first.Domain] {
-		return fault.Hint(fault.New(fault.Failed, "%s still has the files of a deleted site", first.Dir), "move it out of the way, or choose another user: --user NAME")
-	}
-	return nil
+	// A fault of the user is that of each site.
+	return errors.Join(slices.CompactFunc(wrong, func(a, b error) bool { return a.Error() == b.Error() })...)
 }
 
-// renewCertificate gives a site the certificate from a newer archive, if that one expires later than its own.
-func (p *Plan) renewCertificate(i *Import, s *site.Site) error {
-	at := slices.IndexFunc(i.Sites, func(from archive.Site) bool { return from.Domain == s.Domain && from.Certificate != "" })
-	if at < 0 {
-		return nil
+// checkDatabaseName anticipates Commit, which cannot say where in a file a name is.
+func (p *Plan) checkDatabaseName(a *Account, list, name string) error {
+	if a.Source == "" {
+		return fault.Wrap(site.CheckDatabaseName(name), "database")
 	}
-	pem := []byte(i.Sites[at].Certificate)
-	pair, err := site.ParsePair(pem, pem, s.Names(), p.editor.Now())
+	var uid uint32
+	if len(a.Before) > 0 {
+		uid = a.Before[0].UID
+	}
+	return a.At(list+"["+name+"].name", p.editor.Store.CheckDatabaseFree(p.ctx, name, uid))
+}
+
+func (p *Plan) describedSite(a *Account, described archive.Site) error {
+	row, err := p.editor.Store.SiteNamed(p.ctx, described.Domain)
 	if err != nil {
-		i.Skip("the certificate of %s is left out: %s", s.Domain, fault.Message(err))
-		return nil
+		return err
 	}
-	if s.Certificate != "" {
-		present, err := p.editor.Store.SiteCertificate(p.ctx, s.Certificate)
+	s := site.Site{Domain: described.Domain, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator()}
+	had, others := a.Have.Site(s.Domain), slices.Concat(a.Sites, a.Before)
+	switch {
+	case had != nil && row != nil:
+		s = row.Site
+	case a.Former != nil:
+		s, row = *a.Former, nil
+	case len(others) > 0:
+		s.Account, s.Additional, row = others[0].Account, true, nil
+	default: // Its programs may read the login file of an additional site.
+		s.Additional = a.HasFile != nil && a.HasFile(site.HomeName+"/database-"+described.Database+".php")
+		s.User, s.Localhost, row = a.After.User, true, nil
+	}
+	had = cmp.Or(had, &archive.Site{})
+	a.After.Configure(&s)
+	if s.Origin = cmp.Or(a.Origin, s.Origin); had.Database != "" && s.Database == "" {
+		s.DatabaseSalt = rand.Text() // A later database gets another password.
+	}
+	if err := p.claimNames(a, &s, had); err != nil {
+		return err
+	}
+	if len(others) == 0 {
+		if err := p.createUser(a, &s); err != nil {
+			return a.At("user", err)
+		}
+	}
+	p.claim(&s)
+	a.Sites = append(a.Sites, &s)
+	if s.Quota != a.Have.Quota && len(a.Sites) == 1 && a.Op == reconcile.Apply {
+		if err := p.checkQuota(&s); err != nil {
+			return a.At("quota", err)
+		}
+	}
+	if err = p.provide(&s, described, had); err == nil {
+		err = p.putIfChanged(a, s, row)
+	}
+	if specs := p.Change.Specs; len(specs) > 0 && specs[len(specs)-1].Domain == s.Domain {
+		s = specs[len(specs)-1].Site // Put has derived some of its fields.
+	}
+	return a.At("sites["+s.Domain+"]", err)
+}
+
+// createUser gives the first site of an account its user. A description that only has the name of an earlier user does
+// not get the files which that one has left.
+func (p *Plan) createUser(a *Account, s *site.Site) error {
+	if err := p.newUser(s, s.User); err != nil || p.Change.NewHomes[s.Domain] || a.Former != nil || a.Inherits {
+		return err
+	}
+	former, err := p.editor.Store.FormerSiteOfUser(p.ctx, s.User)
+	hint := "move it out of the way, or choose another user: --user NAME"
+	if a.Op == reconcile.Apply {
+		if hint = "move it out of the way, or choose another user"; former != nil {
+			hint += "; if this is the same customer, first run: iwx-backup restore " + former.Domain
+		}
+	}
+	return cmp.Or(err, fault.Hint(fault.New(fault.Failed, "%s still has the files of a deleted site", s.Dir), "%s", hint))
+}
+
+// claimNames fails unless the names that a site gets are free.
+func (p *Plan) claimNames(a *Account, s *site.Site, had *archive.Site) error {
+	added := lists.Filter(s.Names(), func(name string) bool { return !slices.Contains(had.Names(), name) })
+	if err := cmp.Or(p.readUsers(), p.readNames(added)); err != nil {
+		return err
+	}
+	before := a.Former
+	if had.Domain != "" {
+		before = &site.Site{Domain: had.Domain, Aliases: had.Aliases}
+	}
+	for _, name := range added { // One at a time, so that an error can name its field.
+		one := *s
+		var err error
+		if one.Aliases = []string{name}; name == s.Domain {
+			one.Aliases, err = nil, p.checkNew(name)
+		}
+		err = cmp.Or(err, p.checkFree(&one, before, cmp.Or(a.CopyOf, s.User)), p.checkUnserved([]string{name}))
+		before = cmp.Or(before, &site.Site{Domain: s.Domain})
 		if err != nil {
-			return err
-		}
-		if expires, err := site.Expires(present); err != nil || !pair.Expires.After(expires) {
-			return err
+			return a.At(FieldOf(s.Domain, name), err)
 		}
 	}
-	challenges := s.Challenges
-	p.setCertificate(s, pair)
-	s.Challenges = challenges
+	p.added[s.Domain] = had.Domain == ""
 	return nil
 }
 
-// addDatabases gives the user of s those of the account's databases that it lacks and that belong to no new site, and
-// the account's database users.
-func (i *Import) addDatabases(s *site.Site) {
-	had := site.AllDatabases(i.Before)
-	s.Databases = slices.Clone(s.Databases)
-	users := slices.Clone(i.DatabaseUsers)
-	for n := range i.Databases {
-		d := &i.Databases[n]
-		if !site.IsDatabasePassword(d.Password) {
-			if d.Password != "" && !slices.ContainsFunc(users, func(u site.DatabaseUser) bool { return u.Name == d.Name }) {
-				users = append(users, site.DatabaseUser{Name: d.Name, Hash: site.HashDatabasePassword(d.Password)})
-			}
-			d.Password = site.NewDatabase(d.Name).Password
-		}
-		ofNewSite := slices.ContainsFunc(i.Sites, func(o archive.Site) bool {
-			return o.Database == d.Name && !slices.ContainsFunc(i.Before, func(old *site.Site) bool { return slices.Contains(old.Names(), o.Domain) })
-		})
-		if !ofNewSite && !slices.ContainsFunc(had, func(of *site.Database) bool { return of.Name == d.Name }) {
-			s.Databases = append(s.Databases, site.Database{Name: d.Name, Password: d.Password})
+// provide gives a site the PHP and the certificate of its description, where those have changed.
+func (p *Plan) provide(s *site.Site, described archive.Site, had *archive.Site) error {
+	if s.PHP != had.PHP {
+		if err := p.setPHP(s, s.PHP); err != nil {
+			return err
 		}
 	}
-	for _, u := range users {
-		s.DatabaseUsers = append(withoutUser(s.DatabaseUsers, u.Name), u)
-	}
-}
-
-// requestFor converts a site of an account. What this cluster cannot or must not take over is left out and noted.
-func (p *Plan) requestFor(i *Import, from *archive.Site) (*Request, error) {
-	r := &Request{Domain: from.Domain, CopyOf: i.CopyOf}
-	r.Docroot = cmp.Or(from.Docroot, site.RootName)
-	r.hasRoot = r.Docroot == site.RootName || i.HasFile(r.Docroot)
-	r.Site = site.Site{
-		Domain: from.Domain, Aliases: from.Aliases, Settings: from.Settings, Account: site.Account{Localhost: true, Shell: noShell}, CreatedAt: p.editor.Now().UTC(), CreatedBy: p.editor.Operator(),
-	}
-	s := &r.Site
-	s.Docroot, s.PHP = "", "" // The request sets these, once it has checked them against this cluster.
-	s.Template, s.Closed = cmp.Or(s.Template, "default"), slices.Concat(s.Closed, i.Private[s.Domain])
-	if len(p.Change.Specs) > 0 {
-		r.Owner = p.Change.Specs[0].User
-	} else if err := p.setImportedUser(i, r); err != nil {
-		return nil, err
-	}
-	if at := slices.IndexFunc(i.Databases, func(d site.Database) bool { return d.Name == from.Database }); at >= 0 {
-		s.Database, s.DatabasePassword = from.Database, i.Databases[at].Password
-		s.Additional = i.HasFile(site.HomeName + "/database-" + s.Database + ".php") // its programs read that file
-		if err := site.CheckDatabaseName(s.Database); err != nil {
-			return nil, fault.Errorf("database: %w", err)
+	challenges, renamed := s.Challenges, !slices.Equal(s.Aliases, had.Aliases)
+	switch pem := []byte(described.Certificate); {
+	case described.Certificate != had.Certificate && len(pem) == 0:
+		s.Certificate = ""
+	case described.Certificate != had.Certificate:
+		pair, err := site.ParsePair(pem, pem, s.Names(), p.editor.Now())
+		if err != nil {
+			return fault.Errorf("certificate: %w", err)
+		}
+		p.setCertificate(s, pair)
+	case renamed && s.Certificate != "" && !described.AutoTLS:
+		pem, err := p.editor.Store.SiteCertificate(p.ctx, s.Certificate)
+		if err = cmp.Or(err, site.CheckCovers(pem, s.Names())); err != nil {
+			return err
 		}
 	}
-
-	if s.Htaccess == site.FullHtaccess && !i.Trusted {
-		s.Htaccess = site.OwnHtaccess
-		i.Skip("%s gets --htaccess own instead of full, which would let it read other sites", s.Domain)
-	}
-	if s.UsesVarnish() && !unit.HasVarnish() {
-		i.Skip("%s gets no page cache, login limit or shield, since Varnish is not installed here; see iwx-cache(7)", s.Domain)
-		s.Cache, s.LoginLimit, s.Shield = 0, 0, false
-	}
-	if s.Proxy != "" && !i.Trusted {
-		i.Skip("%s is not forwarded to its application, since that address may be another one here; to forward it: iwx-site edit %[1]s --proxy %s", s.Domain, s.Proxy)
-		s.Proxy, s.Closed = "", append(s.Closed, "^/") // its files were not public
-	}
-	if p.editor.Web != nil {
-		if _, err := vhost.FindTemplate(p.editor.Root, s.Template, p.editor.Web.Syntax); err != nil {
-			i.Skip("%s gets the default template, since there is none named %s here", s.Domain, s.Template)
-			s.Template = "default"
-		}
-	}
-	r.PHP = from.PHP
-	if _, err := phpfpm.Named(p.editor.Root, from.PHP); from.PHP == "yes" || from.PHP != "" && err != nil {
-		r.PHP = newestPHP
-		if err := p.setPHP(s, newestPHP); err != nil {
-			return nil, fault.Errorf("site %s: %w", s.Domain, err)
-		}
-		if from.PHP != "yes" {
-			i.Skip("%s runs PHP %s instead of %s, which is not installed", s.Domain, s.PHP, from.PHP)
-		}
-	}
-
-	if from.Certificate != "" {
-		if pair, err := site.ParsePair([]byte(from.Certificate), []byte(from.Certificate), s.Names(), p.editor.Now()); err != nil {
-			i.Skip("the certificate of %s is left out: %s; to get a new one: iwx-site edit %[1]s --tls auto", s.Domain, fault.Message(err))
-		} else {
-			p.setCertificate(s, pair)
-		}
-	}
-	if from.AutoTLS && p.setAuthority(s) != nil {
+	if s.Challenges = challenges; !described.AutoTLS {
 		s.Challenges = ""
-		i.Skip("the certificate of %s is not renewed automatically; to see why: iwx-site edit %[1]s --tls auto", s.Domain)
+	} else if challenges == "" || renamed && had.AutoTLS {
+		return p.setAuthority(s)
 	}
-	return r, nil
+	return nil
 }
 
-// setImportedUser puts the settings of an account's user into the request for its first site.
-func (p *Plan) setImportedUser(i *Import, r *Request) (err error) {
-	s := &r.Site
-	r.User = cmp.Or(i.As, i.User)
-	if wrong := site.CheckUser(r.User); wrong != nil && i.As != "" {
-		return wrong
-	} else if wrong != nil {
-		if err = p.readUsers(); err == nil {
-			r.User, err = p.userFor(s.Domain)
-		}
-		if i.User != "" {
-			i.Skip("the user is named %s: %s", r.User, fault.Message(wrong))
-		}
+// putIfChanged is Put for a site that was as in row, or is new if that is nil.
+func (p *Plan) putIfChanged(a *Account, s site.Site, row *state.SiteRow) error {
+	if row == nil {
+		return p.Put(s)
 	}
-	s.Keys, s.Password, s.UserSettings, s.Origin = i.Keys, i.Password, i.UserSettings, i.origin()
-	s.Quota = 0 // It is set below, if this storage can enforce it.
-	if !i.Trusted {
-		p.capLimits(i, s)
-	}
-	if i.Shell {
-		s.Shell = loginShell
-	}
-	if _, free := os.Lstat(filepath.Join("/", p.editor.Root, i.OldHome)); free != nil && site.IsOldHome(i.OldHome, r.User) && filepath.Dir(i.OldHome) != p.editor.Config.Homes() {
-		s.OldHome = i.OldHome
-	} else if i.OldHome != "" {
-		i.Skip("paths that begin with %s do not lead to the new home; change them in the account's files, databases and crontab", i.OldHome)
-	}
+	spec := site.Spec{Site: s, VHost: row.VHost, Pool: row.Pool}
 	switch {
-	case i.Quota == 0:
-	case !p.editor.Config.Storage.HasQuotas() || account.CheckQuotas(filepath.Join("/", p.editor.Root, sites.Share(p.editor.Server))) != nil:
-		i.Skip("the quota of %s is not set, because the storage here does not enforce quotas; see iwx-site-files(7)", human.Size(i.Quota))
-	case i.Bytes > i.Quota:
-		i.Skip("the quota of %s is not set, because the files already take %s; set another: iwx-site edit %s --quota SIZE", human.Size(i.Quota), human.Size(i.Bytes), s.Domain)
-	default:
-		s.Quota = i.Quota
+	case spec.Equal(&row.Spec) && (a.HasFile == nil || len(a.Sites) > 1): // Files need one site in the change.
+		return nil
+	case a.Op == reconcile.Rollback: // It changes nothing that is rendered, and must not depend on a template.
+		p.Change.Specs = append(p.Change.Specs, spec)
+		return s.Check()
+	case s.Suspended:
+		p.DropBadCertificate(&s)
 	}
-	i.addDatabases(s)
-	return err
-}
-
-// capLimits keeps an archive from lifting the limits that the cluster has for all users.
-func (p *Plan) capLimits(i *Import, s *site.Site) {
-	capped := func(flag string, value, most int64) int64 {
-		if value == site.Unlimited || most > 0 && value > most {
-			i.Skip("the archive's %s limit is above the cluster's default, so the default applies; to change it: iwx-site edit %s --%[1]s", flag, s.Domain)
-			return 0
-		}
-		return value
+	if err := p.Put(s); err != nil || a.Op != reconcile.Apply {
+		return err
 	}
-	l, most := s.Limits, render.Limits(p.editor.Server, &site.Site{})
-	s.Limits = site.Limits{
-		Memory: capped("memory", l.Memory, most.Memory), CPU: capped("cpu", l.CPU, most.CPU),
-		Tasks: capped("tasks", l.Tasks, most.Tasks), Connections: capped("database-connections", l.Connections, most.Connections),
-	}
-	s.MailHourly = int(capped("mail-hourly", int64(s.MailHourly), int64(p.editor.Config.Mail.SiteHourly)))
-	s.QueryTimeout = int(capped("query-timeout", int64(s.QueryTimeout), int64(p.editor.Config.Site.QueryTimeout.Seconds())))
+	p.htaccess = s.Htaccess != row.Htaccess
+	return p.CheckHtaccess(row, &p.Change.Specs[len(p.Change.Specs)-1])
 }
 
 // UserForCopy returns the name of the user for the copy of a site: name, or if that is "" one that is derived from

@@ -46,9 +46,9 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	}
 	switch {
 	case v.Shell:
-		s.Shell = loginShell
+		s.Shell = site.LoginShell
 	case v.NoShell:
-		s.Shell = noShell
+		s.Shell = site.NoShell
 	}
 	s.Localhost = (s.Localhost || v.Localhost) && !v.NoLocalhost
 	p.htaccess = v.Htaccess != ""

@@ -55,8 +55,8 @@ func NewSites(ctx context.Context, editor *sites.Editor, requests []Request) (*s
 	var wrong fault.List
 	for i := range requests {
 		r := &requests[i]
-		if r.Htaccess == "" && editor.Config.Site.Htaccess == site.OwnHtaccess && editor.Web != nil && r.Site.ServesFiles() {
-			r.Site.Htaccess = site.OwnHtaccess
+		if r.Htaccess == "" {
+			p.defaultHtaccess(&r.Site.Settings)
 		}
 		if len(r.Errors) > 0 {
 			wrong = append(wrong, r.Errors...)
@@ -75,7 +75,7 @@ func NewSites(ctx context.Context, editor *sites.Editor, requests []Request) (*s
 func New(ctx context.Context, editor *sites.Editor) *Plan {
 	first, last := editor.Config.Site.UIDs()
 	p := &Plan{editor: editor, ctx: ctx, uids: site.UIDs{First: first, Last: last}, names: map[string]string{}, added: map[string]bool{}, Change: &sites.Change{NewHomes: map[string]bool{}}}
-	p.Change.Certificates = map[string][]byte{}
+	p.Change.Certificates, p.Change.Assigned = map[string][]byte{}, map[string]string{}
 	return p
 }
 
@@ -157,13 +157,7 @@ func (p *Plan) Add(r *Request) error {
 	if err := p.readNames(s.Names()); err != nil {
 		return err
 	}
-	switch {
-	case p.added[s.Domain]:
-		return fault.New(fault.Usage, "site %s is listed twice", s.Domain)
-	case p.names[s.Domain] == s.Domain:
-		return fault.Hint(fault.New(fault.Failed, "site %s already exists", s.Domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", s.Domain)
-	}
-	if err := cmp.Or(p.checkFree(&s, nil, cmp.Or(r.CopyOf, r.Owner)), p.readUsers()); err != nil {
+	if err := cmp.Or(p.checkNew(s.Domain), p.checkFree(&s, nil, cmp.Or(r.CopyOf, r.Owner)), p.readUsers()); err != nil {
 		return err
 	}
 	if !r.Replace {
@@ -171,9 +165,7 @@ func (p *Plan) Add(r *Request) error {
 			return err
 		}
 	}
-	if s.LoginLimit == 0 && s.HasOwnApache() && p.canLimitLogins(s.Template) {
-		s.LoginLimit = site.DefaultLoginLimit
-	}
+	p.limitLogins(&s.Settings)
 	err := cmp.Or(r.checkLoginLimit(&s), p.setPHP(&s, r.PHP), p.checkPHPSettings(&s, r.PHPSet))
 	switch {
 	case err != nil:
@@ -204,12 +196,35 @@ func (p *Plan) Add(r *Request) error {
 	if r.pair != nil {
 		p.setCertificate(&s, r.pair)
 	}
-	if !r.hasRoot {
-		p.warnOfDocroot(&s, r.Docroot)
-	}
+	p.warnOfDocroot(&s, r.Docroot)
 	p.claim(&s)
 	p.added[s.Domain] = true
 	return p.Put(s)
+}
+
+// checkNew fails if there is a site with this domain. The caller has called readNames.
+func (p *Plan) checkNew(domain string) error {
+	switch {
+	case p.added[domain]:
+		return fault.New(fault.Usage, "site %s is listed twice", domain)
+	case p.names[domain] == domain:
+		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "iwx-site show %[1]s; to change it: iwx-site edit %[1]s", domain)
+	}
+	return nil
+}
+
+// defaultHtaccess applies site.htaccess to a new site.
+func (p *Plan) defaultHtaccess(s *site.Settings) {
+	if p.editor.Config.Site.Htaccess == site.OwnHtaccess && p.editor.Web != nil && s.ServesFiles() {
+		s.Htaccess = site.OwnHtaccess
+	}
+}
+
+// limitLogins gives a new site the default limit on logins, if it has no setting and that would have an effect.
+func (p *Plan) limitLogins(s *site.Settings) {
+	if s.LoginLimit == 0 && s.HasOwnApache() && p.canLimitLogins(s.Template) {
+		s.LoginLimit = site.DefaultLoginLimit
+	}
 }
 
 // canLimitLogins reports whether the page cache is enabled, and a template passes requests through it.
@@ -287,8 +302,15 @@ func (p *Plan) checkUnserved(names []string) error {
 // setQuota sets the quota of a site; "" changes nothing. It fails if this server cannot enforce quotas, and
 // warns if the site uses more already.
 func (p *Plan) setQuota(s *site.Site, size string) error {
-	if err := s.SetQuota(size); err != nil || size == "" || s.Quota == 0 {
+	if err := s.SetQuota(size); err != nil || size == "" {
 		return err
+	}
+	return p.checkQuota(s)
+}
+
+func (p *Plan) checkQuota(s *site.Site) error {
+	if s.Quota == 0 {
+		return nil
 	}
 	if storage := p.editor.Config.Storage; !storage.HasQuotas() {
 		return fault.Hint(fault.New(fault.Failed, "the files are on %s, which iwx does not manage, so the quota must be set there", storage.Server),

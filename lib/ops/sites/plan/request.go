@@ -20,7 +20,6 @@ type Request struct {
 	Existing *account.Account // the user that it has already, nil for a new one
 	Replace  bool             // the site replaces the virtual hosts that serve its names
 	CopyOf   string           // the user of the site that it is a copy of, whose wildcards it may be below
-	hasRoot  bool             // its document root comes with the change
 
 	// What Parse has read.
 	Site   site.Site  // without user and id
@@ -32,9 +31,9 @@ type Request struct {
 // server, so that wrong settings are reported even where sites cannot be made yet.
 func (r *Request) Parse(ctx context.Context, by local.Caller) {
 	s := &r.Site
-	*s = site.Site{Settings: site.Settings{Template: r.Template}, Account: site.Account{Shell: noShell}, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
+	*s = site.Site{Settings: site.Settings{Template: r.Template}, Account: site.Account{Shell: site.NoShell}, CreatedAt: by.Now().UTC(), CreatedBy: by.Operator()}
 	if r.Shell {
-		s.Shell = loginShell
+		s.Shell = site.LoginShell
 	}
 	var err error
 	if s.Domain, err = site.ParseDomain(r.Domain); err != nil {

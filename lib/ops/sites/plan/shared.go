@@ -51,12 +51,9 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 	if err != nil {
 		return err
 	}
-	s.Additional, s.Docroot = true, path.Join(site.SitesName, s.Domain)
-	for n := 2; slices.ContainsFunc(siblings, func(o *site.Site) bool { return o.OwnRoot() == s.Docroot }); n++ {
-		s.Docroot = path.Join(site.SitesName, fmt.Sprint(s.Domain, "-", n)) // A renamed site keeps its directory.
-	}
+	s.Additional, s.Docroot = true, freeRoot(s.Domain, lists.Map(siblings, (*site.Site).RelativeRoot))
 	if r.Shell {
-		s.Shell = loginShell
+		s.Shell = site.LoginShell
 	}
 	if err := cmp.Or(r.applyToUser(s)...); err != nil {
 		return err
@@ -66,6 +63,16 @@ func (p *Plan) joinUser(s *site.Site, r *Request) error {
 		other.Account = s.Account
 	}
 	return nil
+}
+
+// freeRoot returns the document root for an additional site. The usual one may be taken, since a renamed site keeps
+// its directory.
+func freeRoot(domain string, taken []string) string {
+	dir := path.Join(site.SitesName, domain)
+	for n := 2; slices.ContainsFunc(taken, func(root string) bool { return ownership.Within(root, dir) }); n++ {
+		dir = path.Join(site.SitesName, fmt.Sprint(domain, "-", n))
+	}
+	return dir
 }
 
 // rejoinUser gives a deleted site the present settings of its user, if that user still has other sites or has been

@@ -15,12 +15,6 @@ import (
 	"iwx/lib/sys/fault"
 )
 
-// The shells of users who may log in, and of those who may not.
-const (
-	loginShell = "/bin/bash"
-	noShell    = "/usr/sbin/nologin"
-)
-
 // userFor chooses the user name for a domain: the one that the domain had before, or else one derived from
 // it. Homes, dumps and snapshots go by user name, so it never chooses a name that another domain has had, or
 // whose home has a site's files, or that of a deleted account.
