@@ -28,7 +28,8 @@ func ReadSettings(ctx context.Context, paths host.Paths) (*conf.File, error) {
 
 // ChangeSettings edits iwx.toml, and has the running daemons reload it. It writes nothing unless the whole result
 // is valid. It reloads even if nothing has changed, which completes an interrupted run.
-func ChangeSettings(ctx context.Context, paths host.Paths, edit func(*conf.File) error) (config conf.Config, changed bool, err error) {
+func (s *Server) ChangeSettings(ctx context.Context, edit func(*conf.File) error) (config conf.Config, changed bool, err error) {
+	paths := s.Paths
 	lock, err := daemon.WaitLock(ctx, filepath.Join(paths.Run, "settings.lock"), time.Minute, "changing the settings")
 	if err != nil {
 		return config, false, err
@@ -55,6 +56,10 @@ func ChangeSettings(ctx context.Context, paths host.Paths, edit func(*conf.File)
 		}
 		if err != nil {
 			return config, false, err
+		}
+		if s.Store != nil && s.Identity != nil && s.IsManager() && s.Store.MayAppend(ctx) == nil {
+			// This puts the caller's name into the log. If it fails, the daemon records the settings under its own.
+			_ = s.Store.SaveSettings(ctx, string(file.Text()))
 		}
 	}
 	return config, changed, errors.Join(daemon.Reload(paths.Run, paths.DaemonLock), daemon.Reload(paths.Balance, paths.BalanceLock))

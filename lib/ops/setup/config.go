@@ -39,7 +39,7 @@ func inTemplates(key string) bool {
 func (here *Host) Configure(changes []Change, dryRun bool) (err error) {
 	changed := false
 	if err = here.checkChanges(changes, dryRun); err == nil && !dryRun {
-		here.Config, changed, err = local.ChangeSettings(here.Ctx, here.Paths, func(f *conf.File) error { return here.edit(f, changes) })
+		here.Config, changed, err = here.ChangeSettings(here.Ctx, func(f *conf.File) error { return here.edit(f, changes) })
 	}
 	if problems := conf.Problems(nil); errors.As(err, &problems) {
 		for i := range problems { // the lines are those of a text that was not written

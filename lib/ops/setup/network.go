@@ -59,7 +59,7 @@ func (here *Host) changeNetwork(to netip.AddrPort) (done bool, err error) {
 	here.Notef("the quorum IP is now %s, and this server's cluster address is %s", to, own)
 	if name, _ := here.Config.Database.Endpoint(); name == former.String() {
 		server := strings.Replace(here.Config.Database.Server, name, to.Addr().String(), 1)
-		config, _, failed := local.ChangeSettings(ctx, here.Paths, func(f *conf.File) error { return f.Set("database.server", server) })
+		config, _, failed := here.ChangeSettings(ctx, func(f *conf.File) error { return f.Set("database.server", server) })
 		if failed != nil {
 			return true, fault.Hint(failed, "iwx-cluster-setup config set database.server=%s", server)
 		}

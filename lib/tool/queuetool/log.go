@@ -3,6 +3,7 @@ package queuetool
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/cli"
@@ -11,9 +12,21 @@ import (
 )
 
 type logVerb struct {
-	Number *int `short:"n" name:"limit" aliases:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
-	Follow bool `short:"f" help:"Keep printing new records as they arrive."`
+	Number *int          `short:"n" name:"limit" aliases:"number" placeholder:"N" help:"Number of recent records to show, or 0 for all (default: 50, or all with -H, -p or --json)."`
+	Follow bool          `short:"f" help:"Keep printing new records as they arrive."`
+	Kind   string        `enum:"command,change,void,epoch," default:"" placeholder:"KIND" help:"Show only records of this kind: command, change, void or epoch."`
+	By     string        `placeholder:"USER" complete:"user" help:"Show only this user's records."`
+	Since  time.Duration `placeholder:"TIME" help:"Show only records within this period, such as 12h or 7d."`
+	Grep   string        `placeholder:"TEXT" help:"Show only records that contain this text, such as a domain or a key."`
 	cli.Output
+}
+
+// selects reports whether a record passes the filters. "ann as root" is a record of both users.
+func (v *logVerb) selects(l logged, now time.Time) bool {
+	return (v.Kind == "" || l.kind == v.Kind) &&
+		(v.By == "" || l.by == v.By || slices.Contains(strings.Split(l.by, " as "), v.By)) &&
+		(v.Since == 0 || l.at.After(now.Add(-v.Since))) &&
+		strings.Contains(strings.ToLower(l.what), strings.ToLower(v.Grep))
 }
 
 // logged is a record of the log as it is.
@@ -44,9 +57,13 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 	number := v.Output.Limit(v.Number, 50)
 	var rows []logged
 	seq := uint64(0) // the last record that was read
-	err = server.Store.Entries(c, state.EntryFilter{Newest: true, Limit: number}, func(r *queue.Record) error {
-		seq = max(seq, r.Seq)
-		rows = append(rows, newLogged(r, names, keys))
+	var row logged
+	matches := func(r *queue.Record) bool {
+		seq, row = max(seq, r.Seq), newLogged(r, names, keys)
+		return v.selects(row, c.Now())
+	}
+	err = server.Store.Entries(c, state.EntryFilter{Newest: true, Limit: number, Matches: matches}, func(*queue.Record) error {
+		rows = append(rows, row)
 		return nil
 	})
 	if err != nil {
@@ -74,6 +91,12 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 		if err := table.Write(c, v.Output, rows); err != nil || number == 0 || len(rows) < number {
 			return err
 		}
+		if v.Kind+v.By+v.Grep != "" || v.Since != 0 { // Counting the rest would take as long as listing it.
+			if v.Human() {
+				c.Notef("there may be more: add -n 0")
+			}
+			return nil
+		}
 		total, err := server.Store.CountEntries(c, state.EntryFilter{})
 		v.Output.LeftOut(c, total-len(rows), "iwx-queue log -n 0")
 		return err
@@ -88,10 +111,7 @@ func (v *logVerb) Run(c *cli.Context, server anyServer) error {
 		}
 	}
 	return server.Store.Follow(c, func() (bool, error) { // until a signal
-		return false, server.Store.Entries(c, state.EntryFilter{After: seq}, func(r *queue.Record) error {
-			seq = r.Seq
-			return feed(newLogged(r, names, keys))
-		})
+		return false, server.Store.Entries(c, state.EntryFilter{After: seq, Matches: matches}, func(*queue.Record) error { return feed(row) })
 	})
 }
 

@@ -149,7 +149,7 @@ func prepareHAProxy(ctx context.Context, s *local.Server, setup *lb.Setup) error
 		_, err = feature.QueueFor(ctx, s, standby.Node, programs)
 	}
 	if err == nil && undiverted == nil {
-		s.Config, _, err = local.ChangeSettings(ctx, s.Paths, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })
+		s.Config, _, err = s.ChangeSettings(ctx, func(f *conf.File) error { return f.Set("lb.share_ports", "true") })
 	}
 	return err
 }

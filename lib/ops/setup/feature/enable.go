@@ -126,7 +126,7 @@ func (e *Enabling) Run() (err error) {
 		}
 		conn.Close()
 	}
-	s.Config, _, err = local.ChangeSettings(ctx, s.Paths, func(f *conf.File) error {
+	s.Config, _, err = s.ChangeSettings(ctx, func(f *conf.File) error {
 		for _, setting := range e.settings {
 			if err := f.Set(setting[0], setting[1]); err != nil {
 				return err
