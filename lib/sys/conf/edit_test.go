@@ -26,6 +26,8 @@ func TestEdit(t *testing.T) {
 		{"unset an unknown key", "[backup]\nkepp = 3\n", "backup.kepp", unset, "[backup]\n"},
 
 		{"unknown", "", "acme.term", "true", "error: acme.term: unknown key, did you mean acme.terms?"},
+		{"unknown, in two tables", "", "queue.timout", "1h", "error: queue.timout: unknown key, did you mean queue.timeout?"},
+		{"unknown table", "", "queu.timeout", "1h", "error: queu.timeout: unknown key, did you mean queue.timeout?"},
 		{"unknown, unset", "", "repository", unset, "error: repository: unknown key, did you mean backup.repository?"},
 		{"table", "", "acme", "true", "error: acme: is a table, not a key"},
 		{"wrong type", "", "acme.terms", "yes", `error: acme.terms: expected true or false, not "yes"`},

@@ -253,6 +253,7 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 	name = withoutIndex(name)
 	lastWord := func(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 	suggestion, bestDistance := "", len(name)/3+1
+	bestWhole := 0
 	for _, key := range slices.Sorted(maps.Keys(known)) {
 		candidate := withoutIndex(key)
 		// A key in the wrong table, or in none, is as near as its last word.
@@ -261,8 +262,9 @@ func describeUnknown(name string, value any, known map[string]Key) string {
 			table, _, _ := strings.Cut(key, ".")
 			candidate, d = "["+table+"]", input.Distance(name, table)
 		}
-		if d < bestDistance {
-			suggestion, bestDistance = ", did you mean "+candidate+"?", d
+		// Several tables may have that word, so the whole name decides a tie.
+		if whole := input.Distance(name, candidate); d < bestDistance || d == bestDistance && whole < bestWhole {
+			suggestion, bestDistance, bestWhole = ", did you mean "+candidate+"?", d, whole
 		}
 	}
 	if isTable {
