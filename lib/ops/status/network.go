@@ -10,6 +10,7 @@ import (
 	"iwx/lib/converge/firewall"
 	"iwx/lib/desired"
 	"iwx/lib/ops/balancer"
+	"iwx/lib/sys/host"
 	"iwx/lib/sys/human"
 )
 
@@ -44,4 +45,23 @@ func (r *inspection) reportNetwork() error {
 		}
 	}
 	return nil
+}
+
+// missingAddress says if the quorum IP or the manager's own address has left its interface, and what to do about it.
+func (r *inspection) missingAddress() (detail, hint string) {
+	if successor, _ := r.Store.Successor(r.ctx); successor != nil { // It has given up the quorum IP on purpose.
+		return "", ""
+	}
+	const restore = "restore it in the system's network configuration; see ip -brief address"
+	switch quorum, own := r.Identity.Manager.Addr(), r.Identity.Address; {
+	case host.LacksAddress(quorum):
+		hint = restore + "\nto use another one: iwx-cluster-setup quorum-ip NEW"
+		if standby, err := r.Store.Standby(r.ctx); err == nil && standby.Quorum {
+			hint = "iwx-queued adds it unless another server is the manager: journalctl -u iwx-queued"
+		}
+		return "the quorum IP " + quorum.String() + " is not on any interface of this server", hint
+	case own.IsValid() && host.LacksAddress(own):
+		return "this server's address " + own.String() + " is not on any interface", restore
+	}
+	return "", ""
 }

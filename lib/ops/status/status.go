@@ -213,7 +213,9 @@ func (r *inspection) collect() error {
 func (r *inspection) reportManager() {
 	ctx, cancel := context.WithTimeout(r.ctx, askLimit)
 	defer cancel()
-	if _, _, err := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.Now); err == nil {
+	if detail, hint := r.missingAddress(); detail != "" { // Whatever answers there is not this server.
+		r.add(condition.KindManager, "address missing", condition.Failed, detail, hint)
+	} else if _, _, err := api.FetchCA(ctx, r.Identity.Manager, r.Identity.Address, r.Now); err == nil {
 		r.add(condition.KindManager, "answers", condition.OK, "", "")
 	} else {
 		r.add(condition.KindManager, "does not answer", condition.Failed, fault.Message(err), "journalctl -u iwx-queued -u iwx-api")

@@ -227,6 +227,12 @@ func (f Facts) Find(addr netip.Addr) (Address, bool) {
 	return Address{}, false
 }
 
+// LacksAddress reports whether it is certain that no interface has the address.
+func LacksAddress(addr netip.Addr) bool {
+	_, err := addresses([]netip.Addr{addr})
+	return err != nil && fault.CodeOf(err) == fault.Usage
+}
+
 // addresses returns the given addresses with their interfaces and masks, and fails for one that this
 // server does not have. If none are given, it returns those of all interfaces.
 func addresses(given []netip.Addr) ([]Address, error) {
