@@ -17,6 +17,7 @@ import (
 	"iwx/lib/cluster"
 	"iwx/lib/cluster/failover"
 	"iwx/lib/condition"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/wait"
 )
 
@@ -121,6 +122,22 @@ func Conditions(memories map[string]Memory) (list []condition.Condition) {
 	return list
 }
 
+// Silence suspends the alerts about one server.
+type Silence struct {
+	Server      string
+	Until       time.Time
+	Who, Reason string
+}
+
+// Condition returns the note for the status page.
+func (s Silence) Condition() condition.Condition {
+	detail := "until " + human.Timestamp(s.Until) + ", by " + s.Who
+	if s.Reason != "" {
+		detail += ": " + s.Reason
+	}
+	return condition.Condition{Kind: condition.KindAlert, Item: s.Server, State: "silenced", Detail: detail, Advice: true}
+}
+
 // A problem that comes and goes is told as such, and then no more until it stays as it is.
 const (
 	steady   = 30 * time.Minute
@@ -156,6 +173,8 @@ type Rule struct {
 	Repeat  time.Duration // between two messages about something that lasts; 0: one message
 	Each    bool          // tell each change that lasts, however often the problem has come and gone
 	Partial bool          // only some problems were looked for, so none of the others counts as over
+
+	Silences []Silence // news about these servers is held back
 }
 
 // Next compares the present problems with told, the record of earlier problems and messages. It returns the
@@ -208,6 +227,9 @@ func Next(told map[string]Told, problems []Problem, rule Rule, now time.Time) (n
 			continue // it is over, and no message about it is open: forget it
 		}
 		next[key] = t
+		if slices.ContainsFunc(rule.Silences, func(s Silence) bool { return s.Server == t.Server }) {
+			continue
+		}
 
 		// Collect what differs from the last message. All of it is sent once one change has lasted for
 		// rule.Delay.

@@ -9,6 +9,7 @@ import (
 
 	"iwx/lib/cluster"
 	"iwx/lib/condition"
+	"iwx/lib/sys/lists"
 )
 
 var start = time.Date(2026, 12, 21, 14, 0, 0, 0, time.UTC)
@@ -44,6 +45,25 @@ func TestEach(t *testing.T) {
 	if look(11*time.Minute, silent); len(news) != 1 || news[0].Say != "manager does not answer" {
 		t.Errorf("%+v", news)
 	}
+}
+
+// TestSilence: a silence holds back news and reminders about its server alone, and only until it ends.
+func TestSilence(t *testing.T) {
+	var told map[string]Told
+	problems := Problems(append(down("web1"), down("web2")...), "mgr", func(string) bool { return false })
+	look := func(at time.Duration, want string, silences ...Silence) {
+		t.Helper()
+		var news []News
+		told, news = Next(told, problems, Rule{Repeat: time.Hour, Silences: silences}, start.Add(at))
+		Say(told, news, start.Add(at))
+		if got := lists.Join(news, " ", func(n News) string { return n.Server }); got != want {
+			t.Errorf("after %s: news about %q, want %q", at, got, want)
+		}
+	}
+	look(0, "web1", Silence{Server: "web2"})
+	look(time.Minute, "web2")
+	look(2*time.Hour, "web1", Silence{Server: "web2"})
+	look(2*time.Hour+time.Minute, "", Silence{Server: "web2"})
 }
 
 // TestPartial: a problem that was not looked for is not reported as over.

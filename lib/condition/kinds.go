@@ -22,7 +22,7 @@ const (
 	KindStorage     = "storage"     // a share's mount or export
 	KindReboot      = "reboot"      // a reboot is needed, running or stopped
 	KindUpgrade     = "upgrade"     // the same for an upgrade, or services run replaced code
-	KindAlert       = "alert"       // an alert could not be sent; the item is the channel
+	KindAlert       = "alert"       // a channel cannot send, or a server is silenced; the item names it
 )
 
 // The network and the load balancer.

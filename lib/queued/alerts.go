@@ -78,6 +78,9 @@ func (a *alerts) sendDue(ctx context.Context, spec *alert.Spec) (err error) {
 		if conditions, drained, err = a.find(ctx); err != nil {
 			return err
 		}
+		if a.rule.Silences, err = a.Store.Silences(ctx, a.ctx.Now()); err != nil {
+			return err
+		}
 	}
 	present := map[string]alert.Memory{}
 	a.rule.Delay, a.rule.Repeat = spec.Delay, spec.Repeat

@@ -75,6 +75,7 @@ var contents = [...]content{
 	{table: "vip", carried: "addr added_at"},
 	{table: "policy", carried: "vip port policy"},
 	{table: "drain", carried: "server service since who"},
+	{table: "silence", carried: "server until who reason"},
 	{table: "ban", carried: "network since until who reason"},
 	{table: "verdict", measured: "target verdict", why: "the checks find it out"},
 	{table: "site", carried: "domain user uid spec seq purge"},

@@ -1,4 +1,4 @@
--- Schema 34, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
+-- Schema 35, generated from migration/*.sql, where comments explain the tables. Do not edit; run:
 --   go test ./lib/state -run SchemaFile -update
 
 CREATE TABLE acme_account (
@@ -383,6 +383,13 @@ CREATE TABLE settings (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     text TEXT NOT NULL
 ) STRICT;
+
+CREATE TABLE silence (
+    server TEXT PRIMARY KEY,
+    until INTEGER NOT NULL,
+    who TEXT NOT NULL,
+    reason TEXT NOT NULL
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE site (
     domain TEXT PRIMARY KEY,

@@ -127,7 +127,7 @@ func saveRows(ts *testscript.TestScript, neg bool, args []string) {
 func downgrade() {
 	db, err := testenv.OpenState(host.At(os.Args[1]).State)
 	if err == nil {
-		_, err = db.Exec(`DROP TABLE ban; DROP INDEX site_login_limit; DROP TABLE zone_key; DROP TABLE dns_provider;
+		_, err = db.Exec(`DROP TABLE silence; DROP TABLE ban; DROP INDEX site_login_limit; DROP TABLE zone_key; DROP TABLE dns_provider;
 			DROP TABLE domain_owner; DROP TABLE former_part; DROP INDEX site_account_suspended; DROP TRIGGER site_suspended_mail;
 			DROP TABLE database_pause; DROP INDEX site_query_timeout; ALTER TABLE acme_certificate DROP COLUMN history;
 			ALTER TABLE mail_domain DROP COLUMN lists; DROP TABLE mail_smart_host; PRAGMA user_version = 29`)

@@ -163,7 +163,11 @@ func (r *inspection) collect() error {
 	if err != nil {
 		return err
 	}
-	r.Own = append(r.Own, alert.Conditions(memories)...)
+	silences, err := r.Store.Silences(r.ctx, r.Now())
+	if err != nil {
+		return err
+	}
+	r.Own = slices.Concat(r.Own, alert.Conditions(memories), lists.Map(silences, alert.Silence.Condition))
 
 	// The certificate, the profile and the queue.
 	if cert, err := r.Keys.Certificate(); err == nil {

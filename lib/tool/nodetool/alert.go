@@ -20,11 +20,14 @@ import (
 	"iwx/lib/sys/conf"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/human"
+	"iwx/lib/tool/view"
 )
 
 type alertVerbs struct {
-	List alertListVerb `cmd:"" journal:"no" help:"List current problems and when they were reported."`
-	Test alertTestVerb `cmd:"" help:"Send a test alert."`
+	List      alertListVerb `cmd:"" journal:"no" help:"List current problems and when they were reported."`
+	Test      alertTestVerb `cmd:"" help:"Send a test alert."`
+	Silence   silenceVerb   `cmd:"" help:"Send no alerts about servers for a while."`
+	Unsilence unsilenceVerb `cmd:"" help:"End a silence early."`
 
 	Failed alertFailedVerb `cmd:"" journal:"no" hidden:"" help:"Report a failed unit (for systemd)."`
 }
@@ -54,6 +57,9 @@ func (v *alertListVerb) Run(c *cli.Context, server *local.Server) error {
 	ways, err := alertWays(c, server)
 	if err != nil {
 		return err
+	}
+	if v.Human() {
+		view.NoteSilences(c, server)
 	}
 	empty := ""
 	if len(ways) == 0 { // then nothing looks for problems

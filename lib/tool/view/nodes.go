@@ -25,6 +25,7 @@ func Nodes(c *cli.Context, server *local.Server, o cli.Output, rows []nodestatus
 		if err := c.Printf("%s\n", text); err != nil {
 			return err
 		}
+		NoteSilences(c, server)
 	}
 	if len(rows) > 0 || !o.Human() {
 		if err := nodeTable(c.Now()).Write(c, o, rows); err != nil {
@@ -35,6 +36,14 @@ func Nodes(c *cli.Context, server *local.Server, o cli.Output, rows []nodestatus
 		return err
 	}
 	return cli.Exit(fault.Unhealthy)
+}
+
+// NoteSilences names the servers whose alerts are silenced.
+func NoteSilences(c *cli.Context, server *local.Server) {
+	silences, _ := server.Store.Silences(c, c.Now()) // The page is of use without them.
+	for _, s := range silences {
+		c.Notef("note: %s", s.Condition().Describe(c.Now()))
+	}
 }
 
 // nodeTable returns the columns of the page.
