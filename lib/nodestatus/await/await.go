@@ -63,9 +63,9 @@ func (f Flags) WaitHalted(ctx context.Context, server *local.Server, nodes []clu
 	return err
 }
 
-// Reachable is Wait without a time limit, but it fails (code Unhealthy) once only nodes are left that are down or paused.
-func Reachable(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets) error {
-	return Flags{Asked: true}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true, mustRun: true})
+// Reachable is Wait, but it fails (code Unhealthy) once only nodes are left that are down or paused. Limit 0 is none.
+func Reachable(ctx context.Context, server *local.Server, seq uint64, targets queue.Targets, limit time.Duration) error {
+	return Flags{Asked: true, Timeout: limit}.wait(&waiter{ctx: ctx, server: server, seq: seq, targets: targets, onlyReachable: true, mustRun: true})
 }
 
 func (f Flags) wait(p *waiter) error {

@@ -32,6 +32,7 @@ type addVerb struct {
 	SSH     string        `name:"ssh" placeholder:"USER@HOST" help:"Install iwx on this host over SSH and join it to the cluster, instead of printing a token."`
 	Package string        `placeholder:"FILE" complete:"file" help:"With --ssh: the iwx package to install (default: the manager's version)."`
 	Ignore  []string      `placeholder:"CHECK" complete:"check" help:"With --ssh: continue even if this check fails."`
+	Timeout time.Duration `name:"wait-timeout" placeholder:"TIME" help:"With --ssh: maximum time to wait for the baseline."`
 	TTL     time.Duration `name:"ttl" default:"1h" placeholder:"TIME" help:"Token lifetime."`
 	Address string        `placeholder:"IP" help:"Only allow joining from this address."`
 	From    string        `enum:"now,beginning" default:"now" placeholder:"WHEN" help:"Queue position at which the node starts: now or beginning."`

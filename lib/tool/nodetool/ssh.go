@@ -106,7 +106,7 @@ func (v *addVerb) awaitBaseline(c *cli.Context, server *local.Server) error {
 	if err != nil {
 		return err
 	}
-	if err := (await.Flags{Asked: true}).Settle(c, server, last, queue.Nodes(node.ID)); err != nil {
+	if err := (await.Flags{Asked: true, Timeout: v.Timeout}).Settle(c, server, last, queue.Nodes(node.ID)); err != nil {
 		return err
 	}
 	c.Notef("node %s has joined and is up to date", v.Name)

@@ -3,6 +3,7 @@ package setuptool
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"iwx/lib/cli"
 	"iwx/lib/local"
@@ -11,8 +12,9 @@ import (
 )
 
 type enableVerb struct {
-	Features []string `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail, backups, firewall or cache."`
-	DryRun   bool     `help:"Show the plan without carrying it out."`
+	Features []string      `arg:"" name:"feature" complete:"feature" help:"Features to enable: web, php, database, mail, backups, firewall or cache."`
+	DryRun   bool          `help:"Show the plan without carrying it out."`
+	Timeout  time.Duration `name:"wait-timeout" placeholder:"TIME" help:"Maximum time to wait for the nodes, which continue regardless."`
 	cli.Yes
 }
 
@@ -40,7 +42,7 @@ func (v *enableVerb) Run(c *cli.Context) error {
 	if err := c.Confirm(v.Yes.Yes || !c.IsTerminal(c.Stdin) || !c.IsTerminal(c.Stderr), "continue?"); err != nil {
 		return err
 	}
-	if err := work.Run(); err != nil {
+	if err := work.Run(v.Timeout); err != nil {
 		return err
 	}
 	if err := setup.Wrap(c, server).WarnIfBlocked(); err != nil {

@@ -112,8 +112,8 @@ func (e *Enabling) Plan() ([]string, error) {
 }
 
 // Run sets up the manager, then the nodes, and waits for those that can be reached. Nothing is queued unless it works
-// on the manager. Repeating it completes an interrupted or failed run.
-func (e *Enabling) Run() (err error) {
+// on the manager. Repeating it completes an interrupted or failed run. limit is for the wait; 0 is none.
+func (e *Enabling) Run(limit time.Duration) (err error) {
 	ctx, s := e.ctx, e.server
 	if err := e.installer.Run(e.For(true)); err != nil {
 		return err
@@ -150,7 +150,7 @@ func (e *Enabling) Run() (err error) {
 	if len(e.nodes) > 0 && !s.QueueDaemon().Runs() {
 		return fault.Hint(fault.New(fault.Busy, "the nodes cannot receive entry %d: iwx-queued is not running here", seq), "%s", s.QueueDaemon().Hint())
 	}
-	if err := await.Reachable(ctx, s, seq, targets); err != nil {
+	if err := await.Reachable(ctx, s, seq, targets, limit); err != nil {
 		return fault.Hint(err, "to finish, run this command again")
 	}
 	if slices.Contains(e.Features, "firewall") && !s.Sandboxed() {

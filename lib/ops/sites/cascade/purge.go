@@ -63,5 +63,5 @@ func ApplyNow(ctx context.Context, editor *sites.Editor, ch *sites.Change, done 
 		return Await(ctx, editor, seq, w)
 	}
 	editor.Unlock()
-	return await.Reachable(ctx, editor.Server, seq, sites.Baseline())
+	return await.Reachable(ctx, editor.Server, seq, sites.Baseline(), 0)
 }

@@ -112,7 +112,7 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 			return err
 		}
 	}
-	seq := slices.MaxFunc(a.Rows, func(x, y state.SiteRow) int { return cmp.Compare(x.Seq, y.Seq) }).Seq
+	var seq uint64
 	if a.AccountSuspended == suspended {
 		server.Notef("account %s is already %s", user, done)
 	} else if seq, err = cascade.Commit(ctx, editor, p.Change, done+" account "+user, w); err != nil {
@@ -129,6 +129,9 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		if names := a.SuspendedParts(directory.Addresses); names != nil {
 			server.Notef("these were suspended separately, and stay so: %s", strings.Join(names, ", "))
 		}
+	}
+	if seq == 0 {
+		return cascade.Unchanged(ctx, editor, w, lists.Map(a.Rows, func(row state.SiteRow) string { return row.Domain })...)
 	}
 	return cascade.Await(ctx, editor, seq, w)
 }
