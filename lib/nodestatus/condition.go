@@ -112,8 +112,8 @@ func otherConditions(n *cluster.Node, now time.Time) (list []condition.Condition
 	}
 	if n.Status.Mirror != nil {
 		list = append(list, Standby(n.Status.Mirror, now)...)
-		// It is only a note, so that it does not hold up iwx-node upgrade. That format came with schema 30 of the state.
-		if format := n.Status.SiteFormat; format > 0 && format < site.FormatShield {
+		// It is only a note, so that it does not hold up iwx-node upgrade. Version 0.1 knows only schema 33 of the state.
+		if v := n.Status.Version; strings.HasPrefix(v, "0.1.") || v == "0.1-dev" {
 			list = append(list, condition.Condition{Kind: condition.KindStandby, Item: "iwx", State: "too old", Advice: true,
 				Detail: "it cannot read the manager's backups, and so cannot take over, until you run iwx-node upgrade " + n.Name})
 		}
