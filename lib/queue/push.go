@@ -3,6 +3,7 @@ package queue
 import (
 	"bytes"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"path"
 	"slices"
@@ -19,11 +20,12 @@ type Push struct {
 	Check     string // shell command; if it fails, the old files are restored
 	Reload    string // shell command
 	IfChanged bool   // reload only after a change
+	Exact     bool   // a symbolic link on a node is replaced, not followed; always set if the push deletes
 
 	// Undoes is the push whose changes each node reverts, or zero. Items then has the earlier versions of its files from
 	// the baseline, for the nodes that joined too late to get those.
 	Undoes OpID
-	// Corrects has the numbers of failed pushes in whose place a node installs this one.
+	// Corrects has the numbers of the failed pushes that this one replaces, in order. An undo reverts those too.
 	Corrects []uint64
 }
 
@@ -98,11 +100,11 @@ func (p *Push) Command() (argv, env []string, stdin []byte) {
 	argv = []string{"sh", "-c", pushScript, pushMarker}
 	if p.IsUndo() {
 		argv = []string{"iwx-queue", "unpack", "--undo=" + p.Undoes.String(), "--"}
-	} else if p.Deletes() {
+	} else if p.Exact {
 		argv = []string{"iwx-queue", "unpack", "--exact", "--"}
 	}
 	if p.Corrects != nil {
-		env = []string{correctsPrefix + strings.Trim(fmt.Sprint(p.Corrects), "[]")}
+		env = []string{correctsPrefix + strings.ReplaceAll(fmt.Sprint(p.Corrects), " ", ",")}
 	}
 	args, stdin := p.Args()
 	return append(argv, args...), env, stdin
@@ -167,13 +169,18 @@ func (c *Command) Push() *Push {
 	if op, isUndo := strings.CutPrefix(c.Argv[2], "--undo="); isUndo {
 		p.Undoes, _ = ParseOpID(op)
 	}
-	for _, kv := range c.Env {
-		for number := range strings.FieldsSeq(strings.TrimPrefix(kv, correctsPrefix)) {
-			seq, _ := strconv.ParseUint(number, 10, 64)
-			p.Corrects = append(p.Corrects, seq)
+	p.Exact, p.Corrects = c.Argv[2] == "--exact", Corrected(c.Env)
+	return p
+}
+
+// Corrected returns Push.Corrects from the environment of a push.
+func Corrected(env []string) (entries []uint64) {
+	for _, kv := range env {
+		if list, found := strings.CutPrefix(kv, correctsPrefix); found {
+			_ = json.Unmarshal([]byte(list), &entries) // Only Push.Command writes it.
 		}
 	}
-	return p
+	return entries
 }
 
 // Named returns the items that the operator has named, without their parents and what they contain.
@@ -217,6 +224,11 @@ func (p *Push) Replaces(earlier *Push) bool {
 	covers := p.Covers()
 	return !p.IsUndo() && !earlier.IsUndo() && (p.Deletes() || !earlier.Deletes()) &&
 		!slices.ContainsFunc(earlier.Named(), func(it Item) bool { return !covers(it.Path) })
+}
+
+// Drops reports whether an earlier push has a check or a reload where this one has none.
+func (p *Push) Drops(earlier *Push) bool {
+	return p.Check == "" && earlier.Check != "" || p.Reload == "" && earlier.Reload != ""
 }
 
 // Repeats reports whether both pushes have the same files and commands.

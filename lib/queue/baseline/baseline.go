@@ -26,9 +26,10 @@ type Plan struct {
 	Superseded map[uint64]bool // by number
 
 	proven      uint64
-	all, recent effect            // of the later pushes; of those before the next thing that uses the files
-	reverted    map[uint64]bool   // pushes that were undone, or replaced by a correction
-	undoneBy    map[uint64]uint64 // the undo of each push, unless a command lies between the two
+	all, recent effect              // of the later pushes; of those before the next thing that uses the files
+	reverted    map[uint64]bool     // pushes that were undone, or replaced by a correction
+	standIns    map[uint64][]uint64 // the corrections of each failed push, and their undos
+	undoneBy    map[uint64]uint64   // the undo of each push, unless a command lies between the two
 }
 
 // effect is what some pushes do together.
@@ -48,7 +49,7 @@ func (e effect) prepend(p *queue.Push) (matters bool) {
 // NewPlan returns an empty plan. A push after entry number proven has not succeeded on any node yet. It may still be
 // withdrawn, so it supersedes nothing.
 func NewPlan(proven uint64) *Plan {
-	return &Plan{map[uint64]bool{}, proven, newEffect(), newEffect(), map[uint64]bool{}, map[uint64]uint64{}}
+	return &Plan{map[uint64]bool{}, proven, newEffect(), newEffect(), map[uint64]bool{}, map[uint64][]uint64{}, map[uint64]uint64{}}
 }
 
 // Files returns what the entries so far leave on a node.
@@ -63,13 +64,15 @@ func (p *Plan) Prepend(e *Entry) {
 		return
 	}
 	for _, seq := range push.Corrects {
-		p.reverted[seq] = true
+		p.reverted[seq], p.standIns[seq] = true, append(p.standIns[seq], e.Seq)
 	}
-	isNeeded := push.Corrects != nil // A new node may have to install it in place of the failed push.
+	for _, seq := range p.standIns[e.Seq] { // A new node may have to install the correction in place of this push.
+		delete(p.Superseded, seq)
+	}
 	switch undo := p.undoneBy[e.Seq]; {
 	case push.IsUndo():
 		p.reverted[push.Undoes.Seq], p.undoneBy[push.Undoes.Seq] = true, e.Seq
-	case undo != 0 && !isNeeded:
+	case undo != 0:
 		p.Superseded[e.Seq], p.Superseded[undo] = true, true
 	case p.reverted[e.Seq]:
 	default:
@@ -80,7 +83,7 @@ func (p *Plan) Prepend(e *Entry) {
 		if inEffect && (e.Skipped || e.Seq > p.proven) {
 			return
 		}
-		if e.Seq <= p.proven && !p.recent.prepend(push) && !isNeeded {
+		if e.Seq <= p.proven && !p.recent.prepend(push) {
 			p.Superseded[e.Seq] = true
 		}
 	}
@@ -114,7 +117,8 @@ func (f *Fallback) Append(e *Entry) {
 	}
 	replaces := e.Push.Replaces(failed.Push) && e.Targets.Cover(failed.Targets)
 	mustWait := !f.Inherited && e.Targets.Rolling > 0 && failed.Targets.Rolling == 0 // It is not this node's turn.
-	if !mustWait && (replaces && !f.isPinned || slices.Contains(e.Push.Corrects, failed.Seq)) {
+	isEvident := replaces && !f.isPinned && (f.Inherited || !e.Push.Drops(failed.Push))
+	if !mustWait && (isEvident || slices.Contains(e.Push.Corrects, failed.Seq)) {
 		f.Correction = e
 	}
 	f.isObsolete = f.isObsolete || replaces

@@ -43,11 +43,11 @@ func (n Node) Compare(ctx context.Context, p *queue.Push) ([]Change, error) {
 	if p.IsUndo() {
 		return n.compareUndo(ctx, p)
 	}
-	return n.compare(ctx, p.Items, nil)
+	return n.compare(ctx, p.Items, p.Exact, nil)
 }
 
 // compare is Compare for a list of items. reverted has the paths of an undo, which may replace whatever is there.
-func (n Node) compare(ctx context.Context, items []queue.Item, reverted map[string]bool) (changes []Change, err error) {
+func (n Node) compare(ctx context.Context, items []queue.Item, exact bool, reverted map[string]bool) (changes []Change, err error) {
 	pathOf := map[string]string{} // by target
 	after := map[string]int{}     // Change.After, by path
 	pushed, files := map[string]bool{}, baseline.Files{}
@@ -64,7 +64,9 @@ func (n Node) compare(ctx context.Context, items []queue.Item, reverted map[stri
 		c := Change{Kind: it.Kind, Path: it.Path, Target: filepath.Join(n.Root, it.Path), After: after[filepath.Dir(it.Path)]}
 		c.content, c.Digest = it.Content, sha256.Sum256(it.Content)
 		inTree := files.Closed(it.Path)
-		if c.After == 0 && (it.Kind == queue.ItemGone || inTree || reverted[it.Path]) {
+		_, notLink := os.Readlink(c.Target)
+		unlinks := exact && notLink == nil && it.Kind != queue.ItemParent
+		if c.After == 0 && (it.Kind == queue.ItemGone || inTree || unlinks || reverted[it.Path]) {
 			if gone, err := n.obstacle(it, reverted[it.Path]); err != nil {
 				return nil, err
 			} else if gone != nil {
@@ -134,8 +136,6 @@ func (c *Change) inspect(pushed map[string]bool) (differs bool, err error) {
 		end, err := atomicfile.Follow(c.Target)
 		// If a link leads to another path of the push, the manager has both as separate things, so the link has to go.
 		switch {
-		case c.Kind == queue.ItemFile && (errors.Is(err, fs.ErrNotExist) || err == nil && !atomicfile.Exists(filepath.Dir(end))):
-			// So does a link into a directory that the node lacks.
 		case err != nil:
 			return false, err
 		case end == c.Target || !pushed[end] || c.Kind == queue.ItemParent:

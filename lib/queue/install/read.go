@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -40,6 +41,7 @@ type Reader struct {
 	Items    []queue.Item
 	Findings []lint.Finding // likely mistakes
 
+	maxFile  int // bytes; 0: MaxEntry
 	size     int64
 	index    map[string]int // of Items, by path
 	uid, gid *uint32        // from Owner
@@ -113,8 +115,11 @@ func (r *Reader) add(ctx context.Context, inside string) error {
 	}
 	path, it := filepath.Join(r.Paths.Root, inside), queue.Item{Path: inside}
 	if r.Follow {
-		var err error
-		if path, err = filepath.EvalSymlinks(path); err != nil {
+		target, err := filepath.EvalSymlinks(path)
+		if parent, _ := filepath.EvalSymlinks(filepath.Dir(path)); err == nil && host.Within(parent, target) {
+			err = errors.New("it leads to a directory that contains it")
+		}
+		if path = target; err != nil {
 			return fmt.Errorf("cannot follow %s: %w", inside, err)
 		}
 	}
@@ -175,10 +180,11 @@ func (r *Reader) readFile(path string) ([]byte, fs.FileInfo, error) {
 		return nil, nil, err
 	}
 	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, MaxEntry+1))
+	limit := cmp.Or(r.maxFile, MaxEntry)
+	content, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	switch r.size += int64(len(content)); {
-	case len(content) > MaxEntry:
-		err = fault.Hint(fault.New(fault.Usage, "%s exceeds the limit of %d bytes per entry", path, MaxEntry), tooMuch)
+	case len(content) > limit:
+		err = fault.Hint(fault.New(fault.Usage, "%s exceeds the limit of %d bytes per entry", path, limit), tooMuch)
 	case r.size > maxTotal:
 		err = ErrTooLarge()
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -40,25 +41,29 @@ func (n Node) saveReceipt(j *journal) error {
 
 // compareUndo returns the changes that revert a push. It fails if one of its files has changed again since.
 func (n Node) compareUndo(ctx context.Context, p *queue.Push) ([]Change, error) {
-	r := receipt{}
-	if err := readGob(n.receiptFile(p.Undoes), &r); errors.Is(err, fs.ErrNotExist) && !n.Passed(p.Undoes) {
-		return nil, fault.New(fault.Failed, "this node has no record of what entry %d changed: it is too old", p.Undoes.Seq)
-	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	former, err := n.former(ctx, p.Undoes, r)
-	if err != nil {
-		return nil, err
-	}
-	files, reverted := baseline.Files{}, map[string]bool{}
+	r, files, reverted := receipt{}, baseline.Files{}, map[string]bool{}
 	if p.Undoes.Seq < n.Start {
 		files.Prepend(p.Items)
 	}
-	files.Prepend(former)
+	// A push that was corrected may have succeeded here, and its broken files must not come back.
+	for _, seq := range append(slices.Clone(p.Corrects), p.Undoes.Seq) {
+		op, part := queue.OpID{Epoch: p.Undoes.Epoch, Seq: seq}, receipt{}
+		if err := readGob(n.receiptFile(op), &part); errors.Is(err, fs.ErrNotExist) && op == p.Undoes && !n.Passed(op) {
+			return nil, fault.New(fault.Failed, "this node has no record of what entry %d changed: it is too old", seq)
+		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		former, err := n.former(ctx, op, part)
+		if err != nil {
+			return nil, fmt.Errorf("cannot restore the files in %s: %w", KeptIn(n.Paths, op), err)
+		}
+		files.Prepend(former)
+		maps.Copy(r, part)
+	}
 	for path, c := range r {
 		reverted[path] = c.Target == filepath.Join(n.Root, path) // Otherwise the push has followed a link.
 	}
-	changes, err := n.compare(ctx, files.Items(), reverted)
+	changes, err := n.compare(ctx, files.Items(), false, reverted)
 	if err != nil || changes == nil { // An earlier attempt may have reverted everything, and then failed to reload.
 		return nil, err
 	}
@@ -72,7 +77,7 @@ func (n Node) compareUndo(ctx context.Context, p *queue.Push) ([]Change, error) 
 
 // former returns the paths of a receipt as they were before.
 func (n Node) former(ctx context.Context, op queue.OpID, r receipt) ([]queue.Item, error) {
-	kept := Reader{Paths: host.At(KeptIn(n.Paths, op))}
+	kept := Reader{Paths: host.At(KeptIn(n.Paths, op)), maxFile: maxTotal}
 	if err := kept.Read(ctx, nil); err != nil {
 		return nil, err
 	}
@@ -102,6 +107,9 @@ func (c *Change) holds() bool {
 	info, err := os.Lstat(c.Target)
 	if err != nil || c.Kind == queue.ItemGone {
 		return err != nil && c.Kind == queue.ItemGone
+	}
+	if c.Kind != queue.ItemLink && c.Kind != queue.ItemParent && attributesOf(info) != c.New {
+		return false
 	}
 	if c.isDir() {
 		return info.IsDir()

@@ -39,8 +39,18 @@ func readsData(s *simple) bool {
 		return lacksFiles("ncw", 0)
 	case "sort":
 		return lacksFiles("kto", 0)
-	case "cut", "iconv":
-		return lacksFiles("dfto", 0)
+	case "xargs":
+		own := args[:len(args)-len(afterOptions(args, wrappers()["xargs"].values, nil))]
+		return !hasShort(own, "a", "EILnPsd") && !hasLong(own, "--arg-file")
+	case "perl", "ruby":
+		return hasShort(args, "np", "eEiIM") && lacksFiles("eE", 0)
+	case "openssl":
+		return len(args) > 0 && slices.Contains([]string{"base64", "enc", "x509", "rsa", "pkey"}, args[0]) &&
+			!slices.Contains(args, "-in") && !slices.Contains(args, "-new")
+	case "cut":
+		return lacksFiles("bcdf", 0)
+	case "iconv":
+		return lacksFiles("fto", 0)
 	case "gpg":
 		return hasLong(args, "--dearmor") && len(operands(args, "o", "--output")) == 0
 	case "sed", "grep", "egrep", "awk", "jq":
@@ -50,10 +60,11 @@ func readsData(s *simple) bool {
 			slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "BEGIN") }) {
 			return false
 		}
-		if hasShort(args, "ef", "i") || hasLong(args, "--expression") || hasLong(args, "--regexp") || hasLong(args, "--file") {
-			return lacksFiles("ef", 0)
+		values := map[string]string{"awk": "Fv", "grep": "ABCm", "egrep": "ABCm"}[s.program()]
+		if hasShort(args, "ef", values+"i") || hasLong(args, "--expression") || hasLong(args, "--regexp") || hasLong(args, "--file") {
+			return lacksFiles(values+"ef", 0)
 		}
-		return lacksFiles("", 1)
+		return lacksFiles(values, 1)
 	case "dd":
 		return !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "if=") || arg == "count=0" })
 	case "tar":
@@ -74,6 +85,8 @@ func writesFile(s simple) bool {
 		return slices.ContainsFunc(operands(s.args(), ""), isFile)
 	case "dd":
 		return slices.ContainsFunc(s.args(), func(arg string) bool { return strings.HasPrefix(arg, "of=") && isFile(arg[3:]) })
+	case "openssl":
+		return slices.Contains(s.args(), "-out")
 	case "sort", "iconv", "gpg":
 		return hasShort(s.args(), "o", "ft") || hasLong(s.args(), "--output")
 	}

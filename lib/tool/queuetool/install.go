@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,7 +24,7 @@ import (
 type unpackVerb struct {
 	Diff      bool     `help:"Only compare the files, which are all described on standard input."`
 	Sensitive bool     `help:"Do not show the content of files."`
-	Exact     bool     `help:"The push deletes files."`
+	Exact     bool     `help:"Replace symbolic links."`
 	Undo      string   `help:"Revert this entry."`
 	Args      []string `arg:"" optional:"" passthrough:"partial" help:"Description of the push."`
 }
@@ -37,7 +39,11 @@ func (v *unpackVerb) Run(c *cli.Context) error {
 	}
 	return replayPush(c, func(stdin []byte) (*queue.Push, error) {
 		push, err := queue.ParsePush(v.Args[1:], stdin) // after "--"
-		if err == nil && v.Undo != "" {
+		if err != nil {
+			return nil, err
+		}
+		push.Exact, push.Corrects = v.Exact, queue.Corrected(os.Environ())
+		if v.Undo != "" {
 			push.Undoes, err = queue.ParseOpID(v.Undo)
 		}
 		return push, err
@@ -128,7 +134,7 @@ func installOrFallBack(c *cli.Context, server *local.Server, op queue.OpID, push
 	}
 	if e := fallback().Correction; e != nil {
 		c.Printf("installing entry %d in place of this push\n", e.Seq)
-		if err = node.Install(c, e.OpID, e.Push, strict, c.Stdout); err == nil || e.Push.Corrects != nil {
+		if err = node.Install(c, e.OpID, e.Push, strict, c.Stdout); err == nil || slices.Contains(e.Push.Corrects, op.Seq) {
 			return err
 		}
 	}
@@ -136,7 +142,8 @@ func installOrFallBack(c *cli.Context, server *local.Server, op queue.OpID, push
 	case !fallback().Inherited || c.Err() != nil:
 	case obsolete: // Commands may still need the files.
 		c.Printf("this push is superseded, so its files are installed without the check and the reload\n")
-		return node.Install(c, op, &queue.Push{Items: push.Items, Undoes: push.Undoes}, strict, c.Stdout)
+		push.Check, push.Reload = "", ""
+		return node.Install(c, op, push, strict, c.Stdout)
 	case remainder != nil:
 		c.Printf("trying again with the newest version of each file\n")
 		return node.Install(c, op, remainder, strict, c.Stdout)

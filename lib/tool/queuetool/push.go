@@ -63,9 +63,9 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := files.Read(c, v.File); err != nil {
 		return err
 	}
-	push := &queue.Push{Items: files.Items, Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged}
-	if push.Deletes() {
-		if err := batch.needUndo("delete files"); err != nil {
+	push := &queue.Push{Items: files.Items, Check: v.Check, Reload: v.Reload, IfChanged: v.IfChanged, Exact: v.Delete || v.Follow}
+	if push.Exact {
+		if err := batch.needUndo("delete files or replace links"); err != nil {
 			return err
 		}
 	}
@@ -91,7 +91,11 @@ func (v *pushVerb) Run(c *cli.Context, server *local.Server) error {
 			return err
 		}
 	}
-	if err := batch.queue(v.waitFlags, v.JSON); err != nil || !v.flags().Wanted() || v.Quiet {
+	err = batch.queue(v.waitFlags, v.JSON)
+	if fault.CodeOf(err) == fault.Unhealthy && v.Check != "" {
+		return fault.Hint(err, "%s\nif a file is wrong, fix it and repeat this push, which replaces the failed one", fault.HintOf(err))
+	}
+	if err != nil || !v.flags().Wanted() || v.Quiet {
 		return err
 	}
 	return noteReplaced(batch)

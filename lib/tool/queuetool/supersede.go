@@ -23,7 +23,7 @@ func (v *pushVerb) relate(b *batch, push *queue.Push) (baseline.Files, error) {
 	switch shared := queue.Quote(past.shared); {
 	case past.shared == "":
 	case b.targets.Scope == queue.ScopeNodes || v.Sensitive:
-		b.remarks = append(b.remarks, "the baseline is unchanged: nodes that join later will get the earlier version of "+shared)
+		b.remarks = append(b.remarks, "the baseline is unchanged: nodes that join later will not get this version of "+shared)
 	case past.isSame && v.IfChanged && slices.ContainsFunc(b.nodes, func(n cluster.Node) bool { return n.Settled(past.newest) }):
 		b.targets.Scope = queue.ScopeMembers // The entry only repairs the nodes' own changes, and need not be kept.
 		b.remarks = append(b.remarks, fmt.Sprintf("the baseline already has these files, from entry %d", past.newest))
@@ -32,16 +32,16 @@ func (v *pushVerb) relate(b *batch, push *queue.Push) (baseline.Files, error) {
 		b.remarks = append(b.remarks, shared+" is in the baseline, so this push updates the baseline")
 	}
 	replaced, err := replaceFailed(b, push)
-	if err == nil && replaced != nil {
-		past, err = readBaseline(b, push, replaced...)
-	}
-	now := baseline.Files{}
+	now, what := baseline.Files{}, "the baseline has files that this server no longer has, and new nodes will get them"
 	now.Prepend(push.Items)
+	if past.files.Prepend(replaced.Items()); len(replaced) > 0 {
+		what = "nodes may still have files from earlier pushes that this server no longer has"
+	}
 	if stale := lists.Filter(past.files.Of(push), func(it queue.Item) bool {
 		_, has := now[it.Path]
 		return !has && !now.Closed(it.Path) && it.Kind != queue.ItemGone && it.Kind != queue.ItemParent
 	}); stale != nil {
-		b.ctx.Warnf("the baseline has files that this server no longer has, and new nodes will get them: %s", pathList(stale))
+		b.ctx.Warnf("%s: %s", what, pathList(stale))
 		b.ctx.Hint("to remove them from the nodes and the baseline, push again with --delete")
 	}
 	return past.files, err
@@ -55,15 +55,15 @@ type pushHistory struct {
 	isSame bool   // that entry equals the push, and no command can have changed its files since
 }
 
-// readBaseline reads the baseline backwards, without the ignored entries, until it knows all paths of the push.
-func readBaseline(b *batch, push *queue.Push, ignored ...uint64) (h pushHistory, err error) {
+// readBaseline reads the baseline backwards until it knows all paths of the push.
+func readBaseline(b *batch, push *queue.Push) (h pushHistory, err error) {
 	plan, open, untouched := baseline.NewPlan(math.MaxUint64), push.Named(), true
 	h.files = plan.Files()
 	err = b.server.Store.Commands(b.ctx, state.EntryFilter{Baseline: true, Newest: true}, func(e *baseline.Entry, _ []state.Void) bool {
 		switch {
 		case e.Push == nil || e.Push.IsUndo():
 			untouched = untouched && e.IsSite
-		case slices.Contains(ignored, e.Seq) || e.Push.Overlap(push) == "":
+		case e.Push.Overlap(push) == "":
 			return true
 		case h.shared == "":
 			h.shared, h.newest, h.isSame = e.Push.Overlap(push), e.Seq, untouched && !e.Skipped && push.Repeats(e.Push)
@@ -78,18 +78,19 @@ func readBaseline(b *batch, push *queue.Push, ignored ...uint64) (h pushHistory,
 }
 
 // replaceFailed has the push replace those at which nodes have halted, and their repetitions, if it covers their paths
-// and nodes. It returns their numbers.
+// and nodes. It returns their files.
 //
 // They are cancelled, unless other entries wait behind them. Those expect the files to be there, so the nodes then
 // install this push in the failed one's place; see installOrFallBack.
-func replaceFailed(b *batch, push *queue.Push) (replaced []uint64, err error) {
+func replaceFailed(b *batch, push *queue.Push) (baseline.Files, error) {
 	nodes, err := b.server.Store.Statuses(b.ctx)
 	halting := (&fleet{nodes: nodes}).haltingEntries()
 	if err != nil || halting == nil {
 		return nil, err
 	}
 	var list []voiding
-	differs, othersWait := false, false
+	var replaced []uint64
+	files, differs, drops, othersWait := baseline.Files{}, false, false, false
 	err = b.server.Store.Commands(b.ctx, state.EntryFilter{After: slices.Min(halting) - 1}, func(e *baseline.Entry, voids []state.Void) bool {
 		isLeftOut := func(n cluster.Node) bool {
 			return e.Targets.Include(n.ID, n.Start, e.Seq) && !b.targets.Include(n.ID, n.Start, unnumbered)
@@ -98,8 +99,12 @@ func replaceFailed(b *batch, push *queue.Push) (replaced []uint64, err error) {
 		switch {
 		case slices.ContainsFunc(voids, isWithdrawal):
 		case e.Push != nil && covered && push.Replaces(e.Push) && (list != nil || slices.Contains(halting, e.Seq)):
-			list, replaced = append(list, voiding{seq: e.Seq, targets: e.Targets}), append(replaced, e.Seq)
-			differs = differs || !push.Repeats(e.Push)
+			list, replaced = append(list, voiding{seq: e.Seq, targets: e.Targets}), append(append(replaced, e.Push.Corrects...), e.Seq)
+			differs, drops = differs || !push.Repeats(e.Push), drops || push.Drops(e.Push)
+			files.Prepend(e.Push.Items)
+		case e.Push != nil && slices.Contains(halting, e.Seq) && e.Push.Overlap(push) != "":
+			b.remarks = append(b.remarks, fmt.Sprintf("this push does not replace the failed entry %d, which covers other paths or nodes, or deletes", e.Seq))
+			fallthrough
 		default:
 			othersWait = list != nil
 		}
@@ -114,17 +119,18 @@ func replaceFailed(b *batch, push *queue.Push) (replaced []uint64, err error) {
 			b.retry[n.ID] = n.Status.Blocked.Seq
 		}
 	}
-	switch {
-	case !differs: // Replacing it would restart the clock of its alert, with each run of a cron job.
+	if !differs { // Replacing it would restart the clock of its alert, with each run of a cron job.
 		return nil, nil
-	case othersWait:
-		push.Corrects = replaced
-	default:
+	}
+	if push.Corrects = slices.Compact(slices.Sorted(slices.Values(replaced))); !othersWait {
 		b.voids, b.retry = voidDrafts(b.server, list, queue.Cancelled, "replaced by a corrected push"), nil
 	}
 	entries, _ := describeVoidings(list)
+	if drops {
+		b.ctx.Warnf("this push lacks the check or the reload of %s, which will not run; see iwx-queue show %d", entries, list[0].seq)
+	}
 	b.remarks = append(b.remarks, "this push replaces the failed "+entries)
-	return replaced, nil
+	return files, nil
 }
 
 // isWithdrawal reports whether the void record applies to all nodes of its entry.

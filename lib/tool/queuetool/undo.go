@@ -2,6 +2,7 @@ package queuetool
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 
@@ -16,7 +17,7 @@ import (
 )
 
 type undoVerb struct {
-	Entry  string  `arg:"" complete:"entry" help:"Number of the push."`
+	Entry  string  `arg:"" complete:"entry" help:"Number of the push, or a range."`
 	Check  string  `placeholder:"COMMAND" help:"Shell command to run on the restored files; if it fails, the pushed files stay."`
 	Reload *string `placeholder:"COMMAND" empty:"" help:"Shell command to run afterwards (default: the push's own)."`
 	DryRun bool    `help:"Only show what would change on each node."`
@@ -26,17 +27,25 @@ type undoVerb struct {
 
 const pushInstead = "correct the files on this server, and push them again"
 
-// Run queues an entry with which each node restores its own former files. Nodes that have not run the push skip it.
+// Run undoes the pushes, the newest first.
 func (v *undoVerb) Run(c *cli.Context, server *local.Server) error {
-	name, err := parseEntry(v.Entry)
-	if err != nil {
-		return err
+	names, err := findEntries(c, server, v.Entry)
+	for i := len(names) - 1; i >= 0 && err == nil; i-- {
+		err = v.undo(c, server, names[i])
 	}
+	return err
+}
+
+// undo queues an entry with which each node restores its own former files. Nodes that have not run the push skip it.
+func (v *undoVerb) undo(c *cli.Context, server *local.Server, name entryName) error {
 	r, targets, err := findCommand(c, server, name)
 	if err != nil {
 		return err
 	}
 	push := pushOf(r)
+	if r.Erased {
+		return fault.Hint(fault.New(fault.Failed, "entry %d cannot be undone: it was sensitive, or is too old", r.Seq), pushInstead)
+	}
 	if push == nil || push.IsUndo() {
 		return fault.Hint(fault.New(fault.Failed, "entry %d is not a push that can be undone: %s", r.Seq, commandLine(r.Body)), "iwx-queue list")
 	}
@@ -46,7 +55,7 @@ func (v *undoVerb) Run(c *cli.Context, server *local.Server) error {
 	}
 	b := &batch{ctx: c, server: server, targets: targets}
 	b.nodes = lists.Filter(members, func(n cluster.Node) bool { return targets.Include(n.ID, n.Start, r.Seq) })
-	undo := &queue.Push{Undoes: r.OpID, Check: v.Check, Reload: *cmp.Or(v.Reload, &push.Reload)}
+	undo := &queue.Push{Undoes: r.OpID, Corrects: push.Corrects, Check: v.Check, Reload: *cmp.Or(v.Reload, &push.Reload)}
 	if targets.Scope != queue.ScopeBaseline {
 		b.targets = queue.Nodes(lists.Map(b.nodes, idOf)...)
 		b.targets.Rolling = targets.Rolling
@@ -56,16 +65,17 @@ func (v *undoVerb) Run(c *cli.Context, server *local.Server) error {
 	if err := b.needUndo("undo a push"); err != nil {
 		return err
 	}
-	if err := refuseOvertaken(b, r.OpID, push); err != nil {
-		return err
-	}
 	return v.queue(b, push, undo)
 }
 
 // queue has the nodes rehearse the undo, and queues it unless one objects. An unreachable node checks it when it is back.
 func (v *undoVerb) queue(b *batch, push, undo *queue.Push) error {
 	seq := undo.Undoes.Seq
-	answers, err := compare(b, lists.Filter(b.nodes, func(n cluster.Node) bool { return n.Settled(seq) }), undo, nil, false)
+	repeats, last, err := laterPushes(b, undo.Undoes, push)
+	if err != nil {
+		return err
+	}
+	answers, err := compare(b, lists.Filter(b.nodes, func(n cluster.Node) bool { return n.Settled(last) }), undo, nil, false)
 	if err != nil {
 		return err
 	}
@@ -81,15 +91,21 @@ func (v *undoVerb) queue(b *batch, push, undo *queue.Push) error {
 	if err := b.ctx.Confirm(v.Yes.Yes, "undo the push of %s on %s?", pathList(push.Named()), countNodes(len(b.nodes))); err != nil {
 		return err
 	}
-	if open := lists.Filter(b.nodes, func(n cluster.Node) bool { return !n.Settled(seq) }); open != nil {
-		skip := voiding{seq: seq, targets: queue.Nodes(lists.Map(open, idOf)...)}
+	var skips []voiding
+	for _, entry := range slices.Concat(undo.Corrects, []uint64{seq}, repeats) {
+		open := lists.Filter(b.nodes, func(n cluster.Node) bool { return !n.Settled(entry) })
+		if open == nil {
+			continue
+		}
+		skip := voiding{seq: entry, targets: queue.Nodes(lists.Map(open, idOf)...)}
 		if b.targets.Scope == queue.ScopeBaseline {
 			if err := skip.extendToBaseline(b.ctx, b.server); err != nil {
 				return err
 			}
 		}
-		b.voids = voidDrafts(b.server, []voiding{skip}, queue.Skipped, "undone")
+		skips = append(skips, skip)
 	}
+	b.voids = voidDrafts(b.server, skips, queue.Skipped, "undone")
 	if err := addEntries(b, &commandFlags{}, undo); err != nil {
 		return err
 	}
@@ -120,32 +136,48 @@ func earlierVersions(b *batch, seq uint64, push *queue.Push) ([]queue.Item, erro
 	return plan.Files().Of(push), err
 }
 
-// refuseOvertaken fails if the push is already undone, or a later one has touched its paths.
-func refuseOvertaken(b *batch, op queue.OpID, push *queue.Push) error {
-	var later []*baseline.Entry
-	withdrawn := map[uint64]bool{}
-	err := b.server.Store.Commands(b.ctx, state.EntryFilter{After: op.Seq, Newest: true}, func(e *baseline.Entry, voids []state.Void) bool {
+// laterPushes fails if the push is already undone, or if a later one of its paths is still in effect. It returns the
+// entries outside the baseline that merely repeat the push, and the entry after which its files are in place.
+func laterPushes(b *batch, op queue.OpID, push *queue.Push) (repeats []uint64, last uint64, err error) {
+	var later []queue.OpID
+	withdrawn, undoneBy := map[uint64]bool{}, map[uint64]uint64{}
+	err = b.server.Store.Commands(b.ctx, state.EntryFilter{After: op.Seq, Newest: true}, func(e *baseline.Entry, voids []state.Void) bool {
+		withdrawn[e.Seq] = slices.ContainsFunc(voids, isWithdrawal)
 		switch p := e.Push; {
-		case p == nil, p.Repeats(push) && e.Targets.Scope != queue.ScopeBaseline:
-		case p.Undoes == op, !p.IsUndo() && p.Overlap(push) != "":
-			p.Items, later = nil, append(later, e)
-			withdrawn[e.Seq] = slices.ContainsFunc(voids, isWithdrawal)
+		case p == nil, p.IsUndo() && withdrawn[e.Seq]:
+		case p.IsUndo():
+			for _, seq := range append(p.Corrects, p.Undoes.Seq) {
+				undoneBy[seq] = e.Seq
+			}
+		case p.Repeats(push) && e.Targets.Scope != queue.ScopeBaseline:
+			repeats = append(repeats, e.Seq)
+		case p.Overlap(push) != "":
+			later = append(later, e.OpID)
 		}
 		return true
 	})
+	if undo := undoneBy[op.Seq]; undo != 0 {
+		return nil, 0, fault.Hint(fault.New(fault.Failed, "entry %d is already undone, by entry %d", op.Seq, undo), "iwx-queue show %d", undo)
+	}
+	last = op.Seq
 	for _, e := range later {
-		attempts, err := b.server.Store.LastAttempts(b.ctx, e.OpID)
+		attempts, err := b.server.Store.LastAttempts(b.ctx, e)
+		undo, hint := undoneBy[e.Seq], pushInstead
 		switch {
 		case err != nil:
-			return err
+			return nil, 0, err
 		case withdrawn[e.Seq] && !slices.ContainsFunc(attempts, func(a state.Attempt) bool { return a.Outcome == cluster.OutcomeDone }):
-		case e.Push.IsUndo():
-			return fault.Hint(fault.New(fault.Failed, "entry %d is already undone, by entry %d", op.Seq, e.Seq), "iwx-queue show %d", e.Seq)
-		default:
-			return fault.Hint(fault.New(fault.Failed, "cannot undo entry %d: entry %d has pushed some of its files since", op.Seq, e.Seq), pushInstead)
+			continue
+		case undo == 0:
+			hint = fmt.Sprintf("undo that first: iwx-queue undo %d\nor %s", e.Seq, hint)
+		// A node that joined while the push was superseded has never run it, and so cannot revert it.
+		case !slices.ContainsFunc(b.nodes, func(n cluster.Node) bool { return e.Seq < n.Start && n.Start <= undo }):
+			last = max(last, undo)
+			continue
 		}
+		return nil, 0, fault.Hint(fault.New(fault.Failed, "cannot undo entry %d: entry %d has pushed some of its files since", op.Seq, e.Seq), "%s", hint)
 	}
-	return err
+	return repeats, last, err
 }
 
 // needUndo fails if one of the nodes is too old for deleting pushes and for undo.

@@ -66,7 +66,7 @@ func (h *history) next() {
 	case 8, 9:
 		h.fail(name)
 	default:
-		if n := len(h.pushes); n > 0 && h.queue("undo", "-y", "--wait", h.pushes[max(0, n-1-h.IntN(4)/2)]) != nil {
+		if n := len(h.pushes); n > 0 && h.queue("undo", "-y", "--wait", h.pushes[max(0, n-1-h.IntN(5)/2)]) != nil {
 			if text := h.ReadFile("stderr"); !strings.Contains(text, "already undone") && !strings.Contains(text, "of its files since") {
 				h.Fatalf("undo has failed")
 			}
