@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -76,7 +77,9 @@ func (t *tx) beginHandover(c *SiteChange) (h *handover, err error) {
 	if err == nil {
 		h.before, err = t.holdings()
 	}
-	h.before = lists.Filter(h.before, func(held Holding) bool { return h.sites[held.User] != "" })
+	h.before = lists.Filter(h.before, func(held Holding) bool {
+		return h.sites[held.User] != "" && cmp.Or(c.Assigned[held.Domain], held.User) == held.User
+	})
 	return h, err
 }
 
@@ -208,4 +211,11 @@ func (h *handover) putBack(held Holding, record bool) error {
 		return h.assign(held.Domain, held.User)
 	}
 	return nil
+}
+
+// FormerMailDomains returns the mail domains that were deleted with the account of a site, and that nobody has added since.
+func (s *Store) FormerMailDomains(ctx context.Context, domain string) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT p.domain FROM former_part p JOIN site USING (user)
+		WHERE site.domain = ? AND source = 'mail_domain' AND instr(sites, json_extract(spec, '$.created_at'))
+		AND p.domain NOT IN (SELECT name FROM mail_domain)`, domain)
 }

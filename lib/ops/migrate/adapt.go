@@ -20,7 +20,7 @@ import (
 type adapter struct {
 	logins
 	original *site.Site
-	domain   string
+	domain   string // "" to keep the address
 	docroot  string // with links resolved
 	paths    moves
 }
@@ -34,13 +34,16 @@ var (
 func (r *run) adaptFiles(original *site.Site, l logins) error {
 	defer r.server.AnnounceIfSlow("adapt the files of the copy")()
 	s, tree := &r.Sites[0], ownership.Tree{Site: original, Root: r.server.Root, Dir: r.staged(archive.FilesDir)}
-	a := &adapter{logins: l, original: original, domain: s.Domain, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
+	a := &adapter{logins: l, original: original, paths: r.move(tree, path.Join(r.server.Config.Homes(), r.as))}
 	a.docroot, _ = tree.Resolve(original.RelativeRoot())
-	notes, reasons, err := appurl.Isolate(r.ctx, tree)
-	if err != nil {
-		return err
+	var reasons []string
+	if !r.moving {
+		notes, shared, err := appurl.Isolate(r.ctx, tree)
+		if err != nil {
+			return err
+		}
+		a.domain, reasons, r.result.Notes = s.Domain, shared, append(r.result.Notes, notes...)
 	}
-	r.result.Notes = append(r.result.Notes, notes...)
 	public, err := ownership.FindPublic(r.ctx, tree, []*site.Site{original})
 	if err != nil {
 		return err
@@ -68,6 +71,9 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		if !clean {
 			reasons = append(reasons, "the settings in "+name+" still name the original's database, login or directory")
 		}
+		if r.moving {
+			return nil
+		}
 		if path.Base(name) == appurl.WordPressFile && multisite().Match(text) {
 			reasons = append(reasons, name+" sets up a WordPress network, which redirects to the original until you change its domains there and in the copy's database")
 		}
@@ -76,7 +82,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 		}
 		return nil
 	})
-	if s.Proxy != "" {
+	if s.Proxy != "" && !r.moving {
 		reasons = append(reasons, "it forwards requests to the original's application at "+s.Proxy)
 	}
 	if slices.Sort(changed); changed != nil {
@@ -86,7 +92,7 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	for _, reason := range slices.Compact(reasons) {
 		r.Skip("the copy is suspended, because %s", reason)
 	}
-	if s.Suspended = reasons != nil; s.Suspended {
+	if s.Suspended = reasons != nil; s.Suspended && !r.moving {
 		r.result.Notes = append(r.result.Notes, "hint: the copy's database logins are in its home/database*.php; once it no longer uses the original: iwx-site resume "+s.Domain)
 	}
 	return err
@@ -97,9 +103,13 @@ func (a *adapter) adapt(name string, text []byte) (_ []byte, clean bool) {
 	text = a.paths.apply(text)
 	switch path.Base(name) {
 	case appurl.WordPressFile:
-		text = appurl.SetInWordPress(a.replaceInWordPress(text), a.original, a.domain, a.docroot, path.Dir(name))
+		if text = a.replaceInWordPress(text); a.domain != "" {
+			text = appurl.SetInWordPress(text, a.original, a.domain, a.docroot, path.Dir(name))
+		}
 	case appurl.EnvFile:
-		text = appurl.SetInEnv(text, a.original, a.domain)
+		if a.domain != "" {
+			text = appurl.SetInEnv(text, a.original, a.domain)
+		}
 	default:
 		return a.replace(text)
 	}

@@ -103,7 +103,7 @@ func (r *run) findCopy(original *site.Site, domain, id string) error {
 // makeCopy turns the staged account of the original site into that of its copy.
 func (r *run) makeCopy(e *Export, domain, id string) error {
 	original := e.sites[0]
-	if r.Crontab != "" {
+	if r.Crontab != "" && !r.moving {
 		r.Skip("the crontab is not copied, so that no job runs twice or acts on the original; to see it: iwx-site cron show %s", original.Domain)
 	}
 	catalog, err := accounts.Read(r.ctx, r.server, r.as)

@@ -49,6 +49,7 @@ type Importer struct {
 	server   *local.Server
 	ctx      context.Context
 	ahead    *ahead
+	moving   bool // the clone will replace its original, so it keeps its address and its outside services
 	unserved bool // the mail servers do not know the latest addresses yet
 }
 

@@ -24,6 +24,7 @@ func Tool() cli.Tool {
 			"delete":  `iwx-account delete ann --purge`,
 			"dump":    `iwx-account dump ann`,
 			"apply":   `iwx-account apply --dry-run ann.toml`,
+			"split":   `iwx-account split shop.example shop`,
 			"assign":  `iwx-account assign ann example.net`,
 		},
 	}
@@ -37,6 +38,7 @@ type grammar struct {
 	Delete  deleteVerb  `cmd:"" help:"Delete an account with its sites, databases, zones and mail addresses."`
 	Dump    dumpVerb    `cmd:"" help:"Print the description of accounts as TOML or JSON."`
 	Apply   applyVerb   `cmd:"" help:"Create or change accounts to match their descriptions."`
+	Split   splitVerb   `cmd:"" help:"Move a site with its databases, mail and zones to a new account."`
 	Assign  assignVerb  `cmd:"" help:"Give an account the mail and the zone of a domain."`
 }
 
