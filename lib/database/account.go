@@ -33,7 +33,7 @@ func (s *Server) Password(of *site.Database) string {
 	if of.Site.DatabaseSalt != "" {
 		fmt.Fprintf(sum, " %s", of.Site.DatabaseSalt)
 	}
-	return fmt.Sprintf("Iwx-%x", sum.Sum(nil)[:20]) // some servers require capitals and other characters
+	return site.GeneratedPassword([20]byte(sum.Sum(nil)))
 }
 
 // accountName returns an account as SQL names it.

@@ -154,8 +154,14 @@ func checkDatabasePassword(password string) error {
 
 // NewDatabase returns a database with a random password.
 func NewDatabase(name string) Database {
-	return Database{Name: name, Password: "Iwx-" + rand.Text()} // some servers require several kinds of characters
+	var secret [20]byte
+	rand.Read(secret[:])
+	return Database{Name: name, Password: GeneratedPassword(secret)}
 }
+
+// GeneratedPassword returns a database password in the form that iwx recognizes in applications' files, and replaces
+// when it changes. Some servers require several kinds of characters.
+func GeneratedPassword(secret [20]byte) string { return fmt.Sprintf("Iwx-%x", secret) }
 
 // OwnDatabase returns the database that belongs to the site, or nil.
 func (s *Site) OwnDatabase() *Database {

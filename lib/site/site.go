@@ -127,6 +127,15 @@ type Intent struct {
 	By    string    `json:"by"`
 	Begun []Begun   `json:"begun"`
 	Loads bool      `json:"loads,omitempty"` // the run fills the databases that it creates
+
+	Revives bool   `json:"revives,omitempty"` // it fills them for deleted sites that return
+	Drops   []Drop `json:"drops,omitempty"`   // the change is committed, and only this is left to do
+}
+
+// Drop is a database that its account has given up.
+type Drop struct {
+	Name string `json:"name"`
+	Site *Site  `json:"site"` // as it was before
 }
 
 // Begun is one site of an intent.

@@ -199,6 +199,7 @@ type SiteChange struct {
 	Ended        []string          // domains to remove: no server has them any more
 	Revived      map[string]bool   // domains of deleted sites that return with their former settings
 
+	Rest            *site.Intent      // what remains to be done afterwards; nil for nothing
 	DeletedAccounts []string          // the users whose holdings go too
 	Assigned        map[string]string // the users that own these domains from now on
 
@@ -280,6 +281,9 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 		}
 		if err := t.exec(dropCertificates, jsonText{certificates}); err != nil {
 			return err
+		}
+		if c.Rest != nil {
+			return t.exec(`INSERT OR REPLACE INTO intent (id, intent) VALUES (1, ?)`, jsonText{c.Rest})
 		}
 		return t.exec(`DELETE FROM intent`)
 	})

@@ -95,7 +95,7 @@ func (r *Recovery) execute(makePlan func(*accounts.Executor) (*plan.Account, err
 		err = x.Add(a)
 	}
 	if err == nil {
-		err = x.Commit(nil)
+		err = x.Commit(x.Sites.Change.Content)
 	}
 	return x, a, err
 }

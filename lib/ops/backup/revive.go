@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 
 	"iwx/lib/database"
@@ -42,18 +43,38 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 		return s, hadHome, r.Printf("would re-create site %s with user %s and %s\n", s.Domain, s.User, what)
 	}
 
-	x, a, err := r.execute(func(x *accounts.Executor) (*plan.Account, error) { return r.planRevival(x, former) })
+	dumps := &lastDumps{Recovery: r}
+	x, a, err := r.execute(func(x *accounts.Executor) (*plan.Account, error) {
+		dumps.change, x.Sites.Change.Content = x.Sites.Change, dumps
+		return r.planRevival(x, former)
+	})
 	if err != nil {
 		return nil, false, fault.Errorf("cannot restore site %s: %w", former.Domain, err)
 	}
 	s = a.Sites[len(a.Sites)-1]
 	r.Notef("re-created site %s with its previous settings", s.Domain)
-	for _, of := range x.Sites.Change.NewDatabases {
-		if r.exists(database.DumpOf(of)) {
-			err = errors.Join(err, r.loadDatabase(of, database.Request{Dump: r.onDisk(database.DumpOf(of))}))
+	return s, hadHome, errors.Join(dumps.failed, damaged, x.Finish())
+}
+
+// lastDumps fills the databases of a deleted site before it is served again, so that neither visitors nor a killed
+// restore find them empty.
+type lastDumps struct {
+	*Recovery
+	change *sites.Change
+	failed error // A damaged dump does not keep the site from returning.
+}
+
+// Place implements sites.Content. The files are already there.
+func (*lastDumps) Place(context.Context) error { return nil }
+
+// Load implements sites.Content.
+func (d *lastDumps) Load(ctx context.Context) error {
+	for _, of := range d.change.NewDatabases {
+		if dump := database.DumpOf(of); d.exists(dump) {
+			d.failed = errors.Join(d.failed, d.loadDatabase(of, database.Request{Dump: d.onDisk(dump)}))
 		}
 	}
-	return s, hadHome, errors.Join(err, damaged, x.Finish())
+	return ctx.Err()
 }
 
 // stopAt excludes the snapshots that were taken after an entry was queued, if the log still has that entry.

@@ -74,6 +74,10 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 	if err != nil {
 		return op, err
 	}
+	drops := lists.Map(ch.databases.removed, func(of *site.Database) site.Drop { return site.Drop{Name: of.Name, Site: of.Site} })
+	if len(drops) > 0 {
+		ch.Rest = &site.Intent{At: intent.At, By: intent.By, Drops: drops}
+	}
 	if err = e.applyHere(ctx, ch, intent); err == nil {
 		op, err = e.Save(ctx, &ch.SiteChange)
 	}
@@ -81,15 +85,13 @@ func (e *Editor) Commit(ctx context.Context, ch *Change, awaited bool) (op queue
 		return op, e.undo(ctx, err)
 	}
 	e.Poke()
-	if ch.databases.server != nil || ch.Content != nil { // New logins and events are subject to a suspension too.
-		for _, s := range site.OnePerUser(lists.Filter(ch.Specs, func(s site.Spec) bool { return s.Suspended && !s.Deleted })) {
-			PauseDatabases(ctx, e.Server, &s.Site)
-		}
+	if ch.databases.server != nil || ch.Content != nil || len(before) < len(ch.Specs) {
+		e.updatePauses(ctx, ch.Specs)
 	}
 	for _, warning := range slices.Concat(ch.Warnings, warnings, sessionWarnings) {
 		e.Warnf("%s", warning)
 	}
-	return op, errors.Join(e.dropRemoved(ctx, &ch.databases), e.applier.pruneCertificates(ctx))
+	return op, errors.Join(e.dropRemoved(ctx, drops), e.applier.pruneCertificates(ctx))
 }
 
 // Check makes the checks of Commit, and returns its warnings. The change cannot be committed afterwards.
@@ -228,7 +230,7 @@ func (e *Editor) openSessions(ctx context.Context, ch *Change, before map[string
 // saveIntent saves the intent of a change in the state, so that settleLeftovers can undo the change after a
 // crash.
 func (e *Editor) saveIntent(ctx context.Context, ch *Change) (*site.Intent, error) {
-	intent := &site.Intent{At: e.Now(), By: e.Operator(), Loads: ch.Content != nil}
+	intent := &site.Intent{At: e.Now(), By: e.Operator(), Loads: ch.Content != nil, Revives: len(ch.Revived) > 0}
 	for _, spec := range ch.Specs {
 		taken := ch.Taken[spec.Domain]
 		intent.Begun = append(intent.Begun, site.Begun{Spec: spec, NewHome: ch.NewHomes[spec.Domain], FormerUser: taken.FormerUser, Replaced: taken.Replaced})

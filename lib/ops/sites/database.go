@@ -278,12 +278,25 @@ func (e *Editor) dropDatabase(ctx context.Context, server *database.Server, cont
 	return nil
 }
 
-// dropRemoved drops the databases that a committed change has taken from their user.
-func (e *Editor) dropRemoved(ctx context.Context, d *databaseChange) error {
-	for _, of := range d.removed {
-		if err := e.dropDatabase(ctx, d.server, d.content, of, false); err != nil {
+// dropRemoved drops the databases that a committed change has taken from their user, and ends its intent.
+func (e *Editor) dropRemoved(ctx context.Context, drops []site.Drop) (err error) {
+	if len(drops) == 0 {
+		return nil
+	}
+	defer func() { err = cmp.Or(err, e.Store.DeleteSiteIntent(ctx)) }()
+	server, err := database.Open(ctx, e.Server)
+	if err != nil {
+		return err
+	}
+	for _, drop := range drops {
+		of := drop.Site.EachDatabase()[slices.Index(drop.Site.DatabaseNames(), drop.Name)]
+		content, err := server.Read(ctx, of.Name)
+		if err == nil {
+			err = e.dropDatabase(ctx, server, content, of, false)
+		}
+		if err != nil {
 			return fault.Hint(fault.Errorf("database %s no longer belongs to user %s, but was not dropped: %w", of.Name, of.Site.User, err),
-				"drop it by hand: %s", d.server.ByHand("mariadb-admin", "drop", of.Name))
+				"drop it by hand: %s", server.ByHand("mariadb-admin", "drop", of.Name))
 		}
 	}
 	return nil

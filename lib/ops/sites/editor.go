@@ -184,7 +184,7 @@ func (e *Editor) drafts(ctx context.Context, order site.Order, targets queue.Tar
 // warnOfKilledRefresh says if an import was killed while it replaced the content of an existing account. Undoing the
 // change does not bring the former content back.
 func (e *Editor) warnOfKilledRefresh(ctx context.Context) {
-	if intent, _ := e.Store.SiteIntent(ctx); intent != nil && intent.Loads && !intent.Begun[0].NewHome { // settleLeftovers reports the error
+	if intent, _ := e.Store.SiteIntent(ctx); intent != nil && intent.Loads && !intent.Revives && !intent.Begun[0].NewHome { // settleLeftovers reports the error
 		s := &intent.Begun[0].Spec
 		e.Warnf("an import was killed while it refreshed user %s, whose files and databases may be partly replaced; import that archive again", s.User)
 		e.Hint("what it has replaced is in " + s.Dir + ", as replaced-* and *_before_*.sql")
@@ -199,7 +199,11 @@ func (e *Editor) settleLeftovers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if intent != nil {
+	if intent != nil && intent.Drops != nil {
+		if err := e.dropRemoved(ctx, intent.Drops); err != nil { // A database server that is down must not block other changes.
+			e.applier.warnf("%s; %s", fault.Message(err), fault.HintOf(err))
+		}
+	} else if intent != nil {
 		if err := e.resolveIntent(ctx, intent); err != nil {
 			return err
 		}
@@ -331,6 +335,12 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 	}
 	for i := range rows {
 		s, homes := &rows[i].Site, account.Homes{Root: e.Root}
+		if rows[i].Purge && rows[i].WithAccount { // The command may have been killed before it got to the messages.
+			mailDomains, err := e.Store.FormerMailDomains(ctx, s.Domain)
+			if err := errors.Join(err, PurgeMail(e.Server, mailDomains)); err != nil {
+				return err
+			}
+		}
 		switch {
 		case !rows[i].Purge:
 		case keptFiles[s.UID] != nil:
@@ -345,6 +355,7 @@ func (e *Editor) Remove(ctx context.Context, rows []state.SiteRow) error {
 			return err
 		}
 	}
+	e.updatePauses(ctx, specs)
 	specs = slices.DeleteFunc(specs, func(s site.Spec) bool { return others[s.UID] != nil })
 	if err := e.setRedisUsers(ctx, specs, nil); err != nil {
 		e.applier.warnf("%s; iwx-queued will try every hour to delete the user there, and will then free the name", fault.Message(err))

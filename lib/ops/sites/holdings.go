@@ -2,6 +2,9 @@ package sites
 
 import (
 	"context"
+	"errors"
+	"os"
+	"path/filepath"
 
 	"iwx/lib/desired"
 	"iwx/lib/inventory"
@@ -71,4 +74,12 @@ func EnforceSuspension(ctx context.Context, server *local.Server, s *site.Site) 
 		domains = nil
 	}
 	return ApplyMail(ctx, server, domains)
+}
+
+// PurgeMail deletes the messages of mail domains that have been deleted.
+func PurgeMail(server *local.Server, domains []string) (err error) {
+	for _, domain := range domains {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(server.Root, mailserver.Mailboxes, domain)))
+	}
+	return err
 }

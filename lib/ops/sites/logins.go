@@ -23,7 +23,7 @@ import (
 )
 
 var (
-	// generatedPassword matches the results of database.Server.Password. Nothing else looks like them.
+	// generatedPassword matches the results of site.GeneratedPassword. Nothing else looks like them.
 	generatedPassword = input.Pattern(`\bIwx-[0-9a-f]{40}\b`)
 	// setsPassword matches a setting that gives a password as text.
 	setsPassword = input.Pattern(`(?im)pass(word|wd)?['"\]]*\s*(=>|[=:,>])\s*(['"][^'"\n]|[^\s'"$(]+\s*(<|$))|mysql://\w+:[^@\s]+@`)

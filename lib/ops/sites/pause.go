@@ -98,3 +98,16 @@ func pause(ctx context.Context, server *local.Server, user string, list []*site.
 	}
 	return databases.Pause(ctx, all, users, idle, before, func(p state.DatabasePause) error { return server.Store.SetDatabasePause(ctx, user, p) })
 }
+
+// updatePauses is PauseDatabases for the accounts that have gained or lost these sites, or databases.
+func (e *Editor) updatePauses(ctx context.Context, specs []site.Spec) {
+	pauses, err := e.Store.DatabasePauses(ctx)
+	for _, spec := range site.OnePerUser(lists.Filter(specs, func(s site.Spec) bool {
+		_, paused := pauses[s.User]
+		return paused || s.Suspended || s.Deleted || err != nil
+	})) {
+		if s, _ := FindUser(ctx, e.Server, spec.User); s != nil { // After an error, the hourly dump catches up.
+			PauseDatabases(ctx, e.Server, s)
+		}
+	}
+}

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/mail"
-	"iwx/lib/mail/mailserver"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
 	"iwx/lib/ops/sites"
@@ -59,6 +56,8 @@ func Accounts(ctx context.Context, server *local.Server) ([]*Account, error) {
 	return slices.SortedFunc(maps.Values(byUser), func(a, b *Account) int { return cmp.Compare(a.User, b.User) }), err
 }
 
+var errNoAccount = errors.New("no such account")
+
 // FindAccount returns the account of a user, and fails if there is none.
 func FindAccount(ctx context.Context, server *local.Server, user string) (*Account, error) {
 	list, err := Accounts(ctx, server)
@@ -71,7 +70,7 @@ func FindAccount(ctx context.Context, server *local.Server, user string) (*Accou
 		}
 		return *a, nil
 	}
-	err = fault.New(fault.Failed, "no such account: %.100q", user)
+	err = fault.New(fault.Failed, "%w: %.100q", errNoAccount, user)
 	if row, _ := sites.Find(ctx, server, user); row != nil {
 		return nil, fault.Hint(err, "that site belongs to account %s", row.User)
 	}
@@ -122,6 +121,7 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		return err
 	}
 	if !suspended {
+		sites.Verify(ctx, server, a.Sites[0])
 		directory, err := server.Store.MailAsEntered(ctx)
 		if err != nil {
 			return err
@@ -131,7 +131,7 @@ func Suspend(ctx context.Context, server *local.Server, user string, suspended b
 		}
 	}
 	if seq == 0 {
-		return cascade.Unchanged(ctx, editor, w, lists.Map(a.Rows, func(row state.SiteRow) string { return row.Domain })...)
+		return cascade.Unchanged(ctx, editor, w, site.Domains(a.Sites)...)
 	}
 	return cascade.Await(ctx, editor, seq, w)
 }
@@ -180,12 +180,18 @@ func Assign(ctx context.Context, server *local.Server, user, name string) error 
 
 // DeleteAccount deletes all sites and holdings of an account. Restoring its sites brings the holdings back.
 func DeleteAccount(ctx context.Context, server *local.Server, user string, o DeleteOptions) error {
+	if _, err := FindAccount(ctx, server, user); err != nil {
+		return err
+	}
 	editor, err := sites.Lock(ctx, server)
 	if err != nil {
 		return err
 	}
 	a, err := FindAccount(ctx, server, user)
-	if err != nil {
+	if errors.Is(err, errNoAccount) {
+		server.Notef("completed the earlier deletion of account %s", user)
+		return nil
+	} else if err != nil {
 		return err
 	}
 	kept, err := keptZones(ctx, editor, a.Rows)
@@ -197,7 +203,8 @@ func DeleteAccount(ctx context.Context, server *local.Server, user string, o Del
 	}
 	parts := slices.Concat(
 		lists.Map(a.Rows, func(row state.SiteRow) string { return "site " + row.Domain }),
-		lists.Map(site.AllDatabases(a.Sites), func(d *site.Database) string { return "database " + d.Name }))
+		lists.Map(site.AllDatabases(a.Sites), func(d *site.Database) string { return "database " + d.Name }),
+		lists.Map(a.DatabaseUsers, func(u site.DatabaseUser) string { return "database user " + u.Name }))
 	question, result := "its files and messages are kept", "its files and messages were kept"
 	if o.Purge {
 		question, result = "all its files and messages too", "its files and messages were purged"
@@ -249,9 +256,7 @@ func (a *Account) closeMail(ctx context.Context, server *local.Server, purge boo
 	}
 	err := sites.ApplyMail(ctx, server, domains)
 	if purge {
-		for _, domain := range domains {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(server.Root, mailserver.Mailboxes, domain)))
-		}
+		err = errors.Join(err, sites.PurgeMail(server, domains))
 	}
 	return err
 }

@@ -6,10 +6,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"iwx/lib/database"
 	"iwx/lib/dns"
+	"iwx/lib/inventory"
 	"iwx/lib/local"
 	"iwx/lib/nodestatus/await"
 	dnsops "iwx/lib/ops/dns"
@@ -98,6 +100,9 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 		return err
 	}
 	server.Notef("deleted %s%s", what, inResult)
+	if err := noteLost(ctx, server, rows, holdings); err != nil {
+		return err
+	}
 	for s, owners := range purged {
 		noteKept(server, s, owners)
 	}
@@ -141,6 +146,31 @@ func finishDeletion(ctx context.Context, editor *sites.Editor, rows []state.Site
 		}
 	}
 	return editor.Remove(ctx, rows)
+}
+
+// noteLost names the databases and DNS records that have gone with deleted sites. before has the earlier holdings.
+func noteLost(ctx context.Context, server *local.Server, rows []state.SiteRow, before []state.Holding) error {
+	var lost []string
+	for _, d := range site.AllDatabases(lists.Map(rows, func(row state.SiteRow) *site.Site { return &row.Site })) {
+		left, err := server.Store.SitesOfUser(ctx, d.Site.UID)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(left, func(row state.SiteRow) bool { return slices.Contains(row.DatabaseNames(), d.Name) }) {
+			lost = append(lost, "database "+d.Name)
+		}
+	}
+	after, err := server.Store.Holdings(ctx)
+	staying := lists.Set(lists.Map(after, state.Holding.String))
+	for _, held := range before {
+		if held.Part.Name == inventory.Zone && !staying[held.String()] {
+			lost = append(lost, held.String())
+		}
+	}
+	if lost != nil && err == nil {
+		server.Notef("also deleted %s", strings.Join(lost, ", "))
+	}
+	return err
 }
 
 // noteKept lists what a purge has left of a site whose user has other sites.

@@ -56,6 +56,7 @@ func Rename(ctx context.Context, server *local.Server, from, to string, timeout 
 		server.Hint(fmt.Sprintf("with WP-CLI: iwx-site run %s -- wp %s search-replace --regex %s '//${1}%[1]s'", renamed.Domain,
 			queue.Quote("--path="+path.Join(renamed.Dir, dir)), queue.Quote(`//(www\.)?`+regexp.QuoteMeta(old.Domain)+`(?![\w.-])`)))
 	}
+	sites.Verify(ctx, server, &renamed.Site)
 	if err := w.Wait(ctx, server, seq, sites.Baseline()); err != nil {
 		return fault.Hint(err, "the name %s is freed once all nodes have caught up", old.Domain)
 	}
