@@ -53,6 +53,7 @@
 //	exec webcompare VERB ADDR HOST FILE  compare a site with a stock Apache; see its package
 //	exec cpmove [OPTION...] FILE  write a cPanel archive; -h lists the options
 //	exec roundtrip SEED...  export, import and roll back generated accounts
+//	exec sequence [FLAG...]  run random operations on accounts; see its package
 //	exec mailmodel ARG...  send generated mail, and compare the result with a model; see its package
 //	fill NODES           fill the state of a cluster of web1 and web2, see released.go
 //	rows ROOT FILE       write the rows of a state to a file, and print the empty tables

@@ -31,6 +31,7 @@ import (
 	"iwx/testscripts/fixtures/cpmove"
 	"iwx/testscripts/property/mailmodel"
 	"iwx/testscripts/property/roundtrip"
+	"iwx/testscripts/property/sequence"
 	"iwx/testscripts/property/webcompare"
 )
 
@@ -67,6 +68,7 @@ func Main(m *testing.M) {
 		os.Exit(cli.Main(setuptool.Tool(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}
 	commands["roundtrip"] = func() { roundtrip.Main(os.Args[1:]) }
+	commands["sequence"] = func() { sequence.Main(os.Args[1:]) }
 	commands["mailmodel"] = func() { mailmodel.Main(os.Args[1:]) }
 	commands["webcompare"] = func() { os.Exit(webcompare.Main(os.Args[1:], os.Stderr)) }
 	commands["cpmove"] = func() { os.Exit(cpmove.Main(os.Args[1:], os.Stderr)) }

@@ -141,6 +141,7 @@ func setup(env *testscript.Env) error {
 	env.Setenv("LATE", cmp.Or(os.Getenv("IWX_TEST_LATE"), "6s"))
 	env.Setenv("IWX_TEST_SCALE", os.Getenv("IWX_TEST_SCALE"))
 	env.Setenv("IWX_ACCOUNT_SEEDS", os.Getenv("IWX_ACCOUNT_SEEDS"))
+	env.Setenv("IWX_SEQUENCE", os.Getenv("IWX_SEQUENCE"))
 	env.Setenv("IWX_MAIL_SEEDS", os.Getenv("IWX_MAIL_SEEDS"))
 	env.Setenv("IWX_WEB_SEED", os.Getenv("IWX_WEB_SEED"))
 	env.Setenv("IWX_WEB_REQUESTS", os.Getenv("IWX_WEB_REQUESTS"))

@@ -1,0 +1,230 @@
+// Package sequence runs random operations on several accounts with the real tools and servers, and kills some of them
+// halfway. After each one it checks that
+//
+//   - other accounts are unchanged, and a new owner of a domain has nothing of the previous one;
+//   - an operation followed by its inverse gives the same description and data;
+//   - every active site serves a page that writes to its databases, and suspensions are in force;
+//   - whatever was lost was named by the command.
+//
+// It shrinks a failing sequence, and prints the commands that remain.
+package sequence
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"flag"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Main is the command "sequence [FLAG...]" of a script that has started the servers of the manager at $IWX_ROOT.
+func Main(args []string) {
+	flags := flag.NewFlagSet("sequence", flag.ExitOnError)
+	first := flags.Uint64("seed", 1, "the first seed")
+	count := flags.Uint64("seeds", 1, "the number of seeds")
+	length := flags.Int("steps", 25, "the number of steps for each seed")
+	limit := flags.Duration("for", time.Hour, "start no further step after this time")
+	shrinking := flags.Duration("shrink", 2*time.Minute, "the time to spend on shrinking a failure")
+	_ = flags.Parse(args)
+	log.SetFlags(0)
+	checkSettings()
+	makeRepository()
+
+	c := &cluster{took: map[string]time.Duration{}, done: map[string]int{}}
+	end, failed := time.Now().Add(*limit), false
+	for seed := *first; seed < *first+*count && time.Now().Before(end); seed++ {
+		r := c.play(generate(seed), *length, end)
+		fmt.Printf("seed %d: %d steps, %d killed\n", seed, len(r.played), r.kills)
+		if r.failure != nil {
+			failed, r = true, c.shrink(r, time.Now().Add(*shrinking))
+			log.Printf("seed %d fails after\n\t%s\n%s\nThe last step printed:\n%s", seed, strings.Join(r.commands, "\n\t"), r.failure.text, r.said)
+		}
+	}
+	if fmt.Println(c.done); failed {
+		os.Exit(1)
+	}
+}
+
+// A step is an operation, and the seed of its choices. It chooses among the accounts that exist when its turn comes,
+// and is skipped if none is suitable. Any part of a sequence can therefore run by itself.
+type step struct {
+	operation
+	seed uint64
+}
+
+func generate(seed uint64) []step {
+	random, all := rand.New(rand.NewPCG(seed, 0)), operations()
+	var weighted []operation
+	for _, o := range all {
+		weighted = append(weighted, slices.Repeat([]operation{o}, o.weight)...)
+	}
+	steps := []step{{all[0], random.Uint64()}, {all[0], random.Uint64()}} // two customers
+	for range 100_000 {
+		steps = append(steps, step{weighted[random.IntN(len(weighted))], random.Uint64()})
+	}
+	return steps
+}
+
+// cluster is what outlasts a sequence.
+type cluster struct {
+	runs int
+	took map[string]time.Duration // by each verb, the last time
+	done map[string]int           // the number of steps of each operation
+}
+
+// run is one sequence.
+type run struct {
+	*cluster
+	suffix   string // of its names, since deleted accounts leave homes and snapshots behind
+	now      world
+	snapshot world // at the time of the last one
+	played   []step
+	commands []string
+	kills    int
+	failure  *failure
+
+	// These belong to the current step.
+	seed  uint64
+	users []string // the accounts that it may change
+	said  string   // its commands and their output
+}
+
+// A failure ends a run, and skip a step. Both travel as panics.
+type (
+	failure struct{ rule, text string }
+	skip    struct{}
+)
+
+func failf(format string, args ...any) { panic(&failure{format, fmt.Sprintf(format, args...)}) }
+
+func check(err error) {
+	if err != nil {
+		failf("%v", err)
+	}
+}
+
+// play runs up to length steps on an empty cluster, and empties it again.
+func (c *cluster) play(steps []step, length int, end time.Time) *run {
+	c.runs++
+	r := &run{cluster: c, suffix: fmt.Sprint("0", c.runs)}
+	for _, s := range steps {
+		if len(r.played) < length && r.failure == nil && time.Now().Before(end) {
+			r.try(s)
+		}
+	}
+	users, _, _ := execute("iwx-account list -H -o user", 0)
+	for _, user := range strings.Fields(users) {
+		if out, _, err := execute("iwx-account delete --purge --yes "+user, 0); err != nil && r.failure == nil {
+			r.failure = &failure{text: "cannot clean up: " + out}
+		}
+	}
+	return r
+}
+
+func (r *run) try(s step) {
+	defer func() {
+		switch cause := recover().(type) {
+		case skip:
+			return
+		case *failure:
+			r.failure = cause
+		case nil:
+		default:
+			panic(cause)
+		}
+		r.played = append(r.played, s)
+		r.done[s.name]++
+	}()
+	r.seed, r.users, r.said = s.seed, nil, ""
+	s.do(r)
+	r.visit()
+}
+
+// shrink drops ever smaller groups of steps, as long as the same check fails without them.
+func (c *cluster) shrink(r *run, end time.Time) *run {
+	for size := len(r.played) / 2; size > 0; size /= 2 {
+		for at := len(r.played) - 1 - size; at >= 0 && time.Now().Before(end); at = min(at, len(r.played)-1) - size {
+			shorter := c.play(slices.Delete(slices.Clone(r.played), at, at+size), len(r.played), end)
+			if shorter.failure != nil && shorter.failure.rule == r.failure.rule {
+				r = shorter
+			}
+		}
+	}
+	return r
+}
+
+// roll returns a number below n that depends only on the step and the question.
+func (r *run) roll(question string, n int) int {
+	sum := sha256.Sum256(fmt.Append(nil, r.seed, strings.ReplaceAll(question, r.suffix, "")))
+	return int(binary.BigEndian.Uint32(sum[:])) % n
+}
+
+// pick chooses an option. Removing the other options does not change its choice, which helps to shrink.
+func (r *run) pick(options ...string) string {
+	if len(options) == 0 {
+		panic(skip{})
+	}
+	return slices.MinFunc(options, func(a, b string) int { return r.roll(a, 1<<30) - r.roll(b, 1<<30) })
+}
+
+// execute runs a command line. If limit is not 0, it kills the command and its children after that time.
+func execute(line string, limit time.Duration) (output string, killed bool, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(limit, 2*time.Minute))
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sh", "-ec", line)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	out, err := cmd.CombinedOutput()
+	return string(out), limit > 0 && err != nil && ctx.Err() != nil, err
+}
+
+// must runs a command line that has to succeed.
+func must(format string, args ...any) string {
+	out, _, err := execute(fmt.Sprintf(format, args...), 0)
+	if err != nil {
+		failf(format+": %v\n%s", append(args, err, out)...)
+	}
+	return out
+}
+
+// prepare runs a command line that is never killed, and is checked together with the next one.
+func (r *run) prepare(format string, args ...any) {
+	r.commands = append(r.commands, fmt.Sprintf(format, args...))
+	r.said += must(format, args...)
+}
+
+// do runs a command, and checks what it has changed. Now and then it kills the command and repeats it, as an
+// administrator would. The repetition may find the work done and fail, so the caller checks the result.
+func (r *run) do(format string, args ...any) {
+	line, limit, start := fmt.Sprintf(format, args...), time.Duration(0), time.Now()
+	if r.roll("kill "+format, 6) == 0 {
+		limit = cmp.Or(r.took[format], 300*time.Millisecond) * time.Duration(15+r.roll("when", 80)) / 100
+	}
+	out, killed, err := execute(line, limit)
+	if killed {
+		r.kills++
+		r.commands = append(r.commands, fmt.Sprintf("%s # killed after %s", line, limit.Round(time.Millisecond)))
+		r.said += out
+		r.checkOthers(observe())
+		out, _, _ = execute(line, 0)
+	} else {
+		r.took[format] = time.Since(start)
+	}
+	r.commands, r.said = append(r.commands, line), r.said+"$ "+line+"\n"+out
+	if err != nil && !killed {
+		failf(format+": %v", append(args, err)...)
+	}
+	before := r.now
+	if r.look(); !killed {
+		r.checkLosses(before, line+"\n"+out)
+	}
+}
