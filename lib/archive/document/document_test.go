@@ -33,7 +33,7 @@ quota = "1G"
 crontab = """
 @daily true
 """
-sites = [{domain = "Bücher.example", cache = 30}]
+sites = [{domain = "Bücher.example", cache = "30"}]
 zones = [{name = "A.example.", sets = [{name = "WWW.a.example.", type = "a", data = ["192.0.2.2"]}]}]
 `
 	want := present()

@@ -11,6 +11,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -211,9 +212,12 @@ func setNumber(v reflect.Value, value any, isSize bool) (expected string) {
 	n, valid := value.(int64)
 	if f, is := value.(float64); is {
 		n, valid = int64(f), f == math.Trunc(f) && math.Abs(f) <= 1<<53
-	} else if text, is := value.(string); is && isSize {
-		size, err := input.Size(text)
-		n, valid = size, err == nil
+	} else if text, is := value.(string); is { // Templates and billing systems often quote numbers.
+		number, err := strconv.ParseInt(text, 10, 64)
+		if isSize && (err != nil || number > 0) {
+			number, err = input.Size(text)
+		}
+		n, valid = number, err == nil
 	}
 	switch {
 	case valid && v.CanInt() && !v.OverflowInt(n):

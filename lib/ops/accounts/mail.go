@@ -5,6 +5,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
@@ -62,7 +63,7 @@ func (x *Executor) addMail() (err error) {
 		err = x.ConfirmMail()
 	}
 	if x.accounts[0].Op == reconcile.Import {
-		return fault.Hint(err, "%s\nor leave the mail out: --no-mail", fault.HintOf(err))
+		return fault.Hint(err, "%s", strings.TrimPrefix(fault.HintOf(err)+"\nor leave the mail out: --no-mail", "\nor "))
 	}
 	return err
 }
