@@ -141,7 +141,7 @@ func (a *Account) checkUser() error {
 	for i, line := range a.Keys {
 		key, err := site.ParseKey(strings.TrimSpace(line))
 		if err != nil {
-			return err
+			return fmt.Errorf("keys: %w", err)
 		}
 		a.Keys[i] = key.Line
 	}
@@ -200,7 +200,7 @@ func (s *Site) check() (err error) {
 		whole.PHP = ""
 	}
 	whole.Aliases, err = site.ParseAliases(s.Domain, s.Aliases)
-	err = cmp.Or(err, whole.SetTarget(s.Redirect, s.Proxy), atMost("index pages, closed paths and PHP settings", len(s.Index)+len(s.Closed)+len(s.PHPSettings), maxList))
+	err = cmp.Or(fault.Wrap(err, "aliases"), whole.SetTarget(s.Redirect, s.Proxy), atMost("index pages, closed paths and PHP settings", len(s.Index)+len(s.Closed)+len(s.PHPSettings), maxList))
 	if err == nil {
 		err = s.checkContent()
 	}

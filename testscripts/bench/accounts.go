@@ -63,7 +63,6 @@ func (b *bench) accounts() error {
 		slices.Sort(apply)
 		ratio, what := float64(apply.median())/float64(list.median()), "1,000 unchanged accounts, "+form.name
 		b.report("apply "+what, "3 x list", "%s / %s = %.1f", figure(apply.median()), figure(list.median()), ratio)
-		b.readme.row("`iwx-account apply` / `iwx-site list`: "+what, "%s / %s", figure(apply.median()), figure(list.median()))
 		if ratio > 3 && !load.Quick() {
 			failed = append(failed, fmt.Errorf("%s: apply takes %.1f times as long as iwx-site list", what, ratio))
 		}
