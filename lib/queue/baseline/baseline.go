@@ -27,9 +27,9 @@ type Plan struct {
 
 	proven      uint64
 	all, recent effect              // of the later pushes; of those before the next thing that uses the files
-	reverted    map[uint64]bool     // pushes that were undone, or replaced by a correction
-	standIns    map[uint64][]uint64 // the corrections of each failed push, and their undos
-	undoneBy    map[uint64]uint64   // the undo of each push, unless a command lies between the two
+	command     uint64              // the number of the nearest later command; 0: none
+	undoneBy    map[uint64]uint64   // the undo of each push
+	correctedBy map[uint64][]uint64 // the corrections of each failed push, and their undos
 }
 
 // effect is what some pushes do together.
@@ -49,7 +49,7 @@ func (e effect) prepend(p *queue.Push) (matters bool) {
 // NewPlan returns an empty plan. A push after entry number proven has not succeeded on any node yet. It may still be
 // withdrawn, so it supersedes nothing.
 func NewPlan(proven uint64) *Plan {
-	return &Plan{map[uint64]bool{}, proven, newEffect(), newEffect(), map[uint64]bool{}, map[uint64][]uint64{}, map[uint64]uint64{}}
+	return &Plan{map[uint64]bool{}, proven, newEffect(), newEffect(), 0, map[uint64]uint64{}, map[uint64][]uint64{}}
 }
 
 // Files returns what the entries so far leave on a node.
@@ -59,22 +59,23 @@ func (p *Plan) Files() Files { return p.all.files }
 func (p *Plan) Prepend(e *Entry) {
 	push := e.Push
 	if push == nil {
-		p.recent = newEffect()
-		clear(p.undoneBy)
+		p.recent, p.command = newEffect(), e.Seq
 		return
 	}
 	for _, seq := range push.Corrects {
-		p.reverted[seq], p.standIns[seq] = true, append(p.standIns[seq], e.Seq)
-	}
-	for _, seq := range p.standIns[e.Seq] { // A new node may have to install the correction in place of this push.
-		delete(p.Superseded, seq)
+		p.correctedBy[seq] = append(p.correctedBy[seq], e.Seq)
 	}
 	switch undo := p.undoneBy[e.Seq]; {
-	case push.IsUndo():
-		p.reverted[push.Undoes.Seq], p.undoneBy[push.Undoes.Seq] = true, e.Seq
+	case push.IsUndo(): // It is only needed if its push turns out to be.
+		p.undoneBy[push.Undoes.Seq], p.Superseded[e.Seq] = e.Seq, true
+	case p.correctedBy[e.Seq] != nil: // A new node may have to install the correction in place of this push.
+		for _, seq := range append(p.correctedBy[e.Seq], undo) {
+			delete(p.Superseded, seq)
+		}
+	case p.command != 0 && p.command < undo:
+		delete(p.Superseded, undo)
 	case undo != 0:
-		p.Superseded[e.Seq], p.Superseded[undo] = true, true
-	case p.reverted[e.Seq]:
+		p.Superseded[e.Seq] = true
 	default:
 		inEffect := p.all.prepend(push)
 		if inEffect && push.Check+push.Reload != "" {

@@ -45,6 +45,7 @@ func TestPlan(t *testing.T) {
 		"a:enable a:r a:r":              "[1 3]",
 		"cert conf:r cert":              "[1 2 3]",
 		"a b undo":                      "[2]",
+		"cmd undo":                      "[1]",
 		"a cmd undo":                    "[1 2 3]",
 	} {
 		if got := needed(history, math.MaxUint64); got != want {

@@ -36,7 +36,7 @@ func (v *undoVerb) Run(c *cli.Context, server *local.Server) error {
 	return err
 }
 
-// undo queues an entry with which each node restores its own former files. Nodes that have not run the push skip it.
+// undo queues an entry with which each node restores its own former files.
 func (v *undoVerb) undo(c *cli.Context, server *local.Server, name entryName) error {
 	r, targets, err := findCommand(c, server, name)
 	if err != nil {
@@ -49,7 +49,7 @@ func (v *undoVerb) undo(c *cli.Context, server *local.Server, name entryName) er
 	if push == nil || push.IsUndo() {
 		return fault.Hint(fault.New(fault.Failed, "entry %d is not a push that can be undone: %s", r.Seq, commandLine(r.Body)), "iwx-queue list")
 	}
-	members, err := server.Store.Positions(c)
+	members, err := server.Store.Statuses(c)
 	if err != nil {
 		return err
 	}
@@ -91,27 +91,42 @@ func (v *undoVerb) queue(b *batch, push, undo *queue.Push) error {
 	if err := b.ctx.Confirm(v.Yes.Yes, "undo the push of %s on %s?", pathList(push.Named()), countNodes(len(b.nodes))); err != nil {
 		return err
 	}
-	var skips []voiding
-	for _, entry := range slices.Concat(undo.Corrects, []uint64{seq}, repeats) {
-		open := lists.Filter(b.nodes, func(n cluster.Node) bool { return !n.Settled(entry) })
-		if open == nil {
-			continue
-		}
-		skip := voiding{seq: entry, targets: queue.Nodes(lists.Map(open, idOf)...)}
-		if b.targets.Scope == queue.ScopeBaseline {
-			if err := skip.extendToBaseline(b.ctx, b.server); err != nil {
-				return err
-			}
-		}
-		skips = append(skips, skip)
+	if err := skipPending(b, seq, slices.Concat(undo.Corrects, []uint64{seq}, repeats)); err != nil {
+		return err
 	}
-	b.voids = voidDrafts(b.server, skips, queue.Skipped, "undone")
 	if err := addEntries(b, &commandFlags{}, undo); err != nil {
 		return err
 	}
 	b.remarks = []string{"this server's own files are unchanged; to compare them: iwx-queue push --diff " +
 		lists.Join(push.Named(), " ", func(it queue.Item) string { return queue.Quote(it.Path) })}
 	return b.queue(v.waitFlags, false)
+}
+
+// skipPending spares the nodes those entries that they have not run yet: push number seq, and the pushes that belong to
+// it. But if a command has followed a push that works, it must find the same files on every node.
+func skipPending(b *batch, seq uint64, entries []uint64) error {
+	isNeeded := false
+	err := b.server.Store.Commands(b.ctx, state.EntryFilter{After: entries[0]}, func(e *baseline.Entry, _ []state.Void) bool {
+		isNeeded = e.Push == nil && !e.IsSite
+		return !isNeeded
+	})
+	isNeeded = isNeeded && slices.ContainsFunc(b.nodes, func(n cluster.Node) bool { return n.Settled(seq) })
+	var skips []voiding
+	for _, entry := range entries {
+		open := lists.Filter(b.nodes, func(n cluster.Node) bool {
+			return !n.Settled(entry) && (!isNeeded || n.Halted() && slices.Contains(entries, n.Status.Blocked.Seq))
+		})
+		if open == nil || err != nil {
+			continue
+		}
+		skip := voiding{seq: entry, targets: queue.Nodes(lists.Map(open, idOf)...)}
+		if b.targets.Scope == queue.ScopeBaseline {
+			err = skip.extendToBaseline(b.ctx, b.server)
+		}
+		skips = append(skips, skip)
+	}
+	b.voids = voidDrafts(b.server, skips, queue.Skipped, "undone")
+	return err
 }
 
 // pushOf returns the push in a record, or nil.
