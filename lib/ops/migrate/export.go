@@ -128,7 +128,7 @@ func (e *Export) describeDomains() error {
 		case !held.Part.In(inventory.Export):
 			e.Skip("%s is left out, because archives never have one; set it again in the new cluster", held)
 		case !included(held.Domain):
-			e.Skip("%s is left out, because no site has that name any more; to include it, add the name as an alias", held)
+			e.Skip("the archive lacks %s, because no site has that name; to change that, add the name as an alias", held)
 		}
 	}
 	return cmp.Or(err, keysErr, accounts.EachMailRecord(e.ctx, e.server, e.Account, accounts.RemoveRecord))

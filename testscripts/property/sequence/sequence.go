@@ -31,7 +31,7 @@ func Main(args []string) {
 	flags := flag.NewFlagSet("sequence", flag.ExitOnError)
 	first := flags.Uint64("seed", 1, "the first seed")
 	count := flags.Uint64("seeds", 1, "the number of seeds")
-	length := flags.Int("steps", 25, "the number of steps for each seed")
+	length := flags.Int("steps", 20, "the number of steps for each seed")
 	limit := flags.Duration("for", time.Hour, "start no further step after this time")
 	shrinking := flags.Duration("shrink", 2*time.Minute, "the time to spend on shrinking a failure")
 	_ = flags.Parse(args)

@@ -45,7 +45,7 @@ func (p *Plan) Rename(row *state.SiteRow, name string) error {
 		return fault.Hint(fault.New(fault.Failed, "site %s already exists", domain), "iwx-site show %s", domain)
 	}
 	added := slices.DeleteFunc(s.Names(), func(name string) bool { return slices.Contains(row.Names(), name) })
-	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added), p.renameCertificate(&s), p.renameZone(row.Domain, domain)); err != nil {
+	if err := cmp.Or(p.checkFree(&s, &row.Site, s.User), p.checkUnserved(added), p.renameCertificate(&s), p.renameZone(s.User, row.Domain, domain)); err != nil {
 		return err
 	}
 
@@ -73,7 +73,14 @@ func (p *Plan) renameCertificate(s *site.Site) error {
 
 // renameZone copies the administrator's records to the zone of the new domain. Mail stays with the old domain, and
 // so do its zone and its records.
-func (p *Plan) renameZone(from, to string) error {
+func (p *Plan) renameZone(user, from, to string) error {
+	owners, err := p.editor.Store.Owners(p.ctx)
+	if err == nil && owners.Of(to).User == user {
+		err = p.rejoinZone(to)
+	}
+	if err != nil || owners.Of(from).User != user {
+		return err
+	}
 	old, err := p.editor.Store.Zone(p.ctx, from)
 	if old == nil {
 		return err
@@ -158,6 +165,27 @@ func (p *Plan) keepZone(zone *dns.Zone) error {
 		}
 	}
 	zone.Imported, zone.Kept = true, zone.Kept || !zone.Imported
+	p.Change.Zones = append(p.Change.Zones, *zone)
+	return err
+}
+
+// rejoinZone undoes keepZone for a zone that gets a site again, so that its stored records follow the template again.
+func (p *Plan) rejoinZone(name string) error {
+	zone, err := p.editor.Store.Zone(p.ctx, name)
+	if zone == nil || !zone.Kept {
+		return err
+	}
+	around, err := dnsops.ReadAround(p.ctx, p.editor.Server, name)
+	if err != nil {
+		return err
+	}
+	generated, err := (&dns.Zone{Name: name}).Compose(around.Defaults)
+	zone.Sets = slices.DeleteFunc(zone.Sets, func(set dns.Set) bool {
+		return slices.ContainsFunc(generated, func(g dns.Set) bool {
+			return g.Key() == set.Key() && g.TTL == set.TTL && slices.Equal(g.Data, set.Data)
+		})
+	})
+	zone.Imported, zone.Kept = false, false
 	p.Change.Zones = append(p.Change.Zones, *zone)
 	return err
 }
