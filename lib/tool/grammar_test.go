@@ -48,7 +48,7 @@ func TestVerbsThatDeleteTakeYes(t *testing.T) {
 
 func TestVerbsThatWaitTakeWaitTimeout(t *testing.T) {
 	eachVerb(t, func(_ string, verb *kong.Node) {
-		waits := isOneOf(verb.Name, "wait enable quorum-ip") || flagNamed(verb, "ssh") != nil ||
+		waits := isOneOf(verb.Name, "wait enable quorum-ip reboot upgrade promote arm") || flagNamed(verb, "ssh") != nil ||
 			flagNamed(verb, "wait") != nil || flagNamed(verb, "no-wait") != nil
 		if waits && flagNamed(verb, "wait-timeout") == nil {
 			t.Errorf("%s does not take --wait-timeout; embed await.Flags", verb.FullPath())

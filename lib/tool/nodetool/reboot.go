@@ -16,7 +16,7 @@ type rebootVerb struct {
 	Names    []string      `arg:"" name:"name" optional:"" complete:"server" help:"Server names or patterns (nodes or the manager)."`
 	All      bool          `xor:"mode" help:"Reboot all servers; the standby becomes the manager."`
 	IfNeeded bool          `help:"Skip servers that have no new kernel, no replaced code and no /run/reboot-required."`
-	Timeout  time.Duration `default:"15m" placeholder:"TIME" help:"How long to wait for each step."`
+	Timeout  time.Duration `aliases:"wait-timeout" default:"15m" placeholder:"TIME" help:"How long to wait for each step."`
 	DryRun   bool          `xor:"dry" help:"Run the checks and show the plan."`
 	Follow   bool          `xor:"mode" journal:"no" help:"Show the progress of the current run, or why the last one stopped."`
 	Cancel   bool          `xor:"mode,dry" help:"Stop the current run, or dismiss the error of the last one."`

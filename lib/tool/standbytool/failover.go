@@ -34,7 +34,7 @@ func onServer(c *cli.Context, do func(*setup.Host) error) error {
 
 type armVerb struct {
 	Witness string        `placeholder:"NODE" complete:"node" help:"Node that acts as the witness (default: the current one, or the first other node)."`
-	Timeout time.Duration `default:"2m" placeholder:"TIME" help:"How long to wait until the standby is ready."`
+	Timeout time.Duration `aliases:"wait-timeout" default:"2m" placeholder:"TIME" help:"How long to wait until the standby is ready."`
 }
 
 // Run turns automatic failover on.

@@ -13,7 +13,7 @@ import (
 type Promote struct {
 	Fenced  bool          `help:"Skip fencing: the manager is known to be powered off."`
 	Force   bool          `help:"Continue even if the file mirror or the database replica is incomplete or outdated, or the last copy would take long."`
-	Timeout time.Duration `default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
+	Timeout time.Duration `aliases:"wait-timeout" default:"1m" placeholder:"TIME" help:"How long to wait for the other nodes, which may have newer entries."`
 	DryRun  bool          `help:"Run the checks and show what would be done, without doing it."`
 	Verbose bool          `help:"Print each step and the reason for it."`
 }
