@@ -15,16 +15,16 @@ import (
 	"golang.org/x/crypto/poly1305"
 	"golang.org/x/crypto/scrypt"
 
-"iwx/lib/cluster/pki"
-"iwx/lib/sys/host"
-"iwx/lib/sys/testenv"
+	"iwx/lib/cluster/pki"
+	"iwx/lib/sys/host"
+	"iwx/lib/sys/testenv"
 )
 
 // makeRepository creates an empty restic repository whose keys are cheap to open. With those that restic creates, each
 // of its runs would spend half a second on the password, and that would be most of the test's time.
 func makeRepository() {
-root := os.Getenv("IWX_ROOT")
-dir := root + "/media/files"
+	root := os.Getenv("IWX_ROOT")
+	dir := root + "/media/files"
 	random := func(n int) []byte {
 		data := make([]byte, n)
 		rand.Read(data)
