@@ -19,7 +19,7 @@ func Describe(user string, sites []*site.Site) *Account {
 	}
 	s := sites[0]
 	a.OldHome, a.Shell, a.Password, a.Keys = s.OldHome, s.HasShell(), s.Password, s.Keys
-	a.UserSettings, a.DatabaseUsers = s.UserSettings, s.DatabaseUsers
+	a.UserSettings = s.UserSettings
 	sites = slices.SortedStableFunc(slices.Values(sites), func(a, b *site.Site) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	for _, s := range sites {
 		a.Sites = append(a.Sites, Site{
@@ -29,6 +29,9 @@ func Describe(user string, sites []*site.Site) *Account {
 	for _, d := range site.AllDatabases(sites) {
 		a.Databases = append(a.Databases, site.Database{Name: d.Name, Password: d.Password})
 	}
+	shared := s.Account // It may still list privileges on the database of a deleted site.
+	shared.KeepGrants(lists.Map(a.Databases, func(d site.Database) string { return d.Name }))
+	a.DatabaseUsers = shared.DatabaseUsers
 	return a
 }
 

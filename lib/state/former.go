@@ -68,6 +68,10 @@ func (t *tx) succeedFormerSite(s *site.Site, revived bool) error {
 	if err := t.separateTraffic(s); err != nil {
 		return err
 	}
+	// From now on, the site decides whether the account's mail is suspended.
+	if err := t.exec(touchMail+` WHERE ? IN (`+suspendedWithoutSites+`)`, s.User); err != nil {
+		return err
+	}
 	if revived {
 		if err := t.exec(`INSERT OR IGNORE INTO zone SELECT z.key, z.value FROM former_site, json_each(zones) z WHERE user = ? AND domain = ?`, s.User, s.Domain); err != nil {
 			return err
@@ -113,6 +117,24 @@ func (s *Store) SitesAt(ctx context.Context, user string, at time.Time) (list []
 		})
 	})
 	return list, err
+}
+
+// SharedWildcard reports whether a site has ever been below a wildcard while its owner had that alias, according to the
+// baseline. Either may have been renamed since.
+func (s *Store) SharedWildcard(ctx context.Context, wildcard string, owner, guest *site.Site) (shared bool, err error) {
+	var above, below bool
+	err = s.view(ctx, func(t *tx) error {
+		return t.eachOrdered(`"user":"`, func(_ uint64, _ time.Time, spec site.Spec) {
+			is := func(s *site.Site) bool { return spec.User == s.User && spec.CreatedAt.Equal(s.CreatedAt) }
+			if is(owner) {
+				above = !spec.Deleted && slices.Contains(spec.Aliases, wildcard)
+			} else if is(guest) {
+				below = !spec.Deleted && site.Covers(wildcard, spec.Domain)
+			}
+			shared = shared || above && below
+		})
+	})
+	return shared, err
 }
 
 // eachOrdered calls use for each site in those orders of a manager's baseline that contain a text, the oldest first.

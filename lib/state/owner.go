@@ -99,9 +99,31 @@ func (t *tx) pruneOwners() error {
 	}))
 }
 
+// Queries for the users of suspended accounts. One without sites has the settings of the site that was deleted last.
+const (
+	suspendedWithoutSites = `SELECT user FROM domain_owner o WHERE NOT EXISTS (SELECT 1 FROM site WHERE user = o.user)
+		AND (SELECT json_extract(site, '$.account_suspended') FROM former_site WHERE user = o.user ORDER BY seq DESC LIMIT 1)`
+	suspendedAccounts = `SELECT user FROM site WHERE json_extract(spec, '$.account_suspended') UNION ALL ` + suspendedWithoutSites
+)
+
+// SuspendedWithoutSites returns the users of the suspended accounts that have only holdings left.
+func (s *Store) SuspendedWithoutSites(ctx context.Context) ([]string, error) {
+	return getAll(ctx, s, column[string], suspendedWithoutSites)
+}
+
+// SuspendWithoutSites sets or lifts the suspension of such an account. Its sites will have that if they are restored.
+func (s *Store) SuspendWithoutSites(ctx context.Context, user string, suspended bool) error {
+	return s.update(ctx, func(t *tx) error {
+		if err := t.exec(`UPDATE former_site SET site = json_set(site, '$.account_suspended', json(?)) WHERE user = ?`, jsonText{suspended}, user); err != nil {
+			return err
+		}
+		return t.exec(touchMail)
+	})
+}
+
 // suspendedDomains returns the user of each of these domains that belongs to a suspended account.
 func (t *tx) suspendedDomains(domains []string) (map[string]string, error) {
-	users, err := pairs[string, string](t, `SELECT user, user FROM site WHERE json_extract(spec, '$.account_suspended')`)
+	users, err := pairs[string, string](t, `SELECT user, user FROM (`+suspendedAccounts+`)`)
 	if len(users) == 0 {
 		return nil, err
 	}

@@ -240,6 +240,14 @@ func (s *Store) ChangeSites(ctx context.Context, c *SiteChange) (op queue.OpID, 
 			}
 			op.Seq += uint64(len(c.Drafts)) - 1
 		}
+		// Names are given up first, since another site of the change may take them. Those that stay are left alone,
+		// because each change raises the revision of the zones.
+		for i := range c.Specs {
+			if err := t.exec(`DELETE FROM site_name WHERE domain = ?1 AND name NOT IN (SELECT value FROM json_each(?2))`,
+				c.Specs[i].Domain, jsonText{c.Specs[i].Names()}); err != nil {
+				return err
+			}
+		}
 		for i := range c.Specs {
 			if err := t.succeedFormerSite(&c.Specs[i].Site, c.Revived[c.Specs[i].Domain]); err != nil {
 				return err
@@ -304,7 +312,7 @@ func (t *tx) certificatesOf(c *SiteChange) ([]string, error) {
 const dropCertificates = `DELETE FROM certificate WHERE digest IN (SELECT value FROM json_each(?))
 	AND NOT EXISTS (SELECT 1 FROM site WHERE json_extract(spec, '$.certificate') = +digest)`
 
-// putSite saves a site and its names, and records in site_here that the manager's web server has
+// putSite saves a site and its new names, and records in site_here that the manager's web server has
 // it. For a site that is being deleted, it leaves that record as it is.
 func (t *tx) putSite(row *SiteRow, webServer string) error {
 	other, err := first(all(t, column[string], `SELECT domain FROM site WHERE (user = ?1 OR uid = ?2) AND (user <> ?1 OR uid <> ?2) AND domain <> ?3`, row.User, row.UID, row.Domain))
@@ -317,10 +325,6 @@ func (t *tx) putSite(row *SiteRow, webServer string) error {
 	if err := t.exec(`INSERT INTO site (domain, user, uid, spec, seq, purge) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
 		ON CONFLICT (domain) DO UPDATE SET user = ?2, uid = ?3, spec = ?4, seq = CASE ?5 WHEN 0 THEN seq ELSE ?5 END, purge = ?6`,
 		row.Domain, row.User, row.UID, jsonText{row.Spec}, row.Seq, row.Purge && row.Deleted); err != nil {
-		return err
-	}
-	// Leave the names alone that stay: each change raises the revision of the zones.
-	if err := t.exec(`DELETE FROM site_name WHERE domain = ?1 AND name NOT IN (SELECT value FROM json_each(?2))`, row.Domain, jsonText{row.Names()}); err != nil {
 		return err
 	}
 	for _, name := range row.Names() {

@@ -73,6 +73,13 @@ func (c *Catalog) addDomains(ctx context.Context) error {
 	if c.Owners, err = c.server.Store.Owners(ctx); err != nil {
 		return err
 	}
+	suspended, err := c.server.Store.SuspendedWithoutSites(ctx)
+	if err != nil {
+		return err
+	}
+	for _, user := range suspended {
+		c.Of(user).AccountSuspended = true
+	}
 	for _, z := range zones {
 		a := c.OwnerOf(z.Name)
 		a.Zones = append(a.Zones, z)

@@ -3,8 +3,10 @@ package backup
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"iwx/lib/database"
+	"iwx/lib/mail"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
@@ -53,7 +55,36 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	}
 	s = a.Sites[len(a.Sites)-1]
 	r.Notef("re-created site %s with its previous settings", s.Domain)
+	if !hadHome {
+		damaged = errors.Join(damaged, r.purgedMail(s.User, sites.MailDomains(x.Sites.Change.Returned)))
+	}
 	return s, hadHome, errors.Join(dumps.failed, damaged, x.Finish())
+}
+
+// purgedMail restores the messages of the mail domains that have returned with a purged account.
+func (r *Recovery) purgedMail(user string, domains []string) error {
+	last, err := r.Store.FormerSiteOfUser(r.ctx, user)
+	if last == nil || domains == nil {
+		return err
+	}
+	directory, err := r.Store.MailAsEntered(r.ctx)
+	if err != nil {
+		return err
+	}
+	var failed fault.List
+	own := *r // Before and after its time, an address may have been somebody else's.
+	own.stopAt(last.Seq)
+	for _, a := range directory.Addresses {
+		if a.IsAlias() || !slices.Contains(domains, mail.Domain(a.Name)) {
+			continue
+		}
+		if own.snapshots = (origin{since: a.Created, until: own.purged}).own(r.snapshots); len(own.snapshots) == 0 {
+			r.Warnf("mailbox %s is newer than the snapshots, so its messages cannot be restored", a.Name)
+		} else if err := own.Mail(a.Name, "", ""); !errors.Is(err, errNotFound) { // It may never have had mail.
+			failed.Add(err)
+		}
+	}
+	return failed.Join()
 }
 
 // lastDumps fills the databases of a deleted site before it is served again, so that neither visitors nor a killed

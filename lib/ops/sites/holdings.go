@@ -65,6 +65,11 @@ func ApplyMail(ctx context.Context, server *local.Server, closed []string) error
 // Repeating it is safe.
 func EnforceSuspension(ctx context.Context, server *local.Server, s *site.Site) error {
 	PauseDatabases(ctx, server, s)
+	return EnforceMailSuspension(ctx, server, &s.Account)
+}
+
+// EnforceMailSuspension is EnforceSuspension for the mail server alone.
+func EnforceMailSuspension(ctx context.Context, server *local.Server, s *site.Account) error {
 	holdings, err := server.Store.Holdings(ctx)
 	domains := MailDomains(lists.Filter(holdings, func(held state.Holding) bool { return held.User == s.User }))
 	if domains == nil {

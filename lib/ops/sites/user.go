@@ -24,7 +24,9 @@ func (u *user) former() *site.Site {
 	if len(u.before) == 0 {
 		return &site.Site{}
 	}
-	return u.before[0]
+	s := *u.before[0]
+	s.KeepGrants(database.Names(site.AllDatabases(u.before))) // Those on a deleted site's database ended with it.
+	return &s
 }
 
 // usersOf returns the users of the specs of a change.

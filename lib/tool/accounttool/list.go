@@ -85,12 +85,12 @@ func table(directory *mail.Directory) cli.Table[account] {
 
 func mark(a account) any {
 	switch {
+	case a.AccountSuspended:
+		return human.Mark{Text: "suspended", Level: human.Warn}
 	case a.Rows == nil:
 		return human.Mark{Text: "no-sites"}
 	case a.Sites == nil:
 		return human.Mark{Text: "deleting", Level: human.Warn}
-	case a.AccountSuspended:
-		return human.Mark{Text: "suspended", Level: human.Warn}
 	}
 	return human.Mark{Text: "active", Level: human.Good}
 }

@@ -99,6 +99,10 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 		return r.Mail("", "", "")
 	}
 
+	if row, _ := sites.Find(c, server, v.Domain); row != nil && row.Deleted && v.To == "" { // findSite reports errors.
+		return fault.Hint(fault.New(fault.Failed, "site %s is still being deleted, and can only be restored after that", row.Domain),
+			"to see which nodes still have it: iwx-site show %s\nonce none does, finish the deletion: iwx-site renew", row.Domain)
+	}
 	s, former, err := findSite(c, server, v.Domain, v.User)
 	renamed := ""
 	if former != nil {

@@ -22,7 +22,8 @@ import (
 	"iwx/lib/sys/lists"
 )
 
-// Account is an account with all that belongs to it. Once its last site is deleted, only User and Holdings are set.
+// Account is an account with all that belongs to it. Once its last site is deleted, only User, AccountSuspended and
+// Holdings are set.
 type Account struct {
 	site.Account
 	Rows     []state.SiteRow // with the sites that are being deleted
@@ -47,10 +48,15 @@ func Accounts(ctx context.Context, server *local.Server) ([]*Account, error) {
 			a.Account, a.Sites = row.Account, append(a.Sites, &rows[i].Site)
 		}
 	}
+	suspended, err := server.Store.SuspendedWithoutSites(ctx)
+	if err != nil {
+		return nil, err
+	}
 	holdings, err := server.Store.Holdings(ctx)
 	for user, list := range lists.Group(holdings, func(held state.Holding) string { return held.User }) {
 		if user != "" {
-			of(user).Holdings = list
+			a := of(user)
+			a.Holdings, a.AccountSuspended = list, a.AccountSuspended || slices.Contains(suspended, user)
 		}
 	}
 	return slices.SortedFunc(maps.Values(byUser), func(a, b *Account) int { return cmp.Compare(a.User, b.User) }), err
@@ -77,7 +83,7 @@ func FindAccount(ctx context.Context, server *local.Server, user string) (*Accou
 	return nil, fault.Hint(err, "iwx-account list")
 }
 
-// lockAccount locks the sites, and returns an account that has some.
+// lockAccount locks the sites, and returns an account, with an error if it has none.
 func lockAccount(ctx context.Context, server *local.Server, user string) (*sites.Editor, *Account, error) {
 	editor, err := sites.Lock(ctx, server)
 	if err != nil {
@@ -94,14 +100,25 @@ func lockAccount(ctx context.Context, server *local.Server, user string) (*sites
 // Repeating it completes an interrupted run.
 func Suspend(ctx context.Context, server *local.Server, user string, suspended bool, w await.Flags) error {
 	editor, a, err := lockAccount(ctx, server, user)
-	if err != nil {
+	done := "resumed"
+	if suspended {
+		done = "suspended"
+	}
+	if a != nil && a.Rows == nil {
+		if err := server.Store.SuspendWithoutSites(ctx, user, suspended); err != nil {
+			return err
+		}
+		editor.Poke()
+		server.Notef("%s account %s, which has no sites", done, user)
+		a.AccountSuspended = suspended
+		return sites.EnforceMailSuspension(ctx, server, &a.Account)
+	} else if err != nil {
 		return err
 	}
-	p, done := plan.New(ctx, editor), "resumed"
+	p := plan.New(ctx, editor)
 	for i, row := range lists.Filter(a.Rows, func(row state.SiteRow) bool { return !row.Deleted }) {
 		s := row.Site
 		if s.AccountSuspended = suspended; suspended {
-			done = "suspended"
 			p.DropBadCertificate(&s)
 		}
 		if err := p.Put(s); err != nil {

@@ -38,6 +38,7 @@ type Account struct {
 	HasFile func(name string) bool
 
 	Sites []*site.Site // the sites that After describes; Plan.Account sets this
+	moved []string     // the aliases that pass from one of them to another
 }
 
 // At puts the file and a field in front of each error, if the description is from a file. field may be "".
@@ -64,11 +65,20 @@ func (p *Plan) Account(a *Account) error {
 	for _, name := range a.Names(reconcile.Create, reconcile.Database) {
 		if d := a.After.Database(name); a.Former == nil {
 			d.Password = cmp.Or(d.Password, site.NewDatabase(name).Password)
-			wrong.Add(p.checkDatabaseName(a, "databases", name))
 		}
+		wrong.Add(p.checkDatabaseName(a, "databases", name))
 	}
 	for _, name := range a.Names(reconcile.Create, reconcile.DatabaseUser) {
 		wrong.Add(p.checkDatabaseName(a, "database_users", name))
+	}
+	for _, had := range a.Have.Sites {
+		if now := a.After.Site(had.Domain); now != nil {
+			for _, alias := range had.Aliases {
+				if !slices.Contains(now.Aliases, alias) && slices.Contains(a.After.SiteNames(), alias) {
+					a.moved = append(a.moved, alias)
+				}
+			}
+		}
 	}
 	for _, described := range a.After.Sites {
 		wrong.Add(p.describedSite(a, described))
@@ -81,9 +91,10 @@ func (p *Plan) Account(a *Account) error {
 	return errors.Join(slices.CompactFunc(wrong, func(a, b error) bool { return a.Error() == b.Error() })...)
 }
 
-// checkDatabaseName anticipates Commit, which cannot say where in a file a name is.
+// checkDatabaseName anticipates Commit, which cannot say where in a file a name is, and comes after the
+// files of a deleted site have been restored.
 func (p *Plan) checkDatabaseName(a *Account, list, name string) error {
-	if a.Source == "" {
+	if a.Source == "" && a.Former == nil {
 		return fault.Wrap(site.CheckDatabaseName(name), "database")
 	}
 	var uid uint32
@@ -161,6 +172,11 @@ func (p *Plan) claimNames(a *Account, s *site.Site, had *archive.Site) error {
 	added := lists.Filter(s.Names(), func(name string) bool { return !slices.Contains(had.Names(), name) })
 	if err := cmp.Or(p.readUsers(), p.readNames(added)); err != nil {
 		return err
+	}
+	for _, name := range added {
+		if slices.Contains(a.moved, name) {
+			delete(p.names, name)
+		}
 	}
 	before := a.Former
 	if had.Domain != "" {

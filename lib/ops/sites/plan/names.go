@@ -51,6 +51,16 @@ func (p *Plan) checkOverlap(s, before *site.Site, user, ours, theirs string) err
 		return err
 	}
 	agreed := other.User == user || before != nil && (slices.Contains(before.Aliases, ours) || site.Covers(theirs, before.Domain))
+	if p.Change.Revived[s.Domain] && other.User != user { // The other site may have come while this one was deleted.
+		wildcard, owner, guest := theirs, &other.Site, s
+		if site.Covers(ours, theirs) {
+			wildcard, owner, guest = ours, s, &other.Site
+		}
+		var err error
+		if agreed, err = p.editor.Store.SharedWildcard(p.ctx, wildcard, owner, guest); err != nil {
+			return err
+		}
+	}
 	switch {
 	case site.Covers(ours, theirs):
 		if !agreed || !site.Covers(ours, domain) {

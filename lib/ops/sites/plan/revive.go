@@ -1,6 +1,9 @@
 package plan
 
 import (
+	"maps"
+	"slices"
+
 	"iwx/lib/archive"
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/site"
@@ -15,6 +18,7 @@ func (p *Plan) Revival(former *state.FormerSite, present []*site.Site) (*Account
 	if err != nil {
 		return nil, err
 	}
+	regrant(&s, &former.Account)
 	a := &Account{Former: &s}
 	if rejoined {
 		a.Before = present
@@ -31,4 +35,15 @@ func (p *Plan) Revival(former *state.FormerSite, present []*site.Site) (*Account
 	s.Certificate, p.Change.Revived = "", map[string]bool{s.Domain: true}
 	a.Plan, err = reconcile.Make(reconcile.Request{Op: reconcile.Restore, Have: archive.Describe(s.User, a.Before), Want: want})
 	return a, err
+}
+
+// regrant gives the database users that still exist the privileges that they had on a returning site's database.
+func regrant(s *site.Site, then *site.Account) {
+	s.DatabaseUsers = slices.Clone(s.DatabaseUsers)
+	for i, u := range s.DatabaseUsers {
+		if old := then.DatabaseUser(u.Name); old != nil && old.Grants[s.Database] != "" {
+			s.DatabaseUsers[i].Grants = map[string]string{s.Database: old.Grants[s.Database]}
+			maps.Copy(s.DatabaseUsers[i].Grants, u.Grants)
+		}
+	}
 }
