@@ -16,7 +16,6 @@ import (
 	"iwx/lib/converge"
 	"iwx/lib/queue"
 	"iwx/lib/site"
-	sitepkg "iwx/lib/site"
 	"iwx/lib/state"
 	"iwx/lib/sys/host"
 	"iwx/lib/sys/testenv"
@@ -114,8 +113,8 @@ func populate(t *testing.T, path string) {
 	}))
 	body, err := (&queue.Command{Argv: []string{"/bin/false"}}).Encode()
 	must(err)
-	_, err = store.ChangeSites(t.Context(), &state.SiteChange{WebServer: "nginx", LastUID: 20000, Specs: []sitepkg.Spec{{
-		Site: sitepkg.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, Account: site.Account{User: "example", UID: 20000, Home: "/srv/iwx/home/example"}}, VHost: "text",
+	_, err = store.ChangeSites(t.Context(), &state.SiteChange{WebServer: "nginx", LastUID: 20000, Specs: []site.Spec{{
+		Site: site.Site{Domain: "example.org", Aliases: []string{"www.example.org"}, Account: site.Account{User: "example", UID: 20000, Home: "/srv/iwx/home/example"}}, VHost: "text",
 	}}, Drafts: []state.Draft{{Kind: queue.KindCommand, Targets: queue.Targets{Scope: queue.ScopeBaseline}, Body: body}}})
 	must(err)
 	output := cluster.Output{Head: []byte("out"), Size: 3}
@@ -124,7 +123,7 @@ func populate(t *testing.T, path string) {
 		Blocked: &cluster.Blocked{Epoch: 1, Seq: 1, Attempts: 2, Code: 3, Error: "no such package", FirstFailure: now.UnixMilli(), RetryAt: now.UnixMilli()},
 		Profile: &converge.Status{Desired: "a", LastApplied: "b", Error: "cannot look"},
 		Mounts:  []converge.MountHealth{{Path: "/srv/iwx", State: converge.MountMissing, Error: "stale", Since: now.UnixMilli()}},
-		Sites:   &sitepkg.Report{Sites: 1, Digest: "d", Drifts: []sitepkg.Drift{{Domain: "example.org", Description: "its home is missing"}}, Error: "cannot look"},
+		Sites:   &site.Report{Sites: 1, Digest: "d", Drifts: []site.Drift{{Domain: "example.org", Description: "its home is missing"}}, Error: "cannot look"},
 	}, []cluster.Attempt{{Epoch: 1, Seq: 1, Attempt: 1, Started: now.UnixMilli(), Ended: now.UnixMilli(), Outcome: cluster.OutcomeFailed, Signal: "KILL", Error: "killed", Note: "left running", Stdout: output, Stderr: output}}))
 	must(store.SaveRefused(t.Context(), "id-web1", "a clone at 127.0.0.9"))
 }
