@@ -219,3 +219,9 @@ func (s *Store) FormerMailDomains(ctx context.Context, domain string) ([]string,
 		WHERE site.domain = ? AND source = 'mail_domain' AND instr(sites, json_extract(spec, '$.created_at'))
 		AND p.domain NOT IN (SELECT name FROM mail_domain)`, domain)
 }
+
+// UnreturnedDomains returns the domains whose mail was deleted with the account of a site, and has not come back with it.
+func (s *Store) UnreturnedDomains(ctx context.Context, domain string) ([]string, error) {
+	return getAll(ctx, s, column[string], `SELECT DISTINCT p.domain FROM former_part p JOIN site USING (user)
+		WHERE site.domain = ? AND source IN ('mail_domain', 'forfeited') AND instr(sites, json_extract(spec, '$.created_at'))`, domain)
+}

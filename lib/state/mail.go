@@ -267,7 +267,9 @@ func (s *Store) AddSendOnlyDomain(ctx context.Context, domain, key string) error
 
 func (t *tx) putMailDomain(domain, key string, sendOnly bool) error {
 	// The mailboxes may be somebody else's from now on, so the logins of a deleted account must not return to them.
-	if err := t.exec(`DELETE FROM former_part WHERE domain = ? AND source GLOB 'mail_*'`, domain); err != nil {
+	// Only a marker stays, for UnreturnedDomains.
+	const forfeit = `UPDATE OR REPLACE former_part SET source = 'forfeited', content = '[]' WHERE domain = ? AND source GLOB 'mail_*'`
+	if err := t.exec(forfeit, domain); err != nil {
 		return err
 	}
 	return t.exec(`INSERT INTO mail_domain (name, dkim, send_only) VALUES (?, ?, ?)

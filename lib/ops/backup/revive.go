@@ -58,7 +58,12 @@ func (r *Recovery) Revive(former *state.FormerSite) (s *site.Site, hadHome bool,
 	if !hadHome {
 		damaged = errors.Join(damaged, r.purgedMail(s.User, sites.MailDomains(x.Sites.Change.Returned)))
 	}
-	return s, hadHome, errors.Join(dumps.failed, damaged, x.Finish())
+	taken, err := r.Store.UnreturnedDomains(r.ctx, s.Domain)
+	for _, domain := range taken {
+		r.Warnf("the mail of %s was not restored, because the domain has been added again since the deletion", domain)
+		r.Hint("to restore it from a snapshot of that time: iwx-backup restore --mail-domain " + domain + " --at TIME")
+	}
+	return s, hadHome, errors.Join(err, dumps.failed, damaged, x.Finish())
 }
 
 // purgedMail restores the messages of the mail domains that have returned with a purged account.

@@ -48,6 +48,9 @@ func (a *Account) At(field string, err error) error {
 	} else if a.Source == "" {
 		return err
 	}
+	if hint := fault.HintOf(err); strings.Contains(hint, "--") && !strings.Contains(hint, "iwx-") {
+		err = fault.Hint(err, "%s\nin a description, use the field in place of such a flag; see iwx-account(8)", hint)
+	}
 	return fault.Wrap(err, "%s", strings.TrimSuffix(a.Source+": "+field, ": "))
 }
 
