@@ -9,6 +9,7 @@
 //	bench BINDIR [NODES...]
 //	bench BINDIR fifty      only the command on 50 nodes, which also works with the tools of earlier releases
 //	bench BINDIR exec       only iwx-node exec
+//	bench BINDIR baseline   a join after many pushes
 //	bench BINDIR changes
 //	bench BINDIR sites
 //	bench BINDIR starved
