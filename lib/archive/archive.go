@@ -53,6 +53,10 @@ type Account struct {
 	MailDomains   []MailDomain        `json:"mail_domains,omitempty"`
 	Addresses     []mail.Address      `json:"addresses,omitempty"`
 
+	// OtherDomains lists the account's domains that have a zone or mail, but no site. An import checks them as it does
+	// the names of sites.
+	OtherDomains []string `json:"other_domains,omitempty"`
+
 	// Skipped lists, in a sentence each, what the old account has and this description lacks.
 	Skipped []string `json:"skipped,omitempty"`
 }

@@ -65,7 +65,7 @@ func Privileges() []string {
 
 // Check validates the description, and rewrites its names, hashes, keys and records in the form that the cluster
 // stores. It fails with fault.Usage. Whether a name is reserved or taken is for the cluster to decide. Zones and mail
-// domains must be at or below a name of a site, or one of others.
+// domains must be at or below a name of a site, or one of a.OtherDomains or others.
 func (a *Account) Check(others ...string) error {
 	own := names{}
 	user, domains := a.checkUser(), a.checkSites(own)
@@ -73,7 +73,7 @@ func (a *Account) Check(others ...string) error {
 		domains = errors.New("the account has no site")
 	}
 	if domains == nil {
-		maps.Copy(own, lists.Set(others))
+		maps.Copy(own, lists.Set(slices.Concat(others, a.OtherDomains)))
 		domains = errors.Join(a.checkZones(own), a.checkMail(own))
 	}
 	return fault.WithCode(errors.Join(user, domains, a.checkDatabases()), fault.Usage)

@@ -83,6 +83,11 @@ func (s Site) Names() []string { return append([]string{s.Domain}, s.Aliases...)
 // SiteNames returns the domains and aliases of all sites.
 func (a *Account) SiteNames() []string { return slices.Concat(lists.Map(a.Sites, Site.Names)...) }
 
+// CoveredBySites returns a function that reports whether a domain is the name of a site, or lies below one.
+func (a *Account) CoveredBySites() func(domain string) bool {
+	return names(lists.Set(a.SiteNames())).covers
+}
+
 // Domains returns the names of the zones and the mail domains.
 func (a *Account) Domains() []string {
 	return append(lists.Map(a.Zones, func(z dns.Zone) string { return z.Name }), lists.Map(a.MailDomains, func(d MailDomain) string { return d.Name })...)

@@ -21,7 +21,7 @@ type Field struct {
 
 // IsInternal reports whether the field is bookkeeping, or only matters when its part is created from an archive.
 func (f Field) IsInternal() bool {
-	return slices.Contains([]string{"id", "dir", "old_home", "skipped", "created", "collation", "kept", "shift"}, f.Key)
+	return slices.Contains([]string{"id", "dir", "old_home", "other_domains", "skipped", "created", "collation", "kept", "shift"}, f.Key)
 }
 
 // Fields returns the fields of Account or of a type in it, including those of embedded types.

@@ -18,7 +18,7 @@ func Parts() []Part {
 		{
 			Name: "sites", Covered: described | Clone, // A rollback neither deletes nor revives one.
 			Tables: []string{"site", "site_here", "site_name", "former_site"},
-			Fields: []string{"archive.Account Version User Sites Skipped", "archive.Site Domain", "site.Site Domain"},
+			Fields: []string{"archive.Account Version User Sites OtherDomains Skipped", "archive.Site Domain", "site.Site Domain"},
 		},
 		{
 			Name: "site settings", Covered: described | Clone,

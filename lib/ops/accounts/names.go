@@ -132,12 +132,19 @@ func (x *Executor) checkOwners(a *plan.Account, before, after state.Owners, take
 	if a.Op == reconcile.Rollback || user == "" {
 		return nil
 	}
+	ofSites := a.Want.CoveredBySites()
 	for i, name := range a.Want.Domains() {
+		// This comes first, because an archive that merely has the owner's user name must not get the domain.
+		if a.Op == reconcile.Import && !ofSites(name) && (a.IsNew() || before.Of(name).User != user) {
+			if err := x.checkOverlap(a, name, taken); err != nil {
+				return err
+			}
+		}
 		switch then, owner := before.Of(name), after.Of(name); {
 		case owner.User == user && (then.User == user || then.User == "" || then.Site != ""):
 			continue
 		case owner.User == user, owner.Site == "" && slices.Contains(x.Share, name):
-		case a.Op == reconcile.Import:
+		case a.Op == reconcile.Import && (owner.User != "" || !slices.Contains(a.Want.OtherDomains, name)):
 			return fault.New(fault.Failed, "the archive has DNS records or mail for %s, which is not a domain of this account here", name)
 		case owner.User != "":
 			return a.At(domainField(a.Want, i), notOwn(name, owner.User, user))

@@ -13,7 +13,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"iwx/lib/archive"
 	"iwx/lib/cluster/pki"
@@ -108,14 +107,15 @@ func secretID(server *local.Server, of string) (string, error) {
 func (e *Export) describeDomains() error {
 	whole := e.catalog.Of(e.User)
 	e.Zones, e.MailDomains, e.Addresses = whole.Zones, whole.MailDomains, whole.Addresses
-	names := e.SiteNames()
+	belowSite := e.CoveredBySites()
 	included := func(domain string) bool {
 		if owner := e.catalog.Owners.Of(domain); owner.Site != "" {
 			return e.Site(owner.Site) != nil
 		}
-		return slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(domain, "."+name) })
+		return e.owners == nil || belowSite(domain)
 	}
 	e.KeepDomains(included)
+	e.OtherDomains = slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(e.Domains(), belowSite))))
 	holdings, err := e.server.Store.Holdings(e.ctx)
 	keys, keysErr := e.server.Store.ZoneKeys(e.ctx)
 	for _, held := range holdings {
@@ -128,7 +128,7 @@ func (e *Export) describeDomains() error {
 		case !held.Part.In(inventory.Export):
 			e.Skip("%s is left out, because archives never have one; set it again in the new cluster", held)
 		case !included(held.Domain):
-			e.Skip("the archive lacks %s, because no site has that name; to change that, add the name as an alias", held)
+			e.Skip("the archive lacks %s, which belongs to the whole account; to include it: iwx-site export --user %s", held, e.User)
 		}
 	}
 	return cmp.Or(err, keysErr, accounts.EachMailRecord(e.ctx, e.server, e.Account, accounts.RemoveRecord))
