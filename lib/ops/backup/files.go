@@ -76,7 +76,7 @@ func (r *Recovery) Files(s *site.Site, given, to string) error {
 		if place != what && to == "" {
 			r.Hint("the live files are unchanged; to replace them instead, add --replace")
 		} else if to == "" {
-			sites.UpdateApplications(r.ctx, r.Server, s)
+			sites.Verify(r.ctx, r.Server, s)
 		}
 		return nil
 	}, found)

@@ -31,10 +31,10 @@ var (
 	settingValue = input.Pattern(`'([^'\n]*)'|"([^"\n]*)"|[=:>] *([^\s'"@<:]+)`)
 )
 
-// UpdateApplications makes sure that the applications of a site's user can log in to their databases, after a password
+// checkLogins makes sure that the applications of a site's user can log in to their databases, after a password
 // has changed or their files were rolled back. It replaces the outdated passwords that iwx has generated, and warns of
 // files with other wrong ones. It only warns of errors too.
-func UpdateApplications(ctx context.Context, server *local.Server, s *site.Site) {
+func checkLogins(ctx context.Context, server *local.Server, s *site.Site) {
 	list, err := OfUser(ctx, server, s)
 	if err == nil && site.AllDatabases(list) != nil {
 		err = updateApplications(ctx, server, list)

@@ -2,6 +2,7 @@ package sites
 
 import (
 	"context"
+	"reflect"
 
 	"iwx/lib/local"
 	"iwx/lib/ops/sites/ownership"
@@ -19,8 +20,12 @@ func Verify(ctx context.Context, server *local.Server, s *site.Site) {
 	if err != nil {
 		server.Warnf("cannot check the sites of user %s: %s", s.User, fault.Message(err))
 	}
-	for _, row := range lists.Filter(rows, func(row state.SiteRow) bool { return !row.Deleted }) {
-		if row.Domain == s.Domain {
+	if rows = lists.Filter(rows, func(row state.SiteRow) bool { return !row.Deleted }); len(rows) == 0 {
+		return
+	}
+	domain, s := s.Domain, &rows[0].Site // The site itself may have been deleted.
+	for _, row := range rows {
+		if row.Domain == domain {
 			s = &row.Site
 		}
 		if ownership.Live(server.Root, &row.Site).LacksRoot() {
@@ -28,5 +33,13 @@ func Verify(ctx context.Context, server *local.Server, s *site.Site) {
 		}
 	}
 	PauseDatabases(ctx, server, s)
-	UpdateApplications(ctx, server, s)
+	checkLogins(ctx, server, s)
+}
+
+// NeedsVerify reports whether an edit changes anything that Verify checks. Other edits need not search the files.
+func NeedsVerify(before, after *site.Site) bool {
+	checked := func(s *site.Site) []any {
+		return []any{s.DocumentRoot(), s.Redirect, s.Proxy, s.Suspended, s.Database, s.DatabasePassword, s.Databases, s.DatabaseUsers}
+	}
+	return !reflect.DeepEqual(checked(before), checked(after))
 }

@@ -152,6 +152,9 @@ func (v *Restore) restore(c *cli.Context, server *local.Server, r *backup.Recove
 	if err != nil && (!v.Replace || c.Err() != nil) { // A rollback may have changed something before it failed.
 		return err
 	}
+	if err == nil && v.isDatabase() && !v.DryRun {
+		sites.Verify(c, server, s)
+	}
 	return cmp.Or(err, v.purge(c, server, ofUser(s)))
 }
 

@@ -88,14 +88,7 @@ type userPasswordVerb struct {
 // Run changes a database user's password.
 func (v *userPasswordVerb) Run(c *cli.Context, server *local.Server) error {
 	edit := userEditVerb{userArgs: userArgs{Flags: v.Flags, userNameArgs: v.userNameArgs}}
-	if err := edit.change(c, server, v.read); err != nil {
-		return err
-	}
-	row, err := sites.Find(c, server, v.Domain)
-	if err == nil {
-		sites.UpdateApplications(c, server, &row.Site)
-	}
-	return err
+	return edit.change(c, server, v.read)
 }
 
 type userEditVerb struct {

@@ -20,6 +20,7 @@ import (
 	"iwx/lib/ops/sites/plan"
 	"iwx/lib/ops/sites/renewal"
 	"iwx/lib/ops/sites/sitecheck"
+	"iwx/lib/site"
 	"iwx/lib/site/account"
 	"iwx/lib/sys/fault"
 	"iwx/lib/sys/host"
@@ -70,6 +71,10 @@ func (v *addVerb) Run(c *cli.Context) error {
 	ch.Warnings = append(ch.Warnings, existingRules(server, ch)...)
 	if err := cascade.Apply(c, editor, ch, "added "+cascade.Describe(ch.Specs), v.Flags); err != nil {
 		return err
+	}
+	isBlank := func(s site.Spec) bool { return ch.NewHomes[s.Domain] && s.Docroot == "" }
+	for _, spec := range site.OnePerUser(slices.DeleteFunc(slices.Clone(ch.Specs), isBlank)) {
+		sites.Verify(c, server, &spec.Site)
 	}
 	return renewal.Await(c, server, ch.Specs, v.Flags)
 }

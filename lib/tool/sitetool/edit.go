@@ -46,17 +46,11 @@ type resumeVerb struct {
 
 // Run takes suspend back. Repeating it is no error.
 func (v *resumeVerb) Run(c *cli.Context, server *local.Server) error {
-	var resumed *site.Site
-	err := cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
-		resumed = s
+	return cascade.Edit(c, server, v.Domain, "resumed site", v.Flags, func(_ *plan.Plan, s *site.Site) error {
 		if s.SetSuspended(false); s.Suspended {
 			c.Warnf("site %s stays offline until its account is resumed: iwx-account resume %s", s.Domain, s.User)
 		}
 		sites.PauseDatabases(c, server, s)
 		return nil
 	})
-	if err == nil {
-		sites.Verify(c, server, resumed)
-	}
-	return err
 }

@@ -134,6 +134,9 @@ func Edit(ctx context.Context, server *local.Server, name, done string, w await.
 		}
 		NoteLogin(server, p.Repaired(&spec.Site))
 	}
+	if p.RepairsLogin() || sites.NeedsVerify(&row.Site, &spec.Site) {
+		sites.Verify(ctx, server, &spec.Site)
+	}
 	if changes {
 		err = Await(ctx, editor, seq, w)
 	} else {

@@ -55,6 +55,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	if len(rows) == 1 {
 		what, homes = "site "+rows[0].Domain, "the home"
 	}
+	staying := map[string]*site.Site{}        // one deleted site of each account that has others
 	purged := map[*site.Site]*ownership.Map{} // the sites whose user stays
 	for i := range rows {
 		list, err := sites.OfUser(ctx, server, &rows[i].Site)
@@ -64,6 +65,7 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 		if slices.ContainsFunc(list, func(s *site.Site) bool { return !chosen[s.Domain] }) { // the home stays for those
 			homes = map[bool]string{true: "its files", false: "their files"}[len(rows) == 1]
 			s := &rows[i].Site
+			staying[s.User] = s
 			owners := OwnersOrNone(ctx, server, s)
 			if slices.Contains(database.Names(owners.Databases(s, ownership.Shared)), s.Database) {
 				server.Warnf("database %s is dropped with %s, but another site uses it too", s.Database, s.Domain)
@@ -102,6 +104,9 @@ func Delete(ctx context.Context, server *local.Server, domains []string, o Delet
 	server.Notef("deleted %s%s", what, inResult)
 	if err := noteLost(ctx, server, rows, holdings); err != nil {
 		return err
+	}
+	for _, s := range staying {
+		sites.Verify(ctx, server, s)
 	}
 	for s, owners := range purged {
 		noteKept(server, s, owners)

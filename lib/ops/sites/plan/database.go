@@ -122,7 +122,6 @@ func (p *Plan) RepairLogin(s *site.Site) (err error) {
 	for _, warning := range sites.LoginWarnings(usersOwnFiles) {
 		p.editor.Warnf("%s", warning)
 	}
-	sites.UpdateApplications(p.ctx, p.editor.Server, s)
 	return err
 }
 

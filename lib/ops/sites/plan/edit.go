@@ -64,7 +64,6 @@ func (p *Plan) Edit(s *site.Site, v *Edit) error {
 	if err := p.setApplication(s, v.AppDir, v.AppDatabase); err != nil {
 		return err
 	}
-	p.warnOfDocroot(s, v.Docroot)
 	if err := p.checkPHPSettings(s, v.PHPSet); err != nil {
 		return err
 	}

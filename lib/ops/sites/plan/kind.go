@@ -1,11 +1,8 @@
 package plan
 
 import (
-	"fmt"
 	"net/netip"
 	"net/url"
-	"os"
-	"path/filepath"
 
 	"iwx/lib/site"
 	"iwx/lib/sys/fault"
@@ -27,14 +24,4 @@ func (p *Plan) checkServed(s *site.Site) error {
 		}
 	}
 	return s.CheckLimits()
-}
-
-// warnOfDocroot warns if --docroot names a directory that does not exist yet.
-func (p *Plan) warnOfDocroot(s *site.Site, flag string) {
-	if flag == "" || s.Docroot == s.OwnRoot() && s.Docroot != "" {
-		return
-	}
-	if info, err := os.Stat(filepath.Join("/", p.editor.Root, s.DocumentRoot())); os.IsNotExist(err) || err == nil && !info.IsDir() {
-		p.Change.Warnings = append(p.Change.Warnings, fmt.Sprintf("%s is not a directory; %s answers with status 503 until it is created", s.DocumentRoot(), s.Domain))
-	}
 }

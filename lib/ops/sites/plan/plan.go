@@ -196,7 +196,6 @@ func (p *Plan) Add(r *Request) error {
 	if r.pair != nil {
 		p.setCertificate(&s, r.pair)
 	}
-	p.warnOfDocroot(&s, r.Docroot)
 	p.claim(&s)
 	p.added[s.Domain] = true
 	return p.Put(s)
