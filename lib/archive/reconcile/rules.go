@@ -43,9 +43,17 @@ func (p *Plan) prepare() {
 		if d.Password == "" || site.IsDatabasePassword(d.Password) {
 			continue
 		}
-		want.Databases[i].Password = ""
-		if !slices.ContainsFunc(want.DatabaseUsers, func(u site.DatabaseUser) bool { return u.Name == d.Name }) {
-			want.DatabaseUsers = append(slices.Clip(want.DatabaseUsers), site.DatabaseUser{Name: d.Name, Hash: site.HashDatabasePassword(d.Password)})
+		isLogin := func(u site.DatabaseUser) bool { return u.Name == d.Name }
+		hash := site.HashDatabasePassword(d.Password)
+		login := &site.DatabaseUser{Name: d.Name, Hash: hash}
+		if p.Op == Apply && p.Have.Database(d.Name) != nil { // It keeps its password, and another one is listed as a difference.
+			login = lists.Find(p.Have.DatabaseUsers, isLogin)
+		}
+		if login != nil && login.Hash == hash {
+			want.Databases[i].Password = ""
+		}
+		if login != nil && !slices.ContainsFunc(want.DatabaseUsers, isLogin) {
+			want.DatabaseUsers = append(slices.Clip(want.DatabaseUsers), *login)
 		}
 	}
 }

@@ -94,6 +94,8 @@ func (r *run) adaptFiles(original *site.Site, l logins) error {
 	}
 	if s.Suspended = reasons != nil; s.Suspended && !r.moving {
 		r.result.Notes = append(r.result.Notes, "hint: the copy's database logins are in its home/database*.php; once it no longer uses the original: iwx-site resume "+s.Domain)
+	} else if original.Suspended && !r.moving {
+		r.Skip("%s is suspended, which does not carry over to the copy; to suspend that too: iwx-site suspend %s", original.Domain, s.Domain)
 	}
 	return err
 }

@@ -189,7 +189,11 @@ func (p *Plan) claimNames(a *Account, s *site.Site, had *archive.Site) error {
 		one := *s
 		var err error
 		if one.Aliases = []string{name}; name == s.Domain {
-			one.Aliases, err = nil, p.checkNew(name)
+			if one.Aliases, err = nil, p.checkNew(name); err != nil {
+				if row, _ := p.editor.Store.SiteNamed(p.ctx, name); row != nil && row.User != s.User {
+					err = fault.Hint(err, "it belongs to account %s: iwx-account show %[1]s", row.User)
+				}
+			}
 		}
 		err = cmp.Or(err, p.checkFree(&one, before, cmp.Or(a.CopyOf, s.User)), p.checkUnserved([]string{name}))
 		before = cmp.Or(before, &site.Site{Domain: s.Domain})
