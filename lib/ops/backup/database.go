@@ -180,6 +180,7 @@ func (r *Recovery) Finish() {
 	if len(r.replaced) == 0 || r.ctx.Err() != nil {
 		return
 	}
+	r.warnOfCaches()
 	if err := sites.PauseAllDatabases(r.ctx, r.Server); err != nil {
 		r.Warnf("the databases of suspended sites were not locked: %s", fault.Message(err))
 	}

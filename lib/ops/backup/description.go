@@ -166,6 +166,7 @@ func (r *Recovery) settleAccount(s *site.Site) error {
 	}
 	if err == nil {
 		r.reportLeft(s, a.Plan)
+		err = r.followRenames(s)
 	}
 	return err
 }

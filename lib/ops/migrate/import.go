@@ -20,6 +20,7 @@ import (
 	"iwx/lib/nodestatus/await"
 	"iwx/lib/ops/accounts"
 	"iwx/lib/ops/sites"
+	"iwx/lib/ops/sites/appurl"
 	"iwx/lib/ops/sites/cascade"
 	"iwx/lib/ops/sites/ownership"
 	"iwx/lib/ops/sites/plan"
@@ -203,6 +204,9 @@ func (r *run) staged(name ...string) string {
 func (r *run) plan(x *accounts.Executor) error {
 	a := &plan.Account{Origin: origin(r.Account.User, r.ID), CopyOf: r.copyOf, Inherits: r.known, HasFile: ownership.Tree{Dir: r.staged(archive.FilesDir)}.Has}
 	user, err := r.earlierUser(a.Origin)
+	if err == nil && r.op == reconcile.Import {
+		err = r.checkRenamed(a.Origin)
+	}
 	refreshes := user != ""
 	if err == nil && !refreshes {
 		user, err = x.Sites.UserFor(r.Account, r.as)
@@ -293,11 +297,12 @@ func (r *run) execute() error {
 	return fault.Wrap(r.remember(), "user %s was imported, but that was not recorded", r.result.User)
 }
 
-// purgeCaches drops the cached pages of an account whose files were replaced.
+// purgeCaches drops the cached pages of an account whose files were replaced, and names its other caches.
 func (r *run) purgeCaches() error {
 	if !r.result.Refreshed {
 		return nil
 	}
+	appurl.WarnOfObjectCaches(r.ctx, r.server, r.planned.Sites[0])
 	return cascade.Purge(r.ctx, r.server, await.Flags{}, func(s *site.Site) bool { return s.User == r.result.User })
 }
 

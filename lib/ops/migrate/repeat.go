@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"iwx/lib/archive/reconcile"
 	"iwx/lib/site"
+	"iwx/lib/state"
 	"iwx/lib/sys/atomicfile"
+	"iwx/lib/sys/fault"
+	"iwx/lib/sys/lists"
 )
 
 // importsFile returns the file that has a line for each completed import of a user. It belongs to root, and is deleted,
@@ -36,6 +40,30 @@ func (r *run) importedAs() (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// checkRenamed fails if a site of the archive has been renamed since an earlier import. A refresh would otherwise miss
+// the account, or create that site a second time.
+func (r *run) checkRenamed(origin string) error {
+	for _, s := range r.Sites {
+		former, err := r.server.Store.FormerSite(r.ctx, s.Domain)
+		if err != nil {
+			return err
+		}
+		if former == nil || former.Origin != origin || cmp.Or(r.as, former.User) != former.User {
+			continue
+		}
+		rows, err := r.server.Store.SitesOfUser(r.ctx, former.UID)
+		if err != nil {
+			return err
+		}
+		now := lists.Find(rows, func(row state.SiteRow) bool { return !row.Deleted && row.CreatedAt.Equal(former.CreatedAt) })
+		if now != nil && !slices.ContainsFunc(rows, func(row state.SiteRow) bool { return slices.Contains(row.Names(), s.Domain) }) {
+			return fault.Hint(fault.New(fault.Failed, "site %s has been renamed to %s since it was imported", s.Domain, now.Domain),
+				"to refresh it, give it the old name as an alias first: iwx-site edit %s --alias %s", now.Domain, s.Domain)
+		}
+	}
+	return nil
 }
 
 // remember records that the import has completed.

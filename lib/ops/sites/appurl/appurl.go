@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -19,7 +20,9 @@ import (
 	"iwx/lib/local"
 	"iwx/lib/ops/sites"
 	"iwx/lib/ops/sites/ownership"
+	"iwx/lib/queue"
 	"iwx/lib/site"
+	"iwx/lib/sys/human"
 	"iwx/lib/sys/input"
 	"iwx/lib/sys/lists"
 )
@@ -89,10 +92,47 @@ func SetInWordPress(text []byte, original *site.Site, domain, docroot, dir strin
 	return slices.Concat(text[:at[0]], []byte(added), text[at[0]:])
 }
 
-// Update changes the address that cloning has written into the files of a site, after that site was renamed. It
+// Follow gives the applications of a site its present address, and warns of the places that keep the old one. It is
+// needed after a rename, and after a rollback to the time before one. gone is the site with the names that it has lost.
+func Follow(ctx context.Context, server *local.Server, gone, renamed *site.Site) {
+	changed, left, wordPress, err := update(ctx, server, gone, renamed)
+	if err != nil {
+		server.Warnf("the site's files may still contain the old address: %s", err)
+	} else if changed != nil {
+		server.Notef("changed the address in %s", human.JoinAtMost(changed, 10))
+	}
+	if left = append(left, settingsWith(ctx, server, gone)...); left != nil {
+		server.Warnf("the old address is still in %s", human.JoinAtMost(left, 10))
+	}
+	for _, dir := range wordPress {
+		server.Warnf("WordPress in %s keeps its address in its database, and sends visitors there", dir)
+		server.Hint(fmt.Sprintf("with WP-CLI: iwx-site run %s -- wp %s search-replace --regex %s '//${1}%[1]s'", renamed.Domain,
+			queue.Quote("--path="+path.Join(renamed.Dir, dir)), queue.Quote(`//(www\.)?`+regexp.QuoteMeta(gone.Domain)+`(?![\w.-])`)))
+	}
+}
+
+// settingsWith names the settings of a user that mention the names which a site has given up.
+func settingsWith(ctx context.Context, server *local.Server, gone *site.Site) (places []string) {
+	names := regexp.MustCompile(`(?i)(://|[\s='"])(www\.)?(` + lists.Join(gone.Names(), "|", regexp.QuoteMeta) + `)($|[^\w.-])`)
+	if names.MatchString(gone.Crontab) {
+		places = append(places, "the crontab")
+	}
+	list, err := sites.OfUser(ctx, server, gone)
+	if err != nil {
+		server.Warnf("other sites may still lead to the old address: %s", err)
+	}
+	for _, s := range list {
+		if names.MatchString(s.Redirect + s.Proxy) {
+			places = append(places, "the target of site "+s.Domain)
+		}
+	}
+	return places
+}
+
+// update changes the address that cloning has written into the files of a site, after that site was renamed. It
 // returns the files that it has changed, and those whose address the customer has set, which it leaves alone. wordPress
 // has the directories of the installations that were not cloned, whose databases have the old address.
-func Update(ctx context.Context, server *local.Server, old, renamed *site.Site) (changed, left, wordPress []string, err error) {
+func update(ctx context.Context, server *local.Server, old, renamed *site.Site) (changed, left, wordPress []string, err error) {
 	owners, err := sites.Owners(ctx, server, renamed)
 	if err != nil {
 		return nil, nil, nil, err

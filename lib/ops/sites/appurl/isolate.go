@@ -3,11 +3,9 @@ package appurl
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -36,14 +34,14 @@ var (
 //
 // A key prefix is not enough in general: each library has its own setting for it, and many ignore it when they flush.
 func Isolate(ctx context.Context, tree ownership.Tree) (notes, reasons []string, err error) {
-	const dropIn, disabled = "object-cache.php", "object-cache.off.php"
+	const disabled = "object-cache.off.php"
 	err = archive.WalkIn(tree.Dir, ".", func(in *os.Root, dir string, e fs.DirEntry) error {
 		switch name := path.Join(dir, e.Name()); {
 		case e.IsDir() && libraries().MatchString(name):
 			return fs.SkipDir
-		case e.Name() == dropIn && (path.Base(dir) == "wp-content" || tree.Has(dir+"/plugins")):
+		case isObjectCache(tree, name):
 			notes = append(notes, "the copy runs without the original's object cache: "+name+" is renamed to "+disabled)
-			return in.Rename(dropIn, disabled)
+			return in.Rename(e.Name(), disabled)
 		case settingsFile().MatchString(name) || path.Ext(name) == ".php":
 			text := ownership.ReadText(in, e.Name(), MaxFile)
 			if service := serviceIn(name, text); service != "" {
@@ -68,17 +66,4 @@ func serviceIn(name string, text []byte) string {
 		}
 	}
 	return ""
-}
-
-// withOwnKeys gives a wp-config.php a prefix for its cache keys, in case the object cache is turned on again.
-func withOwnKeys(text []byte, domain string) []byte {
-	for _, name := range []string{"WP_REDIS_PREFIX", "WP_CACHE_KEY_SALT"} {
-		set := regexp.MustCompile(`(?m)^[^/#*\n]*(define\(\s*['"]` + name + `['"]\s*,|const ` + name + `\s*=)\s*`)
-		if set.Match(text) {
-			text = set.ReplaceAll(text, []byte("${0}'"+domain+":' . "))
-		} else if at := endOfSettings().FindIndex(text); at != nil {
-			text = slices.Concat(text[:at[0]], fmt.Appendf(nil, "defined('%s') || define('%[1]s', '%s:');\n", name, domain), text[at[0]:])
-		}
-	}
-	return text
 }

@@ -26,3 +26,11 @@ func TestServiceIn(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiesAtOneDomainShareNoKeys(t *testing.T) {
+	config := []byte("<?php\n$table_prefix = 'wp_';\n")
+	first, second := withOwnKeys(config, "copy.example"), withOwnKeys(config, "copy.example")
+	if string(first) == string(second) {
+		t.Errorf("both copies have the settings %q", first)
+	}
+}
